@@ -30,8 +30,8 @@ type Console struct {
 	Key string
 }
 
-// registerEvery is how often the daemon rewrites its database row as a backend of the console.
-// It limits how long the row stays outdated after a database restore or a rotation of the certificate authority.
+// registerEvery is how often the daemon registers itself in the database as a backend for the console.
+// Repeating the registration repairs it after a database restore or a CA rotation.
 const registerEvery = 5 * time.Second
 
 // register lists this daemon in the database as a backend of the console. It keeps that row up to date until ctx is cancelled.

@@ -30,7 +30,8 @@ import (
 
 // Options holds hooks for test harnesses. Production uses the zero value.
 type Options struct {
-	// Before is called before a rollout's phase is stored, and with the phase "" before its receipt is stored. It may block, to simulate a paused process.
+	// Before is a hook that runs just before the coordinator stores a rollout's phase. It also runs before
+	// the receipt is stored, with an empty phase. It may block to simulate a paused process.
 	Before func(environment string, phase model.Phase)
 	// Authority overrides the HTTP transport for requests to the ACME certificate authority.
 	Authority http.RoundTripper
@@ -48,7 +49,7 @@ type ModuleConfig struct {
 	ReadService func(name string, r io.Reader, check func(model.Service) error) (model.Service, error)
 }
 
-// Coordinated is the part of the subsystem that must run in the DeploymentCoordinator's role.
+// Coordinated holds this package's loops that must run only on the daemon that owns the DeploymentCoordinator role.
 type Coordinated struct {
 	loops     []actors.Loop
 	reconcile func(context.Context, cluster.RoleGuard) (string, error)
@@ -60,7 +61,7 @@ func (c Coordinated) Placement(ctx context.Context) (diagnosis.Placement, error)
 	return c.placement(ctx)
 }
 
-// AddTo adds the loops to a role, and a report on rollouts to the role's reconciliation.
+// AddTo adds the service module's loops to a role. It also extends the role's Reconcile function to report on rollouts.
 func (c Coordinated) AddTo(role *actors.RoleSpec) {
 	role.Loops = append(role.Loops, c.loops...)
 	reconcile := role.Reconcile

@@ -1,4 +1,4 @@
-// This file gives a running keeper another private address.
+// This file changes the private address of a running keeper.
 
 package host
 

@@ -25,7 +25,8 @@ func TestHungKeeperCountsAsAbsentAndDropsStaleOrders(t *testing.T) {
 		<-time.After(time.Minute)
 		s.with(func() { require.Contains(t, s.keeperError, "does not answer") })
 		s.decide(s.rollout(s.v1), 0)
-		<-time.After(time.Second) // Let the new order reach the host's link first. Otherwise the host would still treat the earlier order as the newest.
+		// Let the new order reach the host's link process before the keeper resumes. Otherwise the keeper would act on the outdated order.
+		<-time.After(time.Second)
 		s.host.HangKeeper(false)
 		s.awaitServing(s.v1)
 		require.Equal(t, 1, strings.Count(s.output(100), "started 1"), "it has never left version 1")

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file compares the proxy's compression with Caddy's, in front of the same process.
+// This file benchmarks response compression in Forgeyard's proxy and in Caddy, with the same backend behind both.
 
 package host_test
 
@@ -96,7 +96,8 @@ func (l *compressedLoad) run(b *testing.B, m *machine, pid int, encoding string)
 
 // serverCPU returns the CPU time of a process, together with that of its child if that is a keeper's proxy.
 func serverCPU(pid int) (sum time.Duration) {
-	const parent, user, system, tick = 1, 11, 12, 10 * time.Millisecond // the fields after the name in /proc/PID/stat
+	// The first three are indexes of the fields that follow the name in /proc/PID/stat. tick is the unit of its CPU times.
+	const parent, user, system, tick = 1, 11, 12, 10 * time.Millisecond
 	all, _ := filepath.Glob("/proc/[0-9]*")
 	for _, dir := range all {
 		stat, _ := os.ReadFile(dir + "/stat")

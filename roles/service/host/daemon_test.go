@@ -216,7 +216,7 @@ func (d *daemon) report() (r wire.Report) {
 	return r
 }
 
-// await waits for a report that answers the last order and for which the function ok returns true.
+// await waits until the host sends a report for the latest order that satisfies the predicate ok. It returns that report.
 func (d *daemon) await(what string, ok func(wire.Report) bool) (r wire.Report) {
 	d.t.Helper()
 	d.until(what, func() bool { r = d.report(); return r.Stamp == d.stamp && ok(r) })

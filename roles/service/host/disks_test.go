@@ -1,4 +1,4 @@
-// This file tests what a host reports about small, real file systems.
+// This file tests a host's reports of its disk space, using small real file systems.
 
 package host_test
 

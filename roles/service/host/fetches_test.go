@@ -29,7 +29,7 @@ var fetchFaults = map[string]fetchFault{
 	"stalls":     func(ctx context.Context, s *transport.Stream) { send(s, wire.FetchAnswer{}); <-ctx.Done() },
 }
 
-// offer makes the daemon answer a request with a value, and returns the request's digest.
+// offer makes the fake daemon respond to the fetch request f with value, encoded as JSON. It returns f.Digest.
 func offer[T any](d *daemon, f wire.Fetch, value T) string {
 	text, err := json.Marshal(value)
 	require.NoError(d.t, err)
@@ -37,7 +37,7 @@ func offer[T any](d *daemon, f wire.Fetch, value T) string {
 	return f.Digest
 }
 
-// catchUpWith makes the next order say that the instance i is live, as if the host had missed the rollout of i.
+// catchUpWith marks instance i as live in the next order, to simulate a host that has missed the instance's rollout.
 func (d *daemon) catchUpWith(i wire.Instance) {
 	d.live = wire.Decision{ID: "missed", Number: d.live.Number + 1, Instance: &i}
 }

@@ -43,8 +43,8 @@ type KeeperConfig struct {
 	Logger   *slog.Logger
 	// PrivateAddress is the IP address at which other hosts reach this one. `listen: private:PORT` and `uses` need it; default: Bind.
 	PrivateAddress string
-	// TrustedProxies lists addresses, CIDR ranges, "private" or "none", separated by commas.
-	// By default private addresses are trusted, but over HTTPS only for X-Forwarded-For and X-Real-IP.
+	// TrustedProxies lists the proxies whose forwarding headers are trusted. It is a comma-separated list of addresses, CIDR ranges,
+	// "private" or "none". The default trusts private addresses, but on HTTPS connections only their X-Forwarded-For and X-Real-IP headers.
 	TrustedProxies string
 	// ProxyProtocol lists the addresses and CIDR ranges from which the PROXY protocol is accepted, separated by commas. If it is
 	// set, TrustedProxies defaults to "none". The file model.BalancersFile in Dir overrides both, also while the keeper runs.

@@ -1,5 +1,5 @@
-// This file tests that a working server is not stopped needlessly: not for a rollout that cannot succeed, not before its clients have stopped, and not by an
-// upgrade of the keeper.
+// This file tests that the keeper does not stop a working service needlessly. It must not stop it for a
+// rollout that cannot succeed, or for its own upgrade. It must also stop the services that depend on it first.
 
 package host_test
 

@@ -1,4 +1,4 @@
-// This file tests workers and files as real processes, users, and a full disk.
+// This file tests the keeper with real processes. It covers workers, services that have only files, the users that services run as, and a full disk.
 
 package host_test
 
@@ -30,7 +30,8 @@ func (m *machine) read(elem ...string) string {
 	return string(text)
 }
 
-// worker is a script that ignores SIGTERM and leaves a child in another session. Both hold a file lock, so the next copy notices if either still runs.
+// worker is a script that is hard to stop: it ignores SIGTERM, and starts a child in a new session. Both processes
+// hold a file lock. If either survives, the next start of the script fails to get the lock, and records that.
 const worker = `#!/bin/sh
 trap '' TERM
 cd "$FORGEYARD_DATA"
@@ -63,7 +64,7 @@ func TestTwoCopiesOfAWorkerNeverRunAtOnce(t *testing.T) {
 	err := host.Keep(context.Background(), host.KeeperConfig{Dir: m.dir, Logger: slog.Default()})
 	require.ErrorContains(t, err, "FY-KEEPER-001")
 
-	// With keeper and supervisor killed together, only the next keeper can kill the worker's child process.
+	// Kill the keeper and the supervisor together. That orphans the worker's child process, which the restarted keeper must then kill.
 	supervisor, err := strconv.Atoi(strings.TrimSpace(m.read("data", "supervisor")))
 	require.NoError(t, err)
 	require.NoError(t, m.keeper.Signal(syscall.SIGSTOP))

@@ -1,4 +1,4 @@
-// This file implements a host of real processes: a keeper in a process of its own, and a link in the test's.
+// This file implements a test host that uses real processes. The keeper runs as a child process, and the link runs inside the test's process.
 
 package host_test
 
@@ -153,7 +153,7 @@ func (m *machine) kill(pid int) {
 	m.awaitEnd(pid)
 }
 
-// traffic sends GETs and POSTs on keep-alive connections. The returned function ends it, and counts the answers.
+// traffic keeps sending GETs and POSTs on keep-alive connections. The returned function stops it, and returns how often each response was received.
 func (m *machine) traffic() (stop func() map[string]int) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	var mu sync.Mutex

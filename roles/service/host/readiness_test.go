@@ -1,4 +1,4 @@
-// This file tests a host's start and its planned stop as a balancer sees them.
+// This file tests what a load balancer sees while a host starts, and while it shuts down in an orderly way.
 
 package host_test
 
@@ -35,7 +35,8 @@ func (d *daemon) addDomain(name string) {
 	d.await("the domain is served", func(r wire.Report) bool { return r.Domains == name })
 }
 
-// observe describes the responses to a readiness check, to a visit of each domain, and to a request at the shop's own port. Status 0 means a closed port.
+// observe returns the HTTP statuses of the host's readiness check, of each test domain, and of shop's
+// own `listen` port, as one string. Status 0 means that the port is closed.
 func (s simulation) observe() string {
 	shopStatus, _ := s.host.Visit("http://shop.test/")
 	blogStatus, _ := s.host.Visit("http://blog.test/")
@@ -209,7 +210,8 @@ func TestProxyProcessAppliesTheKeepersBalancerSettings(t *testing.T) {
 	m.until("the keeper has learned of the checks", func() bool { return logged("waiting for the balancer") })
 	require.Equal(t, "503 <nil>", m.get(model.ReadyPath))
 	require.Equal(t, "1", m.get("/"))
-	// Kill the keeper instead of waiting. TestShutdownWaitsOnlyIfALoadBalancerChecksTheHost covers the rest of the wait in virtual time.
+	// Kill the keeper instead of letting it finish waiting for the load balancer.
+	// TestShutdownWaitsOnlyIfALoadBalancerChecksTheHost tests the full wait in virtual time.
 	require.NoError(t, m.keeper.Kill())
 	m.awaitEnd(pid)
 }

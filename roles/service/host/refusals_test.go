@@ -1,4 +1,4 @@
-// This file tests that a host reports the clients whose connections to a private port an access rule has refused.
+// This file tests that when an access rule refuses a connection to a private port, the host reports the client.
 
 package host_test
 

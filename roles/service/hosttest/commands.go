@@ -29,7 +29,8 @@ func (h *Host) RunsTasks(environment string) int {
 	return h.befores[tasksOf(environment)]
 }
 
-// tasksOf returns the key under which Host.befores counts an environment's running tasks, separately from its `before` commands.
+// tasksOf returns the key for counting an environment's running tasks in the map Host.befores. The
+// same map counts its `before` commands under another key.
 func tasksOf(environment string) string { return "tasks of " + environment }
 
 // LoadImage resolves an image name to a different digest on each host, as if the tag had moved between the pulls.

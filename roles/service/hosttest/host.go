@@ -281,7 +281,7 @@ func (h *Host) get(port, target string) (status int, version string) {
 	return w.Code, w.Header().Get(versionHeader)
 }
 
-// Running returns the sorted versions of an environment's live `run` processes.
+// Running returns the version of each running service process of the environment, in sorted order.
 func (h *Host) Running(environment string) []string {
 	var versions []string
 	for _, p := range h.booted().processesOf(environment) {

@@ -68,7 +68,8 @@ func parse(argv []string, host string) program {
 
 func (p program) has(word string) bool { _, ok := p[word]; return ok }
 
-// after returns a channel that fires after the duration given for word, as in take=2s. It never fires if the argv lacks that word.
+// after returns a timer channel for one of the fake program's arguments. For example, if the program has the
+// argument take=2s, after("take") fires after two seconds. Without such an argument, the channel never fires.
 func (p program) after(word string) <-chan time.Time {
 	if d, err := time.ParseDuration(p[word]); err == nil {
 		return time.After(d)

@@ -36,7 +36,7 @@ func prepareVolumes(c hostprocess.Command, p program) (err error) {
 			err = errors.Join(err, os.RemoveAll(c.Folder.Volumes(to, entry.Name())))
 		}
 		err = errors.Join(err, os.CopyFS(c.Folder.Volumes(to), os.DirFS(c.Folder.Volumes(from))))
-		header := c.Folder.Volumes(to, ".header") // like a real dump, the copy is never empty
+		header := c.Folder.Volumes(to, ".header") // Add a header file, so that the fake dump is never empty, just as a real one never is.
 		err = errors.Join(err, os.RemoveAll(header))
 		if c.Name == model.BackupTask {
 			err = errors.Join(err, os.WriteFile(header, []byte("dump"), 0o600), os.Chtimes(header, time.Time{}, time.Now()))

@@ -1,4 +1,4 @@
-// This file implements the keeper's socket, in memory. Like a real one it buffers what a stopped keeper does not read.
+// This file simulates the keeper's socket in memory. Like a real socket, it buffers incoming data while the keeper is paused.
 
 package hosttest
 

@@ -24,8 +24,8 @@ type Access struct {
 	User string `json:"user,omitempty"`
 	// Addresses lists the IP addresses and CIDR ranges of the visitors who need no password.
 	Addresses []string `json:"addresses,omitempty"`
-	// Origins lists the sites whose pages may call this one, such as https://www.example.org. The proxy answers their CORS
-	// preflight requests itself, because a browser sends those without the password.
+	// Origins lists the web origins, such as https://www.example.org, that may send cross-origin requests to this environment.
+	// The proxy answers their CORS preflight requests itself, because browsers send preflights without the password.
 	Origins []string `json:"origins,omitempty"`
 }
 
@@ -137,7 +137,7 @@ type Maintenance struct {
 	Since      time.Time `json:"since"`
 	By         string    `json:"by"`
 	Reason     string    `json:"reason,omitempty"`
-	Allow      []string  `json:"allow,omitempty"` // the addresses that still reach the application
+	Allow      []string  `json:"allow,omitempty"` // the client addresses that bypass the maintenance page
 	RetryAfter Duration  `json:"retry_after"`
 	PageDigest string    `json:"page_digest,omitempty"` // the SHA-256 of the custom maintenance page; absent with the default page
 }

@@ -77,7 +77,7 @@ func (b Backup) TimeLimit() time.Duration {
 	return cmp.Or(time.Duration(b.Timeout), DefaultBackupTimeout)
 }
 
-// Tasks returns the tasks that run restic, by name.
+// Tasks returns the built-in backup tasks, keyed by name.
 func (b Backup) Tasks() map[string]Task {
 	const checkCron, initTimeout = "37 4 * * 0", 5 * time.Minute
 	limit := Duration(b.TimeLimit())
@@ -89,8 +89,8 @@ func (b Backup) Tasks() map[string]Task {
 	}
 }
 
-// ResticVariable returns the name of the variable in which restic gets a secret. The optional prefix BACKUP_ lets a
-// service and its backup each have their own value of a secret such as AWS_ACCESS_KEY_ID.
+// ResticVariable returns the name of the environment variable that passes a secret to restic. It strips the prefix
+// BACKUP_, which lets a service and its backup use different values for a variable such as AWS_ACCESS_KEY_ID.
 func ResticVariable(secret string) string { return strings.TrimPrefix(secret, "BACKUP_") }
 
 var (
@@ -231,5 +231,5 @@ func (s Service) CheckCopyIsSafe() error {
 	return nil
 }
 
-// IsZero reports whether no step is set. Such a value is omitted from the hash that forms a revision's id.
+// IsZero reports whether no backup step is configured. A zero BackupSteps does not affect the revision's id, because it is omitted from the hash.
 func (b BackupSteps) IsZero() bool { return len(b.Dump)+len(b.Load)+len(b.Volumes) == 0 && !b.Stop }

@@ -15,7 +15,7 @@ type MigrationBackup struct {
 	Task        string `json:"task"`        // the task that takes the backup: BackupTask, or a task that the environment's service defines
 	Version     string `json:"version"`     // the version whose migration runs after this backup
 	Command     string `json:"command"`     // the id of the command that executes Task
-	// At is when the backup was requested, so the backup has all earlier writes. It is zero until the backup has succeeded.
+	// At is when the backup was requested. The backup contains everything written before that time. At is zero until the backup has succeeded.
 	At       time.Time `json:"at,omitzero"`
 	Snapshot string    `json:"snapshot,omitempty"` // the backup that was taken; set only for BackupTask
 }
@@ -23,7 +23,7 @@ type MigrationBackup struct {
 // maxBackupsFirst limits the entries of Policy.BackupFirst.
 const maxBackupsFirst = 8
 
-// Backups returns the environment and the task of each entry of BackupFirst.
+// Backups parses the entries of p.BackupFirst, which have the form ENVIRONMENT or ENVIRONMENT:TASK.
 func (p Policy) Backups() (backups []MigrationBackup) {
 	if p.BackupFirst == nil {
 		return nil

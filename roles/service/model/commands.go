@@ -130,7 +130,7 @@ type Chunk struct {
 type CommandOutput struct {
 	Meta
 	Chunks []Chunk `json:"chunks"`
-	// Next is the "after" parameter of the next request. Passing it also lets the host discard these chunks.
+	// Next is the value to pass as "after" in the next request. That acknowledges these chunks, so that the host can discard them.
 	Next    int64 `json:"next"`
 	Dropped bool  `json:"dropped,omitempty"` // whether output was lost before these chunks
 	// Relayed reports that the output passed through a second daemon, to which the host is connected. Large transfers

@@ -1,4 +1,5 @@
-// This file defines copies of environments, and the setting that turns workers and scheduled tasks off.
+// This file defines environments that are copies of another, such as a staging copy of production. It
+// also defines the setting that disables an environment's workers and scheduled tasks.
 
 package model
 

@@ -31,8 +31,8 @@ type BackupStatus struct {
 	Last       *Snapshot  `json:"last,omitempty"` // the newest complete snapshot
 	NextAt     *time.Time `json:"next_at,omitempty"`
 	Overdue    bool       `json:"overdue,omitempty"`
-	// Fork describes the snapshots of a second, diverging backup history in the repository. After a
-	// restore, the fleet would be unable to choose between the histories automatically.
+	// Fork is set if the backup repository contains a second, diverging history, and describes that
+	// history's snapshots. A restored fleet could not choose between the two histories automatically.
 	Fork string `json:"fork,omitempty"`
 }
 
@@ -41,7 +41,7 @@ type Snapshot struct {
 	ID      string    `json:"id"` // restic's short id
 	Time    time.Time `json:"time"`
 	Dump    bool      `json:"dump,omitempty"`    // the snapshot holds a dump, which a restore loads
-	Version string    `json:"version,omitempty"` // the version that was live at the time
+	Version string    `json:"version,omitempty"` // the version that was live when the snapshot was taken
 	Bytes   int64     `json:"bytes,omitempty"`   // the total size of its files; 0 if unknown
 }
 

@@ -19,7 +19,7 @@ type Disk struct {
 	// Environments lists the environments that have data or volumes on this disk. It is absent if all of the host's
 	// environments depend on the disk.
 	Environments []string `json:"environments,omitempty"`
-	// ID is the same for all processes that use the file system, until the machine boots again. Hosts of 0.9.0 or older omit it.
+	// ID identifies the file system. All processes on the machine see the same ID until the next boot. Hosts of version 0.9.0 or older omit it.
 	ID string `json:"id,omitempty"`
 	// Contents says what uses the space, the largest first. A host measures it only while the disk is low. It is omitted in the status
 	// of an environment, and for callers who may see only some environments.
@@ -36,11 +36,12 @@ type DiskContent struct {
 	Path        string      `json:"path,omitempty"` // the folder that holds the files
 	Bytes       int64       `json:"bytes"`
 	Files       int64       `json:"files"`
-	// Partial is true if not everything could be measured. The numbers are then lower bounds, except those of ContentOther, which are upper bounds.
+	// Partial is true if some files could not be measured, so that Bytes and Files may be too low. For
+	// ContentOther, which covers all remaining space, they may be too high instead.
 	Partial bool `json:"partial,omitempty"`
 }
 
-// ContentKind is a kind of files on a host's disk.
+// ContentKind is a category of the files that take up space on a host's disk.
 type ContentKind string
 
 // These are the kinds of files. The first four belong to an environment.

@@ -16,7 +16,7 @@ type Meta struct {
 // Host is a machine that runs services.
 type Host struct {
 	Meta
-	Name         string     `json:"name"` // the id in its certificate
+	Name         string     `json:"name"` // the id in the host's certificate
 	Labels       []string   `json:"labels"`
 	Present      bool       `json:"present"` // whether the host is connected to a daemon, and its keeper (the program that runs its services) is reachable
 	KeeperError  string     `json:"keeper_error,omitempty"`
@@ -108,7 +108,7 @@ const (
 // Restores and moves have these additional phases between Prepare and Apply.
 const (
 	Copy     Phase = "copy"     // the host that holds the data backs up its volumes while it keeps serving
-	Handover Phase = "handover" // the old host stops the service and, for a move, backs up what has changed since the phase Copy
+	Handover Phase = "handover" // In Handover the old host stops the service. For a move, it then backs up the changes made since the Copy phase.
 	Fetch    Phase = "fetch"    // the new host downloads the snapshot into a folder next to its volumes
 )
 
@@ -156,14 +156,14 @@ type Rollout struct {
 	// To is the target host of a restore or a move, and Snapshot is the snapshot that was restored there.
 	To       string `json:"to,omitempty"`
 	Snapshot string `json:"snapshot,omitempty"`
-	// Backups lists the backups that the rollout took before its migration. A rollback instead shows the
-	// pre-migration backups of the version that it undoes, but not when it appears in a list of rollouts.
+	// Backups lists the backups that the rollout took before its migration. For a rollback, it lists those taken
+	// before the migration of the version that is being undone. A rollback in a list of rollouts does not have them.
 	Backups []MigrationBackup `json:"backups,omitempty"`
 	// The remaining fields are omitted in lists.
 	Hosts   []HostStatus `json:"hosts,omitempty"` // the hosts' current reports; set only for the environment's latest rollout
 	Receipt *Receipt     `json:"receipt,omitempty"`
-	// EarlierBackups lists the backups from the first rollout that failed since the last successful one.
-	// They predate that rollout's migration, whose changes may already be in Backups.
+	// EarlierBackups is set if other rollouts have failed since the last successful one. It lists the backups taken
+	// before the first failed rollout ran its migration. Those in Backups may already contain that migration's changes.
 	EarlierBackups []MigrationBackup `json:"earlier_backups,omitempty"`
 	// UndoneBy is the id of the rollback that undid this rollout.
 	UndoneBy string `json:"undone_by,omitempty"`
@@ -190,14 +190,14 @@ type HostStatus struct {
 	Step     Step   `json:"step,omitempty"`    // the step reached in the environment's latest rollout
 	Failure  string `json:"failure,omitempty"`
 	Warning  string `json:"warning,omitempty"` // a warning about a service that still counts as healthy
-	// Unkept is the warning about a VOLUME of the image whose files are lost when the host replaces its containers.
+	// Unkept warns that the image declares a VOLUME that is not persisted. Its files are lost whenever the container is replaced.
 	Unkept string `json:"unkept,omitempty"`
 	// Stopping is set while a connected host is shutting down in an orderly way.
 	Stopping bool `json:"stopping,omitempty"`
 	// Exited reports that the host has finished stopping the environment. No web process, worker, migration,
 	// task or command of it is running, although a backup may be. Hosts of 0.9.0 or older never set it.
 	Exited bool `json:"exited,omitempty"`
-	// Remains says what still runs on a host that has been told to stop the environment. Current is false meanwhile.
+	// Remains describes what is still running on a host that has been told to stop the environment. While it is set, the field Current is false.
 	Remains string `json:"remains,omitempty"`
 	// Processes gives the healthy and the desired number of copies of each named process, such as "web 1/1, worker
 	// 2/2".
@@ -232,7 +232,7 @@ type Receipt struct {
 	FinishedAt    time.Time     `json:"finished_at"`
 	Epoch         uint64        `json:"epoch,string"` // the epoch (ownership number) of the role that coordinated the rollout
 
-	Backups []MigrationBackup `json:"backups,omitempty"` // the backups that were taken before the migration
+	Backups []MigrationBackup `json:"backups,omitempty"` // the backups taken before the service's database migration
 }
 
 // HostOutcome is the outcome of a rollout on one host.
@@ -259,15 +259,15 @@ type Environment struct {
 	SetAt    time.Time    `json:"set_at"`
 	Changed  bool         `json:"changed,omitempty"` // whether the settings differ from those of the live revision
 	Live     *Rollout     `json:"live,omitempty"`    // the last rollout that went live
-	Latest   *Rollout     `json:"latest,omitempty"`  // a later rollout: the one in progress, or else the newest
+	Latest   *Rollout     `json:"latest,omitempty"`  // a rollout after Live: the one in progress, or else the newest
 	Hosts    []HostStatus `json:"hosts"`
 	// Behind explains why the environment lags behind its channel, that is, why it is neither running nor deploying the channel's version.
 	Behind string `json:"behind,omitempty"`
-	// Failure is the last error of a rollout or of tasks that cannot make progress. The failing step is retried
-	// automatically. It is omitted in lists.
+	// Failure is the latest error that keeps a rollout or the environment's tasks from making progress.
+	// The failing step is retried automatically. The field is omitted in lists of environments.
 	Failure string `json:"failure,omitempty"`
-	// NewerSecrets lists the stored secrets whose newest value takes effect only after a restart. It is omitted in
-	// lists.
+	// NewerSecrets lists the stored secrets that have changed since the service started. Their new values
+	// take effect at the next restart. The field is omitted when environments are listed.
 	NewerSecrets []string     `json:"newer_secrets,omitempty"`
 	Domains      []Domain     `json:"domains,omitempty"`
 	Tasks        []TaskStatus `json:"tasks,omitempty"` // the tasks of the live revision
@@ -287,7 +287,8 @@ type Environment struct {
 	AwaitingRules []string `json:"awaiting_rules,omitempty"`
 	// AwaitingDomains lists the hosts that serve the environment, and have not confirmed its present domains and certificates.
 	AwaitingDomains []string `json:"awaiting_domains,omitempty"`
-	// KeptRules lists the rules that hosts enforce in place of Settings.Access and Maintenance, after a restore of the database.
+	// KeptRules lists access and maintenance rules that a database restore has lost, but that hosts still
+	// enforce. They override Settings.Access and Maintenance.
 	KeptRules []KeptRule `json:"kept_rules,omitempty"`
 	// PasswordMissing is true if the access rule names a secret that is not stored, so that no password is accepted.
 	PasswordMissing bool `json:"password_missing,omitempty"`
@@ -321,8 +322,9 @@ type Plan struct {
 // Logs holds the last lines of an environment's output.
 type Logs struct {
 	Meta
-	Hosts   []HostLog `json:"hosts"`
-	Omitted int       `json:"omitted,omitempty"` // the number of hosts that were not queried; name one to read its log
+	Hosts []HostLog `json:"hosts"`
+	// Omitted is the number of hosts whose logs were not read. To read one of them, name that host in the request.
+	Omitted int `json:"omitted,omitempty"`
 }
 
 // HostLog holds the log lines from one host.

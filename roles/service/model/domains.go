@@ -33,7 +33,7 @@ type TLS string
 
 // These are the values of TLS.
 const (
-	TLSAuto TLS = "auto" // from the ACME authority, except that the fleet itself signs names under localhost
+	TLSAuto TLS = "auto" // TLSAuto gets certificates through ACME. For names under localhost, the fleet signs them itself.
 	TLSOwn  TLS = "own"  // uploaded with `forgeyard domain set`
 	TLSNone TLS = "none" // plain HTTP, for hosts behind a load balancer
 )
@@ -67,7 +67,7 @@ type Domain struct {
 	Console     bool         `json:"console,omitempty"` // true for the console's public domain name, which has no environment
 	TLS         TLS          `json:"tls"`
 	State       DomainState  `json:"state"`
-	Detail      string       `json:"detail,omitempty"` // why it is not ready, with any message from the authority
+	Detail      string       `json:"detail,omitempty"` // why the domain is not ready, including any message from the CA
 	Certificate *Certificate `json:"certificate,omitempty"`
 	NextOrder   time.Time    `json:"next_order,omitzero"` // the time of the next renewal, or of the next retry after a failure
 }
@@ -75,7 +75,7 @@ type Domain struct {
 // Works reports whether visitors are served at the domain.
 func (d Domain) Works() bool { return d.State == DomainReady || d.State == DomainWarning }
 
-// HasFailedBy reports whether a domain that does not work yet cannot start working before the deadline. Waiting for it is then pointless.
+// HasFailedBy reports whether it is pointless to wait for a pending domain, because it cannot start working before the deadline.
 func (d Domain) HasFailedBy(deadline, now time.Time) bool {
 	return d.State == DomainFailing || now.After(deadline) || d.Certificate == nil && d.NextOrder.After(deadline)
 }

@@ -4,7 +4,8 @@ package model
 
 import "time"
 
-// InitializesVolumes reports whether the service is a server with exclusive use of its volumes, such as a database.
+// InitializesVolumes reports whether the service is assumed to initialize its volumes at its first start, as a
+// database does. That applies to a service with volumes that uses the protocol tcp or the switch mode stop-first.
 func (s Service) InitializesVolumes() bool {
 	return len(s.Volumes) > 0 && (s.Protocol == ProtocolTCP || s.Switch == StopFirst)
 }

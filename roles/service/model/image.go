@@ -92,8 +92,8 @@ func (s Service) checkPort(port int) error {
 	return nil
 }
 
-// checkImageSource checks that the image is in the release or in a registry. A registry's name must have a tag or a
-// digest, so that a misspelled folder name never pulls someone else's image.
+// checkImageSource checks that s.Image names either an image inside the release or one in a registry. A registry
+// reference must have a tag or a digest. Otherwise a misspelled folder name could pull someone else's image.
 func (s Service) checkImageSource(files []File) error {
 	switch {
 	case s.Image == "" || s.hasLayout(files):

@@ -1,8 +1,8 @@
-// This file describes the rules that hosts keep after a restore of the database.
+// This file defines how the API reports access and maintenance rules that were lost in a database restore, but that hosts still enforce.
 
 package model
 
-// Rule names one of the two rules that decide who may visit an environment.
+// Rule identifies a restriction on who may visit an environment: either its access rule or its maintenance mode.
 type Rule string
 
 // These are the values of Rule.
@@ -11,15 +11,16 @@ const (
 	MaintenanceRule Rule = "maintenance"
 )
 
-// KeptRule is a change to an access rule or to maintenance that a host still enforces, although a
-// restored database has lost it. It applies until the rule is set again.
+// KeptRule reports that a host's access or maintenance rule is newer than the database's, because the
+// database was restored from a backup. The host keeps its own version until a user sets the rule again.
 type KeptRule struct {
 	Host string `json:"host"`
 	Rule Rule   `json:"rule"`
 	On   bool   `json:"on"` // true if the host enforces the rule, and false if the host knows that the rule was removed
 }
 
-// Explain returns two messages for the user: which rule the host enforces, and how to record that rule in the restored database.
+// Explain returns two messages for the operator. The first says how the host's rule differs from the
+// restored database. The second says how to make them agree again.
 func (k KeptRule) Explain(environment string) (state, fix string) {
 	switch {
 	case k.Rule == MaintenanceRule && k.On:

@@ -47,7 +47,7 @@ func (m Memory) Bytes() int64 {
 // CPUs is a number of processors, such as "0.5".
 type CPUs string
 
-// Count returns the number of processors, or 0 if it is empty or malformed.
+// Count returns c as a number of CPUs. It returns 0 if c is empty, malformed or out of range.
 func (c CPUs) Count() float64 {
 	if n, err := strconv.ParseFloat(string(c), 64); err == nil && n >= 0.01 && n <= 4096 {
 		return n

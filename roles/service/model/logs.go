@@ -39,8 +39,8 @@ func (q LogQuery) Validate() error {
 	return nil
 }
 
-// CheckLogProcess returns an error if process is not one of the names in the live revision's log. The error lists the
-// valid names. It returns nil while no host runs the environment, because the names are then unknown.
+// CheckLogProcess checks that process is a valid name by which to filter the environment's log. The error
+// lists the valid names. If no host runs the environment, the names are unknown, so any name is accepted.
 func (e Environment) CheckLogProcess(process string) error {
 	var names []string
 	for _, h := range e.Hosts {
@@ -71,7 +71,9 @@ type LogLine struct {
 	Host    string `json:"host"`
 	Time    string `json:"time"` // in the layout LogTime
 	Version string `json:"version,omitempty"`
-	Process string `json:"process,omitempty"` // empty for a service's only process, for the `before` command, and from hosts before 0.5.0
+	// Process names the process that wrote the line. It is empty if the service has only one process, for
+	// the `before` command, and if the host runs a Forgeyard version before 0.5.0.
+	Process string `json:"process,omitempty"`
 	// Text is the line that the process wrote. Lines that Forgeyard itself adds begin with "== ".
 	Text    string   `json:"text,omitempty"`
 	Request *Request `json:"request,omitempty"` // set instead of Process and Text for the request log

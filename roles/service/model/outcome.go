@@ -5,10 +5,10 @@ package model
 // Fate says what has happened to a version in one environment.
 type Fate string
 
-// These are the values of Fate.
+// These constants say what has become of a release version in an environment.
 const (
 	FateNone       Fate = "none"        // no rollout of the version has been requested
-	FateDeploying  Fate = "deploying"   // its rollout is waiting or running, or its hosts are switching
+	FateDeploying  Fate = "deploying"   // the version's rollout is queued or running, or hosts are switching
 	FateLive       Fate = "live"        // every connected host serves it
 	FateLagging    Fate = "lagging"     // it went live minutes ago, but a connected host does not serve it yet
 	FateSuperseded Fate = "superseded"  // it was live until another version was deployed
@@ -30,7 +30,8 @@ type Outcome struct {
 	Fate        Fate   `json:"outcome"`
 	Reason      string `json:"reason,omitempty"`
 	Rollout     string `json:"rollout,omitempty"`
-	Watched     bool   `json:"watched,omitempty"` // whether the version stayed live until its watch period ended or a newer version went live
+	// Watched is true if the version survived its watch period. That includes a watch that was cut short because a newer version went live.
+	Watched bool `json:"watched,omitempty"`
 	// Retried is true if the rollout was reverted for a reason unrelated to the release. An environment
 	// that follows the channel then deploys the release again.
 	Retried bool   `json:"retried,omitempty"`

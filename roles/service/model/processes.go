@@ -32,7 +32,7 @@ type Process struct {
 	Protocol Protocol `json:"protocol,omitempty"` // allowed only for the process named "web", which receives the requests
 }
 
-// Copies returns Count or its default.
+// Copies returns Count, which defaults to 1.
 func (p Process) Copies() int { return *cmp.Or(p.Count, new(1)) }
 
 // RunsOn reports whether the process runs on h, which must be a host of the environment.
@@ -84,8 +84,7 @@ func (s Service) Narrowed() bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(s.Processes)), func(p Process) bool { return len(p.Hosts) > 0 })
 }
 
-// On returns the revision as the given host runs it, with a count of 0 for each process that belongs on other hosts.
-// The id is unchanged.
+// On returns a copy of the revision for host h, in which every process that does not run on h has a Count of 0. The revision's id is unchanged.
 func (r Revision) On(h Host) Revision {
 	r.Service.Processes = maps.Clone(r.Service.Processes)
 	for name, p := range r.Service.Processes {
@@ -97,8 +96,8 @@ func (r Revision) On(h Host) Revision {
 	return r
 }
 
-// withProcesses applies the defaults, and the environment's process counts and limits. It also copies the settings of the process
-// "web", which receives the requests, into the service's top-level fields. That is where a single-process service keeps them.
+// withProcesses returns s with defaults filled in, and with the environment's process counts and limits applied. It also copies the
+// settings of the "web" process into the top-level fields of s, so that they are in the same place as in a single-process service.
 func (s Service) withProcesses(settings Settings) Service {
 	if len(s.Processes) == 0 {
 		s.Limits = settings.Limits[Web].Or(s.Limits)

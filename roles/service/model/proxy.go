@@ -26,12 +26,12 @@ type Proxy struct {
 	RequestLog *bool `json:"request_log,omitempty"` // defaults to true
 	// Compress makes the proxy compress text with gzip or zstd for the clients that accept it.
 	Compress bool `json:"compress,omitempty"`
-	// CacheControl is the Cache-Control header of static files. If it is set, HTML pages get no-cache instead, because they
-	// name the files of the current version.
+	// CacheControl is the value of the Cache-Control header for static files. If it is set, HTML pages are
+	// sent with no-cache instead, because a cached page would link to the files of an old release.
 	CacheControl string `json:"cache_control,omitempty"`
 }
 
-// LogsRequests returns RequestLog or its default.
+// LogsRequests reports whether the proxy logs requests, which it does by default.
 func (p Proxy) LogsRequests() bool { return p.RequestLog == nil || *p.RequestLog }
 
 func (s Service) checkProxy() error {

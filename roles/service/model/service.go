@@ -261,7 +261,7 @@ func checkArguments(field string, argv []string) error {
 }
 
 func (s Service) checkProgram(field, program string, files []File) error {
-	// Only the host can check that this program exists.
+	// The program is in an archive, in an image or on the host itself, so it cannot be checked against the release's list of files.
 	if s.Unpack != "" || s.Image != "" || path.IsAbs(program) || !strings.Contains(program, "/") {
 		return nil
 	}

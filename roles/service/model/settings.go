@@ -53,7 +53,7 @@ type Policy struct {
 	Soak      Duration `json:"soak,omitempty"`   // how long the canary hosts serve the new revision before the others are updated
 	MaxErrors Amount   `json:"max_errors,omitempty"`
 	Batch     Amount   `json:"batch,omitempty"`  // how many hosts are updated at a time; defaults to all
-	Absent    int      `json:"absent,omitempty"` // the number of disconnected hosts that may be left out
+	Absent    int      `json:"absent,omitempty"` // how many disconnected hosts a rollout may skip
 	// Watch is the period after a revision goes live in which its failure causes an automatic rollback. It defaults to
 	// DefaultWatch.
 	Watch *Duration `json:"watch,omitempty"`

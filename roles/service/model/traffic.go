@@ -13,8 +13,7 @@ type Traffic struct {
 	Requests int64     `json:"requests"`
 	Errors   int64     `json:"errors"`  // responses with a status of 500 or above
 	Mean     float64   `json:"mean_ms"` // the mean time from a request to its response header
-	// P50 is an upper bound for the median latency. It is the limit of one of ten histogram buckets, and is absent
-	// above 10 s.
+	// P50 is the median latency, rounded up to the upper bound of one of ten histogram buckets. It is omitted if the median exceeds 10 s.
 	P50     float64         `json:"p50_ms,omitempty"`
 	P95     float64         `json:"p95_ms,omitempty"` // an upper bound for the 95th percentile of the latency, computed like P50
 	Minutes []TrafficMinute `json:"minutes"`          // the minutes that had requests, oldest first

@@ -14,7 +14,7 @@ const MaxTransfer = 8 << 20
 // CommandInputProgress is the response to input that was sent as raw bytes.
 type CommandInputProgress struct {
 	Meta
-	Offset int64 `json:"offset"` // how much of the input the command has received; send the rest again
+	Offset int64 `json:"offset"` // Offset is the number of input bytes that the command has received. The client must resend everything after it.
 }
 
 // These values of the first byte of a chunk's header identify its stream.

@@ -17,7 +17,7 @@ type Usage struct {
 	Processes  []ProcessUsage `json:"processes"` // ordered by their memory, the largest first
 }
 
-// ProcessUsage adds up all copies of one kind of process of an environment, and their descendants.
+// ProcessUsage is the CPU and memory use of one kind of process in an environment, summed over all its copies and their descendants.
 type ProcessUsage struct {
 	Environment string `json:"environment"`
 	// Process is the name of a process or a task. For a command without a name it is "run", "before", "exec" or "load".

@@ -62,8 +62,8 @@ func (r Revision) UsedVariables() map[string]string {
 	return variables
 }
 
-// UsedHosts maps each host name in the setting `uses` to the IP address of the environment that it
-// stands for. The revision's containers resolve these names.
+// UsedHosts returns the IP addresses of the used environments, keyed by their DNS names from the
+// `uses` setting. The revision's containers can resolve these names.
 func (r Revision) UsedHosts() map[string]string {
 	hosts := map[string]string{}
 	for name, address := range r.Addresses {

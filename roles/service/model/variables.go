@@ -19,7 +19,7 @@ var ErrBusy = &access.Fault{
 	Hint: "nothing was changed; try again when that has ended",
 }
 
-// VariableRequest changes some variables of an environment, all of them or none. A name may appear only once.
+// VariableRequest atomically changes some of an environment's variables. Each variable may appear only once in the request.
 type VariableRequest struct {
 	Set           map[string]string `json:"set,omitempty"`            // plain values, by name
 	Secrets       map[string]string `json:"secrets,omitempty"`        // values to store as secrets and pass to the service, by name
@@ -27,8 +27,8 @@ type VariableRequest struct {
 	Unset         []string          `json:"unset,omitempty"`
 	Absent        *int              `json:"absent,omitempty"`    // how many disconnected hosts may be left out; overrides the environment's policy
 	EndWatch      bool              `json:"end_watch,omitempty"` // whether to proceed although the previous rollout is still being watched
-	// DiscardUnkept allows a restart even if it deletes files. This concerns files in a VOLUME that the
-	// image declares but the service does not persist.
+	// DiscardUnkept allows the restart even if files would be lost. Those are files in a folder that the
+	// image declares as a VOLUME, but that is not one of the service's volumes.
 	DiscardUnkept bool `json:"discard_unkept,omitempty"`
 }
 
@@ -74,7 +74,7 @@ type VariableOutcome string
 const (
 	VariablesRollingOut VariableOutcome = "rolling_out" // the change to the variables is stored only if its rollout goes live
 	VariablesStored     VariableOutcome = "stored"      // the environment runs nothing, so its next rollout applies the change
-	VariablesLive       VariableOutcome = "live"        // the live revision has these values already
+	VariablesLive       VariableOutcome = "live"        // the live revision already has the requested variable values
 )
 
 // VariableChange is the response to a VariableRequest.
@@ -102,9 +102,9 @@ type Variable struct {
 	Value     string         `json:"value"` // empty for a secret
 	Secret    bool           `json:"secret,omitempty"`
 	Source    VariableSource `json:"source"`
-	Overrides VariableSource `json:"overrides,omitempty"` // another source that defines the name too
-	Pending   bool           `json:"pending,omitempty"`   // whether the live revision lacks this value
-	Removed   bool           `json:"removed,omitempty"`   // whether only the live revision still has the variable
+	Overrides VariableSource `json:"overrides,omitempty"` // where else the variable is defined; that value is overridden
+	Pending   bool           `json:"pending,omitempty"`   // true if this value has not been rolled out yet
+	Removed   bool           `json:"removed,omitempty"`   // the variable was deleted, but the live revision still has it
 }
 
 // VariableList lists the variables of an environment by name.

@@ -81,8 +81,8 @@ func (s Service) unkept(declared map[string]struct{}) (lost []string) {
 	return lost
 }
 
-// LosesData reports whether an image declares a VOLUME that the service does not keep, apart from the usual folders of
-// temporary files, caches and logs.
+// LosesData reports whether any of the image's declared VOLUME folders is not persisted by the
+// service. It ignores the usual folders for temporary files, caches and logs.
 func (s Service) LosesData(declared map[string]struct{}) bool {
 	scratch := []string{"/tmp", "/run", "/var/tmp", "/var/run", "/var/cache", "/var/log"}
 	return slices.ContainsFunc(s.unkept(declared), func(at string) bool {
@@ -102,7 +102,8 @@ func (s Service) UnkeptVolumes(declared map[string]struct{}) string {
 	}
 	advice := fmt.Sprintf("add to service.yaml: volumes: {%s: %.200s}", name, lost[0])
 	for _, inner := range names(s.Volumes) {
-		if isBelow(path.Clean(s.Volumes[inner]), lost[0]) { // Volumes must not overlap, so an existing inner volume has to be replaced.
+		// Volumes must not overlap, so advise replacing an existing volume that lies inside the suggested path.
+		if isBelow(path.Clean(s.Volumes[inner]), lost[0]) {
 			advice = fmt.Sprintf("replace the volume %s, which keeps only a part, by {%s: %.200s}, and copy its files over", inner, name, lost[0])
 		}
 	}

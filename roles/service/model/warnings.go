@@ -23,7 +23,7 @@ func (r Revision) Warnings() []string {
 		}
 		return nil
 	}
-	if len(s.Processes) > 0 { // The top-level fields only repeat those of the process named "web", so avoid warning twice.
+	if len(s.Processes) > 0 { // With named processes, s.Run and s.Args are copies from the process "web". Clear them, so that no warning appears twice.
 		s.Run, s.Args = nil, nil
 	}
 	_ = s.eachCommand(check) // The error is ignored, because the function check never returns one.
@@ -37,8 +37,8 @@ func (r Revision) Warnings() []string {
 	return warnings
 }
 
-// unexpandedVariable returns the first of the service's variables that a command refers to outside a shell script, or
-// "" if there is none.
+// unexpandedVariable looks in argv for a reference to one of the service's variables that no shell
+// will expand. It returns the first such variable, or "".
 func (r Revision) unexpandedVariable(argv []string) string {
 	for i, arg := range argv {
 		// An argument that follows -c and contains a space is taken to be a shell script, in which variables are

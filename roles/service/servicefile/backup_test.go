@@ -1,4 +1,4 @@
-// This file tests the keys backup, uses and home, as people write them.
+// This file tests parsing the YAML keys `backup`, `uses` and `home`, in the forms that users write.
 
 package servicefile
 

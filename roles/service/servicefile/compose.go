@@ -14,7 +14,8 @@ import (
 
 const onePort = "a service has only one port. Give the container's port as port, like port: 5672, and the public one as listen in the environment"
 
-// composeAdvice returns what to write instead of a Docker Compose field. It returns "" if field is not one of Compose.
+// composeAdvice tells a user who has put a Docker Compose field into service.yaml what to write
+// instead. It returns "" if the field is not a known Compose field.
 func composeAdvice(field string) string {
 	switch field {
 	case "ports", "expose":
@@ -136,11 +137,13 @@ func readVolumeItem(item ron.Value) (ron.Field, error) {
 	return yamlfile.Field(name, yamlfile.Like(item, ron.String, path)), nil
 }
 
-// removeMountOptions strips Docker mount options, such as :rw,z, from a volume's path. It returns an
-// error for an option that differs from how every volume behaves anyway.
+// removeMountOptions strips Docker mount options that make no difference here, such as :rw,z, from a
+// volume's path. It returns an error for any other option, such as :ro.
 func removeMountOptions(v *ron.Value) error {
 	path, options, found := strings.Cut(v.Text, ":")
-	if !found || !strings.HasPrefix(path, "/") { // Only a path in an image can have options. Without an image the path is relative, and may contain a colon.
+	// Only an absolute path inside a container can have mount options. A service without an image has a
+	// relative path, in which a colon is an ordinary character.
+	if !found || !strings.HasPrefix(path, "/") {
 		return nil
 	}
 	for option := range strings.SplitSeq(options, ",") {

@@ -1,4 +1,4 @@
-// This file lists the settings that protect an environment, and reads the value "none" with which a file removes one.
+// This file lists the settings that protect an environment. It also parses the value "none", which removes such a setting.
 
 package servicefile
 
@@ -12,13 +12,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Protection is a setting that must not be lost merely because a file omits it.
+// Protection describes a safety-related setting of an environment. Applying a settings file that omits the setting must not silently remove it.
 type Protection struct {
 	Field string // its path in the file, with dots between the levels
 	Loss  string // the consequence of removing the setting
 	// IsSet reports whether the protection is set in the settings.
 	IsSet func(model.Settings) bool
-	// Copy copies the protection from one Settings value to another, even if it is unset.
+	// Copy copies this protection's setting from one Settings value to another. If it is unset in `from`, it becomes unset in `to`.
 	Copy func(to *model.Settings, from model.Settings)
 }
 
@@ -50,11 +50,12 @@ func Protections() []Protection {
 // EnvironmentFile is the content of an environment's file.
 type EnvironmentFile struct {
 	Settings model.Settings
-	// Removes lists the field names of the protections that the file turns off with the value "none".
+	// Removes lists the protective settings, such as the access rule, that the file explicitly turns off with the value "none".
 	Removes []string
 }
 
-// ReadEnvironmentFile is like [ReadEnvironment], but distinguishes a protection that is set to "none" from one that is omitted.
+// ReadEnvironmentFile is like [ReadEnvironment], but also reports which of the settings in
+// [Protections] the file explicitly removes with the value "none".
 func ReadEnvironmentFile(path string, r io.Reader) (file EnvironmentFile, err error) {
 	kind := yamlfile.Document{Noun: "environment", Needs: "an environment needs name and hosts"}
 	file.Settings, err = readDocument(path, r, kind, func(v *ron.Value) error {

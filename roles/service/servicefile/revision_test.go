@@ -1,5 +1,5 @@
-// This file tests that revision ids are stable, so that an upgrade restarts nothing, and that settings which a released
-// keeper would mishandle require a capability.
+// This file tests compatibility across Forgeyard versions. Revision ids must be stable, so that an upgrade
+// restarts no service. Any setting that an older keeper would mishandle must require a keeper capability.
 
 package servicefile
 

@@ -67,7 +67,7 @@ func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, prepa
 	return out, err
 }
 
-// checkAsWritten finds the mistakes in an environment's file that decoding would hide.
+// checkAsWritten checks an environment's file before it is decoded, for mistakes that are not visible afterwards, such as an empty `access`.
 func checkAsWritten(environment *ron.Value) error {
 	for _, f := range environment.Fields {
 		if yamlfile.Key(f) == "access" && f.Value.Kind != ron.Map { // Refuse an empty `access`, which would otherwise leave the site open to everybody.
@@ -77,7 +77,8 @@ func checkAsWritten(environment *ron.Value) error {
 	return checkLimitsHaveProcesses(environment)
 }
 
-// checkLimitsHaveProcesses returns a helpful error if an environment's limits are written as in service.yaml, without the name of a process.
+// checkLimitsHaveProcesses returns an error if an environment's `limits` are not nested under a
+// process name. That is an easy mistake, because service.yaml needs no such nesting.
 func checkLimitsHaveProcesses(environment *ron.Value) error {
 	for _, f := range environment.Fields {
 		for _, entry := range f.Value.Fields {

@@ -1,5 +1,5 @@
-// This file holds the coordinator's rules for which host is the home. The home changes only when an operator asks for it, or when a host's own record shows
-// that the database has lost such a change.
+// This file has the coordinator's rules for choosing an environment's home host. The home changes only at
+// an operator's request. If the database loses such a change, it is recovered from a host's own record.
 
 package home
 
@@ -10,22 +10,22 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// numbersPerGeneration reserves a range of home numbers for each generation.
-// A home that is chosen after a database restore thus outranks any choice that the restore lost.
+// numbersPerGeneration is how many values of Choice.Number each generation has. A database restore raises
+// the generation, so a home chosen afterwards has a higher number than any choice that the restore lost.
 const numbersPerGeneration = 1000
 
 // Choice records an environment's home host, in the column forge.environments.home. Like the volumes, it survives the deletion of the environment.
 type Choice struct {
 	Host       string `json:"host,omitempty"`       // "": there is no home
-	Number     uint64 `json:"number,omitempty"`     // the sequence number of this choice of home host; it never decreases
+	Number     uint64 `json:"number,omitempty"`     // orders successive choices of a home host; it never decreases
 	Generation uint64 `json:"generation,omitempty"` // the generation in which the coordinator chose the host
 	Rollout    string `json:"rollout,omitempty"`    // the last restore or move that went live
 	Request    string `json:"request,omitempty"`    // the id of the last request of `env home` that was handled
-	Stored     bool   `json:"stored,omitempty"`     // true once the host has reported that it has written this choice to disk
+	Stored     bool   `json:"stored,omitempty"`     // whether the host has confirmed saving this Choice to disk
 	// Former lists earlier hosts that may still run the service. A host stays listed until it confirms
 	// that it has stopped the service and saved this Choice to disk.
 	Former []string `json:"former,omitempty"`
-	// Pending is true while the home must not start the service yet, because one of the hosts in Former is connected.
+	// Pending is true while a host in Former is still connected. During that time the home host must not start the service.
 	Pending  bool `json:"pending,omitempty"`
 	Restored bool `json:"restored,omitempty"` // true if Host got the data through the restore or move in Rollout
 }
@@ -34,7 +34,9 @@ type Choice struct {
 type Fleet struct {
 	Generation uint64
 	Reports    map[string]wire.Report // the hosts' latest reports, by host name
-	Selects    func(host string) bool // reports whether the environment selects a host; needed because any host can report about any environment
+	// Selects reports whether the environment is configured to run on the host. A report alone does not
+	// prove that, because any host can send a report about any environment.
+	Selects func(host string) bool
 }
 
 // For converts c to the wire.Home message for the given host.
@@ -43,15 +45,15 @@ func (c Choice) For(host string) wire.Home {
 	return wire.Home{Number: c.Number, Host: c.Host, Here: here, Rollout: c.Rollout, Stored: c.Stored && here, Restored: c.Restored}
 }
 
-// trusts reports whether a host's own record of which host is the home may override the database. It may in two
-// cases: the database has been restored, or the database's first home was chosen without knowledge of an earlier one.
+// trusts reports whether to believe a host that disagrees with the database about the environment's home. The database may be
+// wrong in two cases: it was restored from a backup, or its first home was chosen without knowing that one already existed.
 func (c Choice) trusts(host string, f Fleet) bool {
 	restored := c.Number > 0 && c.Generation != f.Generation
 	return restored || c.Number <= 1 && f.Selects(host)
 }
 
-// Rival looks for a host whose record names a different home under the same sequence number, and
-// returns that other home. In such a conflict it is unknown which of the two homes has the newest data.
+// Rival detects a conflicting home assignment. If a host has recorded a different home host under c's
+// sequence number, Rival returns that home. It is then unknown which of the two has the newest data.
 func (c Choice) Rival(f Fleet) (rival string, found bool) {
 	for _, host := range slices.Sorted(maps.Keys(f.Reports)) {
 		r := f.Reports[host].Home
@@ -63,8 +65,8 @@ func (c Choice) Rival(f Fleet) (rival string, found bool) {
 	return "", false
 }
 
-// Adopt returns c, updated if a host has recorded a newer choice of the home. The hosts' records take
-// precedence, because the database may have been restored from a backup.
+// Adopt returns the newest choice of the environment's home host, from c or from the hosts' reports. A
+// host can know a newer choice than c if the database was restored from a backup.
 func (c Choice) Adopt(f Fleet) Choice {
 	for _, host := range slices.Sorted(maps.Keys(f.Reports)) {
 		if r := f.Reports[host].Home; r != nil && r.Number > c.Number && c.trusts(host, f) {
@@ -91,8 +93,8 @@ func (c Choice) Assign(host string, f Fleet) Choice {
 	}
 }
 
-// AssignFirst is like Assign, for a home that was chosen automatically. If the database knows of no earlier home, the choice
-// gets the lowest Number. That way, if the database has lost an earlier choice, the host's own record of it still wins.
+// AssignFirst is like Assign, but for a home host that was chosen automatically. If the database records no earlier home, the choice gets
+// Number 1, the lowest. So if a database restore has lost an earlier choice, the record of that choice on its host still takes precedence.
 func (c Choice) AssignFirst(host string, f Fleet) Choice {
 	if c.Number > 0 {
 		return c.Assign(host, f)
@@ -116,7 +118,8 @@ func (c Choice) former(home string, f Fleet) []string {
 	return slices.DeleteFunc(slices.Compact(hosts), func(name string) bool { return name == "" || name == home })
 }
 
-// Confirm records which former home hosts have stopped the service, and whether the new home has stored its record.
+// Confirm returns a copy of c without the former home hosts that have stopped the service. It also
+// sets Stored once the new home reports that it has saved the choice.
 func (c Choice) Confirm(f Fleet, yielded, connected func(host string) bool) Choice {
 	c.Former = slices.DeleteFunc(slices.Clone(c.Former), yielded)
 	c.Pending = c.Pending && slices.ContainsFunc(c.Former, connected)

@@ -33,7 +33,7 @@ type Host struct {
 	Swap   string // the id of a restore that has swapped in its volumes but can still be undone; stored in swap.json
 
 	Lost        bool // true if the host was the home, and has lost the data that it had stored
-	Dismissed   bool // the fleet has revoked the host's certificate, so the host would not hear of a new home
+	Dismissed   bool // Dismissed is true if the host's certificate has been revoked. The host then cannot learn that another host has become the home.
 	SwapUnknown bool // swap.json is damaged
 	Paused      bool // a backup is copying the volumes while the service is stopped
 }
@@ -41,8 +41,9 @@ type Host struct {
 // Activity describes how the host is using an environment's volumes. Its fields Restore and Undecided each hold a rollout id, or "".
 type Activity struct {
 	Restore string // the rollout whose candidate should run on restored volumes
-	// Undecided is a rollout that the host has committed, but whose outcome it does not know yet. Meanwhile the service
-	// must not run on the old volumes. If the rollout went live, they would be set aside along with any new writes.
+	// Undecided identifies a restore rollout that this host has committed, while the host waits to hear
+	// whether it went live. Until then the service must not run on the old volumes. If the restore did go
+	// live, the old volumes are replaced, and the service would lose anything that it had written to them.
 	Undecided string
 	Idle      bool // no process uses the volumes
 }
@@ -50,34 +51,35 @@ type Activity struct {
 // Runs says which processes may use the volumes.
 type Runs int
 
-// These are the values of Runs.
+// These values say what a host is permitted to run for an environment.
 const (
 	Nothing   Runs = iota
-	Candidate      // only the instance that a restore is starting, with its port closed
+	Candidate      // Candidate allows only the instance that a restore is starting to run. Its port stays closed.
 	Service        // the service may run, and new tasks and commands may start
 )
 
-// Permit is what a host may do with its volumes.
+// Permit says what a host may currently do with an environment's volumes, such as run the service on them or continue a restore.
 type Permit struct {
 	Runs         Runs
-	StopCommands bool       // running tasks and commands must end
+	StopCommands bool       // whether running tasks and commands must be stopped
 	Swap         SwapAction // the next step of a restore
-	// Refusal explains why the service may not run. It is set only for causes that need an operator or a
-	// new home. While it is set, all rollouts except restores fail.
+	// Refusal explains why the service may not run on this host. It is set only if the problem lasts until an
+	// operator acts or the environment gets a new home host. While it is set, all rollouts except restores fail.
 	Refusal string
 }
 
 // SwapAction is the host's next step in replacing an environment's volumes with restored ones.
 type SwapAction int
 
-// These are the values of SwapAction.
+// These are the actions that a host can take while it replaces an environment's volumes with restored ones.
 const (
 	SwapNothing SwapAction = iota
 	SwapWait               // wait for processes to exit, or for the rollout's outcome
 	SwapBegin              // put the fetched volumes in place
 	SwapTry                // let the candidate run on the restored volumes
-	SwapKeep               // keep the restored volumes: store the record of the home, and then delete the journal (swap.json)
-	SwapUndo               // put the old volumes back
+	// SwapKeep makes the restored volumes permanent. The host saves its record of the environment's home, and then deletes the journal swap.json.
+	SwapKeep
+	SwapUndo // put the old volumes back
 )
 
 // Permit returns what the host may do now.
@@ -113,8 +115,8 @@ func (h Host) nextSwap(a Activity) SwapAction {
 	return SwapBegin
 }
 
-// Follow updates h from the desired state o that the coordinator has sent. If the host must not run the service on its current volumes, Follow removes the live
-// revision from o and returns true.
+// Follow updates h from the coordinator's order o. It returns true if the host must not run the
+// service on its current volumes. In that case it also removes the live revision from o.
 func (h *Host) Follow(o *wire.Order, cluster string) (barred bool) {
 	h.Generation, h.Stop = o.Stamp.Generation, h.Stop.follow(o)
 	h.Record, h.Lost = h.Record.In(cluster).follow(o.Home, cluster, h.Swap)
@@ -144,8 +146,8 @@ func (h Host) Loss() string {
 		"or start with what is there: forgeyard env home %[2]s HOST", what, h.Environment)
 }
 
-// Doubt returns a message if the database was restored while this host was moving its data to another
-// host, and "" otherwise. The message explains why the service stays stopped.
+// Doubt returns a message that explains why the service must stay stopped, or "". The message applies if the fleet's
+// database was restored while this host was handing its data to another host. The outcome of that handover is then unknown.
 func (h Host) Doubt() string {
 	if h.Stop.Rollout == "" || h.Stop.Generation == h.Generation {
 		return ""

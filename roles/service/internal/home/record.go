@@ -17,8 +17,8 @@ type Record struct {
 	Volumes      map[string]Volume `json:"volumes,omitempty"`      // the volumes that have contained files; set from feature version 7 on
 }
 
-// In returns the part of the record that is valid in the given cluster. A record from another cluster
-// keeps only VolumesSince, because each fleet numbers its home assignments separately.
+// In returns r if it belongs to the given cluster. Otherwise it returns a record with only
+// VolumesSince, because the sequence numbers of home assignments mean nothing in another cluster.
 func (r Record) In(cluster string) Record {
 	if r.Cluster != "" && cluster != "" && r.Cluster != cluster {
 		return Record{VolumesSince: r.VolumesSince}
@@ -26,15 +26,17 @@ func (r Record) In(cluster string) Record {
 	return r
 }
 
-// follow returns r updated with the home host that the coordinator chose. The result lost is true if the coordinator expects data
-// that this host no longer has. The parameter swap is the id of the restore whose volumes are provisionally in place, or "".
+// follow returns r updated with `ordered`, the coordinator's choice of home host. The result `lost` is true if this host no longer has data that
+// the coordinator expects it to have. If a restore has replaced the volumes but can still be undone, `swap` is its rollout id; otherwise it is "".
 func (r Record) follow(ordered *wire.Home, cluster, swap string) (_ Record, lost bool) {
 	switch {
 	case ordered == nil || ordered.Number <= r.Number:
 		return r, false
-	case ordered.Here && ordered.Stored: // the host once stored this record and no longer has it, so it has lost its disk
+	case ordered.Here && ordered.Stored:
+		// The order says that this host has already stored the home record. The record is missing, so the host has lost its disk.
 		return r, true
-	case ordered.Here && ordered.Restored && swap != ordered.Rollout: // the host once had the restored volumes, and no longer has them
+	case ordered.Here && ordered.Restored && swap != ordered.Rollout:
+		// The coordinator says that this host has the restored volumes, but the host has lost them.
 		return r, true
 	}
 	r = Record{Home: *ordered, Cluster: cluster, VolumesSince: r.VolumesSince}
@@ -45,8 +47,8 @@ func (r Record) follow(ordered *wire.Home, cluster, swap string) (_ Record, lost
 // Elsewhere reports whether another host holds the data.
 func (r Record) Elsewhere() bool { return r.Host != "" && !r.Here }
 
-// Outdates reports whether r overrides the home that the coordinator has ordered. It does if r names this host as
-// the home, and the ordered home is missing, older or conflicting. That happens after a restore of the database.
+// Outdates reports whether the host's own record r takes precedence over the coordinator's home assignment. That requires r to
+// name this host as the home, and the assignment to be missing, older or conflicting. This happens after a database restore.
 func (r Record) Outdates(ordered *wire.Home) bool {
 	if !r.Here {
 		return false
@@ -54,16 +56,17 @@ func (r Record) Outdates(ordered *wire.Home) bool {
 	return ordered == nil || ordered.Number < r.Number || ordered.Number == r.Number && !ordered.Here
 }
 
-// Stop records that the host has stopped the service for a restore or a move. It is saved on disk, and never expires. The coordinator
-// may start the service on the new home at any moment, so only the coordinator can tell this host that it is safe to serve again.
+// Stop records that the host has stopped the service for a restore or a move to another host. It is saved on disk and never expires,
+// because the coordinator may start the service on the new host at any moment. Only the coordinator can allow this host to serve again.
 type Stop struct {
 	Rollout    string `json:"rollout"`
 	Generation uint64 `json:"generation"`
-	Home       uint64 `json:"home"` // Home is the sequence number of the home host assignment that was current when the service stopped.
+	Home       uint64 `json:"home"` // Home identifies, by sequence number, the home host assignment in effect when the service stopped.
 }
 
-// follow returns the host's Stop state after it receives the order o. If the database was restored during a move of the data, it cannot tell whether
-// the new home host has started the service. The service then stays stopped here until a home is chosen, by an operator or from a host's own record.
+// follow returns the host's Stop state after it receives the order o. If the database was restored while the
+// data was being moved, nobody knows whether the new home has already started the service. This host then
+// keeps the service stopped until a home is assigned again, either by an operator or from a host's own record.
 func (s Stop) follow(o *wire.Order) Stop {
 	var home uint64
 	if o.Home != nil {

@@ -1,5 +1,5 @@
-// This file distinguishes a volume that was lost from one that the service itself has emptied. A marker in the volume
-// cannot do that, because databases refuse to initialize a folder that is not empty.
+// This file decides whether an empty volume has lost its data, or was emptied by the service itself. It cannot
+// use a marker file inside the volume, because databases refuse to initialize a folder that is not empty.
 
 package home
 
@@ -11,10 +11,12 @@ import (
 
 // Volume is what the home host knows about a volume that has contained files.
 type Volume struct {
-	Inode   uint64 `json:"inode"`             // the inode of its folder, which differs if the disk is not mounted
-	Filled  bool   `json:"filled,omitempty"`  // whether the volume had files when the host last checked
-	Scratch bool   `json:"scratch,omitempty"` // the service has emptied the volume before, and may have done so again just before a crash
-	Lost    bool   `json:"lost,omitempty"`
+	// Inode is the inode number of the volume's folder. A different number reveals that the volume's disk is not mounted.
+	Inode  uint64 `json:"inode"`
+	Filled bool   `json:"filled,omitempty"` // whether the volume had files when the host last checked
+	// Scratch is true if the service has emptied this volume before. If such a volume is empty after a crash, the service itself may have emptied it.
+	Scratch bool `json:"scratch,omitempty"`
+	Lost    bool `json:"lost,omitempty"`
 }
 
 // Folder describes the current state of a volume's folder on disk. The zero value means that the folder is missing.
@@ -27,20 +29,20 @@ type Folder struct {
 // Survey holds the inputs for one inspection of a service's volumes.
 type Survey struct {
 	Look   func(volume string) Folder
-	Track  []string // the volumes to record as soon as they contain files
+	Track  []string // Track lists the volumes to mark as non-empty once they contain files, so that a later loss of their data is noticed.
 	Needed []string // the volumes without which the service must not start
 	Used   bool     // whether a process of the service has run since the volumes were last inspected
 	// UsedUntil is set after a crash of the host or its keeper. It is the latest time at which processes of the service may have run.
 	UsedUntil time.Time
 }
 
-// emptiedByService reports whether the service itself can have removed the last file of a volume.
+// emptiedByService reports whether a volume that is now empty may have been emptied by the service itself, rather than lost.
 func (s Survey) emptiedByService(was Volume, now Folder) bool {
 	return now.Inode == was.Inode && (s.Used || was.Scratch || now.Changed.Before(s.UsedUntil))
 }
 
-// After returns r, updated with the state of the volumes that s finds. A lost volume stays marked as
-// lost until Recheck, so that the service does not start while an operator is copying files back.
+// After returns a copy of r, updated with the volume states from the scan s. A lost volume stays marked as lost
+// until Recheck is called. That keeps the service from starting while an operator is still copying files back.
 func (r Record) After(s Survey) Record {
 	if !r.Here || r.Emptied {
 		return r
@@ -70,8 +72,8 @@ func (r Record) After(s Survey) Record {
 	return r
 }
 
-// Recheck returns r with Emptied brought up to date. It is called when the keeper starts, because a disk may have gone missing
-// or come back. `present` lists the volumes on the disk, and `needed` lists the volumes of the instance that the host ran last.
+// Recheck checks again whether the volumes have lost their data, and returns r with Emptied updated. The keeper calls it at startup, because a disk
+// may have disappeared or come back. "present" lists the volumes on the disk, and "needed" lists the volumes of the last instance that the host ran.
 func (r Record) Recheck(look func(volume string) Folder, present, needed []string) Record {
 	filled := func(name string) bool { return look(name).Filled }
 	switch lost := r.LostVolumes(); {
@@ -79,7 +81,8 @@ func (r Record) Recheck(look func(volume string) Folder, present, needed []strin
 		r.Emptied = len(slices.DeleteFunc(lost, filled)) > 0
 	case r.Emptied:
 		r.Emptied = !slices.ContainsFunc(present, filled)
-	case r.Here && len(needed) > 0 && len(r.Volumes) == 0: // before feature version 7, only the loss of all volumes can be detected
+	case r.Here && len(needed) > 0 && len(r.Volumes) == 0:
+		// Before feature version 7 the record lists no individual volumes, so only the loss of all of them can be detected.
 		r.Emptied = len(present) == 0
 	}
 	return r

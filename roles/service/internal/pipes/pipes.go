@@ -16,7 +16,7 @@ import (
 
 const advice = "write to a file instead of a pipe"
 
-// withPipefail is a script that runs the shell $0 with the option pipefail. Debian 12's sh lacks that option, so bash is used instead.
+// withPipefail is a script that runs the shell $0 with `-o pipefail`. It falls back to bash if the shell lacks that option, as Debian 12's sh does.
 const withPipefail = `if (set -o pipefail) 2>/dev/null; then exec "$0" -o pipefail "$@"; fi
 if command -v bash >/dev/null; then exec bash --posix -O xpg_echo -o pipefail "$@"; fi
 echo '== warning: the shell has no pipefail, so a failure inside a pipe goes unnoticed; add bash, or ` + advice + `' >&2
@@ -62,7 +62,8 @@ func Warnings(steps model.BackupSteps) (warnings []string) {
 	return warnings
 }
 
-// Notes returns the notes that a rollout plan shows about shell pipes in a service's backup commands. A plan cannot tell which shell an image has.
+// Notes returns the warnings for a rollout plan about shell pipes in a service's backup commands. For
+// an image the warning is conditional, because the image's shell is not known at planning time.
 func Notes(s model.Service) []string {
 	notes := Warnings(s.Backup)
 	if notes == nil && s.Image != "" && slices.ContainsFunc(slices.Concat(s.Backup.Dump, s.Backup.Load), hasUncheckedPipe) {

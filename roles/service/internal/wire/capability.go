@@ -45,9 +45,10 @@ const (
 	CanContainerSettings Capability = "container-settings" // the keeper supports shm_size, hostname and init
 	CanBackups           Capability = "backups"            // the keeper runs restic, and takes part in restores and moves
 	CanAddresses         Capability = "addresses"          // the keeper supports `uses`, and `listen` on the private address
-	CanDormant           Capability = "stopped-commands"   // the keeper obeys Order.Dormant
+	CanDormant           Capability = "stopped-commands"   // the keeper runs commands in a stopped environment (Order.Dormant)
 
-	CanVerifyBackups Capability = "verified-backups" // the keeper obeys Repository.Origin and Repository.Doubts
+	// CanVerifyBackups means that the keeper supports backup histories (Repository.Origin) and warnings about suspicious backups (Repository.Doubts).
+	CanVerifyBackups Capability = "verified-backups"
 
 	CanOwnCopy  Capability = "own-copy" // the keeper resolves an OwnCopyAddress
 	CanCompress Capability = "compression"
@@ -84,7 +85,8 @@ func Capabilities() []Capability {
 	return slices.Concat(feature4, feature5, feature6, feature7, feature9, feature10)
 }
 
-// Feature returns the first feature version in which all daemons forward the fields that this capability needs.
+// Feature returns the minimum feature version for using this capability. Below that version, some
+// daemons may drop the fields that the capability needs.
 func (c Capability) Feature() fsm.FeatureVersion {
 	switch {
 	case slices.Contains(feature4, c):

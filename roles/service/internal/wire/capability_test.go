@@ -1,4 +1,5 @@
-// This file tests that every field of service.yaml requires a capability, so that it is never sent to a keeper that would ignore it.
+// This file tests that every field of service.yaml is tied to a keeper capability. That prevents a
+// field from being sent to an older keeper, which would ignore it.
 
 package wire
 
@@ -15,8 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// fieldsOf lists the fields of service.yaml that each capability introduced. The key "" lists those that keepers of 0.3.0 already
-// knew. A new field needs a new capability, because older keepers announce the existing capabilities without knowing the field.
+// fieldsOf maps each keeper capability to the fields of service.yaml that it introduced. The key "" has the fields that Forgeyard 0.3.0
+// already supported. Never add a new field to an existing capability: older keepers announce that capability but do not know the field.
 var fieldsOf = map[Capability]string{
 	"":            "run unpack before activate check health.http health.within health.steady timeout drain secrets",
 	CanProbe:      "health.host health.timeout health.interval",
@@ -41,7 +42,7 @@ var fieldsOf = map[Capability]string{
 	CanBackups:           "backup.dump backup.load backup.volumes backup.stop",
 }
 
-// examples returns, for each field below a type, a JSON value that sets only that field.
+// examples returns one JSON document for each field of type t, including nested fields. Each document sets only that field.
 func examples(t reflect.Type, path string) map[string]string {
 	all := map[string]string{}
 	wrap := func(inner reflect.Type, path, before, after string) {

@@ -13,8 +13,9 @@ import (
 // instead of a request for a file. The response is a ClaimedCommand.
 const claimPrefix = "claim:"
 
-// Claim is a host's request for permission to start a command with a service instance. The database grants each command to only one Nonce. So nothing
-// starts again if the coordinator's order arrives late, twice, or after a reboot. The command's lease is counted from before the first request.
+// Claim is a host's request for permission to start a command using a given instance of the service. The database
+// grants each command to only one Nonce. A command therefore never starts twice, even if the coordinator's order
+// arrives late, twice, or after a reboot. The command's lease is timed from just before the first request.
 type Claim struct{ Command, Instance, Nonce string }
 
 // Fetch encodes the claim as a Fetch request.
@@ -38,8 +39,8 @@ type ClaimedCommand struct {
 	Repository *Repository `json:"repository,omitempty"` // set for a task that runs restic
 }
 
-// Lease returns how long the command may be running, counted from when the host's claim was granted.
-// It includes a margin for killed processes and their container to exit.
+// Lease returns the longest time that the command can run after the daemon has allowed the host to
+// start it. It includes a margin for killed processes and their container to exit.
 func (c ClaimedCommand) Lease(r model.Revision) time.Duration {
 	const margin = 25 * time.Second
 	return time.Duration(c.Timeout+r.Service.Drain) + margin
@@ -70,7 +71,7 @@ type StreamRequest struct {
 
 // StreamAnswer answers a StreamRequest.
 type StreamAnswer struct {
-	Unknown   bool          `json:"unknown,omitempty"`   // the command has not started yet, or is forgotten
+	Unknown   bool          `json:"unknown,omitempty"`   // the host has not started the command, or no longer tracks it
 	Cancelled bool          `json:"cancelled,omitempty"` // the command is being stopped
 	Taken     bool          `json:"taken,omitempty"`
 	Chunks    []model.Chunk `json:"chunks,omitempty"`

@@ -14,7 +14,7 @@ func ValidSite(name string) bool { return name == ConsoleSite || model.CheckName
 // Daemon tells a proxy how to reach the API of one daemon.
 type Daemon struct {
 	Node string `json:"node"`
-	// Addresses are TCP addresses. A loopback address leads to this daemon only on its own machine.
+	// Addresses lists the TCP addresses of the daemon's API. A loopback address is usable only by a proxy on the daemon's own machine.
 	Addresses []string `json:"addresses"`
 	// Authorities holds the PEM-encoded CA certificates that verify the daemon's certificate. If it is
 	// empty, the daemon speaks plain HTTP on loopback.

@@ -13,34 +13,35 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Home says which host holds an environment's data. Each host stores the highest-numbered Home that it has received next to
-// its volumes, and reports it. A host runs the service only if the stored Home has Here set, or its Host field is empty.
+// Home says which host holds an environment's data. Each host keeps the Home with the highest Number in a file next to its volumes,
+// and includes it in its reports. A host runs the service only if that Home names the host itself (Here), or names no host.
 type Home struct {
 	Number  uint64 `json:"number"`
 	Host    string `json:"host,omitempty"`    // the home host, or "" if the environment no longer has one
 	Here    bool   `json:"here,omitempty"`    // true if Host is the host that receives this message
 	Rollout string `json:"rollout,omitempty"` // the last restore or move that went live
-	// Stored is set if the home host has reported this record before. If that host now lacks the record, it has lost its disk.
+	// Stored is true if the home host has confirmed earlier that it saved this Home record. If the record
+	// is missing there now, the host has lost its disk.
 	Stored bool `json:"stored,omitempty"`
-	// Restored is true if Host became the home through the restore or move named by Rollout. If that host has neither
-	// this record nor the restored volumes, it has lost its disk. The field is set from feature version 7 on.
+	// Restored is true if Host became the home through the restore or move named by Rollout. Host must then have either this
+	// Home record or the restored volumes. If it has neither, it has lost its disk. Restored is set from feature version 7 on.
 	Restored bool `json:"restored,omitempty"`
 }
 
-// Restore tells a host to replace its volumes with a backup snapshot during a rollout. In the step Ready, the host downloads
-// the snapshot. In the step Applied, it stops the service, swaps the volumes, starts the candidate with its port closed, and
-// loads any dump. It keeps the new volumes if Home.Rollout comes to name this rollout, and otherwise puts the old ones back.
+// Restore tells a host to replace its volumes with a backup during a rollout. To reach the step Ready, the host downloads the backup.
+// To reach the step Applied, it stops the service, swaps the volumes, starts the candidate with its port closed, and loads any dump.
+// The swap becomes final when the host receives a Home that names this rollout. Otherwise the host puts the old volumes back.
 type Restore struct {
 	Snapshot string `json:"snapshot,omitempty"` // the id of the snapshot; "" means the newest complete one
-	// Move is true if the data is being moved from another host. That host must first take the snapshot,
-	// so Snapshot is empty until the rollout reaches the step Ready.
+	// Move is true if the data is being moved from another host. Snapshot is then empty until the rollout
+	// reaches the step Ready, because the old host has to take the snapshot first.
 	Move bool `json:"move,omitempty"`
 }
 
 // HandoverStep is the progress of the old home host in handing the data over to another host.
 type HandoverStep string
 
-// These are the steps of a hand-over, in sequence.
+// These are the steps, in order, by which a host hands an environment's data over to another host.
 const (
 	Copied  HandoverStep = "copied"  // the backup repository has most of the files, and the service still runs
 	Stopped HandoverStep = "stopped" // the service has stopped, and stays stopped, even across a reboot, until the coordinator starts it
@@ -50,7 +51,7 @@ const (
 type Handover struct {
 	Rollout string       `json:"rollout"`
 	Step    HandoverStep `json:"step"`
-	Backup  bool         `json:"backup,omitempty"` // true if the step Stopped must include a backup of all volumes
+	Backup  bool         `json:"backup,omitempty"` // whether to back up all volumes after stopping the service
 }
 
 // HandoverReport reports the old home host's progress in a restore or a move.
@@ -68,26 +69,28 @@ type Repository struct {
 	Of     string            `json:"of"`     // the environment to which the snapshots belong
 	Values map[string]string `json:"values"` // the values of the stored secrets, by name
 
-	Origin   restic.Origin  `json:"origin,omitzero"`    // the origin to record in a new snapshot
-	Extra    bool           `json:"extra,omitempty"`    // the user who requested this backup may not delete backups, so retention counts it separately
-	Last     model.Snapshot `json:"last,omitzero"`      // the last snapshot that the fleet has recorded
+	Origin restic.Origin `json:"origin,omitzero"` // the new snapshot's position in the backup history
+	// Extra is true if the backup was requested by a user without permission to delete backups. Retention counts such backups separately.
+	Extra    bool           `json:"extra,omitempty"`
+	Last     model.Snapshot `json:"last,omitzero"`      // the newest backup that the fleet's database knows of
 	Restored bool           `json:"restored,omitempty"` // true if the fleet's database has been restored since Last was recorded
 	Doubts
 
-	// Histories is true if each backup records which backup history it belongs to. That is so from feature
-	// version 8 on. The field Recorded then holds the origin of the backup in Last.
+	// Histories is true from feature version 8 on, when each backup records the backup history that it
+	// belongs to. If it is true, Recorded is the origin of the last backup (Last).
 	Histories bool          `json:"histories,omitempty"`
 	Recorded  restic.Origin `json:"recorded,omitzero"`
-	// Overrule is true if an operator has accepted this backup history since Repository.Last was taken.
-	// This history then wins over all conflicting histories, even those that no backup has detected yet.
+	// Overrule is true if an operator has accepted this fleet's backup history since the backup in Last was
+	// taken. The accepted history takes precedence over all conflicting ones, including those not detected yet.
 	Overrule bool `json:"overrule,omitempty"`
 }
 
-// Doubts holds the warnings about a backup repository. No snapshot is deleted until each warning is resolved or accepted by a user.
+// Doubts holds the warnings about a backup repository, such as a failed check or a much smaller
+// backup. Old backups are not deleted until every warning is resolved or a user has accepted it.
 type Doubts struct {
-	Sound  model.Snapshot `json:"sound,omitzero"`   // the last snapshot whose size was not suspicious
-	Shrunk string         `json:"shrunk,omitempty"` // describes a snapshot with less than half the size of the one in Sound
-	Damage string         `json:"damage,omitempty"` // why the last check has failed
+	Sound  model.Snapshot `json:"sound,omitzero"`   // the newest backup that was not suspiciously small
+	Shrunk string         `json:"shrunk,omitempty"` // set if a backup is less than half the size of the snapshot in Sound
+	Damage string         `json:"damage,omitempty"` // why the last check of the backup repository failed
 }
 
 // Problem describes why an environment's backups may be unreliable, and what to do about it. It returns "" if there is no problem.
@@ -114,13 +117,13 @@ func ForkAdvice(f restic.Fork, environment string) string {
 // repositoryPrefix at the start of Fetch.Digest marks a request for a backup Repository instead of a file. Restores and moves use it.
 const repositoryPrefix = "repository:"
 
-// FetchRepository returns the request with which a host fetches the backup repository settings for a
-// rollout. The rollout must be named in one of that host's Orders.
+// FetchRepository returns a host's request for the settings of the backup repository that a rollout
+// uses. A host may ask only about a rollout that appears in its orders.
 func FetchRepository(environment, rollout string) Fetch {
 	return Fetch{Environment: environment, Digest: repositoryPrefix + rollout}
 }
 
-// RepositoryOf returns the rollout whose backup repository f asks for. ok is false if f asks for something else.
+// RepositoryOf reports in ok whether f requests a rollout's backup repository. If so, it also returns the rollout's id.
 func (f Fetch) RepositoryOf() (rollout string, ok bool) {
 	return strings.CutPrefix(f.Digest, repositoryPrefix)
 }
@@ -136,7 +139,8 @@ type BackupResult struct {
 	Older      int              `json:"older,omitempty"`     // the number of kept snapshots that are not listed in Snapshots
 	Took       time.Duration    `json:"took,omitempty"`
 	Shrunk     string           `json:"shrunk,omitempty"` // a warning that the snapshot is less than half as large as an earlier one
-	// Oversized is true if the snapshot includes volumes that other backups leave out. The sizes of later snapshots are then not compared with it.
+	// Oversized is true if this backup snapshot includes volumes that are normally excluded. Such a
+	// snapshot is not used as the baseline for the Shrunk warning.
 	Oversized bool `json:"oversized,omitempty"`
 	// The following fields are set only if Repository.Histories is set.
 	Origin restic.Origin `json:"origin,omitzero"`
@@ -147,7 +151,8 @@ type BackupResult struct {
 	Damage  string `json:"damage,omitempty"`
 }
 
-// HasRestic is among a host's capabilities while restic is installed there, and HasOldRestic instead if it is too old.
+// HasRestic is the capability of a host on which a supported version of restic is installed. A host
+// whose restic is too old reports HasOldRestic instead.
 const HasRestic, HasOldRestic Capability = "restic", "old-restic"
 
 const privatePrefix = "private-address="

@@ -33,12 +33,13 @@ type Domains struct {
 type Domain struct {
 	Name string    `json:"name"`
 	TLS  model.TLS `json:"tls"`
-	// Since is when the environment got the domain. While a domain moves between two environments on one host, the environment that got it later serves it.
+	// Since is when the domain was assigned to the environment. While a domain is being moved, two
+	// environments on one host may both have it. The one with the later Since serves it.
 	Since      time.Time `json:"since"`
 	Thumbprint string    `json:"thumbprint,omitempty"` // the thumbprint of the ACME account, if challenges are to be answered
 	PEM        string    `json:"pem,omitempty"`        // the certificate's chain and its key
-	// StoredAs is the domain or wildcard under which the database stores the certificate, and StoredAt is when it was stored.
-	// A host uses them to recognize an older certificate from a restored database. A daemon before 0.5.0 sends neither.
+	// StoredAs is the domain or wildcard under which the certificate is stored in the database, and StoredAt is when it was stored. They
+	// let a host notice that it is being sent an outdated certificate after a database restore. Daemons before 0.5.0 send neither field.
 	StoredAs string    `json:"stored_as,omitempty"`
 	StoredAt time.Time `json:"stored_at,omitzero"`
 	// Newer reports that the certificate in PEM is newer than the one in the database. Only a host sets it, in its local copy.
@@ -68,7 +69,7 @@ func (p Ports) Takes(listen string) bool {
 	return strings.HasSuffix(listen, ":"+strconv.Itoa(p.HTTP)) || strings.HasSuffix(listen, ":"+strconv.Itoa(p.HTTPS))
 }
 
-// PortsOf returns where a host serves its domains.
+// PortsOf returns the HTTP and HTTPS ports on which a host serves its domains.
 func PortsOf(h model.Host) Ports {
 	for _, c := range h.Capabilities {
 		var p Ports

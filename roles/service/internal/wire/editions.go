@@ -4,8 +4,9 @@ package wire
 
 import "cmp"
 
-// Edition is the version number of an access rule or of the maintenance setting. The zero value means that it was never
-// changed. A database restore raises the generation, so later changes are newer than any that the database has lost.
+// Edition is the version of an environment's access rule or maintenance setting. The zero value means
+// that it was never changed. It includes the generation, which rises when the database is restored. A
+// change made after a restore therefore counts as newer than any change that the restore lost.
 type Edition struct {
 	Generation uint64 `json:"generation,omitempty"`
 	Number     uint64 `json:"number,omitempty"`
@@ -23,8 +24,8 @@ type Editions struct {
 	Maintenance Edition `json:"maintenance,omitzero"`
 }
 
-// Including returns e with edition 1 filled in for each existing rule that has no edition (version
-// number). The arguments say which rules exist. Forgeyard 0.9.0 stored rules without editions.
+// Including returns e with a default edition (version number) of 1 for rules that have none, as Forgeyard 0.9.0 stored them.
+// The arguments say whether the access rule and the maintenance rule exist. A rule that does not exist gets no default.
 func (e Editions) Including(access, maintenance bool) Editions {
 	if access {
 		e.Access = cmp.Or(e.Access, Edition{Number: 1})
@@ -35,8 +36,8 @@ func (e Editions) Including(access, maintenance bool) Editions {
 	return e
 }
 
-// KeptRules says where a host keeps its stored access or maintenance rule instead of applying the coordinator's.
-// A nil field means that the host follows the coordinator. Otherwise the field says whether the kept rule is on.
+// KeptRules reports whether a host is keeping its own stored access rule or maintenance rule instead of applying the coordinator's.
+// A nil field means that the host applies the coordinator's rule. Otherwise the value says whether the host's own rule is enabled.
 type KeptRules struct {
 	Access      *bool `json:"access,omitempty"`
 	Maintenance *bool `json:"maintenance,omitempty"`

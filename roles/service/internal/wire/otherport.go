@@ -1,5 +1,5 @@
-// This file finds variables that combine the host name of a used environment with the port of a different environment. A name under `uses` resolves only to a
-// host's address, so such a variable reaches whichever environment has that port there. Staging could thus reach production's database.
+// This file detects variables that combine one environment's host name with another environment's port. A name listed under `uses` resolves only to a
+// host's IP address, so the port decides which environment gets the connection. With the wrong port, staging could connect to production's database.
 
 package wire
 
@@ -13,7 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// OtherPort describes an unintended route: a host name in the `uses` setting also reaches a port of an unrelated environment.
+// OtherPort describes a side effect of the `uses` setting. The host name for the dependency Used also
+// gives access to a port of the unrelated environment Other.
 type OtherPort struct {
 	Name     string `json:"name"` // the host name, as listed in the setting `uses`
 	Used     string `json:"used"`
@@ -37,7 +38,8 @@ var (
 	hostWord    = regexp.MustCompile(`HOST(NAME)?|SERVER`)
 )
 
-// CheckPorts fails if a variable or a secret refers to one of the other environments' ports. The error has the variable's name, and never its value.
+// CheckPorts returns an error if a variable or secret combines a dependency's host name with a port that
+// belongs to another environment (see OtherPort). The error names the variable, but never shows its value.
 func CheckPorts(others []OtherPort, r model.Revision, secrets map[string]string) error {
 	all := r.UsedVariables()
 	maps.Copy(all, r.Env)
@@ -76,7 +78,9 @@ func (o OtherPort) namedBy(variable string, all map[string]string) bool {
 		return port[1] == o.Port
 	case all["PGPORT"] == o.UsedPort:
 		return false
-	case url == nil: // The kind of server is unknown. Flag any well-known default port, unless the environment in `uses` also listens on a well-known port.
+	case url == nil:
+		// Without a URL scheme, the client's default port is unknown. So assume that it may use any well-known
+		// port, unless the used environment listens on such a port itself.
 		return isDefault && !slices.Contains(slices.Collect(maps.Values(defaultPorts)), o.UsedPort)
 	}
 	for scheme, port := range defaultPorts {

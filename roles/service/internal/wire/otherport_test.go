@@ -1,4 +1,4 @@
-// This file tests the spellings in which a setting can name the port of another environment.
+// This file tests the different ways in which a setting can refer to another environment's port.
 
 package wire
 

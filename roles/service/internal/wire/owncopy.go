@@ -1,5 +1,5 @@
-// This file handles the address of a used environment that runs on several hosts. Each process reaches the copy on its own host,
-// so the stored address is private:PORT, and the keeper fills in the host's private address when it starts a process.
+// This file resolves the address of a dependency (see `uses`) that runs on several hosts. Each process connects to the dependency on its own
+// host. The address is therefore stored as private:PORT, and the keeper substitutes the host's private IP address when it starts the process.
 
 package wire
 
@@ -18,8 +18,8 @@ func OwnCopyAddress(port string) string { return net.JoinHostPort(model.PrivateA
 // IsOwnCopy reports whether an address is an OwnCopyAddress.
 func IsOwnCopy(address string) bool { return model.ListensPrivately(address) }
 
-// ResolveOwnCopies fills privateIP into each of the revision's addresses that refers to a dependency on the
-// same host (see OwnCopyAddress). It returns an error if there is such an address and privateIP is empty.
+// ResolveOwnCopies inserts the host's private IP address into the addresses of dependencies that run on the
+// same host (see OwnCopyAddress). It fails if the revision has such a dependency and privateIP is empty.
 func ResolveOwnCopies(r model.Revision, privateIP string) (model.Revision, error) {
 	r.Addresses = maps.Clone(r.Addresses)
 	for name, address := range r.Addresses {

@@ -1,4 +1,4 @@
-// This file compares public ports, for the plan and for the keeper.
+// This file detects conflicts between public ports. Both the daemon's rollout planner and the keeper use it.
 
 package wire
 

@@ -10,7 +10,7 @@ type CopyState string
 // These are the values of CopyState. A reader treats a state that it does not know like CopyBroken.
 const (
 	CopyServing  CopyState = "serving"
-	CopyOutdated CopyState = "outdated" // it answers, but with an instance that is no longer live
+	CopyOutdated CopyState = "outdated" // the host serves requests, but from an instance that is no longer live
 	CopyBroken   CopyState = "broken"
 	CopyStarting CopyState = "starting" // the keeper started recently, and the service has not been healthy yet
 )
@@ -22,7 +22,7 @@ type Readiness struct {
 	Unready bool `json:"unready,omitempty"`
 	// Stopping reports that the host has begun a planned shutdown, and must get no new work. Daemons store it from feature version 10 on.
 	Stopping bool `json:"stopping,omitempty"`
-	// Claim announces that the host intends to leave the load balancer. Each announcement has a new random value.
+	// Claim is non-empty while the host intends to take itself out of the load balancer. It is a random id that is new for each such attempt.
 	Claim string `json:"claim,omitempty"`
 }
 
@@ -38,8 +38,8 @@ func (r Readiness) NeedsPeers() bool {
 
 // Peers is a consistent snapshot, from the database, of the readiness that the hosts have reported.
 type Peers struct {
-	// Claim echoes the receiving host's Readiness.Claim, as stored in the database. A claim announces that
-	// the host intends to leave the load balancer.
+	// Claim is the receiving host's own Readiness.Claim, which announces that it intends to leave the load
+	// balancer. It is read back from the database, so the host can tell that its announcement has been stored.
 	Claim string `json:"claim,omitempty"`
 	// Others lists the hosts that share an environment with the receiving one.
 	Others []Peer `json:"others,omitempty"`
@@ -48,7 +48,7 @@ type Peers struct {
 // Peer is the latest readiness report of another host.
 type Peer struct {
 	Readiness
-	// Absent is true if the Readiness is out of date. It can then be used only to see which environments the host has.
+	// Absent is true if the other host's report is out of date. Only the report's list of environments may then be used.
 	Absent bool `json:"absent,omitempty"`
 }
 

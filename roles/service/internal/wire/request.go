@@ -1,5 +1,5 @@
-// This file defines the requests that a daemon sends to a host, and their answers. Forgeyard 0.3.0 had only requests for
-// logs, so all kinds share one encoding, under the key "logs".
+// This file defines a daemon's requests to a host, and the responses. Requests of every kind are
+// encoded under the key "logs", for compatibility with Forgeyard 0.3.0, which had only log requests.
 
 package wire
 
@@ -7,7 +7,7 @@ import "github.com/forgeyard/forgeyard/roles/service/model"
 
 // Request is a LogRequest, a SecretCheck or a StreamRequest.
 type Request interface {
-	// Encode returns the request for an environment in the form in which it is sent.
+	// Encode returns the request in its wire format, addressed to the given environment.
 	Encode(environment string) EncodedRequest
 }
 
@@ -16,7 +16,8 @@ type LogRequest struct {
 	Lines int
 	// After is a cursor, taken from the field Next of an earlier response. If it is set, only later lines are returned.
 	After string
-	// Query, if set, asks for one page of the matching lines. Lines then selects only the last N matches, or all of them if it is 0.
+	// Query, if set, turns the request into a search that returns one page of matching lines. The Lines
+	// field then limits the search to that many of the newest matches, where 0 means no limit.
 	Query *model.LogQuery
 }
 
@@ -61,7 +62,7 @@ func (e EncodedRequest) Decode() Request {
 	return LogRequest{Lines: e.Lines, After: e.After, Query: e.Query}
 }
 
-// Question is a request with an ID, which the matching Answer repeats. The link uses ID 0 as a ping, which every keeper answers.
+// Question is a request to a keeper. The Answer carries the same ID. The host's link process uses ID 0 as a ping, which every keeper answers.
 type Question struct {
 	ID uint64 `json:"id"`
 	EncodedRequest

@@ -1,4 +1,4 @@
-// This file carries an environment's access rule and its maintenance to a host.
+// This file defines the messages that send an environment's access rule and maintenance settings to a host.
 
 package wire
 
@@ -30,7 +30,7 @@ type Rules struct {
 	Unknown bool `json:"unknown,omitempty"`
 }
 
-// Access admits the visitors who have the password or one of the addresses.
+// Access is a site's access rule. It admits visitors who know the password, or who connect from one of the listed addresses.
 type Access struct {
 	Addresses []string  `json:"addresses,omitempty"`
 	User      string    `json:"user,omitempty"`     // if empty, any user name is accepted
@@ -68,10 +68,10 @@ func (v Verifier) Matches(password string) bool {
 	return err == nil && subtle.ConstantTimeCompare(hash, v.Hash) == 1
 }
 
-// RequireRules sets o.Rules to the digest of the environment's access and maintenance rules. It also sets o.Leave, so that a
-// keeper older than 0.9.0 stops the service instead of serving it unprotected. Newer keepers ignore Leave when Rules is set.
+// RequireRules sets o.Rules to the digest of the environment's access and maintenance rules. Keepers older than 0.9.0 cannot
+// enforce those rules, so it also sets o.Leave, which makes them stop the service. Newer keepers ignore Leave when Rules is set.
 func (o *Order) RequireRules(digest string) { o.Rules, o.Leave = digest, true }
 
-// Leaves reports whether the order tells the host to leave the environment. The field Leave alone does
-// not show this, because RequireRules also uses it.
+// Leaves reports whether the order tells the host to stop running the environment. Checking o.Leave is
+// not enough, because RequireRules sets that field for another purpose.
 func (o Order) Leaves() bool { return o.Leave && o.Rules == "" }

@@ -4,19 +4,20 @@ package wire
 
 import "strings"
 
-// secretsPrefix begins the field Digest of a Fetch that asks for an instance's stored secrets instead of a file. The answer is a JSON object of their values.
-// A link forwards the digest without reading it, so the link of Forgeyard 0.3.0 can fetch secrets too.
+// secretsPrefix marks a Fetch.Digest that requests an instance's stored secrets instead of a file. The response is a JSON object
+// with their values. This works even with the link process of Forgeyard 0.3.0, which forwards the digest without parsing it.
 const secretsPrefix = "secrets:"
 
-// FetchSecrets returns the request for the stored secrets of an instance. An order for this host must refer to that instance.
+// FetchSecrets returns the request with which a host fetches the stored secrets of a service instance.
+// The instance must appear in one of the host's orders.
 func FetchSecrets(environment, instance string) Fetch {
 	return Fetch{Environment: environment, Digest: secretsPrefix + instance}
 }
 
-// SecretsOf returns the instance whose secrets f asks for. ok is false if f asks for something else.
+// SecretsOf reports whether f is a request for a service instance's secrets, and if so returns the instance's ID.
 func (f Fetch) SecretsOf() (instance string, ok bool) {
 	return strings.CutPrefix(f.Digest, secretsPrefix)
 }
 
-// NoSecret returns the beginning of the message with which a keeper reports a missing secret.
+// NoSecret returns the prefix of a keeper's error message for a missing secret.
 func NoSecret(name string) string { return "this host has no secret " + name + ":" }

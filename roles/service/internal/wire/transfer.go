@@ -20,10 +20,12 @@ import (
 type Transfer struct {
 	Environment string `json:"environment"`
 	Command     string `json:"command"`
-	// Size is the number of input bytes that follow, and Offset is their position in the whole input. The keeper answers with a Transferred.
+	// Size is how many bytes of the command's input follow this message, and Offset is their position in
+	// that input. The keeper replies with a Transferred message.
 	Size   int64 `json:"size,omitempty"`
 	Offset int64 `json:"offset,omitempty"`
-	// If Size is 0, the keeper sends the output chunks starting with the sequence number After, in the format of model.Chunk.WriteTo.
+	// After is used if Size is 0, which requests output. The keeper sends the chunks from this sequence
+	// number on, in the format of model.Chunk.WriteTo.
 	After int64 `json:"after,omitempty"`
 }
 
@@ -82,7 +84,7 @@ func Relay(caller, keeper io.ReadWriter, abort func()) error {
 	defer abort()
 	input.Go(func() {
 		defer abort()
-		_, _ = Copy(keeper, caller) // The caller keeps its side of the connection open until it no longer wants the answer.
+		_, _ = Copy(keeper, caller) // This returns when the caller closes its side, which means that it no longer wants the response.
 	})
 	_, err := Copy(caller, keeper)
 	return err

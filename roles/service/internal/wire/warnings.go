@@ -20,16 +20,17 @@ type WarningCode string
 
 // These are the kinds of warning.
 const (
-	WarnBlocked       WarningCode = "blocked"      // a process cannot connect to something that it needs
-	WarnSharedUser    WarningCode = "shared-user"  // two environments share user ids
-	WarnFewUsers      WarningCode = "few-users"    // the host is running out of user ids
-	WarnServiceFile   WarningCode = "service-file" // an entry of service.yaml has no effect; there can be several
-	WarnRedirect      WarningCode = "health-redirect"
-	WarnOutOfMemory   WarningCode = "out-of-memory"
-	WarnUnwritable    WarningCode = "unwritable-volume"
-	WarnUnconverted   WarningCode = "unconverted-files"
-	WarnUnkeptVolume  WarningCode = "unkept-volume"
-	WarnUnkeptScratch WarningCode = "unkept-scratch" // the service does not keep some of its image's VOLUME folders, but they hold only temporary files
+	WarnBlocked      WarningCode = "blocked"      // a process cannot connect to something that it needs
+	WarnSharedUser   WarningCode = "shared-user"  // two environments share user ids
+	WarnFewUsers     WarningCode = "few-users"    // the host is running out of user ids
+	WarnServiceFile  WarningCode = "service-file" // an entry of service.yaml has no effect; there can be several
+	WarnRedirect     WarningCode = "health-redirect"
+	WarnOutOfMemory  WarningCode = "out-of-memory"
+	WarnUnwritable   WarningCode = "unwritable-volume"
+	WarnUnconverted  WarningCode = "unconverted-files"
+	WarnUnkeptVolume WarningCode = "unkept-volume"
+	// WarnUnkeptScratch means that some of the image's VOLUME folders are not persisted, and that they hold only temporary files.
+	WarnUnkeptScratch WarningCode = "unkept-scratch"
 	WarnForcedStop    WarningCode = "forced-stop"
 	WarnDeactivate    WarningCode = "deactivate-failed"
 	WarnBackupStop    WarningCode = "stopped-for-backup"
@@ -77,7 +78,7 @@ func (r Report) WarningOf(codes ...WarningCode) (text string, found bool) {
 		if i := slices.IndexFunc(r.Warnings, func(w Warning) bool { return w.Code == code }); i >= 0 {
 			return r.Warnings[i].Text, true
 		}
-		// Fall back to the text's prefix, because a keeper or a daemon of 0.9.0 or older drops the codes.
+		// Recognize the warning by its opening words instead, because keepers and daemons of version 0.9.0 or older do not send warning codes.
 		if prefix, known := uncodedPrefixes[code]; known && r.Warnings == nil {
 			if i := strings.Index(r.Warning, prefix); i >= 0 {
 				return r.Warning[i:], true

@@ -21,12 +21,13 @@ type Opening struct {
 	// Fetch requests a file. The daemon answers with a FetchAnswer, then with raw frames of the file's bytes, and
 	// closes the stream.
 	Fetch *Fetch `json:"fetch,omitempty"`
-	// Transfer is the id that the daemon sent in ToHost.Transfer. The daemon replies with a Transfer
-	// message, and raw frames follow in both directions.
+	// Transfer opens a data stream that the daemon has requested, and repeats the id from ToHost.Transfer.
+	// The daemon replies with a Transfer message, after which both sides send raw frames.
 	Transfer string `json:"transfer,omitempty"`
 }
 
-// Hello opens a link. The host's name is the id in its certificate.
+// Hello is the first message that a host sends on a connection to a daemon. It has no host name,
+// because the daemon takes that from the host's certificate.
 type Hello struct {
 	Build string `json:"build"`
 }
@@ -49,11 +50,12 @@ type FetchAnswer struct {
 // ToHost is a frame that a daemon sends to a host over the link.
 type ToHost struct {
 	Order *Order `json:"order,omitempty"`
-	// Complete is set once the daemon has sent all the orders that it had when the link connected. An environment without an order keeps running unchanged.
+	// Complete tells a newly connected host that the daemon has now sent all existing orders. An
+	// environment for which no order arrived keeps running unchanged.
 	Complete bool      `json:"complete,omitempty"`
 	Question *Question `json:"logs,omitempty"`
-	// Forget names an environment for which the coordinator no longer has an Order for this host. If the
-	// host has left that environment, it deletes the state that it kept for it.
+	// Forget names an environment for which this host will get no more orders. If the host no longer runs
+	// that environment, it deletes its saved state for the environment.
 	Forget string `json:"forget,omitempty"`
 	// Transfer asks the host's link process to open a transfer stream with this id.
 	Transfer string `json:"transfer,omitempty"`
@@ -67,7 +69,8 @@ type FromHost struct {
 	Keeper *Keeper `json:"keeper,omitempty"`
 	Report *Report `json:"report,omitempty"`
 	Answer *Answer `json:"logs,omitempty"`
-	// KeeperError says why the keeper cannot be reached. A pointer to "" means that it is reachable again. The host counts as absent in between.
+	// KeeperError says why the host's link process cannot reach the keeper. The host then counts as absent
+	// until a later message sets KeeperError to a pointer to "".
 	KeeperError *string            `json:"keeper_error,omitempty"`
 	Traffic     map[string]Traffic `json:"traffic,omitempty"` // by environment
 	// Disks replaces the previously reported list of disks. A keeper sends it when its session begins, and after each change.
@@ -103,14 +106,15 @@ type Order struct {
 	Environment string   `json:"environment"` // PROJECT/NAME; each part matches [a-z0-9][a-z0-9._-]{0,63}
 	Stamp       Stamp    `json:"stamp"`
 	Live        Decision `json:"live"`
-	// Rollout is the rollout in progress on this host. If it becomes nil or changes, the previous rollout has finished, and Live shows the result.
-	// If Live.Instance is that rollout's candidate, the host makes the candidate live. Otherwise the host reverts at once, even if it had committed.
+	// Rollout is the rollout in progress on this host. A rollout has finished once a newer order no longer
+	// contains it. The host then compares the rollout's candidate with Live.Instance. If they match, it
+	// makes the candidate live. Otherwise it reverts at once, even if it had reached the step Committed.
 	Rollout *Rollout `json:"rollout,omitempty"`
-	// Leave tells the host to stop the service, and to delete the environment's revisions and logs. The
-	// host ignores it if its current rollout is missing from a restored database (see Decision).
+	// Leave tells the host to stop the service, and to delete the environment's revisions and logs. The host
+	// ignores Leave if the database was restored and no longer has the host's current rollout (see Decision).
 	Leave bool `json:"leave,omitempty"`
-	// Lease is the ID of the rollout that may run a `before` command. Once started, the command may run to
-	// completion even if the rollout fails or finishes. The coordinator starts no other `before` command meanwhile.
+	// Lease is the ID of the only rollout that may currently run a `before` command. A command that has started
+	// may finish even if its rollout is over. Until then, the coordinator starts no other `before` command.
 	Lease string `json:"lease,omitempty"`
 	// Domains is the digest of the environment's domain configuration, which the host fetches separately. It is "" if the environment has no domains.
 	Domains string `json:"domains,omitempty"`
@@ -142,24 +146,26 @@ type Order struct {
 // does not run `before`. It retries with backoff while the old instance keeps serving. If a working instance must be stopped for the attempt, the host tries
 // once, and then reports GaveUp until the next decision.
 type Decision struct {
-	ID       string    `json:"id,omitempty"` // the id of the rollout that went live; "" with Number 0 means that nothing was ever live
+	ID       string    `json:"id,omitempty"` // ID is the id of the rollout that went live. If it is empty and Number is 0, no rollout has ever gone live.
 	Number   uint64    `json:"number"`
 	Instance *Instance `json:"instance,omitempty"` // the instance to run, or nil if the service is stopped
-	// Watch is how long a host monitors the new instance after switching to it. The old HTTP process keeps running for that time. If the new instance
-	// dies or exceeds MaxErrors, the host switches back, reports Rejected, and does not apply this Decision again. If there is no old instance, the
-	// host keeps the new one and reports WatchFailure. A newer Decision ends the watch early, but a rollout that is not live yet does not.
+	// Watch is how long a host monitors the new instance after switching to it, while the old HTTP process keeps
+	// running. The new instance fails if it dies or exceeds MaxErrors. The host then switches back, reports Rejected,
+	// and does not apply this Decision again. If there is no old instance to switch back to, the host reports
+	// WatchFailure instead. A newer Decision stops the monitoring early, but a rollout that is not live yet does not.
 	Watch     time.Duration `json:"watch,omitempty"`
 	MaxErrors float64       `json:"max_errors,omitempty"` // the tolerated fraction of 5xx responses, from 0 to 1, once there are at least MinRequests
-	// LeftOut is true if the host is excluded from the watch period. If it has already switched back to the prior instance, it switches to the live one again.
+	// LeftOut is true if this host takes no part in the watch that follows the rollout. If the host has
+	// already rolled back on its own, it returns to the live instance.
 	LeftOut bool `json:"left_out,omitempty"`
 }
 
 // MinRequests is the number of requests needed before an error rate is evaluated.
 const MinRequests = 20
 
-// Rollout is a host's part in a rollout. A host gives up if it fails a step, if its token expires (see TokenTTL), or if it
-// reboots after Prepared and before Committed. It then reverts, reports the failure, and never advances in that rollout
-// again. A host that reboots after Committed serves the prior instance until it learns whether the rollout went live.
+// Rollout tells a host what to do in a rollout. The host abandons the rollout if a step fails, if no new order arrives within
+// TokenTTL, or if it reboots between the steps Prepared and Committed. It then reverts, reports the failure, and takes no further
+// step in that rollout. If it reboots after Committed, it serves the previous instance until it learns whether the rollout went live.
 type Rollout struct {
 	ID        string     `json:"id"`
 	Candidate Instance   `json:"candidate"` // the instance to roll out; the host may already run or serve it
@@ -169,49 +175,51 @@ type Rollout struct {
 	// Traffic is false, the candidate gets no requests until it is live. Workers and files always switch at the Applied step.
 	Traffic   bool    `json:"traffic,omitempty"`
 	MaxErrors float64 `json:"max_errors,omitempty"`
-	// TokenTTL is how long the host waits for a new order before it reverts by itself. It applies from Prepared until Committed, on the host's monotonic clock.
-	// Each order with a higher Stamp restarts the timer; a repeated order does not.
+	// TokenTTL is how long the host waits for the next order before it reverts the rollout by itself. The timer runs from the step
+	// Prepared until the step Committed, on the host's monotonic clock. Only an order with a higher Stamp restarts the timer.
 	TokenTTL time.Duration `json:"token_ttl"`
 	Restore  *Restore      `json:"restore,omitempty"`
-	// OtherPorts lists ports of other environments. The step Staged fails if the candidate's variables or secrets contain one of them.
+	// OtherPorts lists the ports of other environments. The host fails to stage the candidate if its variables or secrets refer to one of them.
 	OtherPorts []OtherPort `json:"other_ports,omitempty"`
 }
 
 // Report is the state of one environment on a host. The host sends it whenever it differs from the last one.
 type Report struct {
 	Environment string `json:"environment"`
-	Stamp       Stamp  `json:"stamp"` // the highest stamp that the host has accepted; the rest of the report reflects that order
+	Stamp       Stamp  `json:"stamp"` // Stamp identifies the newest order that the host has accepted. The other fields refer to that order.
 
-	Decision string `json:"decision,omitempty"` // the ID of the last live rollout (Decision) that the host has adopted
+	Decision string `json:"decision,omitempty"` // the ID of the last rollout that the host has accepted as live
 	Number   uint64 `json:"number,omitempty"`   // the sequence number of the rollout in the Decision field
 	Holds    bool   `json:"holds,omitempty"`
-	// Serving is the active instance, or "" if there is none. Depending on the kind of service, that
-	// instance gets the requests, runs as the worker, or is the target of the symlink `current`.
+	// Serving names the service's active instance, or is "" if there is none. The active instance gets the requests,
+	// or runs as the worker. If the service consists only of files, the symlink `current` points to that instance.
 	Serving  string `json:"serving,omitempty"`
-	Revision string `json:"revision,omitempty"` // the revision of Serving
+	Revision string `json:"revision,omitempty"` // the revision of the instance in the field Serving
 	Version  string `json:"version,omitempty"`  // the serving instance's version
-	Healthy  bool   `json:"healthy,omitempty"`  // whether Serving is healthy
+	Healthy  bool   `json:"healthy,omitempty"`  // whether the instance named in Serving is healthy
 	Restarts int    `json:"restarts,omitempty"` // how often the serving instance was restarted after a crash in the last ten minutes
 	// Problem says why the instance in Serving is unhealthy. It may instead say why the host has failed to switch to the live instance, or to revert.
 	Problem  string `json:"problem,omitempty"`
 	Watching bool   `json:"watching,omitempty"`
-	Rejected string `json:"rejected,omitempty"` // Rejected says why the host rolled back the instance in the field Decision during its watch period.
-	Left     bool   `json:"left,omitempty"`     // the host has carried out Order.Leave
-	Warning  string `json:"warning,omitempty"`  // the texts of Warnings, joined
-	Before   string `json:"before,omitempty"`   // the rollout whose `before` command is running
+	// Rejected says why the host has rolled back by itself during the watch period. The field Decision identifies the rollout that failed.
+	Rejected string `json:"rejected,omitempty"`
+	Left     bool   `json:"left,omitempty"`    // the host has carried out Order.Leave
+	Warning  string `json:"warning,omitempty"` // the texts of Warnings, joined
+	Before   string `json:"before,omitempty"`  // the rollout whose `before` command is running
 
-	// Warnings lists problems of the serving instance that do not make it unhealthy. Access it through
-	// Warn and WarningOf, which are compatible with Forgeyard 0.9.0 and older.
+	// Warnings lists problems of the running service that are not severe enough to make it unhealthy. Use
+	// Warn and WarningOf instead of accessing it directly, to stay compatible with Forgeyard 0.9.0 and older.
 	Warnings []Warning `json:"warnings,omitempty"`
-	// WatchFailure says why the instance in the field Decision failed its watch period. It is set only if
-	// that instance keeps serving because the host has no earlier one to switch back to.
+	// WatchFailure says why the live instance failed during its watch period. It is set only if that
+	// instance keeps serving, because the host has no earlier one to roll back to.
 	WatchFailure string `json:"watch_failure,omitempty"`
 	// GaveUp is true if the host has stopped trying to switch to the instance that the coordinator made live. The field Problem says why.
 	GaveUp bool `json:"gave_up,omitempty"`
-	// CatchingUp is true while the host makes its first attempt to switch to the order's live instance, and that attempt is not overdue.
+	// CatchingUp is true during the host's first attempt to switch to the instance that the coordinator
+	// has made live. It becomes false if that attempt takes too long.
 	CatchingUp bool `json:"catching_up,omitempty"`
-	// Exited and Remains apply while Decision is to stop the environment. Either Exited is true, or
-	// Remains describes what is still running. Keepers of Forgeyard 0.9.0 set neither.
+	// Exited and Remains report progress when Decision tells the host to stop the environment. Either
+	// Exited is true, or Remains describes what is still running. Keepers of Forgeyard 0.9.0 set neither.
 	Exited  bool   `json:"exited,omitempty"`
 	Remains string `json:"remains,omitempty"`
 
@@ -227,10 +235,11 @@ type Report struct {
 	// Editions holds the newest versions of the access and maintenance rules that the host has accepted. It is nil if the host's order has none.
 	Editions  *Editions `json:"editions,omitempty"`
 	KeptRules KeptRules `json:"kept_rules,omitzero"`
-	// NewerCertificates is a space-separated list of domains. For each, the host still has a certificate that was lost in a database restore.
+	// NewerCertificates lists the domains, separated by spaces, for which the host has a newer certificate
+	// than the database. This happens after the database is restored from a backup.
 	NewerCertificates string `json:"newer_certificates,omitempty"`
 
-	Home         *Home            `json:"home,omitempty"` // the record of the home host that this host has written to disk
+	Home         *Home            `json:"home,omitempty"` // the environment's home host, as recorded on this host's disk
 	Handover     *HandoverReport  `json:"handover,omitempty"`
 	VolumesSince time.Time        `json:"volumes_since,omitzero"` // when the host first had volumes of the environment
 	SetAside     []model.SetAside `json:"set_aside,omitempty"`
@@ -239,9 +248,9 @@ type Report struct {
 	Rollout string     `json:"rollout,omitempty"`
 	Step    model.Step `json:"step,omitempty"`    // the step reached; NoStep once the host has reverted and the prior instance serves again
 	Failure string     `json:"failure,omitempty"` // why the rollout failed on this host, possibly after Step was reached
-	Files   string     `json:"files,omitempty"`   // model.FilesDigest of the candidate; set from the step Verified on
+	Files   string     `json:"files,omitempty"`   // Files is the candidate's model.FilesDigest. It is set once Step has reached Verified.
 	Log     []string   `json:"log,omitempty"`     // the candidate's last 20 output lines, with secrets masked; set with Failure or Rejected
-	Image   string     `json:"image,omitempty"`   // the digest of the candidate's image in its registry; set from the step Staged on
+	Image   string     `json:"image,omitempty"`   // the registry digest of the candidate's image; set once it is Staged
 	// CandidateWarning is the host's warning about the candidate, if any. It is set from the step Staged on.
 	CandidateWarning string `json:"candidate_warning,omitempty"`
 	// Snapshot describes the backup snapshot that a restore has downloaded. It is set from the step Ready on.
@@ -254,8 +263,8 @@ type Report struct {
 	BeforeFailed bool `json:"before_failed,omitempty"`
 }
 
-// These prefixes of failure messages identify the cause of a failure reported by an old keeper.
-// Version 0.3.0 does not set Blameless, and versions up to 0.9.0 do not set BeforeFailed.
+// These prefixes identify the cause of a failure from an old keeper's message. They are needed because
+// Forgeyard 0.3.0 does not set the field Blameless, and versions up to 0.9.0 do not set BeforeFailed.
 const (
 	FailedByRestart = "the host or its keeper restarted during the rollout"
 	FailedByToken   = "the host's token expired"
@@ -267,7 +276,7 @@ func (r Report) HasFailedInBefore() bool {
 	return r.BeforeFailed || strings.HasPrefix(r.Failure, FailedInBefore)
 }
 
-// BlamesCandidate reports whether the Failure would happen again on a healthy host.
+// BlamesCandidate reports whether r.Failure is the fault of the new revision, rather than of the host.
 func (r Report) BlamesCandidate() bool {
 	return r.Failure != "" && !r.Blameless && r.Failure != FailedByRestart && !strings.HasPrefix(r.Failure, FailedByToken)
 }

@@ -35,7 +35,7 @@ type API struct {
 	Node     string // this daemon's id
 	Logger   *slog.Logger
 	Runnable bool         // true if this daemon is configured to run the DeploymentCoordinator role
-	ACME     bool         // true if this daemon's configuration also has an ACME account
+	ACME     bool         // true if an ACME account is configured for this daemon
 	Vault    *vault.Vault // nil: no certificate can be stored
 	Console  string       // the console's public name in this daemon's configuration, or ""
 	ReadLog  func(ctx context.Context, host model.Host, environment string, query *model.LogQuery, lines int, after string) model.HostLog

@@ -1,4 +1,5 @@
-// This file checks the setting rollout.backup_first, and finds the backups with which a rollback's caller can undo a migration.
+// This file validates the setting rollout.backup_first. It also finds the backups taken before a
+// migration, so that a user who rolls back can undo the migration too.
 
 package api
 
@@ -19,8 +20,8 @@ import (
 
 const storedBackupFirstSQL = `SELECT (SELECT settings->'rollout'->'backup_first' FROM forge.environments WHERE name = $1 AND NOT deleted)`
 
-// completeBackupFirst preserves the stored rollout.backup_first if the client may be too old to know that
-// setting, as the 0.9.0 CLI is. To add an entry, the caller needs permission to run that backup task.
+// completeBackupFirst copies the stored rollout.backup_first into settings if the client may be too old to send it, such as
+// the CLI of Forgeyard 0.9.0. It also checks that the caller has permission to run any backup that it adds to the setting.
 func (a API) completeBackupFirst(ctx context.Context, settings *model.Settings, replace bool) error {
 	backups := settings.Rollout.Backups()
 	if err := cluster.RequireFeature(a.View().View, fsm.Feature10, "rollout.backup_first"); err != nil && backups != nil {
@@ -42,7 +43,8 @@ func (a API) completeBackupFirst(ctx context.Context, settings *model.Settings, 
 	return nil
 }
 
-// planBackups returns what a plan says about the backups that precede a revision's migration.
+// planBackups checks the backups that would be taken before a revision's migration. It returns a
+// problem for each one that is impossible, and a note for each of the others.
 func (a API) planBackups(ctx context.Context, p place, revision model.Revision) (problems, notes []string) {
 	if len(revision.Service.Before) == 0 || p.Serves() && p.Live.Revision.ID == revision.ID {
 		return nil, nil
@@ -72,8 +74,8 @@ func (a API) backupObstacle(ctx context.Context, b model.MigrationBackup) string
 	return ""
 }
 
-// migratedBySQL selects the rollout that ran the migration for the version of rollout $1. Later rollouts of that version, such as one with new
-// settings, had nothing left to migrate. It selects nothing if the rollback's target version, $2, is that same version.
+// migratedBySQL is used for a rollback from rollout $1 to version $2. It selects the rollout that ran the migration for $1's
+// version. That can be an earlier rollout, for example if $1 only changed settings. It selects nothing if $2 is also $1's version.
 const migratedBySQL = `
 SELECT d.id, d.progress->'backups' FROM forge.rollouts u JOIN forge.rollouts d ON (d.environment, d.version) = (u.environment, u.version)
  WHERE u.id = $1 AND u.version <> $2 AND d.state = 'live' AND d.progress ? 'backups' AND d.ordinal <= u.ordinal AND d.ordinal > coalesce((
@@ -81,8 +83,8 @@ SELECT d.id, d.progress->'backups' FROM forge.rollouts u JOIN forge.rollouts d O
           WHERE o.environment = u.environment AND o.state = 'live' AND o.version <> u.version AND o.ordinal < u.ordinal), 0)
  ORDER BY d.ordinal LIMIT 1`
 
-// firstAttemptSQL selects the backups of the first rollout that ran its migration and then failed.
-// It searches between the rollout $1 and the last deployment that went live before $1.
+// firstAttemptSQL finds the earliest failed rollout that ran its migration, and selects the backups that were taken
+// before that migration. It considers only the rollouts between the previous successful deploy and the rollout $1.
 const firstAttemptSQL = `
 SELECT (SELECT d.progress->'backups' FROM forge.rollouts u JOIN forge.rollouts d ON d.environment = u.environment
          WHERE u.id = $1 AND d.progress->'backups'->0 ? 'at' AND d.ordinal < u.ordinal AND d.ordinal > coalesce((
@@ -90,7 +92,8 @@ SELECT (SELECT d.progress->'backups' FROM forge.rollouts u JOIN forge.rollouts d
                   WHERE o.environment = u.environment AND (o.state, o.action) = ('live', 'deploy') AND o.ordinal < u.ordinal), 0)
          ORDER BY d.ordinal LIMIT 1)`
 
-// addBackups adds the relevant pre-migration backups to a rollout's API document, if other rollouts took them.
+// addBackups adds to doc the backups that other rollouts took before a migration that concerns r. If r
+// is a rollback, that is the migration of the rollout being undone.
 func (a API) addBackups(ctx context.Context, doc *model.Rollout, r record.Rollout) error {
 	migratedBy := r.ID
 	if r.Undoes != "" {

@@ -50,8 +50,8 @@ func (a API) cancelTask(_ http.ResponseWriter, r *http.Request) (int, model.Comm
 	return 0, model.Command{}, model.ErrState.Because("no task named %s is running in %s", task, p.Name).Hinted("see: forgeyard env tasks %s", p.Name)
 }
 
-// cancel answers once the host has begun to stop the command, or if the command has ended.
-// If the command is just starting, cancel briefly waits for it to start.
+// cancel handles a request to cancel a command. It responds once the host has begun to stop the command,
+// or the command has finished. If the command is still starting, cancel first waits briefly for it to run.
 func (a API) cancel(r *http.Request, p place, id string) (int, model.Command, error) {
 	ctx, stop := context.WithTimeout(r.Context(), 2*time.Second) // Answer within 2 s, because a client tries another daemon after 3 s.
 	defer stop()

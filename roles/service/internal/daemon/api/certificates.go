@@ -215,7 +215,8 @@ func covers(leaf *x509.Certificate, name string) bool {
 	})
 }
 
-// blocksOf returns the PEM blocks whose type ends in a suffix. It also reads files that were joined without a line break.
+// blocksOf returns the PEM blocks in text whose type has the given suffix. It accepts PEM files that
+// were concatenated without a newline between them.
 func blocksOf(text, ending string) (blocks []string) {
 	rest := userinput.Text([]byte(strings.ReplaceAll(text, "----------", "-----\n-----")))
 	for {

@@ -58,7 +58,7 @@ func (a API) commandRoutes(environment string) []access.Route {
 				Response: access.JSONOf[model.CommandOutput](), Parameters: []access.Parameter{
 					access.Query[int]("after", "The value of the field next in the previous response."),
 				}}},
-		// Input is not audited keystroke by keystroke, because the start of the exec is audited.
+		// This route is not audited, because that would log every keystroke. The audit log already records the start of the command.
 		{Method: http.MethodPost, Pattern: command + "/input", Permission: access.EnvExec, Handler: access.JSON(a.commandInput),
 			Doc: &access.Doc{
 				Summary: "Send input, a signal or a window size to an exec command that the caller started",
@@ -219,7 +219,8 @@ func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, e
 			return in.Host, nil
 		}
 		var host string
-		if host, note = p.execHost(able); !slices.Contains(able, host) { // Do not fall back to another host, because its volumes hold different files.
+		// Fail if the chosen host cannot run the command. Another host is no substitute, because its volumes hold different files.
+		if host, note = p.execHost(able); !slices.Contains(able, host) {
 			return "", model.ErrState.Because("%s has the oldest volumes of %s, so commands run there by default, but it cannot run a command now",
 				host, p.Name).
 				Hinted("wait for that host, or name another host with --host")
@@ -264,7 +265,7 @@ func (a API) listCommands(_ http.ResponseWriter, r *http.Request) (int, model.Co
 	return http.StatusOK, list, err
 }
 
-// command returns the command that a request names, and its host.
+// command returns the command whose id is in the request's path, and the host that the command is assigned to.
 func (a API) command(r *http.Request) (model.Command, model.Host, error) {
 	return a.commandByID(r, store.Text(r.PathValue("id"), 64))
 }
@@ -309,8 +310,8 @@ type streamAnswer struct {
 	relayed bool // the request goes through another daemon
 }
 
-// stream sends a request to the host that runs the caller's `env exec` command. If the host is
-// unreachable, it returns an empty answer and no error, because the command keeps running.
+// stream forwards a request about an `env exec` command's input or output to the host that runs the command. If the
+// host is unreachable, stream returns an empty answer instead of an error, because the command itself keeps running.
 func (a API) stream(r *http.Request, question wire.StreamRequest) (model.Command, streamAnswer, error) {
 	const pause, limit = 25 * time.Millisecond, 2 * time.Second // Give up after 2 s, because a client tries another daemon after 3 s.
 	c, host, err := a.ownExec(r)
@@ -323,7 +324,8 @@ func (a API) stream(r *http.Request, question wire.StreamRequest) (model.Command
 	answer, err := a.Stream(ctx, host, c.Environment, question)
 	switch {
 	case err != nil:
-		// The host is unreachable. Do not give up on a recent command's output, because the host may be reconnecting to another daemon.
+		// The host is unreachable, but it may be reconnecting to another daemon. So do not yet report the
+		// output of a running or recently finished command as unavailable.
 		answer.Unknown = c.FinishedAt != nil && time.Since(*c.FinishedAt) > time.Minute || c.State == model.CommandLost || c.State == model.CommandMissed
 		_ = backoff.Sleep(ctx, 10*pause)
 	case !c.State.Final() && (answer.Unknown || answer.End && len(answer.Chunks) == 0):
@@ -365,7 +367,8 @@ func (a API) commandInput(w http.ResponseWriter, r *http.Request) (int, model.Co
 	return http.StatusOK, result, err
 }
 
-// taskStatuses lists the tasks of the live revision. Their schedules are stored a moment after it goes live.
+// taskStatuses returns the status of each task in the live revision. A task's schedule may be missing,
+// because schedules are stored shortly after the revision goes live.
 func (p place) taskStatuses() (tasks []model.TaskStatus) {
 	live := p.Tasks()
 	for _, name := range slices.Sorted(maps.Keys(live)) {

@@ -1,5 +1,5 @@
-// This file builds what the status, a plan and a change of labels say about an environment's volumes, its home and its
-// backups.
+// This file describes an environment's volumes, home host and backups. The descriptions appear in the
+// environment's status, in rollout plans, and in the response to a change of host labels.
 
 package api
 
@@ -30,9 +30,8 @@ func noBackupNote(s model.Service) string {
 		strings.Join(s.VolumeNames(), ", "))
 }
 
-// portNotes warns about ports of other environments that the service could reach by mistake through the
-// host names in `uses`. If the live revision already uses a host name, its rollout has checked the
-// variables and secrets for such ports. That name then gets a warning only if a variable now contains one.
+// portNotes warns that a host name under `uses` also reaches other environments' ports, which the service could connect to by mistake. A name
+// that the live revision already uses was checked during that rollout. It gets a warning only if a variable now contains one of those ports.
 func (p place) portNotes(uses map[string]string) (notes []string) {
 	_, likely := p.OtherPorts(p.Name, uses)
 	for _, port := range likely {
@@ -102,7 +101,8 @@ func (p place) oldestVolumes(hosts []string) string {
 	})
 }
 
-// newVolumesWarning returns a warning if h started the service later than another host, and so has separate, newer volumes. Otherwise it returns "".
+// newVolumesWarning returns a warning if host h began running the service later than another host.
+// Volumes are not shared, so h lacks the older host's files. Otherwise it returns "".
 func (p place) newVolumesWarning(h model.Host) string {
 	const sameRollout = 10 * time.Minute
 	if !p.Serves() || p.HasHome() || p.Settings.HomeIsOff() || len(p.Live.Revision.Service.Volumes) == 0 || !p.Member(h) {

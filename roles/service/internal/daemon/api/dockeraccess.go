@@ -1,5 +1,5 @@
-// This file implements doctor's warning about an untrusted agent that has root access through Docker, on a machine with
-// something to protect.
+// This file implements doctor's warning about an untrusted agent that can become root through Docker.
+// It warns only if the agent shares its machine with a trusted agent or a host.
 
 package api
 
@@ -18,8 +18,8 @@ import (
 // CodeDockerAccess is the code of the finding that an untrusted agent with access to Docker shares a machine with a trusted agent or a host.
 const CodeDockerAccess = "FY-SVC-029"
 
-// The query matches agents to hosts by name. `forgeyard fleet` gives the agent and the host on one machine the same name, and adds a suffix for its trusted
-// agent.
+// dockerNeighboursSQL selects the untrusted agents with Docker access that share a machine with a host or a trusted agent. It relies
+// on the names that `forgeyard fleet` assigns: a machine's agent and host have the same name, and its trusted agent adds a suffix.
 const dockerNeighboursSQL = `
 SELECT a.id FROM forge.agents a
  WHERE $1 = ANY (a.labels) AND a.link IS NOT NULL AND NOT EXISTS (SELECT FROM forge.trusted_agents t WHERE t.agent_id = a.id)

@@ -85,8 +85,8 @@ func (a API) haveKey() error {
 	return a.Vault.CanStore()
 }
 
-// checkOwners refuses a domain that another environment owns.
-// It also stops a caller with a limited permission from using a domain, or a certificate's key, that a wildcard covers.
+// checkOwners refuses a domain that another environment owns. A caller who may manage only some environments also
+// cannot add a domain that is covered by a stored certificate, or by the wildcard domain of someone else's environment.
 func (a API) checkOwners(ctx context.Context, s record.Snapshot, settings model.Settings) error {
 	owners := map[string]record.Domain{}
 	for _, e := range s.Sites() {

@@ -34,7 +34,8 @@ func (a API) readWithErrors(ctx context.Context) (s record.Snapshot, counts []re
 	return s, counts, err
 }
 
-// state reads and judges all environments. ok is false if the database does not answer, which another finding reports.
+// state reads all environments and evaluates their health. The result ok is false if the database is
+// unavailable. A separate doctor check reports that.
 func (a API) state(ctx context.Context) (s record.Snapshot, problems judge.Summary, ok bool) {
 	if writable, _ := a.Store.Writable(); !writable || a.View().Feature < fsm.Feature3 {
 		return s, nil, false
@@ -96,7 +97,8 @@ func (a API) Placement(ctx context.Context) (diagnosis.Placement, error) {
 	for _, h := range s.Hosts {
 		p.Hosts[h.Name] = ""
 		for _, d := range h.Disks {
-			if len(s.Environments) > 0 { // Without an environment the coordinator is idle, and sends no notification.
+			// Omit the disks if there are no environments. The coordinator is then idle, and sends no notifications about them.
+			if len(s.Environments) > 0 {
 				p.Disks = append(p.Disks, diagnosis.HostDisk{Host: h.Name, ID: d.ID, Size: uint64(d.Size), Free: uint64(d.Free), Low: d.Low()})
 			}
 		}
@@ -114,7 +116,7 @@ var (
 		"Number of current problems of services, by the code of their finding; only on the coordinator.", []string{"code"}, nil)
 )
 
-// Gauges reads metrics from PostgreSQL at each scrape. It does so only while this daemon (Self) owns the coordinator's role.
+// Gauges collects metrics by querying PostgreSQL at each scrape. It does so only while this daemon, identified by Self, owns the coordinator role.
 type Gauges struct {
 	API
 	Self fsm.NodeID

@@ -18,7 +18,8 @@ import (
 // These are the limits of one request for logs.
 const (
 	maxLogHosts = 10
-	// logTimeout is below the 3 s after which a client tries another daemon, so that a silent host is reported as such.
+	// logTimeout is how long to wait for a host's logs. It is shorter than the 3 s after which a client
+	// tries another daemon, so that the client learns which host did not answer.
 	logTimeout = 2500 * time.Millisecond
 )
 
@@ -43,7 +44,8 @@ func (a API) logs(_ http.ResponseWriter, r *http.Request) (int, model.Logs, erro
 	if only != "" && len(hosts) == 0 {
 		return 0, logs, model.ErrNoHost.Because("no host named %.80s has run %s", only, p.Name)
 	}
-	if query != nil && only == "" { // Each host has its own log cursor, so a query that names no host returns only the list of hosts.
+	// A paged query must name a host, because each host has its own log cursor. If it names none, return only the list of hosts.
+	if query != nil && only == "" {
 		logs.Hosts = make([]model.HostLog, len(hosts))
 		for i, h := range hosts {
 			logs.Hosts[i] = model.HostLog{Host: h.Name, Paged: true, More: true}

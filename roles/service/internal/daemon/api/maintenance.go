@@ -64,7 +64,8 @@ INSERT INTO forge.notifications (id, message)
 SELECT gen_random_uuid(), jsonb_build_object('kind', $2::text, 'project', split_part(name, '/', 1), 'subject', name, 'cause', $3::text,
                                              'link', '/console/environments/' || name) FROM changed`
 
-// beginMaintenanceSQL starts a maintenance. If one is already in progress, it keeps the start time and sends no second notification.
+// beginMaintenanceSQL puts an environment into maintenance. If the environment is already in
+// maintenance, the original start time is kept and no second notification is sent.
 const beginMaintenanceSQL = `
 WITH old AS (SELECT name, maintenance FROM forge.environments WHERE name = $1 AND NOT deleted FOR NO KEY UPDATE),
 changed AS (
@@ -112,7 +113,8 @@ func (a API) beginMaintenance(w http.ResponseWriter, r *http.Request) (int, mode
 	return a.replaceKept(r.Context(), p.Name, model.MaintenanceRule)
 }
 
-// keepFields copies the fields in a comma-separated list from the current maintenance settings to m. inProgress may be nil.
+// keepFields copies the named fields from inProgress, the current maintenance settings, to m. The
+// parameter fields is a comma-separated list. inProgress may be nil.
 func keepFields(m, inProgress *model.Maintenance, fields string) error {
 	from := cmp.Or(inProgress, m)
 	for field := range strings.SplitSeq(fields, ",") {
@@ -145,14 +147,15 @@ func (a API) endMaintenance(_ http.ResponseWriter, r *http.Request) (int, model.
 	return a.replaceKept(r.Context(), p.Name, model.MaintenanceRule)
 }
 
-// replaceKeptSQL stamps an environment's access or maintenance rule with the current generation. Hosts
-// then prefer it to a rule from before a database restore. %[1]s is the rule's name.
+// replaceKeptSQL updates an environment's access rule or maintenance rule to the current generation. The rule then
+// overrides any that hosts have kept from before a database restore. %[1]s selects which of the two rules is updated.
 const replaceKeptSQL = `
 UPDATE forge.environments SET %[1]s_edition = forge.next_edition(%[1]s_edition)
  WHERE name = $1 AND coalesce((%[1]s_edition->>'generation')::bigint, 1) < (SELECT generation FROM coordination.cluster)`
 
-// replaceKept makes hosts apply the database's access or maintenance rule, and returns the environment. After a database
-// restore, hosts may have kept a newer rule. That rule is overridden even if the API request did not change the stored one.
+// replaceKept forces the hosts to apply the access or maintenance rule that is in the database, and
+// returns the environment. This matters after a database restore, when a host may still enforce a
+// newer rule. The host's rule is replaced even if the API request left the database's rule unchanged.
 func (a API) replaceKept(ctx context.Context, name string, rule model.Rule) (int, model.Environment, error) {
 	if _, err := a.Store.Exec(ctx, fmt.Sprintf(replaceKeptSQL, rule), name); err != nil {
 		return 0, model.Environment{}, err

@@ -143,7 +143,7 @@ func (a API) misfits(ctx context.Context, p place, revision model.Revision, host
 	}
 	if others, _ := p.OtherPorts(p.Name, revision.Uses); others != nil {
 		var secrets map[string]string
-		if a.Vault != nil { // if this daemon cannot read the secrets, the hosts still check them
+		if a.Vault != nil { // Checking the secrets here is optional, because the hosts check them too.
 			secrets, _ = a.Vault.Newest(ctx, vault.Scope{Kind: vault.Environment, Name: p.Name}, revision.Service.Secrets)
 		}
 		revision.Addresses, _ = p.Addresses(revision.Uses) // The problem is ignored here, because planData reports a missing address.
@@ -193,7 +193,7 @@ func (a API) missingSecrets(ctx context.Context, p place, revision model.Revisio
 	return problems, notes
 }
 
-// protocolOf returns the protocol of a service behind the proxy, and "" for any other service.
+// protocolOf returns the protocol with which the proxy talks to an HTTP service. It returns "" for other kinds of service.
 func protocolOf(r model.Revision) model.Protocol {
 	if r.Kind() != model.HTTP {
 		return ""

@@ -1,4 +1,4 @@
-// This file tests what a plan calls each kind of service.
+// This file tests the names under which a rollout plan shows each kind of service.
 
 package api
 

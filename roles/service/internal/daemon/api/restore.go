@@ -23,8 +23,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// dataRoutes returns the routes for restores, moves and homes.
-// They need env.exec, the permission to read and change an environment's data, which a deploy-only token lacks.
+// dataRoutes returns the API routes that restore an environment's data, move it, or set its home host.
+// They require env.exec, the permission to read and change that data. A deploy-only token cannot use them.
 func (a API) dataRoutes(environment string) []access.Route {
 	post := func(verb string, h http.Handler, doc access.Doc) access.Route {
 		return access.Route{
@@ -116,8 +116,8 @@ func (a API) backupSource(ctx context.Context, p place, from string) (_ place, e
 	return p, nil
 }
 
-// firstVersionFrom returns the version to deploy with a restore. It applies only if the environment has
-// never run, and the data comes from another environment of the same project. Otherwise it returns "".
+// firstVersionFrom returns the version to deploy when data is restored into an environment that has never run. That is the version that
+// `source`, the environment with the data, served last. It returns "" if p has run before, or if the two belong to different projects.
 func (p place) firstVersionFrom(source place) string {
 	if p.Served != nil || source.Served == nil || source.Settings.Project() != p.Settings.Project() {
 		return ""
@@ -140,7 +140,8 @@ func (a API) mayChangeHome(p place, what string) error {
 	case p.Settings.HomeIsOff():
 		return model.ErrState.Because("%s has home: false, so each host has volumes of its own", p.Name).
 			Hinted("remove that line from the environment's file, and run forgeyard env set again")
-	// A running rollout blocks the change, unless it is only the automatic restart after a dependency's address has changed. That restart just delays it.
+	// Refuse to change the home during a rollout. The exception is an automatic restart caused by a
+	// dependency's new address: the change then simply waits for that restart.
 	case p.Running != nil && p.Running.RequestedBy != record.ByAddress,
 		slices.ContainsFunc(p.Waiting, func(r record.Rollout) bool { return r.Restore != nil }):
 		return model.ErrState.Because("%s has a rollout in progress", p.Name).Hinted("wait for it, or: forgeyard env abort %s", p.Name)
@@ -202,7 +203,8 @@ func (p place) lacksAddress(host, ip string) bool {
 	return parsed != nil && !parsed.IsUnspecified() && !parsed.IsLoopback() && own != "" && own != ip
 }
 
-// refuseAbandoned returns an error while the home host serves a version other than the live one, because it gave up on a failed rollback.
+// refuseAbandoned returns an error if the home host has given up starting the live version and still
+// serves a different one. That happens after a failed rollback.
 func (p place) refuseAbandoned() error {
 	if r := p.Reports[p.Home.Host]; p.judged().HomeGaveUp() {
 		return model.ErrState.Because("%s could not start %s, and still serves %s", p.Home.Host, p.Live.Revision.Version, r.Version).
@@ -211,8 +213,8 @@ func (p place) refuseAbandoned() error {
 	return nil
 }
 
-// chooseTarget returns the destination host of a restore or a move. The first argument is the
-// requested host, or else the environment's home. If it is "", exactly one host must have the labels.
+// chooseTarget returns the destination host for restoring or moving an environment's data. The argument `named` is the host that the
+// user requested, or else the environment's home host. If it is empty, exactly one host must match the labels, and that host is chosen.
 func (p place) chooseTarget(named string, labels []string) (string, error) {
 	hosts := slices.Concat(p.Select(labels))
 	if named == "" && len(hosts) != 1 {

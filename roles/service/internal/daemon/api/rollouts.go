@@ -55,7 +55,7 @@ func (a API) requestOnce(r *http.Request, summary string, in model.RolloutReques
 		return http.StatusOK, doc, err
 	}
 	id, err := a.store(r, build, in, key, summary)
-	if err != nil { // a retry of this request may have been stored first
+	if err != nil { // The error may mean that a concurrent retry of this request was stored first.
 		if doc, found, again := a.repeated(ctx, caller(r), key, summary); found {
 			return http.StatusOK, doc, again
 		}
@@ -110,8 +110,8 @@ func (a API) repeated(ctx context.Context, by, key, summary string) (doc model.R
 	return doc, true, err
 }
 
-// refuseHold returns an error if a host runs a revision that the database lacks because it was restored. It applies to requests
-// that name no version. Such a request would use the database's live revision, which is older than what the host runs.
+// refuseHold returns an error if the database was restored from a backup, and a host runs a newer revision than the database
+// knows. Call it for requests that name no version. They would use the database's live revision, and so downgrade that host.
 func (p place) refuseHold() error {
 	host := p.Holder()
 	if host == "" {
@@ -128,7 +128,8 @@ func (p place) version(given string) (string, error) {
 		return "", err
 	}
 	if given == "" && p.Served != nil {
-		for _, r := range p.Open() { // Defaulting to the live version would undo or supersede an unfinished rollout of another version.
+		// Require an explicit version while another one is being rolled out. Defaulting to the live version would undo or supersede that rollout.
+		for _, r := range p.Open() {
 			if v := r.Revision.Version; v != "" && v != p.Served.Revision.Version {
 				return "", model.ErrState.Because("%s has a rollout of %s in progress, so you must name the version to deploy", p.Name, v).
 					Hinted("wait for it, or: forgeyard env deploy %s %s", p.Name, v)
@@ -274,7 +275,8 @@ func (a API) rollout(ctx context.Context, id string) (model.Rollout, error) {
 		_, absent := p.Place(p.Environment, r.Selector)
 		doc.Hosts = slices.DeleteFunc(p.hostStatuses(&r), func(h model.HostStatus) bool {
 			leftOut := slices.Contains(r.Progress.Absent, h.Name) || slices.Contains(absent, h.Name)
-			// A rollback or a stop applies to every host, including those that were left out.
+			// Keep the hosts that took part in the rollout. For a rollback or a stop, also keep the absent hosts,
+			// because those actions apply to them too.
 			return !slices.Contains(r.Progress.Hosts, h.Name) && !(r.Wins() && leftOut)
 		})
 	}
@@ -319,7 +321,7 @@ func (a API) history(_ http.ResponseWriter, r *http.Request) (int, model.Rollout
 		return 0, list, err
 	}
 	var rows []record.Rollout
-	var known bool // a deleted environment keeps its history
+	var known bool // known is true if the environment exists. A deleted environment can still have a history.
 	err = a.Store.Batch(r.Context(), func(b *pgx.Batch) {
 		query.Row(b, &known, `SELECT EXISTS (SELECT FROM forge.environments WHERE name = $1)`, name)
 		query.Structs(b, &rows, record.RolloutsSQL+`WHERE r.environment = $1 AND r.ordinal < $2 ORDER BY r.ordinal DESC LIMIT $3`, name, before, limit+1)

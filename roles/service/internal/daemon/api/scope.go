@@ -1,5 +1,5 @@
-// This file enforces limited permissions. It decides which environment a request is about, and which settings would
-// reach beyond it.
+// This file enforces permissions that are limited to certain environments. It determines which
+// environment a request concerns, and which settings would have effects outside that environment.
 
 package api
 
@@ -39,8 +39,8 @@ func uses(e *record.Environment, h model.Host) bool {
 	return !e.Deleted && h.Carries(e.Settings.Hosts) || e.Reports[h.Name].Serving != ""
 }
 
-// maySet checks that the caller may store these settings. A caller who has env.manage for only some
-// environments must not gain the right to deploy through `follow`, or select the hosts of other environments.
+// maySet checks that the caller may store these environment settings. It restricts callers who have env.manage for only some environments. They
+// may set `follow` only if they may also deploy, because it deploys automatically. They also may not select the hosts of other environments.
 func (a API) maySet(ctx context.Context, settings model.Settings) error {
 	who := access.CallerOf(ctx)
 	if who.May(access.EnvManage) {

@@ -42,7 +42,7 @@ func (a API) newerSecrets(ctx context.Context, p place) ([]string, error) {
 // withStoredSecrets returns the revision with the versions of its secrets that a deployment would use now. It mirrors
 // forge.fix_instance_secrets.
 func (a API) withStoredSecrets(ctx context.Context, p place, r model.Revision) (_ model.Revision, err error) {
-	if p.Serves() && p.Live.Revision.ID == r.ID { // the same revision keeps its running processes, and so their secrets
+	if p.Serves() && p.Live.Revision.ID == r.ID { // Deploying the live revision again restarts no processes, so the secret versions stay the same.
 		r.Stored = p.Live.Revision.Stored
 	} else {
 		r.Stored.Versions, err = a.newestSecrets(ctx, p.Name, r)
@@ -50,7 +50,8 @@ func (a API) withStoredSecrets(ctx context.Context, p place, r model.Revision) (
 	return r, err
 }
 
-// judgeSecrets converts a host's report about its secret files into the problems that a plan shows, and into notes about files that override a stored secret.
+// judgeSecrets interprets a host's report about its secret files. It returns the problems to show in
+// the rollout plan, and a note for each file that overrides a stored secret.
 func judgeSecrets(answer model.HostLog, stored map[string]int64) (problems, notes []string) {
 	if answer.Host == "" || answer.Error != "" {
 		return nil, nil

@@ -1,4 +1,4 @@
-// This file adds the hosts' CPU and memory to what the API reads, and exports them as metrics.
+// This file adds the hosts' CPU and memory usage to the API's data, and exports it as metrics.
 
 package api
 

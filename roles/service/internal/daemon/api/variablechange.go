@@ -1,4 +1,5 @@
-// This file turns a change of variables into a restart of the live revision, or stores it if nothing has to restart.
+// This file applies a change of an environment's variables by restarting the live revision with the
+// new values. If no restart is needed, it only stores the change.
 
 package api
 
@@ -198,8 +199,8 @@ func (e *variableEdit) rollOut(ctx context.Context) (model.Rollout, error) {
 }
 
 // refuseLoss refuses a restart that would delete the files in a VOLUME of the image, unless the request sets
-// DiscardUnkept. It checks the hosts' reports, because only hosts can inspect an image from a registry. It
-// also checks the release's image, because the reports do not cover a service's named processes.
+// DiscardUnkept. It needs two sources to find such volumes. The hosts' reports cover images from a registry, which
+// only hosts can inspect. The release's own image covers the service's named processes, which the reports omit.
 func (e *variableEdit) refuseLoss(ctx context.Context, live model.Revision) error {
 	if e.in.DiscardUnkept {
 		return nil

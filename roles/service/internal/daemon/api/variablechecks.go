@@ -16,8 +16,8 @@ import (
 // maxSecretBytes is MaxValue of roles/secret/model, which this role may not import.
 const maxSecretBytes = 64 << 10
 
-// checkMayChangeVariables rejects a caller who may only deploy existing releases. A variable such as NODE_OPTIONS can run code
-// with access to the service's secrets. Changing variables therefore needs a permission that already allows running such code.
+// checkMayChangeVariables requires permission to create releases, manage the environment or use `env exec`. Permission to deploy
+// existing releases is not enough, because a variable such as NODE_OPTIONS can run arbitrary code with the service's secrets.
 func (p place) checkMayChangeVariables(who access.Caller) error {
 	project := p.Settings.Project()
 	if who.MayOn(access.ReleaseCreate, access.Project(project)) || who.MayOn(access.EnvManage, p.Name) || who.MayOn(access.EnvExec, p.Name) {
@@ -100,7 +100,7 @@ func (p place) checkVariablesFit(in model.VariableRequest) error {
 	for _, name := range in.SecretNames() {
 		settings.Env[name] = ""
 	}
-	if p.Deleted { // The environment has no settings yet, and validation requires a host label.
+	if p.Deleted { // The environment has no settings, so use a placeholder for the host label that validation requires.
 		settings.Hosts = []string{"any"}
 	}
 	if err := settings.Validate(); err != nil {
@@ -109,8 +109,9 @@ func (p place) checkVariablesFit(in model.VariableRequest) error {
 	return nil
 }
 
-// refuseBusy refuses a change of variables while an earlier rollout may still fail. The change would end that rollout's watch period, and if the change then
-// failed, it would roll back to an unproven revision. The watch period of a plain restart does not count, because a restart introduces no revision.
+// refuseBusy refuses to change variables while a rollout is in progress or in its watch period. The change
+// would cut the watch short. If the change then failed, it would roll back to a revision that never passed
+// its watch. The watch after a plain restart is ignored, because a restart introduces no new revision.
 func (p place) refuseBusy(endWatch bool) error {
 	if open := p.Open(); len(open) > 0 {
 		return model.ErrBusy.Because("the %s requested by %s is still in progress",

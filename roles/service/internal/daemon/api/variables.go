@@ -34,8 +34,9 @@ func (a API) variableRoutes(environment string) []access.Route {
 	}
 }
 
-// findForVariables reads the named environment. If the project has no environments yet, it returns a placeholder marked Deleted,
-// because `ship` creates and deploys the first one in one step. Otherwise an unknown name is an error, since it is probably a typo.
+// findForVariables reads the named environment for a request about its variables. An unknown name is normally an
+// error, since it is probably a typo. But if the project has no environments yet, it returns a placeholder marked
+// Deleted. That allows variables to be set before `forgeyard ship` creates and deploys the first environment.
 func (a API) findForVariables(ctx context.Context, name string) (place, error) {
 	if err := model.CheckName(name); err != nil {
 		return place{}, err

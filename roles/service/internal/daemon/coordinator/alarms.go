@@ -26,21 +26,22 @@ const (
 	judgeEvery = 10 * time.Second
 	// newsAfter is how long a failure or a recovery must last before users are notified. It is longer than hosts need to reconnect after a failover.
 	newsAfter = time.Minute
-	// crashNewsAfter is how long a crash or hang must last before it is announced. It is shorter than
-	// newsAfter, because the host restarts such a process within that time.
+	// crashNewsAfter is how long a service must be crashed or hung before users are notified. It is
+	// shorter than newsAfter, because the host would restart the process before newsAfter had passed.
 	crashNewsAfter = 30 * time.Second
 	// alarmPrefix is the prefix of an alarm's key (its subject) in the table forge.conditions.
 	alarmPrefix = "running/"
 )
 
-// alarm tracks the problems of one topic of an environment, or of one disk of a host, and what has been announced about them.
+// alarm tracks a group of related problems, and the notifications sent about them. The group is either
+// one category of an environment's problems (a judge.Topic), or the problems of one disk of a host.
 type alarm struct {
 	judge.Judgement
 	disk     judge.Disk // set only for judge.TopicDisks
 	topic    judge.Topic
 	problems []judge.Problem // the topic's problems, the most urgent first
-	// told records which notifications were sent for this alarm, as stored in forge.conditions. It holds the kind of the last notification.
-	// From feature version 8 on, it also holds each cause that was reported since the alarm opened. It is empty while the alarm is closed.
+	// told holds the kind of the last notification that was sent for this alarm, and is empty while the alarm is closed. From feature
+	// version 8 on, it also holds each cause that was reported since the alarm opened. It is stored in the table forge.conditions.
 	told []string
 }
 
@@ -59,7 +60,7 @@ func causeOf(p judge.Problem) string {
 	return p.Code + ":" + p.About
 }
 
-// knows reports whether the problem, or a worse form of it, has been announced.
+// knows reports whether a notification has already been sent for p. A notification about a full disk also covers low space on that disk.
 func (a alarm) knows(p judge.Problem) bool {
 	wasFull := p.Code == judge.CodeDiskLow && slices.Contains(a.told, causeOf(judge.Problem{Code: judge.CodeDiskFull, About: p.About}))
 	return wasFull || slices.Contains(a.told, causeOf(p))
@@ -86,8 +87,8 @@ func alarmsOf(s record.Snapshot, counts []record.RequestCount, told map[string]s
 	return all
 }
 
-// diskAlarms returns the alarms about the disks of hosts, keyed by their subjects in forge.conditions. An alarm stays unchanged while its host does not report
-// the disk: the keeper may be restarting, and reports some disks only after it has started a container.
+// diskAlarms returns the alarms about the hosts' disks, by their keys in the table forge.conditions. If a host stops reporting a disk,
+// that disk's alarm keeps its state. The host's keeper may have just restarted, and it reports some disks only after starting a container.
 func diskAlarms(s record.Snapshot, told map[string]string) map[string]alarm {
 	prefixOf := func(host string) string { return alarmPrefix + host + " " + string(judge.TopicDisks) + " " }
 	alarmOf := func(subject string, d judge.Disk, unsettled bool) alarm {
@@ -108,8 +109,8 @@ func diskAlarms(s record.Snapshot, told map[string]string) map[string]alarm {
 	return all
 }
 
-// changes lists how the alarm has changed since its last notification. If byCause is false, new causes
-// are ignored, so the only change to an open alarm is that it closes.
+// changes lists how the alarm has changed since its last notification. If byCause is false, it reports
+// only that the alarm has opened or closed, and ignores changes of its cause.
 func (a alarm) changes(byCause bool) (changes []string) {
 	switch open := len(a.told) > 0; {
 	case a.topic == judge.TopicService && a.Changing:
@@ -126,7 +127,8 @@ func (a alarm) changes(byCause bool) (changes []string) {
 			changes = append(changes, causeOf(p))
 		}
 	}
-	// Announce a partial recovery only when a host comes back. For other alarms, a service that keeps crashing would seem to recover at each start.
+	// Report "serves again" before the alarm closes only if the alarm is about missing hosts. With other
+	// alarms, a service in a crash loop would trigger that notification at every start.
 	if a.topic == judge.TopicHosts && slices.Contains(a.told, causeDown) && !a.problems[0].Down {
 		changes = append(changes, servesAgain)
 	}
@@ -144,7 +146,8 @@ func (a alarm) patience(change string) time.Duration {
 	return newsAfter
 }
 
-// trouble returns the alarm's state to store in forge.conditions after the message m has been sent.
+// trouble encodes an alarm's state as the string to store in forge.conditions once notification m has
+// been sent. It returns "" if the alarm has no problems left.
 func (a alarm) trouble(m message, byCause bool) string {
 	if len(a.problems) == 0 {
 		return ""
@@ -162,17 +165,18 @@ func (a alarm) trouble(m message, byCause bool) string {
 
 type change struct{ subject, what string }
 
-// alarms records when each failure or recovery was first seen. A new coordinator starts with no
-// records, which delays a notification by at most newsAfter.
+// alarms records when each failure or recovery was first seen. The records are lost when the
+// coordinator role moves, which delays a notification by at most newsAfter.
 type alarms struct {
 	judgedAt time.Time
 	since    map[change]time.Time
 }
 
-// news returns the keys of the alarms to announce. An alarm is announced once its new state has lasted long enough.
+// news returns the keys of the alarms that need a notification now. That is the case once an alarm's
+// state has changed, and has then stayed the same for long enough.
 func (a *alarms) news(all map[string]alarm, byCause bool, now time.Time) (subjects []string) {
-	// Restart the timing after a long gap since the last evaluation. Such a gap means that the database was unavailable, so the hosts could
-	// not report meanwhile.
+	// After a long gap between evaluations, reset the time for which each alarm's new state has lasted.
+	// Such a gap means that the database was unavailable, so the hosts could not report.
 	if now.Sub(a.judgedAt).Abs() > 3*judgeEvery {
 		a.since = nil
 	}

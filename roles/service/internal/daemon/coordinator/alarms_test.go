@@ -157,7 +157,7 @@ func TestBackupProblemsRaiseAlarmsEvenIfNoTaskFailed(t *testing.T) {
 func TestUnhealthyProcessRaisesAnAlarmBeforeItsRestart(t *testing.T) {
 	w := newWatched()
 	e := w.Environments[0]
-	e.Live.FinishedAt = new(w.Now) // A rollout that has just finished delays only the alarms about request counts, not this one.
+	e.Live.FinishedAt = new(w.Now) // A recent rollout must not delay this alarm. It delays only the alarms that are based on request counts.
 	e.Reports["web2"] = wire.Report{Decision: "r", Serving: "i", Problem: "it has answered nobody"}
 	require.Empty(t, w.messagesAfter(3))
 	require.Equal(t, "[service.failing down=false it is not healthy on web2: it has answered nobody]", w.messagesAfter(1))

@@ -16,8 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// planConsole returns the work needed to update the console's stored domain name, or the orders that make
-// hosts serve it. It returns nil if both are up to date. The snapshot s must contain all environments.
+// planConsole returns the work that updates the console's domain name in the database and in the
+// hosts' orders. It returns nil if both are up to date. The state s must include all environments.
 func (r *run) planConsole(g cluster.RoleGuard, view cluster.View, s record.Snapshot) loop.Work {
 	if view.Feature < fsm.Feature10 || s.Console == nil && r.ConsoleName == "" {
 		return nil

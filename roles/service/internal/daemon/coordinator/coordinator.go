@@ -31,7 +31,7 @@ import (
 const (
 	busyPoll = 250 * time.Millisecond // the polling interval while a rollout is unfinished
 	poll     = time.Second
-	idlePoll = 5 * time.Second // while there is no environment
+	idlePoll = 5 * time.Second // the polling interval while the fleet has no environments
 )
 
 // Config holds the coordinator's dependencies.
@@ -103,7 +103,7 @@ func (c *Coordinator) Reconcile(ctx context.Context, g cluster.RoleGuard) (found
 	return found, nil
 }
 
-// planners returns a planner for each environment of a snapshot. since is when the loop first read the database.
+// planners returns a planner for each environment in s. `since` is the time at which this coordinator first read the database.
 func planners(g cluster.RoleGuard, view cluster.View, s record.Snapshot, since time.Time) []*plan.Planner {
 	return plan.Each(s, termOf(g, view, since))
 }

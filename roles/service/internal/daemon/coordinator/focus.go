@@ -1,5 +1,5 @@
-// This file chooses the environments that one iteration of the rollout loop reads. A rollout takes many iterations in quick succession, and these must not each
-// read all the idle environments.
+// This file chooses which environments each iteration of the rollout loop loads from the database. A rollout
+// needs many iterations in quick succession, so loading all idle environments every time would be too slow.
 
 package coordinator
 
@@ -18,8 +18,8 @@ type focus struct {
 	allAt        time.Time
 }
 
-// read reads the state of all environments in one record.Snapshot. If it is cheaper, it instead reads only the
-// environments with an unfinished rollout, in one Snapshot each. The others then wait for about one polling interval.
+// read normally returns a single record.Snapshot with the state of all environments. When it is cheaper, it reads only the environments
+// that have an unfinished rollout, and returns one Snapshot for each. The remaining environments are read about one polling interval later.
 func (f *focus) read(fenced func(func(*pgx.Batch)) error) (snapshots []record.Snapshot, all bool, err error) {
 	var open []string
 	most := f.environments / record.EnvironmentsPerRead

@@ -104,7 +104,8 @@ func (a alarm) message(s record.Snapshot) message {
 	return m
 }
 
-// cause returns the text that lists an alarm's problems, beginning with those not yet announced. For a new outage it describes only the outage.
+// cause describes an alarm's problems for a notification, starting with those that have not been
+// reported before. If the worst problem is a new outage, it describes only that.
 func (a alarm) cause() string {
 	if worst := a.problems[0]; worst.Down && !a.knows(worst) {
 		return worst.Detail
@@ -125,7 +126,7 @@ func (a alarm) cause() string {
 	return strings.Join(details, "; ")
 }
 
-// leftBehind names the hosts that are still missing although the environment has recovered. It returns "" if all hosts are back.
+// leftBehind returns a note for an environment's recovery notification, listing the hosts that are still absent. It returns "" if all hosts are back.
 func (a alarm) leftBehind(s record.Snapshot) string {
 	_, gone := s.Select(a.Environment.Live.Selector)
 	for _, cause := range a.told {
@@ -140,7 +141,7 @@ func (a alarm) leftBehind(s record.Snapshot) string {
 	return "still absent, or removed: " + record.Names(slices.Compact(gone))
 }
 
-// restoredMessage announces a restore that has gone live.
+// restoredMessage returns the notification that an environment is live after being restored from a backup.
 func restoredMessage(r model.Receipt, home string) message {
 	m := messageAbout(r.Environment)
 	m.Kind = environmentRestored

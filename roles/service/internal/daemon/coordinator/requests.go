@@ -42,9 +42,9 @@ func (r *run) rollBack(ctx context.Context, g cluster.RoleGuard, e *record.Envir
 	return err
 }
 
-// badSQL checks whether an earlier failure blocks the automatic rollout of version $2. It returns the
-// version that failed, or "". $2 is blocked if it failed through its own fault, or if any version built from
-// the same commit was rolled back. A later rollout of that version or commit that went live lifts the block.
+// badSQL returns the failed version that blocks the automatic rollout of version $2, or "" if there is
+// none. $2 is blocked if it caused its own rollout to fail, or if any version built from the same
+// commit was rolled back. The block is lifted once a later rollout of that version or commit goes live.
 const badSQL = `
 SELECT coalesce((
   SELECT CASE WHEN r.state <> 'live' OR EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state = 'live') THEN r.version END
@@ -59,8 +59,8 @@ SELECT coalesce((
 const wasLiveSQL = record.RolloutsSQL + `
  WHERE r.environment = $1 AND r.version = $2 AND r.ordinal > $3 AND r.state = 'live' AND ` + record.SameReleaseSQL + ` ORDER BY r.number DESC LIMIT 1`
 
-// follow requests a rollout of the release that e's channel points to. In the same transaction, it
-// marks that release as handled. The last argument is the ordinal of e's newest rollout.
+// follow requests a rollout of the release that environment e's channel points to. The same transaction marks that
+// release as handled. The argument `seen` is the sequence number of e's newest rollout, as the caller last read it.
 func (r *run) follow(ctx context.Context, g cluster.RoleGuard, e record.Environment, seen int64) error {
 	request, err := r.followRequest(ctx, g, &e)
 	if err != nil {

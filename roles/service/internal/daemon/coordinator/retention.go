@@ -17,19 +17,20 @@ import (
 const (
 	pruneEvery = time.Minute
 	pruneBatch = 500
-	// Pruning always spares an environment's newest keptRollouts rollouts. It also spares the newest
-	// keptDecisions rollouts that went live, because rollbacks and `follow` read them.
+	// Pruning never deletes an environment's most recent rollouts (keptRollouts of them). Nor does it delete the most
+	// recent ones that went live (keptDecisions of them), which are needed for rollbacks and for following a channel.
 	keptRollouts, keptDecisions = 50, 20
 )
 
-// forgetSQL skips a report that a daemon is writing, so that the two cannot deadlock. The next pruning deletes that report.
+// forgetSQL deletes the reports of the given hosts for an environment, if the reports show nothing deployed. It
+// skips locked rows, to avoid a deadlock with a daemon that is storing a report. The next pruning deletes them.
 const forgetSQL = `
 DELETE FROM forge.host_reports WHERE (host, environment) IN (
   SELECT host, environment FROM forge.host_reports r
    WHERE environment = $1 AND host = ANY ($2) AND NOT report ? 'serving' AND NOT report ? 'number' FOR UPDATE SKIP LOCKED)`
 
-// pruneSQL deletes old rollouts. It keeps each environment's last live rollout, even if the
-// environment was deleted, because the next live rollout must get a higher number.
+// pruneSQL deletes old rollouts. It always keeps the last rollout that went live in each environment,
+// even a deleted environment. That row ensures that the environment's rollout numbers keep rising.
 const pruneSQL = `
 WITH old AS (
   SELECT r.id FROM forge.environments e, LATERAL (

@@ -70,7 +70,7 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 		}
 	}
 	r.workers.storeFailures(ctx, g)
-	if !all { // This iteration read only some environments, but the wake-up may have been meant for another one.
+	if !all { // Only some environments were read. Poll again soon, in case the loop was woken for one of the others.
 		return busyPoll, nil
 	}
 	s := snapshots[0]
@@ -119,8 +119,8 @@ INSERT INTO forge.host_orders (environment, host, wanted) SELECT $1, o.host, o.w
 ON CONFLICT (host, environment) DO UPDATE
    SET (wanted, generation, epoch, seq, stamped_at) = (excluded.wanted, excluded.generation, excluded.epoch, excluded.seq, excluded.stamped_at)`
 
-// requestBackupSQL asks for a backup task to be started. It does nothing if the task has been started
-// meanwhile. The coordinator then asks again later.
+// requestBackupSQL requests a run of a backup task. It inserts nothing if another run of that task has
+// started meanwhile. In that case the coordinator retries later.
 const requestBackupSQL = `
 INSERT INTO forge.commands (id, environment, task, request, requested_by) VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING`
 
@@ -161,7 +161,8 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step
 				restoredMessage(*step.Receipt, e.Home.Host).queue(b)
 			}
 		}
-		for _, x := range step.Backups { // Retention counts extra snapshots separately, so that frequent rollouts cannot push out the scheduled ones.
+		// Mark a rollout's backups as Extra. Retention counts those separately, so that frequent rollouts cannot displace the scheduled backups.
+		for _, x := range step.Backups {
 			b.Queue(requestBackupSQL, x.Command, x.Environment, x.Task, record.CommandRequest{Extra: x.Task == model.BackupTask}, e.Running.RequestedBy)
 		}
 		if step.Orders != nil {

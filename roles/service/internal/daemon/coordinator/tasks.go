@@ -31,7 +31,7 @@ type taskRun struct {
 // taskOutline is a short summary of an environment's tasks. The coordinator uses it to decide whether it must read the whole environment.
 type taskOutline struct {
 	Name    string
-	Version string // identifies the live rollout and the backup settings, which determine the tasks
+	Version string // Version changes whenever the tasks may have changed. It is derived from the live rollout and the backup settings.
 	Due     bool   // true if a command is unfinished, or a scheduled task is due
 }
 
@@ -65,7 +65,7 @@ func (r *taskRun) step(ctx context.Context, g cluster.RoleGuard) (next time.Dura
 	if r.clock.Observe(now) && len(outlines) > 0 {
 		r.settled = nil // every schedule is planned again
 		if err := fenced(func(b *pgx.Batch) { b.Queue(seenInFutureSQL) }); err != nil {
-			r.clock = loop.Clock{} // Reset the clock, so that the next iteration tries again.
+			r.clock = loop.Clock{} // Reset the clock tracker, so that the next iteration retries this statement.
 			return 0, err
 		}
 	}
@@ -131,8 +131,8 @@ VALUES ($1, $2, $3, $4, $5, $6, $7, CASE WHEN $6 = 'missed' THEN coordination.cl
 	scheduleSQL = `
 INSERT INTO forge.task_schedules VALUES ($1, $2, $3, $4, $5, $6, $7)
 ON CONFLICT (environment, task) DO UPDATE SET (cron, zone, next_at, generation, unsure_until) = ($3, $4, $5, $6, $7)`
-	// pruneCommandsSQL deletes old commands. It keeps the last execution of each task, because doctor reports its result. If a wrong clock
-	// made a task run early, its row is kept until the scheduled time has passed, because only that row prevents a second execution.
+	// pruneCommandsSQL deletes the rows of old commands. It keeps each task's latest execution, whose result doctor reports. It also
+	// keeps a row until its scheduled time has passed. Otherwise a task that ran early because of a wrong clock would run again.
 	pruneCommandsSQL = `
 DELETE FROM forge.commands WHERE id IN (
   SELECT id FROM (SELECT id, due_at, finished_at, row_number() OVER (PARTITION BY environment, task ORDER BY ordinal DESC) AS place FROM forge.commands) c

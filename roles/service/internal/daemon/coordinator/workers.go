@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// maxPause is the longest pause after a failure. It is shorter than renewEvery, so that once database
-	// writes work again, a rollout's token is renewed in time. Hosts revert a rollout whose token expires.
+	// maxPause is the longest delay before a failed worker is retried. The coordinator must renew a rollout's token regularly, or the
+	// hosts revert the rollout. maxPause is shorter than renewEvery, so that the token is renewed in time after a database outage.
 	maxPause = 4 * time.Second
 	// stalledAfter is how long a worker may run before it counts as stalled. Its few transactions need far less.
 	stalledAfter = time.Minute
@@ -27,8 +27,8 @@ const (
 	maxFailure = 500
 )
 
-// key identifies one of the coordinator's workers. A worker handles an environment (job is empty), a separate
-// task for one environment (both fields are set), or a task for all environments (environment is empty).
+// key identifies a worker of the coordinator. If only the environment field is set, it is that environment's main worker.
+// If both fields are set, it does a separate job for that environment. If only job is set, the job covers all environments.
 type key struct{ environment, job string }
 
 func (k key) String() string { return strings.Trim(k.environment+":"+k.job, ":") }
@@ -37,7 +37,7 @@ type workers struct {
 	*loop.Pool[key]
 	loop   string
 	store  *store.Store
-	stored map[key]string // the failures as stored in forge.environment_failures, or nil if they are unknown
+	stored map[key]string // stored caches the workers' failures from the table forge.environment_failures. It is nil if the table's contents are unknown.
 }
 
 func newWorkers(name string, db *store.Store, pool *loop.Pool[key]) *workers {
@@ -45,7 +45,8 @@ func newWorkers(name string, db *store.Store, pool *loop.Pool[key]) *workers {
 	return &workers{Pool: pool, loop: name, store: db}
 }
 
-// failUnreadable starts a worker for each environment whose database rows could not be decoded. The worker just returns the decoding error.
+// failUnreadable reports each environment whose database rows could not be decoded. It does so by
+// starting a worker that fails with the decoding error.
 func (w *workers) failUnreadable(ctx context.Context, s record.Snapshot) {
 	for name, err := range s.Unreadable {
 		w.Start(ctx, key{environment: name}, func(_, _ context.Context) error { return err })

@@ -20,8 +20,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// These statements let a host claim a command before running it. A host repeats its claim if the reply
-// was lost. The command has not started in that case, so its lease starts over.
+// These SQL statements let a host claim a command before running it. If the reply is lost, the host has
+// not started the command and repeats its claim. A repeated claim therefore restarts the command's lease.
 const (
 	claimable = `(c.id, c.environment, c.host) = ($1, $2, $3) AND (c.state = 'waiting' OR c.state = 'running' AND c.nonce = $4)`
 	offerSQL  = `
@@ -47,7 +47,7 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 		Instance string
 		Revision model.Revision
 		Backup   *model.Backup
-		Held     *string // the version that the host still runs, if a database restore has lost the record of it
+		Held     *string // Held is the version that the host still runs. It is set only if a restored database has no record of that version.
 	}
 	id, environment, nonce := store.Text(claim.Command, 64), store.Text(environment, 256), store.Text(claim.Nonce, 64)
 	if err := g.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &offers, offerSQL, id, environment, host, nonce) }); err != nil {
@@ -64,15 +64,15 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 		}
 		claimed.Repository.Extra = o.Request.Extra
 		if o.Request.Extra || claimed.Repository.Problem(environment) != "" {
-			// An extra backup, or one whose repository has a problem, must not delete old backups. Keepers before
-			// 0.7.0 do not know that, so clear the retention policy.
+			// Old backups must not be deleted after an extra (unscheduled) backup, or if the backup repository has
+			// a problem. Keepers before 0.7.0 lack this rule, so send an empty retention policy.
 			claimed.Repository.Keep = model.Keep{}
 		}
 		claimed.Timeout = o.Backup.Tasks()[o.Task].Timeout
 	} else if o.Task != "" {
 		claimed.Timeout = o.Revision.Service.Tasks[o.Task].Timeout
 	}
-	// The host runs a revision that is missing from the restored database. Let it use that revision for the backup.
+	// The database was restored, and has no record of the revision that the host runs. Take the backup with the host's revision anyway.
 	if claimed.Repository != nil && o.Held != nil {
 		o.Instance = claim.Instance
 		o.Revision.ID, o.Revision.Version = "", *o.Held

@@ -30,7 +30,7 @@ func (g *Gateway) openDomains(ctx context.Context, host, environment string) (io
 	} else if !assigned {
 		return nil, errNotAssigned
 	}
-	// The keys are read after the digest is computed, so they are at least as new as the digest.
+	// Compute the digest before reading the certificates' private keys, so that a host never gets keys that are older than the digest.
 	doc := wire.Domains{Digest: record.DigestOf(domains)}
 	for _, d := range domains {
 		var stored map[string]string

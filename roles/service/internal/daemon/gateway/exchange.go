@@ -1,5 +1,5 @@
-// This file runs one transaction for all hosts of this daemon, which stores their links and reports, and reads their
-// orders.
+// This file synchronizes this daemon's connected hosts with PostgreSQL. A single transaction stores
+// all their connection states and reports, and reads their orders.
 
 package gateway
 
@@ -39,8 +39,9 @@ type exchanger struct {
 	savedAt  time.Time                        // when the request counts were last saved
 	rollouts map[string]record.OrderedRollout // the rollouts that the most recently read orders refer to
 	suspects suspects
-	// These fields hold the last error of four tasks whose failure does not block the main transaction. In order, the
-	// tasks are storing reports, sending orders, saving request counts, and dropping the counts of deleted environments.
+	// These fields hold the last errors of side operations, whose failure does not block the main
+	// transaction. refused comes from storing reports, and withheld from sending orders. unsavedCounts
+	// comes from saving request counts, and staleCounts from dropping the counts of deleted environments.
 	refused, withheld, unsavedCounts, staleCounts error
 }
 
@@ -80,7 +81,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	}
 }
 
-// gravestFailure returns the most serious failure. Only one can be reported, because the status shows one line per actor.
+// gravestFailure returns the most serious of the exchanger's current errors, or nil. An actor's status has room for only one.
 func (x *exchanger) gravestFailure() error {
 	switch {
 	case x.refused != nil:
@@ -145,8 +146,8 @@ ON CONFLICT (name) DO UPDATE SET link = excluded.link, node = excluded.node, bui
    last_seen = CASE WHEN excluded.keeper_error = '' OR h.last_seen IS NULL THEN excluded.last_seen ELSE h.last_seen END
  WHERE h.link = excluded.link OR (SELECT g.new FROM given g WHERE g.name = h.name)`
 
-// reportsSQL stores the hosts' reports. It skips a report about an environment that the host does not
-// run, unless the database already has a desired state or a report for that host and environment.
+// reportsSQL stores the hosts' reports. If a host reports that it does not run an environment, that is
+// stored only if the database already has an order or a report for that host and environment.
 const reportsSQL = `
 INSERT INTO forge.host_reports (environment, host, report)
 SELECT r.report->>'environment', r.host, r.report FROM jsonb_to_recordset($1) AS r(host text, link text, report jsonb, idle boolean)
@@ -156,7 +157,7 @@ SELECT r.report->>'environment', r.host, r.report FROM jsonb_to_recordset($1) AS
  ORDER BY 2, 1
 ON CONFLICT (host, environment) DO UPDATE SET report = excluded.report, reported_at = excluded.reported_at`
 
-// batch holds the reports and link changes that one transaction stores.
+// batch holds the host reports, connections and disconnections to be stored in one database transaction.
 type batch struct {
 	links   map[string]*link
 	hosts   []hostRow
@@ -164,8 +165,8 @@ type batch struct {
 	ended   []string
 	news    bool // the batch has changes that concern the coordinator
 
-	needsPeers   bool // a host has a service that is not serving, and so needs the other hosts' readiness
-	newReadiness bool // a host's readiness has changed; the host waits to see the change confirmed in its next peer list
+	needsPeers   bool // needsPeers is true if a host needs to know which other hosts are ready, because one of its services is not serving.
+	newReadiness bool // newReadiness is set if a host's readiness has changed. That host is waiting for a new peer list, which acknowledges the change.
 }
 
 func (x *exchanger) take() batch {
@@ -183,7 +184,7 @@ func (x *exchanger) take() batch {
 		readiness, newReadiness := l.readiness.take(feature)
 		if changed || renew || newReadiness {
 			b.hosts = append(b.hosts, hostRow{l.host, l.id, l.build, l.keeperError, !l.registered, l.capabilities, l.disks, l.expires, readiness, l.usage})
-			l.usage = nil // The usage is not queued again if this transaction fails, because the next measurement follows soon.
+			l.usage = nil // If the transaction fails, this usage measurement is dropped, because the host soon sends a new one.
 		}
 		if readiness != nil && readiness.NeedsPeers() {
 			b.needsPeers, b.newReadiness = true, b.newReadiness || newReadiness
@@ -202,7 +203,7 @@ func (x *exchanger) giveBack(b batch) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.ended, x.seenAt = append(x.ended, b.ended...), time.Time{}
-	// Limit the list of closed links. The older ones that are dropped here expire in the database by themselves.
+	// Cap the list of closed host connections that are waiting to be recorded. Dropping the oldest is safe, because their database records expire.
 	x.ended = x.ended[max(0, len(x.ended)-4096):]
 	for _, r := range b.reports {
 		if _, newer := b.links[r.Host].unsaved[r.Report.Environment]; !newer {
@@ -219,7 +220,7 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 		return false, nil
 	}
 	stored := false
-	defer func() { // This runs even after a panic, because a host does not repeat a report.
+	defer func() { // Requeue the batch if it was not stored, even after a panic, because hosts do not resend their reports.
 		if !stored {
 			x.giveBack(b)
 		}
@@ -233,8 +234,8 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 	err = x.Store.Batch(ctx, func(q *pgx.Batch) {
 		query.PlanOnce(q)
 		if b.needsPeers {
-			// This read must precede the writes.
-			// Otherwise two daemons could each see only their own uncommitted write, and both let their hosts leave the load balancer.
+			// Read the other hosts' state before writing. In the opposite order, two daemons could each miss the
+			// other's uncommitted write, and both let their hosts leave the load balancer.
 			query.Structs(q, &peers, peersSQL)
 		}
 		if b.hosts != nil {
@@ -272,8 +273,8 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 		holder[h.Host] = h.Link
 	}
 	for _, l := range b.links {
-		// Close a link that the database does not record as the host's current one. Either the host has a
-		// newer link, or the database was replaced. The host sends all its reports again on a new link.
+		// Close the connection unless the database lists it as the host's current one. A mismatch means that the host has
+		// reconnected, or that the database was replaced. No report is lost, because a host resends them all on each new connection.
 		l.registered = true
 		if holder[l.host] != l.id {
 			l.end()
@@ -360,8 +361,8 @@ func (x *exchanger) deliver(links map[string]*link, orders []record.Order, unrea
 	}
 }
 
-// understands reports whether the link's keeper has every capability that an order needs. Capabilities are
-// also checked when a rollout starts, but that misses hosts that were absent then or got their labels later.
+// understands reports whether the connected keeper has every capability that the order needs. The same
+// check is made when a rollout starts, but it cannot cover hosts that connect or get their labels later.
 func (l *link) understands(o *wire.Order) bool {
 	if o.Rules != "" && wire.Missing(l.capabilities, wire.CanRules) != nil {
 		return true // Send the order anyway. A keeper that does not support access rules will then stop the service, instead of serving it unprotected.

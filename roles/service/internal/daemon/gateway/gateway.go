@@ -58,7 +58,7 @@ type Gateway struct {
 
 	mu    sync.Mutex
 	links map[string]*link // by host
-	ended []string         // ids of closed links that are still recorded in PostgreSQL
+	ended []string         // ids of closed host connections that PostgreSQL still lists
 }
 
 // New makes a gateway. Run must be running for its links to work.
@@ -87,7 +87,7 @@ type link struct {
 	capabilities []string
 	disks        []model.Disk
 	usage        *model.Usage           // the latest CPU and memory usage; nil once it has been handed over for storing
-	answered     bool                   // a keeper has answered on this link, so its capabilities are known
+	answered     bool                   // true once the host's keeper has replied, so `capabilities` is valid
 	unsaved      map[string]wire.Report // the host's reports that are not yet in the database, by environment
 	reported     map[string]bool        // the environments that the host has reported
 	idle         map[string]bool        // the environments that the host may forget once they have no order
@@ -211,7 +211,7 @@ func (g *Gateway) receiveInMemory(l *link, frame wire.FromHost) error {
 	return l.receive(frame)
 }
 
-// update runs a callback that modifies the links, and wakes Run to store the result in PostgreSQL.
+// update calls change with the mutex held, to modify the state of the hosts' connections. It then wakes Run, which stores that state in PostgreSQL.
 func (g *Gateway) update(change func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -264,7 +264,8 @@ func (l *link) receiveReport(r wire.Report) error {
 			return fmt.Errorf("the host reports more than %d environments", maxEnvironments)
 		}
 	case !ordered && len(l.idle) >= maxEnvironments:
-		// Ignore the reports beyond the limit without an error, because keepers of 0.3.0 report every environment that they have ever had.
+		// Drop a report that exceeds maxEnvironments without returning an error. A keeper of Forgeyard 0.3.0
+		// reports every environment that it has ever run, so it can exceed the limit.
 		return nil
 	default:
 		l.idle[r.Environment] = true
@@ -273,14 +274,15 @@ func (l *link) receiveReport(r wire.Report) error {
 	return nil
 }
 
-// Limits of what is stored for one host.
+// These constants limit how much of a host's report is stored.
 const (
 	maxText      = 1000 // the maximum length of a text, in bytes
 	maxLogLines  = 20
 	maxRestarted = 64 // the maximum number of restarted processes in a report
 )
 
-// storable truncates a report's texts and removes the bytes that PostgreSQL refuses. The texts quote a service's own output.
+// storable makes a host's report safe to store. Its strings can contain arbitrary output from a
+// service, so storable truncates them and removes the bytes that PostgreSQL rejects.
 func storable(r wire.Report) wire.Report {
 	r.Log = r.Log[max(0, len(r.Log)-maxLogLines):]
 	texts := []*string{
@@ -309,7 +311,7 @@ func storable(r wire.Report) wire.Report {
 		*text = store.Text(*text, maxText)
 	}
 	r.NewerCertificates = store.Text(r.NewerCertificates, 32<<10) // 32 KiB is enough for a hundred domain names.
-	// Cap the reported number. The next rollout to go live gets a higher number, which must still fit in the database column.
+	// Cap the rollout sequence number that the host reports. The next live rollout gets a higher number, which must still fit in the database column.
 	r.Number = min(r.Number, 1<<53)
 	return r
 }

@@ -1,5 +1,5 @@
-// This file asks a host for logs, a check of secrets or a command's streams, through whichever daemon holds that host's
-// link.
+// This file sends requests to a host: to read logs, to check secrets, or to access a command's input
+// and output. Each request goes through the daemon to which the host is connected.
 
 package gateway
 
@@ -47,8 +47,8 @@ func (g *Gateway) Stream(ctx context.Context, host model.Host, environment strin
 	return *reply.Stream, nil
 }
 
-// CheckSecrets returns a line for each of the secrets that a host could not give to an environment. The host must have
-// the capability wire.CanCheck.
+// CheckSecrets asks a host whether it can provide the named secrets to an environment. The result has
+// one line for each secret that is unavailable. The host must have the capability wire.CanCheck.
 func (g *Gateway) CheckSecrets(ctx context.Context, host model.Host, environment string, names []string) model.HostLog {
 	return g.route(ctx, host, environment, wire.SecretCheck{Names: names}).HostLog
 }

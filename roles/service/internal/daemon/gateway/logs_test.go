@@ -1,4 +1,4 @@
-// This file tests the encoding of requests to hosts, which released daemons and hosts depend on.
+// This file tests that the encoding of requests to hosts stays compatible with earlier Forgeyard versions.
 
 package gateway
 
@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// releasedRequest is hostRequest as Forgeyard 0.5.0 declares it.
+// releasedRequest is a copy of the type hostRequest from Forgeyard 0.5.0, for testing compatibility.
 type releasedRequest struct {
 	Host, Environment string
 	Lines             int

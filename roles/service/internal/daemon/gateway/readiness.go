@@ -1,5 +1,5 @@
-// This file carries the readiness of each host to the hosts that share an environment with it. The hosts decide; see
-// package readiness.
+// This file relays each host's readiness to the other hosts that run one of its environments. Each
+// host decides for itself whether to leave the load balancer; see package readiness.
 
 package gateway
 
@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// These limits keep a wire.Peers message within one frame. Truncation is safe: a host that learns of fewer peers stays in the load balancer.
+// These limits keep a wire.Peers message within one frame. Omitting peers is safe, because it can only make a host stay in the load balancer.
 const maxPeers, maxPeerCopies = 64, 16 * maxEnvironments
 
 // linkReadiness holds the readiness state of one connected host.

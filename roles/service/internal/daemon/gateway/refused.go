@@ -1,5 +1,5 @@
-// This file handles reports that PostgreSQL refuses. They are stored separately, so that one environment's report
-// cannot hold up the other environments' reports and orders.
+// This file handles host reports that PostgreSQL refuses to store. They are retried in separate transactions,
+// so that one environment's bad report cannot block the reports and orders of other environments.
 
 package gateway
 
@@ -18,7 +18,8 @@ import (
 // environment stays in the set until its report is stored.
 type suspects map[string]bool
 
-// add handles a failed attempt to store reports. If PostgreSQL rejected the transaction, it marks each report's environment as a possible cause.
+// add is called after a failure to store the hosts' reports. If PostgreSQL itself rejected the
+// transaction, any of the reports may be the cause, so add marks all their environments as suspects.
 func (s suspects) add(reports []reportRow, err error) {
 	if query.State(err) != "" {
 		for _, r := range reports {
@@ -27,7 +28,8 @@ func (s suspects) add(reports []reportRow, err error) {
 	}
 }
 
-// split separates the reports of the environments in s, grouped by environment, from the reports that can share one transaction.
+// split returns the host reports that can be stored in one shared transaction. Reports about the
+// suspect environments in s are returned separately, grouped by environment.
 func (s suspects) split(reports []reportRow) (shared []reportRow, apart map[string][]reportRow) {
 	if len(s) == 0 {
 		return reports, nil
@@ -43,8 +45,8 @@ func (s suspects) split(reports []reportRow) (shared []reportRow, apart map[stri
 	return shared, apart
 }
 
-// storeApart stores each environment's reports in a transaction of their own. It queues those that fail again, and
-// returns the last error.
+// storeApart stores host reports in a separate transaction for each environment. It requeues the
+// reports that it could not store, and returns the last error.
 func (x *exchanger) storeApart(ctx context.Context, links map[string]*link, apart map[string][]reportRow) (failure error) {
 	clear(x.suspects)
 	unreachable := false

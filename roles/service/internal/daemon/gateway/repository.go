@@ -1,5 +1,5 @@
-// This file sends a host the location and the secrets of a backup repository. A host gets them only for a backup that it has been granted to run, or for a
-// restore or a move in its own order.
+// This file sends a host the location and credentials of a backup repository. A host gets them only if
+// it has been assigned a backup, or if its current order includes restoring or moving data.
 
 package gateway
 
@@ -57,8 +57,8 @@ func (g *Gateway) repository(ctx context.Context, environment string, backup mod
 	return r, err
 }
 
-// historySQL selects an environment's last backup, and a sequence number for the next one. It reuses
-// the sequence forge.order_stamps, which never decreases within a generation.
+// historySQL selects an environment's last backup, and allocates a number for the next backup. The
+// number comes from the sequence forge.order_stamps, which never decreases within a generation.
 const historySQL = `SELECT coalesce((SELECT last_backup FROM forge.environments WHERE name = $1), '{}'), nextval('forge.order_stamps')`
 
 // addHistory adds two things to r: what the database records about earlier backups, and the position of the next backup in the backup history.
@@ -76,12 +76,13 @@ func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 	}
 	r.Histories = view.Feature >= fsm.Feature8
 	r.Recorded = last.Origin
-	// A fleet that was restored from a backup does not inherit the operator's decision to accept the repository's history.
+	// An operator's acceptance of the restic repository's backup history no longer applies after the fleet has been restored from a backup.
 	r.Overrule = last.Overrule && !r.Restored
 	return nil
 }
 
-// storableData truncates the parts of a report that concern the environment's data. It returns pointers to their text fields, for the caller to sanitize.
+// storableData prepares a host's report for the database by truncating the fields about the environment's
+// data. It returns pointers to the strings in those fields, which the caller must sanitize.
 func storableData(r *wire.Report) (texts []*string) {
 	if h := r.Home; h != nil {
 		h.Number, texts = min(h.Number, 1<<53), append(texts, &h.Host, &h.Rollout)

@@ -1,4 +1,4 @@
-// This file gives a host the access rule and the maintenance of an environment. A host gets only a hash of the password.
+// This file sends an environment's access rule and maintenance settings to a host. The host gets only a hash of the access rule's password.
 
 package gateway
 
@@ -45,7 +45,8 @@ func (g *Gateway) openRules(ctx context.Context, host, environment string) (io.R
 		rules.Access = &wire.Access{Addresses: access.Addresses, User: access.User, Origins: access.Origins}
 	}
 	if access != nil && access.PasswordSecret != "" {
-		// The password is read after the digest is computed, so it is at least as new as the digest.
+		// Read the password after the digest of the rules. If it changes in between, the host gets the new
+		// password, and never an old password under a new digest.
 		verifier, err := g.verifierOf(ctx, environment, access.PasswordSecret)
 		if err != nil {
 			return nil, err
@@ -56,7 +57,8 @@ func (g *Gateway) openRules(ctx context.Context, host, environment string) (io.R
 	return io.NopCloser(bytes.NewReader(text)), err
 }
 
-// verifierOf returns the hash against which a host checks the password. If the secret is not stored, the result matches no password.
+// verifierOf hashes an environment's access password, so that hosts can check visitors' passwords. It
+// reads the password from the named secret. If that secret does not exist, the result matches no password.
 func (g *Gateway) verifierOf(ctx context.Context, environment, secret string) (wire.Verifier, error) {
 	if g.Vault == nil {
 		return wire.Verifier{}, vault.ErrNoKey

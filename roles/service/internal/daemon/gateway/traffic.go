@@ -26,14 +26,15 @@ var (
 	latencyMetric = prometheus.NewDesc("forgeyard_service_request_seconds", "Time from a request to its response header.", []string{"environment"}, nil)
 )
 
-// Traffic adds up what hosts have counted. It implements prometheus.Collector.
+// Traffic sums the request statistics that hosts report, for each environment. It implements prometheus.Collector.
 type Traffic struct {
 	mu      sync.Mutex
 	sum     map[string]wire.Traffic // by environment
 	unsaved map[string]wire.Traffic // the part of sum that has not been stored in PostgreSQL yet
 }
 
-// add adds a host's request counts, except for environments for which the host has no order. The caller holds the gateway's mutex.
+// add adds a host's request counts to the totals. It ignores environments for which the host has been
+// sent no order. The caller must hold the gateway's mutex.
 func (t *Traffic) add(l *link, counts map[string]wire.Traffic) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -65,7 +66,7 @@ func (x *exchanger) saveCounts(ctx context.Context) {
 	if time.Since(x.savedAt) < saveCountsEvery {
 		return
 	}
-	if time.Since(x.savedAt) > time.Minute { // Clear an old error, because there have been no counts to save since.
+	if time.Since(x.savedAt) > time.Minute { // No request counts have needed saving for a minute, so the error from the last save is obsolete.
 		x.unsavedCounts = nil
 	}
 	t := &x.Traffic

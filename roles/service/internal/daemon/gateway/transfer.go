@@ -34,7 +34,8 @@ type awaitedTransfer struct {
 	done   <-chan struct{} // closed when the stream is no longer used
 }
 
-// Transfer sends t to the host's keeper, and calls the function use with that connection. The connection closes when ctx is cancelled.
+// Transfer opens a connection to the host's keeper, sends the request t, and passes the connection to
+// the `use` callback. The connection closes when ctx is cancelled.
 func (g *Gateway) Transfer(ctx context.Context, host model.Host, t wire.Transfer, use func(keeper io.ReadWriter) error) error {
 	node, err := fsm.ParseNodeID(host.Node)
 	if err != nil {

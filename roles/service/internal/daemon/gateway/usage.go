@@ -9,7 +9,8 @@ import (
 
 const maxMeasuredProcesses = 512
 
-// storableUsage keeps only the largest processes, and drops impossible values. It also drops duplicate processes, which a metric must not have.
+// storableUsage sanitizes a host's report of CPU and memory usage. It keeps only the largest processes, and
+// drops negative values. It also drops duplicate processes, which would produce duplicate metric series.
 func storableUsage(reported model.Usage) *model.Usage {
 	u := model.Usage{MemorySize: max(0, reported.MemorySize), FreeMemory: max(0, reported.FreeMemory), Processes: []model.ProcessUsage{}}
 	seen := map[[2]string]bool{}

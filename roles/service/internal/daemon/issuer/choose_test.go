@@ -21,7 +21,7 @@ func TestIssuerPicksTheNextActionForADomain(t *testing.T) {
 	for name, c := range map[string]struct {
 		change     func(*attempt)
 		unanswered bool
-		want       string // the method that does the work; "" if there is none
+		want       string // the name of the method that should run next; "" for none
 	}{
 		"a fresh certificate":          {change: func(*attempt) {}},
 		"no certificate":               {change: func(a *attempt) { a.Certificate = nil }, want: "order"},

@@ -47,8 +47,8 @@ type Issuer struct {
 	accounts    map[string]string // ACME account URLs, by the thumbprint of the account's key
 }
 
-// slowLock is a mutex that may be held during HTTP requests. It is a channel, because waiting for a sync.Mutex would stop a test's virtual time, and the
-// holder's request would then never finish.
+// slowLock is a mutex that may be held during HTTP requests. It is implemented as a channel for the sake of tests: virtual
+// time does not advance while a goroutine waits for a sync.Mutex, so the lock holder's request would never finish.
 type slowLock chan struct{}
 
 func (l slowLock) Lock()   { l <- struct{}{} }
@@ -66,7 +66,7 @@ const (
 	atOnce = 16
 	// attemptLimit is the timeout of one attempt to get a certificate. The next attempt resumes the same ACME order.
 	attemptLimit = 2 * time.Minute
-	// localDirectory replaces the ACME directory URL for certificates that the fleet's own authority signs.
+	// localDirectory is used in place of an ACME directory URL when the fleet's own certificate authority signs the certificate.
 	localDirectory = "localhost"
 )
 
@@ -75,7 +75,7 @@ type attempt struct {
 	*Issuer
 	record.Domain
 	guard     cluster.RoleGuard
-	ahead     time.Duration // the offset of the database's clock, which all stored times use
+	ahead     time.Duration // ahead is how far the database's clock is ahead of the local one. All stored times use the database's clock.
 	work      loop.Work
 	notBefore time.Time // the earliest time for the next request, from the certificate authority's Retry-After header
 	absent    []string  // the disconnected hosts of the domain's environment
@@ -107,7 +107,8 @@ func (a *attempt) choose(answered bool) loop.Work {
 	needed := a.Certificate == nil || s.IssuedBy != s.Directory || s.Order != "" || !now.Before(s.RenewAt)
 	switch {
 	case a.TLS != model.TLSAuto || s.Directory == "":
-	case pausedUntil(s.RetryAt, now) && (s.Error != "" || a.Certificate != nil): // a certificate whose key was lost is replaced at once
+	case pausedUntil(s.RetryAt, now) && (s.Error != "" || a.Certificate != nil):
+		// Wait for the retry time. The exception is a certificate whose key was lost, which is replaced at once.
 	case needed && s.Directory == localDirectory:
 		return a.signLocally
 	case needed && a.Thumbprint == "":
@@ -129,8 +130,8 @@ type refusal struct{ error }
 
 func (r refusal) Unwrap() error { return r.error }
 
-// refusalPause returns the delay before the next ACME order. It limits a domain to four failed validations an hour; Let's Encrypt allows five. After a day the
-// pause grows, because the authority suspends accounts that keep failing.
+// refusalPause returns the delay before the next ACME order, given how many orders were refused. It limits a domain to four failed validations
+// an hour; Let's Encrypt allows five. After a day the delay grows, because the certificate authority suspends accounts that keep failing.
 func refusalPause(refusals int) time.Duration {
 	switch {
 	case refusals == 1:
@@ -141,8 +142,8 @@ func refusalPause(refusals int) time.Duration {
 	return 6 * time.Hour
 }
 
-// quietFailures is how many failures are retried without a notification, which takes about ten
-// minutes. It does not apply to refusals by the certificate authority.
+// quietFailures is the number of failed attempts to get a certificate that cause no notification. They
+// take about ten minutes. A refusal by the certificate authority is reported without this delay.
 const quietFailures = 9
 
 func (a *attempt) run(ctx, calls context.Context) error {
@@ -175,7 +176,8 @@ func (a *attempt) noteFailure(err error) {
 	s.Error, s.RetryAt = store.Text(reason, 1000), a.now().Add(pause)
 	quietRefusals := 0
 	if a.Certificate != nil && a.now().Before(a.Certificate.NotAfter) {
-		// Do not notify about the first refusal: the current certificate is still valid, and the renewal is retried in two minutes.
+		// Send no notification the first time that the CA refuses a renewal. The current certificate is still
+		// valid, and the renewal is retried in two minutes.
 		quietRefusals = 1
 	}
 	s.Alarm = s.Alarm || s.Refusals > quietRefusals || s.Failures > quietFailures || pause > time.Hour

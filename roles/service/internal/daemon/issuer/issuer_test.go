@@ -75,6 +75,6 @@ func TestACMEChallengeIsPostedOnce(t *testing.T) {
 	}
 	pollThrice()
 	require.EqualValues(t, 1, posts.Load())
-	pollThrice() // act as a new coordinator, whose predecessor died before it recorded that it had posted the challenge
+	pollThrice() // Simulate a new coordinator after a crash. The old coordinator had posted the challenge, but had not recorded that.
 	require.EqualValues(t, 2, posts.Load())
 }

@@ -58,7 +58,8 @@ func (a *attempt) keep(ctx context.Context, chain, key string, info *acme.Renewa
 	if info != nil {
 		a.applyRenewalInfo(&next, *info)
 	}
-	// Pause before the next ACME order. Otherwise a wrong clock or renewal window could use up the limit of five certificates per domain and week.
+	// Wait at least 1% of the certificate's lifetime before ordering another. Otherwise a wrong clock or
+	// renewal window could exhaust the CA's limit of five certificates per domain per week.
 	next.RetryAt = a.now().Add(leaf.NotAfter.Sub(leaf.NotBefore) / 100)
 	if err := a.save(ctx, next, map[string]string{string(model.TLSAuto): chain + "\n" + key}); err != nil {
 		return err

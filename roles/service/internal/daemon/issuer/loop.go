@@ -31,7 +31,7 @@ func (i *Issuer) Loop() actors.Loop {
 	})
 }
 
-// step reads the domains, and then only those environments in which a domain may need a new certificate.
+// step runs one iteration of the issuer's loop. It reads all domains, but loads an environment only if one of its domains may need a new certificate.
 func (i *Issuer) step(ctx context.Context, g cluster.RoleGuard, pool *loop.Pool[string]) (time.Duration, error) {
 	if i.Vault == nil || i.View().Feature < fsm.Feature4 {
 		return idlePoll, nil
@@ -77,7 +77,8 @@ func (i *Issuer) start(ctx context.Context, g cluster.RoleGuard, s record.Snapsh
 		for _, d := range e.Domains {
 			a := i.attemptOn(g, d, s.Now)
 			a.absent = s.AbsentHosts(e)
-			// A certificate that is about to expire is renewed even if one host is stuck. Otherwise it would expire on all the other hosts too.
+			// A first certificate waits until all hosts serve the domain, but a renewal does not. Otherwise one
+			// stuck host would let the certificate expire on all of them.
 			answered := len(serving) > 0 && (len(behind) == 0 || d.Certificate != nil)
 			if a.work = a.choose(answered); a.work != nil && (busy < atOnce || pool.Busy(a.Name)) && pool.Start(ctx, a.Name, a.run) {
 				busy++

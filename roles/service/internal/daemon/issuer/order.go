@@ -1,5 +1,5 @@
-// This file advances one ACME order from any state. The authority's state decides each step, so any coordinator can
-// take the next.
+// This file advances an ACME order by one step. The step depends on the order's state at the
+// certificate authority, so a new coordinator can continue where the previous one stopped.
 
 package issuer
 
@@ -27,7 +27,8 @@ import (
 // orderKey names the stored secret that holds the private key of the ACME order in progress.
 const orderKey = "order"
 
-// RoundTrip refuses to send a request once this daemon has lost the coordinator's role, or while the authority has asked for a pause.
+// RoundTrip sends a request to the certificate authority. It fails without sending if this daemon is
+// no longer the coordinator, or if the authority's Retry-After time has not passed yet.
 func (a *attempt) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err := a.guard.Check(); err != nil {
 		return nil, err
@@ -86,8 +87,8 @@ func (a *attempt) accountKey(ctx context.Context) (*ecdsa.PrivateKey, error) {
 	return parseKey(text)
 }
 
-// account returns the ACME account, and registers once for each start of the daemon. If the authority knows the key, it
-// returns the existing account.
+// account returns the ACME account. The first call in each daemon process registers the account's key with
+// the certificate authority. If that key is already registered, the authority returns the existing account.
 func (a *attempt) account(ctx, calls context.Context, c *acme.Client) (acme.Account, error) {
 	key, err := a.accountKey(ctx)
 	if err != nil {
@@ -165,15 +166,16 @@ func (s session) complete(ctx, calls context.Context) error {
 	}
 }
 
-// begin creates an ACME order and stores it with its key. A crash before that loses nothing, because no validation has been
-// requested yet.
+// begin creates an ACME order, and stores it together with the certificate's private key. A crash
+// between the two steps is harmless, because no validation has been requested yet.
 func (s session) begin(ctx, calls context.Context) (key string, err error) {
 	wanted := acme.Order{Identifiers: []acme.Identifier{{Type: "dns", Value: s.Name}}}
 	if s.Issuance.IssuedBy == s.Directory {
 		wanted.Replaces = s.Issuance.Replaces
 	}
 	o, err := s.client.NewOrder(calls, s.account, wanted)
-	// Retry without Replaces, because an earlier ACME order that was never stored may already have replaced that certificate.
+	// Retry without naming the certificate to be replaced. The CA may have refused because an earlier ACME
+	// order, which was never saved in the database, has already replaced it.
 	if wanted.Replaces != "" && err != nil && calls.Err() == nil && s.notBefore.IsZero() {
 		wanted.Replaces = ""
 		o, err = s.client.NewOrder(calls, s.account, wanted)
@@ -202,8 +204,8 @@ func (s session) validate(ctx context.Context, o acme.Order) (posted string, err
 		case i < 0:
 			return posted, refusal{errors.New("the ACME authority does not offer to validate this domain over HTTP; use tls: own")}
 		case z.Challenges[i].Status == acme.StatusPending && z.Challenges[i].URL != posted:
-			// A refusal means that the previous coordinator has already posted the challenge. The ACME order's state shows the
-			// result.
+			// Ignore a refusal by the CA, which means that the previous coordinator has already started this
+			// challenge. The ACME order's state will show the result.
 			if _, err := s.client.InitiateChallenge(ctx, s.account, z.Challenges[i]); err != nil && !isFinal(err) {
 				return posted, err
 			}
@@ -238,7 +240,8 @@ func (s session) finalize(ctx context.Context, o acme.Order, text string) (acme.
 		return o, err
 	}
 	o, err = s.client.FinalizeOrder(ctx, s.account, o, request)
-	if isFinal(err) { // The previous coordinator may have sent the same request first. In that case the ACME order must be kept despite the refusal.
+	// The ACME server may have refused only because the previous coordinator already finalized the order. In that case the order must be kept.
+	if isFinal(err) {
 		if now, unread := s.client.GetOrder(ctx, s.account, acme.Order{Location: s.Issuance.Order}); unread != nil || now.Status != acme.StatusReady {
 			return o, fmt.Errorf("the ACME order was not finalized: %s", reasonOf(err))
 		}
@@ -264,7 +267,8 @@ func (a *attempt) applyRenewalInfo(s *record.Issuance, info acme.RenewalInfo) {
 		pause = min(max(time.Until(*info.RetryAfter), time.Minute), 24*time.Hour)
 	}
 	s.AskAt = a.now().Add(max(pause, time.Until(a.notBefore)))
-	// Choosing a new random time in the same window would move the renewal earlier each time the authority is asked.
+	// Pick a random renewal time only when the CA suggests a new renewal window. Picking again at every
+	// poll would bias the renewal towards the start of the window.
 	if start := info.SuggestedWindow.Start; info.HasWindow() && !start.Equal(s.Window) {
 		s.Window, s.Replaces, s.RenewAt = start, info.UniqueIdentifier, info.SelectedTime
 		c := s.Certificate

@@ -50,7 +50,8 @@ func (p Place) judgeAvailability(j *Judgement) {
 	}
 }
 
-// outage says why no host runs the service or one of its processes. Its Detail is "" if all of them run.
+// outage returns a Problem if the service, or one of its processes, is not running on any host. The
+// Problem's Detail is "" if there is no such outage.
 func (p Place) outage(present []string, absent []model.Host) Problem {
 	if len(present) == 0 {
 		return Problem{Down: true, Topic: TopicHosts, Detail: p.whyNoHost(absent), Fix: p.regainHost(absent)}
@@ -133,7 +134,8 @@ func (p Place) regainHost(absent []model.Host) string {
 	if p.Host(p.Home.Host).Present {
 		return "give the labels back: " + label(p.Home.Host)
 	}
-	// The advice says HOST instead of naming an unlabelled host, because relabelling that host could take it away from another environment.
+	// If no host has the required labels, the advice uses the placeholder HOST. It suggests no real host,
+	// because relabelling one could take it away from another environment.
 	target, prepare := "HOST", label("HOST")+", then "
 	if waiting, _ := p.Select(p.Live.Selector); len(waiting) > 0 {
 		target, prepare = waiting[0], ""
@@ -167,7 +169,7 @@ func (p Place) judgeRequests(j *Judgement, counts []record.RequestCount) {
 	}
 	switch requests, errors := latestRequests(counts, since, p.Now); {
 	case j.Changing:
-	case p.Now.Sub(since) < time.Minute: // No full minute of request counts has begun since then, so there is nothing to evaluate yet.
+	case p.Now.Sub(since) < time.Minute: // Requests are counted per minute, so a shorter period cannot be evaluated yet.
 		j.Unsettled[TopicService] = true
 	case requests >= wire.MinRequests && errors*2 > requests:
 		j.add(serviceFailure(CodeRequests, "%d of its last %d requests got no answer, or one of 500 or above", errors, requests))
@@ -179,8 +181,8 @@ func (p Place) judgeRequests(j *Judgement, counts []record.RequestCount) {
 	}
 }
 
-// latestRequests returns the numbers of requests and errors in the current and the previous minute. It adds
-// earlier minutes until it has wire.MinRequests requests. Minutes that began before the time "since" never count.
+// latestRequests sums the requests and errors of the current and the previous minute. If there are fewer than wire.MinRequests
+// requests, it adds earlier minutes until there are enough. It never counts a minute that began before `since`.
 func latestRequests(counts []record.RequestCount, since, now time.Time) (requests, errors int64) {
 	for _, c := range slices.Backward(counts) {
 		if c.Minute.Before(since) || requests >= wire.MinRequests && now.Sub(c.Minute) >= 2*time.Minute {

@@ -1,4 +1,4 @@
-// This file tests the states of the console's public name.
+// This file tests how the status of the console's public domain is determined.
 
 package judge
 

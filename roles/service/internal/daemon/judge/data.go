@@ -29,7 +29,8 @@ func (p Place) HomeProblem() string {
 	return cmp.Or(p.Doubt(p.Generation), p.HomeObstacle(p.Environment, p.Labels()))
 }
 
-// WaitingNote returns a note if a host has the environment's labels but does not run the service, and otherwise "".
+// WaitingNote explains why host h does not run the service although it has the environment's labels:
+// the volumes are on another host. It returns "" if that does not apply to h.
 func (p Place) WaitingNote(h model.Host) string {
 	moving := slices.ContainsFunc(p.Open(), func(r record.Rollout) bool { return r.Restore != nil && r.Restore.To == h.Name })
 	if !h.Carries(p.Labels()) || !p.Waits(h.Name) || moving {
@@ -78,7 +79,8 @@ func (p Place) LiveBackupProblems() (problems []string) {
 	}
 	hosts, _ := p.Place(p.Environment, p.Labels())
 	possibleHomes, _ := p.Select(p.Labels())
-	for _, h := range p.Hosts { // Check all hosts, because a spare host gets the environment's labels only when it is needed.
+	// Check even the hosts that the environment's labels do not select. A spare host may be given those labels later, to take over the data.
+	for _, h := range p.Hosts {
 		if h.Present && wire.Can(h, wire.HasOldRestic) && !slices.Contains(possibleHomes, h.Name) {
 			possibleHomes = append(possibleHomes, h.Name)
 		}
@@ -103,7 +105,7 @@ func (p Place) LiveBackupProblems() (problems []string) {
 	return problems
 }
 
-// HomeGaveUp reports whether the home host serves a version other than the live one, because it gave up on a failed rollback.
+// HomeGaveUp reports whether the home host has stopped retrying a failed rollback, and so serves a version other than the live one.
 func (p Place) HomeGaveUp() bool {
 	r := p.Reports[p.Home.Host]
 	return r.GaveUp && r.Version != "" && p.Serves()

@@ -19,10 +19,10 @@ const (
 	// mostContents and mostSteps limit how many uses of disk space and how many cleanup steps are listed, so that the text fits into a chat message.
 	mostContents = 5
 	mostSteps    = 2
-	// notableShare is the share of a disk below which files are neither mentioned nor worth deleting.
+	// notableShare is the minimum fraction of a disk that a group of files must occupy to be listed, or to be suggested for deletion.
 	notableShare = 0.01
-	// The advice for a full disk suggests shrinking the systemd journal to journalSize. It does so only
-	// for a journal of at least minJournalSize, because journal files in use are never deleted.
+	// When a disk is full, the operator is advised to shrink the systemd journal to journalSize. That advice is omitted for a
+	// journal smaller than minJournalSize. It would free little space, because systemd never deletes the journal files in use.
 	journalSize    = "100M"
 	minJournalSize = 256 << 20
 )
@@ -63,7 +63,8 @@ func diskProblem(host string, d model.Disk) (_ Problem, found bool) {
 	return p, d.Full() || d.Low()
 }
 
-// judgeDisks adds the problems of the environment's disks to j. The messages omit what uses the space, because that would reveal other environments.
+// judgeDisks adds a problem to j for each of the environment's disks that is low on space. The
+// messages do not list the disk's contents, which could reveal other environments to the caller.
 func (p Place) judgeDisks(j *Judgement) {
 	for _, h := range p.members() {
 		for _, d := range h.DisksOf(p.Name) {
@@ -172,7 +173,8 @@ func (d Disk) stepFor(c model.DiskContent, s record.Snapshot) string {
 	return ""
 }
 
-// isRestoring reports whether a restore may still put back the volumes that it has set aside.
+// isRestoring reports whether the environment may have a restore that can still be undone. Undoing it
+// needs the old volumes, which the restore has moved aside.
 func isRestoring(s record.Snapshot, environment string) bool {
 	return s.Unreadable[environment] != nil || slices.ContainsFunc(s.Environments, func(e *record.Environment) bool {
 		unconfirmed := e.Newest != nil && e.Newest.Restore != nil && e.Newest.State == model.Failed
@@ -180,7 +182,7 @@ func isRestoring(s record.Snapshot, environment string) bool {
 	})
 }
 
-// search returns advice on how to find what takes up the space in the whole file system.
+// search returns a hint on how to find the largest folders on the disk with du.
 func (d Disk) search() string {
 	root := d.Path // An older host does not say where the file system is mounted.
 	if i := slices.IndexFunc(d.Contents, func(c model.DiskContent) bool { return c.Kind == model.ContentOther }); i >= 0 {

@@ -85,7 +85,8 @@ func (p Place) keepNewer(name string, hosts []string) []string {
 	})
 }
 
-// certificateTopic returns the alarm topic for a domain with `tls: own`, and "" for other domains. Domains that share a wildcard certificate share the topic.
+// certificateTopic returns the Topic under which problems with a domain's uploaded certificate (`tls: own`) are grouped into
+// one alarm. It returns "" if the domain has no such certificate. Domains that share a wildcard certificate get the same Topic.
 func certificateTopic(d record.Domain) Topic {
 	if d.TLS != model.TLSOwn || d.Certificate == nil {
 		return ""

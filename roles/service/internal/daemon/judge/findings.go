@@ -1,4 +1,4 @@
-// This file defines the kinds of problem, and the findings in which doctor and the metrics sum them up.
+// This file defines the kinds of problem that services can have, and summarizes problems as findings for doctor and the metrics.
 
 package judge
 
@@ -66,7 +66,8 @@ func rank(code string) int {
 // Summary lists the fleet's problems, the most urgent first. Each Detail begins with the environment's name or, for a disk problem, the host's name.
 type Summary []Problem
 
-// Summarize lists the fleet's problems, except those that are too recent to report. It lists each disk once, whether many environments use it or none.
+// Summarize lists the fleet's problems, except those that are too recent to report. A problem with a
+// disk is listed exactly once, regardless of how many environments use the disk.
 func Summarize(s record.Snapshot, counts []record.RequestCount) (all Summary) {
 	for _, j := range Fleet(s, counts) {
 		for _, p := range j.Problems {
@@ -104,7 +105,8 @@ func (s Summary) down() (environments int) {
 	return environments
 }
 
-// Findings returns one finding for each code that has a problem. The finding takes its evidence and its fix from the most urgent of those problems.
+// Findings groups the problems by their code, and returns one finding for each group. A finding's
+// evidence and suggested fix come from its group's most urgent problem.
 func (s Summary) Findings() (found []health.Finding) {
 	unreported := s.Counts()
 	for _, p := range s {

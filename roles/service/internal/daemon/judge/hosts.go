@@ -26,8 +26,8 @@ func (p Place) judgeHosts(j *Judgement) {
 			continue
 		}
 		absent := Problem{Code: CodeAbsent, About: h.Name, Detail: describeAbsent(h), Recent: p.justLeft(h)}
-		// An absent host raises an alarm only if it has run the environment, because a host can be labelled before it is installed. A
-		// host that took part in the live rollout counts even without a report, because it may have been lost before it could send one.
+		// Raise an alarm for an absent host only if it has run the environment, because a host can be labelled before it is installed.
+		// Taking part in the live rollout counts as having run it. Such a host may have gone down before sending its first report.
 		leftOut := slices.Contains(p.Live.Progress.Absent, h.Name) && h.LastSeen != nil && h.LastSeen.After(p.Live.RequestedAt)
 		if ranHere := p.Reports[h.Name].Serving != "" || slices.Contains(p.Live.Progress.Hosts, h.Name) || leftOut; ranHere {
 			absent.Topic = TopicHosts
@@ -48,7 +48,7 @@ func (p Place) justLeft(h model.Host) bool {
 	return h.LastSeen != nil && p.Now.Sub(*h.LastSeen).Abs() <= patience
 }
 
-// quiet reports whether no rollout is about to replace what is live.
+// quiet returns true unless a rollout in progress is about to replace the live one.
 func (p Place) quiet() bool {
 	return p.Running == nil || p.Live != nil && p.Running.Ordinal < p.Live.Ordinal
 }
@@ -67,7 +67,7 @@ func (p Place) hostProblem(h model.Host) Problem {
 		return serviceFailure(CodeHolds, "%s runs %s, from a rollout that the database lacks", h.Name, cmp.Or(r.Version, "nothing"))
 	case !h.Present:
 	case p.Deleted || !p.Member(h):
-		if !ordered && r.Serving != "" { // The host still serves, but the coordinator sends it no desired state, so no rollout reaches it.
+		if !ordered && r.Serving != "" { // The host still runs the service, but gets no orders for this environment, so no rollout can update it.
 			return serviceFailure(CodeNotSwitched, "%s serves %s without the environment's labels, as after host remove or a restore", h.Name, r.Version)
 		}
 	case r.Serving != p.Live.Instance && p.isCatchingUp(h.Name):

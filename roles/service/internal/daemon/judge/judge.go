@@ -53,10 +53,10 @@ type Judgement struct {
 	Environment *record.Environment // nil if only a host knows the environment
 	State       model.HealthState   // empty if the environment is not meant to run anything
 	Problems    []Problem           // the most urgent first
-	// Unsettled holds the alarm topics that have no problem now, but have not clearly recovered either. Their alarms stay open, so that a service which hovers
-	// around a threshold does not cause repeated notifications.
+	// Unsettled holds the alarm topics that show no problem now, but have not clearly recovered. Their
+	// alarms stay open, to avoid flapping when a service hovers around a threshold.
 	Unsettled map[Topic]bool
-	// Changing is set while a rollout or its watch period monitors the service. Those send their own notifications.
+	// Changing is set during a rollout and its watch period. The rollout sends its own notifications about the service during that time.
 	Changing bool
 }
 
@@ -120,8 +120,8 @@ func (p Problem) urgency() int {
 	return rank(p.Code)
 }
 
-// judgeCopies finds the hosts that lack a local copy of an environment that this one depends on through `uses`. A deployment to such hosts is refused, but
-// labels can change afterwards.
+// judgeCopies reports each host that does not run a dependency (see `uses`) that this environment needs
+// on the same host. A rollout to such a host is refused, but host labels can change after a rollout.
 func (p Place) judgeCopies(j *Judgement) {
 	for _, missing := range p.MissingCopies(p.Live, namesOf(p.members())) {
 		j.add(Problem{Code: CodeMissingCopy, Detail: missing, Topic: TopicService})
@@ -150,7 +150,7 @@ func hasFailed(t record.Schedule) bool {
 	return t.Last != nil && t.Last.State != model.CommandSucceeded
 }
 
-// Document returns the judgement as the API shows it.
+// Document converts the environment's evaluated health to its API representation.
 func (j Judgement) Document() *model.EnvironmentHealth {
 	if j.State == "" {
 		return nil
@@ -166,7 +166,7 @@ func (j Judgement) Document() *model.EnvironmentHealth {
 	return doc
 }
 
-// Topics lists the environment's alarm topics for which a recovery message can be sent. A stopped environment has none.
+// Topics lists the environment's alarm topics for which a "problem resolved" notification can be sent. A stopped environment has none.
 func (j Judgement) Topics() []Topic {
 	if j.State == "" {
 		return nil

@@ -1,4 +1,4 @@
-// This file tests the judgement of an environment on two hosts, after each kind of fault.
+// This file tests the health that is reported for an environment on two hosts after each kind of fault.
 
 package judge
 

@@ -75,8 +75,8 @@ func (p Place) effectOfLosing(gone []string) (effect diagnosis.EnvironmentEffect
 	return effect
 }
 
-// lacksWorkingCopy checks the dependencies that must run on the same host as this environment. It
-// returns "" if at least one connected host runs all of them, and otherwise describes the problem.
+// lacksWorkingCopy reports why no connected host runs all the used environments that must be on the
+// same host as this one. It returns "" if such a host exists.
 func (p Place) lacksWorkingCopy() string {
 	present, _ := p.Place(p.Environment, p.Live.Selector)
 	candidates := slices.Clone(present)
@@ -146,7 +146,7 @@ func SinglePoints(s record.Snapshot) (notes []health.Finding) {
 	return notes
 }
 
-// indispensableHost returns the only host of the service or of one of its processes; "" if each has several.
+// indispensableHost returns a host that is the only one able to run the service, or one of its processes. It returns "" if there is no such host.
 func (p Place) indispensableHost() string {
 	if members := p.members(); len(members) == 1 {
 		return members[0].Name

@@ -18,7 +18,7 @@ import (
 // readdressPause is the retry delay for the automatic restart that follows a change of a dependency's address.
 const readdressPause = 2 * time.Minute
 
-// presentAddresses returns the current addresses of the environments that a rollout depends on through `uses`, as its hosts would get them.
+// presentAddresses returns the addresses at which the rollout's hosts would currently reach the environments listed under `uses`.
 func (p *Planner) presentAddresses(r *record.Rollout) (addresses map[string]string, problem string) {
 	hosts := slices.Concat(p.snapshot.Place(p.Environment, r.Selector))
 	if r.Restore != nil && r != p.Live {
@@ -27,8 +27,9 @@ func (p *Planner) presentAddresses(r *record.Rollout) (addresses map[string]stri
 	return p.snapshot.AddressesOn(r.Revision.Uses, hosts, p.term.Feature)
 }
 
-// addresses returns the addresses of the environments that a rollout depends on. If one has no address now, a restore or a rollback
-// uses its last known address. Otherwise two environments that use each other could not recover from losing their shared host.
+// addresses returns the addresses of the environments that a rollout depends on. For a restore or a
+// rollback, it falls back to the last known address of a dependency that currently has none. Without
+// that, two environments that use each other could never be restored after their shared host is lost.
 func (p *Planner) addresses(r *record.Rollout) (addresses map[string]string, problem string) {
 	addresses, problem = p.presentAddresses(r)
 	if recovers := r.Restore != nil || r.Wins(); problem == "" || !recovers || p.Served == nil {
@@ -58,8 +59,8 @@ func (p *Planner) newAddresses() map[string]string {
 	return nil
 }
 
-// watched reports whether the live rollout's watch period is still running. It returns false before feature version 7, because an older daemon might not
-// forward the new addresses that hosts are sent during that period.
+// watched reports whether the live rollout is still in its watch period. It always returns false before feature version 7.
+// During the watch, hosts are sent the changed addresses of their dependencies, and an older daemon might not forward those.
 func (p *Planner) watched() bool {
 	length := p.Live.Policy.WatchTime()
 	if p.term.Feature < fsm.Feature7 || length == 0 {
@@ -69,8 +70,8 @@ func (p *Planner) watched() bool {
 	return p.Live.FinishedAt == nil || p.age(*p.Live.FinishedAt) < length || slices.ContainsFunc(p.snapshot.Hosts, watches)
 }
 
-// addressesInPlace returns the changed addresses of dependencies that a host must apply without a rollout, or "" if there are none. This
-// applies during the watch period. Once a host has been sent such addresses, it keeps getting them until a rollout restarts the service.
+// addressesInPlace returns new addresses of used environments for the host to apply without a rollout, or "" if there are none. Addresses
+// are sent this way if they change during the watch period. After that, the host keeps receiving them until a rollout restarts the service.
 func (p *Planner) addressesInPlace(host string) string {
 	if !p.Serves() || len(p.Live.Revision.Uses) == 0 {
 		return ""
@@ -88,8 +89,8 @@ func (p *Planner) addressesInPlace(host string) string {
 	return sent
 }
 
-// AddressRestart returns a restart request if the live processes need new addresses for their dependencies. The restart skips absent
-// hosts, and has no canary and no watch period. A rollback would be useless, because the old processes cannot reach their dependencies.
+// AddressRestart returns a request to restart the service if the address of an environment that it uses has changed. The
+// restart skips absent hosts. It has no canary and no watch period, because rolling back to the old addresses would not help.
 func (p *Planner) AddressRestart() (_ record.Request, due bool) {
 	if p.newAddresses() == nil || p.term.Gated || p.Deleted {
 		return record.Request{}, false

@@ -53,7 +53,7 @@ func (p *Planner) whyNoBackup(b model.MigrationBackup) string {
 	present, absent := p.snapshot.Place(e, e.Live.Selector)
 	switch {
 	case run != nil && run.State == model.CommandSucceeded:
-		// It is fine if a later backup is now the newest one, because the migration has not begun yet.
+		// The newest backup need not be the one that this rollout requested. A later one is just as good, because the migration has not begun.
 		if b.Task == model.BackupTask && (e.NewestBackup() == nil || e.LastBackup.At.Before(run.RequestedAt)) {
 			return "its present repository has no new snapshot"
 		}

@@ -1,5 +1,5 @@
-// This file manages the lease of the `before` command, such as a migration.
-// A rollout does not finish while that command may be running, so the next rollout cannot start a second copy.
+// This file ensures that only one `before` command, such as a migration, runs at a time. A rollout
+// holds a lease for its command, and does not finish while the command may still be running.
 
 package plan
 
@@ -21,19 +21,19 @@ func runsBefore(r *record.Rollout) bool {
 	return r.Action == model.Deploy && r.Instance == r.ID && len(r.Revision.Service.Before) > 0
 }
 
-// ordersBefore reports whether the rollout's i-th host should be told to run the `before` command. That is true only for the first host, and only
-// until the new revision starts. Later the first host may be dropped from the rollout, and the host that takes its place must not repeat the command.
+// ordersBefore reports whether the rollout's i-th host should run the service's `before` command. Only the first host runs it, and only
+// before the new revision starts. That way the command is not repeated if that host later drops out and another becomes the first.
 func ordersBefore(r *record.Rollout, i int) bool {
 	return i == 0 && runsBefore(r) && (hasRunNothing(r) || r.Progress.Phase == model.Before)
 }
 
-// hasRunNothing reports whether the rollout has yet to run any command of its candidate.
+// hasRunNothing reports whether the rollout is still in an early phase, in which no command of the new revision has run.
 func hasRunNothing(r *record.Rollout) bool {
 	return slices.Contains([]model.Phase{model.Stage, model.Prepare, model.BackUp}, r.Progress.Phase)
 }
 
-// lease returns how long the `before` command may be running, counted from when the host's order was stored.
-// It includes record.TokenTTL, because a host may start the command at any time until the order expires.
+// lease returns the longest time from sending a host its order until the rollout's `before` command must have
+// finished. It includes record.TokenTTL, because the host may start the command at any time until the order expires.
 func lease(r *record.Rollout) time.Duration {
 	return record.TokenTTL + time.Duration(r.Revision.Service.Timeout+r.Revision.Service.Drain) + leaseMargin
 }
@@ -44,7 +44,7 @@ func (p *rolloutPlanner) awaitBefore(r *record.Rollout) bool {
 	if until.IsZero() {
 		return false
 	}
-	if longest := p.now().Add(lease(r)); until.After(longest) { // the stored deadline is too late, because the clock ran ahead
+	if longest := p.now().Add(lease(r)); until.After(longest) { // Cap the stored deadline, which may have been computed while the clock was too far ahead.
 		until = longest
 	}
 	host := r.Progress.Hosts[0]
@@ -60,7 +60,8 @@ func (p *rolloutPlanner) awaitBefore(r *record.Rollout) bool {
 	case wire.Can(p.hosts[host], wire.CanLease) && p.leases():
 		until = time.Time{}
 	default:
-		// The keeper has sent SIGTERM, but the keeper or its daemon is too old to report when the command exits.
+		// The keeper has sent SIGTERM to the `before` command, but this keeper or its daemon is too old to
+		// report the command's exit. Wait until the command must have been killed.
 		if killed := p.now().Add(time.Duration(r.Revision.Service.Drain) + leaseMargin); killed.Before(until) {
 			until = killed
 		}

@@ -1,5 +1,5 @@
-// This file chooses which waiting rollout request begins next. A rollback or a stop has priority: it goes live in the database at once, and each host then
-// applies it by itself.
+// This file chooses which queued rollout starts next. Rollbacks and stops take priority. They are
+// marked live in the database immediately, and each host then applies them independently.
 
 package plan
 
@@ -36,7 +36,7 @@ func (p admission) begin() bool {
 				p.overrule(r)
 				return true
 			}
-		case r.Restore != nil && !slices.ContainsFunc(newer, (*record.Rollout).Wins): // a newer deployment waits for the restore instead of superseding it
+		case r.Restore != nil && !slices.ContainsFunc(newer, (*record.Rollout).Wins): // A newer rollout waits for the restore instead of superseding it.
 			return p.start(r)
 		case len(newer) > 0:
 			p.drop(r, model.Superseded, "a newer request came")
@@ -58,8 +58,8 @@ func (p admission) start(r *record.Rollout) bool {
 	return true
 }
 
-// obstacle returns why a rollout cannot begin, or "" if it can. It also reports whether an absent host
-// may be the cause. It does not apply to rollbacks and stops.
+// obstacle returns the reason why a rollout cannot begin, or "" if it can. The result "absent" is true
+// if a disconnected host may be the cause. Rollbacks and stops are not subject to this check.
 func (p admission) obstacle(r *record.Rollout) (obstacle string, absent bool) {
 	_, unknownAddress := p.addresses(r)
 	if t := r.Restore; t != nil {
@@ -88,7 +88,7 @@ func (p admission) admit(r *record.Rollout) bool {
 	case p.exposedSecret(r) != nil:
 		p.drop(r, model.Refused, fmt.Sprintf("version %s: %v", r.Revision.Version, p.exposedSecret(r)))
 		return false
-	case p.hasStaleVariables(r): // Dropping the rollout is safe, because an environment that follows a channel requests it again.
+	case p.hasStaleVariables(r): // Dropping the rollout is safe. If the environment follows a channel, a new rollout is requested automatically.
 		p.drop(r, model.Superseded, "the variables have changed since the request; repeat it")
 		return false
 	case p.outdated(r):
@@ -100,7 +100,7 @@ func (p admission) admit(r *record.Rollout) bool {
 	case obstacle == "" && p.Home.Pending && !r.Wins():
 		obstacle = "it waits for the old home to stop: " + record.Names(p.Home.Former)
 	case obstacle != "" && !patient && r.RequestedBy != record.ByFollow:
-		// Never refuse a rollout that was requested automatically by following a channel, because nobody would request it again.
+		// Refuse the blocked rollout. A rollout triggered by `follow` is exempt and keeps waiting, because nobody would request it again.
 		p.drop(r, model.Refused, obstacle)
 		return false
 	}
@@ -119,7 +119,7 @@ func (p admission) exposedSecret(r *record.Rollout) error {
 	return r.Revision.Service.CheckSecretsApart(p.Settings)
 }
 
-// outdated reports whether the environment has changed since r was requested, in a way that would give r an unintended effect.
+// outdated reports whether the environment has changed so much since the rollout was requested that running it would have an unintended effect.
 func (p admission) outdated(r *record.Rollout) bool {
 	switch t := r.Restore; {
 	case t != nil:
@@ -149,7 +149,8 @@ func (p admission) claim(r *record.Rollout) {
 	if p.Live != nil {
 		r.Progress.Replaces = &record.Replaced{Version: p.Live.Revision.Version, Revision: p.Live.Revision.ID}
 	}
-	r.Progress.Addresses, _ = p.addresses(r) // The problem is ignored, because only a rollback can get this far with a missing address.
+	// A missing address of a used environment is ignored here, because only a rollback is allowed to start without one.
+	r.Progress.Addresses, _ = p.addresses(r)
 	if p.term.Feature >= fsm.Feature7 {
 		r.Progress.OtherPorts, _ = p.snapshot.OtherPorts(p.Name, r.Revision.Uses)
 	}
@@ -166,13 +167,15 @@ func (p admission) claim(r *record.Rollout) {
 	}
 }
 
-// overrule makes a rollback or a stop live at once. If another rollout is running, it then reverts its hosts to that new live state before it finishes.
+// overrule makes r, a rollback or a stop, the environment's live rollout immediately. Any rollout in
+// progress must then revert its hosts to the state of r before it finishes.
 func (p admission) overrule(r *record.Rollout) {
 	p.claim(r)
 	if running := p.Running; running == nil {
 		p.enter(r, model.Stage)
 	} else {
-		// Record the start of the phase without marking r as running. Another rollout is still running, and the database allows only one.
+		// Record that rollout r has entered the Stage phase, but do not mark it as running. The database
+		// allows only one running rollout per environment, and the previous one has not finished.
 		r.Progress.Phases = []model.PhaseStart{{Phase: model.Stage, At: p.now()}}
 		if running.Progress.Phase != model.Revert {
 			f := p.failure(running)

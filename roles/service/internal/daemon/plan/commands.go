@@ -30,7 +30,7 @@ const (
 	execOfferTime = 3 * time.Second
 	// dueAtOnce limits how many scheduled starts of one task are recorded in a single planning step.
 	dueAtOnce = 200
-	// maxCatchUp is the maximum age of a task's missed start that gets its own record. All older missed starts share one record.
+	// maxCatchUp is how far back a scheduled task's missed starts are recorded individually. All older missed starts share one record.
 	maxCatchUp = 24 * time.Hour
 )
 
@@ -39,8 +39,8 @@ type CommandChanges struct {
 	Updated   []CommandUpdate
 	Added     []record.Command
 	Schedules []record.Schedule
-	// Rewound lists the entries of Schedules whose NextAt was moved back because the clock had been ahead.
-	// Their scheduled times from NextAt on do not count as missed.
+	// Rewound lists the entries of Schedules whose NextAt was moved to an earlier time, because it had been
+	// computed while the clock was too far ahead. Starts due at or after the new NextAt do not count as missed.
 	Rewound   []record.Schedule
 	Removed   []string // the names of removed tasks
 	Backup    *record.LastBackup
@@ -66,14 +66,16 @@ type commandPlanner struct {
 	commands CommandChanges
 }
 
-// CommandChanges plans the next step of tasks and commands. It changes the environment's commands in place.
+// CommandChanges plans the next state changes of the environment's tasks and commands, and returns
+// them. It also updates the commands in the planner's environment.
 func (p *Planner) CommandChanges() CommandChanges {
 	commands := commandPlanner{Planner: p}
 	commands.plan()
 	return commands.commands
 }
 
-// recordBackup stores the result of a backup or of a check. Before feature version 7 only the snapshot is stored.
+// recordBackup stores the result of a backup, or of a check of the backup repository. Before feature
+// version 7, it stores only which snapshot a backup took.
 func (p *commandPlanner) recordBackup(result wire.BackupResult, requested time.Time) {
 	switch {
 	case p.term.Feature >= fsm.Feature7:
@@ -109,7 +111,8 @@ func (p *commandPlanner) plan() {
 	}
 }
 
-// restored reports whether the database has been restored since the task's schedule was stored. If so, the database may lack the records of some runs.
+// restored reports whether the database has been restored from a backup since the task's schedule was
+// stored. If so, the task may have run at times that the database no longer records.
 func (p *commandPlanner) restored(task string) bool {
 	return slices.ContainsFunc(p.Schedules, func(s record.Schedule) bool { return s.Task == task && s.Generation != p.term.Generation })
 }
@@ -130,7 +133,8 @@ func (p *commandPlanner) judgeCommand(c *record.Command) bool {
 		if report.Backup != nil && model.IsBackupTask(c.Task) {
 			p.recordBackup(*report.Backup, c.RequestedAt)
 		}
-	// Give up on a backup whose host is absent and no longer holds the data. It would block backups on the new host until its lease expired.
+	// Mark a running backup as lost if its host is absent and is no longer the environment's home.
+	// Otherwise it would block backups on the new home until its lease expired.
 	case running && model.IsBackupTask(c.Task) && p.Waits(c.Host) && !p.hosts[c.Host].Present:
 		c.State, c.Reason = model.CommandLost, c.Host+" is absent, and is no longer the home"
 	case running && p.removed(c.Host):
@@ -162,8 +166,8 @@ func (p *commandPlanner) judgeCommand(c *record.Command) bool {
 	return true
 }
 
-// leaseEnded reports whether a command's lease has expired. It first gives the hosts time to report to a new coordinator,
-// since the command may have succeeded long ago.
+// leaseEnded reports whether a command's lease has expired. After a change of coordinator it returns false
+// until the hosts have had time to reconnect, since a host may still report that the command succeeded.
 func (p *commandPlanner) leaseEnded(c *record.Command) bool {
 	until := *c.LeaseUntil
 	if c.StartedAt != nil {
@@ -202,8 +206,8 @@ func (p *commandPlanner) reofferExec(c *record.Command) bool {
 	return true
 }
 
-// mayRunUnrecorded returns a host that may be running the task without a database row, or "" if there is none. A database restore
-// can lose such rows. For one lease period after a restore, any host counts until it reports that it is not running the task.
+// mayRunUnrecorded returns a host that may be running the task although the database has no record of that, or "". A database restore can
+// lose such records. So for one lease period after a restore, each host is assumed to be running the task until it reports otherwise.
 func (p *commandPlanner) mayRunUnrecorded(name string, task model.Task) string {
 	unsure := slices.ContainsFunc(p.Schedules, func(s record.Schedule) bool {
 		return s.Task == name && s.UnsureUntil != nil && p.now().Before(*s.UnsureUntil)
@@ -219,7 +223,7 @@ func (p *commandPlanner) mayRunUnrecorded(name string, task model.Task) string {
 	return ""
 }
 
-// schedule records each due time that has passed, either as a waiting start of the task or as a missed one.
+// schedule processes the task's scheduled start times that have passed. It records each as either a pending start or a missed one.
 func (p *commandPlanner) schedule(name string, task model.Task) {
 	var s record.Schedule
 	if i := slices.IndexFunc(p.Schedules, func(s record.Schedule) bool { return s.Task == name }); i >= 0 {

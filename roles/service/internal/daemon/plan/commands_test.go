@@ -132,7 +132,7 @@ func TestTimeoutsRestartAfterABackwardClockCorrection(t *testing.T) {
 	future := noon.Add(8 * time.Hour)
 	for _, c := range []struct {
 		from, want model.CommandState
-		corrected  time.Duration // how long before the test's present time the clock was corrected
+		corrected  time.Duration // how long ago the clock was set back
 	}{
 		{model.CommandRunning, model.CommandRunning, 59 * time.Second},
 		{model.CommandRunning, model.CommandLost, 61 * time.Second},

@@ -10,7 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// ConsoleStep plans the orders that make hosts serve the console's public domain name. The snapshot must contain all environments, and its Console must be set.
+// ConsoleStep plans the orders that make hosts serve the console's public domain name. The fleet state
+// s must include all environments, and s.Console must not be nil.
 func ConsoleStep(s record.Snapshot, term Term) Step {
 	step := Step{After: s.Console}
 	step.Orders, step.Done = orderPlanner{&Planner{Environment: s.Console, term: term, snapshot: s, hosts: hostsByName(s)}}.orders()

@@ -13,7 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// newUserPlanner returns a planner whose live rollout has used db/production at 10.0.0.1. The parameter listen is the database's new address.
+// newUserPlanner returns a planner for an environment that uses the database db/production. The live
+// rollout connects to it at 10.0.0.1:5432, but the database now listens on the given address.
 func newUserPlanner(listen string) *planner {
 	p := newTestPlanner()
 	p.Served, p.Newest, p.Live.FinishedAt, p.Live.Policy.Watch = p.Live, p.Live, &noon, new(model.Duration(time.Minute))

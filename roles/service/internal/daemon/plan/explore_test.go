@@ -37,7 +37,8 @@ type rows struct {
 	Reports                [2]wire.Report
 }
 
-// world is one state of the model: the database, the hosts and the messages. Its copies share only values that are never changed in place.
+// world is one state of the explored model: the database, the hosts and the messages in flight. It is
+// safe to copy, because the values that it points to are never modified.
 type world struct {
 	DB         rows
 	Dump       *rows // a backup of the database, which is yet to be restored
@@ -64,7 +65,8 @@ func (e *event) String() string {
 	return e.before.String() + "\n" + e.host + " " + e.what
 }
 
-// key returns a hash that identifies the state. It first renumbers the version stamps of the orders, because only their relative sequence matters.
+// key returns a hash by which the search recognizes states that it has already visited. It first replaces
+// the sequence numbers in all stamps by their ranks, because their absolute values do not matter.
 func (w world) key() [sha256.Size]byte {
 	for i := range w.Hosts {
 		h := &w.Hosts[i]
@@ -131,12 +133,12 @@ func (w *world) plan() bool {
 	return !step.Empty()
 }
 
-// confirmsOff reports whether an operator has told the fleet not to wait for the old home host, which is absent.
+// confirmsOff reports whether an operator has confirmed that the old home host is off, so that the fleet need not wait for it.
 func (db rows) confirmsOff() bool {
 	return db.Request.ID != "" || db.live.Restore != nil && db.live.Restore.OldHomeIsOff
 }
 
-// serve lets each host whose port is open take a write, and checks the two safety invariants.
+// serve simulates a write on each host whose port is open. It checks that at most one host serves, and never from empty or outdated volumes.
 func (w *world) serve() {
 	for i := range w.Hosts {
 		h, other := &w.Hosts[i], &w.Hosts[1-i]
@@ -159,8 +161,9 @@ func (w *world) serve() {
 
 // bounds limits the faults that the state-space search injects, so that the number of states stays manageable.
 type bounds struct {
-	faults         int
-	dumpsAtAnyStep bool // if false, the database is backed up only in the initial state, but may still be restored at any step
+	faults int
+	// dumpsAtAnyStep lets the search back up the database at any step, instead of only at the start. A restore can happen at any step either way.
+	dumpsAtAnyStep bool
 }
 
 // exploration is a breadth-first search, so the path to a violation is a shortest one.
@@ -198,8 +201,8 @@ func (x *exploration) add(w world) {
 	}
 }
 
-// pass explores the steps that host i takes in one iteration of its keeper's loop. It also explores a
-// crash after each step that changes the disk or starts a process.
+// pass simulates one iteration of the keeper's loop on host i. After each step that changes the disk
+// or starts a process, it also explores what happens if the host crashes there.
 func (x *exploration) pass(w world, i int) {
 	for taken, lasting := w.Hosts[i].quickStep(); taken; taken, lasting = w.Hosts[i].quickStep() {
 		if w.serve(); lasting && w.Faults > 0 {
@@ -219,7 +222,7 @@ func (x *exploration) deliver(w world, i int, o record.Order) {
 	x.pass(w, i)
 }
 
-// progress queues every state that can follow w without a fault, and reports whether there are any.
+// progress adds to the search every state that the model can reach from w in one fault-free step. It reports whether there is such a state.
 func (x *exploration) progress(w world) (moves bool) {
 	if next := w; next.plan() {
 		moves = true
@@ -253,7 +256,7 @@ func (x *exploration) strike(w world) {
 	for i, name := range exploredHosts {
 		x.reboot(x.afterFault(w, "reboots", name), i)
 		next := x.afterFault(w, "loses its disk", name)
-		if w.DB.Request.Host != name { // `env home` accepts whatever data that host has
+		if w.DB.Request.Host != name { // Do not wipe the disk of the host named in an `env home` request. That command accepts whatever data the host has.
 			next.Hosts[i].Disk = disk{}
 			x.reboot(next, i)
 		}
@@ -283,7 +286,7 @@ func (x *exploration) strike(w world) {
 	if w.Dump == nil && w.Generation == 1 && (x.dumpsAtAnyStep || w.trail == nil) {
 		next := x.afterFault(w, "is dumped", "the database")
 		next.Dump = new(w.DB)
-		for i := range next.Dump.Orders { // These stamps do not matter, because the new generation after a database restore never compares them.
+		for i := range next.Dump.Orders { // Clear the sequence numbers in the dump. A restore starts a new generation, so they are never compared again.
 			next.Dump.Orders[i].Seq, next.Dump.Reports[i].Stamp.Seq = 0, 0
 		}
 		x.add(next)
@@ -307,8 +310,8 @@ func (x *exploration) run(start world) {
 	}
 }
 
-// judgeRest checks the invariants of a quiescent state, in which both hosts are connected and all
-// messages have arrived. They apply even to a host that the operator has abandoned.
+// judgeRest checks that at most one host serves once the system is at rest: both hosts are connected and all
+// messages are delivered. This must hold even if the operator told the fleet to continue without one of the hosts.
 func (x *exploration) judgeRest(w world) {
 	if w.Hosts[0].Running == home.Service && w.Hosts[1].Running == home.Service {
 		x.t.Fatalf("two hosts serve for good after:%s", w.trail)
@@ -358,7 +361,7 @@ func exploreRequests(t *testing.T, b bounds) {
 				restore.Live, restore.Home, restore.Generation, w.Hosts[0].Absent = "first", 1, 1, restore.OldHomeIsOff
 				w.DB.waiting = &record.Rollout{ID: "next", Instance: "next", Action: restore.Action, State: model.Waiting, Selector: []string{"db"}, Restore: restore}
 			}
-			if w.Hosts[0].Absent { // the host's absence counts as the first of the two faults
+			if w.Hosts[0].Absent { // An absent host already counts as one of the two faults that the search allows.
 				w.Faults = 1
 			}
 			x := exploration{t: t, bounds: b, seen: map[[sha256.Size]byte]bool{}, happened: map[string]bool{}, rollouts: map[string]record.OrderedRollout{

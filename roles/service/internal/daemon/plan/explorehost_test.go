@@ -13,14 +13,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// content says how current a copy of the volumes is.
+// content models the data in one copy of the volumes: whether there is any, and whether it is up to date.
 type content int
 
 const (
 	empty    content = iota
 	outdated         // another copy of the volumes has received writes since this copy was made
 	current
-	requested // an operator has asked to serve from this copy, whatever it contains
+	requested // an operator has chosen this copy of the volumes, whatever it contains
 )
 
 // keeperState models the contents of state.json, except for home.Stop.
@@ -122,8 +122,8 @@ func (h *modelHost) wanted() home.Runs {
 	return home.Nothing
 }
 
-// quickStep simulates the next step of one iteration of the keeper's loop. As in the real keeper, processes start before the state is
-// synced to disk. The first result reports whether a step was taken, and the second whether it changed the disk or started a process.
+// quickStep advances the simulated keeper's event loop by one step. Like the real keeper, it starts processes before it syncs its
+// state to disk. `taken` is false if there was nothing to do. `lasting` is true if the step wrote to disk or started a process.
 func (h *modelHost) quickStep() (taken, lasting bool) {
 	d := &h.Disk
 	if h.Rules.Swap == "" {
@@ -134,7 +134,7 @@ func (h *modelHost) quickStep() (taken, lasting bool) {
 		h.Rules.Record = h.Rules.Record.After(survey)
 	}
 	switch p, unsynced := h.permit(), !reflect.DeepEqual(d.Record, h.Rules.Record); {
-	case p.Swap == home.SwapBegin: // The volumes are swapped in one step here, because package volumes tests a crash in the middle of a swap.
+	case p.Swap == home.SwapBegin: // The model swaps the volumes atomically. A crash in the middle of a swap is covered by the tests of package volumes.
 		h.Rules.Swap, d.Swap, d.Aside, d.Volumes, d.Fetched = h.Rollout, h.Rollout, d.Volumes, d.Fetched, empty
 	case p.Swap == home.SwapKeep && unsynced:
 		d.Record = h.Rules.Record
@@ -160,8 +160,8 @@ func (h *modelHost) quickStep() (taken, lasting bool) {
 	return true, true
 }
 
-// slowStep finishes the host's next long-running operation, and reports whether there was one. The
-// snapshot is the backup that a move uses to copy the data.
+// slowStep completes the simulated host's next long-running operation, and reports whether there was
+// one. The argument snapshot represents the backup through which data is moved between hosts.
 func (h *modelHost) slowStep(snapshot *content) bool {
 	steps := []model.Step{model.NoStep, model.Staged, model.Prepared, model.Ready, model.Applied, model.Verified, model.Committed}
 	switch o := h.order; {

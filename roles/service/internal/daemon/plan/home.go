@@ -34,13 +34,13 @@ func (p homePlanner) update() {
 		p.chooseFirst()
 	}
 	p.Home = p.Home.Confirm(fleet, p.hasYielded, p.connected)
-	if p.Deleted { // the operator may now delete the files of the deleted environment
+	if p.Deleted { // Stop expecting the host to have the data, because the operator may remove a deleted environment's files.
 		p.Home.Stored, p.Home.Restored = false, false
 	}
 }
 
-// startsWithoutData reports whether a new environment is about to deploy a service that needs no home host,
-// because it has neither volumes nor backups. This matters if the environment reuses the name of a deleted one.
+// startsWithoutData reports whether a new environment is about to deploy a service with neither volumes
+// nor backups. Such a service needs no home host, even if a deleted environment of the same name had one.
 func (p homePlanner) startsWithoutData() bool {
 	isNew := !p.Deleted && (p.Live == nil || p.Live.Ordinal <= p.Since)
 	return isNew && p.Settings.Backup == nil && slices.ContainsFunc(p.Waiting, func(r record.Rollout) bool {

@@ -1,5 +1,5 @@
-// This file drops disconnected hosts from a rollout that has begun, and from its post-deployment watch period. A dropped host moves from the rollout's list
-// Hosts to its list Absent. The gate, the CLI and the record of failed watches read only those lists.
+// This file excludes disconnected hosts from a running rollout, and from the watch period that follows it. It moves such a host from Progress.Hosts
+// to Progress.Absent. That is enough, because channel gates, the CLI and the tracking of watch failures all rely on those two lists.
 
 package plan
 
@@ -17,8 +17,8 @@ const (
 	silentAfter = 6 * time.Second
 	// watchPatience is how long the coordinator waits for an absent host after the watch period ends. The host may only be reconnecting to another daemon.
 	watchPatience = 10 * time.Second
-	// healthPatience is how long after the watch period the coordinator waits for a host that completed
-	// the watch but is not healthy. After that, the host passes anyway.
+	// healthPatience applies to a host that has completed a rollout's watch period but is unhealthy. The
+	// coordinator waits this long for it to recover, and then counts it as passed anyway.
 	healthPatience = 2 * time.Minute
 )
 
@@ -35,15 +35,16 @@ func (p *Planner) isSilentCanary(r *record.Rollout, i int) bool {
 	return r.Restore == nil && i < min(r.Progress.Applying, max(1, r.Policy.Canary)) && p.isSilent(r.Progress.Hosts[i])
 }
 
-// mayHarmNextCanary reports whether it is unsafe to automatically retry a rollout that lost its canary
-// host. The candidate may have taken that host down, and could do the same to the next. The result is false
-// if all hosts are silent or failing, because the daemons or the database are then the more likely cause.
+// mayHarmNextCanary reports whether an automatic retry is unsafe after a rollout's canary host was lost.
+// The new revision may have crashed that host, and could crash the next canary too. It returns false if all
+// hosts are silent or failing, because that points to a problem with the daemons or the database instead.
 func (p *Planner) mayHarmNextCanary(r *record.Rollout) bool {
 	intact := func(host string) bool { return !p.isSilent(host) && p.Reports[host].Failure == "" }
 	return r.Policy.Absent > 0 && slices.ContainsFunc(r.Progress.Hosts, intact)
 }
 
-// stoppingBeforeStart returns a host of the rollout that is shutting down, provided that the rollout has not run any command yet. Otherwise it returns "".
+// stoppingBeforeStart returns one of the rollout's hosts that is shutting down. It returns "" if there
+// is none, or if the rollout has already run a command.
 func (p *Planner) stoppingBeforeStart(r *record.Rollout) string {
 	i := slices.IndexFunc(r.Progress.Hosts, func(host string) bool { return p.hosts[host].Stopping })
 	if i < 0 || !hasRunNothing(r) {
@@ -52,16 +53,15 @@ func (p *Planner) stoppingBeforeStart(r *record.Rollout) string {
 	return r.Progress.Hosts[i]
 }
 
-// leaveOut marks unresponsive or stopping hosts as absent from the rollout, if the policy allows that
-// many absent hosts. It reports whether it marked any. An unresponsive canary is never left out.
-// Neither is the host that is running the `before` command, because that command's progress is unknown.
+// leaveOut removes unresponsive or stopping hosts from the rollout and marks them as absent, if the rollout's
+// policy allows that many. It reports whether it removed any. It never removes an unresponsive canary host. Nor
+// does it remove the host that runs the `before` command, because that command's progress would be unknown.
 func (p *rolloutPlanner) leaveOut(r *record.Rollout) bool {
 	if r.Restore != nil || p.age(p.term.Since) < reconnectTime {
 		return false
 	}
-	// Count the hosts at the start of the list that cannot be left out of the rollout. Before feature
-	// version 9, no host that was told to start the new revision can be left out. Otherwise, after a
-	// failover, a coordinator of 0.8.0 or older would run the `before` command again on the next host.
+	// The first `required` hosts cannot be skipped. Before feature version 9, that includes every host that was told to start the new revision.
+	// If one were skipped and a coordinator of Forgeyard 0.8.0 or older took over, it would repeat the `before` command on the next host.
 	required := r.Progress.Applying
 	if r.Progress.Phase == model.Before {
 		required = 1
@@ -91,7 +91,7 @@ func (p *rolloutPlanner) leaveOut(r *record.Rollout) bool {
 	r.Progress.Hosts, r.Progress.Absent = staying, absent
 	r.Progress.Applying -= lostApplying
 	if phase := r.Progress.Phase; lostApplying > 0 && (phase == model.Canary || phase == model.Soak) {
-		startCanaries(p.Planner, r) // The next host replaces a canary that is shutting down, and the soak time starts again.
+		startCanaries(p.Planner, r) // A canary host has dropped out of the rollout. Make the next host a canary, and restart the soak period.
 		p.enter(r, model.Canary)
 	} else {
 		p.store(r)
@@ -99,8 +99,8 @@ func (p *rolloutPlanner) leaveOut(r *record.Rollout) bool {
 	return true
 }
 
-// leaveOutOfWatch stops the live rollout's watch from waiting for disconnected hosts. It does so only if all other hosts have
-// passed the watch, and the policy allows that many absent hosts. It returns the updated rollout, or nil if nothing changes.
+// leaveOutOfWatch lets the live rollout's watch period finish without the disconnected hosts. All other hosts must have passed
+// it, and the rollout's policy must allow that many absent hosts. It returns the updated rollout, or nil if nothing changes.
 func (p *Planner) leaveOutOfWatch() *record.Rollout {
 	live := p.Live
 	if !p.Serves() || live.Wins() || live.FinishedAt == nil || len(live.Progress.Absent) >= live.Policy.Absent {
@@ -137,8 +137,8 @@ func (p *Planner) leaveOutOfWatch() *record.Rollout {
 	return &next
 }
 
-// isLeftOut reports whether the live rollout has left a host out. Such a host switches to the live revision later, and the result of its
-// watch period is ignored.
+// isLeftOut reports whether the live rollout skipped the host. A skipped host switches to the live
+// revision later, and the result of its watch period is ignored.
 func (p *Planner) isLeftOut(host string) bool {
 	return p.Live != nil && slices.Contains(p.Live.Progress.Absent, host)
 }

@@ -12,13 +12,14 @@ import (
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
-// oldHome tracks the host from which a rollout moves the environment's data. Its methods are safe to call even if the rollout has no such host.
+// oldHome tracks an environment's previous home host while a rollout moves the data to a new one. Its
+// methods are also safe to call for a rollout that has no previous home.
 type oldHome struct {
 	p *Planner
 	r *record.Rollout
 }
 
-// said returns the progress that the data's previous host has reported for this rollout, or the zero value.
+// said returns the hand-over progress that the old home host has reported for this rollout. It returns the zero value if there is no such report.
 func (o oldHome) said() wire.HandoverReport {
 	if h := o.p.Reports[o.r.Progress.OldHome].Handover; h != nil && h.Rollout == o.r.ID {
 		return *h
@@ -26,7 +27,8 @@ func (o oldHome) said() wire.HandoverReport {
 	return wire.HandoverReport{}
 }
 
-// order returns the hand-over step that the data's previous host must take, or the zero value if there is none.
+// order returns the instruction for the old home host during a move: the hand-over step that it must
+// reach. It returns the zero value if that host has nothing to do.
 func (o oldHome) order() wire.Handover {
 	if o.r.Progress.OldHomeStep == "" || o.r.Progress.Phase == model.Revert {
 		return wire.Handover{}
@@ -38,9 +40,9 @@ func (o oldHome) takesSnapshot() bool {
 	return o.r.Action == model.Move && o.r.Progress.Phase == model.Handover
 }
 
-// behind reports whether the rollout must still wait for the old home host to finish its handover step. That
-// host may disconnect once it has stopped the service, because the service stays stopped after a reboot. If
-// the operator has declared the host powered off, the rollout waits for it only while it is connected.
+// behind reports whether a move or restore must keep waiting for the old home host. The wait is over once that host reports
+// that it has completed its step. A later disconnect does not matter, because a stopped service stays stopped across reboots.
+// If the operator has declared the host powered off, a restore also stops waiting whenever the host is disconnected.
 func (o oldHome) behind() bool {
 	progress, report := o.r.Progress, o.said()
 	switch present, _ := phasesOf(o.r); {
@@ -55,7 +57,7 @@ func (o oldHome) behind() bool {
 	}
 }
 
-// failure returns the reason why the rollout must revert because of the old home host, or "" if it need not.
+// failure returns a problem on the environment's previous home host that requires reverting the rollout, or "" if there is none.
 func (o oldHome) failure() string {
 	switch old := o.r.Progress.OldHome; {
 	case !o.behind():
@@ -68,7 +70,8 @@ func (o oldHome) failure() string {
 	return ""
 }
 
-// lackOfSpace returns an error text if the volumes fit on no disk of the new home host. That fails the move before the service is stopped.
+// lackOfSpace returns an error message if no disk on the destination host has room for the volumes,
+// and "" otherwise. The check lets a move fail early, while the service is still running.
 func (o oldHome) lackOfSpace() string {
 	if o.r.Progress.Phase != model.Copy {
 		return ""
@@ -80,8 +83,8 @@ func (o oldHome) lackOfSpace() string {
 	return fmt.Sprintf("the volumes take %s, and on %s %s; free space there, and move again", units.Bytes(needed), o.r.Restore.To, disks[0])
 }
 
-// down reports whether the service may still be stopped on the old home host while the rollout
-// reverts. That is so if the host was told to stop it, and has not confirmed that it serves again.
+// down reports whether the service may still be stopped on the old home host, while a move to a new home is being
+// reverted. It is true if the old host was told to stop the service, and has not yet confirmed that it is serving again.
 func (o oldHome) down() bool {
 	p, old := o.p, o.r.Progress.OldHome
 	if o.r.Progress.OldHomeStep != wire.Stopped || o.r.Restore.OldHomeIsOff && !p.hosts[old].Present {

@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// renewEvery is how often the orders of a running rollout are renewed. It is much shorter than their lifetime (record.TokenTTL), so that they outlast a
-// failover of the coordinator.
+// renewEvery is how often the coordinator renews the hosts' orders during a rollout. Orders expire after
+// record.TokenTTL. Renewing them long before that leaves enough time for a failover of the coordinator.
 const renewEvery = record.TokenTTL / 6
 
 // orderPlanner computes the desired state (the order) that is sent to each host of an environment.
@@ -25,7 +25,8 @@ type Order struct {
 	Wanted record.Wanted `json:"wanted"`
 }
 
-// orders returns the orders that must be stored with a new version stamp, and the hosts whose order is no longer needed.
+// orders works out how the hosts' orders must change. It returns the orders to store, each of which
+// needs a new version stamp, and the names of the hosts that no longer need an order.
 func (p orderPlanner) orders() (stamp []Order, done []string) {
 	domains, rules := record.DigestOf(p.Domains), p.RulesDigest()
 	for _, h := range p.snapshot.Hosts {
@@ -101,8 +102,8 @@ func (p orderPlanner) wanted(h model.Host) (w record.Wanted, member bool) {
 	}
 	w.Leave = !member
 	if member && !w.Runs {
-		// The host is new to the environment, so do not tell it about the live rollout. Given a rollout without an instance,
-		// it would record the service as stopped. It would then not start the service when it later gets the right labels.
+		// The host is new to the environment and gets no live instance, so omit the live rollout too. A live rollout without an instance
+		// would make the host record the service as stopped. The service would then stay stopped even after the host got the right labels.
 		w.Live, w.Number = "", 0
 	}
 	return w, member
@@ -119,8 +120,8 @@ func (p orderPlanner) mustNotStart(host string) bool {
 	return p.HasHome() && p.Reports[host].Number == 0 && (p.Home.Pending || p.Doubt(p.term.Generation) != "")
 }
 
-// keepsOrder reports whether to keep the Order of a host that has left the environment. A host with an
-// Order continues to report, so `env status` can list the data that remains there.
+// keepsOrder reports whether a host that no longer runs the environment should still get an order for
+// it. The order keeps the host reporting, so that `env status` can list the data left on that host.
 func (p orderPlanner) keepsOrder(host string) bool {
 	return !p.Deleted && len(p.Reports[host].SetAside) > 0 || slices.Contains(p.Home.Former, host)
 }

@@ -24,14 +24,14 @@ const (
 type phase struct {
 	name model.Phase
 	step model.Step // the step that the hosts must reach
-	// returns how many hosts must reach this phase's step; the others stay at Prepared. If nil, all hosts must reach it.
+	// hosts returns how many hosts must reach this phase's step. The other hosts stay at the step Prepared. If hosts is nil, all must reach the step.
 	hosts   func(r *record.Rollout) int
 	oldHome wire.HandoverStep // the step that the data's previous host must reach
 	// slow is true if restic or `load` runs in this phase. The backup's time limit is then added to the phase's timeout.
 	slow bool
 
 	needed  func(r *record.Rollout) bool // reports whether the phase applies; nil means always
-	repeats bool                         // the phase is repeated for as long as it is needed
+	repeats bool                         // whether to repeat the phase until "needed" returns false
 	begin   func(p *Planner, r *record.Rollout)
 }
 
@@ -141,7 +141,8 @@ func stepOf(r *record.Rollout, i int) model.Step {
 	}
 }
 
-// restoreTime returns the extra timeout for r's current phase if restic or `load` runs in that phase, and otherwise 0.
+// restoreTime returns the time to add to the timeout of rollout r's current phase. It is 0 unless that
+// phase runs restic, or the service's `load` command, which imports a dump.
 func restoreTime(r *record.Rollout) time.Duration {
 	if present, _ := phasesOf(r); !present.slow {
 		return 0
@@ -149,9 +150,9 @@ func restoreTime(r *record.Rollout) time.Duration {
 	return r.Restore.Backup.TimeLimit() + time.Duration(2*r.Revision.Service.Drain)
 }
 
-// orderedStep returns the step that the rollout's i-th host must reach. If the rollout has only one host, that host may
-// run one step ahead of the current phase, which saves two round trips. This is safe because the early steps are only
-// checks. The host still waits for the matching phase to be stored before it starts the new revision or commits to it.
+// orderedStep returns the step that the rollout's i-th host must reach. In a single-host rollout, the host may run
+// one step ahead of the current phase, which saves two round trips. That is safe because it runs ahead only with
+// checks. Starting the new revision and committing to it still wait until the coordinator has stored that phase.
 func orderedStep(r *record.Rollout, i int) model.Step {
 	switch phase := r.Progress.Phase; {
 	case !goesAhead(r):
@@ -165,7 +166,7 @@ func orderedStep(r *record.Rollout, i int) model.Step {
 
 func goesAhead(r *record.Rollout) bool { return len(r.Progress.Hosts) == 1 && r.Restore == nil }
 
-// timeout limits the current phase. Each host has shorter timeouts of its own, and reports why they expired.
+// timeout returns the time limit for the rollout's current phase. Each host has shorter timeouts of its own, and reports why they expired.
 func timeout(r *record.Rollout) time.Duration {
 	s := r.Revision.Service
 	switch r.Progress.Phase {

@@ -57,14 +57,15 @@ func hostsByName(s record.Snapshot) map[string]model.Host {
 
 // Step is the result of one planning step for an environment. The coordinator must store it in one transaction.
 type Step struct {
-	After       *record.Environment // After is the environment's state once this Step is stored. It does not reflect the changes to the hosts' orders.
-	Rollouts    []record.Rollout    // the rows that change, in order
+	// After is the state that the environment will have once this Step is stored, except that the hosts' orders are not updated.
+	After       *record.Environment
+	Rollouts    []record.Rollout // the rows that change, in order
 	Receipt     *model.Receipt
 	HomeChanged bool
 	Variables   *record.VariableUpdate // set only together with the receipt of a live rollout
-	// Narrowed is the updated live rollout, if hosts have just been left out of its watch period. Only its Progress changes.
+	// Narrowed is set if the watch period has just stopped waiting for some hosts. It is the live rollout with its Progress updated.
 	Narrowed *record.Rollout
-	Orders   []Order  // the orders that must be stored with a new version stamp
+	Orders   []Order  // the changed orders for hosts; each is stored with a new stamp
 	Done     []string // the hosts whose order is no longer needed
 	// Backups lists the pre-migration backups that must be requested now for the running rollout.
 	Backups []model.MigrationBackup
@@ -106,7 +107,7 @@ func (p *Planner) Step() Step {
 	return step
 }
 
-// WantsToFollow reports whether to request a rollout of the followed channel's release now.
+// WantsToFollow reports whether it is time to request a rollout of the release that the environment's channel points to.
 func (p *Planner) WantsToFollow() bool {
 	due, _ := p.Course(p.now())
 	return due && !p.term.Gated
@@ -117,8 +118,8 @@ func (p *Planner) leases() bool { return p.term.Feature >= fsm.Feature4 }
 
 func (p *Planner) now() time.Time { return p.snapshot.Now }
 
-// notInFuture returns t if it is not in the future. Otherwise t came from a clock that ran ahead, and
-// notInFuture returns the time when the clock was corrected, so that timeouts start then.
+// notInFuture returns t, unless t is in the future because the clock has been set back. In that case
+// it returns the time of the clock's correction, so that timeouts count from there.
 func (p *Planner) notInFuture(t time.Time) time.Time {
 	if t.After(p.now()) {
 		return p.term.Since
@@ -136,15 +137,15 @@ func (p *Planner) report(r *record.Rollout, host string) (wire.Report, bool) {
 	return report, report.Rollout == r.ID && report.Stamp.Generation == p.term.Generation && report.Stamp.Epoch == p.term.Epoch
 }
 
-// lost reports whether a host is unknown, or has been disconnected under this coordinator for longer than record.TokenTTL. That is the timeout after which a
-// host reverts an uncommitted rollout by itself.
+// lost reports whether a host is unknown, or has been disconnected for longer than record.TokenTTL. Time before
+// this coordinator took over does not count. After that timeout, a host reverts an uncommitted rollout by itself.
 func (p *Planner) lost(host string) bool {
 	h, known := p.hosts[host]
 	return !known || !h.Present && h.LastSeen != nil && p.now().Sub(later(*h.LastSeen, p.term.Since)) > record.TokenTTL
 }
 
-// removed reports whether an operator has removed a host, and so has declared that nothing runs there any more. That includes a host that was labelled again
-// under the same name, but has not connected since.
+// removed reports whether an operator has removed a host, thereby declaring that nothing runs there. A
+// host that is added again under the same name counts as removed until it connects.
 func (p *Planner) removed(host string) bool {
 	h := p.hosts[host]
 	return !h.Present && h.LastSeen == nil

@@ -20,7 +20,7 @@ import (
 
 var imageDigest = regexp.MustCompile(`^sha(256|512):[0-9a-f]{64,128}$`)
 
-// rolloutPlanner advances the rollouts of its planner's environment in place, and collects what is to be stored.
+// rolloutPlanner advances one environment's rollouts in memory, and collects the changes that must be written to the database.
 type rolloutPlanner struct {
 	*Planner
 	changed   []record.Rollout
@@ -31,14 +31,14 @@ type rolloutPlanner struct {
 
 func (p *rolloutPlanner) store(r *record.Rollout) { p.changed = append(p.changed, *r) }
 
-// advance moves the running rollout forward by at most one phase, so that each phase and its orders are stored before
-// the next begins. The exception is a single-host rollout whose host has already completed the phase; see orderedStep.
+// advance moves the running rollout forward by at most one phase, so that each phase and its orders are stored before the next
+// phase begins. A rollout on a single host can advance further, if that host has already done the phase's work; see orderedStep.
 func (p *rolloutPlanner) advance() {
 	switch r := p.Running; {
 	case r == nil:
 	case r.Progress.Phase == model.Revert:
 		p.awaitRevert(r)
-	// Only a coordinator of Forgeyard 0.3.0 leaves a rollback or a stop running instead of making it live at once.
+	// A rollback or stop normally goes live at once. One that is still in progress was left by a coordinator of Forgeyard 0.3.0, so make it live now.
 	case r.Wins() && r.AbortedBy == "" && r.Progress.Generation == p.term.Generation:
 		p.decide(r)
 	default:
@@ -64,8 +64,8 @@ func (p *rolloutPlanner) forward(r *record.Rollout) {
 	for i, h := range r.Progress.Hosts {
 		if report, fresh := p.report(r, h); !fresh || !report.Step.Reaches(stepOf(r, i)) || p.isSilentCanary(r, i) {
 			behind = append(behind, h)
-			// Wait while the host reports that the `before` command is running. Its lease alone would not show
-			// that, because a database restore may have lost the lease.
+			// Keep waiting while the host reports that the service's `before` command is running. Checking the
+			// command's lease is not enough, because restoring the database may have erased the lease.
 		} else if r.Progress.Phase == model.Prepare && runsBefore(r) && report.Before != "" {
 			behind = append(behind, h)
 		}
@@ -110,13 +110,13 @@ func (p *rolloutPlanner) forward(r *record.Rollout) {
 type failure struct {
 	reason    string
 	log       []string
-	blameless bool // the cause lies with the fleet and not with the candidate
+	blameless bool // blameless is true if the failure was caused by the fleet, and not by the new revision.
 }
 
 func (p *rolloutPlanner) revert(r *record.Rollout, f failure) {
 	if advice := r.Overlay.RemovedSecretsAdvice(r.Environment, r.Revision.Stored); advice != "" && r.Progress.Phase == model.Stage {
-		// Hosts check the secrets in the Stage phase, but cannot tell which ones were added with `env var`.
-		// The coordinator can, so it adds the advice.
+		// The rollout may have failed because a host lacked a secret in the Stage phase. Add the advice here,
+		// because only the coordinator knows which secrets were added with `env var`.
 		f.reason += "; " + advice
 	}
 	r.Progress.Reason, r.Progress.Log, r.Progress.Blameless = f.reason, f.log, f.blameless || r.Restore != nil
@@ -164,14 +164,16 @@ func (p *rolloutPlanner) describeHold(host string) string {
 		host, cmp.Or(p.Reports[host].Version, "nothing"), p.Name)
 }
 
-// chosen reports whether a person requested the version of rollout r. An old request that reappeared after a database restore does not count.
+// chosen reports whether a user explicitly chose the version of rollout r, which is not so for automatic
+// rollouts and restarts. It also returns false for an old request that a database restore has brought back.
 func (p *rolloutPlanner) chosen(r *record.Rollout) bool {
 	automatic := r.RequestedBy == record.ByFollow || r.RequestedBy == record.ByWatch
 	return !automatic && r.Action != model.Restart && !r.RequestedAt.Before(p.term.Since)
 }
 
-// downgrades reports whether r would unintentionally replace a newer revision on host. That can happen when a database restore brings back an old
-// rollout request. The restored host reports are outdated too, so the newer revision is noticed only when the host reports during the Stage phase.
+// downgrades reports whether r would unintentionally replace a newer revision on the host. That can
+// happen when a database restore brings back an old rollout request. The host reports in that database
+// are outdated too, so downgrades relies on the fresh report that the host sends in the Stage phase.
 func (p *rolloutPlanner) downgrades(r *record.Rollout, host string) bool {
 	report, fresh := p.report(r, host)
 	runsNewer := p.Holds(report) && report.Decision != p.LiveID && report.Revision != r.Revision.ID
@@ -182,7 +184,8 @@ func (p *rolloutPlanner) downgrades(r *record.Rollout, host string) bool {
 // next finishes the rollout's current phase, and moves on to what follows it.
 func (p *rolloutPlanner) next(r *record.Rollout) {
 	progress := &r.Progress
-	progress.BeforeUntil = time.Time{} // Clear the lease for the `before` command. If that command ran, its host has reported success by now.
+	// The lease for the service's `before` command is no longer needed. If the command ran, its host has already reported success.
+	progress.BeforeUntil = time.Time{}
 	switch next, found := nextPhase(r); {
 	case progress.Phase == model.Stage && r.Revision.Unresolved():
 		progress.ImageDigest = p.Reports[progress.Hosts[0]].Image
@@ -201,14 +204,15 @@ func (p *rolloutPlanner) next(r *record.Rollout) {
 	}
 }
 
-// passedAhead reports whether the host of a single-host rollout has already completed the phase that just began.
+// passedAhead reports whether the current phase needs no waiting, because the host has already completed
+// it. That is possible only in a rollout to a single host, which may work ahead of the coordinator.
 func (p *rolloutPlanner) passedAhead(r *record.Rollout) bool {
 	phase := r.Progress.Phase
 	return goesAhead(r) && (phase == model.Prepare || phase == model.Verify) && p.Reports[r.Progress.Hosts[0]].Step.Reaches(stepOf(r, 0))
 }
 
-// decide makes the rollout live, and gives it a higher sequence number than any that the hosts have seen.
-// Every host therefore switches to it, even a host whose current revision is missing from a restored database.
+// decide makes the rollout live. It gives the rollout a sequence number above all those that the hosts have reported, so that every
+// host switches to it. That matters after a database restore, when a host may be running a rollout that the database no longer knows.
 func (p *rolloutPlanner) decide(r *record.Rollout) {
 	if p.Live != nil {
 		r.Number = p.Live.Number
@@ -289,7 +293,7 @@ func (p *rolloutPlanner) finish(r *record.Rollout, state model.State, outcomeOf 
 	p.receipt.Image, p.receipt.Snapshot = r.Revision.PinnedImage(), r.Progress.Snapshot
 	if prior := r.Progress.Replaces; prior != nil {
 		p.receipt.PriorVersion, p.receipt.PriorRevision = prior.Version, prior.Revision
-	} else if p.Live != nil { // only a coordinator of 0.3.0 starts a rollout without recording what it replaces
+	} else if p.Live != nil { // Fall back on the live revision, because Forgeyard 0.3.0 did not record which revision a rollout replaces.
 		p.receipt.PriorVersion, p.receipt.PriorRevision = p.Live.Revision.Version, p.Live.Revision.ID
 	}
 	for _, h := range r.Progress.Hosts {

@@ -28,7 +28,7 @@ func (p *planner) step() {
 	}
 }
 
-// newTestPlanner returns a planner at noon, with three present hosts that serve the rollout "old".
+// newTestPlanner returns a planner whose clock reads noon. Its environment has three connected hosts, and a live rollout with the id "old".
 func newTestPlanner() *planner {
 	live := &record.Rollout{ID: "old", Instance: "old", Action: model.Deploy, State: model.Live, Number: 4, Selector: []string{"web"}}
 	live.Revision = model.Revision{ID: "revision-1", Version: "v1"}
@@ -57,7 +57,7 @@ func (p *planner) request(id string, action model.Action) *record.Rollout {
 	return &p.Waiting[len(p.Waiting)-1]
 }
 
-// startIn makes a rollout run on all hosts, as if it had just entered the phase.
+// startIn creates a running rollout for all hosts, which has just entered the given phase.
 func (p *planner) startIn(phase model.Phase) *record.Rollout {
 	r := p.request("new", model.Deploy)
 	r.State, p.Running, p.Waiting = model.Running, r, nil
@@ -74,7 +74,7 @@ func (p *planner) changeReport(host string, change func(*wire.Report)) {
 	p.Reports[host] = report
 }
 
-// obey makes every host report the step that the current phase asks of it.
+// obey makes every host of rollout r report that it has completed its step for the current phase.
 func (p *planner) obey(r *record.Rollout) {
 	for i, host := range r.Progress.Hosts {
 		p.changeReport(host, func(report *wire.Report) { report.Rollout, report.Step = r.ID, stepOf(r, i) })

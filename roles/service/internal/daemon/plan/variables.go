@@ -10,9 +10,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// variableUpdate returns the change to the environment's variables that must be stored when r goes live,
-// or nil. A rollback to the same version undoes the last change of variables. A rollback to a different
-// version assumes that the version was at fault, and keeps the variables for the next rollout.
+// variableUpdate returns the update of the environment's variables to store when rollout r goes live, or nil if
+// there is none. A rollback that keeps the release version undoes the last change of variables. A rollback to
+// another version leaves the stored variables unchanged, on the assumption that the release caused the problem.
 func (p *Planner) variableUpdate(r *record.Rollout) *record.VariableUpdate {
 	if change := r.VariableChange; change != nil {
 		return &record.VariableUpdate{Variables: change.After, Accept: change.Proposals, By: r.RequestedBy}
@@ -30,8 +30,8 @@ func (p *Planner) variableUpdate(r *record.Rollout) *record.VariableUpdate {
 	return &record.VariableUpdate{Variables: p.Variables.Patched(undone.Overlay.Variables, r.Overlay.Variables)}
 }
 
-// yieldsToDeployment reports whether r changes variables while a Deploy rollout is waiting. That
-// rollout was created with the old variables, so it would silently undo the change.
+// yieldsToDeployment reports whether r changes variables while a rollout with the action Deploy is
+// queued. The queued rollout still has the old variables, so it would silently undo r's change.
 func (p *Planner) yieldsToDeployment(r *record.Rollout) bool {
 	deploys := func(w record.Rollout) bool { return w.Action == model.Deploy && w.State == model.Waiting }
 	return r.VariableChange != nil && slices.ContainsFunc(p.Waiting, deploys)

@@ -1,4 +1,4 @@
-// This file tests that a deployment never begins with variables that have been replaced since its request.
+// This file tests that a queued rollout never starts with stale values if the environment's variables have changed since it was requested.
 
 package plan
 

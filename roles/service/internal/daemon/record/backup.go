@@ -19,16 +19,17 @@ type LastBackup struct {
 
 	// The following are stored from feature version 7 on.
 	wire.Doubts
-	Generation uint64 `json:"generation,omitempty"` // the generation in which Taken was recorded
-	// At is when the backup in Taken was requested. It uses the database's clock, because the host's may be wrong.
+	Generation uint64 `json:"generation,omitempty"` // the fleet's generation when the backup in Taken was recorded
+	// At is the time at which the backup in the field Taken was requested. It comes from the database's clock, because the host's clock may be wrong.
 	At    time.Time     `json:"at,omitzero"`
 	Took  time.Duration `json:"took,omitempty"`
 	Older int           `json:"older,omitempty"` // the number of older snapshots that are omitted from the list in the column `snapshots`
 
-	// The following are stored from feature version 8 on.
-	Origin   restic.Origin `json:"origin,omitzero"` // Origin is the position in the backup history of the snapshot in the field Taken.
-	Fork     restic.Fork   `json:"fork,omitzero"`
-	Overrule bool          `json:"overrule,omitempty"` // the backup history has forked, and an operator chose this branch; see wire.Repository
+	// The following fields are stored only if feature version 8 or later is active.
+	Origin restic.Origin `json:"origin,omitzero"` // Origin records where the snapshot Taken belongs in the backup history.
+	Fork   restic.Fork   `json:"fork,omitzero"`
+	// Overrule is true if the backup history has diverged, and an operator has chosen to keep this side. See wire.Repository.
+	Overrule bool `json:"overrule,omitempty"`
 }
 
 // In returns b if it describes the given backup repository, and otherwise an empty record for that repository.
@@ -39,7 +40,7 @@ func (b LastBackup) In(repository string) LastBackup {
 	return b
 }
 
-// After returns the record updated with the result of a backup or a check.
+// After returns a copy of b that is updated with r, the result of a backup or of a check of the backup repository.
 func (b LastBackup) After(r wire.BackupResult, generation uint64, requested time.Time) LastBackup {
 	b = b.In(r.Repository)
 	if r.Checked {
@@ -63,8 +64,8 @@ func (b LastBackup) After(r wire.BackupResult, generation uint64, requested time
 	return b
 }
 
-// Accepted returns the record after an operator has accepted the backup: its warnings and its forked history are cleared. The last snapshot becomes the
-// baseline for the next one.
+// Accepted returns the record as it is after an operator has confirmed that the last backup is good. The warnings about
+// its size, about damage and about a diverging history are cleared. The next backup's size is compared with this one's.
 func (b LastBackup) Accepted() LastBackup {
 	if b.Shrunk != "" {
 		b.Sound = b.Taken

@@ -47,7 +47,8 @@ func (s *Snapshot) readBackupSources(batch func(func(*pgx.Batch)) error) error {
 	return nil
 }
 
-// BackupObstacle returns the reason why an environment cannot take a backup even if its hosts are present, or "". e may be nil.
+// BackupObstacle returns the reason why the environment e cannot take the given backup, or "" if it
+// can. It does not check whether the environment's hosts are present. e may be nil.
 func BackupObstacle(e *Environment, backup model.MigrationBackup) string {
 	if e == nil || e.Deleted {
 		return "there is no such environment"
@@ -65,8 +66,8 @@ func BackupObstacle(e *Environment, backup model.MigrationBackup) string {
 	return ""
 }
 
-// BackupsFirst lists the backups that a rollout policy requires before a migration.
-// An environment's own volumes are left out before its first deployment, because they do not exist yet.
+// BackupsFirst lists the backups that the policy requires before a rollout runs its migration. If the
+// environment has never served, it omits the backup of the environment's own volumes, which do not exist yet.
 func (e *Environment) BackupsFirst(policy model.Policy) (backups []model.MigrationBackup) {
 	for _, b := range policy.Backups() {
 		if b.Environment != e.Name || b.Task != model.BackupTask || e.Served != nil {

@@ -1,4 +1,4 @@
-// This file reads the rows of one-off commands, and decides where processes and tasks can run.
+// This file reads one-off commands from the database, and decides on which hosts processes and tasks can run.
 
 package record
 
@@ -29,7 +29,8 @@ type Command struct {
 // CommandRequest is the value of the "request" column of forge.commands.
 type CommandRequest struct {
 	model.ExecRequest
-	Extra bool `json:"extra,omitempty"` // Extra marks an additional backup, whose requester is not permitted to delete old snapshots.
+	// Extra is true if the backup was requested by a user without permission to delete backups. Retention counts such backups separately.
+	Extra bool `json:"extra,omitempty"`
 }
 
 // CommandJSON is the SQL expression that builds a Command from a row c of forge.commands.
@@ -43,7 +44,8 @@ type Schedule struct {
 	Environment, Task, Cron, Zone string
 	NextAt                        *time.Time
 	Generation                    uint64
-	// UnsureUntil is set after a database restore. Until that time, the task may still be running without a record in the database.
+	// UnsureUntil is set after a database restore, which may have lost the record of a running execution
+	// of the task. Such an execution could last until this time.
 	UnsureUntil *time.Time
 	Last        *model.Command // the task's most recent finished execution
 }
@@ -79,8 +81,8 @@ func (r *commandRows) addTo(environments map[string]*Environment) {
 	}
 }
 
-// Tasks returns the backup tasks, and the tasks of the most recent live revision. In a stopped
-// environment, no task has a schedule. With `background: false`, only the backup tasks have one.
+// Tasks returns the environment's backup tasks, and the tasks of its most recent live revision. If the environment
+// is stopped, it removes every task's schedule. With `background: false`, only the backup tasks keep theirs.
 func (e *Environment) Tasks() map[string]model.Task {
 	if e.Deleted || e.Served == nil {
 		return nil
@@ -137,7 +139,8 @@ func (s Snapshot) Runners(e *Environment, task string) (names []string) {
 	}
 	t := e.Tasks()[task]
 	hosts := s.Adopted(e)
-	// Run a backup on the host that holds the data even if a restored database has lost that host's revision, because the host keeps serving.
+	// Run backups on the host that holds the data, even if a restore of the fleet's database has lost the
+	// record of its revision. That host is still serving.
 	if home := s.Host(e.Home.Host); model.IsBackupTask(task) && TakesWork(home) && e.Holder() == home.Name {
 		hosts = []model.Host{home}
 	}

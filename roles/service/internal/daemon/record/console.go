@@ -1,4 +1,4 @@
-// This file defines the rows of the console's public name, which hosts serve like an environment that has only a domain.
+// This file defines the database rows for the console's public domain. Hosts treat the console as an environment that consists only of that domain.
 
 package record
 
@@ -13,7 +13,7 @@ import (
 // IsConsole reports whether e is the pseudo-environment through which hosts serve the console's public domain name.
 func (e *Environment) IsConsole() bool { return e.Name == wire.ConsoleSite }
 
-// ConsoleName returns the name that hosts are to serve, or "".
+// ConsoleName returns the console's public domain name, which the hosts should serve. It returns "" if there is none.
 func (s Snapshot) ConsoleName() string {
 	if s.Console == nil || len(s.Console.Domains) == 0 {
 		return ""
@@ -41,12 +41,13 @@ func (s Snapshot) OwnerOf(domain string) string {
 	return ""
 }
 
-// consoleDaemonsSQL is the value of Domain.Daemons for a row d of forge.domains.
+// consoleDaemonsSQL is the SQL expression for Domain.Daemons, the daemons that serve the console's
+// domain. The query must give forge.domains the alias d.
 const consoleDaemonsSQL = `CASE WHEN d.environment = '` + wire.ConsoleSite + `'
          THEN (SELECT jsonb_agg(c.daemon ORDER BY c.node) FROM forge.console_daemons c WHERE c.name = d.name) END`
 
-// RegisterDaemonSQL registers the daemon of node $1 as a target of the console's public name $2. $3 describes the daemon.
-// It writes nothing if the row is current.
+// RegisterDaemonSQL registers a daemon as a backend for the console's public domain. $1 is the node, $2
+// the domain, and $3 the daemon's details as JSON. It writes nothing if the row is already up to date.
 const RegisterDaemonSQL = `
 INSERT INTO forge.console_daemons SELECT $1::text, $2::text, $3::jsonb
  WHERE NOT EXISTS (SELECT FROM forge.console_daemons WHERE (node, name, daemon) = ($1, $2, $3))

@@ -1,4 +1,4 @@
-// This file decodes the rows of a snapshot, so that a row which cannot be decoded fails only its own environment.
+// This file decodes database rows into a Snapshot. A row that cannot be decoded causes an error only for the environment that it belongs to.
 
 package record
 
@@ -28,8 +28,9 @@ func queueRows[T any](r reader, what string, list *[]T, scan pgx.RowToFunc[T], s
 	r.batch.Queue(sql, r.environment).Query(decodeRows(r.unreadable, what, list, scan))
 }
 
-// QueueReadable queues a query whose rows are decoded into the slice `list`. The query must have a column named environment. Rows that cannot
-// be decoded are skipped, and their errors are stored by environment in `unreadable`. The text in `what` names such a row in the error.
+// QueueReadable adds a query to b, and decodes its rows into the given list. The query must have a column
+// named "environment". A row that cannot be decoded is skipped, and its error is stored in the map
+// "unreadable" under the row's environment. The parameter "what" describes the kind of row for that error.
 func QueueReadable[T any](b *pgx.Batch, unreadable map[string]error, what string, list *[]T, sql string, args ...any) {
 	b.Queue(sql, args...).Query(decodeRows(unreadable, what, list, pgx.RowToStructByPos[T]))
 }
@@ -49,7 +50,8 @@ func decodeRows[T any](unreadable map[string]error, what string, list *[]T, scan
 	}
 }
 
-// tolerantRow scans as pgx does, but an error does not close the rows. Every call of Scan must pass the same types.
+// tolerantRow wraps pgx.Rows so that a Scan error does not close the result set, and later rows can
+// still be read. Every call of Scan must pass the same destination types.
 type tolerantRow struct {
 	pgx.Rows
 	plans []pgtype.ScanPlan

@@ -20,7 +20,7 @@ import (
 // model.TLSAuto and model.TLSOwn, and each holds a chain and its key in PEM.
 func CertificateScope(name string) vault.Scope { return vault.Scope{Kind: "certificate", Name: name} }
 
-// IssuerScope returns the vault scope that stores the private keys whose public keys are in forge.issuer_keys.
+// IssuerScope returns the vault scope for the certificate issuer's private keys. The matching public keys are in forge.issuer_keys.
 func IssuerScope() vault.Scope { return vault.Scope{Kind: "issuer", Name: "fleet"} }
 
 // The names of the issuer's keys.
@@ -43,7 +43,7 @@ type Issuance struct {
 	Order     string    `json:"order,omitempty"`    // the URL of the ACME order
 	Posted    string    `json:"posted,omitempty"`   // the URL of the challenge that the authority has been asked to validate
 	Refusals  int       `json:"refusals,omitempty"` // the number of consecutive ACME orders that the certificate authority has refused
-	Failures  int       `json:"mishaps,omitempty"`  // the number of consecutive failures other than refusals
+	Failures  int       `json:"mishaps,omitempty"`  // consecutive failures, not counting the CA's refusals
 	RetryAt   time.Time `json:"retry_at,omitzero"`
 	Error     string    `json:"error,omitempty"`
 	Alarm     bool      `json:"alarm,omitempty"` // the failure is serious enough for a notification
@@ -55,10 +55,10 @@ type Domain struct {
 	TLS               model.TLS
 	Since             time.Time
 	Thumbprint        string             // the ACME account's thumbprint; "" unless hosts should answer the domain's ACME challenges
-	Certificate       *model.Certificate // nil unless the vault has it
+	Certificate       *model.Certificate // nil if the vault holds no certificate for the domain
 	Issuance          Issuance
 	StoredAt          time.Time     // when Certificate was stored
-	Daemons           []wire.Daemon // set only for the console's public name
+	Daemons           []wire.Daemon // the daemons behind this domain; set only for the console's domain
 }
 
 // expiryWarning is how long before a certificate expires the warning begins. It is capped at a sixth of the
@@ -85,8 +85,8 @@ SELECT d.name, d.environment, d.tls, d.since, coalesce(a.public, ''),
         AND EXISTS (SELECT FROM forge.secrets k WHERE (k.kind, k.name) = ('issuer', 'account') AND NOT k.removed)
  WHERE $1 IN ('', d.environment) ORDER BY d.name`
 
-// expiredKeysSQL removes the keys that no domain uses, once their certificates have expired. It waits a week for the key of an ACME order, because such an
-// order expires within that time.
+// expiredKeysSQL removes the private keys of expired TLS certificates that no domain uses. A key for
+// which no certificate was issued is removed after a week, when its ACME order must have expired.
 const expiredKeysSQL = `
 WITH own AS (
   DELETE FROM forge.own_certificates o WHERE (o.certificate->>'not_after')::timestamptz < coordination.clock()
@@ -141,8 +141,8 @@ func (s Snapshot) DomainHosts(e *Environment) (serving, behind []string) {
 		case e.Reports[h.Name].Domains == digest:
 			serving = append(serving, h.Name)
 		case e.IsConsole() && e.Reports[h.Name].DomainProblem != "" && s.servedByAny(e, digest):
-			// Do not count this host as lagging. All hosts are asked to serve the console, even those whose HTTP
-			// ports another program occupies, but DNS does not point to those.
+			// Do not count this host as lagging. Every host is told to serve the console, but some cannot, because
+			// another program uses their HTTP ports. That is harmless, since DNS does not point to them.
 		default:
 			behind = append(behind, h.Name)
 		}

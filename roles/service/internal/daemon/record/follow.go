@@ -1,5 +1,5 @@
-// This file treats the setting `follow` as a desired state. It decides whether an environment must request its
-// channel's release now, and otherwise why the environment is behind.
+// This file keeps an environment in step with the channel in its `follow` setting. It decides whether to request
+// a rollout of the channel's release now. If not, it explains why the environment lags behind the channel.
 
 package record
 
@@ -12,18 +12,19 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Publication records what has happened in an environment since the channel that it follows last published a release.
+// Publication describes the latest release published on the channel that an environment follows, and what has happened in the environment since.
 type Publication struct {
 	At       time.Time `json:"at"`
 	Rollback bool      `json:"rollback"` // the channel was rolled back
-	// RolledBack says that the published release was rolled back here, or in a deleted environment of this name.
+	// RolledBack is true if this environment has rolled the published release back. A rollback in a deleted environment of the same name counts too.
 	RolledBack bool `json:"rolled_back"`
-	// ByHand is set if a user requested a deploy or a rollback after this publication, and it has not failed. It holds that request's action.
+	// ByHand is the action, deploy or rollback, that a user requested manually after the channel published
+	// this release. It is unset if there was no such request, or if the request failed.
 	ByHand model.Action `json:"by_hand"`
 	Last   Attempt      `json:"last"`
 }
 
-// Attempt is the latest automatic rollout of the current release of the channel that an environment follows.
+// Attempt describes the latest automatic rollout in an environment that follows a channel. Only rollouts of the channel's current release count.
 type Attempt struct {
 	Number    int         `json:"number"` // the number of the attempt; 0 if there has been none
 	State     model.State `json:"state"`
@@ -52,21 +53,21 @@ const (
 	// An environment that follows a channel retries a failed rollout. The delay starts at firstRetry, and doubles up to lastRetry.
 	firstRetry, lastRetry = 5 * time.Second, 30 * time.Minute
 	// quietAttempts is how many automatic rollouts may fail before the environment is reported as lagging
-	// behind its channel. It applies to failures that the fleet caused.
+	// behind its channel. This tolerance covers only failures caused by the fleet rather than by the release.
 	quietAttempts = 2
 	// requestTime is how long the coordinator may take to request the rollout of a newly published release.
 	requestTime = 30 * time.Second
 )
 
-// Stopped reports whether somebody has stopped this environment. A stop of a deleted environment with the same name does not
-// count.
+// Stopped reports whether a user has stopped this environment, or has asked to stop it. It ignores
+// stops from before the environment was deleted and created again.
 func (e *Environment) Stopped() bool {
 	stop := func(r Rollout) bool { return r.Action == model.Stop && r.Ordinal > e.Since }
 	return e.Live != nil && stop(*e.Live) || slices.ContainsFunc(e.Waiting, stop)
 }
 
-// Course reports whether an environment that follows a channel needs a rollout now. If the environment
-// neither runs the channel's release nor is rolling it out, the second result explains why.
+// Course reports whether the environment needs a rollout now to catch up with its channel. If the
+// channel's release is neither live nor being rolled out, the result "behind" explains why.
 func (e *Environment) Course(now time.Time) (due bool, behind string) {
 	switch {
 	case e.Deleted || e.Settings.Follow == "":

@@ -17,12 +17,12 @@ import (
 type HomeRequest struct {
 	ID         string `json:"id"`
 	Host       string `json:"host"`
-	Replaces   uint64 `json:"replaces"` // the sequence number of the environment's home.Choice when the request was made
+	Replaces   uint64 `json:"replaces"` // the Number of the home.Choice that this request is meant to replace
 	Generation uint64 `json:"generation"`
 }
 
-// Restore holds the value of the column `restore` in forge.rollouts. A rollout that restores or moves
-// data is stored as a restart, and gates and `follow` treat it as one.
+// Restore describes a rollout that restores or moves an environment's data. It is stored in the column forge.rollouts.restore.
+// The rollout itself is stored as a restart, so channel gates and the `follow` setting treat it as a restart.
 type Restore struct {
 	Action   model.Action `json:"action"` // model.Restore or model.Move
 	To       string       `json:"to"`
@@ -31,16 +31,16 @@ type Restore struct {
 	Snapshot string       `json:"snapshot,omitempty"`
 	// OldHomeIsOff is true if the operator has declared the old home host powered off, so the rollout does not wait for it while it is disconnected.
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
-	// The request is valid only while the following fields match the environment's state.
+	// The following fields record the environment's state when the restore was requested. The request becomes invalid if that state changes.
 	Live       string `json:"live,omitempty"`
 	Home       uint64 `json:"home,omitempty"`
 	Generation uint64 `json:"generation"`
 }
 
-// HasHome reports whether only one host may run the service.
+// HasHome reports whether the environment has a home host, which holds its data and is the only host that may run it.
 func (e *Environment) HasHome() bool { return e.Home.Host != "" }
 
-// Waits reports whether a host must not run the service, whatever its labels are, because another host is the home.
+// Waits reports whether the environment's data lives on a different host. If so, this host must not run the service, even if it has the right labels.
 func (e *Environment) Waits(host string) bool { return e.HasHome() && host != e.Home.Host }
 
 // Member reports whether a host should run the live revision.
@@ -110,11 +110,11 @@ func (e *Environment) ChangeHome(host string) string {
 		e.Name, host, empty)
 }
 
-// HomeObstacle checks whether the state of the home host allows a rollout to the hosts with the given
-// labels. It returns the reason if not, and otherwise "".
+// HomeObstacle returns the reason why the environment's home host prevents a rollout to the hosts with
+// the given labels. It returns "" if the rollout may proceed.
 func (s Snapshot) HomeObstacle(e *Environment, labels []string) string {
 	present, absent := s.Select(labels)
-	target := "HOST" // the host that the advice names, which is never an absent one
+	target := "HOST" // The advice suggests a host that is present, or this placeholder if there is none.
 	if len(present) > 0 {
 		target = present[0]
 	}

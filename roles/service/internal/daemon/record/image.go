@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// ImageVolumes returns the VOLUME entries of a revision's image. It returns nil if the image is pulled
-// from a registry or cannot be read. Only a host can inspect such an image.
+// ImageVolumes returns the VOLUME entries of a revision's image, or nil if they cannot be read. It also
+// returns nil for an image from a registry, because only the hosts that pull such an image can inspect it.
 func (r Releases) ImageVolumes(ctx context.Context, revision model.Revision) map[string]struct{} {
 	if revision.Service.Image == "" || revision.Pull {
 		return nil

@@ -1,4 +1,4 @@
-// This file turns a stored order, which refers to rollouts by id, into the complete order that is sent to a host.
+// This file builds the complete order that is sent to a host. The order in the database holds only the ids of its rollouts.
 
 package record
 
@@ -23,7 +23,7 @@ type OrderedRollout struct {
 	OtherPorts  []wire.OtherPort
 }
 
-// JoinAddresses returns addresses in the form of Wanted.Addresses.
+// JoinAddresses formats addresses for Wanted.Addresses, as sorted name=address pairs separated by spaces.
 func JoinAddresses(addresses map[string]string) string {
 	var pairs []string
 	for _, name := range slices.Sorted(maps.Keys(addresses)) {

@@ -71,15 +71,16 @@ type Progress struct {
 	Prior      string             `json:"prior,omitempty"`    // the rollout that was live when this one began
 	Hosts      []string           `json:"hosts,omitempty"`    // fixed when the rollout begins, with the canaries first
 	Absent     []string           `json:"absent,omitempty"`   // the hosts that were left out of the rollout, or later out of its watch period
-	Applying   int                `json:"applying,omitempty"` // how many of Hosts should start the candidate
+	Applying   int                `json:"applying,omitempty"` // the number of hosts in Hosts that should start the candidate by now
 	Reason     string             `json:"reason,omitempty"`
 	Log        []string           `json:"log,omitempty"`
 	// Blameless is true if the rollout is reverted for a reason unrelated to the new revision. An
 	// environment that follows a channel then retries the rollout.
 	Blameless bool `json:"blameless,omitempty"`
-	// BeforeUntil is when the lease of the `before` command on the first host expires. It is zero unless that command may be running.
+	// BeforeUntil is when the rollout's first host loses its permission to run the `before` command. It is zero unless that command may be running.
 	BeforeUntil time.Time `json:"before_until,omitzero"`
-	// Replaces describes the revision that was live when this rollout began. A rollback may change the live revision before this rollout finishes.
+	// Replaces describes the revision that was live when this rollout began. It is saved here because a
+	// rollback may change the live revision in the meantime.
 	Replaces *Replaced `json:"replaces,omitempty"`
 	// ImageDigest is the digest to which the first host resolved the image's name in its registry. RevisionSQL adds it to the revision.
 	ImageDigest string `json:"image_digest,omitempty"`
@@ -92,7 +93,8 @@ type Progress struct {
 	// Backups lists the backups that are taken before the migration. It is set from feature version 10 on.
 	Backups []model.MigrationBackup `json:"backups,omitempty"`
 
-	// The following fields are set only for a restore or a move. OldHome is "" unless the data leaves a host that runs the service.
+	// The following fields are set only for a restore or a move. OldHome is the host that the data is
+	// moving away from. It is "" if there is no such host, or if that host does not run the service.
 	OldHome     string            `json:"old_home,omitempty"`
 	OldHomeStep wire.HandoverStep `json:"old_home_step,omitempty"` // the step that OldHome must reach
 	Snapshot    string            `json:"snapshot,omitempty"`
@@ -112,10 +114,11 @@ type Replaced struct {
 	Revision string `json:"revision,omitempty"`
 }
 
-// SameReleaseSQL is a condition on a row r of forge.rollouts. It is false if r's release was deleted and created again with the same version but other files.
+// SameReleaseSQL is an SQL condition that checks whether a rollout's release is still the one that it deployed. It is false if
+// the release was deleted and recreated under the same version with different files. The alias r must refer to forge.rollouts.
 const SameReleaseSQL = `forge.same_release(r.project, r.version, r.release_ordinal, r.revision)`
 
-// RevisionSQL is the revision of a row r of forge.rollouts.
+// RevisionSQL is an SQL expression for a rollout's revision. The query must give forge.rollouts the alias r.
 const RevisionSQL = `(r.revision || jsonb_strip_nulls(jsonb_build_object('image_digest', r.progress->>'image_digest', 'addresses', r.progress->'addresses')))`
 
 // RolloutsSQL selects the columns of Rollout from forge.rollouts r.
@@ -168,7 +171,7 @@ type Wanted struct {
 	Commands string `json:"commands,omitempty"`
 	Labels   string `json:"labels,omitempty"` // the host's labels, if they decide which processes it runs
 
-	// Dormant is set for a stopped environment. It names the rollout whose instance is used to run commands.
+	// Dormant is set only while the environment is stopped. It is the ID of the rollout whose revision and secrets are used for one-off commands.
 	Dormant  string        `json:"dormant,omitempty"`
 	Home     wire.Home     `json:"home,omitzero"`
 	Handover wire.Handover `json:"handover,omitzero"`
@@ -182,7 +185,7 @@ type Wanted struct {
 	LeftOut bool `json:"left_out,omitempty"`
 	// Rules is the digest of the environment's access and maintenance rules. Those rules need feature version 9.
 	Rules string `json:"rules,omitempty"`
-	// HasEditions and Editions are set from feature version 10 on.
+	// Editions holds the version numbers of the access and maintenance rules. It and HasEditions are set only from feature version 10 on.
 	HasEditions bool          `json:"has_editions,omitempty"`
 	Editions    wire.Editions `json:"editions,omitzero"`
 }
@@ -198,7 +201,7 @@ type Order struct {
 // OrdersSQL selects the columns of Order.
 const OrdersSQL = `SELECT environment, host, wanted, generation, epoch, seq, stamped_at FROM forge.host_orders `
 
-// Environment is one environment with everything that concerns it.
+// Environment holds an environment's settings and current state, as loaded from the database.
 type Environment struct {
 	Name     string
 	Settings model.Settings
@@ -207,21 +210,25 @@ type Environment struct {
 	Deleted  bool
 	LiveID   string
 	Followed string
-	// Channel identifies the followed channel by its name and sequence number. Published is that channel's release, or "" if it has none.
+	// Channel identifies the current state of the channel that the environment follows, by the channel's
+	// name and sequence number. Published is the release that the channel points to, or "" if there is none.
 	Channel, Published string
-	Since              int64 // the rollouts up to this ordinal belonged to a deleted environment of this name
-	Publication        Publication
-	Home               home.Choice
-	HomeRequest        HomeRequest
-	LastBackup         LastBackup
-	Maintenance        *model.Maintenance
-	PasswordVersion    int64         // the version of the secret that holds the access password, or 0
-	StoredEditions     wire.Editions // the stored version numbers of the access rule and the maintenance; use RuleEditions
-	Variables          Variables     // the variables set by `env var`; never nil in a row that was read
+	// Since is the ordinal of the last rollout of a deleted environment that had the same name. Only later rollouts belong to this one.
+	Since           int64
+	Publication     Publication
+	Home            home.Choice
+	HomeRequest     HomeRequest
+	LastBackup      LastBackup
+	Maintenance     *model.Maintenance
+	PasswordVersion int64 // the version of the secret that holds the access password, or 0
+	// StoredEditions holds the version numbers of the access rule and the maintenance rule, as stored.
+	// Call RuleEditions instead of reading it directly.
+	StoredEditions wire.Editions
+	Variables      Variables // the variables set by `env var`; never nil in a row that was read
 
 	Live *Rollout `db:"-"`
-	// Served is the live rollout. If that rollout is a stop, Served is the one before it. It never belongs
-	// to a deleted environment that had the same name.
+	// Served is the rollout that the environment serves or last served. It equals Live, unless Live stopped the service,
+	// in which case it is the rollout before that. Rollouts of a deleted environment with the same name do not count.
 	Served    *Rollout               `db:"-"`
 	Running   *Rollout               `db:"-"`
 	Waiting   []Rollout              `db:"-"` // oldest first
@@ -231,12 +238,13 @@ type Environment struct {
 	Commands  []Command              `db:"-"` // the unfinished commands, oldest first
 	Schedules []Schedule             `db:"-"`
 	Domains   []Domain               `db:"-"`
-	// selected is the set of hosts that the environment may use: its home, and every host that matches the
-	// labels in its settings, its live rollout or its running rollout.
+	// The field "selected" is the set of hosts on which the environment may run. It has the home host, and every host that
+	// matches the environment's labels. The labels may come from the settings, the live rollout or the rollout in progress.
 	selected map[string]bool
 }
 
-// NoteSelected computes the set of hosts for which Selects returns true.
+// NoteSelected records which of the hosts belong to the environment, for use by Selects. Those are its
+// home, the hosts with matching labels, and the hosts of the running rollout.
 func (e *Environment) NoteSelected(hosts []model.Host) {
 	e.selected = map[string]bool{}
 	for _, h := range hosts {
@@ -245,7 +253,8 @@ func (e *Environment) NoteSelected(hosts []model.Host) {
 	}
 }
 
-// Selects reports whether a host's report may influence the environment. The check is needed because any host can send a report about any environment.
+// Selects reports whether the host is selected to run the environment. Check it before acting on a
+// host's report, because any host can send a report about any environment.
 func (e *Environment) Selects(host string) bool { return e.selected[host] }
 
 // Serves reports whether the environment should be running: a rollout has gone live, and the latest one is not a stop.
@@ -269,13 +278,14 @@ func (e *Environment) LastOrdinal() int64 {
 	return e.Newest.Ordinal
 }
 
-// Holds reports whether a host runs a rollout that the database does not know, as after a restore of the database.
+// Holds reports whether, according to report r, a host is running a rollout that the database has no
+// record of. That can happen after the database is restored from a backup.
 func (e *Environment) Holds(r wire.Report) bool {
 	return r.Holds || !r.Left && (e.Live == nil && r.Number > 0 || e.Live != nil && r.Number > e.Live.Number)
 }
 
-// Holder returns one of the environment's hosts whose current rollout is missing from the database, as
-// after a database restore. It returns "" if there is none.
+// Holder returns the name of a host that runs a rollout of this environment that the database does not
+// know, or "" if there is none. This happens after the database is restored from a backup.
 func (e *Environment) Holder() string {
 	for _, host := range slices.Sorted(maps.Keys(e.Reports)) {
 		if e.Selects(host) && e.Holds(e.Reports[host]) {
@@ -310,7 +320,7 @@ type Snapshot struct {
 	BackupSources map[string]BackupSource // keyed by the id of the command that takes the backup
 }
 
-// CertificateExpired is a prefix of KeeperError. It marks an absent host that cannot reconnect because its certificate has expired.
+// CertificateExpired begins the KeeperError text of a disconnected host whose certificate has expired, so that it cannot reconnect.
 const CertificateExpired = "its certificate expired on "
 
 const hostsSQL = `
@@ -338,9 +348,9 @@ SELECT e.name AS environment, e.settings, e.set_by, e.set_at, e.deleted, coalesc
          UNION SELECT environment FROM forge.commands WHERE finished_at IS NULL))
  ORDER BY e.name`
 
-// currentRolloutsSQL runs every second, so it is written to avoid three slow query plans. The array replaces a join, which PostgreSQL would
-// merge with a scan of all rollouts. BETWEEN makes PostgreSQL use the index by environment, instead of searching all newer rollouts for the
-// last one of a quiet environment. Adding 0 prevents a scan of the whole table in result order.
+// currentRolloutsSQL selects the unfinished, live and latest rollouts. It runs every second, so it uses three tricks to avoid slow
+// plans. ARRAY replaces a join that would scan all rollouts. BETWEEN, instead of =, forces the index by environment; otherwise finding
+// an idle environment's latest rollout would scan all newer rollouts. The "+ 0" in ORDER BY prevents an ordered scan of the whole table.
 const currentRolloutsSQL = RolloutsSQL + `WHERE r.id = ANY (ARRAY(
   SELECT id FROM forge.rollouts WHERE finished_at IS NULL AND $1 IN ('', environment)
   UNION ALL
@@ -349,9 +359,9 @@ const currentRolloutsSQL = RolloutsSQL + `WHERE r.id = ANY (ARRAY(
     FROM forge.environments e WHERE $1 IN ('', e.name)))
  ORDER BY r.ordinal + 0`
 
-// Read reads one environment, or all if name is "". The batch callback runs the queries in a transaction.
-// Each statement sees its own PostgreSQL snapshot, so the rows may be inconsistent with each other. Only
-// the rollout loop sees consistent rollouts and host orders, because it is their writer.
+// Read loads the named environment, or all environments if name is "". The `batch` callback runs the queries in a
+// transaction. The results may be mutually inconsistent, because each statement sees the changes committed before it
+// began. The rollout loop can still rely on the rollouts and host orders that it reads, because no other code writes them.
 func Read(batch func(func(*pgx.Batch)) error, name string) (Snapshot, error) {
 	s, err := readEnvironments(batch, name)
 	if err == nil {
@@ -448,7 +458,7 @@ func ReadEach(batch func(func(*pgx.Batch)) error, names []string) (snapshots []S
 	return snapshots, nil
 }
 
-// ReadAtLeast reads the named environments, or all environments if that is cheaper. total is the number of all environments.
+// ReadAtLeast reads the named environments, or all environments if that is cheaper. The parameter "total" is how many environments exist.
 func ReadAtLeast(batch func(func(*pgx.Batch)) error, names []string, total int) ([]Snapshot, error) {
 	if len(names) <= total/EnvironmentsPerRead {
 		return ReadEach(batch, names)
@@ -462,8 +472,8 @@ func (e *Environment) add(r Rollout) {
 	case model.Live:
 		e.Live = &r // rollouts go live in the order of their requests, so the last one is the live one
 		if r.Ordinal <= e.Since {
-			// This rollout belongs to an earlier, deleted environment of the same name, whose hosts may now serve
-			// other environments. Use the host labels from the current settings instead.
+			// The environment was deleted and recreated after this rollout. The rollout's hosts may have been
+			// given to other environments since, so select hosts by the current settings instead.
 			r.Selector = e.Settings.Hosts
 		} else if r.Action != model.Stop {
 			e.Served = &r
@@ -475,7 +485,7 @@ func (e *Environment) add(r Rollout) {
 	}
 }
 
-// Select returns the names of the hosts that have the given labels, split by their field Present.
+// Select returns the names of the hosts that have the given labels, in two lists: the present hosts and the absent ones.
 func (s Snapshot) Select(labels []string) (present, absent []string) {
 	for _, h := range s.Hosts {
 		switch {

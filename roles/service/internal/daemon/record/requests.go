@@ -88,7 +88,8 @@ func (r Releases) read(ctx context.Context, f model.File) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(body, ron.MaxSize+1))
 }
 
-// Request is a rollout request to be stored. It either carries a revision or reuses that of the rollout From. A stop has no revision.
+// Request is a rollout request that is about to be stored. Either Revision is set, or From names an
+// earlier rollout whose revision is reused. A request to stop the environment has no revision.
 type Request struct {
 	ID, Environment  string
 	Action           model.Action
@@ -96,17 +97,19 @@ type Request struct {
 	Overlay          Overlay // the variables of Revision that come from `env var`
 	VariableChange   *VariableChange
 	From             string
-	Instance         string // if empty, the rollout starts a new instance
+	Instance         string // the id of an instance to reuse, or "" to start a new one
 	Selector         []string
 	Policy           model.Policy
 	Undoes           string
 	Restore          *Restore
 	By, Key, Summary string
 	Refusal          string // if set, the request is stored as refused for this reason; only the coordinator may set it
-	Version          string // set for a refused request that has no revision
+	Version          string // Version is the requested release version. It is set only if the request was refused and Revision is nil.
 	// The coordinator sets these for the requests that it makes itself.
-	Channel string // the channel publication that the request is for; if empty, the latest one
-	Unless  *int64 // the ordinal of the newest rollout that the coordinator has seen; the request is dropped if a newer one exists
+	Channel string // Channel identifies which promotion of the followed channel this request deploys. If it is empty, the latest one is meant.
+	// Unless makes the request conditional: it is dropped if a rollout with a higher ordinal exists. The
+	// coordinator sets it to the ordinal of the newest rollout that it has seen.
+	Unless *int64
 }
 
 // storedRevision is a revision together with a digest of its files, so that the coordinator need not read the list of files.
@@ -125,8 +128,8 @@ SELECT $1, e.name, $3, split_part(e.name, '/', 1), x.revision->>'version', CASE 
   FROM forge.environments e, (SELECT coalesce($4, (SELECT ` + RevisionSQL + ` - 'addresses' FROM forge.rollouts r WHERE id = $5)) AS revision) x
  WHERE e.name = $2 AND NOT e.deleted AND NOT EXISTS (SELECT FROM forge.rollouts WHERE environment = $2 AND ordinal > $15::bigint)`
 
-// Queue inserts the request, unless its environment is deleted.
-// Requests of one environment commit in the order of their ordinals, because each locks the environment's row.
+// Queue adds the SQL that inserts the request to b. Nothing is inserted if the environment has been deleted. The
+// SQL locks the environment's row, so that an environment's requests commit in the order of their sequence numbers.
 func (r Request) Queue(b *pgx.Batch) {
 	var revision *storedRevision
 	if r.Revision != nil {
@@ -149,9 +152,9 @@ func (e *Environment) Complete(revision model.Revision) (model.Revision, Overlay
 	return e.Variables.Over(revision)
 }
 
-// dropsHealthCheck reports whether next has a generated service.yaml that lacks the live revision's health check.
-// The CLI of 0.9.0 generates such files. Without a check, any response would count as healthy. Only a check of
-// the front page can be added in its place, because the live check's command may not exist in the new image.
+// dropsHealthCheck reports whether deploying `next` would lose the live revision's health check, so that any response would
+// count as healthy. It considers only generated service.yaml files, because the CLI of Forgeyard 0.9.0 generates them without a
+// check. The only safe substitute is a check of the front page, since the old check's command may not exist in the new image.
 func (e *Environment) dropsHealthCheck(next model.Revision) bool {
 	generated := slices.ContainsFunc(next.Files, func(f model.File) bool { return f.Name == model.GeneratedMarker })
 	health := next.Service.Health
@@ -162,8 +165,9 @@ func (e *Environment) dropsHealthCheck(next model.Revision) bool {
 	return live.ChecksFrontPage() || live.Command != nil && len(e.Settings.Domains) > 0
 }
 
-// DeployRequest returns the request that deploys a revision with the environment's settings and variables. If that revision is already live, its
-// processes keep running. If it was live when the environment was stopped, it keeps its image digest, even if the image's tag has since moved.
+// DeployRequest returns a request to deploy the revision with the environment's settings and variables. If
+// the revision is already live, the rollout reuses its running processes. If the environment is stopped
+// and last ran this revision, the rollout reuses the image digest, even if the tag now points elsewhere.
 func (e *Environment) DeployRequest(revision model.Revision) Request {
 	revision, overlay := e.Complete(revision)
 	r := Request{Environment: e.Name, Action: model.Deploy, Revision: &revision, Overlay: overlay, Selector: e.Settings.Hosts, Policy: e.Settings.Rollout}
@@ -187,7 +191,8 @@ func (e *Environment) RollbackRequest(to Rollout) Request {
 	return r
 }
 
-// Obstacle returns the reason why a rollout cannot begin on these hosts, or "" if it can begin.
+// Obstacle returns the reason why a rollout cannot begin: no host matches the selector, or too many
+// hosts are absent. It returns "" if the rollout can begin.
 func Obstacle(selector, present, absent []string, allowed int) string {
 	switch {
 	case len(present)+len(absent) == 0:
@@ -217,8 +222,8 @@ func (s Snapshot) Incapable(hosts []string, needs []wire.Capability) string {
 		Names(old), strings.Join(slices.Compact(lacking), ", "))
 }
 
-// RequireFeature returns an error if the needed capabilities require a higher feature version than the cluster has. An older daemon would drop their fields
-// from the orders that it forwards.
+// RequireFeature returns an error if a service needs keeper capabilities that the cluster's feature version does not include
+// yet. The cluster may then still have an older daemon, which would drop the unknown fields when it forwards an order.
 func RequireFeature(view cluster.View, needs []wire.Capability) error {
 	var early []string
 	version := view.Feature

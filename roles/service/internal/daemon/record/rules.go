@@ -46,15 +46,17 @@ func (e *Environment) RuleEditions() wire.Editions {
 	return e.StoredEditions.Including(e.Settings.Access != nil, e.Maintenance != nil)
 }
 
-// AwaitsRules reports whether host h has yet to confirm the environment's current access and maintenance rules, or their removal. It is false
-// for a host that cannot be serving the environment. A report from an earlier generation does not count, because it was restored from a backup.
+// AwaitsRules reports whether host h has not yet confirmed the latest change to the environment's access and
+// maintenance rules, including their removal. It returns false if h cannot be serving the environment. A host's
+// report from an earlier generation is no confirmation, because it came from a restored database backup.
 func (e *Environment) AwaitsRules(h model.Host, generation uint64) bool {
 	order, ordered := e.Orders[h.Name]
 	r, editions := e.Reports[h.Name], e.RuleEditions()
 	switch {
 	case h.LastSeen == nil:
 		return false
-	case !ordered || order.Wanted.Leave: // A host that is leaving gets no rules, but it may not have stopped serving yet.
+	case !ordered || order.Wanted.Leave:
+		// A host that is being removed from the environment receives no new access rules, but it may still be serving with the old ones.
 		return (ordered || e.Selects(h.Name)) && r.Serving != "" && r.Rules != e.RulesDigest()
 	case r.Editions != nil && (r.Editions.Access.Before(editions.Access) || r.Editions.Maintenance.Before(editions.Maintenance)):
 		return true
@@ -62,7 +64,8 @@ func (e *Environment) AwaitsRules(h model.Host, generation uint64) bool {
 	return r.Rules != e.RulesDigest() || r.Serving != "" && r.Stamp.Generation < generation
 }
 
-// KeptRules lists the rules that a host enforces because they are newer than those of a restored database.
+// KeptRules lists the access and maintenance rules for which the host enforces a newer version than
+// the database has. This happens after the database is restored from a backup.
 func (e *Environment) KeptRules(host string) (kept []model.KeptRule) {
 	r, editions := e.Reports[host], e.RuleEditions()
 	if r.Editions == nil || r.Left || !e.Selects(host) {

@@ -20,7 +20,7 @@ type RequestCount struct {
 	Within           []int64
 }
 
-// RequestCountsSQL selects the columns of RequestCount for the present minute and the 59 before it. More conditions may follow.
+// RequestCountsSQL selects the RequestCount rows of the last 60 minutes, including the current one. Callers may append further AND conditions.
 const RequestCountsSQL = `
 SELECT environment, minute, requests, errors, seconds, within FROM forge.request_counts
  WHERE minute > (SELECT coordination.clock()) - interval '1 hour' AND minute <= (SELECT coordination.clock()) `
@@ -43,7 +43,8 @@ ON CONFLICT (environment, slot) DO UPDATE SET minute = excluded.minute,
    within = CASE WHEN c.minute <> excluded.minute THEN excluded.within
                  ELSE ARRAY(SELECT u.old + u.new FROM unnest(c.within, excluded.within) WITH ORDINALITY u (old, new, place) ORDER BY u.place) END`
 
-// QueueRequestCounts adds counts, by environment, to the present minute. It waits only briefly for row locks that another daemon holds.
+// QueueRequestCounts queues a statement that adds each environment's request counts to its totals for
+// the current minute. The statement fails after a short wait if another daemon has locked the rows.
 func QueueRequestCounts(b *pgx.Batch, counts map[string]wire.Traffic) {
 	b.Queue(`SELECT set_config('lock_timeout', '200ms', true)`)
 	b.Queue(addCountsSQL, counts)

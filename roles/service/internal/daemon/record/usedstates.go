@@ -58,8 +58,8 @@ func (s Snapshot) UsedOutages(r *Rollout) (clauses string) {
 	return clauses
 }
 
-// outageOf explains why an environment named in `uses` is unavailable to clients on the given hosts, or returns
-// "". It never quotes a host's report, because the user may not be allowed to see that environment's output.
+// outageOf explains why the environment "used" is unavailable to the hosts in clients. It returns "" if the environment is
+// available. The text never quotes a host's report, because the user may lack permission to see that environment's output.
 func (s Snapshot) outageOf(used *Environment, clients []string) string {
 	switch {
 	case used.Deleted:
@@ -78,7 +78,7 @@ func (s Snapshot) outageOf(used *Environment, clients []string) string {
 		return "waits for a restore, because its home " + used.Home.Host + " is gone or lacks its labels"
 	} else if copies == 0 {
 		return "has no host"
-	} else if copies > 1 { // Each client reaches only the copy on its own host.
+	} else if copies > 1 { // The used service runs on several hosts, and each client connects only to the one on its own host.
 		elsewhere := func(host string) bool { return !slices.Contains(clients, host) }
 		present, absent = slices.DeleteFunc(present, elsewhere), slices.DeleteFunc(absent, elsewhere)
 	}

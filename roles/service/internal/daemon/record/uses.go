@@ -24,7 +24,7 @@ const ByAddress = "address"
 // SetPrivateAddress is the hint that tells an operator how to give a host a private address.
 const SetPrivateAddress = "add it to private_addresses in fleet.yaml, or start its keeper with --private-address"
 
-// UsedEnvironment holds the facts that determine the address of an environment.
+// UsedEnvironment describes an environment that another one lists under `uses`. It holds what is needed to compute the address of that dependency.
 type UsedEnvironment struct {
 	Name, Home, Listen string
 	Selector           []string
@@ -32,9 +32,9 @@ type UsedEnvironment struct {
 	Restore            int64 // Restore is the ordinal of the environment's unfinished restore, or 0.
 }
 
-// usedSQL selects what is needed to compute the address of an environment that others name in `uses`. If the environment runs nothing, the
-// values come from its settings, so that its clients can be deployed first. A rollback goes live at once, but the home host may be unable to
-// open the rollback's `listen` port. So the address comes from the last rollout that the home has applied, until it applies the rollback.
+// usedSQL selects the data for computing the address of a used environment, such as a database. If that environment is not running, the
+// data comes from its settings, so that its clients can be deployed first. During a rollback, the address comes from the last rollout
+// that the home host has applied. This is because a rollback counts as live at once, even if the host cannot open its `listen` port.
 const usedSQL = `
 SELECT e.name, coalesce(e.home->>'host', ''),
        coalesce(CASE WHEN r.id IS NULL THEN e.settings WHEN r.action = 'rollback' THEN coalesce((
@@ -46,8 +46,8 @@ SELECT e.name, coalesce(e.home->>'host', ''),
   FROM forge.environments e LEFT JOIN forge.rollouts r ON r.id = e.live AND r.action <> 'stop'
  WHERE NOT e.deleted AND (e.home ? 'host' OR split_part(e.name, '/', 1) IN (SELECT split_part(unnest($1::text[]), '/', 1))) ORDER BY e.name`
 
-// readUsed loads the environments named in `uses`. It also loads those that a user could confuse with them: the other
-// environments of the same projects, and every environment with a home host. It costs nothing if no environment has `uses`.
+// readUsed loads the environments named in `uses`. It also loads environments that a user might mistake for them:
+// others in the same projects, and all that have a home host. It runs no query if no environment has `uses`.
 func (s *Snapshot) readUsed(batch func(func(*pgx.Batch)) error) error {
 	var names []string
 	for _, e := range s.Environments {
@@ -93,8 +93,8 @@ func (s Snapshot) Addresses(uses map[string]string) (addresses map[string]string
 	return addresses, problem
 }
 
-// AddressesOn is like Addresses, for the processes on the given hosts. If a dependency runs on several hosts,
-// each given host must be able to reach it locally. Otherwise the dependency's address counts as missing.
+// AddressesOn is like Addresses, but returns only the addresses that work from all the given hosts. A used environment that
+// runs on several hosts must be reachable locally on each given host. Otherwise its address is omitted, and problem says why.
 func (s Snapshot) AddressesOn(uses map[string]string, hosts []string, feature fsm.FeatureVersion) (addresses map[string]string, problem string) {
 	addresses, problem = s.Addresses(uses)
 	for _, name := range slices.Sorted(maps.Keys(addresses)) {
@@ -109,8 +109,8 @@ func (s Snapshot) AddressesOn(uses map[string]string, hosts []string, feature fs
 	return addresses, problem
 }
 
-// ownCopyObstacle checks that each of the hosts can reach the copy of the environment that runs on
-// that same host. It returns the reason if one cannot, and otherwise "".
+// ownCopyObstacle checks a used environment that runs on several hosts. Each of the given hosts must
+// be able to reach it locally. The result explains why one cannot, or is "" if all can.
 func (s Snapshot) ownCopyObstacle(environment string, hosts []string, feature fsm.FeatureVersion) string {
 	if needed := wire.CanOwnCopy.Feature(); feature < needed {
 		return fmt.Sprintf("%s runs on several hosts, and using it needs feature version %d; upgrade the fleet, and run: forgeyard cluster activate",
@@ -119,8 +119,7 @@ func (s Snapshot) ownCopyObstacle(environment string, hosts []string, feature fs
 	if missing := s.missingCopy(environment, hosts); missing != "" {
 		return missing
 	}
-	// Check only the hosts that are present. An absent host may come back with a different keeper or
-	// address, so the gateway and the keeper check it when it does.
+	// Check only the connected hosts. A disconnected host may return with a different keeper or address, so it is checked when it reconnects.
 	present := slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return !s.Host(host).Present })
 	for _, host := range present {
 		if wire.PrivateAddressOf(s.Host(host)) == "" {
@@ -130,7 +129,7 @@ func (s Snapshot) ownCopyObstacle(environment string, hosts []string, feature fs
 	return s.Incapable(present, []wire.Capability{wire.CanOwnCopy})
 }
 
-// missingCopy names the hosts that do not run an environment, and returns "" if all of them do.
+// missingCopy returns an error message that names those of the given hosts that do not run the environment. It returns "" if all of them run it.
 func (s Snapshot) missingCopy(environment string, hosts []string) string {
 	used, _ := s.used(environment)
 	copies := s.hostsOf(used)
@@ -142,8 +141,8 @@ func (s Snapshot) missingCopy(environment string, hosts []string) string {
 		"add one with: forgeyard host label %s %s", environment, Names(lacking), lacking[0], strings.Join(used.Selector, " "))
 }
 
-// MissingCopies checks the `uses` dependencies that must run on the same host as the service. It
-// describes each one that is missing from any of the given hosts.
+// MissingCopies checks the service's dependencies (`uses`) that must run on the same host as the
+// service. It returns one message for each such dependency that does not run on all of the given hosts.
 func (s Snapshot) MissingCopies(r *Rollout, hosts []string) (problems []string) {
 	for _, name := range slices.Sorted(maps.Keys(r.Progress.Addresses)) {
 		if _, exists := s.used(r.Revision.Uses[name]); !exists || !wire.IsOwnCopy(r.Progress.Addresses[name]) {
@@ -184,16 +183,16 @@ func (s Snapshot) shareAnAddress(a, b UsedEnvironment) bool {
 	if ipA == ipB && ipA != model.PrivateAddress && ipA != model.LocalAddress {
 		return true
 	}
-	// In the remaining cases, the two environments share an address only if some host runs both.
+	// The configured addresses are different or host-specific, so they can collide only on a host that runs both environments.
 	return slices.ContainsFunc(s.hostsOf(a), func(host string) bool {
 		own := []string{model.PrivateAddress, wire.PrivateAddressOf(s.Host(host))}
 		return slices.Contains(s.hostsOf(b), host) && (ipA == ipB || slices.Contains(own, ipA) && slices.Contains(own, ipB))
 	})
 }
 
-// OtherPorts lists the ports of other environments that are unintentionally reachable through the host names in an environment's
-// `uses`. The second result holds only those that are likely to be used by mistake: ports in the same project as the used
-// environment, and ports of tcp services. It omits copies of environments, so that adding a copy causes no warning in production.
+// OtherPorts finds ports that an environment can reach by accident. A host name in its `uses` resolves to an address on which other
+// environments may listen too. `likely` is the subset that is easy to use by mistake: ports in the used environment's project, and
+// ports of tcp services. That subset omits copies of environments, so that adding a copy causes no warning in production.
 func (s Snapshot) OtherPorts(environment string, uses map[string]string) (all, likely []wire.OtherPort) {
 	addresses, _ := s.Addresses(uses) // Ignore the reported problem. If a host name has no address, no port can be reached through it anyway.
 	intended := append(slices.Collect(maps.Values(uses)), environment)
@@ -208,7 +207,7 @@ func (s Snapshot) OtherPorts(environment string, uses map[string]string) (all, l
 			}
 			found := wire.OtherPort{Name: name, Used: uses[name], UsedPort: usedPort, Other: "an environment of another project", Port: port}
 			sameProject := path.Dir(other.Name) == path.Dir(uses[name])
-			if sameProject { // the reader may have no right to know the names of other projects
+			if sameProject { // Name the environment only within the same project, because the user may not be allowed to see other projects.
 				found.Other = other.Name
 			}
 			all = append(all, found)
@@ -249,8 +248,8 @@ func (s Snapshot) hostsOf(used UsedEnvironment) []string {
 	return slices.Concat(s.Select(used.Selector))
 }
 
-// Unreachable returns a message if one of the hosts cannot reach an environment listed under `uses`,
-// because that environment has only a local address on another host. Otherwise it returns "".
+// Unreachable checks that the given hosts can reach every environment in `uses`. An environment that listens only
+// on a local address cannot be reached from other hosts. It returns a description of the first problem, or "".
 func (s Snapshot) Unreachable(uses map[string]string, hosts []string) string {
 	names := slices.Collect(maps.Values(uses))
 	for _, used := range s.Used {

@@ -39,7 +39,7 @@ func (v Variables) With(in model.VariableRequest) Variables {
 	return next
 }
 
-// Patched returns the variables after applying the changes that turn the first argument into the second. The result is never nil.
+// Patched returns a copy of v with the differences between "from" and "to" applied. The result is never nil.
 func (v Variables) Patched(from, to Variables) Variables {
 	next := Variables{}
 	maps.Copy(next, v)
@@ -56,15 +56,15 @@ func (v Variables) Patched(from, to Variables) Variables {
 	return next
 }
 
-// Overlay records which of a revision's variables were set with `env var`, and what the configuration files defined before
-// that. It is stored inside the revision's JSON, so restarts, rollbacks and restores copy it. It is never sent to hosts.
+// Overlay holds the variables of a revision that were set with `env var`, and the underlying definitions from the configuration
+// files. It is stored inside the revision's JSON, so restarts, rollbacks and restores carry it along. It is never sent to hosts.
 type Overlay struct {
 	Variables   Variables         `json:"variables,omitempty"`
 	FileEnv     map[string]string `json:"file_env,omitempty"`
 	FileSecrets []string          `json:"file_secrets,omitempty"`
 }
 
-// Over applies the variables on top of a revision that was built only from service.yaml and the environment's file.
+// Over returns r with the variables in v applied on top. The revision r must contain only the settings from service.yaml and the environment's file.
 func (v Variables) Over(r model.Revision) (model.Revision, Overlay) {
 	if len(v) == 0 {
 		return r, Overlay{}
@@ -87,7 +87,7 @@ func (v Variables) Over(r model.Revision) (model.Revision, Overlay) {
 	return r.Seal(), overlay
 }
 
-// Remove returns r without the overlay: with the variables and secrets that it had before Variables.Over was applied.
+// Remove undoes Variables.Over. It returns revision r with its original variables and secrets, without those set by `forgeyard env var`.
 func (o Overlay) Remove(r model.Revision) model.Revision {
 	if len(o.Variables) == 0 {
 		return r
@@ -96,8 +96,8 @@ func (o Overlay) Remove(r model.Revision) model.Revision {
 	return r.Seal()
 }
 
-// RemovedSecretsAdvice returns advice about secret variables that have no stored value, or "" if there are none. It covers
-// only variables that come solely from `env var`. A rollback can bring back such a variable after its secret was removed.
+// RemovedSecretsAdvice returns advice for variables that refer to a deleted secret, or "" if there are none. A rollback
+// can bring such a variable back. Only variables set with `env var`, and not also declared in a file, are checked.
 func (o Overlay) RemovedSecretsAdvice(environment string, stored model.StoredSecrets) string {
 	var removed []string
 	for _, name := range slices.Sorted(maps.Keys(o.Variables)) {

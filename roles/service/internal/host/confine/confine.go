@@ -38,7 +38,8 @@ type Range struct {
 	Size    int `json:"size"`
 }
 
-// Command returns the arguments of a process that runs the program, and exits with its status. It must be started as root.
+// Command returns the command line of a helper process that runs the program confined as s describes.
+// The helper must be started as root, and exits with the program's status.
 func (s Spec) Command() []string {
 	text, _ := json.Marshal(s) // Marshal cannot fail for strings and numbers
 	return []string{"/proc/self/exe", childmode.ConfineArgument, string(text)}

@@ -15,7 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// systemFiles are what a program needs to load its libraries, resolve a name and check a certificate. All are public.
+// systemFiles lists the host paths that a confined program needs for shared libraries, DNS lookups and
+// TLS verification. None of them contains secrets.
 var systemFiles = []string{
 	"/lib", "/lib64", "/usr/lib", "/usr/lib64", "/etc/ld.so.cache", "/etc/hosts", "/etc/resolv.conf", "/etc/nsswitch.conf",
 	"/etc/ssl/certs", "/etc/ca-certificates", "/etc/pki/ca-trust", "/etc/pki/tls/certs", "/usr/share/ca-certificates", "/usr/local/share/ca-certificates",
@@ -33,8 +34,8 @@ func (s Spec) run() (status int, err error) {
 	}
 	cmd := exec.Command(insideProgram, s.Args...)
 	cmd.Args[0], cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr = filepath.Base(s.Program), "/", os.Stdin, os.Stdout, os.Stderr
-	// The host's root owns the new user namespace. So processes outside it cannot read the program's
-	// environment variables, even if they run as the same user.
+	// The new user namespace is owned by the host's root user. That keeps processes outside the namespace
+	// from reading the program's environment variables, even if they run as the same user as the program.
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWUSER | syscall.CLONE_NEWPID, Credential: &syscall.Credential{},
 		UidMappings: mappings(s.Users), GidMappings: mappings(s.Groups), GidMappingsEnableSetgroups: true,
@@ -42,7 +43,8 @@ func (s Spec) run() (status int, err error) {
 	if err := cmd.Start(); err != nil {
 		return 1, err
 	}
-	// Start needed /proc to write the id mappings. Unmount it now, because its symlinks could reach the whole host.
+	// Unmount /proc, because its symlinks could lead out of the sandbox. This had to wait until now,
+	// because cmd.Start writes the user id mappings through /proc.
 	if err := unix.Unmount("/proc", unix.MNT_DETACH); err != nil {
 		return 1, errors.Join(err, cmd.Process.Kill())
 	}
@@ -64,7 +66,7 @@ func mappings(ranges []Range) (all []syscall.SysProcIDMap) {
 	return all
 }
 
-// enter gives this thread a new root and a new host name.
+// enter moves the calling thread into new namespaces, with their own root directory and host name.
 func (s Spec) enter() error {
 	if err := unix.Unshare(unix.CLONE_NEWNS | unix.CLONE_NEWUTS); err != nil {
 		return fmt.Errorf("unshare: %w", err)

@@ -1,6 +1,6 @@
 //go:build !linux
 
-// Only Linux has namespaces.
+// This file is a stub for systems other than Linux, which have no namespaces.
 
 package confine
 

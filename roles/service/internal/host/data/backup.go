@@ -34,12 +34,12 @@ type Backups struct {
 	*repositories
 	pause *pause // only the environment's event loop may access it
 
-	// The mutex of the embedded repositories protects the following fields.
+	// The following fields are guarded by the mutex in the embedded *repositories.
 	rereadAt  time.Time
 	damage    string // the damage that the last check found
 	checkedAt time.Time
-	// shrunk is a warning that a backup has become much smaller. It is kept here because the daemons
-	// cannot store it before feature version 7 (0.7.0).
+	// shrunk is the warning, if any, that a backup is much smaller than before. The host remembers it,
+	// because daemons can store it only from feature version 7 (Forgeyard 0.7.0) on.
 	shrunk string
 }
 
@@ -59,7 +59,8 @@ func (b *Backups) Run(ctx context.Context, job tasks.BackupJob) (result *wire.Ba
 		if job.Repository.Origin, err = b.continueHistory(ctx, job.Repository, job.Revision); err != nil {
 			return nil, err
 		}
-	} else if job.Repository.Recorded.Fleet != "" && !job.Repository.Restored { // A check also deletes the partial snapshots of this fleet's backup history.
+	} else if job.Repository.Recorded.Fleet != "" && !job.Repository.Restored {
+		// Set the origin for a check of the restic repository too, because the check deletes this fleet's partial snapshots.
 		job.Repository.Origin = job.Repository.Recorded
 	}
 	err = b.use(job.Repository, job.Revision, job.Task, job.Log, func(repository restic.Repository) (err error) {
@@ -85,19 +86,20 @@ func (b *Backups) Run(ctx context.Context, job tasks.BackupJob) (result *wire.Ba
 	return result, err
 }
 
-// backUp takes a snapshot. It returns a result whenever the repository has the new snapshot, and may return an error as well.
+// backUp takes a backup. If the backup was stored but a later step failed, it returns both a result and an error.
 func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job tasks.BackupJob) (*wire.BackupResult, error) {
 	settings, began := job.Repository, time.Now()
 	reread := time.Since(b.rereadAt) >= rereadEvery || settings.Damage != ""
 	c, err := b.take(ctx, repository, job, reread)
 	if err != nil {
-		b.rereadAt = time.Time{} // reread all files next time, because restic may use a partial snapshot as the parent
+		// Make the next backup read all files again. restic might otherwise skip files by comparing them with this failed backup's partial snapshot.
+		b.rereadAt = time.Time{}
 		return nil, err
 	}
 	if reread {
 		b.rereadAt = began
 	}
-	if settings.Sound.ID != "" && !job.Stopped { // Clear the warning about a shrunken backup. It is set again if this snapshot is also too small.
+	if settings.Sound.ID != "" && !job.Stopped { // Clear the warning that the backup has shrunk. It is set again if the new snapshot is also too small.
 		settings.Shrunk = ""
 	}
 	settings.Shrunk = cmp.Or(settings.Shrunk, b.shrunk)
@@ -105,7 +107,7 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 	if settings.Sound.ID != "" {
 		policy.Baseline = &settings.Sound.Bytes
 	} else if settings.Last.ID != "" && settings.Last.Dump == c.snapshot.Dump {
-		// Forgeyard before 0.7.0 recorded no baseline, so compare with the last snapshot.
+		// Forgeyard before 0.7.0 did not record a known good backup for the size check, so compare with the size of the last backup.
 		policy.Baseline = &settings.Last.Bytes
 	}
 	outcome, err := restic.Conclude(ctx, repository, c.snapshot, policy)
@@ -139,13 +141,14 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 	return result, err
 }
 
-// taken is a snapshot that a backup has just taken.
+// taken is the result of taking a backup snapshot.
 type taken struct {
 	snapshot restic.Snapshot
-	killed   string // set if the service had to be killed
+	killed   string // killed explains that the service had to be killed, so the backup may lack its last writes. It is empty otherwise.
 }
 
-// take makes the files consistent by the method that service.yaml specifies, and backs them up as a snapshot.
+// take backs up the service's files and returns the restic snapshot. To get consistent files, it uses
+// the method configured in service.yaml, such as a dump.
 func (b *Backups) take(ctx context.Context, repository restic.Repository, job tasks.BackupJob, reread bool) (t taken, err error) {
 	s := job.Revision.Service
 	contents := restic.Contents{
@@ -178,8 +181,8 @@ func (b *Backups) take(ctx context.Context, repository restic.Repository, job ta
 	return t, err
 }
 
-// copyWithStop copies the volumes in two passes.
-// It waits for locks and uploads most data while the service runs, and stops the service only for the second pass.
+// copyWithStop backs up the volumes in two passes. The first waits for restic's locks and uploads most
+// of the data while the service runs. The service is stopped only for the second pass.
 func (b *Backups) copyWithStop(ctx context.Context, repository restic.Repository, job tasks.BackupJob, contents restic.Contents) (taken, error) {
 	contents.Partial = true
 	for stops := 1; ; stops++ {
@@ -196,7 +199,7 @@ func (b *Backups) copyWithStop(ctx context.Context, repository restic.Repository
 	}
 }
 
-// dump runs the service's dump, and fails unless that has written into one of the folders that are copied.
+// dump runs the service's `dump` command. It returns an error if the command writes nothing into the folders that are backed up.
 func (b *Backups) dump(ctx context.Context, job tasks.BackupJob, paths []string) error {
 	steps := job.Revision.Service.Backup
 	for _, warning := range pipes.Warnings(steps) {

@@ -137,7 +137,8 @@ func TestBackupSizeWarningPersistsEvenIfTheFleetCannotStoreIt(t *testing.T) {
 
 func TestAcceptFlagResolvesAnUnreportedBackupHistoryFork(t *testing.T) {
 	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
-		f.settings.Origin = restic.Origin{Fleet: "ours", Generation: 2, Number: 1} // a restored test copy of the fleet takes a snapshot
+		// Simulate a backup taken by a copy of the fleet that was restored for testing.
+		f.settings.Origin = restic.Origin{Fleet: "ours", Generation: 2, Number: 1}
 		f.backUp()
 		f.settings.Histories = true
 		for number, accepted := range []bool{false, true} {

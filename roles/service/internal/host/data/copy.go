@@ -1,4 +1,5 @@
-// This file copies volumes in two passes, so that a service is stopped only for what has changed during the first one.
+// This file copies volumes in two passes, to keep downtime short. The service is stopped only for the
+// second pass, which copies the files that changed during the first.
 
 package data
 
@@ -30,8 +31,8 @@ func allPaths(f folder.Folder) []string {
 	return append(volumePaths(volumes.Names(f)), folder.DataName)
 }
 
-// finalCopy returns what to back up in the second pass of a two-pass backup. The parameter "first" is
-// the first pass's snapshot, or zero if it was forgotten in a reboot.
+// finalCopy returns the settings for the second pass of a two-pass backup. The parameter "first" is the backup
+// that the first pass made. It is zero if the host has rebooted since, and in that case all files are read again.
 func finalCopy(f folder.Folder, c restic.Contents, first restic.Snapshot) restic.Contents {
 	c.Partial, c.Urgent, c.Parent, c.Reread = false, true, first.ID, first.ID == ""
 	for _, path := range c.Paths {

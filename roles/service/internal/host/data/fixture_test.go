@@ -83,7 +83,8 @@ func (f *fixture) table() string {
 	return string(text)
 }
 
-// pass advances the Guard until it settles, and returns its report. It simulates a service that stops or starts as soon as the Guard says so.
+// pass calls Guard.Advance until nothing changes any more, and returns the resulting report. It
+// simulates a service that stops or starts immediately when the Guard tells it to.
 func (f *fixture) pass() (r wire.Report) {
 	f.loop.Settle(func() {
 		permit, effects := f.Advance(f.facts)
@@ -98,7 +99,7 @@ func (f *fixture) pass() (r wire.Report) {
 	return r
 }
 
-// settle runs the loop until no job is left.
+// settle runs the event loop until all background jobs have finished, and returns the resulting report.
 func (f *fixture) settle() wire.Report {
 	for f.pass(); f.loop.Jobs() > 0; f.pass() {
 		f.loop.Next()

@@ -38,25 +38,25 @@ type Config struct {
 	Files   secrets.Files
 	Output  *output.Log
 	Logger  *slog.Logger
-	Save    func() error // syncs state.json, which includes home.Host.Stop
+	Save    func() error // durably writes state.json, where home.Host.Stop is stored
 }
 
-// Machine gives access to repositories. Package machine runs restic, and hosttest simulates a repository.
+// Machine gives access to backup repositories. Package machine implements it with restic, and package hosttest with a simulation.
 type Machine interface {
-	// Repository returns a restic repository that accesses the files in f with the permissions of the environment's
-	// service. The image may be nil. Restored folders are synced to disk, and belong to the environment's user.
+	// Repository returns a restic client for backing up and restoring the files in f. It has the same file permissions as the
+	// environment's service. Restored folders are synced to disk, and belong to the environment's user. The parameter image may be nil.
 	Repository(a restic.Access, f folder.Folder, image *process.Image) (restic.Repository, error)
 	// RemoveRestored deletes a folder that a restore has written, even if its files belong to a container's users.
 	RemoveRestored(ctx context.Context, dir string) error
 	DiskFree(dir string) (int64, error)
 }
 
-// Daemon supplies the backup repository's settings for a restore or a move.
+// Daemon fetches the backup repository's settings from a daemon. A host needs them to restore an environment's data, or to move it between hosts.
 type Daemon interface {
 	Repository(ctx context.Context, environment, rollout string) (wire.Repository, error)
 }
 
-// Runner runs dumps, and knows how the service's processes have ended; see process.Runner.
+// Runner runs a service's dump commands, and reports whether any of its processes was killed. See process.Runner.
 type Runner interface {
 	Run(ctx context.Context, rev model.Revision, c process.Command, last *output.Tail) error
 	KilledSince(t time.Time) string
@@ -65,14 +65,14 @@ type Runner interface {
 // Facts describes the state of the environment's processes and rollout, from which a Guard decides what may use the volumes.
 type Facts struct {
 	home.Activity
-	Base     *wire.Instance // the instance that the host last adopted as live, or nil
-	Next     *wire.Instance // when Base is nil: the instance that is about to use the volumes, or nil
-	Stopped  bool           // no process of the service is left, apart from commands
+	Base     *wire.Instance // the live instance as this host last accepted it, or nil
+	Next     *wire.Instance // Next is the instance that is about to use the volumes, if any. It applies only when Base is nil.
+	Stopped  bool           // Stopped is true if all of the service's processes have exited, not counting one-off commands and tasks.
 	Changing bool           // true while a rollout or its watch period needs the service to run
 	Writing  bool           // a task, a command or `before` may be writing to the volumes
 }
 
-// Effects lists the actions that the keeper must take in addition to enforcing the home.Permit.
+// Effects lists actions that the Guard asks the keeper to take. They come in addition to the home.Permit, which says what the host may run.
 type Effects struct {
 	FailRestore string // why the running restore has failed
 	DropBase    bool   // forget the live instance, because its volumes have been replaced
@@ -92,9 +92,9 @@ type Guard struct {
 	handover handover
 
 	tracks      bool // whether to record which volumes have had files
-	used        bool // a process has run since the last survey of the volumes
+	used        bool // whether a service process has run since the volumes were last scanned
 	swapProblem string
-	swept       string // identifies the rollouts after which Sweep last deleted downloaded files
+	swept       string // swept identifies the rollouts that were current when Sweep last deleted downloaded files.
 }
 
 // New returns a Guard, which lets no process use the volumes until Advance has been called.
@@ -135,7 +135,8 @@ func (g *Guard) Host() home.Host { return g.host }
 // Permit returns what the host may do with its volumes, as the last call of Advance decided.
 func (g *Guard) Permit() home.Permit { return g.permit }
 
-// Follow applies the parts of the coordinator's desired state that concern the data. It returns true if the service must not run on this host's volumes.
+// Follow applies the parts of an order that concern the environment's volumes and home. It returns
+// true if the service must not run with this host's copy of the data.
 func (g *Guard) Follow(o *wire.Order, cluster string) (barred bool) {
 	g.tracks = o.TrackVolumes
 	g.handover.follow(o.Handover)
@@ -160,7 +161,8 @@ func (g *Guard) Dismiss(dismissed bool) {
 func (g *Guard) Advance(f Facts) (home.Permit, Effects) {
 	g.surveyVolumes(f)
 	activity := f.Activity
-	activity.Idle = f.Idle && g.cfg.Loop.Jobs() == 0 // Wait for the loop's jobs too, because a cancelled `load` command may still be running.
+	// The environment is not idle while it has background jobs, because one of them may be a cancelled `load` command that has not exited yet.
+	activity.Idle = f.Idle && g.cfg.Loop.Jobs() == 0
 	effects := g.swap(activity)
 	if effects.FailRestore != "" {
 		activity.Restore = ""
@@ -218,7 +220,7 @@ func (g *Guard) look(volume string) home.Folder {
 
 // surveyVolumes records which volumes contain files, and detects a volume that has been lost.
 func (g *Guard) surveyVolumes(f Facts) {
-	if g.host.Swap != "" || g.host.SwapUnknown { // Skip this check during a restore, because the volumes on disk may not be the recorded ones.
+	if g.host.Swap != "" || g.host.SwapUnknown { // Skip the survey while a restore is replacing the volumes, because the disk may not match the record.
 		return
 	}
 	s := home.Survey{Look: g.look, Needed: volumesOf(cmp.Or(f.Base, f.Next)), Used: g.used || !f.Idle, UsedUntil: g.mark.crash}
@@ -255,8 +257,8 @@ func (g *Guard) Close(base *wire.Instance) {
 	}
 }
 
-// Sweep deletes the files that failed restores have downloaded. It takes the last rollout's id, and whether that
-// rollout is active (in progress and not reverting). It must not be called while one of the Guard's jobs is running.
+// Sweep deletes the downloads that failed restores left behind. `last` is the id of the latest rollout. Its files are kept if `active`
+// is true, meaning that it is in progress and not reverting. Sweep must not be called while one of the Guard's jobs is running.
 func (g *Guard) Sweep(last string, active bool) {
 	spared := g.host.Swap
 	if active {

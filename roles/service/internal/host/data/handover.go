@@ -18,14 +18,15 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// handover carries out the steps with which this host passes its data to another host. It does not keep the service stopped; home.Host.Stop does that.
+// handover performs the old home host's steps when an environment's data moves to another host.
+// Keeping the service stopped afterwards is the job of home.Host.Stop.
 type handover struct {
 	*repositories
 
 	ordered  *wire.Handover
 	state    wire.HandoverReport
 	job      *eventloop.Job[copied]
-	first    restic.Snapshot // the snapshot of the first copy pass; zero after a reboot
+	first    restic.Snapshot // the restic snapshot from the move's first pass; zero after a reboot
 	stopping time.Time       // when the order to stop came
 }
 
@@ -51,8 +52,8 @@ func (h *handover) follow(ordered *wire.Handover) {
 	}
 }
 
-// advance performs the data hand-over step that the coordinator has requested. The parameter refusal
-// is the value of Permit.Refusal, and may be empty.
+// advance performs the requested step of handing the environment's data over to another host. The
+// parameter refusal is the reason why the service may not run here (Permit.Refusal), or "".
 func (h *handover) advance(f Facts, refusal string) {
 	o := h.ordered
 	switch {
@@ -69,8 +70,8 @@ func (h *handover) advance(f Facts, refusal string) {
 	}
 }
 
-// obstacle returns the reason why the handover step o.Step cannot be taken, or nil. For the step
-// Stopped, it first records on disk that the service is stopped.
+// obstacle returns an error if this host cannot perform o.Step of handing its data over to another
+// host. For the step Stopped, it has a side effect: it first saves to disk that the service is stopped.
 func (h *handover) obstacle(o wire.Handover, base *wire.Instance, refusal string) error {
 	if o.Step == wire.Stopped {
 		if err := h.Save(); err != nil {

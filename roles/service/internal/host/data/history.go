@@ -1,5 +1,5 @@
-// This file maintains history.json, which records the backup snapshots from which the volumes are derived. A restored database cannot
-// know that, because it has forgotten the snapshots since its own backup.
+// This file maintains history.json, which lists the backup snapshots that the host's volumes descend from. The
+// host keeps this record itself, because the fleet's database forgets recent snapshots when it is restored.
 
 package data
 
@@ -21,14 +21,15 @@ import (
 type history struct {
 	Taken    restic.Origin `json:"taken,omitzero"`
 	Restored restic.Origin `json:"restored,omitzero"`
-	Rollout  string        `json:"rollout,omitempty"` // the rollout that downloaded Restored; Restored is valid only if that rollout went live
+	// Rollout is the rollout that downloaded the backup in the field Restored. That field is valid only if this rollout went live.
+	Rollout string `json:"rollout,omitempty"`
 }
 
 // historyFile serializes changes to history.json. It is safe for concurrent use.
 type historyFile struct{ mu sync.Mutex }
 
-// update applies a change to the file that holds the volumes' backup history. A missing or damaged
-// file counts as empty. At worst, the host then wrongly reports that the history has forked.
+// update applies a change to the file that holds the volumes' backup history. A missing or damaged file
+// is treated as empty. The worst consequence is a false report that the backup history has diverged.
 func (f *historyFile) update(dir folder.Folder, change func(*history)) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -58,7 +59,8 @@ func (r *repositories) continueHistory(ctx context.Context, settings wire.Reposi
 			return origin, err
 		}
 	}
-	if last, found := listing.Find(settings.Last.ID); found && lacksBranchPoint { // Forgeyard before 0.8.0 took the snapshot
+	// The last snapshot was taken by a Forgeyard version before 0.8.0, so read its origin from the restic repository.
+	if last, found := listing.Find(settings.Last.ID); found && lacksBranchPoint {
 		past.Recorded = last.Origin
 	}
 	record, _ := (&recordFile{folder: r.Folder}).load() // The error is ignored here, because the Guard reports an unreadable record.
@@ -73,13 +75,14 @@ func (r *repositories) continueHistory(ctx context.Context, settings wire.Reposi
 		}
 		h.Taken = origin
 	})
-	if err != nil { // a full disk must not prevent a backup or a move
+	if err != nil { // Only log the error, because a full disk must not prevent a backup or a move to another host.
 		r.Logger.Warn("cannot record the history of the backups", "err", err)
 	}
 	return origin, nil
 }
 
-// recordRestore records which backup a rollout restores. It does so only if the next backup will branch off from that one as a new backup history.
+// recordRestore records which backup a rollout restores, so that later backups can be traced back to it. It
+// does nothing unless the next backup will start a new backup history, that is, a new sequence of backups.
 func (r *repositories) recordRestore(ctx context.Context, repository restic.Repository, settings wire.Repository, rollout, snapshot string) error {
 	if !settings.Histories || settings.Of != r.Folder.Environment() || !settings.Origin.Begins(settings.Recorded) {
 		return nil

@@ -18,10 +18,11 @@ import (
 // longPause is how long a service may be stopped for a backup before that is reported as a problem.
 const longPause = 5 * time.Minute
 
-// pause is a backup's request to stop the service. It is not stored, so the service starts again even if the keeper dies.
+// pause is a request to stop the service while a backup copies its files. It is kept only in memory,
+// so a keeper crash cannot leave the service stopped.
 type pause struct {
 	revision string                  // the revision that the backup expects to be running, or "" if the environment is stopped
-	cancel   context.CancelCauseFunc // cancels the backup's copy
+	cancel   context.CancelCauseFunc // stops the backup from copying the volumes
 	granted  chan struct{}           // closed once no process of the service is left
 	began    time.Time               // when the service was told to stop
 	atRest   bool
@@ -55,8 +56,8 @@ func (b *Backups) whilePaused(ctx context.Context, job tasks.BackupJob, backUp f
 	return t, err
 }
 
-// advance grants a backup's request to stop the service, and reports whether the service must stay stopped.
-// It stays stopped until restic exits, so a snapshot never contains files of a running service.
+// advance handles a backup that needs the service to be stopped, and reports whether it must be stopped
+// now. The service stays stopped until restic exits, so that its files do not change during the backup.
 func (b *Backups) advance(f Facts) (paused bool) {
 	switch p := b.pause; {
 	case p == nil:
@@ -77,7 +78,8 @@ func (b *Backups) advance(f Facts) (paused bool) {
 
 func (b *Backups) paused() bool { return b.pause != nil && !b.pause.began.IsZero() }
 
-// report adjusts r while the service is stopped for a backup, so that a brief stop does not look like a failure.
+// report updates the host's report r if the service is stopped for a backup. It shows the service as
+// serving, with a warning, so that a brief stop does not look like a failure.
 func (b *Backups) report(r *wire.Report, base *wire.Instance) {
 	if !b.paused() || base == nil {
 		return

@@ -1,4 +1,4 @@
-// This file stores home.json, and measures the folders that have been set aside.
+// This file saves home.json, the host's record of the environment's home. It also measures the old volumes that are kept after a restore.
 
 package data
 
@@ -42,7 +42,7 @@ func (f *recordFile) load() (home.Record, error) {
 	return f.stored, err
 }
 
-// save syncs the record if it has changed.
+// save writes r to disk durably, unless the file already holds the same record.
 func (f *recordFile) save(r home.Record) error {
 	if reflect.DeepEqual(r, f.stored) {
 		return nil
@@ -55,7 +55,8 @@ func (f *recordFile) save(r home.Record) error {
 	return nil
 }
 
-// setAside measures the size of the old volume folders that were set aside by restores. It measures again whenever the list of folders changes.
+// setAside measures the size of the old volume folders that are kept when a backup is restored. It
+// measures again whenever the list of folders changes.
 type setAside struct {
 	paths []string
 	job   *eventloop.Job[[]model.SetAside]
@@ -83,21 +84,23 @@ func (a *setAside) sizes() []model.SetAside {
 	return a.job.Result
 }
 
-// useMark is a file whose modification time tells a restarted keeper when the volumes were last in use. A
-// failure to write it errs on the safe side: a volume emptied just before a crash is then treated as lost.
+// useMark is a file whose modification time tells a restarted keeper when the volumes were last in use. Failing to
+// update the file is safe. At worst, a volume that the service emptied just before a crash is wrongly treated as lost.
 type useMark struct {
 	path    string
 	written time.Time
-	crash   time.Time // after a crash, the latest time at which processes may have used the volumes
+	crash   time.Time // If the previous keeper crashed, crash is the latest time at which its processes may have used the volumes.
 }
 
 func (m *useMark) load() {
 	if info, err := os.Stat(m.path); err == nil {
-		m.crash = info.ModTime().Add(2 * surveyEvery) // Add a margin, because the marker file's last update before the crash may not have reached the disk.
+		// Estimate the time of the crash from the marker file's modification time. Add a margin, because the
+		// file's last update may not have reached the disk.
+		m.crash = info.ModTime().Add(2 * surveyEvery)
 	}
 }
 
-// set records in the mark file whether the volumes are in use. It is called after each inspection of the volumes.
+// set writes the marker file if the volumes are in use, and removes it otherwise. It is called after each scan of the volumes.
 func (m *useMark) set(inUse bool) {
 	exists := !m.written.IsZero() || !m.crash.IsZero()
 	m.crash = time.Time{}

@@ -1,4 +1,4 @@
-// This file opens the repository of a backup with its secrets, which only restic gets.
+// This file opens the restic repository for backups. The repository's credentials are passed only to restic.
 
 package data
 
@@ -32,8 +32,8 @@ func (r *repositories) lock(ctx context.Context) (unlock func(), err error) {
 	return r.locks.Lock(ctx, "")
 }
 
-// use opens a restic repository and calls f with it. It masks the secrets in restic's output, and copies that
-// output to the given writer and to the environment's log. The name labels the lines in the environment's log.
+// use opens a restic repository and calls f with it. The output of restic goes to the given writer and to the
+// environment's log, with secrets masked. The parameter "name" labels those lines in the environment's log.
 func (r *repositories) use(settings wire.Repository, rev model.Revision, name string, log io.Writer, f func(restic.Repository) error) error {
 	variables := map[string]string{}
 	for _, secret := range settings.Secrets {
@@ -68,8 +68,8 @@ type maskedError struct {
 func (e maskedError) Error() string { return e.text }
 func (e maskedError) Unwrap() error { return e.cause }
 
-// ofRollout calls f with the backup repository that the given rollout uses to restore or move data.
-// The context passed to f has the backup's time limit.
+// ofRollout opens the backup repository for a rollout that restores or moves data, and passes it to f.
+// The context passed to f expires after the backup timeout.
 func (r *repositories) ofRollout(ctx context.Context, id string, rev model.Revision, f func(context.Context, restic.Repository, wire.Repository) error) error {
 	return r.withSettings(ctx, id, func(ctx context.Context, settings wire.Repository) error {
 		return r.use(settings, rev, model.BackupTask, io.Discard, func(repository restic.Repository) error { return f(ctx, repository, settings) })

@@ -1,4 +1,5 @@
-// This file implements what the receiving host does in a restore or a move. It chooses the snapshot, and downloads it beside the volumes in use.
+// This file implements the destination host's part of restoring or moving an environment's data. The
+// host chooses a backup snapshot, and downloads it next to the current volumes.
 
 package data
 
@@ -20,7 +21,7 @@ import (
 )
 
 const (
-	// spareSpace is what a download leaves free for the services that run meanwhile.
+	// spareSpace is the disk space, in bytes, that downloading a snapshot must leave free for running services.
 	spareSpace = 64 << 20
 	// watchSpaceEvery is how often the free space is measured during a download.
 	watchSpaceEvery = 200 * time.Millisecond
@@ -29,8 +30,8 @@ const (
 // Restores prepares and downloads the snapshots of restores and moves. It is safe for concurrent use.
 type Restores struct{ *repositories }
 
-// Prepare makes all checks that are possible while the service still runs on its old volumes. For a
-// restore, it returns the chosen backup. For a move, there is no backup yet.
+// Prepare checks a restore or a move of data as far as possible without stopping the service. For a
+// restore, it returns the backup to use. For a move it returns none, because that backup is taken later.
 func (r Restores) Prepare(ctx context.Context, o wire.Rollout) (model.Snapshot, error) {
 	if err := volumes.CheckSwap(r.Folder); err != nil {
 		return model.Snapshot{}, err
@@ -85,8 +86,8 @@ func howToList(settings wire.Repository) string {
 	return fmt.Sprintf("list them with: forgeyard env backup %s --list", settings.Of)
 }
 
-// checkNotShrunk fails if the newest backup is suspiciously small. Normally settings.Shrunk says so. If
-// Forgeyard's own database was restored, it may know nothing of that backup, so the sizes are compared here.
+// checkNotShrunk returns an error if the newest backup is suspiciously small. Normally the daemon has already determined that, and passes it
+// in settings.Shrunk. After a restore of the fleet's database, the daemon may not know the newest backup, so the sizes are compared here.
 func checkNotShrunk(ctx context.Context, repository restic.Repository, newest *restic.Snapshot, settings wire.Repository) (err error) {
 	shrunk := settings.Shrunk
 	if forgotten := settings.Restored && !newest.Is(settings.Last.ID); forgotten && settings.Sound.ID != "" && newest.Dump == settings.Sound.Dump {

@@ -47,7 +47,7 @@ type Set struct {
 // fetchState is the state of the host's requests to the daemon for the domains.
 type fetchState struct {
 	running  bool
-	digest   string // the digest of the domains to which failures and retryAt apply
+	digest   string // digest identifies the domain configuration being fetched. The fields failures and retryAt apply only to that configuration.
 	failures int
 	retryAt  time.Time
 	problem  string
@@ -69,11 +69,12 @@ const (
 	fetchAgain // Fetch again after the backoff.
 )
 
-// decide returns whether to keep, remove or fetch the domains. It compares the digest of the served domains with the desired state o, which is nil until the
-// coordinator has sent one.
+// decide returns whether the host should keep its domain configuration, remove it or fetch a new one. It compares
+// "served", the digest of the current configuration, with the order o. o is nil until the coordinator has sent an order.
 func decide(o *Order, served string, f fetchState) action {
 	switch {
-	case o == nil || o.Holds && o.Digest == "": // keep the domains if the database has lost the environment
+	case o == nil || o.Holds && o.Digest == "":
+		// Keep serving the domains if there is no order yet, or if a restored database has no record of the environment.
 		return keep
 	case o.Digest == "" || o.Leaving:
 		return remove
@@ -85,7 +86,8 @@ func decide(o *Order, served string, f fetchState) action {
 	return fetchAgain
 }
 
-// Sync updates the domains to match the desired state o, and opens their ports unless all services behind them are still starting.
+// Sync updates the served domains to match the coordinator's order o. It also opens the domains'
+// ports, unless every service behind those ports is still starting.
 func (s *Set) Sync(o *Order, service Service) {
 	s.service = service
 	if !s.loaded {
@@ -135,7 +137,7 @@ func (s *Set) Reachable() bool { return s.Has() && s.portError == "" && !s.delay
 
 // Report returns the digest of the served domains, or else the problem that prevents the host from serving them.
 func (s *Set) Report() (digest, problem string) {
-	// Report no digest while a public port is closed, because a certificate authority could not reach the host.
+	// Do not report the domains as served while a public port is closed, because a certificate authority could not reach the host to validate them.
 	if problem = cmp.Or(s.portError, s.fetch.problem); problem != "" || s.delayed {
 		return "", problem
 	}

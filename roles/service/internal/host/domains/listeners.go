@@ -37,7 +37,7 @@ type Listeners struct {
 	closed bool
 }
 
-// portUser is an environment that has domains.
+// portUser is an environment that needs the host's shared HTTP or HTTPS port, because it has domains.
 type portUser struct {
 	service Service
 	secure  bool // one of its domains needs the HTTPS port
@@ -45,7 +45,8 @@ type portUser struct {
 
 func (u portUser) needs(port routes.PortName) bool { return port == routes.HTTPPort || u.secure }
 
-// Expect marks an environment as starting. The mark lasts until the environment's Set has read its stored domains or is closed.
+// Expect records that an environment is starting, and may need the shared HTTP and HTTPS ports. This
+// holds until the environment's Set has loaded its saved domains, or is closed.
 func (l *Listeners) Expect(environment string) {
 	l.setUser(environment, &portUser{service: ServiceAwaited, secure: true})
 }
@@ -64,8 +65,8 @@ func (l *Listeners) setUser(environment string, user *portUser) {
 	}
 }
 
-// delays reports whether a port must stay closed, because one of its environments is starting and none answers yet. A balancer
-// that only checks TCP would otherwise send visitors too early. The caller holds the mutex.
+// delays reports whether opening a shared port must wait. It must if an environment on that port is starting, and no environment
+// on it is serving yet. A balancer that only checks TCP would otherwise send visitors too early. The caller holds the mutex.
 func (l *Listeners) delays(port routes.PortName) (awaited bool) {
 	for _, user := range l.users {
 		if !user.needs(port) {
@@ -84,7 +85,7 @@ func (l *Listeners) Close() {
 	l.mu.Lock()
 	l.closed = true
 	l.mu.Unlock()
-	_, _ = l.sync() // The error is ignored, because only opening a port can fail.
+	_, _ = l.sync() // The error is ignored, because sync only closes ports here, and it fails only when it opens one.
 }
 
 // sync opens the ports that the proxy's domains need, and closes all others. It returns the needed ports that it has left closed for now.

@@ -12,9 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// merge returns the domains in the parameter next, but may keep their current certificates. A current
-// certificate is kept if next has none, which happens after a change of `tls` or the loss of the fleet's key.
-// It is also kept if next has an older one from a restored database. An expired certificate is never kept.
+// merge returns the new domains (next), but keeps a domain's current certificate in two cases. Either the new domain has no certificate, because
+// `tls` changed or the fleet's key was lost. Or it has an older one, because the database was restored. An expired certificate is never kept.
 func merge(served, next wire.Domains, now time.Time) wire.Domains {
 	next.List = slices.Clone(next.List)
 	for i, n := range next.List {
@@ -34,8 +33,8 @@ func merge(served, next wire.Domains, now time.Time) wire.Domains {
 	return next
 }
 
-// isNewer reports whether the certificate in use was stored after the offered one. It does not compare
-// expiry dates, because an operator may go back to an older certificate on purpose.
+// isNewer reports whether the certificate that the host serves is newer than the one that it is offered. It goes by when
+// each was stored, not by which expires later, because an operator may deliberately return to an older certificate.
 func isNewer(served, offered wire.Domain, now time.Time) bool {
 	own, other := leafOf(served.PEM), leafOf(offered.PEM)
 	switch {

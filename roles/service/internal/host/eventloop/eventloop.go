@@ -20,7 +20,7 @@ type Loop struct {
 
 	again     bool
 	deadlines []time.Time // the times that were passed to Due, sorted; each is removed only when it has arrived
-	poll      time.Time   // the earliest time that was passed to WakeAt, until it arrives
+	poll      time.Time   // the earliest pending wake-up time requested with WakeAt
 	jobs      int
 }
 
@@ -88,7 +88,7 @@ func (l *Loop) Go(f func()) { l.work.Go(f) }
 // Wait returns when all goroutines and jobs of the loop have ended.
 func (l *Loop) Wait() { l.work.Wait() }
 
-// Settle calls the given function, and calls it once more each time that it has called [Loop.Again].
+// Settle calls pass, and repeats the call for as long as pass requests it through [Loop.Again].
 func (l *Loop) Settle(pass func()) {
 	for l.again = true; l.again; {
 		l.again = false
@@ -96,10 +96,10 @@ func (l *Loop) Settle(pass func()) {
 	}
 }
 
-// Again makes Settle run another iteration. Call it after changing state that the current iteration has already read.
+// Again makes Loop.Settle run one more iteration. Call it after changing state that the current iteration has already read.
 func (l *Loop) Again() { l.again = true }
 
-// Due reports whether t has passed. If not, it schedules a wake-up at t, which no other event cancels.
+// Due reports whether t has passed. If not, it schedules the loop to wake up at t, even if other events wake it earlier.
 func (l *Loop) Due(t time.Time) bool {
 	if !time.Now().Before(t) {
 		return true
@@ -117,7 +117,7 @@ func (l *Loop) WakeAt(t time.Time) {
 	}
 }
 
-// Job is slow work outside of the loop. The loop reads Result once Done is set.
+// Job is slow work that runs outside the event loop. The event loop may read Result once Done is set.
 type Job[T any] struct {
 	Done   bool
 	Result T

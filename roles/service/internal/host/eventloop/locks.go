@@ -7,7 +7,8 @@ import (
 	"sync"
 )
 
-// Locks is a set of named locks. They keep a job from overlapping with a cancelled job that has not returned yet. The zero value is ready for use.
+// Locks is a set of named locks for the event loop's background jobs. A lock keeps a new job from
+// running until its cancelled predecessor has returned. The zero value is ready for use.
 type Locks struct {
 	mu   sync.Mutex
 	held map[string]chan struct{}

@@ -10,16 +10,17 @@ const DataName, VolumesName = "data", "volumes"
 // Home returns the path of the file that records which host holds the environment's data. The file is kept for as long as the data.
 func (f Folder) Home() string { return f.path("home.json") }
 
-// History returns the path of the file that records the backup snapshots from which the volumes are derived.
+// History returns the path of the file that records which backups the volumes' current data descends from.
 func (f Folder) History() string { return f.path("history.json") }
 
 // InUse returns the path of a marker file that exists while processes use the volumes. After a crash, its modification time shows roughly when they last ran.
 func (f Folder) InUse() string { return f.path("in-use") }
 
-// Swap returns the path of the journal that exists while a restore has replaced the volumes but has not gone live.
+// Swap returns the path of swap.json. That file records that a restore has replaced the volumes, but that its rollout has not gone live yet.
 func (f Folder) Swap() string { return f.path("swap.json") }
 
-// Restoring returns the folder that holds, for each rollout, the downloaded files that are not in use yet.
+// Restoring returns the folder into which restores download their files before putting them in place.
+// If a rollout is given, it returns that rollout's subfolder.
 func (f Folder) Restoring(rollout ...string) string {
 	return f.path("restoring", filepath.Join(rollout...))
 }

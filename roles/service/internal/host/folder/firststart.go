@@ -1,5 +1,5 @@
-// This file records the volumes on which no process has become healthy yet.
-// A database initializes its files at its first start, and cannot tell later that the initialization was interrupted.
+// This file marks a volume as new until a process that uses it has become healthy. The mark is needed because a
+// database initializes its files at its first start, and cannot tell afterwards whether that was interrupted.
 
 package folder
 
@@ -13,7 +13,8 @@ import (
 	"slices"
 )
 
-// firstStart returns the folder that has one marker file for each new volume. The file is empty until a process has started on the volume.
+// firstStart returns the path of the marker file that identifies a volume as new. Without an argument, it
+// returns the folder of all such markers. A marker is empty until a process has started with its volume.
 func (f Folder) firstStart(volume ...string) string {
 	return f.path("first-start", filepath.Join(volume...))
 }
@@ -30,29 +31,32 @@ func (f Folder) MarkNewVolumes(volumes map[string]string) (err error) {
 	return err
 }
 
-// BeginFirstStart records that a process is starting on the volumes, and reports whether this is the first start on any of them.
+// BeginFirstStart records that a process is about to use the given volumes. It reports whether any of them is being used for the first time.
 func (f Folder) BeginFirstStart(volumes map[string]string) (first bool) {
 	for name := range volumes {
 		if _, err := os.Stat(f.firstStart(name)); err == nil {
 			first = true
-			_ = os.WriteFile(f.firstStart(name), []byte("started\n"), 0o600) // if the write fails, only the advice after a failed start is lost
+			// The error is ignored, because this file only improves the advice that is shown if the service fails to start.
+			_ = os.WriteFile(f.firstStart(name), []byte("started\n"), 0o600)
 		}
 	}
 	return first
 }
 
-// FinishFirstStart records that a process has become healthy on the volumes.
+// FinishFirstStart removes the markers that identify the given volumes as new. Call it once a process that uses them has become healthy.
 func (f Folder) FinishFirstStart(volumes map[string]string) {
 	for name := range volumes {
-		_ = os.Remove(f.firstStart(name)) // The error is ignored, because a leftover marker only gives the next start more time.
+		_ = os.Remove(f.firstStart(name)) // The error is ignored. A leftover marker file only gives the next start the longer timeout of a first start.
 	}
 	_ = os.Remove(f.firstStart()) // The error is ignored, because the removal is meant to fail while the folder still has markers of other volumes.
 }
 
-// ForgetFirstStarts deletes all records of unfinished first starts. Call it when the volumes have been replaced.
+// ForgetFirstStarts deletes the marker files that say that the service has not completed its first
+// start on a volume. Call it after replacing the volumes.
 func (f Folder) ForgetFirstStarts() error { return os.RemoveAll(f.firstStart()) }
 
-// UnfinishedVolumes returns the sorted paths of the non-empty volumes on which the service's first start has begun but not finished.
+// UnfinishedVolumes returns the sorted paths of volumes that may be only partly initialized. Such a
+// volume contains files, but the service's first start with it has not completed.
 func (f Folder) UnfinishedVolumes(volumes map[string]string) (paths []string) {
 	for _, name := range slices.Sorted(maps.Keys(volumes)) {
 		if info, err := os.Stat(f.firstStart(name)); err == nil && info.Size() > 0 && f.HasFiles(name) {

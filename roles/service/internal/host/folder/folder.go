@@ -1,4 +1,4 @@
-// Package folder is the layout of an environment's folder on a host. The layout is a stored format.
+// Package folder defines the layout of an environment's folder on a host. The layout is an on-disk format, so changes must stay compatible.
 package folder
 
 import (
@@ -9,7 +9,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
-// StateFile is the name of the file that State returns. A folder with this file is an environment.
+// StateFile is the base name of an environment's state file; Folder.State returns its path. The file's
+// presence marks a directory as an environment's folder.
 const StateFile = "state.json"
 
 // Folder is the path of an environment's folder: environments/PROJECT/NAME below the keeper's folder.
@@ -43,7 +44,8 @@ func (f Folder) Data() string { return f.path("data") }
 // Volumes returns the folder of all volumes, or that of the named volume. The keeper never deletes a volume.
 func (f Folder) Volumes(name ...string) string { return f.path("volumes", filepath.Join(name...)) }
 
-// VolumeSeed returns the folder for the release's own files at a volume's path, which seed that volume. It applies only to revisions without an image.
+// VolumeSeed returns the name of the folder that holds a volume's initial content. That content consists of the
+// files that the release has at the volume's path. Revisions with a container image do not use this folder.
 func VolumeSeed(name string) string { return ".volume-" + name }
 
 // User returns the path of the file that records which user runs the environment's commands. The file is kept for as long as the data.
@@ -61,7 +63,7 @@ func (f Folder) Rules() string { return f.path("rules.json") }
 // Domains returns the path of the file with the domain names, their certificates and their keys.
 func (f Folder) Domains() string { return f.path("domains.json") }
 
-// Images returns the folder with the records of loaded images, or the part of it for one revision.
+// Images returns the folder that records which container images have been loaded. If a revision is given, it returns that revision's subfolder.
 func (f Folder) Images(revision ...string) string {
 	return f.path("images", filepath.Join(revision...))
 }

@@ -13,8 +13,8 @@ import (
 // ErrLink says that a path is a symbolic link, or passes through one.
 var ErrLink = errors.New("the path is a symbolic link, or passes through one")
 
-// OpenWithoutLinks opens a folder below dir, and fails with ErrLink instead of following a symlink in the path.
-// The keeper is root, so it changes a service's files only relative to a folder that it has opened like this.
+// OpenWithoutLinks opens the named folder below dir. It returns ErrLink if any part of name is a symlink. The keeper runs as
+// root, so it must open folders this way before it changes a service's files. Otherwise a symlink could redirect the change.
 func OpenWithoutLinks(dir, name string) (*os.Root, error) {
 	root, err := os.OpenRoot(dir)
 	for part := range strings.SplitSeq(path.Clean(name), "/") {

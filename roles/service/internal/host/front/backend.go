@@ -15,7 +15,7 @@ type Backend struct {
 	address  string
 	protocol model.Protocol
 	answers  atomic.Int64
-	suspects atomic.Int64 // the open requests that may turn out to hang
+	suspects atomic.Int64 // the number of open requests that are suspected of hanging
 	tally    atomic.Pointer[Tally]
 }
 
@@ -38,7 +38,7 @@ func (b *Backend) add(o routes.Outcomes) {
 // Tally counts a backend's requests, and those of them that got a 5xx, a server error of gRPC, or no answer.
 type Tally struct {
 	backend  *Backend
-	failure  string // the words for a failed response in the message of Exceeded
+	failure  string // how the message from Exceeded describes a failed request
 	least    int64
 	share    float64
 	notify   func()
@@ -47,8 +47,8 @@ type Tally struct {
 	verdict  atomic.Pointer[string]
 }
 
-// Count starts counting the backend's requests and failures from zero. It calls notify once, when there
-// have been `least` requests or more and the failure rate exceeds `share` (0 to 1). notify must not block.
+// Count starts a new count of the backend's requests and failures. It calls notify once, as soon as the failure rate
+// exceeds "share" (0 to 1). "least" is the minimum number of requests before that can happen. notify must not block.
 func (b *Backend) Count(share float64, least int, notify func()) *Tally {
 	t := &Tally{backend: b, failure: "no answer or a 5xx answer", least: int64(least), share: share, notify: notify}
 	if b.protocol == model.ProtocolH2C {
@@ -73,8 +73,8 @@ func (t *Tally) tooMany(requests, errs int64) bool {
 	return requests >= t.least && float64(errs) > t.share*float64(requests)
 }
 
-// Undecided reports whether the error limit would be exceeded if the long-running open requests counted
-// as failures. Those requests may be either long polls or hung, so the result is not known yet.
+// Undecided reports whether the error limit would be exceeded if all long-running open requests failed. Such
+// a request may be hung or may be a normal long poll, so it is too early to tell whether the limit holds.
 func (t *Tally) Undecided() bool {
 	suspects := t.backend.suspects.Load()
 	return t.tooMany(t.requests.Load()+suspects, t.errors.Load()+suspects)

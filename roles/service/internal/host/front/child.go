@@ -72,7 +72,8 @@ func (p *child) ask(o routes.Order, listeners []int) routes.Ack {
 		text, _ := json.Marshal(o) // Marshal cannot fail for values that were decoded from JSON
 		p.Send(append(text, '\n'), listeners)
 	}()
-	// Wait in one-second steps. A single long timeout could expire while the machine is suspended, and the proxy would be killed.
+	// Count one-second timeouts instead of using one long timeout. A long one could expire while the
+	// machine is suspended, and the keeper would then kill a healthy proxy.
 	for range ackSeconds {
 		select {
 		case e := <-p.acks:

@@ -29,8 +29,8 @@ type System interface {
 	StartProxy() (Process, error)
 }
 
-// Front controls the proxy of one host, which it starts with the first port. It is safe for concurrent use. A method that
-// changes something returns once all proxies have confirmed the change.
+// Front controls a host's proxy process, and starts it when the first port is opened. Methods that
+// make a change return once every running proxy has confirmed it. Front is safe for concurrent use.
 type Front struct {
 	system System
 	log    *slog.Logger
@@ -39,18 +39,20 @@ type Front struct {
 	tasks  sync.WaitGroup
 	state  state
 
-	mu        sync.Mutex // held during each exchange with the proxies
-	seq       int64
-	ports     []*Port
-	current   *child
-	former    []*child       // proxies that the keeper started before an upgrade, and that are still draining
-	inherited map[string]int // inherited holds the listeners' file descriptors, by address. It is set only between the calls to Inherit and Resume.
+	mu      sync.Mutex // held during each exchange with the proxies
+	seq     int64
+	ports   []*Port
+	current *child
+	former  []*child // proxies that the keeper started before an upgrade, and that are still draining
+	// inherited holds the file descriptors of the listeners that were kept across a keeper upgrade, by
+	// address. It is set only between Inherit and Resume.
+	inherited map[string]int
 }
 
 // New returns a Front that has no open ports yet.
 func New(system System, log *slog.Logger) *Front {
 	f := &Front{system: system, log: log, state: state{environments: map[string]*environment{}, refused: make(chan struct{}, 1)}}
-	f.seq = time.Now().UnixNano() // start above the previous binary's sequence numbers, because answers to those may still arrive
+	f.seq = time.Now().UnixNano() // Start above any sequence number that the keeper used before an upgrade, because the proxy may still reply to those.
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	return f
 }
@@ -106,7 +108,7 @@ func (f *Front) Listen(portName routes.PortName, address string) (*Port, error) 
 	return p, nil
 }
 
-// Close frees the address. Open connections continue.
+// Close stops listening on the port. Established connections stay open.
 func (p *Port) Close() { p.close() }
 
 func (f *Front) closePort(p *Port) {
@@ -117,7 +119,7 @@ func (f *Front) closePort(p *Port) {
 	f.system.StopListening(p.fd)
 }
 
-// Drain returns at once: the proxy drains a closed port by itself, and the keeper waits for its backends.
+// Drain does nothing. The proxy drains a closed port by itself, and the keeper waits for the backends' open requests separately.
 func (*Port) Drain(context.Context) {}
 
 // update runs the callback on the state. If the callback returns true, it sends the new state to the proxies.
@@ -201,7 +203,8 @@ func (f *Front) watch(p *child) {
 	}
 }
 
-// flush collects the pending usage of all proxies, and returns the addresses of their busy backends.
+// flush makes every proxy process send its unreported request statistics. It returns the addresses of
+// the service processes that still have open requests.
 func (f *Front) flush() (busy []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -1,4 +1,5 @@
-// This file passes the listeners and the proxies to the keeper's next binary. That works only with OS, the real implementation of System.
+// This file hands the listening sockets and the proxy processes to the keeper's new binary during an
+// upgrade. It requires the real implementation of the System interface (the type OS).
 
 package front
 
@@ -10,7 +11,7 @@ import (
 
 // Estate holds the listeners and proxies that the keeper passes to its new binary during an upgrade.
 type Estate struct {
-	Listeners map[string]int `json:"listeners"` // by address
+	Listeners map[string]int `json:"listeners"` // the listeners' file descriptors, by address
 	Proxies   []Proxy        `json:"proxies"`
 }
 
@@ -23,8 +24,8 @@ type Proxy struct {
 	KnowsRules bool `json:"knows_rules,omitempty"`
 }
 
-// Bequeath hands the listeners and proxies over during a keeper upgrade. It adds their file descriptors to the given
-// Will, and calls the callback with their numbers. The Front stays locked during the callback, so the numbers stay valid.
+// Bequeath hands the listeners and proxies over to the keeper's new binary during an upgrade. It registers their file descriptors in
+// `will`, and passes the descriptor numbers to the callback `leave`. The Front stays locked during the callback, so the numbers stay valid.
 func (f *Front) Bequeath(will *inherit.Will, leave func(Estate) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -39,7 +40,8 @@ func (f *Front) Bequeath(will *inherit.Will, leave func(Estate) error) error {
 	return leave(e)
 }
 
-// Inherit takes over the listeners and proxies of the keeper's previous binary. Those proxies keep serving with their last routes until Resume.
+// Inherit takes over the listening sockets and proxy processes that the keeper had before it replaced
+// its binary. The proxies keep serving their existing routes until Resume is called.
 func (f *Front) Inherit(e Estate) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()

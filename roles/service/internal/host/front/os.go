@@ -27,7 +27,8 @@ func (OS) Listen(address string) (fd int, err error) {
 	return inherit.Copy(listener.(*net.TCPListener))
 }
 
-// StopListening implements System. It shuts the socket down, because a child that is being forked may hold a copy of it.
+// StopListening implements System. It calls shutdown(2) before closing the socket. Closing alone might
+// leave it listening, because a child process that is being forked may hold a copy of the descriptor.
 func (OS) StopListening(fd int) { _, _ = syscall.Shutdown(fd, syscall.SHUT_RDWR), syscall.Close(fd) }
 
 // StartProxy implements System.

@@ -1,4 +1,4 @@
-// This file remembers connections that the proxy has recently refused, if they suggest a wrong setting.
+// This file records the proxy's recent connection refusals that may be caused by a misconfiguration.
 
 package front
 
@@ -33,7 +33,8 @@ func (r *Refusals) add(later routes.Refusals, changed chan<- struct{}) {
 	}
 }
 
-// Refusals returns two records: the clients rejected at the environment's private port, and the PROXY headers rejected anywhere on the host.
+// Refusals returns the proxy's statistics of rejected connections. "clients" covers clients rejected at the
+// environment's private port. "headers" covers PROXY protocol headers rejected at any port of the host.
 func (f *Front) Refusals(environment string) (clients, headers Refusals) {
 	f.state.mu.Lock()
 	defer f.state.mu.Unlock()

@@ -99,7 +99,7 @@ func (f *Front) SetRoute(environment string, b *Backend, route routes.Route) {
 	})
 }
 
-// SetRules replaces an environment's access rule and its maintenance.
+// SetRules replaces an environment's access rule and the settings of its maintenance page.
 func (f *Front) SetRules(environment string, rules wire.Rules) {
 	f.update(func(s *state) bool { return replace(&s.environment(environment).entry.Rules, rules) })
 }

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// variable is the environment variable that holds the document's file descriptor.
+// variable is the environment variable that tells the keeper's new binary from which file descriptor to read the inherited state.
 const variable = "FORGEYARD_INHERITANCE"
 
 // Copy duplicates the descriptor of a file or socket. Unlike os.File.Fd, it does not switch the file to blocking mode.
@@ -27,8 +27,8 @@ func Copy(c syscall.Conn) (fd int, err error) {
 	return fd, errors.Join(closed, err)
 }
 
-// Will collects the file descriptors to pass on to the keeper's new binary in an upgrade. An error in
-// adding one is saved, and Execute returns the first such error.
+// Will collects the file descriptors that the keeper's new binary inherits in an upgrade. If adding a
+// descriptor fails, the error is deferred: Execute returns the first one.
 type Will struct {
 	fds []int
 	err error
@@ -62,8 +62,8 @@ type document[T any] struct {
 	Estate T     `json:"estate"`
 }
 
-// Execute replaces this process with the given program, keeping the arguments. It passes estate and w's file
-// descriptor numbers to that program as JSON, in an unlinked file in dir. Execute returns only on failure.
+// Execute replaces this process with the given program, keeping the command-line arguments. The parameter estate is the state to hand over.
+// The program receives it, and the numbers of the file descriptors in w, as JSON in an unlinked file in dir. Execute returns only on failure.
 func Execute[T any](w *Will, program, dir string, estate T) error {
 	text, err := json.Marshal(document[T]{w.fds, estate})
 	if err != nil {
@@ -90,7 +90,8 @@ func Execute[T any](w *Will, program, dir string, estate T) error {
 	return syscall.Exec(program, os.Args, append(os.Environ(), variable+"="+strconv.Itoa(memory)))
 }
 
-// Receive returns the document that this process's previous binary passed to Execute, or nil if there was none. Call it before any child starts.
+// Receive returns the state that was passed to Execute before this process exec'd its current binary.
+// It returns nil if the process was not started that way. Call it before starting any child process.
 func Receive[T any]() (*T, error) {
 	fd, err := strconv.Atoi(os.Getenv(variable))
 	if err != nil {

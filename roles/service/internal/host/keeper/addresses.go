@@ -21,9 +21,10 @@ import (
 // addresses keeps the private addresses that the host has had since the keeper's process started.
 type addresses struct {
 	ports *ports.Host
-	// file is the path at which the addresses are saved across an upgrade. It is needed because the new binary is started with the original flags.
+	// file is where the addresses are saved so that they survive a keeper upgrade. The upgraded keeper
+	// starts with the original command-line flags, whose address may be outdated.
 	file    string
-	changed chan struct{} // wakes the session that reports the capabilities
+	changed chan struct{} // signals that the keeper must report its capabilities again
 
 	mu sync.Mutex // held while the address is being changed
 }
@@ -64,7 +65,7 @@ func (a *addresses) change(address string, all []*environment) error {
 	}
 	a.ports.SetPrivate(list)
 	for _, e := range all {
-		e.loop.Post(func() {})                  // Post an empty event, because the loop opens its ports after each event.
+		e.loop.Post(func() {})                  // Post an empty event to make the loop listen on the new address. It updates its ports after every event.
 		e.loop.Ask(func() bool { return true }) // Wait until the loop has handled one more event. By then the ports are open.
 	}
 	select {

@@ -1,4 +1,4 @@
-// This file tests which private addresses a keeper has after a start and after a hand-over.
+// This file tests which private IP addresses a keeper uses after it starts, and after it replaces its own binary in an upgrade.
 
 package keeper
 

@@ -17,8 +17,8 @@ var (
 	contended = regexp.MustCompile(`(?i)\block|flock|already in use|EADDRINUSE|resource temporarily unavailable|already running`)
 )
 
-// withAdvice appends advice to a failed command's last output lines if they suggest a problem on the
-// host. The flag `beside` is true if an older process was still running alongside the command.
+// withAdvice looks for known problems in a failed command's last lines of output, and appends a line of advice
+// if it finds one. Pass true for "beside" if the service's previous process was still running at the same time.
 func withAdvice(lines []string, beside bool) []string {
 	has := func(pattern *regexp.Regexp) bool { return slices.ContainsFunc(lines, pattern.MatchString) }
 	switch {

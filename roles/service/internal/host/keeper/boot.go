@@ -26,7 +26,7 @@ type baseState int
 
 const (
 	baseFree          baseState = iota
-	baseAwaitsOrders            // the stored revision is not started yet, because the daemon may know a newer one
+	baseAwaitsOrders            // The revision saved on this host is not started until orders arrive, because they may name a newer revision.
 	baseAwaitsCatchUp           // the stored revision is not started yet, because a newer revision's migration may have made it unsafe to run
 )
 
@@ -42,12 +42,12 @@ type portsState int
 
 const (
 	portsUnused  portsState = iota // the environment expects no visitors
-	portsDelayed                   // the service does not answer yet
+	portsDelayed                   // the ports stay closed, because the service does not answer yet
 	portsOpen
 )
 
-// boot tracks what an environment is still waiting for after the keeper starts. The zero values of its
-// state fields suit an environment that is new to the host. Only the environment's event loop uses it.
+// boot tracks what an environment is still waiting for after the keeper starts. An environment that is
+// new to the host can leave the state fields at zero. Only the environment's event loop may use a boot.
 type boot struct {
 	// due reports whether the given time has passed. If it has not, due schedules a wake-up of the loop for that time.
 	due func(time.Time) bool
@@ -58,7 +58,8 @@ type boot struct {
 	usedUntil   time.Time
 	ports       portsState
 	portsUntil  time.Time
-	withHost    bool // true if the ports have been held closed since the keeper started, which affects the host's readiness
+	// withHost is true if the environment's ports have been kept closed ever since the keeper started. That state affects the host's readiness.
+	withHost bool
 }
 
 // afterReboot starts the boot sequence for an environment that has saved state but no running processes.
@@ -82,7 +83,8 @@ func (b *boot) awaitsUsed() bool  { return b.start == startAwaitsUsed }
 func (b *boot) delaysPorts() bool { return b.ports == portsDelayed }
 func (b *boot) delaysHost() bool  { return b.delaysPorts() && b.withHost }
 
-// advanceBase decides whether the last live instance may start yet after a boot.
+// advanceBase decides when a host that has just booted may start the instance that it ran before. The host waits
+// for the daemon's first orders, up to a timeout. It also waits while it is switching to a newer live instance.
 func (b *boot) advanceBase(hasBase, catchingUp bool) {
 	switch notStarted := b.holdsBase() || hasBase && b.start != startAllowed; {
 	case !notStarted:
@@ -93,8 +95,8 @@ func (b *boot) advanceBase(hasBase, catchingUp bool) {
 	}
 }
 
-// advanceStart updates whether this environment must wait for its dependencies before it starts. The awaited slice lists those environments.
-// A start during a rollout never waits. When the wait begins or times out, the result includes a line for the environment's log.
+// advanceStart decides whether this environment may start, or must wait for the dependencies listed in `awaited`. A
+// start during a rollout never waits. When the wait begins or times out, it returns a note for the environment's log.
 func (b *boot) advanceStart(hasNext, inRollout bool, awaited []string) (note string, changed bool) {
 	switch {
 	case b.start == startAllowed:
@@ -113,7 +115,7 @@ func (b *boot) advanceStart(hasNext, inRollout bool, awaited []string) (note str
 	return "", false
 }
 
-// advancePorts delays the public ports until the service is healthy, or until startupLimit has passed.
+// advancePorts decides when the service's public ports open: as soon as the service is healthy, or at the latest after startupLimit.
 func (b *boot) advancePorts(expectsVisitors, healthy bool) {
 	if !expectsVisitors {
 		b.ports, b.withHost = portsUnused, false

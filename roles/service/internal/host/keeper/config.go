@@ -24,15 +24,16 @@ import (
 type Config struct {
 	Host    string     // the host's name
 	Dir     string     // the absolute path of the keeper's folder
-	Secrets string     // holds PROJECT/NAME/SECRET
+	Secrets string     // the folder with the secret files, laid out as PROJECT/NAME/SECRET
 	Bind    string     // the default IP address of public ports
-	Private string     // the IP address of public ports whose `listen` says private; "": there is none
+	Private string     // Private is the IP address for ports whose `listen` setting says "private". It is "" if the host has no private address.
 	Ports   wire.Ports // the ports that serve domains; zero selects the defaults
 	Proxy   *front.Front
 	LogSize int64 // the size limit of each log in bytes; 0 selects the default
 	Machine Machine
 	Logger  *slog.Logger
-	// Succession re-executes the keeper's binary each time the channel Replace receives a signal. Both fields may be nil.
+	// Succession upgrades the keeper in place by executing its binary again. A signal on the field Replace
+	// triggers the upgrade. Both fields may be nil.
 	Succession Succession
 	Replace    <-chan os.Signal
 	// Closing Stop begins a planned stop: the keeper waits until a load balancer has removed the host, and then exits. It may be nil.
@@ -55,17 +56,19 @@ var ErrBusy = errors.New("a command is running")
 
 // Succession lets a keeper replace its binary through exec, while keeping its child processes and open ports.
 type Succession interface {
-	// CheckSuccessor fails unless the binary on disk can take over.
+	// CheckSuccessor returns an error unless the binary on disk can replace the running keeper.
 	CheckSuccessor(ctx context.Context) error
-	// Replace executes the new binary, and returns only on failure. The parameter healthy lists the keys of the healthy process units.
+	// Replace replaces the keeper's process with the new binary, and returns only on failure. The
+	// parameter "healthy" tells the new binary which service processes are healthy, by their keys.
 	Replace(healthy []string) error
-	// Inherited returns the keys of the healthy process units that the previous binary passed to Replace, or nil if there was no upgrade.
+	// Inherited returns the keys of the service processes that were healthy when the keeper was upgraded,
+	// as passed to Replace. It returns nil if this keeper was not started by an upgrade.
 	Inherited() (healthy []string)
 	process.Predecessor
 	// Unclaimed reports whether an inherited process has not been adopted yet.
 	Unclaimed() bool
-	// Resume kills the inherited processes that were not adopted. Until then, the previous binary's proxy serves with
-	// its last routes.
+	// Resume completes the keeper's upgrade, and kills the old keeper's processes that were not adopted.
+	// Until it is called, the old keeper's proxy keeps serving with the routes that it last received.
 	Resume() error
 }
 
@@ -77,7 +80,7 @@ type host struct {
 	addresses *addresses
 	listeners *domains.Listeners
 	readiness *readiness.Monitor
-	inherited *process.Inherited // the processes that the keeper's previous binary left running; nil unless this binary has replaced another
+	inherited *process.Inherited // inherited holds the processes that kept running while the keeper replaced its binary. It is nil after a normal start.
 
 	dependencies dependencies
 }

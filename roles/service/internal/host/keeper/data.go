@@ -1,4 +1,4 @@
-// This file passes the environment's state to data.Guard, and applies the permit that the guard returns.
+// This file asks data.Guard what the environment may do with its data in the current state, and applies the answer.
 
 package keeper
 
@@ -38,7 +38,7 @@ func (e *environment) dataFacts() data.Facts {
 func (e *environment) advanceData() {
 	facts, before := e.dataFacts(), e.data.Permit()
 	permit, effects := e.data.Advance(facts)
-	if permit != before { // Run the event loop again, because this iteration has already advanced the rollout under the old permit.
+	if permit != before { // This iteration advanced the rollout before the data permit changed, so run the event loop again with the new permit.
 		e.loop.Again()
 	}
 	if facts.Restore != "" {
@@ -57,7 +57,8 @@ func (e *environment) advanceData() {
 	}
 }
 
-// within returns a copy of the desired state that keeps only the instances that p allows to run on the current volumes.
+// within restricts the desired state to what the permit p allows to run on the current volumes:
+// everything, only the candidate, or nothing. It returns a copy.
 func (in intent) within(p home.Permit) intent {
 	switch p.Runs {
 	case home.Candidate:

@@ -22,12 +22,12 @@ import (
 // keepRevisions is how many revisions that have been live stay on disk.
 const keepRevisions = 3
 
-// catchUpLimit is the timeout for a host's first attempt to switch to a newer live revision. When it expires, the host reports a
-// problem. If the host has just booted, it also starts its previous revision. The value equals the timeout of a rollout's stage phase.
+// catchUpLimit is how long a host's first attempt to switch to a newer live revision may take. After that the host reports a
+// problem, and a host that has just booted starts its previous revision. The value equals the timeout of the rollout phase "stage".
 const catchUpLimit = 15 * time.Minute
 
-// decision tracks which instance the coordinator has made live. It determines the host's current live
-// instance (Base), and which newer one should replace it. It does not start or stop processes itself.
+// decision tracks the coordinator's choice of the live instance. It records the instance that this host treats as
+// live (the field Base), and any newer one that should replace it. It does not start or stop processes itself.
 type decision struct {
 	loop      *eventloop.Loop
 	log       *slog.Logger
@@ -42,12 +42,12 @@ type decision struct {
 	watch       *watch
 }
 
-// convergence tracks the host's switch to a newer live instance: staging its files and starting it. It finishes at once if that instance already runs as a
-// healthy candidate.
+// convergence tracks the host's switch to a newer live instance, which involves downloading its files
+// and starting it. The switch is immediate if the instance is already running as a healthy candidate.
 type convergence struct {
 	decision wire.Decision
 	finalize bool      // true if this host took part in the instance's rollout, so the watch period applies
-	overdue  time.Time // the time after which the first attempt counts as overdue
+	overdue  time.Time // when the first attempt to apply the decision becomes overdue
 	job      *job
 	staged   bool
 	trial    *trial
@@ -55,17 +55,18 @@ type convergence struct {
 	retryAt  time.Time
 	problem  string
 	blocked  bool // true if the instance's public port was found to be in use
-	once     bool // this attempt has to stop the working instance, so it is not retried
+	once     bool // once is true if switching to the live instance requires stopping a working one first. Such a switch is tried only once.
 }
 
-// watch is the period after a rollout has gone live, during which the host itself monitors the newly live instance for failures.
+// watch holds the state of a watch period, in which the host monitors a newly live instance for failures.
 type watch struct {
 	prior *wire.Instance // the instance to switch back to; if nil, a failure is only reported
 	trial *trial         // detects failures of the live instance; nil until that instance is running
 	until time.Time
 }
 
-// outdates reports whether the host runs a rollout that was lost in a database restore. The argument is the rollout that the database considers live.
+// outdates reports whether the host's rollout is newer than, or conflicts with, the one that the
+// database lists as live. That happens after the database is restored from a backup.
 func (a adopted) outdates(live wire.Decision) bool {
 	return live.Number < a.Number || live.Number == a.Number && live.ID != a.Decision
 }
@@ -73,8 +74,8 @@ func (a adopted) outdates(live wire.Decision) bool {
 // reset forgets the host's live instance and its watch period, so that nothing runs.
 func (d *decision) reset() { d.adopted, d.watch = adopted{}, nil }
 
-// resume restores the state after a keeper start. An unfinished watch period starts again, but can no longer roll back.
-// The host may have been off for days, and a service that fails once during boot must not roll back the whole environment.
+// resume restores the saved live rollout when the keeper starts. If the rollout's watch period was interrupted, it starts over, but
+// without automatic rollback. The host may have been off for days, and one failure during its boot should not roll back every other host.
 func (d *decision) resume(stored adopted) {
 	d.adopted = stored
 	if d.Watch.Length > 0 && d.Base != nil {
@@ -84,8 +85,8 @@ func (d *decision) resume(stored adopted) {
 
 func (d *decision) endWatch() { d.watch, d.Watch = nil, watchPolicy{} }
 
-// follow starts or cancels the switch to the live instance when a new order arrives from the coordinator.
-// The parameter finalize is true if the host has already committed to that instance during its rollout.
+// follow handles a new order from the coordinator. It starts switching this host to the instance that the order declares live, and
+// cancels an outdated switch. The argument finalize is true if the host already committed to that instance during the rollout.
 func (d *decision) follow(live wire.Decision, finalize bool) {
 	c := d.convergence
 	rejoins := live.LeftOut && live.ID == d.Decision && d.leaveWatch(live)
@@ -106,24 +107,24 @@ func (d *decision) follow(live wire.Decision, finalize bool) {
 	}
 }
 
-// leaveWatch stops the live instance's watch period, because the coordinator has excluded this host from the watch. It returns
-// true if the host has already rolled back to the prior instance. The host must then switch to the live instance again.
+// leaveWatch stops the watch period on this host. It is called when the coordinator excludes the host from the watch. It
+// returns true if the host has already rolled back to the previous instance, and so must switch to the live instance again.
 func (d *decision) leaveWatch(live wire.Decision) (switchedBack bool) {
 	d.endWatch()
 	d.WatchFailure = ""
 	if d.Rejected == "" || live.Instance == nil {
 		return false
 	}
-	// The revision works on the other hosts, so a failed start here should be retried. Remove it from
-	// d.Recent, because triesOnce may forbid retries for the revisions listed there.
+	// Remove the revision from d.Recent, because recent revisions may get only one start attempt (see
+	// triesOnce). This one works on the other hosts, so a failed start should be retried.
 	if id := live.Instance.Revision.ID; d.Base == nil || d.Base.Revision.ID != id {
 		d.Recent = slices.DeleteFunc(d.Recent, func(recent string) bool { return recent == id })
 	}
 	return true
 }
 
-// followPlacement updates d.Base if the live instance's processes or the addresses of its dependencies have
-// changed. The processes can change because the host's labels select them. It reports whether it updated d.Base.
+// followPlacement replaces d.Base with live if both are the same instance, but its processes or the addresses of its
+// dependencies have changed. The processes can change when the host's labels do. It reports whether it replaced d.Base.
 func (d *decision) followPlacement(live *wire.Instance) bool {
 	if live == nil || d.Base == nil || live.ID != d.Base.ID {
 		return false
@@ -135,7 +136,7 @@ func (d *decision) followPlacement(live *wire.Instance) bool {
 	return true
 }
 
-// intend records which live instances the host should run: the one that it runs now, and any newer one that should replace it.
+// intend adds the host's current live instance to the intent. If a newer live instance should replace it, intend adds that one too.
 func (d *decision) intend(in *intent) {
 	in.base, in.recent = d.Base, d.Recent
 	if d.watch != nil {
@@ -154,7 +155,7 @@ func (d *decision) intend(in *intent) {
 	}
 }
 
-// wanted returns the newer live instance that the host has not switched to yet, or nil.
+// wanted returns the live instance that this host still has to switch to, or nil if no switch is pending.
 func (d *decision) wanted() *wire.Instance {
 	if d.convergence == nil {
 		return nil
@@ -162,19 +163,20 @@ func (d *decision) wanted() *wire.Instance {
 	return d.convergence.decision.Instance
 }
 
-// converging reports whether the host is making its first attempt to switch to a newer live instance, and that attempt is not overdue.
+// converging reports whether the host is switching to a newer live instance. It returns false once an attempt has failed or is overdue.
 func (d *decision) converging() bool {
 	return d.convergence != nil && d.convergence.failures == 0 && !d.loop.Due(d.convergence.overdue)
 }
 
-// idle reports whether a new keeper binary could take over now, using only the stored state. This is also
-// true while a failed switch of instances waits for a retry, because the new binary may fix the failure.
+// idle reports whether the keeper could be upgraded now without losing any of this component's in-memory state. A failed
+// switch to the live instance that is waiting for a retry counts as idle, because the upgrade may fix the failure.
 func (d *decision) idle() bool {
 	c := d.convergence
 	return (d.watch == nil || d.watch.prior == nil) && (c == nil || c.failures > 0 && !c.staged)
 }
 
-// converge switches the host to a newer live instance once that instance is steadily healthy.
+// converge brings this host up to date when a newer instance is live in the environment. It switches
+// to that instance once the instance has stayed healthy on this host.
 func (d *decision) converge(p plan) {
 	c := d.convergence
 	if c == nil {
@@ -188,10 +190,11 @@ func (d *decision) converge(p plan) {
 	u := d.processes.Unit(want.ID)
 	if u != nil {
 		steady := u.Status().Steady || p.serving == &u.Instance && u.Status().WasSteady
-		// Workers are switched after the web process has been adopted, so that draining them never delays the switch of the traffic.
+		// Switch the traffic to the new web process first, and replace the workers afterwards, so that
+		// draining the old workers never delays the traffic.
 		if steady && (p.overlaps(want) || d.processes.WorkersAre(want, process.WasSteady)) {
-			// Check again that the port is free. During a boot the keeper has not opened it yet, so another
-			// program may have taken it since the attempt began.
+			// While the host is booting, check again that the service's port is free. The keeper has not opened
+			// the port yet, so another program may have taken it while the service was starting.
 			if !p.booting || d.portIsFree() {
 				d.adopt(u)
 			}
@@ -204,8 +207,8 @@ func (d *decision) converge(p plan) {
 		if c.trial == nil || c.trial.unit != u {
 			c.trial, c.staged = newTrial(u), true
 			baseIsDown := c.once || p.booting && d.Base != nil
-			// If the old instance is down, a failed probe fails the candidate, as an exit does. Otherwise a
-			// hanging candidate would keep the old instance down.
+			// While the old instance is down, fail the candidate on a failed probe, and not only when it exits.
+			// Otherwise a hung candidate would prevent the old instance from starting again.
 			c.trial.exitsOnly = c.trial.exitsOnly && !baseIsDown
 		}
 		if why := c.trial.failure(); why != "" && c.once {
@@ -235,7 +238,8 @@ func (d *decision) retryLater(why string) {
 	d.loop.Again()
 }
 
-// adopt completes the host's switch to the newer live instance. If that instance replaces another, u is its process.
+// adopt completes the host's switch to the instance that the coordinator has declared live. If an
+// older instance is being replaced, u is the new instance's process.
 func (d *decision) adopt(u *process.Unit) {
 	c := d.convergence
 	live := c.decision
@@ -261,9 +265,9 @@ func (d *decision) setBase(i *wire.Instance) {
 	}
 }
 
-// followMaintenance restarts the watch period when maintenance ends, because the new instance got no
-// traffic behind the maintenance page. If the original watch period has already expired, a failure is only
-// reported. It causes no rollback, because the previous instance may no longer be compatible with the data.
+// followMaintenance restarts a new instance's watch period when the environment leaves maintenance, because the
+// instance got no traffic during maintenance. If the original watch period is already over, a failure in the
+// new one is reported but not rolled back. By then the previous instance may be incompatible with the data.
 func (d *decision) followMaintenance(inMaintenance bool) {
 	switch {
 	case d.Base == nil, d.convergence != nil, d.Rejected != "", d.WatchFailure != "":
@@ -285,7 +289,9 @@ func (d *decision) judgeWatch() {
 		return
 	}
 	u := d.processes.Unit(d.Base.ID)
-	if u == nil { // The candidate of a later rollout has replaced the watched instance, but that rollout may still be reverted.
+	// The watched instance is not running, because a later rollout's candidate has replaced it. Keep the
+	// watch until it expires, because that rollout may be reverted.
+	if u == nil {
 		if d.loop.Due(w.until) {
 			d.endWatch()
 		}
@@ -297,8 +303,8 @@ func (d *decision) judgeWatch() {
 	w.trial.countErrors(d.Watch.MaxErrors, d.loop.Wake)
 	why, status := w.trial.failure(), u.Status()
 	lostHealth := status.WasSteady && !status.Healthy && status.Unresponsive == ""
-	// Also catch an instance that died just before the watch period, after this host committed to it and
-	// before the rollout went live. It was already serving traffic then.
+	// Also fail the watch if the instance died just before the watch began. Between this host's commit and
+	// the rollout going live, the instance was already serving traffic.
 	if lostHealth && (!w.trial.exitsOnly || status.Backend == nil) {
 		why = cmp.Or(why, status.Problem, "it is not healthy")
 	}
@@ -314,7 +320,8 @@ func (d *decision) judgeWatch() {
 		d.endWatch()
 		d.RejectedLog, _ = u.LastLines()
 		d.setBase(w.prior)
-	// Keep waiting until the watch period is over and the process responds, because only time can tell a busy process from a hung one.
+	// Keep watching until the watch period is over. Go beyond it if the process is not responding, because
+	// it is not yet clear whether it is busy or hung.
 	case !d.loop.Due(w.until), status.Silent, status.Unresponsive != "":
 	case w.trial.awaitsRequests() && time.Since(w.until) < routes.LongestPoll:
 		d.loop.WakeAt(time.Now().Add(time.Second))

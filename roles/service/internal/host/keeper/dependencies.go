@@ -11,8 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// awaitUsedLimit is how long an environment's first start waits for the environments that it uses. It is bounded, because
-// the environment may be useful without them.
+// awaitUsedLimit is the maximum time that an environment's first start waits for its dependencies
+// under `uses`. It then starts anyway, because it may be partly usable without them.
 const awaitUsedLimit = time.Minute
 
 // dependencies records the dependencies between the host's environments, and which environments are
@@ -71,7 +71,7 @@ func (d *dependencies) clients(name string) []string {
 	return slices.DeleteFunc(d.users(name), func(user string) bool { return d.reaches(name, user) })
 }
 
-// stopTimeOfOthers returns how long all environments but the named one may take to stop, one after the other.
+// stopTimeOfOthers returns the sum of the maximum stop times of all environments except the named one.
 func (d *dependencies) stopTimeOfOthers(name string) (sum time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

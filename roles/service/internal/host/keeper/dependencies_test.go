@@ -1,4 +1,4 @@
-// This file tests which environments of a host wait for which.
+// This file tests the dependencies that make one environment wait for another on the same host.
 
 package keeper
 

@@ -21,8 +21,8 @@ import (
 
 const (
 	measureDisksEvery = 10 * time.Second
-	// surveyLimit is the timeout for scanning what uses a disk's space. The fleet sends a low-disk
-	// notification after one minute. The timeout is shorter, so that the notification can include the result.
+	// surveyLimit is the timeout for finding out which files fill a disk. It is shorter than the
+	// one-minute delay of a low-disk notification, so that the notification can include the result.
 	surveyLimit = 30 * time.Second
 	surveyEvery = 15 * time.Minute
 	// surveyAfterChange is the fraction of a disk by which its free space must change to trigger an early scan of its contents.
@@ -86,7 +86,8 @@ func (s server) survey(ctx context.Context, d model.Disk) survey {
 	if store := s.Machine.ImageStore(); store != "" {
 		parts = append(parts, space.Folder(model.ContentImages, store))
 	}
-	_, device, _ := s.Machine.Disk(d.Path) // The error is ignored. If the folder has just been deleted, no folder matches the device, so nothing is scanned.
+	// The error is ignored. If d.Path has just been deleted, no folder will match the device below, and nothing is scanned.
+	_, device, _ := s.Machine.Disk(d.Path)
 	for i := range parts {
 		parts[i].Roots = slices.DeleteFunc(parts[i].Roots, func(root string) bool {
 			_, other, err := s.Machine.Disk(root)

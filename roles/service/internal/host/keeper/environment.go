@@ -1,5 +1,5 @@
-// This file implements the loop of one environment. The loop passes each desired state from the coordinator (an order) to the environment's parts, and calls
-// them in a fixed sequence after each event.
+// This file implements the keeper's event loop for one environment. The loop passes each order (the coordinator's desired
+// state) to the components that manage the environment. After every event, it calls those components in a fixed sequence.
 
 package keeper
 
@@ -41,7 +41,7 @@ type environment struct {
 	output, requests *output.Log
 	file             stateFile
 	released         chan struct{} // closed once the environment has stopped needing the host's other services
-	stopped          chan struct{} // closed once its processes have exited
+	stopped          chan struct{} // closed once the environment's processes have exited
 	dependencies     *dependencies
 	readiness        *readiness.Monitor
 
@@ -71,7 +71,7 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 	e := &environment{name: name, folder: dir, log: log, link: h.link, loop: loop, output: out, requests: requests, file: stateFile{folder: dir}}
 	e.released, e.stopped, e.dependencies, e.readiness = make(chan struct{}), make(chan struct{}), &h.dependencies, h.readiness
 	e.boot.due = loop.Due
-	// Until its loop has read the stored state, the environment counts as starting.
+	// Report the environment as starting until its event loop has loaded the saved state.
 	e.dependencies.publish(name, dependency{starting: true, wake: loop.Wake})
 	e.secrets = &secrets.Store{Environment: name, Folder: dir, Files: secrets.Files(h.Secrets), Daemon: h.link, Logger: log}
 	runner := &process.Runner{
@@ -117,12 +117,15 @@ func (e *environment) run(inherited bool, awaitClients func(*environment)) {
 		e.decision.resume(s.adopted)
 		e.tasks.Restore(s.Ended)
 		e.rollout.resume(s.Rollout)
-		if s.Base != nil { // Load the secrets to mask now. After a keeper upgrade, the proxy logs requests before any process has been adopted.
+		// Load the secret values now, so that they are masked in the request log. After a keeper upgrade, the
+		// proxy logs requests even before the keeper has taken over any process.
+		if s.Base != nil {
 			e.recorder.masks.LearnSecrets(*s.Base)
 		}
 		e.reconcile()
 	}
-	if !found { // There is no stored state, so stop counting the environment as starting; see host.expect.
+	// The environment has no saved state, so nothing will start. Remove it from the host's readiness, where host.expect registered it as starting.
+	if !found {
 		e.domains.Close()
 		e.readiness.SetCopy(e.name, "")
 	}
@@ -135,7 +138,7 @@ func (e *environment) run(inherited bool, awaitClients func(*environment)) {
 	}
 }
 
-// shutDown stops the processes and leaves the state as it is, so that the next keeper finds what a reboot would leave.
+// shutDown stops the environment's processes without changing its saved state. To the next keeper, it looks as if the host had rebooted.
 func (e *environment) shutDown(awaitClients func(*environment), stopRecorder func()) {
 	if e.servesTCP() {
 		close(e.released)
@@ -148,7 +151,7 @@ func (e *environment) shutDown(awaitClients func(*environment), stopRecorder fun
 	e.loop.Wait()
 	close(e.stopped)
 	e.data.Close(e.decision.Base)
-	stopRecorder() // Stop the recorder only now, so that the drained requests are logged.
+	stopRecorder() // Stop the request logger last, so that it records the requests that finished during the shutdown.
 	e.output.Close()
 	e.requests.Close()
 }
@@ -168,8 +171,8 @@ func (e *environment) accept(o wire.Order, cluster string) {
 		return
 	}
 	o.Leave = o.Leaves()
-	// Check for a rollout timeout before applying the new desired state. A keeper that was paused may
-	// receive that state before the timeout's timer fires.
+	// Check whether the rollout has timed out before applying the new order. If the keeper's process was
+	// paused, the order may arrive before the overdue timer fires.
 	e.rollout.checkToken()
 	if barred := e.data.Follow(&o, cmp.Or(cluster, e.Cluster)); barred {
 		e.decision.reset()
@@ -193,23 +196,25 @@ func (e *environment) accept(o wire.Order, cluster string) {
 			return u.ID == live.ID && (otherWeb || !maps.Equal(u.Revision.Addresses, live.Revision.Addresses))
 		})
 	}
-	// Keep this order. rollout.committed reads the rollout's state, and rollout.follow may finish the rollout.
+	// Do not swap these two calls. rollout.committed must read the rollout's state before rollout.follow, which may finish the rollout.
 	e.decision.follow(o.Live, e.rollout.committed(o.Live.Instance))
 	e.rollout.follow(o, age > 0, e.decision.Number)
 }
 
-// acceptRules applies the access and maintenance rules in o. The service keeps its protection if the
-// host is told to leave the environment, or if the database was restored.
+// acceptRules applies the access and maintenance rules in the order o. It keeps the current rules if
+// the host is told to leave the environment, or if a database restore has lost them.
 func (e *environment) acceptRules(o wire.Order, holds bool) {
 	if o.Leave || holds && o.Rules == "" && o.Editions == nil {
 		return
 	}
-	e.rules.Sync(e.Rules, e.NewestRules, false) // Apply the previous order's rules first, because the loop may not have applied them yet.
+	// Apply the previous order's access rules before replacing them, because the event loop may not have done so yet.
+	e.rules.Sync(e.Rules, e.NewestRules, false)
 	e.Rules, e.NewestRules = o.Rules, e.rules.Follow(o.Editions, holds)
 }
 
-// join resets the environment if its state came from another fleet. Otherwise that fleet's version stamps would make the new fleet's messages look outdated,
-// and the old service could not be stopped. A stored state that names no cluster is assigned to the first cluster that the host connects to.
+// join is called with the id of the cluster that the host is connected to. If the environment's state came from a
+// different cluster, join resets it. Otherwise the old cluster's version stamps would make the new cluster's orders look
+// outdated, and the old service could never be stopped. A state without a cluster id is assumed to belong to this cluster.
 func (e *environment) join(cluster string) {
 	if cluster == "" || e.Cluster == cluster || e.Stamp == (wire.Stamp{}) {
 		return
@@ -222,7 +227,7 @@ func (e *environment) join(cluster string) {
 		e.tasks.Restore(nil)
 		e.data.LeaveFleet()
 		e.authority = authority{Leaving: true, Rules: e.Rules, NewestRules: e.NewestRules}
-		e.NewestRules.Editions = nil // Rule editions (version numbers) of two fleets cannot be compared.
+		e.NewestRules.Editions = nil // Forget the rules' version numbers. They come from the old fleet and cannot be compared with the new fleet's.
 		e.order = &wire.Order{Environment: e.name, Leave: true}
 		e.boot.ordersArrived()
 	}
@@ -235,10 +240,11 @@ func (e *environment) reconcile() {
 	e.loop.Settle(e.pass)
 	r := wire.Report{Environment: e.name}
 	unsaved := e.data.Save()
-	// Traffic is switched before the state is synced to disk, which may be slow. After a crash between the two, the prior instance serves.
+	// Save the state only after traffic has been switched, because syncing to disk may be slow. If the
+	// keeper crashes in between, the previous instance gets the traffic again.
 	err := e.save()
 	if err == nil {
-		err = unsaved // Report this error only if there is no other. Both files are always saved, but a report holds only one error.
+		err = unsaved // The report has room for only one error, so use the earlier save's error only if e.save succeeded.
 	}
 	if err != nil {
 		if e.rollout.canRevert() {
@@ -272,8 +278,8 @@ func (e *environment) reconcile() {
 	e.resend = false
 }
 
-// reportStop records in r which processes are still running after the environment was stopped. The
-// host accepts a stop at once, but a process may write data until it has exited.
+// reportStop sets r.Remains to say what is still running after the environment was ordered to stop.
+// The host acknowledges that order immediately, but a process can keep writing data until it exits.
 func (e *environment) reportStop(r *wire.Report) {
 	switch facts := e.dataFacts(); {
 	case e.decision.Number == 0 || facts.Base != nil:
@@ -318,8 +324,8 @@ func (e *environment) intent() intent {
 	return in
 }
 
-// unrestrictedIntent returns the instances that the current rollout and the live rollout want to run, before the restrictions that protect the data are
-// applied.
+// unrestrictedIntent returns the instances that should run according to the live rollout and any
+// rollout in progress. It does not yet apply the restrictions that protect the environment's data.
 func (e *environment) unrestrictedIntent() intent {
 	in := intent{booting: e.boot.holdsBase()}
 	e.rollout.intend(&in)
@@ -332,7 +338,8 @@ func (e *environment) busy() bool {
 	return e.loop.Jobs() > 0 || e.processes.Stopping() || e.tasks.Len() > 0
 }
 
-// prune deletes unused revisions and secrets, except those that the host may need to start an instance without a daemon.
+// prune deletes the environment's unused revisions and secrets from the host. It keeps whatever the
+// host may need to start an instance while no daemon is reachable.
 func (e *environment) prune() {
 	if e.loop.Jobs() > 0 || e.processes.Stopping() {
 		return
@@ -386,16 +393,16 @@ func (e *environment) erase() bool {
 	return true
 }
 
-// quiet reports whether the keeper can replace its binary now. That requires that no work is in progress, and that nothing
-// but the live instance is running. It also saves the state for the new binary, and returns false if saving fails.
+// quiet reports whether the environment is idle enough for the keeper to replace its own binary: no work is in progress, and
+// at most the live instance is running. If so, quiet saves the state for the new binary. It returns false if saving fails.
 func (e *environment) quiet() bool {
 	u, base := e.serving.unit, e.decision.Base
 	return e.rollout.idle() && e.decision.idle() && !e.boot.holdsBase() && !e.boot.awaitsUsed() && !e.busy() &&
 		e.processes.Len() <= 1 && (u == nil || base != nil && u.ID == base.ID) && (e.Stamp == (wire.Stamp{}) || e.save() == nil)
 }
 
-// routed reports whether requests are routed as they were before the keeper's upgrade. `healthy` lists
-// the keys of the service processes that were healthy under the previous binary.
+// routed reports whether request routing to this environment has been restored after a keeper upgrade. `healthy`
+// holds the keys of the processes that were healthy before the upgrade. Other processes are not waited for.
 func (e *environment) routed(healthy []string) bool {
 	u := e.serving.unit
 	return u == nil || u.Status().Backend != nil || !isHTTP(&u.Instance) || u.Status().Faults > 0 || !slices.Contains(healthy, u.Key())

@@ -57,7 +57,7 @@ func (es *environments) start(name string) *environment {
 	return e
 }
 
-// find returns nil if the host does not have the environment.
+// find returns the environment with the given name, or nil if it is not on this host.
 func (es *environments) find(name string) *environment {
 	es.mu.Lock()
 	defer es.mu.Unlock()
@@ -72,7 +72,7 @@ func (es *environments) all() []*environment {
 
 // give passes a desired state from the coordinator to its environment's loop, and starts that loop if necessary.
 func (es *environments) give(o wire.Order, cluster string) {
-	for es.life.Err() == nil { // retry, because a loop that is being removed accepts no order
+	for es.life.Err() == nil { // An event loop that is shutting down rejects the order, so retry until a new loop accepts it.
 		e := es.start(o.Environment)
 		if e.loop.Post(func() { e.accept(o, cluster) }) {
 			return
@@ -111,8 +111,8 @@ func (es *environments) forget(name string) {
 	})
 }
 
-// whileOnly calls f, and keeps new environments from starting meanwhile. If the host has an
-// environment that is not in the given list, it returns ErrBusy without calling f.
+// whileOnly calls f only if every environment on the host is in the given list, and returns ErrBusy
+// otherwise. No environment can be added while f runs.
 func (es *environments) whileOnly(known []*environment, f func() error) error {
 	es.mu.Lock()
 	defer es.mu.Unlock()

@@ -1,5 +1,5 @@
-// This file protects a working service from a new instance that can start only after the service has stopped.
-// The host checks the new instance beforehand, and tries it only once.
+// This file limits the downtime when a running service must be stopped before its new instance can
+// start. The host checks what it can before it stops the service, and tries the new instance only once.
 
 package keeper
 
@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// abandoned records that the host stopped a working instance to switch to the live rollout, and that the new
-// instance then failed. It is saved to disk, so that the host does not try again after a reboot or an upgrade.
+// abandoned records a failed switch to the live rollout: the host stopped a working instance, and its replacement
+// failed. The record is saved to disk, so that the host does not repeat the attempt after a reboot or an upgrade.
 type abandoned struct {
 	Decision string `json:"decision"`
 	Number   uint64 `json:"number"`
@@ -60,7 +60,8 @@ func (d *decision) portIsFree() bool {
 	return !c.blocked
 }
 
-// beginAttempt lets the newer live instance start once its files are staged, unless a check shows that the start cannot work.
+// beginAttempt is called when a host that is catching up has downloaded the live instance's files. It
+// allows the instance to start, unless a check shows that the start would fail.
 func (d *decision) beginAttempt(p plan) {
 	c := d.convergence
 	want := c.decision.Instance
@@ -74,8 +75,8 @@ func (d *decision) beginAttempt(p plan) {
 	}
 }
 
-// abandon stops this host's attempts to switch to the environment's live instance. The host keeps
-// serving its older instance until a user makes another rollout live.
+// abandon gives up switching this host to the instance that the coordinator has made live. The host
+// keeps serving the previous instance until a user's next rollout goes live.
 func (d *decision) abandon(why string) {
 	c := d.convergence
 	d.retryLater(why)

@@ -41,7 +41,7 @@ func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 	all := &environments{life: ctx, host: h, byName: map[string]*environment{}}
 	var work sync.WaitGroup
 	defer all.loops.Wait()
-	defer work.Wait() // This runs before loops.Wait, because a session may still start an environment.
+	defer work.Wait() // Wait for the link's sessions before waiting for the environments' event loops, because a session can start a new loop.
 	defer cancel()
 	work.Go(func() { <-ctx.Done(); _ = listener.Close() })
 
@@ -72,7 +72,7 @@ func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 			return nil
 		case errors.Is(err, net.ErrClosed):
 			return fmt.Errorf("accept connections on the keeper's socket: %w", err)
-		default: // Other errors, such as running out of file descriptors, must not stop the services.
+		default: // Retry after any other error, such as running out of file descriptors, because returning would stop the services.
 			cfg.Logger.Warn("cannot accept a connection from the host's link process", "err", err)
 			_ = backoff.Sleep(ctx, time.Second) // after a cancellation, the next Accept fails and stops the loop
 		}

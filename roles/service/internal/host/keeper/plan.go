@@ -14,23 +14,23 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// intent is an environment's desired state on this host: the instances that the active rollout and the live rollout need. Each instance may be nil.
+// intent lists the instances of an environment that this host needs, for the live rollout and for any rollout in progress. Each instance may be nil.
 type intent struct {
 	candidate *wire.Instance // the new instance of the active rollout
 	staged    bool           // the candidate's files are on the host
-	applying  *wire.Instance // the candidate, once it is to run
+	applying  *wire.Instance // the candidate if it should be running by now, and otherwise nil
 	traffic   bool           // the candidate gets requests before it is live
 
 	base       *wire.Instance
 	recent     []string       // the revisions that were most recently live here, oldest first
 	converging *wire.Instance // a newer live instance that the host is switching to, once its files are staged
-	finalizing *wire.Instance // a newer instance that has gone live, and that this host helped to roll out
-	move       *ports.Move    // the switch to the port of a newer live instance
-	prior      *wire.Instance // the instance to which the watch would switch back
+	finalizing *wire.Instance // finalizing is the candidate of a rollout in which this host took part, once that rollout has gone live.
+	move       *ports.Move    // the change of port that a newer live instance requires
+	prior      *wire.Instance // The field "prior" is the instance to roll back to if the live one fails during its watch period.
 
 	closed bool // whether to keep all requests away from the running instance
-	// booting is true while the live instance must wait before it starts: for the coordinator's first
-	// desired state, for a newer live revision, or for its dependencies.
+	// booting is true while the start of the live instance is delayed. The keeper may be waiting for the
+	// coordinator's first order, for a newer live revision, or for the environments under `uses`.
 	booting bool
 }
 
@@ -38,13 +38,13 @@ type intent struct {
 type plan struct {
 	intent
 	serving   *wire.Instance
-	exclusive bool // a process that must not overlap with another is still stopping
+	exclusive bool // exclusive is true while a process that must exit before its replacement starts is still stopping.
 	workersOf string
 	running   map[string]bool // whether each running instance is healthy, by id
 }
 
-// overlaps reports whether instance i may run at the same time as another instance. It may not if either revision
-// has `switch: stop-first`. Both count, because they would contend for the same lock during a rollback too.
+// overlaps reports whether instance i may run alongside another instance during a switch. It may not if the old or the new
+// revision sets `switch: stop-first`. Either is enough, because two revisions that compete for a lock do so in a rollback too.
 func (p plan) overlaps(i *wire.Instance) bool {
 	return isHTTP(i) && !p.exclusive && !slices.ContainsFunc([]*wire.Instance{i, p.base, p.applying, p.converging, p.serving}, stopsFirst)
 }
@@ -94,8 +94,8 @@ func (p plan) wanted() map[string]*wire.Instance {
 	return wanted
 }
 
-// workersTarget returns the instance whose workers are to run, or nil. The old workers continue until a candidate's web
-// process is healthy, so a web process that cannot start does not interrupt them.
+// workersTarget returns the instance whose worker processes should run, or nil. During a rollout, the old workers keep
+// running until the candidate's web process is healthy. A candidate that cannot start therefore never interrupts them.
 func (p plan) workersTarget() *wire.Instance {
 	switch {
 	case p.applying != nil && (p.workersOf == p.applying.ID || p.running[p.applying.ID]):
@@ -116,7 +116,7 @@ func (in intent) route(environment string, i *wire.Instance, hold bool) routes.R
 	}
 }
 
-// privatePort returns the port of a `listen` on the private address, or 0.
+// privatePort returns the port number of a `listen` setting that uses the host's private address. It returns 0 for any other setting.
 func privatePort(listen string) (number int) {
 	if _, port, err := net.SplitHostPort(listen); err == nil && model.ListensPrivately(listen) {
 		number, _ = strconv.Atoi(port) // The error is ignored, because the daemon has validated the port.
@@ -124,8 +124,8 @@ func privatePort(listen string) (number int) {
 	return number
 }
 
-// mounts returns the static folders of the serving instance.
-// It includes those of earlier revisions and of a candidate that another host already serves, because a visitor's page may refer to their assets.
+// mounts returns the static folders that the proxy serves for instance i. As fallbacks, it adds the folders of recent revisions and of
+// the candidate, which another host may already be serving. A page that a visitor loaded from one of those may still request its assets.
 func (in intent) mounts(environment string, i *wire.Instance) (mounts []routes.Mount) {
 	others := slices.Clone(in.recent)
 	slices.Reverse(others)
@@ -136,7 +136,9 @@ func (in intent) mounts(environment string, i *wire.Instance) (mounts []routes.M
 	for _, m := range i.Revision.Service.Mounts() {
 		mount := routes.Mount{Prefix: m.Prefix, Folder: m.Folder, Revisions: []string{folder(i.Revision.ID)}, Mutable: i.Revision.Service.WritesTo(m.Folder)}
 		for _, id := range others {
-			if m.Prefix != "/" && id != i.Revision.ID { // The root folder does not fall back to other revisions, so that a deleted page is really gone.
+			// Fall back to other revisions' files, except for the folder that is mounted at "/". A page that was
+			// deleted there must not be served again.
+			if m.Prefix != "/" && id != i.Revision.ID {
 				mount.Revisions = append(mount.Revisions, folder(id))
 			}
 		}

@@ -1,4 +1,5 @@
-// This file tests which instances run and serve, which step is next, and the format of the stored state.
+// This file tests the keeper's planning: which instances run, which one gets requests, and which step
+// comes next. It also tests the format of the keeper's state file.
 
 package keeper
 

@@ -1,5 +1,5 @@
-// This file turns the state of each environment into the facts that decide the host's readiness, and delays the public ports
-// of a service that is starting.
+// This file derives the inputs for the host's readiness from the state of each environment. It also
+// delays opening a service's public ports while the service is starting.
 
 package keeper
 
@@ -20,8 +20,9 @@ import (
 )
 
 const (
-	// A service that loses its health twice within crashWindow counts as broken until it has been healthy on this host for crashProbation.
-	// Otherwise each restart of a crashing process would reset the balancer's count of failed checks.
+	// A service that becomes unhealthy twice within crashWindow is treated as crash-looping. It then
+	// counts as broken on this host until it has stayed healthy for crashProbation. Otherwise each restart
+	// would reset the load balancer's count of failed checks, and the host would never be removed.
 	crashWindow, crashProbation = 5 * time.Minute, 30 * time.Second
 )
 
@@ -33,8 +34,8 @@ type healthHistory struct {
 	crashing     bool
 }
 
-// observe records the health of the instance that serves. It returns the time from which the instance can be relied on,
-// which is meaningful only while it is healthy.
+// observe records whether the service instance that currently gets requests is healthy. For a healthy
+// instance, it returns the time from which the instance counts as stable. Otherwise the result is meaningless.
 func (h *healthHistory) observe(instance string, healthy bool, now time.Time) (reliableAt time.Time) {
 	if h.instance != instance {
 		*h = healthHistory{instance: instance}
@@ -52,8 +53,8 @@ func (h *healthHistory) observe(instance string, healthy bool, now time.Time) (r
 	return h.healthySince
 }
 
-// expect marks every stored environment as starting, until its event loop has loaded its state. Otherwise the
-// first environment to load could open the shared ports and declare the host ready before the others are known.
+// expect marks the given environments as starting, before they load their saved state. Otherwise the
+// first environment to finish loading could open the shared ports and report the host as ready too early.
 func (h *host) expect(environments []string) {
 	if h.inherited != nil {
 		return
@@ -86,7 +87,7 @@ func (h *host) balancerWait() (wait time.Duration) {
 	return wait
 }
 
-// sendReadiness tells the daemon what the other hosts need to know about this one, until ctx ends.
+// sendReadiness sends this host's readiness to the daemon, which passes it to the other hosts. It sends every change until ctx is done.
 func (h *host) sendReadiness(ctx context.Context, session *uplink.Session) {
 	for {
 		published, changed := h.readiness.Published()
@@ -135,7 +136,8 @@ func (e *environment) serviceState() domains.Service {
 	return domains.ServiceDown
 }
 
-// copyState returns the state of the environment on this host, for the host's readiness. It returns "" if the environment does not affect readiness.
+// copyState returns the state of this host's copy of the environment, which helps decide whether a
+// load balancer should use the host. It returns "" if the environment does not affect that decision.
 func (e *environment) copyState() wire.CopyState {
 	hasDomains := e.domains.Has() || e.order != nil && e.order.Domains != ""
 	u, answering := e.serving.unit, e.answersVisitors()
@@ -156,8 +158,8 @@ func (e *environment) copyState() wire.CopyState {
 	return wire.CopyServing
 }
 
-// isOutdated reports whether an instance is neither live nor the candidate of a rollout. It returns false if a
-// database restore has lost the host's live rollout, because then the database is outdated and the host is not.
+// isOutdated reports whether an instance is neither live nor a rollout's candidate. It always returns false if the database
+// was restored to a time before the rollout that this host runs. In that case the database is outdated, not the host.
 func (e *environment) isOutdated(instance string) bool {
 	o := e.order
 	if o == nil || e.Holds || o.Live.Instance == nil {

@@ -1,4 +1,4 @@
-// This file shows an operator the connections that the proxy has refused, if they point to a wrong setting.
+// This file warns the operator about connections that the proxy has refused, when they suggest that a setting is wrong.
 
 package keeper
 
@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// reportRefusalsEvery is the minimum interval between the reports that the keeper sends because the
-// proxy has refused a client. Any visitor can trigger such a report.
+// reportRefusalsEvery limits how often the keeper reports to the daemon that the proxy has rejected
+// clients. Without a limit, any visitor could cause a flood of reports.
 const reportRefusalsEvery = 30 * time.Second
 
 // followRefusals wakes every environment's loop to send a report when the proxy signals new refusals. It runs until ctx is done.

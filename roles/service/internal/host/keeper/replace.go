@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// resumeLimit is how long the keeper's new binary waits, after an upgrade, until the inherited processes have been adopted.
+// resumeLimit is how long an upgraded keeper waits for its environments to adopt the processes that the old binary left running.
 const resumeLimit = 30 * time.Second
 
 type replacer struct {

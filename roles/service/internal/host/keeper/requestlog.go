@@ -1,4 +1,4 @@
-// This file writes what the proxy has recorded into an environment's logs, outside of the loop.
+// This file writes the proxy's request records to an environment's logs. The writing happens outside the environment's event loop.
 
 package keeper
 
@@ -26,7 +26,8 @@ type recorder struct {
 
 func (r recorder) hide(text string) string { return r.masks.Hide(text) }
 
-// start begins to write the proxy's records in the background. The returned function stops that, after all pending records have been written.
+// start starts a goroutine that writes the proxy's records to the request logs. The returned function
+// flushes the pending records and stops the goroutine.
 func (r recorder) start() (stop func()) {
 	stopping, stopped := make(chan struct{}), make(chan struct{})
 	go func() { defer close(stopped); r.run(stopping) }()

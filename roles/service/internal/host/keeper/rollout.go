@@ -1,4 +1,5 @@
-// This file implements the host's part of a rollout: its steps, the timeout after which the host reverts without new orders (the token), and the revert.
+// This file implements a rollout on the host: taking its steps, and reverting them. The host also
+// reverts by itself if orders stop arriving. The code calls that timeout the token.
 
 package keeper
 
@@ -16,7 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// rollout tracks the host's progress in a rollout. It starts and stops no process, and only determines whether the new instance (the candidate) should run.
+// rollout tracks this host's progress through a rollout. It decides whether the new instance (the
+// candidate) should be running, but leaves starting and stopping its processes to other code.
 type rollout struct {
 	loop      *eventloop.Loop
 	log       *slog.Logger
@@ -27,14 +29,14 @@ type rollout struct {
 
 	progress progress
 	ordered  *wire.Rollout // the rollout in the last order, or nil
-	lease    string        // the rollout whose `before` command may run to completion even after that rollout has finished
+	lease    string        // lease identifies a rollout whose `before` command is allowed to keep running after the rollout has finished.
 	attempt  attempt
 	before   *beforeRun // may still be running after its rollout has ended
 }
 
 // attempt is the part of a rollout's state that is not stored, and so is lost at a reboot.
 type attempt struct {
-	job     *job // the work of the next step
+	job     *job // the background job that carries out the rollout's next step
 	trial   *trial
 	expires time.Time // when the host reverts the rollout by itself, unless a newer order extends this deadline
 	// suspended is set if the host rebooted after committing to the rollout. The candidate is then restarted only if the rollout goes live.
@@ -65,8 +67,8 @@ func (r *rollout) reset() {
 	r.progress, r.ordered, r.lease = progress{}, nil, ""
 }
 
-// follow starts, continues or finishes the host's rollout to match the desired state o. The parameter "renewed" is true if o has a higher
-// version stamp than the previous desired state. The parameter "adopted" is the number of the live rollout that the host has switched to.
+// follow starts, continues or finishes the host's rollout to match the coordinator's order o. `renewed` is true if
+// o is newer than the previous order. `adopted` is the number of the live rollout that the host has switched to.
 func (r *rollout) follow(o wire.Order, renewed bool, adopted uint64) {
 	p, next := &r.progress, o.Rollout
 	r.ordered, r.lease = next, o.Lease
@@ -87,7 +89,7 @@ func (r *rollout) follow(o wire.Order, renewed bool, adopted uint64) {
 	}
 }
 
-// active returns the rollout whose steps the host may still take, or nil.
+// active returns the rollout in progress on this host. It returns nil if there is none, or if the rollout has finished, failed or been suspended.
 func (r *rollout) active() *wire.Rollout {
 	if r.progress.Ended || r.progress.Failure != "" || r.attempt.suspended {
 		return nil
@@ -95,7 +97,7 @@ func (r *rollout) active() *wire.Rollout {
 	return r.ordered
 }
 
-// applying reports whether the candidate is to run.
+// applying reports whether the rollout has reached the step at which the candidate should be running.
 func (r *rollout) applying() bool {
 	a, reached := r.active(), r.progress.Step
 	return a != nil && (reached.Reaches(model.Applied) || reached == model.Ready && a.Step.Reaches(model.Applied))
@@ -120,12 +122,12 @@ func (r *rollout) intend(in *intent) {
 	}
 }
 
-// committed reports whether the host has committed to an instance as its candidate.
+// committed reports whether i is the rollout's candidate and has reached the step Committed on this host.
 func (r *rollout) committed(i *wire.Instance) bool {
 	return i != nil && i.ID == r.progress.Candidate && r.progress.Step == model.Committed
 }
 
-// noteSwitch records that the prior instance has stopped serving, so that a revert has work to do.
+// noteSwitch records that the previous instance no longer serves requests. Reverting the rollout must then switch back to it.
 func (r *rollout) noteSwitch() { r.progress.Switched = true }
 
 // idle reports whether neither a rollout nor its `before` is in progress.
@@ -146,7 +148,7 @@ func (r *rollout) fail(why string, log []string) {
 	r.loop.Again()
 }
 
-// failBlamelessly fails the rollout for a reason that lies with the host, so the same candidate may be tried again.
+// failBlamelessly fails the rollout, and records that the host caused the failure. The candidate is not at fault, so it may be tried again.
 func (r *rollout) failBlamelessly(why string) {
 	r.fail(why, nil)
 	r.progress.Blameless = true
@@ -159,8 +161,8 @@ func (r *rollout) dropAttempt() {
 	r.attempt = attempt{}
 }
 
-// judgeBefore cancels a `before` command whose rollout is over, unless the coordinator has allowed it to finish (r.lease). A migration that is cut off halfway
-// can do more harm than one that finishes.
+// judgeBefore cancels a `before` command that is still running after its rollout is over. The coordinator can
+// exempt the command through r.lease, because interrupting a migration can do more harm than letting it finish.
 func (r *rollout) judgeBefore() {
 	switch b := r.before; {
 	case b == nil:
@@ -171,8 +173,8 @@ func (r *rollout) judgeBefore() {
 	}
 }
 
-// nextStep returns the rollout step that the host should work on next, or NoStep if it must wait. The parameter candidate is the
-// status of the candidate's main process. workersSteady is true if all of the candidate's workers have stayed up long enough.
+// nextStep returns the rollout step that the host should work on next, or NoStep if it must wait. "candidate" is the status
+// of the new revision's main process. workersSteady is true if all workers of that revision have stayed up long enough.
 func nextStep(reached, ordered model.Step, candidate process.Status, workersSteady bool) model.Step {
 	switch {
 	case reached.Reaches(ordered):
@@ -230,7 +232,7 @@ func (r *rollout) advance(live adopted, permit home.Permit) {
 		r.reachBy(step, r.steps.fetch(*o, r.progress.Snapshot))
 	case step == model.Applied && r.progress.Snapshot.Dump:
 		r.reachBy(step, r.steps.load(rev))
-	// The coordinator does not wait for the step Applied here, so skip saving and reporting it.
+	// The coordinator has asked directly for the Verified step, so go there without saving and reporting Applied.
 	case step == model.Applied && o.Step == model.Verified && !o.Traffic:
 		r.reachBy(model.Verified, r.steps.verify(rev))
 	case step == model.Ready, step == model.Applied:
@@ -277,8 +279,8 @@ func (r *rollout) reachDurably(step model.Step) {
 	}
 }
 
-// reachBy runs w in the background to reach a rollout step, and is called repeatedly. Once w has
-// finished, reachBy records the step as reached, or fails the rollout.
+// reachBy advances the rollout to the given step by running w in the background. The event loop calls it repeatedly.
+// The first call starts w. Once w has finished, the next call records the step as reached, or fails the rollout.
 func (r *rollout) reachBy(step model.Step, w work) {
 	switch j := r.attempt.job; {
 	case j == nil:
@@ -293,8 +295,8 @@ func (r *rollout) reachBy(step model.Step, w work) {
 	}
 }
 
-// confirmRevert sets the reported step to NoStep once a failed or aborted rollout no longer affects
-// what is served. The parameter restored is true if the correct instance is serving again.
+// confirmRevert marks a failed or aborted rollout as reverted on this host, by resetting its step to NoStep. If the host had
+// switched to the candidate, that happens only once "restored" is true, meaning that the live instance is serving again.
 func (r *rollout) confirmRevert(restored bool) {
 	p := &r.progress
 	if !p.Won && (p.Ended || p.Failure != "") && r.before == nil && (restored || !p.Switched) {

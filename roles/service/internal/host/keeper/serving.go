@@ -1,5 +1,5 @@
-// This file carries out a plan: starting and stopping process units, opening their ports, and routing the requests to one of
-// them.
+// This file applies the keeper's plan for an environment. It starts and stops processes, opens their
+// ports, and selects the one that receives requests.
 
 package keeper
 
@@ -30,11 +30,13 @@ type serving struct {
 	processes   *process.Set
 	ports       *ports.Set
 
-	unit        *process.Unit   // the process that serves requests or is about to; may be nil
-	activated   *model.Revision // the active file-only revision; its `deactivate` command must run when it stops serving
-	undoError   error           // the error of the last `deactivate` command
-	delaysPorts bool            // while set, no new port is opened, because the service does not answer yet
-	unlinked    bool            // the symlink `current` is known not to exist
+	unit *process.Unit // the process that serves requests or is about to; may be nil
+	// The field "activated" is the active revision of a service that has only files and no process. The
+	// revision's `deactivate` command must run when it stops serving.
+	activated   *model.Revision
+	undoError   error // the error of the last `deactivate` command
+	delaysPorts bool  // delaysPorts is true while the keeper waits for the service to respond before it opens new ports.
+	unlinked    bool  // the symlink `current` is known not to exist
 }
 
 // plan combines the instances that should run with those that are running now.
@@ -56,7 +58,7 @@ func (s *serving) arrange(in intent) (switched bool) {
 	target, wanted := p.target(), p.wanted()
 	s.stop(in, func(u *process.Unit) bool { return wanted[u.ID] == nil })
 
-	p = s.plan(in) // Plan again, because a process that has just begun to stop may have to exit before another can start.
+	p = s.plan(in) // Recompute the plan, because new processes may now have to wait for the stopping processes to exit.
 	workers := p.workersTarget()
 	switched = s.processes.ArrangeWorkers(workers, p.overlaps(workers)) && workers != nil && workers == in.applying
 	s.deactivate(in, target)
@@ -129,8 +131,8 @@ func (s *serving) route(in intent) {
 	}
 }
 
-// openPorts opens the public ports that the running processes need, and closes the others. The port of
-// target stays open too, because that instance may be waiting for its predecessor to exit.
+// openPorts opens the public ports that the running processes need, and closes the others. It does not
+// close the port of the instance "target", which may be waiting to start until the old instance has exited.
 func (s *serving) openPorts(target *wire.Instance, move *ports.Move) {
 	needed := map[string]bool{}
 	for u := range s.processes.Units() {
@@ -153,7 +155,7 @@ func (s *serving) openPorts(target *wire.Instance, move *ports.Move) {
 
 func (s *serving) servesFiles() bool { return s.unit != nil && isFiles(&s.unit.Instance) }
 
-// deactivate undoes `activate` once the host no longer serves files. A failure of the command blocks nothing.
+// deactivate runs the `deactivate` command of a file-only revision once the host no longer serves files. A failure of the command blocks nothing.
 func (s *serving) deactivate(in intent, target *wire.Instance) {
 	switch rev := s.activated; {
 	case isFiles(target):

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// trafficEvery is how often the daemon is sent the counts of requests.
+// trafficEvery is how often the keeper sends its request counts to the daemon.
 const trafficEvery = 5 * time.Second
 
 // maxSearches is how many searches of logs run at once, so that readers cannot starve the services of CPU.
@@ -29,8 +29,8 @@ type server struct {
 	environments *environments
 }
 
-// serve handles one connection from the link process. For a session or a transfer, it returns when
-// that has finished. For a download, it returns once it has handed the connection to its reader.
+// serve handles one connection from the host's link process. If the connection carries a session or a transfer, serve
+// blocks until that finishes. If it carries a download, serve hands the connection to the download's reader and returns.
 func (s server) serve(ctx context.Context, raw net.Conn) {
 	conn := local.NewConn(raw)
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })

@@ -1,10 +1,10 @@
-// This file delays an environment's first start until the environments that it uses on the same host are healthy. That concerns
-// a boot, and a host that has just received the labels of both. A rollout never waits.
+// This file delays an environment's first start until its dependencies (`uses`) on the same host are healthy. The delay applies
+// after a boot, and when new labels assign an environment and its dependency to a host together. Rollouts are never delayed.
 
 package keeper
 
-// orderFirstStart delays the environment's first start while it waits for the environments that it
-// uses. It writes a note to the service's log when the wait changes.
+// orderFirstStart delays an environment's first start to wait for its dependencies, the environments
+// under `uses`. It notes each change in that waiting state in the service's log.
 func (e *environment) orderFirstStart() {
 	in := e.unrestrictedIntent()
 	next := in.converging

@@ -23,7 +23,8 @@ import (
 type state struct {
 	authority
 	adopted
-	// Activated is the revision of a file-only service whose `deactivate` command must run when the host stops serving those files.
+	// Activated is the active revision of a service that has only files and no process. It is stored so
+	// that the host can run that revision's `deactivate` command when it stops serving the files.
 	Activated *model.Revision `json:"activated,omitempty"`
 	Rollout   progress        `json:"rollout,omitzero"`
 	// Ended lists the finished commands whose results the coordinator has not stored yet.
@@ -31,7 +32,8 @@ type state struct {
 	StoppedFor home.Stop            `json:"stopped_for,omitzero"`
 }
 
-// authority records the newest desired state that the host has accepted: its version stamp, the fleet that sent it, and the access rules that it requires.
+// authority describes the newest order that the host has accepted: the order's version stamp, the
+// cluster that sent it, and the access rules that it requires.
 type authority struct {
 	Stamp   wire.Stamp `json:"stamp"`
 	Cluster string     `json:"cluster,omitempty"` // the cluster that issued Stamp
@@ -42,26 +44,26 @@ type authority struct {
 	NewestRules rules.Newest `json:"newest_rules,omitzero"`
 }
 
-// adopted describes the last live rollout that the host has switched to.
+// adopted records which rollout this host most recently accepted as the live one.
 type adopted struct {
 	Decision string `json:"decision,omitempty"`
 	Number   uint64 `json:"number,omitempty"`
-	// Base is the instance that the host runs as live. Normally that is the instance of the rollout in the
-	// field Decision. If that rollout failed its watch period, it is the previous instance.
+	// Base is the live instance on this host. It normally comes from the rollout named in Decision. If
+	// that rollout failed its watch period, Base is the previous instance.
 	Base        *wire.Instance `json:"base,omitempty"`
 	Rejected    string         `json:"rejected,omitempty"`
 	RejectedLog []string       `json:"rejected_log,omitempty"`
-	Recent      []string       `json:"recent,omitempty"` // the revisions that the Base field has held most recently, oldest first
-	// Watch is set while the instance Base is in its watch period. If the keeper restarts during that
-	// period, it repeats the watch, so that an unwatched release cannot pass a promotion gate.
+	Recent      []string       `json:"recent,omitempty"` // the most recent revisions of Base, oldest first
+	// Watch is set while the live instance (Base) is in its watch period. A keeper that restarts during
+	// that period begins it again, so that a release cannot pass a channel's gate without a full watch.
 	Watch watchPolicy `json:"watch,omitzero"`
-	// Rewatch is set if the environment was in maintenance during the watch period of the live instance
-	// (Base). The watch is repeated when the maintenance ends.
+	// Rewatch is the watch to repeat when the environment leaves maintenance. It is set if maintenance
+	// overlapped the watch period of the live instance, which the field Base names.
 	Rewatch watchPolicy `json:"rewatch,omitzero"`
-	// WatchFailure says why the instance in Base failed during its watch period. It is set only if the
-	// host had no earlier instance to switch back to.
+	// WatchFailure says why the live instance (the field Base) failed during its watch period. It is set
+	// only if the host had no earlier instance to roll back to.
 	WatchFailure string `json:"watch_failure,omitempty"`
-	// Abandoned is a newer live rollout that the host has given up switching to.
+	// Abandoned identifies a newer rollout that went live, if this host has stopped trying to switch to it.
 	Abandoned abandoned `json:"abandoned,omitzero"`
 }
 
@@ -112,8 +114,8 @@ func (f *stateFile) load() (s state, found bool, err error) {
 	return s, true, nil
 }
 
-// save writes the state to disk if it has changed. If the state has access rules, save wraps the JSON in an array to make it unreadable
-// to keepers of 0.8.0 or older. Such a keeper then waits for the coordinator instead of starting the service without its access rules.
+// save writes the state to disk if it has changed. A state with access rules is wrapped in a JSON array, so that keepers of Forgeyard 0.8.0 or
+// older cannot read it. They would start the service without its access rules. With an unreadable state, they wait for the coordinator instead.
 func (f *stateFile) save(s state) error {
 	text, err := json.Marshal(s)
 	if s.Rules != "" {

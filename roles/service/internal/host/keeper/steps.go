@@ -1,4 +1,4 @@
-// This file implements the slow work of a rollout's steps, which runs outside the loop.
+// This file implements the slow parts of a rollout's steps, which run outside the environment's event loop.
 
 package keeper
 
@@ -33,7 +33,7 @@ type (
 	job  = eventloop.Job[result]
 )
 
-// steps creates the work for each step of a rollout. It is safe for concurrent use.
+// steps creates the functions that carry out each step of a rollout on this host. It is safe for concurrent use.
 type steps struct {
 	revisions *revisions.Store
 	runner    *process.Runner
@@ -83,7 +83,8 @@ func (s *steps) fetch(o wire.Rollout, chosen model.Snapshot) work {
 	}
 }
 
-// load returns a function that imports a backup's database dump into the candidate, whose port is still closed. The coordinator enforces the timeout.
+// load returns a function that imports a backup's database dump into the new instance, before that
+// instance's port is opened. The effective timeout is enforced by the coordinator.
 func (s *steps) load(rev model.Revision) work {
 	return func(ctx context.Context) result {
 		var last output.Tail

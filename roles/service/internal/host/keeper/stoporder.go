@@ -14,7 +14,7 @@ import (
 // once to finish its open requests, and once more after SIGTERM.
 func (e *environment) stopTime() time.Duration {
 	const cleanUp = 10 * time.Second // the time for killing what is left, and for removing containers
-	drain := model.DefaultDrain      // The default drain time covers a process that is already stopping.
+	drain := model.DefaultDrain      // Allow at least the default drain time, for any process that is already stopping.
 	for u := range e.processes.Units() {
 		drain = max(drain, time.Duration(u.Revision.Service.Drain))
 	}
@@ -31,15 +31,15 @@ func (e *environment) servesTCP() bool {
 	return false
 }
 
-// awaitClients waits until no other environment on this host needs the given one. The timeout is long
-// enough for all the others to drain in sequence, so it expires only if one hangs.
+// awaitClients delays the shutdown of an environment until the environments on this host that use it no longer need
+// it. The timeout allows for all the others to stop one after another, so it expires only if one of them hangs.
 func (es *environments) awaitClients(server *environment) {
 	users, tcp := server.dependencies.clients(server.name), server.servesTCP()
 	limit := time.NewTimer(server.dependencies.stopTimeOfOthers(server.name))
 	defer limit.Stop()
 	for _, e := range es.all() {
-		// Normally, do not wait for a client that is itself a TCP service. The exception is if server is a TCP
-		// service too, and the client names it in `uses`. This keeps two services from waiting for each other.
+		// Wait for a client that is itself a TCP service only if it lists server under `uses`, and server is
+		// also a TCP service. Otherwise two services could wait for each other.
 		done := e.released
 		switch uses := slices.Contains(users, e.name); {
 		case uses && tcp:

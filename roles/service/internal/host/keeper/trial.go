@@ -9,23 +9,25 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// trial monitors a running instance, and detects the failures that occur after the monitoring has begun.
+// trial monitors a running instance of a service for failures. It ignores failures from before the trial began.
 type trial struct {
 	unit  *process.Unit
 	began process.Status
-	// exitsOnly is set if failed probes are ignored, so that only process exits count. A live TCP service
-	// is never stopped for failed probes, because it may be a database that is recovering.
+	// exitsOnly is set if only a process exit counts as a failure, and failed probes are ignored. That
+	// applies to a live TCP service, which may be a database that must not be stopped during crash recovery.
 	exitsOnly bool
 	tally     *front.Tally
 }
 
-// newCandidateTrial starts monitoring a rollout's new instance for failures. It cuts short any restart backoff of that instance.
+// newCandidateTrial starts monitoring a process of a rollout's new instance for failures. If the
+// process is waiting to be restarted, the wait is cut short.
 func newCandidateTrial(u *process.Unit) *trial {
 	u.Hurry()
 	return &trial{unit: u, began: u.Status()}
 }
 
-// newTrial starts monitoring a live instance for failures. For a tcp service only exits count, and not failed probes.
+// newTrial starts monitoring a live instance for failures. For a service with the protocol tcp, a
+// process exit counts as a failure but a failed probe does not.
 func newTrial(u *process.Unit) *trial {
 	t := newCandidateTrial(u)
 	t.exitsOnly = u.Revision.Service.Protocol == model.ProtocolTCP
@@ -45,13 +47,14 @@ func (t *trial) failure() string {
 	return ""
 }
 
-// countErrors starts counting the process's failed requests, if it can serve requests by now. It
-// arranges for wake to be called when the failure rate exceeds maxErrors.
+// countErrors starts counting the process's failed requests. It does nothing if the process cannot serve requests
+// yet, or if counting has already started. The callback wake is called when the failure rate exceeds maxErrors.
 func (t *trial) countErrors(maxErrors float64, wake func()) {
 	if backend := t.unit.Status().Backend; t.tally == nil && backend != nil {
 		t.tally = backend.Count(maxErrors, wire.MinRequests, wake)
 	}
 }
 
-// awaitsRequests reports whether the verdict on the new process must wait for unfinished requests, which could be either long polls or hangs.
+// awaitsRequests reports whether it is too early to judge the new process, because some requests are
+// still open. Until they finish, it is unclear whether they are long polls or have hung.
 func (t *trial) awaitsRequests() bool { return t.tally != nil && t.tally.Undecided() }

@@ -161,8 +161,8 @@ func refusedAsRevoked(err error) bool {
 	return ok && refusal.Remote && refusal.Code == transport.CodeRevoked
 }
 
-// tellRevoked tells the keeper that this host is revoked. The keeper then stops every environment that
-// has a home, because a revoked host would not be told if the data moved to another host.
+// tellRevoked tells the keeper that this host's certificate is revoked. The keeper then stops every environment that
+// keeps data on a home host. A revoked host gets no more orders, so it would not learn that the data had moved elsewhere.
 func (s *session) tellRevoked(ctx context.Context) {
 	// A failure is ignored, because the link tries again when a daemon next refuses the certificate.
 	if _, end, err := s.dialKeeper(ctx, local.Opening{Revoked: true}); err == nil {
@@ -170,8 +170,8 @@ func (s *session) tellRevoked(ctx context.Context) {
 	}
 }
 
-// ping is the message that checks whether the keeper is alive. It is an empty request for service
-// output, because keepers of Forgeyard 0.3.0 answer no other request.
+// ping is the message that checks whether the keeper is alive. It takes the form of an empty log
+// request, because that is the only kind of request that keepers of Forgeyard 0.3.0 answer.
 var ping = envelope{Question: &wire.Question{}}
 
 func (s *session) ping(ctx context.Context) error {
@@ -180,7 +180,9 @@ func (s *session) ping(ctx context.Context) error {
 	case time.Since(s.heard) > keeperPatience:
 		if s.answers {
 			s.answers = false
-			_ = s.keeper.Close() // Close the connection, so that orders do not pile up. The next connection sends no orders until the keeper answers.
+			// Close the connection, so that orders for the hung keeper do not pile up. After reconnecting, the
+			// link sends no orders until the keeper answers.
+			_ = s.keeper.Close()
 		}
 		return s.tellKeeperError(ctx, "the keeper does not answer: it is stopped or hangs")
 	case s.answers:
@@ -236,7 +238,7 @@ func (s *session) readDaemon(ctx context.Context, frames chan<- []byte) error {
 	}
 }
 
-// envelope is the part of a wire.ToHost that the link reads.
+// envelope holds the subset of a wire.ToHost message's fields that the link process needs to decode.
 type envelope struct {
 	Order    json.RawMessage `json:"order,omitempty"`
 	Complete bool            `json:"complete,omitempty"`

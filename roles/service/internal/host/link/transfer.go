@@ -9,7 +9,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// transfer relays one bulk data stream. If the stream is interrupted, the caller of `env exec` continues without it.
+// transfer relays one stream of bulk data between a daemon and the keeper. An interruption is not
+// fatal, because the client of `forgeyard env exec` can continue without the stream.
 func (s *session) transfer(ctx context.Context, id string) {
 	ctx, cancel := context.WithTimeout(ctx, wire.TransferTimeout)
 	defer cancel()

@@ -18,20 +18,22 @@ import (
 // Opening is the first line of a connection, and says what the connection is for. Exactly one field is
 // set, except that Cluster and Pings accompany Session.
 type Opening struct {
-	// Session is set when the link process has connected to a daemon. The link then sends wire.ToHost lines. The
-	// keeper sends FromKeeper lines, starting with all its reports. A new session replaces the previous one.
+	// Session marks the connection that relays messages between the keeper and a daemon. The link process opens it once it has reached a daemon,
+	// and it replaces any earlier session. The link sends wire.ToHost lines. The keeper sends FromKeeper lines, starting with all its reports.
 	Session bool `json:"session,omitempty"`
-	// Cluster identifies the fleet that sends the desired state in this session. Version stamps are comparable only within one fleet.
+	// Cluster identifies the fleet that sends this session's orders. The stamps that say which order is newer can be compared only within one fleet.
 	Cluster string `json:"cluster,omitempty"`
-	// Pings is set if the link sends a line at least every PingEvery. A longer silence then means that one side was paused.
+	// Pings is set if the link process promises to send a line at least once per PingEvery. A longer
+	// silence then means that the link or the keeper was paused.
 	Pings bool `json:"pings,omitempty"`
-	// Download is set if the connection delivers the file that the keeper asked for with a Need. The file's bytes follow until the connection closes.
+	// Download is set if this connection carries a file that the keeper requested in a Need message. The
+	// rest of the connection is the file's content.
 	Download *Download `json:"download,omitempty"`
 	// Transfer is a JSON-encoded wire.Transfer. If it is set, the rest of the connection carries the transfer's data in both directions.
 	Transfer json.RawMessage `json:"transfer,omitempty"`
 	// Revoked reports that a daemon has refused the host's certificate as revoked. No further data follows on the connection.
 	Revoked bool `json:"revoked,omitempty"`
-	// PrivateAddress is the host's new private address. It comes from `forgeyard host address`, and gets an AddressAnswer.
+	// PrivateAddress is set by `forgeyard host address` to change the host's private address. The keeper replies with an AddressAnswer.
 	PrivateAddress string `json:"private_address,omitempty"`
 }
 
@@ -60,15 +62,15 @@ type Need struct {
 
 const (
 	maxLine = 4 << 20
-	// writeTimeout closes a connection whose other side has stopped reading.
+	// writeTimeout is how long a write may block before the connection is closed.
 	writeTimeout = 10 * time.Second
 )
 
 // PingEvery is how often the link asks whether its keeper is alive.
 const PingEvery = 2 * time.Second
 
-// staleAfter is how long the connection may be silent before its buffered messages count as outdated.
-// It is much shorter than the time a host waits for new orders before it reverts a rollout.
+// staleAfter is how long the connection between link and keeper may be silent before any buffered messages are
+// considered outdated. It is much shorter than the timeout after which a host without new orders reverts a rollout.
 const staleAfter = 12 * time.Second
 
 // Stale reports whether the given time is so long ago that buffered messages may be outdated. It also

@@ -107,7 +107,7 @@ func (a *attachment) forward(ended <-chan struct{}, send func(supervisor.Order))
 	}()
 }
 
-// close closes the attachment, and waits until all output has been sent to the attached client.
+// close closes the connection to the command's input and output, after the remaining output has been copied to the client.
 func (a *attachment) close() {
 	if a == nil {
 		return

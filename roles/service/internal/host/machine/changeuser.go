@@ -1,4 +1,4 @@
-// This file gives a stopped environment a real account, or a user namespace for its containers.
+// This file changes the Unix user of a stopped environment, either to an existing account on the host or to a user namespace for its containers.
 
 package machine
 
@@ -18,15 +18,15 @@ import (
 // userChange describes a change in the ownership of an environment's files. Applying it is idempotent, so an interrupted change can be resumed.
 type userChange struct {
 	From      owner `json:"from"`
-	Namespace bool  `json:"namespace,omitempty"` // true if the files are converted from the host's ids to those of the user namespace
+	Namespace bool  `json:"namespace,omitempty"` // Namespace is true if the files' owners change from the host's user ids to the ids of a user namespace.
 	// Separates is set if the user ids are being changed because they overlap with another environment's.
 	// If such a change is interrupted, the keeper resumes it automatically.
 	Separates bool `json:"separates,omitempty"`
-	// FromSubordinate is the first id of the user namespace that the files have belonged to so far. It is 0 if the namespace does not change.
+	// FromSubordinate is the first host uid of the files' old user namespace. It is 0 if the files stay in the same namespace.
 	FromSubordinate uint32 `json:"from_subordinate,omitempty"`
 }
 
-// convert returns the new owner of a file under the record's pending change of user.
+// convert maps a file's current owner to the owner that it must have after the pending change of Unix user (r.Changing).
 func (r userRecord) convert(file owner) owner {
 	id := func(old, from, to uint32) uint32 {
 		switch {
@@ -60,12 +60,12 @@ func lockFolder(f folder.Folder, how int) (unlock func(), err error) {
 // UserInfo describes the user of an environment.
 type UserInfo struct {
 	Name      string
-	Namespace bool // its containers get a user namespace if the runtime is Podman
+	Namespace bool // whether Podman runs this user's containers in a user namespace
 }
 
-// ChangeUser changes the Unix user that runs an environment. The dir argument is the keeper's folder. If namespace is true,
-// the environment gets a user namespace. Otherwise it gets the named account, unless name is "". An interrupted change is
-// finished first. While the environment's processes run, ChangeUser may be called only if there is nothing to change.
+// ChangeUser changes the Unix user that runs an environment, after finishing any interrupted change. `dir` is the
+// keeper's folder. If `namespace` is true, the environment gets a user namespace. Otherwise it gets the account
+// `name`, or keeps its user if `name` is "". The environment must be stopped, unless there is nothing to change.
 func ChangeUser(dir, environment, name string, namespace bool) (UserInfo, error) {
 	u := &users{dir: environmentsDir(dir)}
 	f := folder.Folder(filepath.Join(u.dir, environment))
@@ -114,7 +114,7 @@ func (u *users) change(f folder.Folder, name string, namespace bool) (r userReco
 	return finishChange(f, r)
 }
 
-// ErrHarmful refuses a change of user after which the environment could not use its own files.
+// ErrHarmful means that an environment's Unix user was not changed, because the environment would have lost access to its own files.
 var ErrHarmful = errors.New("nothing was changed")
 
 func (r userRecord) refusal(account, namespace bool) error {
@@ -157,8 +157,8 @@ func finishChange(f folder.Folder, r userRecord) (userRecord, error) {
 			return r, err
 		}
 	}
-	// A container may have changed the data folder's owner to an id outside the user namespace. Reset the
-	// owner, so that this id does not become the environment's user.
+	// Reset the data folder's owner if a container has changed it to an id outside the user namespace.
+	// Otherwise that id would be taken for the environment's user.
 	if found, err := ownerOf(f.Data()); err == nil && !r.isSubordinate(found.UID) {
 		if err := os.Chown(f.Data(), int(r.UID), int(r.GID)); err != nil {
 			return r, err

@@ -18,7 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// routeTimeout is how long a connection to a published port may take to arrive in its container. It allows for one lost ARP request.
+// routeTimeout is how long to wait for a test connection to a container's published port to reach the
+// container. It leaves time to resend one lost ARP request.
 const routeTimeout = 1500 * time.Millisecond
 
 // Connect checks that a process listens at an address.
@@ -39,7 +40,7 @@ func (m *Machine) Ping(ctx context.Context, address string) error {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	_ = conn.CloseWrite() // An error only means that the process has already closed the connection.
-	// A greeting, a reset and the end of the stream all show that the process has accepted the connection.
+	// The read may return data, a connection reset or EOF. Each proves that the process has accepted the connection.
 	if _, err := conn.Read(make([]byte, 1)); err != nil && ctx.Err() != nil {
 		return probe.ErrNotClosed
 	}
@@ -56,8 +57,8 @@ func (m *Machine) CheckRoute(ctx context.Context, address string) error {
 	return nil
 }
 
-// dialProcess connects to a private port. For a container it also checks that a process listens inside, and that the connection
-// arrives there, because the runtime's own socket accepts connections in any case.
+// dialProcess connects to a process's private port. For a container, a successful dial is not enough, because the runtime accepts connections
+// even if nothing listens inside. So dialProcess also checks that a process listens in the container, and that the connection reaches it.
 func (m *Machine) dialProcess(ctx context.Context, address string) (*net.TCPConn, error) {
 	s := m.running.containerAt(address)
 	if s == nil {
@@ -85,7 +86,8 @@ func (m *Machine) dialProcess(ctx context.Context, address string) (*net.TCPConn
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	if _, err := m.containers.checkListens(ctx, s); err != nil { // Check again, because the process may have just closed its port.
+	// Check again that the container is listening, because its process may have just closed the port.
+	if _, err := m.containers.checkListens(ctx, s); err != nil {
 		return nil, err
 	}
 	m.containers.rules.suspect()

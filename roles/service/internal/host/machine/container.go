@@ -62,9 +62,9 @@ func (c *containers) folder(name ...string) string {
 	return filepath.Join(c.dir, "containers", filepath.Join(name...))
 }
 
-// openFolder makes the parent of the containers' folders traversable, so that the runtime can reach them from
-// a user namespace. It first makes the existing subfolders private, because keepers before 0.5.0 relied on the
-// parent's permissions to protect them. That does not affect their containers, which have already read them.
+// openFolder makes the folder that holds all containers' folders traversable (0711), so that the container runtime
+// can enter it from a user namespace. It first makes each existing subfolder private, because keepers before 0.5.0
+// protected only the parent. Running containers are unaffected, since they have already read their subfolders.
 func (c *containers) openFolder() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -131,7 +131,7 @@ func (c *containers) discard(name string) error {
 	return os.RemoveAll(c.folder(name))
 }
 
-// supervised reports whether a container's supervisor is alive, as it is when a keeper replaces itself.
+// supervised reports whether a container's supervisor process is still running. Supervisors keep running while the keeper switches to a new binary.
 func (c *containers) supervised(name string) bool {
 	return supervisor.HoldsLifeline(c.folder(name, supervisor.LifelineFile))
 }
@@ -185,7 +185,7 @@ func (m *Machine) runtimeFor(i process.Image) (*container.Runtime, error) {
 
 // describe returns the runtime's description of an image. It loads the image again if that is needed.
 func (m *Machine) describe(ctx context.Context, i process.Image) (container.Image, error) {
-	// A record from before 0.5.0 lacks some fields, so the image is inspected again.
+	// Use the saved image description only if it is complete. One saved before Forgeyard 0.5.0 lacks fields such as Architecture.
 	if image, err := readRecord(recordOf(i)); err == nil && image.Architecture != "" {
 		return image, nil
 	}
@@ -277,7 +277,8 @@ func (m *Machine) contain(ctx context.Context, c process.Command, owner account,
 	text, _ := json.Marshal(inside) // Encoding strings cannot fail.
 	lifeline, file := filepath.Join(dir, supervisor.LifelineFile), filepath.Join(dir, supervisor.ContainedFile)
 	err = errors.Join(m.containers.openFolder(), makePrivate(dir, owner.containerGroup()), os.WriteFile(lifeline, nil, 0o644), os.WriteFile(file, text, 0o644))
-	if report := filepath.Join(dir, reportFile); err == nil { // anybody may write the report, because the image's user is unknown here; its folder is private
+	// Make the report file world-writable, because the container's user is not known here. That is safe, because the file's folder is private.
+	if report := filepath.Join(dir, reportFile); err == nil {
 		err = errors.Join(os.WriteFile(report, nil, 0o666), os.Chmod(report, 0o666))
 	}
 	if volumes := r.NameVolumes(&spec, image.Config.Volumes); err == nil && volumes != nil {

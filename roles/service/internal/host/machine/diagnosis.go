@@ -1,5 +1,4 @@
-// This file explains what happens in a container: processes that the kernel kills for lack of memory, and volumes of
-// another user.
+// This file diagnoses two problems of containers: processes that the kernel kills for lack of memory, and volumes that belong to another user.
 
 package machine
 
@@ -20,7 +19,7 @@ import (
 // reportFile is the file in a container's folder that holds its supervisor.ContainedReport.
 const reportFile = "report.json"
 
-// diagnosis reads the reports that a container's first process writes, to explain warnings and failures.
+// diagnosis explains a container's problems to the user. It works from the reports written by Forgeyard's first process in that container.
 type diagnosis struct {
 	command  process.Command
 	user     account
@@ -31,8 +30,8 @@ type diagnosis struct {
 	lastMachineKill time.Time
 }
 
-// diagnose monitors a container until the returned function, explain, is called. explain takes the
-// command's error and adds the cause, such as an out-of-memory kill, if it is known.
+// diagnose starts monitoring a container for causes of failure, such as an out-of-memory kill. Call the returned
+// function with the command's error. It stops the monitoring, and adds the cause to the error if one is known.
 func (m *Machine) diagnose(c process.Command, user account, name string) (explain func(error) error) {
 	d := &diagnosis{command: c, user: user, machineKills: supervisor.MachineMemoryKills()}
 	if r, err := m.containers.runtime(); err == nil {
@@ -63,7 +62,7 @@ func (m *Machine) diagnose(c process.Command, user account, name string) (explai
 	}
 }
 
-// update logs or warns about whatever is new in a report.
+// update compares a container's status report with the previous one. It logs or warns about new events, such as an out-of-memory kill.
 func (d *diagnosis) update(next supervisor.ContainedReport) {
 	c, last := d.command, d.report
 	if next == (supervisor.ContainedReport{}) {
@@ -95,7 +94,9 @@ func (d *diagnosis) explain(result error) error {
 	}
 	recent := d.report.RecentlyKilled
 	killed := exit.Code == 128+int(syscall.SIGKILL) && exit.Signal == ""
-	if killed && !d.report.Final { // Process 1 itself was killed, so the cgroup and its count of out-of-memory kills are gone.
+	// The container's process 1 was killed, so its cgroup's count of out-of-memory kills is gone. Use the
+	// time of the machine's last such kill instead.
+	if killed && !d.report.Final {
 		recent = time.Since(d.lastMachineKill) < supervisor.RecentKill
 	}
 	switch {

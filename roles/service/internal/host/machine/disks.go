@@ -21,7 +21,7 @@ func (m *Machine) Disk(dir string) (d model.Disk, device uint64, err error) {
 	if device, err = filesystem.Device(dir); err == nil {
 		err = unix.Statfs(dir, &system)
 	}
-	// Services cannot use the blocks that a file system reserves for root, so those count as neither free nor present.
+	// Exclude the blocks reserved for root from both Free and Size, because services cannot use them.
 	block := int64(system.Bsize)
 	d = model.Disk{Path: dir, Free: int64(system.Bavail) * block, Size: int64(system.Blocks-system.Bfree+system.Bavail) * block}
 	d.FreeInodes, d.Inodes, d.ID = int64(system.Ffree), int64(system.Files), filesystem.ID(device)
@@ -55,23 +55,23 @@ const (
 	// reserveSize is the disk space that the keeper keeps in reserve. It is enough to start one container,
 	// including the files that the runtime writes.
 	reserveSize = 16 << 20
-	// roomForReserve is the minimum free disk space for the keeper to write its reserve file and a copy of
-	// its binary. With less, those files could take space that a service needs.
+	// roomForReserve is how much disk space must be free before the keeper writes a copy of its binary and the file
+	// that reserves space for emergencies. On a fuller disk, these files could take space that a service needs.
 	roomForReserve = 192 << 20
 )
 
-// useReserve creates or deletes a file that reserves disk space, and is called before a container starts or is adopted.
-// An operator cleans up a full disk with `env exec`, but a container, unlike a plain process, needs free space to
-// start. So the keeper creates the file while there is room, and deletes it when `env exec` meets a full disk.
+// useReserve manages a file that reserves disk space, so that an operator can clean up a full disk with `env exec`.
+// Unlike a plain process, a container needs free space to start. useReserve is called before a container is started or
+// adopted. It creates the file if there is room, and deletes it if the disk is full and the container is for `env exec`.
 func (m *Machine) useReserve(purpose process.Purpose) {
 	file := filepath.Join(m.dir, "reserve")
 	switch free, err := m.DiskFree(m.dir); {
 	case err != nil:
 	case free < reserveSize && purpose == process.Exec:
-		_ = os.Remove(file) // an earlier command may already have deleted the reserve
+		_ = os.Remove(file) // Free the reserved disk space. The error is ignored, because an earlier command may already have deleted the file.
 	case free > roomForReserve:
-		// Create the launcher, the copy of this binary that starts containers, while the disk has room. It may
-		// not exist yet, if the keeper has only adopted running containers since an upgrade.
+		// Create the launcher now, while the disk has room. The launcher is a copy of this binary that is needed
+		// to start containers. It may be missing if the keeper has started no container since it was upgraded.
 		if _, err = m.containers.launchers.Prepare(m.dir); err == nil && !exists(file) {
 			err = os.WriteFile(file, incompressible(reserveSize), 0o600)
 		}

@@ -1,5 +1,5 @@
-// This file restarts Docker's engine. The engine would stop all containers at once, and kill them after ten seconds, so the
-// keeper first stops them in order, and lets each drain its requests.
+// This file restarts the Docker engine. The keeper first stops the containers in order, and lets each
+// drain its requests. Otherwise the engine would stop them all at once, and kill them after ten seconds.
 
 package machine
 
@@ -22,15 +22,15 @@ type dockerEngine interface {
 	RestartEngine(ctx context.Context, rules []container.RuleSet) error
 }
 
-// dockerRestart restarts the engine, and delays new containers meanwhile. Only await is safe for concurrent use.
+// dockerRestart restarts the Docker daemon, and delays the start of new containers meanwhile. Only its method await is safe for concurrent use.
 type dockerRestart struct {
 	done atomic.Pointer[chan struct{}] // done is closed when the latest attempt to restart Docker has finished.
-	// failure is set if restarting Docker stopped the services but did not restore its firewall rules. It
-	// prevents further restarts until the rules are back.
+	// failure records that a restart of Docker interrupted the services without restoring Docker's
+	// firewall rules. Docker is then not restarted again until the rules are back.
 	failure error
 }
 
-// await returns once no restart is in progress.
+// await waits for any restart of Docker that is in progress.
 func (d *dockerRestart) await(ctx context.Context) error {
 	if done := d.done.Load(); done != nil {
 		select {
@@ -42,8 +42,8 @@ func (d *dockerRestart) await(ctx context.Context) error {
 	return nil
 }
 
-// run restarts the Docker engine, but only if every container belongs to a service. The keeper restarts services, but would
-// not repeat an interrupted migration, task or backup. The callback returns the services' current containers by name.
+// run restarts the Docker engine, provided that all running containers are those of long-running services. The keeper restarts those afterwards,
+// but it would not repeat an interrupted migration, task or backup. The function "services" returns the services' current containers, by name.
 func (d *dockerRestart) run(ctx context.Context, engine dockerEngine, rules []container.RuleSet, services func() map[string]*networkReport) error {
 	if d.failure != nil {
 		return d.failure
@@ -91,8 +91,8 @@ func stopInOrder(left []*networkReport) {
 	}
 }
 
-// nextToStop returns the containers that no remaining container depends on. Environments that use each other
-// stop together. TCP services stop as late as possible, because any other service may be their client.
+// nextToStop returns the containers in left that can stop now, because no other one depends on them. The containers of mutually
+// dependent environments stop together. TCP services stop as late as possible, because any other service may be their client.
 func nextToStop(left []*networkReport) []*networkReport {
 	uses := map[string][]string{}
 	for _, c := range left {

@@ -18,7 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// recordingEngine notes the minute in which each container and the engine itself were told to stop. A container needs one minute.
+// recordingEngine is a fake Docker engine. It records, in minutes, when each container and the engine
+// itself were told to stop. Stopping a container takes one minute.
 type recordingEngine struct {
 	began              time.Time
 	services           map[string]*networkReport

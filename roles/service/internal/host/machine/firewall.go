@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// rulesInterval is the time between two checks of the firewall rules. A loss counts once two checks in a row have seen it,
-	// because a firewall's script may restore the rules itself.
+	// rulesInterval is the time between two checks of the firewall rules. The rules count as lost only if
+	// they are missing in two checks in a row, because a firewall's script may restore them itself.
 	rulesInterval = 4 * time.Second
 	// restorePause is the minimum time between two attempts to restore the firewall rules, in case the problem has another cause.
 	restorePause = 20 * time.Second
@@ -39,7 +39,7 @@ type firewallRules struct {
 	// restarted.
 	looking    sync.Mutex
 	seen       []container.RuleSet // seen lists the firewall rule sets that this runtime has been seen to have.
-	missing    bool                // missing is set if the last check did not find a rule set that had been seen earlier.
+	missing    bool                // whether a rule set in "seen" was gone at the last check
 	restoredAt time.Time
 
 	restart dockerRestart
@@ -55,7 +55,8 @@ type networkReport struct {
 	closed              bool
 }
 
-// set changes one of the report's problems. If the firewall rules are lost, only that is reported, because it explains the other problems.
+// set stores a problem in field, which points into r, and passes the current problems to the Blocked
+// callback. If the firewall rules are lost, it passes only that problem, because it explains the others.
 func (r *networkReport) set(field *string, problem string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -133,7 +134,9 @@ func (m *Machine) followRules(ctx context.Context) {
 	if err != nil || r.Rootless() { // A rootless runtime has no firewall rules on the host.
 		return
 	}
-	if r.Docker() { // Docker's firewall rules exist even without a container, and Docker starts no container without them.
+	// Check Docker's firewall rules right away. They should exist even if no container runs, and Docker
+	// cannot start a container while they are missing.
+	if r.Docker() {
 		m.checkRules(ctx, r)
 	}
 	for tick := time.Tick(rulesInterval); ; {
@@ -168,8 +171,8 @@ func (m *Machine) checkRules(ctx context.Context, r *container.Runtime) {
 			report.set(&report.rules, "")
 		}
 	}
-	// Podman can restore its firewall rules without a restart, so do that even if their loss is only
-	// suspected. Docker needs a restart, so its rules must really be missing.
+	// Podman can restore its firewall rules without a restart, so a suspicion that they are lost is
+	// enough. Docker needs a restart, so act only if two checks in a row have found its rules missing.
 	lost := f.missing && wasMissing || suspected && !r.Docker()
 	if !lost || len(watched) == 0 || time.Since(f.restoredAt) < restorePause {
 		return

@@ -1,4 +1,4 @@
-// This file executes a new binary in the keeper's place, while its services and their public ports continue.
+// This file replaces the keeper's binary by exec. The services keep running, and their public ports stay open.
 
 package machine
 
@@ -104,11 +104,12 @@ func (m *Machine) inherit(e *estate) error {
 	return m.front.Inherit(e.Front)
 }
 
-// Inherited returns the keys of the healthy service processes that the keeper's previous binary handed
-// over through Replace. It returns nil if there was no upgrade.
+// Inherited returns the keys of the healthy service processes that the keeper took over when it
+// upgraded itself with Replace. It returns nil if there was no upgrade.
 func (m *Machine) Inherited() (healthy []string) { return m.healthy }
 
-// InheritedPort returns the private port of the inherited process that the next call of Run with this key will adopt.
+// InheritedPort returns the private port of a process that was left running across a keeper upgrade.
+// The next Run with the same key adopts that process.
 func (m *Machine) InheritedPort(key string) (port int, found bool) {
 	m.running.mu.Lock()
 	defer m.running.mu.Unlock()
@@ -118,15 +119,15 @@ func (m *Machine) InheritedPort(key string) (port int, found bool) {
 	return 0, false
 }
 
-// Unclaimed reports whether an inherited process has not been adopted yet.
+// Unclaimed reports whether any process that was inherited from the keeper's previous binary is still waiting to be adopted.
 func (m *Machine) Unclaimed() bool {
 	m.running.mu.Lock()
 	defer m.running.mu.Unlock()
 	return len(m.running.inherited) > 0
 }
 
-// Resume finishes the takeover from the keeper's previous binary. It hands the ports to the new proxy,
-// and kills the inherited processes that were not adopted.
+// Resume completes an in-place upgrade of the keeper. It hands the listening ports to the new proxy,
+// and kills the old keeper's processes that the new keeper has not adopted.
 func (m *Machine) Resume() error {
 	m.running.mu.Lock()
 	left := m.running.inherited

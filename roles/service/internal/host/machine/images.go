@@ -1,5 +1,5 @@
-// This file loads and removes images. Each revision tags its image with a name of its own, so the runtime keeps an
-// image for as long as any revision needs it.
+// This file loads and removes container images. Each revision adds its own tag to its image, so the
+// container runtime keeps the image while any revision needs it.
 
 package machine
 
@@ -22,7 +22,7 @@ import (
 
 const (
 	ownImages    = "localhost/forgeyard-"
-	layoutRecord = "layout.json" // the file name of the record for an image that was shipped in the application's release
+	layoutRecord = "layout.json" // layoutRecord is the name of the file that records an image loaded from the application's release.
 )
 
 func recordOf(i process.Image) string {
@@ -103,7 +103,7 @@ func (m *Machine) RemoveImages(ctx context.Context, records string) error {
 		if err := r.RemoveImage(ctx, name); err != nil {
 			return err
 		}
-		// Remove the image once the last revision that uses it is removed, even if it still has a registry's tag.
+		// Remove the image itself if no other revision uses it. The tag under which it was pulled from a registry does not count as a use.
 		left, err := r.Inspect(ctx, facts.ID)
 		pulled := entry.Name() != layoutRecord
 		if err == nil && !slices.ContainsFunc(left.RepoTags, func(tag string) bool { return !pulled || strings.HasPrefix(tag, ownImages) }) {

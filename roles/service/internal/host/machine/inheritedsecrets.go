@@ -1,4 +1,5 @@
-// This file finds the secret values that an inherited process was started with, so that they stay masked.
+// This file recovers the secret values of a process that kept running through a keeper upgrade. The
+// upgraded keeper needs them to go on masking that process's output.
 
 package machine
 
@@ -22,8 +23,8 @@ func secretsOf(c process.Command) map[string]string {
 	return values
 }
 
-// InheritedSecrets returns the values of the named variables in a process inherited from the keeper's previous binary.
-// That process is the one that the next Run with this key will adopt. Variables that cannot be found are omitted.
+// InheritedSecrets returns the secret values of a service process that was started before the keeper's upgrade. "key" identifies the process,
+// which Run must not have adopted yet. "names" lists the environment variables to look up, and those that cannot be found are omitted.
 func (m *Machine) InheritedSecrets(key string, names []string) (values map[string]string, found bool) {
 	m.running.mu.Lock()
 	var id identity
@@ -57,8 +58,8 @@ func (c *containers) variablesOf(name string) []string {
 	return inside.Env
 }
 
-// variablesBelow returns the environment variables of every process that has the NAME=VALUE entry mark. The variables
-// of the supervisor's direct children come first, because a script may have changed a value for deeper descendants.
+// variablesBelow returns the environment variables of all processes whose environment contains `mark`, a NAME=VALUE string.
+// Those of the supervisor's direct children come first, because deeper descendants may have values that a script has changed.
 func variablesBelow(supervisorPID int, mark string) (variables []string) {
 	dirs, _ := filepath.Glob("/proc/[0-9]*") // Glob cannot fail, because the pattern is valid.
 	for _, dir := range dirs {

@@ -1,4 +1,5 @@
-// This file tests finding the secrets of processes that a keeper before 0.6.0 started, and did not hand over.
+// This file tests how an upgraded keeper recovers the secrets of the processes that it inherits.
+// Keepers before Forgeyard 0.6.0 did not pass those secrets on.
 
 package machine
 

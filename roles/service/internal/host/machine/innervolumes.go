@@ -1,5 +1,5 @@
-// This file keeps what a service writes to a VOLUME of its image that lies inside one of the service's own volumes. A
-// runtime would mount an anonymous volume there, and delete it with the container.
+// This file preserves the data in an image's VOLUME when that path is inside one of the service's own volumes.
+// By default, the container runtime would mount an anonymous volume there and delete it with the container.
 
 package machine
 
@@ -20,10 +20,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 )
 
-// keepInnerVolumes handles an image that declares a VOLUME inside one of the service's volumes, so that those
-// files stay in the service's volume. Podman is told to ignore the image's volumes. Docker cannot do that, so the
-// inner folder is mounted explicitly. The folders in between are mounted too, because a container cannot replace
-// a mount point. Otherwise it could plant a symlink that redirects the next container's mount out of the volume.
+// keepInnerVolumes handles an image whose VOLUME lies inside one of the service's volumes. It makes sure that files written
+// there end up in the service's volume. Podman is told to ignore the image's VOLUME. Docker has no such option, so the
+// matching subfolder is mounted explicitly. Each parent of that subfolder becomes a mount point too, so that the container
+// cannot replace it with a symlink. Such a symlink could make the next container mount a path outside the volume.
 func keepInnerVolumes(spec *container.Spec, c process.Command, image v1.ImageConfig, docker bool) error {
 	for _, declared := range slices.Sorted(maps.Keys(image.Volumes)) {
 		for name, at := range c.Service.Volumes {
@@ -32,7 +32,7 @@ func keepInnerVolumes(spec *container.Spec, c process.Command, image v1.ImageCon
 				continue
 			}
 			err := makeInnerFolder(c.Folder.Volumes(name), inner)
-			if !docker { // Podman mounts nothing at the image's VOLUME path, so the path need not be a folder.
+			if !docker { // With Podman, ignore a failure to create the folder. HideVolumes makes Podman mount nothing at the image's VOLUME paths.
 				spec.HideVolumes = true
 				continue
 			} else if err != nil {

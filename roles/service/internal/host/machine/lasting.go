@@ -1,4 +1,4 @@
-// This file tracks the supervisors of long-running processes, which a keeper can hand over to its next binary.
+// This file tracks the supervisors of long-running processes. When the keeper is upgraded, its new binary takes these supervisors over.
 
 package machine
 
@@ -23,7 +23,7 @@ type running struct {
 	mu        sync.Mutex
 	runs      int
 	lasting   map[string]*supervised // the running supervisors, by Command.Key
-	inherited map[string]*supervised // the inherited processes that no Run has adopted yet
+	inherited map[string]*supervised // inherited holds the processes left by the keeper's previous binary, until a call to Run adopts them.
 }
 
 // identity describes a supervisor process, so that an upgraded keeper can adopt it. The process's pipes are passed separately.
@@ -47,8 +47,8 @@ func (s *supervised) process() *os.Process {
 	return p
 }
 
-// enter counts a call of Run as in progress until the caller calls leave. It also returns the supervisor
-// that the previous keeper left running for key, if any. The caller must adopt that supervisor.
+// enter registers a call of Run, which counts as in progress until "leave" is called. After an upgrade, the previous
+// keeper may have left a supervisor running under this key. enter returns that supervisor, and the caller must adopt it.
 func (r *running) enter(key string) (inherited *supervised, leave func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -105,7 +105,7 @@ func (m *Machine) runLasting(ctx context.Context, c process.Command, task superv
 	return m.follow(ctx, c, s, cmd.Process)
 }
 
-// adopt takes over a process that the keeper's last binary has started.
+// adopt takes over a running process that the keeper started before its own binary was replaced.
 func (m *Machine) adopt(ctx context.Context, c process.Command, user account, s *supervised) error {
 	s.insidePort, s.secrets = cmp.Or(c.ImagePort, c.Publish), secretsOf(c)
 	m.running.set(c.Key, s)

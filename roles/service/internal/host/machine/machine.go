@@ -42,7 +42,7 @@ type Machine struct {
 	log    *slog.Logger
 	lock   *os.File
 
-	filling    eventloop.Locks // serializes the filling of each environment's volumes
+	filling    eventloop.Locks // per-environment locks, held while its volumes are being populated
 	restic     restic.Program
 	containers containers
 	front      *front.Front
@@ -51,11 +51,11 @@ type Machine struct {
 	healthy    []string // the keys of the process units that were healthy under the previous binary
 }
 
-// Config says how a machine runs things.
+// Config holds the settings for running services on this machine.
 type Config struct {
 	Dir        string
 	Users      bool     // each environment runs as a user of its own
-	Images     []string // patterns of the environments that may run images; nil: all
+	Images     []string // Images holds name patterns for the environments that may run container images. If it is nil, all may.
 	SecurePort int      // the HTTPS port of domains
 	Logger     *slog.Logger
 }
@@ -114,10 +114,12 @@ func (m *Machine) Close() error {
 	return m.lock.Close()
 }
 
-// guard returns the path of the file on which each supervisor holds a shared lock until its processes have exited.
+// guard returns the path of a lock file that shows whether any supervised process is still running.
+// Each supervisor holds a shared lock on it until its processes have exited.
 func (m *Machine) guard() string { return filepath.Join(m.dir, "processes.lock") }
 
-// mark returns an environment variable that is set for all of the keeper's processes. It lets the keeper find them even if their supervisor was killed.
+// mark returns the NAME=VALUE environment entry that is given to every process that the keeper starts.
+// The keeper can find the processes by it, even if their supervisor was killed.
 func (m *Machine) mark() string { return "FORGEYARD_KEEPER=" + m.dir }
 
 func (m *Machine) endLeftovers() error {
@@ -155,14 +157,15 @@ const firstPort, lastPort = 61000, 65535
 func (m *Machine) ReservePort() (_ int, _ func(), err error) {
 	for range 100 {
 		number := firstPort + rand.IntN(lastPort-firstPort+1)
-		// Binding an abstract socket named after the port reserves the port against all keepers of this machine.
-		// The kernel releases the name when this process exits.
+		// Keep other keepers on this machine from choosing the same port, by binding an abstract Unix socket
+		// named after it. The kernel frees the socket's name when this process exits.
 		var claim, trial net.Listener
 		if claim, err = net.Listen("unix", "@forgeyard-port-"+strconv.Itoa(number)); err != nil {
 			continue
 		}
 		if trial, err = net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(number)); err == nil {
-			// Stop listening explicitly: a child that is being forked right now holds a copy of the socket.
+			// Shut the socket down before closing it. A child that is being forked concurrently may hold a copy of
+			// the descriptor, so Close alone might not free the port.
 			if raw, err := trial.(*net.TCPListener).SyscallConn(); err == nil {
 				_ = raw.Control(func(fd uintptr) { _ = syscall.Shutdown(int(fd), syscall.SHUT_RDWR) })
 			}
@@ -174,7 +177,7 @@ func (m *Machine) ReservePort() (_ int, _ func(), err error) {
 	return 0, nil, fmt.Errorf("no free port from %d to %d: %w", firstPort, lastPort, err)
 }
 
-// Transport returns a new transport to private ports.
+// Transport returns a new HTTP transport for requests to the private ports of service processes.
 func (m *Machine) Transport(protocol model.Protocol) http.RoundTripper {
 	return proxy.NewTransport(protocol)
 }

@@ -61,8 +61,9 @@ func giveData(dir string, to owner) error {
 	return errors.Join(root.Chmod(".", 0o700), changeOwners(root, func(owner) owner { return to }), atomicfile.SyncDir(dir))
 }
 
-// giveWritable makes a user the owner of a revision's writable folders, and denies access to others. A nil user means the keeper's own.
-// It skips folders behind a symlink, which exist only in revisions that went live before Forgeyard 0.5.0.
+// giveWritable makes the user `to` the owner of a revision's writable folders. A nil user means the
+// keeper's own. Other users lose access, unless the folder is served as static files. A folder whose
+// path contains a symlink is skipped; only revisions that went live before Forgeyard 0.5.0 can have one.
 func giveWritable(c process.Command, to *syscall.Credential) error {
 	for _, dir := range c.Service.Writable {
 		root, err := folder.OpenWithoutLinks(c.Dir, dir)

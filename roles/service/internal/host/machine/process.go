@@ -34,8 +34,9 @@ func (m *Machine) Run(ctx context.Context, c process.Command) error {
 			return err
 		}
 	}
-	// If this environment shares user ids with another, give it new ones. Do so only after adopting all processes from the previous keeper,
-	// because until then they hold no lock on their folders. Skip this for health checks, which run repeatedly and always after another command.
+	// If this environment shares Unix user ids with another, give it new ones. That must wait until all of
+	// the previous keeper's processes are adopted, because unadopted processes hold no lock on their folders.
+	// Health checks skip this step, because they run often and another command has always done it first.
 	if m.users != nil && inherited == nil && c.Purpose != process.Check && !m.Unclaimed() {
 		if err := m.users.separate(ctx, c.Folder); err != nil {
 			return err
@@ -201,7 +202,7 @@ func outcome(c process.Command, end *supervisor.End, mark string, p *os.Process,
 		}
 		return fmt.Errorf("the command's supervisor process exited unexpectedly: %w", err)
 	}
-	_ = p.Kill() // All descendants of the supervisor have exited, so kill it instead of waiting for it to exit.
+	_ = p.Kill() // The supervisor has no child processes left, so killing it is safe, and faster than waiting.
 	_ = wait()   // Wait for the rest of the output.
 	if end.Forced && c.Killed != nil {
 		c.Killed()

@@ -1,4 +1,4 @@
-// This file runs restic with the rights of a service. The keeper opens none of the service's files.
+// This file runs restic with the same privileges as the service that it backs up, so that the keeper itself never opens the service's files.
 
 package machine
 
@@ -27,8 +27,9 @@ import (
 const (
 	// resticGrace is how long restic may take to remove its repository lock after it is told to stop.
 	resticGrace = 10 * time.Second
-	// firstSpare is the start of a range of user ids for temporary use. While the files of a service without a container image are
-	// restored, any owner other than the service's user is mapped into this range. The keeper then gives those files to the service's user.
+	// firstSpare is the first of a range of temporary user ids. They are used to restore the backup of a
+	// service that does not run in a container. A restored file that belongs to anyone but the service's
+	// user first gets an owner in this range. The keeper then changes its owner to the service's user.
 	firstSpare = firstSubordinate - namespaceSize
 	// These are the paths of the cache and of the restore target inside restic's sandbox.
 	insideCache, insideTarget = "/cache", "/target"
@@ -84,12 +85,13 @@ func resticHostname(f folder.Folder, o restic.Origin) string {
 	return fmt.Sprintf("%.50s-%.6x", strings.ReplaceAll(f.Environment(), "/", "."), sha256.Sum256([]byte(owner)))
 }
 
-// resticIDs returns user and group id mappings that make restic see the same file owners as the service does. For a service without
-// an image, the service's user is mapped to root. Its backups can then be restored on a host that gives it a different uid.
+// resticIDs returns the uid and gid mappings for restic's user namespace, so that restic sees the same file owners as the service. For a service that
+// runs without a container, the service's user is mapped to root. Its backups can then be restored on a host where that user has a different uid.
 func resticIDs(user account, image bool) (users, groups []confine.Range) {
 	c := user.credential
 	switch whole := []confine.Range{{Outside: int(user.subordinate), Size: namespaceSize}}; {
-	case image, user.subordinate != 0 && user.subordinate == c.Uid: // without a subordinate range, containers use the host's ids
+	case image, user.subordinate != 0 && user.subordinate == c.Uid:
+		// Map the whole id range. Without subordinate ids it starts at 0, because containers then use the host's ids.
 		return whole, whole
 	case isMapped(firstSpare):
 		spare := confine.Range{Inside: 1, Outside: firstSpare, Size: namespaceSize - 1}
@@ -200,8 +202,8 @@ func (m *Machine) plainRestic(program string, a resticAccess, call restic.Call) 
 	return argv, nil
 }
 
-// adoptRestored gives restored folders the owners that the keeper expects. The snapshot may come from another host, where the
-// environment had other ids, or from another container runtime.
+// adoptRestored sets the ownership of restored folders to what the keeper expects. The backup may have been taken
+// on a host where the environment had different user and group ids, or under a different container runtime.
 func (m *Machine) adoptRestored(dir string, user account, image bool) error {
 	names, err := volumes.CheckFetched(dir)
 	if err != nil || user.credential == nil {
@@ -218,7 +220,7 @@ func (m *Machine) adoptRestored(dir string, user account, image bool) error {
 			err = errors.Join(err, os.Chown(volume, -1, user.containerGroup()))
 		}
 	}
-	if names != nil { // the service must not be able to replace a volume with a symlink
+	if names != nil { // Make the keeper own the folder that holds the volumes, so that the service cannot replace a volume with a symlink.
 		err = errors.Join(err, os.Chown(filepath.Join(dir, folder.VolumesName), os.Geteuid(), -1))
 	}
 	switch {

@@ -1,5 +1,5 @@
-// This file chooses a host's container runtime if the operator has named none. A host keeps the runtime that it has used (Podman or Docker), because the other
-// has neither its images nor the same owners for the files of its volumes.
+// This file chooses between Podman and Docker for a host whose operator has not specified a container runtime. A host sticks to
+// the runtime that it used before. Switching would lose its images, and the files in its volumes would have the wrong owners.
 
 package machine
 
@@ -23,7 +23,7 @@ func (c *containers) hasRunAny() bool {
 	return err == nil
 }
 
-// usedRuntime returns the recorded runtime, or "" if the record is missing or damaged.
+// usedRuntime returns the name of the container runtime that is saved in runtimeFile, or "" if that file is missing or invalid.
 func (c *containers) usedRuntime() string {
 	text, _ := os.ReadFile(filepath.Join(c.dir, runtimeFile))
 	if name := strings.TrimSpace(string(text)); name == container.Podman || name == container.Docker {

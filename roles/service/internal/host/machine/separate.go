@@ -1,4 +1,5 @@
-// This file gives an environment user ids of its own when its folder was copied from another host, where the same ids meant other environments.
+// This file assigns new Unix user ids to an environment whose folder was copied from another host. Its
+// old ids may already belong to a different environment on this host.
 
 package machine
 
@@ -14,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// sharesUser reports whether r.UID is a keeper-assigned user id that the other record uses too. Real
-// accounts do not count, because an operator may give one to several environments.
+// sharesUser reports whether the keeper assigned r.UID and another environment's record uses the same ID. It ignores
+// the IDs of real user accounts, because an operator may deliberately run several environments under one account.
 func (r userRecord) sharesUser(other userRecord) bool {
 	return (isAssigned(r.UID) || r.isSubordinate(r.UID)) && (r.UID == other.UID || other.isSubordinate(r.UID))
 }
@@ -24,14 +25,14 @@ func (r userRecord) sharesNamespace(other userRecord) bool {
 	return r.Subordinate != 0 && r.Subordinate == other.Subordinate
 }
 
-// claim holds the user ids that are assigned to an environment, and when they were assigned. The environment's next command would run with these ids.
+// claim records the Unix user ids with which an environment's next command will run, and when they were assigned.
 type claim struct {
 	userRecord
-	since int64 // in nanoseconds
+	since int64 // when the ids were assigned, in nanoseconds
 }
 
-// claimOf returns the user ids that an environment holds, and since when. The time is the ctime of user.json,
-// because copying the file cannot preserve it. Ids that are not yet recorded in that file count as the newest claim.
+// claimOf returns an environment's user ids, and the time at which it got them. It uses the ctime of user.json,
+// because a copy of that file always gets a newer one. Ids that are not in the file yet get the latest possible time.
 func claimOf(f folder.Folder) claim {
 	const newest = 1<<63 - 1
 	stored, _ := readUser(f) // The error is ignored here, because prepare reports a damaged record.
@@ -67,8 +68,8 @@ func (u *users) overlapOf(f folder.Folder, own claim) (o overlap) {
 	return o
 }
 
-// sharing returns a warning if this environment shares user ids with another. That happens only while processes
-// started by an older Forgeyard version are still running, because u.separate cannot change the owner of files in use.
+// sharing returns a warning if this environment shares Unix user ids with another. That happens only while processes
+// started by an older Forgeyard version still run. Until they stop, their files are in use and cannot be given a new owner.
 func (u *users) sharing(f folder.Folder) string {
 	o := u.overlapOf(f, claimOf(f))
 	if o.with == "" {

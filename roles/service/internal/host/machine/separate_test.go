@@ -24,7 +24,7 @@ func TestCopiedEnvironmentGetsItsOwnUserIDs(t *testing.T) {
 	both := userRecord{owner: same(firstUser), Subordinate: firstSubordinate}
 	interrupted := userRecord{owner: same(firstUser + 1), Changing: &userChange{From: same(firstUser), Separates: true}}
 	for name, c := range map[string]struct {
-		resident, copied, want userRecord // if the copied environment has no user, it has no user.json
+		resident, copied, want userRecord // If "copied" is zero, the copied environment has no user.json.
 		file, wantFile         uint32
 	}{
 		"a process":               {plain, plain, userRecord{owner: same(firstUser + 1)}, firstUser, firstUser + 1},

@@ -25,7 +25,7 @@ import (
 
 const insideData = "/forgeyard/data"
 
-// addUser gives a container the environment's group, and the environment's user namespace if there is one.
+// addUser configures a container to run with the environment's Unix group, and in the environment's user namespace if it has one.
 func addUser(spec *container.Spec, user account, rootless bool) {
 	spec.Groups = []int{user.group()}
 	if user.subordinate != 0 {
@@ -36,7 +36,7 @@ func addUser(spec *container.Spec, user account, rootless bool) {
 	}
 }
 
-// addCommand adds the command to the container's spec, and returns what the container's first process must start.
+// addCommand configures the container to run c. It returns the instructions for Forgeyard's launcher, which starts c inside the container.
 func addCommand(spec *container.Spec, c process.Command, image v1.ImageConfig) (supervisor.Contained, error) {
 	inside := supervisor.Contained{Argv: c.Argv, SignalMain: c.Service.Signal == model.SignalMain}
 	if len(c.Argv) == 0 {
@@ -88,7 +88,8 @@ func hostname(c process.Command) string {
 		return c.Service.Hostname
 	}
 	name := c.Folder.Environment()
-	if c.Purpose == process.Run && c.Name != "" && c.Name != model.Web { // workers often identify themselves by their host name
+	// Give each worker its own host name, because workers often use that as their identity.
+	if c.Purpose == process.Run && c.Name != "" && c.Name != model.Web {
 		name += "-" + c.Name
 	}
 	const maxLabel = 63
@@ -119,7 +120,7 @@ type imageCopy struct {
 
 func (c imageCopy) addTo(spec *container.Spec) supervisor.Contained {
 	spec.Mounts = append(spec.Mounts, container.Mount{Source: c.to, Target: supervisor.CopyTarget, Shared: true})
-	// If c.Public is set, copy as the keeper's user, so that the keeper can delete the files together with their revision.
+	// Copy public files as the keeper's user, so that the keeper can delete them when it removes the revision.
 	spec.AsCaller, spec.AsRoot = c.Public, !c.Public
 	c.Group = spec.Groups[0]
 	return supervisor.Contained{Copy: &c.ContainedCopy}

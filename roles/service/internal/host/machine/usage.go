@@ -19,7 +19,8 @@ func kindOf(c process.Command) string {
 	return cmp.Or(name, string(c.Purpose))
 }
 
-// measure includes a command in Usage until the returned function is called. The parameter name is the command's container, or "" if it has none.
+// measure adds a command's resource use to what Usage reports, until the returned function is called.
+// "name" is the name of the command's container, or "" if it does not run in one.
 func (m *Machine) measure(c process.Command, supervisorID int, name string, adopted bool) (forget func()) {
 	if c.Purpose == process.Check { // A health check would exit before it could be measured.
 		return func() {}

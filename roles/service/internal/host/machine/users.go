@@ -1,5 +1,5 @@
-// This file assigns a user to each environment. The keeper records it beside the data folder, because a container can
-// change that folder's owner.
+// This file assigns a Unix user to each environment. The keeper records the user in a file next to the
+// data folder. It cannot rely on that folder's owner, because a container can change it.
 
 package machine
 
@@ -43,17 +43,19 @@ type owner struct {
 // userRecord is the content of user.json. Its format is persisted on hosts, so it must stay compatible.
 type userRecord struct {
 	owner
-	// Subordinate is the offset of the containers' user namespace: user id n in a container is Subordinate+n on the host. It is 0 until a container
-	// first gets such a namespace. If an environment's first command runs in a container, the environment's user is the root user of that namespace.
+	// Subordinate is the id offset of the containers' user namespace: user id n in a container is
+	// Subordinate+n on the host. It is 0 until a container first gets a user namespace. If the environment's
+	// first command runs in a container, root in the namespace maps to the environment's Unix user.
 	Subordinate uint32 `json:"subordinate,omitempty"`
-	// HostIDs is true if the containers run without a user namespace, because existing files may have been written with the host's ids.
+	// HostIDs is true if the environment's containers run without a user namespace. That is necessary if
+	// existing files may be owned by the host's unmapped user ids.
 	HostIDs bool `json:"host_ids,omitempty"`
 	// Exposed is set if a container without a user namespace has had access to the data folder. The
 	// container may have changed the folder's owner, so the ownership cannot be trusted.
 	Exposed bool `json:"exposed,omitempty"`
-	// Mappable is true if the runtime that ran the last container was able to give it a user namespace.
+	// Mappable is true if the container runtime was able to give the most recent container a user namespace.
 	Mappable bool `json:"mappable,omitempty"`
-	// Changing is set until ChangeUser has converted all files.
+	// Changing describes a change of the environment's user that is in progress. It is cleared once ChangeUser has changed the owner of every file.
 	Changing *userChange `json:"changing,omitempty"`
 }
 
@@ -61,8 +63,8 @@ func (r userRecord) isSubordinate(id uint32) bool {
 	return r.Subordinate != 0 && id >= r.Subordinate && id-r.Subordinate < namespaceSize
 }
 
-// follow returns r updated to match the data folder's current owner. This lets an operator chown the
-// folder to a real account. An ownership change that a container could have made is ignored.
+// follow returns r updated to "found", the current owner of the data folder. An operator can therefore change the
+// environment's user by running chown on that folder. The new owner is ignored if a container could have set it.
 func (r userRecord) follow(found owner) userRecord {
 	if r.UID == 0 && found.UID >= firstSubordinate && !isKnown(strconv.Itoa(int(found.UID))) { // the data was copied from another host without user.json
 		r.Subordinate = found.UID - found.UID%namespaceSize
@@ -101,7 +103,7 @@ type isolation int
 
 const (
 	plainProcess  isolation = iota
-	ownNamespace            // a container whose runtime can give it a user namespace
+	ownNamespace            // a container that can run in its own user namespace
 	hostNamespace           // a container that shares the host's user namespace
 )
 
@@ -110,7 +112,7 @@ type users struct {
 	dir string // the folder that holds the environments' folders, as PROJECT/NAME
 	mu  sync.Mutex
 
-	separating eventloop.Locks // serializes the method separate for each environment's folder
+	separating eventloop.Locks // one lock per environment folder, held while users.separate runs
 }
 
 func readUser(f folder.Folder) (r userRecord, err error) {
@@ -149,11 +151,13 @@ func isEmpty(dir string) bool {
 	return errors.Is(err, io.EOF)
 }
 
-// recordExisting records the users of the environments that a keeper before 0.5.0 has run. Each such user is the owner of the environment's data folder.
+// recordExisting writes the missing user records of environments that were set up by a keeper older
+// than 0.5.0. It takes the owner of each environment's data folder as its Unix user.
 func (u *users) recordExisting() (err error) {
 	for _, f := range u.folders() {
 		found, absent := ownerOf(f.Data())
-		// Keepers before 0.5.0 did not use user namespaces. If the folder's owner is a subordinate id, the data must have been copied here.
+		// If a subordinate user id owns the data, it must have been copied from elsewhere. A keeper before
+		// 0.5.0 cannot have created it, because those did not use user namespaces.
 		copied := userRecord{}.follow(found).Subordinate != 0
 		if absent == nil && found.UID != 0 && !copied && !exists(f.User()) && (exists(f.Revisions()) || !isEmpty(f.Data())) {
 			err = errors.Join(err, writeUser(f, userRecord{owner: found, HostIDs: true, Exposed: exists(f.Images())}))
@@ -273,7 +277,7 @@ func (r userRecord) account() account {
 	// A real account also gets its supplementary groups.
 	if known, err := user.LookupId(a.name); err == nil {
 		a.name = known.Username
-		groups, _ := known.GroupIds() // The error is ignored, because without these groups the service only has fewer rights.
+		groups, _ := known.GroupIds() // The error is ignored, because missing groups can only reduce the service's privileges.
 		for _, group := range groups {
 			if id, err := strconv.ParseUint(group, 10, 32); err == nil {
 				a.credential.Groups = append(a.credential.Groups, uint32(id))

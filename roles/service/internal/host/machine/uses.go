@@ -23,8 +23,8 @@ import (
 const (
 	// usesTimeout is the timeout for a test connection to an environment under `uses`. It allows for one lost packet.
 	usesTimeout = 2 * time.Second
-	// usesInterval is the time between test connections while they succeed. It is long, because databases
-	// log each connection that ends without a login.
+	// usesInterval is the time between connectivity checks of a used environment while it is reachable. It
+	// is long, because a database logs every connection that closes without logging in.
 	usesInterval, blockedInterval = time.Minute, 5 * time.Second
 )
 
@@ -39,8 +39,8 @@ type attempt struct {
 	bridge      string // bridge is the host's interface that leads to the container.
 }
 
-// problem describes the firewall rule that is missing for this connection, or returns "" if the connection works. It also returns ""
-// if the host itself gets "connection refused". That means the target is not listening, which the target environment reports itself.
+// problem describes the firewall rule that this connection needs, or returns "" if the connection works. It also returns "" if the
+// host gets "connection refused". In that case the target is not listening, and the target's own environment reports the problem.
 func (a attempt) problem() string {
 	port, prefix := a.address.Port(), fmt.Sprintf("%s: uses.%s (%s)", wire.Blocked, a.name, a.address)
 	switch {
@@ -73,7 +73,8 @@ func checkUses(ctx context.Context, uses map[string]string, pid int, report func
 	}
 }
 
-// findBlocked returns the problem of the first address that is blocked, or "". pid is a process of the container, or 0.
+// findBlocked tests the connection to each address in `uses`. It describes the problem with the first
+// blocked address, or returns "". `pid` identifies a process in the service's container, or is 0.
 func findBlocked(ctx context.Context, uses map[string]string, pid int) string {
 	for _, name := range slices.Sorted(maps.Keys(uses)) {
 		address, err := netip.ParseAddrPort(uses[name])
@@ -83,8 +84,8 @@ func findBlocked(ctx context.Context, uses map[string]string, pid int) string {
 		a := attempt{name: name, address: address}
 		if pid != 0 {
 			var source netip.Addr
-			// Only root can enter the container's network namespace. That is no loss for a rootless container,
-			// whose connections come from the host's network anyway.
+			// Only root can enter the container's network namespace. A rootless container does not need this
+			// check, because its connections come from the host's network.
 			a.inContainer = wayout.InNetworkOf(pid, func() { a.fromInside, source = tryConnect(ctx, address), wayout.SourceFor(address.Addr()) }) == nil
 			bridge, _ := wayout.InterfaceOf(source)
 			a.bridge = cmp.Or(bridge, "BRIDGE")
@@ -95,7 +96,8 @@ func findBlocked(ctx context.Context, uses map[string]string, pid int) string {
 		a.fromHost = tryConnect(ctx, address)
 		_, own := wayout.InterfaceOf(address.Addr())
 		a.local = own.Addr() == address.Addr()
-		if a.inContainer && a.fromHost == nil { // Try again from inside the container, because the port may have opened between the two attempts.
+		// The host could connect, so retry from the container. The port may have opened just after the container's first attempt.
+		if a.inContainer && a.fromHost == nil {
 			// The error is ignored, because ctx is cancelled too if the container has exited.
 			_ = wayout.InNetworkOf(pid, func() { a.fromInside = tryConnect(ctx, address) })
 		}

@@ -31,8 +31,8 @@ func (m *Machine) prepareVolumes(ctx context.Context, c process.Command, user ac
 		return err
 	}
 	defer unlock()
-	// Choose the owner of the volumes' parent folder. The container runtime must traverse that folder as the
-	// user namespace's root user. Make that user the owner, unless the service's own processes run as that user.
+	// The container runtime traverses the volumes' parent folder as the root user of the user namespace, so give the
+	// folder to that user. But if the service's processes also run as that user, the keeper's user owns the folder.
 	passer := os.Geteuid()
 	if user.subordinate != 0 && user.subordinate != user.credential.Uid {
 		passer = int(user.subordinate)
@@ -63,7 +63,8 @@ func (m *Machine) prepareVolumes(ctx context.Context, c process.Command, user ac
 	return nil
 }
 
-// adoptEmptyVolume lets the service write to an empty folder that an operator has made, such as the top of a new disk.
+// adoptEmptyVolume makes a volume's folder writable for the service, if an operator created the folder
+// and it is still empty. An example is the mount point of a new disk.
 func adoptEmptyVolume(volume string, user account, image bool) error {
 	info, err := os.Lstat(volume)
 	if err != nil || !info.IsDir() || int(ownerIn(info).UID) != os.Geteuid() || info.Mode().Perm() != 0o755 {

@@ -88,7 +88,7 @@ func (l *Log) load() {
 	l.began = l.present.end()
 }
 
-// Append adds whole lines. At the first success after a failure, it returns how many lines were dropped meanwhile.
+// Append adds count complete lines to the log, or drops them if they cannot be written. The next successful call returns the number of dropped lines.
 func (l *Log) Append(lines []byte, count int) (dropped int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -135,13 +135,14 @@ func (l *Log) rotate() {
 	}
 }
 
-// deleteOldest deletes the oldest rotated file. If no other remains, it creates an empty one as a
-// marker. The marker's name tells a restarted keeper at which log position the current file starts.
+// deleteOldest deletes the oldest rotated log file. If that was the last rotated file, it leaves an empty
+// placeholder. After a restart, the keeper derives the current file's starting offset from the placeholder's name.
 func (l *Log) deleteOldest() {
 	_ = os.Remove(l.nameOf(l.rotated[0])) // an operator may already have deleted the file
 	if l.rotated = l.rotated[1:]; len(l.rotated) == 0 {
 		l.rotated = []segment{{start: l.present.start}}
-		// Leave an empty file whose name records the log's position. The error is ignored, because losing the file only invalidates readers' cursors.
+		// Create an empty file whose name preserves the log's current offset. The error is ignored: without
+		// the file, readers only lose their saved positions.
 		_ = os.WriteFile(l.nameOf(l.rotated[0]), nil, 0o600)
 	}
 }

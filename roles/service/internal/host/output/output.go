@@ -51,7 +51,7 @@ func wholeLength(text []byte) int {
 	return len(text) - len(unfinishedColour.Find(text[max(0, len(text)-80):]))
 }
 
-// Source names where a line comes from: a version, and the name of a process or a task if it has one.
+// Source returns the label that shows where a log line comes from: the service's version, followed by the process or task name, if any.
 func Source(version, name string) string { return strings.TrimSpace(cmp.Or(version, "-") + " " + name) }
 
 // linePrefix returns the prefix of a log line, in the format that model.SplitLogLine parses.
@@ -95,7 +95,7 @@ func (w *Writer) Write(p []byte) (int, error) {
 	defer w.mu.Unlock()
 	waiting := len(w.partial) > 0 && w.timer != nil
 	ended := w.addLines(p)
-	if waiting && !ended { // keep the timer, or a growing row of progress dots would never be logged
+	if waiting && !ended { // Do not restart the flush timer of an unfinished line, or a growing row of progress dots would never be logged.
 		return len(p), nil
 	}
 	w.stopTimer()

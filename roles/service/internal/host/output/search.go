@@ -23,14 +23,14 @@ const (
 	blockSize = 256 << 10
 	// scanBytes and scanTime limit one call of Search, so that it returns long before the daemon's request times out.
 	scanBytes, scanTime = 16 << 20, 500 * time.Millisecond
-	// disorder is how far the timestamps of a log may go backwards, as they do after a correction of the clock.
+	// disorder is how far out of order a search expects a log's timestamps to be at most. Timestamps go backwards when the clock is corrected.
 	disorder = time.Minute
 )
 
 // Page is a part of a search's result.
 type Page struct {
 	Text string
-	Next string // the cursor
+	Next string // the cursor from which to continue the search
 	More bool   // true if existing lines remain to be searched; if false, Next continues with newly written lines
 	Note string // a remark about missing lines, if any
 }
@@ -110,8 +110,8 @@ func (l *Log) Search(q model.LogQuery, n int, after string) (Page, error) {
 	return s.page, err
 }
 
-// Read returns the lines after a cursor, for a daemon that does not use pagination. Without a cursor,
-// it returns the last n lines, or as many of them as fit in one page.
+// Read returns the log lines that follow the cursor `after`. If the cursor is empty, it returns the
+// last n lines, limited to one page. It serves daemons that do not paginate.
 func (l *Log) Read(n int, after string) (Page, error) {
 	if after == "" {
 		s := search{snapshot: l.snapshot(), deadline: time.Now().Add(time.Hour), fit: true}
@@ -141,7 +141,7 @@ type search struct {
 	cursor
 	deadline time.Time
 	scanned  int
-	fit      bool // search back only as far as fits into one page
+	fit      bool // fit stops a backward search once the matching lines fill one page of results.
 	text     strings.Builder
 	full     bool
 	page     Page

@@ -33,7 +33,7 @@ func TestRsyslogLosesNoLine(t *testing.T) {
 	require.NoError(t, shipper.Start(), "`make programs` installs rsyslog")
 	t.Cleanup(func() { _, _ = shipper.Process.Kill(), shipper.Wait() })
 
-	// Each burst is three quarters of a file, so most rotations happen while the shipper is behind.
+	// Each burst of lines fills three quarters of a log file, so most log rotations happen before rsyslog has caught up.
 	const bursts, lines = 8, 3000
 	seen := map[string]bool{}
 	for burst := range bursts + 1 {

@@ -11,11 +11,11 @@ import (
 const (
 	tailLines = 20
 	tailWidth = 1000
-	// excerptLines is how many output lines go into a failure report. It leaves room for the keeper's advice, because a daemon stores only the last tailLines
-	// of a report.
+	// excerptLines is how many lines of a process's output go into a failure report. A daemon stores only
+	// the last tailLines lines of a report, and two of them are reserved for the keeper's advice.
 	excerptLines = tailLines - 2
-	// maxErrors is how many error lines are kept. Half are the first ones. The others are the latest, because a program may
-	// log harmless errors before the fatal one.
+	// maxErrors is how many error lines of a program's output are kept: half from the start and half from
+	// the end. The last ones matter because a program may log harmless errors before the fatal one.
 	maxErrors = 6
 )
 
@@ -24,7 +24,7 @@ type Tail struct {
 	mu        sync.Mutex
 	last      []string
 	errors    []string
-	continued bool // whether the last error introduces the next line, as "rake aborted!" does
+	continued bool // continued is true if the last error line, such as "rake aborted!", has its details on the next line.
 }
 
 func (t *Tail) add(line []byte) {
@@ -47,7 +47,8 @@ func (t *Tail) add(line []byte) {
 	}
 }
 
-// Lines returns a copy of the last lines of output. If error lines were printed before those, they replace the oldest lines of the result.
+// Lines returns a copy of the last lines of output. If earlier output contained error lines, Lines
+// drops the oldest of the last lines to include them.
 func (t *Tail) Lines() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()

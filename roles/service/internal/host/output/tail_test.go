@@ -1,4 +1,4 @@
-// This file tests which lines explain a failure.
+// This file tests which lines of a process's output are selected to explain its failure.
 
 package output
 

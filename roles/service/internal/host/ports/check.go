@@ -20,7 +20,7 @@ func (s *Set) Check(listen string) error {
 	}
 	for own := range s.open {
 		if host, _, err := net.SplitHostPort(address); err == nil && wire.PortsClash(own.address, address) {
-			address = net.JoinHostPort(host, "0") // the environment already has this port open, so test only the IP address
+			address = net.JoinHostPort(host, "0") // The environment itself already listens on this port, so check only that the IP address can be bound.
 		}
 	}
 	p, err := s.listen(address)
@@ -30,8 +30,9 @@ func (s *Set) Check(listen string) error {
 	return err
 }
 
-// Reserve reserves a port that this environment will open once its service answers. Check then fails for other environments that want the port.
-// An empty address removes the reservation. An environment that is changing its port reserves nothing, so that two environments can swap ports.
+// Reserve reserves a port that this environment will open once its service answers. Set.Check then
+// refuses the port to other environments. An empty address removes the reservation. While an environment
+// is moving to another port, it cannot reserve its old one, so that two environments can swap ports.
 func (s *Set) Reserve(listen string) {
 	s.host.mu.Lock()
 	defer s.host.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 
 // Network opens public ports.
 type Network interface {
-	// Listen opens the port of an environment, or one that domains share.
+	// Listen opens an environment's own port, or a port that is shared by the domains on this host.
 	Listen(environment, address string) (Port, error)
 }
 
@@ -35,7 +35,7 @@ type Host struct {
 
 	mu      sync.Mutex
 	private atomic.Pointer[[]string] // the host's private IP addresses, the current one first
-	awaited map[*Set]string          // for every set, the address that it is waiting for, or ""
+	awaited map[*Set]string          // the address on which each Set of ports is waiting to listen, or ""
 }
 
 // SetPrivate sets the host's private IP addresses, with the current one first. Ports stay open on the older addresses
@@ -68,7 +68,7 @@ type openPort struct {
 	drain time.Duration
 }
 
-// Move describes the `listen` address of the instance that an environment is switching to.
+// Move describes a pending change of an environment's `listen` address. To is the address of the new instance.
 type Move struct {
 	To      string
 	Blocked bool // true if the port in To was found to be in use
@@ -86,7 +86,8 @@ func (h *Host) NewSet(environment string, loop *eventloop.Loop) *Set {
 	return s
 }
 
-// Retain closes the environment's ports that are not in needed, and any that it must hand over to another environment. The move argument may be nil.
+// Retain keeps the environment's needed ports open, and closes the rest. It also closes a needed port
+// that must be handed over to another environment. The parameter "move" may be nil.
 func (s *Set) Retain(needed map[string]bool, move *Move) {
 	s.move = move
 	s.announce()

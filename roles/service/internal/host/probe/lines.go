@@ -1,4 +1,5 @@
-// This file recognizes the lines with which a process logs successful probes, so that they do not fill its log.
+// This file filters a service's output. It recognizes the lines that the service logs for successful
+// health probes, which would otherwise fill the log.
 
 package probe
 
@@ -15,8 +16,8 @@ import (
 
 const userAgent = "forgeyard-health"
 
-// Lines recognizes the lines that a process logs about health probes, so that they can be omitted from its log. It omits
-// at most one line per probe, so an identical request from a visitor is still logged. It is safe for concurrent use.
+// Lines filters out the lines that a service logs about the keeper's health probes. It drops at most one line for
+// each probe sent, so a visitor's request for the same path still appears in the log. It is safe for concurrent use.
 type Lines struct {
 	path string // the path that the probes request (health.http)
 	note func(string)
@@ -27,7 +28,7 @@ type Lines struct {
 	omitted    bool
 }
 
-// NewLines returns a filter for the lines that one process logs about health probes. The filter calls the callback once, when it first omits a line.
+// NewLines returns a filter that omits the log lines that health probes cause in one process. The filter calls note once, when it first omits a line.
 func NewLines(health model.Health, note func(string)) *Lines {
 	return &Lines{path: health.HTTP, note: note}
 }
@@ -47,7 +48,7 @@ func (l *Lines) Omit(line string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	named := strings.Contains(line, userAgent)
-	// Visitors also request the front page. If the process does not log health probes, a visitor's log line could be mistaken for a probe's.
+	// Keep log lines that could come from a visitor. For example, a request for the front page may be either a health probe or a visit.
 	mayBeVisitor := l.path == "" || l.path == "/" || l.logsAgents || strings.Contains(line, "Mozilla/")
 	if l.unlogged == 0 || !named && mayBeVisitor {
 		return false
@@ -58,7 +59,7 @@ func (l *Lines) Omit(line string) bool {
 	}
 	l.unlogged--
 	l.logsAgents = named
-	if !named { // Forget the probes that were never logged. Keep at most one, because a redirected probe makes a second request.
+	if !named { // Stop expecting log lines for earlier probes. Allow for one more line, because a redirected probe makes a second request.
 		l.unlogged = min(l.unlogged, 1)
 	}
 	passes := status < http.StatusBadRequest || l.path == "" && status < http.StatusInternalServerError

@@ -16,20 +16,22 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Network reaches the private ports of processes.
+// Network is the interface through which probes connect to the private ports of a service's processes.
 type Network interface {
 	// Transport returns a new HTTP transport that connects to the private ports of processes.
 	Transport(protocol model.Protocol) http.RoundTripper
-	// Connect checks that a process listens at an address. It is not enough that a container runtime accepts the connection in order to forward it.
+	// Connect checks that the service's own process listens at the address. It must fail if only the
+	// container runtime's port forwarder accepts the connection.
 	Connect(ctx context.Context, address string) error
-	// Ping connects to an address, closes its own sending side, and waits until the process closes the connection too.
-	// The kernel accepts connections for a process that hangs, so only this shows that the process is responsive.
+	// Ping checks that the process at an address is responsive. It connects, half-closes the connection, and waits for the process to
+	// close its side. A successful connect alone would prove nothing, because the kernel accepts connections even for a hung process.
 	Ping(ctx context.Context, address string) error
 	// CheckRoute returns ErrNoRoute if a container listens, but connections to its published address do not arrive there.
 	CheckRoute(ctx context.Context, address string) error
 }
 
-// Containers inspects a container, which is identified by the address of its private port. A Network that runs containers implements it too.
+// Containers is an optional interface for a Network that runs containers. Its methods check a
+// container, which they identify by the address of its private port.
 type Containers interface {
 	// CheckListens fails if nothing listens on the service's port. The error names the addresses that are open instead.
 	CheckListens(ctx context.Context, address string) error
@@ -60,7 +62,7 @@ type Target struct {
 	InContainer bool
 	Busy        func() bool  // reports whether the process has open requests; it may be nil
 	Answers     func() int64 // counts the answers that visitors have got; it may be nil
-	Lines       *Lines       // is told about each HTTP probe, so that the probe's log line can be omitted; it may be nil
+	Lines       *Lines       // Lines, if not nil, is notified of each HTTP probe, so that the line that the service logs for the probe can be filtered out.
 }
 
 func (t Target) visitorAnswers() int64 {
@@ -102,8 +104,12 @@ type portProbe struct {
 	network Network
 	began   time.Time
 	limit   time.Duration
-	steady  bool // steady is set once the process has been healthy for health.steady, and the method watch has taken over.
-	closes  bool // closes is set once the process has closed a Ping's connection. Some servers never do that, and for them a successful connect is enough.
+	// steady is set once the process has stayed healthy for the duration in the setting health.steady.
+	// From then on, portProbe.watch does the probing.
+	steady bool
+	// closes is set once the probed process has been seen to close a Ping connection. Some servers never
+	// do, so for them a successful connect counts as healthy.
+	closes bool
 }
 
 func (p *portProbe) watch(ctx context.Context) error {
@@ -136,7 +142,8 @@ func (p *portProbe) probe(outer context.Context) error {
 			return noRoute
 		}
 	}
-	// Look inside the container only after a while, because that needs a call of the runtime, which would slow down a quick start.
+	// Wait a second before checking whether the process listens inside its container. The check calls the
+	// container runtime, which would delay a service that starts quickly.
 	if containers, ok := p.network.(Containers); ok && unanswered && !timedOut && time.Since(p.began) > time.Second {
 		if notListening := containers.CheckListens(outer, p.Address); notListening != nil {
 			return notListening
@@ -158,8 +165,8 @@ func (p *portProbe) connect(ctx context.Context) error {
 	}
 	answers := p.visitorAnswers()
 	err := p.network.Ping(ctx, p.Address)
-	// The server has not closed the probe's connection. That is fine if this server never does. It is also fine
-	// if visitors still get responses, because the probe may be waiting in an overloaded server's accept queue.
+	// ErrNotClosed means that the server left the probe's connection open. That is not a failure if this server has never closed
+	// one. Nor is it if visitors still get responses, because the probe may just be waiting in a busy server's accept queue.
 	if errors.Is(err, ErrNotClosed) && (!p.closes || p.visitorAnswers() != answers) {
 		return nil
 	}

@@ -35,7 +35,7 @@ type Probe struct {
 	run   func(context.Context) error
 	least time.Duration // the minimum interval between probes while the process starts
 	every time.Duration // the interval between probes once the process is steady
-	// watch and watchEvery are optional. If set, they replace the probe function and its interval once the process is steady.
+	// If set, watch and watchEvery are used instead of the fields `run` and `every` once the process has become steadily healthy.
 	watch      func(context.Context) error
 	watchEvery time.Duration
 	silence    *silence // optional
@@ -55,8 +55,8 @@ func Command(health model.Health, check func(context.Context) error) Probe {
 	return Probe{run: check, least: 200 * time.Millisecond, every: cmp.Or(time.Duration(health.Interval), checkInterval)}
 }
 
-// Monitor reports a process's health until ctx is done. It also returns if the process stays unhealthy
-// for the duration in health.within, unless the process is a TCP service.
+// Monitor probes a process and reports its health to o until ctx is done. It returns early if the process stays
+// unhealthy for health.Within. A TCP service is the exception, and is monitored however long it is unhealthy.
 func (p Probe) Monitor(ctx context.Context, health model.Health, o Observer) error {
 	var steady time.Duration
 	if health.Steady != nil {

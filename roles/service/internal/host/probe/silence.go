@@ -13,8 +13,8 @@ import (
 // unresponsiveAfter is how many probes in a row must time out, while no visitor gets a response either, before a process counts as unresponsive.
 const unresponsiveAfter = 2
 
-// pingPatience is how long a process without a configured health check may be unresponsive before its probes count as failures.
-// It is generous, because the process's only thread may be working on an export or a batch job, even after the visitor has left.
+// pingPatience applies to a process without a configured health check. Its probes count as failed only after it has been unresponsive for this
+// long. The limit is generous, because a single-threaded process may be busy with an export or a batch job, even after the client has disconnected.
 const pingPatience = 10 * time.Minute
 
 // silence tracks the timeouts of one process's probes, to tell a busy process from a hung one. Its methods do nothing on a nil value.
@@ -23,8 +23,8 @@ type silence struct {
 	observer Observer
 
 	busySince    time.Time // busySince is when a probe first timed out while the process had open requests.
-	answers      int64     // answers is the number of responses to visitors when the current run of unanswered probes began.
-	unanswered   int       // unanswered counts the probes in a row during which nobody has got an answer.
+	answers      int64     // The field "answers" records how many visitor requests the process had answered when it stopped answering probes.
+	unanswered   int       // unanswered counts consecutive probes during which the process answered neither the probe nor any visitor.
 	unresponsive time.Time // unresponsive is when the process was reported as unresponsive, or zero if it was not.
 }
 
@@ -35,8 +35,9 @@ func (s *silence) beginProbe() {
 	}
 }
 
-// observe records the result of a probe, and reports whether a failure should be tolerated. A server with one worker may be busy with a long request,
-// so timeouts are tolerated for the duration in health.within. Meanwhile the process is reported as unresponsive, so that it gets no new requests.
+// observe records the result of a probe, and reports whether a failure should be tolerated. Timeouts are
+// tolerated for as long as the setting health.within, because a single-threaded server may be busy with
+// a long request. Meanwhile the process is reported as unresponsive, so that it gets no new requests.
 func (s *silence) observe(err error) (excused bool) {
 	if s == nil {
 		return false
@@ -55,8 +56,8 @@ func (s *silence) observe(err error) (excused bool) {
 			s.observer.Unresponsive(fmt.Errorf("it has answered neither %d probes nor any visitor: %w", s.unanswered, err))
 		}
 	}
-	// A failed check of the container's port forwarding counts like a timeout. On an overloaded machine, a runtime that forwards the port with a helper process
-	// can be too slow for that check.
+	// Treat a failed check of the container's port forwarding like a timeout, since overload can cause both.
+	// Some container runtimes forward ports through a helper process, which may then be too slow for the check.
 	busy := (timedOut || noRoute && !tcp) && s.target.Busy != nil && s.target.Busy()
 	if busy && s.busySince.IsZero() {
 		s.busySince = time.Now()
@@ -92,8 +93,8 @@ func (s *silence) reset() {
 // inDoubt reports whether the next probe's result will decide whether the process counts as unresponsive.
 func (s *silence) inDoubt() bool { return s != nil && s.unanswered == unresponsiveAfter-1 }
 
-// remaining returns how much of the given timeout is left for the process to become healthy. The first call after the
-// process was reported unresponsive deducts the time since that report. The result always leaves time for one more probe.
+// remaining returns how much of the timeout `within` the process has left to become healthy. If the process has been reported as
+// unresponsive, the time since that report is deducted, but only by the first call. The deduction always leaves time for one more probe.
 func (s *silence) remaining(within time.Duration) time.Duration {
 	if s == nil || s.unresponsive.IsZero() {
 		return within

@@ -1,4 +1,4 @@
-// This file gives the first start of a database on new volumes more time than later starts.
+// This file lengthens the health check's timeout when a database starts on new volumes for the first time, because it has to initialize them.
 
 package process
 
@@ -32,7 +32,8 @@ func (o firstStartObserver) Healthy() {
 	o.observer.Healthy()
 }
 
-// FirstStartAdvice returns advice on what to do with a service's volumes after an unfinished first start. It returns "" if no volume is affected.
+// FirstStartAdvice tells the user how to clean up volumes that the service left half initialized,
+// because its first start did not complete. It returns "" if there are no such volumes.
 func FirstStartAdvice(f folder.Folder, s model.Service) string {
 	paths := f.UnfinishedVolumes(s.Volumes)
 	if len(paths) == 0 {

@@ -7,12 +7,12 @@ import (
 	"sync"
 )
 
-// Predecessor describes the processes that a keeper inherits when its binary is replaced. The bool
-// result of each method reports whether Run will adopt a process for key.
+// Predecessor describes the processes that a keeper inherits when its binary is replaced. Each method
+// looks a process up by its key, and reports whether there is such a process to adopt.
 type Predecessor interface {
 	// InheritedPort returns the process's private port.
 	InheritedPort(key string) (port int, found bool)
-	// InheritedSecrets returns the values that the process has for the named secrets. It leaves out those that it cannot find.
+	// InheritedSecrets returns the values of the named secrets in the running process that key identifies. Secrets that cannot be found are omitted.
 	InheritedSecrets(key string, names []string) (values map[string]string, found bool)
 }
 
@@ -44,7 +44,8 @@ func (i *Inherited) takeHealthy(key string) bool {
 	return was
 }
 
-// secrets returns the values of the named secrets in the inherited process with the given key. It finds nothing if i is nil.
+// secrets returns the values that the named secrets have in a process that survived the keeper's
+// upgrade. The key identifies that process. If i is nil, found is false.
 func (i *Inherited) secrets(key string, names []string) (values map[string]string, found bool) {
 	if i == nil {
 		return nil, false

@@ -68,19 +68,19 @@ type Command struct {
 	Hosts     map[string]string // further names that the container resolves, with their IP addresses
 	Publish   int               // the host's private port that is forwarded to the container; 0: none
 
-	// Uses has the addresses of the environments that the revision depends on, by name.
-	// If Blocked is not nil, the machine tests these addresses from the command's network while the command runs.
-	// It passes each result to Blocked: a description of the obstacle, or "". Blocked is not called after Run returns.
+	// Uses maps the name of each dependency to its address. If Blocked is not nil, the Machine probes these
+	// addresses from the command's network while the command runs. It calls Blocked with each result: a
+	// description of what blocks the connection, or "" if nothing does. Blocked is never called after Run returns.
 	Uses    map[string]string
 	Blocked func(problem string)
 
 	// UsedEnvironments lists the environments that the revision depends on. They must be stopped only after this command has stopped.
 	UsedEnvironments []string
-	// Interrupt asks the code that started a long-running process to drain and restart it. It does not block. It is set whenever Key is set.
+	// Interrupt requests that this long-running process be drained and restarted. It does not block. It is non-nil whenever Key is set.
 	Interrupt func(why string)
 
 	Copy io.Writer // receives a copy of the output, with secrets masked; Runner handles this, not the Machine
-	// Omit reports whether to leave a line of the output out of the log. It may be nil, and is applied by Runner, not by the Machine.
+	// Omit, if set, reports whether an output line should be excluded from the log. Runner applies it, so a Machine need not.
 	Omit func(line string) bool
 }
 
@@ -117,7 +117,7 @@ func (e ExitError) Error() string {
 // Image says where an image comes from. Either Layout or Name is set.
 type Image struct {
 	Folder  folder.Folder // the environment's folder
-	Records string        // the folder in which the machine notes what it has loaded for the revision
+	Records string        // Records is the folder in which the Machine records the images that it has loaded for the revision.
 	Layout  string        // the folder of an OCI layout
 	Name    string        // the image's name in a registry
 	Digest  string        // the digest of Name; if empty, the registry's current image is used

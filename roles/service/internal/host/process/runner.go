@@ -1,4 +1,4 @@
-// This file runs a command of a revision with its variables and secrets.
+// This file runs a command with the variables and secrets of a service revision.
 
 package process
 
@@ -77,7 +77,7 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 	c.Env, c.Dir, c.Folder, c.Output, c.Grace = env, r.Folder.Revision(rev.ID), r.Folder, masker, time.Duration(rev.Service.Drain)
 	c.Service, c.Image, c.Limits = rev.Service, ImageOf(r.Folder, rev), c.Limits.Or(rev.Service.Limits)
 	c.Hosts, c.Uses, c.UsedEnvironments = rev.UsedHosts(), rev.Addresses, slices.Collect(maps.Values(rev.Uses))
-	if a := c.Attached; a != nil { // the output belongs to the caller, and stays out of the environment's log
+	if a := c.Attached; a != nil { // Send the output to the attached client, and not to the environment's log.
 		out, errs := masking.NewMasker(c.Copy, values), masking.NewMasker(c.Copy, values)
 		defer out.Flush()
 		defer errs.Flush()
@@ -99,7 +99,9 @@ func (r *Runner) RunToEnd(ctx context.Context, rev model.Revision, purpose Purpo
 	defer cancel()
 	until := time.Now().Add(timeout + time.Duration(rev.Service.Drain))
 	c, blocked := Command{Purpose: purpose, Argv: argv, Until: until, Started: func() {}}, ""
-	if purpose == Before { // Test the connections for `before` too, because a migration is the first command of a deployment that needs the database.
+	// Check that the `before` command can reach the used environments. It is usually a migration, and so
+	// the first part of a rollout to connect to the database.
+	if purpose == Before {
 		c.Blocked = func(problem string) {
 			if problem != "" && problem != blocked { // Report the blocked connection at once, because the command may hang for minutes before it gives up.
 				r.Output.Note(output.Source(rev.Version, ""), problem)
@@ -131,7 +133,7 @@ func expired(purpose Purpose, timeout time.Duration) error {
 	return fmt.Errorf("it did not end within %s", timeout)
 }
 
-// Hide masks secrets in a text that is not a process's output. It knows the secrets of the revisions whose processes started most recently.
+// Hide masks the secrets of the most recently started revisions in text. Process output is masked separately.
 func (r *Runner) Hide(text string) string {
 	r.mu.Lock()
 	maskers := r.maskers
@@ -156,8 +158,8 @@ func (r *Runner) unitKey(instance, worker string) string {
 	return r.Environment + " " + instance + " " + worker
 }
 
-// values returns the secret values for a process. For a process adopted from the previous keeper, it never fails and
-// returns the values that the process started with, because the secret files may since have been changed or removed.
+// values returns a process's secret values. If the process was adopted from the previous keeper, the secret files may have changed
+// or been removed since it started. In that case values returns the secrets that the process started with, and never fails.
 func (r *Runner) values(rev model.Revision, key string) (map[string]string, error) {
 	names := rev.Service.Secrets
 	has, adopted := r.Inherited.secrets(key, names)
@@ -166,10 +168,11 @@ func (r *Runner) values(rev model.Revision, key string) (map[string]string, erro
 	}
 	values := map[string]string{}
 	for _, name := range names {
-		// Fall back to the secret's current value, because some servers overwrite their environment variables, so the original cannot be read.
+		// The secret was not found in the running process's environment variables, which some servers
+		// overwrite. Use the secret's current value instead.
 		if has[name] == "" {
 			rev.Service.Secrets = []string{name}
-			present, _ := r.Secrets.Values(rev) // ignore the error, because the adopted process is already running
+			present, _ := r.Secrets.Values(rev) // The error is ignored, because the process is already running and does not need the value to start.
 			maps.Copy(values, present)
 		}
 	}
@@ -182,8 +185,8 @@ type recentMasker struct {
 	masker *masking.Masker
 }
 
-// remember adds a set of secret values to those that are masked. The last few sets are kept, because
-// the live instance keeps its old secrets while candidates start with newer ones.
+// remember adds a set of secret values to be masked in output. The last eight sets are kept, because
+// the live instance still uses the old values while a candidate starts with new ones.
 func (r *Runner) remember(values map[string]string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -1,4 +1,5 @@
-// This file manages the units of one environment, each of which keeps one process running: one for each running instance, and the workers of one instance.
+// This file manages an environment's units. A unit keeps one process running. Each running instance of
+// the service has a unit, and one instance also has units for its workers.
 
 package process
 
@@ -48,7 +49,7 @@ func (s *Set) Len() int { return len(s.units) }
 // Stopping reports whether a process that was told to stop has not exited yet.
 func (s *Set) Stopping() bool { return s.stopping > 0 }
 
-// StoppingExclusive reports whether a process with `switch: stop-first` has been stopped, and has not ended yet.
+// StoppingExclusive reports whether a process of a service with `switch: stop-first` has been told to stop, but has not exited yet.
 func (s *Set) StoppingExclusive() bool { return s.stoppingExclusive > 0 }
 
 // Start starts an instance's main process. The instance must not have one yet.
@@ -82,7 +83,7 @@ func (s *Set) Deactivate(rev model.Revision, done func(error)) {
 	})
 }
 
-// workerNames maps the name of each worker that i has on this host, in the form PROCESS.N, to the name of its process.
+// workerNames returns the workers that instance i should run on this host. Each key has the form PROCESS.N, and its value is PROCESS.
 func workerNames(i *wire.Instance) map[string]string {
 	workers := map[string]string{}
 	if i == nil {
@@ -126,7 +127,8 @@ func (s *Set) ArrangeWorkers(target *wire.Instance, overlap bool) (switched bool
 	return switched
 }
 
-// startWorker starts a worker, with a copy of the revision that contains only that worker's process.
+// startWorker starts one of the service's worker processes. It runs the worker from a copy of the
+// revision from which all other processes are removed.
 func (s *Set) startWorker(i wire.Instance, process, name string) {
 	service := &i.Revision.Service
 	p := service.Processes[process]
@@ -154,7 +156,7 @@ func IsHealthy(s Status) bool { return s.Healthy }
 // IsSteady reports whether a Unit's current process has been healthy for as long as the setting health.steady requires.
 func IsSteady(s Status) bool { return s.Steady }
 
-// WasSteady is the Condition that some process of a unit has been healthy for health.steady.
+// WasSteady is a Condition. It reports whether any process of a Unit has ever stayed healthy for the time set by health.steady in service.yaml.
 func WasSteady(s Status) bool { return s.WasSteady }
 
 // WorkersAre reports whether exactly the workers of instance i are running, and each satisfies the given condition.

@@ -1,4 +1,4 @@
-// This file tests restarts, and the order in which workers change, on a machine whose processes are timers.
+// This file tests process restarts, and the order in which workers are replaced. It uses a fake Machine that simulates processes with timers.
 
 package process
 
@@ -50,7 +50,7 @@ func (m *timers) Run(ctx context.Context, c Command) error {
 	return m.exit
 }
 
-// harness runs a set's loop in the test's goroutine.
+// harness wraps a Set for tests, and runs its event loop on the test's own goroutine.
 type harness struct {
 	*Set
 	machine *timers

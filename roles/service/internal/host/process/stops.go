@@ -24,7 +24,7 @@ type forcedStop struct {
 	warning string
 }
 
-// recordStop notes how a command has ended after it was told to stop.
+// recordStop records whether a process that was told to stop exited by itself or was killed.
 func (r *Runner) recordStop(rev model.Revision, c Command, killed bool, result error) {
 	text := fmt.Sprintf("was killed, because it still ran %s after the signal to stop; make it handle that signal, or raise drain", c.Grace)
 	fatal := []syscall.Signal{syscall.SIGKILL, syscall.SIGSEGV, syscall.SIGABRT, syscall.SIGBUS} // these signals mean a lack of memory or a crash
@@ -48,8 +48,8 @@ func (r *Runner) recordStop(rev model.Revision, c Command, killed bool, result e
 	}
 }
 
-// KilledSince returns a message if a long-running process had to be killed at its last stop, and that stop was at t or later.
-// It names only the first such process, and returns "" if there is none.
+// KilledSince returns a warning if a long-running process had to be killed when it was last stopped. It
+// ignores stops before t. The warning names only the first such process, and is "" if there is none.
 func (r *Runner) KilledSince(t time.Time) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()

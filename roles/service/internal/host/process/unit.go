@@ -26,7 +26,7 @@ import (
 const (
 	// restartWindow is how long a restart is counted in reports.
 	restartWindow = 10 * time.Minute
-	// stableAfter is how long a process must have run for the backoff to begin anew.
+	// stableAfter is how long a process must run before its restart backoff is reset.
 	stableAfter = time.Minute
 	// finishedAfter is how long a worker must have run before an exit with status 0 counts as normal. Some workers exit by design after a number of messages.
 	finishedAfter = 10 * time.Second
@@ -44,7 +44,7 @@ type Config struct {
 // Status is the current state of a [Unit] and its process.
 type Status struct {
 	Healthy   bool
-	Steady    bool // the present process has been healthy for health.steady
+	Steady    bool // Steady is true once the current process has been healthy for the time set in health.steady.
 	WasSteady bool // whether Steady has ever been true, even before a restart of the process
 	Silent    bool // the process has open requests, and its probes time out
 	// Unresponsive says why a running process is not healthy although it has not failed yet: it answers neither probes
@@ -80,7 +80,7 @@ type Unit struct {
 // startUnit starts a Unit, which keeps one process running. After the Unit is stopped and its
 // processes have exited, the callback stopped runs on the event loop.
 func startUnit(cfg Config, i wire.Instance, worker string, stopped func()) *Unit {
-	// The loop's context is not used, because a stopping keeper must first route the traffic away from the unit.
+	// Do not use the event loop's context. When the keeper shuts down, this process must keep running until traffic has been routed away from it.
 	ctx, cancel := context.WithCancel(context.Background())
 	u := &Unit{Instance: i, cfg: cfg, worker: worker, stop: cancel, hurry: make(chan struct{}, 1)}
 	cfg.Loop.Go(func() {
@@ -146,7 +146,8 @@ func (u *Unit) processName() string {
 	return cmp.Or(u.worker, model.Web)
 }
 
-// idle reports whether this is the main unit of a service that has only workers on this host, so that it has no process of its own.
+// idle reports whether u has no process to run. That is true of an instance's main Unit if the service
+// has only workers on this host, and no web process.
 func (u *Unit) idle() bool {
 	return u.worker == "" && len(u.Revision.Service.Processes) > 0 && !u.Revision.Service.HasWeb()
 }
@@ -197,7 +198,7 @@ func (u *Unit) ended(ctx context.Context, why error) {
 	u.cfg.Logger.Warn("the service failed", "version", u.Revision.Version, "why", why)
 	u.cfg.Runner.Output.Note(output.Source(u.Revision.Version, u.processName()), why.Error())
 	select {
-	case <-u.hurry: // discard a signal that was meant for an earlier backoff
+	case <-u.hurry: // Discard any earlier call of Hurry, so that it does not cut the next restart backoff short.
 	default:
 	}
 	u.cfg.Loop.Post(func() { u.status.Exits++; u.fault(why); u.status.Steady, u.status.Backend = false, nil })
@@ -328,13 +329,13 @@ func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 	return false
 }
 
-// limits returns the limits of the unit's own process, without the service's defaults.
+// limits returns the resource limits that are set specifically for this unit's process. It does not apply the service-wide defaults.
 func (u *Unit) limits() model.Limits {
 	process, _, _ := strings.Cut(u.processName(), ".")
 	return u.Revision.Service.Processes[process].Limits
 }
 
-// observer passes the results of one process's probes to the loop.
+// observer passes the results of one process's health probes to the environment's event loop.
 type observer struct {
 	*Unit
 	backend *front.Backend
@@ -373,7 +374,7 @@ func (o observer) Blocked(problem string) {
 
 func (o observer) Warn(code wire.WarningCode, text string) {
 	o.cfg.Loop.Post(func() {
-		// Drop duplicates, because each start repeats the warning.
+		// Ignore duplicates, because the same warning is raised each time the process starts.
 		if w := (wire.Warning{Code: code, Text: text}); !slices.ContainsFunc(o.status.Warnings, w.Repeats) {
 			o.cfg.Runner.Output.Note(o.Revision.Version, "warning: "+text)
 			o.status.Warnings = append(o.status.Warnings, w)

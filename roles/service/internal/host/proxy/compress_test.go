@@ -22,7 +22,8 @@ import (
 
 var longText = strings.Repeat("a line of a long page\n", 5000)
 
-// compressing returns a function that sends a request through a real server with compression on. Headers are pairs of name and value.
+// compressing starts a proxy with compression enabled in front of the given handler. It returns a
+// function that sends the proxy a request, with headers given as name-value pairs.
 func compressing(t *testing.T, process http.HandlerFunc) func(method, path string, headers ...string) *http.Response {
 	backend := httptest.NewServer(process)
 	t.Cleanup(backend.Close)
@@ -155,7 +156,7 @@ func TestCompressionDoesNotDelayStreamedResponses(t *testing.T) {
 	}
 }
 
-// headerHook calls a function between the header of a response and its body.
+// headerHook is a ResponseWriter that calls a function after the header is written and before the body is.
 type headerHook struct {
 	http.ResponseWriter
 	call func()

@@ -1,4 +1,4 @@
-// This file tests what a domain, a connection and a static path may reach, and the limits on headers.
+// This file tests what clients can access through each domain, connection and static path. It also tests the limits on headers.
 
 package proxy
 

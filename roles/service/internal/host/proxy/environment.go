@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// environment serves the requests of one entry of the routing table.
+// environment handles the proxy's requests for one environment, which is one entry of the routing table.
 type environment struct {
 	host     *edge.Host
 	journal  *journal.Journal

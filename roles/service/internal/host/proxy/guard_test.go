@@ -51,7 +51,7 @@ func guarded(t *testing.T, rules wire.Rules) (*Proxy, *environment) {
 	return shopBehind(t, process.Listener.Addr().String(), func(e *routes.Entry) { e.Rules = rules })
 }
 
-// visitFrom sends a GET from a peer. Headers are pairs of name and value.
+// visitFrom sends a GET request to h that appears to come from the IP address peer. The headers are given as alternating names and values.
 func visitFrom(h http.Handler, peer, url string, headers ...string) *httptest.ResponseRecorder {
 	w, req := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, url, nil)
 	req.RemoteAddr = peer + ":1234"

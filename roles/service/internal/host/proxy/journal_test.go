@@ -1,4 +1,4 @@
-// This file tests what the proxy answers and records when a process misbehaves, and the settings of service.yaml.
+// This file tests the proxy's responses and log entries when a service's process misbehaves. It also tests the proxy settings in service.yaml.
 
 package proxy
 
@@ -20,8 +20,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// rawProcess answers one request on each connection with a text. It then closes the connection.
-// If linger is true, it first waits for the next request to arrive.
+// rawProcess starts a fake service and returns its address. On each connection it reads one request, writes
+// `answer` verbatim, and closes the connection. If linger is true, it waits for a second request before closing.
 func rawProcess(t *testing.T, answer string, linger bool) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -44,7 +44,7 @@ func rawProcess(t *testing.T, answer string, linger bool) string {
 	return l.Addr().String()
 }
 
-// shopBehind returns the proxy of twoSites, with shop/production routed to the process at the address backend.
+// shopBehind returns a test proxy, built by twoSites, that routes shop/production to the address `backend`.
 func shopBehind(t *testing.T, backend string, change func(*routes.Entry)) (*Proxy, *environment) {
 	h, table := twoSites(t), tableOfTwoSites()
 	r, entry := h.environment("shop/production"), table["shop/production"]
@@ -150,7 +150,7 @@ func TestRequestLogRecordsRequestsAndReportsDroppedEntries(t *testing.T) {
 func TestProxyLosesNoPOSTWhenTheBackendClosesAConnection(t *testing.T) {
 	_, r := shopBehind(t, rawProcess(t, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok", true), nil)
 	var notes []string
-	// Send at least ten requests, because a connection may return to the pool too late to be reused for the next one.
+	// Send at least ten requests, because the test needs a backend connection to be reused, and that does not happen on every request.
 	for i := 0; i < 10 || notes == nil; i++ {
 		require.Less(t, i, 10_000)
 		require.Equal(t, 200, visitWith(r, []string{"POST", "POST", "GET"}[i%3], "/orders", nil).Code)

@@ -18,7 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 )
 
-// servePort opens the port of one environment, and returns its address and a function that routes it to a process.
+// servePort starts a proxy that serves one environment on a new port. It returns the port's address,
+// and a function that sets the backend for that port.
 func servePort(t *testing.T) (address string, route func(backend string, protocol model.Protocol)) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

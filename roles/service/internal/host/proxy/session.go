@@ -26,7 +26,7 @@ const (
 type Server interface {
 	// Close stops accepting connections.
 	Close()
-	// Drain must be called after Close. It returns after the last request or when ctx is done. Idle connections stay open for the duration grace.
+	// Drain waits until all requests have finished or ctx is done. Idle connections stay open for the given grace period. Call Close first.
 	Drain(ctx context.Context, grace time.Duration)
 }
 
@@ -35,7 +35,7 @@ type Session struct {
 	Proxy *Proxy
 	// Orders carries one routes.Order on each line.
 	Orders io.Reader
-	// Events receives one routes.Event in each call of Write.
+	// Events is where the proxy writes its messages to the keeper. Each Write carries exactly one routes.Event.
 	Events io.Writer
 	// Open starts serving a port. It receives the port's listening socket, which the keeper sends after the routes.Order.
 	Open func(routes.PortName) (Server, error)
@@ -45,7 +45,8 @@ type Session struct {
 	flushing sync.Mutex
 }
 
-// Run returns when the keeper has closed Orders, or has retired the proxy and the last request has finished.
+// Run executes the keeper's orders. It returns when the keeper closes s.Orders. If the keeper has
+// replaced this proxy with a new one, Run also returns once the last open request has finished.
 func (s *Session) Run() (err error) {
 	s.servers = map[int64]Server{}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -68,8 +69,8 @@ func (s *Session) Run() (err error) {
 	return err
 }
 
-// obey applies the routing tables and ports that the keeper sends, until the keeper exits. It closes the channel retired once the proxy
-// will open no more ports.
+// obey applies the routing tables and port settings that the keeper sends, until the keeper exits. It
+// closes the "retired" channel to signal that the proxy will open no more ports.
 func (s *Session) obey(ctx context.Context, retired chan<- struct{}) error {
 	retire := sync.OnceFunc(func() { close(retired) })
 	defer retire()
@@ -130,7 +131,7 @@ func (s *Session) open(ports []routes.Port) error {
 
 func (s *Session) send(e routes.Event) {
 	text, _ := json.Marshal(e)  // Marshal cannot fail for strings and numbers
-	_, _ = s.Events.Write(text) // The error is ignored, because the method obey notices if the keeper is gone.
+	_, _ = s.Events.Write(text) // The error is ignored. If the keeper has exited, Session.obey detects that.
 }
 
 func (s *Session) sendUsage(ctx context.Context) {

@@ -19,7 +19,7 @@ func stateTrusting(list string) routes.HostState {
 	return routes.HostState{Balancers: model.Balancers{TrustedProxies: strings.Fields(strings.ReplaceAll(list, ",", " "))}}
 }
 
-// trusting returns a handler that trusts the listed peers, and forwards to a service.
+// trusting returns a proxy handler that forwards requests to the given test server. The proxy trusts the peer addresses in the given list.
 func trusting(t *testing.T, list string, service *httptest.Server) http.Handler {
 	p := New(Config{Transport: service.Client().Transport})
 	require.NoError(t, p.host.Apply(stateTrusting(list)))
@@ -33,7 +33,8 @@ func TestProxyIgnoresAForgedForwardedHostBehindATCPBalancer(t *testing.T) {
 	defer service.Close()
 	for _, c := range []struct {
 		list, scheme, peer string
-		address, rest      bool // whether the headers with the client's address, and the other forwarding headers, are trusted
+		// "address" says whether the headers that carry the client's address are trusted. "rest" says the same for the other forwarding headers.
+		address, rest bool
 	}{
 		{"", "https", "10.0.0.1", true, false},
 		{"", "https", "127.0.0.1", true, false},

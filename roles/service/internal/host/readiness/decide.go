@@ -20,16 +20,16 @@ import (
 // Facts holds all inputs of the decision whether a host reports itself as ready to a load balancer.
 type Facts struct {
 	Stopping bool
-	// Copies holds the state on this host of each environment that has a domain and should run here.
+	// Copies maps each environment to the state of its service on this host. It covers only environments that have a domain and should run here.
 	Copies map[string]wire.CopyState
-	// Claim identifies the host's published intent to leave the load balancer, or is "".
+	// Claim is the ID under which this host has announced that it wants to leave the load balancer. It is "" if there is no such announcement.
 	Claim string
 	// Peers is the latest snapshot of the other hosts' readiness. It is the zero value if the host has no recent snapshot.
 	Peers wire.Peers
 	// AwaitsPeers is set for a short time after the keeper's start, until the first snapshot of the other hosts' readiness arrives.
 	AwaitsPeers bool
-	// Joined is set once the host has stopped waiting for its environments to start. After that, an
-	// environment that is still starting counts as broken.
+	// Joined is set once the host's initial wait for its environments to start is over. From then on, an
+	// environment that is still starting is treated as broken.
 	Joined bool
 }
 
@@ -49,8 +49,8 @@ func Decide(f Facts) Verdict {
 	case !f.Joined && f.awaitsACopy(active) && !f.needed(active):
 		return Verdict{Answer: routes.Starting}
 	}
-	// Whether this host wants to leave the load balancer must not depend on whether other hosts want to.
-	// Otherwise two hosts could take turns leaving and returning forever.
+	// Compare the hosts' health, and ignore whether the other hosts plan to leave the load balancer. If
+	// hosts reacted to each other's plans, two of them could alternately leave and rejoin forever.
 	better := f.betterHosts(active)
 	if !f.replacedBy(better) {
 		return Verdict{Answer: routes.Ready}
@@ -81,7 +81,7 @@ func damageOf(state wire.CopyState) damage {
 	return broken
 }
 
-// best returns the state of the environment's healthiest copy on the given hosts, and whether any of them runs the environment.
+// best returns the healthiest state that any of the hosts reports for the environment. found is false if none of them runs the environment.
 func best(environment string, hosts []wire.Peer) (least damage, found bool) {
 	least = broken
 	for _, p := range hosts {
@@ -92,8 +92,8 @@ func best(environment string, hosts []wire.Peer) (least damage, found bool) {
 	return least, found
 }
 
-// awaitsACopy reports whether the host should stay unready because one of its services is still starting. It ignores a service that is broken
-// on all other hosts. Waiting for that one would only keep the host's other services out of the load balancer longer after each reboot.
+// awaitsACopy reports whether the host should stay unready because one of its services is still starting. It does not wait for
+// a service that is broken on all other hosts. That would only delay the host's return to the load balancer after each reboot.
 func (f Facts) awaitsACopy(active []wire.Peer) bool {
 	for environment, state := range f.Copies {
 		if least, found := best(environment, active); state == wire.CopyStarting && (!found || least < broken) {
@@ -115,8 +115,8 @@ func (f Facts) has(states ...wire.CopyState) bool {
 
 func (f Facts) servesACopy() bool { return f.has(wire.CopyServing, wire.CopyOutdated) }
 
-// needed reports whether a host that is still starting must join the load balancer early. That is so
-// if no other host is known to be serving one of its environments.
+// needed reports whether this host must join the load balancer before it has finished starting. It
+// must if it can already serve an environment that no other host is known to be serving.
 func (f Facts) needed(active []wire.Peer) bool {
 	if !f.servesACopy() || f.AwaitsPeers {
 		return false
@@ -131,8 +131,8 @@ func (f Facts) needed(active []wire.Peer) bool {
 	return len(staying) == 0
 }
 
-// betterHosts returns the hosts whose faults are a strict subset of this host's. A host has a fault if an environment runs worse there than on the best host.
-// So an environment that is broken everywhere is no host's fault.
+// betterHosts returns the hosts that are healthier than this one, meaning that their faults are a strict subset of this host's faults. A fault is
+// an environment that is less healthy on a host than on some other host. An environment that is equally broken everywhere therefore does not count.
 func (f Facts) betterHosts(active []wire.Peer) (better []wire.Peer) {
 	all := append(slices.Clone(active), wire.Peer{Readiness: wire.Readiness{Copies: f.Copies}})
 	faults := func(copies map[string]wire.CopyState) map[string]damage {
@@ -155,7 +155,7 @@ func (f Facts) betterHosts(active []wire.Peer) (better []wire.Peer) {
 	return better
 }
 
-// hasNoMore reports whether every fault of a is also a fault of b, in the same or a worse form.
+// hasNoMore reports whether no environment is in a worse state in a than it is in b.
 func hasNoMore(a, b map[string]damage) bool {
 	for environment, d := range a {
 		if d > b[environment] {
@@ -165,8 +165,8 @@ func hasNoMore(a, b map[string]damage) bool {
 	return true
 }
 
-// replacedBy reports whether the given hosts serve at least one of this host's environments better, and none of them
-// worse. Environments that run only on this host are ignored, because they cannot be behind a shared load balancer.
+// replacedBy reports whether visitors would be better served by the given hosts than by this one. At least one environment must be healthier
+// there, and none less healthy. Environments that run only on this host are ignored, because they cannot be behind a shared load balancer.
 func (f Facts) replacedBy(hosts []wire.Peer) (gains bool) {
 	for environment, state := range f.Copies {
 		if _, shared := best(environment, f.Peers.Others); !shared {

@@ -1,4 +1,5 @@
-// This file tests the rule for leaving the load balancer, with examples and with random fleets whose reports are late or lost.
+// This file tests when a host asks the load balancer to stop sending it visitors. It uses fixed
+// examples, and random fleets with late or lost reports.
 
 package readiness
 
@@ -18,7 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// describe builds a host's state from a text such as "shop blog:broken claims". An environment without a state counts as serving.
+// describe parses a test's shorthand for a host's readiness, such as "shop blog:broken claims". A word
+// is either a flag (absent, unready, claims) or ENVIRONMENT:STATE. The state defaults to serving.
 func describe(text string) (p wire.Peer) {
 	p.Copies = map[string]wire.CopyState{}
 	for word := range strings.FieldsSeq(text) {
@@ -98,11 +100,11 @@ func (a *lastAnswer) SetReadiness(r routes.Readiness) { a.Readiness = r }
 func (*lastAnswer) Flush()         {}
 func (*lastAnswer) Balanced() bool { return false }
 
-// modelHost is a real monitor whose messages the test delivers at random moments.
+// modelHost is a simulated host that uses the real readiness Monitor. The test passes readiness reports between such hosts with random delays.
 type modelHost struct {
 	*Monitor
 	environments []string
-	stored       wire.Peer    // its row in the database
+	stored       wire.Peer    // the host's readiness, as stored in the simulated database
 	inFlight     []wire.Peers // peer lists that have been read from the database but not yet delivered
 }
 
@@ -237,7 +239,7 @@ func TestFaultsNeverRemoveEveryHostFromTheBalancer(t *testing.T) {
 	})
 }
 
-// reboot replaces the monitor by that of a keeper which has just started.
+// reboot simulates a reboot of the host: it gets a new Monitor, and all its environments are marked as starting.
 func (h *modelHost) reboot() {
 	h.Monitor, h.inFlight = NewMonitor(new(lastAnswer), slog.New(slog.DiscardHandler)), nil
 	for _, environment := range h.environments {
@@ -251,7 +253,8 @@ func (h *modelHost) serves() bool {
 	return !h.facts.Stopping && h.facts.servesACopy()
 }
 
-// Some host must become ready once the hosts have exchanged their readiness reports. If no daemon is reachable, that must happen after wire.PeersTTL.
+// If any host is serving, at least one must report ready once the hosts have exchanged their readiness.
+// If no daemon is reachable to relay those reports, a host must become ready after wire.PeersTTL.
 func TestAtLeastOneHostIsReadyWhileAnyIsServing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rescued := 0
@@ -294,8 +297,10 @@ func TestAtLeastOneHostIsReadyWhileAnyIsServing(t *testing.T) {
 func TestHostDetectsThatTheBalancerHasRemovedIt(t *testing.T) {
 	const s = time.Second
 	for r, want := range map[removal]bool{
-		{waited: 17 * s, checks: 3, quiet: 3 * s}:  true,
-		{waited: 6 * s, checks: 12, quiet: 6 * s}:  false, // a load balancer with several nodes checks a site that has few visitors
+		{waited: 17 * s, checks: 3, quiet: 3 * s}: true,
+		// Many health checks and no visitors do not prove a removal this early. The load balancer may have
+		// several nodes, and the site little traffic.
+		{waited: 6 * s, checks: 12, quiet: 6 * s}:  false,
 		{waited: 25 * s, checks: 2, quiet: 25 * s}: false, // the balancer checks every 10 s
 		{waited: 25 * s, checks: 5, quiet: s}:      false,
 		{waited: 30 * s}:                           true,

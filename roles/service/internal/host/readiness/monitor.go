@@ -31,7 +31,7 @@ type Monitor struct {
 	facts     Facts
 	answer    routes.Readiness
 	heardAt   time.Time   // when facts.Peers arrived
-	expiry    *time.Timer // fires when facts.Peers is too old; nil until facts.Peers first arrives or an environment serves
+	expiry    *time.Timer // expiry fires when facts.Peers is too old. It is nil until the first peer list arrives or an environment starts serving.
 	published wire.Readiness
 	changed   chan struct{} // closed and replaced when the published readiness changes
 }
@@ -61,7 +61,7 @@ func (m *Monitor) SetCopy(environment string, state wire.CopyState) {
 	if state == "" {
 		delete(m.facts.Copies, environment)
 	}
-	if m.expiry == nil && m.facts.servesACopy() { // Start the timer that limits the wait for the first report on the other hosts' readiness.
+	if m.expiry == nil && m.facts.servesACopy() { // Start the timeout for the first message about the other hosts' readiness.
 		m.expiry = time.AfterFunc(wire.PeersTTL, m.expire)
 	}
 	m.decide()
@@ -83,7 +83,8 @@ func (m *Monitor) SetPeers(peers wire.Peers) {
 func (m *Monitor) expire() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if time.Since(m.heardAt) >= wire.PeersTTL { // Check the age again, because a new snapshot may have arrived while the timer fired.
+	// Check the age again, because fresh readiness data about the other hosts may have arrived just as the timer fired.
+	if time.Since(m.heardAt) >= wire.PeersTTL {
 		m.facts.Peers, m.facts.AwaitsPeers = wire.Peers{}, false
 		m.decide()
 	}
@@ -99,7 +100,8 @@ func (m *Monitor) Published() (wire.Readiness, <-chan struct{}) {
 // decide recomputes the host's readiness, and publishes the result. The caller holds the mutex.
 func (m *Monitor) decide() {
 	verdict := Decide(m.facts)
-	// Other hosts rely on a host that has joined the load balancer. It must therefore announce its intent to leave (Claim) before it does so.
+	// Remember whether this host has joined the load balancer while still starting. If it has, other hosts
+	// rely on it, so it must announce a Claim before it may leave.
 	m.facts.Joined = verdict.Answer != routes.Starting && m.facts.has(wire.CopyStarting)
 	if !verdict.Claims {
 		m.facts.Claim = ""
@@ -108,7 +110,7 @@ func (m *Monitor) decide() {
 	}
 	if verdict.Answer != m.answer {
 		m.answer = verdict.Answer
-		// Update the proxy first. The host must answer 200 again before it withdraws its announcement that it is leaving the load balancer.
+		// Update the proxy first. A recovering host must pass the load balancer's checks again before it tells the other hosts that it is back.
 		m.proxy.SetReadiness(m.answer)
 		m.log.Info("the host's readiness has changed", "answer", m.answer.String(), "copies", maps.Clone(m.facts.Copies))
 	}

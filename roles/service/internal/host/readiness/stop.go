@@ -11,17 +11,18 @@ import (
 )
 
 const (
-	// A balancer typically needs three failed checks, 5 s apart. The count alone proves nothing, because a balancer may
-	// check from several nodes, or once for each port.
+	// leastChecks and leastWait are the failed health checks and the time that a balancer needs to remove a host. Three checks, 5
+	// s apart, are typical. Counting checks is not enough, because a balancer may check from several nodes, or once for each port.
 	leastChecks, leastWait = 3, 17 * time.Second
 	// quietPeriod is the time without visitor requests after which the host assumes that the load balancer has removed it.
 	quietPeriod = 3 * time.Second
 	longestWait = 30 * time.Second
 )
 
-// removal describes what has happened since the host began to fail the load balancer's checks on purpose.
+// removal tracks a stopping host's wait to be taken out of the load balancer. The wait begins when the
+// host deliberately starts to fail the balancer's health checks.
 type removal struct {
-	configured time.Duration // the wait that the operator has configured, or zero
+	configured time.Duration // the configured time to wait for the load balancer; zero if unset
 	waited     time.Duration
 	checks     int64         // the number of failed checks
 	quiet      time.Duration // the time since the last request of a visitor

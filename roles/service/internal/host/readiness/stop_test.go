@@ -1,4 +1,4 @@
-// This file tests the configured wait of a planned stop.
+// This file tests the setting for how long a host that is shutting down waits for the load balancer to remove it.
 
 package readiness
 

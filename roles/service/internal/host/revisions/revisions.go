@@ -51,7 +51,7 @@ type Store struct {
 	kept   []string // the revisions that the last pruning kept
 }
 
-// Staged is what a host has learnt from staging a revision.
+// Staged is the result of downloading and unpacking a revision on a host.
 type Staged struct {
 	ImageDigest string // set for an image from a registry
 	Warning     string

@@ -1,4 +1,4 @@
-// This file defines the state that belongs to a whole host.
+// This file defines the proxy state that applies to the whole host instead of one environment.
 
 package routes
 
@@ -17,7 +17,7 @@ const (
 	Ready    Readiness = 0
 	Starting Readiness = 1
 	Stopping Readiness = 2
-	Degraded Readiness = 3 // other hosts serve an environment that this one cannot serve
+	Degraded Readiness = 3 // this host cannot serve an environment, but other hosts can
 )
 
 // String returns the body of the response to a readiness check.

@@ -13,7 +13,8 @@ import (
 const (
 	// OrdersFD is a pipe that carries one Order on each line. The proxy exits when it is closed.
 	OrdersFD = 3
-	// EventsFD carries events to the keeper, and listeners to the proxy. It is a packet socket, so that a keeper upgrade never leaves half a message unread.
+	// EventsFD is the socket on which the proxy sends events to the keeper, and receives listening sockets from
+	// it. It preserves message boundaries, so an upgraded keeper never starts reading in the middle of a message.
 	EventsFD = 4
 )
 
@@ -32,11 +33,12 @@ type Settings struct {
 
 // Order is a message from the keeper. The proxy acknowledges each one.
 type Order struct {
-	Seq    int64     `json:"seq"`
-	Table  Table     `json:"table,omitempty"`
-	Host   HostState `json:"host,omitzero"`
-	Ports  []Port    `json:"ports,omitempty"` // the keeper sends each new port's listening socket after the message, in the sequence of this list
-	Retire bool      `json:"retire,omitempty"`
+	Seq   int64     `json:"seq"`
+	Table Table     `json:"table,omitempty"`
+	Host  HostState `json:"host,omitzero"`
+	// Ports lists the ports to serve. After this message, the keeper passes the listening socket of each new port, in the same order.
+	Ports  []Port `json:"ports,omitempty"`
+	Retire bool   `json:"retire,omitempty"`
 }
 
 // OrderKind says what an Order asks the proxy to do.
@@ -45,9 +47,9 @@ type OrderKind int
 const (
 	// OrderFlush changes nothing. The proxy sends its pending Usage before the acknowledgement.
 	OrderFlush OrderKind = iota
-	// OrderServe makes the proxy apply Table and Host, and serve exactly Ports.
+	// OrderServe tells the proxy to apply the order's Table and Host fields, and to listen on the ports in Ports and no others.
 	OrderServe
-	// OrderRetire makes the proxy apply Table and Host, close all ports, and exit after its last request.
+	// OrderRetire makes the proxy apply the Order's Table and Host, stop listening on all ports, and exit once its open requests have finished.
 	OrderRetire
 )
 
@@ -81,9 +83,9 @@ type Ack struct {
 	Busy []string `json:"busy,omitempty"`
 }
 
-// Usage reports what has happened since the last Usage. The keeper adds each field to its totals.
+// Usage is the proxy's report of the traffic since its previous report. The keeper adds the counts to its totals.
 type Usage struct {
-	// Environment is empty if only Visits is set.
+	// Environment names the environment that the counts belong to. It is empty in a message that carries only Visits.
 	Environment string       `json:"environment"`
 	Traffic     wire.Traffic `json:"traffic"`
 	Outcomes
@@ -105,7 +107,7 @@ type Outcomes struct {
 type Visits struct {
 	// Checks counts the requests for model.ReadyPath.
 	Checks int64 `json:"checks,omitempty"`
-	// Requests counts the requests other than readiness checks, but only while the host is stopping.
+	// Requests counts the requests that arrive while the host is stopping, excluding readiness checks.
 	Requests int64 `json:"requests,omitempty"`
 	// RefusedHeaders counts the connections to any port whose PROXY header was refused.
 	RefusedHeaders Refusals `json:"refused_headers,omitzero"`

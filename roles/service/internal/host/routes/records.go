@@ -10,7 +10,7 @@ import (
 const (
 	// MaxBacklog is the capacity of a Backlog, in bytes of request log lines.
 	MaxBacklog = 4 << 20
-	// MaxRecord is the most bytes of request lines in one Record, so that it fits into an Event.
+	// MaxRecord limits the request log lines in one Record, in bytes, so that the Record fits into an Event.
 	MaxRecord = 64 << 10
 	maxNotes  = 40
 )

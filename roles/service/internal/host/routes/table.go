@@ -14,8 +14,8 @@ import (
 const (
 	// HoldLimit is how long a request waits for a process that is being replaced, or for rules that are being fetched.
 	HoldLimit = 2 * time.Second
-	// LongestPoll is how long a request may wait before it counts as hung, if its endpoint's usual speed
-	// is unknown and the process answers no other request.
+	// LongestPoll is how long a request may wait before it counts as hung. It applies when the endpoint's
+	// usual response time is unknown and the process is answering no other requests.
 	LongestPoll = 90 * time.Second
 )
 
@@ -35,7 +35,7 @@ type Route struct {
 	Hold       bool           `json:"hold,omitempty"`   // requests wait briefly for a process instead of failing
 	Static     []Mount        `json:"static,omitempty"` // static files, which are served before any process is asked
 	Protocol   model.Protocol `json:"protocol,omitempty"`
-	Version    string         `json:"version,omitempty"` // the version that serves; if it is empty, nothing is served or logged
+	Version    string         `json:"version,omitempty"` // the release being served; if empty, nothing is served or logged
 	Settings   model.Proxy    `json:"settings,omitzero"`
 	RedirectTo string         `json:"redirect_to,omitempty"`
 	HealthPath string         `json:"health_path,omitempty"` // the health check's path; responses to it do not prove that the process works
@@ -49,7 +49,7 @@ type Route struct {
 type Mount struct {
 	Prefix string `json:"prefix"` // the URL path prefix, which begins and ends with a slash
 	Folder string `json:"folder"` // relative to the folder of a revision
-	// Revisions are folders below Settings.Files, in the order in which they are searched.
+	// Revisions lists the revision folders in which to look for a static file, in search order. They are relative to Settings.Files.
 	Revisions []string `json:"revisions"`
 	Mutable   bool     `json:"mutable,omitempty"` // true if the service may write to the folder
 }

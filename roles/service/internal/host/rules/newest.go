@@ -11,22 +11,23 @@ import (
 // Newest records the newest access and maintenance rules that a host has accepted. It is saved in state.json, so its encoding must stay compatible.
 type Newest struct {
 	Editions *wire.Editions `json:"editions,omitempty"`
-	// Access and Maintenance hold the rules that the host already had. They are set only while the
-	// coordinator's order contains an older version of those rules.
+	// Access and Maintenance preserve the host's newest rules when the coordinator sends an order with older ones. Otherwise they are nil.
 	Access      *kept[wire.Access]      `json:"access,omitempty"`
 	Maintenance *kept[wire.Maintenance] `json:"maintenance,omitempty"`
 }
 
-// kept is an access or maintenance rule that the host enforces in place of an older one from a restored database. Rule is nil if the newest
-// change removed the rule.
+// kept holds an access or maintenance rule that is newer than the database's, because the database was restored from
+// a backup. The host continues to enforce the newer rule. Rule is nil if the newer change was to remove the rule.
 type kept[T any] struct {
 	Rule *T `json:"rule,omitempty"`
 }
 
-// follow returns n updated with the rule version numbers that the coordinator has sent. The second argument is the
-// rules that the host has enforced so far. Pass true for holds if a restored database has lost the host's last rollout.
+// follow returns n updated with "ordered", the rule version numbers from the coordinator's latest order. "enforced" is the rules
+// that the host currently applies. "holds" is true if the database was restored to a time before the rollout that this host runs.
 func (n Newest) follow(ordered *wire.Editions, enforced wire.Rules, holds bool) Newest {
-	if ordered == nil { // Below feature version 10, orders carry no rule versions. Keep no rule then, because no later change could replace it.
+	// Below feature version 10, orders carry no version numbers for rules. Remember no rule in that case,
+	// because no later order could prove to be newer and replace it.
+	if ordered == nil {
 		return Newest{}
 	}
 	var own wire.Editions
@@ -35,7 +36,7 @@ func (n Newest) follow(ordered *wire.Editions, enforced wire.Rules, holds bool) 
 	} else if holds {
 		own = own.Including(enforced.Access != nil, enforced.Maintenance != nil)
 	}
-	if enforced.Unknown { // The newer rules can no longer be fetched, so the site stays closed.
+	if enforced.Unknown { // The host never fetched the newer rules, and now it cannot. Keep refusing all visitors.
 		enforced = n.over(wire.Rules{Access: &wire.Access{}, Maintenance: &wire.Maintenance{}})
 	}
 	next := Newest{Editions: new(*ordered)}
@@ -48,7 +49,7 @@ func (n Newest) follow(ordered *wire.Editions, enforced wire.Rules, holds bool) 
 	return next
 }
 
-// over merges n into the rules that the coordinator has sent. Where the host has kept a newer access or maintenance rule, that rule wins.
+// over returns the coordinator's rules (ordered), overridden by any newer access or maintenance rule in n.
 func (n Newest) over(ordered wire.Rules) wire.Rules {
 	if n.Access != nil {
 		ordered.Access = n.Access.Rule

@@ -1,5 +1,5 @@
-// Package rules keeps an environment's access rule and maintenance on a host. They are on disk, because a host must boot
-// without the fleet. While the host lacks the rules that its last order refers to, the proxy admits nobody.
+// Package rules manages an environment's access rule and maintenance settings on a host. It stores them on disk, because a host must be
+// able to boot without the daemons. If the latest order refers to rules that the host has not fetched yet, the proxy refuses all visitors.
 package rules
 
 import (
@@ -24,8 +24,8 @@ type Daemon interface {
 
 // stored is the content of rules.json. Its format is persisted on hosts, so it must stay compatible.
 type stored struct {
-	// For is the digest of the access rules that the coordinator asked for. It does not match Rules if the
-	// rules changed again before the host fetched them.
+	// For is the digest of the access rules that the coordinator told the host to fetch. Rules has a
+	// different digest if the rules changed again before the host fetched them.
 	For   string     `json:"for"`
 	Rules wire.Rules `json:"rules"`
 }
@@ -48,8 +48,8 @@ type Set struct {
 	problem  string
 }
 
-// Sync makes the proxy enforce the access and maintenance rules with the given digest, or none if digest is
-// "". It fetches them only if mayFetch is set. Any rules that the host has kept in `newest` take precedence.
+// Sync makes the proxy enforce the access and maintenance rules that digest identifies; "" means no rules. If the host lacks those rules,
+// Sync fetches them only if mayFetch is set. The parameter "newest" may hold newer rules that the host has kept, and those take precedence.
 func (s *Set) Sync(digest string, newest Newest, mayFetch bool) {
 	s.newest = newest
 	if !s.loaded {
@@ -79,13 +79,13 @@ func (s *Set) current() wire.Rules {
 	return s.newest.over(s.have.Rules)
 }
 
-// Follow updates the record of the newest access and maintenance rules, given their version numbers from the coordinator. The
-// caller must store the result and pass it to Sync. Pass true for holds if a restored database has lost the host's last rollout.
+// Follow returns an updated record of the newest access and maintenance rules. `ordered` has the rules' version numbers from the
+// coordinator. Set `holds` if a database restore has lost this host's last rollout. The caller must save the result and pass it to Sync.
 func (s *Set) Follow(ordered *wire.Editions, holds bool) Newest {
 	return s.newest.follow(ordered, s.current(), holds)
 }
 
-// Kept lists the access and maintenance rules for which the host enforces its own copy instead of the one in its order.
+// Kept lists the access and maintenance rules that the host has kept, because the coordinator has sent older ones.
 func (s *Set) Kept() wire.KeptRules { return s.newest.differences(s.have.Rules) }
 
 // Enforced returns the digest of the access and maintenance rules that the proxy enforces.
@@ -100,8 +100,8 @@ func (s *Set) Blocked() bool { return s.current().Unknown && s.problem != "" }
 // Problem says why the rules could not be fetched or stored.
 func (s *Set) Problem() string { return s.problem }
 
-// startFetch requests the rules in the background. It does not use an eventloop.Job, because the request blocks for as long
-// as the link is disconnected.
+// startFetch fetches the environment's access rules from a daemon in the background. The request can block
+// indefinitely while the host is disconnected, so it runs in a plain goroutine instead of an eventloop.Job.
 func (s *Set) startFetch() {
 	s.fetching = true
 	asked := s.wanted

@@ -30,10 +30,10 @@ var instanceID = regexp.MustCompile(`^[0-9A-Z]{26}$`)
 // Files is the folder in which an operator writes secrets by hand, as PROJECT/NAME/SECRET.
 type Files string
 
-// missingFile says that the operator has written no file for a secret.
+// missingFile is the error for a secret whose file does not exist on the host.
 type missingFile struct{ error }
 
-// Read returns the value in the operator's file.
+// Read returns the value of an environment's secret from a file that the operator has put on this host.
 func (f Files) Read(environment, name string) (string, error) {
 	if !runs.ValidSecretName(name) {
 		return "", fmt.Errorf("%q is not a valid name for a secret", name)
@@ -59,7 +59,7 @@ func (f Files) ReadOr(environment, name, stored string) (string, error) {
 	return value, err
 }
 
-// Daemon supplies stored secrets.
+// Daemon is the interface through which a host fetches stored secrets from a daemon.
 type Daemon interface {
 	Secrets(ctx context.Context, environment, instance string) (map[string]string, error)
 }
@@ -73,10 +73,11 @@ type Store struct {
 	Logger      *slog.Logger
 
 	pruned bool
-	kept   []string // the instances that the last pruning kept
+	kept   []string // the instances whose secrets survived the last pruning
 }
 
-// Values returns the secrets that a revision's commands get. An operator's file wins over a stored value.
+// Values returns the secret values to pass to a revision's commands. A secret file that an operator
+// has placed on the host takes precedence over the value stored in the fleet.
 func (s *Store) Values(rev model.Revision) (map[string]string, error) {
 	stored, unread := s.read(rev.Stored.Instance)
 	values := map[string]string{}

@@ -1,4 +1,4 @@
-// This file lists the folders of an environment by the kind of their files.
+// This file lists an environment's folders on a host, grouped by the kind of files that they hold.
 
 package space
 
@@ -26,7 +26,8 @@ func Environments(dir string) (parts []Part) {
 			}
 			add(model.ContentLogs, path, append(entries(path, filepath.Base(f.Output())), entries(path, filepath.Base(f.Requests()))...)...)
 			add(model.ContentRevisions, path, path)
-			// List each folder separately, so that advice to delete one never includes the folder of a later restore.
+			// Each restore keeps the old volumes in its own folder. List those folders separately, because advice
+			// to delete their parent could also hit the folder of a later restore.
 			for _, aside := range entries(f.SetAside(), "") {
 				add(model.ContentSetAside, aside, aside)
 			}

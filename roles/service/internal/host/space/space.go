@@ -27,8 +27,9 @@ type Part struct {
 	Roots []string
 }
 
-// Measure returns what uses the space on disk d, largest first. The root directories of all parts must be on d. If one root is inside another,
-// its files count only for the inner one. Measuring a part may take at most half of the remaining time, so a huge part does not hide the others.
+// Measure returns the disk usage of each of the given parts, largest first. Each part is a set of directories, all
+// of which must be on disk d. If one directory is inside another, its files count only for the inner one. Each part
+// gets at most half of the time that is left of `limit`, so a huge part cannot keep the others from being measured.
 func Measure(ctx context.Context, d model.Disk, parts []Part, limit time.Duration) (contents []model.DiskContent) {
 	owners := map[fileID]string{}
 	for _, p := range parts {
@@ -43,7 +44,7 @@ func Measure(ctx context.Context, d model.Disk, parts []Part, limit time.Duratio
 	for _, p := range parts {
 		w := walk{owners: owners, sum: p.DiskContent, until: time.Now().Add(time.Until(end) / 2)}
 		for _, root := range p.Roots {
-			// Skip a root that is just another path to a folder counted elsewhere. Use Stat, because a root may be a symlink.
+			// Count each folder only once, even if several paths lead to it. Use Stat rather than Lstat, because such a path may be a symlink.
 			if info, err := os.Stat(root); err == nil && owners[idOf(info)] == root {
 				w.add(ctx, root, info, 0)
 			}
@@ -103,11 +104,11 @@ func (w *walk) add(ctx context.Context, path string, info fs.FileInfo, depth int
 
 var errLimit = errors.New("the scan has reached its limit of time or folder depth")
 
-// addEntries adds up the entries of a folder. It skips other file systems, such as the overlay mounts of running containers, which would count their images
-// twice.
+// addEntries sums the disk usage of a folder's entries. It does not enter other file systems.
+// Otherwise a container's image would be counted again through the container's overlay mount.
 func (w *walk) addEntries(ctx context.Context, path string, id fileID, depth int) error {
 	flags := os.O_RDONLY | syscall.O_DIRECTORY
-	if depth > 0 { // Follow no symlink below the root, because a service may replace its folder with one meanwhile.
+	if depth > 0 { // Do not follow symlinks below the root. A running service could replace one of its folders with a symlink during the walk.
 		flags |= syscall.O_NOFOLLOW
 	}
 	dir, err := os.OpenFile(path, flags, 0)

@@ -1,4 +1,4 @@
-// This file tests the measurement on a small file system of its own.
+// This file tests the measurement of disk space, using a small dedicated file system.
 
 package space
 

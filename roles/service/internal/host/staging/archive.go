@@ -1,5 +1,5 @@
-// This file unpacks an application release's tar archive. The artifact store's unpacker accepts less than tar produces, so the entries are adapted first. That
-// unpacker still keeps every write inside the target folder.
+// This file unpacks a tar archive from an application's release. It uses the artifact store's unpacker, which guarantees that nothing
+// is written outside the target folder. That unpacker rejects some entries that ordinary tar creates, so those are converted first.
 
 package staging
 
@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 )
 
-// maxOuterLinks limits how many symlinks that point out of the tree are kept in memory until unpacking is done.
+// maxOuterLinks limits the number of symlinks that point outside the unpacked tree. Such symlinks are held in memory until unpacking is done.
 const maxOuterLinks = 10_000
 
 // pipeBuffer lets decompressing and writing overlap, and avoids a goroutine switch for each header.
@@ -70,8 +70,8 @@ func unpackFile(ctx context.Context, file, tree string, limits artifact.Limits) 
 	return linkOutwards(tree, outer)
 }
 
-// adapt copies a tar archive. It drops privileged mode bits, pipes and devices, and turns sparse files into plain ones. Symlinks
-// that point outside the tree, such as the interpreter of a Python virtualenv, are not copied, but are added to the map "outer".
+// adapt copies a tar archive into a form that the unpacker accepts. It drops setuid, setgid and sticky bits, skips pipes and devices, and expands
+// sparse files. It also skips symlinks that point outside the tree, such as a Python virtualenv's interpreter, but records them in the map "outer".
 func adapt(in *tar.Reader, out *tar.Writer, outer map[string]string) error {
 	buffer := make([]byte, 32<<10)
 	for {

@@ -148,8 +148,7 @@ func receive(ctx context.Context, d uplink.Delivery, out io.Writer, most int64) 
 	return nil
 }
 
-// isBlob reports whether a file is a blob of the revision's container image. Such files never change,
-// because the service's processes cannot see them.
+// isBlob reports whether f is a blob of the revision's container image. The service has no access to these files, so it cannot modify them.
 func isBlob(rev model.Revision, f model.File) bool {
 	return rev.Service.Image != "" && strings.HasPrefix(f.Name, path.Join(rev.Service.Image, "blobs")+"/")
 }

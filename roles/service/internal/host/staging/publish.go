@@ -10,11 +10,11 @@ import (
 	"path/filepath"
 )
 
-// fewFiles is the largest number of files that are synced one by one. For more, the whole file system is synced.
-// That takes a single wait, but also waits for the writes of other programs.
+// fewFiles is the maximum number of files to fsync individually. Above it, the whole file system is
+// synced in one call, which has the drawback of waiting for other programs' writes too.
 const fewFiles = 100
 
-// publish syncs a tree and lets everybody read it, because the service may run as another user than the keeper.
+// publish fsyncs a directory tree and makes it world-readable, because the service and the keeper may run as different users.
 func publish(ctx context.Context, tree string) error {
 	var paths []string
 	err := filepath.WalkDir(tree, func(path string, entry fs.DirEntry, err error) error {

@@ -1,4 +1,4 @@
-// Package staging brings a revision's files to a host. Its folder appears whole and synced, or not at all.
+// Package staging downloads and unpacks a revision's files on a host. The revision's folder appears atomically, after all files are synced to disk.
 package staging
 
 import (
@@ -40,12 +40,13 @@ type Job struct {
 	Environment string
 	Revision    model.Revision
 	Prior       model.Revision // an earlier revision, whose files are reused instead of downloaded
-	WasLive     bool           // the revision has been live, so it must start even if a new rollout of it would be refused
-	Revisions   string         // an existing folder with one subfolder for each revision, named by its id
-	Scratch     string         // a working folder on the same file system as Revisions
-	Link        *uplink.Link
-	DiskFree    func(dir string) (int64, error)
-	Logger      *slog.Logger
+	// WasLive is true if the revision was live before. It must then be allowed to start, even if it fails the checks for a new rollout.
+	WasLive   bool
+	Revisions string // an existing folder with one subfolder for each revision, named by its id
+	Scratch   string // a working folder on the same file system as Revisions
+	Link      *uplink.Link
+	DiskFree  func(dir string) (int64, error)
+	Logger    *slog.Logger
 }
 
 func (s Job) dir() string { return filepath.Join(s.Revisions, s.Revision.ID) }
@@ -81,7 +82,7 @@ func (s Job) Stage(ctx context.Context) (err error) {
 		}
 	}()
 
-	// A folder that exists may be in use, so only its damaged files are replaced.
+	// If the revision's folder already exists, a process may be using it, so replace only the damaged files.
 	missing := s.Revision.Files
 	_, absent := os.Stat(s.dir())
 	if absent == nil {
@@ -158,7 +159,8 @@ func (s Job) unpack(ctx context.Context, tree string) error {
 	return nil
 }
 
-// place moves downloaded files into a directory tree, replacing any that came from the archive. It follows no symlink out of the tree.
+// place moves downloaded files into tree, overwriting any that were unpacked from the release's
+// archive. It does not follow symlinks that lead out of tree.
 func (s Job) place(tree string, files []model.File) error {
 	root, err := os.OpenRoot(tree)
 	if err != nil {
@@ -181,8 +183,8 @@ func (s Job) place(tree string, files []model.File) error {
 	return nil
 }
 
-// moveInto moves a file into the tree, relative to an open handle of the target folder.
-// A plain path could be redirected out of the tree by a symlink that the service has put in that folder's place.
+// moveInto moves `file` to the path `name` inside tree. It renames relative to an open handle of the target folder.
+// With a plain path, the service could redirect the file out of the tree by replacing that folder with a symlink.
 func moveInto(tree *os.Root, file, name string) error {
 	dir, err := tree.OpenFile(filepath.Dir(name), os.O_RDONLY|syscall.O_DIRECTORY, 0)
 	if err != nil {
@@ -252,7 +254,7 @@ func (s Job) checkStatic(tree string) error {
 // Verify returns an error if one of the revision's files in dir has changed since it was staged. It skips the blobs of container images.
 func Verify(ctx context.Context, dir string, rev model.Revision) error {
 	used := rev
-	// Skip the image's blobs, because the runtime has verified its own copy.
+	// Skip the container image's blobs. The container runtime uses its own copy of them, which it has already verified.
 	used.Files = slices.DeleteFunc(slices.Clone(rev.Files), func(f model.File) bool { return isBlob(rev, f) })
 	if changed := damaged(ctx, dir, used); changed != nil {
 		return fmt.Errorf("the file %s has changed since it was staged; make the service write to $FORGEYARD_DATA, or list the folder under `writable`",

@@ -34,7 +34,9 @@ func makeFolder(tree, name string) error {
 func (s Job) makeWritable(tree string) error {
 	for _, dir := range s.Revision.Service.Writable {
 		switch err := makeFolder(tree, dir); {
-		case errors.Is(err, folder.ErrLink) && s.WasLive: // keepers before 0.5.0 accepted such a symlink, and a revision that was live must still start
+		case errors.Is(err, folder.ErrLink) && s.WasLive:
+			// Tolerate a symlink if the revision has been live before. Keepers before 0.5.0 allowed symlinks here,
+			// and their revisions must still start.
 		case errors.Is(err, folder.ErrLink):
 			return fmt.Errorf("writable: %s is a symbolic link, or passes through one; name the folder that the link leads to", dir)
 		case err != nil:
@@ -44,8 +46,8 @@ func (s Job) makeWritable(tree string) error {
 	return nil
 }
 
-// linkVolumes creates a symlink to each volume in the new tree of a service without an image.
-// The release's own files at that path are moved aside, and later seed the volume if it does not exist yet.
+// linkVolumes creates a symlink to each volume in a revision's new directory tree. It does nothing for a service that runs in a
+// container. Files that the release has at a volume's path are moved aside. They later become the initial content of a new volume.
 func (s Job) linkVolumes(tree string) error {
 	if s.Revision.Service.Image != "" {
 		return nil
@@ -56,7 +58,7 @@ func (s Job) linkVolumes(tree string) error {
 		if err == nil {
 			err = os.Rename(filepath.Join(tree, at), filepath.Join(tree, folder.VolumeSeed(name)))
 		}
-		if up := strings.Repeat("../", strings.Count(at, "/")+2); err == nil { // the relative path must also climb out of revisions/ID
+		if up := strings.Repeat("../", strings.Count(at, "/")+2); err == nil { // Add two levels, because the symlink is inside the folder revisions/ID.
 			err = os.Symlink(folder.Folder(up).Volumes(name), filepath.Join(tree, at))
 		}
 		if err != nil {

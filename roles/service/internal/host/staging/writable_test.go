@@ -13,7 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// newTree returns a revision's folder that has app/sub/file, the link tmp to app, and the link out to a folder outside.
+// newTree creates a revision's folder and a second folder outside it, and returns both. The revision contains
+// app/sub/file, a symlink "tmp" that points to "app", and a symlink "out" that points to the outside folder.
 func newTree(t *testing.T) (tree, outside string) {
 	tree, outside = folder.Folder(t.TempDir()).Revision("id"), t.TempDir()
 	require.NoError(t, os.MkdirAll(filepath.Join(tree, "app/sub"), 0o755))

@@ -1,5 +1,5 @@
-// This file buffers the input and output of an `env exec` command. Both are numbered, so the caller can resume through
-// any daemon.
+// This file buffers the input and output of an `env exec` command. It tracks positions in both
+// streams, so that a disconnected client can resume through any daemon.
 
 package tasks
 
@@ -19,9 +19,11 @@ import (
 const (
 	streamBuffer = 1 << 20 // the number of bytes buffered in each direction; a writer blocks beyond that
 	streamWait   = time.Second
-	// chunkCost is the overhead that is charged for each chunk, in memory and in JSON, so that many small chunks cannot exceed the buffer's limit.
+	// chunkCost is added to each chunk's size when it is counted against the buffer's limit. It covers the
+	// overhead in memory and in JSON, which would otherwise let many tiny chunks exceed the limit.
 	chunkCost = 64
-	// callerPatience is how long a caller may be silent before it counts as gone. It is longer than a failover.
+	// callerPatience is how long a command's client may be silent before it is considered disconnected. It
+	// is long enough to outlast a failover of the daemons.
 	callerPatience = time.Minute
 )
 
@@ -46,8 +48,9 @@ type stream struct {
 	serial      int   // the sequence number of the last signal
 }
 
-// newStream returns a stream that calls the function stop if the caller disconnects before the end of its input.
-// The command would otherwise wait forever, or treat partial input as complete. In all other cases the command keeps running.
+// newStream returns the stream for a command's input and output. If the client disconnects with its input
+// still open, or from a terminal session, the stream calls `stop`. Without that, the command would wait
+// forever or treat partial input as complete. After any other disconnect, the command keeps running.
 func newStream(life context.Context, request model.ExecRequest, stop func(error)) *stream {
 	s := &stream{
 		life: life, request: request, controls: make(chan process.Control, 16), changed: make(chan struct{}), heard: time.Now(), closed: !request.Input,
@@ -84,8 +87,8 @@ func (s *stream) linger() {
 	}
 }
 
-// stopWaiting shortens the time for which a cancelled command waits for its client to read the output.
-// A client that is still connected has just enough time to read again.
+// stopWaiting is called when a command is cancelled. It shortens the wait for the client to fetch the
+// remaining output, leaving a connected client just enough time for another read.
 func (s *stream) stopWaiting() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -112,7 +115,8 @@ func (s *stream) await(ctx context.Context, until time.Time) bool {
 	return false
 }
 
-// awaitCaller waits for the stream's state to change. It returns false if the client is gone, for example after callerPatience of silence.
+// awaitCaller waits for the stream's state to change. It returns false if the client has gone away,
+// for example if it has been silent for the duration callerPatience.
 func (s *stream) awaitCaller() bool { return s.await(s.life, s.heard.Add(callerPatience)) }
 
 // Read returns the client's input, for use as the command's standard input. It blocks until there is some.

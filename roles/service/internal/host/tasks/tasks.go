@@ -26,12 +26,11 @@ import (
 
 const (
 	claimTimeout = 10 * time.Second
-	// endsPerReport limits the number of command results in one report. The others are sent once the coordinator has
-	// stored these.
+	// endsPerReport limits the number of command results in one report. Further results wait until the coordinator has stored the ones already sent.
 	endsPerReport = 4
 )
 
-// Daemon grants a host's claim to run a command. It grants each command only once.
+// Daemon is the interface through which a host asks a daemon for permission to run a command. The daemon grants that only once for each command.
 type Daemon interface {
 	Claim(ctx context.Context, environment string, c wire.Claim) (wire.ClaimedCommand, error)
 }
@@ -41,7 +40,8 @@ type Runner interface {
 	Run(ctx context.Context, rev model.Revision, c process.Command, last *output.Tail) error
 }
 
-// Backups runs the backup tasks of model.Backup. Only a backup and a repository check return a result.
+// Backups runs an environment's backup tasks (see model.Backup). Run returns a BackupResult only for
+// taking a backup and for checking the restic repository.
 type Backups interface {
 	Run(ctx context.Context, job BackupJob) (*wire.BackupResult, error)
 }
@@ -63,7 +63,7 @@ type Config struct {
 	Daemon      Daemon
 	Runner      Runner
 	Backups     Backups
-	// Stage reinstalls a stopped environment's revision and secrets on the host.
+	// Stage puts a revision and its secrets back on the host when the environment is stopped.
 	Stage func(context.Context, model.Revision) error
 }
 
@@ -98,7 +98,7 @@ func (s *Set) Restore(ended []wire.CommandReport) { s.ended = ended }
 // Len returns the number of commands that are being claimed or are running.
 func (s *Set) Len() int { return len(s.commands) }
 
-// MayWrite reports whether a command other than a backup's task is being claimed or is running.
+// MayWrite reports whether any command that is starting or running might write to the volumes. Backup tasks do not count.
 func (s *Set) MayWrite() bool {
 	for _, c := range s.commands {
 		if c.revision != nil && (c.claimed == nil || !model.IsBackupTask(c.claimed.Task)) {
@@ -108,9 +108,9 @@ func (s *Set) MayWrite() bool {
 	return false
 }
 
-// Sync takes the ids of the commands that the coordinator wants this host to run. It asks for permission to start
-// each one, and runs it with the given live instance. It forgets the commands whose results the coordinator has
-// stored. For a stopped environment, the caller passes the last instance that was live, and sets "stopped".
+// Sync updates the set to match "named", the ids of the commands that the coordinator wants this host to run. It requests permission
+// to start each new command, and runs it with the instance "live". It forgets finished commands that are no longer listed, because
+// the coordinator has stored their results. For a stopped environment, pass the last live instance and set "stopped".
 func (s *Set) Sync(named []string, live *wire.Instance, stopped bool) {
 	s.ended = slices.DeleteFunc(s.ended, func(r wire.CommandReport) bool { return !slices.Contains(named, r.ID) })
 	maps.DeleteFunc(s.commands, func(id string, c *command) bool { return c.revision == nil && !slices.Contains(named, id) })
@@ -133,7 +133,8 @@ func (s *Set) attempt(id string, c *command, i wire.Instance, stopped bool) {
 	ctx, cancel := context.WithTimeout(s.cfg.Loop.Context(), claimTimeout)
 	claimed, err := s.cfg.Daemon.Claim(ctx, s.cfg.Environment, wire.Claim{Command: id, Instance: i.ID, Nonce: c.nonce})
 	cancel()
-	// A permanent refusal means that the command was started before, or is no longer this host's.
+	// Report the command as lost if the daemon permanently refuses to let it start. The daemon does that
+	// if the command has already been started once, or is no longer assigned to this host.
 	end := wire.CommandReport{ID: id, State: model.CommandLost, Reason: "the host or its keeper restarted while it ran"}
 	switch {
 	case err == nil:
@@ -231,7 +232,7 @@ func (s *Set) cancel(id, by string) bool {
 func (s *Set) StopAll(why error) {
 	for _, c := range s.commands {
 		if c.revision != nil {
-			s.cfg.Loop.WakeAt(time.Now().Add(100 * time.Millisecond)) // check again soon, because the command may be claimed but not started yet
+			s.cfg.Loop.WakeAt(time.Now().Add(100 * time.Millisecond)) // A command that is about to start cannot be cancelled yet, so check again soon.
 		}
 	}
 	s.stops.Range(func(id, stop any) bool {
@@ -253,7 +254,7 @@ func (s *Set) Reports() (reports []wire.CommandReport) {
 	return append(reports, s.ended[:min(len(s.ended), endsPerReport)]...)
 }
 
-// Revisions returns the revisions that commands use, which must stay on disk.
+// Revisions returns the revisions that the set's commands use. Their files must not be deleted.
 func (s *Set) Revisions() (revisions []*model.Revision) {
 	for _, c := range s.commands {
 		if c.revision != nil {

@@ -1,4 +1,5 @@
-// This file tests that a command is claimed and runs at most once, and that its result is reported until the order no longer lists it.
+// This file tests that a host obtains permission for a command, and runs it at most once. The host
+// must keep reporting the result until the coordinator's order no longer lists the command.
 
 package tasks
 
@@ -18,8 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// world fakes both the daemon and the machine. The fake daemon returns its configured errors one by
-// one, and then grants the task. The fake machine runs the task.
+// world is a fake of both the daemon and the machine. Requests for permission to run a task fail with
+// each error in `claims` in turn, and then succeed. Running the task returns `result`.
 type world struct {
 	claims []error
 	takes  time.Duration

@@ -38,7 +38,8 @@ func (s *stream) receiveInput(ctx context.Context, t wire.Transfer, conn io.Read
 	answer, until := wire.Transferred{Offset: t.Offset}, time.Now().Add(streamWait)
 	for taking := true; ; {
 		n, err := in.Read(piece)
-		// Input that the command does not accept is read and discarded, because the client reads the reply only after sending everything.
+		// If the command stops accepting input, keep reading and discard the rest. The client does not read
+		// the reply until it has sent all of its input.
 		if taking && n > 0 {
 			s.mu.Lock()
 			s.hear()

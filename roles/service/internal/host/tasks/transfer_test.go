@@ -65,7 +65,7 @@ func TestOutputTransferIsResentUntilAcknowledged(t *testing.T) {
 		require.InDelta(t, model.MaxTransfer, out, model.MaxCommandData, "unconfirmed output is bounded")
 		var after int64
 		var outs, errs int
-		for chunks := first; chunks > 0; after += chunks { // the first transfer is treated as lost, so reading starts at 0 again
+		for chunks := first; chunks > 0; after += chunks { // Read again from chunk 0, as if the first transfer had been lost.
 			var o, e int
 			chunks, o, e = read(after)
 			outs, errs = outs+o, errs+e

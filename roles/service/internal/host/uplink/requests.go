@@ -1,5 +1,5 @@
-// This file sends typed requests to the daemon. The released protocol carries each as a download whose digest has a
-// special prefix.
+// This file sends typed requests to the daemon. For compatibility with the existing protocol, each
+// request is encoded as a file download whose digest has a special prefix.
 
 package uplink
 

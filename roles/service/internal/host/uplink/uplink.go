@@ -19,7 +19,7 @@ import (
 // Stall is how long a download may go without receiving a byte.
 const Stall = 30 * time.Second
 
-// Link is the environments' shared connection to the link process. None of its methods waits for the link to read.
+// Link is the keeper's connection to the link process, shared by all environments. Its methods never block on a link process that is slow to read.
 type Link struct {
 	mu        sync.Mutex
 	reports   map[string]wire.Report
@@ -39,13 +39,13 @@ type Session struct {
 	queue  []local.FromKeeper
 }
 
-// Delivery is a connection with a file's bytes. Its receiver closes it.
+// Delivery is the answer to a request for a file, with the connection from which to read the file. The recipient must close Conn.
 type Delivery struct {
 	Answer wire.FetchAnswer
 	Conn   *local.Conn
 }
 
-// New returns a link without a session.
+// New returns a Link that is not connected to a daemon yet.
 func New() *Link {
 	return &Link{reports: map[string]wire.Report{}, connected: make(chan struct{}), lastNeed: uint64(rand.Uint32()), needs: map[uint64]chan Delivery{}}
 }
@@ -55,7 +55,8 @@ func toDaemon(m wire.FromHost) local.FromKeeper {
 	return local.FromKeeper{Daemon: raw}
 }
 
-// Begin ends the previous session, and starts a new one that lasts until ctx is done. The callback "end" must cancel ctx.
+// Begin closes the previous session, and starts a new one that lasts until ctx is done. The parameter
+// "end" is called to close the new session, and must cancel ctx.
 func (l *Link) Begin(ctx context.Context, end func(), first wire.FromHost) *Session {
 	s := &Session{ended: ctx.Done(), end: end, wake: make(chan struct{}, 1), queue: []local.FromKeeper{toDaemon(first)}}
 	l.mu.Lock()
@@ -70,7 +71,7 @@ func (l *Link) Begin(ctx context.Context, end func(), first wire.FromHost) *Sess
 	return s
 }
 
-// Finish must be called after a session has ended.
+// Finish unregisters s if it is still the current session. Call it after s has closed.
 func (l *Link) Finish(s *Session) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -2,8 +2,8 @@
 
 package usage
 
-// sharesEvery is the number of measurements after which a process's share of shared memory is read again.
-// The kernel walks the process's page tables for that, which is by far the most costly part of a measurement.
+// sharesEvery is the interval, in measurements, at which a process's portion of shared memory is read again. That
+// read makes the kernel walk the process's page tables, and is by far the most expensive part of a measurement.
 const sharesEvery = 8
 
 type processKey struct {
@@ -11,15 +11,15 @@ type processKey struct {
 	started uint64
 }
 
-// share is the last memory reading of one process.
+// share caches the latest measurement of one process's memory, including how much of it is shared.
 type share struct {
 	resident int64
 	others   int64 // the share of the resident memory that is charged to other processes, or to /dev/shm
 	age      int   // the number of measurements since these values were read
 }
 
-// outdated reports whether a process's shared memory must be measured again, because s is old or the
-// resident size has changed a lot. A process that has shrunk may have dropped its shared pages.
+// outdated reports whether a process's shared memory must be measured again. That is so if the reading s is old, or if the
+// process's resident size has changed a lot. For example, a process that has shrunk may have released its shared pages.
 func (s share) outdated(resident int64) bool {
 	return s.age >= sharesEvery || resident < s.resident*9/10 || resident > s.resident*5/4
 }

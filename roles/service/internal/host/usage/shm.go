@@ -12,7 +12,8 @@ import (
 
 const shmPath = "/dev/shm"
 
-// privateShm returns the bytes in a process's /dev/shm. It returns 0 if the keeper may not read that, or if it is the host's own.
+// privateShm returns the number of bytes used in a process's own /dev/shm. It returns 0 if the process
+// shares the host's /dev/shm, or if the keeper lacks permission to read it.
 func privateShm(pid int) int64 {
 	const tmpfsMagic = 0x01021994
 	path := fmt.Sprintf("/proc/%d/root%s", pid, shmPath)
@@ -27,13 +28,15 @@ func privateShm(pid int) int64 {
 	return int64(stat.Blocks-stat.Bfree) * int64(stat.Bsize)
 }
 
-// mappedShm returns how much of a process's proportional set size comes from files in /dev/shm. privateShm counts those bytes too.
+// mappedShm returns the part of a process's proportional set size (PSS) that comes from files in
+// /dev/shm. These bytes overlap with those that privateShm reports.
 func mappedShm(pid int) (size int64) {
 	smaps, _ := os.ReadFile(fmt.Sprintf("/proc/%d/smaps", pid)) // The process may have ended.
 	inShm := false
 	for line := range strings.Lines(string(smaps)) {
 		switch key, rest, _ := strings.Cut(line, " "); {
-		case !strings.HasSuffix(key, ":"): // A mapping begins with its addresses, permissions, offset, device, inode and path.
+		case !strings.HasSuffix(key, ":"):
+			// This is the header line of a memory mapping, with the fields: addresses, permissions, offset, device, inode and path.
 			fields := strings.Fields(rest)
 			inShm = len(fields) >= 5 && strings.HasSuffix(fields[0], "s") && strings.HasPrefix(fields[4], shmPath+"/")
 		case inShm && key == "Pss:":

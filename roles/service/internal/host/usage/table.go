@@ -38,7 +38,7 @@ func readTable(fs procfs.FS) (table, error) {
 // tree yields a process and its descendants.
 func (t table) tree(root process) iter.Seq[process] {
 	return func(yield func(process) bool) {
-		seen := map[int]bool{} // The table is not read at one moment, so reused ids could form a cycle.
+		seen := map[int]bool{} // Guard against cycles. The process table is not an atomic snapshot, so a reused PID could create one.
 		for todo := []int{root.PID}; len(todo) > 0; todo = todo[1:] {
 			if id := todo[0]; !seen[id] {
 				seen[id], todo = true, append(todo, t.children[id]...)

@@ -32,7 +32,7 @@ type Command struct {
 	Supervised bool
 }
 
-// tracked is a command with the state of its last measurement, which only Measure uses.
+// tracked is a command together with its last resource measurement. Only Measure accesses the measurement.
 type tracked struct {
 	Command
 	root     int
@@ -51,8 +51,8 @@ type Meter struct {
 	shares    shares
 }
 
-// Track measures a command until the returned function is called. The parameter adopted is true if the command was inherited, and so started at an unknown
-// time.
+// Track measures a command's CPU and memory use until the returned function is called. `adopted` is
+// true if the command was already running before a keeper upgrade, so that its start time is unknown.
 func (m *Meter) Track(c Command, adopted bool) (forget func()) {
 	t := &tracked{Command: c, began: time.Now(), adopted: adopted}
 	m.mu.Lock()

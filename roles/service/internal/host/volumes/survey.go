@@ -81,8 +81,8 @@ func Space(dir string) (bytes int64) {
 	return bytes
 }
 
-// SetAside returns the paths of the old data that restores have moved aside. If the parameter all is true, it adds
-// the current volumes folder and data folder, unless they are empty. That is for a host that is no longer the home.
+// SetAside returns the paths of the old data that restores have moved aside. Pass all=true on a host that is no longer
+// the environment's home. The result then includes the current volumes and data folders too, unless they are empty.
 func SetAside(f folder.Folder, all bool) (paths []string) {
 	for _, dir := range []string{f.Volumes(), f.Data()} {
 		if entries, _ := os.ReadDir(dir); all && len(entries) > 0 {

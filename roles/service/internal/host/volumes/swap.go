@@ -21,7 +21,7 @@ import (
 // parts lists the folders that a restore replaces together.
 var parts = []string{folder.VolumesName, folder.DataName}
 
-// journal is the content of swap.json, which is a stored format.
+// journal records the progress of swapping in restored volumes. It is saved as swap.json, so its format must stay compatible.
 type journal struct {
 	Rollout string `json:"rollout"`
 	// Aside is set once all old folders have been moved away. Any folder at their paths is then a new one.
@@ -44,14 +44,14 @@ func (j journal) write(f folder.Folder) error {
 	return atomicfile.Write(f.Swap(), text, 0o600)
 }
 
-// Pending returns the restore that has replaced the volumes and has been neither kept nor undone, or "".
+// Pending returns the rollout ID of an unfinished restore, or "". Such a restore has replaced the volumes, but is neither confirmed nor undone yet.
 func Pending(f folder.Folder) (rollout string, err error) {
 	j, err := readJournal(f)
 	return j.Rollout, err
 }
 
-// CheckSwap returns an error if part of the data is on another disk, because a restore then cannot swap the volumes by
-// renaming. Either that disk would stay mounted in its old place, or the next boot would mount it over the restored files.
+// CheckSwap returns an error if any of the environment's data is on a separately mounted disk. A restore swaps volumes by renaming folders,
+// which does not work with mounts. The disk would either stay mounted in its old place, or hide the restored files after the next boot.
 func CheckSwap(f folder.Folder) error {
 	own, err := os.Stat(string(f))
 	if err != nil {
@@ -94,8 +94,8 @@ func CheckFetched(dir string) (names []string, err error) {
 	return names, nil
 }
 
-// Swap moves the current volumes and data folder aside, and puts those that a restore has downloaded in their place. No process may use either. After an error
-// the caller must call Undo.
+// Swap replaces the environment's volumes and data folder with the copies that a restore has downloaded. The old
+// ones are moved aside. No process may be using the old or the new files. After an error the caller must call Undo.
 func Swap(f folder.Folder, rollout string) error {
 	if err := (journal{Rollout: rollout}).write(f); err != nil {
 		return err
@@ -134,8 +134,8 @@ func Undo(f folder.Folder) error {
 	return finish(f, j.Rollout)
 }
 
-// discard deletes the newly restored folders. Moving them instead could leave no room to write the journal, because the restore may have
-// filled the disk. A non-root keeper may be unable to delete a container's files. Any such files are moved back to the download folder.
+// discard deletes the newly restored folders. It avoids moving them, because the restore may have filled the disk and the journal
+// needs space. A non-root keeper may be unable to delete a container's files, so any leftovers are moved back to the download folder.
 func discard(f folder.Folder, rollout string) (err error) {
 	for _, part := range parts {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(string(f), part)))
@@ -161,7 +161,7 @@ func finish(f folder.Folder, rollout string) error {
 
 func moveParts(from, to string) error {
 	for _, part := range parts {
-		// Unlike os.Rename, this replaces an empty folder, which staging may have created meanwhile.
+		// Use syscall.Rename, because os.Rename refuses to replace an empty folder. Preparing a revision's files may have created one meanwhile.
 		if err := syscall.Rename(filepath.Join(from, part), filepath.Join(to, part)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("move %s to %s: %w", filepath.Join(from, part), to, err)
 		}

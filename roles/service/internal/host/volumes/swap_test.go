@@ -1,4 +1,5 @@
-// This file tests undoing a replacement of the volumes that a crash has interrupted, and refusing snapshots and folders for which a replacement cannot work.
+// This file tests swapping restored volumes into place. A swap that a crash has interrupted must be
+// undone. Backups and folders that cannot be swapped in must be refused.
 
 package volumes
 

@@ -17,7 +17,7 @@ import (
 
 const (
 	cutOff = wire.Blocked + ": containers reach no other machine"
-	// keepRules is appended to advice whose commands last only until a reboot.
+	// keepRules points to the documentation on making firewall rules permanent. It is appended to advice that adds rules which a reboot would remove.
 	keepRules        = "; docs/hosts.md says how to keep a rule after a reboot"
 	forwardingAdvice = cutOff + ", because the kernel forwards no packets; remove ip_forward=0 from /etc/sysctl.conf, /etc/sysctl.d " +
 		"and /etc/ufw/sysctl.conf, and run: sudo sysctl -w net.ipv4.ip_forward=1"
@@ -34,7 +34,7 @@ func (n network) ipv6Advice() string {
 		"sudo %s forgeyard && forgeyard fleet apply && sudo systemctl restart forgeyard-keeper", needs, create)
 }
 
-// firewall holds the host's rules. A listing is empty if its program is not installed.
+// firewall holds the host's firewall rules, as iptables and nft print them. A field is empty if its program is not installed.
 type firewall struct {
 	filter, nat string // These are the output of iptables -S.
 	nftables    string // nftables is the output of nft list ruleset.
@@ -54,7 +54,7 @@ func readFirewall(ctx context.Context) firewall {
 	}
 }
 
-// explainDrop names the first firewall that does not accept the container's packets. Each firewall can drop what another has accepted.
+// explainDrop reports the first of the host's firewalls that does not accept the container's packets. A packet must be accepted by all of them.
 func (f firewall) explainDrop(n network) Finding {
 	if hasUplinkRule(f.filter+f.nftables, accepts, n) {
 		return Finding{}
@@ -90,8 +90,9 @@ func (f firewall) explainDrop(n network) Finding {
 		"sudo iptables -I FORWARD -o %[2]s -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"+keepRules, cause, n.bridge)
 }
 
-// explainSource reports a missing masquerading rule and how to add it. A container runtime omits the rule if it is configured to leave the
-// firewall alone. Undoing that setting would be bad advice, because Docker would then expose other containers' published ports to the world.
+// explainSource reports a missing masquerading rule, with the command that adds it. The rule is missing
+// when the container runtime is configured not to manage the firewall. The advice does not suggest changing
+// that setting, because Docker would then expose other containers' published ports to the internet.
 func (f firewall) explainSource(n network) Finding {
 	if hasUplinkRule(f.nat+f.nftables, translates, n) {
 		return Finding{}
@@ -110,8 +111,8 @@ var (
 	onlyKnown  = regexp.MustCompile(`(?i)state (related|established)(,(related|established))?\s`)
 )
 
-// hasUplinkRule reports whether a firewall rule with the given action matches the container's packets only on the
-// default route's interface. If so, a failed probe proves nothing, because probes leave through the test tunnel instead.
+// hasUplinkRule reports whether a firewall rule applies `action` to the container's packets specifically when they leave by the default
+// route's interface. Connectivity probes leave through a test tunnel, so they miss such a rule, and their failure proves nothing.
 func hasUplinkRule(rules string, action *regexp.Regexp, n network) bool {
 	for rule := range strings.Lines(rules) {
 		output, input, source := outputs.FindStringSubmatch(rule), inputs.FindStringSubmatch(rule), sources.FindStringSubmatch(rule)
@@ -131,7 +132,8 @@ func overlaps(text string, subnet netip.Prefix) bool {
 	return err == nil && prefix.Overlaps(subnet)
 }
 
-// namesInterface reports whether a name, a pattern or a set of them includes an interface.
+// namesInterface reports whether `value`, from a firewall rule, matches the network interface `name`.
+// The value may be an interface name, a wildcard pattern, or a set of those.
 func namesInterface(value, name string) bool {
 	return slices.ContainsFunc(strings.FieldsFunc(value, func(r rune) bool { return strings.ContainsRune(`{}", `, r) }), func(pattern string) bool {
 		prefix := strings.TrimRight(pattern, "+*")
@@ -151,7 +153,7 @@ var (
 	acceptsKnown = regexp.MustCompile(`ct state .*established.*accept`)
 )
 
-// passes reports whether the chain accepts all packets from an interface, and the replies to them.
+// passes reports whether the nftables chain accepts all packets from the named network interface, and the replies to them.
 func (c chain) passes(name string) bool {
 	return slices.Contains(c.rules, `iifname "`+name+`" accept`) && slices.ContainsFunc(c.rules, acceptsKnown.MatchString)
 }

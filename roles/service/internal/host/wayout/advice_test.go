@@ -1,4 +1,4 @@
-// This file tests the advice for the rules of common firewalls. make hosttest follows that advice on real ones.
+// This file tests the firewall rules that Forgeyard suggests for common firewalls. `make hosttest` tries those suggestions on real firewalls.
 
 package wayout
 

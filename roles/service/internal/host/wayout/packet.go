@@ -1,4 +1,5 @@
-// This file parses the first packet of the test connection, and builds the reply that a machine would send if the port were closed.
+// This file parses the TCP SYN packet with which a container's outbound connectivity is tested. It
+// also builds the RST packet that a closed port would send in reply.
 
 package wayout
 

@@ -1,4 +1,4 @@
-// This file tests what the probe reads from the kernel, and the packet that it writes.
+// This file tests how the outbound connectivity probe parses data from the kernel and builds its packet.
 
 package wayout
 
@@ -12,7 +12,7 @@ import (
 )
 
 func TestOnlyTCPSYNPacketsAreAnsweredWithAReset(t *testing.T) {
-	// The packet goes from 10.88.0.2:40000 to 198.51.100.3:443, with the last sequence number before the wrap.
+	// This is a TCP SYN from 10.88.0.2:40000 to 198.51.100.3:443. Its sequence number is 0xffffffff, to test the wraparound.
 	request, err := hex.DecodeString("45000028000040003f060000" + "0a580002c6336403" + "9c4001bb" + "ffffffff00000000" + "5002faf000000000")
 	require.NoError(t, err)
 	source, answer := refuse(request)

@@ -15,7 +15,7 @@ import (
 // kernel delivers the packet within microseconds, and poll still reports it if this process is scheduled late.
 const hopTimeout = 200 * time.Millisecond
 
-// tunnel is a point-to-point device. The kernel removes it when its descriptor is closed, also if the process dies.
+// tunnel is a point-to-point TUN network device. The kernel removes it when its file descriptor is closed, so it cannot outlive this process.
 type tunnel struct {
 	fd          int
 	local, peer netip.Addr
@@ -31,7 +31,7 @@ func openTunnel() (*tunnel, error) {
 	local := netip.AddrFrom4([4]byte{198, 51, 100, byte(2 + 2*rand.N(126))})
 	t := &tunnel{fd: fd, local: local, peer: local.Next()}
 	if err = t.configure(); err == nil && !t.isRouted() {
-		// Fail, because the test packets would leave the machine, for example through a VPN.
+		// Without a route into the tunnel, the test packets would leave the machine, for example through a VPN.
 		err = errors.New("another route takes precedence over the tunnel")
 	}
 	if err != nil {
@@ -87,8 +87,8 @@ func (t *tunnel) probe(pid int) (seen netip.Addr, answered bool, err error) {
 		return seen, false, ignoreRejection(err)
 	}
 	packet := make([]byte, 1500)
-	// Read until the test packet arrives, because the tunnel also gets the kernel's own IPv6 packets. The limit ends the loop if something else keeps sending
-	// to the peer.
+	// Skip packets until the test packet arrives, because the kernel sends IPv6 packets of its own into
+	// the tunnel. Give up after 1000, in case unrelated traffic never stops.
 	for left := 1000; left > 0 && await(t.fd, unix.POLLIN); left-- {
 		n, err := unix.Read(t.fd, packet)
 		if err != nil {

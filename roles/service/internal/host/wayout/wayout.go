@@ -19,13 +19,13 @@ import (
 // Fault is the reason why a container reaches no other machine.
 type Fault int
 
-// These are the faults. None is also the result if outbound connectivity cannot be tested.
+// These are the reasons why a container cannot make outbound connections. None means that it can, or that this could not be tested.
 const (
 	None           Fault = iota
 	NoIPv6               // The host has only IPv6, and the container only IPv4.
 	NotForwarding        // The kernel forwards no packets.
 	Dropped              // The firewall drops the connection or its answer.
-	NotMasqueraded       // The connection would leave with the container's private address.
+	NotMasqueraded       // NotMasqueraded means that no NAT rule rewrites the container's private source address.
 )
 
 // Finding is the result of a check.
@@ -44,12 +44,13 @@ type Container struct {
 // network describes how a container is connected.
 type network struct {
 	docker bool
-	bridge string       // bridge is the host's interface that is the container's gateway.
+	bridge string       // bridge is the host's network interface that acts as the container's gateway.
 	subnet netip.Prefix // subnet is the network of the bridge interface.
 	uplink string       // uplink is the interface of the host's default route.
 }
 
-// These addresses are reserved for documentation, so only a default route leads to them. Nothing is sent there.
+// These addresses stand for any outside destination in route lookups. They are reserved for
+// documentation, so only a default route matches them. No packet is sent to them.
 var (
 	anyIPv4 = netip.MustParseAddr("203.0.113.1")
 	anyIPv6 = netip.MustParseAddr("2001:db8::1")

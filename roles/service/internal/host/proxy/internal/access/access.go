@@ -52,7 +52,7 @@ func (gate *Gate) Handler(host Host, next http.Handler) http.Handler {
 	})
 }
 
-// guard holds the rules of one environment in the form that requests need.
+// guard holds one environment's access and maintenance rules, parsed so that requests can be checked against them.
 type guard struct {
 	wire.Rules
 	admitted, exempt []netip.Prefix // the addresses that the access rule admits, and those exempt from maintenance
@@ -126,7 +126,8 @@ func (g *guard) admit(w *exchange.Exchange, req *http.Request, visitor client) b
 		w.Header().Set("Retry-After", strconv.Itoa(int(max(time.Second, m.RetryAfter)/time.Second)))
 		refuse(w, http.StatusServiceUnavailable, "text/html", cmp.Or(m.Page, defaultMaintenancePage))
 	default:
-		// Strip the password here too, because a browser sends it even if its IP address is on the allow list.
+		// Remove the Basic credentials so that the service never sees the password. A browser may send them
+		// even if its IP address is on the allow list.
 		if a != nil && a.Password != nil {
 			dropBasicCredentials(req.Header)
 		}
@@ -147,7 +148,8 @@ func refuse(w *exchange.Exchange, status int, contentType, body string) {
 	_, _ = io.WriteString(w, body) // The error is ignored, because the client may have disconnected.
 }
 
-// AdmitsConnection applies the rules to a tcp service, which has no way to ask for a password.
+// AdmitsConnection reports whether the access and maintenance rules allow a connection to a tcp
+// service. Only the client's address counts, because there is no way to ask for a password.
 func (gate *Gate) AdmitsConnection(host Host, conn net.Conn, route *routes.Route, j *journal.Journal) bool {
 	g := gate.knownGuard(context.Background())
 	if g == nil {
@@ -173,8 +175,8 @@ func (g *guard) hasPassword(req *http.Request) bool {
 		case <-req.Context().Done():
 			return false
 		}
-		// Never cache a password that contains a NUL.
-		// HMAC pads its key with zeros, so the password with a trailing NUL would match too, and once cached it would lock out the right one.
+		// Reject a password that contains a NUL. HMAC pads its key with zeros, so the correct password plus a trailing
+		// NUL would also match. Only one password is cached, so caching that variant would lock out the correct one.
 		if g.verified.Load() == nil && !strings.ContainsRune(password, 0) && g.Access.Password.Matches(password) {
 			g.verified.Store(&quick)
 		}

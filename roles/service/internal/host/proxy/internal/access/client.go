@@ -41,7 +41,8 @@ func newClient(h Host, address netip.Addr, local net.Addr, route *routes.Route) 
 func clientOf(h Host, req *http.Request, route *routes.Route) client {
 	local, _ := req.Context().Value(http.LocalAddrContextKey).(net.Addr)
 	c := newClient(h, h.Trust().VisitorOf(req), local, route)
-	if req.Header["X-Forwarded-For"] != nil { // A forwarded address belongs to another network, even if it looks like that of a local container.
+	// Never treat a forwarded request as coming from a local container. Its address belongs to another network, even if it looks local.
+	if req.Header["X-Forwarded-For"] != nil {
 		c.host = netip.Addr{}
 	}
 	return c
@@ -51,7 +52,8 @@ func (c client) in(list []netip.Prefix) bool {
 	return edge.Contains(list, c.address) || edge.Contains(list, c.host)
 }
 
-// countRefusal records that c was refused on the private port. It records the address that an access rule must list to admit c.
+// countRefusal records a refused connection to the private port. It records the address that the
+// operator would have to add to the access rule to allow client c.
 func (c client) countRefusal(j *journal.Journal) {
 	if c.private && c.address.IsValid() {
 		j.CountRefusal(cmp.Or(c.host, c.address))

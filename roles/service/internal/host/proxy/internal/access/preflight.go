@@ -1,5 +1,5 @@
-// This file answers the CORS preflight requests of a site with a password. The process never gets them, because many applications
-// answer OPTIONS like GET, and anybody can send one.
+// This file answers CORS preflight requests for a password-protected site. They are never forwarded to the application.
+// Anybody can send one without the password, and many applications answer OPTIONS with the same content as GET.
 
 package access
 

@@ -137,7 +137,8 @@ func tagOfCompressed(tag string) string {
 	return "W/" + tag[:len(tag)-1] + compressedTag
 }
 
-// restoreTags undoes tagOfCompressed in a conditional header, such as If-None-Match. If that changes the header, it returns the original value.
+// restoreTags rewrites the ETags in a conditional request header, such as If-None-Match, to those that the service knows.
+// It removes the marker that tagOfCompressed added. It returns the header's original value, or "" if it changed nothing.
 func restoreTags(h http.Header, name string) (sent string) {
 	if sent = strings.Join(h[name], ","); !strings.Contains(sent, compressedTag) {
 		return ""
@@ -223,7 +224,8 @@ func (c *compressor) Write(p []byte) (int, error) {
 	return c.encoder.Write(p)
 }
 
-// FlushError sends the buffered output to the client. It does nothing for a compressed response whose length was known in advance.
+// FlushError sends the buffered output to the client. It does nothing if the response is being
+// compressed and its uncompressed length is known, since such a response is not a stream.
 func (c *compressor) FlushError() error {
 	if e := c.encoder; e != nil {
 		if c.sized {

@@ -1,4 +1,4 @@
-// This file finds a daemon that serves a request.
+// This file chooses the daemon to which the proxy forwards a console request, and tries the others if that one fails.
 
 package console
 
@@ -25,7 +25,7 @@ const quickConnect, patientConnect = time.Second, 10 * time.Second
 type call struct {
 	daemons *daemons
 	visitor netip.Addr // the zero value if the address cannot be trusted
-	// repeatable is true if the field body holds the request's whole body. Otherwise the request can be sent only once.
+	// repeatable is true if the whole request body is buffered in call.body, so that the request can be sent again.
 	repeatable bool
 	body       []byte
 }
@@ -42,7 +42,7 @@ func (c *call) RoundTrip(req *http.Request) (*http.Response, error) {
 	for _, t := range c.daemons.inOrder() {
 		queue = append(queue, try{t, len(c.daemons.list) == 1})
 	}
-	var unavailable *http.Response // the first answer of a daemon that cannot serve now
+	var unavailable *http.Response // the first response in which a daemon said that it is unavailable
 	refused := map[string]bool{}   // the daemons that have declined the request, by node id
 	for i := 0; i < len(queue) && req.Context().Err() == nil; i++ {
 		t := queue[i]

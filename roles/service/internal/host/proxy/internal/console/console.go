@@ -39,7 +39,7 @@ type Handler struct {
 	daemons atomic.Pointer[daemons]
 }
 
-// New returns a handler that knows no daemon.
+// New returns a Handler whose list of daemons to forward to is still empty.
 func New(host *edge.Host) *Handler {
 	h := &Handler{host: host}
 	h.daemons.Store(newDaemons(nil))
@@ -69,7 +69,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/2 is always full duplex
 	}
 	forwarder := httputil.ReverseProxy{
-		// With Rewrite, httputil removes the forwarding headers. A daemon believes only access.VisitorHeader.
+		// Setting Rewrite makes httputil strip the X-Forwarded headers. They are not needed, because a daemon
+		// takes the client's address only from access.VisitorHeader.
 		Rewrite:       func(r *httputil.ProxyRequest) { r.Out.URL.RawQuery = r.In.URL.RawQuery },
 		Transport:     call,
 		FlushInterval: -1,

@@ -64,7 +64,7 @@ func (s site) daemon(key string, handler http.HandlerFunc) wire.Daemon {
 	return wire.Daemon{Node: node.String(), Addresses: []string{l.Addr().String()}, Authorities: string(s.authority.CertPEM()), Key: key}
 }
 
-// silent returns a daemon whose kernel accepts connections that nobody reads.
+// silent returns a fake daemon that accepts TCP connections but never responds.
 func (s site) silent() wire.Daemon {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(s.t, err)

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// daemons holds the addresses to which console requests can be forwarded, built from one list of daemons.
+// daemons holds a list of the fleet's daemons, and the addresses derived from it to which the proxy forwards console requests.
 type daemons struct {
 	list    []wire.Daemon
 	targets []*target
@@ -38,7 +38,9 @@ func newDaemons(list []wire.Daemon) *daemons {
 	var local, remote []*target
 	for _, daemon := range list {
 		transport, err := transportFor(daemon)
-		if err != nil { // Skip this daemon. It loaded the same certificates itself, so its database row must be damaged. The others can still serve.
+		// Skip this daemon, because the others can still serve. Its database row must be damaged, since the
+		// daemon itself was able to load these certificates.
+		if err != nil {
 			continue
 		}
 		for _, address := range daemon.Addresses {
@@ -68,7 +70,7 @@ func (d *daemons) inOrder() []*target {
 	return slices.Concat(d.targets[first:], d.targets[:first])
 }
 
-// avoid makes later requests try the next target first, if t is the preferred one now.
+// avoid makes later requests start with the daemon after t in the list. It does nothing unless t is currently tried first.
 func (d *daemons) avoid(t *target) {
 	d.first.CompareAndSwap(t.index, (t.index+1)%int32(len(d.targets)))
 }
@@ -100,8 +102,8 @@ func transportFor(daemon wire.Daemon) (*http.Transport, error) {
 	return transport, nil
 }
 
-// connect opens a new connection for one request, because the handshake proves that the daemon is alive. A pooled connection
-// would accept the request even if the daemon were frozen. The request could then not be retried on another daemon.
+// connect opens a new connection for each request, because a completed handshake proves that the daemon is alive. With a
+// pooled connection, the request could be sent to a frozen daemon. Once sent, it could not be retried on another daemon.
 func (t *target) connect(ctx context.Context, limit time.Duration) (*http.ClientConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -113,7 +115,8 @@ func (t *target) connect(ctx context.Context, limit time.Duration) (*http.Client
 	return t.transport.NewClientConn(ctx, t.scheme, t.address)
 }
 
-// probe checks that a daemon without TLS is alive, since there is no handshake to prove that. Any response counts.
+// probe sends a HEAD request to check that a daemon is alive. Any response counts as success. It is
+// needed only without TLS, because a TLS handshake already proves that.
 func (t *target) probe(ctx context.Context) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodHead, "http://"+t.address+"/livez", nil)
 	if err != nil {

@@ -1,5 +1,5 @@
-// This file reads the two things that a balancer may send at the start of a connection, and that net/http refuses: a header of
-// the PROXY protocol, and a readiness check without a Host header.
+// This file handles two inputs from load balancers that net/http would reject at the start of a
+// connection: a PROXY protocol header, and a readiness check without a Host header.
 
 package edge
 
@@ -96,11 +96,12 @@ func (c *proxiedConn) Read(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
-// CloseWrite passes on a half close.
+// CloseWrite closes the sending side of the underlying connection.
 func (c *proxiedConn) CloseWrite() error { return closeWrite(c.Conn) }
 
-// checkedConn lets balancers check readiness without a Host header, which the HTTP server would reject with 400 before any handler runs. If the
-// connection starts with a readiness check, it rewrites that request to HTTP/1.0. It also counts PROXY protocol headers that the server will refuse.
+// checkedConn lets load balancers check readiness without sending a Host header. net/http rejects such an
+// HTTP/1.1 request with 400 before any handler runs. So if a connection's first request is a readiness check,
+// checkedConn rewrites it to HTTP/1.0. It also counts the PROXY protocol headers that the server will refuse.
 type checkedConn struct {
 	net.Conn
 	host  *Host

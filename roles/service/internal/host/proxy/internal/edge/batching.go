@@ -7,7 +7,8 @@ import (
 	"runtime"
 )
 
-// batchedBelow is the size of the buffer in which net/http collects frames. A larger write would gain nothing from being combined with others.
+// batchedBelow is the size below which writes are combined. It equals the size of net/http's buffer
+// for HTTP/2 frames. Combining larger writes would gain nothing.
 const batchedBelow = 4 << 10
 
 // batchingListener wraps each connection in a batchingConn.
@@ -21,8 +22,8 @@ func (l batchingListener) Accept() (net.Conn, error) {
 	return batchingConn{conn}, nil
 }
 
-// batchingConn yields the processor after a small write. The HTTP/2 server queues frames while a write is in progress, so the
-// handlers that run meanwhile share the next TLS record and system call. No byte that has been written is delayed.
+// batchingConn calls runtime.Gosched after each small write, so that HTTP/2 responses are batched. Other handlers then queue their frames before
+// Write returns, and those frames share the next TLS record and system call. The written data is not delayed, because it has already been sent.
 type batchingConn struct{ net.Conn }
 
 func (c batchingConn) Write(p []byte) (int, error) {

@@ -1,5 +1,5 @@
-// This file recognises the containers of this host. Other hosts see them under this host's address, because the runtime translates
-// it, and access rules treat them in the same way on this host.
+// This file recognises requests from containers on this host. Access rules treat them as coming from
+// the host's own address. That matches what other hosts see, because the container runtime applies NAT.
 
 package edge
 

@@ -51,14 +51,16 @@ func (h *Host) Trust() *Trust { return h.trust.Load() }
 
 func (h *Host) answer() routes.Readiness { return routes.Readiness(h.readiness.Load()) }
 
-// ShedsClients reports whether responses must ask clients to close their connections. A TCP load balancer keeps existing connections open even after
-// it has removed the host. Without a balancer, clients would just reconnect to this host, so the result is then true only while the host is stopping.
+// ShedsClients reports whether responses should ask clients to close their connections. That is true while the host is
+// stopping. It is also true for an unready host behind a load balancer, because a TCP balancer keeps existing connections
+// to a host that it has removed. Without a balancer it would not help, since clients would reconnect to the same host.
 func (h *Host) ShedsClients() bool {
 	readiness := h.answer()
 	return readiness == routes.Stopping || readiness != routes.Ready && h.balanced()
 }
 
-// LeftBalancer reports whether the host fails the load balancer's checks on purpose, because other hosts serve its environments better.
+// LeftBalancer reports whether this host is deliberately failing a load balancer's health checks. It
+// does that when its environments are healthier on other hosts.
 func (h *Host) LeftBalancer() bool {
 	return h.answer() == routes.Degraded && h.balanced()
 }
@@ -92,7 +94,7 @@ func (h *Host) addVisits(more routes.Visits) {
 	h.pending.Signal()
 }
 
-// TakeVisits returns the counts and resets them.
+// TakeVisits returns the request counts accumulated since its last call, and resets them.
 func (h *Host) TakeVisits() (taken routes.Visits) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -51,7 +51,7 @@ func ServeSites(listener net.Listener, port routes.PortName, sites *Sites) *Serv
 	return s
 }
 
-// ServeService starts the server of an environment's own port.
+// ServeService starts the HTTP server for a port that belongs to a single environment.
 func ServeService(listener net.Listener, port routes.PortName, host *Host, service Service) *Server {
 	s := newServer(listener, host, service)
 	s.http.Protocols = new(http.Protocols)

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Sites is the handler of the two ports that all domains share.
+// Sites handles requests on the host's HTTP and HTTPS ports, which all domains share.
 type Sites struct {
 	host       *Host
 	securePort string // the port to which redirects to HTTPS lead
@@ -45,7 +45,8 @@ func NewSites(host *Host, securePort int) *Sites {
 	return ss
 }
 
-// Replace replaces all sites. If two sites have the same domain name, the one that received the name most recently wins. Only one goroutine may call it.
+// Replace replaces the set of served sites. If two sites have the same domain name, the one with the
+// later Since time is used. Replace must be called from only one goroutine.
 func (ss *Sites) Replace(list []Site) {
 	before, all := *ss.names.Load(), names{}
 	for _, s := range list {
@@ -101,8 +102,8 @@ func (ss *Sites) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	if req.TLS != nil {
-		// A browser reuses a connection for all names in its certificate.
-		// If the connection belongs to another site, the status 421 makes the browser open a new one.
+		// A browser may reuse a TLS connection for any domain in the server's certificate. If this connection
+		// was opened for another environment, reply with 421, which makes the browser open a new one.
 		if asked := all.find(req.TLS.ServerName); asked == nil || asked.Environment != s.Environment {
 			http.Error(w, "this connection was opened for another domain", http.StatusMisdirectedRequest)
 			return
@@ -130,8 +131,8 @@ func (ss *Sites) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
-// redirect redirects the request to the given host name. The URL includes a port only if the request's
-// Host header did. Otherwise a load balancer or router is assumed to forward the standard ports.
+// redirect redirects the request to the given host name. The new URL has a port only if the request's Host header has
+// one. A request without a port is assumed to come through a load balancer or router that uses the standard ports.
 func (ss *Sites) redirect(w http.ResponseWriter, req *http.Request, host string, secure bool) {
 	_, port, _ := strings.Cut(req.Host, ":")
 	scheme := "http://"

@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Trust specifies which peers the proxy trusts as load balancers. The zero value trusts private and loopback addresses,
-// and never accepts the PROXY protocol. On TLS connections, it trusts those peers only to report the visitor's address.
+// Trust specifies which peers the proxy treats as load balancers. The zero value trusts private and loopback addresses, with two
+// restrictions. They may not use the PROXY protocol. On TLS connections, the proxy believes only what they say about the visitor's address.
 type Trust struct {
 	explicit   bool // true if an operator has listed the trusted peers
 	notPrivate bool
@@ -50,19 +50,19 @@ func Contains(ranges []netip.Prefix, ip netip.Addr) bool {
 	return slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(ip) })
 }
 
-// DropForged removes the headers about a request's origin that a visitor may have written.
+// DropForged removes forwarding headers, such as X-Forwarded-For, unless they come from a trusted load balancer.
 func (t *Trust) DropForged(req *http.Request) {
 	trustAddress := t.fromBalancer(req)
-	// Over TLS, trust forwarding headers other than the client address only from explicitly listed peers. A TCP load balancer
-	// also has a private address, but it cannot edit encrypted requests, so such headers would come from the visitor.
+	// For a TLS request, trust the remaining forwarding headers only if the peer is explicitly configured as a balancer. A private address is
+	// not enough, because the peer may be a TCP load balancer. That cannot edit encrypted requests, so the headers would be the visitor's own.
 	trustRest := trustAddress && (req.TLS == nil || t.explicit)
 	for name := range req.Header {
-		// Checking for capitals is enough, because net/http has capitalized the first letter of each header name.
+		// Lower-case "x" and "f" need no check, because net/http has canonicalized the header names.
 		if !strings.HasPrefix(name, "X") && !strings.HasPrefix(name, "F") {
 			continue
 		}
-		// CGI, WSGI and Rack treat an underscore in a header name as a hyphen, so a visitor could forge a header that way.
-		// No balancer writes such names, and most pass them on.
+		// Check names with underscores too. CGI, WSGI and Rack treat X_Forwarded_For as X-Forwarded-For, so a visitor
+		// could use that spelling to forge a header. Load balancers never produce such names, but most let them through.
 		spelled := strings.ReplaceAll(name, "_", "-")
 		var trusted bool
 		switch canonical := http.CanonicalHeaderKey(spelled); {
@@ -79,7 +79,8 @@ func (t *Trust) DropForged(req *http.Request) {
 	}
 }
 
-// ClientOf returns the last address in the request's forwarding chain that is not a trusted balancer's. DropForged must already have run.
+// ClientOf returns the address of the request's real client. That is the last address in X-Forwarded-For that does
+// not belong to a trusted load balancer, or the peer's address if there is no such header. Call DropForged first.
 func (t *Trust) ClientOf(req *http.Request) string {
 	client, _, _ := net.SplitHostPort(req.RemoteAddr)
 	for hops := strings.Join(req.Header["X-Forwarded-For"], ","); hops != ""; {
@@ -92,8 +93,9 @@ func (t *Trust) ClientOf(req *http.Request) string {
 	return client
 }
 
-// VisitorOf returns the address that access rules apply to, or the zero value if it cannot be trusted. Unlike ClientOf, it believes X-Forwarded-For
-// only from peers that an operator has listed, because a TCP balancer with a private address passes a forged one on.
+// VisitorOf returns the client address to check against access rules, or the zero value if no address
+// can be trusted. Unlike ClientOf, it accepts X-Forwarded-For only from proxies that an operator has
+// listed. A private address is not enough, because a TCP load balancer passes forged headers on.
 func (t *Trust) VisitorOf(req *http.Request) netip.Addr {
 	if req.Header["X-Forwarded-For"] == nil {
 		return AddressOf(req.RemoteAddr)

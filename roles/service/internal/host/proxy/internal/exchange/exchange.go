@@ -1,5 +1,5 @@
-// Package exchange holds the state of one request, which the stages of an environment's chain share. An Exchange is the
-// http.ResponseWriter that each stage receives. It also keeps net/http from changing the answer of a process.
+// Package exchange holds the per-request state that the proxy's chain of HTTP handlers shares. Each handler receives
+// an Exchange as its http.ResponseWriter. The Exchange also prevents net/http from altering the service's response.
 package exchange
 
 import (
@@ -31,13 +31,13 @@ type Exchange struct {
 	Retry Retry
 	// Local is set if the proxy produces the response itself, for example from a file.
 	Local bool
-	// Private is set if an access or maintenance rule has admitted the request, so that shared caches must not store the answer.
+	// Private is set if the request had to pass an access rule or a maintenance rule. Shared HTTP caches must then not store the response.
 	Private bool
 
 	upload  *upload // nil if the request has no body
 	http1   bool
 	http10  bool
-	closing bool // the server has asked for "Connection: close", which httputil erases after an interim answer
+	closing bool // closing remembers that the server has set "Connection: close", because httputil clears that header after a 1xx response.
 	counted bool
 	status  int
 	written int64
@@ -48,7 +48,7 @@ type Exchange struct {
 type Retry struct {
 	// Wanted means that the request should be retried, because the route changed before any response was written.
 	Wanted bool
-	// Repeated is set once a process has received the request without answering it.
+	// Repeated is set once the request has been forwarded to a service process that did not answer it.
 	Repeated bool
 	// Limit fires when the request has waited too long. It is nil until the first wait.
 	Limit <-chan time.Time
@@ -107,7 +107,8 @@ func (x *Exchange) Waited(sent, now time.Time) time.Duration {
 // SkipCount keeps the request out of the environment's metrics.
 func (x *Exchange) SkipCount() { x.counted = true }
 
-// CountOnce adds the request to the environment's metrics, at most once. A hanging request may have been counted already.
+// CountOnce adds the request to the environment's metrics. Later calls do nothing, so a request that
+// was counted while it hung is not counted again when it finishes.
 func (x *Exchange) CountOnce(status int) {
 	if !x.counted {
 		x.counted = true
@@ -146,8 +147,8 @@ func (x *Exchange) WriteHeader(status int) {
 	x.ResponseWriter.WriteHeader(status)
 }
 
-// Write flushes after each write, because even a response with a Content-Length may be streamed slowly. The final
-// write of such a response is not flushed. It is sent when the handler returns, which saves an HTTP/2 frame.
+// Write sends p and flushes it, because even a response with a Content-Length may be streamed slowly. It does not flush
+// the write that completes the Content-Length. That data is sent when the handler returns, which saves an HTTP/2 frame.
 func (x *Exchange) Write(p []byte) (int, error) {
 	n, err := x.ResponseWriter.Write(p)
 	if x.written += int64(n); err == nil && !x.Local && x.written != x.length {
@@ -179,7 +180,8 @@ type upload struct {
 }
 
 func (u *upload) Read(p []byte) (int, error) {
-	if u.ended.Load() { // Return early, because the transport reads once more after the end, possibly after the server has closed the body.
+	// The HTTP transport reads once more after EOF. Do not pass that read on, because the server may already have closed the request body.
+	if u.ended.Load() {
 		return 0, io.EOF
 	}
 	n, err := u.body.Read(p)

@@ -1,4 +1,4 @@
-// This file makes a visitor's text safe for a log.
+// This file escapes untrusted text from a visitor's request before it is logged.
 
 package journal
 

@@ -27,7 +27,7 @@ func (p Pending) Signal() {
 	}
 }
 
-// Journal holds the unsent counts and log lines of one environment. It is safe for concurrent use.
+// Journal buffers one environment's request counts and log lines until the proxy sends them to the keeper. It is safe for concurrent use.
 type Journal struct {
 	Pending
 
@@ -35,7 +35,7 @@ type Journal struct {
 	traffic wire.Traffic
 	refused routes.Refusals
 	backlog routes.Backlog
-	window  time.Time // when the current noteWindow began
+	window  time.Time // when the current rate-limit period (noteWindow) began
 	noted   int       // the number of Note calls in the current window, including dropped ones
 }
 
@@ -67,7 +67,7 @@ func (j *Journal) AddRequest(line []byte) {
 	j.Signal()
 }
 
-// Note records a line for the environment's output, unless there have been too many recently.
+// Note adds a message from the proxy to the environment's output log. Messages are rate-limited, and excess ones are dropped.
 func (j *Journal) Note(version, text string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -85,7 +85,7 @@ func (j *Journal) Note(version, text string) {
 	}
 }
 
-// CountRefusal records that the access rule has refused a client of the private port.
+// CountRefusal records that the environment's access rule has rejected peer, which had connected to the private port.
 func (j *Journal) CountRefusal(peer netip.Addr) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -32,7 +32,8 @@ type attempt struct {
 	verdict waitVerdict
 }
 
-// run forwards a request that the backend counts as open. After an error, nothing has been written to the client.
+// run forwards the request to the backend, and then decrements the backend's count of open requests.
+// If it returns an error, nothing has been written to the client.
 func (a *attempt) run() error {
 	defer a.backend.leave()
 	proxy := a.backend.proxy
@@ -61,7 +62,9 @@ func (a *attempt) RoundTrip(req *http.Request) (*http.Response, error) {
 	case awaitsStatus(res):
 		res.Body = &grpcBody{res.Body, res, func(failed bool) {
 			a.count(failed)
-			a.exchange.Journal.Signal() // Signal the journal again, because a gRPC call may finish long after its header was reported.
+			// Wake the reader of the request counts again. A gRPC call's status arrives at the end of the body,
+			// possibly long after the response header.
+			a.exchange.Journal.Signal()
 		}}
 	default:
 		a.count(res.StatusCode >= 500 || isServerFault(res.Header.Get(grpcStatus)))

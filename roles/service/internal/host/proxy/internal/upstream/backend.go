@@ -19,7 +19,8 @@ type backend struct {
 	proxy     httputil.ReverseProxy // a template, which each attempt copies and fills in
 
 	answered, failed atomic.Int64 // counted since the last TakeOutcomes
-	suspects         atomic.Int64 // suspects is the change since the last TakeOutcomes call in the number of requests that may be hanging. See waitSuspect.
+	// suspects tracks the requests that may be hanging (see waitSuspect). It is the net change in their number since the last TakeOutcomes.
+	suspects atomic.Int64
 
 	started     time.Time
 	lastSuccess atomic.Int64 // nanoseconds from started until the last successful answer
@@ -69,7 +70,7 @@ const bufferSize = 32 << 10
 
 var bufferPool = sync.Pool{New: func() any { return new([bufferSize]byte) }}
 
-// buffers saves httputil an allocation of bufferSize for each request.
+// buffers implements httputil.BufferPool, so that the reverse proxy need not allocate a copy buffer for each request.
 type buffers struct{}
 
 func (buffers) Get() []byte  { return bufferPool.Get().(*[bufferSize]byte)[:] }

@@ -12,29 +12,31 @@ import (
 )
 
 const (
-	// slowMemory is how long an endpoint counts as slow after a late answer. The period is short, because a stalled database also causes late answers.
+	// slowMemory is how long an HTTP endpoint is considered slow by nature after one slow response. The
+	// period is short, because a temporary problem such as a stalled database also causes slow responses.
 	slowMemory = 10 * time.Minute
-	// outlierAfter is how many consecutive quick responses clear an endpoint's slow status before
-	// slowMemory has passed. A busy endpoint always has a few slow responses.
+	// outlierAfter is the number of consecutive quick responses after which a slow one is dismissed as an
+	// outlier, without waiting for slowMemory. A busy endpoint always has a few slow responses.
 	outlierAfter = 100
-	// quickAfter is how long an endpoint must have answered without delay to count as quick.
+	// quickAfter is how long an endpoint must go without a slow response before it is classified as quick.
 	quickAfter = 5 * time.Minute
-	// mixedMemory is how long one slow response keeps an endpoint from being classed as quick. The period
-	// is long, because a long-polling endpoint looks quick for as long as it has data to deliver.
+	// mixedMemory is how long an endpoint cannot count as quick after one slow response. The period is
+	// long, because a long-polling endpoint also responds quickly whenever it has data to deliver.
 	mixedMemory  = 24 * time.Hour
 	maxEndpoints = 4096
 )
 
-// pace is what is known about the speed of an endpoint.
+// pace classifies an endpoint's usual response time as unknown, quick or slow.
 type pace int
 
 const (
 	paceUnknown pace = iota
 	paceQuick
-	paceSlow // a long poll, or a slow report
+	paceSlow // the endpoint is slow by design, such as a long poll or a large report
 )
 
-// endpoint is a hash of a request's method, path and parameter names. Path segments with a digit count as equal, since most are ids.
+// endpoint is a hash of a request's method, path and parameter names. The hash ignores the text of any
+// path segment that contains a digit, since such a segment is usually an id.
 type endpoint uint64
 
 var endpointSeed = maphash.MakeSeed()

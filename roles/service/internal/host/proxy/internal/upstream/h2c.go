@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// h2cTransport speaks HTTP/2, except for upgrades such as WebSockets, which only HTTP/1.1 has.
+// h2cTransport sends requests over unencrypted HTTP/2. It uses HTTP/1.1 for protocol upgrades such as WebSockets, which require it.
 type h2cTransport struct{ streams, upgrades *http.Transport }
 
 func newH2CTransport(streams *http.Transport) h2cTransport {
@@ -40,11 +40,13 @@ func (t h2cTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 // CloseIdleConnections is called when the backend has been drained.
 func (t h2cTransport) CloseIdleConnections() { t.streams.CloseIdleConnections() }
 
-// interruptible is a request body whose Close interrupts a blocked Read. When the process finishes a stream or dies, the transport closes the
-// body and waits for that Read. If the client has nothing to send, the wait would otherwise last forever.
+// interruptible is a request body whose Close interrupts a blocked Read. When the service finishes a stream or dies, the HTTP/2 transport
+// closes the body and waits for any Read in progress. With an ordinary body, it would wait forever if the client sent nothing more.
 type interruptible struct {
 	*io.PipeReader
-	start func() // start is not called until the first Read, so that the body can still be sent to another backend if this one is unreachable.
+	// start begins to consume the client's request body. It is deferred to the first Read, so that the
+	// body is still intact for a retry if the backend is unreachable.
+	start func()
 }
 
 func newInterruptible(body io.Reader) interruptible {
@@ -76,7 +78,7 @@ func isServerFault(status string) bool {
 	return false
 }
 
-// awaitsStatus reports whether an answer is a gRPC call whose status follows its body.
+// awaitsStatus reports whether res is a gRPC response whose status will arrive in the trailers, after the body.
 func awaitsStatus(res *http.Response) bool {
 	return res.StatusCode == http.StatusOK && strings.HasPrefix(res.Header.Get("Content-Type"), "application/grpc") && res.Header.Get(grpcStatus) == ""
 }

@@ -1,5 +1,5 @@
-// This file distinguishes a hung request from a long poll. Both wait for the response's header, so the decision depends on how the
-// endpoint and the process behave otherwise. A hung request is counted as an error, but is never aborted.
+// This file distinguishes a hung request from a long poll. In both cases the response header has not arrived, so it judges by
+// how the endpoint and the service process handle other requests. A hung request is counted as an error, but is never aborted.
 
 package upstream
 
@@ -26,8 +26,8 @@ type wait struct {
 	lasted         time.Duration // the time since the process received the whole request
 	abandoned      bool          // the client has given up
 	pace           pace          // the usual speed of the request's endpoint
-	page           bool          // a browser is opening a page, which is never a long poll
-	stream         bool          // the client has announced that it expects to wait
+	page           bool          // the request is a browser page load, so it is not a long poll
+	stream         bool          // whether the client asked for a streaming or long-running response
 	othersAnswered bool          // the process answered another request while this one was waiting
 }
 
@@ -35,7 +35,7 @@ type waitVerdict int
 
 const (
 	waitShort    waitVerdict = iota
-	waitIntended             // a long poll or a stream
+	waitIntended             // the wait is expected, as for a long poll or a stream
 	waitSuspect              // the request may be hanging, but it is too early to tell
 	waitHangs
 )
@@ -45,8 +45,8 @@ func (w wait) verdict() waitVerdict {
 	switch {
 	case w.lasted < longWait, w.lasted < hangAfter && !w.abandoned:
 		return waitShort
-	// It is too early to count this page request as hung. Do not count it as a long poll either, because
-	// an overloaded service is slow first and hangs later.
+	// A slow page request does not count as hung until slowestPage has passed. It must not count as a long
+	// poll either, because slowness may be the first sign of an overloaded service.
 	case w.pace == paceSlow && w.page && w.lasted < slowestPage:
 		return waitShort
 	case w.pace == paceSlow && !w.page:

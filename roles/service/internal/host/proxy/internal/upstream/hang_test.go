@@ -32,7 +32,7 @@ func (delayed) RoundTrip(req *http.Request) (*http.Response, error) {
 		_, _ = io.Copy(io.Discard, req.Body)
 	}
 	takes, _ := time.ParseDuration(req.Header.Get("Takes"))
-	if req.Header.Get("Upgrade") != "" { // For a WebSocket, stay silent for that duration, and then close the socket.
+	if req.Header.Get("Upgrade") != "" { // A WebSocket stays silent for the duration in the Takes header, and then closes.
 		return &http.Response{StatusCode: http.StatusSwitchingProtocols, Header: req.Header, Body: silentSocket(takes)}, nil
 	}
 	select {
@@ -53,7 +53,7 @@ func silentSocket(life time.Duration) net.Conn {
 	return near
 }
 
-// upgradable is a visitor who keeps a WebSocket open.
+// upgradable is a ResponseRecorder that can be hijacked. It simulates a client that keeps an idle WebSocket open.
 type upgradable struct{ *httptest.ResponseRecorder }
 
 func (upgradable) Hijack() (net.Conn, *bufio.ReadWriter, error) {

@@ -22,7 +22,7 @@ const (
 type reusingTransport struct {
 	pooled, fresh *http.Transport
 	state         atomic.Int32
-	gaveUp        func() // called when the state changes to reuseFails
+	gaveUp        func() // called when the transport gives up reusing connections
 }
 
 func newReusingTransport(pooled *http.Transport, gaveUp func()) *reusingTransport {
@@ -36,15 +36,15 @@ func (t *reusingTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 	case state == reuseWorks:
 		res, err := t.pooled.RoundTrip(req)
 		if err != nil && req.Context().Err() == nil && !neverSent(err) && !timedOut(err) {
-			// The cause is unclear: the service may have closed the pooled connection, or the request may have
-			// crashed a worker. So test again whether connections can be reused.
+			// The service may have closed the pooled connection, or the request may have crashed one of its
+			// processes. The two cases look alike, so test again whether the service supports connection reuse.
 			t.state.CompareAndSwap(reuseWorks, reuseUntried)
 		}
 		return res, err
 	case state == reuseFails || !isSafe(req):
 		return t.fresh.RoundTrip(req)
 	}
-	// The transport repeats this request by itself if a used connection fails.
+	// Count the connections that this request uses. If a reused connection fails, http.Transport silently retries on another.
 	var connections, reused atomic.Int32
 	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
 		connections.Add(1)

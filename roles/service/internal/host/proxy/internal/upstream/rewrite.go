@@ -1,4 +1,4 @@
-// This file addresses a request to a process, and keeps net/http from changing its path and its headers.
+// This file rewrites a request's target to a service's process, and stops net/http from altering the request's path and headers.
 
 package upstream
 
@@ -8,14 +8,16 @@ import (
 	"strings"
 )
 
-// rewrite points a request at a process. An earlier stage has removed the forwarding headers of a client that is not trusted.
+// rewrite directs the outgoing request to the service process at address. If the client is not
+// trusted, an earlier handler has already removed its forwarding headers.
 func rewrite(r *httputil.ProxyRequest, address string) {
 	r.Out.URL.Scheme, r.Out.URL.Host = "http", address
 	r.Out.URL.RawQuery = r.In.URL.RawQuery // httputil drops parameters that Go cannot parse
-	r.Out.Trailer = r.In.Trailer           // Share the trailers, because their values arrive only after httputil has copied the request.
+	// Use the incoming request's trailer map instead of httputil's copy, which was made before the trailer values arrived.
+	r.Out.Trailer = r.In.Trailer
 	// Go re-encodes a path that contains a character such as |, and that would turn %2F into a slash. So pass the original path on.
 	switch path, _, _ := strings.Cut(r.In.RequestURI, "?"); {
-	case strings.HasPrefix(path, "//"): // Go would send such an opaque path as a host name.
+	case strings.HasPrefix(path, "//"): // URL.Opaque cannot be used here, because Go would treat what follows "//" as a host name.
 		r.Out.URL.RawPath = escapeUnsafe(path)
 	case strings.HasPrefix(path, "/"):
 		r.Out.URL.Opaque = path

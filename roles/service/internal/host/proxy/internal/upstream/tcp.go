@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 )
 
-// idleAfterSwitch is how long a connection to a process that no longer serves may be silent before it is closed.
-// Some servers would otherwise delay their shutdown until their clients' connection pools disconnect.
+// idleAfterSwitch is the idle timeout for TCP connections to an old process, once traffic has switched to a
+// new one. Without it, some servers would not shut down until every client had closed its pooled connections.
 const idleAfterSwitch = time.Second
 
 // ServeTCP forwards a connection, which the caller closes. It sends nothing if no process takes it within routes.HoldLimit.
@@ -37,7 +37,8 @@ func (u *Upstream) ServeTCP(client net.Conn) {
 	}
 }
 
-// join copies bytes in both directions until both are closed. It also returns when the connection is idle and the backend b has been replaced.
+// join copies bytes both ways between the client and the service, until both directions are closed.
+// Once backend b has been replaced, it also returns as soon as the connection is idle.
 func (u *Upstream) join(client, service net.Conn, b *backend) {
 	var moved atomic.Bool
 	var copying sync.WaitGroup

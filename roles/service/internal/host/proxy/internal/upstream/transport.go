@@ -63,8 +63,8 @@ type serviceConn struct {
 	once   sync.Once
 }
 
-// Write delays a write error until the transport has closed the connection, which it does once it has finished reading.
-// An earlier error would make the transport discard a response that has already arrived.
+// Write holds back a write error until the HTTP transport has finished reading and closed the connection. The
+// service may already have sent a response, and the transport would discard it if it saw the write error first.
 func (c *serviceConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
 	if err != nil {

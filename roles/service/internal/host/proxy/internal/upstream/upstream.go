@@ -19,7 +19,7 @@ import (
 type Host interface {
 	// ShedsClients reports whether HTTP responses must tell the client to close its connection.
 	ShedsClients() bool
-	// LeftBalancer reports whether the host tells a balancer to use other hosts.
+	// LeftBalancer reports whether this host is telling the load balancer to send visitors to other hosts.
 	LeftBalancer() bool
 }
 
@@ -29,7 +29,7 @@ type Config struct {
 	Journal *journal.Journal
 	// ErrorPage answers with the service's own error page, and reports whether there is one.
 	ErrorPage func(x *exchange.Exchange, status int) bool
-	// Transport reaches the processes. It defaults to TCP connections that obey the route's settings.
+	// Transport sends requests to the service's processes. The default uses TCP, and is configured from the route's settings.
 	Transport http.RoundTripper
 }
 
@@ -104,7 +104,7 @@ func (u *Upstream) Busy() (addresses []string) {
 	return addresses
 }
 
-// TakeOutcomes returns the counts of the current backend, and resets them.
+// TakeOutcomes returns the current backend's counts of answered, failed and possibly hung requests, and resets them.
 func (u *Upstream) TakeOutcomes() (o routes.Outcomes) {
 	if b := u.route.Load().backend; b != nil {
 		// Read b.suspects before b.failed, so that a request that has just failed appears in at least one of the two counts.
@@ -114,8 +114,8 @@ func (u *Upstream) TakeOutcomes() (o routes.Outcomes) {
 	return o
 }
 
-// Retrying returns middleware that calls next again if the route changes before the service has responded. The
-// retry includes all handlers between this one and u, because the new route may have different static files.
+// Retrying returns middleware that retries a request if the route to the service changes before the service has responded. It
+// repeats the whole handler chain `next`, not just the call to the service, because the new route may serve different static files.
 func (u *Upstream) Retrying(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		x := exchange.Of(w)
@@ -126,7 +126,7 @@ func (u *Upstream) Retrying(next http.Handler) http.Handler {
 	})
 }
 
-// ServeHTTP forwards a request, or asks for a retry. It must run inside Retrying.
+// ServeHTTP forwards a request to the service, or marks it for a retry if its route has changed. The handler must be wrapped in Retrying.
 func (u *Upstream) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	x, now := exchange.Of(w), u.route.Load()
 	switch {
@@ -135,8 +135,8 @@ func (u *Upstream) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	case now.Static != nil && now.backend == nil && !now.Hold: // The environment serves only static files, and has no process.
 		http.Error(w, http.StatusText(http.StatusNotFound), http.StatusNotFound)
 	case now.Unresponsive && u.cfg.Host.LeftBalancer():
-		// Do not forward to the unresponsive process.
-		// Only a response can tell the client to reconnect, so a hanging request would keep the client on this host.
+		// This host has left the balancer, so the client should reconnect to another host. Only a response can
+		// tell it to, so do not forward the request to the unresponsive process, where it would hang.
 		u.hold(x, req, now, nil)
 	case now.backend != nil:
 		u.forward(x, req, now)
@@ -148,7 +148,8 @@ func (u *Upstream) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 }
 
 func (u *Upstream) forward(x *exchange.Exchange, req *http.Request, now *route) {
-	// Count the request as open, and then check the route again. Otherwise a drain could miss a request that has already chosen this backend.
+	// Increment the backend's count of open requests first, and then check that the route has not changed.
+	// Otherwise draining the backend could miss a request that is about to use it.
 	b := now.backend
 	b.open.Add(1)
 	if u.route.Load() != now {
