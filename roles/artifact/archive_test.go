@@ -108,8 +108,8 @@ func sparse(t testing.TB) []byte {
 	_, err := w.Write(body)
 	require.NoError(t, err)
 	require.NoError(t, w.Close())
-	// Go's tar writer rejects the real names of the sparse records, so write placeholders and replace
-	// them. They have the same length, because each record stores its length.
+	// Go's tar writer rejects PAX records named GNU.sparse, so they were written as VEN.sparse and are
+	// renamed here. Both names must be equally long, because each record stores its length.
 	return bytes.ReplaceAll(b.Bytes(), []byte("VEN.sparse"), []byte("GNU.sparse"))
 }
 
@@ -210,7 +210,8 @@ func TestHostileArchivesAreRejected(t *testing.T) {
 	}
 }
 
-// onlyEmpty checks that nothing is left of a refused archive, inside or outside.
+// onlyEmpty asserts that unpacking a rejected archive has left no files in dest or in its parent
+// directory. "exists" says whether dest itself should exist.
 func onlyEmpty(t require.TestingT, parent, dest string, exists bool) {
 	held, err := os.ReadDir(parent)
 	require.NoError(t, err)
@@ -268,7 +269,7 @@ func TestCompressionBombsAreRefused(t *testing.T) {
 	var wide bytes.Buffer
 	z, err = zstd.NewWriter(&wide, zstd.WithWindowSize(64<<20))
 	require.NoError(t, err)
-	for range 4 { // Flush several times, or the encoder would declare the frame's real, small size.
+	for range 4 { // Flush between writes, so that the frame header declares the large window. Otherwise it would declare only the small size of the data.
 		_, err := z.Write(zeros)
 		require.NoError(t, errors.Join(err, z.Flush()))
 	}

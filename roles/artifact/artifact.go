@@ -23,9 +23,8 @@ type Want struct {
 	Limit  int64  // the maximum size in bytes; 0 means no limit
 }
 
-// Fresh is the minimum time for which a blob is safe from garbage collection after a Put of it returns. A Put that
-// finds a copy older than this writes a new one. The caller must commit a row that references the blob within this
-// time.
+// Fresh is the minimum time for which a blob is safe from garbage collection after Put returns. Within that time, the caller
+// must commit a database row that references the blob. If the blob already exists but is older than Fresh, Put writes it again.
 const Fresh = time.Hour
 
 // Store is the content-addressed store that all daemons share. Its methods are
@@ -45,7 +44,8 @@ type Store interface {
 	Delete(ctx context.Context, d Digest, notAfter time.Time) (gone bool, err error)
 	// List calls fn for each blob whose digest is greater than "after", in order. It stops when fn returns an error.
 	List(ctx context.Context, after Digest, fn func(Blob) error) error
-	// Tidy removes the leftovers of interrupted calls that date from notAfter or earlier, and returns their number.
+	// Tidy removes what interrupted operations, such as uploads, have left behind at or before the time
+	// notAfter. It returns the number of items removed.
 	Tidy(ctx context.Context, notAfter time.Time) (int, error)
 	// Now returns the time by the store's own clock, which is also the source of Blob.Modified.
 	Now(ctx context.Context) (time.Time, error)

@@ -16,8 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 )
 
-// These are the grace periods of garbage collection. A Put can reuse an existing copy whose age is up to Fresh, and then
-// promises to keep it for another Fresh. The minimum grace period is therefore twice Fresh.
+// These are the default and minimum ages at which an unreferenced blob may be deleted. Put guarantees that a blob
+// survives for the duration Fresh, but may reuse a copy that is already that old. The minimum is therefore twice Fresh.
 const (
 	DefaultGrace = 24 * time.Hour
 	MinGrace     = 2 * Fresh
@@ -32,7 +32,9 @@ type CollectorConfig struct {
 	Grace time.Duration // defaults to DefaultGrace; at least MinGrace
 	Every time.Duration // the interval between the runs of Loop; defaults to 6 h
 
-	SpareKept bool // if true, garbage collection skips the release files, because that part of the store has blobs that are unknown to the database
+	// SpareKept makes garbage collection skip the part of the artifact store that holds release files. It
+	// is set when that part has blobs that the database does not list.
+	SpareKept bool
 
 	Logger *slog.Logger // if nil, nothing is logged
 }
@@ -61,8 +63,8 @@ func NewCollector(cfg CollectorConfig) (*Collector, error) {
 	return &Collector{cfg: cfg}, nil
 }
 
-// Loop collects periodically until ctx is cancelled. It is not an error if another process holds
-// the cluster-wide lock, because one collection is enough for the fleet.
+// Loop runs garbage collection periodically until ctx is cancelled. It skips a round if another daemon
+// is already collecting, because all daemons share one artifact store.
 func (c *Collector) Loop(ctx context.Context) {
 	t := time.NewTicker(c.cfg.Every)
 	defer t.Stop()
@@ -126,9 +128,9 @@ type collection struct {
 	report Report
 	batch  []Blob // the blobs that appear to be garbage, and will be checked again before they are deleted
 
-	garbageSQL string // selects those of the given digests that are garbage now
-	// markedUntil is the creation time up to which the releases' files have been marked as needed. It is
-	// "" unless release files are being garbage-collected.
+	garbageSQL string // query that filters a list of digests to those that are still garbage
+	// markedUntil tracks the mark phase: the files of all releases created up to this time are marked as
+	// in use. It is "" if this collection does not cover release files.
 	markedUntil string
 }
 
@@ -183,8 +185,8 @@ func (c *collection) sweepAll(ctx context.Context) error {
 	return err
 }
 
-// mark reads the set of referenced blobs from the database, page by page. It misses references that are added to a page that it has
-// already read. That is harmless: a blob must be younger than the constant Fresh when it gets a reference, so it is too new to be deleted.
+// mark reads the set of referenced blobs from the database, page by page. It can miss a reference that is added during the scan.
+// That is safe: references are added only to blobs stored within the last [Fresh], and such blobs are too new to be collected.
 func (c *collection) mark(ctx context.Context) error {
 	for _, sql := range markSQL {
 		var a, b string
@@ -216,8 +218,8 @@ func (c *collection) mark(ctx context.Context) error {
 	return nil
 }
 
-// sweep checks the collected candidates for deletion against the current rows, and deletes those that are still unreferenced. Delete itself checks their age
-// once more.
+// sweep deletes the unreferenced blobs in the current batch. It first checks again that no database
+// row refers to them. The artifact store's Delete method also rechecks each blob's age.
 func (c *collection) sweep(ctx context.Context) error {
 	batch := c.batch
 	c.batch = c.batch[:0]

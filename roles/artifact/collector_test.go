@@ -174,7 +174,8 @@ func collectAfterASuccessor(t *testing.T, p *plane) {
 	checks := 0
 	report, err := collect(r, fence{1, 7}, func() {
 		if checks++; checks == len(markSQL)+1 { // The collector has now chosen its garbage, and is paused before the first deletion.
-			_, err := collect(newFileRig(t), fence{1, 9}, func() {}) // Run this collection on an empty store, so that it does not delete the garbage.
+			// Give the newer collector an empty artifact store, so that it does not delete the blobs that the paused collector has chosen.
+			_, err := collect(newFileRig(t), fence{1, 9}, func() {})
 			require.NoError(t, err)
 		}
 	})
@@ -246,8 +247,8 @@ func collectPages(t *testing.T, p *plane) {
 	p.fenced(`DELETE FROM forge.log_chunks WHERE lease_id = $1::text::uuid`, lease)
 }
 
-// Old garbage is stored and referenced again while collections run continuously. A referenced blob must never be
-// missing.
+// collectRace stores and references blobs that were already due for deletion, while garbage collection
+// runs continuously. A referenced blob must never be missing.
 func collectRace(t *testing.T, p *plane) {
 	eachStore(t, func(t *testing.T, r *rig) {
 		p := p.in(t)
@@ -300,7 +301,7 @@ func collectSchema(t *testing.T, p *plane) {
 	require.NoError(t, rows.Err())
 	noBlob := []string{"deploy_targets.manifest", "fleet_backup.folder", "leases.output_tail", "promotions.request_digest", "runs.request_digest", "secret_versions.ciphertext"}
 	marked := []string{"artifacts.digest", "log_chunks.digest", "runs.source", "source_bases.digest", "source_bases.listing", "source_changes.whole"}
-	// The blobs in these columns are also referenced by a run or an output.
+	// The garbage collector need not read the two columns named here, because a run or an output also refers to their blobs.
 	want := slices.Concat(noBlob, marked, []string{"source_changes.digest", "image_blobs.image"})
 	slices.Sort(want)
 	require.Equal(t, want, columns, "a new column: name it in markSQL and unreferencedSQL, or here as one without a blob")
@@ -328,11 +329,11 @@ func TestGCKeepsAReferencedBlobInEveryRaceWithPut(t *testing.T) {
 			case "age":
 				r.pass(MinGrace + time.Second)
 				judged = judged.Add(-MinGrace - time.Second)
-			case "judge": // In this step a collection reads the clock, finds no row that refers to the blob, and is paused.
+			case "judge": // The garbage collector reads the clock, finds that no row refers to the blob, and pauses before deleting it.
 				if !named {
 					paused, judged = true, cutoff(t, s, MinGrace)
 				}
-			case "discard": // The paused collection resumes.
+			case "discard": // The paused garbage collection resumes, and tries to delete the blob.
 				if paused {
 					_, err := s.discard(d, judged)
 					require.NoError(rt, err)

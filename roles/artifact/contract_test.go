@@ -284,7 +284,8 @@ func TestOnlyOneClusterWinsTheRaceToClaimAStore(t *testing.T) {
 		wg.Wait()
 		won := 0
 		for i, err := range errs {
-			// Without conditional writes, a cluster that has lost the race to own the store may find out only at this health check.
+			// If the bucket lacks conditional writes, several clusters may think that they have claimed it. The
+			// losers find out at the next health check.
 			if err == nil && r.distant {
 				err = stores[i].Health(t.Context())
 			}

@@ -32,7 +32,9 @@ func TestInterruptedStoreCopyFinishesWhenItIsRepeated(t *testing.T) {
 	_, err = Copy(t.Context(), to.Store, from.Store)
 	require.ErrorIs(t, err, ErrRefused)
 
-	refuseUploads("/kept/") // Refuse uploads of release blobs (under /kept/), because the first attempt has already copied them.
+	// The first attempt has already copied the release blobs, which are under /kept/. Make the server
+	// refuse them, to prove that they are not uploaded again.
+	refuseUploads("/kept/")
 	damaged, err := Copy(t.Context(), to.Store, from.Store)
 	require.NoError(t, err)
 	require.Equal(t, 1, damaged)

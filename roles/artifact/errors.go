@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// The errors of a store, of kind StorageFailure unless said otherwise.
+// These are the errors of the artifact store. Their Kind is StorageFailure unless noted otherwise.
 var (
 	// ErrUnavailable (FY-CAS-001) means that the store did not respond in time. It has the kind TransportFailure, and
 	// can be retried.

@@ -1,5 +1,5 @@
-// This file keeps a garbage collection from deleting when it must not. PostgreSQL stops a collector that has been replaced, and makes a collector wait while
-// a backup runs.
+// This file uses PostgreSQL to guard garbage collection of the artifact store. A collector may not
+// delete blobs once a newer collector has taken over, and must wait while a backup runs.
 
 package artifact
 
@@ -17,8 +17,8 @@ import (
 // fence is the generation and epoch of a garbage collection, which show which of two collections is newer. The generation is compared first.
 type fence struct{ generation, epoch int64 }
 
-// fenced is implemented by the cluster-wide locks that Exclusively acquires, which have an epoch. A
-// custom Scope has no epoch, and relies only on its Check method.
+// fenced is implemented by a Scope (a cluster-wide lock) that has an epoch, such as one acquired by
+// Exclusively. A custom Scope has no epoch, so only its Check method can detect that the lock was lost.
 type fenced interface{ fence() fence }
 
 const (
@@ -55,8 +55,8 @@ func (c *collection) checkFence(ctx context.Context) error {
 	}
 }
 
-// askFence runs SQL statements with the garbage collection's generation and epoch as arguments. It
-// returns an error if that epoch is no longer current.
+// askFence checks that this garbage collection's epoch is still current, and returns an error if not. It
+// first runs the given SQL statements in the same batch, each with the generation as $1 and the epoch as $2.
 func (c *collection) askFence(ctx context.Context, statements ...string) (backingUp bool, err error) {
 	scope, ok := c.scope.(fenced)
 	if !ok {

@@ -36,7 +36,7 @@ type fileStore struct {
 	dir   string
 	area  area
 	owner fsm.ClusterID
-	site  Site // may be nil
+	site  Site // decides whether this cluster may claim the store or delete; optional
 	admit admission
 	copy  func(io.Writer, io.Reader) (int64, error) // io.Copy, except in tests
 	sync  func(*os.File) error                      // makes a file or a directory durable
@@ -50,8 +50,8 @@ func openFile(dir string, owner fsm.ClusterID) *fileStore {
 
 func (s *fileStore) tmp() string { return filepath.Join(s.dir, "tmp") }
 
-// trash returns the trash directory for this area of the artifact store. The areas for runs and for
-// releases each have their own, because Tidy moves trashed blobs back into its own area.
+// trash returns the directory to which this store moves blobs before deleting them. The blobs of runs and
+// those of releases have separate trash directories, so that Tidy moves a blob back to the right place.
 func (s *fileStore) trash() string {
 	if s.area == kept {
 		return filepath.Join(s.dir, string(kept), "trash")

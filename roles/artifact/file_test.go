@@ -76,7 +76,7 @@ func TestPutRepairsADamagedBlobImmediately(t *testing.T) {
 	holds(t, r, b)
 }
 
-// A Delete checks an old copy, is paused, and resumes after the blob was stored again.
+// Delete decides that a blob is old enough to remove, and is then paused while the blob is stored again. When Delete resumes, it must keep the blob.
 func TestPausedDeleteKeepsABlobThatWasStoredAgain(t *testing.T) {
 	r := newFileRig(t)
 	b := []byte("content")

@@ -1,5 +1,5 @@
-// This file deletes blobs from the file store. A blob is moved to the trash before its age is checked for the last time, so that it is not lost if a
-// concurrent Put stores it again.
+// This file deletes blobs from an artifact store in a directory. A blob is first moved to the trash, and its age is
+// then checked once more. That order keeps a deletion from losing a blob that a concurrent Put has just stored again.
 
 package artifact
 
@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// Delete implements Store. While it checks a copy in the trash, readers can still find the copy there.
+// Delete implements Store. It moves the blob to the trash for a final check, during which readers can still find it.
 func (s *fileStore) Delete(ctx context.Context, d Digest, notAfter time.Time) (bool, error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return false, err

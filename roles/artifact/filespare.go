@@ -1,6 +1,6 @@
-// This file lets garbage collection work on a full disk. A collection must write a file in order to read the store's clock, and another to ask whether a
-// second running copy of the cluster uses the store. That copy must be able to write its answer. Each of these writes has a preallocated spare file, which
-// is overwritten in place when no new file fits.
+// This file lets garbage collection work on a full disk. A collection needs three small writes: one to
+// read the store's clock, one to ask whether another copy of the cluster uses the store, and one for that
+// copy's answer. Each has a preallocated spare file, which is overwritten in place when no new file fits.
 
 package artifact
 
@@ -19,9 +19,9 @@ const (
 
 func (s *fileStore) spare(name string) string { return filepath.Join(s.dir, "spare", name) }
 
-// makeSpares preallocates the files that the store must be able to write on a full disk, if they are missing and
-// there is room. The file "answer" matters most, so it comes first. Another running copy of the cluster reveals
-// itself by writing that file. Without it, this copy would wrongly conclude that it is the store's only user.
+// makeSpares preallocates the files that the store must be able to write on a full disk, if they are missing
+// and there is room. It creates the file "answer" first. Another copy of the cluster writes that file to say
+// that it uses the store too. If that write failed, this copy would wrongly conclude that it is the only user.
 func (s *fileStore) makeSpares() {
 	for _, name := range []string{"answer", "question", spareClock} {
 		if info, err := os.Stat(s.spare(name)); err == nil && info.Size() >= spareSize {
@@ -34,7 +34,8 @@ func (s *fileStore) makeSpares() {
 	}
 }
 
-// writeSpare overwrites a preallocated file with a text, padded with spaces. It returns the time of the write by the store's clock.
+// writeSpare overwrites a preallocated file with text, and pads it with spaces. It returns the file's
+// new modification time, which reflects the clock of the artifact store's file system.
 func (s *fileStore) writeSpare(name string, flag int, text []byte) (time.Time, error) {
 	f, err := os.OpenFile(s.spare(name), os.O_WRONLY|flag, 0o600)
 	if err != nil {

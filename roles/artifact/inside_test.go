@@ -18,8 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// harmless unpacks an archive into parent/dest. It checks that nothing outside that folder changed,
-// that no link points out of it, and that a rejected archive leaves no files.
+// harmless unpacks an archive into parent/dest, and asserts that this did no damage. Nothing outside
+// that folder may change, no link may point out of it, and a rejected archive must leave no files.
 func harmless(t require.TestingT, parent string, raw []byte) error {
 	neighbour := filepath.Join(parent, "neighbour")
 	require.NoError(t, os.MkdirAll(neighbour, 0o755))

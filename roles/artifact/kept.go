@@ -29,8 +29,8 @@ type Kept interface {
 	Stat(ctx context.Context, d Digest) (Blob, error)
 }
 
-// KeptIn returns the area of s that holds the blobs of releases and deployments. The store must come
-// from Open. The result is usable until the store is closed.
+// KeptIn returns the part of artifact store s that holds the blobs of releases and deployments. s must
+// have been returned by Open. The result is valid until s is closed.
 func KeptIn(s Store) (Kept, error) {
 	k, err := keptArea(s)
 	if err != nil {

@@ -25,7 +25,7 @@ func TestDeletingAJobOutputKeepsAnIdenticalReleaseBlob(t *testing.T) {
 		require.NoError(t, err)
 		require.Empty(t, all(t, r.Store), "the collector lists no kept blob")
 
-		// Store the same bytes as a job's output. That copy is deleted, but the copy that is stored for releases must stay.
+		// Store the same bytes again, this time as a job's output. Deleting that output must not delete the release's blob.
 		put(t, r.Store, data)
 		future := cutoff(t, r.Store, -time.Hour)
 		gone, err := r.Store.Delete(ctx, b.Digest, future)
@@ -53,7 +53,7 @@ func TestDamagedReleaseBlobCountsAsMissingUntilItIsRepaired(t *testing.T) {
 		ofOtherDaemon, err := KeptIn(r.Store)
 		require.NoError(t, err)
 		area := k.(damageNoting)
-		r.Store = area.Store // Point the fixture at the part of the store that holds release blobs, so that its "rot" function corrupts that copy.
+		r.Store = area.Store // Point the fixture at the store of release blobs, so that the fixture's function `rot` corrupts the blob there.
 		d := put(t, area, data)
 		for name, repairer := range map[string]Store{"by a build": area, "by a backup or an older daemon, which leave the note": area.Store} {
 			r.rot(d)
@@ -95,7 +95,7 @@ func TestSlowDownloadDoesNotMarkARepairedBlobAsDamaged(t *testing.T) {
 	})
 }
 
-// faultyReads is a store whose blobs are read from body.
+// faultyReads wraps a Store to inject read faults. It serves blob contents from the reader that its function "body" returns.
 type faultyReads struct {
 	Store
 	body func() io.ReadCloser

@@ -12,18 +12,18 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
-// unneededSQL selects the unreferenced blobs among $1. It calls forge.kept_blobs, so that it also sees
-// references in tables added by a newer Forgeyard version.
+// unneededSQL selects the blobs in $1 that nothing references. It gets the references from the SQL
+// function forge.kept_blobs, which also covers any tables that a newer Forgeyard version has added.
 const unneededSQL = `SELECT decode(substr(digest, length('sha256:') + 1), 'hex')
   FROM (SELECT 'sha256:' || encode(unnest($1::bytea[]), 'hex') EXCEPT SELECT forge.kept_blobs()) unneeded (digest)`
 
-// forgetImagesSQL deletes obsolete rows about pushed images. It is harmless even if a superseded
-// garbage collector runs it, because those rows no longer protect a blob or grant access to one.
+// forgetImagesSQL deletes the rows of forge.image_blobs that are no longer needed. Such rows neither keep a blob from
+// deletion nor grant access to it. The statement is therefore safe even if the garbage collector has lost its role.
 const forgetImagesSQL = `DELETE FROM forge.image_blobs b WHERE NOT forge.image_blob_needed(b)`
 
-// collectKept deletes the unreferenced blobs in the kept area, which holds releases and deployments, and updates
-// the report. It first marks the files of all releases as needed. It then checks the other old blobs against the
-// database in batches, skipping the releases that it has marked. Nothing is deleted unless MayDelete allows it.
+// collectKept garbage-collects the part of the artifact store that holds releases and deployment bundles, and updates
+// the report. It first marks the files of all releases as needed. It then asks the database, in batches, whether
+// anything else references the remaining old blobs. It deletes those that nothing references, if MayDelete allows it.
 func (c *collection) collectKept(ctx context.Context) error {
 	if !c.report.DryRun {
 		if err := c.cfg.DB.Batch(ctx, func(b *pgx.Batch) { b.Queue(forgetImagesSQL) }); err != nil {
@@ -50,8 +50,8 @@ func (c *collection) collectKept(ctx context.Context) error {
 const releasePage = 200
 
 const (
-	// Treat a release as already scanned only if it is more than an hour old. A newer one may have committed
-	// after the scan passed its sequence number. An hour is far longer than any transaction may last.
+	// A later scan may skip only releases that were over an hour old at this scan. A newer release may have been
+	// missed, because its transaction had not committed yet. No transaction may last anywhere near an hour.
 	markedUntilSQL  = `SELECT to_json(coordination.clock() - interval '1 hour') #>> '{}'`
 	skipMarkedSQL   = `SELECT set_config('forgeyard.releases_since', $1, true)`
 	markReleasesSQL = `

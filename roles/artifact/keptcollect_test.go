@@ -106,7 +106,7 @@ func TestIncrementalGCKeepsTheBlobsOfNewReleases(t *testing.T) {
 
 	c, expanded := p.collector(r.Store, unlimited()), 0
 	c.cfg.DB = beforeCheck{c.cfg.DB, func(b *pgx.Batch) {
-		release(1, 1, "1 min") // This release got its sequence number before the collector scanned the releases, but commits only now.
+		release(1, 1, "1 min") // Simulate a slow transaction: this release was numbered before the garbage collector's scan, but commits after it.
 		b.Queue(`SELECT count(*) FROM forge.kept_blobs()`).QueryRow(func(row pgx.Row) error { return row.Scan(&expanded) })
 	}}
 	report, err := c.Collect(t.Context(), false)

@@ -15,11 +15,11 @@ import (
 	"time"
 )
 
-// recheckTimeout limits how long Stat spends rereading a blob that is noted as damaged, to see whether it has been restored from a backup.
+// recheckTimeout is the timeout for verifying a blob that is marked as damaged. Stat rereads such a blob, in case it has been restored from a backup.
 const recheckTimeout = 10 * time.Second
 
-// unreadable is the prefix of a blob's damage record if reading the blob failed with EIO. A network
-// file system can return EIO even for an intact blob.
+// unreadable marks a damage record for a blob that could not be read because of EIO. Such a blob may
+// be intact, because a network file system can return EIO temporarily.
 const unreadable = "unreadable: "
 
 const damagePrefix = "damaged-"
@@ -38,7 +38,7 @@ func (k damageNoting) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, 
 		return nil, 0, err
 	}
 	return damageReporter{r, func(damage error) error {
-		// Record the damage even if ctx is cancelled, because the client may have noticed it first and disconnected.
+		// Record that the blob is corrupt even if ctx is cancelled. The client may have detected the corruption first, and disconnected.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recheckTimeout)
 		defer cancel()
 		if v, ok := r.(*verifier); ok && k.replaced(ctx, v.stored) {
@@ -52,7 +52,8 @@ func (k damageNoting) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, 
 	}}, size, nil
 }
 
-// replaced reports whether the blob has been stored again since it was opened for reading. That can happen, because a slow download can outlast a repair.
+// replaced reports whether the blob has been rewritten since it was opened for reading. A corrupt blob
+// may be repaired while a slow download of the old copy is still running.
 func (k damageNoting) replaced(ctx context.Context, read Blob) bool {
 	now, err := k.Store.Stat(ctx, read.Digest)
 	return err == nil && !now.Modified.Equal(read.Modified)
@@ -70,8 +71,8 @@ func (k damageNoting) Stat(ctx context.Context, d Digest) (Blob, error) {
 	rechecking, cancel := context.WithTimeout(ctx, recheckTimeout)
 	defer cancel()
 	err = readThrough(rechecking, k.Store, d)
-	// If the blob was marked as damaged after an I/O error (EIO), it stays so only if the error recurs.
-	// Otherwise a short outage would permanently hide an intact blob that is too large to reread in time.
+	// If the blob was marked as damaged only because of an I/O error (EIO), treat a recheck that times out as a success.
+	// Otherwise a short outage could leave an intact blob marked forever, because it is too large to reread in time.
 	timedOut := rechecking.Err() != nil && ctx.Err() == nil && !isDamage(err)
 	if timedOut && bytes.HasPrefix(note, []byte(unreadable)) {
 		err = nil
@@ -84,7 +85,7 @@ func (k damageNoting) Stat(ctx context.Context, d Digest) (Blob, error) {
 
 func (k damageNoting) Put(ctx context.Context, r io.Reader, want Want) (Blob, error) {
 	b, err := k.Store.Put(ctx, r, want)
-	// Skip clearing the damage record of a small blob in S3. Stat always has time to reread such a blob, and clears the record then.
+	// For a small blob in S3, leave any record that marks it as damaged. Stat always has time to reread a small blob, and will clear the record.
 	if _, remote := k.Store.(*s3Store); err != nil || remote && b.Size < spoolAbove {
 		return b, err
 	}

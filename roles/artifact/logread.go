@@ -15,7 +15,7 @@ import (
 type Tail struct {
 	End      int64 // the offset of the next byte, from which to continue
 	Complete bool  // the agent has finished the log and all of it was read
-	Expired  bool  // the lease has expired, so the log continues only if its agent reconnects
+	Expired  bool  // Expired is true if the attempt's lease has expired. The log can then grow only if the agent reconnects.
 }
 
 const (
@@ -24,12 +24,12 @@ const (
 	// A reader fetches at most aheadChunks chunks, or aheadBytes, beyond those that it has delivered.
 	aheadChunks = 96
 	aheadBytes  = 16 * MaxChunk
-	// aheadAtFirst is the smaller read-ahead limit that applies until the first chunk has
-	// arrived, so that the first output is not delayed by later chunks.
+	// aheadAtFirst is how many log chunks a reader may prefetch until the first chunk arrives. It is small
+	// so that prefetching does not delay the first output.
 	aheadAtFirst = 8
 )
 
-// chunk is one row of a log.
+// chunk is the database row that describes one piece of a job's log.
 type chunk struct {
 	start  int64
 	length int
@@ -77,7 +77,8 @@ func (l *Logs) fetchInOrder(ctx context.Context, chunks []chunk, deliver func(ch
 	return parallel.InOrder(ctx, len(chunks), mayStart, fetch, func(i int, raw []byte, err error) error { return deliver(chunks[i], raw, err) })
 }
 
-// page reads the log's state before its rows, so that the rows cover at least the length in the state.
+// page reads a log's state and one page of its chunks. It reads the state first, so that the state's
+// length never includes chunks that were stored too late to be read.
 func (l *Logs) page(ctx context.Context, lease string, from int64) (s logState, page []chunk, err error) {
 	err = l.db.Batch(ctx, func(q *pgx.Batch) {
 		q.Queue(readStateSQL, lease).QueryRow(s.scan)

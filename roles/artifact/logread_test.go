@@ -1,4 +1,4 @@
-// This file counts, in virtual time, the round trips that a reader of a log waits for.
+// This file uses virtual time to count how many sequential round trips to the artifact store it takes to read a log.
 
 package artifact
 

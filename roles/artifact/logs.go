@@ -59,13 +59,13 @@ type Place struct {
 	Start int64  // offset of the first byte in the log
 }
 
-// GapError is the form of ErrGap that Append and Finish return. End is the offset at which the stored log ends, and from which it must be sent
-// again.
+// GapError is returned by Append and Finish if earlier bytes of the log are missing. It wraps ErrGap.
+// End is the length of the stored log, so the sender must resume at that offset.
 type GapError struct{ End int64 }
 
 func (e *GapError) Error() string { return e.Unwrap().Error() }
 
-// Unwrap returns the fault that a client sees.
+// Unwrap returns ErrGap with a message for the client that says where the log ends.
 func (e *GapError) Unwrap() error {
 	return ErrGap.Because("bytes before this chunk are missing: the log ends at %d", e.End)
 }

@@ -146,7 +146,7 @@ func logAppendRepeatsAndOverlaps(t *testing.T, p *plane) {
 	require.ErrorIs(t, err, failure)
 }
 
-// An agent that has reconnected sends the same log through two daemons at once, with different chunk boundaries.
+// Several daemons append the same job log concurrently, with different chunk boundaries. This can happen after an agent reconnects to another daemon.
 func logDaemonsAppendTheSameLogAtOnce(t *testing.T, p *plane) {
 	r := newFileRig(t)
 	lease := p.run(nil)

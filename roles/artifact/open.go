@@ -26,7 +26,8 @@ type Options struct {
 	Spool  string       // the directory in which an s3 store hashes large uploads before sending them; defaults to os.TempDir()
 	TLS    *tls.Config  // the TLS settings of an s3 store; nil trusts the system's authorities
 	Logger *slog.Logger // if nil, nothing is logged
-	Site   Site         // decides whether this cluster may take ownership of an unused store and delete from it; nil allows both
+	// Site decides whether this cluster may claim an unused artifact store, and whether it may delete blobs. If Site is nil, both are allowed.
+	Site Site
 
 	// Failed is called whenever a request to an s3 store fails. It may be nil, and must not block.
 	Failed func()

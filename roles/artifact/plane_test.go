@@ -58,7 +58,7 @@ func (p *plane) exec(sql string, args ...any) {
 	require.NoError(p, err)
 }
 
-// fenced runs SQL as the scheduler would.
+// fenced runs an SQL statement in a transaction that first passes the scheduler's fence check.
 func (p *plane) fenced(sql string, args ...any) {
 	p.Helper()
 	b := &pgx.Batch{}
@@ -84,7 +84,7 @@ func (p *plane) run(source *Digest) string {
 	return lease
 }
 
-// artifact records an output of a lease.
+// artifact inserts a database row for an output file of the job that runs under the given lease.
 func (p *plane) artifact(lease, name string, d Digest) {
 	p.Helper()
 	p.exec(`INSERT INTO forge.artifacts (lease_id, name, run_id, job_id, path, digest, size)
@@ -143,7 +143,7 @@ func (l *losing) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 // No query may scan a whole table to find out whether a digest is referenced.
 func TestDigestLookupsUseAnIndex(t *testing.T) {
 	p := newPlane(t)
-	p.exec(`SET enable_seqscan = off`) // Daemons' sessions have the same setting.
+	p.exec(`SET enable_seqscan = off`) // Use the same planner setting as a daemon's database sessions.
 	rows, err := p.super.Query(t.Context(), `EXPLAIN `+unreferencedSQL, [][]byte{make([]byte, 32)})
 	require.NoError(t, err)
 	plan, err := pgx.CollectRows(rows, pgx.RowTo[string])

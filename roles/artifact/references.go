@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// references keeps the first eight bytes of each digest. Two digests that share them are treated as equal, which can
-// only keep garbage and never lose a blob.
+// references is the set of blobs that are in use. It stores only the first eight bytes of each digest.
+// A collision can keep an unused blob from being deleted, but never causes a used blob to be deleted.
 type references struct{ keys []uint64 }
 
 func key(d Digest) uint64 { return binary.BigEndian.Uint64(d[:]) }

@@ -1,4 +1,4 @@
-// This file protects a stored blob for a new reference, without uploading it again.
+// This file lets a caller reuse a stored blob instead of uploading it again, by protecting the blob from garbage collection.
 
 package artifact
 
@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Renewable is what Renew needs of a Store.
+// Renewable is the subset of Store's methods that the function Renew uses.
 type Renewable interface {
 	Put(ctx context.Context, r io.Reader, want Want) (Blob, error)
 	Get(ctx context.Context, d Digest) (io.ReadCloser, int64, error)
@@ -16,9 +16,8 @@ type Renewable interface {
 	Now(ctx context.Context) (time.Time, error)
 }
 
-// Renew protects a stored blob from garbage collection for the duration Fresh, as a Put of its bytes
-// would. Call it before storing a reference to a digest that arrived without its content. It returns
-// ErrMissing if the blob is gone, and the content must then be uploaded.
+// Renew protects an existing blob from garbage collection for the duration Fresh, just as uploading it again would. Call it before
+// storing a reference to a blob for which the client sent only the digest. If it returns ErrMissing, the client must upload the content.
 func Renew(ctx context.Context, s Renewable, d Digest) (Blob, error) {
 	b, err := s.Stat(ctx, d)
 	if err != nil {

@@ -48,7 +48,7 @@ type rig struct {
 	pass func(time.Duration) // simulates the passing of time by making all stored objects older
 	rot  func(Digest)        // flips a bit of a stored blob
 
-	distant bool // distant is set if requests are slow or limited.
+	distant bool // whether the test store simulates a slow or rate-limited bucket
 }
 
 func (r *rig) open(t testing.TB, own fsm.ClusterID) (Store, error) {
@@ -135,8 +135,8 @@ const bucket = "yard"
 
 func newS3Rig(t testing.TB) *s3Rig { return newVendorRig(t, nil) }
 
-// newVendorRig is like newS3Rig, but first passes every request to "vendor", which simulates an S3 vendor's limits. That includes the request that records
-// the bucket's owner.
+// newVendorRig is like newS3Rig, but passes every request through the interceptor `vendor`, which simulates an S3
+// provider's limitations. The interceptor also sees the setup request that records which cluster owns the bucket.
 func newVendorRig(t testing.TB, vendor interceptor) *s3Rig {
 	s := &s3Rig{clock: &fakeClock{now: time.Date(2031, 1, 2, 3, 4, 5, 0, time.FixedZone("GMT", 0))}}
 	s.backend = s3mem.New(s3mem.WithTimeSource(s.clock))
@@ -226,7 +226,7 @@ func all(t testing.TB, s Store) (blobs []Blob) {
 	return blobs
 }
 
-// cutoff returns the time before which a collection with the given grace period would delete blobs.
+// cutoff returns the store's current time minus grace. Garbage collection may delete only blobs that are older than that.
 func cutoff(t testing.TB, s Store, grace time.Duration) time.Time {
 	t.Helper()
 	now, err := s.Now(t.Context())

@@ -50,7 +50,7 @@ func (s *s3Store) folder(d Digest) string {
 	return s.blobs() + h[:2] + "/" + h[2:] + "/"
 }
 
-// parseKey reads the digest in a copy's key.
+// parseKey extracts a blob's digest from its S3 object key.
 func (s *s3Store) parseKey(key string) (Digest, bool) {
 	parts := strings.Split(strings.TrimPrefix(key, s.blobs()), "/")
 	if len(parts) != 3 || len(parts[0]) != 2 {

@@ -1,4 +1,4 @@
-// This file checks that a bucket can be used: periodically while the store is running, and with a trial before the bucket's first use.
+// This file checks that an S3 bucket works. It runs a trial before the bucket is first used, and periodic health checks afterwards.
 
 package artifact
 
@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// probeName is the object that Health writes. Forgeyard versions before 0.9.0 write it to read the server's time.
+	// probeName is the name of the object that Health writes to test the bucket. It is called "clock"
+	// because Forgeyard before 0.9.0 wrote it to learn the S3 server's time.
 	probeName = "clock"
 	// probeEvery is how long Health skips its test write after any successful write. Writes are the most expensive S3 requests.
 	probeEvery = 30 * time.Minute
@@ -20,14 +21,14 @@ const (
 
 // Health implements Store.
 func (s *s3Store) Health(ctx context.Context) error {
-	check := s.admit.pass // This check also reads the marker that names the store's owner.
+	check := s.admit.pass // Like checkMarker, this check reads the marker object that names the artifact store's owner.
 	if s.admit.passed() {
 		check = s.checkMarker
 	}
 	if err := check(ctx); err != nil || s.traffic.WroteWithin(probeEvery) {
 		return err
 	}
-	// Other daemons write the same key, so a vendor may rate-limit this write.
+	// Do not treat throttling as a failure. All daemons write this same object, so the S3 service may rate-limit the write.
 	if err := s.putNamed(ctx, probeName, []byte("now\n"), s3http.PutOptions()); !isThrottled(err) {
 		return explainS3(err)
 	}

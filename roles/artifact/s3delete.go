@@ -31,8 +31,7 @@ func (s *s3Store) Delete(ctx context.Context, d Digest, notAfter time.Time) (boo
 	return gone, nil
 }
 
-// remove deletes one copy. The client may send the request more than once, which
-// is harmless: no other copy will ever have this key.
+// remove deletes one copy of a blob from the bucket. Retries by the S3 client are harmless, because object keys are never reused.
 func (s *s3Store) remove(ctx context.Context, key string) error {
 	err := s.client.RemoveObject(ctx, s.bucket, key, minio.RemoveObjectOptions{})
 	if err != nil && !isNoKey(err) {

@@ -1,4 +1,5 @@
-// This file classifies the errors of the S3 client. The cause is part of the message, because only the message reaches a client.
+// This file classifies the errors of the S3 client. It includes the underlying cause in each error's
+// message, because wrapped errors are not sent to API clients.
 
 package artifact
 
@@ -71,7 +72,8 @@ func explainConnection(err error) error {
 	return ErrUnavailable.Because("%s: %v", ErrUnavailable.Message, err)
 }
 
-// explainContext returns the error for a listing whose context was cancelled, which the client does not report.
+// explainContext returns ctx's error as an artifact store error. It is needed because the S3 client
+// ends a cancelled listing without reporting an error.
 func explainContext(ctx context.Context) error { return explainS3(ctx.Err()) }
 
 func isNoKey(err error) bool { return err != nil && minio.ToErrorResponse(err).Code == minio.NoSuchKey }

@@ -119,8 +119,8 @@ func (s *s3Store) writeMarker(ctx context.Context) error {
 	return backoff.Sleep(ctx, markerSettles)
 }
 
-// errMarkerless means that the S3 prefix has no ownership marker. It is checked only while claiming the artifact store.
-// Other callers see ErrUnavailable, because an artifact store without its marker may be in the middle of a restore.
+// errMarkerless means that the S3 prefix lacks the marker object that names the owning cluster. Only the code that claims the
+// artifact store tests for this error. Other callers treat it as ErrUnavailable, because a restore of the bucket may be in progress.
 var errMarkerless = errors.New("the marker object that records which cluster owns the artifact store is missing")
 
 func (s *s3Store) checkMarker(ctx context.Context) error {

@@ -37,18 +37,19 @@ func (s *s3Store) Put(ctx context.Context, r io.Reader, want Want) (Blob, error)
 		return old.Blob, err
 	}
 	stored, err := s.addCopy(ctx, body, Blob{Digest: d, Size: in.size})
-	if err == nil && state == damaged { // Remove the damaged copy. If both copies were from the same second, a reader could not tell which one is newer.
+	// Remove the damaged copy. If it was written in the same second as the new copy, a reader could not tell which is newer.
+	if err == nil && state == damaged {
 		err = s.remove(ctx, old.key)
 	}
 	return stored, err
 }
 
-// copyState says what a Put must do about the newest copy of its blob.
+// copyState describes the newest stored copy of a blob. It determines whether Put must upload the blob again.
 type copyState int
 
 const (
-	absentOrOld copyState = iota // There is no recent copy, so the Put adds one.
-	reusable                     // The copy is fresh and intact.
+	absentOrOld copyState = iota // The bucket has no recent copy of the blob, so Put uploads one.
+	reusable                     // A recent, intact copy of the blob exists, so the Put reuses it.
 	damaged                      // The copy is damaged, so the Put adds a new copy and removes the damaged one.
 )
 
@@ -86,8 +87,8 @@ func (s *s3Store) addCopy(ctx context.Context, body io.ReaderAt, b Blob) (Blob, 
 	if err != nil {
 		return Blob{}, explainS3(err)
 	}
-	// Do not verify a small blob with another request after writing it. The server has verified the checksums, and the extra request would add a third to
-	// the cost.
+	// For a small blob, skip the extra request that verifies the upload. The S3 server has already
+	// verified the checksums, and the request would make storing the blob a third more expensive.
 	if b.Size < spoolAbove {
 		b.Modified, err = clock.Now()
 		return b, explainS3(err)
@@ -107,7 +108,7 @@ func (s *s3Store) object(key string) s3http.Object {
 	return s3http.Object{Client: s.client, Bucket: s.bucket, Key: key}
 }
 
-// putNamed writes a small object beside the blobs. It returns the library's error.
+// putNamed writes a small object to the bucket under a fixed name instead of a digest. It returns the S3 client's error unwrapped.
 func (s *s3Store) putNamed(ctx context.Context, name string, text []byte, opts minio.PutObjectOptions) error {
 	_, err := s.client.Client.PutObject(ctx, s.bucket, s.prefix+name, bytes.NewReader(text), int64(len(text)), opts)
 	return err

@@ -21,9 +21,9 @@ type Scope interface {
 // Begin acquires the cluster-wide lock for garbage collection.
 type Begin func(context.Context) (Scope, error)
 
-// Exclusively returns a Begin function that acquires the cluster-wide GlobalGcCoordination lock. It takes over an abandoned
-// garbage collection at once, because each deletion is valid by itself and nothing needs undoing. It also reuses the lock if
-// this process still holds it after a failed Complete or Begin. Otherwise no process could collect garbage until this one exits.
+// Exclusively returns a Begin function that acquires GlobalGcCoordination, the cluster-wide garbage collection lock. An abandoned
+// lock is taken over at once, because an interrupted collection needs no cleanup. This process may also still hold the lock after a
+// failed Begin or Complete. The lock is then reused, since it would otherwise block all garbage collection until the process exits.
 func Exclusively(ops *exclusive.Operations, view func() cluster.View) Begin {
 	turn := make(chan struct{}, 1) // allows one collection at a time in this process
 	return func(ctx context.Context) (Scope, error) {
@@ -57,8 +57,8 @@ func take(ctx context.Context, ops *exclusive.Operations, view func() cluster.Vi
 	return op, op.Inspect(ctx, nothing)
 }
 
-// taken is the acquired garbage collection lock. Completing it lets this process start its next
-// collection, even if releasing the cluster-wide lock fails.
+// taken represents the cluster-wide garbage collection lock while this process holds it. Once the
+// operation is completed, this process may start another collection, even if unlocking failed.
 type taken struct {
 	*exclusive.Operation
 	generation fsm.Generation

@@ -62,7 +62,7 @@ func (u *unreachable) Propose(ctx context.Context, p fsm.Proposal) (cluster.Comm
 	return u.Backend.Propose(ctx, p)
 }
 
-// If this process fails to release the lock, it must still be able to collect again later.
+// If a process fails to release the garbage collection lock, it must still be able to run the next collection.
 func TestCollectorReusesALockThatItFailedToRelease(t *testing.T) {
 	b, err := local.Open(local.Config{})
 	require.NoError(t, err)

@@ -1,6 +1,6 @@
-// This file decides which site may take ownership of a store and delete from it. A site is one running copy of a cluster, with its own database. A copy of a
-// cluster's database has the same cluster id, so the store's ownership marker alone cannot decide that. The caller supplies the rules (Options.Site). This
-// file applies them, and stores the notes that sites leave for each other.
+// This file protects an artifact store that several copies of a cluster can reach. Each running copy, with its own database, is called a
+// site. All sites have the same cluster id, so that id cannot decide which of them may own the store and delete from it. The caller
+// supplies the rules for that in Options.Site. This file enforces them, and stores the small files (notes) through which sites communicate.
 
 package artifact
 
@@ -23,8 +23,8 @@ type Site interface {
 	// MayClaim is called before this cluster takes ownership of a store that has no owner. If it returns an error, the call to the store fails with that
 	// error.
 	MayClaim(ctx context.Context) error
-	// MayDelete returns nil if no other running copy of the cluster uses the artifact store. Only then
-	// does this cluster's database know all the blobs that are needed.
+	// MayDelete returns nil if garbage collection may delete blobs, because no other running copy of the cluster
+	// uses the artifact store. Another copy could need blobs that this cluster's database does not list.
 	MayDelete(ctx context.Context) error
 }
 
@@ -49,8 +49,8 @@ func mayClaim(ctx context.Context, site Site) error {
 type Notes interface {
 	// ReadNote reads a note, which is a small named file in the artifact store. It returns nil if the note does not exist.
 	ReadNote(ctx context.Context, name string) ([]byte, error)
-	// WriteNote atomically and durably replaces a note, which is a small named file in the artifact store. The notes
-	// "question" and "answer" can be written even on a full disk, but then not atomically, and padded with spaces.
+	// WriteNote atomically and durably replaces a note, which is a small named file in the artifact store. The notes named
+	// "question" and "answer" can be written even if the disk is full. Such a write is not atomic, and pads the text with spaces.
 	WriteNote(ctx context.Context, name string, text []byte) error
 	RemoveNote(ctx context.Context, name string) error
 }

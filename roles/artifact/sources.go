@@ -83,7 +83,7 @@ func judge(ctx context.Context, r io.Reader, limits Limits) *validatingReader {
 	return j
 }
 
-// errScanDone stops an upload whose scan has finished.
+// errScanDone stops the upload of an archive once its validation has finished.
 var errScanDone = errors.New("the archive's validation has finished")
 
 func (j *validatingReader) Read(p []byte) (int, error) {
@@ -102,7 +102,8 @@ func (j *validatingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// conclude waits for the scan's result. Trailing bytes after a complete archive also make it invalid.
+// conclude waits until the background validation of the archive has finished, and returns its error.
+// Extra bytes after the end of the archive count as an error.
 func (j *validatingReader) conclude() error {
 	j.scan.Wait()
 	if j.verdict != nil {

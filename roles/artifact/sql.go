@@ -1,8 +1,8 @@
-// This file contains the SQL of logs and of collection.
+// This file contains the SQL statements for job logs and for garbage collection.
 
 package artifact
 
-// leaseID makes a malformed lease id match no lease, instead of causing a database error.
+// leaseID is an SQL expression that converts $1 to a UUID. A malformed id becomes NULL, so it matches no lease instead of causing a database error.
 const leaseID = `CASE WHEN $1 ~ '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$' THEN $1::text::uuid END`
 
 const stateSQL = `

@@ -18,8 +18,8 @@ import (
 const (
 	// listingPage is the number of keys in one answer of a listing.
 	listingPage = 1000
-	// worthAPage is the break-even point for listing a bucket. If a page of the listing covers this many
-	// wanted blobs, it is faster than one concurrent request per blob.
+	// worthAPage is how many of the wanted blobs one page of a bucket listing must contain for listing to
+	// pay off. With fewer, it is faster to look up each blob with its own request, in parallel.
 	worthAPage = 2 * parallel.Requests
 )
 
@@ -72,8 +72,8 @@ func statEach(ctx context.Context, k Kept, digests []Digest, found map[Digest]Bl
 	})
 }
 
-// scan looks up the wanted digests, which must be sorted, in one listing of the bucket's blobs. It stops early after a page
-// that holds mostly other blobs, which happens in a large store. The digests that it has not reached are returned as unsettled.
+// scan looks for the wanted digests by listing the bucket's blobs. The digests must be sorted. Listing is inefficient in a large bucket,
+// so scan stops after a page that contains mostly unwanted blobs. The result "unsettled" holds the digests that it did not reach.
 func (s *s3Store) scan(ctx context.Context, wanted []Digest) (found map[Digest]Blob, unsettled []Digest, err error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return nil, nil, err

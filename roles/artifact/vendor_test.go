@@ -1,4 +1,5 @@
-// This file tests the S3 store in a bucket with a vendor's limits: which requests it sends, how often, and its errors when they are refused.
+// This file tests the S3 store against buckets that imitate the limitations of S3 vendors. It checks
+// which requests are sent, how often, and how refusals are reported.
 
 package artifact
 
@@ -56,7 +57,7 @@ func oneWriteASecond() interceptor {
 	}
 }
 
-// requestsOf returns the methods of the requests that f causes.
+// requestsOf runs f, and returns the HTTP method of each request that the fake S3 server received meanwhile.
 func (s *s3Rig) requestsOf(f func()) (methods []string) {
 	var mu sync.Mutex
 	s.intercept(func(_ http.ResponseWriter, r *http.Request) bool {

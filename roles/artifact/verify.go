@@ -54,8 +54,8 @@ type sourceError struct{ err error }
 func (e *sourceError) Error() string { return e.err.Error() }
 func (e *sourceError) Unwrap() error { return e.err }
 
-// unmark returns the error for a failed Put. An error from reading the input is unwrapped from its
-// sourceError. Any other is explained as a file system error.
+// unmark converts the error of a failed Put for the caller. If reading the input failed, it returns
+// the reader's original error. It treats any other error as a file system error.
 func unmark(err error) error {
 	var source *sourceError
 	if errors.As(err, &source) {
@@ -67,7 +67,7 @@ func unmark(err error) error {
 // verifier reads a blob, and returns ErrCorrupt instead of io.EOF if the content does not match its digest.
 type verifier struct {
 	io.ReadCloser
-	stored  Blob // the copy that is read, as the store describes it
+	stored  Blob // the artifact store's metadata for the blob being read
 	hash    hash.Hash
 	read    int64
 	explain func(error) error // converts read errors

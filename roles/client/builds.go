@@ -71,7 +71,7 @@ func (c *Client) BuildChanges(ctx context.Context, id, since string) (source.Cha
 	return get[source.Changes](ctx, c, v1("builds", id, "changes"), query("since", since))
 }
 
-// WhyRef explains what happened to the last push to a ref. If a commit is given, the caller expects the ref to point to it.
+// WhyRef explains what happened to the last push to a ref. The optional commit is the one that the caller expects the ref to point to.
 func (c *Client) WhyRef(ctx context.Context, repository, ref, commit string) (source.Explanation, error) {
 	return get[source.Explanation](ctx, c, v1("refs", "why"), query("repository", repository, "ref", ref, "commit", commit))
 }
@@ -86,7 +86,7 @@ func (c *Client) RerunBuild(ctx context.Context, key, id string, in runner.Rerun
 	return post[source.Build](ctx, c, v1("builds", id, "rerun"), key, in)
 }
 
-// ApproveBuild lets the commit of a fork be built.
+// ApproveBuild approves a build of a pull request from a fork, so that it can run.
 func (c *Client) ApproveBuild(ctx context.Context, id string) (source.Build, error) {
 	return post[source.Build](ctx, c, v1("builds", id, "approve"), "", noFields{})
 }

@@ -30,7 +30,7 @@ import (
 const (
 	DialTimeout = 500 * time.Millisecond // for connecting to one of several endpoints
 	ReadTimeout = 3 * time.Second        // for one endpoint's answer to a read, so that a hung one is skipped
-	TryTimeout  = 5 * time.Second        // for one endpoint's answer to a change that may be repeated at another one
+	TryTimeout  = 5 * time.Second        // TryTimeout is how long to wait for one endpoint to answer a write that is safe to retry at another endpoint.
 	maxAnswer   = 16 << 20               // the size limit of a response, in bytes
 	maxIdle     = 32                     // connections to one endpoint, enough for concurrent uploads over HTTP/1
 )
@@ -54,7 +54,7 @@ type Error struct {
 
 func (e *Error) Error() string { return e.Problem.Code + ": " + e.Problem.Message }
 
-// Unwrap gives the local cause.
+// Unwrap returns the underlying client-side error, if any.
 func (e *Error) Unwrap() error { return e.Err }
 
 // Client calls the API of a fleet's daemons. It is safe for concurrent use.
@@ -95,10 +95,11 @@ type endpoint struct {
 	names    lookup.Cache
 	lookedUp atomic.Bool
 
-	insistUntil atomic.Pointer[time.Time] // until this time, the daemon may not decline requests for being slow
+	// Until insistUntil, the client makes this daemon serve its requests even if the daemon is sick and would rather decline them.
+	insistUntil atomic.Pointer[time.Time]
 }
 
-// lookUp resolves the endpoint's name before its first request, whose timeout is too short for a slow name server.
+// lookUp resolves the endpoint's host name in advance, because a slow DNS server could use up the first request's timeout.
 func (e *endpoint) lookUp(ctx context.Context) {
 	if e.host != "" && !e.lookedUp.Load() {
 		_, err := e.names.Host(ctx, e.host) // A failure is not returned here, because the dial reports it.
@@ -229,9 +230,9 @@ func (c *Client) Get(ctx context.Context, path string, query url.Values, out any
 	})
 }
 
-// Post sends `in` as JSON, and decodes the response into `out`. With an idempotency key, a retry is harmless, so Post tries the next
-// endpoint even after an unknown outcome. Without a key, it does so only if the request certainly had no effect; otherwise the error has
-// Problem.OutcomeUnknown set. If there are several endpoints, a request without a key goes only to one that has just answered a probe.
+// Post sends `in` as JSON, and decodes the response into `out`. With an idempotency key, it tries the next endpoint even if the
+// outcome is unknown. Without a key, it retries only a request that certainly had no effect. Otherwise it returns an error with
+// Problem.OutcomeUnknown set. If there are several endpoints, it probes an endpoint before sending it a request without a key.
 func (c *Client) Post(ctx context.Context, path, key string, in, out any) error {
 	return c.postTo(ctx, path, key, key != "", in, out)
 }
@@ -258,8 +259,8 @@ func (c *Client) postTo(ctx context.Context, path, key string, repeatable bool, 
 	})
 }
 
-// probe returns an error if the endpoint is down or hangs. It is needed before sending a change, because a hung daemon's
-// kernel still accepts the request. The daemon could apply it much later, so the client could not safely retry it elsewhere.
+// probe returns an error if the daemon is down or hung. The client calls it before sending a request that changes state. A hung daemon's
+// kernel would accept such a request, and the daemon could apply it much later. The client could then not safely retry on another daemon.
 func (e *endpoint) probe(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, ReadTimeout)
 	defer cancel()
@@ -284,9 +285,9 @@ type request struct {
 	size              int64
 }
 
-// each tries the endpoints in turn, starting with the one that answered last. It moves on if an endpoint is unreachable or unavailable.
-// After an unknown outcome, it moves on only if the request is safe to send twice. A sick daemon that declines the request is tried again
-// after all the others. If all fail, the error is chosen in this order: an unknown outcome, the first HTTP error, a connection error.
+// each tries a call on the endpoints in turn, starting with the one that answered last. It skips an endpoint that is unreachable or unavailable.
+// If a request may have taken effect, it tries another endpoint only if repeatable is true. A sick daemon that declines the request is tried again
+// at the end. If all endpoints fail, it returns an unknown-outcome error if there was one, else the first HTTP error, else a connection error.
 func (c *Client) each(ctx context.Context, repeatable bool, call func(context.Context, *endpoint) error) error {
 	var answered, lost *Error
 	var unreached []string
@@ -380,7 +381,7 @@ func (e *endpoint) call(ctx context.Context, r request, out any) error {
 	}
 	if resp.StatusCode >= 300 {
 		err := refused(resp, answer)
-		// The outcome is unknown, because a proxy also sends this status if its daemon died or hung after receiving the request.
+		// This response may come from a proxy whose daemon died or hung after receiving the request. The request may therefore have taken effect.
 		if e := (*Error)(nil); r.method != http.MethodGet && errors.As(err, &e) && e.Problem.Code == CodeAnswer && unavailable(e.Status) {
 			e.Problem.OutcomeUnknown, e.Problem.Hint = true, hintUnknown
 		}

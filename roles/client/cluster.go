@@ -41,7 +41,7 @@ func (c *Client) TransferLeader(ctx context.Context, in cluster.MemberRequest) (
 	return postChange[cluster.Change](ctx, c, v1("cluster", "transfer-leader"), in.DryRun, in)
 }
 
-// Trust lets one node accept a leader that is unknown to it. Only that node's administration socket serves this.
+// Trust tells one node to accept a leader that it does not know. The call works only over that node's administration socket.
 func (c *Client) Trust(ctx context.Context, in cluster.TrustRequest) (cluster.Trusted, error) {
 	return postOnce[cluster.Trusted](ctx, c, v1("cluster", "trust"), in)
 }
@@ -111,8 +111,8 @@ func (c *Client) Snapshots(ctx context.Context) (cluster.SnapshotList, error) {
 	return get[cluster.SnapshotList](ctx, c, v1("cluster", "snapshots"), nil)
 }
 
-// ExportSnapshot exports the coordination state. It asks one endpoint after the other until a state is Current.
-// If none is, it returns the newest state that it has received.
+// ExportSnapshot exports the coordination state. It tries each daemon in turn until one returns an
+// export whose field Current is true. If none does, it returns the newest export that it received.
 func (c *Client) ExportSnapshot(ctx context.Context) (cluster.SnapshotExport, error) {
 	path := v1("cluster", "snapshots", "export")
 	var best cluster.SnapshotExport
@@ -124,7 +124,7 @@ func (c *Client) ExportSnapshot(ctx context.Context) (cluster.SnapshotExport, er
 		try, cancel := context.WithTimeout(ctx, TryTimeout)
 		e, failure := postOnce[cluster.SnapshotExport](try, other, path, noFields{})
 		cancel()
-		// Ignore the first endpoint's error if another one succeeds, because an observer has no state to export.
+		// A success here clears the first endpoint's error. That endpoint may be an observer, which has no state to export.
 		if failure == nil && (err != nil || supersedes(e, best)) {
 			best, err = e, nil
 		}
@@ -132,7 +132,8 @@ func (c *Client) ExportSnapshot(ctx context.Context) (cluster.SnapshotExport, er
 	return best, err
 }
 
-// supersedes reports whether e is an export of the same cluster as old, and is either current or newer than old.
+// supersedes reports whether the Raft snapshot export e should be preferred to old. Both must come
+// from the same cluster, and e must be newer or have Current set.
 func supersedes(e, old cluster.SnapshotExport) bool {
 	newer := cmp.Or(cmp.Compare(e.Generation, old.Generation), cmp.Compare(e.Index, old.Index)) > 0
 	return e.ClusterID == old.ClusterID && (e.Current || newer)

@@ -25,7 +25,7 @@ func (c *Client) Ready(ctx context.Context) (Text, error) {
 	return get[Text](ctx, c, "/readyz", nil)
 }
 
-// PublicStatus returns the state of deployments without names. It needs no credential.
+// PublicStatus returns an anonymized status of the deployments. It needs no credential.
 func (c *Client) PublicStatus(ctx context.Context) (deploy.PublicStatus, error) {
 	return get[deploy.PublicStatus](ctx, c, "/status", nil)
 }

@@ -19,7 +19,8 @@ func TestCallToASingleEndpointSurvivesALostSYNPacket(t *testing.T) {
 	defer server.Close()
 	address := server.Listener.Addr().String()
 
-	// With a backlog of 0 and one waiting connection, the kernel drops further connection requests. The client's kernel retransmits its request after a second.
+	// Make the kernel drop the client's SYN packet, by setting the listen backlog to 0 and filling the
+	// queue with one connection. The client resends the SYN after a second.
 	socket, err := server.Listener.(*net.TCPListener).SyscallConn()
 	require.NoError(t, err)
 	require.NoError(t, socket.Control(func(fd uintptr) { require.NoError(t, syscall.Listen(int(fd), 0)) }))

@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	eventQuiet = 40 * time.Second // daemons send a heartbeat every 15 s
+	eventQuiet = 40 * time.Second // the stream's idle timeout; daemons send a heartbeat every 15 s
 	maxEvent   = 1 << 20          // the size limit of one line, in bytes
-	endEvent   = "end"            // the kind of the event that marks the end of the past events
+	endEvent   = "end"            // endEvent is the event kind that a daemon sends after the last event of the requested history.
 )
 
 // Event is one server-sent event with data.
@@ -41,7 +41,7 @@ type Events struct {
 // after the last past event.
 func (c *Client) Events(ctx context.Context, s *Events) error {
 	quiet := eventQuiet
-	if s.Past { // past events arrive without long pauses, so silence means that the daemon hangs
+	if s.Past { // Use a shorter idle timeout when reading only past events. They arrive back to back, so silence means that the daemon is hung.
 		quiet = ReadTimeout
 	}
 	return c.Follow(ctx, Stream{Quiet: quiet, Patience: s.Patience, Request: s.request, Read: s.read})

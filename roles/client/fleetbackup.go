@@ -21,7 +21,8 @@ func (c *Client) RequestFleetBackup(ctx context.Context, in model.FleetBackupReq
 // SetUpFleetBackup creates or opens the backup repository, stores the settings, and asks for a backup.
 func (c *Client) SetUpFleetBackup(ctx context.Context, in model.FleetBackupSettings) (model.FleetBackup, error) {
 	var state model.FleetBackup
-	// Send no idempotency key. With one, the client would give up on a slow creation of the repository, and start it again at the next daemon.
+	// Send no idempotency key, because a key would enable retries. Creating the backup repository can be
+	// slow, and the client would time out and start over at another daemon.
 	err := c.Post(ctx, v1("fleet-backup", "settings"), "", in, &state)
 	return state, err
 }

@@ -1,4 +1,4 @@
-// This file tests that a program that uses the client links none of the daemon's engines.
+// This file tests that importing the client does not link the daemon's libraries, such as Raft, QUIC and pgx, into a program.
 
 package client
 

@@ -30,7 +30,8 @@ type Log struct {
 	Run, Job string
 	Attempt  int   // 0 selects the newest attempt, and CopyLog then sets its number here
 	Offset   int64 // the position from which to read; it advances as the log is read
-	// Follow makes the read wait for the attempt to start, and continue until the log ends. The attempt's result may be recorded only after that.
+	// Follow makes the read wait for the attempt to start, and then stream its log to the end. When the
+	// read returns, the attempt's result may not have been recorded yet.
 	Follow bool
 	// Short is set by CopyLog when the attempt is over but its agent has not delivered all of the log.
 	Short bool
@@ -60,7 +61,7 @@ func (l *Log) request() (string, url.Values, http.Header) {
 func (l *Log) read(w io.Writer, resp *http.Response, r io.Reader) error {
 	at := resp.Header.Get(runner.LogOffsetHeader)
 	switch {
-	case at == "": // a daemon that is stopping answers with nothing
+	case at == "": // A daemon that is shutting down sends an empty response.
 		return Broken("the answer has no log")
 	case at != strconv.FormatInt(l.Offset, 10):
 		return fmt.Errorf("the log of %s was requested from byte %d, but starts at byte %.20s", l.Job, l.Offset, strings.Trim(strconv.Quote(at), `"`))
@@ -74,8 +75,9 @@ func (l *Log) read(w io.Writer, resp *http.Response, r io.Reader) error {
 	return err
 }
 
-// ReadOutput calls the function read with a job's output, which is a zstd-compressed tar archive. If the daemon fails midway, read gets an error,
-// which it must return, and is called again from the beginning of the output. To verify the archive, get its digest from [Client.Outputs].
+// ReadOutput downloads a job's output, a zstd-compressed tar archive, and passes it to the callback "read". If the
+// daemon fails midway, the reader returns an error, and the callback must return that error. The callback is then called
+// again, with a reader that starts from the beginning. To verify the archive, get its digest from [Client.Outputs].
 func (c *Client) ReadOutput(ctx context.Context, run, job, name string, read func(io.Reader) error) error {
 	return c.Follow(ctx, Stream{
 		Quiet: downloadQuiet, Patience: DefaultPatience, Restarts: true,
@@ -86,8 +88,8 @@ func (c *Client) ReadOutput(ctx context.Context, run, job, name string, read fun
 	})
 }
 
-// FleetEvents returns the stream of all events from now on, for [Client.Events]. A subject other than "" keeps only the
-// events about it or about something below it.
+// FleetEvents returns a stream of future events, to pass to [Client.Events]. A non-empty subject
+// limits the stream to events about that object and its children.
 func FleetEvents(subject string, each func(Event) error) *Events {
 	return &Events{Path: v1("events"), Subject: subject, Patience: DefaultPatience, Each: each}
 }

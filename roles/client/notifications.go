@@ -13,7 +13,7 @@ func (c *Client) Notifications(ctx context.Context) (release.NotificationList, e
 	return get[release.NotificationList](ctx, c, v1("notifications"), nil)
 }
 
-// TestNotification sends a test message from one daemon. The answer says whether each receiver has taken it.
+// TestNotification makes one daemon send a test notification. The response says whether each receiver accepted it.
 func (c *Client) TestNotification(ctx context.Context, in release.NotificationTest) (release.NotificationList, error) {
 	return postOnce[release.NotificationList](ctx, c, v1("notifications", "test"), in)
 }

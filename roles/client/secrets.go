@@ -38,7 +38,7 @@ func (c *Client) SecretKeys(ctx context.Context) (secret.Keys, error) {
 	return get[secret.Keys](ctx, c, v1("secret-keys"), nil)
 }
 
-// EncryptSecrets encrypts every secret again under a key, which must be the daemon's first.
+// EncryptSecrets re-encrypts all secrets with the key keyID. That key must be the first in the daemon's list of keys.
 func (c *Client) EncryptSecrets(ctx context.Context, keyID string) (secret.Keys, error) {
 	return post[secret.Keys](ctx, c, v1("secret-keys", keyID, "encrypt"), "", noFields{})
 }

@@ -33,7 +33,8 @@ type Security struct {
 	// If it is nil, endpoints need an ordinary certificate for their host name.
 	Authorities *pki.Authorities
 	Certificate *tls.Certificate // the client certificate for https endpoints, or nil
-	Roots       *x509.CertPool   // the issuers of an ordinary certificate; nil: those of the system. Ignored with Authorities
+	// Roots holds the CAs for verifying an ordinary HTTPS certificate. It defaults to the system's CAs, and is ignored if Authorities is set.
+	Roots *x509.CertPool
 }
 
 // bearer adds the token to each request.
@@ -75,8 +76,8 @@ func (s Security) tlsConfig() *tls.Config {
 	return config
 }
 
-// defaultPort returns the daemon's default port. For an https URL with an ordinary certificate it returns the standard
-// HTTPS port, as curl would.
+// defaultPort returns the port for an endpoint that specifies none. That is 443 for an https URL if no
+// cluster CA is configured, and otherwise the daemon's default, 7480.
 func (s Security) defaultPort(endpoint string) string {
 	if s.Authorities == nil && strings.HasPrefix(endpoint, "https://") {
 		return "443"

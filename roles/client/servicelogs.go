@@ -29,8 +29,8 @@ type LogReader struct {
 	trouble string
 }
 
-// LogReaders returns a reader for each host that has run the environment. A daemon before 0.5.0 lists
-// only ten hosts. `omitted` is the number of unlisted hosts, whose logs can still be read by host name.
+// LogReaders returns a log reader for each host that has run the environment. Daemons before 0.5.0 list
+// at most ten hosts, and `omitted` counts the rest. To read the log of such a host, name it in s.Host.
 func (c *Client) LogReaders(ctx context.Context, s LogSearch) (readers []*LogReader, omitted int, err error) {
 	logs, err := c.SearchServiceLog(ctx, s.Environment, "", s.Query, 1, "")
 	for _, h := range logs.Hosts {
@@ -41,7 +41,8 @@ func (c *Client) LogReaders(ctx context.Context, s LogSearch) (readers []*LogRea
 	if s.Host == "" {
 		return readers, logs.Omitted, err
 	}
-	// The host is not listed. Ask for it by name: either it was omitted, or the daemon explains what is wrong with the name.
+	// The requested host is not in the daemon's list, which may have been truncated. Query the host
+	// directly. If its name is wrong, the daemon's error explains why.
 	if err == nil && readers == nil {
 		if _, err = c.ServiceLogs(ctx, s.Environment, s.Host, 1); err == nil {
 			readers = []*LogReader{{Host: s.Host, client: c, search: s}}
@@ -125,7 +126,7 @@ type mergedHost struct {
 	troubles []service.HostLog
 }
 
-// fill reads pages until one has a line, or the search has ended.
+// fill fetches pages of the host's log until it has at least one line, or there are no more pages.
 func (h *mergedHost) fill(ctx context.Context) error {
 	for len(h.lines) == 0 && h.more {
 		page, err := h.reader.Next(ctx)

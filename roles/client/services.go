@@ -26,8 +26,8 @@ func (c *Client) SetEnvironment(ctx context.Context, in service.Settings) (servi
 	return post[service.Environment](ctx, c, v1("environments")+"?replace_backup_first=true", "", in)
 }
 
-// ReplaceEnvironment is like SetEnvironment, but also overrides the hosts' own access rule. After a
-// database restore, hosts keep their rule if it is newer than the restored one.
+// ReplaceEnvironment is like SetEnvironment, but also overwrites an access rule on the hosts that is newer
+// than the database's. Hosts can have such a rule after the database was restored, and normally keep it.
 func (c *Client) ReplaceEnvironment(ctx context.Context, in service.Settings) (service.Environment, error) {
 	return post[service.Environment](ctx, c, v1("environments")+"?replace_access=true&replace_backup_first=true", "", in)
 }
@@ -118,8 +118,8 @@ func (c *Client) FollowServiceLog(ctx context.Context, environment, host, after 
 	return get[service.Logs](ctx, c, below("environments", environment)+"/logs", query("host", host, "after", after))
 }
 
-// SearchServiceLog returns one page of matching lines from a host's log. The "lines" argument limits the search to that many of the last
-// matches; 0 means all. For "after", pass "" at first, and then the previous page's Next. If host is "", the result only lists the hosts.
+// SearchServiceLog returns one page of the lines in a host's log that match q. The search covers only the last "lines" matches, or all if that
+// is 0. Pass "" as "after" for the first page, and the previous page's Next for each later one. If host is "", the result only lists the hosts.
 func (c *Client) SearchServiceLog(ctx context.Context, environment, host string, q service.LogQuery, lines int, after string) (service.Logs, error) {
 	in := query("paged", "true", "host", host, "lines", strconv.Itoa(lines), "after", after, "grep", q.Grep, "process", q.Process)
 	for name, at := range map[string]time.Time{"since": q.Since, "until": q.Until} {

@@ -11,13 +11,13 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// insistFor is how long the client tells a sick daemon to serve its requests anyway. It does so after
-// all other endpoints have failed, or if the caller chose that daemon.
+// insistFor is how long the client keeps asking a sick (slow) daemon to serve requests that it would otherwise
+// refuse. The client does so only if all other endpoints have failed, or if the caller chose that daemon.
 const insistFor = 30 * time.Second
 
 type alternativeKey struct{}
 
-// withAlternative records whether another endpoint will be tried if this try fails.
+// withAlternative returns a context that records whether the client has another daemon to try if this request fails.
 func withAlternative(ctx context.Context, exists bool) context.Context {
 	return context.WithValue(ctx, alternativeKey{}, exists)
 }

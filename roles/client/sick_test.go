@@ -1,4 +1,4 @@
-// This file tests which daemon serves a client that has a sick one in its list.
+// This file tests which daemon a client chooses when one of its endpoints is sick (much slower than the others).
 
 package client
 

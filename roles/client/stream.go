@@ -31,16 +31,16 @@ const maxRestarts = 10
 type Stream struct {
 	// Request returns the HTTP request's path, query and headers. It is called for each new connection, so it can resume where the last one stopped.
 	Request func() (path string, query url.Values, header http.Header)
-	// Read reads the response of one connection, and returns nil when the stream is complete. After an error from the
-	// reader, or one made by Broken, the stream resumes at the next endpoint. Any other error ends it.
+	// Read consumes the response of one connection, and returns nil when the stream is complete. To resume the stream at
+	// the next daemon, it returns the io.Reader's error, or an error created by Broken. Any other error aborts the stream.
 	Read func(*http.Response, io.Reader) error
 	// Quiet is how long a connection may be silent before the daemon is assumed to hang, and the next endpoint is
 	// tried.
 	Quiet time.Duration
 	// Patience is how long the stream is retried while no daemon can serve it.
 	Patience time.Duration
-	// Restarts is set if every reconnect reads the stream again from the beginning. A partial read is then
-	// not progress, so the stream fails after maxRestarts interrupted responses.
+	// Restarts is set if the stream cannot be resumed, and starts from the beginning after each reconnect.
+	// Such a stream fails after maxRestarts interruptions, even if each attempt delivered some data.
 	Restarts bool
 }
 
@@ -53,8 +53,8 @@ func (e *brokenError) Unwrap() error { return e.err }
 // Broken returns an error that marks a response as interrupted, so that the stream resumes at the next endpoint.
 func Broken(format string, args ...any) error { return &brokenError{fmt.Errorf(format, args...)} }
 
-// Follow reads a stream to its end, or until ctx ends. It continues at the next
-// endpoint when one is down, breaks off, falls silent, or cannot serve now.
+// Follow reads a stream until it is complete or ctx is done. It switches to the next daemon if the
+// current one is unreachable, drops the connection, stops sending, or is temporarily unable to serve.
 func (c *Client) Follow(ctx context.Context, s Stream) error {
 	served, pause := time.Now(), backoff.Pause{First: minPause, Limit: maxPause}
 	order := c.from()
@@ -69,7 +69,7 @@ func (c *Client) Follow(ctx context.Context, s Stream) error {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case declined(err) && mayDecline:
-			mayDecline = false // a sick daemon may decline only once; it must serve when it is tried again
+			mayDecline = false // Let a sick daemon turn the request away only once. On the retry, it has to serve the stream.
 			continue
 		case !resumable(err):
 			return err
@@ -105,7 +105,7 @@ func resumable(err error) bool {
 	return errors.As(err, &failed) && (failed.Status == 0 || failed.Status >= 500 || failed.Status == http.StatusTooManyRequests)
 }
 
-// isTemporary reports whether err is a temporary outage, as opposed to a permanent condition that all endpoints may share.
+// isTemporary reports whether a retry may succeed after err. Invalid requests and corrupt data are permanent errors.
 func isTemporary(err error) bool {
 	var failed *Error
 	if !errors.As(err, &failed) || failed.Status == 0 || failed.Status == http.StatusTooManyRequests {

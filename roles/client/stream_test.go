@@ -145,7 +145,8 @@ func TestClientPrefersTheLastWorkingEndpoint(t *testing.T) {
 	})
 }
 
-// All daemons read the same blob, so a damaged one is not retried forever, whether they report the damage or cut the response short.
+// The client must not retry a damaged blob forever, because every daemon reads the same copy. This
+// applies both when a daemon returns an error and when it truncates the response.
 func TestDamagedBlobEndsAStream(t *testing.T) {
 	for name, c := range map[string]struct {
 		status int
@@ -189,8 +190,8 @@ func TestDownloadSucceedsDespiteSeveralInterruptions(t *testing.T) {
 	require.Zero(t, cuts)
 }
 
-// Past events arrive without pauses, so the client abandons a daemon that hangs while sending them, before the command
-// times out.
+// A daemon replays past events without pausing, so silence during a replay means that it hangs. The
+// client must switch to another daemon before the request times out.
 func TestClientFailsOverWhenEventReplayHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		whole := func(*http.Request) (*http.Response, error) {

@@ -16,7 +16,7 @@ import (
 // daemon has this time plus access.StoreTime to respond.
 const uploadPause = 30 * time.Second
 
-// Upload is the body of a request.
+// Upload describes a request that uploads data: its path, headers and body.
 type Upload struct {
 	Path   string
 	Header http.Header
@@ -44,7 +44,7 @@ func (c *Client) Upload(ctx context.Context, u Upload, out any) error {
 // errSilent is the cause with which a call to an unresponsive daemon is cancelled.
 var errSilent = errors.New("the daemon does not respond")
 
-// watched extends an upload's deadline whenever more of its body is read.
+// watched wraps an upload's request body, and resets the upload's timeout whenever data is read.
 type watched struct {
 	io.ReadCloser
 	watch       *time.Timer

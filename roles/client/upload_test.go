@@ -15,15 +15,15 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// The timeout for storing a source archive grows with its size, so that a large one is sent only once.
-// The client skips a daemon that hangs, and skips it sooner if it accepts no bytes at all.
+// The timeout for storing a source archive grows with its size, so that a large archive does not time out and get sent
+// again. If a daemon hangs, the client tries the next one. It does so sooner if the daemon has not read any bytes.
 func TestUploadTimeoutGrowsWithTheUploadSize(t *testing.T) {
 	const size = 64 << 20
 	most := uploadPause + access.StoreTime(size)
 	source := Upload{Path: "/v1/sources", Size: size, Open: func() (io.ReadCloser, error) {
 		return io.NopCloser(bytes.NewReader(make([]byte, size))), nil
 	}}
-	storesIn := func(d time.Duration) answer { // The delay starts after the last byte.
+	storesIn := func(d time.Duration) answer { // The fake daemon responds d after it has read the last byte.
 		return func(r *http.Request) (*http.Response, error) {
 			if _, err := io.Copy(io.Discard, r.Body); err != nil {
 				return nil, err

@@ -79,8 +79,8 @@ func BenchmarkDeployment(b *testing.B) {
 			}
 		}
 	})
-	// A rollback restores the previous revision, which every node has already compiled. The measured time ends when this poller has seen all three nodes
-	// ready.
+	// Measure rollbacks, which involve no compilation because every node has already compiled the previous
+	// revision. Each measurement ends when polling shows all three nodes ready.
 	var windows []time.Duration
 	for range 100 {
 		t := ask[deploy.Target](a, http.MethodPost, "/v1/deploy/rollback", nil)

@@ -39,7 +39,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// The names of the two services on every daemon.
+// These are the names of the two background services that this package runs on every daemon.
 const (
 	ParticipantService = "deploy-participant"
 	ConvergenceService = "deploy-convergence"
@@ -72,7 +72,7 @@ type Config struct {
 	Bus          *events.Bus
 	// Operator returns the operator that drains nodes. It is not called before the role starts.
 	Operator func() *admin.Operator
-	// Serving returns an error if this daemon is unready for any reason other than being drained.
+	// Serving is the daemon's readiness check, except that it does not fail merely because the daemon is drained.
 	Serving func(context.Context) error
 	// Submit starts a run that a hook module has requested. See runner.API.Submit.
 	Submit func(ctx context.Context, spec runner.RunSpec, key string) (id string, created bool, err error)
@@ -80,7 +80,7 @@ type Config struct {
 	Now    func() time.Time
 }
 
-// System is one daemon's coordinator, participant and routes.
+// System is the deployment subsystem of one daemon. It can coordinate deployments, takes part in them, and serves their API routes.
 type System struct {
 	cfg         Config
 	node        *participant.Node
@@ -136,7 +136,7 @@ func Open(ctx context.Context, cfg Config) (_ *System, err error) {
 	return s, nil
 }
 
-// Close releases the modules. The role and the services must have stopped.
+// Close unloads the policy modules. The actors returned by Role and Services must have stopped.
 func (s *System) Close() { s.node.Close() }
 
 // Role returns the specification of the DeploymentCoordinator.

@@ -102,7 +102,7 @@ func TestDeploymentRecoversFromLosingItsCoordinatorInAnyPhase(t *testing.T) {
 	})
 }
 
-// These cases share a fleet. Virtual time allows no subtests, so a failure's trace names the case.
+// These cases share one fleet. They are plain functions because synctest does not allow subtests. To see which case failed, read the stack trace.
 func TestDeploymentsSurviveDatabaseQuorumAndActorFaults(t *testing.T) {
 	sample.Costly(t)
 	inFleetStaging(t, 2*time.Minute, func(t *testing.T, f *fleet) {

@@ -107,7 +107,8 @@ func (f *fleet) faults(n *bubble.Node) faults { return faults(filepath.Join(f.di
 
 func (f *fleet) api(n *bubble.Node) api { return api{f.t, n.Client, "http://localhost"} }
 
-// settled waits for three healthy voters on the live version, and returns the coordinator, its epoch and the others.
+// settled waits until all three voters are healthy and run the live version. It returns the node that
+// has the coordinator role, the role's epoch, and the other nodes.
 func (f *fleet) settled() (owner *bubble.Node, epoch fsm.Epoch, others []*bubble.Node) {
 	f.t.Helper()
 	for _, n := range f.Nodes {

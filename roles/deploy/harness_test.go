@@ -103,7 +103,7 @@ func (a api) ready() bool {
 	return status == http.StatusOK
 }
 
-// version returns the version that the hook of deploytest.Artifact reports, or "" if it does not answer.
+// version calls deploytest.VersionHook, and returns the version of the deployed test module. It returns "" if the call fails.
 func (a api) version() string {
 	var r deploy.HookResult
 	if status, text := a.do(http.MethodPost, deploytest.VersionHook, nil); status != http.StatusOK || json.Unmarshal([]byte(text), &r) != nil {
@@ -112,7 +112,7 @@ func (a api) version() string {
 	return r.Message
 }
 
-// runs waits until the daemon is ready, and requires that its hook module then answers with the given version.
+// runs waits until the daemon is ready, and then asserts that its deployed policy module reports the given version.
 func (a api) runs(version string) {
 	a.t.Helper()
 	await(a.t, "the daemon is ready", a.ready)

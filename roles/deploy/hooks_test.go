@@ -64,7 +64,7 @@ func TestWebhookOfEachForgeStartsARun(t *testing.T) {
 	for want, request := range map[string][]string{
 		"401 .*FY-DEPLOY-008":            {a, "X-Gitlab-Token", "guess"},
 		"401 .*does not match":           {form(a), signatureHeader, sign("guess", a), "Content-Type", formType},
-		"415 .*the body must be JSON":    {form(a), "Content-Type", formType}, // a cross-site form
+		"415 .*the body must be JSON":    {form(a), "Content-Type", formType}, // an unsigned form post, which any website could make a browser send
 		"415 .*FY-API-011":               {a, "Content-Type", "text/plain"},
 		"400 .*with the field payload":   {"other=1", "X-Gitlab-Token", hookSecret, "Content-Type", formType},
 		"400 .*the body is not JSON":     {form("{"), "X-Gitlab-Token", hookSecret, "Content-Type", formType},

@@ -27,8 +27,8 @@ func BuildImage(out io.Writer, path, sourceSHA string) (*Artifact, error) {
 	return build.Image(out, path, sourceSHA)
 }
 
-// ReadImage verifies a file that BuildImage wrote. It returns the bundle and a reader of the daemon binary, which a client uploads separately.
-// Both are nil for any other kind of file. Its error has the code FY-DEPLOY-001.
+// ReadImage verifies a file that BuildImage wrote, and returns its two parts: the bundle, and a reader for the daemon binary.
+// A client uploads them separately. Both are nil if the file is not a daemon image. Errors have the code FY-DEPLOY-001.
 func ReadImage(file io.ReaderAt) (artifact []byte, image *io.SectionReader, err error) {
 	if artifact, image, err = bundle.ReadImageFile(file); err != nil {
 		return nil, nil, api.ErrArtifact.Because("the bundle is invalid: %v", err).Hinted("build it again: forgeyard deploy build --image FILE")

@@ -180,8 +180,8 @@ func TestPolicyModuleReceivesEveryRunField(t *testing.T) {
 		After: []string{"a"}, When: runner.OnFailure, AllowFailure: true, Cache: []string{"c"}, Image: "i",
 		Services: map[string]runs.Service{"db": {Image: "i", Port: 1, Env: map[string]string{"A": "b"}, Argv: []string{"a"}}},
 	}}}
-	// A field that is added to a run must be added here, and so to package guest. A job's Argv
-	// and Run are exempt, because they are only shorthand for Steps.
+	// Require that the test's run sets every field, so that a new field cannot be forgotten in package
+	// guest. A job's Argv and Run are exempt, because they are only shorthand for Steps.
 	for _, value := range []reflect.Value{reflect.ValueOf(want), reflect.ValueOf(want.Jobs[0]), reflect.ValueOf(want.Jobs[0].Steps[0]), reflect.ValueOf(want.Jobs[0].Outputs[0])} {
 		for field, v := range value.Fields() {
 			name := value.Type().Name() + "." + field.Name

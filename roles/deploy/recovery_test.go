@@ -45,7 +45,7 @@ func recoveredDatabaseEndsALostTransaction(t *testing.T, f *fleet) {
 			require.EqualValues(t, state, n.Report.Transaction, "only a recovery makes the loss final")
 		}
 
-		// These are the two steps of `cluster recover database`, whose route needs the administration socket.
+		// Perform the two steps of `cluster recover database` directly, because its API route is available only on the administration socket.
 		v := owner.Coordination().View()
 		_, err := f.sql.Exec(t.Context(), `SELECT coordination.recover_database($1, $2)`, int64(v.Generation), int64(v.Generation+1))
 		require.NoError(t, err)

@@ -240,7 +240,7 @@ func TestRollingUpgradeResumesAfterAKillInEachStep(t *testing.T) {
 	require.Len(t, slices.CompactFunc(slices.Clone(first), func(a, b deploy.RollingStep) bool { return a.Epoch == b.Epoch }), len(turn), "each step was stored by a new epoch")
 	require.Contains(t, f.conclude(leader, f.api(leader).apply(deploytest.Artifact("other")), deploy.Refused, "precondition_failed").Cause, "is in flight")
 
-	// On the second node, the coordinator dies after the provider has acted but before its reply arrives.
+	// While the second node is upgraded, kill the coordinator after the provider has restarted that node, but before the provider replies.
 	f.armAll("done")
 	units.update(func() { units.hold = true })
 	id := ask[deploy.StatusDocument](f.api(leader), http.MethodGet, "/v1/deploy/status", nil).Pending.ID
@@ -295,7 +295,7 @@ func TestRollingUpgradeRestoresTheOldBinaryIfTheNewOneFails(t *testing.T) {
 		require.Equal(t, "restored", outcomes(target)[target.RollingSteps[0].Name])
 		require.True(t, *target.Receipt.RollbackVerified)
 		require.Equal(t, before, f.images())
-		// The quorum must have held throughout. Otherwise the leader would have lost its roles, and they would have new epochs.
+		// An unchanged role epoch proves that the cluster never lost its quorum during the upgrade.
 		status, err := leader.Status(t.Context())
 		require.NoError(t, err)
 		require.True(t, slices.ContainsFunc(status.RoleRows, func(r health.RoleRow) bool { return r.Role == role && r.Epoch == epoch }))
@@ -303,7 +303,8 @@ func TestRollingUpgradeRestoresTheOldBinaryIfTheNewOneFails(t *testing.T) {
 	fails(crashes, "the process stopped with status 3")
 	fails(neverReady, "broken: it never warms up")
 
-	// An abort restores the node that is being replaced, even if the coordinator dies in both steps of the restore.
+	// An abort must put the old binary back on the node that is being upgraded. That must work even if the
+	// coordinator dies during "restore", and again during "verify-restore".
 	file, digest := f.artifact("good")
 	f.armAll("verify", "restore", "verify-restore")
 	f.cli("deploy apply --no-wait " + file).succeeded()
@@ -354,7 +355,7 @@ func TestRollingUpgradeRefusesBadRequests(t *testing.T) {
 	require.Contains(t, text, "was not uploaded")
 }
 
-// BenchmarkRollingUpgrade replaces three daemons five times under 50 requests a second.
+// BenchmarkRollingUpgrade times five rolling upgrades of three daemons, under a load of 50 requests a second.
 func BenchmarkRollingUpgrade(b *testing.B) {
 	binary := scenario.Binary(b)
 	f := rollingFleet{startProcesses(b, processes.Options{Binary: binary, Rolling: true, Fsync: true}), binary}

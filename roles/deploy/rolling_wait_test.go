@@ -1,6 +1,7 @@
 //go:build e2e
 
-// This file tests that a rolling deployment waits for maintenance and for the quorum, and leaves an unknown step alone.
+// This file tests that a rolling deployment waits during cluster maintenance, and when continuing would endanger
+// the quorum. It also tests that a coordinator does not act on a stored step that it does not recognize.
 
 package deploy_test
 
@@ -20,8 +21,8 @@ import (
 	processes "github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// holdAt starts a rolling deployment of the given file. An injected fault blocks the coordinator right
-// after it stores the given action, and holdAt returns at that point.
+// holdAt starts a rolling deployment of the given file, and makes the coordinator hang just after it records
+// the given action. Once the coordinator hangs, holdAt returns its daemon and the deployment request.
 func (f rollingFleet) holdAt(action, file string) (owner *processes.Node, target deploy.Target) {
 	owner, _, _ = f.settled()
 	f.faults(owner).arm(f.t, "hold "+action)
@@ -86,7 +87,7 @@ func (f rollingFleet) leavesAnUnknownStepAlone(t *testing.T, file string) {
 	f.faults(owner).disarm(t, "hold stage")
 	f.waits(owner, "does not know the step")
 	require.Equal(t, []string{"stage", "warm-up"}, actions(f.newest(), target.RollingSteps[0].Name))
-	// The abort cannot roll the node back, because this Forgeyard version does not know the node's current step.
+	// Aborting cannot roll the node back, because the node is at a deployment step that is unknown to this Forgeyard version.
 	require.Contains(t, f.cli("deploy abort").exited(1), "rollback was not confirmed")
 	require.Contains(t, f.conclude(owner, target, deploy.Failed, "aborted").Cause, "warm-up")
 }

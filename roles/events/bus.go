@@ -59,7 +59,7 @@ func (b *Bus) wake(topics ...string) {
 	}
 }
 
-// spread returns the topics whose subscribers are woken by the given topic.
+// spread returns the topics to notify when the given topic is signalled. Every topic except Logs also notifies Happens.
 func spread(topic string) []string {
 	if topic == Logs || topic == Happens {
 		return []string{topic}

@@ -18,7 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// A cursor must never lie beyond a transaction id that PostgreSQL can reuse after a crash, or the reader would skip that event.
+// After a crash, PostgreSQL may reuse recent transaction ids. An event cursor must never advance past
+// such an id, or the reader would skip the event that later gets it.
 func TestEventCursorStaysValidAfterADatabaseCrash(t *testing.T) {
 	sample.Long(t)
 	p := planeOn(t, privateDatabase(t))
@@ -66,7 +67,7 @@ func (p *plane) wasteID() (xid uint64) {
 	return xid
 }
 
-// crash kills a backend, which makes the server terminate all others and recover from its log.
+// crash kills one PostgreSQL backend process. The server then terminates all other backends and runs crash recovery.
 func (p *plane) crash() {
 	p.Helper()
 	witness := p.session()

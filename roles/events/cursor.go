@@ -10,8 +10,8 @@ import (
 	"math"
 )
 
-// Cursor identifies the last event that a reader has seen. It is valid for only one history of the database. After a restore, or the promotion of a standby,
-// transaction ids mean something else, so an older cursor gets a "resync" event.
+// Cursor identifies the last event that a reader has seen. It contains a PostgreSQL transaction ID, so it becomes invalid
+// when the database is restored or a standby is promoted. A reader with an invalid cursor receives a "resync" event.
 type Cursor struct {
 	System   int64 // the server's system identifier
 	Timeline int32
@@ -59,5 +59,6 @@ func (c Cursor) before(o Cursor) bool {
 	return c.XID < o.XID || c.XID == o.XID && c.Seq < o.Seq
 }
 
-// follows reports whether o belongs to the same history of the database as c, with no restore or promotion of a standby in between.
+// follows reports whether the cursors c and o come from the same PostgreSQL system and timeline. If
+// so, there was no restore or failover between them.
 func (c Cursor) follows(o Cursor) bool { return c.System == o.System && c.Timeline == o.Timeline }

@@ -63,8 +63,8 @@ func (d *deafSessions) Session(ctx context.Context) (*pgx.Conn, error) {
 	return pgx.ConnectConfig(ctx, cfg)
 }
 
-// The listening session is half open, so it gets neither notifications nor an error. The notifier must notice that its
-// own probe is missing, reconnect, and wake all subscribers, which may have missed something.
+// The LISTEN connection is half open, so it delivers neither notifications nor an error. The notifier must detect this when a test
+// notification that it sent does not arrive. It must then reconnect and wake all subscribers, which may have missed notifications.
 func TestNotifierReconnectsAfterAHalfOpenConnection(t *testing.T) {
 	t.Run("half-open session", func(t *testing.T) {
 		p := newPlane(t)

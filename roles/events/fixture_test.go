@@ -77,7 +77,8 @@ func (p *plane) write(run string, n int) {
 	require.NoError(p, err)
 }
 
-// prune empties the outbox. Unlike retention, it also deletes events that an open transaction still holds back.
+// prune deletes all events from the outbox table. Unlike regular retention, it also deletes events
+// that readers cannot see yet because another transaction is still open.
 func (p *plane) prune() {
 	p.Helper()
 	_, err := p.super.Exec(p.Context(), `ALTER TABLE forge.outbox DISABLE TRIGGER outbox_pruned; DELETE FROM forge.outbox; ALTER TABLE forge.outbox ENABLE TRIGGER outbox_pruned`)
@@ -155,7 +156,7 @@ func (c *client) connect(d *daemon) {
 	}
 }
 
-// next returns the next event with data; ids without data only advance the client's cursor.
+// next returns the next server-sent event that has data. It skips messages that have only an id, but advances the client's cursor to that id.
 func (c *client) next() message {
 	c.Helper()
 	var m message

@@ -25,7 +25,7 @@ const (
 	failedIn  = 500 * time.Millisecond // the delay before a failed read of the outbox is retried
 )
 
-// Hub reads the outbox while at least one client is connected.
+// Hub reads events from the database's outbox table and distributes them to clients. It reads only while at least one client is connected.
 type Hub struct {
 	db   Database
 	log  *slog.Logger
@@ -41,7 +41,7 @@ type Hub struct {
 	grown   chan struct{}
 }
 
-// NewHub returns a hub that the bus wakes. Call Run to start it.
+// NewHub returns a Hub that reads new events from db whenever the bus announces some. Call Run to start it.
 func NewHub(db Database, bus *Bus, logger *slog.Logger) *Hub {
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
@@ -86,14 +86,15 @@ func (h *Hub) Run(ctx context.Context) error {
 	}
 }
 
-// look reads new events into the ring, and returns the delay until the next read.
+// look reads new events from the database into the ring buffer, and returns the delay until the next read.
 func (h *Hub) look(ctx context.Context) time.Duration {
 	for ctx.Err() == nil {
 		h.mu.Lock()
 		after := h.upto
 		h.mu.Unlock()
 		page, err := Read(ctx, h.db, after, "", pageSize)
-		if errors.Is(err, ErrRestored) { // With an empty ring, each client reads the outbox itself and gets this error.
+		// Report a gap, which empties the shared event buffer. Each client then queries the database itself, and gets ErrRestored.
+		if errors.Is(err, ErrRestored) {
 			page, err = Page{Gap: true}, nil
 		}
 		actors.Report(ctx, err)
@@ -102,10 +103,12 @@ func (h *Hub) look(ctx context.Context) time.Duration {
 		}
 		h.mu.Lock()
 		switch {
-		case h.upto != after: // The ring buffer was reset during the read, so these events do not follow its last entry.
+		case h.upto != after: // The ring buffer was reset while these events were being read, so they cannot be appended to it.
 			h.mu.Unlock()
 			continue
-		case page.Gap: // The database was restored, or the events were pruned. Each client detects that itself.
+		case page.Gap:
+			// Events are missing, because they were pruned or the database was restored. Only reset the buffer,
+			// since each client detects the gap itself.
 			h.ring, h.from, h.upto = nil, page.Next, page.Next
 		default:
 			h.keep(page)
@@ -185,8 +188,8 @@ func (h *Hub) recent(after Cursor, run string, limit int) (page Page, grown <-ch
 	return page, h.grown, true
 }
 
-// next waits for a client's next events and returns them. If ctx is done first, it returns no error.
-// If the page is empty and reports no gap, the cursor has advanced past events that were filtered out.
+// next waits for events after the given cursor, and returns a page of them. Cancellation of ctx is not an
+// error. An empty page without a gap means that the cursor has skipped events that did not match the filter.
 func (h *Hub) next(ctx context.Context, after Cursor, run string, limit int) (Page, error) {
 	for {
 		page, grown, recent := h.recent(after, run, limit)
@@ -196,7 +199,8 @@ func (h *Hub) next(ctx context.Context, after Cursor, run string, limit int) (Pa
 			if page, err = Read(ctx, h.db, after, run, limit); err != nil {
 				return page, err
 			}
-			again = time.After(pendingIn) // The reader has reached the hub's in-memory events, or soon will, so poll again shortly.
+			// Poll again shortly. By then the cursor will probably have caught up with the events that the hub keeps in memory.
+			again = time.After(pendingIn)
 		}
 		if len(page.Events) > 0 || page.Gap {
 			return page, nil

@@ -25,19 +25,19 @@ import (
 // channel is the one LISTEN channel of the fleet; databases are not shared between fleets.
 const channel = "forgeyard"
 
-// probe is the topic that a notifier sends to itself to check its listening session.
+// probe is the topic of a test notification. A notifier sends it to itself to check that its LISTEN session still works.
 const probe = "probe"
 
 // Timing of the notifier.
 const (
-	sendEvery  = 5 * time.Millisecond // the average minimum interval between two NOTIFYs
+	sendEvery  = 5 * time.Millisecond // the minimum interval between two NOTIFYs, apart from bursts
 	sendBurst  = 8                    // this many NOTIFYs may be sent without delay, because one job causes several in quick succession
 	sendBound  = 5 * time.Second
 	probeEvery = 10 * time.Second // a session that is silent for 1.5 times this long is replaced
 	retryMost  = 5 * time.Second
 )
 
-// Sessions opens direct sessions, without a pooler, because LISTEN is tied to a session.
+// Sessions opens PostgreSQL connections that bypass any connection pooler, because LISTEN needs a session of its own.
 type Sessions interface {
 	Session(ctx context.Context) (*pgx.Conn, error)
 }
@@ -50,7 +50,7 @@ type Notifier struct {
 	log   *slog.Logger
 	heard atomic.Int64 // when the LISTEN session was last known to be alive, in nanoseconds since Notifier.born
 	born  time.Time
-	probe time.Duration // probeEvery, except in tests
+	probe time.Duration // how often the LISTEN session is checked; only tests change it
 }
 
 // NewNotifier returns a notifier. self must be unique to the process, such as its incarnation id. Call Run to start it.
@@ -86,8 +86,8 @@ func (n *Notifier) Run(ctx context.Context) error {
 	return nil
 }
 
-// session listens on one connection and sends on another. It returns when either fails, or when the
-// listening connection goes silent, because a half-open connection never reports an error.
+// session uses two PostgreSQL connections, one to listen for notifications and one to send them. It returns when either
+// fails. It also returns if the listening connection goes silent, because a half-open connection never reports an error.
 func (n *Notifier) session(ctx context.Context) error {
 	in, err := n.open(ctx)
 	if err != nil {
@@ -158,8 +158,8 @@ func parse(text string) (from string, topics []string, ok bool) {
 
 func (n *Notifier) hear() { n.heard.Store(int64(time.Since(n.born))) }
 
-// send sends the bus's pending topics, batched over a few milliseconds. It also sends a periodic probe that the
-// listening session must receive.
+// send publishes the event bus's pending topics as PostgreSQL notifications, batching them for a few
+// milliseconds. It also sends a periodic probe, which shows whether the listening connection is still alive.
 func (n *Notifier) send(ctx context.Context, c *pgx.Conn) error {
 	t := time.NewTicker(n.probe)
 	defer t.Stop()

@@ -1,4 +1,4 @@
-// This file fuzzes what a notification carries: whoever may write to the database can send any text.
+// This file fuzzes the parsing of PostgreSQL NOTIFY payloads, because anyone with write access to the database can send arbitrary ones.
 
 package events
 
@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// Whatever the text is, a notification must wake each topic at most once, and only the topics that it names.
-// It proves that the session is alive only if this process sent it.
+// For any NOTIFY payload, only the topics named in it may be woken, each at most once. Only a payload
+// that this process sent may count as proof that the LISTEN connection works.
 func FuzzNotification(f *testing.F) {
 	const self = "01M8M7W1DW74Q8ZFNF70DAVE21"
 	for name, s := range map[string]string{

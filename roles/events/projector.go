@@ -21,27 +21,27 @@ import (
 
 const (
 	reloadEvery  = 5 * time.Second // how often the view is read again, in case a notification of a change was lost
-	stalledAfter = 2 * time.Minute // the time after which one pass counts as stalled
-	seenEvery    = time.Hour       // how often current facts are marked as seen, so that retention keeps them
+	stalledAfter = 2 * time.Minute // An iteration of the loop counts as stalled once it has taken this long.
+	seenEvery    = time.Hour       // seenEvery is how often the last-seen time of each current fact is refreshed, so that the fact is not pruned as old.
 )
 
-// Views is what the projector needs of the coordination backend.
+// Views is the part of the coordination backend that a Projector uses to turn changes of the cluster's state into events.
 type Views interface {
 	View() cluster.View
 	Changes() (hint <-chan struct{}, stop func())
 	Leadership() (cluster.Leadership, bool)
 }
 
-// Projector turns the cluster's committed view into events. It writes one for each leadership, role granted or given up, member
-// state or removal, exclusive operation, and maintenance state. An event's id is derived from what it reports, so only the first
-// leader to see a change emits it. Short-lived states can be missed, such as a grant that was replaced before any leader saw it.
+// Projector turns changes in the cluster's committed view into events. It covers leadership, role ownership, members'
+// states and removals, exclusive operations and maintenance. Event ids are derived from the change, so a new leader does
+// not emit duplicates. A short-lived state can be missed, such as a grant that is replaced before any leader sees it.
 type Projector struct {
 	views Views
 	db    Database
 	bus   *Bus
 	log   *slog.Logger
 	told  map[string]bool // the facts of the current view that are already in the database
-	seen  time.Time       // when those facts were last marked as seen
+	seen  time.Time       // when the current facts' last-seen time was refreshed in the database
 }
 
 // NewProjector returns a projector. Call Run to start it.
@@ -67,7 +67,8 @@ func (p *Projector) Run(ctx context.Context) error {
 				p.log.Debug("cannot store cluster events in PostgreSQL; retrying", "err", err)
 			}
 		} else {
-			clear(p.told) // Forget what has been written, because another leader may emit a member's state in the meantime.
+			// This node is not the leader. Clear the cache of written events, because the events that another leader writes would make it stale.
+			clear(p.told)
 		}
 		select {
 		case <-ctx.Done():
@@ -78,9 +79,9 @@ func (p *Projector) Run(ctx context.Context) error {
 	}
 }
 
-// projectSQL stores facts about the cluster's state, and an event for each. It skips a fact whose id already
-// exists. Facts about members are an exception, because a member can return to an earlier state. Such a fact is
-// compared only with the member's last one. If its id exists, the view's index ($2) is appended to make it unique.
+// projectSQL stores facts about the cluster's state, with an event for each, and skips facts whose id is already stored. Facts
+// about members differ, because a member can return to an earlier state. They are checked for duplicates only against that
+// member's latest fact. If a member fact reuses an older id, the view's log index ($2) is appended to make the id unique.
 const projectSQL = `
 WITH fresh AS (
   INSERT INTO coordination.events (id, kind, data)
@@ -93,16 +94,17 @@ WITH fresh AS (
   ON CONFLICT (id) DO NOTHING RETURNING id, kind, data)
 INSERT INTO forge.outbox (kind, data) SELECT kind, data FROM fresh ORDER BY id`
 
-// seenSQL sets seen_at to the same time in the rows of all facts that are still true. Those rows can
-// then be recognized by having the table's newest seen_at.
+// seenSQL marks the cluster facts with the ids in $1 as still true, by giving their rows the same new
+// seen_at. The current facts are therefore the rows with the table's latest seen_at.
 const seenSQL = `UPDATE coordination.events SET seen_at = (SELECT coordination.clock()) WHERE id = ANY ($1)`
 
 // fact is one piece of cluster state, such as a leadership or a grant, that becomes one event.
 type fact struct {
-	ID     string         `json:"id"`
-	Kind   string         `json:"kind"`
-	Data   map[string]any `json:"data"`
-	Member string         `json:"member,omitempty"` // for a fact about a member's state, the ID prefix that all such facts of that member share
+	ID   string         `json:"id"`
+	Kind string         `json:"kind"`
+	Data map[string]any `json:"data"`
+	// Member is set only if the fact describes a member's state. It is the common prefix of the IDs of that member's state facts.
+	Member string `json:"member,omitempty"`
 }
 
 func (p *Projector) project(ctx context.Context, v cluster.View) error {

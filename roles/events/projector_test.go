@@ -40,7 +40,7 @@ func (v *views) show(view cluster.View) {
 	v.hint <- struct{}{}
 }
 
-// Two leaders, one after the other or at once, emit each fact once.
+// Each change of the cluster's state produces exactly one event, even if two leaders report it, in turn or concurrently.
 func TestEachClusterFactBecomesExactlyOneEvent(t *testing.T) {
 	p := newPlane(t)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -84,8 +84,8 @@ func TestEachClusterFactBecomesExactlyOneEvent(t *testing.T) {
 	require.Equal(t, n, outbox, "one event for each fact")
 }
 
-// A new leader gives the same last-seen time to all stored facts that are still true in its view, such
-// as role grants, so that retention never deletes them. It leaves other facts unchanged.
+// The database stores a last-seen time for facts such as role grants. A new leader sets one new time on
+// all facts that are still true, so that retention never deletes them. It leaves other facts unchanged.
 func TestProjectorMarksCurrentFactsAsSeen(t *testing.T) {
 	p := newPlane(t)
 	node := cluster.NewNodeID()

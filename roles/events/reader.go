@@ -36,23 +36,23 @@ type Page struct {
 	Events []Event
 	Next   Cursor // the cursor from which to continue; it also skips the events that the filter left out
 	More   bool   // true if the page is full, or if open transactions may still add events
-	Gap    bool   // the next events were pruned or belong to another history of the database; Events is empty
+	Gap    bool   // Gap is true if the events after the cursor were pruned, or if the cursor is invalid after a database restore. Events is then empty.
 }
 
-// readSQL reads only the rows of transactions that are older than every running transaction of this database, so that
-// no later commit can sort before them. Other rows wait for a later read.
+// readSQL reads events from the outbox after a cursor. It stops before the oldest transaction that is still running in
+// this database. Otherwise that transaction could later commit events behind the cursor, and the reader would miss them.
 const readSQL = `
 SELECT o.xid::text::bigint, o.seq, o.at, o.kind, coalesce(o.run_id, ''), coalesce(o.job_id, ''), o.data
   FROM forge.outbox o
  WHERE (o.xid, o.seq) > ($1::text::xid8, $2::bigint) AND o.xid < (SELECT forge.outbox_horizon())`
 
-// These are two separate statements, so that each gets its own query plan. A run's events are found through the index on the run.
+// Reading all events and reading one run's events use separate statements, so that each gets its own query plan. The second uses the index on run_id.
 const (
 	readAllSQL = readSQL + ` ORDER BY o.xid, o.seq LIMIT $3`
 	readRunSQL = readSQL + ` AND o.run_id = $4 ORDER BY o.xid, o.seq LIMIT $3`
 )
 
-// topSQL is the highest transaction id that the outbox has, or has had.
+// topSQL selects the highest transaction id of any event in the outbox table, including deleted events.
 const topSQL = `greatest((SELECT xid FROM forge.outbox_floor), (SELECT xid FROM forge.outbox ORDER BY xid DESC LIMIT 1))`
 
 // headSQL selects the head, the newest position that a reader may use. It lies below every running transaction. It never lies above the newest event, because
@@ -65,13 +65,13 @@ SELECT coordination.system_identifier(),
        least(h.xid::text::bigint - 1, ` + topSQL + `::text::bigint), EXISTS (SELECT FROM forge.outbox o WHERE o.xid >= h.xid)
   FROM (SELECT forge.outbox_horizon() AS xid OFFSET 0) h`
 
-// floorSQL selects the position up to which events may have been pruned. It also reports whether rows were restored from
-// another server. Only restored rows can have a transaction id at or above the xmax of PostgreSQL's current snapshot.
+// floorSQL selects the position up to which events may have been pruned. It also reports whether the events were restored
+// from another PostgreSQL server. It recognises that by a stored transaction id that this server has not reached yet.
 const floorSQL = `
 SELECT f.xid::text::bigint, f.seq, ` + topSQL + ` >= pg_snapshot_xmax(pg_current_snapshot()) FROM forge.outbox_floor f`
 
-// ErrRestored (FY-EVENT-003) is returned by Head, Floor and Read if the outbox was restored from a server with higher
-// transaction ids. A reader would otherwise wait until this server reaches those ids, which may never happen.
+// ErrRestored (FY-EVENT-003) means that the event table was restored from another PostgreSQL server, and holds transaction IDs that
+// this server has not reached. Head, Floor and Read return it instead of waiting, possibly forever, for the server to reach those IDs.
 var ErrRestored = &access.Fault{
 	Status: http.StatusConflict, Code: "FY-EVENT-003", Message: "the events were restored from another PostgreSQL server and cannot be ordered on this one",
 	Hint: "renumber them: forgeyard cluster recover database",
@@ -81,8 +81,8 @@ var ErrRestored = &access.Fault{
 type place struct {
 	head    Cursor // the newest readable position; no more events can appear before it
 	floor   Cursor // the events up to this position may have been pruned
-	pending bool   // there are events after the head cursor, which cannot be read yet
-	foreign bool   // some rows, or the floor, have transaction ids that this server has not reached yet
+	pending bool   // whether events beyond head exist, but are not readable yet
+	foreign bool   // foreign is true if an event or the cursor `floor` has a transaction id from this server's future, as after a database restore.
 }
 
 func queueHead(b *pgx.Batch, p *place) {
@@ -92,7 +92,7 @@ func queueHead(b *pgx.Batch, p *place) {
 	})
 }
 
-// queueFloor adds a query for p.floor, the cursor before the oldest retained event, to the batch. It must be called after queueHead.
+// queueFloor adds a query to b that sets p.floor, the cursor just before the oldest event still stored. Call queueHead first.
 func queueFloor(b *pgx.Batch, p *place) {
 	b.Queue(floorSQL).QueryRow(func(row pgx.Row) error {
 		var xid int64
@@ -136,8 +136,8 @@ SELECT e.xid::text::bigint, e.seq FROM (
   UNION ALL (SELECT xid, seq FROM forge.outbox WHERE run_id = $1 ORDER BY xid DESC, seq DESC LIMIT 1)) e
  ORDER BY e.xid DESC, e.seq DESC LIMIT 1`
 
-// newest returns the position of the last committed event of a run, or of any event if run is "". It includes events that readers
-// cannot get yet because another transaction is still open. The returned cursor has no System or Timeline, and is only for comparisons.
+// newest returns the cursor of a run's last committed event, or of the last event overall if run is "". That event may not be readable
+// yet, because an open transaction can hold events back. The cursor lacks System and Timeline, so use it only for comparisons.
 func newest(ctx context.Context, db Database, run string) (c Cursor, err error) {
 	err = db.Batch(ctx, func(b *pgx.Batch) {
 		b.Queue(newestSQL, run).QueryRow(func(row pgx.Row) error { return row.Scan(&c.XID, &c.Seq) })
@@ -148,9 +148,9 @@ func newest(ctx context.Context, db Database, run string) (c Cursor, err error) 
 	return c, nil
 }
 
-// Read returns at most limit events after a cursor. If run is not "", it returns only that run's events. It
-// reads the newest readable position first, so that a row that appears meanwhile is left for the next call. It
-// reads the position up to which events were pruned last, so that rows pruned meanwhile are reported as a gap.
+// Read returns at most limit events after a cursor. If run is not "", it returns only that run's events. The order
+// of its queries matters. It reads the newest readable position before the events, so that a concurrent insert is
+// left for the next call. It reads the pruning position after them, so that concurrent pruning is reported as a gap.
 func Read(ctx context.Context, db Database, after Cursor, run string, limit int) (Page, error) {
 	var at place
 	var found []Event
@@ -180,7 +180,8 @@ func Read(ctx context.Context, db Database, after Cursor, run string, limit int)
 	case !after.follows(at.head), after.before(at.floor) && !at.head.before(at.floor):
 		return Page{Next: at.head, Gap: true}, nil
 	case after.before(at.floor):
-		// Do not report the gap yet. The reader would resume at the head, which is also below the floor, and would get the same gap again.
+		// Do not report the gap yet. After a gap the reader resumes at at.head. That position is still before
+		// at.floor, so the reader would get the same gap again.
 		return Page{Next: after, More: true}, nil
 	}
 	for i := range found {

@@ -49,8 +49,8 @@ func TestLateCommitIsNotMissed(t *testing.T) {
 	require.False(t, p.reads(page.Next, "").More)
 }
 
-// reads waits until exactly these events of a run, or of all runs, can be read and no more are pending. It has to wait
-// because an open transaction holds back the events that were written after it began.
+// reads waits until reading from the cursor returns exactly the wanted events, optionally filtered by
+// run. It has to wait, because an open transaction hides the events that were written after it began.
 func (p *plane) reads(after events.Cursor, run string, want ...int) (page events.Page) {
 	p.Helper()
 	require.Eventually(p, func() bool {
@@ -161,8 +161,8 @@ func TestPrunedEventsAreReportedAsAGap(t *testing.T) {
 	require.True(t, page.Gap, "a cursor of another history says nothing about this one")
 }
 
-// An open transaction holds back the outbox's head, and pruning moves the floor past it. A reader that resumed at
-// the head would get the same gap repeatedly. One that resumed at the floor would miss the transaction's events.
+// Readers cannot advance past an open transaction, but pruning can delete events beyond it. A reader must then be told of the gap
+// exactly once. If it resumed at Head, it would be told repeatedly. If it resumed at Floor, it would miss the open transaction's events.
 func TestPruningDuringAnOpenTransactionYieldsOneGap(t *testing.T) {
 	p := newPlane(t)
 	start, err := events.Head(t.Context(), p.store)

@@ -14,8 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/events"
 )
 
-// After a restore into another server, stored events can have transaction ids that the server has not reached yet.
-// Every kind of event stream must fail instead of waiting for those ids. The fix that the error suggests must work.
+// After the database is restored to a different PostgreSQL server, stored events may have transaction IDs higher than that server's current
+// one. Every event stream must then return an error instead of hanging. The test also checks that following the error's hint fixes the problem.
 func TestEventStreamsAreRefusedAfterARestoreIntoAnotherServer(t *testing.T) {
 	for name, restore := range map[string]string{
 		"its events": `INSERT INTO forge.outbox (xid, kind) VALUES ('9000000000', 'test')`,
@@ -51,7 +51,7 @@ func TestEventStreamsAreRefusedAfterARestoreIntoAnotherServer(t *testing.T) {
 	}
 }
 
-// An open stream is closed when its daemon detects a restored outbox, so that its client reconnects.
+// When a daemon detects that the events table was restored from a backup, it must close its open event streams, so that their clients reconnect.
 func TestDatabaseRestoreClosesEventStreams(t *testing.T) {
 	p := newPlane(t)
 	d := p.daemon()

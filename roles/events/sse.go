@@ -24,7 +24,7 @@ const (
 	MaxClients = 1000                   // the maximum number of event streams on one daemon
 	heartbeat  = 15 * time.Second       // how often an idle stream sends a heartbeat, which advances the client's cursor
 	batch      = 256                    // events written before a flush
-	heldPoll   = 250 * time.Millisecond // how often a finite stream polls for events that are held back
+	heldPoll   = 250 * time.Millisecond // This is how often a stream with follow=false polls for events that exist but cannot be read yet.
 )
 
 // ErrTooManyClients (FY-EVENT-001) means that this daemon serves MaxClients streams already.
@@ -56,10 +56,9 @@ var (
 	lastEventParameter = access.Header("Last-Event-ID", "Resume after the event with this id. It takes precedence over the parameter after.")
 )
 
-// Routes returns GET /v1/events and GET /v1/runs/{id}/events. The first starts with future events, unless Last-Event-ID
-// or ?after gives a cursor. The second starts with the run's retained events. With ?follow=false, both send everything
-// that was committed at the time of the request and then an "end" event. ?subject= keeps only the events about that
-// subject or one below it.
+// Routes returns the two event streams. GET /v1/events sends only new events, unless Last-Event-ID or ?after gives a cursor.
+// GET /v1/runs/{id}/events starts with the run's stored events. With ?follow=false, a stream sends the events committed before
+// the request, and then an "end" event. ?subject= selects the events whose subject is the given one or is nested under it.
 func Routes(h *Hub) []access.Route {
 	return []access.Route{
 		{
@@ -122,10 +121,10 @@ func handler(h *Hub, start func(context.Context, Database) (Cursor, error)) http
 	}
 }
 
-// restored reports whether an earlier read failed with ErrRestored and a new read still does. Other errors
-// are ignored, so that a client with a cursor can open its event stream while PostgreSQL is unavailable.
+// restored reports whether reading events still fails with ErrRestored. It queries the database only if an earlier read returned
+// that error. It ignores other errors, so that a client with a cursor can open its event stream while PostgreSQL is unavailable.
 func (h *Hub) restored(ctx context.Context) bool {
-	if !h.foreign.Load() { // Avoid a query in the usual case, since many clients may reconnect at once.
+	if !h.foreign.Load() { // Query the database only if an earlier read failed with ErrRestored, because many clients may reconnect at once.
 		return false
 	}
 	_, err := where(ctx, h.db)
@@ -184,7 +183,7 @@ func (s stream) serve(ctx context.Context, h *Hub, after Cursor, run string) {
 		switch {
 		case ctx.Err() != nil:
 			return
-		case errors.Is(err, ErrRestored): // The client reconnects and gets the error.
+		case errors.Is(err, ErrRestored): // Close the stream. The client gets ErrRestored when it reconnects.
 			h.notice(err)
 			return
 		case err != nil: // PostgreSQL is unavailable. Keep the stream open with heartbeats.
@@ -222,7 +221,7 @@ func (s stream) serveUpTo(ctx context.Context, h *Hub, after, last Cursor, run s
 }
 
 func (s stream) page(page Page) error {
-	if s.subject != "" { // Filter a copy, because streams may share a page.
+	if s.subject != "" { // Filter a copy of the events, because other clients' streams may share the slice.
 		page.Events = slices.DeleteFunc(slices.Clone(page.Events), func(e Event) bool { return !e.about(s.subject) })
 	}
 	switch {
@@ -264,7 +263,7 @@ func (s stream) event(c Cursor, kind string, data any) error {
 	return err
 }
 
-// beat sends a message without data. Clients record its id but dispatch no event.
+// beat sends a heartbeat: a server-sent event with the cursor as its id, and no data. Clients remember the id, but dispatch no event.
 func (s stream) beat(c Cursor) error {
 	if _, err := s.w.Write([]byte("retry: 1000\nid: " + c.String() + "\n\n")); err != nil {
 		return err

@@ -99,8 +99,8 @@ func TestEventStreamReplaysAndFollowsASingleRun(t *testing.T) {
 	require.Equal(t, 4, c.next().N)
 }
 
-// With follow=false, a stream sends all committed events before it finishes, including those that an open transaction
-// held back.
+// With follow=false, a stream must send all committed events before it finishes. That includes events
+// that are not readable yet because an older transaction is still open.
 func TestFiniteStreamWaitsForDelayedEvents(t *testing.T) {
 	p := newPlane(t)
 	d := p.daemon()
@@ -158,8 +158,8 @@ func TestClientGetsAResyncEventIfItsEventsWerePruned(t *testing.T) {
 	require.Equal(t, 2, c.next().N)
 }
 
-// A new client may connect while the hub is still reading for a client that has left. The ring buffer
-// has been reset by then, and the stale read must not make it look complete.
+// The event hub starts a database read for one client, which then disconnects. A new client connects before the read returns.
+// The hub has reset its ring buffer in between, and must not conclude from the stale read that the buffer has no gaps.
 func TestNewClientMissesNoEventDuringAStaleHubRead(t *testing.T) {
 	p := newPlane(t)
 	reading, read := make(chan struct{}), make(chan struct{})
@@ -170,7 +170,7 @@ func TestNewClientMissesNoEventDuringAStaleHubRead(t *testing.T) {
 		var whole pgx.Batch
 		fill(&whole)
 		if !slices.ContainsFunc(whole.QueuedQueries, func(q *pgx.QueuedQuery) bool { return slices.Contains(q.Arguments, any(512)) }) {
-			return err // This query comes from a client, not from the hub.
+			return err // Leave the clients' own queries alone. Only the shared query of the event hub has the argument 512.
 		}
 		readings.Add(1)
 		if hold.CompareAndSwap(true, false) {
@@ -212,7 +212,7 @@ func TestNewClientMissesNoEventDuringAStaleHubRead(t *testing.T) {
 	}
 }
 
-// Five hundred clients share one buffer, and a client that never reads costs only its own connection.
+// A client that never reads its event stream must not delay the 500 other clients that share the event buffer.
 func TestStalledClientDoesNotBlockOthers(t *testing.T) {
 	sample.Long(t)
 	p := newPlane(t)

@@ -1,6 +1,6 @@
-// Package events delivers wake-ups between the daemons of a fleet, and streams the outbox of events to clients. No
-// decision depends on it. A lost wake-up only delays work until the next poll, and each event is read from a row that
-// was written by the transaction that caused it.
+// Package events sends wake-up notifications between the daemons of a fleet, and streams events from the
+// outbox table to clients. Correctness does not depend on it. A lost wake-up only delays work until the
+// next poll. Each event is written to the outbox in the same transaction as the change that it reports.
 package events
 
 // These are the topics of wake-up notifications. A notification carries no data, so subscribers read
@@ -17,7 +17,7 @@ const (
 	Builds     = "builds"      // a build was requested, approved or cancelled; wakes the source coordinator
 	Rollouts   = "rollouts"    // an environment, its channel, a rollout or a host has changed; wakes the deployment coordinator
 	HostOrders = "host_orders" // a new desired state for hosts was stored; wakes the daemons to which those hosts are connected
-	Happens    = "events"      // the outbox grew; every topic except Logs implies this one
+	Happens    = "events"      // Happens signals that new events were stored. A notification of any other topic, except Logs, signals Happens too.
 )
 
 // Topics lists every topic.

@@ -18,7 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// credentialsScope holds the backup repository's address and credentials as one stored secret, so that a rotation of the encryption keys covers them.
+// credentialsScope is the vault scope for the backup repository's address and credentials. They are
+// kept as one stored secret, so that a key rotation re-encrypts them too.
 var credentialsScope = vault.Scope{Kind: "fleet", Name: "backup"}
 
 const credentialsName = "repository"
@@ -62,7 +63,7 @@ func (a *attempt) run(ctx context.Context) error {
 	if err := m.write(filepath.Join(a.workDir(), stateDir)); err != nil {
 		return err
 	}
-	// After a repair of the repository, unchanged files may have to be stored again.
+	// If the restic repository was damaged, read all files again. The repair may have dropped the data of unchanged files.
 	taken, err := repo.Backup(ctx, restic.Contents{Paths: paths, Version: a.cfg.Build, Reread: a.row.Results.Damage != ""})
 	if err != nil {
 		return err
@@ -73,8 +74,8 @@ func (a *attempt) run(ctx context.Context) error {
 	return a.results.conclude(ctx, repo, a.row, taken, size)
 }
 
-// continueHistory returns the new snapshot's position in the backup history (its origin). It stores that position before the dump begins, so that a fleet
-// restored from this snapshot can tell where its own history branches off.
+// continueHistory returns the position that the new snapshot will have in the backup history. It writes that position to the database before
+// the dump, so that the snapshot contains it. A fleet that is restored from the snapshot then knows from which point its history continues.
 func (a *attempt) continueHistory(ctx context.Context, repo restic.Repository) (restic.Origin, error) {
 	view := a.host.Coordination.View()
 	origin := restic.Origin{Fleet: a.host.Self.Cluster.String(), Generation: uint64(view.Generation), Number: uint64(a.row.Attempt)}
@@ -89,8 +90,8 @@ func (a *attempt) continueHistory(ctx context.Context, repo restic.Repository) (
 	return origin, a.table.storeOrigin(ctx, a.row.Attempt, origin)
 }
 
-// nextOrigin completes origin with the new backup's position in the backup history. If accept is true,
-// this fleet's history takes precedence over any other history in the restic repository.
+// nextOrigin returns origin with the new backup's position in this fleet's sequence of backups filled in. The
+// restic repository may also hold a competing sequence. If accept is true, this fleet's sequence takes precedence.
 func (r results) nextOrigin(ctx context.Context, repo restic.Repository, origin restic.Origin, accept bool) (_ restic.Origin, err error) {
 	past := restic.Past{Recorded: r.Origin}
 	byEarlierRelease := r.Origin.Fleet == "" && len(r.Snapshots) > 0
@@ -111,7 +112,7 @@ func (r results) nextOrigin(ctx context.Context, repo restic.Repository, origin 
 	return origin, nil
 }
 
-// measure returns the statistics that can indicate a loss of data.
+// measure returns the backup's size statistics, which are compared with an earlier backup's to detect data loss.
 func (a *attempt) measure(ctx context.Context, m manifest) (size measures, err error) {
 	size = measures{At: m.Time, DumpBytes: m.Files[dumpFile].Size}
 	if was := cmp.Or(a.results.Baseline, &size); max(was.DumpBytes, size.DumpBytes) > smallDump {
@@ -132,8 +133,8 @@ func (a *attempt) measure(ctx context.Context, m manifest) (size measures, err e
 func (r *results) conclude(ctx context.Context, repo restic.Repository, claimed row, taken restic.Snapshot, size measures) error {
 	unchecked := r.check(ctx, repo, claimed)
 	doubt := cmp.Or(r.Damage, r.loss(size))
-	// Disable the comparison of the total size, because pruning legitimately shrinks the artifact store.
-	// Files that are missing there are reported as lost releases instead.
+	// A zero Baseline disables the check for a backup that has shrunk, because pruning legitimately shrinks
+	// the artifact store. Files missing from the artifact store are reported separately, as lost releases.
 	policy := restic.Retention{Baseline: new(int64), Wait: doubt != "" || unchecked != nil}
 	if !claimed.KeepAll {
 		policy.Keep = retention
@@ -143,7 +144,8 @@ func (r *results) conclude(ctx context.Context, repo restic.Repository, claimed 
 		return err
 	}
 	r.list(outcome.Snapshots)
-	if r.Origin.Fleet != "" { // Report rival backup histories only from feature version 8 on, because an operator could not resolve them before.
+	// Origin is set only from feature version 8 on. Before that, an operator cannot resolve diverging backup histories, so do not report them.
+	if r.Origin.Fleet != "" {
 		r.Fork = outcome.Fork.Description
 	}
 	if doubt != "" {
@@ -195,7 +197,7 @@ func (a *attempt) openRepository(ctx context.Context) (restic.Client, error) {
 	return repo.client(&a.restic, a.workDir())
 }
 
-// fenced wraps a repository, and refuses to delete snapshots once another attempt has taken over the lease.
+// fenced wraps a restic repository. It refuses to delete snapshots once another backup attempt has taken over the backup lease.
 type fenced struct {
 	restic.Repository
 	renew func(context.Context) error

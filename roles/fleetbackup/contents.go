@@ -1,4 +1,4 @@
-// This file writes the files of a snapshot, and the manifest that describes them.
+// This file writes the files that make up a fleet backup, and the manifest that describes them.
 
 package fleetbackup
 
@@ -45,12 +45,13 @@ type manifest struct {
 	Time     time.Time           `json:"time"` // when the dump began
 	Platform string              `json:"platform"`
 	Dumper   int                 `json:"pg_dump"` // Dumper is the major version of pg_dump.
-	Token    string              `json:"token"`   // Token is a value that identifies this attempt. The dump's table forge.fleet_backup contains the same value.
+	Token    string              `json:"token"`   // Token identifies the backup attempt. The same value is in the table forge.fleet_backup inside the dump.
 	Files    map[string]fileInfo `json:"files"`
 	// Store is the size of the artifact store, measured after the dump. It is nil unless the store is a directory.
 	Store *storeSize `json:"store,omitempty"`
 
-	// Loss describes suspected data loss. It is stored in the snapshot, because a restore cannot ask the lost fleet.
+	// Loss describes any data loss that was suspected when the backup was taken. It is stored in the
+	// backup, because the original fleet is gone by the time of a restore.
 	Loss       string `json:"loss,omitempty"`
 	BeforeLoss string `json:"before_loss,omitempty"` // the id of the last snapshot without suspected data loss
 }
@@ -78,8 +79,8 @@ func (m manifest) write(dir string) error {
 	return err
 }
 
-// gather writes the files of the folder "state", except for the manifest, and returns the paths that restic must copy.
-// The dump comes first, because everything else must be at least as new: the dump refers to blobs, keys and epochs.
+// gather prepares the contents of a fleet backup, and returns the paths that restic must copy. It writes all files in the folder "state" except
+// the manifest. It dumps the database first, so that the blobs, keys and epochs that the dump refers to are all included in the later copies.
 func (a *attempt) gather(ctx context.Context) (m manifest, paths []string, err error) {
 	tools, err := a.tools.find(a.row.Server, a.row.Server)
 	if err != nil {
@@ -148,8 +149,8 @@ func (s *service) copyBinary(path string) (fileInfo, error) {
 	return s.binary, err
 }
 
-// secretKeys returns this daemon's encryption keys for stored secrets. They can decrypt every secret in the
-// database dump, because a key rotation gives the new key to all daemons before using it, and deletes no key.
+// secretKeys returns this daemon's encryption keys, which can decrypt every secret in the database dump. That
+// holds even during a key rotation: all daemons get the new key before it is used, and old keys are kept.
 func (s *service) secretKeys(ctx context.Context) (keys []byte, err error) {
 	usage, err := s.vault.Usage(ctx)
 	if err != nil {
@@ -168,7 +169,8 @@ func (s *service) secretKeys(ctx context.Context) (keys []byte, err error) {
 	return keys, nil
 }
 
-// linkStore gives the artifact store the same path in every snapshot, and leaves out its temporary files.
+// linkStore creates a symlink to the artifact store, so that it has the same path in every backup. It
+// returns the paths to back up, which exclude temporary files.
 func (s *service) linkStore(ctx context.Context) (size *storeSize, paths []string, err error) {
 	link := filepath.Join(s.workDir(), storeDir)
 	if err := os.RemoveAll(link); err != nil {
@@ -217,7 +219,7 @@ func copyFrom(r io.Reader) func(io.Writer) error {
 	}
 }
 
-// writeFile creates a private file, and describes what the function fill has written to it.
+// writeFile creates a file with mode 0600, and calls fill to write its content. It returns the content's size and SHA-256.
 func writeFile(path string, fill func(io.Writer) error) (fileInfo, error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -238,7 +240,7 @@ func writeFile(path string, fill func(io.Writer) error) (fileInfo, error) {
 type sparingWriter struct {
 	file          *os.File
 	size, allowed int64
-	err           error // err keeps the cause, because the writing program reports only a broken pipe.
+	err           error // err is why a write failed. The program that feeds this writer would report only a broken pipe.
 }
 
 func (w *sparingWriter) Write(p []byte) (n int, _ error) {

@@ -1,4 +1,5 @@
-// This file checks the files of a snapshot's live releases against a store. It reads the dump itself, so it needs no database.
+// This file checks that an artifact store has the files of the releases that were live at the time of
+// a backup. It parses the backup's database dump, so it needs no running database.
 
 package fleetbackup
 
@@ -18,7 +19,8 @@ import (
 // IncompleteReleases checks the releases that were in use when the backup was taken: those live in an environment
 // or current in a channel. It returns how many it checked, and the names of those with a file missing from store.
 func (s Snapshot) IncompleteReleases(ctx context.Context, store artifact.Kept) (checked int, incomplete []string, err error) {
-	tools, err := s.loader(max(s.PostgreSQL, transactionTimeouts)) // No server is involved, so any new enough pg_restore will do.
+	// The dump is only read, not loaded into a server, so any sufficiently new pg_restore will do.
+	tools, err := s.loader(max(s.PostgreSQL, transactionTimeouts))
 	if err != nil {
 		return 0, nil, err
 	}

@@ -1,4 +1,4 @@
-// This file tests which releases of a dump are live.
+// This file tests finding out, from a database dump, which releases were live.
 
 package fleetbackup
 

@@ -41,7 +41,7 @@ const (
 	timeLimit     = 12 * time.Hour
 	pollInterval  = 10 * time.Second
 	leaseTime     = 30 * time.Second
-	// handicap is an extra delay before this daemon starts a backup that it is likely to fail, so that another daemon goes first.
+	// handicap is an extra delay for a daemon whose backup attempt would probably fail. It gives another daemon the chance to take the backup first.
 	handicap = 2 * pollInterval
 )
 
@@ -69,7 +69,7 @@ type service struct {
 	tools  toolFinder
 
 	last   atomic.Pointer[time.Time] // last caches the time of the newest snapshot.
-	binary fileInfo                  // binary describes the copy in the work folder. Only the loop uses it.
+	binary fileInfo                  // binary describes the copy of the Forgeyard binary in the work folder. Only the backup loop accesses it.
 }
 
 // Module creates the daemon module for fleet backups. The returned lastBackup function gives the time
@@ -115,8 +115,8 @@ func (s *service) read(ctx context.Context) (row, error) {
 	return r, err
 }
 
-// backUpIfDue takes a backup if one is due. It returns only errors that it cannot record. The failure of a backup is
-// stored, and becomes a finding.
+// backUpIfDue takes a backup if one is due. A failed backup is recorded in the database for doctor to
+// report. Only errors that cannot be recorded are returned.
 func (s *service) backUpIfDue(ctx context.Context, hasPeers bool) error {
 	r, err := s.read(ctx)
 	if err != nil || !r.due() {
@@ -141,7 +141,8 @@ func (s *service) backUpIfDue(ctx context.Context, hasPeers bool) error {
 	next := interval
 	if failure != nil {
 		r.Results.Origin = a.results.Origin
-		a.results = r.Results // This attempt took no snapshot, so keep the earlier results. A request to accept a data loss then has no effect.
+		// The backup failed, so keep the previous results. That includes any warning of data loss, even if the operator asked to accept the loss.
+		a.results = r.Results
 		a.results.Problem, next = fmt.Sprintf("%s: %v", s.host.Self.Name, failure), retryInterval
 	}
 	if a.results.Problem != "" {

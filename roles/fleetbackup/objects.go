@@ -26,7 +26,7 @@ SELECT ARRAY(
    WHERE relowner <> owner AND relkind IN ('r', 'p', 'v', 'm', 'S', 'f') AND (nspowner = owner OR nspname = 'public')
      AND NOT (nspname IN ('forge', 'coordination') AND relowner IN (TABLE migrators)))`
 
-// foreignObjects returns the options with which pg_dump leaves out the objects of other roles.
+// foreignObjects returns the pg_dump options that exclude objects owned by other PostgreSQL users.
 func (s *service) foreignObjects(ctx context.Context) (options []string, err error) {
 	err = s.host.Store.QueryRow(ctx, foreignObjectsSQL).Scan(&options)
 	// Naming only plpgsql, which every database has, makes pg_dump omit all other extensions and their configuration tables.
@@ -78,7 +78,7 @@ func tolerantGrants(script string) string {
 	return sql.String()
 }
 
-// load creates the fleet's objects in one transaction, unless they exist, and returns the statements that grant access to them.
+// load restores the fleet's database objects from a dump in one transaction, unless exist is true. It returns the dump's GRANT statements.
 func (t clientTools) load(ctx context.Context, dsn, dump string, exist bool) (grants string, err error) {
 	var contents, script strings.Builder
 	if err := t.run(ctx, dsn, nil, &contents, "pg_restore", "--list", dump); err != nil {

@@ -132,7 +132,7 @@ func libpqVariables(dsn string) (map[string]string, error) {
 	return env, nil
 }
 
-// run runs one of the programs. Its error includes the program's error output.
+// run runs a PostgreSQL client program, such as pg_restore. The returned error includes the program's standard error.
 func (t clientTools) run(ctx context.Context, dsn string, in io.Reader, out io.Writer, name string, args ...string) error {
 	env, err := libpqVariables(dsn)
 	if err != nil {
@@ -150,8 +150,8 @@ func (t clientTools) run(ctx context.Context, dsn string, in io.Reader, out io.W
 	return nil
 }
 
-// dump writes a database dump. It is uncompressed, so that restic stores only what has changed. Meanwhile pg_restore reads the
-// dump, and must find this backup attempt's token in it. That proves that the dump is complete, new, and from the right database.
+// dump writes a database dump to w. It is uncompressed, so that restic stores only what has changed. A copy is piped through pg_restore, whose output
+// must contain the token that this backup attempt stored in the database. That proves that the dump is complete, new, and from the right database.
 func (t clientTools) dump(ctx context.Context, dsn, token string, exclusions []string, w io.Writer) error {
 	copied, copying := io.Pipe()
 	script := &finder{want: []byte(token)}

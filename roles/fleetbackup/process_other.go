@@ -1,6 +1,6 @@
 //go:build !linux
 
-// Only Linux can end a program together with its parent.
+// This file is a stub for systems other than Linux, where a child process is not killed when its parent dies.
 
 package fleetbackup
 

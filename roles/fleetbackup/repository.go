@@ -23,14 +23,15 @@ import (
 // snapshotHost is the restic host name of the fleet's snapshots. It cannot collide with an environment's name, because those contain a slash.
 const snapshotHost = "fleet"
 
-// lockPatience is how long a backup waits for the repository's lock. It is short, because a waiting backup holds up garbage collection, and the next backup
-// comes soon.
+// lockPatience is how long a backup waits for the restic repository's lock. It is short, because a
+// waiting backup blocks garbage collection. Giving up costs little, since the next backup is due soon.
 const lockPatience = 10 * time.Second
 
 // Errors of [Repository.Fetch] that callers tell apart.
 var (
 	ErrPassword = restic.ErrPassword // the password does not open the repository
-	ErrForked   = restic.ErrForked   // a person must choose between the snapshots that the error names
+	// ErrForked means that the repository has diverging backup histories. An operator must choose one of the snapshots listed in the error.
+	ErrForked = restic.ErrForked
 )
 
 // Repository is a repository of restic.
@@ -77,8 +78,8 @@ func (r Repository) client(program *restic.Program, dir string) (restic.Client, 
 	return restic.Client{Access: access, Version: version, Dir: dir, Run: run, LockPatience: lockPatience}, os.MkdirAll(cache, 0o700)
 }
 
-// runProgram runs a program with only a few of this process's environment variables. The others may hold credentials, such as those of the artifact store.
-// Those would let a backup or a restore drill succeed even though the recovery file alone cannot open the repository.
+// runProgram runs cmd with the variables in env, and inherits only PATH and the TLS settings. Other inherited variables could hold credentials,
+// such as the artifact store's. With those, a backup or a restore drill could succeed even if the recovery file's own credentials do not work.
 func runProgram(cmd *exec.Cmd, env map[string]string) error {
 	for _, name := range []string{"PATH", "SSL_CERT_FILE", "SSL_CERT_DIR", "PGSSLMODE", "PGSSLROOTCERT", "PGSSLCERT", "PGSSLKEY"} {
 		if value, set := os.LookupEnv(name); set {

@@ -44,14 +44,14 @@ type results struct {
 	Problem   string                `json:"problem,omitempty"`
 	Baseline  *measures             `json:"baseline,omitempty"` // Baseline describes the last snapshot without suspected data loss.
 	CheckedAt time.Time             `json:"checked_at,omitzero"`
-	Damage    string                `json:"damage,omitempty"` // what the last check of the repository has found
+	Damage    string                `json:"damage,omitempty"` // the damage found by the last check of the restic repository
 
-	// The following are stored from feature version 8 on.
+	// The following fields are stored only if the cluster's feature version is at least 8.
 	Origin restic.Origin `json:"origin,omitzero"` // Origin identifies the fleet and the backup history of the last backup attempt.
 	Fork   string        `json:"fork,omitempty"`  // describes the diverging backup histories in the repository, if any
 }
 
-// measures are the statistics of a snapshot that can indicate a loss of data.
+// measures holds statistics of one fleet backup, such as its size. They are used to detect a loss of data.
 type measures struct {
 	Snapshot     string `json:"snapshot,omitempty"` // the snapshot's id
 	Bytes        int64  `json:"bytes"`
@@ -60,7 +60,7 @@ type measures struct {
 
 	At           time.Time `json:"at,omitzero"`
 	ReleaseBytes int64     `json:"release_bytes,omitempty"` // how much of the dump is taken up by releases; set only if the dump is not small
-	pruned       bool      // the fleet has deleted releases since the baseline
+	pruned       bool      // pruned is true if releases were deleted since the earlier backup with which these sizes are compared.
 }
 
 func (r results) lastTime() time.Time {
@@ -70,8 +70,8 @@ func (r results) lastTime() time.Time {
 	return r.Snapshots[0].Time
 }
 
-// before returns r reset for a new backup attempt. It always clears Problem. If request.Accept is set,
-// it also clears the size baseline and the recorded damage.
+// before returns a copy of r for the start of a new backup attempt, with Problem cleared. If
+// request.Accept is set, it also clears Baseline and Damage, so that the current state counts as normal.
 func (r results) before(request model.FleetBackupRequest) results {
 	r.Problem = ""
 	if request.Accept {
@@ -80,13 +80,15 @@ func (r results) before(request model.FleetBackupRequest) results {
 	return r
 }
 
-// checkDue reports whether the repository must be verified. A failed check may have been the network's fault, so it is repeated daily.
+// checkDue reports whether it is time to verify the backup repository. After a failed check, the next
+// is due in a day, because the cause may have been only a network error.
 func (r results) checkDue(now time.Time) bool {
 	age := now.Sub(r.CheckedAt)
 	return age < 0 || age >= checkInterval || r.Damage != "" && age >= day
 }
 
-// loss compares a new backup's measurements with the baseline. It describes the data that seems to be missing, or returns "".
+// loss detects data loss by comparing a new backup's measurements with those of an earlier backup
+// (r.Baseline). It describes what seems to be missing, or returns "" if nothing is.
 func (r results) loss(now measures) string {
 	was := r.Baseline
 	if was == nil {
@@ -106,7 +108,8 @@ func (r results) loss(now measures) string {
 	return ""
 }
 
-// list replaces the recorded list of snapshots. It keeps the known sizes, which old versions of restic do not report.
+// list replaces r.Snapshots with the given backup snapshots. It carries over the sizes that it already
+// knows, because old versions of restic do not report them.
 func (r *results) list(snapshots []restic.Snapshot) {
 	sizes := map[string]int64{}
 	for _, s := range r.Snapshots {

@@ -72,7 +72,8 @@ func (s *service) routes() []access.Route {
 	}
 }
 
-// changing returns an HTTP handler that decodes the request and passes it to change. It then wakes the backup service, because a new backup is due.
+// changing returns an HTTP handler that decodes the JSON request and passes it to the callback
+// "change". The handler then wakes the backup service, because the change calls for a new backup.
 func changing[In any](s *service, change func(context.Context, In) (row, error)) http.Handler {
 	return access.JSON(func(w http.ResponseWriter, r *http.Request) (int, model.FleetBackup, error) {
 		var in In
@@ -98,7 +99,7 @@ func (s *service) answer(r row, err error) (int, model.FleetBackup, error) {
 	if r.Running {
 		doc.RunningOn = r.Node
 	}
-	if r.Moved { // The database is not the one for which the backup was set up, so no backup will run. Report every request as served.
+	if r.Moved { // Backups were set up for a different database, so none will run. Report all backup requests as handled.
 		doc.Problem, doc.Served = movedProblem+"; "+movedAdvice, r.Requested
 	}
 	return http.StatusOK, doc, err
@@ -172,7 +173,8 @@ func (s *service) setUp(ctx context.Context, in model.FleetBackupSettings) (r ro
 	if err := s.host.Store.QueryRow(ctx, "SELECT "+serverSQL).Scan(&r.Server); err != nil {
 		return r, err
 	}
-	// Refuse to change the key that encrypts the fleet folder, because the recovery file could then no longer decrypt the newest backup.
+	// Refuse a different encryption key for the fleet folder in the same backup repository. The operator's
+	// recovery file holds the existing key, and could not decrypt new backups.
 	if r.Repository == in.Repository && r.FolderKey != in.Folder.Key {
 		return r, errOtherKey
 	}

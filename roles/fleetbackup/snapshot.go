@@ -39,8 +39,8 @@ type Snapshot struct {
 	manifest manifest
 }
 
-// Fetch reads all of a snapshot except the artifact store into dir. Without an id it takes the fleet's newest snapshot.
-// It writes nothing to the repository.
+// Fetch downloads a fleet backup into dir, leaving out the artifact store's files. If id is empty, it
+// uses the fleet's newest backup. It does not write to the restic repository.
 func (r Repository) Fetch(ctx context.Context, fleet fsm.ClusterID, id, dir string) (s Snapshot, err error) {
 	if s.client, err = r.client(new(restic.Program), dir); err != nil {
 		return s, err
@@ -84,7 +84,7 @@ func (s *Snapshot) choose(l restic.Listing, fleet, id string) error {
 	return err
 }
 
-// Successor describes the newest snapshot of a fleet that was restored on other machines.
+// Successor describes a copy of this fleet that was restored on other machines, based on that copy's newest backup.
 type Successor struct {
 	Time   time.Time
 	Folder []byte // Folder is the encrypted archive of the restored fleet's folder.
@@ -121,7 +121,8 @@ func successorOf(l restic.Listing, id string) (newest *restic.Snapshot, _ error)
 		return nil, fmt.Errorf("the backup repository no longer has the snapshot %s", id)
 	}
 	for _, s := range l.Complete {
-		// Compare the times as well. An earlier practice restore also has a higher generation, but its snapshots are older.
+		// A higher generation alone does not make a snapshot newer, so compare the times too. An earlier test
+		// restore also produces a higher generation.
 		later := s.Origin.Fleet == last.Origin.Fleet && s.Origin.Generation > last.Origin.Generation && s.Time.After(last.Time)
 		if later && (newest == nil || newestFirst(s, *newest) < 0) {
 			newest = &s
@@ -205,8 +206,9 @@ func verifyFile(path, digest string) error {
 // HasStore reports whether the snapshot includes the artifact store, which it does if that store was a directory.
 func (s Snapshot) HasStore() bool { return s.manifest.Store != nil }
 
-// FetchStore downloads the backup's copy of the artifact store and returns its folder, or "" if the backup has no copy. restic detects damage in
-// the backup itself. If rehash is true, each blob is also checked against the digest in its name, which detects damage from before the backup.
+// FetchStore downloads the backup's copy of the artifact store, and returns its folder. It returns "" if
+// the backup has no such copy. If rehash is true, each blob is checked against the digest in its name. That
+// finds blobs that were already corrupt when they were backed up; restic itself detects only later damage.
 func (s Snapshot) FetchStore(ctx context.Context, rehash bool) (dir string, err error) {
 	want, dir := s.manifest.Store, filepath.Join(s.client.Dir, storeDir)
 	if want == nil {
@@ -258,8 +260,8 @@ func (s Snapshot) loader(server int) (clientTools, error) {
 	return tools, err
 }
 
-// Load loads the dump in one transaction, unless it has been loaded already. The parameter "owner" is a connection string
-// for the database's owner. The restored fleet takes no backups until they are set up again with the restored fleet folder.
+// Load imports the database dump in one transaction, unless it was already imported. `owner` is a connection string that logs in
+// as the database's owner. Fleet backups stay disabled afterwards, until they are configured again from the restored fleet folder.
 func (s Snapshot) Load(ctx context.Context, owner string) error {
 	conn, err := migrations.Connect(ctx, owner)
 	if err != nil {

@@ -28,7 +28,7 @@ type row struct {
 
 	Due     bool
 	Running bool // true while the backup lease is valid
-	Moved   bool // this is not the database for which the backup was set up
+	Moved   bool // true if the backups were set up for a different database
 	Server  int  // PostgreSQL's major version
 }
 
@@ -43,8 +43,8 @@ const (
 	columnsSQL = ` repository, folder_key, folder_digest, keep_all, requested, served, attempt, token, node, options, results, set_up_at,
 		coordination.clock(), repository <> '' AND ` + dueAtSQL + ` <= coordination.clock(), ` + runningSQL + `,
 		repository <> '' AND site <> ` + siteSQL + `, ` + serverSQL
-	// onlyOriginSQL removes every key but "origin" from the results column. The origin is kept so that the
-	// history of backups continues if the fleet returns to a backup repository, or uses a copy of one.
+	// onlyOriginSQL clears the JSON column "results" except for the key "origin", which holds the position in the backup history.
+	// With that key, the history can continue if the fleet later returns to the same backup repository, or to a copy of it.
 	onlyOriginSQL = `jsonb_strip_nulls(jsonb_build_object('origin', b.results->'origin'))`
 	requestSQL    = `requested = b.requested + 1, due_at = least(b.due_at, coordination.clock())`
 )
@@ -68,14 +68,15 @@ func (t table) read(ctx context.Context) (row, error) {
 	return t.query(ctx, `SELECT`+columnsSQL+` FROM forge.fleet_backup`)
 }
 
-// claim takes the backup lease and begins an attempt if a backup is overdue by at least the given delay.
+// claim starts a backup attempt by taking the backup lease in the database. It does so only if no
+// attempt is running, and the backup is overdue by at least delay.
 func (t table) claim(ctx context.Context, node string, delay time.Duration) (row, error) {
 	return t.query(ctx, `UPDATE forge.fleet_backup SET attempt = attempt + 1, token = $1, node = $2, lease_until = coordination.clock() + $3::interval
 		WHERE repository <> '' AND `+dueAtSQL+` + $4::interval <= coordination.clock() AND NOT `+runningSQL+`
 		RETURNING`+columnsSQL, rand.Text(), node, leaseTime, delay)
 }
 
-// updateHeld changes the row only while the attempt has its lease.
+// updateHeld updates the row in forge.fleet_backup, provided that the given backup attempt still holds the lease. Otherwise it returns errLeaseLost.
 func (t table) updateHeld(ctx context.Context, attempt int64, assignments string, args ...any) error {
 	done, err := t.db.Exec(ctx, `UPDATE forge.fleet_backup SET `+assignments+` WHERE attempt = $1 AND `+runningSQL, append([]any{attempt}, args...)...)
 	if err == nil && done.RowsAffected() == 0 {
@@ -92,7 +93,8 @@ func (t table) storeOrigin(ctx context.Context, attempt int64, origin restic.Ori
 	return t.updateHeld(ctx, attempt, `results = jsonb_set(results, '{origin}', $2)`, origin)
 }
 
-// switchOff turns the fleet's backups off, and cancels a running attempt. The row stays, because attempt numbers must keep rising.
+// switchOff disables the fleet's backups, and cancels any backup in progress. It keeps the row in
+// forge.fleet_backup, so that the numbers of backup attempts are never reused.
 func (t table) switchOff(ctx context.Context) (row, error) {
 	return t.query(ctx, `UPDATE forge.fleet_backup b SET repository = '', lease_until = NULL, served = requested, options = '{}',
 		results = `+onlyOriginSQL+` RETURNING`+columnsSQL)
@@ -113,7 +115,8 @@ func (t table) request(ctx context.Context, in model.FleetBackupRequest) (row, e
 		site = CASE WHEN $2 THEN `+siteSQL+` ELSE site END WHERE repository <> '' RETURNING`+columnsSQL, in, in.Accept)
 }
 
-// storeFolder stores the encrypted copy of the operator's folder. It changes nothing if the copy is encrypted with a key other than the recovery file's.
+// storeFolder saves the encrypted archive of the fleet folder in the database. It does so only if the
+// archive was encrypted with the recovery file's key.
 func (t table) storeFolder(ctx context.Context, f model.FolderArchive) (row, error) {
 	return t.query(ctx, `UPDATE forge.fleet_backup b SET `+requestSQL+`, folder = $1, folder_digest = $2 WHERE folder_key = $3 RETURNING`+columnsSQL,
 		f.Content, f.Digest, f.Key)

@@ -34,7 +34,7 @@ const (
 	maxError        = 4096
 )
 
-// Role is the MigrationCoordinator.
+// Role returns the specification of the MigrationCoordinator role.
 func (s *System) Role() actors.RoleSpec {
 	db := s.cfg.Store
 	return actors.RoleSpec{
@@ -109,7 +109,8 @@ func (s *System) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, 
 	if err == nil || g.Check() != nil {
 		return batchPause, err
 	}
-	// Retry instead of failing the role, or a faulty step would move the role from node to node.
+	// Retry the step instead of returning the error. An error would make this node give up the role, and
+	// the same step would then fail on the next node.
 	s.cfg.Logger.Warn("a migration step failed and will be retried", "step", step.Name, "error", err)
 	unstored := errors.Join(s.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(ensureSQL, step.Name)
@@ -150,8 +151,9 @@ func (s *System) backfill(ctx context.Context, g cluster.RoleGuard, step Step, a
 	})
 }
 
-// contract runs a step that drops old schema. That needs the database's owner role, so it uses a fenced transaction on a separate connection. If
-// the commit's outcome is unknown, the step's row shows whether it committed, and the row's lock makes a retry wait.
+// contract runs a migration step that drops obsolete parts of the schema. Only the database's owner may do that,
+// so it opens a separate connection, and runs a fenced transaction there. It is safe to retry after a commit with
+// an unknown outcome. The retry waits for the lock on the step's row, which then shows whether the step committed.
 func (s *System) contract(ctx context.Context, g cluster.RoleGuard, guard cluster.MaintenanceGuard, step Step) error {
 	if s.cfg.OwnerDSN == "" {
 		return errors.New("postgres.owner is not set on the daemon that coordinates migrations; a contract step needs it to drop old parts of the schema")

@@ -1,5 +1,5 @@
-// Package migration is the MigrationCoordinator. At its start, a daemon only adds to the database schema. This role does the rest of a
-// schema change, once every member supports it: it backfills rows in fenced batches, and drops what is unused.
+// Package migration implements the MigrationCoordinator role. A starting daemon makes only additive changes to the database schema.
+// Once every member supports the new schema, this role does the rest: it backfills rows in fenced batches, and drops the unused parts.
 package migration
 
 import (
@@ -34,9 +34,11 @@ type Step struct {
 	SQL       string
 	BatchSize int // the rows in one batch of a backfill; defaults to 1,000
 
-	// Feature, if set, is a feature version that must be active before the step runs. Activating it keeps older binaries out of the cluster.
+	// Feature, if set, is the feature version that must be active before this step runs. That guarantees
+	// that no daemon with an older binary is in the cluster.
 	Feature fsm.FeatureVersion
-	// Floor, if set, becomes the minimum schema version when this contract step runs, so that older binaries refuse to start on the database.
+	// Floor, if set, is the minimum schema version that a binary must support once this step has run. Older
+	// binaries then refuse to start. It is meant for contract steps, which remove parts of the schema.
 	Floor Floor
 }
 
@@ -74,7 +76,7 @@ type Config struct {
 	Logger       *slog.Logger
 }
 
-// System is one daemon's coordinator and routes. It keeps no progress: PostgreSQL is the only record.
+// System is the migration subsystem of one daemon: the coordinator role and the HTTP routes. The progress of migrations is stored only in PostgreSQL.
 type System struct {
 	cfg  Config
 	wake *loop.Wake

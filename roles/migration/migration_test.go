@@ -1,4 +1,4 @@
-// This file tests migration steps on three daemons in virtual time, of which some run a build without the steps.
+// This file tests migration steps on three daemons in virtual time. Some of the daemons run a binary that lacks the steps.
 
 package migration_test
 
@@ -57,7 +57,7 @@ type fleet struct {
 	*bubble.Fleet
 	t        *testing.T
 	sql      *pgx.Conn
-	upgraded sync.Map // the names of the nodes that will have the migration steps when they start
+	upgraded sync.Map // upgraded holds the names of the nodes that will start as a newer version, which knows the migration steps.
 }
 
 func inFleet(t *testing.T, steps []migration.Step, test func(*testing.T, *fleet)) {
@@ -150,7 +150,8 @@ func TestDestructiveMigrationWaitsForOlderMembers(t *testing.T) {
 		require.Equal(t, http.StatusConflict, status)
 		require.Zero(t, f.count("count(*) FROM coordination.migration_steps"))
 
-		// The coordinator also checks that every member has the step, because a member may have been downgraded since the request.
+		// Insert the request directly, to bypass the API's check. The coordinator must also check that every
+		// member's binary has the migration step, because a member may be downgraded after the request.
 		_, err := f.sql.Exec(t.Context(), `INSERT INTO coordination.migration_steps (name, requested_by) VALUES ($1, 'operator')`, contract.Name)
 		require.NoError(t, err)
 		waits()

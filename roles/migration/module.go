@@ -18,7 +18,7 @@ type ModuleConfig struct {
 	Owner config.DSN // the owner role's connection string; zero when this daemon may not change the schema
 }
 
-// Module makes the role, its routes and its findings.
+// Module returns the daemon module for migrations. It provides the coordinator role, its API routes and its health findings.
 func Module(host module.Host, cfg ModuleConfig) (module.Module, error) {
 	owner, err := cfg.Owner.Read()
 	if err != nil {

@@ -106,7 +106,8 @@ func (s *System) steps(ctx context.Context) ([]StepStatus, error) {
 	return list, nil
 }
 
-// up requests that all unfinished steps run. If any step is blocked it requests none, because a pending request could drop data later, at an unexpected time.
+// up requests all unfinished migration steps. If any step is blocked, it requests none. Otherwise a
+// request could stay pending, and drop data at an unexpected time.
 func (s *System) up(ctx context.Context) (Status, error) {
 	status, err := s.status(ctx)
 	if err != nil {
@@ -128,7 +129,7 @@ func (s *System) up(ctx context.Context) (Status, error) {
 	return status, err
 }
 
-// Findings reports the first unfinished step, unless it is running.
+// Findings returns a doctor finding for the first unfinished migration step. It returns none if that step is currently running.
 func (s *System) Findings(ctx context.Context) []health.Finding {
 	if len(s.cfg.Steps) == 0 {
 		return nil

@@ -25,8 +25,8 @@ import (
 type Module struct {
 	// Name consists of lower-case letters, digits and underscores.
 	Name string
-	// Role describes work that runs on only one node of the fleet at a time. In an embedder's module, Role.Raise may be
-	// nil; Store.RaiseFence is then used to shut out the role's earlier owners.
+	// Role describes work that runs on only one node of the fleet at a time. A custom module may leave Role.Raise
+	// nil. It then defaults to Store.RaiseFence, which blocks database writes by the role's previous owners.
 	Role *actors.RoleSpec
 	// RoleName is the display name of an embedder's role, such as "Counter". It appears in tables and in role_name
 	// fields.
@@ -45,14 +45,13 @@ type Module struct {
 	Collectors    []prometheus.Collector
 	// Checks are conditions of readiness. The result of each is cached for a second.
 	Checks []Check
-	// UncachedChecks are conditions of readiness that are evaluated for every probe.
+	// UncachedChecks are like Checks, but are evaluated anew for every readiness request.
 	UncachedChecks []Check
 	// Permissions lists the permissions that the module defines, such as "counter.read". Its routes can require them,
 	// and tokens can hold them.
 	Permissions []access.Permission
-	// Migrations holds SQL migrations in the format of goose, which may only add to the schema. The role starts once
-	// they are applied. Forgeyard's own modules leave this nil, because their files are in package migrations and are
-	// applied before Raft starts.
+	// Migrations holds SQL migrations in goose format. They may only add to the schema. The module's role starts once they are
+	// applied. Built-in modules leave this nil, because their migrations are in package migrations and run before Raft starts.
 	Migrations fs.FS
 	// Findings returns the module's contribution to the doctor command. It must return by the context's deadline.
 	Findings func(context.Context) []health.Finding

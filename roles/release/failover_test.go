@@ -41,10 +41,11 @@ type trap struct {
 	step    string
 	reached atomic.Bool
 	resume  chan error // nil resumes the call, and an error makes it fail without running
-	outcome chan error // receives the call's result once it has resumed
+	outcome chan error // receives the result of the paused call after it has resumed
 }
 
-// trapped wraps a real directory publisher and a webhook receiver that can be queried. A test can block each of their calls with a trap.
+// trapped is a test publisher. It wraps a real directory publisher, and also acts as a webhook
+// receiver that records what it gets. A test can set a trap to block any of its calls.
 type trapped struct {
 	model.Publisher
 	trap atomic.Pointer[trap]
@@ -201,7 +202,7 @@ func (f *fleet) settled() (owner *bubble.Node, epoch fsm.Epoch, others []*bubble
 
 func TestNewCoordinatorFinishesAPromotionInterruptedAtAnyStep(t *testing.T) {
 	sample.Long(t)
-	// The first step is tested on a channel to which nothing has been published yet.
+	// "before swap" appears twice, because the first case runs while the channel has no published release yet.
 	steps := []string{"before swap", "before file", "after file", "before read", "after read", "before swap", "after swap", "before webhook", "after webhook"}
 	for _, fault := range sample.Of("killed", "cut off", "paused") {
 		t.Run(fault, func(t *testing.T) {
@@ -215,7 +216,7 @@ func TestNewCoordinatorFinishesAPromotionInterruptedAtAnyStep(t *testing.T) {
 	}
 }
 
-// This is the one case of TestNewCoordinatorFinishesAPromotionInterruptedAtAnyStep that make test runs.
+// `make test` skips TestNewCoordinatorFinishesAPromotionInterruptedAtAnyStep, so this test covers one of its cases.
 func TestPromotionIsPublishedOnceWhenItsCoordinatorIsKilled(t *testing.T) {
 	inFleet(t, func(_ *testing.T, f *fleet) { f.takeOver("killed", "after swap") })
 }
@@ -334,7 +335,8 @@ func TestPromotionsWaitUntilMaintenanceEnds(t *testing.T) {
 	})
 }
 
-// A publisher that never answers makes the publication Unknown, not Failed, and its late write is refused.
+// If a publisher call times out, the publication must be recorded as Unknown instead of Failed. If
+// that call's write arrives later, it must be rejected.
 func TestPublisherTimeoutIsRecordedAsAnUnknownOutcome(t *testing.T) {
 	sample.Costly(t)
 	inFleet(t, func(t *testing.T, f *fleet) {
@@ -351,8 +353,8 @@ func TestPublisherTimeoutIsRecordedAsAnUnknownOutcome(t *testing.T) {
 	})
 }
 
-// The new coordinator writes its epoch into the publisher's pointer file for the channel, even though it publishes nothing. An old coordinator that resumes
-// therefore cannot publish the failed promotion.
+// After a failover, the new coordinator marks a promotion as failed. The old coordinator must not be able to publish it when it
+// resumes. To prevent that, the new coordinator writes its epoch into the channel's pointer file, although it has nothing to publish.
 func TestFailedPromotionIsNotPublishedLate(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		owner, _, others := f.settled()

@@ -9,9 +9,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// ExpandImage converts an archive from `podman save` or `docker save` to the files of an OCI layout,
-// as a daemon would. The put callback stores one file, and returns its digest and size. If the file
-// can be read again from the archive, the callback's reader also has the method ArchiveOffset() int64.
+// ExpandImage converts an archive from `podman save` or `docker save` to the files of an OCI layout, as a daemon
+// would. It calls "put" to store each file, and put returns the file's digest and size. If a file can be read
+// directly from the archive, its reader also has a method ArchiveOffset() int64, which returns its position there.
 func ExpandImage(archive io.Reader, put func(io.Reader) (model.File, error)) ([]model.File, error) {
 	return imagefile.Expand(archive, put)
 }

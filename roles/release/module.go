@@ -77,8 +77,8 @@ func Module(host module.Host, cfg ModuleConfig) (module.Module, Automation, erro
 	}, parts.Automation, err
 }
 
-// fleetReports returns the loops and services that report the fleet's own state. A fleet without a receiver or a
-// heartbeat has none.
+// fleetReports returns the background loops and services that send notifications about the fleet's
+// health. It returns none if neither a notification receiver nor a heartbeat URL is configured.
 func (cfg ModuleConfig) fleetReports(host module.Host, n notify.Notifier, network http.RoundTripper) (loops []actors.Loop, services []actors.Service, _ error) {
 	fleet := notify.Fleet{Host: host, Doctor: cfg.Doctor, PublicURL: n.PublicURL}
 	for _, r := range n.Receivers {
@@ -86,7 +86,8 @@ func (cfg ModuleConfig) fleetReports(host module.Host, n notify.Notifier, networ
 			services = append(services, fleet.OutageService(r))
 		}
 	}
-	// The health checks are also needed if there are several receivers, because a failing receiver is reported to the others.
+	// With several receivers, run the health checks even if none subscribes to fleet alerts. The checks
+	// are what tells the other receivers that one is failing.
 	if cfg.Doctor != nil && (len(services) > 0 || len(n.Receivers) > 1) {
 		loops = []actors.Loop{fleet.Loop()}
 	}

@@ -1,7 +1,7 @@
 //go:build e2e
 
-// This file uses real processes to test a release that is made from a run, and a coordinator that is
-// paused during each request to a bucket. It also has the benchmark of promotions.
+// This file tests with real processes. It creates a release from a run, and pauses the coordinator
+// during each request to an S3 bucket. It also benchmarks promotions.
 
 package release_test
 
@@ -32,7 +32,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// startProcesses returns a fleet and a function that runs a command at one of its daemons and requires success.
+// startProcesses starts a fleet of real processes. The returned function runs a CLI command against a
+// given daemon, and fails the test if the command fails.
 func startProcesses(t testing.TB, opts processes.Options) (*processes.Fleet, func(*processes.Node, string) string) {
 	var err error
 	opts.Dir, err = os.MkdirTemp("", "release")

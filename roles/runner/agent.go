@@ -25,7 +25,7 @@ const (
 	StartsFile    = journal.StartsFile
 )
 
-// Errors that package journal defines and documents.
+// These are aliases for errors of package journal, which documents them.
 var (
 	ErrDirDamaged = journal.ErrDirDamaged
 )

@@ -142,7 +142,8 @@ func (d *severable) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 	return d.Database.Batch(ctx, fill)
 }
 
-// When its daemon loses the database, the agent moves to another daemon, which extends and completes its lease.
+// When a daemon loses its database connection, its agent must reconnect to another daemon. That daemon
+// extends the agent's lease and records the job's result.
 func TestDaemonWithoutDatabaseDisconnectsItsAgents(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
@@ -161,8 +162,8 @@ func TestDaemonWithoutDatabaseDisconnectsItsAgents(t *testing.T) {
 	require.Equal(t, 1, ex.starts(lease))
 }
 
-// A restarted agent has a new session. It releases the lease that it had started instead of running it again, and reports
-// the result that no daemon had received before the restart.
+// An agent is restarted after starting two jobs. It must give up the lease of the unfinished job instead
+// of running it again. It must also report the other job's result, which no daemon had received.
 func TestRestartedAgentStartsNothingTwice(t *testing.T) {
 	p := newPlane(t)
 	p.daemon("d1")
@@ -177,7 +178,7 @@ func TestRestartedAgentStartsNothingTwice(t *testing.T) {
 	p.net.Stop("d1") // Without a daemon, the agent cannot report its results.
 	first.stop()
 	require.Len(t, entries(t, dir, runner.EntryFinish), 2)
-	// Simulate a crash after the second lease had succeeded, between its last two journal entries.
+	// Simulate an agent that crashed after journaling the second job's success, but before writing the lease's final entry.
 	code := 0
 	appendEntry(t, dir, runner.Entry{What: runner.EntryFinish, Lease: heard, Job: "job", Attempt: 1, Outcome: runner.Succeeded, ExitCode: &code})
 	p.exec(`UPDATE forge.dispatch SET state = 'open'`) // Reopen the dispatches, so that the daemon offers the leases again.
@@ -194,8 +195,8 @@ func TestRestartedAgentStartsNothingTwice(t *testing.T) {
 	require.Len(t, entries(t, dir, runner.EntryStart), 2)
 }
 
-// The agent's journal loses the entry of a start. A daemon offers an accepted lease only to the process that accepted
-// it, so the lease expires and the job gets a new attempt.
+// An agent restarts, and its journal no longer shows that it had started a lease. The lease must still not run twice, because a
+// daemon re-offers an accepted lease only to the same agent process. Instead the lease expires, and the job gets a new attempt.
 func TestLeaseIsNotStartedAgainAfterItsJournalEntryIsLost(t *testing.T) {
 	p := newPlane(t)
 	p.daemon("d1")
@@ -212,7 +213,7 @@ func TestLeaseIsNotStartedAgainAfterItsJournalEntryIsLost(t *testing.T) {
 	again := newGate()
 	again.let()
 	p.agent("a", dir, again, "d1")
-	// Wait for a later lease to finish. If the daemon were going to offer the forgotten lease, it would have done so by then.
+	// Run a newer lease to completion. That gives the daemon time to wrongly offer the lease whose journal entry was lost.
 	p.awaitLeaseState(p.lease("a", nil), "done")
 	require.Zero(t, again.starts(forgotten))
 	require.Equal(t, "active", one[string](p, `SELECT state FROM forge.leases WHERE id = $1::text::uuid`, forgotten), "it runs out")
@@ -235,7 +236,7 @@ func TestAgentRefusesAnOfferWithAStaleEpoch(t *testing.T) {
 	p.exec(`ALTER TABLE forge.dispatch DISABLE TRIGGER USER`)
 	p.exec(`UPDATE forge.dispatch SET epoch = 8 WHERE lease_id = $1::text::uuid`, stale) // Simulate a replaced scheduler.
 	p.agent("a", dir, ex, "d1")
-	p.awaitLeaseState(p.lease("a", nil), "done") // Once a later lease has finished, the daemon must have offered the stale lease too.
+	p.awaitLeaseState(p.lease("a", nil), "done") // Run a newer lease to completion, to be sure that the daemon has already offered the stale one.
 	require.Zero(t, ex.starts(stale))
 	require.Equal(t, "open", one[string](p, `SELECT state FROM forge.dispatch WHERE lease_id = $1::text::uuid`, stale))
 	require.False(t, one[bool](p, `SELECT accepted_at IS NOT NULL FROM forge.leases WHERE id = $1::text::uuid`, stale), "a refusal is no failed start")

@@ -1,4 +1,4 @@
-// This test puts messages about one lease from its owner and from another agent into the same transaction.
+// This file tests a database transaction that handles messages about the same lease from two agents, only one of which holds the lease.
 
 package runner_test
 

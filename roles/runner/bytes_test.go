@@ -280,8 +280,8 @@ func (l logs) write(at int64, text string) int64 {
 	return f.Ack.Offset
 }
 
-// A client that follows a log gets each byte exactly once, whichever stream delivered it. A response that cannot
-// continue is aborted.
+// A client that follows a job's log must get each byte exactly once, even if the agent uploads the log
+// over several streams. If the daemon cannot continue the response, it must abort it.
 func TestClientFollowingALogGetsEachByteOnce(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
@@ -352,7 +352,7 @@ func TestClientFollowingALogGetsEachByteOnce(t *testing.T) {
 	require.Equal(t, http.StatusServiceUnavailable, status, whole)
 	d.blobs.away.Store(false)
 
-	// The wait for an unfinished log has a timeout, and an outage of the store aborts the response.
+	// Following a log that is never finished must time out. An outage of the artifact store must abort the response.
 	lost := d.lease("a", nil)
 	path = "/v1/runs/" + one[string](d.plane, `SELECT j.run_id FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id WHERE l.id = $1::text::uuid`, lost) + "/jobs/job/logs"
 	third, _ := d.logStream("a", lost)

@@ -27,9 +27,10 @@ type memoryStore struct {
 	outputs map[string]runner.Store
 	logs    map[string][]byte
 	final   map[string]bool
-	repeats int             // chunks that did not begin where the log ends
-	streams int             // the number of streams opened
-	cutLogs int             // the number of log streams that the store aborts after one chunk, before or after acknowledging it
+	repeats int // chunks that did not begin where the log ends
+	streams int // the number of streams opened
+	// cutLogs is how many log streams to abort after their first chunk. The abort may come before or after the chunk is acknowledged.
+	cutLogs int
 	puts    int             // the number of outputs received completely
 	slow    []time.Duration // the delays for storing the next outputs
 }
@@ -169,7 +170,7 @@ func (w *memoryStore) awaitFinalLog(t *testing.T, lease string) string {
 	return log
 }
 
-// carried is a scripted daemon that passes the agent's uploads and downloads to a memoryStore.
+// carried is a test fixture with an agent and a fake daemon. The daemon serves the agent's uploads and downloads from a memoryStore.
 type carried struct {
 	*testing.T
 	runner.Link

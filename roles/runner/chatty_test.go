@@ -18,8 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// The agent has as many continuously logging jobs as it has streams. Another job can still fetch its input and store
-// its output, and the logs of all jobs are shipped.
+// Jobs that log continuously must not use up the agent's network streams, even with one such job per
+// stream. Another job must still fetch its input and store its output, and all logs must be uploaded.
 func TestNoisyLogsDoNotStarveOtherTransfers(t *testing.T) {
 	t.Parallel()
 	const chatty = 64

@@ -40,7 +40,7 @@ func TestDrainingAgentStartsNoNewJob(t *testing.T) {
 	require.Zero(t, ex.starts("l2"))
 }
 
-// graceful runs an agent with a shutdown grace period against a scripted daemon.
+// graceful starts an agent that has a shutdown grace period, and connects it to a fake daemon that the test controls.
 func graceful(t *testing.T, ex runner.Executor) (l runner.Link, a *runner.Agent, shut context.CancelFunc, ended <-chan struct{}) {
 	t.Helper()
 	s := scripted{t: t, links: make(chan runner.Link, 1)}

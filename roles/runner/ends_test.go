@@ -42,8 +42,8 @@ func TestOutputUploadIsRefusedAfterTheLeaseCompletes(t *testing.T) {
 	require.Zero(t, one[int](d.plane, `SELECT count(*)::int FROM forge.artifacts`))
 }
 
-// A daemon that stops before the attempt has begun aborts the response. An empty response would mean that the log is
-// complete.
+// A client is waiting for the log of a job that has not started. If the daemon stops, it must abort
+// the response, because the client would take an empty response for the complete log.
 func TestDaemonShutdownAbortsAWaitingLogRequest(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)

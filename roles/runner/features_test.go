@@ -89,8 +89,8 @@ func TestJobGetsOnlyItsRequestedSecretsAndTheirValuesAreMasked(t *testing.T) {
 	require.Contains(t, j.Reason, "this agent has no secret ABSENT")
 }
 
-// A job that uses a new field requires a label. This works because the scheduler of every Forgeyard
-// version leases a job only to an agent that has all of the job's labels.
+// A job that uses a newer field automatically requires a feature label, which old agents lack. Even an
+// old scheduler then keeps the job from them, because every Forgeyard version matches labels.
 func TestJobsWithNewFieldsGoOnlyToAgentsThatSupportThem(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
@@ -155,7 +155,7 @@ func TestExitStatusesFollowShellConventions(t *testing.T) {
 		143: {Run: "kill $$"},
 		127: {Argv: []string{"no-such-program"}},
 		126: {Steps: script("644", "bin/tool")},
-		// a script without a #! line, found through a relative PATH entry
+		// This script has no #! line, and is found through a relative PATH entry.
 		7: {Steps: script("755", "tool"), Env: map[string]string{"PATH": "bin:/usr/bin:/bin"}},
 		1: {Run: "false\ntrue"},
 		0: {Run: `set -u; test "$USER $LOGNAME" = "$(id -un) $(id -un)"; "$SHELL" -c true; cd /; test -d "$HOME" -a -d "$TMPDIR"`},

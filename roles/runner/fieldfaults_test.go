@@ -1,4 +1,4 @@
-// This test covers a race that has been reported in similar systems.
+// This file tests that submitting the same run twice at once creates only one run. Similar systems are reported to have had a race there.
 
 package runner_test
 

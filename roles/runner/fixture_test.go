@@ -38,8 +38,8 @@ func TestMain(m *testing.M) {
 		playAgent(os.Args[2])
 		os.Exit(0)
 	}
-	// These tests mostly wait, so run several at once. Tests that load the machine or reopen an agent's
-	// directory stay serial. A process that another test is starting would briefly hold that directory's lock.
+	// These tests spend most of their time waiting, so run several in parallel. Tests that put load on the machine stay serial. So
+	// do tests that reopen an agent's directory, because a child forked by another test would briefly inherit that directory's lock.
 	if err := flag.Set("test.parallel", "4"); err != nil {
 		panic(err)
 	}
@@ -232,7 +232,7 @@ func (g *gate) Run(ctx context.Context, t runner.Task, out io.Writer) runner.Exi
 	}
 }
 
-// let unblocks all tasks that wait at the gate. After a call of shut, later tasks block again.
+// let opens the gate, which unblocks all waiting tasks. The gate stays open until shut is called.
 func (g *gate) let() { close(g.open) }
 
 func (g *gate) shut() {

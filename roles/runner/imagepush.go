@@ -23,9 +23,10 @@ type ImageReceiver interface {
 	Tee() io.WriteCloser
 }
 
-// ReceiveImage runs a temporary image registry, calls push, and returns the manifest or index that was pushed. The callback gets the image name
-// to push to, and a folder whose Docker config.json holds the credential. Sizes in the pushed manifest are not checked, so the caller must write
-// its own manifest. Blobs go to the system's temporary directory, unless the ImageReceiver chooses another with a method ScratchDir() string.
+// ReceiveImage starts a temporary image registry, and calls push to fill it. It returns the descriptor of the
+// pushed manifest or index. The callback gets the image name to push to, and a folder with a Docker config.json
+// that holds the credential. The sizes in the pushed manifest are not verified, so the caller must write its own
+// manifest. Blobs are buffered in the system's temporary directory, or in to.ScratchDir() if that method exists.
 func ReceiveImage(ctx context.Context, to ImageReceiver, push func(name, configDir string) error) (image v1.Descriptor, err error) {
 	// The name is constant, because Docker caches which layers it has pushed by registry address and repository.
 	const repository, tag = "forgeyard/ship", "latest"

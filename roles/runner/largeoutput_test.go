@@ -1,4 +1,4 @@
-// This test covers, in virtual time, outputs that a daemon is slow to store after it has received them.
+// This file tests uploads of job outputs to a daemon that receives them but is slow to store them. It runs in virtual time.
 
 package runner_test
 
@@ -17,8 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// A daemon stores a large output only after receiving all of it, so the agent's timeout grows with the size. A slow
-// daemon gets the output once, and a hung one still times out.
+// The agent's upload timeout grows with the output's size, because a daemon starts storing an output only after
+// receiving all of it. An upload to a slow daemon must not be repeated, but one to a hung daemon must still time out.
 func TestUploadTimeoutGrowsWithTheSizeOfTheOutput(t *testing.T) {
 	t.Parallel()
 	content := make([]byte, 16<<20) // The content must be incompressible.

@@ -1,4 +1,5 @@
-// This file tracks which Raft leader this daemon has just lost, to answer agents whose own daemon has gone silent.
+// This file remembers the Raft leader with which this daemon has just lost contact. An agent whose own
+// daemon is silent can then ask whether that daemon has failed.
 
 package runner
 
@@ -11,7 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// lostFor is how long a former leader is reported as lost. After that, the agents' connections to it have timed out anyway.
+// lostFor is how long a daemon keeps telling agents that it has lost contact with a former leader.
+// After that time, the agents' connections to that leader have timed out anyway.
 const lostFor = 5 * time.Second
 
 // leaders tracks the current and the previous Raft leader.
@@ -45,7 +47,7 @@ func (l *leaders) refresh() (lost fsm.NodeID) {
 	return l.observe(l.backend.View().KnownLeader, time.Now())
 }
 
-// observe records the leader at a given time, and returns the recently lost one, if any.
+// observe records which node leads at the given time, where a zero id means no leader. If a leader was lost recently, observe returns its id.
 func (l *leaders) observe(leader fsm.NodeID, now time.Time) (lost fsm.NodeID) {
 	if leader.IsZero() {
 		if l.leaderless.IsZero() {

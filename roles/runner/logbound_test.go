@@ -11,8 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// The daemon stores as much as a correct agent sends, including its truncation notice, and permanently refuses the next
-// byte.
+// The daemon accepts the longest log that a well-behaved agent can send, including the truncation
+// notice. It refuses any further byte with a permanent error.
 func TestDaemonRefusesLogBytesBeyondTheSizeLimit(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)

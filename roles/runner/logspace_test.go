@@ -55,8 +55,8 @@ func spooled(t *testing.T, dir string) (bytes int64) {
 	return bytes
 }
 
-// Unsent logs stay within their shared quota, including those from before a restart. A notice replaces dropped output,
-// and storing a log frees its space.
+// An agent's unsent logs share one disk quota, which also covers logs from before a restart. Output
+// beyond the quota is replaced by a notice. A log stops counting once a daemon has stored it.
 func TestUnsentLogsStayWithinASharedQuota(t *testing.T) {
 	const most = 1_000_000
 	ends := func(n int, why string) string {

@@ -86,7 +86,7 @@ func (p *peer) serve(l runner.Link) {
 	}
 }
 
-// say sends one message if the agent is connected. The messages recorded afterwards are the agent's response.
+// say sends one message to the agent, if it is connected. It clears p.heard first, so that p.heard then holds only the agent's response.
 func (p *peer) say(m runner.Message) (sent bool) {
 	var l runner.Link
 	p.locked(func() { l, p.heard = p.link, nil })
@@ -148,8 +148,8 @@ func (b *bench) finish(lease string) {
 
 // offered is the test model's state of one offered lease.
 type offered struct {
-	generation int  // the generation of the newest offer that was accepted before the start
-	granted    bool // a Start was sent for it
+	generation int  // generation is that of the last offer that the agent accepted before the lease started.
+	granted    bool // whether a Start message was sent for the lease
 }
 
 // session is the state machine that the property-testing library rapid drives.
@@ -159,10 +159,11 @@ type session struct {
 	bench *bench
 	stop  func()
 
-	leases           []string
-	known            map[string]*offered
-	waiting          map[string]bool // leases accepted on the current link that have not had a Start yet
-	generation, mark int             // the highest generation and epoch that the agent was offered
+	leases []string
+	known  map[string]*offered
+	// waiting holds the leases that the agent has accepted on this connection, and for which no Start message was sent yet.
+	waiting          map[string]bool
+	generation, mark int // the highest generation and epoch that the agent was offered
 	done             map[string]int
 }
 
@@ -189,7 +190,7 @@ func (s *session) begin(t *rapid.T) {
 	synctest.Wait()
 }
 
-// offer sends an offer, and asserts that the agent refuses it exactly if it is stale.
+// offer sends a job offer, and asserts that the agent refuses it if and only if its generation or epoch is outdated.
 func (s *session) offer(t *rapid.T, lease string, generation, epoch int) {
 	if !s.peer.say(runner.Message{Offer: order(lease, generation, epoch)}) {
 		return
@@ -362,7 +363,7 @@ func sessionMachine(t *rapid.T, done map[string]int) {
 		"": s.check,
 	})
 
-	// Once the daemon is reachable and answers everything, no report may remain unsent.
+	// Make the fake daemon reachable and let it answer every message. The agent must then deliver all of its pending reports.
 	s.peer.locked(func() { s.peer.up = true })
 	<-time.After(6 * time.Second)
 	for _, lease := range s.leases {

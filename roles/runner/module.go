@@ -24,14 +24,16 @@ const beatsPerLease = 6
 type ModuleConfig struct {
 	Admit    Admit         // nil admits every run
 	LeaseTTL time.Duration // LeaseTTL must match the scheduler's. Zero selects the default.
-	// Patience is how long a Raft follower waits for a silent leader. If it is 0, agents leave a dead daemon only when their connection times out.
+	// Patience is how long a Raft follower waits for a silent leader. Setting it lets agents switch away
+	// from a dead daemon early. If it is 0, they wait for their connection to time out.
 	Patience time.Duration
-	// Secrets returns the secret values that the job of an agent's lease has requested. If it is nil, such requests are refused.
+	// Secrets returns the secret values for the job that the agent runs under the given lease. If Secrets
+	// is nil, agents' requests for secrets are refused.
 	Secrets func(ctx context.Context, agent, lease string) (map[string]string, error)
 }
 
-// Module serves runs and agents. Other modules submit runs through the API that it returns.
-// Without an artifact store jobs still run, and only the tail of their output is kept.
+// Module returns the daemon module that manages runs and agents, and the API through which other
+// modules submit runs. Jobs run even without an artifact store, but only the tail of their log is kept.
 func Module(host module.Host, cfg ModuleConfig) (module.Module, *API, error) {
 	bus, view := host.Bus, host.Coordination.View
 	links := SessionsConfig{Store: host.Store.LeaseWork(), Node: host.Self.Node.String(), Wake: func() { bus.Notify(events.Work) }, Logger: host.Logger}

@@ -67,7 +67,7 @@ func TestProcessReportsItsExitCode(t *testing.T) {
 
 	t.Setenv("SECRET", "of the agent")
 	out.Reset()
-	// Only root may read the supervisor's environment at all.
+	// The script hides errors from cat, because only root may read the supervisor's environment variables.
 	processes().Run(t.Context(), task(t, `echo "[$SECRET]"; cat /proc/$PPID/environ 2>/dev/null | tr '\0' '\n' | grep SECRET`), &out)
 	require.Equal(t, "[]\n", out.String(), "the agent's environment is not the job's, nor its supervisor's")
 
@@ -209,11 +209,10 @@ func TestJobCannotEscapeByKillingOrStoppingItsSupervisor(t *testing.T) {
 	})
 }
 
-// next is the file name of the script for an optional second step. If that script exists, both steps get names.
+// next is the name of the script file for the test job's optional second step. A job with two steps gives each step a name.
 const next = "next"
 
-// agentProcess plays an agent in a process of its own: it runs a task, of one step or
-// two, whose lease lasts 5 s.
+// agentProcess starts a child process that acts as an agent. The child runs script, and an optional second step, as a task with a 5 s lease.
 func agentProcess(t *testing.T, script string, second ...string) (*exec.Cmd, string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -297,6 +296,6 @@ func blocked(t *testing.T, pid int) {
 		if asleep++; err != nil || !strings.Contains(string(b), ") S ") {
 			asleep = 0
 		}
-		return asleep > 20 // While the pipe has a reader, the process sleeps only briefly.
+		return asleep > 20 // Only a long sleep shows that the process is blocked on its pipe. It also sleeps briefly while the pipe is being read.
 	}, soon, 5*time.Millisecond)
 }

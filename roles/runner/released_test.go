@@ -1,4 +1,4 @@
-// This test covers a lease that its agent has released, and that the scheduler has not expired yet.
+// This test covers the interval after an agent has given up a lease, but before the scheduler has marked the lease as expired.
 
 package runner_test
 
@@ -18,7 +18,7 @@ func TestReleasedLeaseIsNotOfferedAgain(t *testing.T) {
 	p.daemon("d1")
 	first := p.speak("a", "d1")
 	lost, given := p.lease("a", nil), p.lease("a", nil)
-	require.True(t, first.accept(lost)) // The agent never receives this lease's Start.
+	require.True(t, first.accept(lost)) // The agent never receives the Start message for this lease.
 	require.True(t, first.accept(given))
 	first.say(runner.Message{Release: &runner.Release{Lease: given, Reason: "its time is over", Started: true}})
 	require.True(t, completed(first, given))

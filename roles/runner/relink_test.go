@@ -1,4 +1,4 @@
-// This test covers an agent that reconnects while a message from its previous link is still being committed.
+// This test covers an agent that reconnects while the daemon is still committing a message from the agent's previous connection.
 
 package runner_test
 

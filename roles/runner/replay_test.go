@@ -1,5 +1,5 @@
-// These tests check that a repeated submission gets its original response, even if another caller uses the same key or
-// the state has changed.
+// These tests check that resubmitting a run with the same idempotency key returns the original response.
+// That must hold even if another caller has used the same key, or the fleet's state has changed.
 
 package runner_test
 
@@ -51,8 +51,8 @@ func (d runsClient) submit(caller, key, spec string) (status int, run string, an
 	return w.Code, doc.ID, w
 }
 
-// At a full queue, a repeated submission gets its original response. A new run and a changed one are refused with
-// different errors.
+// When the queue is full, repeating an accepted submission must still return its original response. A new
+// submission is refused. So is a changed one that reuses the idempotency key, but with a different error.
 func TestRepeatedSubmissionSucceedsAtAFullQueue(t *testing.T) {
 	t.Parallel()
 	d := newRunsClient(newPlane(t), runner.APIConfig{Limits: runner.QueueLimits{Queue: 2}})
@@ -75,7 +75,7 @@ func TestRepeatedSubmissionSucceedsAtAFullQueue(t *testing.T) {
 	require.Equal(t, 1, one[int](d.plane, `SELECT count(*) FROM forge.runs`))
 }
 
-// The same key from another caller creates another run, and reveals nothing about the first.
+// If a second caller uses the same idempotency key, it gets a separate run and learns nothing about the first caller's run.
 func TestIdempotencyKeysAreScopedToTheCaller(t *testing.T) {
 	t.Parallel()
 	d := newRunsClient(newPlane(t), runner.APIConfig{})
@@ -94,8 +94,8 @@ func TestIdempotencyKeysAreScopedToTheCaller(t *testing.T) {
 	require.NotContains(t, []string{ann, bob}, cy)
 }
 
-// Submitting a run stores its source archive again if the upload was long ago, so that garbage
-// collection keeps it. Repeating the submission works even without the archive.
+// If a run's source archive was uploaded long ago, submitting the run rewrites the archive so that it
+// is not garbage-collected. A retry of the same submission must succeed even if the archive is gone.
 func TestSubmissionProtectsAnOldSourceArchiveFromGarbageCollection(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

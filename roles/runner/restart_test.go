@@ -18,11 +18,11 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// A restarted agent releases a lease only after the old job's processes have exited. It removes their directories, even
-// those that the job made inaccessible.
+// A restarted agent gives up a lease from before the restart only once the job's processes have
+// exited. It also removes the job's directories, even if their permissions deny access.
 func TestRestartedAgentWaitsForOldJobsToExit(t *testing.T) {
 	sample.Long(t)
-	dir, lease := t.TempDir(), rand.Text() // The ID must be unique, because every process that has it is killed.
+	dir, lease := t.TempDir(), rand.Text() // The lease ID must be unique, because the agent kills every process that is marked with it.
 	left := filepath.Join(dir, "work", lease, "job", "locked")
 	require.NoError(t, os.MkdirAll(left, 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(left, "file"), nil, 0o600))
@@ -52,8 +52,8 @@ func TestRestartedAgentWaitsForOldJobsToExit(t *testing.T) {
 	say(t, l, runner.Message{Completed: &runner.Completed{Lease: lease, Accepted: true}})
 }
 
-// Supervisors that are killed together with their agent leave their jobs running. The restarted agent kills those
-// before it releases the leases, and does not affect the jobs of other agents.
+// If an agent and its supervisor processes are all killed, the jobs keep running. The restarted agent
+// must kill these orphaned jobs before it gives up their leases. It must not touch other agents' jobs.
 func TestRestartedAgentKillsOrphans(t *testing.T) {
 	orphan := func(dir string) (pid int) {
 		lease := rand.Text()

@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// Types that package runapi defines and documents.
+// These are aliases for types of the packages runapi and model, which document them.
 type (
 	API                  = runapi.API
 	APIConfig            = runapi.APIConfig

@@ -62,7 +62,7 @@ func (h *hangingUp) hangUp() {
 	}
 }
 
-// script runs an agent against a scripted daemon, and returns its first link after the handshake.
+// script runs an agent against a scripted daemon, and returns its first connection once the handshake is done.
 func script(t *testing.T, dir string, ex runner.Executor, welcome runner.Welcome) (runner.Link, scripted, func()) {
 	t.Helper()
 	s := scripted{t: t, links: make(chan runner.Link, 1)}
@@ -70,11 +70,11 @@ func script(t *testing.T, dir string, ex runner.Executor, welcome runner.Welcome
 	return l, s, stop
 }
 
-// run starts an agent, and returns its first link after the handshake.
+// run starts an agent, and returns its first connection once the handshake is done.
 func (s scripted) run(dir string, ex runner.Executor, welcome runner.Welcome) (runner.Link, func()) {
 	t := s.t
-	// A stopping agent waits for replies to its reports, and the scripted daemon sends none. This dialer disconnects to end that wait. A
-	// short Timing.Request would end it too, but also limits every write, and so would break the connection whenever the machine stalls.
+	// This dialer disconnects when the agent stops. Otherwise the agent would wait for replies to its reports, which the scripted daemon
+	// never sends. A short Timing.Request is no alternative: it is also the write timeout, so the connection would break on a slow machine.
 	dialer := &hangingUp{scripted: s}
 	cfg := runner.AgentConfig{Endpoints: []string{"127.0.0.1:1"}, Dialer: dialer, Dir: dir, Slots: 2, Executor: ex, Disk: 64 << 20, Timing: quick}
 	cfg.Timing.Request = soon
@@ -127,7 +127,8 @@ func hear[T any](t *testing.T, l runner.Link, pick func(runner.Message) *T) T {
 	}
 }
 
-// answerTo returns a filter for hear that selects the answer to one lease's offer. It is needed because the agent may resend other acceptances at any time.
+// answerTo returns a message filter that selects the agent's answer to the offer of the given lease. Tests
+// pass it to the helper `hear`, because the agent may resend its answers for other leases at any time.
 func answerTo(lease string) func(runner.Message) *runner.Answer {
 	return func(m runner.Message) *runner.Answer {
 		if m.Answer == nil || m.Answer.Lease != lease {
@@ -209,7 +210,8 @@ func TestAgentKillsAJobBeforeItsLeaseExpires(t *testing.T) {
 	require.True(t, strings.Contains(r.Reason, "could not be extended"), r.Reason)
 }
 
-// The agent kills a job whose lease the daemon does not confirm, in a heartbeat's reply or after a reconnect.
+// The daemon confirms an agent's leases when it replies to a heartbeat, and after a reconnect. The
+// agent must kill any job whose lease is not confirmed.
 func TestAgentKillsAJobWithAnUnconfirmedLease(t *testing.T) {
 	t.Parallel()
 	ex := newGate()
@@ -234,7 +236,7 @@ func TestAgentKillsAJobWithAnUnconfirmedLease(t *testing.T) {
 	require.Equal(t, "l2", hear(t, l, release).Lease)
 }
 
-// A completion is repeated on the same link, and on a new one.
+// An agent must resend a job's completion message until the daemon replies, both on the same connection and after reconnecting.
 func TestAgentResendsACompletionUntilTheDaemonReplies(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

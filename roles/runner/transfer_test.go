@@ -65,7 +65,7 @@ func TestBadInputOrOutputFailsTheAttemptWithAReason(t *testing.T) {
 			o.Source = w.keep(t, map[string]string{"x": ""})
 			o.Inputs = []runner.Input{{Job: "a", Name: "b", Digest: w.keep(t, map[string]string{"x/y": ""})}}
 		}, runner.Errored, "x is a directory in one archive but not in another"},
-		{func(o *runner.Offer) { // Each input alone fits on the agent's disk, and takes only a few kB when compressed.
+		{func(o *runner.Offer) { // Each archive is only a few kB when compressed. Unpacked, either fits within the disk limit, but not both.
 			o.Source = w.keep(t, map[string]string{"x": strings.Repeat("\x00", 40<<20)})
 			o.Inputs = []runner.Input{{Job: "a", Name: "b", Digest: w.keep(t, map[string]string{"y": strings.Repeat("\x00", 40<<20)})}}
 		}, runner.Errored, "the output b of a cannot be unpacked: FY-TAR-006"},
@@ -189,8 +189,8 @@ func TestRestartedAgentShipsUnsentLogs(t *testing.T) {
 	require.EqualValues(t, 5, again.ends().LogBytes, "the completion was not acknowledged")
 }
 
-// If a power loss truncates the spool of a finished job, the log gets a notice. That holds whether or not the
-// completion was accepted, and however much of the log was already stored.
+// A power loss can truncate the agent's on-disk copy of a finished job's log. The log must then contain a notice of the
+// loss. This applies however much was already uploaded, and whether or not the daemon has accepted the job's result.
 func TestTruncatedLogGetsANotice(t *testing.T) {
 	sample.Long(t)
 	const size, onDisk = 200, 4
@@ -234,7 +234,8 @@ func TestTruncatedLogGetsANotice(t *testing.T) {
 	}
 }
 
-// After a power loss during the job, only the length of the stored log shows that the spool was truncated.
+// A power loss has truncated the agent's local copy of a log. The agent can detect that only because
+// the daemon has already stored more bytes than the copy contains.
 func TestLogTruncatedByAPowerLossGetsANotice(t *testing.T) {
 	t.Parallel()
 	w, dir := newMemoryStore(), t.TempDir()

@@ -17,7 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// replyLosingDatabase is a database that commits every batch, but loses the first replies for each distinct sequence of statements.
+// replyLosingDatabase is a database that commits every batch but drops some replies. For each distinct
+// sequence of SQL statements, it drops the first few.
 type replyLosingDatabase struct {
 	runner.Database
 	each int // how many replies are lost for each distinct sequence of statements
@@ -46,7 +47,8 @@ func (u *replyLosingDatabase) Batch(ctx context.Context, fill func(*pgx.Batch)) 
 	return errors.New("the reply of a commit was lost")
 }
 
-// Whichever reply the daemon misses, no slot of the agent stays occupied, and each job runs once, in its first attempt.
+// The daemon loses PostgreSQL's replies to transactions that have committed. Whichever reply is lost,
+// each job must run exactly once, and all of the agent's slots must become free again.
 func TestJobsRunOnceWhenCommitRepliesAreLost(t *testing.T) {
 	t.Parallel()
 	for _, each := range []int{1, 3} {

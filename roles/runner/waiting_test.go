@@ -17,14 +17,16 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// A job succeeds in its first attempt even if the store is down for longer than the job's timeout, before or after its
-// steps. After an hour, the agent releases the lease or reports an error. Steps that hang are killed at the timeout.
+// Time spent waiting for the artifact store, before or after the steps, does not count against the job's
+// timeout. The job therefore survives a long outage without a second attempt. After an hour of waiting,
+// the agent gives up the lease or reports an error. Steps that hang are still killed at the timeout.
 func TestTransfersDoNotCountAgainstTheJobTimeout(t *testing.T) {
 	sample.Costly(t)
 	t.Parallel()
 	const limit = 10 * time.Second
 	for name, c := range map[string]struct {
-		before, after, runs time.Duration // the store's outages before and after the steps, and the steps' duration
+		// before and after are the lengths of the artifact store's outages around the job's steps, and runs is how long the steps take.
+		before, after, runs time.Duration
 		outcome             runner.Outcome
 		givenUp             bool
 		reason              string

@@ -49,7 +49,7 @@ type (
 	Welcome        = wire.Welcome
 )
 
-// Constants that package wire defines and documents.
+// These are aliases for constants of package wire, which documents them.
 const (
 	Accepted        = wire.Accepted
 	Busy            = wire.Busy

@@ -30,9 +30,8 @@ func (p *plane) backlog(n, queues, kinds int) {
 	p.exec(`ALTER TABLE forge.jobs ENABLE TRIGGER jobs_born`)
 }
 
-// BenchmarkFencedLease alternates between the scheduler's real batch and the same batch on a database without a fence.
-// The server does not sync, so disk latency cannot hide the cost of the fence. The leased jobs are completed between
-// the batches, outside the timing.
+// BenchmarkFencedLease measures the cost of the fence. It alternately creates a batch of leases in a database with the fence, and in one without.
+// PostgreSQL runs without fsync, so that disk latency does not hide the difference. Completing the leased jobs between batches is not timed.
 func BenchmarkFencedLease(b *testing.B) {
 	const rounds = 101
 	var logs float64

@@ -1,5 +1,4 @@
-// This file expires job leases, and extends them after a time without a scheduler. Only time in which a scheduler was active counts towards a lease's
-// expiry.
+// This file expires job leases. Only time with an active scheduler counts towards expiry, so leases are extended after a scheduler outage.
 
 package scheduler
 
@@ -51,18 +50,18 @@ UPDATE forge.agents a SET last_seen = least(a.last_seen, moment.now),
        doubted_at = CASE WHEN a.doubted_at > moment.now THEN moment.now ELSE a.doubted_at END
   FROM moment, ahead WHERE a.id = ahead.id`
 
-// clock is the result of advanceSQL, which extends the leases after a time without a scheduler.
+// clock holds the time corrections that advanceSQL has applied to the active leases.
 type clock struct {
-	lost time.Duration // the time without a scheduler, which was added to every active lease
+	lost time.Duration // how long no scheduler ran; active leases were extended by this much
 	back time.Duration // how far PostgreSQL's clock went back
 }
 
-// outage returns the threshold above which a gap between two ticks counts as a scheduler outage.
-// Reconciliation uses 0 instead, because no scheduler runs between two epochs.
+// outage returns how long a gap between two ticks must be to count as a scheduler outage. A newly
+// started scheduler uses 0 instead, because any gap between two epochs is an outage.
 func (s *Scheduler) outage() time.Duration { return 3 * s.cfg.Tick }
 
-// queueClock adds advanceSQL to the batch, which extends the leases by the time during which no
-// scheduler ran. No earlier statement in the transaction may lock rows.
+// queueClock adds advanceSQL to the batch. That statement extends the leases to make up for any time
+// without a running scheduler. It must come before any statement of the transaction that locks rows.
 func (s *Scheduler) queueClock(b *pgx.Batch, longer time.Duration, c *clock) {
 	b.Queue(advanceSQL, longer, s.cfg.LeaseTTL).QueryRow(func(row pgx.Row) error { return row.Scan(&c.lost, &c.back) })
 }
@@ -130,9 +129,8 @@ type expired struct {
 	quarantined []string // the ids of the agents that were quarantined
 }
 
-// queueExpiry adds a statement to the batch that expires up to BatchSize leases. advanceSQL, which extends the leases
-// by the length of an outage, must run earlier in the same transaction. Otherwise the first round after an outage would
-// expire every lease that could not be extended during it.
+// queueExpiry adds a statement to b that expires up to BatchSize leases. It must follow advanceSQL in the same transaction, because advanceSQL
+// extends all leases by the length of an outage. Otherwise leases would expire only because the outage kept their agents from renewing them.
 func (s *Scheduler) queueExpiry(b *pgx.Batch, e *expired) {
 	b.Queue(expireSQL, s.cfg.BatchSize, s.cfg.AgentTTL, unacceptedLimit).QueryRow(func(row pgx.Row) error {
 		return row.Scan(&e.requeued, &e.leases, &e.quarantined)

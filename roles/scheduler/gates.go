@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// gatedSQL is true if any job or run is waiting for its concurrency group, for a reusable result, or
-// for another job to fail. While it is false, the scheduler skips the other statements in this file.
+// gatedSQL is an SQL condition that tells the scheduler whether it needs to run the other statements in this file. It is true
+// if a run uses a concurrency group or reuses earlier results, or if a blocked job is meant to run only after a failure.
 const gatedSQL = `(EXISTS (SELECT FROM forge.gated_runs) OR EXISTS (SELECT FROM forge.jobs WHERE state = 'blocked' AND unmet = 0 AND condition = 'failure'))`
 
 // leaveGateSQL removes finished runs from gated_runs, the table of runs that are in a concurrency group or reuse
@@ -44,8 +44,8 @@ UPDATE forge.leases l SET cancel_requested_at = coordination.clock(),
        expires_at = CASE WHEN l.accepted_at IS NULL THEN least(l.expires_at, coordination.clock()) ELSE l.expires_at END
   FROM due WHERE l.id = due.id`
 
-// giveTurnSQL marks the run that may execute next in each concurrency group. The choice has to be stored because
-// submissions can commit out of order, so the first row of a group may not be the run that is executing.
+// giveTurnSQL marks, in each concurrency group, the run that may execute next. The mark must be stored because
+// submissions can commit out of order. A group's first row is therefore not always the run that is already executing.
 const giveTurnSQL = `
 UPDATE forge.gated_runs g SET has_turn = true
   FROM (SELECT DISTINCT ON (group_key) run_id, has_turn FROM forge.gated_runs WHERE group_key IS NOT NULL ORDER BY group_key, has_turn DESC, seq) first
@@ -58,10 +58,9 @@ WITH due AS (
    WHERE g.has_turn)
 UPDATE forge.jobs j SET held = false, unmet = CASE WHEN j.unmet < 0 THEN j.unmet ELSE j.unmet - 1 END FROM due WHERE j.id = due.id`
 
-// reuseSQL completes the jobs of a rerun that reuse an earlier result. Such a job gets the state of the earlier job,
-// and a copy of its last lease with the log and the outputs. Readers can therefore treat it like any other job, and it
-// does not depend on the retention of the earlier run. The copy's id sorts next to the original's, as retention expects
-// for rows of that age. If an output has been deleted in the meantime, the job fails.
+// reuseSQL completes those jobs of a rerun that reuse a result from the earlier run. Each gets the earlier job's state and a copy of its last
+// lease, including the log and the outputs. It then looks like any other job, and survives the deletion of the earlier run. The copied lease's id
+// sorts next to the original's, because retention expects ids to reflect a row's age. If one of the outputs has since been deleted, the job fails.
 const reuseSQL = `
 WITH cause AS MATERIALIZED (
   SELECT j.* FROM forge.gated_runs g CROSS JOIN LATERAL (
@@ -106,8 +105,8 @@ UPDATE forge.jobs j SET state = CASE WHEN judged.runs THEN 'queued' ELSE j.state
        queued_at = coordination.clock()
   FROM judged WHERE j.id = judged.id`
 
-// openGates processes the jobs that are waiting for their concurrency group, for the reuse of an earlier result, or for another job to fail. It uses one
-// transaction, and reports whether any job has changed.
+// openGates advances the jobs that are held back before they can be leased. Such a job waits for its concurrency group, for a check whether
+// an earlier result can be reused, or for another job to fail. openGates uses one transaction, and reports whether it changed any job.
 func (s *Scheduler) openGates(ctx context.Context, g cluster.RoleGuard) (changed bool, err error) {
 	var superseded, moved, reused int64
 	err = s.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {

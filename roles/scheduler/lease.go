@@ -44,13 +44,13 @@ WITH offered AS MATERIALIZED (
   INSERT INTO forge.dispatch (lease_id, agent_id, epoch, generation, issued_at) SELECT lease, agent, epoch, generation, now FROM taken, fence)
 SELECT n FROM taken ORDER BY n`
 
-// planOnceSQL makes a transaction use generic query plans. For a small batch the server would otherwise plan each
-// statement again, which takes longer than running it. A generic plan estimates "LIMIT $1" at a tenth of the rows, so
-// later statements must not join the result of such a limit to a large table.
+// planOnceSQL makes PostgreSQL use generic query plans in this transaction. Otherwise it would replan each
+// statement of a small batch, which takes longer than running it. Beware that a generic plan assumes "LIMIT
+// $1" returns a tenth of the rows. The transaction must therefore not join such a result to a large table.
 const planOnceSQL = `SELECT set_config('plan_cache_mode', 'force_generic_plan', true)`
 
-// epochState is the scheduler's in-memory state for one epoch, kept between round trips. It holds at most one plan's
-// worth of queued jobs and free agents. It is not authoritative, because the next round trip verifies it.
+// epochState is what the scheduler caches between database round trips during one epoch. It holds only the queued jobs and free
+// agents that one round of planning needs. It may be stale, which is safe because the next round trip checks it against the database.
 type epochState struct {
 	generation, epoch uint64
 
@@ -100,7 +100,7 @@ func (s *Scheduler) LeaseBatch(ctx context.Context, g cluster.RoleGuard) (int, e
 			return 0, fmt.Errorf("read the queue: %w", err)
 		}
 	}
-	for range 2 { // If the planned assignments were outdated and created no lease, try once more with the new plan.
+	for range 2 { // An outdated plan of job assignments may create no leases. In that case, try once more with a fresh plan.
 		if len(l.picks) == 0 {
 			return 0, nil
 		}
@@ -175,9 +175,9 @@ func (s *Scheduler) queueLeases(b *pgx.Batch, ids [][16]byte, picks []pick, made
 	})
 }
 
-// ids returns n lease ids. Ids increase in creation order across all epochs of a generation. Each is a version 8 UUID
-// that consists of the epoch, a counter, and 32 random bits that avoid collisions with an older generation. The order
-// lets a new leader work out which queue is next, and keeps index inserts at one end.
+// ids returns n new lease ids. Each is a version 8 UUID made of the epoch, a counter and 32 random bits. The random
+// bits prevent collisions with ids from an older generation. Within a generation, ids sort in order of creation. A
+// new scheduler uses that to find which queue's turn is next, and it also makes index inserts sequential.
 func (l *epochState) ids(n int) [][16]byte {
 	salt := make([]byte, 4*n)
 	_, _ = rand.Read(salt) // rand.Read never fails.
@@ -193,7 +193,8 @@ func (l *epochState) ids(n int) [][16]byte {
 	return ids
 }
 
-// lease is one iteration of the loop that leases jobs to agents. It creates one batch of leases, and asks to run again immediately if more are planned.
+// lease is one iteration of the loop that leases jobs to agents. It creates one batch of leases, and
+// returns the delay until the next iteration. The delay is 0 if more leases are already planned.
 func (s *Scheduler) lease(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 	if s.cfg.Hold() != "" {
 		return s.cfg.Tick, nil
@@ -204,7 +205,8 @@ func (s *Scheduler) lease(ctx context.Context, g cluster.RoleGuard) (time.Durati
 		return 0, err
 	}
 	if n > 0 {
-		s.cfg.Dispatched() // Notify only now, because no lease may be sent to an agent before its commit is confirmed.
+		// Wake the daemons that send leases to agents. This must not happen before the database has confirmed that the leases are committed.
+		s.cfg.Dispatched()
 		s.cfg.Logger.Debug("leased", "leases", n, "epoch", g.Epoch(), "took", time.Since(began))
 	}
 	l := s.stateOf(g)
@@ -212,7 +214,8 @@ func (s *Scheduler) lease(ctx context.Context, g cluster.RoleGuard) (time.Durati
 	defer l.mu.Unlock()
 	switch {
 	case len(l.picks) > 0 && n == 0:
-		return s.cfg.Tick / 10, nil // None of the planned leases was created, because their rows are locked. Back off briefly.
+		// Jobs were chosen but none could be leased, because another transaction has locked the rows. Retry after a short pause.
+		return s.cfg.Tick / 10, nil
 	case l.pending():
 		return 0, nil
 	}

@@ -130,7 +130,8 @@ func TestLeasingMakesNoRaftProposal(t *testing.T) {
 	require.Equal(t, before, p.backend.View().Index)
 }
 
-// An epoch that has been superseded cannot create or expire leases or update dispatches, and the refusal revokes its guard.
+// A scheduler that has been replaced must not be able to create leases, expire them or update
+// dispatches. When the database refuses such a write, the scheduler's guard must be revoked.
 func TestReplacedSchedulerCannotWriteToTheDatabase(t *testing.T) {
 	acts := map[string]func(*plane, cluster.RoleGuard) error{
 		"lease":   func(p *plane, g cluster.RoleGuard) error { _, err := p.LeaseBatch(p.Context(), g); return err },
@@ -159,7 +160,8 @@ func TestReplacedSchedulerCannotWriteToTheDatabase(t *testing.T) {
 			require.ErrorIs(t, act(p, g), cluster.ErrFenced, "a revoked guard is refused without the database")
 			require.ErrorIs(t, act(p, cluster.RoleGuard{}), cluster.ErrFenced, "and so is no guard at all")
 
-			// cluster.Service renews the role's epoch by itself, and the new epoch is higher than the other node's.
+			// Wait for cluster.Service to obtain a new epoch for the role automatically. It must be higher than
+			// the epoch of the scheduler that replaced this one.
 			require.Eventually(t, func() bool {
 				p.endTrees(g.Epoch() + 1)
 				return p.backend.View().Role(fsm.SchedulerLeader).Epoch > g.Epoch()
@@ -172,7 +174,7 @@ func TestReplacedSchedulerCannotWriteToTheDatabase(t *testing.T) {
 
 func must[T any](_ T, err error) error { return err }
 
-// picture returns the values of all columns that only the leader writes.
+// picture returns, as JSON, the database columns that only the active scheduler writes, so that tests can detect changes.
 func (p *plane) picture() string {
 	p.Helper()
 	return one[string](p, `SELECT jsonb_build_object(
@@ -217,12 +219,12 @@ func (u unfenced) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 }
 
 func (u unfenced) Fenced(ctx context.Context, _ cluster.RoleGuard, fill func(*pgx.Batch)) error {
-	// Use the pool for lease traffic, whose sessions have the same query planner settings as those for fenced writes.
+	// Use the LeaseWork connection pool, because it has the same query planner settings as the pool for real fenced writes.
 	return u.p.store.LeaseWork().Batch(ctx, fill)
 }
 
-// Eight schedulers whose epochs are not checked lease from the same queue at once. No job may get two active leases, which the unique index alone
-// guarantees.
+// With fencing disabled, eight schedulers lease jobs from the same queue concurrently. The database's
+// unique index alone must keep a job from getting two active leases.
 func TestSchedulersNeverLeaseAJobTwiceEvenWithoutFencing(t *testing.T) {
 	p := newPlane(t, Config{})
 	p.removeFence()

@@ -113,8 +113,8 @@ func TestPlannedLeaseIsSkippedIfItsJobOrAgentHasChanged(t *testing.T) {
 	}
 }
 
-// A new leader must know which queue is next. The queues are served in the same order with and without failovers, and a
-// flooded queue delays another by at most one lease.
+// The scheduler serves the queues in turn, and its successor after a failover must know whose turn is next. The order
+// must be the same with and without failovers. A queue with a large backlog may delay another queue by at most one lease.
 func TestQueueOrderSurvivesFailovers(t *testing.T) {
 	orders := make([][]string, 2)
 	for i, failovers := range []bool{false, true} {

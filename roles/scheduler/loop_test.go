@@ -1,5 +1,4 @@
-// This file tests that the role is released when this node cannot reach PostgreSQL, even though its epoch is still
-// valid.
+// This file tests that a node gives up the scheduler role when it cannot reach PostgreSQL, even though its epoch is still valid.
 
 package scheduler
 
@@ -15,8 +14,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 )
 
-// The scheduler gives up its role if PostgreSQL stays unreachable. The failed connection attempts alone do not invalidate its epoch, because
-// they changed nothing. If PostgreSQL rejects a statement, the scheduler keeps its role, because every node would get the same error.
+// The scheduler must give up its role if PostgreSQL stays unreachable. A failed connection attempt writes
+// nothing, so by itself it does not revoke the scheduler's epoch. If PostgreSQL is reachable but rejects
+// a statement, the scheduler must keep its role, because any other node would get the same error.
 func TestRoleIsReleasedWhenPostgresIsUnreachable(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault func(*plane)
@@ -25,7 +25,8 @@ func TestRoleIsReleasedWhenPostgresIsUnreachable(t *testing.T) {
 		"a statement is refused": {func(p *plane) { p.exec(`REVOKE SELECT ON forge.jobs FROM PUBLIC, forgeyard_app`) }, false},
 		"no session is taken": {func(p *plane) {
 			p.database.Refuse(p)
-			// Wait without using a database session, because losing one during a write would revoke the scheduler's epoch.
+			// Wait for the outage to be detected without running a scheduler query. A write that lost its
+			// connection would itself revoke the scheduler's epoch.
 			require.Eventually(p, func() bool { ok, since := p.store.Writable(); return !ok && since > loop.Outage }, soon, 10*time.Millisecond)
 		}, true},
 	} {

@@ -13,8 +13,8 @@ import (
 // queuesShown limits the number of distinct values of the metric label "queue". Further queues are summed under otherQueues.
 const queuesShown = 100
 
-// otherQueues is the queue label for the sum of the remaining queues. It cannot collide with a real queue, because it
-// is not a valid name.
+// otherQueues is the metric label that aggregates all queues without a label of their own. It is not a
+// valid queue name, so it cannot collide with one.
 const otherQueues = "(others)"
 
 // meter holds the scheduler's metrics. Only the daemon that owns the role has the queue statistics.

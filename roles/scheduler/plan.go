@@ -89,8 +89,10 @@ type class struct {
 
 // option is a group of agents that can run a class of jobs, because they have all the required labels.
 type option struct {
-	kind    *kind
-	surplus int // This counts the agents' labels that this group of jobs does not need, but other queued jobs do. Lower is better.
+	kind *kind
+	// surplus counts the labels of these agents that only other queued jobs need. A lower value is better,
+	// because it leaves specialised agents free for those jobs.
+	surplus int
 }
 
 func lines(jobs []job, p *pool) []*line {
@@ -124,8 +126,8 @@ func compareJobs(a, b job) int {
 	return cmp.Or(cmp.Compare(b.priority, a.priority), cmp.Compare(a.seq, b.seq), strings.Compare(a.id, b.id))
 }
 
-// place assigns the first job of the queue that fits a free agent. Capacity only shrinks during a plan, so if a job
-// fits no agent, all jobs with the same labels are dropped from this plan.
+// place finds the first job in the queue that fits a free agent, and assigns it to that agent. If a job fits no agent,
+// all jobs with the same labels are skipped for this scheduling pass, because no capacity is freed during a pass.
 func (l *line) place(p *pool) (job, agent string, ok bool) {
 	for {
 		first := -1
@@ -169,8 +171,7 @@ type pool struct {
 	claimed map[holding]bool // the agents' caches that are already reserved for a job in this batch of leases
 }
 
-// kind is a group of agents with the same labels. Its heap holds those that have free slots, with the most free one
-// first.
+// kind is a group of agents with the same labels. Those with free slots are in a heap, with the agent that has the most free slots on top.
 type kind struct {
 	labels  []string
 	doubted bool
@@ -207,8 +208,8 @@ func newPool(w window) *pool {
 	return p
 }
 
-// doubtedPenalty ranks an agent last if it let its previous lease expire without accepting it. Agents are
-// ranked by how many labels they have that the job does not need, and the penalty exceeds any real count.
+// doubtedPenalty is added to an agent's score if it never accepted its previous lease and let it expire. The score is normally the
+// number of the agent's labels that the job does not need, and the lowest wins. The penalty is large enough to rank the agent last.
 const doubtedPenalty = 1 << 20
 
 func (p *pool) options(labels []string) []option {

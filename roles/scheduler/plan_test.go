@@ -15,7 +15,7 @@ func TestPlanAssignsJobsByPriorityLabelsAndFreeCapacity(t *testing.T) {
 	for name, c := range map[string]struct {
 		jobs   []job
 		agents []agent
-		served []string // the queues, in the order of their last leases
+		served []string // the queues, ordered by when each last had a job leased
 		limit  int
 		want   []string // each as "job>agent"
 	}{
@@ -139,8 +139,8 @@ func TestRandomPlansRespectCapacityLabelsAndQueueOrder(t *testing.T) {
 	})
 }
 
-// A queue with a job that is ready to lease waits for at most one lease of each other queue. This
-// holds however many jobs the others have, and even if some jobs fit no agent.
+// Queues take turns: while one queue has a job ready, each other queue gets at most one lease before
+// it. This holds however many jobs the others have, and even if some jobs fit no agent.
 func TestFloodedQueueDoesNotStarveOtherQueues(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		flood := rapid.IntRange(1, 300).Draw(t, "flood")
@@ -167,7 +167,7 @@ func TestFloodedQueueDoesNotStarveOtherQueues(t *testing.T) {
 			}
 		}
 		u := newTurns()
-		since := map[string]map[string]int{} // since[a][b] counts the leases that queue b got since the waiting queue a was last served
+		since := map[string]map[string]int{} // since[a][b] counts the jobs leased from queue b while queue a has been waiting for its next turn.
 		for {
 			w.agents = []agent{{id: "a", free: slots}}
 			picks := plan(w, u, batch)

@@ -131,7 +131,7 @@ func (p *plane) report(g cluster.RoleGuard, ev cluster.TreeEvent, want cluster.G
 	require.Eventually(p, func() bool { return g.State() == want }, soon, time.Millisecond)
 }
 
-// overtake simulates another node taking over the scheduler role. It writes a higher epoch to the database's fence row, without telling the guard.
+// overtake simulates another node taking over the scheduler role. It writes a higher epoch to the database's fence row, but does not revoke g.
 func (p *plane) overtake(g cluster.RoleGuard) {
 	p.Helper()
 	p.exec(`SELECT coordination.raise_fence(1::smallint, $1, $2, 'another node', 'another process')`, int64(g.Generation()), int64(g.Epoch())+1)
@@ -147,7 +147,7 @@ func (p *plane) exec(sql string, args ...any) int64 {
 	return tag.RowsAffected()
 }
 
-// one reads a single value.
+// one runs an SQL query that returns a single value, and fails the test on an error.
 func one[T any](p *plane, sql string, args ...any) T {
 	p.Helper()
 	var v T
@@ -155,7 +155,7 @@ func one[T any](p *plane, sql string, args ...any) T {
 	return v
 }
 
-// all reads one column.
+// all runs a query with a single result column, and returns the values of all rows.
 func all[T any](p *plane, sql string, args ...any) []T {
 	p.Helper()
 	rows, err := p.super.Query(p.Context(), sql, args...)
@@ -221,7 +221,7 @@ func (p *plane) batch(g cluster.RoleGuard) int {
 	return n
 }
 
-// write creates the leases of a plan that the test has made.
+// write creates leases in the database for the given assignments of jobs to agents.
 func (p *plane) write(g cluster.RoleGuard, picks []pick) (int, error) {
 	l := p.stateOf(g)
 	l.mu.Lock()
@@ -245,7 +245,7 @@ func (p *plane) cancel(run string) {
 	p.exec(`UPDATE forge.leases l SET cancel_requested_at = coordination.clock() FROM forge.jobs j WHERE j.id = l.job_id AND j.run_id = $1 AND l.state = 'active'`, run)
 }
 
-// end makes a lease overdue.
+// end moves a lease's expiry time into the past.
 func (p *plane) end(lease string) {
 	p.Helper()
 	require.EqualValues(p, 1, p.exec(`UPDATE forge.leases SET expires_at = coordination.clock() - interval '1 ms' WHERE id = $1::text::uuid`, lease))

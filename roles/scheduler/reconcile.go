@@ -14,13 +14,14 @@ import (
 
 // These clauses select how voidSQL and restampSQL treat a dispatch that another transaction has locked.
 const (
-	waitForLocks = ``             // reconciliation waits, because it must update every dispatch of an older epoch
-	skipLocked   = ` SKIP LOCKED` // the periodic cleanup already holds locks on agents, so it skips a locked row and retries later
+	waitForLocks = `` // waitForLocks is used by reconciliation, which may not skip any dispatch of an older epoch.
+	// The periodic cleanup must not wait, because it already holds locks on agent rows. It skips a locked row and retries later.
+	skipLocked = ` SKIP LOCKED`
 )
 
-// restampSQL sets the current epoch on undelivered dispatches (requests to send a lease to its agent), because an agent
-// that has seen this epoch refuses older ones. Rows are locked in the order of their lease ids. A daemon that reads a
-// row during the change sends it again afterwards.
+// restampSQL updates undelivered dispatches to the current epoch. A dispatch is a request to send a lease to its
+// agent, and an agent that has seen this epoch would refuse an older one. Rows are locked in the order of their
+// lease ids. If a daemon sends a dispatch with the old epoch during the update, it sends it again afterwards.
 func restampSQL(held string) string {
 	return `
 WITH stale AS (
@@ -31,8 +32,7 @@ UPDATE forge.dispatch d SET epoch = coordination.fenced_epoch(), generation = co
   FROM stale WHERE d.lease_id = stale.lease_id`
 }
 
-// voidSQL cancels the undelivered dispatches (requests to send a lease to its agent) whose lease is no longer active,
-// so that no daemon delivers them.
+// voidSQL returns a statement that cancels the undelivered job offers (dispatches) of inactive leases, so that no daemon sends them to an agent.
 func voidSQL(held string) string {
 	return `
 WITH dead AS (
@@ -42,9 +42,8 @@ WITH dead AS (
 UPDATE forge.dispatch d SET state = 'void' FROM dead WHERE d.lease_id = dead.lease_id`
 }
 
-// scanSQL counts the work that a new leader finds. It counts at most $2 queued jobs for each combination of queue and
-// labels, because a million queued jobs must not delay the first lease, even if PostgreSQL has no statistics for the
-// table yet.
+// scanSQL counts the outstanding work when a new scheduler starts. It stops counting at $2 queued jobs for each combination of
+// queue and labels. That keeps a huge queue from delaying the first lease, even if PostgreSQL has no statistics for the table yet.
 const scanSQL = `
 WITH RECURSIVE kind AS (
   (SELECT j.queue, j.labels FROM forge.jobs j WHERE j.state = 'queued' AND (j.queue, j.labels) > ('', '{}'::text[])
@@ -71,10 +70,10 @@ type Scan struct {
 	Agents   int           // agents that can take work now
 	Outage   time.Duration // the time without a scheduler, which was added to every active lease
 	Restamp  int           // undelivered dispatches whose epoch was updated to this one
-	Void     int           // dispatches that were voided because their lease was no longer active
+	Void     int           // job dispatches cancelled because their lease was no longer active
 }
 
-// scanned is the most queued jobs that reconciliation counts for each combination of queue and labels.
+// scanned is the limit at which reconciliation stops counting queued jobs. It applies to each combination of queue and labels.
 const scanned = 256
 
 func (s Scan) String() string {
@@ -99,9 +98,9 @@ func (s *Scheduler) Reconcile(ctx context.Context, g cluster.RoleGuard) (string,
 	return found.String(), nil
 }
 
-// Recover prepares a new scheduler. It extends the active leases by the time during which no scheduler ran. It cancels undelivered dispatches or
-// updates their epoch. It counts the eligible jobs, active leases, open dispatches and agents. All of this is one transaction, so a crash leaves
-// no partial changes. Recover also plans the first batch of leases, from the round-robin state, the first queued jobs and the free agents.
+// Recover prepares a scheduler that has just taken over the role. It extends active leases by the time during which no scheduler ran.
+// It cancels each undelivered job offer (dispatch) or moves it to the new epoch. It counts eligible jobs, active leases, open offers
+// and agents. All of this is one transaction, so a crash leaves no partial changes. Finally, Recover plans the first batch of leases.
 func (s *Scheduler) Recover(ctx context.Context, g cluster.RoleGuard) (Scan, error) {
 	l := s.stateOf(g)
 	l.mu.Lock()

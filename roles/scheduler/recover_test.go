@@ -15,7 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// Every statement that a new scheduler runs up to its first leases can be prepared in advance, with the current schema and by the scheduler's database user.
+// The SQL statements that a new scheduler needs for its first leases are prepared in advance. Each of
+// them must prepare successfully against the current schema, as the scheduler's database user.
 func TestSchedulerStartupStatementsCanBePreparedInAdvance(t *testing.T) {
 	p := newPlane(t, Config{})
 	c, err := pgx.Connect(t.Context(), p.database.App)
@@ -54,7 +55,8 @@ func TestRecoverCountsJobsLeasesDispatchesAndAgents(t *testing.T) {
 	require.Contains(t, found.String(), "3 jobs queued, 2 leases active")
 }
 
-// A new scheduler adds exactly the time since the last tick to every active lease. It does so once, and never adds a negative amount.
+// A new scheduler must extend every active lease by exactly the time since the previous scheduler's
+// last tick. It must do so only once, and must never shorten a lease.
 func TestSchedulerExtendsLeasesByExactlyItsDowntime(t *testing.T) {
 	p := newPlane(t, Config{})
 	g := p.lead()
@@ -78,11 +80,11 @@ func TestSchedulerExtendsLeasesByExactlyItsDowntime(t *testing.T) {
 	}{
 		{"10.000001 s", 10*time.Second + time.Microsecond, 10*time.Second + time.Microsecond},
 		{"10.000001 s", 0, 10*time.Second + time.Microsecond}, // No time has passed, so nothing is added twice.
-		{"11 s", 999999 * time.Microsecond, 11 * time.Second}, // With repeated failovers, each gap is added once.
+		{"11 s", 999999 * time.Microsecond, 11 * time.Second}, // After another failover, only the new downtime is added.
 		{"10.5 s", 0, 11 * time.Second},                       // The clock went back a little.
 		{"11 s", 500 * time.Millisecond, 11*time.Second + 500*time.Millisecond},
-		{"5 s", 0, 5 * time.Second},                       // The clock went back further, so leases are capped at a full TTL.
-		{"7 s", 2 * time.Second, 7 * time.Second},         // Later gaps are measured from the new time.
+		{"5 s", 0, 5 * time.Second},                       // The clock jumps back by 6 s. No lease may then have more than its full TTL left.
+		{"7 s", 2 * time.Second, 7 * time.Second},         // After the clock has gone back, downtime is measured from its new value.
 		{"1 h 7 s", time.Hour, time.Hour + 7*time.Second}, // Even a long outage expires no lease.
 	} {
 		at(c.clock)
@@ -94,8 +96,8 @@ func TestSchedulerExtendsLeasesByExactlyItsDowntime(t *testing.T) {
 		g = next
 	}
 
-	// While a scheduler is running, only a gap of more than three ticks counts as an outage. The leases are extended by that gap before any of them is
-	// expired.
+	// A running scheduler treats a pause as an outage only if it lasts more than three ticks. It then
+	// extends all leases by the length of the pause, before it expires any.
 	at("1 h 10 s")
 	_, err := p.maintain(t.Context(), g)
 	require.NoError(t, err)
@@ -116,8 +118,8 @@ func (p *plane) stopClock(offset string) {
 		AS 'SELECT timestamptz ''2026-01-01 00:00:00Z'' + interval ''` + offset + `'''`)
 }
 
-// PostgreSQL's clock goes back by an hour, and one of two agents has died. The dead agent must be noticed, and its
-// lease must expire, as soon as they would without the clock step. The other agent's lease continues.
+// PostgreSQL's clock jumps back by an hour, and one of two agents has died. The jump must not delay
+// the detection of the dead agent, or the expiry of its lease. The live agent must keep its lease.
 func TestLeasesExpireOnTimeAfterTheClockGoesBack(t *testing.T) {
 	p := newPlane(t, Config{})
 	p.stopClock("12 h")
@@ -141,8 +143,8 @@ func TestLeasesExpireOnTimeAfterTheClockGoesBack(t *testing.T) {
 	require.Zero(t, one[int](p, `SELECT count(*) FROM forge.jobs WHERE not_before > coordination.clock()`))
 }
 
-// The correction of timestamps must not deadlock with a heartbeat that has locked its lease and is about to lock its
-// agent's row.
+// After the database's clock goes back, the scheduler corrects the stored timestamps. That must not
+// deadlock with a heartbeat's transaction, which locks the lease's row and then the agent's row.
 func TestClockCorrectionDoesNotDeadlockWithAHeartbeat(t *testing.T) {
 	p := newPlane(t, Config{})
 	p.stopClock("12 h")
@@ -242,7 +244,8 @@ func TestNewLeaderUpdatesOrCancelsUndeliveredLeaseMessages(t *testing.T) {
 	require.Equal(t, 3, p.batch(old))
 	leases := all[string](p, `SELECT l.id::text FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id ORDER BY j.seq`)
 	p.exec(`UPDATE forge.dispatch SET state = 'delivered', delivered_at = now() WHERE lease_id = $1::text::uuid`, leases[0])
-	p.complete(leases[2]) // Complete a lease whose dispatch was never marked as delivered, as can happen after an agent resynchronises.
+	// Complete a lease although its message to the agent is still marked as undelivered. This can happen after an agent resynchronises.
+	p.complete(leases[2])
 
 	next := p.lead()
 	found, err := p.Recover(t.Context(), next)

@@ -28,15 +28,15 @@ type Retention struct {
 	Dispatch time.Duration
 	// Outbox is how long events are kept. The default is 3 days.
 	Outbox time.Duration
-	// Facts is how long to remember a cluster event after it has disappeared from the Raft state, so that
-	// it is not emitted twice. The default is 30 days.
+	// Facts is how long to remember that a cluster event was emitted, so that it is not emitted again. The
+	// time counts from when the event disappears from the Raft state. The default is 30 days.
 	Facts time.Duration
 	// Garbage is how long the reports of garbage collection are kept. The latest one is never deleted. The default is
 	// 30 days.
 	Garbage time.Duration
 	// Every is the time between two passes. The default is 1 minute.
 	Every time.Duration
-	// Pause is the time between two batches of a pass. The default is 200 ms.
+	// Pause is the delay between two batches of deletions within one retention pass. The default is 200 ms.
 	Pause time.Duration
 	// Batch is the maximum number of rows that one transaction deletes from a table, except that the jobs of one run
 	// are always deleted together. The default is 1000.
@@ -81,13 +81,13 @@ type removed struct {
 	Garbage   int64 `json:"collections"`
 }
 
-// scanBatches limits how many batches of rows a retention pass reads while it skips rows that must be kept. Run ids
-// and lease ids increase over time, so the oldest rows are at the start of their indexes.
+// scanBatches limits how many batches of rows one retention pass scans in search of rows to delete.
+// The scan sees the oldest rows first, because run IDs and lease IDs increase over time.
 const scanBatches = 20
 
-// oldestSQL returns a subquery that selects a table's oldest rows. The parameter "key" is the column to select by, and must be the first column in "order".
-// The parameter "last" must be greater than every key. The subquery stops after a hundred rows that are too recent to delete, because otherwise each pass
-// would read more as the table grows.
+// oldestSQL returns a subquery that selects a table's oldest rows as candidates for deletion. `key` must
+// be the first column in `order`, and `last` must be greater than every value of that column. The subquery
+// stops after a hundred rows that are too recent to delete, so that its cost does not grow with the table.
 func oldestSQL(table, key, order, columns, at, last string) string {
 	return fmt.Sprintf(`(SELECT %[4]s FROM forge.%[1]s WHERE %[2]s <= coalesce((
       SELECT %[2]s FROM (SELECT %[2]s, %[5]s FROM forge.%[1]s ORDER BY %[3]s LIMIT $3::bigint) head
@@ -130,8 +130,8 @@ DELETE FROM forge.outbox o USING (
    WHERE old) old
  WHERE o.xid = old.xid AND o.seq = old.seq`
 
-// oldFactsSQL deletes old records of cluster events. It measures their age from the newest value of the column seen_at, and not from the current time, so
-// the records of the most recently seen Raft state are always kept.
+// oldFactsSQL deletes old records of cluster events. Their age is relative to the newest seen_at, not
+// to the current time. The records for the latest known Raft state therefore never expire.
 const oldFactsSQL = `
 DELETE FROM coordination.events e USING (
   SELECT id FROM coordination.events WHERE seen_at < (SELECT max(seen_at) FROM coordination.events) - $1::interval ORDER BY seen_at LIMIT $2::bigint) old
@@ -156,8 +156,9 @@ DELETE FROM forge.%[1]s c USING (
  WHERE c.lease_id = old.lease_id AND c.%[2]s = old.%[2]s`, table, part, oldestSQL(table, "lease_id", "lease_id, "+part, "lease_id, at, "+part, "at", lastLease))
 }
 
-// oldSmallLogsSQL deletes old logs that are stored entirely in their lease's output_tail column. It examines $2 leases, starting
-// after the ID $3. The lease rows remain, so it returns the ID at which to continue, or "" once it reaches recent leases.
+// oldSmallLogsSQL deletes old logs that were small enough to be stored in their lease's output_tail column. It
+// examines one page of $2 leases, starting after the ID $3. It returns the ID at which the next page starts, or
+// "" once it reaches recent leases. That cursor is needed because the lease rows themselves are not deleted.
 const oldSmallLogsSQL = `
 WITH page AS MATERIALIZED (
   SELECT id, job_id, leased_at < coordination.clock() - $1::interval AS old FROM forge.leases
@@ -231,8 +232,8 @@ DELETE FROM forge.log_chunks c USING (
    WHERE j.run_id = ANY ($1) LIMIT $2::bigint) old
  WHERE c.lease_id = old.lease_id AND c.start = old.start`
 
-// queuePrunedRuns deletes finished runs with all rows that refer to them. Nothing is added to a finished run, so the
-// selection from the earlier transaction is still valid.
+// queuePrunedRuns adds statements to b that delete the given finished runs and all rows that refer to them.
+// The runs were selected in an earlier transaction, which is safe because a finished run gains no new rows.
 func queuePrunedRuns(b *pgx.Batch, runs []string, n *removed) {
 	const leases = `SELECT l.id FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE j.run_id = ANY ($1)`
 	b.Queue(`DELETE FROM forge.artifacts WHERE run_id = ANY ($1)`, runs).Exec(affected(&n.Artifacts))

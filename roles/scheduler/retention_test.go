@@ -75,8 +75,8 @@ func TestRetentionDeletesOnlyOldFinishedRunsInBatches(t *testing.T) {
 	require.Equal(t, removed{Runs: 2, Jobs: 3, Leases: 3, Dispatch: 5, Outbox: 12, LogChunks: 3, Artifacts: 4, Facts: 5, Garbage: 3}, n)
 }
 
-// A log that is stored entirely in its lease's row is deleted as early as any other log, however many leases precede
-// it.
+// A small log is stored inline in its lease's row. It must expire on the same schedule as other logs,
+// even if the cleanup has to scan many leases to reach it.
 func TestRetentionDeletesOldLogsThatAreStoredInTheLeaseRow(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour, Retention: Retention{Batch: 2, Logs: time.Hour}})
 	g := p.lead()

@@ -68,8 +68,8 @@ func queuesHandler(b *surveyCache) http.HandlerFunc {
 	}
 }
 
-// surveyCache caches the queue statistics, so that many polling clients cost no more than one. A
-// result is kept for its query's duration multiplied by surveyShare, and for at least a second.
+// surveyCache caches the queue statistics, so that many polling clients cost no more than one. The slower the
+// query was, the longer its result is cached: surveyShare times the query's duration, but at least a second.
 type surveyCache struct {
 	db  Database
 	now func() time.Time

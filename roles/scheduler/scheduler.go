@@ -17,14 +17,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 )
 
-// Store is the part of roles/store that the scheduler needs. Every statement that writes or that leads to a decision
-// goes through its method Fenced, which fails unless this daemon still owns the role.
+// Store is the part of roles/store that the scheduler needs. The scheduler uses Fenced for all writes,
+// and for all reads on which it bases a decision. Fenced fails unless this daemon still owns the role.
 type Store interface {
 	RaiseFence(ctx context.Context, g cluster.RoleGuard) error
 	Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.Batch)) error
 	// Writable reports whether this node can write to PostgreSQL, and for how long that has been so.
 	Writable() (ok bool, since time.Duration)
-	// Database is used for reads on which no decision depends. They need no check that this daemon still owns the role.
+	// Database serves informational reads. No scheduling decision depends on them, so they do not check that this daemon still owns the role.
 	Database
 }
 
@@ -89,7 +89,8 @@ type Scheduler struct {
 	leases *loop.Wake // wakes the loop that leases jobs to agents
 	upkeep *loop.Wake // wakes the periodic cleanup loop, which expires leases and finishes jobs that will not run
 	meter  *meter
-	pruned atomic.Pointer[string] // The lease ID at which pruning of old logs from lease rows resumes. "" means from the start.
+	// pruned is the lease ID from which to continue deleting old logs that are stored in lease rows. It is "" to start from the beginning.
+	pruned atomic.Pointer[string]
 
 	mu         sync.Mutex
 	epochState *epochState // the state of the latest epoch

@@ -26,10 +26,10 @@ func (s *Scheduler) queueReady(b *pgx.Batch) {
 	b.Queue(dueSQL, s.cfg.BatchSize)
 }
 
-// dependentsSQL adds CTEs that try to lock the dependents of jobs. Its input is the CTE "cause", which holds locked jobs
-// that may finish without success. Its output is the CTE "free", which lists the jobs whose dependents it could all lock.
-// The other jobs are left for a later round, because a job must finish in the statement that updates its dependents. The
-// scheduler's periodic cleanup therefore never waits for a job's lock, whatever the lock order of other transactions.
+// dependentsSQL adds CTEs that try to lock the dependents of jobs, without waiting. Its input is the CTE "cause",
+// which holds locked jobs that may finish without success. Its output is the CTE "free", the subset whose dependents
+// are now all locked. A job and its dependents must be updated in one statement, so the other jobs are left for a
+// later round. Since it never waits for a job's lock, the scheduler's periodic cleanup cannot deadlock on one.
 const dependentsSQL = `, hit AS MATERIALIZED (
   SELECT c.id AS cause, d.id FROM cause c JOIN forge.jobs d ON d.run_id = c.run_id AND c.name = ANY (d.needs)
    WHERE c.needed AND d.state = 'blocked' AND d.unmet >= 0 AND d.reuses IS NULL AND d.cancel_requested_at IS NULL), held AS MATERIALIZED (
@@ -38,9 +38,9 @@ const dependentsSQL = `, hit AS MATERIALIZED (
   SELECT c.id FROM cause c
    WHERE NOT EXISTS (SELECT FROM hit LEFT JOIN held ON held.id = hit.id WHERE hit.cause = c.id AND held.id IS NULL))`
 
-// updateDependentsSQL is a CTE that updates the dependents of finished jobs. It must follow dependentsSQL and a CTE
-// "ended", which has the new states of the jobs in the CTE "free". If a needed job did not succeed, its dependent never
-// runs (unmet = -1). The exceptions are a needed job that is allowed to fail, and a dependent that has a condition.
+// updateDependentsSQL is a CTE that updates the jobs which depend on jobs that have just finished. If a dependency did not succeed, it
+// sets unmet = -1, so that the dependent job never runs. That does not apply if the dependency may fail, or if the dependent job has a
+// condition. The query must first define dependentsSQL and a CTE "ended", which gives the new state of each job in the CTE "free".
 const updateDependentsSQL = `, doomed AS (
   UPDATE forge.jobs d SET unmet = CASE WHEN d.unmet < 0 OR NOT h.ok AND d.condition IS NULL THEN -1 ELSE d.unmet - h.n END
     FROM (SELECT hit.id, count(*)::integer AS n, bool_and(ended.state = 'succeeded' OR ended.state = 'failed' AND ended.allow_failure) AS ok
@@ -60,8 +60,8 @@ WITH cause AS MATERIALIZED (
   RETURNING j.id, j.state, j.allow_failure)` + updateDependentsSQL + `
 SELECT count(*) FROM ended`
 
-// skipSQL skips the jobs that need a job which can never succeed, and marks their dependents in turn. Each round
-// advances one level of the dependency graph.
+// skipSQL skips each job that has a dependency that can no longer succeed. It marks that job's own
+// dependents to be skipped next, so each execution advances one level in the dependency graph.
 const skipSQL = `
 WITH cause AS MATERIALIZED (
   SELECT id, run_id, name, needed FROM forge.jobs WHERE state = 'blocked' AND unmet < 0 AND cancel_requested_at IS NULL

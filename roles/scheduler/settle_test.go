@@ -114,8 +114,8 @@ func TestFailedJobIsRetriedOnlyAfterItsBackoff(t *testing.T) {
 	require.True(t, one[bool](p, `SELECT not_before IS NULL AND queued_at > (SELECT min(leased_at) FROM forge.leases) FROM forge.jobs`))
 }
 
-// Whichever state a job is waiting in, the periodic cleanup must wake the leasing loop if, and only
-// if, that loop has work. Otherwise a job in an idle fleet would wait for the loop's slow poll.
+// The periodic cleanup must wake the leasing loop exactly when a job is ready to be leased, whatever state the
+// job was waiting in. Without that wake-up, a job in an idle fleet would wait for the loop's next slow poll.
 func TestPeriodicCleanupTriggersLeasingWheneverAJobIsReady(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
@@ -162,8 +162,8 @@ func TestPeriodicCleanupTriggersLeasingWheneverAJobIsReady(t *testing.T) {
 	}
 }
 
-// An agent that sends heartbeats but accepts no leases gets one lease at a time, and is quarantined after three rounds.
-// This does not happen to an agent that is silent, or that accepts a lease in between.
+// An agent that sends heartbeats but ignores its job offers is limited to one lease at a time. After three rounds of ignored
+// offers it is quarantined. An agent is not quarantined if it sends no heartbeats, or if it accepts an offer between those rounds.
 func TestAgentThatKeepsIgnoringItsLeasesIsQuarantined(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
@@ -201,8 +201,8 @@ func TestAgentThatKeepsIgnoringItsLeasesIsQuarantined(t *testing.T) {
 	require.Equal(t, []string{"dead loop"}, all[string](p, `SELECT DISTINCT agent_id FROM forge.leases WHERE state = 'active'`))
 }
 
-// When an agent is unreachable, all leases offered to it count as one failure towards its quarantine, even if they expire at
-// different times. If the agent has stayed silent since, they do not count at all, even though it is still recorded as connected.
+// One outage of an agent counts as one failure towards its quarantine, even if several offered leases expire at different
+// times. It does not count at all while the agent stays silent, even if the database still lists it as connected.
 func TestAgentOutageCountsOnceTowardsQuarantine(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()

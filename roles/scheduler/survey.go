@@ -58,7 +58,7 @@ func queueSurvey(b *pgx.Batch, agentTTL time.Duration, out *Survey) {
 				return err
 			}
 			rest.OldestWait = runner.Duration(time.Duration(seconds * float64(time.Second)).Round(time.Millisecond))
-			if what == "queue" { // Sum only the rows of queues, because each job is counted in exactly one of them.
+			if what == "queue" { // Compute the totals from the per-queue rows only. The other rows count the same jobs again.
 				out.Depth += rest.Depth
 				out.OldestWait = max(out.OldestWait, rest.OldestWait)
 			}

@@ -2,12 +2,12 @@
 
 package scheduler
 
-// turnsKept is how many recent leases determine the order in which queues are served. A queue that
-// received none of those leases is treated as never served.
+// turnsKept is how many recent leases the scheduler considers when it decides which queue's turn it
+// is. A queue that got none of them is treated as if it had never had a turn.
 const turnsKept = 4096
 
-// turns records, for each queue, the sequence number of the last lease that it got. It depends only on
-// the last turnsKept leases in creation order, so a new leader can rebuild it exactly.
+// turns holds the state of the round-robin between queues: the sequence number of each queue's latest
+// lease. Only the most recent turnsKept leases matter, so a new scheduler can rebuild the state exactly.
 type turns struct {
 	made   uint64 // the number of leases so far
 	lastOf map[string]uint64
@@ -15,7 +15,7 @@ type turns struct {
 
 func newTurns() turns { return turns{lastOf: map[string]uint64{}} }
 
-// last returns the sequence number of the queue's latest lease, or 0 if that is not among the last turnsKept.
+// last returns the sequence number of the queue's latest lease. It returns 0 if the queue got none of the most recent turnsKept leases.
 func (t turns) last(queue string) uint64 {
 	n, ok := t.lastOf[queue]
 	if !ok || t.made-n >= turnsKept {

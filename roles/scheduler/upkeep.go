@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// outlookSQL is the last statement of the periodic cleanup. It returns whether any job is ready to be leased or queued, the time until the next retry is
-// due, and whether openGates has work to do.
+// outlookSQL runs at the end of the scheduler's periodic cleanup, to find the remaining work. It returns three values:
+// whether any job can be leased or queued now, the time until the next job retry, and whether openGates has work.
 const outlookSQL = `
 WITH moment AS MATERIALIZED (SELECT coordination.clock() AS now) -- one for all: a time between two would be in neither
 SELECT EXISTS (SELECT FROM forge.jobs WHERE state = 'queued') OR EXISTS (SELECT FROM forge.jobs WHERE state = 'blocked' AND unmet = 0)
@@ -27,8 +27,8 @@ type upkeepResult struct {
 	clock              clock
 	expired            expired
 	cancelled, skipped int64 // the numbers of jobs that were cancelled and skipped
-	// These count undelivered dispatches (requests to send a lease to its agent): void those that were
-	// cancelled, and restamped those that got the current epoch.
+	// A dispatch is a request to send a lease to its agent. void counts the undelivered dispatches that
+	// were cancelled, and restamped counts those that were updated to the current epoch.
 	void, restamped int64
 	work            bool // whether a job may be ready to lease
 	gated           bool // whether openGates has work to do, such as starting the next run of a concurrency group

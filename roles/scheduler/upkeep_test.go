@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// A daemon holds locks on dispatch rows while it waits to lock their agent's row. The periodic cleanup also locks agents' rows. To avoid
-// a deadlock, it must skip a locked dispatch row until its next round. In contrast, a new scheduler's reconciliation waits for the row.
+// A daemon locks dispatch rows (job offers) first, and then their agent's row. The periodic cleanup locks agents' rows too, so waiting for a
+// dispatch row could deadlock. It must skip a locked row until its next round. A new scheduler's reconciliation, in contrast, waits for the row.
 func TestPeriodicCleanupSkipsLockedDispatchRows(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	old := p.lead()
@@ -58,8 +58,9 @@ func TestPeriodicCleanupSkipsLockedDispatchRows(t *testing.T) {
 	require.Equal(t, []string{"void " + epoch(old), "void " + epoch(old), "open " + epoch(g)}, states())
 }
 
-// Completing a job locks its dependents in id order. The periodic cleanup finishes many jobs of different runs in one transaction, and in no such order. It
-// must therefore skip a job if its row or a dependent's row is locked, and finish it in a later round. It finishes the other jobs immediately.
+// Completing a job locks its dependent jobs in id order. The periodic cleanup finishes many jobs in one
+// transaction, in arbitrary order, so waiting for a lock could deadlock. If a job's row or a dependent's row is
+// locked, the cleanup must therefore leave that job for a later round. It must still finish the other jobs at once.
 func TestPeriodicCleanupSkipsLockedJobRows(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
@@ -70,8 +71,8 @@ func TestPeriodicCleanupSkipsLockedJobRows(t *testing.T) {
 	p.exec(`UPDATE forge.jobs SET attempt_limit = 1`)
 	require.Equal(t, 3, p.batch(g))
 	lost, alone := p.leaseOf("11"), p.leaseOf("21")
-	// Give the finishing job a higher id than its dependent. A completion that has locked job 02 would then wait for job 22, and would deadlock if the
-	// periodic cleanup locked them in the opposite order.
+	// Give the finishing job (22) a higher id than its dependent (02). A job's completion then locks 02
+	// before 22. It would deadlock if the periodic cleanup locked them in the opposite order.
 	p.job(run(2), "22", "default")
 	p.job(run(2), "02", "default", "22")
 	p.job(run(3), "23", "default", "31")

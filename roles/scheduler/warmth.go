@@ -9,21 +9,22 @@ import (
 	"strings"
 )
 
-// keepsSQL is an SQL expression that describes what an agent keeps on disk after running job j. It yields a text
-// array of five elements: the job's cache scope, fallback cache scope, image, caches and repository. It is NULL if
-// the job has neither caches nor a repository. The variable names that it reads are defined in roles/runner/model.
+// keepsSQL is an SQL expression that describes what job j leaves cached on its agent. The result is a text
+// array of the job's cache scope, fallback cache scope, image, caches and repository. It is NULL for a job
+// without caches or a repository. The values come from keys of j.env that roles/runner/model defines.
 const keepsSQL = `CASE WHEN j.env ?| '{=caches,FORGEYARD_REPO}' THEN ARRAY[coalesce(j.env->>'=cache-scope', ''), coalesce(j.env->>'=cache-fallback', ''),
        coalesce(j.env->>'=image', ''), coalesce(j.env->>'=caches', ''), coalesce(j.env->>'FORGEYARD_REPO', '')] END`
 
-// asset is something that an agent keeps for later jobs. It is a cache or, if only scope is set, the agent's copy of a repository.
+// asset identifies a cache that an agent keeps for later jobs. If only scope is set, it identifies the agent's copy of a repository instead.
 type asset struct{ scope, image, path string }
 
-// worth scores how much a job gains if its agent already has an asset. A cache saves minutes, and a copy of the repository saves a download.
+// worth scores the benefit of running a job on an agent that already has some of its files. A cache
+// saves minutes, while a copy of the repository saves only a download.
 type worth int
 
 const (
 	worthOfBase worth = 1
-	worthOfCopy worth = 2 // a cache of the default branch, which the job can copy
+	worthOfCopy worth = 2 // the agent has the default branch's cache, which the job can copy
 	worthOfOwn  worth = 4
 )
 
@@ -67,7 +68,7 @@ func (w *warmth) holders(a asset) []string {
 	return w.older[a]
 }
 
-// leased records that an agent was given a job that uses these caches and this repository copy.
+// leased is called when an agent is given a job. It records that the agent will now have the caches and the repository copy listed in wants.
 func (w *warmth) leased(agent string, wants []want) {
 	for _, x := range wants {
 		if x.worth == worthOfCopy { // The job only copies the default branch's cache, so it does not leave that cache on the agent.

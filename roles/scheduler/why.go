@@ -48,7 +48,7 @@ type agentRow struct {
 	id          string
 	labels      []string
 	slots, held int
-	away        bool // whether it is disconnected or has been silent for too long
+	away        bool // whether the agent is disconnected or has been silent too long
 	draining    bool
 	quarantined bool
 	reason      string // the reason for the quarantine
@@ -68,7 +68,7 @@ type situation struct {
 // groupPlace is a run's position in its concurrency group.
 type groupPlace struct {
 	name, holder string // the group's name, and the run that currently occupies the group, if any
-	ahead        int    // the number of runs that come first, including the one that occupies the group
+	ahead        int    // the number of runs ahead of this one, including the holder
 }
 
 func (g groupPlace) message() string {

@@ -13,9 +13,9 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// whyJobsSQL reads a run's unfinished jobs and counts the jobs ahead of each. Like the query that finds jobs to lease, it skip-scans the index from one kind
-// of job (a combination of queue and labels) to the next. It reads the first $3 jobs of a kind, and $4 kinds besides the run's own, so its cost does not
-// depend on the queue's length. It also reports when these limits cut the count short.
+// whyJobsSQL reads a run's unfinished jobs, and counts the queued jobs ahead of each. It groups jobs by queue and labels, and
+// skip-scans the index from group to group, as the leasing query does. It reads at most $3 jobs per group, and at most $4 groups
+// besides the run's own, so a long queue does not slow it down. It also reports whether these limits truncated the count.
 const whyJobsSQL = `
 WITH RECURSIVE mine AS MATERIALIZED (
   SELECT j.seq, j.queue, j.labels FROM forge.jobs j WHERE j.run_id = $1 AND j.finished_at IS NULL AND j.state = 'queued' ORDER BY j.seq LIMIT $2), kind AS (

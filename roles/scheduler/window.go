@@ -9,8 +9,10 @@ import (
 
 // These constants limit how many queued jobs are read for planning one batch of leases, and so the scheduler's memory.
 const (
-	classesRead = 1024 // the maximum number of combinations of queue and labels in one read; the next read continues after them
-	classDepth  = 64   // how many jobs are read per combination of queue and labels, when there are many combinations
+	// classesRead limits how many job classes (combinations of queue and labels) one query reads. The next
+	// query continues with the remaining classes.
+	classesRead = 1024
+	classDepth  = 64 // how many jobs are read per combination of queue and labels, when there are many combinations
 )
 
 // takesSQL is true if the agent with the table alias "a" accepts work: it is connected, was seen recently, and is not draining, stopping or quarantined.
@@ -64,8 +66,8 @@ UNION ALL
 (SELECT 'more', '', queue, labels, 0, 0::bigint, false, NULL FROM seen WHERE (SELECT count(*) FROM seen) >= $5::bigint
   ORDER BY queue DESC, labels DESC LIMIT 1)`
 
-// windowCursor is the combination of queue and labels after which the next read of queued jobs starts. The zero value
-// starts at the beginning.
+// windowCursor is the position at which the next scan of queued jobs resumes. The scan is ordered by
+// queue and then by labels. The zero value starts at the beginning.
 type windowCursor struct {
 	queue  string
 	labels []string
@@ -73,8 +75,8 @@ type windowCursor struct {
 
 func (p windowCursor) start() bool { return p.queue == "" }
 
-// queueWindow adds windowSQL to the batch. It reads the free agents and at most BatchSize jobs, plus the first job
-// of each further queue. The arguments w and next are filled in when the batch has run.
+// queueWindow adds the query that reads the input for planning leases to the batch. It reads the free agents, up to BatchSize queued jobs,
+// and the first job of each remaining queue. When the batch runs, the result is stored in w, and the cursor for the next read in next.
 func (s *Scheduler) queueWindow(b *pgx.Batch, from windowCursor, w *window, next *windowCursor) {
 	if from.labels == nil {
 		from.labels = []string{}
@@ -104,7 +106,8 @@ func (s *Scheduler) queueWindow(b *pgx.Batch, from windowCursor, w *window, next
 	})
 }
 
-// turnsSQL returns the latest leases in creation order, which is the order of their ids.
+// turnsSQL selects the last $1 leases, oldest first, so that the scheduler knows which queues and
+// agents had a turn recently. Lease ids sort by creation time.
 const turnsSQL = `
 SELECT j.queue, last.agent_id, j.keeps FROM (SELECT id, job_id, agent_id FROM forge.leases ORDER BY id DESC LIMIT $1) last CROSS JOIN LATERAL (
   SELECT j.queue, ` + keepsSQL + ` AS keeps FROM forge.jobs j WHERE j.id = last.job_id OFFSET 0) j ORDER BY last.id`

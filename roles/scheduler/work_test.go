@@ -100,7 +100,7 @@ func TestEveryJobStartsExactlyOnceDespiteFailovers(t *testing.T) {
 		return func() bool { return one[int](p, `SELECT count(*) FROM forge.jobs WHERE state = 'succeeded'`) >= n }
 	}
 	require.Eventually(t, done(jobs/5), soon, 5*time.Millisecond)
-	_, stopNext := p.leading() // Starting the next epoch revokes the first one while jobs are running.
+	_, stopNext := p.leading() // Start a second scheduler under a new epoch, so that the first scheduler loses its role while jobs are running.
 	stop()
 	require.Eventually(t, done(2*jobs/5), soon, 5*time.Millisecond)
 	net.Stop("d1")
@@ -119,7 +119,7 @@ func TestEveryJobStartsExactlyOnceDespiteFailovers(t *testing.T) {
 	require.Greater(t, one[int](p, `SELECT count(DISTINCT epoch) FROM forge.leases`), 1, "more than one epoch leased")
 }
 
-// This test replays every dispatch after a failover. An attempt that has started must not be started again.
+// After a failover, this test sends every lease to its agent a second time. An attempt that has already started must not start again.
 func TestRedeliveredLeaseDoesNotStartItsJobAgain(t *testing.T) {
 	p := newPlane(t, Config{Tick: 20 * time.Millisecond})
 	net := runnertest.NewNetwork()
@@ -132,8 +132,8 @@ func TestRedeliveredLeaseDoesNotStartItsJobAgain(t *testing.T) {
 	finished := func() bool { return one[int](p, `SELECT count(*) FROM forge.jobs WHERE state = 'succeeded'`) == 20 }
 	require.Eventually(t, finished, soon, 5*time.Millisecond)
 	stop()
-	// The agent repeats a result until it is acknowledged, and a late repeat would complete the first attempt again. So
-	// wait for all acknowledgements, and then stop the daemon to drop the messages that are still in flight.
+	// An agent resends a job's result until it is acknowledged. A duplicate that arrived after the reset below would complete
+	// the first attempt again. So wait for all acknowledgements, and then stop the daemon to discard any messages in flight.
 	require.Eventually(t, func() bool { return len(p.entries(dirs, runner.EntryClose)) == 20 }, soon, 5*time.Millisecond)
 	net.Stop("d1")
 

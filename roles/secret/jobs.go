@@ -80,8 +80,8 @@ func (s *Secrets) trust(w http.ResponseWriter, r *http.Request) (_ int, doc mode
 	return http.StatusOK, doc, nil
 }
 
-// leaseSQL selects the job of a lease, with its build and repository. A run belongs to a build if the coordinator has submitted it with the build's idempotency
-// key. The build's own run_id cannot be used, because the job may start before that column is written.
+// leaseSQL selects a lease's job, with its build and repository. It finds the build through the run's idempotency key,
+// which contains the build's id. It cannot join on builds.run_id, because the job may start before that column is written.
 const leaseSQL = `
 SELECT r.name, r.rights, r.default_branch, b.ref, j.env, l.agent_id IN (SELECT agent_id FROM forge.trusted_agents)
   FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id JOIN forge.runs run ON run.id = j.run_id

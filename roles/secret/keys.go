@@ -1,4 +1,4 @@
-// This file serves the routes for keys, and reports a missing key before a job or a rollout needs it.
+// This file implements the API routes for the keys that encrypt stored secrets. It also warns about a missing key before a job or a rollout needs it.
 
 package secret
 
@@ -69,8 +69,8 @@ func (s *Secrets) key(r *http.Request) (model.Key, error) {
 	return doc.Keys[i], nil
 }
 
-// encrypt re-encrypts all secrets with the daemon's first key. It requires that key's id in the request, so that a daemon with an outdated key file cannot undo
-// a rotation.
+// encrypt re-encrypts all secrets with the current key, which is the first in secrets.keys. The
+// request must name that key, so that a daemon with an outdated key file cannot undo a key rotation.
 func (s *Secrets) encrypt(_ http.ResponseWriter, r *http.Request) (_ int, doc model.Keys, err error) {
 	key, err := s.key(r)
 	if err != nil {
@@ -147,7 +147,7 @@ func (s *Secrets) findings(ctx context.Context) []health.Finding {
 	return found
 }
 
-// checkAtStart logs the findings about keys as soon as PostgreSQL answers.
+// checkAtStart waits until PostgreSQL is writable, and then logs any problems with the encryption keys for secrets.
 func (s *Secrets) checkAtStart(ctx context.Context) error {
 	for {
 		if writable, _ := s.host.Store.Writable(); writable {

@@ -81,8 +81,7 @@ func (s *Secrets) routes() []access.Route {
 	}
 }
 
-// active refuses a request until the feature version is active, because a daemon before 0.4.0 would ignore stored
-// secrets.
+// active returns an error until feature version 4 is active, because daemons older than 0.4.0 would ignore stored secrets.
 func (s *Secrets) active(what string) error {
 	return cluster.RequireFeature(s.host.Coordination.View().View, fsm.Feature4, what)
 }

@@ -1,4 +1,4 @@
-// This file brings back a secret's previous value, which never leaves the daemon.
+// This file reverts a secret to its previous value. The daemon does that itself, so the value is never sent to the client.
 
 package secret
 

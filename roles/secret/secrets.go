@@ -28,7 +28,7 @@ const maxAtOnce = 500
 
 // These values can appear in model.Secret.UsedBy, which lists what uses a secret.
 const (
-	usedByBackup   = "the backup" // restic gets the secret
+	usedByBackup   = "the backup" // the secret is passed to restic for backups
 	usedByVariable = "env var"    // the secret is passed to the service because of `env var set`
 )
 
@@ -179,8 +179,8 @@ const oldKeepersSQL = `
 SELECT h.name FROM forge.environments e JOIN forge.hosts h ON to_jsonb(h.labels) @> (e.settings->'hosts')
  WHERE $1 = 'environment' AND e.name = $2 AND NOT e.deleted AND h.last_seen IS NOT NULL AND 'stored-secrets' <> ALL (h.capabilities) ORDER BY 1 LIMIT 10`
 
-// obstacles lists the reasons why no job or service could receive a scope's secrets yet. A scope that does not exist is not
-// an error. Users must be able to store secrets in advance, because a new scope's first build or rollout starts at once.
+// obstacles returns warnings that explain why no job or service can receive a scope's secrets yet. A scope that does not exist is
+// only a warning. Its first build or rollout starts as soon as it is created, so users must be able to store secrets before that.
 func (s *Secrets) obstacles(ctx context.Context, scope vault.Scope) ([]string, error) {
 	var exists, trusted bool
 	var oldKeepers []string
@@ -239,8 +239,8 @@ func (s *Secrets) remove(w http.ResponseWriter, r *http.Request) (_ int, doc mod
 	return http.StatusOK, doc, err
 }
 
-// checkNotPassed refuses to remove a secret that was given to a service with `env var set`. Every later rollout would fail,
-// and the cause would be hard to find because no file mentions the variable. All the given secrets must have the same owner.
+// checkNotPassed refuses the removal of a secret that a service receives through `env var set`. Removing it would make
+// every later rollout fail, and no file would point to the cause. The given secrets must all belong to the same owner.
 func checkNotPassed(secrets []model.Secret) error {
 	var passed []string
 	for _, x := range secrets {

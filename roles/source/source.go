@@ -1,5 +1,5 @@
-// Package source is the SourceCoordinator: a Git push becomes a build, commit statuses and a release, exactly once.
-// Package model has its documents and the build file's rules; DESIGN.md describes the flow.
+// Package source implements the SourceCoordinator role, which turns each Git push into a build, commit statuses and a
+// release, exactly once. Package model defines its API types and the rules for build files. DESIGN.md describes the flow.
 package source
 
 import (
@@ -27,13 +27,13 @@ import (
 )
 
 type (
-	// Releases is the release subsystem as builds use it.
+	// Releases is the interface through which builds call the release subsystem.
 	Releases = guarded.ReleaseAPI
 	// Step names a point in the processing of a build at which tests can intervene.
 	Step = coordinator.Step
 )
 
-// Steps lists the points at which Options.At is called, in the order of the flow.
+// Steps lists the points at which the test hook Options.At is called, in the order in which they occur.
 func Steps() []Step { return coordinator.Steps() }
 
 // Options are for tests; the zero value is for production.
@@ -53,7 +53,7 @@ type Config struct {
 	PollOnly  bool          // disables the watching of local folders, which would stop a test's virtual time
 	Runs      *runner.API
 	Releases  Releases
-	// ReadFile replaces the parser of build files; nil is runfile.ReadBuild.
+	// ReadFile parses a build file. It defaults to runfile.ReadBuild.
 	ReadFile func(name string, r io.Reader) (model.File, error)
 	// WhyWaiting returns why a run's jobs wait, or "" if none does. The result noAgent is true if no agent can take one of them
 	// now.

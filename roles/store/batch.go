@@ -26,8 +26,8 @@ var (
 	writing   sync.Map // Caches, by SQL text, whether a statement may write. The texts are constants, so the cache stays small.
 )
 
-// writes reports whether an SQL statement may write, judging by its keywords. It misses writes inside
-// SQL functions. The commit witness still covers those, but only after its next periodic probe.
+// writes guesses from an SQL statement's keywords whether the statement modifies the database. It cannot see writes
+// inside SQL functions. The commit witness can detect the loss of such a write only after its next periodic probe.
 func writes(sql string) bool {
 	if known, ok := writing.Load(sql); ok {
 		return known.(bool)
@@ -47,7 +47,7 @@ func anyWrites(list []*pgx.QueuedQuery) bool {
 // that have already run are not run again. That is correct only if their statements were reads, because a repeated write
 // could return different results. Otherwise the caller gets a retryable error.
 func (s *Store) sendBatch(ctx context.Context, p *pgxpool.Pool, c *pgx.Conn, b *pgx.Batch) error {
-	answered := 0 // the number of statements up to and including the last one whose callback has run
+	answered := 0 // answered counts the leading statements of the batch whose callbacks must not run again on a retry.
 	attempt := func() error {
 		out := &pgx.Batch{QueuedQueries: s.preamble(p)}
 		for i, q := range b.QueuedQueries {

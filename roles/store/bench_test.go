@@ -116,7 +116,7 @@ func BenchmarkFencedWrite(b *testing.B) {
 					lease("lease_plain", jobs)(q)
 					return s.use(b.Context(), s.fenced, func(ctx context.Context, c *pgx.Conn) error { return send(ctx, c, q) })
 				}
-				throughput(b, conns, fenced) // Open the connections and prepare the statements.
+				throughput(b, conns, fenced) // Warm up, to open the connections and prepare the statements.
 				throughput(b, conns, plain)
 				var f, p, ratios []float64
 				for r := range rounds {

@@ -21,8 +21,8 @@ const (
 
 	// directConns is the number of connections outside the pools: one for LISTEN, and one for NOTIFY.
 	directConns = 2
-	// otherConns is the total number of connections outside the pools. Besides directConns, one is needed
-	// to detect a pooler, or to migrate or inspect the database.
+	// otherConns is the total number of connections outside the pools. It adds one to directConns, for
+	// detecting a pooler and for migrating or inspecting the database.
 	otherConns = directConns + 1
 
 	defaultConnections = pooledConns + otherConns
@@ -31,8 +31,9 @@ const (
 // poolSizes are the numbers of connections of a node's pools.
 type poolSizes struct{ app, fenced, reserved, leases int }
 
-// divide splits a node's connection limit among its pools. Even with the lowest limit, the scheduler has one connection for fenced writes, and the other
-// roles share two. The write probe can also run while one role records its epoch in the fence row.
+// divide splits a daemon's limit of PostgreSQL connections among its pools. Two minimums apply at any
+// limit. Fenced writes get three connections: one for the scheduler, and two for the other roles. The
+// reserved pool gets two, so that the write probe can run while a role records its epoch in the fence.
 func divide(connections int) poolSizes {
 	pooled := connections - otherConns
 	scale := func(size, least int) int { return max(least, size*pooled/pooledConns) }

@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// confirmSQL takes a row lock, which is written to the WAL, so that an otherwise read-only transaction waits for
-// the standby. This lock conflicts neither with itself nor with the probe's update.
+// confirmSQL makes the commit of a read-only transaction wait for the synchronous standby. It does so by taking a row lock,
+// which writes to the WAL. The lock blocks neither other uses of confirmSQL nor the health probe's update of that row.
 const confirmSQL = "SELECT FROM coordination.probe WHERE pg_current_xact_id_if_assigned() IS NULL FOR KEY SHARE"
 
 // Confirmation returns a function that waits until the synchronous standby has all data that a request has read. Call Confirmation before the reads,
@@ -22,8 +22,8 @@ const confirmSQL = "SELECT FROM coordination.probe WHERE pg_current_xact_id_if_a
 func (s *Store) Confirmation() func(context.Context) error {
 	timeline, synchronous := s.history.timeline.Load(), s.history.synchronous.Load()
 	return func(ctx context.Context) error {
-		// Skip the wait only if replication was asynchronous before the read and still is. The mode can change
-		// in between, because a newly promoted standby may have no standby of its own.
+		// Skip waiting for a standby only if replication was asynchronous when Confirmation was called, and
+		// still is. A failover can change the mode in between, because the new primary may have no standby.
 		if !synchronous && !s.history.synchronous.Load() {
 			return nil
 		}
@@ -38,7 +38,8 @@ func (s *Store) Confirmation() func(context.Context) error {
 	}
 }
 
-// confirming wraps the callback "fill", so that its batch of statements waits for the synchronous standby even if it changes no row.
+// confirming wraps a callback that fills a batch. If the batch has write statements, the wrapper makes
+// its commit wait for the synchronous standby, even if no row changes.
 func (s *Store) confirming(fill func(*pgx.Batch)) func(*pgx.Batch) {
 	return func(b *pgx.Batch) {
 		fill(b)

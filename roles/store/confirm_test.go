@@ -22,7 +22,8 @@ func TestRetriedWriteWaitsForTheStandbyEvenIfItChangesNothing(t *testing.T) {
 	_, err := session(t, primary.DSN(postgres.Superuser, "forgeyard")).Exec(ctx, "CREATE TABLE once (key int PRIMARY KEY); GRANT ALL ON once TO forgeyard_app")
 	require.NoError(t, err)
 	insert := func(b *pgx.Batch) { b.Queue("INSERT INTO once VALUES (1) ON CONFLICT DO NOTHING") }
-	// interrupt cancels a call as soon as a session of its pool waits for the standby, and returns the call's error.
+	// interrupt runs the function "call", and cancels it once a connection of the named pool is waiting
+	// for synchronous replication. It returns the function's error.
 	interrupt := func(pool string, call func(context.Context) error) error {
 		const waiting = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND application_name = 'forgeyard ' || $1) = $2"
 		calling, cancel := context.WithCancel(ctx)

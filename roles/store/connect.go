@@ -39,11 +39,12 @@ const burstIdle = 15 * time.Second
 
 var errReadOnlyServer = errors.New("the PostgreSQL server is read-only")
 
-// poolSpec describes one pool.
+// poolSpec holds the settings of one PostgreSQL connection pool.
 type poolSpec struct {
 	is   **pgxpool.Pool
 	kind string
-	// size is the maximum number of sessions. idle is the number that stay open, so that a newly assigned role need not connect first.
+	// size is the maximum number of connections. idle is how many are kept open while unused, so that a
+	// newly assigned role does not have to wait for a connection.
 	size, idle  int
 	direct      bool // whether the pool uses the direct DSN, which bypasses any connection pooler
 	warm        bool
@@ -228,9 +229,9 @@ func checkEncoding(c *pgx.Conn) error {
 	return ErrEncoding.Because("the database %q has the encoding %s, not UTF8", c.Config().Database, database)
 }
 
-// rejectPooler returns an error if the session goes through a transaction pooler. It is called when the backend's
-// process ID differs from the one in the handshake, which a harmless proxy can also cause. To tell them apart, it
-// keeps the first backend busy from another session. Only a pooler then switches backends between two transactions.
+// rejectPooler returns an error if c goes through a transaction pooler. It is called when the PostgreSQL backend's process
+// ID differs from the one in the handshake, but a harmless proxy can cause that too. So it keeps a transaction open on a
+// second connection. A pooler gives that transaction c's backend, and c's next query then reports a different process ID.
 func (s *Store) rejectPooler(ctx context.Context, c *pgx.Conn) error {
 	cfg := c.Config().Copy()
 	other, err := pgx.ConnectConfig(ctx, cfg)
@@ -290,8 +291,8 @@ func (s *Store) MigrateWith(ctx context.Context, extra ...migrations.Module) err
 	return nil
 }
 
-// checkOwnership checks that the database belongs to no other cluster, using the connection of the schema's owner role. If claim is true, it records this
-// cluster as the owner of a database that has none.
+// checkOwnership returns an error if the database belongs to another cluster. If claim is true, it
+// assigns an unclaimed database to this cluster. It connects as the PostgreSQL role that owns the schema.
 func (s *Store) checkOwnership(ctx context.Context, claim bool) error {
 	conn, err := migrations.Connect(ctx, s.cfg.Owner)
 	if err != nil {

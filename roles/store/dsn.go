@@ -18,8 +18,8 @@ var errMalformedDSN = errors.New("the connection string is malformed; " +
 // not escaped.
 var addressInName = regexp.MustCompile(`@.*[/:]`)
 
-// parseDSN is the driver's parser, except that it refuses a URL whose password has an unescaped @ or /. The driver takes the
-// rest of such a password for the host or the database, and would print it in the error of every connection attempt.
+// parseDSN is like pgxpool.ParseConfig, but rejects a URL whose password contains an unescaped @ or /. pgx
+// would mistake the rest of the password for the host or database name, and leak it in every connection error.
 func parseDSN(dsn string) (*pgxpool.Config, error) {
 	cfg, err := pgxpool.ParseConfig(dsn)
 	if err != nil {

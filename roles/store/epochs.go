@@ -14,7 +14,7 @@ import (
 // Stored holds the highest generations and epochs of one role in the database. A zero Stamp means that there is none.
 type Stored struct {
 	Fence Stamp // Fence is the generation and epoch of the role's fence.
-	Rows  Stamp // Rows is the highest generation and epoch on the scheduler's tick row, active leases and open dispatches.
+	Rows  Stamp // Rows is the highest generation and epoch found in rows that the scheduler has written: its tick row, active leases and open job offers.
 }
 
 // Highest returns the later of Fence and Rows.
@@ -25,9 +25,9 @@ func (s Stored) Highest() Stamp {
 	return s.Fence
 }
 
-// epochsSQL reads the epochs of the fence rows, the scheduler's tick row, the active job leases and the open dispatches. Leases and dispatches have partial
-// indexes, and the fleet's job slots limit their number. Finished rows are skipped, because their epoch cannot exceed the fence's: a row gets the fence's
-// epoch when it is written, and that epoch only rises.
+// epochsSQL reads the epochs stored in the fence rows, the scheduler's tick row, the active job leases and the undelivered job
+// offers (dispatches). The query is cheap: the last two have partial indexes, and the fleet's job slots limit their number.
+// Finished rows can be skipped. Each row is written with the fence's epoch, which only rises, so no row's epoch can exceed it.
 const epochsSQL = `
 SELECT role, generation, epoch, true AS fence FROM coordination.fence
 UNION ALL (SELECT 1, generation, epoch, false FROM forge.leases WHERE state = 'active' ORDER BY generation DESC, epoch DESC LIMIT 1)

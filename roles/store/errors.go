@@ -50,8 +50,8 @@ var (
 		Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseAhead, Message: "the database has recorded a higher epoch for the role than Raft has committed",
 		Hint: "Raft state was lost or a second fleet uses this database: stop the other fleet, then run: forgeyard cluster recover database",
 	}
-	// ErrDatabaseHistory (FY-DB-007) means that PostgreSQL's system identifier or timeline has changed since the role's epoch was recorded in its fence row,
-	// as after a restore.
+	// ErrDatabaseHistory (FY-DB-007) means that PostgreSQL's system identifier or timeline differs from
+	// the one in the role's fence row. That happens after a database restore, for example.
 	ErrDatabaseHistory = &cluster.Error{
 		Kind: cluster.StorageFailure, Code: cluster.CodeDatabaseHistory,
 		Message: "PostgreSQL's system identifier or timeline has changed since the role recorded its epoch", Hint: recoverHint,
@@ -88,7 +88,8 @@ var (
 		Kind: cluster.StorageFailure, Code: "FY-DB-013", Message: "database sessions of an older epoch could not be terminated",
 		Hint: "find them in pg_locks (locktype advisory) and end them; the role is tried again by itself",
 	}
-	// ErrNotAdmitted (FY-DEPLOY-013) means that the currently live admission modules have not checked a run or promotion. The request may be retried.
+	// ErrNotAdmitted (FY-DEPLOY-013) means that the admission policy modules were replaced while they were
+	// checking a run or promotion. The request may be retried.
 	ErrNotAdmitted = &cluster.Error{
 		Kind: cluster.TransportFailure, Code: "FY-DEPLOY-013", Message: "the live admission modules changed while they were checking the request",
 		Hint: "nothing was stored; try again",

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// locksSQL lists the fences' advisory locks, which have the class 0x46590001. See coordination.fence.
+// locksSQL lists the advisory locks that are currently held on the roles' fences. Their classid is 1180237825 (0x46590001). See coordination.fence.
 const locksSQL = `
 SELECT l.objid::int, l.pid, extract(epoch FROM coordination.clock() - coalesce(a.xact_start, coordination.clock()))::float8
   FROM pg_locks l JOIN pg_stat_activity a ON a.pid = l.pid
@@ -25,13 +25,14 @@ const staleSQL = `
 SELECT count(*) FROM forge.dispatch d, coordination.fence f
  WHERE d.state = 'open' AND f.role = 1 AND (d.generation, d.epoch) < (f.generation, f.epoch)`
 
-// maintenanceSQL reads the maintenance state from the leaders' events, which are the database's only record of it.
+// maintenanceSQL reads the cluster's maintenance state from the newest maintenance event that a leader
+// has written. PostgreSQL stores that state nowhere else.
 const maintenanceSQL = `
 SELECT e.data->>'state', (e.data->>'epoch')::bigint FROM coordination.events e, coordination.cluster c
  WHERE e.id > 'maintenance/' AND e.id < 'maintenance/~' AND (e.data->>'generation')::bigint = c.generation ORDER BY 2 DESC LIMIT 1`
 
-// CoordinationFacts reads the stored epochs, the fence locks that are held now, the undelivered dispatches of earlier
-// scheduler epochs, and the recorded maintenance state.
+// CoordinationFacts reads the database state that the reconciler compares with Raft's. That includes each role's stored epochs, the
+// fence locks currently held, and the maintenance state. It also includes job dispatches that an earlier scheduler left undelivered.
 func (s *Store) CoordinationFacts(ctx context.Context) (reconcile.Facts, error) {
 	stored, err := s.HighestEpochs(ctx)
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// authority holds the values of a guard that the database compares with the fence. Unlike a guard, it cannot be
-// revoked.
+// authority is a plain copy of a guard's role, generation, epoch and owner, which the database
+// compares with the fence. Unlike a guard, it cannot be revoked.
 type authority struct {
 	role        int16
 	generation  int64
@@ -39,16 +39,16 @@ func (a authority) queueFence(b *pgx.Batch) {
 
 type guardKey struct{}
 
-// WithGuard returns a context that carries a role's guard. Use it when a role calls another subsystem that also serves ordinary clients. That subsystem
-// begins its writes with QueueFence, which checks the guard's epoch. Call WithGuard from a small function that takes the guard as an argument and makes only
-// that call, so that the compiler notices a missing guard.
+// WithGuard returns a context that carries a role's guard. Use it when a role calls a subsystem that also serves ordinary
+// clients. That subsystem begins its writes with QueueFence, which checks the guard's epoch. The compiler cannot tell if
+// a context lacks the guard, so wrap each such call in a small function that takes the guard as a parameter.
 func WithGuard(ctx context.Context, g cluster.RoleGuard) context.Context {
 	return context.WithValue(ctx, guardKey{}, authorityOf(g))
 }
 
-// QueueFence makes a transaction fail with cluster.ErrFenced if ctx comes from WithGuard and the guard's
-// epoch is no longer current. It must be the batch's first statement. Unlike in Fenced, an unknown
-// outcome does not revoke the guard, so the write must be idempotent.
+// QueueFence adds a fence check to b if ctx carries a guard (see WithGuard). The transaction then fails with
+// cluster.ErrFenced unless the guard's epoch is still current. The check must be the batch's first statement. Unlike
+// Fenced, QueueFence does not revoke the guard if the commit's outcome is unknown, so the write must be idempotent.
 func QueueFence(ctx context.Context, b *pgx.Batch) {
 	if a, ok := ctx.Value(guardKey{}).(authority); ok {
 		a.queueFence(b)
@@ -94,9 +94,9 @@ func (s *Store) Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.
 	return err
 }
 
-// sendFenced sends the fence check and the statements queued by fill() as one batch, without BEGIN and COMMIT. The batch
-// is one implicit transaction, so an error needs no ROLLBACK. Each statement gets a new MVCC snapshot, so the fence row
-// is read after its lock is granted. Once it has a connection, sendFenced calls recheck(), which can abort the write.
+// sendFenced sends the fence check and the statements that "fill" queues as one batch. The batch is one implicit transaction,
+// so it needs no BEGIN, COMMIT or ROLLBACK. Each statement gets a new MVCC snapshot, so the check sees the fence row as it is
+// after the lock is acquired. The callback "recheck" runs once a connection is available, and its error aborts the write.
 func (s *Store) sendFenced(ctx context.Context, p *pgxpool.Pool, a authority, recheck func() error, fill func(*pgx.Batch)) error {
 	b := &pgx.Batch{}
 	a.queueFence(b)
@@ -124,9 +124,8 @@ func underGuard(ctx context.Context, g cluster.RoleGuard) (context.Context, cont
 	}
 }
 
-// AssertFence checks, without writing, that the guard's epoch is still the fence's, and revokes the guard if it is not. No
-// built-in role calls it; a custom role that rarely writes can use it to notice that it has been replaced. Any other failure,
-// such as a database outage, says nothing about the epoch and leaves the guard valid.
+// AssertFence checks that the role's fence row still holds g's epoch, and revokes g if it does not. Other errors, such as a database outage, leave g
+// valid. AssertFence writes nothing, and no built-in role calls it. A custom role that rarely writes can call it to notice that it has been replaced.
 func (s *Store) AssertFence(ctx context.Context, g cluster.RoleGuard) (err error) {
 	op, end := s.operation(ctx, OperationAssert, g)
 	defer func() { end(err) }()
@@ -160,7 +159,7 @@ func (s *Store) RaiseFence(ctx context.Context, g cluster.RoleGuard) (err error)
 	defer cancel()
 	ctx, cancelBudget := context.WithTimeout(ctx, raiseBudget)
 	defer cancelBudget()
-	var lastErr error // the error of the last attempt that the deadline did not interrupt
+	var lastErr error // the latest error, ignoring attempts cut short by the deadline
 	for {
 		if err := g.CheckGranted(); err != nil {
 			return err
@@ -181,8 +180,8 @@ func (s *Store) RaiseFence(ctx context.Context, g cluster.RoleGuard) (err error)
 		case code == "55P03":
 			return ErrRaiseBlocked.Wrap(err, "")
 		case s.Refusal() != nil:
-			// Do not return ErrDatabaseHistory, which would keep the role unassigned even after the right server is
-			// back.
+			// Report the rejected PostgreSQL server as a temporary failure. ErrDatabaseHistory counts as
+			// permanent, and would keep the role unassigned even after the correct server is back.
 			return ErrUnavailable.Because("%v", s.Refusal())
 		case code == "FY004", Classify(err) == NotApplied && !Retryable(err):
 			return err
@@ -206,9 +205,9 @@ func (s *Store) raise(ctx context.Context, a authority) error {
 	})
 }
 
-// explainHigherFence returns the error for a fence row that has a higher epoch than guard g. Usually a newer owner
-// has written that epoch, and this node's view is just behind. To find out, it waits for a quorum to confirm the
-// view, and a little longer. If g is still valid then, Raft's committed state itself is behind the database.
+// explainHigherFence chooses the error to return when the database's fence has a higher epoch than guard g. There are two possible
+// causes. Usually the role has a new owner, and this node has not learned that yet. Otherwise Raft's committed state is behind the
+// database. To tell them apart, it waits until a quorum has confirmed the view, plus a margin. If g is still valid, Raft is behind.
 func (s *Store) explainHigherFence(ctx context.Context, g cluster.RoleGuard, cause error) error {
 	if g.AwaitConfirmation(ctx) != nil {
 		return cluster.ErrFenced.Wrap(cause, "a newer owner has taken over the role in the database")

@@ -146,7 +146,7 @@ func TestEveryGuardedWriteRequiresTheCurrentEpoch(t *testing.T) {
 	}
 	require.Equal(t, 1, one[int](t, db, "SELECT count(*) FROM work WHERE epoch = 5"))
 
-	// Another process takes over without this one noticing.
+	// Another process takes over the role, without this process noticing.
 	for name, mutate := range mutations {
 		epoch := int64(g.Epoch())
 		require.NoError(t, s.raise(t.Context(), at(epoch+1, "other")))
@@ -196,7 +196,8 @@ func locked(t *testing.T, db *pgtest.Database) pgx.Tx {
 	return tx
 }
 
-// A batch that times out on a lock while its statements are being prepared was never sent, so the guard stays valid.
+// A batch can time out on a database lock while its statements are still being prepared. It is then
+// certain that nothing was executed, so the role's guard stays valid.
 func TestBatchIsNotAppliedIfPrepareTimesOut(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
@@ -213,8 +214,8 @@ func TestBatchIsNotAppliedIfPrepareTimesOut(t *testing.T) {
 	require.Equal(t, "after", one[string](t, db, "SELECT string_agg(note, ',') FROM work"))
 }
 
-// A table stays locked for longer than a batch's timeout. The server reports a lock timeout first, so the outcome is
-// known and the guard stays valid. That also holds for a batch that had to wait for a connection.
+// A write blocks on a locked table. PostgreSQL's lock timeout must fire before the client's timeout, so that the write
+// is known to have failed and the guard stays valid. This must also hold for a write that first waited for a connection.
 func TestLockTimeoutKeepsTheGuardValid(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db, func(c *Config) { c.FencedConns, c.Timeout = 1, 2*time.Second })

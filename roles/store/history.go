@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// serverSQL describes the server and what it holds, as one JSON value.
+// serverSQL returns one JSON object that identifies the PostgreSQL server and the cluster that owns its database. It includes the commit witnesses.
 const serverSQL = `
 SELECT json_build_object(
   'cluster', c.cluster_id, 'generation', c.generation, 'claimed_system', c.system_identifier, 'claimed_timeline', c.timeline,
@@ -46,8 +46,8 @@ type server struct {
 	Synchronous     bool   `json:"synchronous"`
 }
 
-// checkHistory returns an error if the server has lost commits or is a different PostgreSQL system. `known` holds the acknowledged commit
-// counters. The caller must read them before it reads the server's state. Otherwise a commit between the two reads would appear to be lost.
+// checkHistory returns an error if the PostgreSQL server has lost commits or has the wrong system identifier. It compares the server's state
+// sv with the commit witness `known`. The caller must read `known` before sv, or a commit between the two reads would appear to be lost.
 func (sv server) checkHistory(known Witnessed) error {
 	switch {
 	case sv.System != sv.ClaimedSystem:
@@ -72,8 +72,8 @@ func (sv server) checkHistory(known Witnessed) error {
 	return nil
 }
 
-// loss reports whether the server has lost commits: one of its commit witness counters is below a value that was acknowledged
-// earlier. It also returns two timestamps: that of the newest value on the server, and that of the newest lost value.
+// loss reports whether the PostgreSQL server has lost commits. It has if one of its commit witness counters is below an acknowledged
+// value. The result "has" is the time of the server's newest counter value, and "had" is the time of the newest lost value.
 func (sv server) loss(known Witnessed) (has, had time.Time, lost bool) {
 	for node, v := range known.Values {
 		if sv.Values[node].Value < v.Value {
@@ -96,18 +96,17 @@ type history struct {
 	refusal atomic.Pointer[cluster.Error] // why the last probe refused the server; nil when it did not
 	// mayHaveWritten is set if something may have been committed since this node last incremented its commit witness counter.
 	mayHaveWritten atomic.Bool
-	// instance identifies the PostgreSQL server instance that was last checked for lost commits. The check uses the other nodes' commit witnesses.
+	// instance identifies the PostgreSQL server that was last compared with the other nodes' commit witnesses, to detect lost commits.
 	instance atomic.Pointer[string]
-	timeline atomic.Int32 // the timeline of the last accepted server
+	timeline atomic.Int32 // the PostgreSQL timeline ID of the last server that was accepted
 
-	synchronous atomic.Bool // whether commits on the last accepted server wait for a standby
+	synchronous atomic.Bool // whether the current PostgreSQL primary uses synchronous replication
 
-	raisedOn sync.Map // maps each fsm.Role to the PostgreSQL timeline (an int32) on which its epoch was recorded in the fence row
+	raisedOn sync.Map // raisedOn maps each fsm.Role to the PostgreSQL timeline (an int32) that was current when the role's fence was raised.
 }
 
-// Refusal returns ErrCommitsLost if this node refuses its database because it lacks acknowledged commits, or
-// ErrDatabaseHistory if it is a different PostgreSQL system. It returns nil if the database is in use or merely
-// unreachable.
+// Refusal returns the reason why this node refuses to use its database. ErrCommitsLost means that acknowledged commits are missing, and
+// ErrDatabaseHistory that it is a different PostgreSQL system. Refusal returns nil if the database is accepted or merely unreachable.
 func (s *Store) Refusal() error {
 	if e := s.history.refusal.Load(); e != nil {
 		return e
@@ -138,8 +137,8 @@ func readServer(ctx context.Context, c *pgconn.PgConn) (sv server, err error) {
 	return sv, json.Unmarshal(result.Rows[0][0], &sv)
 }
 
-// validate checks the server of each new connection. If it fails, the driver tries the DSN's next host, and so skips an
-// old primary that is still running.
+// validate checks that a new connection has reached the right PostgreSQL server. On an error, the
+// driver tries the DSN's next host. This is how an old primary that is still running gets skipped.
 func (s *Store) validate(ctx context.Context, c *pgconn.PgConn) error {
 	if err := writable(ctx, c); err != nil {
 		return err
@@ -157,7 +156,8 @@ func (s *Store) validate(ctx context.Context, c *pgconn.PgConn) error {
 		return nil // Accept the connection here, because Store.admit will refuse this database with a more specific error.
 	}
 	if last := s.history.instance.Load(); err == nil && (last == nil || *last != sv.Instance) {
-		// Ask the other nodes for their commit counters, because one of them may know of a lost commit that this node has not seen.
+		// This PostgreSQL server instance is new to this node, and may have lost commits. Ask the other nodes
+		// for their commit witnesses, which may be newer than this node's.
 		s.cfg.Witness.askPeers(ctx)
 		known = s.cfg.Witness.Known()
 		sv, err = readServer(ctx, c)
@@ -175,8 +175,8 @@ func (s *Store) validate(ctx context.Context, c *pgconn.PgConn) error {
 	return nil
 }
 
-// accept returns an error if the server has lost commits or is a different system. After a failover that lost nothing, it updates the fence rows to the new
-// timeline.
+// accept checks that a PostgreSQL server is safe to use. It fails if the server has lost commits or has a different
+// system identifier. After a failover that lost nothing, it records PostgreSQL's new timeline in the fence rows.
 func (s *Store) accept(ctx context.Context, c *pgconn.PgConn, sv server, known Witnessed) error {
 	if err := sv.checkHistory(known); err != nil {
 		return err
@@ -192,8 +192,8 @@ func (s *Store) accept(ctx context.Context, c *pgconn.PgConn, sv server, known W
 	return nil
 }
 
-// advance checks the server and increments this node's witness counter, which detects lost commits. The increment applies only if the
-// counter still has the last acknowledged value. Otherwise it would catch up after a restore and hide the loss.
+// advance checks the PostgreSQL server and increments this node's commit witness, the counter that detects lost commits. It does not increment
+// a counter that has fallen behind its last acknowledged value. Otherwise the counter would catch up after a restore and hide the loss.
 func (s *Store) advance(ctx context.Context, c *pgx.Conn) error {
 	w := s.cfg.Witness
 	mayHaveWritten, known := s.history.mayHaveWritten.Swap(false), w.Known()
@@ -213,7 +213,8 @@ func (s *Store) advance(ctx context.Context, c *pgx.Conn) error {
 		s.history.mayHaveWritten.Store(true)
 		return err
 	}
-	// Record the other nodes' counter values too. They precede this commit in the WAL, so they are as durable as it is.
+	// Add the other nodes' commit counters to the commit witness too. They were written to the WAL before
+	// this commit, so they are at least as durable.
 	w.Merge(sv.Witnessed)
 	w.Merge(Witnessed{Generation: sv.Generation, Values: map[string]WitnessValue{w.node: own}})
 	if mayHaveWritten {
@@ -225,7 +226,8 @@ func (s *Store) advance(ctx context.Context, c *pgx.Conn) error {
 	return nil
 }
 
-// committed schedules an increment of the witness counter, which detects lost commits. It is called after anything that may have written.
+// committed is called after any operation that may have written to the database. It schedules an
+// increment of the commit witness, the counter that reveals if PostgreSQL later loses commits.
 func (s *Store) committed() {
 	if s.cfg.Witness != nil && !s.history.mayHaveWritten.Swap(true) {
 		s.probe.kick()

@@ -17,17 +17,17 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// adaptiveTimeout chooses how long a pool waits for each of several hosts. A hung host cannot be distinguished from a
-// slow one. A hung host must not delay the hosts after it. But a slow host may be the only writable one, and a short
-// timeout would never reach it. An attempt therefore uses the short connectTimeout if the previous attempt succeeded,
-// and the long beginTimeout otherwise. At most one attempt is wasted.
+// adaptiveTimeout chooses the connection timeout when the DSN lists several PostgreSQL servers. A short timeout quickly skips a
+// hung server, but never reaches a slow one, which may be the only writable server. The two cases look the same. So an attempt
+// uses the short connectTimeout after a success, and the long beginTimeout after a failure. At most one attempt is wasted.
 type adaptiveTimeout struct {
 	unsuccessful atomic.Bool // whether no session has been established since the last attempt began
 }
 
 // install makes a pool use this adaptive connect timeout. The pool's ValidateConnect must already be set.
 func (p *adaptiveTimeout) install(cfg *pgxpool.Config) {
-	// Use the short timeout for connections outside the pool, such as those of Session. They make only one attempt, under their caller's deadline.
+	// Connections opened outside the pool, such as by Session, always use the short connectTimeout. They
+	// are not retried, and their caller's deadline applies too.
 	cfg.ConnConfig.ConnectTimeout = connectTimeout
 	cfg.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
 		if p.unsuccessful.Swap(true) {
@@ -50,12 +50,11 @@ func (p *adaptiveTimeout) install(cfg *pgxpool.Config) {
 type hostOrder struct {
 	mu       sync.Mutex
 	names    map[string]string // the DSN's name for each IP address
-	accepted map[string]int    // for each NAME:PORT, a sequence number that shows how recently a session on that host was accepted
+	accepted map[string]int    // accepted ranks the PostgreSQL hosts (NAME:PORT) by their latest accepted session. A higher number is more recent.
 	sessions int
 }
 
-// watch installs a hook in the configuration, so that o records the host of each new connection. The
-// configuration's ValidateConnect must already be set.
+// watch installs hooks in c, through which o learns which PostgreSQL server each new connection has reached. c.ValidateConnect must already be set.
 func (o *hostOrder) watch(c *pgx.ConnConfig) {
 	lookup, validate := c.LookupFunc, c.ValidateConnect
 	c.LookupFunc = func(ctx context.Context, name string) ([]string, error) {
@@ -97,8 +96,8 @@ func (o *hostOrder) accept(address string) {
 	o.accepted[net.JoinHostPort(o.names[ip], port)] = o.sessions
 }
 
-// sort orders the PostgreSQL hosts of c by their rank in o.accepted, highest first. The sort is
-// stable, so a host's attempts with and without TLS keep their order.
+// sort reorders the PostgreSQL hosts in c, so that the host most recently accepted as the primary is tried
+// first. A host may be listed twice, with and without TLS, and the sort keeps those entries in order.
 func (o *hostOrder) sort(c *pgx.ConnConfig) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

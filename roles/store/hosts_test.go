@@ -46,7 +46,7 @@ func TestConnectTimeoutGrowsAfterAFailedAttempt(t *testing.T) {
 	require.False(t, migrations.HasSeveralHosts(&one.ConnConfig.Config), "with and without TLS it is the same host")
 }
 
-// The writable host takes longer to start a session than the first attempt waits.
+// The primary is so slow to accept a connection that the first attempt times out. A later attempt must wait longer, and succeed.
 func TestMultiHostConnectWaitsForASlowPrimary(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()

@@ -1,5 +1,5 @@
-// These tests run every interleaving of the statements of a fenced write and of a takeover, in which a role's new owner records its epoch. They also check
-// that three plausible but wrong implementations of the fence are detected.
+// These tests interleave the SQL statements of two operations in every possible order: a fenced write by a role's old owner, and the
+// takeover by its new owner. They also check that the same method catches three plausible but wrong implementations of the fence.
 
 package store
 
@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
-// variant is an implementation of the fence.
+// variant holds the SQL for one of the fence implementations that the test compares.
 type variant struct {
 	begin string // the statement that begins the writer's transaction
 	fence string // the statement that checks the fence
@@ -51,8 +51,9 @@ func TestWrongFenceImplementationsAreDetected(t *testing.T) {
 	}
 }
 
-// explore runs all 70 interleavings of the writer's four statements and the takeover's four. It returns those in which
-// a row of epoch 5 followed one of epoch 6, or was committed after the takeover.
+// explore runs all 70 interleavings of two sessions with four SQL statements each: a role's old owner writes
+// under epoch 5, while its successor takes over under epoch 6. It returns the interleavings that break
+// fencing. In those, the old owner's row came after the successor's, or was committed after the takeover.
 func explore(t *testing.T, v variant) (violated []string) {
 	t.Helper()
 	db := newDatabase(t)
@@ -93,8 +94,8 @@ func explore(t *testing.T, v variant) (violated []string) {
 	return violated
 }
 
-// merge converts a bit mask to an interleaving of the writer's steps ("w") and its successor's steps
-// ("s"). It returns false if the mask gives either the wrong number of steps.
+// merge converts a bit mask to an order of steps, such as "wsw". Each 0 bit is a step of the old writer ("w"), and each
+// 1 bit is a step of its successor ("s"). It returns false unless the numbers of steps equal "writers" and "successors".
 func merge(mask uint, writers, successors int) (string, bool) {
 	var b strings.Builder
 	for i := range writers + successors {
@@ -108,9 +109,9 @@ func merge(mask uint, writers, successors int) (string, bool) {
 type actor struct {
 	dsn      string
 	conn     *pgx.Conn
-	observer *pgx.Conn // another session, to see whether this one waits for a lock
+	observer *pgx.Conn // a second session, used to check whether conn is blocked on a lock
 	steps    []string
-	due      int // the number of steps that may run so far
+	due      int // how many of its steps the test has allowed this session to run so far
 	begun    int
 	ended    []time.Time
 	inFlight chan error
@@ -122,7 +123,7 @@ func newActor(t *testing.T, db *pgtest.Database, observer *pgx.Conn, steps []str
 	return &actor{dsn: db.Owner, observer: observer, steps: steps}
 }
 
-// reset prepares the actor for the next interleaving, with an open session and no transaction.
+// reset prepares this simulated database client for the next interleaving of statements. It leaves the client connected and outside any transaction.
 func (a *actor) reset(t *testing.T) {
 	t.Helper()
 	a.due, a.begun, a.ended, a.failed = 0, 0, nil, nil

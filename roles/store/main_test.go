@@ -23,7 +23,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 const work = `CREATE TABLE work (seq bigint GENERATED ALWAYS AS IDENTITY, epoch bigint NOT NULL DEFAULT coordination.fenced_epoch(), note text);
 	GRANT SELECT, INSERT ON work TO forgeyard_app`
 
-// newDatabase returns a migrated database with the work table.
+// newDatabase returns a migrated database with an extra table, "work", for tests to write to.
 func newDatabase(t testing.TB) *pgtest.Database {
 	t.Helper()
 	db := pgtest.New(t)
@@ -181,7 +181,8 @@ func (h *holder) end(t testing.TB) {
 	h.service.Report(fsm.SchedulerLeader, h.last, cluster.TreeEnded, "", "")
 }
 
-// granted returns a guard that may record its epoch in the fence row, but may not make other writes yet.
+// granted grants the scheduler role at the given epoch, and returns its guard before the role is
+// active. Such a guard may raise the fence, but may not make other writes yet.
 func (h *holder) granted(t testing.TB, epoch fsm.Epoch) (g cluster.RoleGuard) {
 	t.Helper()
 	if h.last != epoch {

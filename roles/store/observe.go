@@ -44,7 +44,8 @@ func (s *Store) operation(ctx context.Context, kind OperationKind, g cluster.Rol
 	}
 }
 
-// sending returns a function that rechecks the guard once a connection has been acquired.
+// sending returns a callback to run just before a write is sent, once a connection is available. It
+// checks the guard again, and sets op.Sent if the guard is still valid.
 func (op *Operation) sending(g cluster.RoleGuard) func() error {
 	return func() error {
 		err := g.Check()
@@ -53,8 +54,8 @@ func (op *Operation) sending(g cluster.RoleGuard) func() error {
 	}
 }
 
-// report logs an operation that made a role lose its epoch. It ignores refusals by the guard itself, which are normal
-// after a revocation, and whose cause has already been logged.
+// report logs a warning if a database operation has cost this daemon a role. It skips operations that the guard rejected
+// before they were sent. Those are expected after a role is revoked, and the revocation has already been logged.
 func (s *Store) report(op Operation) {
 	if !op.Sent || op.Outcome != Lost && (op.Outcome != Unknown || op.Kind != OperationWrite) {
 		return

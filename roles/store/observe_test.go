@@ -40,7 +40,7 @@ func (o *observer) configure(c *Config) {
 	}
 }
 
-// next returns what was reported and logged since the last call.
+// next returns the single operation observed since the previous call, the number of log messages about a lost role, and the log's text.
 func (o *observer) next(t *testing.T) (op Operation, lost int, log string) {
 	t.Helper()
 	o.mu.Lock()
@@ -85,7 +85,7 @@ func TestFencedOperationsAreReportedOnce(t *testing.T) {
 	expect(OperationWrite, 5, Lost, false, 0, write(g, insert("too early")))
 	expect(OperationRaise, 5, Applied, true, 0, func() error { return s.RaiseFence(ctx, g) })
 	g = h.fenced(t, s, 5)
-	o.next(t) // Skip the report of the second, repeated call of RaiseFence.
+	o.next(t) // Skip the report of the RaiseFence call that h.fenced made.
 	expect(OperationWrite, 5, Applied, true, 0, write(g, insert("good")))
 	expect(OperationAssert, 5, Applied, true, 0, func() error { return s.AssertFence(ctx, g) })
 	expect(OperationWrite, 5, NotApplied, true, 0, write(g, func(b *pgx.Batch) { b.Queue("SELECT 1/0") }))

@@ -59,7 +59,7 @@ func TestDatabaseErrorsAreClassified(t *testing.T) {
 		"25P04 transaction time":   {sql("FATAL", "25P04"), unknown},
 		"XX000 fatal":              {sql("FATAL", "XX000"), unknown},
 		"58030 panic":              {sql("PANIC", "58030"), unknown},
-		// The server reported a rollback.
+		// In these cases PostgreSQL has rolled back, so a retry is safe.
 		"40001 serialization":     {sql("ERROR", "40001"), again},
 		"40P01 deadlock":          {sql("ERROR", "40P01"), again},
 		"55P03 lock timeout":      {sql("ERROR", "55P03"), again},

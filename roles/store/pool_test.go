@@ -53,8 +53,8 @@ func TestExhaustedPoolDoesNotBlockFenceOrLeaseQueries(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// If a server takes longer to start a session than any caller waits, the pool keeps the late sessions instead of
-// opening more and more new ones.
+// PostgreSQL is so slow to open a connection that every caller times out first. The pool must keep
+// those connections once they are ready, instead of opening more and more.
 func TestSlowServerIsNotFloodedWithNewConnections(t *testing.T) {
 	sample.Long(t)
 	db := newDatabase(t)
@@ -80,8 +80,8 @@ func TestSlowServerIsNotFloodedWithNewConnections(t *testing.T) {
 		})
 	}
 	callers.Wait()
-	// The limit allows for connections that are closed by timeouts on a busy machine.
-	// Without reuse, each of the 640 attempts would open a connection.
+	// Allow twice the usual number, because timeouts close some connections on a busy machine. That is
+	// still far below the 640 that would be opened without reuse.
 	require.LessOrEqual(t, p.conns.Load(), int32(2*most), "connections that were opened")
 }
 

@@ -55,7 +55,8 @@ func (p *prober) run(ctx context.Context) {
 		p.once(ctx)
 		ended := time.Now()
 		if kicked {
-			// Postpone the scheduled probe. The roles' periodic writes already trigger one in every interval.
+			// This probe was triggered by a role's periodic write, and the next write should trigger another. So
+			// postpone the timer, to avoid probing twice per interval.
 			due.Reset(interval + gap - ended.Sub(begun))
 		} else {
 			due.Reset(min(tasks.Aligned(interval), interval-ended.Sub(begun)))
@@ -78,8 +79,8 @@ func (p *prober) run(ctx context.Context) {
 	}
 }
 
-// once runs one probe. It records the time at which the probe began, so that a result read after a pause of the process
-// does not look fresh.
+// once probes PostgreSQL with one write. The result is timestamped with the probe's start, so that it
+// does not look fresh if the process was paused during the probe.
 func (p *prober) once(ctx context.Context) {
 	begun := p.cfg.Now()
 	err := tasks.Protect(func() error { return p.write(ctx) })
@@ -151,8 +152,8 @@ func (p *prober) stop() {
 	p.running.Wait()
 }
 
-// writeProbe performs a real write, because a demoted server or one with a full disk still answers reads. If the app
-// DSN differs from the direct one, it probes both.
+// writeProbe checks that PostgreSQL accepts a write. A read would not be enough, because a demoted server or one
+// with a full disk still answers reads. If the app and direct connection strings differ, it probes through both.
 func (s *Store) writeProbe(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*s.cfg.ProbeInterval)
 	defer cancel()
@@ -177,8 +178,8 @@ func (s *Store) writeProbe(ctx context.Context) error {
 
 const probeSQL = "UPDATE coordination.probe SET at = coordination.clock()"
 
-// probeOn runs a function on a connection like Store.use. Unlike that method, it also runs on a
-// server that the store has refused, and a failure triggers no further probe.
+// probeOn runs the health probe f on a connection from p. It differs from Store.use in two ways: it also
+// works on a PostgreSQL server that the Store has rejected, and a failure does not trigger another probe.
 func (s *Store) probeOn(ctx context.Context, p *pgxpool.Pool, f func(*pgx.Conn) error) error {
 	c, err := acquire(ctx, p)
 	if err == nil {

@@ -57,7 +57,7 @@ func TestProbeTracksHowLongPostgresIsWritable(t *testing.T) {
 	})
 }
 
-// The probe runs once an interval by itself, and at most ten times an interval however often it is triggered.
+// The database probe runs once per ProbeInterval. It can also be triggered on demand, but never runs more than ten times per interval.
 func TestProbeIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var probes atomic.Int32
@@ -77,7 +77,7 @@ func TestProbeIsRateLimited(t *testing.T) {
 	})
 }
 
-// A failed probe that triggered another one would cause a busy loop.
+// A failed database probe must not trigger another probe, because that would cause a busy loop.
 func TestFailedProbeTriggersNoFurtherProbe(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db, func(c *Config) { c.ProbeInterval = probeNever })
@@ -94,7 +94,7 @@ func TestFailedProbeTriggersNoFurtherProbe(t *testing.T) {
 	require.Len(t, s.probe.wake, 1)
 }
 
-// A database that has never been usable is logged too, once for each reason.
+// Probe failures are logged once for each reason, even if the database has never been usable.
 func TestProbeLogsEachFailureReasonOnce(t *testing.T) {
 	var log bytes.Buffer
 	var answer error
@@ -118,7 +118,7 @@ func TestProbeLogsEachFailureReasonOnce(t *testing.T) {
 	}
 }
 
-// The roles commit once a second even when idle, and each commit triggers a write probe. The scheduled probe must then be skipped.
+// Each commit triggers a write probe, and even idle roles commit once a second. The periodic probe is redundant in that case, and must be skipped.
 func TestTriggeredProbeReplacesTheScheduledOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var probes atomic.Int32

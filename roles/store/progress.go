@@ -20,8 +20,8 @@ type NodeProgress struct {
 	Index       uint64         `cbor:"5,keyasint"`
 }
 
-// readProgressSQL reads the recorded position of a node's Raft store. It also returns the highest Founded generation of all nodes, so that a member that has
-// missed a disaster recovery learns of it.
+// readProgressSQL reads a node's Raft progress (boot count, term and log index) as recorded in PostgreSQL. It also returns the newest generation
+// in which any node's Raft log was created. From that, a node that was offline during a disaster recovery learns that one has happened.
 const readProgressSQL = `
 SELECT coalesce(incarnation, ''), newest, coalesce(boots, 0), coalesce(term, 0), coalesce(log_index, 0)
   FROM (SELECT coalesce(max(founded), 0) newest FROM coordination.node_progress) n
@@ -32,8 +32,8 @@ INSERT INTO coordination.node_progress AS p (node, incarnation, founded, boots, 
     ON CONFLICT (node) DO UPDATE SET incarnation = $2, founded = $3, boots = $4, term = $5, log_index = $6
  WHERE (p.founded, p.boots, p.term, p.log_index) < ($3, $4, $5, $6)`
 
-// NodeProgress reads a node's recorded Raft position. It ignores positions from before the last quorum recovery.
-// It works even if the Store has rejected the PostgreSQL server, because that server's data is at worst outdated.
+// NodeProgress reads the Raft position that PostgreSQL has recorded for a node, ignoring positions from before the last quorum
+// recovery. It reads even from a server that the Store otherwise rejects, because the position there is at worst outdated.
 func (s *Store) NodeProgress(ctx context.Context, node fsm.NodeID) (p NodeProgress, err error) {
 	err = s.unchecked(ctx, writable, func(c *pgx.Conn) error {
 		return c.QueryRow(ctx, readProgressSQL, node.String()).Scan(&p.Incarnation, &p.Founded, &p.Boots, &p.Term, &p.Index)

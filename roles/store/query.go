@@ -24,8 +24,8 @@ func (s *Store) acquire(ctx context.Context, p *pgxpool.Pool) (*pgxpool.Conn, er
 	if refusal := s.Refusal(); refusal != nil {
 		return nil, &notSent{refusal}
 	}
-	// While the server is unresponsive, API requests fail at once, because their client can try another daemon.
-	// Fenced writes and lease reports wait instead, so that they survive a short pause.
+	// If PostgreSQL is unresponsive, fail API requests immediately, so that the client can try another
+	// daemon. Let fenced writes and agents' lease reports wait, so that they survive a short pause.
 	if err := s.checkSilence(); err != nil && p == s.app {
 		return nil, &notSent{err}
 	}
@@ -43,8 +43,8 @@ func acquire(ctx context.Context, p *pgxpool.Pool) (*pgxpool.Conn, error) {
 	return c, nil
 }
 
-// release returns a connection to its pool, or closes it if it is broken or its server has become read-only. In the
-// pool, such a session would fail every write while its reads looked healthy.
+// release returns a connection to its pool. It closes the connection instead if it is broken or its server
+// has become read-only. A pooled connection to a read-only server would look healthy, but fail every write.
 func (s *Store) release(p *pgxpool.Pool, c *pgxpool.Conn, err error) {
 	if err != nil && broken(err) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
@@ -65,8 +65,8 @@ func (s *Store) use(ctx context.Context, p *pgxpool.Pool, f func(context.Context
 	return explain(err)
 }
 
-// withConn runs f on a connection of p. The store's timeout for f starts once the connection is acquired. Otherwise a batch
-// that had waited long could time out in flight, and its role would lose the epoch.
+// withConn runs f on a connection from the pool p. The timeout for f starts only after the connection is acquired. Otherwise
+// a long wait for the pool could make a write time out with an unknown outcome, which costs the writing role its epoch.
 func (s *Store) withConn(ctx context.Context, p *pgxpool.Pool, f func(context.Context, *pgx.Conn) error) error {
 	wait, cancelWait := s.withTimeout(ctx)
 	c, err := s.acquire(wait, p)
@@ -134,14 +134,14 @@ func (s *Store) batch(ctx context.Context, p *pgxpool.Pool, fill func(*pgx.Batch
 	return err
 }
 
-// LeaseWork stores the agents' reports about their leases, over a dedicated pool.
+// LeaseWork is a database handle for storing the agents' lease updates. It has its own connection pool.
 type LeaseWork struct{ s *Store }
 
 // LeaseWork returns the database handle for lease updates. It has its own connections, so other queries cannot hold it up.
 func (s *Store) LeaseWork() LeaseWork { return LeaseWork{s} }
 
-// Batch is like Store.Batch. In addition, it waits for the synchronous standby even if an
-// agent's repeated write changes nothing; see Store.Confirmation.
+// Batch is like Store.Batch, but always waits for PostgreSQL's synchronous standby. It waits even if
+// the batch changes nothing, as happens when an agent retries a write. See Store.Confirmation.
 func (w LeaseWork) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 	return w.s.batch(ctx, w.s.leases, w.s.confirming(fill))
 }
@@ -174,7 +174,7 @@ func send(ctx context.Context, c *pgx.Conn, b *pgx.Batch) error {
 	return ErrUnknown.Wrap(err, "")
 }
 
-// passOnPanic panics again if err holds a panic that the function send has recovered from a query's callback.
+// passOnPanic re-panics if err wraps a panic that was recovered from a query's callback (see send).
 func passOnPanic(err error) {
 	if p := (*tasks.Panic)(nil); errors.As(err, &p) {
 		panic(p)
@@ -275,7 +275,7 @@ type rows struct {
 	pgx.Rows
 	batch  pgx.BatchResults // the batch that the rows belong to, or nil
 	commit error            // the error of the batch's commit
-	again  func() error     // resends the query; nil once a row has been requested
+	again  func() error     // retries the query; set to nil once the caller starts reading rows
 	end    func(error)
 }
 

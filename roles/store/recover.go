@@ -1,4 +1,4 @@
-// This file recovers a database that is refused because it has lost commits, by accepting it under a new generation.
+// This file recovers from a database that has lost commits. The Store refuses such a database until a recovery accepts it under a new generation.
 
 package store
 
@@ -43,7 +43,7 @@ func (s *Store) furthest(ctx context.Context) pgconn.ValidateConnectFunc {
 				best = sv
 			}
 		}
-		return errSkipped // Rejecting each host makes the driver try all of them.
+		return errSkipped // Reject every host, so that the driver goes on to try the next one.
 	}
 	_, _ = pgx.ConnectConfig(ctx, cfg) // This always fails, because every host is rejected.
 	if best.Instance == "" {
@@ -72,7 +72,8 @@ func (sv server) ahead(other server) bool {
 	return cmp.Or(cmp.Compare(sv.Generation, other.Generation), cmp.Compare(advances(sv), advances(other))) > 0
 }
 
-// unchecked runs f on a session of the first server that the callback "choose" accepts, without checking whether the server has lost commits.
+// unchecked connects to the first PostgreSQL server that `choose` accepts, and calls f with the
+// connection. It skips the usual check for lost commits.
 func (s *Store) unchecked(ctx context.Context, choose pgconn.ValidateConnectFunc, f func(*pgx.Conn) error) error {
 	cfg := s.directConfig()
 	cfg.ValidateConnect = choose
@@ -123,7 +124,8 @@ func (s *Store) Inspect(ctx context.Context) (in Inspection, err error) {
 		refusal := sv.checkHistory(known)
 		sv.ClaimedSystem = sv.System
 		if refusal != nil && !errors.Is(refusal, ErrCommitsLost) {
-			if lost := sv.checkHistory(known); errors.Is(lost, ErrCommitsLost) { // Check for lost commits even if this is a different PostgreSQL system.
+			// Check again without comparing PostgreSQL's system identifier, so that a mismatch does not hide lost commits.
+			if lost := sv.checkHistory(known); errors.Is(lost, ErrCommitsLost) {
 				refusal = fmt.Errorf("%w; %w", refusal, lost)
 			}
 		}
@@ -138,8 +140,8 @@ func (s *Store) Inspect(ctx context.Context) (in Inspection, err error) {
 	return in, err
 }
 
-// Recover accepts the database's current contents under a new generation, and changes no user data. The parameter "expected" is the generation that Inspect
-// reported. Daemons refuse the database until Raft has the new generation too.
+// Recover raises the database's generation to "to", so that its current contents count as valid. It changes no user data. It fails if the current
+// generation is not "expected", the value that Inspect reported. Daemons refuse to use the database until Raft has the new generation too.
 func (s *Store) Recover(ctx context.Context, expected, to fsm.Generation) error {
 	return s.unchecked(ctx, s.furthest(ctx), func(c *pgx.Conn) error {
 		_, err := c.Exec(ctx, "SELECT coordination.recover_database($1, $2)", int64(expected), int64(to))
@@ -150,8 +152,8 @@ func (s *Store) Recover(ctx context.Context, expected, to fsm.Generation) error 
 	})
 }
 
-// AllowStoreClaim permits the daemons of the given generation to record this database as the owner of the artifact
-// store. Generation 0 permits none. Like Recover, it works even if s otherwise refuses to use the database.
+// AllowStoreClaim permits the daemons of the given generation to register this database as the owner of the artifact store.
+// Passing 0 withdraws the permission. Like Recover, it bypasses the checks that normally make a Store refuse a database.
 func (s *Store) AllowStoreClaim(ctx context.Context, generation fsm.Generation) error {
 	return s.unchecked(ctx, s.furthest(ctx), func(c *pgx.Conn) error {
 		_, err := c.Exec(ctx, "UPDATE coordination.content_store SET claim_generation = $1", int64(generation))

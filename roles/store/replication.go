@@ -75,8 +75,8 @@ func (r *replica) scan(row pgx.Row) {
 	r.err = row.Scan(&r.standby, &r.receiving, &r.started, &r.witnessed, &r.standbyNames, &r.senders)
 }
 
-// Replication asks all of the DSN's servers for their replication state concurrently, until ctx is done. If there are several, it opens a new session to
-// each, so that it gets an answer even while all pooled sessions wait for a standby.
+// Replication queries the replication state of every server in the DSN concurrently, giving up when ctx is done.
+// With more than one server it opens new sessions, because all pooled sessions may be blocked waiting for a standby.
 func (s *Store) Replication(ctx context.Context) Replication {
 	configs := eachServer(s.reserved.Config().ConnConfig)
 	replicas := make([]replica, len(configs))
@@ -116,7 +116,8 @@ func askReplica(ctx context.Context, cfg *pgx.ConnConfig) replica {
 	return r
 }
 
-// replicationOf compares the servers' answers. Of several writable servers, the primary is the one that the fleet wrote to last.
+// replicationOf derives the replication state from what each PostgreSQL server has reported. If
+// several servers are writable, it treats the one that the fleet wrote to last as the primary.
 func replicationOf(replicas []replica) Replication {
 	writable := slices.DeleteFunc(slices.Clone(replicas), func(r replica) bool { return r.err != nil || r.standby })
 	if len(writable) == 0 {

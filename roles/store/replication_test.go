@@ -52,7 +52,8 @@ func TestSynchronousStandbyCountIsParsed(t *testing.T) {
 	}
 }
 
-// The standbys' states must be found although the app role may not read the details of pg_stat_replication or pg_stat_wal_receiver.
+// Store.Replication must report each standby's state. It must do so without the details in pg_stat_replication
+// and pg_stat_wal_receiver, which the application's PostgreSQL role has no permission to read.
 func TestReplicationStateIsReadFromRealPostgresServers(t *testing.T) {
 	sample.Long(t)
 	ctx := t.Context()

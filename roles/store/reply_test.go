@@ -68,7 +68,7 @@ func (p *cutter) serve(client net.Conn, socket string) {
 		return
 	}
 	var both sync.WaitGroup
-	var chosen atomic.Bool // whether the last request is one that the proxy may break
+	var chosen atomic.Bool // whether the proxy may cut off the latest request or its reply
 	both.Go(func() { p.pump(server, client, cutRequest, &chosen); server.Close() })
 	both.Go(func() { p.pump(client, server, cutReply, &chosen); client.Close() })
 	both.Wait()
@@ -114,7 +114,7 @@ func TestConnectionLossDuringCommitGivesAnUnknownOutcome(t *testing.T) {
 		require.Equal(t, cutNothing, p.mode.Load(), "the cut was made")
 	}
 	require.EqualValues(t, 2, p.cuts.Load())
-	// One write was applied and the other was not, with the same error. That error therefore cannot mean "not applied".
+	// Both writes returned the same error, but one of them was applied. So callers cannot take that error to mean "not applied".
 	require.Zero(t, one[int](t, db, "SELECT count(*) FROM work WHERE note = 'request lost'"))
 	require.Eventually(t, func() bool { return one[int](t, db, "SELECT count(*) FROM work WHERE note = 'reply lost'") == 1 }, waitBound, pollEvery)
 }
@@ -127,7 +127,7 @@ func TestRaiseFenceRetriesAfterALostReply(t *testing.T) {
 	for epoch, mode := range map[int]int32{10: cutRequest, 20: cutReply} {
 		h := newHolder(t)
 		g := h.granted(t, nextEpoch(t, db, epoch))
-		// Connect first, so that the proxy breaks the request that raises the fence and not the handshake.
+		// Open the connection first, so that the injected fault hits the RaiseFence request instead of the connection handshake.
 		require.NoError(t, s.use(t.Context(), s.reserved, ping))
 		p.mode.Store(mode)
 		before := p.cuts.Load()

@@ -1,4 +1,4 @@
-// This file reports whether this build can use the database's schema.
+// This file reports whether this Forgeyard version can use the database's schema.
 
 package store
 

@@ -14,23 +14,23 @@ import (
 // settings holds the PostgreSQL settings for one pool's sessions.
 type settings struct{ names, values []string }
 
-// takeSettings returns the settings of a pool. A setting in the DSN takes precedence, and is removed from the startup
-// parameters.
+// takeSettings returns the PostgreSQL session settings for a connection pool. If the DSN specifies one
+// of them, that value overrides the default, and is removed from cfg's startup parameters.
 func takeSettings(cfg *pgx.ConnConfig, spec poolSpec, mayPool bool) settings {
 	wanted := [][2]string{
 		{"statement_timeout", milliseconds(statementTimeout)},
 		{"idle_in_transaction_session_timeout", milliseconds(idleInTxTimeout)},
-		// The fence refuses every other isolation level, so override the database's default.
+		// Override the database's default isolation level, because the fence check accepts only READ COMMITTED.
 		{"default_transaction_isolation", "read committed"},
-		// Always prefer an index. A prepared statement keeps its plan until the tables are analysed again. A plan
-		// made for empty tables would later do a full scan for each row of a batch. As a side effect of this
-		// setting, a query with no usable index gets a huge cost estimate, which must not trigger the JIT compiler.
+		// Disable sequential scans. PostgreSQL caches a prepared statement's plan until the tables are analysed
+		// again, so a plan made for an empty table would later scan the whole table for each row of a batch. Disable
+		// JIT too: a query with no usable index now gets a huge cost estimate, which would trigger JIT compilation.
 		{"enable_seqscan", "off"},
 		{"jit", "off"},
 	}
 	if !mayPool {
-		// The server closes the session of a dead machine after a minute. By the kernel's defaults that takes over two hours,
-		// during which the session would occupy one of the server's connections.
+		// Make PostgreSQL close the session within a minute if the daemon's machine dies. With the kernel's
+		// defaults, the dead session would hold a connection slot for over two hours.
 		wanted = append(wanted, [][2]string{
 			{"tcp_keepalives_idle", "30s"}, {"tcp_keepalives_interval", "10s"}, {"tcp_keepalives_count", "3"}, {"tcp_user_timeout", "60s"},
 		}...)
@@ -69,16 +69,16 @@ SELECT count(set_config(name, value, $3::bool)) FROM (
   SELECT * FROM unnest($1::text[], $2::text[])
   UNION ALL SELECT 'synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on')) s (name, value)`
 
-// errUsePoolerMode discards the session that first detects a pooler, because that session uses named prepared
-// statements.
+// errUsePoolerMode forces a reconnect when a connection pooler is first detected. The existing session
+// uses named prepared statements, which are not used behind a pooler.
 var errUsePoolerMode = errors.New("a connection pooler was found; connecting again without prepared statements")
 
 // pooled reports whether p goes through a pooler, so that each transaction may run on a different backend.
 func (s *Store) pooled(p *pgxpool.Pool) bool { return p != s.reserved && s.behindPooler.Load() }
 
-// preamble returns the first statements of a transaction. Behind a connection pooler, they apply the session settings
-// and check that the server has lost no commits, because a pooler hides reconnections and keeps no settings. Fenced
-// transactions make that check even without a pooler, because a dump can be restored while sessions stay open.
+// preamble returns the statements that must begin a transaction on pool p. A connection pooler keeps no session settings
+// and hides reconnections. Behind one, each transaction therefore applies the settings and checks that the server has lost
+// no commits. Fenced transactions always check for lost commits, because a dump can be restored while sessions stay open.
 func (s *Store) preamble(p *pgxpool.Pool) (first []*pgx.QueuedQuery) {
 	if s.pooled(p) {
 		set := s.settings[p]

@@ -10,8 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// shares divides the database connections among the roles. A third is reserved for the scheduler, which
-// may also use all the others. The other roles share the remainder, and none of them may take all of it.
+// shares divides the database connections among the roles. The scheduler may use any connection, and a third of them are
+// reserved for it. The other roles share the remaining two thirds, with a limit for each role so that none can take them all.
 type shares struct {
 	others  chan struct{}
 	perRole int

@@ -49,7 +49,8 @@ func TestPanicPropagatesOnlyAfterItsTransactionHasEnded(t *testing.T) {
 	g := newHolder(t).fenced(t, s, 5)
 	require.PanicsWithError(t, "panic: in a callback", func() {
 		_ = s.Fenced(t.Context(), g, func(b *pgx.Batch) {
-			// The large result of the second query makes the server send the first reply while the transaction is still running.
+			// The callback must panic while the transaction is still running. The second query's large result
+			// ensures that, by making PostgreSQL flush the first result early.
 			b.Queue(`SELECT 1`).QueryRow(func(pgx.Row) error { panic("in a callback") })
 			b.Queue(`SELECT repeat('x', 100000)`)
 			b.Queue(`SELECT pg_sleep(0.2)`)

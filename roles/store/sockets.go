@@ -16,11 +16,11 @@ import (
 )
 
 const (
-	// silentAfter decides when PostgreSQL counts as unresponsive: a probe has timed out, and no session has
-	// received anything for this long. A server that is merely slow, or cannot write, still answers reads.
+	// PostgreSQL is considered unresponsive if a probe has timed out and no session has received data for
+	// silentAfter. A server that is only slow or unable to write does not qualify, because it still answers reads.
 	silentAfter = 2 * time.Second
-	// abandonAfter is how long the server may be silent before all sessions are closed. A shorter pause must not abort
-	// a fenced write.
+	// abandonAfter is how long PostgreSQL may be unresponsive before all connections to it are closed. The
+	// delay keeps a brief pause from aborting a role's write.
 	abandonAfter = 5 * time.Second
 )
 
@@ -31,8 +31,8 @@ type sockets struct {
 	silent       atomic.Bool  // whether a probe has found the server unresponsive, and nothing has arrived since
 
 	mu       sync.Mutex
-	sessions map[*socket]struct{} // the sockets whose server has been accepted
-	instance string               // identifies the PostgreSQL server that those sockets are connected to
+	sessions map[*socket]struct{} // the connections whose PostgreSQL server has passed validation
+	instance string               // identifies the PostgreSQL server that the sessions are connected to
 }
 
 func newSockets() *sockets { return &sockets{created: time.Now(), sessions: map[*socket]struct{}{}} }
@@ -41,8 +41,8 @@ type socket struct {
 	net.Conn
 	of      *sockets
 	address string
-	// mayBeStandby is set if the DSN lists several servers, until this one has proved writable. While it is set, traffic
-	// on the socket is not taken as a sign of life, because a standby's replies would hide an unresponsive primary.
+	// mayBeStandby is true if the DSN lists several servers, and this socket's server is not yet known to be writable. Traffic on such
+	// a socket does not count as proof that the database is alive. Otherwise a standby's replies would hide an unresponsive primary.
 	mayBeStandby atomic.Bool
 }
 
@@ -88,8 +88,9 @@ func (s *sockets) silence() time.Duration {
 	return time.Since(s.created) - time.Duration(s.lastReceived.Load())
 }
 
-// addSession records which PostgreSQL server instance a socket is connected to. A change of the instance id means that the server was
-// replaced. addSession then closes the earlier sessions and returns true. An empty id means that the instance is unknown, and closes nothing.
+// addSession records which PostgreSQL server a socket is connected to; `instance` identifies the server.
+// If it differs from the previous one, the server was replaced, so addSession closes all earlier
+// sessions and returns true. An empty `instance` means that the server is unknown, and closes nothing.
 func (s *sockets) addSession(conn net.Conn, instance string) (replaced bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -106,8 +107,8 @@ func (s *sockets) addSession(conn net.Conn, instance string) (replaced bool) {
 	return replaced
 }
 
-// closeSessions closes the sockets of all established sessions. It skips sockets that are still
-// connecting, because a busy server may take long to start a session.
+// closeSessions closes the sockets of all established PostgreSQL sessions. It spares connections that
+// are still being set up, because a server that is merely busy can be slow to accept them.
 func (s *sockets) closeSessions() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -124,7 +125,8 @@ func (s *sockets) closeSessionsLocked() {
 // noteSilence decides after each write probe whether the server has stopped responding. ctx is the probe's context.
 func (s *Store) noteSilence(ctx context.Context, probeErr error) {
 	silence := s.sockets.silence()
-	// The probe of an unresponsive server does not always time out. Connecting fails earlier if the machine does not answer ARP requests.
+	// If the server is already marked as silent, treat any probe error like a timeout. A connection
+	// attempt fails early when the server's machine stops answering ARP requests.
 	unanswered := errors.Is(ctx.Err(), context.DeadlineExceeded) || s.sockets.silent.Load()
 	if probeErr == nil || !unanswered || silence < silentAfter {
 		return

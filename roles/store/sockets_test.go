@@ -66,7 +66,8 @@ func TestStoreFailsOverQuicklyFromAnUnresponsivePrimary(t *testing.T) {
 	require.True(t, Retryable(err))
 
 	s.sockets.mu.Lock()
-	// Pretend that the open sessions belong to another server. The test has only one server, which also plays the promoted standby.
+	// Make the open sessions appear to belong to the old primary. This is needed because one PostgreSQL
+	// server acts as both the old primary and the promoted standby.
 	s.sockets.instance = "the silent primary"
 	s.sockets.mu.Unlock()
 	named.Store(&machine{})

@@ -33,13 +33,14 @@ type Config struct {
 	// Connections limits the connections of this node, and is divided among its pools. It defaults to 25.
 	Connections int
 
-	MaxConns int // MaxConns overrides the number of connections for unfenced work, which by default is 8 of the 25.
-	// FencedConns overrides the number of connections for fenced writes, which by default is
-	// 6 of the 25. A third of them is reserved for the scheduler.
+	// MaxConns overrides the number of connections for work other than fenced writes. By default, that work gets 8 of the node's 25 connections.
+	MaxConns int
+	// FencedConns overrides the number of connections for fenced writes. By default they get 6 of the
+	// Store's 25 connections. A third of the fenced connections is reserved for the scheduler.
 	FencedConns int
 
-	// Warm lists the statements that a newly assigned role runs first. Each session for fenced writes plans them in
-	// advance.
+	// Warm lists SQL statements to prepare in advance on every connection for fenced writes. They are the
+	// first ones that a daemon runs when it takes over a role.
 	Warm []string
 
 	Timeout       time.Duration // Timeout limits the wait for a connection, and separately the work on it. It defaults to 5 s.
@@ -48,8 +49,8 @@ type Config struct {
 	Logger *slog.Logger     // Logger may be nil, which discards the log.
 	Now    func() time.Time // Now defaults to time.Now. Its results must have a monotonic clock reading.
 
-	// Witness makes the store refuse a server that lacks acknowledged commits. If it is nil, only the fence checks the
-	// server's timeline.
+	// Witness lets the Store detect and refuse a PostgreSQL server that has lost acknowledged commits. If
+	// it is nil, the only protection is the fence's check of PostgreSQL's timeline.
 	Witness *Witness
 
 	Dial Dial // Dial connects to the server. It defaults to a dialer with a timeout.
@@ -69,7 +70,7 @@ type Store struct {
 	app      *pgxpool.Pool // for reads and unfenced writes
 	fenced   *pgxpool.Pool // for fenced writes
 	reserved *pgxpool.Pool // for raising and asserting fences, and for the probe
-	leases   *pgxpool.Pool // for agents' reports about their leases
+	leases   *pgxpool.Pool // the connection pool for storing agents' reports about job leases
 	appProbe *pgxpool.Pool // probes the app DSN; nil if that equals the direct DSN
 	probe    *prober
 	sockets  *sockets
@@ -111,9 +112,9 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	s := &Store{cfg: cfg, sockets: newSockets(), shares: newShares(cfg.FencedConns), settings: map[*pgxpool.Pool]settings{}}
 	pools := []poolSpec{
 		{is: &s.app, kind: "app", size: cfg.MaxConns, idle: 1},
-		// Keep an idle session for each role. After a leader change all roles reconcile at once, and opening and
-		// preparing a session would take longer than the failover itself. The server's lock timeout must be shorter
-		// than the client's timeout, because a client timeout leaves the outcome unknown and revokes the guard.
+		// Keep an idle session for each role, because all roles need one at once after a failover. Opening and
+		// preparing a session would take longer than the failover itself. Make PostgreSQL's lock timeout shorter than
+		// the client's timeout. A client timeout leaves a write's outcome unknown, which revokes the role's guard.
 		{is: &s.fenced, kind: "fenced", size: cfg.FencedConns, idle: min(len(fsm.Roles()), cfg.FencedConns),
 			warm: true, queues: true, lockTimeout: cfg.Timeout * 4 / 5},
 		{is: &s.reserved, kind: "reserved", size: sizes.reserved, idle: 1, direct: true},

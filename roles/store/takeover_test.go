@@ -69,8 +69,8 @@ func TestRaiseFenceStopsActiveStaleWriters(t *testing.T) {
 	require.Positive(t, w.results[Lost])
 }
 
-// A write of the old owner that is waiting for the fence's lock while a new owner takes over must be refused. That works because the fence row is read only
-// after the lock is granted.
+// A role's old owner starts a write, which blocks on the fence's lock while the new owner takes over. The write
+// must then be refused. That works because the write reads the fence row only after it has acquired the lock.
 func TestFenceRejectsAStaleWriteQueuedBehindATakeover(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
@@ -129,7 +129,8 @@ func TestFormerOwnerCannotTerminateTheCurrentOwnersSessions(t *testing.T) {
 	require.NoError(t, tx.Commit(t.Context()))
 }
 
-// Raising a fence must not terminate sessions that hold another role's fence, a fence in another database, or other advisory locks.
+// Raising a role's fence terminates the PostgreSQL sessions that hold the fence's lock. It must spare
+// sessions that hold another role's lock, a lock in another database, or an unrelated advisory lock.
 func TestRaiseFenceTerminatesOnlyItsOwnRolesSessions(t *testing.T) {
 	db, other := newDatabase(t), newDatabase(t)
 	s, so := open(t, db), open(t, other)
@@ -157,8 +158,8 @@ func TestRaiseFenceTerminatesOnlyItsOwnRolesSessions(t *testing.T) {
 	}
 }
 
-// The epoch that Raft has committed is lower than the one in the database, because Raft's state was lost or a second fleet uses the database. The role must
-// stay unassigned, so the error is permanent instead of FENCED, and the fence row does not change.
+// The database's fence has a higher epoch than Raft has committed. That happens if Raft's state was lost or a second fleet uses the database. The
+// role must stay unassigned, so RaiseFence must return the permanent ErrDatabaseAhead instead of ErrFenced, and leave the fence row unchanged.
 func TestRaiseFenceFailsWhenTheDatabaseHasAHigherEpochThanRaft(t *testing.T) {
 	db := newDatabase(t)
 	s := open(t, db)
@@ -171,7 +172,8 @@ func TestRaiseFenceFailsWhenTheDatabaseHasAHigherEpochThanRaft(t *testing.T) {
 	require.False(t, cluster.KindOf(err).Retryable())
 	require.EqualValues(t, 50, one[int64](t, db, "SELECT epoch FROM coordination.fence"))
 
-	// If the view shows a new owner in the meantime, that explains the higher epoch in the fence row. The error is then the ordinary FENCED.
+	// Take the role away while RaiseFence is running. A higher epoch in the database is then no longer
+	// suspicious, so the error must be the ordinary FENCED.
 	g = h.granted(t, 4)
 	moved := time.AfterFunc(50*time.Millisecond, h.vacate)
 	defer moved.Stop()

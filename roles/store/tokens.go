@@ -48,8 +48,8 @@ func (t tokens) CreateToken(ctx context.Context, hash [32]byte, c fsm.ClusterID,
 	return nil
 }
 
-// RedeemToken marks the token as used by a certificate. It is atomic, so only one of two nodes with the same token
-// succeeds. That node may repeat the call.
+// RedeemToken marks a join token as used, and binds it to a node's certificate. If two nodes race with
+// the same token, only one succeeds. Repeating the call with the same certificate also succeeds.
 func (t tokens) RedeemToken(ctx context.Context, hash [32]byte, c fsm.ClusterID, node fsm.NodeID, certificate [32]byte) error {
 	tag, err := t.s.Exec(ctx, `UPDATE coordination.join_tokens
 		   SET redeemed_at = coalesce(redeemed_at, coordination.clock()), certificate = $4

@@ -46,7 +46,7 @@ func TestJoinTokensAreStoredAndRedeemed(t *testing.T) {
 	require.NoError(t, tokens.RedeemToken(ctx, c, s.cfg.Cluster, node, cert), "expiry does not undo a redemption")
 }
 
-// Of many nodes that present one token at once, one wins.
+// If many nodes redeem the same join token concurrently, exactly one must succeed.
 func TestTokenIsSingleUse(t *testing.T) {
 	s := open(t, pgtest.New(t))
 	h, node := sha256.Sum256([]byte("x")), cluster.NewNodeID()

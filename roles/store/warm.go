@@ -13,13 +13,13 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// warmName is the temporary name of a statement while it is being planned.
+// warmName is the temporary name given to a prepared statement while a session is warmed, that is, while its statements are planned in advance.
 const warmName = "forgeyard_warm"
 
 // These timeouts limit the warming of a session, which plans its statements in advance. Warming must
 // not delay the transaction that it is meant to speed up.
 const (
-	warmTime = 2 * time.Second        // no further statement is planned after this time
+	warmTime = 2 * time.Second        // the time limit after which warming starts no further statement
 	planTime = time.Second            // the timeout for planning one statement
 	planLock = 100 * time.Millisecond // the timeout for acquiring a lock, such as one that a migration holds
 )
@@ -65,9 +65,9 @@ func (s *Store) warm(ctx context.Context, c *pgx.Conn) error {
 	return err
 }
 
-// Plan returns the lines of EXPLAIN for a statement, with NULL for each parameter, and executes nothing. The session's
-// plan_cache_mode should be force_generic_plan, or the planner omits every branch that a NULL makes false. Errors of
-// the server and the connection are returned unchanged.
+// Plan returns the EXPLAIN output for a statement, without executing the statement. It passes NULL for
+// every parameter. The session should therefore set plan_cache_mode to force_generic_plan, or PostgreSQL
+// will optimize away the parts that a NULL rules out. Database errors are returned unwrapped.
 func Plan(ctx context.Context, c *pgx.Conn, sql string) (lines []string, err error) {
 	statement, err := c.Prepare(ctx, warmName, sql)
 	if err != nil {

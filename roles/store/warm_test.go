@@ -23,7 +23,7 @@ func TestWarmingASessionPreparesItsStatements(t *testing.T) {
 		c.FencedConns = 1
 		c.Warm = []string{
 			`SELECT pg_notify('warmed', $1)`, `INSERT INTO forge.no_such_table VALUES ($1)`, `no SQL`,
-			// Constant folding makes this fail during planning, which must not close the session.
+			// PostgreSQL evaluates 1/0 while planning, so warming this statement fails. The session must stay open.
 			`SELECT 1/0`,
 		}
 	})

@@ -19,7 +19,7 @@ type Report struct {
 	Garbage   int64     `json:"garbage"`   // unreferenced blobs that are older than the grace period
 	Deleted   int64     `json:"deleted"`   // the garbage blobs that were deleted
 	Reclaimed int64     `json:"reclaimed"` // the bytes that were freed, or that would be in a dry run
-	Leftovers int       `json:"leftovers"` // the leftovers of interrupted calls that were removed
+	Leftovers int       `json:"leftovers"` // Leftovers counts the removed items that interrupted operations had left in the artifact store.
 }
 
 // Digest names a blob by the SHA-256 of its bytes. In a database it is a bytea of 32 bytes.
@@ -93,11 +93,10 @@ type Collection struct {
 	Retention *Retention `json:"retention,omitempty"` // set only in the response to GET
 }
 
-// Retention counts the old rows that were deleted from the database. The blobs that only they referenced become
-// garbage.
+// Retention counts the old rows that were deleted from the database. A blob can be garbage-collected once no remaining row refers to it.
 type Retention struct {
 	Removed map[string]int64 `json:"removed"`             // rows so far, by table
-	Passed  *time.Time       `json:"passed_at,omitempty"` // when retention last found nothing more to delete, by the database's clock
+	Passed  *time.Time       `json:"passed_at,omitempty"` // Passed is the database time at which the retention cleanup last ran out of rows to delete.
 }
 
 // CollectRequest is the body of POST /v1/gc.

@@ -68,7 +68,8 @@ const (
 
 // Answering is a module that gives every call the same answer, of less than 8 KiB.
 func Answering(answer string) []byte {
-	// The function returns address<<32 | length. The answer is at address 0, so that is just its length, encoded as a two-byte signed LEB128.
+	// The generated WebAssembly function must return address<<32 | length. The answer is stored at address
+	// 0, so the value is just the length. It is encoded as a two-byte signed LEB128.
 	return assemble(answer, opI64Const, byte(len(answer))|0x80, byte(len(answer)>>7))
 }
 
@@ -78,18 +79,18 @@ func Trapping() []byte { return assemble("", opUnreachable) }
 // Looping is a module whose calls never return.
 func Looping() []byte { return assemble("", opLoop, typeNone, opBranch, 0, opEnd, opUnreachable) }
 
-// Recursing is a module without a loop whose calls never return in practice: f(d) calls f(d+1) twice while d is below 60.
+// Recursing returns a WebAssembly module that runs practically forever without using a loop: f(d) calls f(d+1) twice while d is below 60.
 func Recursing() []byte {
 	deeper := []byte{opI32Const, 0, opLocalGet, 1, opI32Const, 1, opI32Add, opCall, 1, opDrop}
-	// The function's second argument, normally the size of the input, serves as the depth d. The outermost call is recognised by its non-zero address
-	// argument, and starts at depth 0.
+	// The WebAssembly function's arguments are normally the address and the size of its input. Recursive calls pass the
+	// address 0, and use the size for the depth d. A non-zero address thus marks the outermost call, which resets d to 0.
 	return assemble("", slices.Concat(
 		[]byte{opLocalGet, 0, opIf, typeNone, opI32Const, 0, opLocalSet, 1, opEnd},
 		[]byte{opLocalGet, 1, opI32Const, 60, opI32Less, opIf, typeNone}, deeper, deeper, []byte{opEnd, opI64Const, 0},
 	)...)
 }
 
-// assemble makes a module with 128 KiB of memory that holds data at address 0, and takes its input at 8 KiB.
+// assemble builds a WebAssembly module with 128 KiB of memory. The string "data" is placed at address 0, and the input buffer is at offset 8 KiB.
 func assemble(data string, call ...byte) []byte {
 	sized := func(parts ...[]byte) []byte {
 		content := slices.Concat(parts...)

@@ -41,7 +41,7 @@ type Promotion struct {
 
 // Decision is the response of an admission module. The zero Decision admits the request unchanged.
 type Decision struct {
-	Deny  string               `json:"deny,omitempty"`  // the reason that the caller sees
+	Deny  string               `json:"deny,omitempty"`  // if set, rejects the request; the text is shown to the caller
 	Queue string               `json:"queue,omitempty"` // moves the run to this queue
 	Jobs  map[string]JobChange `json:"jobs,omitempty"`  // by job name
 }
@@ -53,7 +53,7 @@ type JobChange struct {
 	Timeout  string   `json:"timeout,omitempty"` // such as "30m"
 }
 
-// Run is a run specification as POST /v1/runs takes it. Admission modules see it with defaults filled in.
+// Run is a run specification, in the format of the body of POST /v1/runs. Defaults are filled in before a policy module receives it for admission.
 type Run struct {
 	Name   string `json:"name"`
 	Queue  string `json:"queue,omitempty"`
@@ -125,10 +125,12 @@ type Delivery struct {
 type Response struct {
 	Status  int    `json:"status,omitempty"`  // 200 to 299 or 400 to 499; 0 means 201 for a new run, else 200
 	Message string `json:"message,omitempty"` // shown to the sender
-	Run     *Run   `json:"run,omitempty"`     // a run to start; it passes admission, and is started only once for each delivery id
+	// Run is an optional run to start. It is subject to the admission checks, and is started only once per webhook delivery id.
+	Run *Run `json:"run,omitempty"`
 }
 
-// handler is the module's one function. The exported entry point can reach it only through a variable.
+// handler is the function that the policy module has registered with Admission or Hook. It is a global
+// variable, because the exported WebAssembly entry point has no other way to find it.
 var handler func(input []byte) []byte
 
 // Admission registers decide as the handler of an `admission.*` module.

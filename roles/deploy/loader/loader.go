@@ -1,5 +1,5 @@
-// Package loader defines the interface between the deployment transaction and the code that it deploys. The daemon's own Loader runs WebAssembly. A Go
-// program that embeds the daemon can supply another one, and deploy something else with the same transaction.
+// Package loader defines the interface through which a deployment loads new code into a daemon. Forgeyard's own Loader runs
+// WebAssembly. A Go program that embeds the daemon can supply another Loader, to deploy other kinds of code with the same guarantees.
 package loader
 
 import (

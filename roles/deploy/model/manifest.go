@@ -4,7 +4,7 @@ package model
 
 import "github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 
-// Types that package bundle defines and documents.
+// These are aliases for types of package bundle, which documents them.
 type (
 	Class    = bundle.Class
 	Digest   = bundle.Digest

@@ -2,7 +2,7 @@
 
 package model
 
-// NodeStatus is a member with its report, or with the reason why there is none.
+// NodeStatus holds a cluster member's report on its deployment state, or the error from requesting that report.
 type NodeStatus struct {
 	Member
 	Report *Report `json:"report,omitempty"`

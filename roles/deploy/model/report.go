@@ -28,8 +28,10 @@ const (
 	Verifying            TransactionState = "verifying" // applied, and not yet verified
 	Verified             TransactionState = "verified"
 	TransactionCommitted TransactionState = "committed"
-	Unknown              TransactionState = "unknown" // the node has committed, but its token has expired, so only PostgreSQL has the outcome
-	RollingBack          TransactionState = "rolling_back"
+	// Unknown means that the node has committed, but its token for the deployment has expired. Only
+	// PostgreSQL can tell whether the deployment went live.
+	Unknown     TransactionState = "unknown"
+	RollingBack TransactionState = "rolling_back"
 )
 
 // Report is a node's own description of its deployment state.
@@ -46,7 +48,8 @@ type Report struct {
 	Reason      string            `json:"reason,omitempty"` // why it is not ready
 
 	// Only a daemon that is configured for rolling deployments reports these fields.
-	Image      bundle.Digest `json:"image,omitempty"`       // the digest of the daemon's executable
-	NotServing string        `json:"not_serving,omitempty"` // the readiness checks that fail, apart from being drained
-	Applied    uint64        `json:"applied_index,omitempty"`
+	Image bundle.Digest `json:"image,omitempty"` // the digest of the daemon's executable
+	// NotServing lists the daemon's failing readiness checks. Being drained does not count as a failure.
+	NotServing string `json:"not_serving,omitempty"`
+	Applied    uint64 `json:"applied_index,omitempty"`
 }

@@ -1,4 +1,4 @@
-// This file defines targets, their deployments, and receipts.
+// This file defines targets (requests to deploy a bundle), their deployments, and receipts.
 
 package model
 
@@ -9,10 +9,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 )
 
-// State is the state of a target, which is a request to make a bundle live. The SQL migration lists and enforces the valid transitions.
+// State is the state of a deployment request (a Target). The database schema defines and enforces the valid transitions.
 type State string
 
-// These are the states of a deployment request. Live is a final state too: the fleet runs the newest request that is Live.
+// These are the states of a deployment request. A request stays Live even after a newer one goes live, and the fleet runs the newest.
 const (
 	Built        State = "built"
 	Deploying    State = "deploying"
@@ -71,7 +71,7 @@ const (
 // NodeOutcome is how a deployment ended on one node.
 type NodeOutcome string
 
-// The outcomes of a node.
+// These are the ways in which a deployment can finish on one node.
 const (
 	Committed   NodeOutcome = "committed"
 	Restored    NodeOutcome = "restored"  // the node applied the new revision, and then verified its rollback
@@ -121,7 +121,7 @@ type Target struct {
 	Receipt          *Receipt      `json:"receipt,omitempty"`    // set once the deployment has finished
 }
 
-// Deployment is the attempt to carry out a deployment request (a Target). Each request has at most one.
+// Deployment records the execution of a deployment request (a Target). A request has at most one Deployment.
 type Deployment struct {
 	ID        string        `json:"id"`
 	Prior     bundle.Digest `json:"prior_revision"`
@@ -158,7 +158,8 @@ type Receipt struct {
 	FailureCode      Code                       `json:"failure_code,omitempty"`
 	RollbackVerified *bool                      `json:"rollback_verified,omitempty"`
 	Forced           bool                       `json:"forced"`
-	// Epoch is the epoch of the coordinator that wrote the receipt. It is 0 if a node marked the deployment as timed out instead.
+	// Epoch is the epoch of the coordinator that wrote the receipt. It is 0 if the deployment timed out,
+	// and a node wrote the receipt without being the coordinator.
 	Epoch       fsm.Epoch `json:"epoch,omitempty"`
 	StartedAt   time.Time `json:"started_at"`
 	CompletedAt time.Time `json:"completed_at"`
@@ -186,8 +187,7 @@ const (
 	Removed   NodeOutcome = "removed"   // the node left the cluster while it was being replaced
 )
 
-// RollingStep is one action on one node, which is stored before it is carried out. Each step carries the whole state of
-// that node's replacement.
+// RollingStep is one action on one node in a rolling deployment. It is stored before it runs, and holds the complete state of that node's upgrade.
 type RollingStep struct {
 	Seq        int           `json:"seq"`
 	Node       fsm.NodeID    `json:"node"`

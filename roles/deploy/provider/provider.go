@@ -20,7 +20,7 @@ type Provider interface {
 	Observe(context.Context, Request) (Observation, error)
 }
 
-// Request is the argument of every call. Deployment, Node and Step identify it.
+// Request is the argument of every call to a provider. The fields Deployment, Node and Step together identify a request.
 type Request struct {
 	Deployment string         `json:"deployment"`
 	Node       fsm.NodeID     `json:"node"`

@@ -1,4 +1,5 @@
-// This file implements the client and the server of a provider on a supervisor's Unix socket, as `forgeyard dev` uses.
+// This file implements a client and a server for calling a Provider over a Unix socket. The server
+// runs in the process that supervises the daemons, such as `forgeyard dev`.
 
 package provider
 

@@ -36,7 +36,7 @@ type Mode int
 const (
 	// Supervise runs the processes of one job or service, and kills what they leave behind (roles/internal/supervisor).
 	Supervise Mode = iota
-	// Contain is the first process of a service's container (roles/internal/supervisor).
+	// Contain is the mode in which this binary runs as the first process of a service's container (roles/internal/supervisor).
 	Contain
 	// Exec is the first process of a job's container. It forbids new privileges, and then executes the job's command
 	// (roles/internal/supervisor).
@@ -45,7 +45,7 @@ const (
 	Confine
 	// Proxy serves the public ports of a host (roles/service/internal/host/proxy).
 	Proxy
-	// PrintFormats prints which keeper state formats this binary can take over in an upgrade (roles/service/internal/host/machine).
+	// PrintFormats prints the state formats that this binary accepts from a running keeper during an upgrade (roles/service/internal/host/machine).
 	PrintFormats
 	// ModuleWorker runs WebAssembly modules for a daemon (roles/deploy/internal/wasmhost).
 	ModuleWorker

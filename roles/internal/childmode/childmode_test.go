@@ -1,4 +1,5 @@
-// This file fixes the arguments and variables that select each helper mode, because earlier Forgeyard releases start this binary with them too.
+// This file tests that the arguments and environment variables that select each helper mode never
+// change. Older Forgeyard versions use them to start this binary.
 
 package childmode
 

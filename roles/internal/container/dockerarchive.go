@@ -64,8 +64,8 @@ func sharedLayers(layout fs.FS, m v1.Manifest, earlier []Image) (most int) {
 	return most
 }
 
-// writeDockerArchive writes an image as an archive for `docker load`. The slice lists images that Docker
-// already has. Base layers shared with those images are omitted, because Docker would not read them.
+// writeDockerArchive writes the image in dir as an archive for `docker load`. The argument `earlier` lists images
+// that Docker already has. Base layers shared with them are omitted, because Docker would not read those layers.
 func writeDockerArchive(out io.Writer, dir, tag string, earlier []Image) error {
 	layout := os.DirFS(dir)
 	m, err := findManifest(layout)

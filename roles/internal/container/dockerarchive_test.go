@@ -1,4 +1,4 @@
-// This file tests the archive that Docker is given in place of a layout.
+// This file tests the conversion of an OCI image layout to an archive that Docker can load.
 
 package container
 

@@ -44,16 +44,17 @@ type engine struct {
 	rootless        bool
 	oldPodman       bool // whether Podman is older than version 4
 	containerdStore bool // Docker keeps its images in containerd
-	oneUser         bool // the runtime's user has no subordinate ids, so a container has only one user
-	stacksProfiles  bool // crun adds its own AppArmor profile to a container's; see Runtime.NeedsLauncher
-	unenforced      []Controller
-	why             string // why the limits are not enforced
-	store           string // the folder of its images
+	// oneUser is true if the account that runs the container runtime has no subordinate user IDs. Each container is then limited to one user ID.
+	oneUser        bool
+	stacksProfiles bool // crun adds its own AppArmor profile to a container's; see Runtime.NeedsLauncher
+	unenforced     []Controller
+	why            string // why the limits are not enforced
+	store          string // the folder in which the container runtime stores images
 }
 
 var oldPodman = regexp.MustCompile(`^\S+ version [0-3]\.`)
 
-// examine queries the runtime's properties. A runtime that reports none is assumed to enforce its limits.
+// examine asks Docker or Podman for its capabilities. If it reports nothing, it is assumed to enforce resource limits.
 func (r *Runtime) examine(ctx context.Context, version string) engine {
 	if strings.HasPrefix(version, "Docker") { // This matches only the real Docker, because Podman's docker wrapper prints its name in lower case.
 		info, _ := r.ask(ctx, "info", "--format", "{{json .}}")

@@ -1,4 +1,4 @@
-// This file finds a runtime's rules in the machine's firewall, and makes the runtime write them again.
+// This file looks for a container runtime's firewall rules, and makes the runtime restore them if they are missing.
 
 package container
 
@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// RuleSet is one place in the firewall where a runtime that runs as root keeps its rules.
+// RuleSet describes one part of the firewall to which a container runtime adds rules when it runs as root.
 type RuleSet struct {
 	list []string       // list is the command that prints the rules.
 	mark *regexp.Regexp // mark matches a rule that belongs to the runtime.
@@ -54,7 +54,7 @@ func (r *Runtime) RuleSets(ctx context.Context) (found []RuleSet) {
 	return found
 }
 
-// Missing reports whether the rules are known to be gone. It returns false if they cannot be listed.
+// Missing reports whether the container runtime's firewall rules have been removed. It returns false if the rules cannot be listed.
 func (s RuleSet) Missing(ctx context.Context) bool {
 	present, err := s.look(ctx)
 	return err == nil && !present
@@ -111,7 +111,8 @@ func (r *Runtime) RestartEngine(ctx context.Context, rules []RuleSet) error {
 // queue was full. It also includes those whose accept is deferred until they send data, as Apache does. ok is false if the process has exited.
 func Arrivals(pid int) (count uint64, ok bool) {
 	snmp, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "net", "snmp"))
-	netstat, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "net", "netstat")) // This file exists whenever the first one does.
+	// The error is ignored, because netstat exists whenever snmp does.
+	netstat, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "net", "netstat"))
 	return arrivals(string(snmp), string(netstat)), err == nil
 }
 
@@ -119,7 +120,7 @@ func arrivals(snmp, netstat string) uint64 {
 	return counter(snmp, "PassiveOpens") + counter(netstat, "ListenDrops") + counter(netstat, "TCPDeferAcceptDrop")
 }
 
-// counter reads one of the kernel's tables in which each line of names is followed by a line of values.
+// counter returns the named counter from a kernel table such as /proc/net/snmp, in which lines of names alternate with lines of values.
 func counter(table, name string) uint64 {
 	lines := strings.Split(table, "\n")
 	for i := 0; i+1 < len(lines); i += 2 {

@@ -1,4 +1,4 @@
-// This file tests what counts as an arrived connection, and which containers a restart of Docker would stop.
+// This file tests how to detect that a connection has reached a container, and which containers a restart of Docker would stop.
 
 package container
 

@@ -36,7 +36,7 @@ type Image struct {
 	RootFS                struct{ Layers []digest.Digest } // the digests of the uncompressed layers
 }
 
-// Inspect describes an image of the runtime's store.
+// Inspect describes an image that the container runtime has stored locally.
 func (r *Runtime) Inspect(ctx context.Context, name string) (Image, error) {
 	found, err := r.inspectAll(ctx, []string{name})
 	if err != nil {
@@ -59,8 +59,8 @@ func (r *Runtime) inspectAll(ctx context.Context, names []string) (found []Image
 	return found, err
 }
 
-// LockNames serializes changes to image names among the processes of this machine, because one of two concurrent
-// changes can be lost. The lock is the name of an abstract socket. Any process can take that name, so the wait has a timeout.
+// LockNames takes a machine-wide lock for changing container image tags, because the runtime can lose one of two concurrent changes. The lock
+// is held by binding an abstract Unix socket. Any process could bind that socket, so after a timeout LockNames returns without the lock.
 func LockNames(ctx context.Context) (unlock func()) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -86,9 +86,9 @@ func (r *Runtime) RemoveImage(ctx context.Context, name string) error {
 	return err
 }
 
-// Load imports the image for this machine's architecture from an OCI layout, under a name like localhost/NAME.
-// Podman skips all layers that it already has. Docker skips only layers shared with the images in `earlier`.
-// Podman does not always apply the name, so the caller must tag the image if its RepoTags lack the name.
+// Load imports the image for this machine's architecture from an OCI layout, under a name like localhost/NAME. Podman
+// skips all layers that it already has. Docker skips only the layers of the previously loaded images listed in "earlier".
+// Podman sometimes fails to name the image, so the caller must tag it if the name is missing from the result's RepoTags.
 func (r *Runtime) Load(ctx context.Context, layout, name string, earlier []Image) (Image, error) {
 	if r.engine.docker {
 		// Fall back to loading all layers.
@@ -98,14 +98,16 @@ func (r *Runtime) Load(ctx context.Context, layout, name string, earlier []Image
 				return Image{}, err
 			}
 		}
-		// Derive the image's id from the layout, except with containerd's store, which uses the digests of manifests as ids.
+		// Compute the image's id from its OCI layout. This does not work with containerd's image store, which
+		// identifies an image by its manifest's digest instead.
 		if image, err := describeLayout(os.DirFS(layout)); err == nil && !r.engine.containerdStore {
 			image.RepoTags = []string{name + ":latest"}
 			return image, nil
 		}
 		return r.Inspect(ctx, name)
 	}
-	// Load through a temporary path, because Podman names an image after the layout's path, and refuses a path that is not a valid name.
+	// Podman derives an image's name from the path of its OCI layout, and fails if the path is not a valid
+	// image name. So load the layout through a temporary path that is.
 	dir, err := os.MkdirTemp("", "forgeyard-image")
 	if err != nil {
 		return Image{}, err
@@ -121,7 +123,8 @@ func (r *Runtime) Load(ctx context.Context, layout, name string, earlier []Image
 		return Image{}, err
 	}
 	image, err := describeLayout(os.DirFS(layout))
-	alone = alone && r.loads.running.Load() == 1 // If an image gets two names concurrently, one of them can be lost.
+	// Check again that no other load is running. If two loads tag the same image concurrently, one tag can be lost.
+	alone = alone && r.loads.running.Load() == 1
 	if err == nil && image.ID == "sha256:"+id && alone && r.loads.named.Load() {
 		image.ID, image.RepoTags = id, []string{name + ":latest"}
 		return image, nil
@@ -134,7 +137,7 @@ func (r *Runtime) Load(ctx context.Context, layout, name string, earlier []Image
 // loads tracks the image loads in progress, so that Load knows when it can skip asking Podman for an image's names.
 type loads struct {
 	running atomic.Int32
-	named   atomic.Bool // the last image that was inspected had the name of its layout
+	named   atomic.Bool // whether the last inspected image was named as in its OCI layout
 }
 
 func (r *Runtime) loadArchive(ctx context.Context, layout, name string, earlier []Image) error {
@@ -188,7 +191,7 @@ func (r *Runtime) Configuration(ctx context.Context, name string) (v1.ImageConfi
 	return image.Config, err
 }
 
-// repository returns a name without its tag and digest, as Docker writes it.
+// repository returns an image's name without its tag and digest. Like Docker, it omits the prefixes docker.io/ and library/.
 func repository(name string) string {
 	name, _, _ = strings.Cut(name, "@")
 	if i := strings.LastIndexByte(name, ':'); i > strings.LastIndexByte(name, '/') {

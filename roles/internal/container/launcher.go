@@ -1,4 +1,4 @@
-// This file manages the copy of this program that is the first process of a container.
+// This file manages the launcher, a copy of the Forgeyard binary that runs as a container's first process.
 
 package container
 
@@ -44,7 +44,8 @@ type Launchers struct {
 	prepared Launcher
 }
 
-// launcherDir returns the launcher folder of this Forgeyard binary. Each binary has its own, because containers of an earlier binary may still be running.
+// launcherDir returns the directory for this Forgeyard binary's container launcher. Each binary gets
+// its own directory, because containers that an older binary started may still be running.
 func launcherDir(parent string) (string, error) {
 	info, err := os.Stat(self)
 	if err != nil {
@@ -65,7 +66,8 @@ func (*Launchers) RemoveOld(parent string) error {
 	return err
 }
 
-// Prepare returns the launcher of this Forgeyard binary. It copies the binary into a folder below parent if it is not there yet.
+// Prepare returns a Launcher, which uses a copy of this Forgeyard binary to start commands inside
+// containers. It creates the copy in a subfolder of parent, unless the copy already exists.
 func (l *Launchers) Prepare(parent string) (Launcher, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -89,9 +91,9 @@ func (l *Launchers) Prepare(parent string) (Launcher, error) {
 	return l.prepared, nil
 }
 
-// trimLaunchers removes the launcher folders of other Forgeyard binaries, except the newest. Otherwise
-// the folders would pile up: a keeper that is only upgraded in place is never without running
-// containers. The removal does not affect those containers, because they already have their files open.
+// trimLaunchers removes the container launchers that earlier Forgeyard binaries installed, except the
+// newest. It does not wait until no container runs, because that never happens if the keeper is always
+// upgraded in place. Running containers are not affected, because they already have the files open.
 func trimLaunchers(own string) error {
 	entries, err := os.ReadDir(filepath.Dir(own))
 	var others []os.FileInfo

@@ -1,4 +1,4 @@
-// This file tests that old copies of the launcher do not pile up.
+// This file tests that outdated launchers are deleted. A launcher is the copy of this binary that runs inside containers.
 
 package container
 

@@ -36,7 +36,7 @@ func (r *Runtime) EnsureNetwork(ctx context.Context, name, label, value string) 
 	return err
 }
 
-// RemoveNetworks removes the networks that have a label. No container may be using them.
+// RemoveNetworks removes the container networks that are labelled label=value. They must not be in use.
 func (r *Runtime) RemoveNetworks(ctx context.Context, label, value string) error {
 	// Avoid `network prune`, which fails while another one runs, as when the two agents of a machine start together.
 	ids, err := r.ask(ctx, "network", "ls", "--quiet", "--filter", "label="+label+"="+value)
@@ -67,15 +67,15 @@ func (r *Runtime) PID(ctx context.Context, name string) int {
 // Listening says on which addresses a container accepts connections to a port.
 type Listening int
 
-// The values are ordered from the least reachable to the most reachable.
+// These are the values of Listening, from least to most reachable.
 const (
 	NotListening Listening = iota
-	OnLoopback             // only on the container's own loopback, which a published port does not reach
+	OnLoopback             // OnLoopback means that the process listens only on the container's loopback address, so a published port cannot reach it.
 	Reachable
 )
 
-// Listens reports on which addresses a port is open in a process's network namespace.
-// It reads the socket tables, because connecting would prove nothing: the forwarder of a published port accepts connections before the container does.
+// Listens reports on which addresses a TCP port is open in the network namespace of process pid. It reads the kernel's socket tables
+// instead of connecting. A container runtime accepts connections to a published port even if nothing in the container listens yet.
 func Listens(pid, port int) Listening { return listening(socketTables(pid), port) }
 
 // Listeners returns the TCP addresses on which anything listens in a process's network, in ascending order.

@@ -1,4 +1,4 @@
-// This file tests reading where a container listens from the kernel's tables.
+// This file tests finding a container's listening ports in the kernel's socket tables.
 
 package container
 

@@ -32,7 +32,7 @@ type Spec struct {
 	Env     []string
 	EnvFile string
 	Mounts  []Mount
-	// AsCaller runs the container as the user that maps to this process's user, so that this process owns the files that the container writes.
+	// AsCaller chooses the container's user so that the files it writes are owned, on the machine, by the user of the calling process.
 	AsCaller  bool
 	AsRoot    bool
 	Namespace *UserNamespace // the container's user namespace; allowed only if Runtime.MapsUsers is true
@@ -69,8 +69,8 @@ type Spec struct {
 // PostgreSQL and browsers. Only pages in use consume memory.
 const minSharedMemory = 1 << 30
 
-// UserNamespace maps each user and group id n of a container to First+n. It is a single range.
-// With several ranges, Podman copies the whole image, and Podman 4.3 then fails to mount the copy.
+// UserNamespace maps each user or group id n in a container to the id First+n on the host. Only a single range
+// is supported. With several ranges, Podman copies the whole image, and Podman 4.3 then fails to mount the copy.
 type UserNamespace struct {
 	First, Size uint32
 }
@@ -80,8 +80,8 @@ func (n UserNamespace) options() []string {
 	return []string{"--uidmap", ids, "--gidmap", ids}
 }
 
-// MapsUsers reports whether each container can have a UserNamespace of its own.
-// Docker has at most one for all containers, and the operator's own user namespace option takes precedence.
+// MapsUsers reports whether each container can be given its own UserNamespace. That needs Podman running as root, because
+// Docker has at most one user namespace for all containers. It is also false if the operator has set a user namespace option.
 func (r *Runtime) MapsUsers() bool {
 	return !r.engine.docker && !r.engine.rootless && !r.operatorSets("--userns", "--uidmap", "--gidmap", "--subuidname", "--subgidname")
 }
@@ -106,7 +106,7 @@ func (m Mount) option() string {
 
 // Port is a container's TCP port that is published on this machine's loopback.
 type Port struct {
-	Outside int // 0: the runtime chooses; see Runtime.PublishedPort
+	Outside int // the port on this machine; if 0, see Runtime.PublishedPort
 	Inside  int
 }
 
@@ -117,8 +117,8 @@ func (p Port) option() string {
 	return fmt.Sprintf("127.0.0.1:%d:%d", p.Outside, p.Inside)
 }
 
-// untypableKeys is a detach key sequence that nobody can type, because its bytes never occur in UTF-8.
-// Docker requires some sequence, and delays any key that begins it. The default would delay Ctrl-P.
+// untypableKeys effectively disables Docker's detach key sequence, which cannot be turned off. Its bytes never occur in UTF-8,
+// so nobody can type them. Docker holds back any key that starts the sequence, so the default sequence would delay Ctrl-P.
 const untypableKeys = "\xff,\xfe,\xc0,\xfd,\xc1,\xfc,\xf8,\xfb"
 
 // RunCommand returns the command that runs a container in the foreground.
@@ -150,7 +150,8 @@ func (r *Runtime) RunCommand(s Spec) []string {
 	for _, p := range s.Publish {
 		args = append(args, "--publish", p.option())
 	}
-	add(!s.launched, "--security-opt", "no-new-privileges") // A Launcher forbids new privileges itself; see NeedsLauncher.
+	// Omit the option if the container starts through a Launcher, which applies the same restriction itself. See NeedsLauncher.
+	add(!s.launched, "--security-opt", "no-new-privileges")
 	add(s.Hostname != "" && !r.operatorSets("--uts") && !r.operatorSharesNetwork(), "--hostname", s.Hostname)
 	add(s.HideVolumes, "--image-volume", "ignore")
 	add(s.SharedMemory == 0 && !r.operatorSets("--ipc", "--shm-size"), "--shm-size", strconv.FormatInt(max(s.Memory, minSharedMemory), 10))
@@ -198,7 +199,8 @@ func (r *Runtime) callerInside() string {
 	return "0:0"
 }
 
-// operatorArgs returns the operator's options of the run command, and the container's network.
+// operatorArgs returns extra arguments for the container runtime's `run` command: those that the
+// operator has configured, and the one that selects the container's network.
 func (r *Runtime) operatorArgs(s Spec) (args []string) {
 	if s.Join == "" {
 		if s.Network != "" && !r.operatorNamesNetwork() {
@@ -227,7 +229,8 @@ func (r *Runtime) operatorSets(flags ...string) bool {
 	})
 }
 
-// operatorSharesNetwork reports whether containers use the network of the machine or of another container, whose settings they cannot change.
+// operatorSharesNetwork reports whether the operator's options put containers in the network of the
+// host or of another container. Such containers cannot have network settings of their own.
 func (r *Runtime) operatorSharesNetwork() bool {
 	return r.operatorNamesNetwork() && slices.ContainsFunc(r.runArgs, func(arg string) bool {
 		return arg == "host" || strings.HasSuffix(arg, "=host") || strings.Contains(arg, "container:")

@@ -31,7 +31,7 @@ type Runtime struct {
 	loads   *loads
 }
 
-// These are the programs of the runtimes.
+// These are the executable names of the supported container runtimes.
 const (
 	Podman = "podman"
 	Docker = "docker"

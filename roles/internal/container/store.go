@@ -1,4 +1,4 @@
-// This file handles the stores of images, and rootless Podman's files, which may belong to subordinate users.
+// This file handles the container runtime's image storage. It also handles the files of rootless Podman, which may be owned by subordinate user IDs.
 
 package container
 
@@ -63,8 +63,8 @@ func (r *Runtime) RemoveUntagged(ctx context.Context, age time.Duration) error {
 	return err
 }
 
-// InStore runs the callback with a Podman that uses the given image store. Nothing else may be using
-// that store. The store may have been moved since its last use. Call ForgetPlace before moving it again.
+// InStore calls work with a Podman runtime that keeps its images in the directory `store`. Nothing else may be
+// using that directory. It may have been moved since its last use, but call ForgetPlace before moving it again.
 func (r *Runtime) InStore(store string, work func(*Runtime) error) error {
 	driver := "overlay"
 	if _, err := os.Stat(filepath.Join(store, "vfs-images")); err == nil {

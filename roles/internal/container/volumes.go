@@ -1,6 +1,6 @@
-// This file names the temporary volumes that an image declares.
-// Podman's client creates an anonymous volume before it records the container, and deletes the volume after the container.
-// If the client is killed in between, the volume leaks, because nothing records its owner. Docker's engine does both itself, whatever happens to its client.
+// This file gives names to the temporary volumes that an image declares, because anonymous volumes can leak under Podman.
+// Podman's client creates and deletes the volume and the container in separate steps. If it is killed between them, nothing
+// records who owns the volume. Docker is not affected, because its engine completes both steps even if the client dies.
 
 package container
 
@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/container/client"
 )
 
-// NameVolumes adds a named volume to a complete Spec for each VOLUME of the image that would get an anonymous one from Podman.
-// The caller must record the names before it runs the container, and pass them to RemoveVolumes afterwards.
+// NameVolumes keeps Podman from creating anonymous volumes, by adding a named volume to s for each VOLUME that the image declares. The Spec must
+// otherwise be complete. The caller must record the returned names before it runs the container, and pass them to RemoveVolumes afterwards.
 func (r *Runtime) NameVolumes(s *Spec, declared map[string]struct{}) (names []string) {
 	if r.engine.docker || s.HideVolumes || r.operatorSets("--image-volume", "--volumes-from") {
 		return nil

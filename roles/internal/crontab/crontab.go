@@ -31,7 +31,8 @@ func (s Schedule) Next(t time.Time) (time.Time, error) {
 	}
 	const everyHour = 1<<24 - 1
 	fields, _ := times.(*cron.SpecSchedule)
-	// As in crontab(5), if neither the day of the month nor the day of the week begins with a star, a match of either is enough.
+	// As in crontab(5), if both the day of the month and the day of the week are restricted (do not begin
+	// with *), a day needs to match only one of them.
 	if f := strings.Fields(s.Cron); fields != nil && len(f) == 5 && !strings.ContainsAny(f[2][:1]+f[4][:1], "*?") {
 		either := *fields // Copy the schedule before changing it, because the cron library shares parsed values.
 		either.DowOrDom = true
@@ -47,7 +48,7 @@ func (s Schedule) Next(t time.Time) (time.Time, error) {
 	return next, nil
 }
 
-// repeated reports whether the zone's clocks show t for the second time.
+// repeated reports whether t's local time has already occurred once, because the clocks were set back, as at the end of daylight saving time.
 func repeated(t time.Time) bool {
 	change, _ := t.ZoneBounds()
 	_, now := t.Zone()

@@ -45,13 +45,15 @@ func (p Proof) Verify(secret []byte, body io.Reader) (valid bool, err error) {
 		err = copyUnescaped(ofPayload, r)
 	} else {
 		_, err = io.Copy(io.Discard, r)
-		ofPayload = ofBody // Without a form payload, compare only with the body's hash. Otherwise the signature of an empty payload would match every body.
+		// The body has no form payload, so use the body's hash for both comparisons. If ofPayload stayed
+		// empty, the signature of an empty payload would be accepted for any body.
+		ofPayload = ofBody
 	}
 	given, notHex := hex.DecodeString(p.Signature)
 	return err == nil && notHex == nil && (hmac.Equal(given, ofBody.Sum(nil)) || hmac.Equal(given, ofPayload.Sum(nil))), err
 }
 
-// copyUnescaped decodes the value of a form's field to its end.
+// copyUnescaped reads a URL-encoded form value from r until EOF, and writes the decoded bytes to the writer.
 func copyUnescaped(to io.Writer, r *bufio.Reader) error {
 	w := bufio.NewWriter(to)
 	for {

@@ -8,8 +8,8 @@ import "time"
 // the future, and the work that waits for them must be planned again. The zero value is ready.
 type Clock struct{ since, last time.Time }
 
-// Observe records the current time, and reports whether the caller must recheck its stored times. That is needed whenever
-// the clock has gone back. It is also needed on the first call, because the clock may have gone back before the loop began.
+// Observe records the current time, and reports whether the clock may have jumped backwards. If so, the caller must recheck any
+// timestamps that it has stored. The first call always returns true, because the clock may have jumped before the loop started.
 func (c *Clock) Observe(now time.Time) (restarted bool) {
 	restarted = c.last.IsZero() || now.Before(c.last)
 	if restarted {
@@ -19,5 +19,5 @@ func (c *Clock) Observe(now time.Time) (restarted bool) {
 	return restarted
 }
 
-// Since returns the last reading for which Observe reported true.
+// Since returns the time of the first call to Observe, or of the last call that saw the clock go back.
 func (c *Clock) Since() time.Time { return c.since }

@@ -20,14 +20,15 @@ import (
 // maxFailures is how often in a row a step may fail before its loop ends and the supervisor restarts it.
 const maxFailures = 5
 
-// Outage is how long this node may be unable to write to PostgreSQL and still keep a role. After that, the next failed step gives up the role.
-// Without this limit, only a write with an unknown outcome would do so. A statement that a writable server rejects never moves the role.
+// Outage is how long this node keeps a role while it cannot write to PostgreSQL. After that, it gives
+// up the role when the next step fails. Without this limit, it would give up the role only after a
+// write with an unknown outcome. An SQL error from a writable server never makes it give up the role.
 const Outage = 5 * time.Second
 
 // stepPatience is how long a step may take before its loop counts as stalled, unless Config.Patience says otherwise.
 const stepPatience = 2 * time.Minute
 
-// burstRefill sets how fast the budget of Config.Burst wake-ups refills. It regains one wake-up every burstRefill * Config.Rest.
+// burstRefill sets how fast a loop regains its allowance of Config.Burst wake-ups: one in every interval of burstRefill * Config.Rest.
 const burstRefill = 10
 
 // A Step does one bounded piece of work. It returns the longest time to wait before the next step; 0 means no wait.
@@ -51,9 +52,10 @@ type Config struct {
 	Name string
 	Step Step
 	Wake *Wake // runs the step early; if nil, the step runs only when it is due
-	// Rest is the minimum pause between a step and the next wake-up that takes effect. It also delays the first step.
-	Rest     time.Duration
-	Burst    int                                   // the number of wake-ups that may skip Rest after a quiet period
+	// Rest rate-limits wake-ups: after a step, a wake-up cannot start the next step until Rest has passed. The first step is also delayed by Rest.
+	Rest time.Duration
+	// Burst is how many wake-ups may run the step at once, without the Rest pause, after the loop has been idle.
+	Burst    int
 	Retry    time.Duration                         // pause after a failed step
 	Patience time.Duration                         // Patience is how long a step may take before it is reported as stalled. It defaults to two minutes.
 	Writable func() (ok bool, since time.Duration) // reports whether PostgreSQL is writable, like store.Store.Writable
@@ -146,7 +148,7 @@ func (c Config) wait(ctx context.Context, t *time.Timer, next time.Duration) {
 				case <-t.C:
 				}
 				select {
-				case <-c.Wake.C(): // Discard any wake-up that arrived during the pause (Rest), because the next step handles it anyway.
+				case <-c.Wake.C(): // Discard a wake-up that arrived during the Config.Rest pause, because the loop is about to run anyway.
 				default:
 				}
 			}
@@ -157,7 +159,7 @@ func (c Config) wait(ctx context.Context, t *time.Timer, next time.Duration) {
 			return
 		}
 		if ok, _ := c.Writable(); !ok {
-			return // Stop waiting, and run a step now. The step will fail, which keeps an idle role from staying active without PostgreSQL.
+			return // PostgreSQL is unwritable, so run the next step now and let it fail. Otherwise an idle role would stay active without a database.
 		}
 	}
 }

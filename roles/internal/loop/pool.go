@@ -37,11 +37,12 @@ type Pool[K comparable] struct {
 	entry   actors.Entry // the loop's entry in the actor tree
 	wake    *Wake
 	workers map[K]*worker // the workers that are running, have failed, or are kept in the actor tree by Plan
-	stepAt  time.Time     // the current time, fixed for a whole step, so that a backoff cannot expire between two calls of Start
-	slots   slots
-	cancel  context.CancelFunc // ends the workers' transactions
-	ctx     context.Context    // the context for the loop's steps, and so also for its workers
-	all     tasks.Children
+	// stepAt is the time of the loop's current iteration. Using one time throughout keeps a backoff from expiring between two calls of Start.
+	stepAt time.Time
+	slots  slots
+	cancel context.CancelFunc // ends the workers' transactions
+	ctx    context.Context    // the context for the loop's steps, and so also for its workers
+	all    tasks.Children
 }
 
 type worker struct {
@@ -56,13 +57,13 @@ type worker struct {
 // attempt is one call of a worker's Work.
 type attempt struct {
 	interrupt context.CancelFunc
-	awaited   atomic.Bool // true if the loop has more work for the key, and must be woken when this attempt finishes
+	awaited   atomic.Bool // awaited is true if more work is waiting for the same item, so the loop must be woken when this call finishes.
 	done      atomic.Bool
 	err       error // valid once done
 }
 
-// Work is the function that a worker runs. Use the second context for external calls; Interrupt cancels only that one.
-// Use ctx for transactions, because a canceled transaction has an unknown outcome and makes the role give up its epoch.
+// Work is the function that a worker runs. It must use the context "calls" for external calls, and ctx for database transactions.
+// Interrupt cancels only "calls". A cancelled transaction would have an unknown outcome, which would force the role to give up its epoch.
 type Work func(ctx, calls context.Context) error
 
 // WithPool returns a loop whose step hands work to a pool. The function newStep is called for each run of the loop.
@@ -94,7 +95,7 @@ func newPool[K comparable](ctx context.Context, wake *Wake) *Pool[K] {
 	return p
 }
 
-// Busy reports whether the key's worker runs.
+// Busy reports whether a worker is running for the given key.
 func (p *Pool[K]) Busy(key K) bool { return p.workers[key] != nil && p.workers[key].attempt != nil }
 
 // Running returns the number of workers that are running.
@@ -141,9 +142,9 @@ func (p *Pool[K]) StartNamed(ctx context.Context, key K, name string, work Work)
 	return true
 }
 
-// Plan calls plan() on the loop's goroutine, and starts a worker for the Work that it returns. It does nothing
-// if the key's worker is busy or backing off. If plan returns nil, no goroutine is started, and the key is
-// shown in the actor tree only if inFlight is true. A panic in plan counts as a failure of the key's worker.
+// Plan calls the function plan on the loop's goroutine, and runs the resulting Work in the worker for key.
+// It does nothing if that worker is busy or backing off. A nil Work starts no goroutine, and also removes
+// the key from the actor tree unless inFlight is true. A panic in plan counts as a failure of the worker.
 func (p *Pool[K]) Plan(ctx context.Context, key K, inFlight bool, plan func() Work) {
 	if !p.ready(key) {
 		return
@@ -162,7 +163,8 @@ func (p *Pool[K]) Plan(ctx context.Context, key K, inFlight bool, plan func() Wo
 		p.launch(ctx, w, work)
 		return
 	}
-	if w.err != nil { // Clear the worker's failure. The callback returned no work, so the work that failed is no longer needed.
+	// The callback "plan" found nothing to do, so the work that failed earlier is no longer needed. Run a no-op to clear the worker's failure.
+	if w.err != nil {
 		_ = w.entry.Run(ctx, func(context.Context) error { return nil })
 	}
 	w.err, w.failures, w.retryAt = nil, 0, p.stepAt

@@ -74,8 +74,8 @@ func TestInterruptedWorkDoesNotBackOff(t *testing.T) {
 	})
 }
 
-// The release coordinator relies on this for ordering. If a backoff could expire in the middle of a
-// loop iteration, later work for a key could overtake earlier work.
+// A worker's backoff must expire only between iterations of the loop. Otherwise one iteration could skip earlier
+// work for a key, and then start later work for the same key. The release coordinator depends on that order.
 func TestFailedWorkerIsNotRetriedUntilTheLoopsNextIteration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPool[int](t.Context(), NewWake())

@@ -11,9 +11,10 @@ import (
 const (
 	// maxActive is how many workers of a pool run at a time. The others wait for their turn, in order.
 	maxActive = 16
-	// A worker that has run for slowAfter no longer counts as active, so that a few slow keys cannot hold up the rest.
+	// slowAfter is how long a worker counts towards maxActive. After that, another worker may start, so
+	// that a few slow items cannot hold up the rest.
 	slowAfter = time.Second
-	// maxWorkers limits the active and the slow workers together.
+	// maxWorkers limits the total number of workers, including slow ones that no longer count towards maxActive.
 	maxWorkers = 256
 )
 

@@ -14,8 +14,8 @@ import (
 
 const (
 	mask = "***"
-	// minMaskedLine is the shortest line of a multi-line secret that is masked by itself.
-	// Shorter ones, such as the braces of a JSON key file, would mask much of the log.
+	// minMaskedLine is the minimum length at which a single line of a multi-line secret is masked. Masking
+	// shorter lines, such as the braces of a JSON key file, would hide much of the log.
 	minMaskedLine = 8
 	// minMasked is the length of the shortest value that is masked. A shorter value occurs in ordinary text so often that the masks would reveal it.
 	minMasked = 4
@@ -29,8 +29,8 @@ type Masker struct {
 
 	mu      sync.Mutex
 	held    []byte
-	covered int  // the number of leading bytes in held that belong to a secret which began earlier
-	masking bool // the last byte that was passed on belonged to a secret
+	covered int  // how many leading bytes of `held` are the remainder of a secret
+	masking bool // whether the most recently processed byte was part of a secret
 }
 
 // NewMasker returns a writer that passes output on to w with the values masked.
@@ -103,12 +103,12 @@ func (m *Masker) decided() int {
 	return n
 }
 
-// pass writes the first n held bytes, with one mask for each run of secret bytes.
+// pass writes out the first n buffered bytes, replacing each contiguous range of secret bytes with one mask.
 func (m *Masker) pass(n int) error {
 	if n == 0 {
 		return nil
 	}
-	// This is the fast path, which almost all output takes.
+	// Fast path: almost all output contains no secret, and is written unchanged.
 	if m.covered == 0 && !slices.ContainsFunc(m.secrets, func(s []byte) bool { return bytes.Contains(m.held, s) }) {
 		_, err := m.w.Write(m.held[:n])
 		m.held, m.masking = append(m.held[:0], m.held[n:]...), false

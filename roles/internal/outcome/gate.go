@@ -11,20 +11,22 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// GateSQL selects the *Gate for a row p of forge.promotions.
+// GateSQL is an SQL expression whose JSON value decodes into a *Gate. The enclosing query must alias forge.promotions as p.
 const GateSQL = `(forge.gate_facts(p.project, p.channel, p.action, p.version) || jsonb_build_object('maintenance', ` + maintenanceSQL + `))`
 
-// silenceLimit is how long a gated promotion may wait for absent hosts before a notification is sent. It counts from the rollout.
+// silenceLimit is how long a promotion may wait at its channel's gate for absent hosts to report.
+// After that, a notification is sent. The time is measured from the rollout that the gate checks.
 const silenceLimit = 10 * time.Minute
 
-// Gate is what the database knows about a promotion to a channel with a gate. It is nil for a channel without a gate.
+// Gate holds the facts from the database that decide whether a promotion may pass its channel's gate. A nil *Gate means that the channel has no gate.
 type Gate struct {
 	After          string `json:"after"` // the environment in which the version must succeed first
 	Version        string `json:"version"`
 	Rollback       bool   `json:"rollback"`        // whether the promotion is a rollback
 	ChannelVersion string `json:"channel_version"` // the version that the promotion's channel points to now
 	Facts          *Facts `json:"facts"`           // nil: the environment has been deleted
-	// Promoted is true if the version has been, or is about to be, promoted to the channel of the environment that the gate checks.
+	// Promoted is true if the version has been, or is about to be, promoted to the checked environment's
+	// own channel. The checked environment is the one in which the gate requires the version to run first.
 	Promoted          bool `json:"promoted"`
 	ChannelRolledBack bool `json:"channel_rolled_back"` // the environment's channel has rolled the version back
 
@@ -46,12 +48,12 @@ type Verdict struct {
 	State State
 	// Why is the reason for a failure. For a waiting promotion, it instead completes the phrase "waits for".
 	Why string
-	// Silent lists the absent hosts that the promotion waits for. Overdue is true if they have delayed it for too long.
+	// Silent lists the disconnected hosts whose reports the promotion is waiting for. Overdue is true if the promotion has waited too long for them.
 	Silent  []string
 	Overdue bool
 }
 
-// Decide returns the verdict. g may be nil.
+// Decide returns whether the promotion passes the gate, must wait, or fails. A nil Gate lets every promotion pass.
 func (g *Gate) Decide() Verdict {
 	if g == nil || g.Rollback || g.ChannelVersion == g.Version {
 		return Verdict{State: Open}
@@ -65,7 +67,9 @@ func (g *Gate) Decide() Verdict {
 	f, version := g.Facts, g.Version
 	deploy := fmt.Sprintf("forgeyard env deploy %s %s", g.After, version)
 	switch o := f.Outcome(); {
-	case g.ChannelRolledBack: // refuse even if the environment still serves the version, because it may be unable to follow its channel's rollback
+	case g.ChannelRolledBack:
+		// Refuse a version that the environment's channel has rolled back. The environment may still be
+		// serving it only because it could not roll back too.
 		return Verdict{State: Shut, Why: fmt.Sprintf("the channel %s has rolled %s back", f.Follows, version)}
 	case o.Watched && g.hiddenByMaintenance() && f.Next != nil:
 		return say(Waiting, ", where maintenance kept visitors from %s; to try it again: %s", version, deploy)

@@ -1,10 +1,11 @@
-// This file blocks the promotion of a version whose watch period fell into a maintenance, when no visitor could reach it.
+// This file blocks a version's promotion if its environment was in maintenance during the watch period, because no visitor could reach it.
 
 package outcome
 
 import "time"
 
-// maintenanceSQL selects the maintenance periods, oldest first, of the environment that gates the row p of forge.promotions. The result is a []Period.
+// maintenanceSQL is a subquery for a row of forge.promotions with the alias p. It finds the environment that
+// the promotion's gate checks, and selects that environment's maintenance periods as a []Period, oldest first.
 const maintenanceSQL = `(
   SELECT coalesce(ge.past_maintenance, '[]') || CASE WHEN ge.maintenance IS NULL THEN '[]' ELSE jsonb_build_array(ge.maintenance) END
     FROM forge.channels gc JOIN forge.environments ge ON ge.name = gc.after WHERE (gc.project, gc.name) = (p.project, p.channel))`
@@ -12,11 +13,11 @@ const maintenanceSQL = `(
 // Period is a span of time during which an environment is in maintenance.
 type Period struct {
 	Since time.Time `json:"since"`
-	Until time.Time `json:"until"` // zero while it lasts
+	Until time.Time `json:"until"` // zero while the maintenance is in progress
 }
 
-// hiddenByMaintenance reports whether maintenance mode kept visitors from testing the version. That is the case
-// if the version was live during maintenance, and was never open to visitors for one uninterrupted watch period.
+// hiddenByMaintenance reports whether the version is unproven because visitors got the maintenance page while it
+// was live. It returns false if the version also served visitors for a whole watch period without interruption.
 func (g *Gate) hiddenByMaintenance() (hidden bool) {
 	f := g.Facts
 	if f.Rollout == nil {

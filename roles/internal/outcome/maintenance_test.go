@@ -12,8 +12,10 @@ import (
 func TestGateStaysClosedIfTheWatchRanDuringMaintenance(t *testing.T) {
 	at := func(seconds int) time.Time { return time.Unix(int64(1e9+seconds), 0) }
 	for name, c := range map[string]struct {
-		periods       []Period
-		now, replaced int // seconds since the rollout went live; its watch period is 30 s
+		periods []Period
+		// now is the current time, and replaced is when a later rollout took over. Both are in seconds since
+		// the rollout went live. Its watch lasts 30 s.
+		now, replaced int
 		hidden        bool
 	}{
 		"no maintenance":                {nil, 31, 0, false},

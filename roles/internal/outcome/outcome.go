@@ -19,20 +19,21 @@ const switchTime = 2 * time.Minute
 
 // Facts is what the database knows about one version in one environment.
 type Facts struct {
-	Environment    string     `json:"environment"`
-	Version        string     `json:"version"`
-	Now            time.Time  `json:"now"`
-	Follows        string     `json:"follows"`         // the channel that the environment follows
-	ChannelVersion string     `json:"channel_version"` // the version that the followed channel points to now
-	Published      bool       `json:"published"`       // the followed channel has published this version at some time
-	Stopped        bool       `json:"stopped"`         // the environment is stopped now
-	RollingBack    bool       `json:"rolling_back"`    // a rollback has been requested, but is not live yet
-	Rollout        *Rollout   `json:"rollout"`         // the version's live rollout, or else its newest
-	Next           *Next      `json:"next"`            // the rollout that went live after Rollout, or the one that rolls it back after a stop
-	Decisions      []Decision `json:"decisions"`       // every rollout of the version that went live, the oldest first
-	Hosts          []Host     `json:"hosts"`           // the environment's current hosts, including disconnected ones
+	Environment    string    `json:"environment"`
+	Version        string    `json:"version"`
+	Now            time.Time `json:"now"`
+	Follows        string    `json:"follows"`         // the channel that the environment follows
+	ChannelVersion string    `json:"channel_version"` // the version that the followed channel points to now
+	Published      bool      `json:"published"`       // the followed channel has published this version at some time
+	Stopped        bool      `json:"stopped"`         // the environment is stopped now
+	RollingBack    bool      `json:"rolling_back"`    // a rollback has been requested, but is not live yet
+	Rollout        *Rollout  `json:"rollout"`         // the version's live rollout, or else its newest
+	// Next is the rollout that replaced Rollout as the live one. If the environment was stopped and then rolled back, it is that rollback.
+	Next      *Next      `json:"next"`
+	Decisions []Decision `json:"decisions"` // every rollout of the version that went live, the oldest first
+	Hosts     []Host     `json:"hosts"`     // the environment's current hosts, including disconnected ones
 
-	// WasRolledBack is true if Rollout is unset, and the version was rolled back in a deleted environment that had the same name.
+	// WasRolledBack is true if the version was rolled back before the environment was deleted and re-created. It is set only if Rollout is unset.
 	WasRolledBack bool `json:"was_rolled_back"`
 }
 
@@ -46,8 +47,8 @@ type Rollout struct {
 	RequestedBy string         `json:"requested_by"`
 	FinishedAt  time.Time      `json:"finished_at"`
 	Reason      string         `json:"reason"`
-	Blameless   bool           `json:"blameless"` // it was reverted through no fault of the version
-	Replaced    string         `json:"replaced"`  // the version that ran before it
+	Blameless   bool           `json:"blameless"` // the rollout was reverted for a reason unrelated to the version
+	Replaced    string         `json:"replaced"`  // the version that ran before this rollout
 	Overruled   bool           `json:"overruled"` // true if a person has requested another rollout since this one
 }
 
@@ -64,13 +65,14 @@ type Next struct {
 
 // Decision describes a rollout that went live, including the result of its watch period.
 type Decision struct {
-	Action       service.Action `json:"action"`
-	Number       uint64         `json:"number"`
-	Policy       service.Policy `json:"policy"`
-	Hosts        []string       `json:"hosts"` // the hosts that took part
-	FinishedAt   time.Time      `json:"finished_at"`
-	Failure      string         `json:"failure"`       // why the revision failed on a host during the watch period
-	SwitchedBack bool           `json:"switched_back"` // true if the host whose watch failed had an earlier instance to switch back to
+	Action     service.Action `json:"action"`
+	Number     uint64         `json:"number"`
+	Policy     service.Policy `json:"policy"`
+	Hosts      []string       `json:"hosts"` // the hosts that took part
+	FinishedAt time.Time      `json:"finished_at"`
+	Failure    string         `json:"failure"` // why the revision failed on a host during the watch period
+	// SwitchedBack is true if the host on which the revision failed was able to return to the previous instance.
+	SwitchedBack bool `json:"switched_back"`
 }
 
 // Host is a host with its last report.
@@ -86,16 +88,16 @@ type Host struct {
 	Restarts     int      `json:"restarts"` // the number of restarts within the last ten minutes
 }
 
-// Result is a version's outcome, together with what could still change it.
+// Result says how a release has fared in an environment, and whether that outcome can still change.
 type Result struct {
 	service.Outcome
-	// Silent lists the absent hosts that took part in a rollout's watch period and have not reported its result.
+	// Silent lists the hosts that took part in a rollout's watch period, but are now absent and have not reported whether the revision passed.
 	Silent []string
 	// Settled is false while the outcome can still change without a new rollout, for example through a host's report.
 	Settled bool
 }
 
-// Outcome determines how the version has fared in the environment.
+// Outcome determines what has happened to a release in the environment, for example that it was rolled back or skipped.
 func (f Facts) Outcome() Result {
 	o := Result{Outcome: service.Outcome{Environment: f.Environment, Follows: f.Follows}, Settled: true}
 	r := f.Rollout
@@ -127,8 +129,8 @@ func (f Facts) Outcome() Result {
 	return o
 }
 
-// age returns how long ago the rollout went live. If a clock error has put that time far in the future, the rollout
-// counts as old. The outcome then depends only on the hosts' reports, because hosts time the watch period themselves.
+// age returns how long ago the rollout went live. It is an absolute value, so a timestamp that a wrong clock has put far in the future
+// counts as old. That is safe, because the outcome still depends on the hosts' reports, and hosts time the watch period themselves.
 func (f Facts) age() time.Duration { return f.Now.Sub(f.Rollout.FinishedAt).Abs() }
 
 func (f Facts) judgeLive(o *Result) {
@@ -148,7 +150,7 @@ func (f Facts) judgeLive(o *Result) {
 	}
 	pending := f.pendingWatches(o)
 	switch {
-	// The version counts as failed, unless a rollback of it is about to go live.
+	// A host has reported a failure. Count the version as failed, unless an automatic rollback is about to take effect.
 	case failed != nil && (!failed.SwitchedBack || overdue || failed.Number != r.Number):
 		o.Fate, o.Reason = service.FateFailed, failed.Failure
 		return
@@ -181,12 +183,12 @@ func (f Facts) judgeReplaced(o *Result) {
 	}
 }
 
-// lostDecision reports whether a database restore has lost the rollout after f.Rollout, which may have been a rollback. The loss
-// shows as a gap in the rollout numbers, because each live rollout gets the highest number that its hosts have seen, plus one.
+// lostDecision reports whether a database restore has lost the rollout that followed f.Rollout. That matters because the lost rollout may have
+// been a rollback. Live rollouts are numbered consecutively from the highest number that the hosts have seen, so a lost one leaves a gap.
 func (f Facts) lostDecision() bool { return f.Next != nil && f.Next.Number > f.Rollout.Number+1 }
 
-// failedWatch returns the rollout in whose watch period the version failed, or nil if there is none or the failure has been
-// cleared. Only a later deploy or restart with a watch period can clear it. A rollback cannot, because it has no watch period.
+// failedWatch returns the rollout whose watch period the version failed, or nil if there is none. The failure no longer counts once a
+// later deploy or restart has a watch period without a failure. A rollback never clears it, because rollbacks have no watch period.
 func (f Facts) failedWatch() (failed *Decision) {
 	var provenAt time.Time // the scheduled end of the last watch period that had no failure
 	for i, d := range f.Decisions {
@@ -195,7 +197,8 @@ func (f Facts) failedWatch() (failed *Decision) {
 		case d.Failure == "":
 			failed, provenAt = nil, d.FinishedAt.Add(d.Policy.WatchTime())
 		case d.Action == service.Restart && failed == nil && !d.FinishedAt.Before(provenAt):
-			// Ignore this failed restart. The version had passed its watch period, so the fault lies with what the restart changed, such as a secret.
+			// Do not count this failed restart against the version, which had already passed its watch period. The
+			// cause must be something that changed at the restart, such as a secret.
 		default:
 			failed = &f.Decisions[i]
 		}
@@ -203,12 +206,13 @@ func (f Facts) failedWatch() (failed *Decision) {
 	return failed
 }
 
-// pendingWatches reports whether any host has yet to report that its watch of the version has finished. If such a host is disconnected,
-// it is added to o.Silent. Only f.Hosts count, which excludes hosts that were removed or no longer match the environment's labels.
+// pendingWatches reports whether any host has not yet reported the end of the version's watch period. It adds such hosts to o.Silent
+// if they are disconnected. It checks only f.Hosts, so it ignores hosts that were removed or no longer match the environment's labels.
 func (f Facts) pendingWatches(o *Result) (pending bool) {
 	for _, h := range f.Hosts {
 		unreported := func(d Decision) bool {
-			lost := f.Next == nil && h.Number > f.Rollout.Number // the host runs a rollout that a restored database has lost
+			// The host runs a newer rollout than the database knows, because the database was restored from a backup.
+			lost := f.Next == nil && h.Number > f.Rollout.Number
 			return d.Policy.WatchTime() > 0 && slices.Contains(d.Hosts, h.Name) && (h.Number < d.Number || h.Number == d.Number && h.Watching || lost)
 		}
 		if slices.ContainsFunc(f.Decisions, unreported) {
@@ -221,8 +225,8 @@ func (f Facts) pendingWatches(o *Result) (pending bool) {
 	return pending
 }
 
-// crashesUnwatched reports whether the version crashes on a keeper older than 0.5.0. Such a keeper
-// skips the watch period if it has no earlier instance to switch back to.
+// crashesUnwatched reports whether the release is crashing on a host that skipped the watch period.
+// Keepers older than 0.5.0 skip it when they have no earlier instance to roll back to.
 func (f Facts) crashesUnwatched(h Host) bool {
 	r := f.Rollout
 	return h.Restarts > 0 && (r.Replaced == "" || r.Replaced == f.Version) && r.Policy.WatchTime() > 0 && !slices.Contains(h.Capabilities, firstWatch)

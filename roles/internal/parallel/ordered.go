@@ -1,4 +1,4 @@
-// This file fetches ahead of a reader that needs the results in order.
+// This file prefetches items concurrently, and delivers them to the reader in order.
 
 package parallel
 

@@ -7,11 +7,11 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// Requests is the usual limit for small requests to a bucket.
+// Requests is the usual number of small requests to send to an S3 bucket concurrently.
 const Requests = 32
 
-// Group runs functions concurrently, and cancels the others when one fails. It re-raises a panic in the caller
-// of Wait, so that only that supervised worker crashes. With errgroup, the panic would kill the daemon.
+// Group runs functions concurrently, and cancels the rest when one fails. If a function panics, Wait re-raises the
+// panic in its caller, where a supervisor can recover from it. With errgroup, the panic would kill the whole daemon.
 type Group struct {
 	ctx      context.Context
 	fail     context.CancelCauseFunc

@@ -21,7 +21,7 @@ func Structs[T any](b *pgx.Batch, list *[]T, sql string, args ...any) {
 	Rows(b, list, pgx.RowToStructByPos[T], sql, args...)
 }
 
-// Column queues a query of one column.
+// Column adds a single-column query to the batch. When the batch runs, the values are stored in *list.
 func Column[T any](b *pgx.Batch, list *[]T, sql string, args ...any) {
 	Rows(b, list, pgx.RowTo[T], sql, args...)
 }

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// firstAsk is the delay before a new connection first asks the daemon about its health. It is long enough
-	// not to disturb the connection's setup, and much shorter than an unready daemon delays its greeting.
+	// firstAsk is the delay before the first query of a daemon's health on a new connection. It is long enough not to
+	// disturb the connection's setup. It is much shorter than the time for which an unready daemon withholds its greeting.
 	firstAsk = time.Second
 	askEvery = 5 * time.Second
 	// moveRest is the minimum time between two switches to another daemon. It prevents flapping, because a
@@ -24,7 +24,7 @@ const (
 	moveRest = time.Minute
 )
 
-// chooser is the state of one call of Keep.
+// chooser selects the daemon to connect to. Each call of Keep has its own chooser.
 type chooser struct {
 	Config
 	connect Connect
@@ -77,8 +77,8 @@ func (c *chooser) awaitFitter(ctx context.Context, current string) string {
 	return ""
 }
 
-// fittest returns the address of the healthiest other daemon, or "" if none beats the given fitness.
-// It asks the daemons in random order, which spreads connections evenly.
+// fittest returns the address of the healthiest daemon other than `current`, or "" if none is
+// healthier than `fitness`. It asks the daemons in random order, to spread connections evenly.
 func (c *chooser) fittest(ctx context.Context, current string, fitness transport.Fitness) (best string) {
 	all := Expand(ctx, c.Endpoints, c.Resolve)
 	for _, i := range rand.Perm(len(all)) {

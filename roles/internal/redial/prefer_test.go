@@ -1,4 +1,4 @@
-// This file tests which daemon gets the link, in virtual time.
+// This file tests, in virtual time, which daemon an agent or a host chooses to connect to.
 
 package redial
 

@@ -36,18 +36,18 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Connect serves a link until it breaks or ctx ends, and reports whether it had been established.
+// Connect dials address, and serves the connection until it breaks or ctx is done. It reports whether the connection was ever established.
 type Connect func(ctx context.Context, address string) (served bool, err error)
 
-// Moved is the reason for closing the connection to a daemon that a second daemon cannot reach either.
-// To is that second daemon, which is dialed next.
+// Moved is the error with which a connection is closed when its daemon does not respond, and a second
+// daemon confirms that. To identifies the second daemon, which is dialed next.
 type Moved struct{ To string }
 
 func (e *Moved) Error() string {
 	return "the daemon does not respond, and " + e.To + " cannot reach it either"
 }
 
-// Keep maintains a link until ctx is cancelled. It calls the function connect for one endpoint after the other.
+// Keep maintains a connection to a daemon until ctx is cancelled. It tries the endpoints in turn, calling connect for each.
 func Keep(ctx context.Context, cfg Config, connect Connect) {
 	links := &chooser{Config: cfg, connect: connect}
 	pause := backoff.Pause{First: backoffFirst, Limit: backoffMax}
@@ -59,7 +59,7 @@ func Keep(ctx context.Context, cfg Config, connect Connect) {
 				failingSince = time.Now()
 			}
 		}
-		// The time spent waiting for daemons counts as part of the pause.
+		// Subtract the time spent on failed connection attempts from the backoff delay.
 		wait := pause.Next()
 		_ = backoff.Sleep(ctx, wait/2+rand.N(wait/2+1)-time.Since(failingSince)) // The error is ignored, because the loop checks ctx.
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Addresses are kept, names expand to all their addresses, and duplicates are dropped. An unresolved name is kept for
-// the dial's error.
+// IP addresses are kept, DNS names expand to all their addresses, and duplicates are dropped. A name
+// that does not resolve is kept, so that dialing it reports the error.
 func TestEndpointNamesResolveToAddressesWithoutDuplicates(t *testing.T) {
 	resolve := func(_ context.Context, host string) ([]string, error) {
 		switch host {

@@ -8,22 +8,24 @@ import (
 	"slices"
 )
 
-// Expectation is what a fleet knows about its own snapshots.
+// Expectation holds the fleet's own record of its backups. It is used to choose among the snapshots found in the backup repository.
 type Expectation struct {
 	Origin   Origin // Origin is zero for the restore of a whole fleet.
 	Last     string // Last is the last snapshot that the fleet has recorded, if any.
-	Recorded Origin // Recorded is the origin of Last. It is zero before feature version 8.
-	Restored bool   // the fleet's database was restored since, so Last may be outdated
+	Recorded Origin // Recorded is the position of the snapshot Last in the backup history. It is zero before feature version 8.
+	Restored bool   // Restored is true if the fleet's database was restored after Last was recorded, so that newer snapshots may exist.
 }
 
 // ErrNoSnapshot says that there is nothing to restore.
 var ErrNoSnapshot = errors.New("the backup repository has no complete snapshot")
 
-// ErrForked means that the repository has several rival histories of snapshots, and an operator must choose one.
+// ErrForked means that the backups in a restic repository have diverged into several histories, as
+// after a trial restore. An operator must choose one.
 var ErrForked = errors.New("the backup snapshots have diverged into more than one history, " +
 	"which happens after a trial restore or when a lost server has run again")
 
-// Choose returns the newest snapshot of the fleet's history. It fails if the choice is ambiguous, and the operator must then name a snapshot.
+// Choose picks the backup to restore: the newest snapshot in this fleet's backup history. It fails if
+// the choice is ambiguous, and the operator must then name a snapshot.
 func (l Listing) Choose(e Expectation) (Snapshot, error) {
 	last, found := l.Find(e.Last)
 	switch {
@@ -44,7 +46,8 @@ func (l Listing) Choose(e Expectation) (Snapshot, error) {
 	}
 	own := history.own(l.Complete)
 	switch {
-	case found && last.Origin.Fleet == "" && !e.Restored: // The keeper that took the last snapshot recorded no sequence number, so compare times.
+	case found && last.Origin.Fleet == "" && !e.Restored:
+		// The last known backup snapshot has no sequence number, so choose the newest snapshot by its timestamp.
 		newest := slices.MaxFunc(own, func(a, b Snapshot) int { return a.Time.Compare(b.Time) })
 		return confirmed(newest, last)
 	case len(own) == 0 || own[0].Origin.Fleet == "":
@@ -52,8 +55,8 @@ func (l Listing) Choose(e Expectation) (Snapshot, error) {
 	}
 	newest, rivals := own[0], l.rivals(history)
 	if !e.Restored {
-		// The database was not restored, so its record of the backup history is reliable, and other histories can be ignored. There is one
-		// exception. If data was moved to another host during an upgrade, the fleet's own newest snapshot can lie outside the recorded history.
+		// The database was not restored, so it reliably identifies this fleet's backup history, and snapshots in other histories can be ignored. The
+		// exception is data that moved to another host during a Forgeyard upgrade. The fleet's newest snapshot may then be in a different history.
 		rivals = matching(rivals, func(s Snapshot) bool {
 			upgrading := s.Origin.History == 0 || history.History == 0
 			return upgrading && s.Origin.Generation == e.Origin.Generation && s.Origin.Number > newest.Origin.Number
@@ -69,8 +72,8 @@ func (l Listing) Choose(e Expectation) (Snapshot, error) {
 	return confirmed(newest, last)
 }
 
-// confirmed returns the newest snapshot, or an error if that snapshot is newer than the last one that the fleet
-// recorded. An unrecorded snapshot is unsafe, because its host may have died before tagging it as incomplete.
+// confirmed returns the `newest` backup snapshot if it is safe to restore. It fails if the fleet never recorded that backup as finished; `last` is
+// the latest recorded one. An unrecorded snapshot may lack files, because its host may have died before it could tag the snapshot as incomplete.
 func confirmed(newest, last Snapshot) (Snapshot, error) {
 	if newest.ID != last.ID && newest.Move == 0 && newest.Origin.Fleet != "" {
 		return Snapshot{}, fmt.Errorf("the newest snapshot, %s, is from a backup that did not finish, so files may be missing; "+
@@ -80,13 +83,14 @@ func confirmed(newest, last Snapshot) (Snapshot, error) {
 	return newest, nil
 }
 
-// chooseWithoutHistory chooses the backup to restore when none belongs to the fleet's own backup
-// history. The second argument is that history, or zero if the fleet does not know it.
+// chooseWithoutHistory chooses the backup to restore when the repository has none from this fleet's own
+// sequence of backups. The argument `history` identifies that sequence, and is zero if it is unknown.
 func (l Listing) chooseWithoutHistory(now, history Origin) (Snapshot, error) {
 	candidates := l.heads()
 	ofThisFleet := matching(l.Complete, func(s Snapshot) bool { return now.Fleet != "" && s.Origin.Fleet == now.Fleet })
 	byCopy := false
-	// Some of these snapshots may come from recovered copies of this fleet, and the fleet cannot tell whether it descends from those copies.
+	// Snapshots with this fleet's ID may have been taken by a restored copy of the fleet. There is no way
+	// to tell whether that copy is an ancestor of this fleet.
 	if len(ofThisFleet) > 0 {
 		candidates = lastOfEachHistory(ofThisFleet)
 		byCopy = history.Fleet != "" || candidates[0].Origin.Generation >= now.Generation || len(candidates[0].Origin.After) > 0

@@ -26,7 +26,8 @@ const (
 	stallPatience = time.Minute
 	// incomplete is restic's exit status for a backup that has left files out.
 	incomplete = 3
-	// idsPerCall limits the snapshot ids in one call of restic, so that the whole command line can be passed on as one argument.
+	// idsPerCall is the maximum number of snapshot ids per restic command. The whole command line is
+	// passed to a helper process as a single argument, so it must fit the size limit of one argument.
 	idsPerCall = 1000
 )
 
@@ -51,7 +52,8 @@ type Client struct {
 	Run func(context.Context, Call) error
 	// Hostname is the host name that restic writes into its locks. It must be "" if another client could use the same name.
 	Hostname string
-	// LockPatience is how long a command waits for the locks of others. By default it waits until a stale lock has expired.
+	// LockPatience is how long a command waits while another restic process has locked the repository. The
+	// default is long enough for a stale lock to expire.
 	LockPatience time.Duration
 }
 
@@ -93,7 +95,9 @@ func (c Client) Backup(ctx context.Context, contents Contents) (Snapshot, error)
 	switch leftOut := output.id != "" && (exitCode(err) == incomplete || said.problem != ""); {
 	case leftOut && (contents.Partial || said.onlyVanished()):
 	case leftOut:
-		if !contents.Urgent { // an urgent backup only records the incomplete snapshot's id, and leaves the retagging to the next backup
+		// Retag the incomplete snapshot even if ctx is cancelled. An urgent backup may instead just record its
+		// id, and leave the retagging to the next backup.
+		if !contents.Urgent {
 			ctx = context.WithoutCancel(ctx)
 		}
 		return Snapshot{}, errors.Join(err, c.markIncomplete(ctx, output.id))
@@ -110,7 +114,8 @@ func (c Client) Backup(ctx context.Context, contents Contents) (Snapshot, error)
 // List implements Repository.
 func (c Client) List(ctx context.Context) (Listing, error) {
 	l, err := c.listByTags(ctx)
-	if err == nil && l.Unreadable != "" { // list again, because listing takes no lock, and the unreadable snapshot may just have been deleted
+	// Retry once. Listing does not lock the restic repository, so a snapshot may seem unreadable only because it was deleted concurrently.
+	if err == nil && l.Unreadable != "" {
 		l, err = c.listByTags(ctx)
 	}
 	if err != nil {
@@ -121,7 +126,8 @@ func (c Client) List(ctx context.Context) (Listing, error) {
 	return l, err
 }
 
-// listByTags lists the snapshots, and trusts their tags even if a snapshot is known to be incomplete.
+// listByTags lists the backups, and classifies them by their tags alone. A backup that is tagged as
+// complete is listed as complete, even if the client knows that it is not.
 func (c Client) listByTags(ctx context.Context) (l Listing, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -177,7 +183,8 @@ func (c Client) measure(ctx context.Context, id, mode string) (int64, error) {
 
 // Forget implements Repository.
 func (c Client) Forget(ctx context.Context, snapshots []Snapshot) error {
-	// Correct the tags of incomplete snapshots first. Otherwise another host could mistake an incomplete snapshot for the deleted one's replacement.
+	// Tag incomplete snapshots as incomplete before deleting any snapshot. Otherwise another host could
+	// take an incomplete snapshot for a good backup that replaces a deleted one.
 	if err := c.retagIncomplete(ctx); err != nil {
 		return err
 	}

@@ -1,6 +1,6 @@
-// This file tracks histories of snapshots. A recovery of a fleet begins a second history of snapshots while the first
-// may continue, as after a rehearsal. Each snapshot records the points that it continues, so no clock is needed to tell a
-// fleet's past from another fleet's present.
+// This file tracks backup histories, which are sequences of snapshots. Restoring a fleet starts a new history. The old one
+// may continue too, for example if the restore was only a rehearsal. Each snapshot records which points of earlier histories
+// it descends from. A fleet can therefore tell its own ancestors from another copy's snapshots without comparing clocks.
 
 package restic
 
@@ -15,10 +15,10 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// MaxPoints is the maximum length of each list of points in an Origin.
+// MaxPoints limits how many Points (positions in backup histories) each list in an Origin may hold.
 const MaxPoints = 64
 
-// Point is a position in one of a fleet's histories of snapshots.
+// Point identifies a backup snapshot by its position: the fleet's generation, the backup history that it belongs to, and its sequence number.
 type Point struct {
 	Generation uint64 `json:"generation"`
 	History    uint32 `json:"history,omitempty"`
@@ -29,15 +29,16 @@ func (p Point) sameHistory(other Point) bool {
 	return p.Generation == other.Generation && p.History == other.History
 }
 
-// Points is a list with at most one Point for each snapshot history. A point represents all snapshots of that history up to that position.
+// Points describes a set of snapshots, with at most one Point per backup history. The set contains
+// each history's snapshots up to and including its Point.
 type Points []Point
 
 func (ps Points) include(p Point) bool {
 	return slices.ContainsFunc(ps, func(last Point) bool { return last.sameHistory(p) && p.Number <= last.Number })
 }
 
-// With merges more points into a copy of ps, sorted with the latest generation first. It keeps the
-// latest point of each history, and at most MaxPoints in all.
+// With returns the union of ps and "more", sorted with the highest generation first. For each backup
+// history it keeps only the latest position. The result has at most MaxPoints entries.
 func (ps Points) With(more ...Point) Points {
 	all := slices.Concat(ps, more)
 	slices.SortFunc(all, func(a, b Point) int {
@@ -54,10 +55,11 @@ type Origin struct {
 	Generation uint64 `json:"generation"` // rises with each recovery of the fleet
 	Number     uint64 `json:"number"`     // rises within a generation
 
-	// History identifies the backup history. It distinguishes two recoveries of one fleet that reached the
-	// same generation. It is 0 in the first generation, and before feature version 8.
+	// History is the id of the backup history. It tells apart two copies of a fleet that were recovered
+	// separately and have the same generation. It is 0 in the first generation, and before feature version 8.
 	History uint32 `json:"history,omitempty"`
-	// After lists the points at which this backup history, and each of its ancestors, branched off from an earlier history.
+	// After records the ancestry of this backup history. It lists the point where the history branched off
+	// from its parent, and the same for each ancestor.
 	After Points `json:"after,omitempty"`
 	// Overrules lists the competing backup histories that an operator has rejected in favour of this one.
 	Overrules Points `json:"overrules,omitempty"`
@@ -65,22 +67,23 @@ type Origin struct {
 
 func (o Origin) point() Point { return Point{o.Generation, o.History, o.Number} }
 
-// Begins reports whether a backup with origin o would start a new backup history. The argument is the origin of the fleet's latest backup.
+// Begins reports whether a backup with origin o would start a new backup history, as the first one
+// after a disaster recovery does. The argument `last` is the origin of the fleet's latest backup.
 func (o Origin) Begins(last Origin) bool {
 	goesOn := last.Fleet == o.Fleet && last.Generation == o.Generation && last.History != 0
 	return o.Generation > uint64(fsm.FirstGeneration) && !goesOn
 }
 
-// Past holds the origins of a new snapshot's ancestors. Any of its fields may be zero.
+// Past identifies the earlier snapshots that a new snapshot descends from, by their positions in the backup history. Any field may be zero.
 type Past struct {
 	Recorded Origin // the origin of the last snapshot that the fleet's database has recorded
-	Taken    Origin // the origin of the last snapshot that the host has begun; a restored database may have forgotten it
-	Restored Origin // the origin of the snapshot from which the host has its files
+	Taken    Origin // Taken is the origin of the last snapshot that this host started to take. A restored database may have no record of it.
+	Restored Origin // the origin of the snapshot from which the host restored its files
 }
 
-// Continue returns o with its backup history and branch points filled in from past. On input, o has
-// only a fleet, a generation and a number. A history's branch points are fixed at its first snapshot.
-// So restoring a snapshot of another history later gives no right to delete that history's snapshots.
+// Continue completes the origin of a new backup snapshot. On input, o has only a fleet, a generation and a number. Continue uses
+// past to add the backup history that o belongs to, and the points at which it branched from other histories. Those points are fixed
+// at a history's first snapshot. Restoring from another history later therefore gives no right to delete that history's snapshots.
 func (o Origin) Continue(past Past) Origin {
 	var after Points
 	for _, earlier := range []Origin{past.Recorded, past.Taken, past.Restored} {
@@ -112,15 +115,15 @@ func (o Origin) Owns(s Snapshot) bool {
 	return s.Origin.Fleet == "" || s.Origin.Fleet == o.Fleet && (p.sameHistory(o.point()) || o.After.include(p))
 }
 
-// mayDescendFrom reports whether backup s is from a generation before o's earliest known ancestor. It may then be an ancestor too,
-// because recoveries before feature version 8 did not record where they branched off. Such a backup is listed, but never deleted.
+// mayDescendFrom reports whether o might descend from backup s, because s is from a generation before o's earliest known ancestor. The ancestry
+// can be incomplete: before feature version 8, a recovery did not record its starting point. Such a backup is listed, but never deleted.
 func (o Origin) mayDescendFrom(s Snapshot) bool {
 	known := o.After.With(o.point())
 	return s.Origin.Fleet == o.Fleet && s.Origin.Generation < known[len(known)-1].Generation
 }
 
-// supersedes reports whether a restore may choose o's backup history over another one without asking
-// the operator. s is the last snapshot of the other history.
+// supersedes reports whether o's backup history takes precedence over the history that ends in
+// snapshot s. If so, a restore can choose o's without asking the operator.
 func (o Origin) supersedes(s Snapshot) bool {
 	if s.Origin.Fleet == "" {
 		return o.Fleet != ""
@@ -138,7 +141,7 @@ func matching(all []Snapshot, condition func(Snapshot) bool) []Snapshot {
 	return found
 }
 
-// lastOfEachHistory returns the newest snapshot of each history.
+// lastOfEachHistory groups backup snapshots by the backup history that they belong to, and returns the newest of each group.
 func lastOfEachHistory(all []Snapshot) (last []Snapshot) {
 	for _, s := range slices.SortedFunc(slices.Values(all), newestFirst) {
 		seen := func(newer Snapshot) bool {
@@ -151,7 +154,8 @@ func lastOfEachHistory(all []Snapshot) (last []Snapshot) {
 	return last
 }
 
-// heads returns the newest complete snapshot of each backup history, omitting histories that another one has superseded.
+// heads returns the newest complete snapshot of each backup history, which is a sequence of backups
+// that build on each other. It omits a history that was superseded by another.
 func (l Listing) heads() []Snapshot {
 	last := lastOfEachHistory(l.Complete)
 	return matching(last, func(s Snapshot) bool {
@@ -159,19 +163,23 @@ func (l Listing) heads() []Snapshot {
 	})
 }
 
-// rivals returns the newest snapshot of each backup history of this fleet that has diverged from o's. It omits histories that o supersedes.
+// rivals finds this fleet's backup histories that have diverged from the history of o, and returns the
+// newest snapshot of each. It omits histories that o supersedes.
 func (l Listing) rivals(o Origin) []Snapshot {
 	return matching(l.heads(), func(s Snapshot) bool { return s.Origin.Fleet == o.Fleet && !o.Owns(s) && !o.supersedes(s) })
 }
 
-// Fork describes diverging backup histories of a fleet that have each continued to take snapshots. It is zero if there are none.
+// Fork describes a split in a fleet's backup history, after which each side has continued to take
+// backups. The zero value means that there is no split.
 type Fork struct {
 	Description string `json:"description,omitempty"`
-	// Heads holds the newest point of each competing backup history. Adding them to Origin.Overrules resolves the fork.
+	// Heads holds the position of the newest snapshot in each competing backup history. To resolve the
+	// fork, add them to Origin.Overrules, which marks those histories as rejected.
 	Heads Points `json:"heads,omitempty"`
 }
 
-// ForkOf describes the backup histories in the repository that compete with that of origin o. They come from other copies of the fleet.
+// ForkOf describes the backups in the repository whose history has diverged from the history that o
+// belongs to. Such backups come from another copy of the fleet, such as a test restore.
 func (l Listing) ForkOf(o Origin) (f Fork) {
 	rivals := l.rivals(o)
 	for _, s := range rivals {

@@ -1,4 +1,5 @@
-// This file tests the rules of snapshot histories, checked against a model that knows where each snapshot's data has come from.
+// This file tests the rules for backup histories. It compares their results with a reference model
+// that tracks the true ancestry of each snapshot's data.
 
 package restic
 
@@ -23,17 +24,17 @@ type world struct {
 	stored   []Snapshot
 	taken    int
 	takenBy  map[string]*fleetCopy
-	pastOf   map[string]map[string]bool // the snapshots from which a snapshot descends, itself included
+	pastOf   map[string]map[string]bool // for each snapshot, the set of its ancestors and itself
 	decided  map[string]bool            // the snapshots whose history an operator has rejected
 	deleting *fleetCopy
-	seen     map[string]int // counts the situations that the test must reach
+	seen     map[string]int // seen counts how often each notable situation has occurred, so that the test can check that it covered them all.
 }
 
 // fleetCopy is one copy of the fleet in the test: production, a rehearsal of a recovery, or a restored fleet.
 type fleetCopy struct {
 	database Expectation
 	host     Past
-	released bool          // true if it runs Forgeyard 0.7.0, which records no history
+	released bool          // released is true if this fleet runs Forgeyard 0.7.0, which does not record which backup history a snapshot belongs to.
 	clock    time.Duration // the clock skew of this copy of the fleet
 	fork     Fork
 	past     map[string]bool
@@ -84,7 +85,8 @@ func (w *world) backUp(c *fleetCopy, size int64, keep Keep) Outcome {
 	return outcome
 }
 
-// restore makes a new copy of the fleet from a saved database. If Choose refuses to pick a snapshot, a random one is used, as if an operator had named it.
+// restore simulates restoring a saved database as a new copy of the fleet. If Choose finds the backup
+// history ambiguous, restore picks a random backup snapshot, as if an operator had named one.
 func (w *world) restore(saved fleetCopy, generation uint64, anyOf func(int) int) *fleetCopy {
 	c := &fleetCopy{database: saved.database, released: saved.released, past: maps.Clone(w.pastOf[saved.database.Last])}
 	c.database.Origin.Generation, c.database.Restored = generation, true
@@ -144,7 +146,8 @@ func TestRestoreChoosesSafelyAmongRandomlyForkedBackupHistories(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))
 			w, first := newWorld(t, seen)
 			first.released = random.IntN(3) == 0
-			mayCollide := !first.released // snapshots of 0.7.0 with the same generation cannot be told apart
+			// Forgeyard 0.7.0 cannot distinguish two backup histories with the same generation, so allow that case only for newer versions.
+			mayCollide := !first.released
 			keep := Keep{Last: 1 + random.IntN(4), Daily: random.IntN(4)}
 			w.backUp(first, 100, keep)
 			copies, saved := []*fleetCopy{first}, []fleetCopy{*first}

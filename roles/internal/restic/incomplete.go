@@ -1,6 +1,7 @@
-// This file handles incomplete snapshots, which lack some files. restic tags a snapshot as complete before it knows the result, and
-// changing the tag can fail, so the host keeps their ids until the repository shows the change. Tagging complete snapshots afterwards
-// instead would make every backup wait for an exclusive lock, also while its service is stopped.
+// This file handles incomplete backup snapshots, which lack some files. restic tags every snapshot as complete
+// before it knows the result, so the tag must be corrected afterwards. The correction can fail, so the host
+// remembers the snapshot's id until the repository shows the new tag. The alternative is to tag a snapshot only
+// after it has succeeded. But then every backup would wait for an exclusive lock, even while its service is stopped.
 
 package restic
 
@@ -35,7 +36,7 @@ func (c Client) markIncomplete(ctx context.Context, id string) error {
 	if err == nil {
 		err = atomicfile.Write(c.incompleteFile(), []byte(strings.Join(append(ids, id), "\n")+"\n"), 0o600)
 	}
-	if err != nil { // Retag the snapshot even if its ID could not be saved, for example on a full disk.
+	if err != nil { // Tag the snapshot as incomplete even if its ID could not be saved locally, for example on a full disk.
 		return errors.Join(err, c.retag(ctx, []string{id}))
 	}
 	return c.retagIncomplete(ctx)
@@ -53,7 +54,8 @@ func (c Client) retagIncomplete(ctx context.Context) error {
 	return os.Remove(c.incompleteFile())
 }
 
-// retag tags snapshots as incomplete, and verifies the result. restic only prints a warning for a snapshot that it cannot change or find.
+// retag tags the given backups as incomplete. It then lists the backups to verify the change, because
+// restic only warns if it cannot find or change one.
 func (c Client) retag(ctx context.Context, ids []string) error {
 	said, err := c.run(ctx, Call{Args: append([]string{"tag", "--remove", completeTag, "--add", partialTag}, ids...)})
 	if err != nil {

@@ -44,12 +44,12 @@ func (w *lineWriter) flush() {
 type messages struct {
 	fatal      string // the first line that begins with "Fatal:"
 	last       string
-	problem    string // the first file that could not be read or written, excluding those counted in deleted and labels
+	problem    string // problem is restic's first error about reading or writing a file. It excludes the harmless errors that the next two fields count.
 	deleted    int    // files that were deleted between the listing of their folder and their reading
 	labels     int    // the number of extended attributes that could not be set, because only the machine's root may set them
 	unreadable string // the first snapshot that restic has skipped
-	undeleted  string // the first file that the repository did not delete
-	rejections int    // attempts to open the repository that failed for wrong keys or a missing bucket
+	undeleted  string // the first file that restic failed to delete from the backup repository
+	rejections int    // how often opening the repository failed: wrong keys or no bucket
 	locked     bool
 	full       bool
 }
@@ -92,7 +92,8 @@ func isRejection(cause string) bool {
 	return (noRepository.MatchString(cause) || refused.MatchString(cause)) && !unreachable.MatchString(cause)
 }
 
-// rejected reports whether further attempts to open the backup repository are pointless. restic 0.18 would keep retrying for many minutes.
+// rejected reports whether restic should be stopped, because it has repeatedly found the backup
+// repository missing or been denied access. Left alone, restic 0.18 would keep retrying for many minutes.
 func (m messages) rejected() bool { return m.rejections >= 3 }
 
 // failure is an error with a readable cause. It unwraps to restic's exit status.
@@ -106,7 +107,8 @@ func (f failure) Unwrap() error { return f.error }
 
 var jsonMessage = regexp.MustCompile(`"message":"(?:Fatal: )?((?:[^"\\]|\\[^n])*)`)
 
-// messageOf returns the first line of a JSON message, which may have been cut off.
+// messageOf extracts the first line of the message from a line of restic's JSON output, even if the
+// JSON is truncated. It returns other lines unchanged.
 func messageOf(line string) string {
 	if m := jsonMessage.FindStringSubmatch(line); m != nil {
 		return strings.ReplaceAll(m[1], `\"`, `"`)

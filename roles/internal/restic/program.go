@@ -25,7 +25,7 @@ type Version [3]int
 var (
 	oldestSupported = Version{0, 14, 0} // added compressed repositories
 	sparseRestores  = Version{0, 15, 0}
-	restVariables   = Version{0, 16, 1} // RESTIC_REST_USERNAME and RESTIC_REST_PASSWORD
+	restVariables   = Version{0, 16, 1} // added RESTIC_REST_USERNAME and RESTIC_REST_PASSWORD
 	xattrFilters    = Version{0, 18, 0}
 )
 

@@ -26,13 +26,15 @@ import (
 	"errors"
 )
 
-// Repository holds the snapshots of one backed-up subject, such as an environment. The errors of its methods state the cause in words for an operator.
+// Repository gives access to the restic backups of one subject, which is the thing being backed up,
+// such as an environment. Its methods return errors that are worded for an operator.
 type Repository interface {
 	// Init creates the backup repository, unless it already exists and the password opens it.
 	Init(ctx context.Context) error
 	// Backup takes a snapshot. It does not return an incomplete one unless c.Partial is set.
 	Backup(ctx context.Context, c Contents) (Snapshot, error)
-	// List returns the subject's snapshots, including those that other fleets took.
+	// List returns the snapshots of the environment or fleet that is being backed up. It includes
+	// snapshots that other fleets took under the same name.
 	List(ctx context.Context) (Listing, error)
 	// Size returns the total size of a snapshot's files.
 	Size(ctx context.Context, id string) (int64, error)
@@ -47,7 +49,7 @@ type Repository interface {
 	Restore(ctx context.Context, id, dir string) error
 }
 
-// Errors that callers tell apart.
+// These errors identify the restic failures that callers handle specially.
 var (
 	ErrDamaged    = errors.New("the integrity check of the backup repository has failed")
 	ErrNotFreed   = errors.New("the repository is intact, but its unused space was not freed")
@@ -60,13 +62,16 @@ var (
 type Contents struct {
 	Paths   []string // relative to the folder in which restic runs, such as volumes/uploads
 	Version string
-	Dump    bool   // true if the snapshot holds a dump, which a restore must load
-	Partial bool   // the files may be changing, so the snapshot serves only to speed up the next one
-	Extra   bool   // Extra is set if the backup's requester may not delete snapshots. Retention then counts this snapshot separately from the regular ones.
-	Move    int64  // Move is set when the data moves to another host. It is the size of the move's first copy of the data; see Snapshot.Move.
-	Reread  bool   // the files' times cannot be trusted, so every file is read
-	Parent  string // the snapshot with which the files' times are compared; "": restic chooses one
-	// Urgent says that a service is down during the copy. The backup then waits for no lock, and fails after a minute
-	// without progress.
+	Dump    bool // true if the snapshot holds a dump, which a restore must load
+	Partial bool // Partial marks a preliminary backup, taken while the files may still be changing. It only speeds up the next backup.
+	// Extra makes retention count this snapshot separately, so that it cannot push out a regular one. It
+	// is set if the user who requested the backup lacks permission to delete snapshots.
+	Extra bool
+	// Move is set only for a backup that moves the data to another host. It is the data's size in the move's first backup; see Snapshot.Move.
+	Move   int64
+	Reread bool   // the files' times cannot be trusted, so every file is read
+	Parent string // the snapshot with which the files' times are compared; "": restic chooses one
+	// Urgent is set if the service is down while the backup runs. To limit the downtime, the backup does
+	// not wait for a repository lock, and fails after a minute without progress.
 	Urgent bool
 }

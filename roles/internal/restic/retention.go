@@ -21,10 +21,10 @@ type Keep struct{ Last, Hourly, Daily, Weekly, Monthly, Yearly int }
 // Retention says which snapshots a backup may delete.
 type Retention struct {
 	Keep Keep
-	// Baseline is the size with which a new snapshot is compared. It comes from the last snapshot that had
-	// no suspicious size. If it is nil, the previous snapshot's size is used.
+	// Baseline is the reference size for detecting a backup that has shrunk suspiciously. It is the size
+	// of the last snapshot that looked normal. If it is nil, the previous snapshot's size is used.
 	Baseline *int64
-	Wait     bool // if true, nothing is deleted, because there is already a warning about the backups
+	Wait     bool // Wait suspends the deletion of old snapshots. It is set while there is an unresolved warning about the backups.
 }
 
 // Outcome is the state of a fleet's snapshots after a backup.
@@ -63,7 +63,8 @@ func Conclude(ctx context.Context, r Repository, taken Snapshot, policy Retentio
 	return outcome, nil
 }
 
-// compareSize describes a snapshot that is less than half as large as the one before, and returns "" for any other.
+// compareSize returns a warning if the backup just taken is less than half the size of the baseline,
+// which defaults to the previous backup. Otherwise it returns "".
 func compareSize(ctx context.Context, r Repository, taken Snapshot, earlier []Snapshot, baseline *int64) string {
 	var err error
 	var before int64
@@ -89,8 +90,8 @@ func (s Snapshot) ShrunkFrom(before int64) string {
 		s.ShortID(), units.Bytes(s.Bytes), units.Bytes(before))
 }
 
-// branchPointStays is how long a restored fleet keeps the backup snapshot that it was restored from. The
-// restore may have been only a rehearsal, and production then depends on that snapshot until its next backup.
+// branchPointStays is how long a restored fleet must not delete the backup snapshot that it was restored from. If the
+// restore was only a drill, the original fleet is still running, and needs that snapshot until its own next backup.
 const branchPointStays = 35 * 24 * time.Hour
 
 // mayBeNeededElsewhere reports whether another copy of the fleet may still need a snapshot.
@@ -127,8 +128,8 @@ func (k Keep) rules() []*rule {
 	}
 }
 
-// split divides snapshots, sorted newest first, into those to keep and those to delete. It always keeps the newest, and any for which
-// protected() returns true. Like restic 0.16 and later, it also keeps the oldest as long as a retention rule has not reached its count.
+// split divides backups, sorted newest first, into those to keep and those to delete. It always keeps the newest, and any for which
+// "protected" returns true. Like restic 0.16 and later, it also keeps the oldest if a retention rule has found fewer backups than it may keep.
 func (k Keep) split(snapshots []Snapshot, protected func(Snapshot) bool) (kept, expired []Snapshot) {
 	ordinary, extra := k.rules(), k.rules()
 	for i, s := range snapshots {

@@ -19,7 +19,8 @@ var (
 	ours = Origin{Fleet: "ours", Generation: 2}
 )
 
-// at returns a snapshot of 100 bytes, with a number in its fleet's sequence, taken the given number of hours after noon.
+// at returns a test snapshot of 100 bytes that was taken "hours" hours after noon. "number" is its
+// sequence number among the backups of the given fleet.
 func at(id, fleet string, number uint64, hours time.Duration) Snapshot {
 	s := Snapshot{ID: id, Time: noon.Add(hours * time.Hour), Bytes: 100}
 	if fleet != "" {

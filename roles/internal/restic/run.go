@@ -27,8 +27,8 @@ type Call struct {
 	Read           []string          // the folders that restic backs up
 	Target         string            // the folder that restic restores into; Client.Run adds the --target option
 	Output, Errors io.Writer
-	// Judge filters restic's error, and returns nil if it is harmless. If an implementation of Run does
-	// more work after restic succeeds, it must call Judge to decide whether restic has succeeded.
+	// Judge takes the error from running restic, and returns nil if the run still counts as successful. An
+	// implementation of Run that does further work after a success must use Judge to decide that.
 	Judge func(error) error
 }
 

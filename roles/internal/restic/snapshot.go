@@ -28,7 +28,7 @@ const (
 	overrulesTag = "overrules"
 )
 
-// pointFormat is the format of a Point in a snapshot's tag.
+// pointFormat is the fmt format that encodes a Point in a tag of a restic snapshot.
 const pointFormat = "%d.%d@%x"
 
 // Snapshot is one backup in a repository.
@@ -38,12 +38,12 @@ type Snapshot struct {
 	Origin  Origin
 	Version string
 	Dump    bool
-	// Extra marks a snapshot requested by a caller without permission to delete snapshots. Retention
-	// counts these separately, so that they never cause other snapshots to be deleted.
+	// Extra marks a snapshot that must not cause regular snapshots to be deleted, so retention counts it separately.
+	// It is set, for example, if the user who requested the backup lacks permission to delete snapshots.
 	Extra bool
 	Bytes int64 // the total size of its files, or 0 if unknown
-	// Move is positive if the snapshot was taken to move data to another host; the fleet does not record such snapshots.
-	// Its value is the size of the move's first copy.
+	// Move is positive only for a snapshot that was taken to move data to another host. It is then the
+	// size of the first snapshot of that move. The fleet does not record such snapshots as backups.
 	Move int64
 }
 
@@ -55,8 +55,9 @@ func (s Snapshot) Is(id string) bool {
 	return id != "" && (strings.HasPrefix(s.ID, id) || strings.HasPrefix(id, s.ID))
 }
 
-// newestFirst orders two snapshots of one fleet, newest first. A backup history that branched from another counts as newer, whatever
-// their generations. Next come the generation and the sequence number. Timestamps matter only for snapshots without a sequence number.
+// newestFirst compares two snapshots of one fleet, for sorting from newest to oldest. It compares, in
+// this order: how many earlier backup histories they descend from, their generations, their sequence
+// numbers, and their timestamps. A history that branched from another is therefore always the newer one.
 func newestFirst(a, b Snapshot) int {
 	return cmp.Or(cmp.Compare(len(b.Origin.After), len(a.Origin.After)),
 		cmp.Compare(b.Origin.Generation, a.Origin.Generation), cmp.Compare(b.Origin.Number, a.Origin.Number), b.Time.Compare(a.Time))
@@ -65,8 +66,7 @@ func newestFirst(a, b Snapshot) int {
 // Listing holds a restic repository's snapshots of one backup target, such as an environment, in no particular order.
 type Listing struct {
 	Complete, Partial []Snapshot
-	// Unreadable is restic's message about a snapshot that it could not read. That snapshot may be any in
-	// the repository, not only one that belongs in this listing.
+	// Unreadable is restic's error message if it could not read a snapshot. The snapshot may belong to any backup target in the repository.
 	Unreadable string
 }
 
@@ -155,7 +155,8 @@ func (s *Snapshot) readTags(tags []string) {
 		case extraTag:
 			s.Extra = true
 		case moveTag:
-			s.Move, _ = strconv.ParseInt(value, 10, 64) // The error is ignored: if the value is malformed, a restore asks the operator for a snapshot id.
+			// The error is ignored. With a malformed tag, a restore just asks the operator to choose the backup snapshot.
+			s.Move, _ = strconv.ParseInt(value, 10, 64)
 		case versionTag:
 			s.Version = value
 		case fleetTag:

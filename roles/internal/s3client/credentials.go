@@ -35,7 +35,7 @@ func Credentials(endpoint, region string) *credentials.Credentials {
 // roleOf returns the source of IAM role credentials, or nil. The instance's metadata service is asked only if the endpoint is at AWS, or if
 // an environment variable names the service. Elsewhere its address may belong to an unrelated machine.
 func roleOf(endpoint, region string) *credentials.IAM {
-	// No proxy may see the requests to a metadata service.
+	// This transport ignores HTTP proxy settings, because a proxy must not see the credentials that the metadata service returns.
 	transport := &http.Transport{DisableKeepAlives: true}
 	role := &credentials.IAM{Client: &http.Client{Transport: transport, Timeout: roleTimeout}, Region: region}
 	host := (&url.URL{Host: endpoint}).Hostname()

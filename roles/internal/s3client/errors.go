@@ -1,4 +1,4 @@
-// This file describes a server's refusal for the operator.
+// This file turns the errors of an S3 server into explanations for the operator.
 
 package s3client
 
@@ -16,10 +16,12 @@ import (
 
 var markup = regexp.MustCompile(`<[^>]*>`)
 
-// Describe returns the status, the code and the message of an answer in one line. A proxy's error page loses its markup.
+// Describe formats an S3 error response as one line, with its HTTP status, error code and message. It
+// strips HTML tags, which appear if the response is a proxy's error page.
 func Describe(answer minio.ErrorResponse) string {
 	text := strings.TrimSpace(fmt.Sprintf("%d %s", answer.StatusCode, http.StatusText(answer.StatusCode)))
-	if answer.Code != "" && !strings.Contains(answer.Code, " ") { // The library puts the status line in place of a missing code.
+	// Skip a code with spaces, because the MinIO client uses the HTTP status line if the response has no error code.
+	if answer.Code != "" && !strings.Contains(answer.Code, " ") {
 		text += fmt.Sprintf(" (%.64s)", answer.Code)
 	}
 	message := strings.Join(strings.Fields(markup.ReplaceAllString(answer.Message, " ")), " ")
@@ -29,7 +31,7 @@ func Describe(answer minio.ErrorResponse) string {
 	return text
 }
 
-// RegionAdvice returns what to add to a bucket's URL if the answer says that the request used the wrong region, or else "".
+// RegionAdvice returns a hint on how to fix the bucket's URL if an S3 error indicates the wrong region. Otherwise it returns "".
 func RegionAdvice(answer minio.ErrorResponse) string {
 	switch answer.Code {
 	case "AuthorizationHeaderMalformed", "InvalidRegion", "InvalidRegionName", "PermanentRedirect", "IllegalLocationConstraintException":

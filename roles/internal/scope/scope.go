@@ -1,4 +1,5 @@
-// Package scope holds a cluster-wide lock (an exclusive scope) for a role whose operations leave all their state in PostgreSQL.
+// Package scope acquires and holds a cluster-wide lock (an exclusive scope) on behalf of a role. It is
+// meant for roles that keep the whole state of their operations in PostgreSQL.
 package scope
 
 import (
@@ -10,8 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Holder acquires and releases one cluster-wide lock (an exclusive scope). It also takes over a lock that its
-// previous owner abandoned. So before using it, do a fenced database read to learn how far that owner got.
+// Holder acquires and releases one cluster-wide lock (an exclusive scope). It takes over an abandoned lock, whose previous owner
+// may have left work half done. Callers must therefore first read that owner's progress from the database, in a fenced transaction.
 type Holder struct {
 	Scope      fsm.Scope
 	Operations *exclusive.Operations
@@ -19,7 +20,7 @@ type Holder struct {
 	Timeout    time.Duration // Timeout limits each Raft proposal.
 }
 
-// Hold returns once this process holds the scope.
+// Hold blocks until this process holds the cluster-wide lock h.Scope.
 func (h Holder) Hold(ctx context.Context, g cluster.RoleGuard) error {
 	_, err := h.operation(ctx, g)
 	return err
@@ -44,7 +45,7 @@ func (h Holder) operation(ctx context.Context, g cluster.RoleGuard) (op *exclusi
 	return op, op.Check()
 }
 
-// Release frees the scope. It makes no Raft proposal if the scope is free.
+// Release releases the cluster-wide lock h.Scope. It does nothing if nobody holds the lock.
 func (h Holder) Release(ctx context.Context, g cluster.RoleGuard) error {
 	if state, _ := exclusive.StateOf(h.View().View, h.Scope); state == exclusive.Free {
 		return nil

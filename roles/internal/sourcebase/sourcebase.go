@@ -37,7 +37,7 @@ type Header struct {
 	Removed []string  // the base's entries that were deleted or changed; folders have no trailing slash
 }
 
-// Write writes the header as the first entry of an archive of changes.
+// Write writes h as the first entry of an incremental tar archive, which holds only the changes to a base source tree.
 func (h Header) Write(t *tar.Writer) error {
 	content := binary.BigEndian.AppendUint64(h.Base[:], uint64(h.Time.Unix()))
 	for _, path := range h.Removed {
@@ -129,7 +129,7 @@ func (c *Changes) Assemble(base io.Reader, w io.Writer) error {
 	return c.finish(whole, buffered)
 }
 
-// Alone writes only the changed entries, as a plain tar.
+// Alone writes the changed files to w as an uncompressed tar archive, without the base source tree.
 func (c *Changes) Alone(w io.Writer) error {
 	buffered := bufio.NewWriterSize(w, chunk)
 	return c.finish(tar.NewWriter(buffered), buffered)

@@ -1,4 +1,5 @@
-// This file tests the tree that results from a base archive and its changes, and that changes are never mistaken for a whole source tree.
+// This file tests rebuilding a source tree from a base archive and an archive of changes. It also
+// checks that an archive of changes is never mistaken for a complete source tree.
 
 package sourcebase
 

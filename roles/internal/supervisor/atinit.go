@@ -9,8 +9,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/childmode"
 )
 
-// AtInit is a last argument that turns any program that links this package into a supervisor during package initialization.
-// The program's main function never runs. That saves initializing the daemon's and the CLI's packages, which would be most of a supervisor's start-up time.
+// AtInit is a special command-line argument. If it is the last argument of a program that imports this package,
+// the process runs as a supervisor from an init function, and never reaches main. This skips the initialization
+// of the daemon's and the CLI's packages, which would take most of a supervisor's start-up time.
 const AtInit = childmode.SuperviseArgument
 
 func init() {

@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/childmode"
 )
 
-// ContainAtInit is a last argument that makes a program act as the first process of a container; see AtInit.
+// ContainAtInit is a special command-line argument. If it comes last, this binary acts as a container's first process; see AtInit.
 const ContainAtInit = childmode.ContainArgument
 
 // ExecAtInit is a special first command-line argument for a container's first process. It makes the
@@ -32,9 +32,10 @@ const ExecAtInit = childmode.ExecArgument
 
 // ContainedDir is the folder inside a container that holds ContainedFile and LifelineFile.
 const (
-	ContainedDir  = "/forgeyard/run"
-	ContainedFile = "command.json" // holds a Contained in JSON; the first process locks it, see HasFirstProcess
-	LifelineFile  = "lifeline"     // locked by the supervisor for as long as it is alive
+	ContainedDir = "/forgeyard/run"
+	// ContainedFile holds a Contained value as JSON. The container's first process locks the file while it runs; see HasFirstProcess.
+	ContainedFile = "command.json"
+	LifelineFile  = "lifeline" // locked by the supervisor for as long as it is alive
 )
 
 // Contained describes the command to run inside a container.
@@ -45,12 +46,12 @@ type Contained struct {
 	// StopSignal, if set, is sent to the command's own process instead of SIGTERM. If it is 0, SignalMain decides which processes get SIGTERM.
 	StopSignal syscall.Signal `json:"stop_signal,omitempty"`
 	Copy       *ContainedCopy `json:"copy,omitempty"` // if set, the container copies files instead of running a command
-	// Replace makes the command itself the container's first process. The command then gets signals
-	// directly, and is not stopped automatically when the supervisor dies.
+	// Replace runs the command as the container's PID 1, in place of Forgeyard's launcher. The command
+	// receives signals directly, but is not stopped if the supervisor dies.
 	Replace bool `json:"replace,omitempty"`
-	// Volumes has the paths of the service's volumes, whose owners are checked for the ContainedReport.
+	// Volumes lists the paths of the service's volumes. Their file ownership is checked, and the result goes into the ContainedReport.
 	Volumes []string `json:"volumes,omitempty"`
-	// Health is repeated while the command runs, and its result goes into the ContainedReport. It may be nil.
+	// Health is an optional health check that runs repeatedly while the container's main command runs. Its result is sent in the ContainedReport.
 	Health *HealthCommand `json:"health,omitempty"`
 }
 
@@ -76,7 +77,8 @@ func contain() (int, error) {
 	}
 	reports := startReporting(c.Volumes)
 	if c.Replace {
-		_, _ = syscall.Dup(int(command.Fd())) // Duplicate the descriptor, so that the command inherits it and keeps the lock that HasFirstProcess looks for.
+		// Duplicate the descriptor without close-on-exec, so that its file lock survives the exec. HasFirstProcess checks that lock.
+		_, _ = syscall.Dup(int(command.Fd()))
 		err := becomeCommand(c.Argv)
 		return *startStatus(err), err
 	}
@@ -108,7 +110,8 @@ func contain() (int, error) {
 		return *startStatus(err), err
 	}
 	everybody := -pid
-	if os.Getpid() == 1 { // Signal all processes only as PID 1. Any other pid means that the container shares the machine's process namespace.
+	// kill(-1) is safe only if this is PID 1. Otherwise the container shares the machine's PID namespace, and it would reach unrelated processes.
+	if os.Getpid() == 1 {
 		everybody = -1
 	}
 	defer reports.end()

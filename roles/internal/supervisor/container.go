@@ -13,7 +13,7 @@ import (
 
 // Container describes the container of a Task whose only step is a runtime's client, such as `podman run`.
 type Container struct {
-	Input  string   `json:"input"`  // written to the client's standard input, which stays open
+	Input  string   `json:"input"`  // Input is written to the standard input of the runtime's CLI, which is then left open.
 	Stop   string   `json:"stop"`   // written to the client's standard input to stop the container, instead of sending SIGTERM
 	Remove []string `json:"remove"` // kills and removes the container; succeeds if there is none
 	// Processes is how many processes in the task's process tree belong to the container runtime. They do not count against the process limit.
@@ -21,12 +21,13 @@ type Container struct {
 	// Lifeline is a file that the supervisor keeps locked, so that the container's first process (contain.go) notices if the supervisor
 	// dies. If it is set, signals reach the container through the container runtime's client process, and Input and Stop are not used.
 	Lifeline string `json:"lifeline,omitempty"`
-	// StopSignal is sent to the runtime's client in place of SIGTERM, if Lifeline is set; see Contained.Replace.
+	// StopSignal is the signal that stops the container, instead of SIGTERM. It is sent to the container
+	// runtime's client process, and is used only if Lifeline is set. See Contained.Replace.
 	StopSignal syscall.Signal `json:"stop_signal,omitempty"`
 }
 
 const (
-	// runtimeFailed is the lowest exit status that the container runtime's CLI uses for its own failures, as opposed to those of the command.
+	// runtimeFailed is the lowest exit status that means that Podman or Docker itself failed. Lower statuses come from the command in the container.
 	runtimeFailed = 125
 	// cleanupGrace is how long the container runtime's helper processes may keep running after its command-line client has exited.
 	cleanupGrace = 2 * time.Second
@@ -37,8 +38,8 @@ type client struct {
 	*Container
 	input    *os.File      // the read end of the pipe to the client's standard input
 	lifeline *os.File      // locked until this process ends
-	stop     chan struct{} // closing this channel makes the supervisor write Container.Stop
-	removed  bool          // the client has exited in good order, and has removed the container
+	stop     chan struct{} // Closing stop makes the supervisor send Container.Stop to the standard input of the runtime's client.
+	removed  bool          // removed is true if the container runtime's CLI has exited cleanly, and has removed the container.
 }
 
 func newClient(c *Container) (*client, error) {
@@ -54,7 +55,9 @@ func newClient(c *Container) (*client, error) {
 		return nil, err
 	}
 	cl := &client{Container: c, input: r, stop: make(chan struct{})}
-	go func() { // this goroutine lives as long as the process, so the input also closes when the supervisor is killed
+	// This goroutine keeps the container client's standard input open for as long as the supervisor lives.
+	// If the supervisor is killed, the client sees EOF.
+	go func() {
 		defer w.Close()
 		_, _ = w.WriteString(c.Input) // The error is ignored: if the client is gone, its exit status says why.
 		<-cl.stop
@@ -64,10 +67,12 @@ func newClient(c *Container) (*client, error) {
 	return cl, nil
 }
 
-// HoldsLifeline reports whether the supervisor of a Container with that Lifeline is alive.
+// HoldsLifeline reports whether a container's supervisor is still alive. It tests for the supervisor's
+// lock on file, which is the path in Container.Lifeline.
 func HoldsLifeline(file string) bool { return excludes(file, syscall.LOCK_SH) }
 
-// HasFirstProcess reports whether the first process of the container with that ContainedFile is running.
+// HasFirstProcess reports whether a container's first process is running. It tests for that process's
+// lock on file, which must be the container's ContainedFile.
 func HasFirstProcess(file string) bool { return excludes(file, syscall.LOCK_EX) }
 
 // excludes reports whether another process holds a lock on the file that conflicts with a flock of the given kind.

@@ -1,4 +1,4 @@
-// This file tests what the keeper learns of a container from the locks on its files.
+// This file tests how the keeper infers a container's state from which of the container's files are locked.
 
 package supervisor
 

@@ -1,5 +1,5 @@
-// This file runs a service's health command in the first process of its container. Unlike the runtime's exec, that process has
-// the service's variables and secrets.
+// This file runs a service's health command from the container's init process. That process has the
+// service's variables and secrets, which a command started by the container runtime's exec would lack.
 
 package supervisor
 
@@ -35,7 +35,8 @@ const (
 	maxHealthOutput     = 16 << 10
 )
 
-// healthChecker runs a HealthCommand repeatedly. The main loop of the container's first process drives it, because that loop reaps every child.
+// healthChecker runs a HealthCommand repeatedly. It is called from the main loop of the container's
+// init process, because that loop collects the exit status of every child.
 type healthChecker struct {
 	command *HealthCommand
 	publish func(HealthReport)
@@ -60,7 +61,8 @@ func newHealthChecker(command *HealthCommand, publish func(HealthReport)) *healt
 // stop prevents further runs of the health command, and ignores the result of the current one.
 func (h *healthChecker) stop() { h.due, h.pid = nil, 0 }
 
-// advance starts the health command. If the previous one is still running, it has timed out, and advance kills it instead.
+// advance starts the next health check. If the previous check is still running, advance treats it as
+// timed out, and kills it instead of starting a new one.
 func (h *healthChecker) advance() {
 	if h.timedOut = h.pid != 0; h.timedOut {
 		_ = syscall.Kill(-h.pid, syscall.SIGKILL) // The error is ignored, because the run may have just exited.

@@ -21,11 +21,12 @@ import (
 const ReportPath = "/forgeyard/report"
 
 const (
-	// ReportInterval is how often the report is brought up to date, and so how often reading it is worthwhile.
+	// ReportInterval is how often the container's report file (ReportPath) is updated. There is no point in reading it more often.
 	ReportInterval = 2 * time.Second
 	// RecentKill is the time after an out-of-memory kill within which a command's failure is blamed on the kill.
 	RecentKill = 10 * time.Second
-	// maxReport bounds what is read of a report, since every process of the container can write to its file.
+	// maxReport limits how many bytes are read from a container's report file. The file is untrusted,
+	// because any process in the container can write to it.
 	maxReport = 4096
 )
 
@@ -43,7 +44,7 @@ type ContainedReport struct {
 	Health HealthReport `json:"health,omitzero"`
 }
 
-// UnwritableVolume is a volume that a container's user cannot write to. The ids are those inside the container.
+// UnwritableVolume describes a volume that a container's user cannot write to. Its user and group ids are as seen inside the container.
 type UnwritableVolume struct {
 	Path  string `json:"path"`
 	Owner uint32 `json:"owner"`
@@ -73,7 +74,7 @@ type reporter struct {
 
 func startReporting(volumes []string) *reporter {
 	r := new(reporter)
-	r.earlier, _ = containerMemoryKills() // The error is ignored here, because the method end notices if the count is unavailable.
+	r.earlier, _ = containerMemoryKills() // The error is ignored here, because reporter.end handles an unavailable count.
 	for _, volume := range volumes {
 		if owner, found := foreignOwner(volume); found {
 			r.report.Unwritable = &UnwritableVolume{Path: volume, Owner: owner, User: uint32(os.Geteuid()), Group: uint32(os.Getegid())}
@@ -114,8 +115,8 @@ func (r *reporter) write() {
 	}
 }
 
-// foreignOwner checks a volume and its first entries for a path that another user owns and this process cannot write to. It returns
-// that user. Entries owned by root are ignored, because an image may fill a volume with files that are meant to be read-only.
+// foreignOwner looks for a path in a volume that this process cannot write because another user owns it, and returns that user. It checks only the
+// volume's folder and its first 100 entries. Entries owned by root are ignored, because an image may deliberately put read-only files into a volume.
 func foreignOwner(volume string) (owner uint32, found bool) {
 	const checkedEntries = 100
 	paths := []string{volume}

@@ -1,4 +1,4 @@
-// This file copies a folder of an image to the host, in place of a container's command.
+// This file implements a mode in which a container copies a folder from its image to the host, instead of running its command.
 
 package supervisor
 
@@ -15,13 +15,13 @@ import (
 // CopyTarget is the path at which the host's target folder is mounted in the container of a ContainedCopy.
 const CopyTarget = "/forgeyard/copy"
 
-// ContainedCopy replaces the content of CopyTarget by that of a folder of the image.
+// ContainedCopy tells a container's first process to copy a folder out of the image. The copy replaces the contents of CopyTarget.
 type ContainedCopy struct {
 	From string `json:"from"`
 	// Public makes the copy world-readable, and replaces symlinks by the files that they point to. Otherwise owners, modes and symlinks are preserved.
 	Public bool `json:"public,omitempty"`
-	// Group is used if the image lacks the source folder. An empty folder is then created, and this group
-	// gets write access, so that the image's user can write there.
+	// Group is a group id that is used only if the folder From does not exist in the image. An empty folder is
+	// then created instead of the copy. It is writable by this group, so that the image's user can write to it.
 	Group int `json:"group"`
 }
 
@@ -80,7 +80,7 @@ func (c copier) copy(from, to string, info fs.FileInfo, depth int) (err error) {
 	if err != nil || info.Mode()&fs.ModeSymlink != 0 {
 		return err
 	}
-	mode := info.Mode() &^ fs.ModeSetuid // drop setuid, or the program would run as its owner on the host too
+	mode := info.Mode() &^ fs.ModeSetuid // Clear the setuid bit, because it would also take effect on the host, outside the container.
 	switch {
 	case c.public && info.IsDir():
 		mode = 0o755

@@ -22,12 +22,12 @@ func isSharedHelper(pid int) bool {
 	case "slirp4netns", "pasta":
 		args, _ := os.ReadFile(dir + "/cmdline")
 		if !strings.Contains(string(args), "rootless-netns") && !strings.Contains(string(args), "rootless-cni") {
-			return false // this helper serves only one container
+			return false // This network helper is not shared: it serves a single container.
 		}
 	default:
 		return false
 	}
-	// A container's own process can take a helper's name, but it lives in a deeper PID namespace.
+	// A process inside a container could have the same name as a Podman helper. It would be in a nested PID namespace, so compare the depths.
 	return namespaceDepth(dir) == namespaceDepth("/proc/self")
 }
 
@@ -39,7 +39,7 @@ func namespaceDepth(dir string) int {
 	return len(strings.Fields(ids))
 }
 
-// onlySharedHelpersLeft reports whether every descendant is a shared helper.
+// onlySharedHelpersLeft reports whether the only remaining descendant processes are helpers that Podman shares between containers.
 func onlySharedHelpersLeft() bool {
 	for pid := range descendants(os.Getpid(), math.MaxInt) {
 		if !isSharedHelper(pid) {

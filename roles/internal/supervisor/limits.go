@@ -18,8 +18,8 @@ type Limits struct {
 	DiskFree  int64 `json:"disk_free"`
 }
 
-// Polling intervals. The process count is polled less often while it is stable, and slow checks are
-// spaced out, so that watching costs under 5 % of a CPU, and far less for an idle job.
+// These constants set how often a job's process count and disk usage are checked. A stable process count is checked less
+// often, and so is anything that is slow to measure. That keeps the cost below 5 % of a CPU, and far lower for an idle job.
 const (
 	countEvery = 50 * time.Millisecond
 	countMax   = 400 * time.Millisecond
@@ -37,7 +37,7 @@ type watch struct {
 	limits Limits
 	exempt int // the number of processes that do not count against the limit
 	count  *time.Timer
-	every  time.Duration // the interval until the next count
+	every  time.Duration // the time until the processes are counted again
 	last   int           // processes at the last count
 	disk   chan string   // receives at most one message, which says that a disk limit was exceeded
 	quit   chan struct{} // ends the goroutine
@@ -54,7 +54,8 @@ func newWatch(root string, l Limits) *watch {
 		close(w.ended)
 		return w
 	}
-	free, _ := DiskFree(root) // Measure the free space before the first step writes. An error is ignored here, because the next check reports it.
+	// Measure the free space before the job's first step writes anything. The error is ignored, because the next disk check reports it.
+	free, _ := DiskFree(root)
 	go w.watchDisk(free)
 	return w
 }
@@ -68,10 +69,10 @@ func (w *watch) stop() {
 // due returns a channel that fires when it is time to count the job's processes or, while they are being killed, to repeat the kill.
 func (w *watch) due() <-chan time.Time { return w.count.C }
 
-// again schedules the next count of processes, or the next kill, after the delay d.
+// again resets the timer to d. When the timer fires, the supervisor counts the processes again or repeats its kill.
 func (w *watch) again(d time.Duration) { w.count.Reset(d) }
 
-// check counts the tree's processes, and returns the exceeded limit, or "".
+// check counts the supervisor's descendant processes. It returns a failure message if there are too many, and otherwise "".
 func (w *watch) check() string {
 	began := time.Now()
 	n := len(descendants(os.Getpid(), w.limits.Processes+w.exempt)) - w.exempt
@@ -89,14 +90,17 @@ func (w *watch) check() string {
 // nearLimit is a threshold in bytes. Once a job is this close to its disk limit, its directory is measured regularly.
 const nearLimit = 1 << 30
 
-// watchDisk enforces a job's disk limits. Walking the job's directories to measure them disturbs the job's own file watchers. So watchDisk
-// normally checks only the file system's free space. It walks the directories once the job may have used half of its remaining allowance.
+// watchDisk enforces a job's disk limits. It avoids walking the job's directories, because that disturbs
+// any file watchers in the job. Instead it polls the file system's free space. It walks the directories
+// only when the drop in free space suggests that the job has used half of its remaining quota.
 func (w *watch) watchDisk(before int64) {
 	defer close(w.ended)
 	tick := time.NewTicker(freeEvery)
 	defer tick.Stop()
 	var next time.Time
-	var used, grown int64 // used is the disk usage at the last directory walk. grown is what any process has written to the file system since then.
+	// `used` is the disk usage measured by the last directory walk. `grown` is how much all processes have
+	// written to the file system since that walk.
+	var used, grown int64
 	walked := time.Now()
 	for {
 		select {
@@ -179,8 +183,8 @@ func (w *watch) walk() (int64, error) {
 	return used, err
 }
 
-// gone reports whether err is expected while walking a directory that a job is using. Ignoring unreadable
-// directories does not let a job hide much data, because the free space check still counts it.
+// gone reports whether err can be ignored while measuring a running job's directory: the file has disappeared or is
+// unreadable. A job cannot hide much data in unreadable directories, because the disk's free space is checked too.
 func gone(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission)
 }

@@ -1,4 +1,4 @@
-// This file tests what a job's own file watcher sees of the supervisor's checks of disk usage.
+// This file tests whether the supervisor's disk usage scans trigger events in a file watcher that the job runs.
 
 package supervisor
 

@@ -1,4 +1,5 @@
-// This file reads the settings of a supervisor that another process of its user can change, as with renice, taskset or prlimit.
+// This file reads the supervisor's own process settings, such as its priority, CPU affinity and
+// resource limits. Any process of the same user can change them with renice, taskset or prlimit.
 
 package supervisor
 
@@ -38,7 +39,7 @@ func readSettings() (s settings) {
 	return s
 }
 
-// readable reports whether all settings could be read, which the method changed needs in order to detect a change.
+// readable reports whether all of the process's settings could be read. If not, settings.changed cannot detect changes.
 func (s settings) readable() bool { return s.complete }
 
 // changed reports whether this process's current settings differ from s, or the scheduling priority of one of its threads has been lowered.

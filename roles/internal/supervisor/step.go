@@ -14,7 +14,8 @@ type Step struct {
 	Argv []string
 }
 
-// encodedStep has Bytes in place of Argv if an argument is not UTF-8, because a JSON string would change that argument.
+// encodedStep is the JSON form of a job step. If any argument is not valid UTF-8, the arguments are
+// stored in Bytes instead of Argv, because a JSON string would corrupt them.
 type encodedStep struct {
 	Name  string   `json:"name,omitempty"`
 	Argv  []string `json:"argv"`

@@ -83,8 +83,8 @@ type End struct {
 	Forced bool `json:"forced,omitempty"`
 	// Again reports that the supervisor stays alive for another task. It waits for a new output pipe, and then for the next Begin.
 	Again bool `json:"again,omitempty"`
-	// Declined means that the supervisor refused the task, because its own process settings have changed.
-	// That can happen during an earlier task, or while it is idle.
+	// Declined means that the supervisor refused the task, because the settings of its own process are no
+	// longer the ones it started with. They may have been changed during an earlier task or while it was idle.
 	Declined bool `json:"declined,omitempty"`
 }
 
@@ -132,7 +132,8 @@ func Supervise() error {
 				s.end.Err = err.Error()
 			}
 		}
-		// Check only that this process's settings can still be read. They are compared with their initial values when the next task starts.
+		// Decide whether this supervisor may be reused. For now, its process settings only have to be
+		// readable. The start of the next task checks that they are unchanged.
 		s.end.Again = served < maxTasks && s.release() && initial.readable()
 		if err := s.report(Report{End: &s.end}); err != nil || !s.end.Again {
 			return err
@@ -223,7 +224,7 @@ func (s *supervisor) prepare() error {
 	return os.Chdir(s.task.Dir)
 }
 
-// run returns when no descendant is left.
+// run supervises the task, and returns once all descendant processes have exited.
 func (s *supervisor) run(orders <-chan Order) {
 	deadline := time.NewTimer(untilMono(s.task.Deadline))
 	defer deadline.Stop()
@@ -260,7 +261,7 @@ func (s *supervisor) run(orders <-chan Order) {
 			s.end.Late = s.end.Late || !s.dying
 			s.kill("")
 		case <-s.grace.C:
-			// Once the container runtime's client has exited, only its helper processes remain, and killing those is not a forced stop.
+			// The stop does not count as forced if the container runtime's CLI has already exited. Only its helper processes are left to kill.
 			s.end.Forced = !s.dying && (s.client == nil || s.pid != 0)
 			s.kill("")
 		case <-s.named:
@@ -286,7 +287,8 @@ func (s *supervisor) terminate(grace time.Duration) {
 	case s.client != nil && s.client.StopSignal != 0:
 		_ = syscall.Kill(s.pid, s.client.StopSignal)
 	case s.client == nil && s.task.SignalMain, s.client != nil && s.client.Lifeline != "":
-		_, _ = syscall.Kill(s.pid, syscall.SIGTERM), syscall.Kill(s.pid, syscall.SIGCONT) // It is not reaped yet, so its pid cannot have been reused.
+		// The child is not reaped yet, so its pid cannot have been reused.
+		_, _ = syscall.Kill(s.pid, syscall.SIGTERM), syscall.Kill(s.pid, syscall.SIGCONT)
 	case s.client == nil:
 		terminateTree(s.pid)
 	case !s.stopping:
@@ -296,9 +298,8 @@ func (s *supervisor) terminate(grace time.Duration) {
 	s.grace.Reset(grace)
 }
 
-// advance moves to the next step, or starts the shutdown after the last. The line that names the step
-// is written asynchronously: a stopped agent does not read the output, and blocking here would miss
-// the deadline.
+// advance starts the task's next step, or begins the shutdown if there is none. It writes the step's heading to the log asynchronously.
+// A synchronous write would block if the agent is paused, and the supervisor could then not enforce the task's deadline.
 func (s *supervisor) advance() {
 	if s.dying {
 		return
@@ -323,7 +324,7 @@ func (s *supervisor) advance() {
 	}()
 }
 
-// begin starts the step that advance selected.
+// begin starts the current step, which s.advance has selected.
 func (s *supervisor) begin() {
 	if s.dying {
 		return
@@ -412,7 +413,7 @@ func (s *supervisor) ended(ws syscall.WaitStatus) {
 		s.grace.Reset(cleanupGrace)
 	case s.stopping && s.task.SignalMain:
 		s.kill("")
-	case s.stopping: // Do not kill the rest yet. A shell exits at once on SIGTERM, but its children keep their grace period.
+	case s.stopping: // Do not kill the remaining processes yet. A shell exits at once on SIGTERM, but its children should still get their grace period.
 	case ws.ExitStatus() != 0:
 		s.kill("")
 	default:

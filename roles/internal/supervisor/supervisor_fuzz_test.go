@@ -1,4 +1,4 @@
-// This file fuzzes the lines between an agent and a supervisor.
+// This file fuzzes the line-based protocol between an agent and its job supervisor.
 
 package supervisor
 

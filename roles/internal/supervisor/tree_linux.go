@@ -25,7 +25,8 @@ func becomeSubreaper() error {
 	if _, err := os.Stat(childrenFile(os.Getpid(), os.Getpid())); err != nil {
 		return fmt.Errorf("supervisor: the kernel does not list children (CONFIG_PROC_CHILDREN): %w", err)
 	}
-	// Mark all further descriptors as close-on-exec, including those that the agent itself inherited.
+	// Mark every descriptor above stderr as close-on-exec, so that steps inherit none of them. That
+	// includes descriptors that the agent itself inherited.
 	if err := unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC); err != nil {
 		return fmt.Errorf("supervisor: hide file descriptors from steps: %w", err)
 	}
@@ -68,13 +69,13 @@ func fork(start func() (pid int, err error)) (pid int, err error) {
 	return start()
 }
 
-// stepAttributes gives a step its own session and process group, which detaches it from the terminal
-// and gives it a separate CPU share, and asks for SIGKILL when the supervisor dies.
+// stepAttributes returns the process attributes of a job step. The step gets its own session and process group,
+// which detaches it from the terminal and gives it a separate CPU share. It receives SIGKILL if the supervisor dies.
 func stepAttributes() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 }
 
-// untilMono is how long it is until an instant of CLOCK_MONOTONIC, in nanoseconds.
+// untilMono returns the time left until `at`, which is a CLOCK_MONOTONIC reading in nanoseconds.
 func untilMono(at int64) time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &ts); err != nil {
@@ -86,8 +87,8 @@ func untilMono(at int64) time.Duration {
 // DeadlineIn returns the Deadline of a task that may run for d from now.
 func DeadlineIn(d time.Duration) int64 { return int64(d - untilMono(0)) }
 
-// stopRounds limits how often one call of killTree looks for processes that were forked while it was stopping their parents.
-// The caller repeats killTree until nothing is left.
+// stopRounds limits the scans of the process tree in one call of killTree. Several scans are needed, because
+// a process can fork just before it is suspended. The caller repeats killTree until no process is left.
 const stopRounds = 16
 
 // killTree kills every descendant. It suspends all of them before it kills any, because a tree could otherwise fork faster than it is killed.
@@ -112,10 +113,9 @@ func killTree(spareShared bool) {
 	}
 }
 
-// terminateTree sends one SIGTERM to every descendant, and continues those that are stopped so that
-// they can act on it. The parameter group is the current step's process group, which is signalled at once so that no fork escapes.
-// Parents are signalled before their children. Otherwise a parent that waits for a child could see
-// the child die, and exit before its own SIGTERM arrives and its handler runs.
+// terminateTree sends one SIGTERM to every descendant, followed by SIGCONT so that stopped processes can handle it. The parameter
+// group is the current step's process group. That group is signalled in a single call, so that a concurrent fork cannot escape. Other
+// processes are signalled parents first. Otherwise a parent could see its child die, and exit before running its own SIGTERM handler.
 func terminateTree(group int) {
 	tree, parentsFirst := walkTree(os.Getpid(), math.MaxInt)
 	for _, sig := range []unix.Signal{unix.SIGTERM, unix.SIGCONT} {
@@ -198,8 +198,8 @@ func childrenFile(pid, tid int) string {
 // These constants control the search for processes that a killed supervisor left behind.
 const (
 	lookAgain   = time.Millisecond
-	quietLooks  = 2           // consecutive scans that must find nothing, because one scan can miss a fork
-	execTimeout = time.Second // how long a process's environment variables may appear empty, as they do during execve
+	quietLooks  = 2           // quietLooks is how many scans in a row must find no leftover process. A single scan can miss a process that forks.
+	execTimeout = time.Second // A process's environment reads as empty during execve. execTimeout is how long to wait for it to appear.
 )
 
 // KillByLease kills the processes whose initial environment variables contain one of the lease ids, and waits for them to exit. Nothing
@@ -270,8 +270,8 @@ func killOnce(marks []string, bound time.Duration) (found, unclear bool, err err
 		_ = unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0)
 		killed = append(killed, fd)
 	}
-	// Signal all before waiting for any. An exiting process loses its environment first, so a second scan
-	// would miss it.
+	// Wait for the processes only after all of them were signalled. Scanning /proc again could not replace
+	// this wait, because a dying process no longer shows its environment variables.
 	for _, fd := range killed {
 		awaitEnd(fd, bound)
 		_ = unix.Close(fd)
@@ -293,8 +293,8 @@ func awaitEnd(fd int, bound time.Duration) {
 	}
 }
 
-// hasMark reports whether a process's environment contains one of the NAME=VALUE entries in marks. The second
-// result is true if the environment is empty, as it is during execve. The caller must then check again later.
+// hasMark reports whether a process's environment variables include one of the NAME=VALUE entries in marks. The variables
+// read as empty while the process is in execve. In that case `starting` is true, and the caller must try again later.
 func hasMark(pid int, marks []string) (has, starting bool) {
 	dir := "/proc/" + strconv.Itoa(pid)
 	b, err := os.ReadFile(dir + "/environ")

@@ -23,10 +23,11 @@ func stepAttributes() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid:
 // cannot be compared on this platform. Only the agent enforces the deadline.
 func untilMono(int64) time.Duration { return 365 * 24 * time.Hour }
 
-// DeadlineIn returns a placeholder deadline. On these systems, untilMono ignores it.
+// DeadlineIn is a stub for unsupported operating systems. Its result is a placeholder, which untilMono ignores.
 func DeadlineIn(d time.Duration) int64 { return int64(d) }
 
-// settings is empty, because a process's settings cannot be compared on these systems. A supervisor therefore runs only one task.
+// settings is empty on these operating systems, where a supervisor cannot detect changes to its own
+// process settings. A supervisor is therefore never reused for a second task.
 type settings struct{}
 
 func readSettings() settings { return settings{} }

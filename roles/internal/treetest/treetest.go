@@ -15,8 +15,9 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// RequireStall runs a service actor whose work hangs until resume is called. It asserts that the actor at "services/test"+suffix is reported
-// as stalled, and recovers once the work is done. The caller must supply the backend, because under roles/ only test files may import one.
+// RequireStall runs the function "run" as a service actor. That function must hang until "resume" is called.
+// RequireStall asserts that the actor at "services/test"+suffix is reported as stalled, and that it recovers
+// afterwards. The backend is a parameter, because non-test files under roles/ may not import a backend implementation.
 func RequireStall(t *testing.T, backend cluster.Backend, run func(context.Context) error, suffix string, resume func()) {
 	t.Helper()
 	trees := cluster.NewService(cluster.ServiceConfig{Backend: backend})

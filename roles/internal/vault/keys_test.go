@@ -1,4 +1,4 @@
-// This file tests reading key files, and what a ciphertext is bound to.
+// This file tests the reading of key files, and that a ciphertext is bound to its associated data.
 
 package vault
 

@@ -15,7 +15,7 @@ type Proposal struct {
 	Replaces int64  `json:"replaces,omitempty"` // the version that the proposal replaces; 0 if the secret had no value
 }
 
-// Proposals describes the versions that QueueProposed stores.
+// Proposals lists the new secret versions in w, which QueueProposed stores without making them current.
 func (w Write) Proposals() (list []Proposal) {
 	for _, v := range w.versions {
 		list = append(list, Proposal{Name: v.Name, Version: v.Version, Replaces: w.replaces[v.Name]})
@@ -23,8 +23,8 @@ func (w Write) Proposals() (list []Proposal) {
 	return list
 }
 
-// QueueProposed is like Queue, but stores the new versions as proposals, so the secrets keep their current values.
-// The same transaction must store a rollout that uses the new versions, or they would be pruned.
+// QueueProposed is like Queue, but marks the new secret versions as only proposed, so the current values stay in effect.
+// The same transaction must store a rollout that uses the new versions. Otherwise they would be pruned as unused.
 func (w Write) QueueProposed(b *pgx.Batch) {
 	b.Queue(`SELECT forge.require_secret_keys($1)`, w.held)
 	for _, v := range w.versions {
@@ -52,7 +52,7 @@ func (p Proposal) QueueWithdraw(b *pgx.Batch, scope Scope, by string) {
 		WHERE (kind, scope, name, version) = ($1, $2, $3, $4) AND NOT removed`, scope.Kind, scope.Name, p.Name, p.Version, p.Replaces, by)
 }
 
-// Overtaken reports whether a Write has failed because another writer has stored or proposed one of its versions first.
+// Overtaken reports whether err means that a Write lost a race, because another writer took the same version number of a secret first.
 func Overtaken(err error) bool {
 	const uniqueViolation = "23505"
 	return query.State(err) == overtaken || query.State(err) == uniqueViolation

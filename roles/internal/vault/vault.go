@@ -25,7 +25,7 @@ var (
 		Status: http.StatusConflict, Code: "FY-SECRET-002", Message: "this daemon lacks a key for secrets",
 		Hint: "put the key back into a file of the setting secrets.keys; see: forgeyard secret keys",
 	}
-	// ErrDamaged (FY-SECRET-003) means that a row was changed, or copied from another place.
+	// ErrDamaged (FY-SECRET-003) means that a stored secret cannot be decrypted, because its database row was altered or copied from elsewhere.
 	ErrDamaged = &access.Fault{
 		Status: http.StatusConflict, Code: "FY-SECRET-003", Message: "a stored secret does not decrypt", Hint: "set it again: forgeyard secret set",
 	}
@@ -34,8 +34,8 @@ var (
 // keyLacking is the SQLSTATE that forge.require_secret_keys raises if the daemon lacks a key that is in use.
 const keyLacking = "FY701"
 
-// Kind is the type of a secret's owner. Users can list and set secrets only for Repository and Environment.
-// A subsystem may declare its own Kind, and key checks and key rotation then cover those secrets too.
+// Kind says what type of object owns a secret. Users can list and set only the secrets of the kinds Repository and Environment. A subsystem
+// may declare another Kind for its internal secrets, which are then included in the checks and the rotation of the encryption keys.
 type Kind string
 
 // These are the kinds of scope in which users can set secrets.
@@ -60,8 +60,8 @@ type Vault struct {
 // Keys returns the keys that can be read, and why the others cannot.
 func (v *Vault) Keys() (Keys, error) { return readKeys(v.Refs) }
 
-// writingKeys returns the encryption keys for a write. It returns at least one. It fails if any key is
-// unreadable, because that could be the first key, which is the one that must be used to encrypt.
+// writingKeys returns the keys for storing a secret, or an error if there are none. Secrets must be
+// encrypted with the first key. Any unreadable key is therefore an error, because it might be the first.
 func (v *Vault) writingKeys() (Keys, error) {
 	keys, err := v.Keys()
 	switch {
@@ -80,7 +80,7 @@ func (v *Vault) CanStore() error {
 	return err
 }
 
-// newestSQL selects the newest versions. A removed secret has a version number, but no ciphertext.
+// newestSQL selects the newest version of each secret named in $3. A removed secret has a version number, but no ciphertext.
 const newestSQL = `
 SELECT s.kind, s.scope, s.name, s.version, coalesce(v.key_id, ''), v.ciphertext
   FROM forge.secrets s LEFT JOIN forge.secret_versions v ON (v.kind, v.scope, v.name, v.version) = (s.kind, s.scope, s.name, s.version) AND NOT s.removed
@@ -100,11 +100,11 @@ WITH s AS (
   RETURNING version)
 INSERT INTO forge.secret_versions VALUES ($1, $2, $3, (SELECT version FROM s), $5, $6)`
 
-// overtaken is the SQLSTATE with which putSQL fails if another writer was first.
+// overtaken is the SQLSTATE with which putSQL fails if a concurrent writer has changed the secret first.
 const overtaken = "23502"
 
-// pruneSQL deletes old versions of secrets. It keeps a version while a stored rollout uses it.
-// It keeps a version that a user has just replaced for a week, so that a mistake can be undone. An empty kind selects every scope.
+// pruneSQL deletes old versions of the secrets in the scope ($1, $2), or in all scopes if $1 is empty. It keeps every version that a
+// stored rollout uses. When a user changes a secret, it also keeps the previous version for a week, so that a mistake can be undone.
 const pruneSQL = `
 DELETE FROM forge.secret_versions v USING forge.secrets s
  WHERE ($1 = '' OR (s.kind, s.scope) = ($1, $2)) AND (v.kind, v.scope, v.name) = (s.kind, s.scope, s.name) AND (s.removed OR v.version <> s.version)
@@ -140,7 +140,8 @@ func (v *Vault) Prepare(ctx context.Context, scope Scope, values map[string]stri
 	w, names := Write{scope: scope, by: by, held: keys.IDs(), replaces: map[string]int64{}}, slices.Sorted(maps.Keys(values))
 	var have []version
 	var highest map[string]int64
-	// Read the highest version numbers before the current values, so that a write between the two reads shows up in the values.
+	// Read the secrets' highest version numbers first, and their current values second. A concurrent write
+	// between the two reads is then visible in the values.
 	err = v.Store.Batch(ctx, func(b *pgx.Batch) {
 		query.Row(b, &highest, highestSQL, scope.Kind, scope.Name, names)
 		query.Structs(b, &have, newestSQL, scope.Kind, scope.Name, names)

@@ -48,7 +48,8 @@ func Parse(path string, text []byte, kind Document) (ron.Value, error) {
 	if root == nil {
 		return ron.Value{}, fmt.Errorf("%s: the file is empty; %s", path, kind.Needs)
 	}
-	// Parse a dummy value to get one that records the file's path. Only the parser can set that path, so every converted value starts as a copy of this one.
+	// Only ron.Parse can set the file path in a ron.Value. Parse a dummy document to get a Value with this
+	// path, and use it as the template for every converted value.
 	blank, err := ron.Parse(path, []byte("0"))
 	if err != nil {
 		return ron.Value{}, err
@@ -156,7 +157,7 @@ func (c *converter) item(n *yaml.Node, name string, depth int) (ron.Value, error
 	return v, err
 }
 
-// fields fills v from a mapping. Its own keys win over those that << merges in.
+// fields fills v from the YAML mapping n. The mapping's own keys override keys that come from a YAML merge (<<).
 func (c *converter) fields(v *ron.Value, n *yaml.Node, depth int) error {
 	var merged []ron.Field
 	seen := map[string]bool{}

@@ -10,7 +10,7 @@ type Kind string
 
 // The kinds of step.
 const (
-	// Backfill is a step that changes rows. It starts automatically once every member's binary contains the step.
+	// Backfill is a migration step that updates database rows. It starts automatically once all daemons run a binary that includes the step.
 	Backfill Kind = "backfill"
 	// Contract is a migration step that drops schema which only older binaries need. It runs only after
 	// every member's binary includes the step and an operator has run `forgeyard migrate up`.
@@ -25,7 +25,7 @@ const (
 	Done    State = "done"
 	Running State = "running" // nothing blocks the step
 	Queued  State = "queued"  // the step waits for an earlier one
-	Ready   State = "ready"   // the step drops old schema, and waits only for the operator to run `forgeyard migrate up`
+	Ready   State = "ready"   // Ready means that the step will drop obsolete parts of the schema as soon as the operator runs `forgeyard migrate up`.
 	Blocked State = "blocked"
 	Failing State = "failing" // its last try failed; it is retried
 )

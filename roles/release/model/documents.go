@@ -124,7 +124,7 @@ type Promotion struct {
 	Epoch           uint64        `json:"epoch,omitempty"`   // the epoch of the coordinator that last changed its state
 	RequestedBy     string        `json:"requested_by"`
 	RequestedAt     time.Time     `json:"requested_at"`
-	AdmittedBy      string        `json:"admitted_by,omitempty"` // revision of the admission modules
+	AdmittedBy      string        `json:"admitted_by,omitempty"` // the revision of the policy modules that admitted the promotion
 	ApprovedBy      []string      `json:"approved_by"`
 	ApprovalsNeeded int           `json:"approvals_needed,omitempty"` // set while the promotion is Pending
 	CancelledBy     string        `json:"cancelled_by,omitempty"`
@@ -136,7 +136,7 @@ type Promotion struct {
 	Gate string `json:"gate,omitempty"`
 }
 
-// Delivery is the guarantee that a publisher gives.
+// Delivery says how a promotion is delivered to a publisher, and so whether it can arrive twice.
 type Delivery string
 
 // These are the values of Delivery.
@@ -228,7 +228,8 @@ type ChannelRequest struct {
 	Publishers *[]string `json:"publishers,omitempty"`
 	Approvals  *int      `json:"approvals,omitempty"`
 	Global     *bool     `json:"global,omitempty"`
-	After      *string   `json:"after,omitempty"` // an environment of the project; "" removes the gate
+	// After sets the channel's gate: the project's environment in which a version must have run first. An empty string removes the gate.
+	After *string `json:"after,omitempty"`
 }
 
 // PromoteRequest is the body of POST /v1/channels/{project}/{channel}/promote.
@@ -236,8 +237,8 @@ type PromoteRequest struct {
 	Version string `json:"version"`
 	// Expect is the version that the channel must have now; "" means that it must have none.
 	Expect *string `json:"expect,omitempty"`
-	// Overwrite permits replacing a publisher's channel pointer that refers to a promotion missing from
-	// the database. It must be the id of that promotion.
+	// Overwrite is for the case that a publisher's channel pointer refers to a promotion that the database
+	// lacks. Setting it to that promotion's id allows the pointer to be replaced.
 	Overwrite string `json:"overwrite,omitempty"`
 }
 

@@ -15,7 +15,7 @@ const (
 	RolloutRolledBack   News = "rollout.rolled_back"
 	EnvironmentMended   News = "environment.mended"
 	EnvironmentRestored News = "environment.restored" // the environment's volumes were restored from a backup
-	MaintenanceBegan    News = "maintenance.began"    // the subject is the environment
+	MaintenanceBegan    News = "maintenance.began"    // the notification is about an environment, not the cluster
 	MaintenanceEnded    News = "maintenance.ended"
 	ApprovalWanted      News = "approval.wanted"
 	// GateHeld means that a promotion is waiting at its gate for a disconnected host. That host has not
@@ -33,13 +33,14 @@ const (
 	ServiceMended  News = "service.mended"
 	HostLost       News = "host.lost" // the notification is about the host's environment
 	HostMended     News = "host.mended"
-	DiskLow        News = "disk.low" // the notification is about one of the environments on the disk, or else about the host
-	DiskMended     News = "disk.mended"
-	FleetFailing   News = "fleet.failing" // the health checks have found a failure of the fleet itself
-	FleetWarning   News = "fleet.warning" // the health checks warn of a coming failure
-	FleetMended    News = "fleet.mended"
-	FleetRestored  News = "fleet.restored" // the fleet was restored from a backup, or its database or quorum was recovered
-	TestNews       News = "test"
+	// DiskLow means that a host's disk is nearly full. Its subject is an environment that uses the disk, or the host if there is none.
+	DiskLow       News = "disk.low"
+	DiskMended    News = "disk.mended"
+	FleetFailing  News = "fleet.failing" // the health checks have found a failure of the fleet itself
+	FleetWarning  News = "fleet.warning" // the health checks warn of a coming failure
+	FleetMended   News = "fleet.mended"
+	FleetRestored News = "fleet.restored" // the fleet was restored from a backup, or its database or quorum was recovered
+	TestNews      News = "test"
 )
 
 // Notification is a change that is reported to users. Its text fields are untrusted.
@@ -53,8 +54,8 @@ type Notification struct {
 	Cause   string    `json:"cause,omitempty"`
 	Link    string    `json:"link,omitempty"` // a link to the console
 
-	// These are present if the notification is about a problem that the health checks (forgeyard cluster doctor)
-	// have found. Only a notification about the fleet itself has a summary.
+	// The following fields are set if the notification reports a problem found by `forgeyard cluster
+	// doctor`. Summary is set only if the problem concerns the fleet itself.
 	Code    string `json:"code,omitempty"` // the problem's error code
 	Summary string `json:"summary,omitempty"`
 	Fix     string `json:"fix,omitempty"`

@@ -17,12 +17,13 @@ import (
 // Calls may be concurrent and may be repeated. An error that wraps ErrRefused fails the promotion. Every other
 // error means that the outcome is unknown; the coordinator reads the pointer and tries again.
 type Publisher interface {
-	// PutFile stores a file of a release durably. It never replaces one: the same
-	// content under that name is a success, other content is ErrRefused.
+	// PutFile durably stores one file of a release, and never overwrites a file. If the file already
+	// exists, PutFile succeeds if the content is the same, and returns ErrRefused otherwise.
 	PutFile(ctx context.Context, project, version string, f File, open Opener) error
 	// ReadPointer returns a channel's pointer and its revision; the revision is "" when there is no pointer.
 	ReadPointer(ctx context.Context, project, channel string) (Pointer, Revision, error)
-	// SwapPointer writes p if the pointer is still at revision old, and returns ErrPointerChanged otherwise.
+	// SwapPointer updates a channel's pointer to p by compare-and-swap. `old` is the Revision that
+	// ReadPointer returned. If the pointer has changed since, SwapPointer returns ErrPointerChanged.
 	SwapPointer(ctx context.Context, p Pointer, old Revision) error
 }
 
@@ -42,11 +43,12 @@ type Revision string
 // Notifier receives each published promotion, in the order of the channel's history. Its errors have the same meaning
 // as those of a Publisher.
 type Notifier interface {
-	// Notify delivers the channel's new pointer. The idempotency key is the same for every retry.
+	// Notify tells the receiver which release the channel now points to. The parameter key is an
+	// idempotency key, which stays the same across retries.
 	Notify(ctx context.Context, key string, p Pointer) error
 }
 
-// Inspector is a Notifier that can query its receiver. The coordinator does so before it repeats a notification.
+// Inspector is a Notifier that can ask the recipient whether a notification has arrived. The coordinator asks before it sends a notification again.
 type Inspector interface {
 	Notifier
 	// Received reports whether the notification with this key has arrived.
@@ -57,14 +59,15 @@ type Inspector interface {
 type Pointer struct {
 	Project string `json:"project"`
 	Channel string `json:"channel"`
-	// Version and Promotion are empty if the channel has no release yet. Such a pointer only records the coordinator's epoch.
+	// Version and Promotion are empty if the channel has no release yet. The Pointer then serves only to
+	// record the release coordinator's epoch at the publisher.
 	Version   string `json:"version,omitempty"`
 	Promotion string `json:"promotion,omitempty"`
 	Seq       int64  `json:"seq"`
 	Files     []File `json:"files,omitempty"`
 
-	// These fields identify the coordinator that wrote the pointer. A coordinator of the same cluster with a lower
-	// (generation, epoch) must not replace it.
+	// These fields identify the coordinator that wrote this Pointer. They act as a fence: within one
+	// cluster, a coordinator with a lower (generation, epoch) must not overwrite the Pointer.
 	Cluster    string         `json:"cluster"`
 	Generation fsm.Generation `json:"generation"`
 	Epoch      fsm.Epoch      `json:"epoch"`

@@ -59,14 +59,15 @@ type ShipmentPlan struct {
 	Meta
 	// Permissions lists which of release.create, env.deploy and release.promote the caller has for this project and environment.
 	Permissions []string `json:"permissions"`
-	Maintenance string   `json:"maintenance,omitempty"` // the cluster's maintenance state, if it forbids shipping the release
-	Detailed    bool     `json:"detailed"`              // whether every daemon is new enough to accept a release's commit and image details
+	// Maintenance is the cluster's maintenance state. It is set only if that state prevents shipping a release.
+	Maintenance string `json:"maintenance,omitempty"`
+	Detailed    bool   `json:"detailed"` // whether every daemon is new enough to accept a release's commit and image details
 
 	Files  []artifact.Digest `json:"files,omitempty"`  // the files of the project's 20 newest releases, which need no upload
-	Layers []Layer           `json:"layers,omitempty"` // the layers of the same releases, newest first
+	Layers []Layer           `json:"layers,omitempty"` // the image layers of the project's 20 newest releases, newest first
 
 	RolledBack *RolledBackVersion `json:"rolled_back,omitempty"` // set if the environment has rolled the given commit back
-	Current    []CommittedVersion `json:"current,omitempty"`     // the versions that are live or pending, if they have a commit
+	Current    []CommittedVersion `json:"current,omitempty"`     // the live and pending versions whose Git commit is known
 
 	// Images lists the container images of the environment's stored rollouts. They are sorted by the time at which each first went live, newest first.
 	Images []DeployedImage `json:"images,omitempty"`
@@ -93,10 +94,11 @@ type DeployedImage struct {
 	ID      string    `json:"id"`             // the ID of an uploaded image, or the name of one in a registry
 	Version string    `json:"version"`        // the last version that used this image
 	Since   time.Time `json:"since"`          // when the first release with this image was created
-	Live    bool      `json:"live,omitempty"` // whether it is live, or was until the environment was stopped
+	Live    bool      `json:"live,omitempty"` // Live is true if the environment runs this image, or ran it until it was stopped.
 }
 
-// RolledBackVersion is the last version of a commit that was live in an environment before it was rolled back.
+// RolledBackVersion identifies a release that was built from a given commit, went live in an
+// environment, and was rolled back. If there are several, it is the latest.
 type RolledBackVersion struct {
 	Version string `json:"version"`
 	Reason  string `json:"reason"`

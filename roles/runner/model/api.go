@@ -76,7 +76,7 @@ type SourceDocument struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
 	Digest     string `json:"digest"`  // the value for RunSpec.Source
-	Size       int64  `json:"size"`    // bytes of the stored form
+	Size       int64  `json:"size"`    // the size of the stored, compressed archive in bytes
 	Entries    int    `json:"entries"` // files, directories and links
 	Bytes      int64  `json:"bytes"`   // the unpacked size of all files
 }

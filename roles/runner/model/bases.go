@@ -1,4 +1,4 @@
-// This file defines the label of agents that cache the bases of sources.
+// This file defines the label by which an agent announces that it caches base source trees.
 
 package model
 

@@ -11,8 +11,8 @@ import (
 // RunState sums up the jobs of a run.
 type RunState string
 
-// These are the states of a run. A run is running until all its jobs have finished. It has then failed if a job without
-// allow_failure failed, and is otherwise cancelled if any job was.
+// These are the states of a run. A run is running until all its jobs have finished. It fails if a job without
+// allow_failure has failed. Otherwise it counts as cancelled if any job was cancelled, and else as succeeded.
 const (
 	RunRunning   RunState = "running"
 	RunSucceeded RunState = "succeeded"
@@ -101,7 +101,7 @@ type Job struct {
 	Labels       []string   `json:"labels,omitempty"`
 	Pool         string     `json:"pool,omitempty"`    // the pool of agents that may run it
 	Secrets      []string   `json:"secrets,omitempty"` // the names of the job's secrets, without their values
-	Needs        []string   `json:"needs,omitempty"`   // includes the jobs of JobSpec.After
+	Needs        []string   `json:"needs,omitempty"`   // the job's dependencies, from both JobSpec.Needs and JobSpec.After
 	Outputs      []Output   `json:"outputs,omitempty"`
 	Priority     int        `json:"priority"`
 	Timeout      Duration   `json:"timeout"`

@@ -12,14 +12,14 @@ import (
 // These are the limits of a job's caches and image.
 const (
 	MaxCaches = 16
-	MaxImage  = 512 // bytes
+	MaxImage  = 512 // the maximum length of an image name, in bytes
 )
 
 // imageReference matches an image reference loosely, and leaves exact validation to the container runtime. A match
 // cannot be mistaken for a command-line option.
 var imageReference = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._/:@+-]*$`)
 
-// localTransport matches the prefixes with which Podman reads an image from the agent's own files.
+// localTransport matches image name prefixes, such as "dir:", that make Podman read the image from the agent's machine instead of a registry.
 var localTransport = regexp.MustCompile(`^(dir|oci|oci-archive|docker-archive|docker-daemon|containers-storage|ostree|sif|tarball|atomic):`)
 
 // ValidImage reports whether s may name a container image.

@@ -20,11 +20,13 @@ const (
 	FeatureOutputs = "forgeyard:outputs" // glob patterns and `when` in outputs
 	FeatureSecrets = "forgeyard:secrets" // the agent has a directory of secrets
 
-	FeatureCaches     = "forgeyard:caches"
-	FeatureCacheTimes = "forgeyard:cache-times" // the agent's caches never make a changed file look up to date; no job requires this label
-	FeatureContainers = "forgeyard:containers"  // the agent has Podman or Docker
-	FeatureServices   = "forgeyard:services"    // the agent can start a job's services
-	FeatureDocker     = "forgeyard:docker"      // jobs can reach a Docker engine that runs as root; no job requires it
+	FeatureCaches = "forgeyard:caches"
+	// FeatureCacheTimes means that the file times restored with the agent's caches never make a changed
+	// file look unchanged. No job requires this label.
+	FeatureCacheTimes = "forgeyard:cache-times"
+	FeatureContainers = "forgeyard:containers" // the agent has Podman or Docker
+	FeatureServices   = "forgeyard:services"   // the agent can start a job's services
+	FeatureDocker     = "forgeyard:docker"     // jobs can reach a Docker engine that runs as root; no job requires it
 )
 
 var featureLabels = []string{
@@ -42,17 +44,18 @@ const (
 // user input, so a user cannot forge a value even through an older daemon.
 const (
 	imageVariable         = "=image"
-	servicesVariable      = "=services" // JSON
+	servicesVariable      = "=services" // the value is the job's service containers, as JSON
 	cachesVariable        = "=caches"   // the value has one cache per line
 	cacheScopeVariable    = "=cache-scope"
 	cacheFallbackVariable = "=cache-fallback"
 	jobNameVariable       = "=job-name"
 )
 
-// Extras holds the job fields that are encoded as reserved environment variables, so that older daemons pass them on.
+// Extras holds job fields that older daemons do not know. They are encoded as reserved environment
+// variables, which those daemons pass to the agent unchanged.
 type Extras struct {
 	Secrets  []string
-	Always   []string // names of the outputs that are kept after a failure too
+	Always   []string // names of the outputs that are kept even if the job fails
 	Image    string
 	Caches   []string
 	Services map[string]Service

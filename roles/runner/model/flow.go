@@ -9,7 +9,7 @@ import (
 
 // Concurrency lets only one run of a group run at a time, in the order of submission.
 type Concurrency struct {
-	Group  string `json:"group"`            // runs with the same name wait for each other
+	Group  string `json:"group"`            // the group's name; runs in the same group wait for each other
 	Cancel bool   `json:"cancel,omitempty"` // this run cancels the group's earlier ones
 }
 
@@ -76,8 +76,8 @@ func (j JobSpec) validateWhen() error {
 	return nil
 }
 
-// orderFinalJobs makes the final jobs run last. A job is final if it has a `when` condition and no
-// dependencies. It is made to wait for every job that does not itself depend on a final job.
+// orderFinalJobs adds dependencies so that final jobs run last. A final job is one that has a `when` condition
+// but declares no dependencies. It waits for all non-final jobs, except those that depend on a final job.
 func orderFinalJobs(jobs []JobSpec) {
 	final := map[string]bool{}
 	for _, j := range jobs {

@@ -8,11 +8,12 @@ import (
 	"strings"
 )
 
-// FeatureImages is the label of an agent to which jobs can push container images. Jobs that push or need an image require it.
+// FeatureImages is an agent label. It says that jobs on the agent can push container images. A job
+// that pushes an image, or needs one from another job, runs only on such an agent.
 const FeatureImages = "forgeyard:images"
 
-// ImageVariable is the environment variable with the reference to which a job pushes its first image. For a job that
-// pushes none, it is the reference of the first image that the job needs.
+// ImageVariable names the environment variable that gives a job an image reference. If the job pushes images,
+// the reference says where to push the first one. Otherwise it identifies the first image that the job needs.
 const ImageVariable = "FORGEYARD_IMAGE"
 
 // MaxImageBlobs limits the manifests, configurations and layers of one image, for all its platforms.

@@ -8,10 +8,11 @@ import (
 	"strings"
 )
 
-// MaxInputBytes limits the total length of the names and paths of a job's inputs. Each input counts inputEnvelope bytes extra.
+// MaxInputBytes limits the space that a job's list of inputs takes in a job offer. Each input counts
+// with the lengths of its name and path, plus inputEnvelope.
 const MaxInputBytes = 96 << 10
 
-// inputEnvelope is the number of extra bytes that each input adds to a job offer, for its digest and encoding.
+// inputEnvelope is the overhead of each input in a job offer message, in bytes. It covers the input's digest and encoding.
 const inputEnvelope = 96
 
 // validateNeeds refuses dependencies that cannot be satisfied, and two inputs of one job with the same path. at maps
@@ -25,7 +26,7 @@ func (s RunSpec) validateNeeds(at map[string]int) error {
 			return fmt.Errorf("jobs[%d].%w", i, err)
 		}
 		from := map[string]string{} // maps each input path to the job that provides it
-		inputs, size := 0, 0        // the number and size of the inputs in the job's offer
+		inputs, size := 0, 0        // These count the job's inputs, and the bytes that listing them adds to the job offer that an agent receives.
 		for k, need := range j.Needs {
 			n, known := at[need]
 			switch {

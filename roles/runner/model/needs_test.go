@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Dependencies are refused exactly if no order of the jobs satisfies them, and the error names a real cycle.
+// A run must be rejected if and only if its jobs' dependencies form a cycle. The cycle listed in the error must really exist.
 func TestDependencyCyclesAreRefused(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(1, 9).Draw(t, "jobs")

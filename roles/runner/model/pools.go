@@ -1,4 +1,4 @@
-// This file confines a run to certain agents, caches and concurrency groups, regardless of its specification.
+// This file restricts which agents, caches and concurrency groups a run may use. The restrictions override the run's own specification.
 
 package model
 
@@ -34,8 +34,8 @@ type Confinement struct {
 	GroupScope    string `json:"group_scope,omitempty"`    // the namespace of the run's concurrency group
 }
 
-// Apply returns the run with the confinement encoded in its jobs' labels and variables. The result is for storage only,
-// and is not a valid request.
+// Apply returns a copy of the run with c's restrictions, such as its agent pool, encoded in the jobs'
+// labels and variables. The result is only for storage, and would not pass validation as a request.
 func (c Confinement) Apply(s RunSpec) RunSpec {
 	var labels []string
 	if c.Pool != "" {

@@ -10,14 +10,14 @@ import (
 	"strings"
 )
 
-// Shell runs the scripts of `run`.
+// Shell is the interpreter for the script in a `run` field.
 const Shell = "/bin/sh"
 
 // ShellArgv is the command that runs a script. It stops at the first command that fails.
 func ShellArgv(script string) []string { return []string{Shell, "-ec", script} }
 
-// Expanded returns the job with scripts turned into commands and output paths cleaned. Daemons of
-// every Forgeyard version understand that form. The job must be valid.
+// Expanded returns the job without shorthand, so that daemons of every Forgeyard version understand
+// it. Scripts become argument lists, and output paths are cleaned. The job must be valid.
 func (j JobSpec) Expanded() JobSpec {
 	if j.Run != "" {
 		j.Argv, j.Run = ShellArgv(j.Run), ""

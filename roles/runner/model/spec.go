@@ -40,7 +40,7 @@ const (
 	MaxTimeout        = 24 * time.Hour
 
 	DefaultTimeout      = time.Hour
-	DefaultAttemptLimit = 3 // the attempts allowed in addition to a job's retries; the sum never exceeds MaxAttemptLimit
+	DefaultAttemptLimit = 3 // A job's attempt limit defaults to this number plus its configured retries, capped at MaxAttemptLimit.
 	DefaultQueue        = "default"
 )
 
@@ -88,7 +88,7 @@ type JobSpec struct {
 	Env     map[string]string `json:"env,omitempty"`     // added to the agent's small base environment
 	Secrets []string          `json:"secrets,omitempty"` // the names of the secrets that the job gets as environment variables
 	Labels  []string          `json:"labels,omitempty"`  // the labels that an agent must have to run the job
-	// jobs of this run that must succeed first; their outputs are unpacked into the working directory
+	// Needs names the jobs of this run that must succeed before this job starts. Their outputs are unpacked into its working directory.
 	Needs    []string `json:"needs,omitempty"`
 	Outputs  []Output `json:"outputs,omitempty"`  // the files in the working directory that are stored when the job ends
 	Priority int      `json:"priority,omitempty"` // -100 to 100, higher first
@@ -170,8 +170,8 @@ func (s RunSpec) Validate() error {
 // textCost is the assumed overhead of storing or sending one string, in bytes.
 const textCost = 8
 
-// size is the total size of all jobs. The per-job limits times MaxJobs would allow hundreds of
-// megabytes, which every read of the run would transfer.
+// size returns the total size of all the run's job specifications. The total needs its own limit: the per-job
+// limits alone would allow hundreds of megabytes, which every read of the run would have to transfer.
 func (s RunSpec) size() (n int) {
 	add := func(texts ...string) {
 		for _, t := range texts {
@@ -386,7 +386,7 @@ func texts(field string, all []string, count, size int) error {
 	return nil
 }
 
-// IsPlain reports whether s is 1 to limit bytes that need no quoting anywhere.
+// IsPlain reports whether s is non-empty, is at most "limit" bytes long, and has only characters that never need quoting.
 func IsPlain(s string, limit int) bool {
 	return s != "" && len(s) <= limit && strings.IndexFunc(s, isNotNameRune) < 0
 }
@@ -405,8 +405,8 @@ type Output struct {
 	Image bool `json:"image,omitempty" cbor:"3,keyasint,omitempty"`
 }
 
-// IsPattern reports whether the path can only be meant as a glob pattern.
-// Brackets alone do not count, because directories such as [id] are common.
+// IsPattern reports whether o.Path is clearly a glob pattern, because it contains *, ? or {. Square
+// brackets do not count, because directory names such as [id] are common.
 func (o Output) IsPattern() bool { return strings.ContainsAny(o.Path, "*?{") }
 
 // When is the condition under which an output is kept or a job runs.

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// A specification means the same in JSON, as clients send it, and in RON, as people write it.
+// A run specification must decode to the same value from JSON, which clients send, and from RON, which people write.
 func FuzzRunSpec(f *testing.F) {
 	for name, s := range map[string]string{
 		"plain": `{"name":"build","jobs":[{"name":"vet","argv":["go","vet"]}]}`,
@@ -50,7 +50,7 @@ func FuzzRunSpec(f *testing.F) {
 	})
 }
 
-// accepted checks the invariants of a specification that Validate accepts.
+// accepted checks the properties that every valid RunSpec must have. It does nothing if s is invalid.
 func accepted(t *testing.T, s RunSpec) {
 	if s.Validate() != nil {
 		return

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Jobs that are each within their limits can exceed the run's limit together, through any of their strings. One byte
-// less is accepted.
+// A run that exceeds the total size limit is rejected, even if each job is within its own limits. Both
+// arguments and variables count. A run exactly at the limit is accepted.
 func TestTotalRunSizeIsLimited(t *testing.T) {
 	text := func(n int) string { return strings.Repeat("x", n-textCost) }
 	steps := func(n int) (s []Step) { // This function returns steps with n bytes in total.

@@ -27,7 +27,7 @@ type daemon struct {
 // NewNetwork returns a network without daemons.
 func NewNetwork() *Network { return &Network{daemons: map[string]*daemon{}} }
 
-// Start serves and runs the sessions of a daemon under an address, until Stop.
+// Start adds a simulated daemon at addr, which serves agents through s until Stop is called.
 func (n *Network) Start(addr string, s *runner.Sessions) {
 	ctx, cancel := context.WithCancel(context.Background())
 	d := &daemon{sessions: s, ctx: ctx, cancel: cancel}
@@ -95,8 +95,8 @@ func (d dialer) open(addr string) (runner.Frames, error) {
 	return a, nil
 }
 
-// Pipe returns the two ends of a link; the first one is the agent's. Closing one
-// ends both. Every transfer stream that the agent opens is given to serve; nil refuses them.
+// Pipe returns an in-memory connection between an agent and a daemon. Closing either end closes both.
+// The function serve handles the transfer streams that the agent opens. If it is nil, they are refused.
 func Pipe(serve func(runner.Frames)) (agent runner.Uplink, daemon runner.Link) {
 	return wiretest.Pipe(serve)
 }

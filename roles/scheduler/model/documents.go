@@ -27,8 +27,8 @@ type QueuesDocument struct {
 	Survey
 }
 
-// Survey holds the queue statistics: the jobs that wait for an agent, and the number of active leases. An autoscaler
-// should use Labels, which counts the jobs that any agent with those labels could take.
+// Survey holds statistics on the jobs that are waiting for an agent, and the number of active leases. An autoscaler
+// should use the field Labels. For each set of labels, it counts the jobs that an agent with those labels could take.
 type Survey struct {
 	Depth      int                  `json:"depth"`       // the number of waiting jobs
 	OldestWait runnermodel.Duration `json:"oldest_wait"` // the longest wait of any job, by the database's clock
@@ -36,7 +36,7 @@ type Survey struct {
 	Queues     []QueueDepth         `json:"queues"`                // the longest queues first; the constant Listed limits their number
 	MoreQueues *Rest                `json:"more_queues,omitempty"` // the sum of the queues that are not listed
 	Labels     []LabelDepth         `json:"labels"`                // sorted by the number of waiting jobs, highest first; at most Listed entries
-	MoreLabels *Rest                `json:"more_labels,omitempty"` // the sum of the label sets that are not listed
+	MoreLabels *Rest                `json:"more_labels,omitempty"` // the combined totals of the label sets omitted from Labels
 }
 
 // Rest holds the totals of the entries that are omitted from a truncated list.
@@ -53,13 +53,13 @@ type QueueDepth struct {
 	OldestWait runnermodel.Duration `json:"oldest_wait"`
 }
 
-// LabelDepth counts the jobs of all queues that wait for an agent with at least these labels.
+// LabelDepth counts the waiting jobs that require one particular set of agent labels, across all queues.
 type LabelDepth struct {
 	Labels     []string             `json:"labels"`
 	Depth      int                  `json:"depth"`
 	OldestWait runnermodel.Duration `json:"oldest_wait"`
 	Agents     int                  `json:"agents"` // connected agents that have the labels and accept work
-	Free       int                  `json:"free"`   // their free slots
+	Free       int                  `json:"free"`   // the total free job slots of the agents counted in Agents
 }
 
 // RoleState reports whether a scheduler is active, as far as the responding daemon knows.
@@ -79,7 +79,7 @@ const (
 	WaitsForNeeds     ReasonCode = "needs"     // the jobs listed in Needs have not succeeded
 	WaitsForBackoff   ReasonCode = "backoff"   // its last attempt failed; it is repeated at Until
 	WaitsForLabels    ReasonCode = "labels"    // no agent has the job's labels; Agents lists the closest matches and the labels that each lacks
-	WaitsForCapacity  ReasonCode = "capacity"  // no agent with its labels accepts work now; Agents says why
+	WaitsForCapacity  ReasonCode = "capacity"  // No agent with the job's labels is accepting work. The field Agents says why.
 	WaitsForTurn      ReasonCode = "turn"      // an agent is free, but other jobs (Ahead) or queues (Queues) come first
 	WaitsForGroup     ReasonCode = "group"     // an earlier run of its concurrency group has not finished
 	WaitsForAgent     ReasonCode = "agent"     // leased to Agents[0], which has not accepted it yet
@@ -93,8 +93,8 @@ type Reason struct {
 	Agents  []AgentFit  `json:"agents,omitempty"`
 	Until   *time.Time  `json:"until,omitempty"`  // when the wait ends, by the database's clock
 	Ahead   int         `json:"ahead,omitempty"`  // the number of jobs ahead of this one in its queue, capped at AheadShown
-	More    bool        `json:"more,omitempty"`   // whether the count hit its limit, so that more jobs than Ahead may come first
-	Queues  int         `json:"queues,omitempty"` // other queues with waiting jobs
+	More    bool        `json:"more,omitempty"`   // true if Ahead was capped, so the real number may be higher
+	Queues  int         `json:"queues,omitempty"` // the number of other queues that have waiting jobs
 }
 
 // NeedState is the state of one of a job's dependencies. It is used for dependencies that have not succeeded.

@@ -112,9 +112,9 @@ type RevertRequest struct {
 type Change struct {
 	Meta
 	Secrets    []Secret `json:"secrets"`             // the secrets as they are after being set, or as they were before being removed
-	Unchanged  []string `json:"unchanged,omitempty"` // the names that had this value already, and keep their version
+	Unchanged  []string `json:"unchanged,omitempty"` // Unchanged names the secrets that already had the requested value, and so got no new version.
 	Warnings   []string `json:"warnings"`
-	RevertedTo int64    `json:"reverted_to,omitempty"` // the version whose value a revert has brought back
+	RevertedTo int64    `json:"reverted_to,omitempty"` // after a revert, the version of the secret that was restored
 }
 
 // Key describes an encryption key that the daemon holds, or that stored secrets need.
@@ -145,7 +145,7 @@ type Trust struct {
 	Agent    string   `json:"agent"`
 	Trusted  bool     `json:"trusted"`
 	Warnings []string `json:"warnings"`
-	// Unknown is true if, before the request, no agent with this id had ever connected or been trusted.
+	// Unknown is true if the agent ID was new to the fleet: no such agent had ever connected or been marked as trusted.
 	Unknown bool `json:"unknown,omitempty"`
 }
 

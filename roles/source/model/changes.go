@@ -6,7 +6,7 @@ package model
 type Changes struct {
 	Meta
 	Repository string          `json:"repository"`
-	From       string          `json:"from"`           // the commit of the other build in the comparison
+	From       string          `json:"from"`           // the commit of the build that this one is compared with
 	To         string          `json:"to"`             // the commit of this build
 	Commits    []ChangedCommit `json:"commits"`        // newest first
 	More       bool            `json:"more,omitempty"` // whether there are more commits than those listed
@@ -17,5 +17,5 @@ type ChangedCommit struct {
 	Commit  string `json:"commit"`
 	Title   string `json:"title"`
 	Author  string `json:"author"`
-	Removed bool   `json:"removed,omitempty"` // true if the commit is only in the build being compared against
+	Removed bool   `json:"removed,omitempty"` // Removed is true if the build being compared against has this commit, but this build does not.
 }

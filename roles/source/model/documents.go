@@ -188,7 +188,7 @@ type StartRequest struct {
 // Cause says why a push has no build result yet. For a finished build, it is the build's final state.
 type Cause string
 
-// The causes. For a finished build, the cause is its state.
+// These are the values of Cause. For a finished build, the Cause is the state of that build.
 const (
 	CauseNoRef       Cause = "no_ref"      // the forge does not have the ref
 	CauseNotPushed   Cause = "not_pushed"  // the ref points to another commit at the forge

@@ -47,7 +47,7 @@ type PullTrigger struct {
 // match. If both Branches and Tags are set, one of the two is enough.
 type Filter struct {
 	Events   []Event  `json:"events"`
-	Branches Patterns `json:"branches"` // never matches a pull request's branch, whose name its author chooses
+	Branches Patterns `json:"branches"` // Branches never matches the branch of a pull request, because the pull request's author can give it any name.
 	Tags     Patterns `json:"tags"`
 	Paths    Patterns `json:"paths"`
 }
@@ -108,14 +108,15 @@ type Selection struct {
 	Filtered string // why all jobs were filtered out; "" if any job remains
 }
 
-// leftOut returns the jobs that `only` filters out. It includes any `when: failure` job whose dependencies are all filtered out. Such a job, for
-// example a deploy job's rollback, would otherwise lose its `needs` and run after any failure. The jobs that depend on it would then always run.
+// leftOut returns the jobs that the `only` filter excludes. It also excludes a `when: failure` job, such
+// as a deploy job's rollback, if all of its `needs` are excluded. With no `needs` left, that job would
+// run after any failure. Its dependents are excluded too, because without it they would always run.
 func (f File) leftOut(c Change) map[string]bool {
 	jobs, left := map[string]runs.JobSpec{}, map[string]bool{}
 	for _, j := range f.Run.Jobs {
 		jobs[j.Name] = j
 	}
-	afterFailure := map[string]bool{} // the jobs that are left out, and that would have run only after a failure
+	afterFailure := map[string]bool{} // afterFailure marks those excluded jobs that are meant to run only if another job fails.
 	var judge func(name string)
 	judge = func(name string) {
 		if _, judged := left[name]; judged {
@@ -143,8 +144,8 @@ func (f File) leftOut(c Change) map[string]bool {
 	return left
 }
 
-// Select applies the file's triggers and filters. If a job in another job's `needs` is filtered out, the other job runs without it. A release whose job is
-// filtered out is left out, and a pull request makes no release.
+// Select returns the jobs and releases that the build file's triggers and filters select for change c. A job still runs if one of its
+// `needs` is filtered out. A release is omitted if the job that it depends on is filtered out. A pull request never makes a release.
 func (f File) Select(c Change) Selection {
 	if why := f.On.refusal(c); why != "" {
 		return Selection{Filtered: why}

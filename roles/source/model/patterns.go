@@ -1,4 +1,5 @@
-// This file contains the patterns of a build file. A pattern in the style of another CI system either means the same here, or is refused.
+// This file implements the glob patterns in a build file. A pattern copied from another CI system is
+// rejected unless it has the same meaning in Forgeyard.
 
 package model
 
@@ -28,7 +29,8 @@ func (p Patterns) Match(name string) bool {
 	return selected
 }
 
-// crossingFolders expands a ** that has other characters beside it, as in **.py. The library treats that as a single *.
+// crossingFolders rewrites a glob such as **.py so that it also matches files in subfolders. The glob
+// library would treat ** as * unless it is a whole path element.
 func crossingFolders(pattern string) string {
 	if !strings.Contains(pattern, "**") {
 		return pattern
@@ -93,8 +95,8 @@ func patternAdvice(field, pattern string) string {
 	return ""
 }
 
-// doubts returns warnings about ref patterns that are probably mistakes. It also reports whether the filter can
-// still select any ref. Such a filter is accepted despite the warnings, because it worked in Forgeyard before 0.4.0.
+// doubts returns warnings about Git ref patterns that are probably mistakes. It also reports whether the filter can
+// match any ref at all. A filter that can is accepted despite the warnings, because it worked before Forgeyard 0.4.0.
 func (f Filter) doubts() (doubts []string, selects bool) {
 	judge := func(field string, patterns Patterns) {
 		for i, written := range patterns {

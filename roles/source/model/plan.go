@@ -40,14 +40,14 @@ func NewPlan(b Build, describe string, f File, s Selection, rights Rights, defau
 	c.CacheScope, c.GroupScope = scope(b.Ref), scope("")
 	if main := BranchRef(defaultBranch); b.PullRequest != nil && b.PullRequest.Fork {
 		c.Pool, c.GroupScope = rights.ForkPool, scope(b.Ref)
-		// Set a fallback scope, although it contains no caches. Without one, the agent would treat this build
-		// as a build of the default branch, and let it evict that branch's caches.
+		// Give a fork's build a fallback cache scope that holds no caches. An agent treats a build with no
+		// fallback as a build of the default branch, which may evict that branch's caches.
 		c.CacheFallback = scope("")
 	} else if b.Ref != main {
 		c.CacheFallback = scope(main)
 	}
-	// Use separate concurrency groups for refs that may neither use secrets nor make releases, except for
-	// the default branch. Otherwise any branch could cancel or block a deploying job by naming its group.
+	// Put unprivileged refs in a separate namespace of concurrency groups. A ref is unprivileged if it is not the default branch, and
+	// may neither use secrets nor make releases. Otherwise any branch could cancel or block a deploy job by using the same group name.
 	mayRelease := slices.ContainsFunc(rights.Releases, func(r ReleaseRight) bool { return r.Refs.Matches(b.Ref, defaultBranch) })
 	if c.GroupScope == scope("") && !someSecrets && !mayRelease && b.Ref != BranchRef(defaultBranch) {
 		c.GroupScope = scope("without rights")
@@ -119,7 +119,8 @@ func (r ReleaseSpec) NoRight(ref Ref) string {
 		ref.Short(), strings.TrimSuffix(r.Project+"/"+r.Promote, "/"))
 }
 
-// variables returns the environment variables that describe the build to its jobs. A ref's untrusted name reaches a job only through them.
+// variables returns the environment variables that describe the build to its jobs. The name of a Git
+// ref is untrusted, and these variables are the only way in which a job receives it.
 func (b Build) variables(describe string) map[string]string {
 	branch, pull := b.Ref.Branch(), ""
 	if b.PullRequest != nil {

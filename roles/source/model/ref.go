@@ -124,7 +124,7 @@ func (r Ref) TagRank() string {
 	for strings.HasSuffix(core, ".0") { // Strip trailing zeros, so that 1.4 and 1.4.0 rank equally.
 		core = strings.TrimSuffix(core, ".0")
 	}
-	// Both separators sort below ".", and the separator of a pre-release sorts below that of the final release.
+	// Append "!" for a pre-release and "," for a final version. Because "!" < "," < ".", 1.4-rc1 sorts before 1.4, which sorts before 1.4.1.
 	if suffix == "" {
 		suffix = ","
 	} else {

@@ -25,8 +25,8 @@ func CheckReleases(entries []ReleaseSpec) error {
 // maxExamples limits how many sample Git refs checkReleasePairs tries when it looks for a conflict between two release entries.
 const maxExamples = 16
 
-// checkReleasePairs checks each pair of release entries for a conflict, using example refs derived from their own
-// patterns. Each build also checks the entries that it actually selects.
+// checkReleasePairs returns an error if two conflicting `release` entries could apply to the same push. It tries sample refs
+// that it generates from the entries' patterns. That can miss a case, so each build also checks the entries that apply to it.
 func (f File) checkReleasePairs() error {
 	for i, r := range f.Release {
 		for _, earlier := range f.Release[:i] {

@@ -12,7 +12,7 @@ import (
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// Rights are the rights of a repository's builds.
+// Rights defines which agents, secrets and submodules a repository's builds may use, and which releases they may create.
 type Rights struct {
 	Labels     []string       `json:"labels"`              // the agent labels that are added to every job
 	Queue      string         `json:"queue,omitempty"`     // "" means the default queue
@@ -21,8 +21,8 @@ type Rights struct {
 	Secrets    []SecretRight  `json:"secrets"`
 	Submodules []string       `json:"submodules"` // the repositories on the same forge that builds may fetch as submodules
 	Releases   []ReleaseRight `json:"releases"`
-	// PreferTrusted restricts the jobs that make a release to a trusted agent, if one could run them. It is not set for repositories that were added before
-	// feature version 5.
+	// PreferTrusted restricts the jobs that build a release to trusted agents, provided that a suitable
+	// trusted agent exists. It is false for repositories that were added before feature version 5.
 	PreferTrusted bool `json:"prefer_trusted,omitempty"`
 	// RequireTrusted makes the jobs that build a release wait for a trusted agent, even if no suitable one exists.
 	RequireTrusted bool `json:"require_trusted,omitempty"`
@@ -38,7 +38,7 @@ type SecretRight struct {
 type ReleaseRight struct {
 	Refs    RefPattern `json:"refs"`
 	Project string     `json:"project"`
-	Channel string     `json:"channel,omitempty"` // if "", the builds may not promote
+	Channel string     `json:"channel,omitempty"` // the channel that the builds may promote to; "" allows none
 }
 
 // DefaultRights are the permissions of a new repository. No ref may create releases, and only the default branch gets secrets.

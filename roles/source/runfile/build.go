@@ -93,7 +93,7 @@ func (b buildFields) decode(path string, f *File, made matrices) error {
 	return nil
 }
 
-// loosenBuild rewrites the unambiguous shorthand forms of the named field into their full form, in place.
+// loosenBuild expands shorthand, such as `on: push`, in the named field of a build file. It modifies v in place, and leaves ambiguous forms alone.
 func loosenBuild(name string, v *ron.Value) {
 	null, single := yamlfile.IsNull(*v), *v
 	switch {

@@ -1,4 +1,4 @@
-// This file tests the spellings that users write in build files.
+// This file tests the alternative forms of syntax that a build file accepts.
 
 package runfile
 

@@ -12,7 +12,7 @@ import (
 
 // loosen rewrites unambiguous shorthand forms in a run file into their full form, in place, and expands matrices.
 func loosen(run *ron.Value) (made matrices, err error) {
-	// Fields that start with x- only hold YAML anchors.
+	// Drop the fields whose names start with "x-". They exist only to define YAML anchors.
 	run.Fields = slices.DeleteFunc(run.Fields, func(f ron.Field) bool { return strings.HasPrefix(yamlfile.Key(f), "x-") })
 	for i, f := range run.Fields {
 		switch v := &run.Fields[i].Value; yamlfile.Key(f) {

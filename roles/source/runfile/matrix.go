@@ -48,7 +48,8 @@ type expander struct {
 	size int // the size of the expanded jobs so far, in bytes
 }
 
-// maxExpanded limits the size of a file after matrix expansion, where each value counts valueCost bytes extra. It is well above the largest valid run.
+// maxExpanded limits the size of a run file after its matrices are expanded. It is well above the size
+// of the largest valid run. valueCost is the overhead, in bytes, that is counted for each value.
 const (
 	maxExpanded = 4 * runner.MaxRunBytes
 	valueCost   = 64
@@ -120,7 +121,8 @@ func (e *expander) expand(job ron.Value, name string, matrix ron.Value) (jobs []
 // placeholder matches a matrix placeholder in the syntax of GitHub Actions or Buildkite.
 var placeholder = regexp.MustCompile(`\$?\{\{\s*matrix\.([\w-]+)\s*\}\}`)
 
-// substitute returns a copy of v in which the placeholders are replaced by the combination's values. A key that only other combinations have is replaced by "".
+// substitute returns a copy of v with each placeholder replaced by its value in the matrix combination
+// c. A matrix key that c lacks is replaced by "".
 func (e *expander) substitute(v ron.Value, c combination, keys []string) (_ ron.Value, err error) {
 	e.size += len(v.Text) + valueCost
 	if strings.Contains(v.Text, "{{") {
@@ -242,7 +244,7 @@ func product(axes ron.Value) ([]combination, error) {
 		if axis.Value.Kind != ron.List {
 			values = []ron.Value{axis.Value}
 		}
-		// Allow more than the limit here, because `exclude` may remove many combinations.
+		// Allow more than maxCombinations at this stage, because `exclude` may still remove many of them.
 		if len(values) == 0 || len(all)*len(values) > 16*maxCombinations || len(axes.Fields) > maxSettings {
 			return nil, axis.Value.Errorf("matrix.%s: a matrix must have 1 to %d combinations of up to %d keys",
 				yamlfile.Key(axis), maxCombinations, maxSettings)

@@ -38,7 +38,8 @@ func shareEnv(run *ron.Value) error {
 	return nil
 }
 
-// checkTopLevel rejects an unknown top-level field. Its message lists all valid fields. The decoder's message would list only the fields of a run.
+// checkTopLevel rejects unknown top-level fields, with an error that lists all valid ones. The decoder
+// would reject them too, but its error would list only a run's fields, and omit those of a build file.
 func checkTopLevel(run ron.Value) error {
 	known := []string{"name", "on", "env", "jobs", "release", "git", "concurrency", "queue", "source"}
 	for _, f := range run.Fields {

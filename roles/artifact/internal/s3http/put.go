@@ -45,7 +45,8 @@ func (o Object) Put(ctx context.Context, body io.ReaderAt, size int64, sha256 st
 	return err
 }
 
-// putParts makes a multipart upload. The library sends parts with Content-MD5 concurrently only from buffers in memory.
+// putParts makes a multipart upload with concurrent parts. It does not leave that to the MinIO client,
+// which would buffer the parts in memory to send them concurrently with Content-MD5.
 func (o Object) putParts(ctx context.Context, body io.ReaderAt, size int64) error {
 	id, err := o.Client.NewMultipartUpload(ctx, o.Bucket, o.Key, PutOptions())
 	if err != nil {

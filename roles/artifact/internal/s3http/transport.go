@@ -21,8 +21,10 @@ import (
 
 // The limits of one request to an S3 store. A transfer may take any time as long as bytes move.
 const (
-	dialTimeout   = 3 * time.Second
-	AnswerTimeout = 8 * time.Second  // the time from the end of a request to the response's header; all attempts together fit into a client's 30 s
+	dialTimeout = 3 * time.Second
+	// AnswerTimeout limits the wait for the response header after a request is sent. It is short enough
+	// for all retries to finish within a client's 30 s timeout.
+	AnswerTimeout = 8 * time.Second
 	stallTimeout  = 20 * time.Second // how long a transfer may go without moving a byte
 	idleTimeout   = 30 * time.Second // how long an unused connection stays open
 	pieceSize     = 64 << 10         // the number of bytes that are written under one deadline
@@ -107,8 +109,8 @@ func (o *Observer) RoundTrip(r *http.Request) (*http.Response, error) {
 	// This is not a failure: the server does not support conditional writes, and the caller retries without the condition.
 	case status == http.StatusNotImplemented && r.Header.Get("If-None-Match") != "":
 	case status == http.StatusTooManyRequests:
-		// Pause after a 429. Otherwise the client library's retries would all fall into the same
-		// second, and some vendors accept only one write a second to a key.
+		// Pause after a 429 response. Some S3 vendors allow only one write a second to each key, and the
+		// client library would otherwise use up all its retries within that second.
 		seconds, _ := strconv.Atoi(resp.Header.Get("Retry-After")) // If Retry-After holds no number, the pause is one second.
 		// Ignore a cancellation here, because the client library checks the context itself.
 		_ = backoff.Sleep(r.Context(), min(time.Duration(max(seconds, 1))*time.Second, maxThrottlePause))

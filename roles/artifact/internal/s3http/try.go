@@ -1,4 +1,4 @@
-// This file tests a bucket, by making each kind of request that the store needs.
+// This file checks whether a bucket is usable, by trying each kind of S3 request that the artifact store needs.
 
 package s3http
 
@@ -61,7 +61,8 @@ func (o Object) tryReading(ctx context.Context) error {
 	return err
 }
 
-// tryPart makes the largest request that the store ever makes, in order to detect a proxy that limits the size of requests.
+// tryPart uploads one full-sized part of a multipart upload, which is the largest request that the
+// artifact store sends. This detects a proxy that limits the size of requests.
 func (o Object) tryPart(ctx context.Context) error {
 	part := make([]byte, PartSize)
 	md5, _ := s3client.ContentMD5(bytes.NewReader(part)) // Reading from memory cannot fail.

@@ -1,4 +1,5 @@
-// This file limits the kernel's unsent bytes, so that it does not accept a slow upload faster than it sends it.
+// This file limits how much unsent data the kernel buffers for a socket. The writes of a slow upload
+// then proceed only as fast as the data is actually sent.
 
 package s3http
 
@@ -8,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// limitUnsent makes a write to the socket block until little data is waiting to be sent. Otherwise megabytes of a slow upload would still be in
-// the socket's buffer when the response timeout starts. Bytes in flight are not limited, so a fast link stays fast.
+// limitUnsent limits the unsent data in a socket's buffer (TCP_NOTSENT_LOWAT). Without it, the response timeout could start while
+// megabytes of a slow upload are still buffered. It does not limit the bytes in flight, so fast connections are not slowed down.
 func limitUnsent(_, _ string, c syscall.RawConn) error {
 	return c.Control(func(fd uintptr) {
 		// Ignore an error, because uploads also work without this option.

@@ -39,8 +39,7 @@ func (l Limits) WithDefaults() Limits {
 	return l
 }
 
-// raw returns the maximum size in bytes of an archive within the limits, allowing for each entry's headers, long names
-// and padding.
+// raw returns the largest size in bytes that a tar stream can have without exceeding l. It includes the overhead of headers, long names and padding.
 func (l Limits) raw() int64 {
 	perEntry := int64(8<<10 + 2*l.PathLen)
 	return l.Bytes + int64(l.Entries)*perEntry + 1<<20
@@ -94,7 +93,8 @@ type entry struct {
 	again  bool // whether an earlier entry had the same path and kind
 }
 
-// fileMode and directoryMode keep permissions, except that the owner can always use the entry and nobody else can write to it.
+// fileMode and directoryMode sanitize an archive entry's permission bits. The owner always gets read
+// access to a file and full access to a directory. Group and others never get write access.
 func fileMode(m fs.FileMode) fs.FileMode      { return m&0o755 | 0o400 }
 func directoryMode(m fs.FileMode) fs.FileMode { return m&0o755 | 0o700 }
 
@@ -203,7 +203,7 @@ func Inside(at, target string) bool {
 	return true
 }
 
-// place records a path and the directories it implies.
+// place records the path of an archive entry and its parent directories. It rejects a path that passes through a symlink or a file.
 func (r *rules) place(e *entry) error {
 	for i := range len(e.path) {
 		if e.path[i] != '/' {

@@ -24,7 +24,7 @@ import (
 type Packed struct {
 	Contents
 	Skipped  []string // links that lead out of the tree, devices, pipes and sockets
-	Dangling []string // links that were packed although their existing targets were not
+	Dangling []string // packed symlinks whose targets exist but were not packed
 }
 
 // PackOptions select what PackTree packs. The zero value packs as Pack does.

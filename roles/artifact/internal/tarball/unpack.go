@@ -259,7 +259,8 @@ func (u *unpacker) place(e entry, r io.Reader) error {
 }
 
 func (u *unpacker) file(e entry, r io.Reader) error {
-	// The name has one component and the file is new, so no link is followed. Use raw system calls, because package os would make twice as many.
+	// This cannot follow a symlink, because the name has only one path component and O_EXCL requires a new
+	// file. Use raw system calls, because package os would make twice as many.
 	dir, name := int(u.dir.Fd()), path.Base(e.path)
 	var fd int
 	err := uninterrupted("open", name, func() (err error) {
@@ -274,8 +275,8 @@ func (u *unpacker) file(e entry, r io.Reader) error {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err
 	}
-	// A file without a modification time gets the time at which unpacking began. Otherwise make(1) would see the files that are unpacked later as newer. Do
-	// the same for a time in the future, which would cause endless rebuilds.
+	// If the modification time is missing or in the future, use the time at which unpacking began. One common time
+	// keeps make(1) from seeing files that were unpacked later as newer. A future time would make it rebuild endlessly.
 	if e.time.Unix() <= 0 || e.time.After(u.began) {
 		e.time = u.began
 	}

@@ -38,7 +38,7 @@ type Meter interface {
 	Held()
 }
 
-// Modules calls the live modules of one node.
+// Modules makes admission decisions by calling the policy modules that are live on this node.
 type Modules struct {
 	Node  *participant.Node
 	Meter Meter
@@ -46,8 +46,8 @@ type Modules struct {
 
 type pinKey struct{}
 
-// pinned runs f with the policy modules that are live now. If PostgreSQL then refuses f's write because another revision has gone live, f runs again with
-// that revision's modules. A nested call uses the same modules as the outer call.
+// pinned calls f with the live revision of the policy modules. If another revision goes live meanwhile, PostgreSQL refuses
+// f's write, and pinned calls f again with the new modules. A nested call uses the same modules as the outer call.
 func (m Modules) pinned(ctx context.Context, prefix string, f func(context.Context, *participant.Generation) error) error {
 	if g, ok := ctx.Value(pinKey{}).(*participant.Generation); ok {
 		return f(ctx, g)
@@ -100,7 +100,7 @@ func call[Out any](ctx context.Context, m Modules, g *participant.Generation, mo
 	return out, nil
 }
 
-// request is the same as guest.Request, but holds the run as a runner.RunSpec, which has the same JSON encoding as guest.Run.
+// request mirrors guest.Request, except that Run is a runner.RunSpec instead of a guest.Run. Both have the same JSON encoding.
 type request struct {
 	Caller    string           `json:"caller"`
 	Run       *runner.RunSpec  `json:"run,omitempty"`
@@ -180,8 +180,8 @@ func (m Modules) AdmitRun(ctx context.Context, spec runner.RunSpec, store func(a
 	})
 }
 
-// AdmitPromotion asks the admission policy modules whether p is allowed, and returns the revision of those modules. It
-// first rereads the live revision from PostgreSQL, because the caller does not retry if the revision turns out to be stale.
+// AdmitPromotion asks the admission policy modules whether p is allowed, and returns the revision of the modules that decided.
+// It first checks PostgreSQL for newer modules, because its caller would not repeat a decision that outdated modules have made.
 func (m Modules) AdmitPromotion(ctx context.Context, p guest.Promotion) (revision string, err error) {
 	m.Node.Refresh(ctx)
 	err = m.pinned(ctx, bundle.AdmissionPrefix, func(ctx context.Context, g *participant.Generation) error {

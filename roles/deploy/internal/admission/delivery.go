@@ -114,7 +114,7 @@ func (h Hooks) payload(r *http.Request) ([]byte, error) {
 	// Accept a form only with a signature or a token, to prevent CSRF. Another website can make a browser send a form, but cannot add either of those.
 	case kind != formType, means != access.BySignature && means != access.ByToken && means != access.BySocket:
 		return nil, errContentType
-	case !json.Valid(payload): // curl -d sends JSON with the content type of a form.
+	case !json.Valid(payload): // Parse the body as a form only if it is not JSON, because `curl -d` labels JSON as a form too.
 		form, err := url.ParseQuery(string(payload))
 		if payload = []byte(form.Get("payload")); err != nil || len(payload) == 0 {
 			return nil, access.ErrBadRequest.Because("the body is neither JSON nor a form with the field payload")
@@ -138,8 +138,9 @@ func moduleInput(header http.Header, payload []byte) ([]byte, error) {
 	return slices.Concat([]byte(`{"headers":`), headers, []byte(`,"body":`), payload, []byte("}")), err
 }
 
-// deliveryKey returns the idempotency key that makes a redelivery return the first run. A signed request without a delivery ID is identified by its payload.
-// Requests from Gitea are too, because Gitea's Replay button sends the same payload under a new ID.
+// deliveryKey returns an idempotency key for a webhook, so that delivering it again starts no second run.
+// The key is normally derived from the delivery ID. It is derived from the payload for a signed request that
+// has no such ID. The payload is also used for Gitea, whose Replay button resends a payload under a new ID.
 func deliveryKey(r *http.Request, module string, payload []byte) string {
 	id := []byte(cmp.Or(r.Header.Get("X-GitHub-Delivery"), r.Header.Get("X-Gitea-Delivery"), r.Header.Get(runner.IdempotencyHeader)))
 	switch event := r.Header.Get("X-Gitea-Event"); {

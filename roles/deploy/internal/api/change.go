@@ -130,7 +130,8 @@ func (a *API) tryLoad(ctx context.Context, base bundle.Manifest, candidate *bund
 		return err
 	}
 	if a.cfg.Node.Report().Allow.Check(candidate.Manifest.Names()) != nil {
-		return nil // Do not run modules that the allowlist forbids. The check of the preconditions already reports them.
+		// Do not load policy modules that the allowlist forbids. No error is needed here, because the deployment's precondition check reports them.
+		return nil
 	}
 	if _, err := candidate.Docs(); err != nil {
 		return err

@@ -18,7 +18,8 @@ var errMayNotReplace = &access.Fault{
 	Hint: "use a token that has both deploy.apply and cluster.manage",
 }
 
-// mayReplaceDaemons requires more than the permission deploy.apply, because a daemon binary runs outside any sandbox, with the daemon's keys.
+// mayReplaceDaemons returns an error unless the caller has the permission access.ClusterManage. The permission
+// deploy.apply is not enough to deploy a daemon binary, which runs without a sandbox and with the daemon's keys.
 func mayReplaceDaemons(ctx context.Context) error {
 	if !access.CallerOf(ctx).May(access.ClusterManage) {
 		return errMayNotReplace

@@ -21,15 +21,15 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/loader"
 )
 
-// ProjectFile lists the modules of a directory.
+// ProjectFile is the name of the file that lists a directory's policy modules.
 const ProjectFile = "modules.ron"
 
-// Options configures a build.
+// Options configures how a bundle of policy modules is built.
 type Options struct {
 	Dir       string
 	SourceSHA string // SourceSHA defaults to Dir's commit or, outside Git, to a hash of the result.
-	// Live is the manifest of the live revision. The new bundle is compared with it to decide whether running daemons can load the bundle. It defaults to no
-	// modules.
+	// Live is the manifest of the policy modules that are currently deployed. Comparing the new bundle
+	// with it shows whether running daemons can load the bundle. The default is an empty manifest.
 	Live    bundle.Manifest
 	Loader  loader.Loader // Loader runs the test vectors. It defaults to WebAssembly.
 	Environ []string      // Environ is the environment of go and git. It defaults to this process's.

@@ -1,4 +1,4 @@
-// This file reads the files and runs the programs that a build needs.
+// This file reads the input files and runs the external programs that are needed to build a bundle.
 
 package build
 

@@ -128,7 +128,7 @@ func TestDeploymentStrategyDependsOnWhatTheBundleChanges(t *testing.T) {
 		"another daemon image": {ABI: testABI, Private: live.Private, Image: "sha256:1"},
 		`targets ABI "test/2"`: {ABI: "test/2", Private: live.Private},
 	} {
-		// Put the wrong deployment strategy into the manifest. It must be computed again, and not taken from what the builder wrote.
+		// Make the manifest wrongly claim the strategy Direct. CheckDirect must work out the strategy itself, instead of trusting the manifest.
 		candidate.Classification.Class = Direct
 		require.ErrorContains(t, CheckDirect(live, candidate, testABI), reason)
 	}

@@ -13,7 +13,7 @@ import (
 
 // Canonical encodes the manifest with sorted keys, no white space and minimal escapes.
 func (m Manifest) Canonical() []byte {
-	// Neither step can fail: a Manifest holds only strings, integers and lists.
+	// Neither the encoding nor the decoding can fail, because a Manifest holds only strings, integers and lists.
 	text, _ := json.Marshal(m)
 	var tree any
 	dec := json.NewDecoder(bytes.NewReader(text))

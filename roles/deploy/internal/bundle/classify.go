@@ -24,7 +24,8 @@ type Classification struct {
 	Reasons []string `json:"reasons,omitempty"`
 }
 
-// Classify returns the deployment strategy that daemons with the given ABI need in order to go from the live manifest to the new one (the candidate).
+// Classify returns the deployment strategy for replacing the live bundle with the candidate bundle.
+// The parameter "abi" is the module ABI that the running daemons support.
 func Classify(live, candidate Manifest, abi string) Classification {
 	var reasons []string
 	if candidate.Image != "" && candidate.Image != live.Image {
@@ -50,7 +51,8 @@ func Classify(live, candidate Manifest, abi string) Classification {
 	return Classification{Class: Direct, Reasons: []string{"only modules change"}}
 }
 
-// CheckDirect returns an error if a new bundle cannot be loaded by running daemons, according to either its own manifest or Classify.
+// CheckDirect returns an error unless running daemons can load the candidate bundle without a restart.
+// Both Classify and the bundle's own manifest must say that they can.
 func CheckDirect(live, candidate Manifest, abi string) error {
 	for _, c := range []Classification{Classify(live, candidate, abi), candidate.Classification} {
 		if c.Class != Direct {

@@ -1,4 +1,5 @@
-// This file loads a bundle's modules and verifies the result. Build, plan, stage, rollback and boot all use it.
+// This file loads a bundle's modules and verifies them. That happens whenever a bundle is built,
+// planned, staged or rolled back, and when a daemon starts.
 
 package bundle
 

@@ -118,7 +118,7 @@ func (a *attempt) recheck() *failure {
 	return nil
 }
 
-// callAll makes the calls of one phase under one deadline.
+// callAll runs one deployment phase. It calls each method in turn on all the given nodes, and all calls share one deadline.
 func (a *attempt) callAll(ctx context.Context, nodes []model.Member, methods []participant.Method, code model.Code) *failure {
 	fleet := a.cfg.Fleet
 	ctx, cancel := context.WithTimeout(ctx, fleet.Timeout)
@@ -172,8 +172,8 @@ func (a *attempt) decide(ctx context.Context) error {
 	case store.Classify(err) == store.NotApplied:
 		return a.rollback(ctx, failure{model.CodeDecision, err.Error()})
 	case err != nil:
-		// The transaction may have committed, so do not roll anything back. This coordinator's guard is already
-		// revoked. The next coordinator will fence it off, and then read the actual outcome from the database.
+		// Do not roll the deployment back, because the transaction may have committed. This coordinator's guard is already revoked.
+		// The next coordinator will block this one's writes by raising the fence, and then read the outcome from the database.
 		return err
 	case standing.State != model.Live:
 		return a.rollback(ctx, *cmp.Or(interrupted(standing), &failure{model.CodeDecision, "PostgreSQL did not accept the decision"}))
@@ -184,7 +184,7 @@ func (a *attempt) decide(ctx context.Context) error {
 }
 
 // finalize tells the nodes that the deployment is live, so that they serve requests again. A node that
-// misses the call finalizes when it reads the live revision from PostgreSQL.
+// misses this call catches up when it next reads the live revision from PostgreSQL.
 func (a *attempt) finalize(ctx context.Context) error {
 	fleet, began := a.cfg.Fleet, time.Now()
 	a.cfg.Changed()

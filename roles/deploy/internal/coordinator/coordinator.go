@@ -1,5 +1,5 @@
-// Package coordinator implements the DeploymentCoordinator role. It drives one deployment at a time through the participants, and finishes the deployments
-// that an earlier coordinator left unfinished.
+// Package coordinator implements the DeploymentCoordinator role. It runs one deployment at a time across
+// the participating daemons. It also completes deployments that a previous coordinator left unfinished.
 package coordinator
 
 import (
@@ -76,8 +76,8 @@ func (c *Coordinator) Spec() actors.RoleSpec {
 	}
 }
 
-// reconcile only summarizes the unfinished deployments. Recovering them may wait for dead nodes, so the main loop does that instead, before it starts a new
-// deployment.
+// reconcile returns a summary of the unfinished deployments, but does not recover them, because
+// recovery may block on dead nodes. The main loop recovers them before it starts a new deployment.
 func (c *Coordinator) reconcile(ctx context.Context, g cluster.RoleGuard) (string, error) {
 	w, err := c.cfg.DB.Scan(ctx, g)
 	switch {
@@ -139,7 +139,7 @@ func (c *Coordinator) continueRolling(ctx context.Context, g cluster.RoleGuard, 
 	return c.cfg.Roll(ctx, g, *w.Rolling)
 }
 
-// RollingInFlight returns the message that refuses other deployments while t is rolling.
+// RollingInFlight returns the message for refusing a new deployment while the rolling deployment t is in progress.
 func RollingInFlight(t model.Target) string {
 	return "rolling deployment " + t.ID + " is in flight; wait for it, or run: forgeyard deploy abort"
 }
@@ -183,7 +183,8 @@ func (c *Coordinator) deploy(ctx context.Context, g cluster.RoleGuard, t model.T
 		refused = c.stage(ctx, g, t, &d, base, candidate)
 	}
 	if refused == nil {
-		refused = c.forbidden() // Check again, because maintenance may have begun while the nodes compiled.
+		// Check again that deploying is allowed. Cluster maintenance may have begun while the nodes were compiling the policy modules.
+		refused = c.forbidden()
 	}
 	if refused != nil {
 		return c.refuse(ctx, g, t, *refused)

@@ -40,7 +40,7 @@ func (f Fleet) Members() []model.Member {
 	return members
 }
 
-// recheck returns an error if a member has left, restarted or joined, compared with the members that a deployment expects.
+// recheck compares the cluster's members with those that a deployment expects. It returns an error if any has left, restarted or joined.
 func (f Fleet) recheck(expected []model.Member) error {
 	now := f.Members()
 	var changes []string
@@ -81,7 +81,7 @@ func (f Fleet) fanOut(
 		calls.Go(func() {
 			a := answer{Member: member}
 			a.Reply, a.err = f.Call(ctx, member.Node, m, r)
-			// Check the clock instead of ctx, because a stream's own deadline may fire just before the context's.
+			// Detect a timeout from the clock, and not from ctx.Err. The network stream has its own deadline, which may fire just before ctx is done.
 			if a.timedOut = a.err != nil && !time.Now().Before(deadline); a.timedOut {
 				a.err = fmt.Errorf("no answer to %s within %s", m, timeout)
 			}

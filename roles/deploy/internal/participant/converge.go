@@ -26,8 +26,8 @@ const (
 	rereads        = 3
 )
 
-// Boot makes the first attempt to load the live revision, before the actors run. It
-// takes at most five seconds, and Converge continues from there.
+// Boot tries for up to five seconds to load the live policy modules. It is called at startup, before
+// the actors run. If it fails, Converge keeps trying.
 func (n *Node) Boot(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, bootTry)
 	defer cancel()
@@ -95,8 +95,8 @@ func (n *Node) Refresh(ctx context.Context) {
 	_, _ = n.observe(ctx) // Ignore the error, because the Converge loop retries.
 }
 
-// observe reads the deployment state from PostgreSQL and adopts it. It repeats the read if the node's state changed
-// meanwhile, because the result could predate that change.
+// observe reads the deployment state from PostgreSQL, and applies it to this node. If the node's state
+// changes during the read, the result may be stale, so observe reads again.
 func (n *Node) observe(ctx context.Context) (a record.Authority, err error) {
 	for range rereads {
 		n.mu.Lock()
@@ -129,8 +129,8 @@ func (n *Node) adopt(a record.Authority, version uint64) bool {
 	return true
 }
 
-// closeOverdue finishes this node's part in deployments that are already over, and marks an expired deployment as failed. It is needed when no coordinator
-// has done so.
+// closeOverdue cleans up deployments that no coordinator has finished. It marks an expired deployment
+// as failed, and completes this node's part in deployments that are already over.
 func (n *Node) closeOverdue(ctx context.Context, a record.Authority, readIn fsm.Generation) error {
 	if a.Expired {
 		ended, err := n.cfg.DB.Expire(ctx, a.Deploying)
@@ -216,7 +216,8 @@ func (n *Node) install(ctx context.Context, live model.Target, run executor) err
 	})
 }
 
-// cacheState is a value that changes whenever the bundle cache may have something to prune, such as a refused bundle or an older revision.
+// cacheState is used to detect when the bundle cache may need pruning. It changes with each download,
+// since the bundle may be refused, and with each new live revision.
 type cacheState struct {
 	live      string
 	downloads int64

@@ -73,7 +73,8 @@ func (n *Node) download(ctx context.Context, digest artifact.Digest) ([]byte, er
 // damagedName is the name under which the last damaged cache entry is kept, for an operator to inspect.
 const damagedName = "damaged"
 
-// prune removes the cached bundles that are neither listed in "keep" nor staged for a deployment. It does nothing while a load may be writing to the cache.
+// prune removes cached bundles, except those listed in "keep" and those prepared for a deployment. It
+// does nothing while any bundle is being loaded, because loading may write to the cache.
 func (n *Node) prune(keep ...bundle.Digest) (done bool, err error) {
 	entries, err := os.ReadDir(n.cacheDir())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -108,7 +109,8 @@ func (n *Node) removeLeftovers() {
 	}
 }
 
-// fence is the deployment state that a node keeps on disk, because it needs it after a crash. It holds no code and no token.
+// fence is the state of deployments that a node saves to disk for crash recovery. It does not include
+// the policy modules' code or any deployment token.
 type fence struct {
 	Revision     bundle.Digest       `json:"revision"`
 	Transactions []fencedTransaction `json:"transactions,omitempty"`
@@ -144,8 +146,8 @@ func (n *Node) writeFence() error {
 	return writeDurably(n.fencePath(), text)
 }
 
-// readFence reads the deployment state that the previous daemon process left on disk. It returns true if that process ran policy
-// modules or was in a deployment, or if the file is unreadable. The caller must then assume that policy modules may be live.
+// readFence reads the deployment state that the daemon saved on disk before it restarted. It returns true if policy modules
+// may be live. That is assumed if the daemon was running modules, if it was in a deployment, or if the file is unreadable.
 func (n *Node) readFence() (deployed bool) {
 	text, err := os.ReadFile(n.fencePath())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -164,7 +166,7 @@ func (n *Node) readFence() (deployed bool) {
 	return f.Revision != "" || len(f.Transactions) > 0
 }
 
-// writeDurably replaces a private file, and creates its directory if needed.
+// writeDurably atomically replaces a file, giving it mode 0600. It creates the directory if needed.
 func writeDurably(path string, content []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err

@@ -1,4 +1,4 @@
-// This file decides readiness, and keeps client requests from reaching a revision that is not live yet.
+// This file decides whether the daemon is ready for requests during a deployment. It keeps requests from using policy modules that are not live yet.
 
 package participant
 
@@ -17,14 +17,14 @@ import (
 // holdLimit is how long a client's request that needs a module waits for a deployment to finish.
 const holdLimit = 5 * time.Second
 
-// ErrHeld (FY-DEPLOY-005) means that the request needs a module, and this node cannot run one now.
+// ErrHeld (FY-DEPLOY-005) means that the request must run a policy module, but this node is temporarily unable to run policy modules.
 var ErrHeld = &cluster.Error{
 	Kind: cluster.TransportFailure, Code: "FY-DEPLOY-005", Message: "this daemon cannot run modules now",
 	Hint: "nothing was changed; try again, and see: forgeyard deploy status",
 }
 
-// Ready returns nil when no deployment is in flight and this node runs the live revision. It asks PostgreSQL, so
-// that a node that has missed the start or the result of a deployment is unready at once.
+// Ready returns nil if no deployment is in progress and this node runs the live revision. It queries PostgreSQL first.
+// That way the node is reported unready at once, even if it missed the message that a deployment started or finished.
 func (n *Node) Ready(ctx context.Context) error {
 	n.Refresh(ctx)
 	if r := n.Report(); !r.Ready {
@@ -57,7 +57,7 @@ func (n *Node) Checked() time.Time {
 	return n.checked
 }
 
-// convergence reports how far the node is with loading the live revision. The caller must hold mu.
+// convergence reports the node's progress in loading the live revision of the policy modules. The caller must hold mu.
 func (n *Node) convergence() model.Convergence {
 	switch settled := len(n.open) > 0 || n.matchesLive(); {
 	case n.checked.IsZero() && n.deployed:
@@ -105,8 +105,8 @@ func (n *Node) serving() *Generation {
 	return n.current
 }
 
-// Acquire returns the live policy modules for a request that needs those whose names begin with prefix. During a
-// deployment it waits, and then returns whichever revision is live. The caller must release the returned Generation.
+// Acquire returns the live policy modules for one request. The prefix selects, by name, the modules that the request needs. During
+// a deployment, Acquire waits and then returns whichever revision is live. The caller must release the returned Generation.
 func (n *Node) Acquire(ctx context.Context, prefix string) (g *Generation, held bool, err error) {
 	n.refreshUntilIncluded(ctx)
 	var limit <-chan time.Time

@@ -29,7 +29,7 @@ func newGeneration(a *bundle.Artifact, code loader.Generation, docs map[string]s
 	return (&Generation{Identity: a.Identity, Manifest: a.Manifest, Docs: docs, code: code}).retain()
 }
 
-// Call runs a module.
+// Call runs the named policy module on the input, and returns its output.
 func (g *Generation) Call(ctx context.Context, module string, input []byte) ([]byte, error) {
 	return g.code.Call(ctx, module, input)
 }
@@ -48,14 +48,15 @@ func (g *Generation) retain() *Generation {
 
 func (g *Generation) verify(ctx context.Context) error { return g.Manifest.Verify(ctx, g.code) }
 
-// replace stores a counted reference to g in *field, and releases the reference that was there.
+// replace sets *field to g. It increments the reference count of g, and decrements that of the previous value.
 func replace(field **Generation, g *Generation) {
 	old := *field
 	*field = g.retain()
 	old.Release()
 }
 
-// staging tracks one attempt to load a bundle. The fields generation and err are set under the node's lock, before the channel done is closed.
+// staging tracks the loading of one bundle of policy modules. Its result is in the `generation` and
+// `err` fields, which are set under the node's lock before `done` is closed.
 type staging struct {
 	identity   bundle.Identity
 	done       chan struct{}
@@ -85,8 +86,8 @@ func (n *Node) stageCandidate(ctx context.Context, want bundle.Identity) error {
 	return nil
 }
 
-// stage returns the loaded bundle, which the caller must release. If ctx is cancelled, the load continues, and a later
-// call gets its result.
+// stage loads the wanted bundle of policy modules, unless it is already loaded. The caller must release the
+// returned Generation. If ctx is cancelled, loading continues in the background, and a later call gets the result.
 func (n *Node) stage(ctx context.Context, want bundle.Identity) (*Generation, error) {
 	for {
 		n.mu.Lock()
@@ -110,8 +111,8 @@ func (n *Node) stage(ctx context.Context, want bundle.Identity) (*Generation, er
 	}
 }
 
-// loaded returns the compiled modules of a revision, or nil if the node does not have them in memory.
-// It ignores the current modules if a rollback to them could not be verified. The caller must hold mu.
+// loaded returns a revision's compiled policy modules, or nil if they are not in memory. After a
+// rollback that could not be verified, the current modules count as not loaded. The caller must hold mu.
 func (n *Node) loaded(revision bundle.Digest) *Generation {
 	held := []*Generation{n.current, n.predecessor}
 	for _, s := range n.staged {
@@ -125,7 +126,7 @@ func (n *Node) loaded(revision bundle.Digest) *Generation {
 	return nil
 }
 
-// startStaging returns the running load of a bundle, or starts one. The caller must hold mu.
+// startStaging starts loading a bundle, unless it is already being loaded, and returns the state of that operation. The caller must hold mu.
 func (n *Node) startStaging(want bundle.Identity) *staging {
 	for _, s := range n.staged {
 		if s.identity == want && s.generation == nil {
@@ -164,7 +165,8 @@ func (n *Node) unstage(g *Generation) {
 	}
 }
 
-// load fetches, compiles and verifies a bundle. Deployments and convergence both use it, so they apply the same checks.
+// load fetches, compiles and verifies a bundle. It is used both during a deployment and when a node
+// catches up with the live revision, so that the checks are the same.
 func (n *Node) load(ctx context.Context, want bundle.Identity) (g *Generation, err error) {
 	defer func() {
 		if r := recover(); r != nil {

@@ -46,12 +46,13 @@ type Config struct {
 	RetryMin, RetryMax time.Duration // These limit the backoff between attempts to load the live revision.
 
 	Changed func()              // Changed is called after this node has marked a timed-out deployment as failed in PostgreSQL.
-	Fenced  func(time.Duration) // Fenced is called after each deployment with the time for which it kept the node unready.
+	Fenced  func(time.Duration) // Fenced is called after each deployment. Its argument is how long the node was unready because of that deployment.
 	Logger  *slog.Logger
 	Now     func() time.Time
 }
 
-// Node is this daemon's state as a participant in deployments. It outlives the actors, so restarting an actor loses no rollback data.
+// Node holds this daemon's local state in deployments. It is kept outside the actors, so that the data
+// needed for a rollback survives an actor's restart.
 type Node struct {
 	cfg     Config
 	mailbox chan func()
@@ -62,19 +63,21 @@ type Node struct {
 	work   tasks.Children
 
 	downloads atomic.Int64 // bundles written to the cache
-	// included is set once the node has read the live revision while it was a cluster member. From then on, every deployment includes this node.
+	// included reports whether every future deployment will include this node. It is set once the node, as
+	// a cluster member, has read the live revision.
 	included atomic.Bool
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced on every change that requests may wait for
-	version uint64        // incremented whenever n.changed is closed; a database read is discarded if this changed during the read
+	// The field "version" counts changes to the node's state. The result of a database read is discarded as stale if the count rose during the read.
+	version uint64
 
 	current     *Generation
 	predecessor *Generation
 	staged      []*staging // the bundles that are loading, or loaded but not active; newest last
 	open        map[string]*transaction
 	settled     []settlement // the outcomes of finished deployments; newest last
-	unverified  bool         // a rollback failed, so what is loaded is unknown
+	unverified  bool         // true if a rollback failed, so that the loaded revision is unknown
 
 	live      model.Target // the live revision, according to PostgreSQL or the last Finalize call
 	deploying string       // the deployment that PostgreSQL showed in flight
@@ -118,7 +121,7 @@ func (n *Node) Close() {
 // Wake makes the node reread the live revision from PostgreSQL soon.
 func (n *Node) Wake() { n.wake.Notify() }
 
-// Run is the participant's actor. It executes the queued changes to the loaded modules, such as applying a revision or rolling it back, one at a time.
+// Run executes queued changes to this node's policy modules one at a time, until ctx is done. Examples are applying a revision and rolling it back.
 func (n *Node) Run(ctx context.Context) error {
 	for {
 		select {
@@ -187,7 +190,7 @@ func (n *Node) Handle(ctx context.Context, from Caller, m Method, r Request) (re
 		return Reply{Report: n.Report()}, err
 	}
 	err = n.onActor(ctx, func(ctx context.Context) (err error) {
-		// Check the caller here, on the actor, because the coordinator role may have moved while the call was queued.
+		// Authorize the caller inside the actor, because the caller may have lost the coordinator role while the call was queued.
 		if err = n.authorize(from, r); err == nil {
 			reply, err = n.step(ctx, m, r)
 			reply.Report = n.Report()

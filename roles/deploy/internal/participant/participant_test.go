@@ -82,7 +82,7 @@ func (r *rig) call(m Method, request Request) error {
 	return err
 }
 
-// prepared calls Stage and Prepare for a deployment, and then the given methods.
+// prepared sends the participant the Stage and Prepare requests for a deployment, followed by those listed in "then". It requires each to succeed.
 func (r *rig) prepared(deployment string, then ...Method) Request {
 	request := r.request(deployment)
 	require.NoError(r.t, r.call(Stage, request))

@@ -32,7 +32,7 @@ func Methods() []Method {
 // ErrRefused (FY-DEPLOY-009) means that a participant refused a call.
 var ErrRefused = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-DEPLOY-009", Message: "a daemon refused a step of the deployment"}
 
-// Binding holds the parameters of the deployment for which a token is valid. Every call of that deployment repeats them.
+// Binding holds the parameters that tie a token to one deployment. They are sent with every call that belongs to the deployment.
 type Binding struct {
 	Deployment string
 	Target     string
@@ -41,7 +41,7 @@ type Binding struct {
 	Members    []model.Member
 }
 
-// Request is the body of every call.
+// Request is the body of every RPC that the deployment coordinator sends to a node.
 type Request struct {
 	Generation fsm.Generation
 	Epoch      fsm.Epoch

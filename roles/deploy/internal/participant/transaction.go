@@ -70,7 +70,7 @@ func (n *Node) step(ctx context.Context, m Method, r Request) (reply Reply, err 
 		reply.Token, err = n.prepare(r.Binding)
 		return reply, err
 	case t == nil && m == Rollback:
-		// Record the outcome, so that a delayed Prepare is refused.
+		// The Rollback has arrived before any Prepare. Record the outcome, so that a Prepare that arrives late is refused.
 		n.update(func() { n.recordOutcome(id, model.Untouched) })
 		return Reply{Outcome: model.Untouched}, nil
 	case t == nil:
@@ -222,7 +222,7 @@ func (n *Node) switchTo(ctx context.Context, g *Generation) error {
 
 // restore reactivates the previous modules. If they cannot be verified, the node stays unready until it has loaded the live revision again.
 func (n *Node) restore(ctx context.Context, prior *Generation) error {
-	n.update(func() { n.unverified = true }) // Set this first, so that it stays set if the loader panics.
+	n.update(func() { n.unverified = true }) // Mark the node as unverified before switching, so that it stays unready if the module loader panics.
 	if err := n.switchTo(ctx, prior); err != nil {
 		n.cfg.Logger.Error("the rollback could not be verified; this node stays unready", "revision", prior.Identity.Revision.Short(), "error", err)
 		return fmt.Errorf("%s: %w", model.Unverified, err)
@@ -256,7 +256,8 @@ func (n *Node) finalize(t *transaction) {
 	})
 }
 
-// settle finishes this node's part in a deployment. It calls onSettled in the same critical section, so that no request sees one change without the other.
+// settle records a deployment's outcome on this node and releases its resources. It calls onSettled in
+// the same critical section, so that requests see the outcome and the callback's changes together.
 func (n *Node) settle(t *transaction, outcome model.NodeOutcome, onSettled func()) {
 	id := t.binding.Deployment
 	n.update(func() {
@@ -292,12 +293,13 @@ func (n *Node) outcomeOf(deployment string) (model.NodeOutcome, bool) {
 var errUndecided = errors.New("a deployment is still in progress on this node")
 
 // resolve finalizes or rolls back this node's part of each deployment that is over. A deployment is over if it has a final
-// state in PostgreSQL, was lost in a database recovery, or expired before its commit. The map holds the deployments' states
-// from PostgreSQL, and readIn is the cluster's generation before they were read. Both are zero if PostgreSQL is unavailable.
+// state in PostgreSQL, was lost in a database recovery, or expired before its commit. `states` holds the deployments' states
+// from PostgreSQL. `readIn` is the cluster's generation just before that query. Both are zero if PostgreSQL is unavailable.
 func (n *Node) resolve(ctx context.Context, states map[string]model.State, readIn fsm.Generation) {
 	for _, t := range n.transactions() {
 		state, known := states[t.binding.Deployment]
-		// A deployment is stored before any node prepares it. If a recovered database lacks it, it can never go live.
+		// A deployment is written to the database before any node prepares it. If it is missing after a
+		// disaster recovery, it has been lost and can never go live.
 		lost := !known && readIn > t.generation
 		switch {
 		case state == model.Live && t.committed():

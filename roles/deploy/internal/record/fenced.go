@@ -51,8 +51,8 @@ func (db DB) Scan(ctx context.Context, g cluster.RoleGuard) (w Work, err error) 
 	return w, err
 }
 
-// supersedeSQL marks each waiting deployment request as superseded if a newer request exists. This
-// also catches an older request that was committed only after the newer deployment had started.
+// supersedeSQL marks every waiting deployment request as superseded if a newer request exists, even
+// one that has already started. That matters when the older request's transaction commits late.
 const supersedeSQL = `
 UPDATE forge.deploy_targets SET state = 'superseded', cause = 'a newer target was promoted'
  WHERE state = 'built' AND kind = 'modules'
@@ -76,8 +76,8 @@ SELECT $2, id, $3, $4, $5, 'prepare', CASE WHEN $7 THEN '[]' ELSE jsonb_build_ar
 
 const concludeSQL = `SELECT forge.deploy_conclude($1, $2, $3, $4, $5, $6, $7)`
 
-// Claim starts deploying a deployment request (a target), if it is still the newest one and still waiting. It sets the request's
-// state to deploying, and stores the deployment. A forced request also goes live and gets its receipt in the same transaction.
+// Claim starts the deployment d for the request t, if t is still waiting and is the newest request. It marks
+// t as deploying, and stores d. A forced request also goes live and gets its receipt in the same transaction.
 func (db DB) Claim(ctx context.Context, g cluster.RoleGuard, t model.Target, d model.Deployment, tokenTTL time.Duration) (claimed bool, err error) {
 	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(supersedeSQL)

@@ -65,8 +65,8 @@ func (db DB) Pending(ctx context.Context) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE t.state IN ('built', 'deploying', 'rolling') ORDER BY t.state = 'built', t.seq DESC LIMIT 1`))
 }
 
-// Predecessor returns the deployment request that a rollback of the given one would restore, or nil.
-// That is the latest earlier request that went live with a different revision.
+// Predecessor returns the deployment request to go back to if the given live one is rolled back, or nil
+// if there is none. It picks the most recent earlier request that went live with a different revision.
 func (db DB) Predecessor(ctx context.Context, live model.Target) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE `+isLiveSQL+` AND t.seq < $1 AND t.revision <> $2 ORDER BY t.seq DESC LIMIT 1`, live.Seq, live.Revision))
 }
@@ -83,7 +83,7 @@ func (db DB) Manifest(ctx context.Context, t *model.Target) (bundle.Manifest, er
 	return bundle.ParseManifest(text)
 }
 
-// Authority is a consistent snapshot of the stored state that determines a node's readiness.
+// Authority is the deployment state from one consistent read of the database. A node uses it to decide whether it is ready.
 type Authority struct {
 	Live      model.Target           // zero when the fleet has never deployed
 	Deploying string                 // id of the deployment in flight, if any

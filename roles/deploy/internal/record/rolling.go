@@ -17,15 +17,16 @@ func (db DB) LiveImage(ctx context.Context) (*model.Target, error) {
 	return first(db.targets(ctx, `WHERE t.state = 'live' AND t.kind = 'image' ORDER BY t.seq DESC LIMIT 1`))
 }
 
-// Pause pauses a rolling deployment before its next node, and records "by" as the operator who asked. If "by" is empty, it resumes the deployment instead.
-// It returns false if the deployment has finished or is not that of a daemon binary.
+// Pause pauses a rolling deployment before its next node. `by` names the operator who asked; if it is empty, Pause resumes the
+// deployment instead. It returns false if the deployment has finished, or deploys policy modules instead of a daemon binary.
 func (db DB) Pause(ctx context.Context, target, by string) (accepted bool, err error) {
 	tag, err := db.Store.Exec(ctx, `UPDATE forge.deploy_targets SET paused_by = nullif($2, '')
 		WHERE id = $1 AND kind = 'image' AND state IN ('built', 'rolling')`, target, by)
 	return tag.RowsAffected() > 0, err
 }
 
-// ClaimRolling starts a waiting deployment of a daemon binary by setting its state to rolling, which authorises that binary.
+// ClaimRolling starts a waiting deployment of a daemon binary. It sets the request's state to
+// "rolling", which authorises the daemons to run that binary.
 func (db DB) ClaimRolling(ctx context.Context, g cluster.RoleGuard, target string, d model.Deployment) error {
 	return db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(`
@@ -48,8 +49,8 @@ func (db DB) AddStep(ctx context.Context, g cluster.RoleGuard, t model.Target, s
 	})
 }
 
-// ConcludeRolling writes the outcome and the receipt of a rolling deployment. If v says that it went live but an abort has been requested, the deployment
-// stays in the state "rolling".
+// ConcludeRolling stores the outcome and the receipt of a rolling deployment. A pending abort request
+// overrides a successful outcome in v, and the deployment then stays in the state "rolling".
 func (db DB) ConcludeRolling(ctx context.Context, g cluster.RoleGuard, deployment string, v Verdict) (s Standing, err error) {
 	err = db.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(concludeSQL, deployment, v.Outcome, v.Code, store.Text(v.Cause, maxCause), v.Nodes, v.Canary, v.RollbackVerified)

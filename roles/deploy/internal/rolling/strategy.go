@@ -79,7 +79,7 @@ func (l *Strategy) Preconditions(ctx context.Context, nodes []model.NodeStatus) 
 	}
 	for _, n := range nodes {
 		if err := l.canStop(ctx, n.Node); err != nil {
-			return append(problems, err.Error()) // Report this only once, because the check would fail in the same way for the other voters.
+			return append(problems, err.Error()) // Stop at the first node that cannot be stopped, because the other voters would give the same error.
 		}
 	}
 	return problems
@@ -230,8 +230,8 @@ type stepTimer struct {
 	steps    int
 	epoch    fsm.Epoch
 	began    time.Time
-	observed time.Time // when a waiting step last asked the provider
-	failures int       // the provider's failures in this step
+	observed time.Time // when the step last polled the provider for the node's state
+	failures int       // how many calls to the deployment provider failed in this step
 	waited   bool      // whether this step has already logged why it is waiting
 }
 

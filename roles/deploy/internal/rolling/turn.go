@@ -30,21 +30,22 @@ import (
 )
 
 const (
-	// providerTries is how many provider failures one step tolerates. It does not apply to restoring a
-	// node's previous binary, which is retried until it times out.
+	// providerTries limits how many times a step of a rolling deployment may fail in the provider. Rolling
+	// a node back to its previous binary has no such limit, and is retried until it times out.
 	providerTries = 3
 	observeEvery  = time.Second
-	// inspectTimeout is short because a call to a process that has just stopped gets no answer.
+	// inspectTimeout limits a request for a node's status. It is short, because a request to a daemon that has just stopped blocks until the timeout.
 	inspectTimeout = time.Second
 )
 
 var errNoProvider = errors.New(
 	"no rolling provider is configured; if forgeyard init created this fleet, use forgeyard fleet upgrade; otherwise set deploy.provider on every daemon")
 
-// providerError wraps an error from a call to the provider. After any other error, the rolling deployment waits and retries the step.
+// providerError marks an error as coming from the provider that restarts the daemons. For errors from
+// elsewhere, the rolling deployment waits and retries the step.
 type providerError struct{ error }
 
-// stoppedError says that the new process has exited, so that waiting is pointless.
+// stoppedError reports that the new daemon process has exited, so the caller can stop waiting for it.
 type stoppedError struct{ error }
 
 type turn struct {
@@ -54,8 +55,7 @@ type turn struct {
 	step   model.RollingStep
 }
 
-// advance makes one attempt at the current step of a node's replacement. If that step has succeeded or has failed permanently, advance stores
-// the next one.
+// advance tries the current step of replacing a node's binary once. After a success or a permanent failure, it records the next step in the database.
 func (t turn) advance(ctx context.Context) (time.Duration, error) {
 	elapsed, s := t.elapsed(t.guard, t.target), t.step
 	if !knownAction(s.Action) && t.target.AbortRequestedBy == "" {
@@ -182,7 +182,8 @@ func (t turn) request(image bundle.Digest) provider.Request {
 	return r
 }
 
-// checkManaged checks that the provider sees the same binary as the node itself reports, and so manages the right process.
+// checkManaged checks that the deployment provider controls the right process. The binary that the
+// provider observes must match `running`, the digest that the node itself reports.
 func (l *Strategy) checkManaged(ctx context.Context, r provider.Request, running bundle.Digest) error {
 	seen, err := l.cfg.Provider.Observe(ctx, r)
 	if err == nil && seen.Image != running.Hex() {
@@ -191,8 +192,8 @@ func (l *Strategy) checkManaged(ctx context.Context, r provider.Request, running
 	return err
 }
 
-// stage hands the new daemon binary to the provider, and returns the digest of the binary that the node runs now. The provider must see that same binary, or
-// else it manages the wrong process.
+// stage passes the new daemon binary to the provider that restarts the node. It returns the digest of the
+// node's current binary. The provider must report the same digest, or else it is managing the wrong process.
 func (t turn) stage(ctx context.Context) (previous bundle.Digest, err error) {
 	n := t.cfg.Fleet.InspectOne(ctx, t.step.Node, inspectTimeout)
 	if err := checkServing(n); err != nil {
@@ -265,8 +266,8 @@ func (t turn) replace(ctx context.Context) error {
 	return wrapProviderError(t.cfg.Provider.Replace(ctx, request))
 }
 
-// restore restarts the node on its previous binary. It returns an error if stopping the node would
-// break the quorum, unless the node is already stopped or still runs that binary.
+// restore restarts the node on its previous binary. It fails if stopping the node would break the quorum.
+// That check does not apply if the node is already stopped, or is still running the previous binary.
 func (t turn) restore(ctx context.Context) error {
 	request := t.request(t.step.Previous)
 	if unsafe := t.canStop(ctx, t.step.Node); unsafe != nil {
@@ -281,7 +282,8 @@ func (t turn) restore(ctx context.Context) error {
 	return wrapProviderError(t.cfg.Provider.Replace(ctx, request))
 }
 
-// verify returns nil once the node is a member that runs exactly the given binary, has caught up and would be ready if undrained.
+// verify returns nil once the node is a cluster member, runs the binary with the given digest, and has
+// caught up with the Raft log. The node must also be ready, apart from being drained.
 func (t turn) verify(ctx context.Context, image bundle.Digest) error {
 	index := t.cfg.Fleet.View().Index
 	n := t.cfg.Fleet.InspectOne(ctx, t.step.Node, inspectTimeout)

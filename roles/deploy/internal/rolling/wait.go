@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
-// waitError is a reason to wait that does not count against the step's timeout.
+// waitError explains why a deployment step cannot proceed yet. The time spent waiting does not count against the step's timeout.
 type waitError struct{ error }
 
 // knownAction reports whether this binary knows a step's action. A newer Forgeyard version may have stored an unknown one.

@@ -1,5 +1,5 @@
-// This file caches compiled code on disk. wazero runs whatever it finds under an entry's name, so an entry is used only
-// if it matches the digest that was recorded when it was compiled.
+// This file caches compiled WebAssembly code on disk. The wazero runtime executes a cache entry
+// without verifying it, so each entry is first checked against a digest recorded at compile time.
 
 package wasmhost
 
@@ -18,7 +18,8 @@ import (
 	"github.com/tetratelabs/wazero"
 )
 
-// spareEntries is the number of unloaded modules that stay in the cache, for a rollback after a restart.
+// spareEntries is how many modules that are no longer loaded keep their compiled code in the cache. A
+// rollback can then skip compilation, even after the daemon has restarted.
 const spareEntries = 6
 
 var errEntryChanged = errors.New("the compiled code does not match its recorded digest, and is compiled again")
@@ -36,8 +37,8 @@ func (h *Host) cacheEntry(key moduleKey) cacheEntry {
 func (e cacheEntry) codeDir() string    { return filepath.Join(string(e), "code") }
 func (e cacheEntry) digestFile() string { return filepath.Join(string(e), "digest") }
 
-// compile loads a module's compiled code from the cache entry, or else compiles the module and stores it there. A failure of the cache only makes the call
-// slower, and is returned separately as "problem".
+// compile loads a module's compiled code from the cache entry. On a miss, it compiles the module and
+// caches the result. A cache error is not fatal, and is returned in `problem` instead of `err`.
 func (e cacheEntry) compile(ctx context.Context, key moduleKey, code []byte) (p *program, problem, err error) {
 	if sha256.Sum256(code) != key.Digest {
 		return nil, nil, errors.New("the loaded code does not match its sha256")
@@ -71,7 +72,8 @@ func (e cacheEntry) load(ctx context.Context, key moduleKey, code []byte) (*prog
 		digest, err := e.digest(key)
 		return err == nil && digest == string(recorded)
 	}
-	// Another version of wazero adds its own directory here. That changes the entry's digest, so the entry is compiled again.
+	// Each wazero version creates its own subdirectory in the cache entry. After a version change, the
+	// entry's digest therefore no longer matches, and the module is recompiled.
 	cache, err := wazero.NewCompilationCacheWithDir(e.codeDir())
 	if err != nil {
 		return nil, err
@@ -83,7 +85,8 @@ func (e cacheEntry) load(ctx context.Context, key moduleKey, code []byte) (*prog
 	if err != nil {
 		return nil, err
 	}
-	// Check the digest again, because the entry may have changed while it was read. On a different CPU model, wazero also adds a file.
+	// Check the cache entry's digest again, because the entry may have changed during loading. For
+	// example, wazero adds a file to it when running on a different CPU model.
 	if !matches() {
 		p.close()
 		return nil, errEntryChanged
@@ -92,7 +95,8 @@ func (e cacheEntry) load(ctx context.Context, key moduleKey, code []byte) (*prog
 	return p, nil
 }
 
-// store compiles a module into an empty cache entry. If only the entry's digest could not be recorded, it returns both the program and an error.
+// store clears the cache entry, and compiles a WebAssembly module into it. If compiling succeeds but
+// the entry's digest cannot be saved, it returns the usable program together with the error.
 func (e cacheEntry) store(ctx context.Context, key moduleKey, code []byte) (*program, error) {
 	if err := os.RemoveAll(string(e)); err != nil {
 		return nil, err
@@ -136,7 +140,8 @@ func (e cacheEntry) digest(key moduleKey) (string, error) {
 	return fmt.Sprintf("%x\n", sum.Sum(nil)), err
 }
 
-// pruneCache keeps the entries of loaded modules, and the spareEntries others that were used last.
+// pruneCache deletes old compiled code from the disk cache. It keeps the entries of loaded modules,
+// and up to spareEntries of the most recently used others.
 func (h *Host) pruneCache() {
 	entries, _ := os.ReadDir(h.cfg.CacheDir) // The error is ignored, because the cache directory may not exist.
 	loaded := map[string]bool{}

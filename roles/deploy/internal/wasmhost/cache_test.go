@@ -48,8 +48,8 @@ func cached(t *testing.T, dir, answer string) (code, digest string) {
 }
 
 func TestDamagedFilesAreDetectedOrHarmless(t *testing.T) {
-	// The length of a module's answer is compiled into its machine code. If the other
-	// module's cached code were used, this answer would be truncated.
+	// The two test modules return answers of different lengths, and each length is compiled into the
+	// machine code. Loading the wrong cache entry would therefore truncate the long answer.
 	const answer, other = `{"long":"answer"}`, `{}`
 	dir := t.TempDir()
 	require.Empty(t, restart(t, dir, answer)+restart(t, dir, other))

@@ -56,7 +56,7 @@ type module struct {
 	users   int           // the number of loaded bundles that use the module; guarded by the Host's mutex
 	proven  atomic.Bool   // set once the module has compiled and started successfully
 	calls   chan struct{} // a semaphore that limits concurrent calls
-	loading chan struct{} // held by the one worker that reads or writes the module's cache entry
+	loading chan struct{} // a lock, held while a worker reads or writes the module's cache entry
 }
 
 // New returns a Host.

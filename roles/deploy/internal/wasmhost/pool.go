@@ -46,7 +46,8 @@ func (h *Host) withInstance(ctx context.Context, m namedModule, f func(*worker) 
 		}
 		return err
 	}
-	// An idle worker may have been killed from outside. Modules keep no state, so the request can be repeated.
+	// An idle worker process may have been killed externally. If so, it is safe to repeat the request on a
+	// new one, because policy modules keep no state.
 	if w := h.takeIdle(m.key); w != nil {
 		if err := try(w); !errors.Is(err, errWorkerExited) {
 			return err

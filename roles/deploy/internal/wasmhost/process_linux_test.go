@@ -22,7 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/loader"
 )
 
-// The positions in /proc/PID/stat, after the name.
+// These are indexes of fields in /proc/PID/stat, counted from the field after the process's name.
 const (
 	statState  = 0
 	statParent = 1

@@ -17,7 +17,8 @@ import (
 const (
 	// niceness lowers a worker's priority below the daemon's. With a higher value, compiling would get too little CPU time on a busy machine.
 	niceness = 5
-	// cancelGrace lets a short call finish after it was cancelled, which is cheaper than starting a new worker.
+	// cancelGrace is how long a cancelled call may keep running. Letting a short call finish is cheaper
+	// than killing the worker process and starting a new one.
 	cancelGrace = 100 * time.Millisecond
 	// A worker that is starved of CPU is killed after stallFactor*deadline + stallMargin. With the default
 	// deadline and the largest payload, that is just under the API's one-minute timeout.
@@ -118,7 +119,8 @@ type pipes struct {
 
 	deadline time.Duration
 	before   time.Duration // the worker's CPU time when the request began
-	granted  time.Duration // how long the request has been allowed to wait so far, excluding pauses of the daemon
+	// granted is the waiting time that has counted towards the request's timeout so far. Time in which the daemon was paused does not count.
+	granted time.Duration
 }
 
 func (p *pipes) begin(deadline time.Duration) error {
@@ -133,7 +135,8 @@ func (p *pipes) grant(wait time.Duration) error {
 	return errors.Join(p.requests.SetWriteDeadline(until), p.replies.SetReadDeadline(until))
 }
 
-// extended reports whether to keep waiting despite err. That is so if err is only a wall-clock timeout and the worker has CPU time left.
+// extended tries to extend the deadline after a wall-clock timeout, and reports whether it did. It
+// does so only while the worker process has not used up its CPU time.
 func (p *pipes) extended(err error) bool {
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		return false

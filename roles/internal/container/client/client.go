@@ -19,7 +19,7 @@ import (
 // ErrDockerDown says that the client could not reach Docker's engine.
 var ErrDockerDown = errors.New("Docker does not answer") //lint:ignore ST1005 Docker is a proper name
 
-// Command is one call of the runtime's client.
+// Command describes one invocation of the podman or docker CLI.
 type Command struct {
 	Argv  []string
 	Env   []string  // the environment variables; if nil, those of this process

@@ -1,4 +1,4 @@
-// This file tests removing a container, with a script that gives the answers of the real clients in turn.
+// This file tests removing a container. A script stands in for the container runtime's CLI, and replays a sequence of its real responses.
 
 package client
 

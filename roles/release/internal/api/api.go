@@ -35,7 +35,7 @@ type Database interface {
 type Config struct {
 	DB         Database
 	Blobs      artifact.Store // the artifacts of runs; nil without an artifact store
-	Files      artifact.Kept  // nil if Blobs is nil
+	Files      artifact.Kept  // the files of releases; nil without an artifact store
 	Publishers []string       // names, sorted
 	View       func() cluster.View
 	Runnable   bool // whether this daemon is configured to run the role
@@ -43,7 +43,7 @@ type Config struct {
 	Changed    func() // called after a commit that wrote events or created work
 	Logger     *slog.Logger
 
-	// CheckPublisher returns why a publisher can never serve a channel, or nil. It may be nil.
+	// CheckPublisher, if set, returns an error if the named publisher can never be used for a channel.
 	CheckPublisher func(ctx context.Context, name string) error
 
 	uploads *recentUploads // the cache of recent uploads; Routes sets it
@@ -167,7 +167,7 @@ func (a api) coordinated() bool {
 	return !a.View().Role(fsm.ReleaseCoordinator).Owner.IsZero()
 }
 
-// write runs a transaction that may add events or work.
+// write runs a database transaction. After a success it calls a.Changed, because the transaction may have created events or work for the coordinator.
 func (a api) write(ctx context.Context, fill func(*pgx.Batch)) error {
 	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
 		store.QueueFence(ctx, b)

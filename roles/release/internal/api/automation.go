@@ -36,10 +36,10 @@ func (x Automation) Create(ctx context.Context, project, version, run string, ou
 	return err
 }
 
-// Prepare runs the admission check on a promotion, and returns the promotion's id. The returned function queue adds
-// the statements that store the promotion to the caller's transaction. They store nothing if the channel has advanced
-// meanwhile. If the channel already has a promotion in flight, queue is normally nil. The exceptions are a promotion
-// that waits at a gate, and a Pending one that is listed in the parameter replaces: the statements cancel it first.
+// Prepare checks a promotion against the admission policy, and returns its id without storing it. The caller stores
+// it by calling "queue" on its own transaction. That stores nothing if the channel has advanced meanwhile. If
+// another promotion of the channel is unfinished, "queue" is nil, unless that promotion can be replaced. It can be
+// replaced if it waits at a gate, or is Pending and listed in "replaces". In that case "queue" cancels it first.
 func (x Automation) Prepare(ctx context.Context, project, channel, version, key string, replaces []string) (id string, queue func(*pgx.Batch), err error) {
 	c, err := x.api.channel(ctx, channelName{project, channel})
 	if err != nil {

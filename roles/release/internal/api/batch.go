@@ -1,4 +1,4 @@
-// This file stores the files of an archive concurrently, although they can only be read in sequence.
+// This file reads the files of an archive one after another, and writes them to the artifact store concurrently.
 
 package api
 
@@ -19,7 +19,8 @@ const bufferedBelow = 1 << 20
 // putFile stores what r yields, and returns it as a regular file without a name.
 type putFile = func(r io.Reader) (model.File, error)
 
-// storeAll calls the callback "produce", and returns once every file that the callback has submitted is stored.
+// storeAll stores a batch of files concurrently. It calls "produce" with a function for submitting
+// each file, and returns once all submitted files are stored.
 func (a api) storeAll(ctx context.Context, produce func(putFile) error) error {
 	background := parallel.NewGroup(ctx, parallel.Requests)
 	begun := map[artifact.Digest]bool{}

@@ -54,8 +54,9 @@ func (a api) delete(w http.ResponseWriter, r *http.Request) (int, any, error) {
 // pruneBatch is how many releases one transaction of a prune looks at.
 const pruneBatch = 500
 
-// pruneSQL deletes releases oldest first, so that concurrent prunes lock rows in the same order. It also orders by project, and compares
-// the project with BETWEEN instead of =. That makes PostgreSQL use the index on the project instead of scanning all projects' releases.
+// pruneSQL deletes a project's releases oldest first, so that concurrent prunes lock rows in the same
+// order. The seemingly redundant "ORDER BY project" and the use of BETWEEN instead of = are deliberate.
+// They make PostgreSQL use the index on the project instead of scanning all projects' releases.
 const pruneSQL = `
 SELECT version, coalesce(CASE WHEN $5 THEN forge.release_needed(project, version, true) ELSE forge.delete_release(project, version, true, $6) END, ''), ordinal
   FROM (SELECT project, version, ordinal FROM forge.releases

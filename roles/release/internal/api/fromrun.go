@@ -28,7 +28,7 @@ type output struct {
 	Digest          []byte
 	Image           bool // if true, Digest identifies the image's index
 
-	dir string // folder of the release that receives its files
+	dir string // the folder in the release into which this output's files are copied
 }
 
 func (o output) String() string { return o.Job + "/" + o.Name }
@@ -56,8 +56,8 @@ func (a api) copyRun(ctx context.Context, run string, picks []model.Selection) (
 	return files, err
 }
 
-// outputsOf lists the artifacts of a run that has succeeded. Skipped jobs are ignored, because a failure that caused a
-// skip already shows in the failed job.
+// outputsOf lists the outputs of a run, which must have succeeded. A skipped job does not count as a
+// failure. If it was skipped because another job failed, that job already makes the run fail.
 func (a api) outputsOf(ctx context.Context, run string) (outputs []output, err error) {
 	if _, err := ulid.ParseStrict(run); err != nil {
 		return nil, access.ErrNoRun.Because("no run %.64q", run)
@@ -108,7 +108,8 @@ func pick(outputs []output, picks []model.Selection) (picked []output, err error
 	return picked, nil
 }
 
-// copyOutput appends the files of one artifact. A file keeps its base name; a directory gives its contents.
+// copyOutput copies the files of one job output into a release, and appends them to files. An output
+// that is a single file is added under its base name. For a directory, the files inside it are added.
 func (a api) copyOutput(ctx context.Context, o output, files []model.File, put putFile) ([]model.File, error) {
 	digest, err := artifact.DigestFromBytes(o.Digest)
 	if err != nil {

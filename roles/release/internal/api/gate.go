@@ -17,7 +17,8 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// checkGate refuses a gate that no version could ever pass. It returns the full name of the environment in which versions must prove healthy.
+// checkGate validates a channel's gate, and rejects one that no version could ever pass. The parameter "after"
+// names the environment in which a version must first be healthy. The result is that name in the form project/name.
 func (a api) checkGate(ctx context.Context, n channelName, after string) (string, error) {
 	if after == "" {
 		return "", nil
@@ -53,8 +54,9 @@ func (a api) checkGate(ctx context.Context, n channelName, after string) (string
 	return after, nil
 }
 
-// yields reports whether the channel's unfinished promotion may be replaced by a request to promote version. The promotion must be Pending. If
-// replaceable is true, that is enough. Otherwise the channel must have a gate, and the promotion must be neither a rollback nor for the same version.
+// yields reports whether a request to promote version may replace the channel's unfinished promotion.
+// Only a Pending promotion can be replaced. Unless "replaceable" is true, three more conditions apply:
+// the channel has a gate, the promotion is not a rollback, and it is for a different version.
 func (a api) yields(ctx context.Context, c model.Channel, version string, replaceable bool) (bool, error) {
 	if c.After == "" && !replaceable {
 		return false, nil

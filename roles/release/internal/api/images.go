@@ -79,8 +79,8 @@ func mayDescribeService(f model.File) bool {
 	return slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(f.Name)) && f.Size <= ron.MaxSize
 }
 
-// expandImages unpacks each archive that a service file refers to as its container image, into a folder of the same name. Any other archive stays as it is,
-// since a release may exist to publish it.
+// expandImages finds the archives that a service file names as its container image, and replaces each with an unpacked
+// folder of the same name. Other archives are left alone, because they may be meant to be published as they are.
 func (a api) expandImages(ctx context.Context, files []model.File) ([]model.File, error) {
 	documents := slices.DeleteFunc(slices.Clone(files), func(f model.File) bool { return !mayDescribeService(f) })
 	images := make([]string, len(documents))
@@ -103,7 +103,8 @@ func (a api) expandImages(ctx context.Context, files []model.File) ([]model.File
 			files = slices.Replace(files, i, i+1, layout...)
 		case !errors.Is(err, imagefile.ErrNoImage):
 			return nil, err
-		// Report an invalid image only for the default service file. In other files, "image" may mean a picture or a disk image.
+		// Report an invalid container image only if the default service file refers to it. In other files, the
+		// key "image" may mean a picture or a disk image.
 		case f.Name == service.DefaultServiceFile:
 			return nil, model.ErrFiles.Because("%s names %s as its image, but %v", f.Name, name, err).Hinted("make it with: podman save -o %s IMAGE", name)
 		}

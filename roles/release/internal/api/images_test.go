@@ -1,4 +1,4 @@
-// This file tests which archives a new release stores as images.
+// This file tests which of a new release's archive files are recognized and stored as container images.
 
 package api
 

@@ -79,8 +79,8 @@ func (a api) retry(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	}})
 }
 
-// rollbackSQL selects the release to roll back to. Normally this is the latest release in the channel's history that is neither current
-// nor deleted. But if a failed promotion may have switched a publisher to another release, it is the channel's current release.
+// rollbackSQL selects the release to roll back to. Normally that is the channel's most recent earlier release that has not been deleted. After
+// a failed promotion, however, a publisher may already point to the failed release. The rollback then goes to the channel's current release.
 const rollbackSQL = `
 SELECT coalesce(CASE WHEN EXISTS (
          SELECT FROM forge.promotions p JOIN forge.publications x ON x.promotion_id = p.id
@@ -129,7 +129,7 @@ func (a api) request(r *http.Request, in intent) (int, any, error) {
 	if err == nil && id == "" {
 		status = http.StatusAccepted
 		if id, err = a.insert(ctx, o, in); err != nil {
-			// The same request may have been stored through another daemon meanwhile.
+			// The insert may have failed because a retry of this request reached another daemon first. If so, return that daemon's promotion.
 			if first, other := a.repeated(ctx, o); first != "" || errors.Is(other, model.ErrKeyReused) {
 				status, id, err = http.StatusOK, first, other
 			}
@@ -169,7 +169,7 @@ func (a api) repeated(ctx context.Context, o origin) (string, error) {
 	return found[0].ID, nil
 }
 
-// insertSQL inserts a promotion, unless the channel's sequence number has changed since the caller read it ($11).
+// insertSQL inserts a promotion only if the channel's sequence number still equals $11, the value that the caller read.
 const insertSQL = `
 INSERT INTO forge.promotions (id, project, channel, version, previous, action, overwrite, requested_by, idempotency_key, request_digest, admitted_by, state)
 SELECT $3, c.project, c.name, $4, c.version, $5, nullif($6, ''), $7, nullif($8, ''), $9, nullif($10, ''),
@@ -219,7 +219,8 @@ func (a api) insert(ctx context.Context, o origin, in intent) (string, error) {
 	return id, err
 }
 
-// admit runs the admission check on a promotion, based on the channel's state c. It returns the promotion's id, and a function that queues its INSERT.
+// admit checks whether the version may be promoted to channel c. It returns the new promotion's id,
+// and a function that adds the promotion's INSERT to a batch.
 func (a api) admit(ctx context.Context, o origin, in intent, c model.Channel, version string) (id string, insert func(b *pgx.Batch, stored *int64), err error) {
 	release, err := a.release(ctx, c.Project, version)
 	if err != nil {

@@ -48,7 +48,8 @@ func (a api) waiting(p model.Promotion, global bool) string {
 		return ""
 	case p.Gate != "":
 		return p.Gate
-	// The promotion is Pending although it has enough approvals, so the state of its gate must have just changed.
+	// The promotion has enough approvals and no gate blocks it, yet it is still Pending. Its gate must
+	// have just opened, and the coordinator has not reacted yet.
 	case p.State == model.Pending && len(p.ApprovedBy) >= p.ApprovalsNeeded:
 		return "the ReleaseCoordinator"
 	case p.State == model.Pending:
@@ -106,7 +107,7 @@ func (a api) showPromotion(_ http.ResponseWriter, r *http.Request) (int, any, er
 	return http.StatusOK, p, err
 }
 
-// change updates the promotion named in the request with the SQL statements that fill queues. It returns the updated promotion.
+// change updates the promotion that the request names, and returns the result. The callback `fill` adds the SQL statements to the batch.
 func (a api) change(r *http.Request, fill func(b *pgx.Batch, id, caller string)) (model.Promotion, error) {
 	p, err := a.promotionOf(r)
 	if err != nil {

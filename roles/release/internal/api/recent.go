@@ -64,8 +64,9 @@ func (r recentFiles) holdersOf(files []model.File) (ordinals []int64) {
 // layersAtOnce limits the layers that are verified at the same time, because each needs a decompressor.
 const layersAtOnce = 8
 
-// protect returns each file's blob, and protects it from garbage collection until the new release refers to it. It rewrites an old blob to restart
-// its grace period. It skips that if a recent release contains the file; the caller must then lock that release while it inserts the new one.
+// protect returns each file's blob, and keeps the blobs from being garbage-collected before the new release
+// refers to them. Old blobs are rewritten, which restarts their grace period. A blob that a recent release
+// already contains is not rewritten. The caller must instead lock the recent release while inserting the new one.
 func (a api) protect(ctx context.Context, files []model.File, recent recentFiles) (map[artifact.Digest]artifact.Blob, error) {
 	if len(files) == 0 {
 		return nil, nil
@@ -103,7 +104,8 @@ func (a api) protect(ctx context.Context, files []model.File, recent recentFiles
 	})
 }
 
-// refuseFile tells the client to upload a file that the store lacks. It returns any other error unchanged.
+// refuseFile converts the error for a missing or corrupt stored file into one that tells the client to
+// upload the file. It returns any other error unchanged.
 func refuseFile(f model.File, err error) error {
 	switch {
 	case errors.Is(err, artifact.ErrMissing):
@@ -146,7 +148,8 @@ func (a api) describeImage(ctx context.Context, files []model.File, folder strin
 	})
 }
 
-// refuseImage reports an error as an invalid request, unless the artifact store has failed.
+// refuseImage converts an error from checking an image into model.ErrFiles, which blames the request.
+// It returns a failure of the artifact store unchanged, except for ErrCorrupt.
 func refuseImage(err error) error {
 	if failure := (*cluster.Error)(nil); errors.As(err, &failure) && !errors.Is(err, artifact.ErrCorrupt) {
 		return err

@@ -91,8 +91,8 @@ func (a api) insertRelease(ctx context.Context, in model.CreateRequest, recent r
 	var runs []string
 	var held bool
 	err = a.write(ctx, func(b *pgx.Batch) {
-		// Lock the run so that it cannot be deleted. Until the release refers to the layers of the run's images, only the run protects them from garbage
-		// collection.
+		// Lock the run against deletion. Until the release is inserted, the run is the only reference that
+		// keeps its image layers from being garbage-collected.
 		query.Rows(b, &runs, pgx.RowTo[string], `SELECT id FROM forge.runs WHERE id = $1 FOR KEY SHARE`, in.Run)
 		b.Queue(insertReleaseSQL, in.Project, in.Version, files, in.Run, access.CallerOf(ctx).String(), in.Commit, image, recent.holdersOf(in.Files)).
 			QueryRow(func(row pgx.Row) error { return row.Scan(&held, &created) })
@@ -151,7 +151,7 @@ func (a api) filesOf(ctx context.Context, in model.CreateRequest, recent recentF
 	return files, err
 }
 
-// renewable combines the store's permanent area for release files with that store's clock.
+// renewable wraps the part of the artifact store that keeps release files permanently, and adds access to the artifact store's clock.
 type renewable struct {
 	artifact.Kept
 	store artifact.Store

@@ -78,8 +78,8 @@ SELECT r.version, forge.version_facts(e.name, r.version),
           WHERE environment = e.name AND commit = $2 AND state = 'live' AND ordinal > e.since ORDER BY number DESC LIMIT 1) r
  WHERE e.name = $1 AND NOT e.deleted`
 
-// currentSQL selects the release that environment $1 has served last, and any release that is
-// about to be deployed to it, directly or through channel $3 of project $2.
+// currentSQL selects the release that environment $1 served last, and any release about to be deployed
+// to it. The latter come from unfinished rollouts, or from channel $3 of project $2.
 const currentSQL = `
 SELECT version, commit FROM forge.releases WHERE project = $2 AND commit IS NOT NULL AND version IN (
   SELECT version FROM forge.rollouts WHERE id = forge.last_served($1)
@@ -98,8 +98,9 @@ SELECT image, (array_agg(version ORDER BY number DESC))[1], min(since), bool_or(
    ORDER BY r.number DESC LIMIT 1000) live
  WHERE image IS NOT NULL GROUP BY image ORDER BY min(number) DESC`
 
-// planShipment tells "forgeyard ship" what it must upload. Before it answers, it waits until PostgreSQL's synchronous standby has all the data that
-// it read. A rerun CI job finds its existing release without writing anything, so it could otherwise report a release that a failover then loses.
+// planShipment tells `forgeyard ship` what it must upload. It responds only once PostgreSQL's synchronous
+// standby has all the data behind the response. This matters for a repeated CI job, which finds its release
+// already there and writes nothing. Without the wait, it could report a release that a failover later loses.
 func (a api) planShipment(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	confirm := a.DB.Confirmation()
 	status, plan, err := a.readShipmentPlan(r)

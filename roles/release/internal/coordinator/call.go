@@ -13,9 +13,9 @@ import (
 // firstBackoff is the pause after the first failed attempt.
 const firstBackoff = 250 * time.Millisecond
 
-// call runs a publisher's method, but stops waiting for it when the timeout expires or ctx is cancelled. A system
-// call on a dead file server cannot be interrupted, and must not keep the role from stopping. An abandoned call that
-// completes later is harmless: files are never replaced, and the channel's pointer is updated by compare-and-swap.
+// call runs a publisher's method in a goroutine, and abandons it if the timeout expires or ctx is cancelled. Otherwise
+// an uninterruptible system call, as on a dead file server, would keep the role from stopping. An abandoned call may
+// safely complete later, because publishers never overwrite files and update a channel's pointer by compare-and-swap.
 func call[T any](ctx context.Context, timeout time.Duration, method func(context.Context) (T, error)) (T, error) {
 	var zero, value T
 	if err := ctx.Err(); err != nil {

@@ -71,8 +71,8 @@ func (c *Coordinator) Spec() actors.RoleSpec {
 	}
 }
 
-// reconcile marks the previous coordinator's unfinished publications as Unknown. It leaves it to the workers to fence the previous coordinator at
-// each publisher, and to inspect the publisher's state. If reconcile did that itself, one dead publisher could keep the role from becoming active.
+// reconcile marks the previous coordinator's unfinished publications as Unknown. It contacts no publisher, so that a dead publisher cannot keep
+// the role from becoming active. The workers later fence out the previous coordinator at each publisher, and inspect the publisher's state.
 func (c *Coordinator) reconcile(ctx context.Context, g cluster.RoleGuard) (string, error) {
 	var approved, promoting, unknown int
 	err := c.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
@@ -106,14 +106,15 @@ func (c *Coordinator) run(ctx context.Context, g cluster.RoleGuard) error {
 // maxWorkerBackoff is the longest pause after a worker fails. It is short, because the channel's next promotion may be an urgent rollback.
 const maxWorkerBackoff = 4 * time.Second
 
-// globalKey is the worker key of all global channels, which also share one cluster-wide lock. Every other channel has its own worker.
+// globalKey is the worker pool's key for all global channels. They share one worker and one
+// cluster-wide lock, whereas every other channel has its own worker.
 const globalKey = "global"
 
-// workers tracks the workers of one run of the loop.
+// workers tracks the workers that the coordinator's loop has started. A restarted loop gets a new value.
 type workers struct {
 	*Coordinator
 	pool       *loop.Pool[string]
-	promotions map[string]string // the promotion of each busy worker, by key
+	promotions map[string]string // maps each busy worker's key to the promotion that it is handling
 }
 
 // start runs a worker for the key, unless one is running or the key is in backoff. It interrupts the running worker if its promotion has been abandoned.
@@ -161,8 +162,8 @@ func (c *Coordinator) dispatch(ctx context.Context, g cluster.RoleGuard, w *work
 		}
 	}
 	if scope, _ := exclusive.StateOf(view.View, fsm.ReleaseChannelPromotion); scope != exclusive.Free {
-		// Release the cluster-wide promotion lock. This is safe because it runs only when the worker for global
-		// channels is idle. No global promotion is then in progress, so no write has an unknown outcome.
+		// Release the cluster-wide promotion lock. The task starts only if the worker for global channels is idle. That
+		// makes the release safe: no global promotion is in progress, so no write to a publisher has an unknown outcome.
 		w.start(ctx, globalKey, task{}, func(ctx, _ context.Context) error { return c.freeScope(ctx, g) })
 	}
 	return nil
@@ -181,8 +182,8 @@ type task struct {
 
 func (t task) channel() string { return t.Project + "/" + t.Channel }
 
-// scanSQL lists the unfinished promotions and publications. Promotions in the state Promoting come first.
-// That way, a global promotion that an earlier coordinator began is resumed before a new one starts.
+// scanSQL lists the unfinished promotions and publications, with those in the state Promoting first. After
+// a failover, an interrupted promotion on a global channel is therefore resumed before another can start.
 const scanSQL = `
 (SELECT p.id, p.project, p.channel, p.state, c.global, coalesce(p.cancelled_by, ''), '', c.after IS NOT NULL
    FROM forge.promotions p JOIN forge.channels c ON (c.project, c.name) = (p.project, p.channel)

@@ -22,14 +22,15 @@ type gatedPromotion struct {
 	Gate      *outcome.Gate
 }
 
-// gatedSQL selects the waiting promotions of channels that have a gate. It includes approved ones,
-// because a version can be rolled back while its promotion waits for cluster maintenance to finish.
+// gatedSQL selects the pending and approved promotions to channels that have a gate. Approved ones must be
+// checked again, because cluster maintenance can delay them, and their version may be rolled back meanwhile.
 const gatedSQL = `
 SELECT p.id, p.state, (SELECT count(*) FROM forge.approvals a WHERE a.promotion_id = p.id) >= c.approvals, ` + outcome.GateSQL + `
   FROM forge.promotions p JOIN forge.channels c ON (c.project, c.name) = (p.project, p.channel)
  WHERE p.state IN ('Pending', 'Approved') AND c.after IS NOT NULL AND $1 IN ('', p.id)`
 
-// applyGates updates the promotions whose gates have opened or closed. The result named "held" lists the approved promotions that must not be started yet.
+// applyGates evaluates each promotion's gate, and updates the promotions that have passed or failed
+// theirs. It returns the IDs of the promotions that must not start, even if they are approved.
 func (c *Coordinator) applyGates(ctx context.Context, g cluster.RoleGuard, gated []gatedPromotion) (held map[string]bool, err error) {
 	held, opened, shut := map[string]bool{}, []string(nil), map[string]string{}
 	for _, p := range gated {
@@ -38,7 +39,8 @@ func (c *Coordinator) applyGates(ctx context.Context, g cluster.RoleGuard, gated
 			held[p.ID], shut[p.ID] = true, v.Why
 		case v.State == outcome.Open && p.State == model.Pending && p.Approvals:
 			opened = append(opened, p.ID)
-		// Hold back the promotion even if it is already approved. Daemons before 0.5.0 approve one without waiting for disconnected hosts to report.
+		// Enforce the gate even if the promotion is already approved. Daemons before Forgeyard 0.5.0 approve
+		// promotions without waiting for reports from disconnected hosts.
 		case v.State == outcome.Waiting:
 			held[p.ID] = true
 		}
@@ -59,7 +61,8 @@ func (c *Coordinator) applyGates(ctx context.Context, g cluster.RoleGuard, gated
 	return held, err
 }
 
-// passesGate checks an approved promotion's gate again, because it may have closed since the loop's scan.
+// passesGate reports whether an approved promotion still satisfies its channel's gate. The answer may
+// have changed since the coordinator last scanned the promotions.
 func (c *Coordinator) passesGate(ctx context.Context, g cluster.RoleGuard, t task) (bool, error) {
 	if !t.Gated || t.State != model.Approved {
 		return true, nil

@@ -22,7 +22,7 @@ type schedule struct {
 	Published time.Time
 	Now       time.Time // from the database's clock, like the other times
 	RetryAt   *time.Time
-	Disabled  bool // the receiver's last response on any channel was 410 Gone, and this is not a retry
+	Disabled  bool // Disabled is true if the receiver's last response, for any release channel, was 410 Gone. It is false for a retry.
 }
 
 const scheduleSQL = `
@@ -74,7 +74,7 @@ func (c *Coordinator) notify(ctx, calls context.Context, g cluster.RoleGuard, t 
 	return c.record(ctx, g, p, x, model.Unknown, failure.Error())
 }
 
-// timedNotifier is a Notifier that reports when the promotion was published.
+// timedNotifier is an optional interface for a Notifier whose messages include the time at which the promotion was published.
 type timedNotifier interface {
 	NotifyAt(ctx context.Context, key string, p model.Pointer, published time.Time) error
 }
@@ -88,7 +88,8 @@ func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, p model.
 	if inspector, ok := notifier.(model.Inspector); ok && x.State != model.Pending {
 		received, err := call(ctx, publish.CallTimeout, func(ctx context.Context) (bool, error) { return inspector.Received(ctx, key) })
 		if errors.Is(err, model.ErrRefused) {
-			// Strip ErrRefused from the error. If the receiver refuses the status query, the delivery's outcome is unknown, not failed.
+			// Keep only the error's text, so that it no longer matches ErrRefused. The receiver has refused only
+			// the status query, so the delivery itself must not count as failed.
 			err = errors.New(err.Error())
 		}
 		if err != nil {

@@ -100,7 +100,8 @@ func (a attempt) run() error {
 				continue
 			}
 			ok, err := a.take(s, x)
-			// Run the first step at every publisher even if one fails, so that all writes with an unknown outcome are resolved.
+			// If the first step (i == 0) fails at one publisher, still run it at the others. That step resolves
+			// earlier writes whose outcome is unknown.
 			if err != nil || !ok && i > 0 {
 				return err
 			}
@@ -113,8 +114,8 @@ func (a attempt) run() error {
 	return nil
 }
 
-// take runs one step of a promotion at one publisher, and records its outcome. The result "ok" is false if the publisher failed, whereas "err" is a failure
-// of the coordinator itself.
+// take runs one step of a promotion at one publisher, and records the outcome. If the publisher fails,
+// take returns false and a nil error. A non-nil error means that the coordinator itself has failed.
 func (a attempt) take(s step, x *publication) (ok bool, err error) {
 	if err := a.authorised(); err != nil {
 		return false, err
@@ -136,7 +137,7 @@ func (a attempt) take(s step, x *publication) (ok bool, err error) {
 	return false, a.record(a.ctx, a.guard, a.p, x, model.Unknown, failure.Error())
 }
 
-// authorised returns nil while this coordinator may cause an effect outside the database.
+// authorised returns an error if this coordinator has lost the right to act. Call it before any side effect outside the database.
 func (a attempt) authorised() error {
 	if a.scope != nil {
 		return a.scope.Check()
@@ -181,7 +182,7 @@ func (c *Coordinator) takeScope(ctx context.Context, g cluster.RoleGuard) (scope
 			return nil, fmt.Errorf("acquire the cluster-wide lock for global channels: %w", err)
 		}
 	}
-	// Pass a no-op to Inspect. If the previous holder abandoned the lock, its promotion is still in the
-	// state Promoting. That promotion is processed first, and its first step inspects the publishers anyway.
+	// Inspect has nothing to clean up here. If the previous holder abandoned the lock, its promotion is
+	// still in the state Promoting and will be resumed first. Resuming it begins by checking the publishers.
 	return scope, scope.Inspect(ctx, func(context.Context) error { return nil })
 }

@@ -15,12 +15,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// maxDetail is the maximum size in bytes of a publisher's stored response.
+// maxDetail is how many bytes of a publisher's response are stored in the database.
 const maxDetail = 1000
 
 // promotion is a worker's copy of the promotion that it is carrying out.
 type promotion struct {
-	pointer      model.Pointer // the pointer that every publisher must have at the end
+	pointer      model.Pointer // the channel's new pointer, to be written to every publisher
 	state        model.State
 	overwrite    string
 	publications []*publication
@@ -39,8 +39,8 @@ type publication struct {
 
 const lockChannelSQL = `SELECT FROM forge.channels WHERE project = $1 AND name = $2 FOR NO KEY UPDATE`
 
-// claimSQL starts a promotion if the channel still has the expected release. A trigger checks the approvals. $2 lists the webhooks, and $3 their delivery
-// guarantees.
+// claimSQL starts promotion $1, provided that the channel still points to the release that the promotion expects to replace. A
+// database trigger verifies the approvals. $2 lists the names of the webhook publishers, and $3 gives the delivery guarantee of each.
 const claimSQL = `
 WITH claimed AS (
   UPDATE forge.promotions p SET state = 'Promoting', seq = c.seq + 1 FROM forge.channels c
@@ -53,7 +53,7 @@ publications AS (
     LEFT JOIN unnest($2::text[], $3::text[]) w (name, delivery) ON w.name = n.name)
 SELECT EXISTS (SELECT FROM claimed)`
 
-// claim moves an Approved promotion to Promoting, and loads it in whatever state it is then.
+// claim changes a promotion's state to Promoting if it is Approved. It returns the promotion whether or not the state changed.
 func (c *Coordinator) claim(ctx context.Context, g cluster.RoleGuard, t task) (*promotion, error) {
 	var names, deliveries []string
 	for name, n := range c.cfg.Notifiers {
@@ -82,7 +82,7 @@ func (c *Coordinator) claim(ctx context.Context, g cluster.RoleGuard, t task) (*
 	return p, nil
 }
 
-// pointerOf returns a channel pointer that refers to no release, and carries this coordinator's generation and epoch.
+// pointerOf returns a channel pointer with this coordinator's cluster, generation and epoch filled in. The release is left unset.
 func (c *Coordinator) pointerOf(g cluster.RoleGuard, project, channel string) model.Pointer {
 	return model.Pointer{Project: project, Channel: channel, Cluster: c.cfg.Cluster.Self().Cluster.String(), Generation: g.Generation(), Epoch: g.Epoch()}
 }
@@ -123,7 +123,7 @@ func (c *Coordinator) record(ctx context.Context, g cluster.RoleGuard, p *promot
 	return nil
 }
 
-// decideSQL finishes a promotion, advances the channel if it was published, and writes the audit row.
+// decideSQL stores a promotion's final state and writes the audit record. If that state is Published, it also points the channel to the new version.
 const decideSQL = `
 WITH decided AS (
   UPDATE forge.promotions SET state = $2, reason = $3 WHERE id = $1 AND state = 'Promoting' RETURNING *),
@@ -137,14 +137,15 @@ audited AS (
     FROM decided d)
 SELECT coalesce((SELECT extract(epoch FROM finished_at - requested_at)::float8 FROM decided), 0)`
 
-// closeSQL marks the unfinished publications of a failed promotion as finished. $2 lists the publishers that may have been switched to the new release.
+// closeSQL closes the publications that are still open when a promotion fails. $2 lists the publishers
+// that may already point to the new release; their state becomes Unknown.
 const closeSQL = `
 UPDATE forge.publications SET open = false,
        state = CASE WHEN publisher = ANY ($2) THEN 'Unknown' ELSE 'Pending' END,
        detail = CASE WHEN publisher = ANY ($2) THEN detail ELSE 'skipped because the promotion failed' END
  WHERE promotion_id = $1 AND open`
 
-// decide finishes the promotion as Published, or as Failed if there is a reason.
+// decide stores the promotion's final state: Published if reason is empty, and Failed otherwise.
 func (c *Coordinator) decide(ctx context.Context, g cluster.RoleGuard, p *promotion, reason string) error {
 	state := model.Published
 	if reason != "" {
@@ -171,7 +172,7 @@ func (c *Coordinator) decide(ctx context.Context, g cluster.RoleGuard, p *promot
 	return nil
 }
 
-// recorded reports whether the channel has started a promotion with this id.
+// recorded reports whether the database lists found.Promotion as a started promotion of the channel of.Channel.
 func (c *Coordinator) recorded(ctx context.Context, g cluster.RoleGuard, found, of model.Pointer) (known bool, err error) {
 	err = c.cfg.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(`SELECT EXISTS (SELECT FROM forge.promotions WHERE id = $1 AND project = $2 AND channel = $3 AND seq IS NOT NULL)`,

@@ -1,5 +1,5 @@
-// This file removes the files of deleted releases from publishers. A deleted version is never published again, so it is harmless if a replaced coordinator
-// still removes its files, and the publisher need not check epochs.
+// This file removes the files of deleted releases from publishers. The removal needs no epoch check: a
+// deleted version is never published again, so a late removal by a former coordinator is harmless.
 
 package coordinator
 
@@ -20,8 +20,8 @@ import (
 type removal struct{ Project, Version, Publisher string }
 
 const (
-	// removalsSQL selects the first pending removal of each publisher. It jumps from publisher to publisher in the index instead of reading all rows,
-	// because a prune can leave many.
+	// removalsSQL selects the first pending removal of each publisher. It uses a skip scan of the index
+	// instead of reading every row, because pruning releases can queue many removals at once.
 	removalsSQL = `
 WITH RECURSIVE head AS (
   (SELECT project, version, publisher FROM forge.removals WHERE open ORDER BY publisher, project, version LIMIT 1)
@@ -30,7 +30,8 @@ WITH RECURSIVE head AS (
     SELECT project, version, publisher FROM forge.removals WHERE open AND publisher > h.publisher ORDER BY publisher, project, version LIMIT 1) n)
 SELECT * FROM head`
 	ofRemoval = ` WHERE project = $1 AND version = $2 AND publisher = $3`
-	// filesSQL selects a deleted release's files. It also lists the project's channels, because the publisher may hold a pointer for any of them.
+	// filesSQL selects a deleted release's files and the names of the project's channels. The names are
+	// needed because the publisher may store a pointer to a release for each channel.
 	filesSQL = `SELECT files, ARRAY(SELECT name FROM forge.channels WHERE project = $1) FROM forge.releases WHERE project = $1 AND version = $2`
 )
 
@@ -73,8 +74,8 @@ func (c *Coordinator) removeFiles(ctx context.Context, g cluster.RoleGuard, r re
 	if !ok {
 		return model.Refusef("the coordinator's daemon has no such publisher, or it cannot remove files")
 	}
-	// Check the publisher's own pointers too, because the database may not know them all: a channel may
-	// have dropped this publisher, or the database may be a restored copy.
+	// Also ask the publisher which release each channel points to, because the database may not know. A
+	// channel may have stopped using this publisher, or the database may have been restored from a backup.
 	for _, channel := range channels {
 		a := attempt{Coordinator: c, ctx: ctx, calls: ctx, guard: g, p: &promotion{pointer: c.pointerOf(g, r.Project, channel)}}
 		found, _, err := a.readPointer(publisher)

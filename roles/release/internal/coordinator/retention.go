@@ -20,8 +20,8 @@ const (
 	retentionBatch = 100
 )
 
-// expiredSQL deletes expired releases, except each project's newest. It finds them by their age, so it reads no rows
-// while none has expired. It locks them in the same order as a prune, to avoid deadlocks.
+// expiredSQL deletes expired releases, except each project's newest. It looks them up by creation time, so it reads no rows
+// if none has expired. To avoid deadlocks, it locks them in order of their ordinals, as a request to prune releases does.
 const expiredSQL = `
 SELECT project || ' ' || version FROM (
   SELECT project, version FROM (

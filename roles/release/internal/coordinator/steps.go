@@ -1,5 +1,5 @@
-// This file contains the three steps of a promotion at one publisher. It also locks earlier coordinators out of the publisher, by writing this coordinator's
-// epoch into the channel's pointer.
+// This file implements the three steps that a promotion performs at each publisher. It also writes this coordinator's
+// epoch into the channel pointer that the publisher stores, so that earlier coordinators can no longer update the pointer.
 
 package coordinator
 
@@ -21,7 +21,8 @@ import (
 // Timeouts of publisher calls.
 const (
 	callTimeout = 30 * time.Second
-	slowestRate = 256 << 10 // in bytes per second; sets the extra timeout for a publisher that buffers a file
+	// slowestRate is the assumed minimum upload speed, in bytes per second. It determines the extra timeout for a publisher that buffers a file.
+	slowestRate = 256 << 10
 )
 
 // Files smaller than smallFile bytes are published concurrently, up to filesAtOnce at a time. That
@@ -39,7 +40,8 @@ func (a attempt) resolve(x *publication, publisher model.Publisher) (moved bool,
 	}
 	found, revision, err := a.readPointer(publisher)
 	if errors.Is(err, errForeign) {
-		// The publisher's pointer has a foreign owner, and no coordinator may replace it. So none of our earlier writes can still take effect.
+		// Someone else owns the channel pointer at this publisher, and our coordinators never overwrite such a
+		// pointer. So none of our earlier writes can still take effect.
 		x.inDoubt = false
 	}
 	if err != nil {
@@ -135,10 +137,10 @@ func (a attempt) swap(publisher model.Publisher, p model.Pointer, old model.Revi
 	return do(a.calls, callTimeout, func(ctx context.Context) error { return publisher.SwapPointer(ctx, p, old) })
 }
 
-// errForeign marks the error for a channel pointer that this promotion may not replace.
+// errForeign means that a publisher already holds a channel pointer that this promotion is not allowed to overwrite.
 var errForeign = errors.New("this promotion may not replace the channel's pointer")
 
-// readPointer reads the channel's pointer, and refuses one that this coordinator may not replace.
+// readPointer reads from the publisher which release the channel points to. It returns an error if this coordinator may not overwrite that pointer.
 func (a attempt) readPointer(publisher model.Publisher) (model.Pointer, model.Revision, error) {
 	type answer struct {
 		pointer  model.Pointer
@@ -153,8 +155,8 @@ func (a attempt) readPointer(publisher model.Publisher) (model.Pointer, model.Re
 	if err != nil || got.revision == "" {
 		return found, "", err
 	}
-	// Refuse a channel pointer with a later generation or epoch than ours. It usually means that this
-	// coordinator has been replaced, in which case the database will not record the error.
+	// Do not overwrite a channel pointer that was written in a later generation or epoch. Usually a newer coordinator has
+	// replaced this one. In that case the error below is never stored, because the database rejects this coordinator's writes.
 	if found.Cluster == ours.Cluster && cmp.Or(cmp.Compare(found.Generation, ours.Generation), cmp.Compare(found.Epoch, ours.Epoch)) > 0 {
 		return found, "", model.Refusef("%w: it was written in generation %d, epoch %d, after this coordinator's generation %d, epoch %d",
 			errForeign, found.Generation, found.Epoch, ours.Generation, ours.Epoch)

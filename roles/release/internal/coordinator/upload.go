@@ -1,4 +1,4 @@
-// This file contains the timeout of an upload, which counts from the last byte that the publisher read.
+// This file implements an idle timeout for uploading a release's files to a publisher. The timeout restarts whenever the publisher reads more data.
 
 package coordinator
 
@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// upload is like do(), for a publisher method that uploads a file. Instead of a total timeout, it
-// times out only if the method reads nothing from the file for idleTimeout.
+// upload calls a publisher method that uploads a file. Unlike the function "do", it sets no overall
+// timeout. The call times out only if the method reads nothing from the file for idleTimeout.
 func upload(ctx context.Context, idleTimeout time.Duration, open model.Opener, method func(context.Context, model.Opener) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -135,7 +135,7 @@ func (r *countingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// locatedReader reads a file whose bytes are stored unchanged in the archive.
+// locatedReader reads a file that is stored verbatim in the archive, and records the file's offset there.
 type locatedReader struct {
 	io.Reader
 	offset int64

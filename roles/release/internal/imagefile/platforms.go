@@ -163,8 +163,8 @@ func (r *layoutReader) addPlatform(manifest manifestOrIndex) (err error) {
 	return nil
 }
 
-// ID returns a digest of the platforms' configurations, which list the digests of the uncompressed layers. It re-encodes each configuration
-// first, because Podman rewrites it when it converts an image from Docker's format.
+// ID returns a digest that identifies the image's content. It hashes each platform's configuration, which includes the digests of the uncompressed
+// layers. The configurations are re-encoded first, so that the ID stays the same when Podman converts the image from Docker's format.
 func (all Platforms) ID() artifact.Digest {
 	var configs [][]byte
 	for _, p := range all {
@@ -176,7 +176,8 @@ func (all Platforms) ID() artifact.Digest {
 	return artifact.DigestOf(bytes.Join(configs, nil))
 }
 
-// ExposedPorts returns the TCP ports that any of the platforms exposes, in ascending order. A range counts as its two ends.
+// ExposedPorts returns the TCP ports that the image exposes on any platform, in ascending order. For a
+// port range, it returns only the first and the last port.
 func (all Platforms) ExposedPorts() (ports []int) {
 	for _, p := range all {
 		for exposed := range p.config.Config.ExposedPorts {

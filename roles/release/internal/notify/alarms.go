@@ -50,7 +50,7 @@ func reminderDue(f health.Finding, toldAt, now time.Time) bool {
 // change is a difference between the current result of the health checks and what was last reported to users.
 type change struct {
 	alarmKey
-	told     health.Severity // the reported severity, or "" for a new finding
+	told     health.Severity // the severity last reported to users, or "" for a new finding
 	affected int             // the number of affected subjects that was last reported
 	ended    bool
 }
@@ -61,8 +61,8 @@ func isWorse(f, told health.Finding) bool {
 	return f.Severity.Rank() > told.Severity.Rank() || told.Affected > 0 && f.Affected > told.Affected
 }
 
-// pending remembers when each change was first seen. A new coordinator starts with an empty map, which only delays a
-// message.
+// pending records when each unreported change of an alarm was first seen. A new coordinator starts
+// with an empty map, which merely delays the notification.
 type pending map[change]time.Time
 
 // alarmNews lists the alarms whose state changed in one round of health checks.
@@ -91,8 +91,8 @@ func (p pending) advance(found diagnosis.Alarms, told []alarm, now time.Time) (n
 			news.raised = append(news.raised, f)
 		}
 	}
-	// Keep a change pending if the health checks are incomplete, which happens on a busy machine.
-	// Restarting its timer could keep a lasting failure from ever being reported.
+	// On a busy machine some health checks do not finish, so a pending alarm change is neither confirmed nor refuted. Keep
+	// it, with its original start time. If its delay began anew each time, a lasting failure might never be reported.
 	for c, since := range p {
 		active := slices.ContainsFunc(found.Active, func(f health.Finding) bool { return keyOf(f) == c.alarmKey })
 		undecided := !active && !found.Ended(health.Finding{Code: c.code, Subject: c.subject})
@@ -111,7 +111,7 @@ func (p pending) advance(found diagnosis.Alarms, told []alarm, now time.Time) (n
 	return news, next
 }
 
-// messages returns one notification for each code, so that a cause which affects several machines makes one message.
+// messages groups doctor's findings by code, and returns one notification per group. A problem that affects several machines is thus reported once.
 func messages(findings []health.Finding, ended bool, now time.Time) (all []model.Notification) {
 	byCode := map[string][]health.Finding{}
 	for _, f := range findings {

@@ -18,8 +18,8 @@ import (
 
 var start = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// examination returns the health checks' result for a state: "w" is a warning, "F" a failure, "." no problem, and
-// "?" a subject that cannot be checked. A digit is the number of failing repositories.
+// examination builds a fake health check result from a one-character code. "w" is a warning, "F" is a failure, "."
+// is healthy, and "?" means that the check was inconclusive. A digit n is a failure that affects n repositories.
 func examination(state rune, expires time.Time) diagnosis.Alarms {
 	found := diagnosis.Alarms{Ended: func(health.Finding) bool { return state == '.' }}
 	if severity, ok := map[rune]health.Severity{'w': health.SeverityWarning, 'F': health.SeverityFailure}[state]; ok {

@@ -1,4 +1,5 @@
-// This file detects the events for which no transaction stores a notification, because they result from elapsed time or from a host's report.
+// This file detects events that result from elapsed time or from a host's report. Other events need no
+// detection, because the transaction that causes them also stores their notification.
 
 package notify
 
@@ -12,22 +13,22 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// troubledSQL selects the environments that were last reported as broken, and have had a rollout since.
+// troubledSQL selects the environments that may have recovered: their last notification reported a problem, and a newer rollout has gone live since.
 const troubledSQL = `
 SELECT r.id, r.environment, r.project, r.version, forge.version_facts(e.name, r.version)
   FROM (SELECT subject, position FROM forge.conditions WHERE trouble <> '' AND subject ^@ 'environment/') c
   JOIN forge.environments e ON e.name = substr(c.subject, length('environment/') + 1) AND NOT e.deleted
   JOIN forge.rollouts r ON r.id = e.live AND r.ordinal > c.position AND r.action = 'deploy'`
 
-// recoveredSQL records that an environment has recovered. It skips the environment's row in forge.conditions if a rollout has locked it, to avoid a
-// deadlock.
+// recoveredSQL records in forge.conditions that an environment has recovered. To avoid a deadlock, it
+// does nothing if a rollout has locked the environment's row.
 const recoveredSQL = `
 SELECT forge.report_condition('environment/' || r.environment, r.ordinal, false, forge.commit_facts(forge.release_build(r.project, r.version)) || $2::jsonb)
   FROM forge.rollouts r
  WHERE r.id = $1 AND EXISTS (SELECT FROM forge.conditions l WHERE l.subject = 'environment/' || r.environment FOR UPDATE SKIP LOCKED)`
 
-// gateSuffix is appended to a promotion's id to identify the notification about the channel's gate.
-// The id alone already identifies the notification that asks for approval.
+// gateSuffix is appended to a promotion's id to form the id of the notification that the promotion is
+// held at a gate. The promotion's plain id is taken by the notification that asks for approval.
 const gateSuffix = "-gate"
 
 const waitingSQL = `
@@ -67,7 +68,7 @@ type waitingPromotion struct {
 	ID, Project, Channel, Version string
 	Action, RequestedBy           string
 	Gate                          *outcome.Gate
-	WantsApproval                 bool // whether the promotion needs approval, and that has not been announced yet
+	WantsApproval                 bool // WantsApproval is true if the promotion needs approval and no notification has said so yet.
 	GateAnnounced                 bool
 }
 

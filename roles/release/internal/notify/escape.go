@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 )
 
-// This matches the text that chats turn into mentions, links or entities even inside a
-// code span. Inserting an invisible character prevents that.
+// active matches the character sequences that chat services turn into mentions, links or HTML
+// entities, even inside a code span. Inserting an invisible character prevents that.
 var active = regexp.MustCompile(`(@|&|:/|\pL\.|\d\.\pL)`)
 
 const wordJoiner = "\u2060"
@@ -58,7 +58,8 @@ func inertAdvice(text string, limit int) string {
 	return strings.Join(spans, " ")
 }
 
-// plainCommand matches a command that has no characters that could make a shell run something else, or end a Markdown code span.
+// plainCommand matches a shell command that is safe to show in a chat message. Such a command has no
+// character that could start another command or close a Markdown code span.
 var plainCommand = regexp.MustCompile(`^[\w ./:=,@*+'-]+$`)
 
 var commandWord = regexp.MustCompile(`[\w.@+-]+|:/`)

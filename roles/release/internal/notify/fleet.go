@@ -23,8 +23,8 @@ import (
 
 const (
 	examineEvery = 45 * time.Second
-	// confirmEvery is the shorter interval between health checks while a change is pending. It keeps
-	// two short faults a minute apart from being mistaken for one long fault.
+	// confirmEvery replaces examineEvery as the interval between health checks while an alarm's change
+	// awaits confirmation. Without it, two brief faults a minute apart could look like one long fault.
 	confirmEvery = 8 * time.Second
 )
 
@@ -35,7 +35,7 @@ type Fleet struct {
 	PublicURL string
 }
 
-// Loop returns the loop for the ReleaseCoordinator's role.
+// Loop returns the loop that checks the fleet's health and raises its alarms. It runs in the ReleaseCoordinator role.
 func (f Fleet) Loop() actors.Loop {
 	const name = "fleet alarms"
 	return actors.Loop{Name: name, Run: func(ctx context.Context, g cluster.RoleGuard) error {
@@ -45,7 +45,7 @@ func (f Fleet) Loop() actors.Loop {
 	}}
 }
 
-// examinations is the state of one run of the loop.
+// examinations holds the state that the health-check loop keeps between its iterations.
 type examinations struct {
 	Fleet
 	pending    pending
@@ -78,8 +78,8 @@ func (e *examinations) step(ctx context.Context, g cluster.RoleGuard) (time.Dura
 	return examineEvery, nil
 }
 
-// These statements use the row named "generation" in forge.conditions. Its column "position" holds the last recovery generation in which the fleet has sent
-// notifications.
+// These statements make sure that each new generation of the fleet is announced only once. The last
+// generation seen is stored in forge.conditions, in the column "position" of the row named "generation".
 const (
 	restoredSQL   = `INSERT INTO forge.notifications (id, message) SELECT $2, $3 FROM forge.conditions WHERE subject = 'generation' AND position < $1`
 	generationSQL = `INSERT INTO forge.conditions VALUES ('generation', '', $1) ON CONFLICT (subject) DO UPDATE SET position = $1`

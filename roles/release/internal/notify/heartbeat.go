@@ -1,4 +1,5 @@
-// This file sends the heartbeat. A dead fleet sends nothing, so a working fleet calls a monitor, which raises the alarm when the calls stop.
+// This file sends periodic heartbeats to an external monitor. A fleet that is down cannot report that
+// itself, so the monitor raises the alarm when the heartbeats stop.
 
 package notify
 
@@ -18,8 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/internal/publish"
 )
 
-// These are the pauses after a successful and a failed heartbeat. Each is shortened by half of watchEvery, so that the heartbeat is still sent
-// if the timer fires slightly early.
+// These are the pauses after a successful and a failed heartbeat. They are checked once per watchEvery. Each
+// is half an interval short, so that a slightly early timer does not delay the heartbeat until the next check.
 const (
 	beatPause      = time.Minute - watchEvery/2
 	beatRetryPause = 2*watchEvery - watchEvery/2
@@ -73,8 +74,9 @@ func silencedTooLong(v fsm.View, now time.Time) bool {
 	return v.Maintenance == fsm.FullMaintenance && now.Sub(time.UnixMilli(int64(note.Since))).Abs() > time.Hour
 }
 
-// beats reports whether the fleet is working and this daemon should send the heartbeat. The owner of the ReleaseCoordinator role is preferred to the Raft
-// leader, because a role moves away from a daemon that cannot write to PostgreSQL.
+// beats reports whether this daemon should send the fleet's heartbeat notification, which is sent only while
+// the fleet works. The sender is the owner of the ReleaseCoordinator role, or the Raft leader if there is no
+// owner. The owner is preferred because a role moves away from a daemon that cannot write to PostgreSQL.
 func beats(host module.Host) bool {
 	v := host.Coordination.View()
 	writable, _ := host.Store.Writable()

@@ -13,8 +13,8 @@ import (
 const (
 	maxName  = 100
 	maxCause = 400
-	// maxDiskCause replaces maxCause in a message about a full disk. Such a message lists what uses the
-	// disk, and has room for that because it has no commit details.
+	// maxDiskCause is the length limit for the cause in a notification about a full disk. It is higher than maxCause,
+	// because the cause lists what is using the space. The message still fits, because it has no commit details.
 	maxDiskCause = 550
 )
 

@@ -36,7 +36,7 @@ type Notifier struct {
 	Logger    *slog.Logger
 }
 
-// Loop returns the loop for the ReleaseCoordinator's role.
+// Loop returns the loop that sends notifications. It runs in the ReleaseCoordinator role.
 func (n Notifier) Loop() actors.Loop {
 	cfg := loop.Config{Name: "notify", Wake: loop.NewWake(), Retry: poll, Writable: n.Store.Writable, Logger: n.Logger}
 	return loop.WithPool(cfg, func(pool *loop.Pool[string]) loop.Step {
@@ -115,7 +115,8 @@ func (n Notifier) queueDeliveries(b *pgx.Batch, fresh []stored) {
 	}
 }
 
-// deliver makes one attempt and records it. If the coordinator dies in between, its successor repeats the attempt.
+// deliver tries once to send a notification, and records the result. If the coordinator dies before
+// recording it, the next coordinator sends the notification again.
 func (n Notifier) deliver(ctx context.Context, g cluster.RoleGuard, d delivery) error {
 	if err := g.Check(); err != nil {
 		return err

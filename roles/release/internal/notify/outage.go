@@ -1,5 +1,5 @@
-// This file reports an outage directly. Without a quorum or PostgreSQL no notification can be stored, so a daemon sends this one fact itself. It need not
-// own a role to do so, because sending the message changes nothing in the fleet.
+// This file sends the notification that the quorum or PostgreSQL is down. Normal notifications are stored first, which is impossible
+// during such an outage, so a daemon sends this one directly. It needs no role for that, because sending changes nothing in the fleet.
 
 package notify
 
@@ -25,8 +25,8 @@ import (
 // watchEvery is how often a daemon looks for an outage, and whether a heartbeat is due.
 const watchEvery = 10 * time.Second
 
-// outage tracks which outage this daemon has reported to one notification receiver. A change of cause
-// does not start a new outage. The new cause is reported once it has lasted for a while.
+// outage records what this daemon has told one notification receiver about an outage of the fleet. If the
+// cause changes, it is still the same outage, and the new cause is reported only once it has persisted.
 type outage struct {
 	told            alarm // the outage that was last reported; zero if there is none
 	began, overFrom time.Time
@@ -34,7 +34,8 @@ type outage struct {
 	causeFrom       time.Time
 }
 
-// due returns the finding that must be sent to the receiver now, if any, and whether the outage is over.
+// due returns the health findings about an outage that should be sent to the notification receiver
+// now, if any. It also reports whether the outage is over.
 func (o *outage) due(found diagnosis.Alarms, ours bool, now time.Time) (news []health.Finding, ended bool) {
 	if len(found.Active) > 0 {
 		o.began, o.overFrom = cmp.Or(o.began, now), time.Time{}
@@ -58,7 +59,8 @@ func (o *outage) due(found diagnosis.Alarms, ours bool, now time.Time) (news []h
 	return []health.Finding{o.told.Finding}, true
 }
 
-// OutageService returns the service that reports outages to one receiver. Each receiver has its own, so none waits for another.
+// OutageService returns a background actor that sends outage notifications to r. Each receiver has its
+// own actor, so that a slow receiver does not delay the others.
 func (f Fleet) OutageService(r Receiver) actors.Service {
 	return actors.Service{Name: "outages-" + r.Name, Run: func(ctx context.Context) error {
 		s := &outageSender{Fleet: f, receiver: r, file: filepath.Join(f.Host.DataDir, "outage-"+r.Name+".json")}

@@ -64,8 +64,8 @@ func parseWebURL(text string) (_ *url.URL, ok bool) {
 	return u, err == nil && u.Host != "" && slices.Contains([]string{"http", "https"}, u.Scheme)
 }
 
-// isPlainDiscord reports whether this is a Discord webhook URL as Discord displays it. Such a
-// URL accepts Slack's message format only after a suffix is added.
+// isPlainDiscord reports whether u is a Discord webhook URL without the suffix /slack. Discord accepts
+// messages in Slack's format only with that suffix.
 func isPlainDiscord(u *url.URL) bool {
 	return (u.Host == "discord.com" || u.Host == "discordapp.com") && path.Base(u.Path) != "slack"
 }
@@ -84,8 +84,8 @@ func (r Receiver) wants(n model.Notification) bool {
 	if strings.HasPrefix(string(n.Kind), "fleet.") {
 		return r.WantsFleet()
 	}
-	// Receivers that want fleet notifications also get those about disks. A disk's notification replaces
-	// the fleet's own warnings about a daemon or an artifact store on that disk.
+	// Send disk notifications to the receivers of fleet notifications too. They replace the fleet-level
+	// warnings about a daemon or an artifact store on the same disk.
 	if n.Disk != "" {
 		return r.WantsFleet() || slices.ContainsFunc(n.Environments, func(name string) bool { return matches(r.Projects, path.Dir(name)) })
 	}

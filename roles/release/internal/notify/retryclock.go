@@ -1,4 +1,5 @@
-// This file corrects retries that were scheduled while the database's clock was ahead. Each such retry would block all later messages to its receiver.
+// This file reschedules notification retries that lie too far in the future, because the database's clock
+// was ahead when they were scheduled. Such a retry would block all later notifications to its receiver.
 
 package notify
 
@@ -10,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 )
 
-// retryClock holds the time that the database's clock showed at the delivery loop's last iteration.
+// retryClock detects that the database's clock has gone backwards. It holds the clock's reading from the previous iteration of the delivery loop.
 type retryClock struct{ last *time.Time }
 
 // correctRetriesSQL makes pending retries due immediately if the database's clock has gone backwards. $1 is the

@@ -22,8 +22,9 @@ const testedSQL = `
 INSERT INTO forge.conditions VALUES ('receiver/' || $1, '', extract(epoch FROM coordination.clock()) * 1000)
 ON CONFLICT (subject) DO UPDATE SET position = excluded.position`
 
-// undeliveredSQL selects the receivers that are failing: a message is several minutes old, and its last delivery attempt failed. A successful test
-// notification resets this. Messages abandoned before the test are then ignored, and so are pending ones until the maximum backoff has passed.
+// undeliveredSQL selects the failing receivers. A receiver is failing if the last message attempted was
+// abandoned, or is still undelivered after five minutes. A later successful test notification clears that
+// state: permanently for an abandoned message, and until the maximum backoff has passed for a pending one.
 const undeliveredSQL = `
 SELECT r.name, last.detail FROM unnest($1::text[]) r (name), LATERAL (
   SELECT d.state, d.detail, n.at FROM forge.notification_deliveries d JOIN forge.notifications n ON n.ordinal = d.notification
@@ -34,8 +35,8 @@ SELECT r.name, last.detail FROM unnest($1::text[]) r (name), LATERAL (
       WHERE c.subject = 'receiver/' || r.name AND tested BETWEEN last.at AND coordination.clock() + interval '1 s'
         AND (last.state = 'Failed' OR tested > coordination.clock() - interval '80 min'))`
 
-// noteTested clears the finding about each receiver that has accepted a test message. A failure to record that is not fatal, because a test must also work
-// without PostgreSQL.
+// noteTested records which receivers have accepted a test notification, so that doctor stops reporting them
+// as failing. A database error is only logged, because testing the receivers must work without PostgreSQL.
 func (n Notifier) noteTested(ctx context.Context, results []model.NotificationDelivery) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

@@ -1,4 +1,5 @@
-// This file contains the code that the publishers share: the pointer's JSON form, and the comparison of an existing file.
+// This file has the publishers' shared helpers. They encode a channel's pointer as JSON, and check
+// whether an already published file has the expected content.
 
 package publish
 

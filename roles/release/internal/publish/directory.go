@@ -127,7 +127,7 @@ func (d *Directory) ReadPointer(_ context.Context, project, channel string) (mod
 		}
 	}
 	path := filepath.Join(dir, strconv.Itoa(highest)+".json")
-	if highest == 0 { // A copy of the directory may contain only NAME.json.
+	if highest == 0 { // There is no numbered pointer file, which can happen in a copied directory. Fall back to the channel's plain JSON file.
 		path = filepath.Join(d.root, project, channel+".json")
 	}
 	f, err := os.Open(path)
@@ -163,7 +163,8 @@ func (d *Directory) SwapPointer(_ context.Context, p model.Pointer, old model.Re
 	case err != nil:
 		return refuseIfPermanent(err)
 	}
-	// The new pointer is already in effect, so no later error may be reported as a refusal.
+	// The channel's new pointer is already in effect. Errors from here on must not be marked as refusals,
+	// because a refusal means that nothing has changed.
 	if err := errors.Join(atomicfile.SyncDir(dir), removeEarlier(staging, n)); err != nil || p.Version == "" {
 		return err
 	}
@@ -176,8 +177,9 @@ func (d *Directory) SwapPointer(_ context.Context, p model.Pointer, old model.Re
 	return atomicfile.SyncDir(filepath.Join(d.root, p.Project))
 }
 
-// postdate makes a new pointer file's modification time fall in a later second than that of the file it replaces. Web servers derive
-// Last-Modified, and nginx its ETag, from whole seconds. Within the same second, a client with the old pointer would get 304 Not Modified.
+// postdate ensures that the new channel pointer file `staged` has a modification time in a later second than
+// the file `current`, which it replaces. Last-Modified and nginx's ETag have a resolution of one second. If
+// both files had the same second, a client that cached the old pointer would get 304 Not Modified.
 func postdate(staged, current string) {
 	before, err := os.Stat(current)
 	if err != nil {
@@ -189,7 +191,7 @@ func postdate(staged, current string) {
 	}
 }
 
-// removeEarlier removes the temporary pointer files that belong to writes with a lower number than n.
+// removeEarlier removes the temporary files left by earlier updates of a channel's pointer. Updates are numbered, and n is the current one.
 func removeEarlier(staging string, n int) error {
 	entries, err := os.ReadDir(staging)
 	for _, e := range entries {
@@ -254,7 +256,7 @@ func (d *Directory) makeDir(dir string) error {
 	return errors.Join(os.Chmod(dir, 0o755), atomicfile.SyncDir(filepath.Dir(dir))) // Chmod overrides the daemon's umask.
 }
 
-// refuseIfPermanent turns file system errors that a retry cannot fix into refusals.
+// refuseIfPermanent marks a file system error as model.ErrRefused if retrying cannot fix it.
 func refuseIfPermanent(err error) error {
 	for _, permanent := range []error{fs.ErrPermission, syscall.EROFS, syscall.ENOTDIR, syscall.EISDIR, syscall.ENAMETOOLONG} {
 		if errors.Is(err, permanent) && !errors.Is(err, model.ErrRefused) {

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file tests the contract of publishers on a real S3 server.
+// This file runs the conformance tests for release publishers against MinIO, a real S3 server.
 
 package publish
 

@@ -48,11 +48,11 @@ func (u unquoting) RoundTrip(r *http.Request) (*http.Response, error) {
 
 const probeBody = "{}\n"
 
-// errConditions marks a refusal because of how the server treats conditional writes.
+// errConditions means that the S3 server does not support conditional writes well enough for publishing.
 var errConditions = errors.New("the bucket is unsuitable for publishing")
 
-// CheckConditions returns an error if the server's conditional writes are not good enough to stop a replaced coordinator
-// from overwriting a pointer. It returns nil if they are, and also if that cannot be determined now.
+// CheckConditions tests the S3 server's conditional writes, which keep a former coordinator from overwriting
+// a channel's pointer. It returns an error only if they prove inadequate. An inconclusive test returns nil.
 func (s *S3) CheckConditions(ctx context.Context) error {
 	if err := s.probe(ctx); errors.Is(err, errConditions) {
 		return err
@@ -97,7 +97,7 @@ func (s *S3) probe(ctx context.Context) error {
 	return nil
 }
 
-// probeMatch uses the probe object to find out whether the server needs the ETag in If-Match with or without quotes.
+// probeMatch finds out whether the S3 server expects the ETag in If-Match with or without quotes. It tries both forms on the test object at key.
 func (s *S3) probeMatch(ctx context.Context, key string) (unquoted bool, err error) {
 	before, err := s.client.StatObject(ctx, s.bucket, key, minio.StatObjectOptions{})
 	if err != nil {
@@ -109,7 +109,8 @@ func (s *S3) probeMatch(ctx context.Context, key string) (unquoted bool, err err
 			return unquoted, err
 		}
 	}
-	// Read the ETag again. In an encrypted bucket every write makes a new one, so another daemon's probe may have changed it in between.
+	// Read the ETag again, because another daemon may have rewritten the probe object meanwhile. In an
+	// encrypted bucket, every write changes the ETag.
 	after, err := s.client.StatObject(ctx, s.bucket, key, minio.StatObjectOptions{})
 	switch {
 	case err != nil:

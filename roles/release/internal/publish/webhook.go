@@ -188,7 +188,8 @@ func (w Sender) send(ctx context.Context, method, target, id string, body []byte
 	defer resp.Body.Close()
 	start, _ := io.ReadAll(io.LimitReader(resp.Body, maxAnswer)) // A read error is ignored, because only the HTTP status determines the result.
 	text := strings.Join(strings.Fields(string(start)), " ")
-	// Remove the URL's tokens from the response's text, because error pages often quote the path, and redirects the whole URL.
+	// The webhook's URL may contain secret tokens, so redact them from the response body. Error pages
+	// often quote the path, and redirects quote the whole URL.
 	for _, part := range strings.FieldsFunc(req.URL.RequestURI(), func(r rune) bool { return strings.ContainsRune("/?&=", r) }) {
 		if len(part) >= shortestToken {
 			text = strings.ReplaceAll(text, part, "REDACTED")

@@ -52,7 +52,8 @@ func (a *Agent) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The link and the logs outlive ctx, so that completions and releases are reported during shutdown.
+	// The connection to the daemon and the log uploads must outlive ctx. During shutdown, the agent still
+	// reports finished jobs and the leases that it gives up.
 	serving, quit := context.WithCancel(context.WithoutCancel(ctx))
 	defer quit()
 	p := newParts(serving, a.cfg, a.session, j, fail)
@@ -102,8 +103,8 @@ func (a *Agent) Run(ctx context.Context) error {
 // Hurry cuts the shutdown grace period short. It may be called at any time and repeatedly.
 func (a *Agent) Hurry() { a.hurryOnce.Do(func() { close(a.hurry) }) }
 
-// RemoveTree removes a folder in which an agent has worked. Its caches may have read-only folders, and files of the
-// subordinate users of rootless Podman.
+// RemoveTree deletes an agent's working directory. Unlike os.RemoveAll, it can delete the read-only
+// folders in job caches, and files owned by rootless Podman's subordinate user IDs.
 func RemoveTree(dir string) error {
 	return workspace.Reclaimer(new(layers.Runtimes).Reclaim).Remove(dir)
 }

@@ -20,7 +20,7 @@ import (
 
 const defaultCacheSpace = 10 << 30
 
-// spareLogs sizes the default LogSpace, which holds one maximum-size log per job slot plus this many more.
+// spareLogs is the number of extra logs that fit in the default LogSpace, beyond one per job slot. Each is counted at the maximum size.
 const spareLogs = 16
 
 // AgentConfig holds an agent's settings and dependencies.
@@ -31,8 +31,8 @@ type AgentConfig struct {
 	Dir       string                                                   // the agent's data directory, which only one process may use
 	Slots     int                                                      // the maximum number of concurrent jobs, from 1 to MaxSlots
 	Labels    []string
-	// SecretsDir is a directory with one file for each secret that jobs may request. If it is empty, the agent gets only the
-	// secrets that the fleet stores, and only if it is trusted.
+	// SecretsDir is an optional directory with one file for each secret that jobs may request. Without it,
+	// jobs can use only the secrets stored in the fleet, which requires a trusted agent.
 	SecretsDir string
 	Build      string
 	Executor   executor.Executor
@@ -48,12 +48,13 @@ type AgentConfig struct {
 	// LogSpace limits the total size in bytes of the logs in Dir that are not fully uploaded yet. It defaults to
 	// (slots + 16) times MaxLog. Output beyond the limit is dropped, and the log ends with a line that says so.
 	LogSpace int64
-	// DiskFree equals the executor's Limits.DiskFree; 0 means 256 MiB. Logs stop growing when less than
-	// half of it is free on the disk of Dir.
+	// DiskFree is the free disk space to preserve, in bytes. It must equal the executor's Limits.DiskFree, and
+	// defaults to 256 MiB. Job logs stop growing when the free space at Dir falls below half of this value.
 	DiskFree int64
 	// Grace is how long Run waits for running attempts at shutdown; 0 kills them at once.
 	Grace time.Duration
-	// JournalLimit is the number of journal entries that triggers a compaction, which archives the closed leases whose logs are fully sent. 0 means 50,000.
+	// JournalLimit is the number of entries at which the agent's journal is compacted. 0 means 50,000.
+	// Compaction archives each finished lease whose log has been fully uploaded.
 	JournalLimit int
 	Timing       wire.Timing // its fields LeaseTTL and Heartbeat are ignored, because the daemon supplies them
 	Logger       *slog.Logger
@@ -128,7 +129,8 @@ func advertised(cfg AgentConfig) ([]string, error) {
 		if len(labels) > model.MaxLabels {
 			return nil, fmt.Errorf("too many labels: an agent with containers may have at most %d labels, and one fewer with secrets", model.MaxLabels-1)
 		}
-		if len(labels) < model.MaxLabels { // An agent with the maximum number of labels must keep working without this one.
+		// Add this feature label only if there is room, so that an agent that is already at the label limit can still start.
+		if len(labels) < model.MaxLabels {
 			labels = append(labels, model.FeatureServices)
 		}
 	}

@@ -28,8 +28,8 @@ func (undialled) Dial(context.Context, string) (wire.Uplink, error) {
 	return nil, errors.New("no link")
 }
 
-// Once an attempt's work has finished, its result is final, even if a timeout, shutdown, cancellation or lease expiry
-// occurs while its directories are being removed. The same events do take effect before that.
+// A job's result is final once its work has finished. A timeout, shutdown, cancellation or lease expiry must affect
+// the result if it happens during the work, but not if it happens while the job's directories are being removed.
 func TestInterruptedCleanupDoesNotChangeTheJobResult(t *testing.T) {
 	const limit, lease = time.Hour, "l1"
 	ended := func(code int) executor.ExecutorFunc { // The task exits two seconds before its timeout.

@@ -1,4 +1,4 @@
-// This file defines a lease on its agent, with the states accepted, running, ended and acknowledged.
+// This file defines the agent's record of a lease. Its states are accepted, running, ended and acknowledged.
 
 package agent
 
@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
-// phase is the state of a lease. The agent forgets an accepted lease if the connection breaks before Start arrives:
-// nothing has run, and it will be offered again.
+// phase is the state of a lease on the agent. A lease in phaseAccepted is dropped if the connection
+// breaks. That is safe, because nothing has run yet and the daemon will offer it again.
 type phase uint8
 
 const (
@@ -24,10 +24,10 @@ const (
 
 // lease is the agent's state of one lease. The mutex of leaseTable guards its fields.
 type lease struct {
-	attempt.Job // Only the field Offer is set, unless this process has started the lease.
+	attempt.Job // Until this process starts the job, only Job.Offer is set.
 
 	phase    phase
-	answered time.Time    // when the agent first sent its acceptance; the lease expires no earlier than one TTL after that
+	answered time.Time    // answered is when the agent first sent its acceptance of the job offer. The lease is valid for at least one TTL from that time.
 	report   wire.Message // the Complete or Release message for the daemon
 	reported bool         // the report was sent at least once
 	silent   bool         // the attempt has ended without output, so no log is being shipped
@@ -35,7 +35,7 @@ type lease struct {
 	synced  atomic.Bool
 	cancel  context.CancelCauseFunc // nil until the lease runs
 	dropped bool                    // the agent lost the lease while it ran
-	kill    *time.Timer             // fires Margin before the agent's own lease deadline
+	kill    *time.Timer             // This timer fires ahead of the agent's local deadline for the lease, by the configured Margin.
 }
 
 // end cancels a running lease with a cause. It ignores leases in other phases.
@@ -65,8 +65,8 @@ func finishEntry(o wire.Offer, report wire.Message, logBytes int64) journal.Entr
 	return e
 }
 
-// adopted rebuilds a lease from the last journal entry that a previous agent process wrote for it. If
-// the job has no result, the lease is given back to the daemon.
+// adopted rebuilds a lease after an agent restart, from the lease's last journal entry. If that entry
+// has no job result, the agent gives the lease back to the daemon.
 func adopted(e journal.Entry) *lease {
 	l := &lease{phase: phaseEnded, silent: e.LogBytes == 0}
 	l.Offer = wire.Offer{Lease: e.Lease, Job: e.Job, Attempt: e.Attempt, Epoch: e.Epoch, Generation: e.Generation}

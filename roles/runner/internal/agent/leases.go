@@ -50,7 +50,8 @@ func (t *leaseTable) adopt() error {
 	return err
 }
 
-// checkJournal returns err, and stops the agent if the journal has become unusable, because only the journal prevents a job from starting twice.
+// checkJournal stops the agent if err has left the journal unusable, and returns err. The agent cannot
+// continue without the journal, which is all that keeps a job from starting twice.
 func (t *leaseTable) checkJournal(err error) error {
 	if err != nil && t.journal.Failed() != nil {
 		t.fail(t.journal.Failed())
@@ -107,7 +108,8 @@ func (t *leaseTable) occupied() (slots int) {
 	return slots
 }
 
-// Start appends the start to the journal without syncing it. The attempt's goroutine waits for the sync, so that concurrent starts share one.
+// Start handles the daemon's Start message for a lease. It writes a journal entry, but does not sync
+// it. The attempt's goroutine waits for the sync, so that concurrent starts can share one fsync.
 func (t *leaseTable) Start(s wire.Start, ttl time.Duration) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -154,7 +156,7 @@ func (t *leaseTable) execute(ctx context.Context, l *lease, line uint64) {
 	l.synced.Store(true)
 	report, logBytes := t.run(ctx, l.Job)
 	e := finishEntry(l.Offer, report, logBytes)
-	// If this write fails, this process still reports the result. A restarted agent would release the lease instead.
+	// If the journal write fails, the agent still reports the job's result. But if it restarts first, the result is lost and it gives up the lease.
 	if err := t.journal.Write(e, true); err != nil {
 		t.fail(err)
 	}
@@ -174,9 +176,10 @@ func (t *leaseTable) Settle(c wire.Completed) error {
 	}
 	delete(t.held, c.Lease)
 	if l.Log != nil {
-		l.Log.Carried <- c.LogStored // This send never blocks, because each lease is settled only once.
+		l.Log.Carried <- c.LogStored // This send never blocks, because Settle reaches this point only once for each lease.
 	}
-	// If the daemon accepted the completion, it has also marked the empty log as complete. Otherwise the agent must open a log stream to do that.
+	// The job printed nothing, but its empty log must still be marked as finished. The daemon does that
+	// when it accepts the job's result. Otherwise the agent has to do it through a log stream.
 	if l.silent && (l.report.Complete == nil || !c.Accepted) {
 		t.logs.FinishEmpty(c.Lease)
 	}
@@ -202,9 +205,9 @@ func (t *leaseTable) Heartbeat() wire.Beat {
 	return beat
 }
 
-// Reports returns the messages to send about finished leases. If repeat is true, it resends earlier ones, and
-// also the acceptances of offers that have no reply yet. The database may commit an acceptance without the daemon
-// learning of it. That lease is not offered again, so without the resend it would occupy its slot forever.
+// Reports returns the unsent messages about finished leases. If repeat is true, it also returns those already sent, and
+// repeats each acceptance of a job offer that is still unanswered. The repetition is needed because the database may commit
+// an acceptance without the daemon noticing. The job is then never offered again, and its lease would occupy a slot forever.
 func (t *leaseTable) Reports(repeat bool) (messages []wire.Message) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -246,8 +249,8 @@ func (t *leaseTable) Cancel(id string) {
 
 func (t *leaseTable) Drop(ids []string) { t.each(ids, t.drop) }
 
-// drop handles a lease that the agent has lost. If the job has not started, the lease is deleted, because its
-// Start message may still be in flight. If the job has finished, its result is kept until a daemon rejects it.
+// drop handles the loss of a lease. If the job has not started, drop forgets the lease, so that a late Start
+// message cannot start it. A running job is cancelled. A finished job's result is kept until a daemon rejects it.
 func (t *leaseTable) drop(l *lease) {
 	if l.phase == phaseAccepted {
 		delete(t.held, l.Offer.Lease)

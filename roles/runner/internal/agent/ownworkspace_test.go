@@ -19,14 +19,15 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// A leftover container may still have an attempt's directory mounted, which this test imitates by keeping it open. No later attempt may get that directory.
+// A leftover container may still have the directory of a job attempt mounted, so that directory must
+// never be reused for a later attempt. The test simulates the mount by keeping the directory open.
 func TestAgentProcessesUseSeparateDirectories(t *testing.T) {
 	u := newUnlinkedAgent(t, "")
 	close(u.syncs)
 	var held []*os.Root
 	u.runner.Executor = executor.ExecutorFunc(func(ctx context.Context, task executor.Task, out io.Writer) executor.Exit {
 		for _, earlier := range held {
-			// The write succeeds if the earlier attempt's cleanup has not removed the directory yet.
+			// The error is ignored, because the earlier attempt's directory may already have been removed.
 			_ = earlier.WriteFile("left", nil, 0o600)
 			assert.NoFileExists(t, filepath.Join(task.Home, "left"))
 		}

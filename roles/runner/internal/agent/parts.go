@@ -32,8 +32,8 @@ type parts struct {
 	leases *leaseTable
 }
 
-// newParts creates the agent's components without starting them. They send logs until the context is
-// done. They call the fail callback if the journal cannot be written.
+// newParts creates the agent's components without starting them. Once started, they upload job logs
+// until the context "serving" is done. They call fail if the agent's journal cannot be written.
 func newParts(serving context.Context, cfg AgentConfig, session string, j *journal.Journal, fail func(error)) *parts {
 	runtimes := &layers.Runtimes{}
 	reclaim := workspace.Reclaimer(runtimes.Reclaim)
@@ -48,7 +48,8 @@ func newParts(serving context.Context, cfg AgentConfig, session string, j *journ
 	logs := shipping.New(serving, shipping.Config{
 		Dir: cfg.Dir, Space: spool.NewSpace(cfg.Dir, cfg.LogSpace, cfg.DiskFree), Streams: streams, Journal: j, Logger: cfg.Logger,
 	})
-	// Evict caches until the free space is twice DiskFree, so that caches alone never fill the disk enough for jobs to be killed.
+	// Jobs are killed when the free disk space falls below DiskFree. Evict caches until twice that much is
+	// free, so that caches alone never cause this.
 	caches := cache.NewStore(filepath.Join(cfg.Dir, "cache"), cfg.CacheSpace, 2*cfg.DiskFree)
 	runner := &attempt.Runner{
 		Executor: cfg.Executor, Containers: cfg.Containers, DefaultImage: cfg.DefaultImage, SecretsDir: cfg.SecretsDir,
@@ -94,7 +95,8 @@ func (p *parts) flush(timeout time.Duration) {
 	defer deadline.Stop()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
-	// Check the leases before the logs, because the acknowledgement of a lease may start its log upload.
+	// Check the lease reports before the logs. When a daemon acknowledges a report, the upload of that
+	// lease's log may start, and checking in the other order could miss it.
 	for (p.leases.hasReports() || p.logs.Pending() > 0) && p.link.Up() {
 		select {
 		case <-tick.C:

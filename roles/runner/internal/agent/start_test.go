@@ -75,7 +75,8 @@ func (u *unlinkedAgent) finish() {
 	u.attempts.Wait()
 }
 
-// A job starts only after an fsync that began after its journal entry was written. All waiting jobs share one fsync.
+// A job may start only when its journal entry is durable, which requires an fsync that began after the
+// entry was written. One fsync must serve all the jobs that are waiting.
 func TestConcurrentJobStartsShareOneJournalSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newUnlinkedAgent(t, "")
@@ -106,7 +107,8 @@ func TestNoJobStartsIfTheJournalSyncFails(t *testing.T) {
 	})
 }
 
-// While the sync hangs, no heartbeat extends the lease, and the job does not start after the lease has expired.
+// While the disk sync of the agent's journal hangs, heartbeats must not extend the lease. If the lease
+// expires before the sync finishes, the job must not start.
 func TestJobDoesNotStartIfItsLeaseExpiresDuringAJournalSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newUnlinkedAgent(t, "")

@@ -100,8 +100,8 @@ func (r *Runner) newAttempt(job Job) *attempt {
 	return &attempt{Runner: r, Job: job, extras: extras, env: env, fleet: fleet, out: io.MultiWriter(job.Tail, job.Log)}
 }
 
-// work runs every stage that affects the result. The job's timeout covers only the steps. Transfers have their own
-// timeouts, which include waits for a daemon or the artifact store.
+// work runs those stages of an attempt that determine its result, from creating the workspace on. The job's timeout applies
+// only to its steps. Downloads and uploads have separate timeouts, which include any wait for a daemon or the artifact store.
 func (a *attempt) work(ctx context.Context) result {
 	if err := a.createWorkspace(ctx); err != nil {
 		return result{}.with(ctx, err)
@@ -118,8 +118,8 @@ func (a *attempt) work(ctx context.Context) result {
 		defer a.pushes.Close()
 	}
 	res := a.storeOutputs(ctx, steps)
-	// Save the caches after the outputs, which may be inside one. A job that was killed may have left partial files in
-	// a cache.
+	// Save the caches only after storing the outputs, because an output may be inside a cache directory.
+	// Tell Keep whether the job was killed, since it may then have left partial files.
 	a.keepLayers = a.Caches.Keep(a.caches, a.dirs, steps.exitedByItself(), a.out)
 	return res
 }
@@ -135,14 +135,14 @@ func (a *attempt) createWorkspace(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := ctx.Err(); err != nil { // the lease may have ended while its start was being synced
+	if err := ctx.Err(); err != nil { // The lease may have expired or been cancelled while the job's start was being synced to the agent's journal.
 		return err
 	}
 	if onMachine {
 		a.Workspaces.AddRuntimeDir(a.dirs, a.env)
 	}
-	// The job is safe to run even if old caches cannot be removed. The daemon has given the job's caches
-	// new names, and cached source trees are checked against their digests.
+	// Failing to remove the caches from before the agent was trusted is harmless. The job cannot use them,
+	// because the daemon has given its caches new names. Cached source trees are verified by digest.
 	if err := a.Caches.AdoptTrust(a.Offer.Trust, a.dirs); err != nil {
 		a.Logger.Warn("the caches from before this agent was trusted could not be removed", "err", err)
 	}

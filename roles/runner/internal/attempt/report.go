@@ -26,8 +26,8 @@ var (
 // result records the stage that an attempt reached, and its outcome.
 type result struct {
 	executor.Exit
-	began    bool   // a step may have run
-	waited   error  // the attempt ended while it waited for a daemon or the artifact store
+	began    bool   // true if any of the job's steps may have started
+	waited   error  // waited is set if the attempt was interrupted while it was waiting for a daemon or the artifact store.
 	unkept   string // why a declared output is missing
 	cause    error  // why the attempt was cancelled, if that happened before its work ended
 	logBytes int64
@@ -40,8 +40,8 @@ func (r result) exitedByItself() bool {
 
 func (r result) succeeded() bool { return r.exitedByItself() && r.Err == nil && *r.Code == 0 }
 
-// with returns r with err recorded in it. The error, which may be nil, is a failure before or after the job's steps. The method also
-// records ctx's current cancellation cause, so that a later timeout or shutdown during the slow cleanup cannot change the result.
+// with returns a copy of r that records err, an error from before or after the job's steps. err may be nil. The copy also
+// records ctx's cancellation cause as of now, so that a timeout or shutdown during the slow cleanup cannot change the result.
 func (r result) with(ctx context.Context, err error) result {
 	var ofJob *outputs.JobError
 	switch {

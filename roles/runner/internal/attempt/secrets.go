@@ -36,7 +36,8 @@ func readSecrets(dir string, names []string) (map[string]string, error) {
 	return values, nil
 }
 
-// overrideSecrets merges a repository's secrets from the daemon with the files in dir. A file overrides the daemon's value, as it does on a host.
+// overrideSecrets replaces each named secret in values with the contents of the file of that name in
+// dir, if there is one. Local files take precedence over the daemon's secrets on hosts too.
 func overrideSecrets(values map[string]string, dir string, names []string, repo string) error {
 	for _, name := range names {
 		if _, err := os.Stat(filepath.Join(dir, name)); dir != "" && !errors.Is(err, fs.ErrNotExist) {

@@ -12,9 +12,9 @@ import (
 
 const fileName = "file"
 
-// Open opens the cached file for a key, and marks it as recently used. If the file is missing or renew is true, Open first
-// calls fill to write it, while concurrent callers wait. The caller must verify what it reads, because a job may have modified
-// the file. The parameter stage is an empty directory on the cache's file system, which the caller removes afterwards.
+// Open opens the cached file for a key, and marks it as recently used. If the file is missing or `renew` is true, Open first
+// creates it with the `fill` callback, and other callers for that key wait. The caller must verify the content, because a job
+// may have modified it. `stage` must be an empty scratch directory on the cache's file system. The caller removes it afterwards.
 func (s *Store) Open(ctx context.Context, key, stage string, renew bool, fill func(path string) error) (*os.File, error) {
 	release, err := s.lockKey(ctx, key)
 	if err != nil {
@@ -39,8 +39,9 @@ func (s *Store) Open(ctx context.Context, key, stage string, renew bool, fill fu
 			return nil, err
 		}
 	}
-	// Mark the file as derived, so that it evicts no cache of a default branch, which costs more to rebuild.
-	_, _ = s.Put(Item{Key: key, Derived: true}, bytes, Memory{}, dir, stage) // The open file is usable even if Put fails.
+	// Mark the file as Derived, so that storing it cannot evict a default branch's cache. Such a cache costs more to rebuild than this file.
+	// Ignore a failure to cache the file, because it is already open and can still be read.
+	_, _ = s.Put(Item{Key: key, Derived: true}, bytes, Memory{}, dir, stage)
 	return f, nil
 }
 

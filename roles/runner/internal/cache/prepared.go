@@ -13,7 +13,7 @@ import (
 
 const (
 	treePrefix = "tree" // This prefix cannot collide with other keys, which are hexadecimal.
-	// treeShare limits prepared trees: the disk's free space must be at least this many times their total size.
+	// treeShare limits the disk space for source trees that are unpacked in advance. Together they may use at most 1/treeShare of the free space.
 	treeShare = 10
 )
 
@@ -21,8 +21,8 @@ func treeKey(base artifact.Digest) string { return treePrefix + base.Hex()[:32-l
 
 func (e *entry) isTree() bool { return strings.HasPrefix(e.Key, treePrefix) }
 
-// MakeRoomForTree reports whether another unpacked source tree fits, without evicting a cache or leaving jobs short of disk
-// space. To make room, it moves the oldest trees of other bases to the trash directory, because no job may need those again.
+// MakeRoomForTree tries to make room for another unpacked source tree, and reports whether it fits. It never evicts a cache or leaves jobs
+// short of disk space. It only moves trees of other base archives to the trash, oldest first, since they might never be needed again.
 func (s *Store) MakeRoomForTree(base artifact.Digest, bytes int64, trash string) (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -77,7 +77,8 @@ func (s *Store) PutTree(base artifact.Digest, seal *prepared.Seal, dir, trash st
 	return nil
 }
 
-// TakeTree moves a prepared tree of the given base out of the store to dest, and returns its checksum (seal). It returns nil if there is no such tree.
+// TakeTree moves an unpacked copy of the given base source tree from the cache to dest. It returns the
+// tree's checksum, or nil if the cache has no such copy.
 func (s *Store) TakeTree(base artifact.Digest, dest string) *prepared.Seal {
 	taken, found := s.Take(treeKey(base), 0, dest)
 	if !found {

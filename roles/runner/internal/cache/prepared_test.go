@@ -1,4 +1,4 @@
-// This test checks that prepared trees evict no cache, are limited in number, and do not survive a restart.
+// This file tests source trees that an agent unpacks in advance. They must not evict job caches, are limited in number, and do not survive a restart.
 
 package cache
 

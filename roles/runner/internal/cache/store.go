@@ -33,12 +33,13 @@ const (
 
 // Item identifies a cache directory.
 type Item struct {
-	Key     string
-	Slot    int  // distinguishes the paths of concurrent jobs; a job prefers a directory from its own slot
-	Derived bool // the directory may have begun as a copy of a default branch's cache
+	Key string
+	// Slot is the number of the agent's job slot, which gives concurrent jobs different paths. A job prefers a cache directory from its own slot.
+	Slot    int
+	Derived bool // whether this cache may have been seeded from the default branch's
 }
 
-// entry is one directory of the store.
+// entry describes one cached directory.
 type entry struct {
 	Item
 	used    int64 // Unix nanoseconds
@@ -70,7 +71,7 @@ type Store struct {
 	space    int64
 	diskFree int64
 
-	opening sync.Map // maps a key to a channel that is closed when the job that opens its file is done
+	opening sync.Map // opening holds a lock for each cache key whose file a job is opening. Each lock is a channel that is closed on unlock.
 
 	mu      sync.Mutex
 	entries []*entry
@@ -189,7 +190,7 @@ func (s *Store) put(e *entry, memory []byte, dir, trash string) (kept bool, err 
 		return false, err
 	}
 	if len(memory) > 0 {
-		// The error is harmless. Without this file, all of the next job's files get the current modification time, which only causes a rebuild.
+		// The error is ignored. If this record of modification times is missing, all of the next job's files look new, which only causes a rebuild.
 		_ = os.WriteFile(s.path(e)+memorySuffix, memory, 0o600)
 	}
 	s.entries = append(s.entries, e)

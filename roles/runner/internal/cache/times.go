@@ -1,6 +1,6 @@
-// This file sets the modification times of a job's files. make, cargo and ninja use them to detect changes, but a
-// commit's time can be older than a cache. A cache therefore records the files that it was last used with, and only
-// those keep their times.
+// This file sets the modification times of a job's source files, which make, cargo and ninja use to detect changes. The
+// commit's time is not enough, because a changed file could look older than the cached build output. So each cache records
+// the source files that it was last used with. Unchanged files keep their times, and all others get the current time.
 
 package cache
 
@@ -25,7 +25,7 @@ type fileID [sha256.Size]byte
 
 // Memory records the input files of the job that last used a cache. The zero value has no files.
 type Memory struct {
-	times map[fileID]int64 // Unix nanoseconds
+	times map[fileID]int64 // each file's modification time, in Unix nanoseconds
 	ended time.Time        // when the job ended, by the file system's clock; no file that it wrote is newer
 }
 
@@ -40,7 +40,7 @@ func (m Memory) bytes() (stored []byte) {
 	return stored
 }
 
-// readMemory reads a stored Memory. It returns the zero Memory if the file is missing or unreadable.
+// readMemory reads the file modification times that were stored with a job's caches. It returns the zero Memory if the file is missing or unreadable.
 func readMemory(file string) Memory {
 	info, err := os.Stat(file)
 	if err != nil {
@@ -112,14 +112,15 @@ func (f input) copyContent(to io.Writer, buffer []byte) error {
 	return err
 }
 
-// SetTimes sets the modification times of the job's input files. If all restored caches have recorded
-// a file, it gets the recorded time. Any other file gets the current time.
+// SetTimes sets the modification times of the job's input files, so that build tools can tell which have changed.
+// A file gets its earlier time if every restored cache has a record of it. Any other file gets the current time.
 func (in *Inputs) SetTimes(ctx context.Context, restored []Memory) error {
 	now, err := in.present(ctx, restored)
 	if err != nil {
 		return err
 	}
-	// Build tools follow symlinks, so a link with a new target could make a change look like an old, unchanged file.
+	// If a symlink is new or has a new target, restore no modification times. Build tools follow symlinks,
+	// so they would see the target's old time and miss the change.
 	if slices.ContainsFunc(in.files, func(f input) bool { _, known := remembered(f.id, restored); return f.isLink() && !known }) {
 		restored = nil
 	}
@@ -141,8 +142,8 @@ func (in *Inputs) SetTimes(ctx context.Context, restored []Memory) error {
 	return nil
 }
 
-// remembered returns the latest modification time that the restored caches recorded for a file. Using the latest
-// means that no cache sees the file's time go backwards. The result is known only if every cache recorded the file.
+// remembered returns the latest modification time that any of the restored caches recorded for a file, so that
+// the time goes backwards for none of them. `known` is true only if every cache has a record of the file.
 func remembered(id fileID, restored []Memory) (at time.Time, known bool) {
 	var latest int64
 	for _, m := range restored {
@@ -158,7 +159,8 @@ func remembered(id fileID, restored []Memory) (at time.Time, known bool) {
 // clockTick is the coarsest step of a file system's clock.
 const clockTick = 2 * time.Second
 
-// present returns a time from the file system's clock that is later than every file in the caches.
+// present returns the current time according to the file system's clock. It ensures that the time is
+// later than the modification time of every cached file.
 func (in *Inputs) present(ctx context.Context, restored []Memory) (time.Time, error) {
 	var ended time.Time
 	for _, m := range restored {
@@ -178,15 +180,16 @@ func (in *Inputs) present(ctx context.Context, restored []Memory) (time.Time, er
 			return ended, err
 		case info.ModTime().After(ended):
 			return info.ModTime(), nil
-		case pause > clockTick || ended.Sub(info.ModTime()) > clockTick: // Do not wait that long. The clock must have been set back.
+		case pause > clockTick || ended.Sub(info.ModTime()) > clockTick:
+			// Stop waiting for the file system's clock to catch up, because it must have been set back.
 			return ended.Add(clockTick), nil
 		}
 		_ = backoff.Sleep(ctx, pause) // The error is ignored, because the next iteration checks ctx.
 	}
 }
 
-// Unchanged returns the Memory to store with the job's caches. It omits files that the job has modified or removed,
-// because a build result may depend on their modified content.
+// Unchanged returns the modification times of the input files, to be stored with the job's caches. It omits files
+// that the job has modified or removed, because cached results may have been built from the modified content.
 func (in *Inputs) Unchanged() Memory {
 	m := Memory{times: map[fileID]int64{}}
 	for _, f := range in.files {

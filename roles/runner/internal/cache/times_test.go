@@ -1,4 +1,4 @@
-// This test checks which files keep their times over a series of jobs with two caches.
+// This test runs a series of jobs with two caches, and checks which files keep their modification times.
 
 package cache
 

@@ -15,7 +15,7 @@ import (
 const (
 	// BlockSize is the minimum size counted for a file, so that the limit also covers many empty files.
 	BlockSize = 4096
-	// maxEntrySize keeps sums from overflowing: a sparse file can have any size.
+	// maxEntrySize caps the size counted for one file. Without the cap, huge sparse files could overflow the total.
 	maxEntrySize = 1 << 42
 )
 

@@ -1,4 +1,4 @@
-// These tests cover a supervisor that runs before main.
+// These tests cover a supervisor process that does its work during package initialization, before main is called.
 
 package executor
 
@@ -14,7 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// The supervisor must take over during package initialization, because this test binary's main would refuse its argument.
+// The job supervisor must run during package initialization. If execution reached this test binary's
+// main, it would reject the supervisor's command-line argument.
 func TestSupervisorRunsFromInitWithoutReachingMain(t *testing.T) {
 	var out bytes.Buffer
 	x := Process{Supervisor: []string{os.Args[0], supervisor.AtInit}}.Run(t.Context(), Task{Lease: "l", Dir: t.TempDir(), Steps: []model.Step{
@@ -28,7 +29,7 @@ func TestSupervisorRunsFromInitWithoutReachingMain(t *testing.T) {
 	require.Contains(t, string(text), "flag provided but not defined")
 }
 
-// The supervisor has its own copy of the constant, because importing package model would delay its initialization.
+// supervisor.Shell duplicates model.Shell, because importing package model would slow the supervisor's startup. The two must stay equal.
 func TestSupervisorAndJobScriptsUseTheSameShell(t *testing.T) {
 	require.Equal(t, model.Shell, supervisor.Shell)
 }

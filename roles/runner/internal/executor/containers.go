@@ -26,7 +26,8 @@ import (
 const (
 	// ownerLabel is the container label that tells which agent owns a container. Its value is the parent directory of Task.Root.
 	ownerLabel = "forgeyard.work"
-	// ownProcesses is the number of helper processes that do not count against a job's limit: the runtime's client, its monitor, and two for the script.
+	// ownProcesses is the number of helper processes allowed on top of a job's process limit. They are the
+	// container runtime's client, the runtime's monitor, and two processes for the script.
 	ownProcesses = 4
 	// threadsPerProcess is the factor that converts Limits.Processes to the container runtime's limit, which counts threads.
 	threadsPerProcess = 8
@@ -61,7 +62,7 @@ func (c *Containers) Warnings() []string { return c.runtime.Warnings() }
 // UsesRootDocker reports whether the container runtime is Docker running as root.
 func (c *Containers) UsesRootDocker() bool { return c.runtime.Docker() && !c.runtime.Rootless() }
 
-// Run runs the steps as Process does, and returns when the container is removed.
+// Run runs the task's steps in a container, and otherwise behaves like the Process executor. It returns after the container has been removed.
 func (c *Containers) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	if !model.ValidImage(t.Image) { // The runtime might misread an invalid image name as an option or a file name.
 		return Exit{Err: fmt.Errorf("%q is not the name of an image", t.Image)}
@@ -105,7 +106,8 @@ func (c *Containers) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	return x
 }
 
-// prepareMounts creates the file to which the script writes the number of each step.
+// prepareMounts makes the job's temporary folder world-writable. It creates and returns the file in
+// which the container's script records the number of the current step.
 func prepareMounts(t Task) (*os.File, error) {
 	// Programs that switch users, such as apt, expect a world-writable /tmp. Task.Root stays private.
 	if err := os.Chmod(t.Temp, 0o777|fs.ModeSticky); err != nil {
@@ -114,7 +116,8 @@ func prepareMounts(t Task) (*os.File, error) {
 	return os.OpenFile(filepath.Join(t.Root, "step"), os.O_CREATE|os.O_EXCL|os.O_RDONLY, 0o600)
 }
 
-// stepOf returns the index of the last step that began. The file is untrusted, because the job can write to it.
+// stepOf reads the index of the most recently started step from a job's progress file. It validates
+// the index, because the job can write to that file.
 func stepOf(progress io.Reader, steps int) (index int, began bool) {
 	text, _ := io.ReadAll(io.LimitReader(progress, 16)) // An unreadable file means that no step began.
 	index, err := strconv.Atoi(string(bytes.TrimSpace(text)))
@@ -142,7 +145,8 @@ func (c *Containers) stepsSpec(t Task, name, progress string, s script) containe
 	return spec
 }
 
-// addLauncher starts a container's command through a launcher, if the runtime needs one.
+// addLauncher changes spec so that a copy of the Forgeyard binary (the launcher) starts the
+// container's command. It does nothing unless the container runtime needs that.
 func (c *Containers) addLauncher(ctx context.Context, t Task, spec *container.Spec) error {
 	if !c.runtime.NeedsLauncher() {
 		return nil

@@ -30,8 +30,9 @@ const bootstrap = "exec 2>&1; set -- '\n'; IFS= read -r fy_script && eval \"$fy_
 // stopLine, on standard input, sends SIGTERM to every process of the job.
 const stopLine = "stop\n"
 
-// prologue is the start of the script, which launches a background reader of standard input. EOF there means that the runtime's client has
-// exited, so the reader kills the job. `kill -1` skips its caller and PID 1, so PID 1 is notified with SIGUSR1 instead.
+// prologue begins the shell script that runs a job in a container. It starts a background process that
+// reads stdin and kills the job at EOF, because EOF means that the container runtime's client has
+// exited. Signalling all processes (pid -1) does not reach PID 1, so PID 1 is sent SIGUSR1 separately.
 const prologue = `umask 022; ulimit -c 0; fy_stop=; trap fy_stop=1 USR1; exec 3<&0 </dev/null; ` +
 	`(trap '' HUP TERM; if read -r line <&3; then s=TERM; else s=KILL; fi; kill -USR1 1; kill -$s -1; kill -CONT -1) >/dev/null 2>&1 & ` +
 	`exec 3<&-; ` +
@@ -52,7 +53,7 @@ func scriptOf(t Task) (s script) {
 	b.WriteString(`fy_export() { export LANG="${LANG:-C.UTF-8}"; `)
 	for _, name := range slices.Sorted(maps.Keys(variables)) {
 		if variable := name + "=" + variables[name]; model.ValidSecretName(name) {
-			// Use `command export`, so that a read-only name in bash, such as UID, does not abort the script.
+			// Exporting a variable that is read-only in bash, such as UID, would abort the script. The prefix `command` prevents that.
 			fmt.Fprintf(&b, "command export %s; ", quote(variable))
 		} else if !strings.ContainsAny(name, "=*") {
 			s.unexported = append(s.unexported, variable)

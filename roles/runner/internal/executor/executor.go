@@ -24,8 +24,8 @@ type Task struct {
 	// and Temp are the attempt's home and temporary directories. Each defaults to Dir.
 	Root, Home, Temp string
 	Guard            string    // an optional lock file, on which a shared lock is held while any process of the task runs
-	Life             *Lifeline // may be nil
-	Image            string    // the image in which Containers runs the steps
+	Life             *Lifeline // shares the task's deadline and progress with the agent; may be nil
+	Image            string    // the container image for the steps; used by the Containers executor
 
 	network      string // the name of the network of the task's containers; if empty, the runtime's default network is used
 	firstService string // the service container whose network namespace the task's other containers join
@@ -40,7 +40,7 @@ type Exit struct {
 	Step   string // the name of the last step that ran
 	Limit  string // the resource limit for which the task was killed, if any
 	Late   bool   // it was killed because its Lifeline's deadline had passed
-	Err    error  // it could not be started
+	Err    error  // why the task could not be started
 }
 
 // Executor runs tasks. Run returns only when no process of the task is left, and kills them when ctx

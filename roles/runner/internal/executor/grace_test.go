@@ -26,7 +26,8 @@ func (w *firstWrite) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// A task that ignores SIGTERM must not overlap with the job's next attempt.
+// A task that loses its lease must be killed at once. If it got a grace period and ignored SIGTERM, it
+// could still be running when the job's next attempt starts.
 func TestTaskIsKilledWithoutGraceWhenItsLeaseIsLost(t *testing.T) {
 	for _, why := range []error{ErrDeadline, ErrDropped} {
 		ctx, cancel := context.WithCancelCause(t.Context())

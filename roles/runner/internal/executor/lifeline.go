@@ -11,9 +11,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// Lifeline shares an attempt's progress and deadline between the agent and the executor. It is safe for concurrent use.
-// If no executor watches it, every heartbeat counts as progress until the executor returns. A nil Lifeline has no
-// deadline and counts nothing.
+// Lifeline passes a job attempt's deadline from the agent to the executor, and the attempt's progress back.
+// If the executor does not report progress, the attempt is assumed to be making progress for as long as the
+// executor runs. A nil Lifeline has no deadline and reports no progress. Lifeline is safe for concurrent use.
 type Lifeline struct {
 	mu        sync.Mutex
 	work      uint64
@@ -21,7 +21,7 @@ type Lifeline struct {
 	deadline  time.Time
 	ask       func()
 	extend    func(time.Time)
-	followers *sync.Map // a set of *Lifeline; it is a pointer so that Lifeline stays comparable, as in earlier Forgeyard versions
+	followers *sync.Map // followers is a set of *Lifeline. The field is a pointer for API compatibility: the Lifeline type must remain comparable with ==.
 }
 
 // NewLifeline returns a Lifeline with the given deadline. The zero time means no deadline.
@@ -60,7 +60,7 @@ func (l *Lifeline) watch(ask func(), extend func(time.Time)) {
 	}
 }
 
-// follower returns a second Lifeline, for an additional supervisor of the same attempt. It copies this Lifeline's deadline until stop is called.
+// follower returns a new Lifeline whose deadline tracks l's until stop is called. It is for an attempt that runs more than one supervisor.
 func (l *Lifeline) follower() (f *Lifeline, stop func()) {
 	if l == nil {
 		return nil, func() {}
@@ -82,7 +82,7 @@ func (l *Lifeline) SetNote(note string) {
 	l.note = store.Text(note, wire.MaxNote)
 }
 
-// Heartbeat returns the progress counter and the note to send in a heartbeat. It also asks the executor to report progress again.
+// Heartbeat returns the task's progress counter and status text for the agent's next heartbeat. It also asks the executor for a new progress report.
 func (l *Lifeline) Heartbeat() (work uint64, note string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

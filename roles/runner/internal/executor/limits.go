@@ -7,8 +7,8 @@ package executor
 type Limits struct {
 	Processes int   `json:"processes"` // concurrent processes, not counting threads; default 1024
 	Disk      int64 `json:"disk"`      // bytes below the attempt's directory; default 10 GiB
-	// DiskFree is how many bytes must stay free on the attempt's file system. It defaults to 256 MiB. If less is free,
-	// attempts that use at least a sixteenth of Disk are killed. Small jobs thus survive when another job fills the disk.
+	// DiskFree is how many bytes must stay free on the attempt's file system. It defaults to 256 MiB. When less is free, an
+	// attempt is killed only if it uses at least 1/16 of its Disk limit. That spares small jobs when another job fills the disk.
 	DiskFree int64 `json:"disk_free"`
 }
 

@@ -33,7 +33,8 @@ func (n *networks) take() (number int, release func()) {
 	}
 }
 
-// giveNetwork gives a task a network of its own, if it needs one and has none. Call release when its containers are gone.
+// giveNetwork assigns a dedicated container network to t, if the runtime requires one and t has none
+// yet. Call the returned function after t's containers have been removed.
 func (c *Containers) giveNetwork(ctx context.Context, t *Task) (release func(), err error) {
 	if t.network != "" || !c.runtime.NeedsOwnNetwork() {
 		return func() {}, nil

@@ -30,7 +30,7 @@ type Prestarted struct {
 // NewPrestarted returns an executor; Close it after the last Run has returned.
 func NewPrestarted(p Process) *Prestarted { return &Prestarted{process: p} }
 
-// Run runs one task below an idle supervisor, or below a new one.
+// Run runs a task under an idle supervisor process, and starts a new supervisor if none is idle.
 func (p *Prestarted) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	s, err := p.take()
 	if err != nil {
@@ -40,11 +40,11 @@ func (p *Prestarted) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	work.Again = true
 	// Start the spare supervisor only after this task's first step has started, so that the two do not compete for the CPU.
 	x := s.wait(ctx, p.process, t, work, output, p.refill)
-	declined := s.declined // Read this first, because another task may take the supervisor once it is idle.
+	declined := s.declined // Read s.declined before returning the supervisor to the idle pool, where another task may take it.
 	if s.ready && !p.keep(s) {
 		s.discard()
 	}
-	// If the supervisor exited before the first step, no spare was started, and there may be no idle supervisor left.
+	// A spare supervisor is normally started when the task's first step begins. Refill here too, in case this supervisor exited before that step.
 	p.refill()
 	if declined {
 		return p.process.Run(ctx, t, output)
@@ -114,10 +114,11 @@ func (p *Prestarted) refill() {
 	}
 }
 
-// fill starts an idle supervisor. If that fails, the next task reports the error.
+// fill starts a spare supervisor process for the next task. It ignores a failure, because that task will report it.
 func (p *Prestarted) fill() {
 	s, err := p.process.start()
-	// Clear p.filling and add the supervisor under one lock, so that a task which takes this supervisor can start the next spare one.
+	// Clear p.filling in the same critical section that adds the supervisor. Otherwise a task could take
+	// the supervisor while p.filling is still set, and would start no replacement.
 	p.mu.Lock()
 	p.filling = false
 	unwanted := err == nil && !p.keepLocked(s)

@@ -91,15 +91,16 @@ func TestSupervisorIsNotReusedAfterAJobChangesItsLimitsOrPriority(t *testing.T) 
 		changed, _ := runScript(t, p, change)
 		next, got := runScript(t, p, inherited)
 		require.Equal(t, want, got, change)
-		// A privileged supervisor resets its own priority after a fork, so a changed priority need not cause a replacement.
+		// A privileged supervisor resets its own priority after a fork, so it may be reused even if a job has changed that priority.
 		if !strings.HasSuffix(change, "-p $PPID") && !strings.HasPrefix(change, "chrt") {
 			require.NotEqual(t, changed, next, change)
 		}
 	}
-	// A job can also change the settings of another, idle supervisor.
+	// A job could also change the limits or priority of an idle supervisor process. That supervisor must not be reused either.
 	for _, change := range []string{"prlimit --fsize=1000 --pid", "ionice -c 3 -p"} {
 		pid, _ := runScript(t, p, "true")
-		for pid != p.waiting(t).cmd.Process.Pid { // A supervisor that is still starting has not recorded its settings yet.
+		// Repeat until the idle supervisor is one that has run a job. A newly started one may not have recorded its initial limits and priority yet.
+		for pid != p.waiting(t).cmd.Process.Pid {
 			pid, _ = runScript(t, p, "true")
 		}
 		require.NoError(t, exec.Command("sh", "-c", change+" "+strconv.Itoa(pid)).Run())
@@ -110,7 +111,8 @@ func TestSupervisorIsNotReusedAfterAJobChangesItsLimitsOrPriority(t *testing.T) 
 	require.Equal(t, "refused\nrefused\nrefused\n", got, "orders and reports cannot be forged")
 }
 
-// If the only idle supervisor refuses a task because it was modified, the next task must still find an idle supervisor.
+// A task lowers a resource limit of its supervisor process, so that supervisor cannot be reused. Even
+// if it was the only idle one, a later task must find a fresh idle supervisor.
 func TestTaskGetsANewSupervisorIfTheIdleOneWasModified(t *testing.T) {
 	p := NewPrestarted(Process{Supervisor: []string{os.Args[0], "supervise"}})
 	defer p.Close()
@@ -125,7 +127,7 @@ func TestTaskGetsANewSupervisorIfTheIdleOneWasModified(t *testing.T) {
 	require.NotEqual(t, changed, p.waiting(t).cmd.Process.Pid)
 }
 
-// A task that arrives during a long one should find an idle supervisor.
+// While a long task is running, a spare supervisor process must be ready for the next task.
 func TestSpareSupervisorIsStartedWhileAJobIsRunning(t *testing.T) {
 	p := NewPrestarted(Process{Supervisor: []string{os.Args[0], "supervise"}})
 	defer p.Close()

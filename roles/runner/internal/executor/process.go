@@ -29,8 +29,8 @@ type Process struct {
 	Limits Limits
 }
 
-// KillTimeout is how long a supervisor has to kill its job's processes, before the supervisor itself is killed. The
-// search for leftover processes then gets the same timeout. Only the kernel can delay a supervisor at this point.
+// KillTimeout is how long a supervisor may take to kill its job's processes. After that, the supervisor itself is killed. The same
+// timeout then applies to the search for leftover processes. A supervisor takes this long only if it is blocked in the kernel.
 const KillTimeout = 10 * time.Second
 
 // Run executes the steps of t in order below one supervisor, and waits until all their processes have exited. When ctx
@@ -44,11 +44,11 @@ func (p Process) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	return s.wait(ctx, p, t, plain(t), output, func() {})
 }
 
-// supervised is a supervisor process and the agent's ends of its connections.
+// supervised is the agent's handle on a supervisor process, including the pipes and the socket that connect the two.
 type supervised struct {
 	cmd      *exec.Cmd
 	output   *os.File // the current task's output
-	outputs  *os.File // the socket over which the supervisor receives the output pipe of each later task
+	outputs  *os.File // outputs is the socket that passes an output pipe to the supervisor for each task after the first.
 	reports  *os.File
 	decoder  *json.Decoder // decodes the supervisor's reports
 	orders   *orders
@@ -263,7 +263,7 @@ type orders struct {
 	queue    []supervisor.Order // the pending begin and stop commands
 	asked    uint64             // the number of progress requests so far
 	asking   bool               // the latest progress request is not sent yet
-	deadline int64              // the deadline to send, or 0
+	deadline int64              // a deadline not yet sent to the supervisor, or 0 if there is none
 	closed   bool
 }
 
@@ -288,7 +288,7 @@ func (o *orders) add(one supervisor.Order) { o.change(func() { o.queue = append(
 func (o *orders) ask()                     { o.change(func() { o.asked++; o.asking = true }) }
 func (o *orders) extend(to time.Time)      { o.change(func() { o.deadline = monoOf(to) }) }
 
-// close makes the method write return, even if it is blocked.
+// close closes the pipe to the supervisor, which unblocks and stops the write method.
 func (o *orders) close() {
 	o.change(func() { o.closed = true })
 	_ = o.w.Close()

@@ -27,8 +27,8 @@ import (
 
 const (
 	listenTimeout = 5 * time.Minute // counted from a container's start; pulling its image counts only against the job's timeout
-	// loopbackTimeout is how long to wait for a service that listens only on its container's loopback address, before assuming
-	// that this is its final server. Database images listen there while they initialize, and then restart.
+	// loopbackTimeout is how long to keep waiting for a service container that listens only on its own loopback address. Database
+	// images do that while they initialize, and then restart on a reachable address. After this timeout, no such restart is expected.
 	loopbackTimeout = 2 * time.Minute
 	keptServiceLog  = 1 << 20 // how many bytes at the end of a service's output are kept
 	loopback        = "127.0.0.1"
@@ -56,7 +56,7 @@ func (c *Containers) RunWithServices(ctx context.Context, t Task, wanted map[str
 	defer release()
 	var started []*service
 	defer func() {
-		for _, s := range slices.Backward(started) { // Stop the first one last, because the others use its network.
+		for _, s := range slices.Backward(started) { // Stop the containers in reverse order, because they all use the network of the first one.
 			c.endService(s, output)
 		}
 	}()
@@ -126,7 +126,7 @@ func (c *Containers) startService(ctx context.Context, t Task, s *service, all m
 		return err
 	}
 	life, unfollow := t.Life.follower()
-	// A cancelled job's steps have a grace period, in which they may still need the service.
+	// Keep the service container running when the job is cancelled, because the job's steps may still need it during their grace period.
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	s.stop, s.ended = stop, make(chan struct{})
 	go func() { // endService waits for this goroutine.

@@ -19,9 +19,9 @@ import (
 // defaultPath is for an agent that was started without PATH.
 const defaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// Environment returns a task's variables as NAME=VALUE: what a login sets, then the job's own, then those
-// that identify the attempt. Later values override earlier ones, and each name appears once because
-// programs disagree about duplicates. Only PATH, SHELL and TZ are inherited from the agent.
+// Environment returns a task's variables as NAME=VALUE. Login variables such as HOME are set first, then the
+// job's variables, then those that identify the attempt. Later values override earlier ones. Each name appears
+// once, because programs handle duplicates differently. Only PATH, SHELL and TZ are inherited from the agent.
 func Environment(t Task) []string {
 	all := map[string]string{
 		"HOME": cmp.Or(t.Home, t.Dir), "TMPDIR": cmp.Or(t.Temp, t.Dir), "PWD": t.Dir, "LANG": "C.UTF-8",

@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// agentLocks holds a lock for each agent that is using one. The zero value is ready.
+// agentLocks provides one lock per agent. A lock exists only while it is in use. The zero value is ready to use.
 type agentLocks struct {
 	mu      sync.Mutex
 	byAgent map[string]*agentLock
@@ -15,7 +15,7 @@ type agentLocks struct {
 
 type agentLock struct {
 	free  chan struct{} // holds a token while the lock is free
-	users int           // the number of holders and waiters
+	users int           // the number of goroutines that hold or wait for the lock
 }
 
 // lock acquires the agent's lock, or fails when ctx is done. The caller must call leave.

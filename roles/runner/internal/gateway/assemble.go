@@ -25,16 +25,20 @@ const (
 	assemblyBackoff = time.Second // the backoff after a transient failure
 )
 
-// assemblies tracks the source archives that this daemon is assembling, keyed by the digest of their changes.
+// assemblies tracks the source archives that this daemon is building from a base and an archive of
+// changes. Its maps are keyed by the digest of the archive of changes.
 type assemblies struct {
 	workers tasks.Children
 	mu      sync.Mutex
 	running map[string]bool
-	lost    map[string]artifact.Digest // for each failed assembly, the blob that is missing or damaged; kept until it has been put into an offer
+	// lost holds the missing or damaged blob of each source archive that could not be assembled. The next
+	// job offer for that archive consumes the entry, so that the job fails with the reason.
+	lost map[string]artifact.Digest
 }
 
-// assembled reports whether the offered job's complete source archive is ready. If not, it starts assembling the archive. If
-// a required blob is lost, it makes that blob the offer's source. The agent's download then fails, and the job reports why.
+// assembled reports whether the complete source archive for the job offer o is ready. If not, it starts
+// building the archive from its base and changes. If one of those blobs is lost, it deliberately points
+// o.Source at the lost blob. The agent's download then fails, so that the job fails with the true cause.
 func (s *Sessions) assembled(ctx context.Context, o *wire.Offer) bool {
 	transfers, ok := s.cfg.Transfers.(*Transfers)
 	if !ok {
@@ -77,8 +81,8 @@ func (s *Sessions) assembled(ctx context.Context, o *wire.Offer) bool {
 	return false
 }
 
-// assemble builds the complete source archive from a base and its changes, and stores and records it.
-// If it fails because a blob is permanently lost, it also returns that blob's digest.
+// assemble builds a complete source archive by applying a set of changes to a base archive. It stores and records
+// the result. If one of the two inputs is permanently lost, it returns that input's digest along with the error.
 func (t *Transfers) assemble(ctx context.Context, source string) (lost artifact.Digest, err error) {
 	digest, err := artifact.ParseDigest(source)
 	if err != nil {
@@ -130,8 +134,8 @@ func (t *Transfers) putWhole(ctx context.Context, digest artifact.Digest) (whole
 	return whole, changes.Base, err
 }
 
-// isLost reports whether a blob is missing or damaged. It reads the whole blob to verify the digest,
-// because a decoder fails on damaged data before that check is reached.
+// isLost reports whether a blob is missing or corrupt. It reads the raw blob to the end, where the digest is
+// verified. A decompressor would fail on corrupt data earlier, with an error that does not identify the cause.
 func (t *Transfers) isLost(ctx context.Context, digest artifact.Digest) bool {
 	r, _, err := t.cfg.Blobs.Get(ctx, digest)
 	if err == nil {

@@ -38,7 +38,8 @@ func newBatcher() *batcher {
 	return d
 }
 
-// put blocks until the worker has room. Senders are served in order, so no agent starves the others.
+// put queues an agent's message for a batch worker, and blocks while that worker's queue is full.
+// Blocked callers proceed in FIFO order, so no agent starves the others.
 func (d *batcher) put(ctx context.Context, s inbound) error {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(s.from.agent)) // Writing to a hash never fails.
@@ -73,13 +74,13 @@ func (s *Sessions) work(ctx context.Context, in <-chan inbound) {
 	}
 }
 
-// handle applies messages and replies. After a failure the batch is dropped, committed or not: agents
-// repeat each message until it is answered, and all messages are idempotent. If the database rejects a
-// batch of several agents, it is retried per agent, so that one agent cannot block the others.
+// handle applies a batch of agent messages to the database, and replies to them. A failed batch is dropped, whether or
+// not it was committed. That is safe, because agents resend unanswered messages and all messages are idempotent. However,
+// a batch that the database rejects is retried separately for each agent, so that one agent cannot block the others.
 func (s *Sessions) handle(ctx context.Context, batch []inbound) {
 	batch = slices.DeleteFunc(batch, func(m inbound) bool {
 		if m.message.Answer != nil && m.from.ctx.Err() != nil {
-			return true // Drop the message, because the agent has disconnected and no Start could reach it.
+			return true // Drop the agent's answer to a job offer. The agent has disconnected, so it cannot be told to start the job.
 		}
 		err := malformed(m.message)
 		if err != nil {
@@ -112,7 +113,7 @@ func (s *Sessions) handle(ctx context.Context, batch []inbound) {
 	s.log.Warn("a batch of messages from agents could not be processed", "agents", len(agents), "messages", len(batch), "err", err)
 }
 
-// apply handles messages in one transaction and answers after it committed.
+// apply processes a batch of agents' messages in one transaction, and sends the replies after the commit.
 func (s *Sessions) apply(ctx context.Context, batch []inbound) error {
 	entry := actors.EntryOf(ctx)
 	entry.Busy(stalledAfter)
@@ -126,7 +127,8 @@ func (s *Sessions) apply(ctx context.Context, batch []inbound) error {
 		return err
 	}
 	s.metrics.countCompletions(w.ended)
-	if stores && len(w.ended) > 0 { // Notify log readers, because a completion also finishes a log that is empty or already stored.
+	// Notify log readers when an attempt finishes. Its log may now be complete without any further upload, because it is empty or already stored.
+	if stores && len(w.ended) > 0 {
 		transfers.carried(w.logged)
 	}
 	for _, l := range w.reply() {

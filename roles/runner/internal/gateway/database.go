@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Database runs the SQL for agents and runs that needs no leader fence. One batch is one implicit transaction and one
-// round trip. Values read by its callbacks are valid only after Batch has returned nil.
+// Database runs statements about agents and runs without a fence check, so any daemon may use it. A batch is one
+// implicit transaction and one round trip. The values that a batch's callbacks read are valid only if Batch returns nil.
 type Database interface {
 	Batch(ctx context.Context, fill func(*pgx.Batch)) error
 }

@@ -1,4 +1,4 @@
-// This file answers an agent that asks this daemon whether the daemon to which the agent is connected has failed.
+// This file lets an agent get a second opinion. If the agent suspects that its own daemon has failed, it asks this one.
 
 package gateway
 
@@ -10,11 +10,13 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// doubtPoll is how often serveDoubt checks whether it has lost contact with the daemon that an agent suspects is down.
+// doubtPoll is the polling interval of serveDoubt. It polls whether this daemon has lost contact with
+// the daemon that an agent reported as unresponsive.
 const doubtPoll = 10 * time.Millisecond
 
-// serveDoubt handles an agent's suspicion that another daemon has died. It confirms the suspicion once this daemon has lost contact with that
-// daemon too. It gives up if the agent disconnects, or after Timing.Request, when the agent's own connection will have timed out anyway.
+// serveDoubt handles an agent's request to confirm that another daemon has died. It confirms as soon as the
+// suspected daemon is unreachable from here too. It gives up if the agent disconnects or Timing.Request
+// passes. By that time, the agent's connection to the suspected daemon has timed out anyway.
 func (s *Sessions) serveDoubt(ctx context.Context, d wire.Doubt, link wire.Link) error {
 	if s.cfg.Lost == nil {
 		return nil

@@ -20,14 +20,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// ownJobSQL selects the job of the active lease $1 of the agent $2.
+// ownJobSQL selects the job of lease $1, provided that the lease is active and held by agent $2.
 const ownJobSQL = `
 WITH own AS (
   SELECT j.run_id, j.needs, j.outputs, coalesce(j.env->>'=cache-scope', '') AS scope, coalesce(j.env->>'=cache-fallback', '') AS fallback
     FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE l.id = $1::text::uuid AND l.agent_id = $2 AND l.state = 'active')`
 
-// claimableSQL extends ownJobSQL with the size of the blob $3, if the job may use that blob without uploading it. The blob must be
-// part of a stored image. That image must come from one of the job's dependencies, or be in a cache scope that the job may read.
+// claimableSQL adds a subquery to ownJobSQL. It returns the size of blob $3 if the job may reuse that blob instead of uploading
+// it. A job may reuse the blobs of images that its dependencies produced, and of images in the cache scopes that it may read.
 const claimableSQL = ownJobSQL + `, claimable AS (
   SELECT b.size, own.scope FROM own, forge.image_blobs b
    WHERE b.digest = $3 AND b.image IS NOT NULL AND b.scope <> '' AND b.scope IN (own.scope, own.fallback) AND forge.image_blob_needed(b)
@@ -51,9 +51,9 @@ const (
 
 const confirmClaimSQL = claimableSQL + ` SELECT EXISTS (SELECT FROM claimable WHERE size = $4)`
 
-// keepImageSQL stores a job's image output, and records that the image with digest $5 consists of the blobs $7.
-// It does nothing unless the lease has reserved all those blobs. If the image is already known, its blob list
-// must match. Otherwise a job could gain access to another image's blobs by uploading a copy of its index.
+// keepImageSQL stores a job's image output, and records that the image with digest $5 consists of the blobs $7. It does nothing
+// unless the lease has reserved all those blobs. For an image that is already recorded, $7 must also equal the recorded list.
+// Without that check, a job could gain access to another image's blobs by uploading a copy of that image's index.
 const keepImageSQL = `
 WITH reserved AS (
   SELECT digest, size, scope FROM forge.image_blobs WHERE lease_id = $1::text::uuid AND output = '' AND digest = ANY ($7)), l AS (
@@ -85,8 +85,8 @@ func (t *Transfers) claimBlob(ctx context.Context, agent string, f wire.Fetch, s
 	if err == nil {
 		b, err = t.verified.stat(ctx, t.cfg.Images, d)
 	}
-	// Now that the blob's reservation has committed, check that the earlier image with this blob still exists. If so, the blob was
-	// referenced throughout, and cannot have been garbage-collected. Its stored size must also match the size that the image recorded.
+	// The blob is now reserved, but it could have been garbage-collected just before. Rule that out by checking that
+	// an earlier image still refers to it. The blob's stored size must also match the size recorded in that image.
 	if err == nil {
 		err = t.allowed(ctx, confirmClaimSQL, f.Lease, agent, d.String(), b.Size)
 	}
@@ -99,7 +99,7 @@ func (t *Transfers) claimBlob(ctx context.Context, agent string, f wire.Fetch, s
 	return sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{Size: b.Size}})
 }
 
-// fetchBlob sends a blob that the lease has reserved.
+// fetchBlob sends an image blob to an agent, provided that the blob is reserved for the agent's lease.
 func (t *Transfers) fetchBlob(ctx context.Context, agent string, f wire.Fetch, s wire.TransferStream) error {
 	d, err := t.imageBlob(f.Lease, f.Digest)
 	if err == nil {
@@ -111,7 +111,8 @@ func (t *Transfers) fetchBlob(ctx context.Context, agent string, f wire.Fetch, s
 	return t.send(ctx, t.cfg.Images, d, f.Offset, s)
 }
 
-// storeBlob stores and reserves a blob. Garbage collection cannot delete the blob in between, because it spares recent blobs.
+// storeBlob stores an image blob that a job has pushed, and then records a reference that protects it from
+// garbage collection. The blob is safe between the two steps, because recent blobs are never collected.
 func (t *Transfers) storeBlob(ctx context.Context, agent string, o wire.Store, s wire.TransferStream) error {
 	d, err := t.imageBlob(o.Lease, o.Digest)
 	if err != nil {
@@ -123,7 +124,9 @@ func (t *Transfers) storeBlob(ctx context.Context, agent string, o wire.Store, s
 	if err := t.allowed(ctx, pushesSQL, o.Lease, agent); err != nil {
 		return err
 	}
-	o.Name = "" // Clear the name. A named upload could resume the upload of a job's output, and outputs are stored separately from images.
+	// Uploads are resumed by name, so clear the name. Otherwise this image upload could resume the upload
+	// of a job's output, which belongs in a different store.
+	o.Name = ""
 	b, err := t.receive(ctx, t.cfg.Images, d, o, s)
 	if err == nil {
 		t.verified.add(b)

@@ -24,7 +24,7 @@ const (
 	smallBurst = 64                // This many small chunks are accepted without delay.
 	// After the burst, one small chunk is accepted per interval. That is twice the rate at which a well-behaved agent sends them.
 	smallEvery  = wire.LogFlushInterval / 2
-	smallCredit = smallBurst * int64(smallEvery) // This is the maximum credit that a stream can accumulate.
+	smallCredit = smallBurst * int64(smallEvery) // This is the capacity of a stream's rate limiter for small chunks, in nanoseconds.
 )
 
 // ErrLogFull (FY-LOG-004) means that an agent has sent more than MaxLog bytes of one log.
@@ -34,8 +34,8 @@ const logSQL = `
 SELECT log_bytes FROM forge.leases
  WHERE id = $1::text::uuid AND agent_id = $2 AND (ended_at IS NULL OR ended_at > coordination.clock() - $3::interval)`
 
-// log appends to an attempt's log until the agent finishes it or closes the stream. This is allowed
-// for a while after the lease has ended.
+// log receives an attempt's log from an agent and stores it, until the log is complete or the stream
+// closes. An agent may still upload the log for a while after its lease is over.
 func (t *Transfers) log(ctx context.Context, agent string, l wire.Log, s wire.TransferStream) error {
 	if !validLease(l.Lease) {
 		return ErrTransferDenied.Because("no such lease")

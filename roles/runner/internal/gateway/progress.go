@@ -8,14 +8,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
-// progressCounters records, for one agent connection, how long and for how many heartbeats each lease's progress counter
-// has been unchanged. Only the agent's batch worker uses it.
+// progressCounters detects stalled jobs on one agent connection. For each lease, it records how long the progress counter
+// has been unchanged, in time and in heartbeats. Only the goroutine that processes this agent's messages uses it.
 type progressCounters map[string]progressCounter
 
 type progressCounter struct {
 	work  uint64
 	since time.Time
-	beats int // consecutive heartbeats with the same counter
+	beats int // the number of consecutive heartbeats in which "work" has not changed
 }
 
 // observe records the progress counters of a heartbeat, and returns the stalled leases. A lease is stalled if its

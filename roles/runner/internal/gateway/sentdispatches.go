@@ -37,15 +37,16 @@ func (s *sentDispatches) add(o *wire.Offer, at time.Time) {
 	s.byLease[o.Lease] = sentDispatch{parseLease(o.Lease), int64(o.Generation), int64(o.Epoch), at}
 }
 
-// answered forgets a job offer that the agent has answered. If the database still lists the offer as open, it is sent again.
+// answered removes a job offer from the set of sent offers, once the agent has replied. The offer will
+// be sent again if the database still lists it as unanswered.
 func (s *sentDispatches) answered(lease string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.byLease, lease)
 }
 
-// unanswered appends the recently sent job offers to the given SQL parameters. It deletes the offers
-// that were sent before `since`, so that they are sent again.
+// unanswered appends the job offers that still await an agent's reply to the SQL parameters in `into`.
+// It forgets offers older than `since`, so that they will be sent again.
 func (s *sentDispatches) unanswered(since time.Time, into *dispatchColumns) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,4 +1,5 @@
-// This file runs one agent's session, with a reader that feeds the batcher and a writer that drains the outbox.
+// This file runs the daemon's session with one agent. A reader goroutine queues the agent's messages
+// for batched database writes, and a writer goroutine sends the queued outgoing messages.
 
 package gateway
 
@@ -22,7 +23,8 @@ type session struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
-	asked    bool // the registration was sent to the database, which may therefore have recorded this connection
+	// The field "asked" is set once the statement that registers this connection has been sent to the database, whether or not it was committed.
+	asked    bool
 	sent     sentDispatches
 	progress progressCounters // used only by the agent's batch worker
 	drained  bool             // the drain state last sent to the agent; owned by Sessions.Run once the session is live
@@ -33,7 +35,7 @@ func newSession(of *Sessions, agent, id string, link wire.Link) *session {
 	return &session{of: of, agent: agent, id: id, link: link, ctx: ctx, cancel: cancel, outbox: wire.NewOutbox()}
 }
 
-// disconnect ends the session.
+// disconnect closes the agent's session, with the given error as the cause.
 func (l *session) disconnect(why error) { l.cancel(why) }
 
 // post queues a message for the agent. It never blocks: an agent that does not read is disconnected.

@@ -32,10 +32,10 @@ type SessionsConfig struct {
 	Transfers wire.TransferServer
 	Timing    wire.Timing
 	Logger    *slog.Logger
-	// Lost reports whether node is the leader with which this daemon has just lost contact. Lost may be nil.
+	// Lost, if not nil, reports whether the given node was the Raft leader and has just become unreachable from this daemon.
 	Lost func(node string) bool
-	// Patience is how long this daemon waits before it gives up on a silent leader. Agents use it to detect a dead daemon
-	// early. With 0, they wait for their connection to time out.
+	// Patience is this daemon's timeout for an unresponsive Raft leader. It is passed to agents, which use
+	// it to detect a dead daemon early. If it is 0, they wait for their connection to time out.
 	Patience time.Duration
 }
 
@@ -303,7 +303,7 @@ func (s *Sessions) unregister(ctx context.Context, l *session) {
 	}
 	s.ended[l.agent] = append(links, l.id)
 	s.mu.Unlock()
-	// ctx may have been cancelled with the link, so use an independent timeout.
+	// Use an independent timeout, because ctx may have been cancelled when the agent's connection closed.
 	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer done()
 	if err := s.cfg.Store.Batch(ctx, func(b *pgx.Batch) { queueUnlink(b, l.agent, []string{l.id}) }); err != nil {
@@ -314,11 +314,11 @@ func (s *Sessions) unregister(ctx context.Context, l *session) {
 	s.recorded(map[string][]string{l.agent: {l.id}})
 }
 
-// maxEnded limits how many disconnects of one agent wait in memory during a database outage. The first one kept is for the connection
-// that was current when the outage began. The rest are for the latest connections, whose registration may or may not have been committed.
+// maxEnded limits how many disconnects are queued in memory for each agent during a database outage. The oldest is kept, because the
+// database still shows that connection as current. The rest are the newest, because the database may have registered those connections too.
 const maxEnded = 8
 
-// recorded removes disconnects from the retry list after they were written to the database.
+// recorded is called after the given agent disconnects have been written to the database. It removes them from the pending list, s.ended.
 func (s *Sessions) recorded(ended map[string][]string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -20,18 +20,19 @@ ON CONFLICT (id) DO UPDATE SET session = EXCLUDED.session, link = EXCLUDED.link,
   slots = EXCLUDED.slots, labels = EXCLUDED.labels, build = EXCLUDED.build, last_seen = coordination.clock(), closing = false
 RETURNING drain_requested_at IS NOT NULL`
 
-// reopenSQL runs when an agent reconnects. It reopens the dispatch of each lease that this agent process accepted but does not list, because the
-// lease's Start message was lost. It skips the leases that the agent has released, which have a reason and wait for the scheduler to end them.
-// It also skips those that another process of the agent accepted. They expire, unless the agent finds them in its journal and releases them.
+// reopenSQL runs when an agent reconnects, to resend the jobs whose Start message was lost. Those are the leases
+// that this agent process accepted, but that are missing from the list it sent ($3). Two kinds of lease are
+// skipped. A lease that the agent gave up (its reason is set) is left for the scheduler to close. A lease accepted
+// by another process of the same agent is left to expire, unless the agent finds it in its journal and gives it up.
 const reopenSQL = `
 UPDATE forge.dispatch d SET state = 'open'
   FROM forge.leases l
  WHERE l.agent_id = $1 AND l.state = 'active' AND l.session = $2 AND l.id <> ALL ($3::text[]::uuid[])
    AND l.reason = '' AND d.lease_id = l.id AND d.state = 'delivered'`
 
-// awaitAcceptedSQL makes an agent's registration wait for any transaction that is still accepting a lease
-// on the agent's previous connection. The rest of the registration then sees that lease. A transaction
-// that starts later waits for the registration, and then finds that the connection has been replaced.
+// awaitAcceptedSQL locks an agent's active leases when the agent reconnects. The old connection may still have a transaction
+// in progress that records the acceptance of a lease. The lock makes the registration wait for that transaction, and so see
+// its result. If such a transaction starts later, it waits instead, and then finds that its connection has been replaced.
 const awaitAcceptedSQL = `
 SELECT FROM forge.leases WHERE agent_id = $1 AND state = 'active' ORDER BY id FOR NO KEY UPDATE`
 
@@ -62,10 +63,10 @@ func queueUnlink(b *pgx.Batch, agent string, links []string) {
 	b.Queue(`UPDATE forge.agents SET link = NULL, node = NULL WHERE id = $1 AND link = ANY ($2)`, agent, links)
 }
 
-// claimSQL selects the undelivered dispatches (job offers) for this daemon's agents, with their epochs. It takes no lock, so it
-// writes nothing and waits for no commit. If a new leader is changing a dispatch's epoch, the dispatch is sent with the old epoch, as
-// it would have been a moment earlier, and later with the new one. The check of agents.link skips agents that have moved to another
-// daemon. $3 to $5 exclude the dispatches already sent under their current epoch, because marking their rows would cost a write each.
+// claimSQL selects the undelivered job offers (dispatches) for this daemon's agents, with their epochs. It takes no lock,
+// so it writes nothing and waits for no commit. An offer that a new scheduler is moving to its epoch may therefore be
+// sent under the old epoch first, and again under the new one. The check of agents.link skips agents that have moved to
+// another daemon. $3 to $5 list the offers already sent under their current epoch, which saves marking each row as sent.
 const claimSQL = `
 WITH waiting AS MATERIALIZED (
   SELECT d.lease_id, d.agent_id, d.generation, d.epoch FROM forge.dispatch d
@@ -89,13 +90,14 @@ SELECT d.agent_id, d.lease_id::text, d.generation, d.epoch, j.run_id, j.id, l.at
      WHERE c.digest = r.source AND (SELECT '` + model.FeatureBases + `' <> ALL (a.labels) FROM forge.agents a WHERE a.id = d.agent_id) OFFSET 0) changes ON true
  WHERE d.agent_id NOT IN (SELECT agent_id FROM moved)`
 
-// failedJobsSQL lists the failed jobs of a run, for a job j whose condition is "failure" or "always".
+// failedJobsSQL is a subquery that builds the variable FORGEYARD_FAILED_JOBS for the job with the alias j.
+// The variable lists the failed jobs of j's run. It is used for jobs with `when: failure` or `when: always`.
 const failedJobsSQL = `
  (SELECT jsonb_build_object('FORGEYARD_FAILED_JOBS', left(coalesce(string_agg(f.name, E'\n' ORDER BY f.seq), ''), 16000))
     FROM forge.jobs f WHERE f.run_id = j.run_id AND f.state IS NOT DISTINCT FROM 'failed' AND NOT f.allow_failure)`
 
-// KeptSQL is an SQL condition that is true if the artifact x of job j and lease l is available. The artifact must come
-// from the successful attempt, or have `when: always` and come from a failed job's last attempt.
+// KeptSQL is an SQL condition that selects the job outputs that may be used. It refers to the rows x (the output), j (its job) and l (its lease).
+// An output qualifies if its attempt succeeded. An output with `when: always` also qualifies if it comes from the last attempt of a failed job.
 const KeptSQL = `(l.outcome = 'succeeded' OR j.state = 'failed' AND l.attempt = j.attempt
    AND j.outputs @> jsonb_build_array(jsonb_build_object('name', x.name, 'when', 'always')))`
 
@@ -127,8 +129,8 @@ func queueClaims(b *pgx.Batch, agents, links []string, sent dispatchColumns, out
 	})
 }
 
-// cancelsSQL finds the leases to cancel. It starts from the few jobs that have a cancellation request.
-// That finds a lease even if a daemon stored the request and then died before marking the lease.
+// cancelsSQL finds the leases to cancel by looking up the few jobs that have a cancellation request. It does
+// not rely on a mark on the lease, because a daemon may die between storing the request and marking the lease.
 const cancelsSQL = `
 SELECT l.agent_id, l.id::text FROM forge.jobs j CROSS JOIN LATERAL (
   SELECT l.id, l.agent_id FROM forge.leases l

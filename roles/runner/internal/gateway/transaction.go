@@ -19,25 +19,28 @@ type inbound struct {
 	message wire.Message
 }
 
-// claim is a map key made of a lease and the agent that sent a message about it. The agent is part of the
-// key because any agent can name any lease, and a non-owner's message must not replace or hide the owner's.
+// claim is a map key that pairs a lease with the agent that sent a message about it. An agent can send a message about
+// a lease that it does not own. Including the sender keeps such a message from replacing or hiding the owner's message.
 type claim struct{ by, lease string }
 
 // transaction applies a batch of messages. Its statements take arrays, so their number does not depend on the number of
 // messages or agents.
 type transaction struct {
-	ttl     time.Duration
-	batch   []inbound
-	stale   map[*session]map[string]bool // stalled leases, which are not extended
-	alive   map[claim]bool               // leases that a heartbeat of the agent has extended
-	granted map[claim]bool               // leases that may start, keyed by connection so that only one process of an agent gets each
-	settled map[claim]bool               // whether each completion or release was accepted
-	linked  map[string]bool              // agents whose heartbeat came over their current connection
-	freed   bool                         // a slot became free
-	ended   map[model.Outcome]int        // the number of attempts that this transaction completed
+	ttl   time.Duration
+	batch []inbound
+	stale map[*session]map[string]bool // stalled leases, which are not extended
+	alive map[claim]bool               // leases that a heartbeat of the agent has extended
+	// granted holds the leases that may start. The key includes the connection, so that two processes with
+	// the same agent ID cannot both start a lease.
+	granted map[claim]bool
+	settled map[claim]bool        // whether each completion or release was accepted
+	linked  map[string]bool       // agents whose heartbeat came over their current connection
+	freed   bool                  // a slot became free
+	ended   map[model.Outcome]int // the number of attempts that this transaction completed
 
-	smallLogs bool            // whether the output tail in a completion message may be stored as the whole log
-	logged    map[claim]int64 // the length of each log that was stored whole from a completion message
+	// A completion message carries the end of the job's output. If smallLogs is true, a log that is short enough may be stored from that alone.
+	smallLogs bool
+	logged    map[claim]int64 // This map has the length of each job log that arrived complete in a completion message and was stored.
 }
 
 func newTransaction(batch []inbound, ttl time.Duration, now time.Time, still time.Duration) *transaction {
@@ -53,8 +56,8 @@ func newTransaction(batch []inbound, ttl time.Duration, now time.Time, still tim
 	return w
 }
 
-// queue adds the statements in the global lock order: leases, jobs, dispatches, agents, each by id.
-// This prevents deadlocks with other batches and with the scheduler.
+// queue adds the transaction's statements to b. They lock rows in a fixed order: leases, jobs, dispatches and
+// then agents, each sorted by id. Other batches and the scheduler use the same order, which prevents deadlocks.
 func (w *transaction) queue(b *pgx.Batch) {
 	var named, accepted, refused leaseArrays
 	for _, s := range w.batch {
@@ -73,7 +76,7 @@ func (w *transaction) queue(b *pgx.Batch) {
 	w.queueBeats(b)
 	w.queueCompletions(b)
 	w.queueReleases(b)
-	if len(accepted.ids) > 0 { // Before accepted leases start, bind them to the agent's process and extend them by a full TTL.
+	if len(accepted.ids) > 0 { // Before an accepted job starts, bind its lease to the agent process that accepted it, and extend the lease by a full TTL.
 		b.Queue(acceptSQL, accepted.ids, accepted.agents, accepted.links, w.ttl).Query(collectClaims(w.granted))
 	}
 	w.queueAgents(b)
@@ -222,7 +225,8 @@ func (w *transaction) queueAgents(b *pgx.Batch) {
 	b.Queue(lastSeenSQL, agents, links, beats, accepted, closing).Query(collectSet(w.linked))
 }
 
-// reply sends the responses to the agents after the transaction has committed. It returns the sessions whose connection has been replaced.
+// reply sends the responses to the agents after the transaction has committed. It returns the sessions
+// that are obsolete because their agent has a newer connection.
 func (w *transaction) reply() (replaced []*session) {
 	for _, s := range w.batch {
 		if s.message.Answer != nil {
@@ -266,7 +270,7 @@ func collectSet(into map[string]bool) func(pgx.Rows) error {
 	}
 }
 
-// collectClaims adds the first two columns of every row to a set.
+// collectClaims returns a query callback that scans each row as a claim on a lease, and adds it to the set `into`.
 func collectClaims(into map[claim]bool) func(pgx.Rows) error {
 	return func(rows pgx.Rows) error {
 		for rows.Next() {

@@ -1,10 +1,11 @@
-// This file has the SQL for agent messages. It writes only runner-owned columns, and only of locked rows that belong to
-// the sending agent.
+// This file has the SQL that stores agent messages. The statements write only the runner subsystem's
+// columns, and only in locked rows that belong to the sending agent.
 
 package gateway
 
-// Lookups by id write other conditions with IS NOT DISTINCT FROM instead of =, so that PostgreSQL cannot use a partial index. The planner would
-// prefer that index to the primary key while it is small. After the index had grown, the cached plan would scan all of it for each row of the batch.
+// Statements that look rows up by id use IS NOT DISTINCT FROM instead of = in their other conditions. That keeps
+// PostgreSQL from using a partial index instead of the primary key. The planner would choose the partial index while it
+// is small, and cache that plan. Once the index had grown, each row of the batch would cause a scan of the whole index.
 
 const lockLeasesSQL = `
 SELECT FROM forge.leases l JOIN unnest($1::uuid[], $2::text[]) AS m(id, agent) ON l.id = m.id AND l.agent_id = m.agent
@@ -17,10 +18,10 @@ UPDATE forge.leases l SET heartbeat_at = coordination.clock(), progress = greate
  WHERE l.id = m.id AND l.agent_id = m.agent AND l.state IS NOT DISTINCT FROM 'active'
 RETURNING l.agent_id, l.id::text`
 
-// acceptSQL records that agents have accepted offered leases. Two processes of one agent may both have the offer
-// while its connection moves, but only one can accept it. A released lease cannot be accepted. A cancelled lease
-// expires if it was never accepted. If it was, its job may be running, so the agent gets the cancellation. Dispatch
-// rows need no lock order, because a transaction locks the active lease before it waits for the dispatch row.
+// acceptSQL records that agents have accepted the leases offered to them. An old and a new process of one agent may
+// both hold an offer, but only one can accept it. A lease that was given up cannot be accepted. A cancelled lease
+// that was never accepted expires immediately. One that was accepted earlier may have a running job, so its agent is
+// sent the cancellation. The dispatch rows cannot deadlock, because every transaction locks the active lease first.
 const acceptSQL = `
 WITH m AS MATERIALIZED (
   SELECT m.id, m.agent, m.link, a.session
@@ -35,8 +36,8 @@ WITH m AS MATERIALIZED (
     FROM mine WHERE d.lease_id = mine.id AND d.state IS NOT DISTINCT FROM 'open')
 SELECT link, id::text FROM mine WHERE granted`
 
-// retrySQL is an SQL condition that is true if job j should be retried, given the result e of its
-// attempt. The backoff starts at 1 s and doubles up to 60 s.
+// retrySQL is an SQL condition that is true if a job should be retried. The alias j is the job, and e
+// is the result of its last attempt. The delay between retries starts at 1 s and doubles up to 60 s.
 const retrySQL = `(e.outcome IN ('failed', 'timeout', 'error') AND j.failures < j.retries AND j.attempt < j.attempt_limit AND j.cancel_requested_at IS NULL)`
 
 // carriedSQL is an SQL condition on a completion message m and its lease l. It is true if the message
@@ -78,9 +79,9 @@ SELECT agent, id::text, false, false FROM m
  WHERE CASE WHEN (m.id, m.agent) NOT IN (SELECT id, agent_id FROM e)
             THEN (SELECT l.state = 'done' AND l.agent_id = m.agent FROM forge.leases l WHERE l.id = m.id) END`
 
-// releaseSQL sets a lease to expire now, because its agent has given it up. The scheduler's expiry loop
-// then handles the lease. The scheduler may extend it once more, which only delays the expiry. Giving
-// up a lease counts as answering the offer, so an agent that refuses work is not considered stuck.
+// releaseSQL makes a lease expire now, because its agent has given it up. The scheduler then handles it
+// like any expired lease. If the scheduler extends it first, that only delays the expiry. The statement
+// also marks the job offer as answered, so that an agent that refuses work is not considered stuck.
 const releaseSQL = `
 WITH m AS MATERIALIZED (
   SELECT m.*, l.state AS was
@@ -90,7 +91,8 @@ WITH m AS MATERIALIZED (
     FROM m WHERE l.id = m.id AND l.state IS NOT DISTINCT FROM 'active')
 SELECT agent, id::text, was <> 'done' FROM m`
 
-// lastSeenSQL records when agents were last seen, and returns those whose heartbeat came over their current connection.
+// lastSeenSQL updates the agents' last_seen times. It ignores messages from a connection that has
+// since been replaced, and returns the connection ids of the updated agents.
 const lastSeenSQL = `
 WITH m AS MATERIALIZED (
   SELECT * FROM unnest($1::text[], $2::text[], $3::boolean[], $4::boolean[], $5::boolean[]) AS m(id, link, beat, accepted, closing)), held AS (
@@ -101,8 +103,8 @@ UPDATE forge.agents a SET last_seen = coordination.clock(), unaccepted = CASE WH
   FROM held WHERE a.id = held.id AND a.link = held.link
 RETURNING a.link`
 
-// refusedSQL records that an agent refused an offer because it has seen a later epoch, so that status can report
-// persistent refusals.
+// refusedSQL records that an agent refused a job offer because the offer's epoch was outdated. It
+// counts the refusals, so that the status can report an agent that keeps refusing.
 const refusedSQL = `
 INSERT INTO coordination.refused_orders AS r (agent_id, generation, epoch)
 SELECT DISTINCT ON (d.agent_id) d.agent_id, d.generation, d.epoch

@@ -68,9 +68,8 @@ type TransfersConfig struct {
 	Secrets   LeaseSecrets // Secrets may be nil, which refuses all requests for secrets.
 }
 
-// Transfers serves the agents' transfer streams. An agent can repeat any transfer on
-// another daemon. While the artifact store is down it refuses with Retry; links and leases are not
-// affected.
+// Transfers serves the agents' uploads and downloads. An agent can retry any of them on another daemon. While the
+// artifact store is down, transfers fail with a retryable error, but the agents keep their connections and leases.
 type Transfers struct {
 	cfg      TransfersConfig
 	metrics  *transferMetrics
@@ -122,7 +121,7 @@ func (t *Transfers) ServeTransfer(ctx context.Context, agent string, open wire.T
 
 type serveFunc func(ctx context.Context, agent string, s wire.TransferStream) error
 
-// admitted calls serve, unless the agent has reached its limit of concurrent transfers.
+// admitted runs a transfer by calling `serve`. It returns an error instead if the agent has reached its limit of concurrent transfers.
 func (t *Transfers) admitted(ctx context.Context, agent, kind string, s wire.TransferStream, serve serveFunc) error {
 	if err := t.enter(agent); err != nil {
 		return err
@@ -186,13 +185,13 @@ func (t *Transfers) leave(agent string) {
 	}
 }
 
-// streamError is a failure of the stream itself, so no refusal can be sent.
+// streamError means that the stream to the agent has failed, so no error response can be sent on it.
 type streamError struct{ err error }
 
 func (e *streamError) Error() string { return e.err.Error() }
 func (e *streamError) Unwrap() error { return e.err }
 
-// refusalOf converts an error to the refusal for the agent; nil if the agent closed the stream.
+// refusalOf converts an error to the Refused message to send to the agent. It returns nil if err is nil or the agent has closed the stream.
 func refusalOf(err error) *wire.Refused {
 	var gone *streamError
 	var fault *access.Fault
@@ -227,7 +226,7 @@ func (t *Transfers) fetch(ctx context.Context, agent string, f wire.Fetch, s wir
 	return t.send(ctx, t.cfg.Blobs, d, f.Offset, s)
 }
 
-// send sends a blob from one of the store's areas, beginning at offset.
+// send reads the blob d from the given area of the artifact store, and streams it to the agent, starting at offset.
 func (t *Transfers) send(ctx context.Context, area artifact.Kept, d artifact.Digest, offset int64, s wire.TransferStream) error {
 	r, size, err := area.Get(ctx, d)
 	if err != nil {
@@ -253,7 +252,8 @@ func (t *Transfers) send(ctx context.Context, area artifact.Kept, d artifact.Dig
 			t.metrics.bytes.WithLabelValues("fetch").Add(float64(n))
 		}
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			return sendWithTimeout(ctx, s, wire.Frame{End: &wire.End{Size: size, Digest: d.String()}}) // The hash is verified only at the end.
+			// Send the digest last, because the blob is verified only once all of it has been read.
+			return sendWithTimeout(ctx, s, wire.Frame{End: &wire.End{Size: size, Digest: d.String()}})
 		}
 		if err != nil {
 			return err
@@ -281,7 +281,7 @@ SELECT EXISTS (SELECT FROM forge.leases own JOIN forge.jobs taker ON taker.id = 
          OR EXISTS (SELECT FROM forge.artifacts x JOIN forge.leases l ON l.id = x.lease_id JOIN forge.jobs j ON j.id = x.job_id
                      WHERE x.run_id = taker.run_id AND x.digest = $3 AND j.name = ANY (taker.needs) AND ` + KeptSQL + `)))`
 
-// allowed returns an error unless the query yields true.
+// allowed authorizes a transfer by running an SQL query that returns a boolean. It returns an error unless the result is true.
 func (t *Transfers) allowed(ctx context.Context, sql string, args ...any) error {
 	ctx, done := context.WithTimeout(ctx, transferDBTimeout)
 	defer done()
@@ -305,8 +305,8 @@ SELECT EXISTS (SELECT FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id
     AND j.outputs @> jsonb_build_array(jsonb_build_object('name', $3::text, 'path', $4::text))
     AND $5 = (j.outputs @> jsonb_build_array(jsonb_build_object('name', $3::text, 'image', true))))`
 
-// keepArtifactSQL inserts an artifact only if its lease is still active. It locks the lease FOR SHARE, because FOR KEY SHARE
-// would not wait for a concurrent completion of the job. After the lease, it locks only the rows that foreign keys refer to.
+// keepArtifactSQL records a job's output, but only if the job's lease is still active. It locks the lease FOR SHARE, because FOR KEY SHARE would
+// not wait for a concurrent transaction that completes the job. The only locks that it takes after that are those of the foreign key checks.
 const keepArtifactSQL = `
 WITH l AS (
   SELECT l.id, l.job_id, j.run_id FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id
@@ -340,7 +340,7 @@ func (t *Transfers) store(ctx context.Context, agent string, o wire.Store, s wir
 	return sendWithTimeout(ctx, s, wire.Frame{Done: &wire.Done{}})
 }
 
-// receive lets the agent send a blob, and puts it into one of the store's areas.
+// receive reads a blob from the agent, and stores it in the given part of the artifact store.
 func (t *Transfers) receive(ctx context.Context, area artifact.Kept, want artifact.Digest, o wire.Store, s wire.TransferStream) (artifact.Blob, error) {
 	put := func(ctx context.Context, r io.Reader) (artifact.Blob, error) {
 		b, err := area.Put(ctx, r, artifact.Want{Digest: want, Limit: max(o.Size, 1)})

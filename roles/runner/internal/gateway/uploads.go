@@ -37,7 +37,7 @@ type uploads struct {
 	open map[uploadKey]*upload
 }
 
-// upload is one call of a putFunc, whose bytes may come from several successive streams.
+// upload is a resumable upload of one blob. It feeds a single call of a putFunc, even if the data arrives over several successive streams.
 type upload struct {
 	pipe  *io.PipeWriter
 	abort func()
@@ -53,8 +53,8 @@ type upload struct {
 	expiry   *time.Timer
 }
 
-// join returns the upload with this key, and starts it if there is none. It interrupts the upload's previous stream, whose
-// connection may be dead without this daemon knowing. It returns nil if there is no room.
+// join returns the upload with this key, starting a new one if necessary. For an existing upload it interrupts the
+// previous stream, whose connection may have died unnoticed. It returns nil if a new upload would exceed maxResumable.
 func (us *uploads) join(key uploadKey, put putFunc, interrupt func()) *upload {
 	us.mu.Lock()
 	defer us.mu.Unlock()
@@ -111,7 +111,8 @@ func (us *uploads) abortAll() {
 	}
 }
 
-// feed tells the agent at which offset to resume, and copies the stream's bytes to the store. If the stream breaks, the upload waits for a new stream.
+// feed continues an upload over stream s. It tells the agent the offset to resume from, and copies the data to
+// the artifact store. If s breaks, the upload stays open for resumeTimeout, so that the agent can resume it.
 func (u *upload) feed(ctx context.Context, s wire.TransferStream) (artifact.Blob, error) {
 	select {
 	case u.turn <- struct{}{}:
@@ -133,7 +134,8 @@ func (u *upload) feed(ctx context.Context, s wire.TransferStream) (artifact.Blob
 	return u.blob, u.err
 }
 
-// copyFrom returns nil after the last byte, or when the store takes no more.
+// copyFrom copies an upload from the agent's stream to the artifact store. It returns nil at the end
+// of the data, or if the artifact store stops reading.
 func (u *upload) copyFrom(ctx context.Context, s wire.TransferStream) error {
 	if err := sendWithTimeout(ctx, s, wire.Frame{Ready: &wire.Ready{Offset: u.received}}); err != nil {
 		return err

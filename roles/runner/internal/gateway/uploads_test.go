@@ -30,7 +30,7 @@ import (
 type oneBlob struct {
 	artifact.Kept
 	content []byte
-	taken   atomic.Int64 // bytes of all uploads
+	taken   atomic.Int64 // the total number of bytes uploaded
 }
 
 func (o *oneBlob) Put(_ context.Context, r io.Reader, _ artifact.Want) (artifact.Blob, error) {
@@ -46,7 +46,8 @@ func (o *oneBlob) Get(context.Context, artifact.Digest) (io.ReadCloser, int64, e
 	return io.NopCloser(bytes.NewReader(o.content)), int64(len(o.content)), nil
 }
 
-// breakingStream fails after a given number of frames, counted in both directions. If it is silent, the daemon does not notice the failure.
+// breakingStream is a stream that fails after a set number of frames have been sent or received. If
+// the field "silent" is true, the daemon does not notice the failure.
 type breakingStream struct {
 	wire.Frames
 	left   int

@@ -19,8 +19,9 @@ const (
 	maxVerified   = 20_000
 )
 
-// verifiedBlobs remembers the stored blobs that this daemon has written or verified, so that an ordinary image push need not read any layer
-// again. Later damage that changes neither size nor time is found by the next download. The zero value is ready.
+// verifiedBlobs remembers which blobs this daemon has written or verified, so that an image push need
+// not reread layers that are already stored. A blob is trusted while its size and modification time
+// are unchanged. Any other damage is detected by the next download. The zero value is ready to use.
 type verifiedBlobs struct {
 	mu    sync.Mutex
 	blobs map[artifact.Digest]artifact.Blob
@@ -39,7 +40,8 @@ func (v *verifiedBlobs) has(b artifact.Blob) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	known, ok := v.blobs[b.Digest]
-	// Allow for rounding: S3 reports an upload's time in whole seconds, but lists it in milliseconds.
+	// Also accept a time that was truncated to seconds. S3 gives the modification time in whole seconds
+	// after an upload, but in milliseconds in a listing.
 	return ok && known.Size == b.Size && (known.Modified.Equal(b.Modified) || known.Modified.Equal(b.Modified.Truncate(time.Second)))
 }
 

@@ -23,8 +23,9 @@ import (
 // because Docker caches per repository which layers it has pushed.
 const repository = "forgeyard/image"
 
-// tagOf returns an image tag of the form SERIES-LEASE. SERIES identifies the successive builds of one image, of which the agent keeps only
-// the newest. LEASE sorts by time, and keeps jobs that share a container runtime from pushing one another's image.
+// tagOf returns an image tag of the form SERIES-LEASE. SERIES is a hash that is the same for all builds of
+// one image, so that the agent can keep just the newest. LEASE is the lease ID, which sorts by time. It
+// also makes the tag unique, so that jobs that share a container runtime do not push each other's images.
 func tagOf(j model.Extras, lease, maker, output string) string {
 	series := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q", j.CacheScope, j.JobName, maker, output))
 	return fmt.Sprintf("%x-%s", series[:3], lease)
@@ -46,8 +47,9 @@ func byKo(p registry.Push) bool {
 	return strings.HasPrefix(p.UserAgent, "ko/") || strings.HasPrefix(p.UserAgent, "ko ")
 }
 
-// classify drops SBOMs and signatures from a job's pushes. For images that the build tool ko pushed, it derives the Go program's name
-// from the image repository. It does not do so for other clients, because a job may push a base image or a cache to any repository.
+// classify returns the images that a job has pushed, without SBOMs and signatures. If ko, the Go image
+// builder, pushed an image, the Go program's name is derived from the image's repository name. With
+// other tools that name means nothing, because a job may push a base image or a cache under any name.
 func classify(all []registry.Push) (pushes []push) {
 	programs := map[string]string{}
 	for _, p := range all {
@@ -71,7 +73,7 @@ func (out declared) isProgramOf(p push) bool { return strings.EqualFold(p.progra
 func candidates(pushes []push, all []declared, i int) []push {
 	tagged := filter(pushes, func(p push) bool { return p.Tag == all[i].tag })
 	hasOwnTag := len(tagged) > 0
-	if !hasOwnTag && i == 0 { // A client that is given only the repository pushes with its default tag, which counts for the first output.
+	if !hasOwnTag && i == 0 { // A push that names no tag uses "latest". Assign such a push to the job's first image output.
 		tagged = filter(pushes, func(p push) bool { return p.Tag == "latest" })
 	}
 	if len(tagged) > 0 && tagged[len(tagged)-1].program == "" {
@@ -81,7 +83,7 @@ func candidates(pushes []push, all []declared, i int) []push {
 		pushes = tagged
 	}
 	for _, out := range all {
-		// The outputs are named after the Go programs that the build tool ko has pushed, so match them by name.
+		// If an output has the name of a Go program that the build tool ko pushed, match pushes to outputs by program name.
 		if slices.ContainsFunc(pushes, out.isProgramOf) && (!hasOwnTag || out == all[i]) {
 			return filter(pushes, all[i].isProgramOf)
 		}
@@ -89,8 +91,8 @@ func candidates(pushes []push, all []declared, i int) []push {
 	return filter(tagged, func(p push) bool { return p.program != "" })
 }
 
-// choose selects the last pushed candidate as the image for a job's output. It fails if the build tool ko pushed images of several
-// programs for this output. The result "replaced" is true if ko pushed several images under one name, so that they cannot be told apart.
+// choose returns the image to use for a job's output, which is the last one pushed. It fails if ko, the Go image builder, pushed images of several
+// programs for this output. The result `replaced` is true if ko pushed several images under the same name, which makes them indistinguishable.
 func choose(output string, candidates []push) (image v1.Descriptor, replaced bool, err error) {
 	last := candidates[len(candidates)-1]
 	for _, p := range candidates {
@@ -107,7 +109,8 @@ func choose(output string, candidates []push) (image v1.Descriptor, replaced boo
 	return last.Image, replaced, nil
 }
 
-// unkept returns the names of the Go programs whose images the build tool ko has pushed, but which match none of the job's declared outputs.
+// unkept finds the images that ko, the Go image builder, has pushed but that match none of the job's
+// declared outputs. It returns the names of their Go programs.
 func unkept(pushes []push, all []declared) []string {
 	kept := map[digest.Digest]bool{}
 	for i := range all {

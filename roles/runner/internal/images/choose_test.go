@@ -1,4 +1,4 @@
-// This test checks how pushes are matched to outputs.
+// This file tests how the images that a job pushes are matched to its declared outputs.
 
 package images
 
@@ -17,8 +17,8 @@ func TestPushedImagesBecomeJobOutputs(t *testing.T) {
 	const hash = "-0123456789abcdef0123456789abcdef"
 	for name, c := range map[string]struct {
 		outputs string // the outputs' names, which are also their tags
-		pushes  string // REPOSITORY:TAG:IMAGE, where ~ is the job's repository
-		want    string // for each output: its image, with "!" appended if there is a warning, or else "missing" or "ambiguous"
+		pushes  string // Each push is written REPOSITORY:TAG:IMAGE. A ~ stands for the job's own repository in the registry.
+		want    string // want has one result per output: the chosen image, "missing" or "ambiguous". A trailing "!" means that a warning is expected.
 		unkept  []string
 	}{
 		"the variables":                    {outputs: "web worker", pushes: "~:worker:b ~:web:a", want: "a b"},
@@ -49,7 +49,7 @@ func TestPushedImagesBecomeJobOutputs(t *testing.T) {
 				all = append(all, declared{name, name})
 			}
 			var pushed []registry.Push
-			client := strings.Fields(name)[0] + "/1" // The names of ko's cases begin with "ko".
+			client := strings.Fields(name)[0] + "/1" // The first word of the test case's name, such as "ko", is used as the name of the pushing client.
 			for push := range strings.FieldsSeq(strings.ReplaceAll(c.pushes, "~", repository)) {
 				parts := strings.Split(push, ":")
 				pushed = append(pushed, registry.Push{Repository: parts[0], Tag: parts[1], UserAgent: client, Image: v1.Descriptor{Digest: digest.Digest(parts[2])}})

@@ -38,9 +38,9 @@ type Fleet interface {
 	Fetch(ctx context.Context, name string, d artifact.Digest, file string) error
 }
 
-// Job is one attempt's use of the registry. The caller calls EndSteps, then Pack for each image, and then Close.
+// Job is one job attempt's session with the agent's image registry. Call EndSteps first, then Pack for each image, and finally Close.
 type Job struct {
-	Env map[string]string // the variables that name the images
+	Env map[string]string // environment variables that tell the job the names of its images
 
 	session     *registry.Session
 	declared    []declared
@@ -89,7 +89,8 @@ func (m *Manager) Open(ctx context.Context, o wire.Offer, extras model.Extras, w
 	return j, nil
 }
 
-// name sets the environment variables that tell the job an image's reference. Variables that were already set for an earlier image keep their values.
+// name sets the environment variables that give the job the registry reference of an image output. It
+// does not overwrite a variable that is already set.
 func (j *Job) name(output, tag string) {
 	for _, variable := range []string{model.ImageVariable, model.ImageVariableOf(output)} {
 		j.Env[variable] = cmp.Or(j.Env[variable], j.session.Address+"/"+repository+":"+tag)
@@ -121,11 +122,11 @@ const unreachableHint = `== hint: %s is the agent's loopback, which a container 
 == or build with --load, and then run: docker push "$FORGEYARD_IMAGE". Start any other container with --network host.
 `
 
-// EndSteps revokes the job's registry credential, and writes explanations of registry failures to the
-// job's log. The first argument is the tail of the steps' output.
+// EndSteps is called when a job's steps have finished. It revokes the job's registry credential, and writes an explanation
+// of any registry failure to log. It looks for such failures in `output`, the last part of what the steps printed.
 func (j *Job) EndSteps(output []byte, log io.Writer) {
 	j.session.Revoke()
-	// A client that cannot connect never reaches the registry, so its error message in the job's output is the only evidence.
+	// The registry cannot tell that a job failed to connect to it, so look for the connection error in the job's output.
 	if bytes.Contains(output, []byte(j.session.Address+": connect: ")) {
 		_, _ = fmt.Fprintf(log, unreachableHint, j.session.Address)
 	}
@@ -173,7 +174,8 @@ func (j *Job) Pack(ctx context.Context, out model.Output, file string, log io.Wr
 	return output, os.WriteFile(file, text, 0o600)
 }
 
-// Close abandons the layers that are not stored yet, and requests the removal of older images from the container runtimes on this machine.
+// Close cancels the uploads of the job's image layers that are not stored yet. It also triggers a
+// background cleanup of old images in this machine's container runtimes.
 func (j *Job) Close() {
 	j.session.Close()
 	select {

@@ -15,7 +15,7 @@ import (
 // Config holds a Manager's settings.
 type Config struct {
 	Dir      string // the agent's directory
-	Space    int64  // bytes that the images of jobs may take in a runtime's store
+	Space    int64  // the disk limit for job images in a container runtime, in bytes
 	Runtimes *layers.Runtimes
 	Running  func(lease string) bool
 	Logger   *slog.Logger

@@ -1,5 +1,5 @@
-// This file unpacks an archive. A source may consist of changes to a base, which the agent caches and verifies at each
-// use.
+// This file unpacks a job's input archives. A source archive may hold only the changes to a base
+// source tree. The agent caches each base, and verifies it at every use.
 
 package inputs
 
@@ -27,7 +27,8 @@ type Fetch func(ctx context.Context, name string, d artifact.Digest, file string
 const (
 	archiveFile = workspace.Stage + "/archive"
 	freshTree   = workspace.Stage + "/tree"
-	// changedTree is where a source tree's changed files are unpacked. They are then applied to a base that was unpacked in advance.
+	// changedTree is the directory for unpacking the files that have changed since the base. From there
+	// they are merged into an already unpacked copy of the base.
 	changedTree = workspace.Stage + "/changed"
 )
 
@@ -89,14 +90,15 @@ func (u unpacking) withChanges(use func(*sourcebase.Changes) (artifact.Contents,
 
 var errNotPrepared = errors.New("no source tree was unpacked in advance")
 
-// unpackOnPrepared applies changes to a base that was unpacked in advance, with the same result as unpackOnBase. After an
-// error, the caller falls back to unpackOnBase.
+// unpackOnPrepared is the fast path of unpackOnBase. It builds a job's source tree by applying the changes
+// to a copy of the base that is already unpacked. If it fails, the caller falls back to unpackOnBase.
 func (u unpacking) unpackOnPrepared(ctx context.Context, changes *sourcebase.Changes) (had artifact.Contents, err error) {
 	seal := u.cfg.Store.TakeTree(changes.Base, u.w.Path(freshTree))
 	if seal == nil {
 		return had, errNotPrepared
 	}
-	// Unpack replaces a missing or future time with the current time. The base and the changes must get the same value.
+	// Replace a missing or future modification time here, so that the files of the base and the changed
+	// files get the same one. Otherwise Unpack would pick a time of its own.
 	if now := time.Now(); changes.Time.Unix() <= 0 || changes.Time.After(now) {
 		changes.Time = now.Add(-time.Second).Truncate(time.Second)
 	}
@@ -126,7 +128,8 @@ func (u unpacking) unpackOnKeptBase(ctx context.Context) (artifact.Contents, err
 	}
 	had, err := u.withChanges(unpack)
 	if err != nil && !fetched && ctx.Err() == nil {
-		// Retry after any error: a damaged cached base can cause any failure before its digest has been checked.
+		// Fetch the base archive again, whatever the error was. The cached copy may be corrupt, and that can
+		// cause any kind of error before its digest is checked.
 		u.cfg.Logger.Warn("the changed source files cannot be applied to the cached base archive; fetching that archive again", "lease", u.lease, "err", err)
 		renew = true
 		return u.withChanges(unpack)
@@ -134,8 +137,8 @@ func (u unpacking) unpackOnKeptBase(ctx context.Context) (artifact.Contents, err
 	return had, err
 }
 
-// unpackOnBase unpacks a base source archive together with the changes since it. It reports whether it
-// tried to download the base. After an error, the directory freshTree does not exist.
+// unpackOnBase rebuilds a job's source tree from a base archive and the changes made since that base. The result
+// "fetched" is true if it tried to download the base. On an error, it leaves no freshTree directory behind.
 func (u unpacking) unpackOnBase(ctx context.Context, changes *sourcebase.Changes, renew bool) (had artifact.Contents, fetched bool, err error) {
 	stage := filepath.Join(u.w.Path(workspace.Stage), "base")
 	if err := os.Mkdir(stage, 0o700); err != nil {
@@ -145,7 +148,7 @@ func (u unpacking) unpackOnBase(ctx context.Context, changes *sourcebase.Changes
 		fetched = true
 		return u.fetch(ctx, "its source", changes.Base, path)
 	})
-	u.discard(stage) // Remove the staging directory now, or the caches that were evicted into it would count as the job's disk usage.
+	u.discard(stage) // Remove the temporary directory now. Evicted caches were moved into it, and would count towards the job's disk usage.
 	if err != nil {
 		if ctx.Err() != nil && !transfer.IsTemporary(err) {
 			err = &transfer.TemporaryError{Err: err} // The failure is temporary, because the time was spent waiting for another job's download.

@@ -33,8 +33,8 @@ func inputsOf(o wire.Offer) []inputArchive {
 	return all
 }
 
-// Fill fetches and unpacks the inputs of an offer. It limits their total size itself, because the disk is
-// not watched before the steps and a small archive can expand enormously.
+// Fill downloads a job's inputs and unpacks them into its workspace. It limits their total size, because
+// a small archive can expand enormously, and the job's disk usage is not monitored until its steps start.
 func (u *Unpacker) Fill(ctx context.Context, w *workspace.Workspace, o wire.Offer, fetch Fetch) error {
 	left := u.cfg.Disk
 	for _, in := range inputsOf(o) {

@@ -1,4 +1,4 @@
-// This test checks how a source and an input are merged.
+// This test checks how a job's source tree is merged with the output of another job.
 
 package inputs
 
@@ -20,7 +20,8 @@ import (
 
 func TestJobInputsAreMergedIntoTheSourceTree(t *testing.T) {
 	for name, c := range map[string]struct {
-		source, input string // the path of a file in the source tree, and of one in the input; they contain "source" and "input" respectively
+		// These are the paths of two files, one in the source tree and one in the job's input. Their contents are "source" and "input".
+		source, input string
 		disk          int64
 		atSource      string // the expected content at the source's path
 		failure       string

@@ -1,5 +1,5 @@
-// This file unpacks recently used bases (packed source trees) while the agent is idle, so that later jobs start faster. It
-// prepares one tree for each recent use.
+// This file unpacks recently used bases (packed source trees) while the agent is idle, so that later
+// jobs start faster. A base is unpacked once for each job that recently used it.
 
 package inputs
 
@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// spareDir is where a tree is prepared, below the agent's directory.
+// spareDir is the subdirectory of the agent's directory in which source trees are unpacked in advance.
 const spareDir = "spare"
 
 // prepareAfter is how long the agent must be idle before it unpacks a source tree in advance. It is longer than the gap between the jobs of a run.
@@ -50,8 +50,8 @@ func New(cfg Config) *Unpacker {
 // RemoveLeftovers removes the tree that an earlier agent was preparing.
 func (u *Unpacker) RemoveLeftovers() error { return u.cfg.Remove(filepath.Join(u.cfg.Dir, spareDir)) }
 
-// Pause stops the background preparation of source trees until resume is called, and cancels any that
-// is in progress. Otherwise a running job could modify a tree before its checksum is taken.
+// Pause suspends the background unpacking of source trees for future jobs until resume is called. It also cancels
+// any unpacking in progress. Otherwise a running job could modify such a tree before its checksum is computed.
 func (u *Unpacker) Pause() (resume func()) { return u.preparations.pause() }
 
 // PrepareTrees prepares source trees for future jobs whenever the agent is idle, until ctx is done.

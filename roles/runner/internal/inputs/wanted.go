@@ -1,4 +1,4 @@
-// This file tracks which trees are worth preparing, and whether the agent is idle.
+// This file tracks which base source trees the agent should unpack ahead of the next job, and whether the agent is idle and has time for that.
 
 package inputs
 
@@ -9,7 +9,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 )
 
-// wantedTree is a request to unpack a base source archive in advance, because a job has used it. It includes the approximate unpacked size.
+// wantedTree is a request to unpack a base source archive ahead of the next job, because an earlier
+// job has used that archive. The field "bytes" is its approximate unpacked size.
 type wantedTree struct {
 	base  artifact.Digest
 	bytes int64
@@ -45,15 +46,15 @@ func (p *preparations) pause() (resume func()) {
 	}
 }
 
-// want queues a tree for preparation. The queue keeps at most one request for each of the agent's job slots.
+// want queues a source tree to be unpacked in advance. The queue holds at most "slots" entries, and drops the oldest.
 func (p *preparations) want(tree wantedTree, slots int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.wanted = append(p.wanted[max(0, len(p.wanted)+1-slots):], tree)
 }
 
-// next dequeues the source tree whose preparation was requested most recently. It returns false if there is
-// none, or if a job is running or has just finished. The interrupt callback is called when the next job starts.
+// next dequeues the most recently requested source tree to unpack in advance. It returns false if the queue is
+// empty, or if a job is running or has just finished. `interrupt` is saved, and is called when the next job starts.
 func (p *preparations) next(interrupt context.CancelFunc) (tree wantedTree, found bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -1,4 +1,4 @@
-// This file returns a job's caches to the store, after its outputs are stored.
+// This file saves a job's caches in the agent's cache store, after the job's outputs have been uploaded.
 
 package jobcache
 
@@ -16,9 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
-// Keep saves a job's caches on the agent. It saves nothing unless the parameter whole is true, meaning that the
-// caches are consistent. Saving container layers is slow and must not delay the job's result, so it is left to
-// the returned function. If that function is not nil, the caller must call it before removing the workspace.
+// Keep saves a job's caches on the agent, but only if `whole` says that they are consistent. Saving container layers is slow and must
+// not delay the job's result, so the returned function does that. If the function is not nil, call it before removing the workspace.
 func (m *Manager) Keep(all Held, w *workspace.Workspace, whole bool, log io.Writer) (keepLayers func()) {
 	var memory cache.Memory
 	if whole && all.held != nil && all.inputs != nil {

@@ -25,7 +25,7 @@ import (
 type Config struct {
 	Dir       string // the agent's directory
 	Store     *cache.Store
-	Space     int64 // the limit of Store in bytes; negative if no cache is kept
+	Space     int64 // the cache's size limit in bytes; negative disables the cache
 	Runtimes  *layers.Runtimes
 	Retention func() layers.Retention // says which images stay in a job's layer store
 	Remove    func(dir string) error
@@ -59,12 +59,12 @@ func cacheKey(j model.Extras, scope, name string) string {
 
 func holdsLayers(j model.Extras, name string) bool { return j.Image == "" && layers.InCache(name) }
 
-// trustFile is the name of the file that records the agent's trust token when the caches are emptied (see
-// AdoptTrust). A job from before the agent became trusted could write this file, but could not know the token.
+// trustFile names the file that shows that the caches were emptied when the agent became trusted (see AdoptTrust). It
+// contains the agent's trust token. An earlier, untrusted job cannot forge the file, because it does not know the token.
 const trustFile = "trust"
 
-// AdoptTrust discards all caches, base archives and prepared source trees if a job offer has a new trust
-// token. A new token means that the agent has just become trusted. Other attempts wait until this is done.
+// AdoptTrust compares the trust token from a job offer with the stored one. A new token means that the agent has just become trusted. AdoptTrust
+// then discards everything from its untrusted past: caches, base archives and prepared source trees. Other attempts wait until it is done.
 func (m *Manager) AdoptTrust(token string, w *workspace.Workspace) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -76,7 +76,7 @@ func (m *Manager) AdoptTrust(token string, w *workspace.Workspace) error {
 		if err := os.Mkdir(trash, 0o700); err != nil {
 			return err
 		}
-		// The trash is removed at once, because it would count as the job's disk usage.
+		// Delete the discarded caches at once, because they would count towards the job's disk usage.
 		if err := errors.Join(m.cfg.Store.Clear(trash), m.cfg.Remove(trash)); err != nil {
 			return err
 		}

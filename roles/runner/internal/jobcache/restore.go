@@ -36,13 +36,14 @@ type Held struct {
 	inputs *cache.Inputs
 }
 
-// Restore gives the job a directory for each cache, and sets the times of its files so that build tools notice every
-// change. After an error the job must not run.
+// Restore gives the job a directory for each of its caches. It also sets the modification times of the job's files,
+// so that build tools notice everything that differs from the cached build. If Restore fails, the job must not run.
 func (m *Manager) Restore(ctx context.Context, j model.Extras, w *workspace.Workspace, log io.Writer) (all Held, err error) {
 	if len(j.Caches) == 0 {
 		return all, nil
 	}
-	if !slices.Equal(j.Caches, []string{layers.Cache}) { // Podman compares file contents, so its cache alone needs no modification times.
+	// Skip reading the job's files if its only cache is Podman's layer cache. Podman compares contents, so it does not depend on modification times.
+	if !slices.Equal(j.Caches, []string{layers.Cache}) {
 		if all.inputs, err = cache.ReadInputs(ctx, w.Path(workspace.Job)); err != nil {
 			return all, fmt.Errorf("the job's files cannot be read: %w", err)
 		}
@@ -92,7 +93,8 @@ func (m *Manager) stageCache(ctx context.Context, j model.Extras, slot int, name
 	if taken, found := m.cfg.Store.Take(cacheKey(j, j.CacheScope, name), slot, staged); found {
 		return "restored, " + units.Bytes(taken.Bytes), &taken.Memory, nil
 	}
-	// Take fails while a pull request's job is copying this cache. So try to copy the job's own cache before falling back to the default branch's.
+	// Take also fails if the cache exists but a pull request's job is copying it. So try to copy this
+	// job's own cache, and only then fall back to the default branch's cache.
 	for _, from := range []struct{ scope, state string }{{j.CacheScope, "restored, "}, {j.CacheFallback, "copied from the default branch, "}} {
 		if from.scope == "" {
 			continue

@@ -81,8 +81,8 @@ func lay(t *testing.T, files map[string][]byte) (dir string) {
 	return dir
 }
 
-// A journal truncated by a crash yields the state as of its last complete line. Leases recorded after
-// that line simply expire, because no daemon lets another agent process start them.
+// A journal that a crash has truncated yields the state as of its last complete line. Losing the later
+// leases is harmless: no daemon lets the restarted agent start them, so they expire.
 func TestDamagedJournalFilesAreDetectedOrHarmless(t *testing.T) {
 	const flips, cuts = 100, 50
 	whole := journalFiles(t)

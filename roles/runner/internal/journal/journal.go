@@ -26,15 +26,15 @@ import (
 // restarted agent reads it, and so do the tests' checkers.
 const StartsFile = "starts.jsonl"
 
-// OldStartsFile is the previous StartsFile, kept at the last compaction. Only people and checkers read
-// it.
+// OldStartsFile holds the contents that StartsFile had before the last compaction. The agent never
+// reads it; it is kept for debugging and for checking tools.
 const OldStartsFile = "starts.old.jsonl"
 
 // maxEntry limits a line of StartsFile, in bytes, so that a damaged file cannot exhaust memory. No
 // real entry comes near it.
 const maxEntry = 1 << 20
 
-// defaultJournalLimit is a number of entries that takes about 15 MB.
+// defaultJournalLimit is the default limit on the number of journal entries. That many take about 15 MB.
 const defaultJournalLimit = 50_000
 
 const (
@@ -94,13 +94,14 @@ type Journal struct {
 	lock    *os.File
 	starts  *os.File
 	high    map[fsm.Role]Watermark
-	started map[string]bool // every lease that was started and can still be offered
+	started map[string]bool // started holds the leases that this agent has started, for as long as a daemon could offer them again.
 	open    map[string]Entry
 	unsent  map[string]closedLease // closed leases whose log is still on disk
 	limit   int                    // the configured maximum number of entries
 	entries int                    // the number of entries in the file
 	next    int                    // the number of entries that triggers the next compaction
-	broken  error                  // the first write error; it stops further writes, because a half-written line must remain the last one
+	// broken is the first write error. Nothing more is written after it, because a partial line is tolerated only at the end of the file.
+	broken error
 
 	written uint64    // entries that this process has appended
 	durable uint64    // the number of appended entries that are synced to disk
@@ -127,7 +128,7 @@ func Open(dir string, limit int) (*Journal, error) {
 	}
 	j.SyncFile, j.synced.L = (*os.File).Sync, &j.mu
 	var err error
-	// Take the lock to prove that the previous agent process has exited, because this process will give up its leases.
+	// Lock the directory, to be sure that the previous agent process has exited. This process is about to give up that process's leases.
 	if j.lock, err = os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600); err != nil {
 		return nil, fmt.Errorf("agent directory: %w", err)
 	}
@@ -136,7 +137,7 @@ func Open(dir string, limit int) (*Journal, error) {
 		return nil, fmt.Errorf("agent directory %s is in use by another agent process: %w", dir, err)
 	}
 	hasChecksum, err := j.readHigh()
-	if err == nil { // Reading the journal file truncates a partly written last line, so do it only if the directory has passed the other checks.
+	if err == nil { // readStarts modifies the journal, by truncating an incomplete last line. So call it only if the earlier checks have passed.
 		err = j.readStarts()
 	}
 	if err != nil {
@@ -251,7 +252,7 @@ func (j *Journal) readStarts() error {
 	for r := bufio.NewReaderSize(f, maxEntry); ; {
 		line, err := r.ReadSlice('\n')
 		if errors.Is(err, io.EOF) {
-			// A line without a newline was torn by a crash before its sync, so nothing relied on it.
+			// Drop a last line that has no newline. A crash interrupted it before it was synced, so nothing depends on it.
 			if err := f.Truncate(whole); err != nil {
 				return fmt.Errorf("agent journal: %w", err)
 			}
@@ -303,7 +304,7 @@ func (j *Journal) Unclosed() map[string]Entry {
 	return maps.Clone(j.open)
 }
 
-// LogBytes returns the final length of a lease's log that is still on disk, or 0 if the log is unfinished.
+// LogBytes returns the final size of a lease's job log, if the agent still has that log on disk. It returns 0 if the log is unfinished.
 func (j *Journal) LogBytes(lease string) int64 {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -317,7 +318,7 @@ func (j *Journal) ForgetLog(lease string) {
 	delete(j.unsent, lease)
 }
 
-// HasStarted reports whether any process with this directory ever started the lease.
+// HasStarted reports whether the lease was ever started, either by this agent process or by an earlier one that used the same journal.
 func (j *Journal) HasStarted(lease string) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()

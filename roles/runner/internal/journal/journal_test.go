@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// Compaction archives closed leases. It keeps the watermark and the leases that can still be offered, even across a
-// restart.
+// Compaction moves finished leases to the archive. The journal must still remember the highest epoch
+// that it has seen, and every lease that a daemon could offer again, even after a restart.
 func TestCompactionLimitsTheSizeOfTheJournal(t *testing.T) {
 	dir := t.TempDir()
 	j, err := Open(dir, 30)

@@ -41,7 +41,7 @@ func TestJournalDropsATornLastLine(t *testing.T) {
 	require.ErrorContains(t, err, "at byte 0", "a damaged journal is no empty one")
 }
 
-// The failed write may have left a partial line, which must stay the last one.
+// A failed write may leave a partial line in the journal, so nothing may be appended after it.
 func TestJournalRefusesWritesAfterAFailedWrite(t *testing.T) {
 	j, err := Open(t.TempDir(), 0)
 	require.NoError(t, err)

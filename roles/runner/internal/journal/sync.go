@@ -74,7 +74,7 @@ func (j *Journal) syncWritten() {
 	case err == nil:
 		j.durable = upTo
 	case j.broken == nil:
-		// No retry: after a failed sync the kernel may have dropped the pages, and the next one would succeed.
+		// Never retry a failed fsync. The kernel may have dropped the unwritten pages, so a second fsync could succeed although the data is lost.
 		j.broken = fmt.Errorf("agent journal: %w", err)
 	}
 	j.synced.Broadcast()

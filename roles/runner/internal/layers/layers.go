@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/container"
 )
 
-// Cache is rootless Podman's data folder, written as a job's cache path. Store is Podman's image store, relative to HOME.
+// Cache is rootless Podman's data folder, in the form that a job uses to name a cached path. Store is Podman's image store, relative to HOME.
 const (
 	Cache = "~/.local/share/containers"
 	Store = ".local/share/containers/storage"
@@ -38,8 +38,8 @@ func InCache(name string) bool {
 	return os.Getuid() != 0 && (strings.HasPrefix(name+"/", Cache+"/") || strings.HasPrefix(Cache, name+"/"))
 }
 
-// WithCache adds the path Cache to a job's cache paths, unless one of them already covers it or this
-// machine does not need it (for example, without Podman).
+// WithCache adds the folder of Podman's image layers (the constant Cache) to a job's cache paths. It adds
+// nothing if a path already covers that folder, or if this machine does not need it, for example without Podman.
 func WithCache(caches []string) []string {
 	if _, err := exec.LookPath("podman"); err != nil || !InCache(Cache) || slices.ContainsFunc(caches, InCache) {
 		return caches
@@ -47,7 +47,8 @@ func WithCache(caches []string) []string {
 	return append(slices.Clip(caches), Cache)
 }
 
-// Runtimes caches the machine's container runtimes. A job may use one even if its agent does not. The zero value is ready to use.
+// Runtimes caches a client for each container runtime on the machine. A job may use a runtime even if
+// its agent does not run jobs in containers. The zero value is ready to use.
 type Runtimes struct {
 	opened sync.Map // maps a program's name to its *container.Runtime
 }
@@ -67,7 +68,7 @@ func (rs *Runtimes) use(ctx context.Context, program string, work func(context.C
 	return work(ctx, r)
 }
 
-// Reclaim makes this process's user the owner of a tree again.
+// Reclaim uses Podman to return the ownership of dir and its contents to this process's user.
 func (rs *Runtimes) Reclaim(dir string) error {
 	return rs.use(context.Background(), "podman", func(ctx context.Context, r *container.Runtime) error { return r.Reclaim(ctx, dir) })
 }
@@ -77,7 +78,7 @@ func (rs *Runtimes) Copy(ctx context.Context, from, to string) error {
 	return rs.use(ctx, "podman", func(ctx context.Context, r *container.Runtime) error { return r.CopyTree(ctx, from, to) })
 }
 
-// Size measures a tree, including directories that only subordinate users can read.
+// Size returns the size of a directory tree. It uses Podman, so that it can also read the directories that belong to a container's users.
 func (rs *Runtimes) Size(dir string) (bytes int64, err error) {
 	err = rs.use(context.Background(), "podman", func(ctx context.Context, r *container.Runtime) (err error) {
 		bytes, err = r.TreeSize(ctx, dir)
@@ -109,7 +110,8 @@ func (rs *Runtimes) TidyShared(ctx context.Context, keep Retention, log *slog.Lo
 		if program == "podman" && os.Getuid() != 0 {
 			continue
 		}
-		level := slog.LevelDebug // Log at debug level, because an unreachable container runtime is simply not in use.
+		// A failure to reach the runtime is logged only at debug level, because it just means that this machine does not use that runtime.
+		level := slog.LevelDebug
 		err := rs.use(ctx, program, func(ctx context.Context, r *container.Runtime) error {
 			level = slog.LevelWarn
 			return keep.apply(ctx, r)
@@ -142,8 +144,8 @@ func leaseOf(tag string) string {
 	return lease
 }
 
-// oldImages returns the image tags to delete. It keeps only the newest tag of each series (the part
-// before "-"), newest first, as long as the images fit into the given space.
+// oldImages returns the image tags to delete, given each tag's image size. Tags with the same prefix before "-" form a series, of
+// which at most one tag is kept. It keeps tags from newest to oldest, skipping any whose image no longer fits into `space` bytes.
 func oldImages(sizes map[string]int64, space int64) (old []string) {
 	kept := map[string]bool{}
 	newestFirst := func(a, b string) int { return cmp.Or(cmp.Compare(leaseOf(b), leaseOf(a)), cmp.Compare(a, b)) }

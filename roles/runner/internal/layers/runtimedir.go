@@ -18,7 +18,8 @@ import (
 // RuntimeDirs is the path prefix of one agent's runtime directories. It must be below /tmp.
 type RuntimeDirs string
 
-// Add creates a private directory and sets XDG_RUNTIME_DIR in env to it, if the job's Podman would need one. Otherwise it returns "".
+// Add provides a runtime directory for a job's rootless Podman, if it would otherwise have none. It creates a private
+// directory, stores the path in env as XDG_RUNTIME_DIR, and returns it. If no directory is needed, it returns "".
 func (prefix RuntimeDirs) Add(env map[string]string) (dir string, err error) {
 	const variable = "XDG_RUNTIME_DIR"
 	if _, set := env[variable]; set || os.Getuid() == 0 {
@@ -36,7 +37,8 @@ func (prefix RuntimeDirs) Add(env map[string]string) (dir string, err error) {
 	return dir, nil
 }
 
-// List returns the existing runtime directories. It omits those of other users, because anybody can create such a name in /tmp.
+// List returns the current user's runtime directories that have this prefix. It checks their owner,
+// because any user could create a directory with such a name in /tmp.
 func (prefix RuntimeDirs) List() []string {
 	dirs, _ := filepath.Glob(string(prefix) + "*") // The error is ignored, because Glob fails only for a malformed pattern.
 	return slices.DeleteFunc(dirs, func(dir string) bool {

@@ -32,9 +32,9 @@ type Leases interface {
 
 	// Answer returns the agent's reply to a job offer. It never starts the job.
 	Answer(wire.Offer) (wire.Message, error)
-	// Start starts an accepted lease, which lasts for ttl from its acceptance.
+	// Start starts the job of a lease that the agent has accepted. ttl is the lease's lifetime, counted from when it was accepted.
 	Start(s wire.Start, ttl time.Duration) error
-	// Settle forgets a lease whose report a daemon has accepted or refused.
+	// Settle forgets a lease once a daemon has accepted or refused the job's result.
 	Settle(wire.Completed) error
 	// Cancel stops a lease's job at a client's request.
 	Cancel(lease string)

@@ -65,7 +65,8 @@ func (l *Link) connect(ctx context.Context, endpoint string, leases Leases) (ser
 	return true, s.serve(ctx)
 }
 
-// greet sends Hello with the leases that the agent knows. The daemon's Welcome lists those that the agent still owns.
+// greet sends the Hello message, which lists the leases that the agent knows about. It returns the
+// daemon's Welcome reply, which says which of them the agent still holds.
 func (l *Link) greet(ctx context.Context, uplink wire.Link, known []string) (wire.Welcome, error) {
 	hello := l.cfg.Hello
 	hello.Protocol, hello.Known = wire.ProtocolVersion, known

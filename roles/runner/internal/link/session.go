@@ -30,7 +30,8 @@ type session struct {
 	leases     Leases
 	reportWake chan struct{}
 	beatWake   chan struct{}
-	answers    *wire.Outbox // answers to offers; serve sends them, so that the reader never waits for a write
+	// The field "answers" queues replies to job offers. The method serve sends them, so that the reading goroutine never blocks on a write.
+	answers *wire.Outbox
 
 	mu    sync.Mutex
 	seq   uint64
@@ -103,8 +104,8 @@ func (s *session) beat(ctx context.Context) error {
 	return s.send(ctx, wire.Message{Beat: &m})
 }
 
-// handlePulse applies the reply to a heartbeat. Listed leases are valid until TTL after the heartbeat
-// was sent; the others are lost.
+// handlePulse handles the daemon's reply to a heartbeat. It extends each lease in p.Alive to one TTL
+// after the heartbeat was sent. It drops the heartbeat's other leases as lost.
 func (s *session) handlePulse(p wire.Pulse) {
 	s.mu.Lock()
 	b, ok := s.beats[p.Seq]

@@ -34,7 +34,7 @@ type silenceWatch struct {
 
 // run blocks until the daemon is known to be dead, and then returns a *redial.Moved. If ctx is done first, it returns the context's cause.
 func (w silenceWatch) run(ctx context.Context, conn wire.Connection) error {
-	// The agent sends its own probes if the daemons' leader timeout is shorter than QUIC's keep-alive interval.
+	// Probe the daemon only if QUIC's keep-alives are too infrequent to detect a failure within the daemons' leader timeout (Patience).
 	period := min(w.welcome.Patience, keepAlive)
 	look := time.NewTicker(period / checksPerProbe)
 	defer look.Stop()
@@ -69,7 +69,8 @@ func (w silenceWatch) run(ctx context.Context, conn wire.Connection) error {
 	}
 }
 
-// askWitnesses asks other daemons whether they can still reach this agent's daemon. If one cannot, its address is sent on the channel named gone.
+// askWitnesses asks other daemons whether they can reach the daemon to which this agent is connected.
+// The address of the first one that says no is sent on "gone".
 func (w silenceWatch) askWitnesses(ctx context.Context, gone chan<- string) {
 	cfg := w.cfg
 	others := slices.DeleteFunc(redial.Expand(ctx, cfg.Endpoints, cfg.Resolve), func(e string) bool { return e == w.endpoint })
@@ -90,7 +91,7 @@ func (w silenceWatch) askWitnesses(ctx context.Context, gone chan<- string) {
 						select {
 						case gone <- witness:
 							chosen = true
-						default: // Another answer is already waiting.
+						default: // Another daemon's answer is already in the channel.
 						}
 					})
 				}

@@ -26,7 +26,8 @@ type JobError struct{ Reason string }
 
 func (e *JobError) Error() string { return e.Reason }
 
-// Pack writes the archive of an output below dir to file, and describes the archive. Warnings go to the job's log.
+// Pack writes one of a job's outputs to "file" as an archive, and returns the archive's metadata for
+// the upload. dir is the job's working directory. Warnings are written to log.
 func Pack(ctx context.Context, dir string, out model.Output, file string, log io.Writer) (p wire.Store, err error) {
 	paths, err := locate(ctx, dir, out)
 	if err != nil {

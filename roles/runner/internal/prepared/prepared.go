@@ -66,8 +66,8 @@ func (s *Seal) decompress(base io.Reader, plain io.Writer) error {
 	return buffered.Flush()
 }
 
-// clockTick is how far the kernel's file timestamps may lag behind time.Now. It matters because files that the job writes
-// must not look older than its source files.
+// clockTick is how far the kernel's file timestamps may lag behind time.Now. Claim allows for this
+// lag, so that files written by a job never look older than the job's source files.
 const clockTick = 10 * time.Millisecond
 
 // ErrChanged means that a prepared tree no longer matches its checksum.

@@ -25,7 +25,7 @@ const chunk = 128 << 10
 // walk is the state of one traversal. It uses system calls relative to an open directory, because package os would make twice as many calls.
 type walk struct {
 	folders, removed  map[string]bool
-	present, modified time.Time // the times for the remaining entries; zero leaves them unchanged
+	present, modified time.Time // These timestamps are set on the entries that are not removed. Zero leaves an entry's timestamps unchanged.
 
 	hash   hash.Hash
 	buffer []byte

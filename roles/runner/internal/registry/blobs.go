@@ -19,8 +19,8 @@ import (
 const (
 	// maxStoring limits the blobs of one job that are sent at once, so that other jobs get transfer streams too.
 	maxStoring = 4
-	// maxBacklog is how many bytes may wait on the agent's disk for upload to the daemons before the job's pushes are slowed.
-	// They count towards the job's disk limit.
+	// maxBacklog limits the bytes of pushed image data that wait on the agent's disk for upload to the
+	// daemons. Above it, the job's pushes are slowed. The waiting data counts towards the job's disk limit.
 	maxBacklog = 1 << 30
 )
 
@@ -50,7 +50,7 @@ type blobSet struct {
 	cancel       context.CancelFunc
 	storing      sync.WaitGroup
 	turns        chan struct{}
-	waitForStore atomic.Bool // requests wait for the daemons' answer without a timeout
+	waitForStore atomic.Bool // if set, requests wait without a timeout until a blob is stored
 	ignoreSizes  atomic.Bool // accept manifests whose blob sizes differ from the store's
 
 	mu             sync.Mutex
@@ -81,7 +81,8 @@ func (s *blobSet) lookup(d digest.Digest) (blob, bool) {
 	return blob{}, false
 }
 
-// find returns the size of a blob that the job may use. For a pushed blob that could not be stored, it returns the reason.
+// find reports whether a blob is available to the job, and returns its size. If the job pushed the
+// blob but storing it failed, find returns that error.
 func (s *blobSet) find(ctx context.Context, d digest.Digest) (size int64, present bool, err error) {
 	if b, ok := s.lookup(d); ok {
 		return b.size, b.err == nil, b.err
@@ -113,8 +114,8 @@ func (s *blobSet) has(ctx context.Context, d digest.Digest) (size int64, present
 	return size, present
 }
 
-// add takes ownership of a verified blob's file, and stores the blob in the background. Sometimes it
-// waits for that to finish, for example if the backlog is too large. Only then can it return an error.
+// add stores a verified blob in the background, and takes ownership of its file. It normally returns nil at once.
+// If it has to wait, for example because the backlog is too large, it returns the result of storing the blob.
 func (s *blobSet) add(ctx context.Context, d digest.Digest, size int64, file string) error {
 	s.mu.Lock()
 	if earlier := s.known[d]; earlier != nil && earlier.err == nil {
@@ -149,8 +150,8 @@ func (s *blobSet) add(ctx context.Context, d digest.Digest, size int64, file str
 	return nil
 }
 
-// send stores a blob unless the fleet already has it. A client that compresses a layer while pushing cannot check that
-// itself.
+// send uploads a blob unless the fleet already has it. The check is needed here because a client that
+// compresses a layer while pushing does not know the digest in advance.
 func (s *blobSet) send(d digest.Digest, size int64, file string) error {
 	s.turns <- struct{}{}
 	defer func() { <-s.turns }()
@@ -160,8 +161,8 @@ func (s *blobSet) send(d digest.Digest, size int64, file string) error {
 	return s.store.Put(s.life, d, size, file)
 }
 
-// awaitStored waits until the blob is in the artifact store. The method find must already have found the blob. If
-// ctx is done first, awaitStored cancels all uploads and returns the upload's error, which explains the delay.
+// awaitStored waits until the blob is in the artifact store. Call it only after s.find has located the blob. If ctx is done first, it
+// cancels all uploads. It then returns the error of this blob's upload rather than ctx's error, because that says why the upload was slow.
 func (s *blobSet) awaitStored(ctx context.Context, d digest.Digest) error {
 	if b, _ := s.lookup(d); b.done != nil {
 		defer context.AfterFunc(ctx, s.cancel)()
@@ -171,7 +172,8 @@ func (s *blobSet) awaitStored(ctx context.Context, d digest.Digest) error {
 	return b.err
 }
 
-// copyTo writes a blob to w, reading it from the agent's disk if it has not been uploaded yet. The method find must have succeeded for the blob.
+// copyTo writes a blob to w. It reads the agent's local file if that still exists, and the artifact
+// store otherwise. Call it only after s.find has located the blob.
 func (s *blobSet) copyTo(ctx context.Context, d digest.Digest, w io.Writer) error {
 	b, _ := s.lookup(d)
 	if f, err := os.Open(b.file); err == nil {

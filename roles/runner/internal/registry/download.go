@@ -18,7 +18,7 @@ type download struct {
 	file   *os.File
 	size   int64
 	cancel context.CancelFunc
-	done   chan struct{} // closed when err is set
+	done   chan struct{} // closed when the download has finished or failed; err is then valid
 	err    error
 
 	written atomic.Int64
@@ -83,7 +83,7 @@ func (d *download) close() {
 	_ = d.file.Close() // The error is ignored, because the file is already unlinked and no data can be lost.
 }
 
-// flushingWriter sends the header at once, because a client's timeout covers the wait for the header.
+// flushingWriter flushes the response header immediately, so that the client does not time out while waiting for it.
 type flushingWriter struct{ http.ResponseWriter }
 
 func (w flushingWriter) WriteHeader(status int) {

@@ -38,8 +38,8 @@ func (s *Session) Configure(home string) error {
 		root.WriteFile(plainHTTPFile, fmt.Appendf(nil, "[[registry]]\nlocation = %q\ninsecure = true\n", s.Address), 0o600))
 }
 
-// withCredential adds the session's credential to a Docker configuration, which may come from a cache. It keeps the
-// other settings and logins, unless they cannot be parsed.
+// withCredential adds the session's registry login to `earlier`, the contents of a Docker configuration file
+// that may come from a job's cache. It keeps the file's other settings and logins, unless they cannot be parsed.
 func (s *Session) withCredential(earlier []byte) []byte {
 	var settings, logins map[string]json.RawMessage
 	if json.Unmarshal(earlier, &settings) != nil || settings == nil {

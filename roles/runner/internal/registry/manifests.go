@@ -91,8 +91,8 @@ func (s *manifestSet) Tagged(tag string) (v1.Descriptor, bool) {
 	return image, ok
 }
 
-// resolve returns the image that a tag names, and prefers one that was pushed to the given repository. needed is true if the image comes
-// from a job that this job depends on.
+// resolve looks up an image by its tag, and prefers one that this job has pushed to the given image
+// repository. The result "needed" is true if the image is an output of one of the job's dependencies.
 func (s *manifestSet) resolve(repository, tag string) (image v1.Descriptor, needed bool) {
 	image, needed = s.Tagged(tag)
 	for _, p := range s.Pushes() {
@@ -127,8 +127,8 @@ func (s *manifestSet) parts(ctx context.Context, image v1.Descriptor) ([]digest.
 	return slices.Sorted(maps.Keys(found)), err
 }
 
-// complete reports whether a pushing client may skip a manifest. Such a client skips the layers too, so complete reports
-// false if a layer is lost or damaged, or if the daemons fail or are slow.
+// complete reports whether the manifest d and all its layers are stored intact. A client that is told that a manifest
+// exists skips pushing its layers too. So complete also returns false when in doubt, as when the daemons fail or are slow.
 func (s *manifestSet) complete(ctx context.Context, d digest.Digest) bool {
 	ctx, cancel := s.blobs.limitWait(ctx)
 	defer cancel()
@@ -140,8 +140,8 @@ func (s *manifestSet) complete(ctx context.Context, d digest.Digest) bool {
 	return err == nil
 }
 
-// collect adds all blobs that a manifest references, directly or indirectly, to the map found. A value is true if that
-// blob is a manifest that was already visited.
+// collect adds the digest of every blob that m references, directly or indirectly, to the map "found".
+// The value true marks a nested manifest that has already been visited.
 func (s *manifestSet) collect(ctx context.Context, m manifest, found map[digest.Digest]bool) error {
 	for _, part := range slices.Concat(m.blobs, m.children) {
 		d, err := parseDigest(part.Digest.String())
@@ -179,7 +179,8 @@ func (s *manifestSet) collect(ctx context.Context, m manifest, found map[digest.
 	return nil
 }
 
-// manifestOf returns a manifest. If the job skipped pushing it because an earlier image has it, the manifest is read from the store.
+// manifestOf returns the manifest that d describes. It reads it from the artifact store if the job did
+// not push it, which happens when an earlier image already contains it.
 func (s *manifestSet) manifestOf(ctx context.Context, d v1.Descriptor) (manifest, error) {
 	s.mu.Lock()
 	m, pushed := s.manifests[d.Digest]

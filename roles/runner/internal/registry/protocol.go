@@ -16,7 +16,7 @@ import (
 // answerWithin limits how long an image push waits for an optional response from the daemons. It is below Docker's timeout of 30 s.
 const answerWithin = 20 * time.Second
 
-// request is one call of a client.
+// request is an HTTP request to the image registry, with the parsed parts of its path.
 type request struct {
 	*http.Request
 	w          http.ResponseWriter
@@ -34,8 +34,8 @@ type refusal struct {
 
 func (r *refusal) Error() string { return r.message }
 
-// refuse writes an error response. Even a failure of the disk or the store gets a status below 500, because clients
-// show the message only then.
+// refuse writes an error response. It uses a 4xx status even if the disk or the artifact store has
+// failed, because registry clients hide the message of a 5xx response.
 func refuse(w http.ResponseWriter, err error) {
 	r := &refusal{http.StatusConflict, "DENIED", "the agent cannot serve this request: " + err.Error()}
 	errors.As(err, &r)

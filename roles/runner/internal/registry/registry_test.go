@@ -24,7 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// memoryStore has the blobs that a job may use.
+// memoryStore is an in-memory fake of the blob storage behind a job's registry.
 type memoryStore struct {
 	blobs sync.Map
 	full  bool

@@ -24,7 +24,7 @@ import (
 // The ports are below Linux's ephemeral range, so an agent's port is still free after a restart.
 const firstPort, ports, portTries = 21000, 9000, 100
 
-// Server is an agent's registry. It listens from its first session on.
+// Server is the container registry that an agent offers to its jobs. It starts listening when the first session is opened.
 type Server struct {
 	seed string
 	log  *slog.Logger
@@ -36,8 +36,8 @@ type Server struct {
 	sessions map[string]*Session // by password
 }
 
-// NewServer returns a server whose address is derived from seed, so that it survives restarts. That matters because Podman
-// caches by address which layers a registry has.
+// NewServer returns an image registry server. Its address is derived from seed, and so stays the same
+// across restarts. Podman remembers which layers a registry has by the registry's address.
 func NewServer(seed string, log *slog.Logger) *Server {
 	return &Server{seed: seed, log: log, sessions: map[string]*Session{}}
 }

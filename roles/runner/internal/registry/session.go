@@ -11,7 +11,7 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// User is the user name of every credential.
+// User is the user name with which every job logs in to the registry.
 const User = "forgeyard"
 
 // Session holds one job's credential, blobs and manifests.
@@ -54,22 +54,24 @@ func (s *Session) handler(call string) func(request) error {
 	return nil
 }
 
-// WaitForStore makes each registry request wait for the daemons' response, without a timeout. Use it for jobs that declare no
-// image output. Such a job cannot fall back to uploading the blob, and an upload refused in the background would go unnoticed.
+// WaitForStore makes each registry request wait, without a timeout, until the daemons have responded about its blob. Use it for a job that
+// declares no image output. Such a job cannot upload the blob instead after a timeout, and would not notice if a background upload were refused.
 func (s *Session) WaitForStore() { s.blobs.waitForStore.Store(true) }
 
-// IgnoreSizes makes the session accept manifests whose layer sizes differ from the stored sizes. Podman sends uncompressed sizes when it
-// skips the upload of every layer. A blob store may find such layers by their uncompressed digests, yet know only their compressed sizes.
+// IgnoreSizes makes the session accept manifests whose layer sizes differ from the stored sizes. This happens when Podman has
+// no layer to upload. Its manifest then lists uncompressed sizes, while the blob store may know only the compressed ones.
 func (s *Session) IgnoreSizes() { s.blobs.ignoreSizes.Store(true) }
 
-// Tee copies each uploaded blob to a writer that it gets from the function open, which may return nil. The writer is closed only if the upload completes.
+// Tee makes the session copy each uploaded blob to a new writer, which it gets by calling open. If
+// open returns nil, that blob is not copied. The writer is closed only if the upload completes.
 func (s *Session) Tee(open func() io.WriteCloser) {
 	s.uploads.mu.Lock()
 	defer s.uploads.mu.Unlock()
 	s.uploads.tee = open
 }
 
-// Revoke invalidates the credential, and waits for requests in progress. Pushed blobs continue to be stored.
+// Revoke invalidates the session's credential, and waits for requests in progress. It does not
+// interrupt the storing of blobs that were already pushed.
 func (s *Session) Revoke() {
 	s.forget()
 	s.end()

@@ -1,4 +1,4 @@
-// These tests pair a slow fleet with a client that times out after 30 s, as Docker does, in virtual time.
+// These tests push to a registry whose storage is slow, with a client that times out after 30 s, as Docker does. They run in virtual time.
 
 package registry
 
@@ -63,7 +63,8 @@ func (l *oneConn) Accept() (net.Conn, error) {
 func (*oneConn) Close() error   { return nil }
 func (*oneConn) Addr() net.Addr { return &net.TCPAddr{} }
 
-// newImpatientJob uses an in-memory connection, because virtual time does not advance while a goroutine reads from a real socket.
+// newImpatientJob returns a fake job that is connected to a registry backed by store. The connection
+// is in memory, because virtual time does not advance while a goroutine reads from a real socket.
 func newImpatientJob(t *testing.T, store Store) job {
 	session := newSession(t.Context(), store, t.TempDir())
 	session.Address, session.Password, session.forget = "agent", "password", func() {}
@@ -122,7 +123,7 @@ func TestImagePushDoesNotWaitForASlowArtifactStore(t *testing.T) {
 	}
 }
 
-// tricklingStore has every blob, and sends each of its two halves after a minute.
+// tricklingStore is a slow fake Store that claims to have every blob. It sends a blob in two halves, and waits a minute before each.
 type tricklingStore struct {
 	Store
 	verdict error

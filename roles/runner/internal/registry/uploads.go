@@ -41,7 +41,8 @@ type uploadSet struct {
 }
 
 func (s *uploadSet) beginUpload(r request) error {
-	// A cross-repository mount request grants no more access to a blob than a HEAD request, whichever repository it names.
+	// Handle the registry API's "mount" parameter, which asks to reuse an existing blob. Use the same
+	// access check as for a HEAD request, and ignore the source repository that the client names.
 	if d, err := parseDigest(r.URL.Query().Get("mount")); err == nil {
 		if _, present := s.blobs.has(r.Context(), d); present {
 			return created(r, "blobs", d)

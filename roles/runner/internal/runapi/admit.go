@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// Admit applies the admission policy to a run. It either returns a refusal, or calls store() with the run, which
-// the policy modules may have changed, and with their revision. If store() fails, Admit may call it again.
+// Admit applies the admission policy to a run, and returns an error if the run is refused. Otherwise it calls `store` with
+// the run and the policy modules' revision. The modules may have modified the run. If `store` fails, Admit may call it again.
 type Admit func(ctx context.Context, spec model.RunSpec, store func(admitted model.RunSpec, revision string) error) error
 
 func admitAll(_ context.Context, spec model.RunSpec, store func(model.RunSpec, string) error) error {
@@ -34,8 +34,8 @@ func (a *API) Submit(ctx context.Context, spec model.RunSpec, key string) (id st
 	return id, created, err
 }
 
-// SubmitConfined submits a run that only the agents allowed by c may take. The restriction is applied after the admission check, so
-// no policy module can lift it. In a rerun, the jobs that are not repeated keep their results from the earlier run, matched by name.
+// SubmitConfined submits a run, and restricts it to the agents that c allows. The restriction is added after the policy modules have admitted
+// the run, so they cannot remove it. In a rerun, each job that is not repeated takes the result of the earlier run's job with the same name.
 func (a *API) SubmitConfined(ctx context.Context, spec model.RunSpec, key string, c model.Confinement, rerun model.Rerun) (id string, err error) {
 	return a.SubmitProtected(ctx, spec, key, c, rerun, model.Protection{})
 }
@@ -52,12 +52,13 @@ func (a *API) SubmitProtected(
 	return id, err
 }
 
-// submitOnce stores a normalized run, unless exactly this one was submitted under the key before.
+// submitOnce stores the run in r, whose specification must be normalized. It creates nothing if an
+// identical run was already submitted with the same idempotency key.
 func (a *API) submitOnce(ctx context.Context, r request) (id string, created bool, err error) {
 	if err := a.allowFlow(ctx, r); err != nil {
 		return "", false, err
 	}
-	var attempted bool // true if the last error came from the insert, which detects a repeated submission itself
+	var attempted bool // attempted is true if err came from the insert. In that case the insert has already checked for a duplicate submission.
 	err = a.cfg.Admit(ctx, r.spec, func(admitted model.RunSpec, revision string) (err error) {
 		attempted = false
 		if err := a.admit(ctx, admitted); err != nil {
@@ -95,8 +96,8 @@ var errDenied = &access.Fault{
 	Hint: "leave cancel out, or get a token that has the permission",
 }
 
-// allowFlow refuses a run whose fields, such as job conditions, a daemon older than 0.3.0 would schedule
-// wrongly. It also refuses a run that cancels other runs, unless the caller has permission to cancel them.
+// allowFlow checks the fields that control when a run's jobs start, such as conditions and concurrency groups. They require feature version 3,
+// because a daemon older than 0.3.0 would schedule them wrongly. If the run would cancel other runs, the caller also needs permission to cancel runs.
 func (a *API) allowFlow(ctx context.Context, r request) error {
 	if c := r.spec.Concurrency; c != nil && c.Cancel && r.confinement.GroupScope == "" && !access.CallerOf(ctx).May(access.RunCancel) {
 		return errDenied.Because("concurrency.cancel cancels other runs, which needs the permission %s", access.RunCancel)

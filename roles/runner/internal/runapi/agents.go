@@ -105,8 +105,7 @@ func (a *API) agent(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// agentAction is an operator's action on an agent. Each is idempotent and writes only client-owned
-// columns.
+// agentAction is an operator's action on an agent. Every action is idempotent, and writes only database columns that API clients may change.
 type agentAction struct {
 	action string // the name in the audit log
 	sql    string // updates the agent $1, with the reason $2
@@ -123,7 +122,8 @@ UPDATE forge.agents SET quarantined_at = coalesce(quarantined_at, coordination.c
 UPDATE forge.agents SET quarantined_at = NULL, quarantine_reason = '', unaccepted = 0 WHERE id = $1 AND $2::text IS NOT NULL`}
 )
 
-// change applies an action, audits it and responds with the agent.
+// change returns an HTTP handler that applies act to the agent named in the path. The handler writes
+// an audit record, and responds with the agent's state.
 func (a *API) change(act agentAction) func(http.ResponseWriter, *http.Request) error {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		var req model.AgentRequest

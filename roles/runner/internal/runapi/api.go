@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// IdempotencyHeader carries the key under which a repeated submission returns the first run.
+// IdempotencyHeader is the HTTP header for an idempotency key. Submitting again with the same key returns the original run.
 const IdempotencyHeader = access.IdempotencyHeader
 
 const (
@@ -51,8 +51,8 @@ type APIConfig struct {
 	Audit cluster.Audit                             // records actions on agents
 	Whose func() (node fsm.NodeID, epoch fsm.Epoch) // returns the node and the epoch for audit records
 
-	// RequireFeature3 returns an error if the cluster is below feature version 3. Its argument names the
-	// feature that needs that version. If it is nil, everything is allowed.
+	// RequireFeature3 returns an error if the cluster is below feature version 3. The argument `what`
+	// names the feature being requested. If this field is nil, the check is skipped.
 	RequireFeature3 func(what string) error
 	RequireFeature5 func(what string) error // like RequireFeature3, for feature version 5
 

@@ -103,8 +103,8 @@ SELECT x.digest, ` + gateway.IsImageSQL + ` FROM forge.jobs j JOIN forge.leases 
   JOIN forge.artifacts x ON x.lease_id = l.id AND x.name = $3
  WHERE j.run_id = $1 AND j.name = $2 AND ` + gateway.KeptSQL
 
-// readAhead is the number of bytes that are read before the response begins, so that a small damaged artifact gets a
-// proper error.
+// readAhead is how many bytes of an artifact are read before the HTTP response starts. If a smaller
+// artifact is damaged, the client gets an error response instead of an aborted connection.
 const readAhead = 64 << 10
 
 // download streams an artifact. If it proves damaged or unreadable, the connection is aborted so that
@@ -166,8 +166,8 @@ func noArtifact(run, job, what string) error {
 		Because("job %.140q of run %s has no artifact %.140q", job, run, what)
 }
 
-// copyHeld copies r to w, but holds back the last bytes until r has verified its digest. Otherwise a client that has
-// received Content-Length bytes would accept a damaged artifact.
+// copyHeld copies r to w, but writes the last chunk only after r has verified the content's digest. A damaged
+// artifact thus results in a truncated response. If all Content-Length bytes were sent, the client would accept it.
 func copyHeld(w io.Writer, r io.Reader) error {
 	buf, held := make([]byte, 64<<10), make([]byte, 0, 64<<10)
 	for {

@@ -1,4 +1,4 @@
-// This file recognizes a submission that is repeated from another checkout of the same files.
+// This file detects a repeated run submission whose source files are the same, but were packed from a different checkout.
 
 package runapi
 
@@ -13,8 +13,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// replayedFromOtherCheckout returns the run that was submitted earlier with the same idempotency key. The two submissions may differ only in
-// the timestamps and permissions of the source files, which change the archive's digest but not its content. Otherwise it returns ErrKeyReused.
+// replayedFromOtherCheckout recognizes a repeated submission that comes from a different checkout of the same files.
+// Its source archive has another digest, because timestamps or permissions differ. If that is the only difference from
+// the earlier submission with this idempotency key, it returns the earlier run's ID. Otherwise it returns ErrKeyReused.
 func (a *API) replayedFromOtherCheckout(ctx context.Context, spec model.RunSpec, key string) (string, error) {
 	first := spec
 	err := a.cfg.Store.Batch(ctx, func(b *pgx.Batch) {

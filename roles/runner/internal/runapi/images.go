@@ -34,7 +34,7 @@ func (a *API) allowImages(spec model.RunSpec) error {
 	return nil
 }
 
-// blobSource is an area of the artifact store.
+// blobSource reads blobs by digest from one part of the artifact store.
 type blobSource interface {
 	Get(ctx context.Context, d artifact.Digest) (io.ReadCloser, int64, error)
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-// insertJobsSQL inserts the jobs only if this transaction has inserted their run. Their order in the specification
-// becomes their order in the queue. Arrays cost the server less than one JSON document.
+// insertJobsSQL inserts a run's jobs, but only if this transaction created the run. The jobs are queued in the
+// order of the specification. They are passed as arrays, which PostgreSQL processes faster than one JSON document.
 const insertJobsSQL = `
 INSERT INTO forge.jobs (id, run_id, queue, name, steps, env, outputs, labels, needs, unmet, state, needed,
   priority, timeout_ms, attempt_limit, retries, queued_at,
@@ -45,7 +45,8 @@ func (f flow) empty() bool {
 	return f.Condition == "" && !f.AllowFailure && len(f.After) == 0 && f.Reuses == "" && !f.Held
 }
 
-// unmet returns the initial count of unmet needs for a job with the given number of dependencies.
+// unmet returns the initial value of a job's column `unmet`, given its number of dependencies. The
+// column counts what the job still waits for, and -1 means that the job can never run.
 func (f flow) unmet(waits int) int32 {
 	switch {
 	case f.Reuses != "": // The job never runs, because this rerun reuses its result from the earlier run.

@@ -22,7 +22,7 @@ import (
 const (
 	logPoll  = time.Second            // the polling interval for a followed log
 	logPace  = 100 * time.Millisecond // the minimum interval between reads after notifications
-	logBurst = 3                      // the number of reads that may skip logPace, so that a client sees a short job's end at once
+	logBurst = 3                      // This many reads are exempt from logPace, so that a client sees without delay when a short job finishes.
 	logGrace = 30 * time.Second       // how long to wait for the rest of a log after its lease has ended
 )
 
@@ -94,7 +94,8 @@ func (a *API) logs(w http.ResponseWriter, r *http.Request) error {
 	pace := newLogPace()
 	for p.lease == "" && follow && !p.finished() { // Wait until the attempt has begun.
 		if err := a.await(r.Context(), pace, grown); err != nil {
-			return access.Abort(err) // The client has left or the daemon is stopping. An abort makes a client try another daemon.
+			// Either the client has disconnected or the daemon is stopping. Abort the response, so that a waiting client tries another daemon.
+			return access.Abort(err)
 		}
 		grown = a.grown.wait()
 		if p, err = a.logTarget(r.Context(), run, job, int(attempt)); err != nil {
@@ -141,7 +142,7 @@ func (a *API) stream(w http.ResponseWriter, r *http.Request, run, job string, p 
 		case err != nil:
 			return access.Abort(err)
 		case !begun:
-			begin() // An empty log still needs its headers.
+			begin() // Send the HTTP response headers even if the log is empty.
 		}
 		if err := flush(out); err != nil {
 			return access.Abort(err)

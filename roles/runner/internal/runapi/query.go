@@ -120,7 +120,7 @@ func List(ctx context.Context, db gateway.Database, f Filter) (runs []model.Run,
 // Get returns a run with its jobs, their leases, and up to MaxTails bytes of output tails. It returns
 // access.ErrNotFound for an unknown run.
 func Get(ctx context.Context, db gateway.Database, id string) (model.Run, error) {
-	// PostgreSQL would refuse a NUL or invalid UTF-8, which the client would see as an internal error.
+	// Validate the id before the query. PostgreSQL rejects a NUL byte or invalid UTF-8, and the client would then get an internal error.
 	if _, err := ulid.ParseStrict(id); err != nil {
 		return model.Run{}, access.ErrNoRun.Because("no run %.64q", id)
 	}

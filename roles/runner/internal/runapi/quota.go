@@ -30,7 +30,7 @@ var ErrQueueFull = &access.Fault{
 const (
 	quotaRetry   = 10 * time.Second
 	quotaFresh   = 2 * time.Second // the minimum time for which a count is cached
-	quotaFactor  = 50              // If counting is slow, its result is cached for this multiple of the time that it took.
+	quotaFactor  = 50              // A slow count of the queued jobs is cached for quotaFactor times as long as the query took.
 	quotaTimeout = 5 * time.Second // the timeout for counting how much of the quota is used
 )
 
@@ -42,7 +42,7 @@ type quota struct {
 
 	turn chan struct{} // a lock, held by the caller that runs the count; other callers wait for its result
 
-	mu      sync.Mutex // never held while counting
+	mu      sync.Mutex // never held during the query that counts the queued jobs
 	until   time.Time  // when the cached count or error expires
 	failure error      // the error of the last count, if any
 	byQueue map[string]int
@@ -89,8 +89,8 @@ func (q *quota) took(queue string, n int) {
 	q.total += n
 }
 
-// refresh recounts unless the last count is still fresh. Concurrent callers wait no longer than their
-// own ctx.
+// refresh counts the queued jobs again if the cached count is too old. A caller that waits for another
+// caller's count gives up when its own ctx is done.
 func (q *quota) refresh(ctx context.Context) error {
 	if fresh, err := q.last(); fresh {
 		return err
@@ -101,7 +101,7 @@ func (q *quota) refresh(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if fresh, err := q.last(); fresh { // Another caller has counted meanwhile.
+	if fresh, err := q.last(); fresh { // Another caller refreshed the count while this one was waiting.
 		return err
 	}
 	began := time.Now()
@@ -109,7 +109,7 @@ func (q *quota) refresh(ctx context.Context) error {
 	defer done()
 	byQueue, total, err := q.count(bounded)
 	if err != nil && ctx.Err() != nil {
-		return err // Only this caller was cancelled, so do not cache the error.
+		return err // Do not cache an error caused by this caller's cancelled context, because it does not apply to other callers.
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -123,7 +123,7 @@ func (q *quota) refresh(ctx context.Context) error {
 	return nil
 }
 
-// last reports whether the cached count is still fresh, and returns the error of that count.
+// last reports whether the cached job count is still fresh. It also returns the error, if any, from the last attempt to count.
 func (q *quota) last() (fresh bool, failure error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -1,4 +1,4 @@
-// These tests check that counting the queue blocks no caller beyond its own deadline.
+// These tests check that a request that waits for the count of queued jobs still returns by its own deadline.
 
 package runapi
 
@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// counting is a fake database whose count may hang.
+// counting is a fake database for the query that counts waiting jobs. A test can make the query hang or fail.
 type counting struct {
 	asked atomic.Int32
 	hangs atomic.Bool
@@ -33,7 +33,8 @@ func (c *counting) Batch(ctx context.Context, _ func(*pgx.Batch)) error {
 	return nil
 }
 
-// A count that hangs blocks no caller beyond its deadline, and the waiting callers share its error.
+// If the query that counts the queued jobs hangs, no caller may be blocked past its own deadline.
+// Callers that keep waiting all get the query's error.
 func TestQueueLimitCheckRespectsTheCallersDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := &counting{}
@@ -49,7 +50,7 @@ func TestQueueLimitCheckRespectsTheCallersDeadline(t *testing.T) {
 		defer done()
 		require.ErrorIs(t, q.admit(ctx, "q", 1), context.DeadlineExceeded)
 		require.Equal(t, time.Second, time.Since(began))
-		q.took("q", 1) // A submission that was already admitted is not blocked either.
+		q.took("q", 1) // Counting an already admitted submission must not block either.
 		require.Equal(t, time.Second, time.Since(began))
 		for range 3 {
 			require.ErrorIs(t, <-slow, context.DeadlineExceeded)

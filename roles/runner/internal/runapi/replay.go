@@ -17,8 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// replaySQL finds an earlier submission by its idempotency key. A key is scoped to its caller (authentication method and name), so nobody can collide with or
-// probe another's runs. A new token for the same subject counts as the same caller.
+// replaySQL finds an already submitted run by its idempotency key. Keys are separate for each caller, so that callers cannot collide with or
+// discover each other's runs. A caller is identified by authentication method and name, so its keys remain valid when it gets a new token.
 const replaySQL = `SELECT id, request_digest FROM forge.runs WHERE submitted_by = $1 AND idempotency_key = $2`
 
 // submitter returns the name of the context's caller, as it is stored with a run.

@@ -51,7 +51,8 @@ func (a *API) rerun(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	// Refuse to repeat a build's run directly. Only a rerun of the build gets the repository's rights, pool and commit statuses.
+	// A run that belongs to a build must be repeated by rerunning the build. Otherwise it would lack the
+	// repository's permissions and agent pool, and would post no commit statuses.
 	if strings.HasPrefix(by, buildCaller) {
 		return errRerun.Because("run %s belongs to build %s", req.rerun.Of, spec.Name).Hinted("repeat the build: forgeyard build rerun %s", spec.Name)
 	}
@@ -64,7 +65,8 @@ const storedJobsSQL = `
 SELECT name, steps, env, labels, needs, after, outputs, priority, timeout_ms, attempt_limit, retries, coalesce(condition, ''), allow_failure
   FROM forge.jobs WHERE run_id = $1 ORDER BY seq`
 
-// storedSpec returns a run's specification as it was stored after the admission policy, and the name of its submitter.
+// storedSpec returns a run's stored specification and the name of its submitter. The specification
+// includes any changes that the admission policy made.
 func (a *API) storedSpec(ctx context.Context, id string) (spec model.RunSpec, by string, err error) {
 	if _, err := ulid.ParseStrict(id); err != nil {
 		return spec, "", access.ErrNoRun.Because("no run %.64q", id)
@@ -107,7 +109,7 @@ func setOf(names []string) map[string]bool {
 	return set
 }
 
-// result is how a job of the earlier run ended.
+// result describes the outcome of one job in the run that is being rerun.
 type result struct {
 	Name  string
 	State model.JobState

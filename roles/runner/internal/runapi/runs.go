@@ -35,7 +35,8 @@ func (a *API) submit(w http.ResponseWriter, r *http.Request) error {
 	return a.answer(w, r, id, created, spec, err)
 }
 
-// answer responds with the run that a submission created or repeated, or returns the submission's error.
+// answer writes the HTTP response to a run submission. It contains the new run, or the existing one
+// for a repeated submission. If err is not nil, answer returns it instead.
 func (a *API) answer(w http.ResponseWriter, r *http.Request, id string, created bool, spec model.RunSpec, err error) error {
 	if errors.Is(err, ErrQueueFull) {
 		w.Header().Set("Retry-After", strconv.Itoa(int(quotaRetry/time.Second)))
@@ -64,8 +65,8 @@ func (a *API) admit(ctx context.Context, spec model.RunSpec) error {
 	return a.quota.admit(ctx, spec.Queue, len(spec.Jobs))
 }
 
-// haveSource returns an error if a run's source archive is not in the artifact store. If the archive
-// is old, it is stored again, so that garbage collection cannot remove it before the run refers to it.
+// haveSource returns an error if a run's source archive is not in the artifact store. It renews an old archive
+// by storing it again. Otherwise garbage collection could delete the archive before the new run references it.
 func (a *API) haveSource(ctx context.Context, source string) error {
 	if source == "" {
 		return nil

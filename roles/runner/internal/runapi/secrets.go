@@ -27,9 +27,9 @@ SELECT ARRAY(SELECT name FROM forge.secrets WHERE kind = 'repository' AND scope 
        (SELECT coalesce(jsonb_agg(a.labels), '[]') FROM forge.trusted_agents t JOIN forge.agents a ON a.id = t.agent_id
           LEFT JOIN forge.agent_pools p ON p.agent_id = a.id WHERE coalesce(p.pool, '') = $3)`
 
-// withTrustLabels adds the labels that route jobs to trusted agents, if the run belongs to a build that may use
-// secrets. The result is for storage only, and is not a valid request. Schedulers before feature version 4 cannot place
-// such jobs. They never see one, because the labels depend on database rows that exist only from that version on.
+// withTrustLabels adds the labels that route jobs to trusted agents, if the run belongs to a build that may use secrets.
+// The result is only for storage, and would not pass validation as a request. Schedulers before feature version 4 do not
+// understand these labels. That is safe, because the database rows that cause the labels cannot exist before that version.
 func (a *API) withTrustLabels(ctx context.Context, r request, spec model.RunSpec) (model.RunSpec, error) {
 	who := access.CallerOf(ctx)
 	if string(who.Means)+":" != buildCaller || r.confinement.NoSecrets {
@@ -68,7 +68,7 @@ func (f trustFacts) label(jobs []model.JobSpec, p model.Protection) []model.JobS
 		case protected[j.Name] && (p.Require || p.Prefer && f.canRun(j)):
 			labels = append(labels, model.TrustedLabel)
 			if len(j.Secrets) > 0 {
-				labels = append(labels, model.FeatureSecrets) // The job's secrets are files on an agent.
+				labels = append(labels, model.FeatureSecrets) // The job needs an agent that has secret files.
 			}
 		}
 		jobs[i].Labels = slices.Concat(j.Labels, labels)
@@ -76,9 +76,9 @@ func (f trustFacts) label(jobs []model.JobSpec, p model.Protection) []model.JobS
 	return jobs
 }
 
-// usesStored reports whether a job gets its secrets from the fleet's store instead of from files on an agent. If there is a
-// trusted agent and no agent has secret files, this is true even for secrets that are not stored yet. Otherwise the job would
-// wait forever. Such a job gets the values that are set by the time it starts, or fails with an error that says how to set them.
+// usesStored reports whether a job uses the fleet's stored secrets rather than secret files on an agent. Normally it does if one of its secrets
+// is stored. But if a trusted agent exists and no agent has secret files, every job that names a secret does. Otherwise a job whose secrets are
+// not stored yet would wait forever for an agent. If they are still missing when it starts, it fails with an error that says how to set them.
 func (f trustFacts) usesStored(j model.JobSpec) bool {
 	return slices.ContainsFunc(j.Secrets, func(name string) bool { return f.anyTrusted && !f.anyFiles || slices.Contains(f.stored, name) })
 }
@@ -119,8 +119,8 @@ func withInputs(jobs []model.JobSpec, names []string) map[string]bool {
 	return found
 }
 
-// ExposedJobs returns the jobs of a stored run that need a trusted agent, but are not restricted to
-// one. The last argument names the jobs whose outputs go into a release; see model.Protection.
+// ExposedJobs returns the jobs of a run that should run on a trusted agent, but lack the label that
+// enforces it. The parameter released names the jobs whose outputs go into a release; see model.Protection.
 func (a *API) ExposedJobs(ctx context.Context, run string, released []string) (exposed []string, err error) {
 	var jobs []model.JobSpec
 	var trusted []string

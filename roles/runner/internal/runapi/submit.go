@@ -49,8 +49,8 @@ type request struct {
 	reused      map[string]bool // the jobs that the rerun does not repeat
 }
 
-// queueGate adds the insert of a gate row to the batch. That row tells the scheduler to hold the run back for its
-// concurrency group, or to fill in reused results.
+// queueGate adds a statement to b that marks the run as needing the scheduler's attention before it starts. That applies
+// to a run in a concurrency group, and to a rerun that reuses earlier results. For any other run it does nothing.
 func (r request) queueGate(b *pgx.Batch, run string, c *model.Concurrency) {
 	switch {
 	case c != nil:

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// logKeep is how long shipping is retried after the attempt finished or the agent restarted.
+	// logKeep is how long the agent keeps trying to upload a job's log. It counts from the end of the attempt, or from the agent's restart.
 	logKeep = 10 * time.Minute
 	// maxLogStreams limits the streams that logs may use, because a job that prints continuously keeps its stream open. The
 	// remaining streams are reserved for inputs and outputs.
@@ -172,9 +172,9 @@ func (sh *Shipper) awaitTurn(ctx context.Context) error {
 	}
 }
 
-// storedWithCompletion waits briefly before a new log is uploaded, in case the attempt finishes first. It
-// reports whether the completion message has stored the whole log. That saves a short job a stream, a blob
-// and three transactions. The wait adds no delay, because the first chunk would be buffered that long anyway.
+// storedWithCompletion reports whether a job's whole log was stored as part of its completion message, so that no
+// upload is needed. That saves a short job a stream, a blob and three transactions. It waits briefly for the job
+// to finish. The wait does not delay an upload, because the first chunk would be buffered for as long anyway.
 func storedWithCompletion(ctx context.Context, s *spool.Spool) bool {
 	if s.Carried == nil {
 		return false

@@ -32,7 +32,8 @@ const (
 	logStored                 // the whole log is stored and final
 )
 
-// send uploads the pending output of a spool. It is not an error if it stops because the stream is idle, or because it is another log's turn.
+// send uploads the part of a job's spooled log that the daemon does not have yet. It may stop early
+// without an error, if the stream is idle or other logs are waiting to be sent.
 func send(ctx context.Context, stream transfer.Stream, s *spool.Spool, othersWait func() bool) (shipped, error) {
 	if err := s.Resume(stream.Ready.Offset); err != nil {
 		return logStuck, err
@@ -72,7 +73,7 @@ func send(ctx context.Context, stream transfer.Stream, s *spool.Spool, othersWai
 	}
 }
 
-// logStream is one stream of one log.
+// logStream tracks the upload of a job's log over one network stream.
 type logStream struct {
 	wire.TransferStream
 	spool       *spool.Spool
@@ -152,8 +153,8 @@ func (l *logStream) bounded(ctx context.Context, f func(context.Context) error) 
 	return f(ctx)
 }
 
-// more waits for new output, or for a partial chunk to become due. It always returns soon, because
-// another log may need the stream.
+// more waits until the job writes more output, or until it is time to flush a partial chunk. It waits
+// at most wire.LogFlushInterval, because another log may be waiting to be sent.
 func (l *logStream) more(ctx context.Context) error {
 	wait := wire.LogFlushInterval
 	if !l.first.IsZero() {

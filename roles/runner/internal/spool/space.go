@@ -1,5 +1,5 @@
-// This file enforces the disk quota that the log spools of all attempts share. The agent's journal is on the same disk,
-// and the agent exits if it cannot write that.
+// This file enforces one disk quota for the buffered logs of all attempts. The logs must not fill the
+// disk, because the agent exits if it cannot write its journal there.
 
 package spool
 
@@ -18,16 +18,18 @@ const statfsEvery = 1 << 20
 type Space struct {
 	dir   string
 	limit int64 // the maximum size of all logs
-	free  int64 // bytes that logs leave free on the disk when they grow
-	keep  int64 // the free bytes that the journal needs; logs left by an earlier agent process are truncated to make this room
+	free  int64 // the disk space, in bytes, that growing logs must leave free
+	// keep is the free disk space to reserve for the agent's journal, in bytes. Logs from an earlier agent
+	// process are truncated if necessary to free it.
+	keep int64
 
 	mu             sync.Mutex
 	held           int64 // the current size of all logs
-	untilNextCheck int64 // bytes that may be granted before free space is checked again
+	untilNextCheck int64 // bytes that logs may still use before the next free-space check
 }
 
-// NewSpace returns a quota of limit bytes for the logs in dir. When free disk space falls below diskFree, the jobs that
-// fill the disk are killed. Logs stop growing only at a lower threshold, because dropped output is lost permanently.
+// NewSpace returns a disk quota of `limit` bytes for the job logs in dir. `diskFree` is the free space below which the agent kills
+// jobs that fill the disk. Logs may keep growing until free space is well below that, because dropped output cannot be recovered.
 func NewSpace(dir string, limit, diskFree int64) *Space {
 	return &Space{dir: dir, limit: limit, free: diskFree / 2, keep: diskFree / 16}
 }

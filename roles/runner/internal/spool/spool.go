@@ -27,7 +27,7 @@ const (
 	logSuffix = ".log"
 )
 
-// These are the parts of the notice that marks missing output in a log. It consists of noteMark, one of two prefixes, and the reason.
+// These constants form the notice that is written to a log when output is lost: noteMark, then noteGap or noteEnd, then the reason.
 const (
 	noteMark = "\n== "
 	noteGap  = "output is missing here: "
@@ -42,9 +42,9 @@ type Spool struct {
 	left  bool          // the spool was left by an earlier process
 	space *Space        // the quota that the file counts against
 	Grew  chan struct{} // Grew signals new output or the end of the log.
-	Begun func()        // called for the first output, which is when shipping has to begin; may be nil
-	// Carried receives whether the whole log was stored as part of the attempt's completion message. It is
-	// nil for a log left by an earlier agent process.
+	Begun func()        // Begun, if not nil, is called when the job first prints something, so that the log's upload can start.
+	// Carried receives true if the whole log was delivered inside the attempt's completion message, so that
+	// no upload is needed. Otherwise it receives false. It is nil for a log left by an earlier agent process.
 	Carried chan bool
 	Began   time.Time // Began is the time of the first output. It is set before Begun is called.
 
@@ -85,8 +85,8 @@ func (s *Spool) Create() error {
 	return err
 }
 
-// Left opens the logs that the agent's previous process did not finish uploading, and returns them by lease ID. If they exceed the
-// quota, the largest are truncated. That makes room for the journal if the previous process had different limits and filled the disk.
+// Left opens the job logs that were not fully uploaded before the agent restarted, and returns them by lease ID. If they exceed the
+// quota, it truncates the largest ones. The agent may have filled the disk under an earlier, different quota, and its journal needs room.
 func Left(dir string, space *Space) (map[string]*Spool, error) {
 	held, err := os.ReadDir(filepath.Join(dir, logDir))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -244,8 +244,8 @@ func (s *Spool) Compare(was int64) {
 	}
 }
 
-// Resume appends a notice about lost output. The argument is the log length that the daemon has stored, which may
-// exceed the size of the local file. The notice must start at or after that offset, or it would arrive truncated.
+// Resume appends a notice to the job's log if some of its output was lost. The parameter stored is how many bytes of the log the daemon already
+// has, which may be more than the local file holds. The notice is written at or after that offset, because earlier bytes are not sent again.
 func (s *Spool) Resume(stored int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -254,14 +254,15 @@ func (s *Spool) Resume(stored int64) error {
 	}
 	kept, was := s.size, s.size+s.lost
 	if stored > kept {
-		if err := s.f.Truncate(stored); err != nil { // Pad the file to the stored length. The padding is never sent.
+		// The daemon has stored more bytes than this file holds, so pad the file to keep the offsets aligned. The padding is never sent.
+		if err := s.f.Truncate(stored); err != nil {
 			return fmt.Errorf("log: %w", err)
 		}
 		s.space.add(stored - kept)
 		s.size = stored
 	}
 	switch {
-	case s.lost == 0: // The original length is unknown.
+	case s.lost == 0: // It is unknown how long the log was before part of it was lost.
 		s.note(noteEnd + fmt.Sprintf("the agent's disk has kept only %d bytes of it", kept))
 	case s.size < was:
 		s.note(noteGap + fmt.Sprintf("the log had %d bytes, and the agent's disk has kept %d", was, kept))
@@ -291,7 +292,8 @@ func (s *Spool) End() int64 {
 	return s.length()
 }
 
-// length returns the log's size. For a finished log, that includes the notices that did not fit on disk, which are sent from memory.
+// length returns the log's size in bytes. If the job has finished, this includes the agent's notices
+// that are kept in memory because the disk was full.
 func (s *Spool) length() int64 {
 	if s.ended {
 		return s.size + int64(len(s.pendingNotes))
@@ -322,7 +324,7 @@ func (s *Spool) State() (size int64, ended bool) {
 	return s.length(), s.ended
 }
 
-// Read fills p from an offset below the log's length.
+// Read fills p with the log's bytes, starting at the offset "at". That range must lie within the log.
 func (s *Spool) Read(p []byte, at int64) error {
 	s.mu.Lock()
 	onDisk := min(int64(len(p)), max(0, s.size-at))

@@ -72,14 +72,14 @@ func TestNoticeOfDroppedOutputMayExceedTheLogLimit(t *testing.T) {
 	require.NoError(t, s.Remove())
 }
 
-// The notice appears once, however often the agent restarts, and even if the disk has no room for it.
+// A truncated log gets exactly one truncation notice, however often the agent restarts, and even if the disk has no room for it.
 func TestTruncationNoticeIsWrittenOnce(t *testing.T) {
 	space := NewSpace(t.TempDir(), wire.MaxLog, 0)
 	s := New(space.dir, "l1", 0, space)
 	_, err := io.WriteString(s, "one\n")
 	require.NoError(t, err)
 	require.NoError(t, s.Close())
-	// Open the file read-only the first time, so that the first agent process cannot write the notice.
+	// Each iteration simulates an agent restart. In the first, the file is read-only, so writing the truncation notice fails.
 	for _, mode := range []int{os.O_RDONLY, os.O_RDWR, os.O_RDWR} {
 		left, err := Left(space.dir, space)
 		require.NoError(t, err)

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
-// maxStall limits how far the timeout of a stalled transfer grows.
+// maxStall is the upper limit for the stall timeout, which grows when a transfer stalls repeatedly.
 const maxStall = 8 * time.Minute
 
 // Client makes the transfers of one lease. Each method retries until it succeeds, fails permanently, ctx is done or Timeout
@@ -117,7 +117,7 @@ func (c Client) Secrets(ctx context.Context) (values map[string]string, err erro
 	return values, err
 }
 
-// Claim reports whether an image blob is already stored and the job may use it without uploading it.
+// Claim asks the daemon whether it already has an image blob that the job may use. If so, the job need not upload the blob.
 func (c Client) Claim(ctx context.Context, d digest.Digest) (size int64, present bool, err error) {
 	request := wire.Transfer{ClaimBlob: &wire.Fetch{Lease: c.Lease, Digest: d.String()}}
 	err = c.retry(ctx, "asking for a layer", request, func(_ context.Context, stream Stream, _ time.Duration) error {

@@ -1,5 +1,5 @@
-// This file performs one attempt of a download, an upload or a request for secrets. Each fails if it makes no progress for the time given in its parameter
-// stall.
+// This file performs a single attempt to download, upload or request secrets. Each function takes a
+// duration named "stall", and fails if it makes no progress for that long.
 
 package transfer
 
@@ -21,7 +21,7 @@ const MaxBytes = 4 << 30
 
 var errDigest = errors.New("the downloaded data does not have the expected digest")
 
-// download writes a blob to w. The caller verifies it.
+// download copies a blob from the stream to w. The caller must verify the blob's contents.
 func download(ctx context.Context, stream Stream, stall time.Duration, w io.Writer) error {
 	if stream.Ready.Size > MaxBytes {
 		return &finalError{fmt.Errorf("the download has %d bytes; the limit is %d", stream.Ready.Size, int64(MaxBytes))}
@@ -120,8 +120,8 @@ func (d diskWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// resumingWriter discards the bytes of a retried download that were already written. It is needed because a daemon before
-// 0.8.0 restarts every download at the first byte.
+// resumingWriter lets a retried download continue where it left off, by skipping the bytes that were
+// already written. It is needed because daemons older than 0.8.0 always send from the first byte.
 type resumingWriter struct {
 	w       io.Writer
 	written int64

@@ -29,7 +29,7 @@ type Streams struct {
 	tokens      chan struct{} // one for each open stream
 }
 
-// NewStreams opens streams on the connection that awaitUplink returns.
+// NewStreams returns a Streams that opens transfer streams to a daemon. It calls awaitUplink to get the current connection.
 func NewStreams(awaitUplink func(context.Context) (wire.Uplink, error)) *Streams {
 	return &Streams{awaitUplink: awaitUplink, tokens: make(chan struct{}, MaxStreams)}
 }
@@ -48,8 +48,8 @@ func (s *Streams) Open(ctx context.Context, request wire.Transfer, timeout time.
 	return s.openAt(ctx, nil, request, timeout)
 }
 
-// openAt is like Open, but uses the given earlier connection if it is not nil. It still waits until
-// the agent is connected to a daemon, which shows that the network works.
+// openAt is like Open, but opens the stream on the connection "earlier" if that is not nil. Even then,
+// it first waits until the agent is connected to some daemon, as a sign that the network works.
 func (s *Streams) openAt(ctx context.Context, earlier wire.Uplink, request wire.Transfer, timeout time.Duration) (_ Stream, err error) {
 	select {
 	case s.tokens <- struct{}{}:

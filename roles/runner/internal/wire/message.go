@@ -57,11 +57,12 @@ type Message struct {
 	Cancel    *CancelOrder `cbor:"15,keyasint,omitempty"`
 	Goodbye   *Goodbye     `cbor:"16,keyasint,omitempty"`
 	Drain     *Drain       `cbor:"17,keyasint,omitempty"`
-	Gone      bool         `cbor:"18,keyasint,omitempty"` // the reply to a Doubt message; true if the agent's daemon has failed
+	// Gone answers a Doubt message, in which an agent asks a second daemon whether its own daemon has failed. It is true if so.
+	Gone bool `cbor:"18,keyasint,omitempty"`
 }
 
-// Doubt is sent by an agent whose daemon has stopped responding. It asks a second daemon whether the first has
-// failed. The second daemon answers only if the first was its Raft leader and it has just lost contact too.
+// Doubt asks another daemon whether the agent's own daemon, Node, has failed. An agent sends it when Node stops
+// responding. The receiver answers only if Node was its Raft leader and it has also just lost contact with Node.
 type Doubt struct {
 	Node string `cbor:"1,keyasint"`
 }
@@ -82,11 +83,12 @@ type Verdict uint8
 // These are an agent's possible replies to a job offer. None of them counts as a failed attempt.
 const (
 	Accepted Verdict = 1 // the agent will start the job when the daemon sends Start
-	Reread   Verdict = 2 // the offer's epoch is stale, so the daemon must reread the dispatch
+	Reread   Verdict = 2 // Reread means that the offer's epoch is stale, so the daemon must reload the offer from the database.
 	Busy     Verdict = 3 // no free slot at the moment: offer again later
 )
 
-// Answer is the agent's answer to an offer. The agent sends a Release instead if it has started this lease before, or accepts no new jobs.
+// Answer is an agent's reply to a job offer. If the agent has started this lease before, or accepts no
+// new jobs, it gives up the lease with a Release message instead.
 type Answer struct {
 	Lease   string  `cbor:"1,keyasint"`
 	Verdict Verdict `cbor:"2,keyasint"`
@@ -126,7 +128,8 @@ type Complete struct {
 	Tail     []byte        `cbor:"5,keyasint"`
 	Reason   string        `cbor:"6,keyasint"`
 	LogBytes int64         `cbor:"7,keyasint,omitempty"` // the length of the attempt's whole log; any part that is not stored yet follows on log streams
-	// WholeLog means that Tail contains the whole log. The daemon may store it as the log, and then sets Completed.LogStored.
+	// WholeLog is true if the attempt's entire log fits in Tail. The daemon may store Tail as the log. If
+	// it does, it sets Completed.LogStored in its reply.
 	WholeLog bool `cbor:"8,keyasint,omitempty"`
 }
 
@@ -141,7 +144,8 @@ type Release struct {
 	Started bool   `cbor:"3,keyasint,omitempty"`
 }
 
-// Welcome is the daemon's reply to Hello, built from the database. The agent has lost every lease in Hello.Known that is not in Keep.
+// Welcome is the daemon's reply to Hello. Keep lists the agent's leases that are still valid according
+// to the database. The agent has lost all other leases that it listed in Hello.Known.
 type Welcome struct {
 	Node  string        `cbor:"1,keyasint"` // the daemon's node ID
 	Link  string        `cbor:"2,keyasint"` // the ID of this connection, which changes at each reconnect
@@ -149,7 +153,7 @@ type Welcome struct {
 	Every time.Duration `cbor:"4,keyasint"` // heartbeat interval
 	Keep  []string      `cbor:"5,keyasint"`
 	Drain bool          `cbor:"6,keyasint,omitempty"` // whether the agent is draining; see Drain.On
-	// Patience is how long daemons wait for a silent Raft leader. It is 0 if the daemon is too old to support Doubt and Probe.
+	// Patience is the daemons' timeout for an unresponsive Raft leader. It is 0 if the daemon is too old to support the Doubt and Probe messages.
 	Patience time.Duration `cbor:"7,keyasint,omitempty"`
 }
 
@@ -175,16 +179,17 @@ type Offer struct {
 	Trust string `cbor:"15,keyasint,omitempty"`
 }
 
-// Input is a stored artifact that an attempt is given.
+// Input is an earlier job's output that an attempt receives.
 type Input struct {
 	Job    string `cbor:"1,keyasint"` // name of the job that made it
 	Name   string `cbor:"2,keyasint"`
 	Path   string `cbor:"3,keyasint"`           // the output's path in the working directory, which is the same for the producing and the consuming job
-	Digest string `cbor:"4,keyasint"`           // "sha256:<hex>" of the stored form
+	Digest string `cbor:"4,keyasint"`           // the "sha256:<hex>" digest of the output's blob in the artifact store
 	Image  bool   `cbor:"5,keyasint,omitempty"` // the artifact is the index of a container image, which the job may pull
 }
 
-// Start is the daemon's reply to an accepted offer, and lets the agent run the job. If Granted is false, it means that the lease has ended.
+// Start is the daemon's reply when an agent accepts a job offer. If Granted is true, the agent may run
+// the job. Otherwise the lease is no longer valid.
 type Start struct {
 	Lease   string `cbor:"1,keyasint"`
 	Granted bool   `cbor:"2,keyasint"`
@@ -196,8 +201,8 @@ type Pulse struct {
 	Alive []string `cbor:"2,keyasint"`
 }
 
-// Completed answers Complete and Release. If Accepted is false, the lease was already closed, and the agent must not
-// retry.
+// Completed is the daemon's reply to an agent's Complete or Release message. If Accepted is false, the
+// lease was already closed, and the agent must not retry.
 type Completed struct {
 	Lease    string `cbor:"1,keyasint"`
 	Accepted bool   `cbor:"2,keyasint"`
@@ -210,8 +215,8 @@ type CancelOrder struct {
 	Lease string `cbor:"1,keyasint"`
 }
 
-// Drain tells the agent whether it may take new leases; it may arrive more than
-// once. A draining agent finishes what it runs and answers offers with Release.
+// Drain tells an agent to start or stop draining. It may be delivered more than once. A draining agent
+// finishes its running jobs, and declines new offers with a Release message.
 type Drain struct {
 	On bool `cbor:"1,keyasint"`
 }
@@ -236,7 +241,7 @@ type Uplink interface {
 	Open(ctx context.Context) (Frames, error)
 }
 
-// Connection lists the extra methods that an Uplink has when it uses a real network.
+// Connection is an optional interface that an Uplink implements if it runs over a real network.
 type Connection interface {
 	// Received returns the number of packets received so far, and the estimated round-trip time.
 	Received() (packets uint64, roundTrip time.Duration)
@@ -244,9 +249,8 @@ type Connection interface {
 	Disconnect()
 }
 
-// Frames is a two-way sequence of frames. One reader and one writer may use it
-// at the same time; Close ends both, and what was written before is still
-// delivered. ReadFrame answers io.EOF after the peer's last frame.
+// Frames is a bidirectional stream of frames. One reader and one writer may use it concurrently. Close shuts down both
+// directions, but frames already written are still delivered. ReadFrame returns io.EOF after the peer's last frame.
 type Frames interface {
 	ReadFrame(ctx context.Context) ([]byte, error)
 	WriteFrame(ctx context.Context, b []byte) error

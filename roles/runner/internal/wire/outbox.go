@@ -59,8 +59,8 @@ type batchWriter interface {
 	WriteFrames(ctx context.Context, frames [][]byte) error
 }
 
-// SendAll sends messages in order, each write within timeout. Over QUIC, small messages share writes
-// and so packets. The peer receives the same frames as from Link.Send.
+// SendAll sends messages in order, and applies timeout to each write. Over QUIC, it batches small
+// messages into one write to save packets. The peer receives the same frames as it would from Link.Send.
 func SendAll(ctx context.Context, l Link, messages []Message, timeout time.Duration) error {
 	w, batches := batchWriterOf(l)
 	for len(messages) > 0 {

@@ -31,8 +31,9 @@ type Transfer struct {
 
 	Secrets *Secrets `cbor:"4,keyasint,omitempty"`
 
-	// These requests each concern one blob of a container image. ClaimBlob asks whether the lease may use a stored blob without uploading it, and is answered
-	// by Ready alone. FetchBlob downloads a blob that the lease has claimed or stored. StoreBlob uploads one, and has no Name or Path.
+	// These requests transfer one blob of a container image. ClaimBlob asks to reuse an already stored blob
+	// instead of uploading it; the reply is a Ready frame with no data. FetchBlob downloads a blob that the
+	// same lease has claimed or uploaded. StoreBlob uploads a blob, and leaves the Name and Path fields empty.
 	ClaimBlob *Fetch `cbor:"5,keyasint,omitempty"`
 	FetchBlob *Fetch `cbor:"6,keyasint,omitempty"`
 	StoreBlob *Store `cbor:"7,keyasint,omitempty"`
@@ -156,8 +157,8 @@ func (r *Refused) Error() string {
 	return r.Code + " " + r.Reason
 }
 
-// TransferServer is a daemon's end of the transfer streams. ServeTransfer owns
-// the stream until it returns; agent is the id in the peer's certificate.
+// TransferServer handles an agent's transfer streams on the daemon. ServeTransfer owns the stream
+// until it returns. Its argument `agent` is the id from the agent's certificate.
 type TransferServer interface {
 	ServeTransfer(ctx context.Context, agent string, open Transfer, s TransferStream) error
 }
@@ -170,8 +171,8 @@ type TransferStream struct {
 // NewTransferStream wraps a stream whose Transfer message has been read.
 func NewTransferStream(f Frames) TransferStream { return TransferStream{frames: f} }
 
-// OpenTransfer begins a transfer on a stream of an Uplink: it says what the
-// stream is for and waits for Ready. The caller closes the stream in any case.
+// OpenTransfer starts a transfer on the stream f. It sends the request `open` to the daemon, and waits
+// for the Ready reply. The caller must close the stream, even after an error.
 func OpenTransfer(ctx context.Context, f Frames, open Transfer) (TransferStream, Ready, error) {
 	s := TransferStream{frames: f}
 	b, err := EncodeMessage(Message{Transfer: &open})

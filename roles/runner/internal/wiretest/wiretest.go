@@ -14,7 +14,7 @@ import (
 // Daemon simulates the daemon's side of one transfer. The stream is closed when it returns.
 type Daemon func(ctx context.Context, request wire.Transfer, s wire.TransferStream)
 
-// Await returns a connection to the daemon. Its transfers get ctx.
+// Await returns an in-memory connection to the fake daemon. Each transfer on that connection calls d with ctx.
 func (d Daemon) Await(ctx context.Context) (wire.Uplink, error) {
 	agent, _ := Pipe(func(f wire.Frames) {
 		go func() {

@@ -15,8 +15,8 @@ type cleanups struct {
 	holding map[*holder]bool
 }
 
-// holder is a pending cleanup that still occupies a workspace path and a store of image layers. The
-// next job of the same family (jobs that share caches) needs both.
+// holder represents a job's unfinished cleanup, which still occupies the job's workspace path and image
+// layer store. The next job of the same family needs both. A family is a group of jobs that share caches.
 type holder struct {
 	family   string
 	hurry    func()
@@ -27,8 +27,8 @@ func newCleanups(slots int) *cleanups {
 	return &cleanups{room: make(chan struct{}, 2*slots), holding: map[*holder]bool{}}
 }
 
-// hurry starts delayed cleanups immediately. If family is not empty, it starts only those of that family, which is a group
-// of jobs that share caches. It returns one channel per cleanup, which is closed when the cleanup no longer holds its path.
+// hurry starts the delayed cleanups of workspaces immediately. A non-empty family limits this to one group of jobs
+// that share caches. It returns one channel per cleanup, which is closed when the workspace's path is free again.
 func (c *cleanups) hurry(family string) (released []<-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -54,7 +54,8 @@ func (c *cleanups) await(ctx context.Context, family string) {
 	}
 }
 
-// hold makes await block for the given cache family until the returned function is called. The returned channel is closed when a job starts waiting.
+// hold marks a cache family as busy, so that jobs which need it block in await until release is
+// called. The channel `wanted` is closed when a job starts waiting.
 func (c *cleanups) hold(family string) (wanted <-chan struct{}, release func()) {
 	hurried := make(chan struct{})
 	h := &holder{family: family, hurry: sync.OnceFunc(func() { close(hurried) }), released: make(chan struct{})}
@@ -69,11 +70,11 @@ func (c *cleanups) hold(family string) (wanted <-chan struct{}, release func()) 
 	})
 }
 
-// start runs a cleanup in the background. It waits while too many are in progress.
+// start runs a cleanup in the background. If too many cleanups are running, start first blocks until one finishes.
 func (c *cleanups) start(cleanup func()) (ended <-chan struct{}) {
 	select {
 	case c.room <- struct{}{}:
-	default: // The limit is reached. Hurry the other cleanups, which may only be waiting for TidyDelay.
+	default: // Too many cleanups are pending. Make room by starting those that are still waiting for TidyDelay.
 		c.hurry("")
 		c.room <- struct{}{}
 	}

@@ -23,8 +23,7 @@ const guardFile = "work.lock"
 // A supervisor kills its job as soon as its agent is gone.
 const leftoverTimeout = 30 * time.Second
 
-// awaitLeftovers waits until the previous process's supervisors have exited, then kills any processes
-// that they left.
+// awaitLeftovers waits for the job supervisors of the previous agent process to exit, and then kills any job processes that remain.
 func awaitLeftovers(ctx context.Context, dir string) error {
 	f, err := os.OpenFile(filepath.Join(dir, guardFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
@@ -55,8 +54,8 @@ func awaitLeftovers(ctx context.Context, dir string) error {
 	return nil
 }
 
-// killOrphans kills the surviving processes of attempts whose directories still exist. If a supervisor was killed together
-// with its agent, only the step's first process has died, and its children still run.
+// killOrphans kills the processes left over from earlier attempts, which it finds through their work directories. Such processes
+// exist if a supervisor was killed together with its agent. A step's first process then dies, but its children keep running.
 func killOrphans(dir string) error {
 	left, err := os.ReadDir(filepath.Join(dir, workDir))
 	if errors.Is(err, fs.ErrNotExist) {

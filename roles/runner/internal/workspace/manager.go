@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// cleanupWait is how long the report of a job's result waits for the cleanup. Most cleanups finish within that time.
+	// cleanupWait is the longest that an agent waits for a workspace to be removed before it reports the job's result. Most removals take less.
 	cleanupWait = 10 * time.Millisecond
-	// TidyDelay postpones the pruning of a layer store, so that it does not compete with reporting the job's result or
-	// with the rollout that follows.
+	// TidyDelay is how long to wait after a job before pruning its cached container image layers. Pruning
+	// at once would slow down the report of the job's result, and any rollout that follows.
 	TidyDelay = 2 * time.Second
 )
 
@@ -78,8 +78,8 @@ func (m *Manager) AddRuntimeDir(w *Workspace, env map[string]string) {
 	w.runtimeDir = dir
 }
 
-// Release removes a workspace in the background. No process may still run in it. The optional keep callback runs before the
-// removal. It is delayed by TidyDelay, unless another job is waiting for the same caches. The done callback runs after the removal.
+// Release removes a workspace in the background. No process may still be running in it. If "keep" is not nil, Release first waits
+// for TidyDelay and then calls keep. The wait is cut short if another job needs the same caches. "done" is called after the removal.
 func (m *Manager) Release(w *Workspace, keep, done func()) {
 	wanted, release := m.cleanups.hold(w.family)
 	ended := m.cleanups.start(func() {

@@ -1,4 +1,4 @@
-// This test checks which attempts get the same path.
+// This file tests when two job attempts get the same workspace path.
 
 package workspace
 

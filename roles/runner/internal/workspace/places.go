@@ -43,8 +43,8 @@ func shortHash(text string) string {
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(text)))[:nameLength]
 }
 
-// take reserves a workspace path for an attempt. The optional family identifies the attempt's caches.
-// Attempts of the same family get the same path, unless they run concurrently.
+// take reserves a workspace path for an attempt. "family" is an optional key that identifies the caches
+// that the attempt uses. Attempts with the same key get the same path, unless they run concurrently.
 func (p *places) take(lease, family string) *Workspace {
 	name := lease[max(0, len(lease)-nameLength):] // Use the end of the ID, because it begins with a timestamp.
 	if family != "" {
@@ -62,8 +62,8 @@ func (p *places) take(lease, family string) *Workspace {
 	return w
 }
 
-// link creates a symlink named after the lease, for killOrphans. If shortTemp is set, it also gives TMPDIR a short
-// path.
+// link creates a symlink to the workspace, named after the lease, so that killOrphans can find it. If
+// shortTemp is true and TMPDIR is too long, link also shortens TMPDIR with a second symlink.
 func (p *places) link(w *Workspace, shortTemp bool) error {
 	if byLease := filepath.Join(p.dir, w.lease); byLease != w.Root {
 		if err := os.Symlink(filepath.Base(w.Root), byLease); err != nil {
@@ -72,7 +72,8 @@ func (p *places) link(w *Workspace, shortTemp bool) error {
 		w.links = append(w.links, byLease)
 	}
 	if shortTemp && len(w.Temp) > maxTemp {
-		// Shorten TMPDIR with a symlink to its parent, so that TMPDIR itself is still a real directory. If that fails, keep the long path.
+		// Shorten the path of TMPDIR through a symlink. Link to its parent, so that TMPDIR itself remains a
+		// real directory. If that fails, keep the long path.
 		if short := p.linkPrefix + rand.Text()[:8]; os.Symlink(w.Root, short) == nil {
 			w.links, w.Temp = append(w.links, short), short+"/"+temp
 		}
@@ -92,7 +93,7 @@ func (p *places) release(w *Workspace, cleared bool) {
 	}
 }
 
-// removeLinks removes the links that an earlier process left in linkDir.
+// removeLinks removes the workspace symlinks that the agent's previous process left in linkDir.
 func (p *places) removeLinks() {
 	links, _ := filepath.Glob(p.linkPrefix + "*") // The error is ignored, because Glob fails only for a malformed pattern.
 	for _, link := range links {

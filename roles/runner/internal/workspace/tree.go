@@ -34,7 +34,7 @@ func RemoveAll(dir string) error {
 	}
 	_ = filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
 		if d != nil && d.IsDir() {
-			_ = os.Chmod(name, 0o700) // This runs before the directory is read. A failure surfaces below.
+			_ = os.Chmod(name, 0o700) // WalkDir calls this before it reads the directory. If Chmod fails, the removal below reports the problem.
 		}
 		return nil
 	})

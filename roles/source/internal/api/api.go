@@ -116,7 +116,8 @@ func meta(kind string) model.Meta { return model.Meta{APIVersion: "forgeyard.dev
 
 func caller(r *http.Request) string { return store.Text(access.CallerOf(r.Context()).String(), 256) }
 
-// available returns an error if no coordinator would ever process the request.
+// available returns an error if the fleet cannot run builds: its feature version is too old, no daemon
+// runs the SourceCoordinator role, or it has no artifact store.
 func (a API) available() error {
 	view := a.View()
 	switch err := cluster.RequireFeature(view.View, fsm.Feature3, "building repositories"); {

@@ -108,8 +108,9 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 	return found
 }
 
-// exposedSQL lists the repositories whose releases may be built on untrusted agents. That includes those added before feature version 5.
-// It also includes those with warning $1 on the build of their newest release or on a later build, unless their rights have changed since.
+// exposedSQL lists the repositories whose releases may be built on untrusted agents. A repository is listed if it
+// was added before feature version 5. It is also listed if a recent build has the warning $1, and the repository's
+// rights are unchanged since that build. Builds older than the one that made the latest release are ignored.
 const exposedSQL = `
 SELECT name, detail FROM (
   SELECT r.name, CASE WHEN $2 AND r.rights->'releases' <> '[]' AND NOT (r.rights @> '{"prefer_trusted": true}' OR r.rights @> '{"require_trusted": true}')

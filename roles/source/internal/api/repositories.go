@@ -77,9 +77,9 @@ func (a API) showRepository(_ http.ResponseWriter, r *http.Request) (int, model.
 	return http.StatusOK, repo, err
 }
 
-// addSQL adds a repository. If it was removed earlier, its build numbers continue, so that no version is
-// released twice. $6 is true for a caller with scoped permissions, who may not set pools or secrets. The
-// repository then gets no secrets, and inherits the agent pools of any removed repository with the same name.
+// addSQL adds a repository. A re-added repository continues its old build numbers, so that no version is released
+// twice. $6 is true if the caller's permissions cover only some repositories. Such a caller may not choose secrets
+// or agent pools, so the repository gets no secrets and keeps the pools that it had before its removal, if any.
 const addSQL = `
 INSERT INTO forge.repositories (name, forge, rights, added_by, webhook, last_build)
 VALUES ($1, $2, $3::jsonb || $4::jsonb || CASE WHEN NOT $6 THEN '{}' ELSE '{"secrets": []}' || coalesce((

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// The first three parameters of both statements are the new build's ID, the caller and the idempotency key.
+// These statements insert a build that a user has requested. In both, $1 is the new build's ID, $2 the caller and $3 the idempotency key.
 const (
 	startSQL = `
 INSERT INTO forge.builds (id, requested_by, idempotency_key, repository_id, cause, event, ref, commit, seq, pull, state)
@@ -29,7 +29,8 @@ SELECT $1, $2, nullif($3, ''), r.id, 'start', CASE WHEN f.pull IS NULL THEN 'man
  WHERE r.name = $4 AND r.removed_at IS NULL AND f.ref = ANY ($5::text[]) ORDER BY array_position($5::text[], f.ref::text) LIMIT 1
 ON CONFLICT (requested_by, idempotency_key) DO NOTHING`
 
-	// A rerun inherits two things from the original build: its position among the pushes to the ref, and the approval of its commit.
+	// rerunSQL inserts a build that repeats an earlier one. The new build keeps the original's position in
+	// the order of pushes to the ref, and any approval of the commit.
 	rerunSQL = `
 INSERT INTO forge.builds (id, requested_by, idempotency_key, repository_id, cause, event, ref, commit, seq,
   since, pull, schedule, rerun_of, approved_by, rerun_request, state)
@@ -40,8 +41,9 @@ SELECT $1, $2, nullif($3, ''), b.repository_id, 'rerun', b.event, b.ref, b.commi
 ON CONFLICT (requested_by, idempotency_key) DO NOTHING`
 )
 
-// insert stores a requested build. If the caller's idempotency key was used before, it returns the earlier build, and calls same()
-// to check that this build matches the request. If the SQL statement finds nothing to build, insert returns the error "none".
+// insert runs sql to store a requested build. If the statement finds nothing to build, it returns the
+// error passed as `none`. If the request's idempotency key was used before, it returns the earlier
+// build instead. The callback `same` must confirm that the earlier build matches this request.
 func (a API) insert(r *http.Request, none error, same func(model.Build) bool, sql string, args ...any) (int, model.Build, error) {
 	ctx, id := r.Context(), ulid.Make().String()
 	key, err := access.IdempotencyKey(r)
@@ -53,7 +55,7 @@ func (a API) insert(r *http.Request, none error, same func(model.Build) bool, sq
 	}
 	var found []string
 	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
-		// Look the key up before inserting too, or a retry would use up a build number.
+		// Look up the idempotency key before the insert, so that a retried request does not use up a build number.
 		query.Column(b, &found, `SELECT id FROM forge.builds WHERE requested_by = $1 AND idempotency_key = $2`, caller(r), key)
 	})
 	if err == nil && len(found) == 0 {

@@ -1,4 +1,5 @@
-// This file handles permissions that are limited to some repositories. It determines which repository a request concerns, and what such a caller may not grant.
+// This file handles callers whose permissions cover only some repositories. It finds the repository
+// that a request concerns, and restricts the rights that those callers may give to a repository.
 
 package api
 
@@ -14,7 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
-// scopeOf returns the scope of a route, or nil if the route needs the unrestricted permission.
+// scopeOf returns the access.Scope that lets a caller use a route with a permission limited to certain
+// repositories. It returns nil if the route requires the permission for all repositories.
 func (a API) scopeOf(method, pattern string) *access.Scope {
 	const of = "repository"
 	if strings.HasPrefix(pattern, "/v1/builds/{id}") {
@@ -40,7 +42,8 @@ func (a API) scopeOf(method, pattern string) *access.Scope {
 	return nil
 }
 
-// mayGrant returns an error if the caller would give builds a right that the caller does not have.
+// mayGrant checks that the caller may make the requested change to a repository's rights. Callers
+// cannot give builds a right that they lack themselves.
 func (a API) mayGrant(ctx context.Context, in model.RightsRequest) error {
 	who := access.CallerOf(ctx)
 	if in.RequireTrusted != nil {

@@ -1,4 +1,5 @@
-// This file answers "I pushed and nothing happened". It finds the first incomplete step between the forge and a running job.
+// This file explains to a user why a push has not led to a running job. It goes through the steps from
+// the forge to the job, and reports the first one that has not completed.
 
 package api
 
@@ -85,7 +86,8 @@ func (a API) explainRef(ctx context.Context, repo model.Repository, name, commit
 	e.Ref = refs[0]
 	stored, short, pushed := append(rows, storedRef{})[0], e.Ref.Short(), atForge.Commits[e.Ref]
 	if e.Ref.Pull() != 0 {
-		pushed = stored.Commit // Use the stored commit, because only the coordinator lists the forge's pull requests.
+		// For a pull request, use the commit from the database. The refs fetched here omit pull requests, which only the coordinator lists.
+		pushed = stored.Commit
 	}
 	switch stalled, isStalled := a.stalled(e); {
 	case pushed == "" && e.Ref.Pull() == 0:
@@ -111,8 +113,8 @@ func (a API) explainRef(ctx context.Context, repo model.Repository, name, commit
 	if e.Explanation, err = a.explainBuild(ctx, stored.Build); err != nil || e.Cause != model.Cause(model.Filtered) {
 		return e.Explanation, err
 	}
-	// If .forgeyard.yaml builds only pull requests, the push's own build is filtered out. Look for the
-	// pull request's build, which is the one that the author wants.
+	// The push was filtered out, perhaps because .forgeyard.yaml builds only pull requests. If a pull
+	// request for this branch has a build, explain that build instead.
 	var ofPull []string
 	if err := a.Store.Batch(ctx, func(b *pgx.Batch) { query.Column(b, &ofPull, pullBuildSQL, stored.Build, e.Ref.Branch()) }); err != nil || len(ofPull) == 0 {
 		return e.Explanation, err
@@ -120,7 +122,7 @@ func (a API) explainRef(ctx context.Context, repo model.Repository, name, commit
 	return a.explainBuild(ctx, ofPull[0])
 }
 
-// pullBuildSQL selects the newest pull request build that has the same commit as build $1. The pull request must come from branch $2.
+// pullBuildSQL selects the newest build of a pull request from branch $2, for the same commit as build $1.
 const pullBuildSQL = `
 SELECT p.id FROM forge.builds b JOIN forge.refs f ON f.repository_id = b.repository_id AND f.pull @> jsonb_build_object('branch', $2::text, 'fork', false)
   JOIN forge.builds p ON (p.repository_id, p.ref, p.commit) = (b.repository_id, f.ref, b.commit) WHERE b.id = $1 ORDER BY p.number DESC LIMIT 1`

@@ -37,7 +37,7 @@ type build struct {
 	Age           time.Duration
 	Rerun         runs.Rerun
 	Schedule      string
-	CheckedRights string // the digest of the repository's rights when the build's plan was last checked against them
+	CheckedRights string // CheckedRights is a digest of the repository's rights, taken when the build's plan was last authorized.
 
 	RepositoryID  int64
 	Name, Forge   string
@@ -55,7 +55,8 @@ func (b build) repository() repository {
 // key is the idempotency key of the build's run.
 func (b build) key() string { return "build:" + b.ID }
 
-// stop returns the result with which the build must stop early, or nil if that was not requested.
+// stop returns the final state for a build that must not continue, for example because it was
+// cancelled or superseded. It returns nil if the build may continue.
 func (b build) stop() *ending {
 	switch {
 	case b.CancelledBy != "" && b.State == model.Waiting:
@@ -110,15 +111,16 @@ SELECT b.id, b.number, b.seq, b.event, b.ref, b.commit, b.since, b.pull, b.state
        ELSE true END
  ORDER BY b.ordinal`
 
-// changedRunsSQL lists the runs with events that the PostgreSQL snapshot $1 did not see. Runs beyond this query's limits are found by the next full scan.
+// changedRunsSQL lists the runs that have had events since the PostgreSQL transaction snapshot $1 was
+// taken. Runs that its LIMIT clauses cut off are found by the next full scan.
 const changedRunsSQL = `
 (SELECT run_id FROM forge.outbox WHERE xid >= pg_snapshot_xmax($1::text::pg_snapshot) ORDER BY xid, seq LIMIT 5000)
 UNION ALL
 SELECT o.run_id FROM pg_snapshot_xip($1::text::pg_snapshot) AS open(xid) CROSS JOIN LATERAL (
   SELECT run_id FROM forge.outbox WHERE xid = open.xid ORDER BY xid, seq LIMIT 5000) o`
 
-// buildKey identifies a worker of the build loop. A build that must stop gets a separate worker, so that stopping does not
-// wait for the backoff of a failing step.
+// buildKey identifies a worker of the build loop. Stopping a build uses a different key from running
+// it. The stop therefore does not have to wait while a failed step of the build is in backoff.
 type buildKey struct {
 	build    string
 	stopping bool
@@ -126,7 +128,9 @@ type buildKey struct {
 
 func (c *Coordinator) newBuilder(pool *loop.Pool[buildKey]) loop.Step {
 	pool.Patience = workerPatience
-	var snapshot *string // the PostgreSQL snapshot of the previous scan; if nil, the next scan counts the jobs of all running builds
+	// snapshot is the PostgreSQL transaction snapshot of the previous scan, and is used to find what has
+	// changed since. If it is nil, the next scan checks all running builds.
+	var snapshot *string
 	var recheck []string
 	var fullAt time.Time
 	return func(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
@@ -174,8 +178,8 @@ func (c *Coordinator) held(b build) bool {
 	return b.State == model.Pending && c.readOnly() || b.State == model.Releasing && access.Promotion.BlockedBy(c.View().Maintenance)
 }
 
-// advance takes the build's next step. An error that is not an *ending is stored as the reason, and the step is
-// retried.
+// advance performs the build's next step. An error of type *ending finishes the build. Any other error
+// is stored as the reason why the build is waiting, and the step is retried.
 func (c *Coordinator) advance(ctx, calls context.Context, g cluster.RoleGuard, b build) error {
 	var err error
 	switch stop := b.stop(); {

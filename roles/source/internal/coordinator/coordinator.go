@@ -128,8 +128,8 @@ func (c *Coordinator) Spec() actors.RoleSpec {
 	}
 }
 
-// reconcile runs when this daemon takes over the role. The previous owner may still be sending some commit
-// statuses, so reconcile marks those to be checked again. All other work resumes from its database row.
+// reconcile runs when this daemon takes over the role. The previous owner may still be sending commit statuses to the
+// forge, so reconcile marks the pending statuses for another check. All other work resumes from the state in the database.
 func (c *Coordinator) reconcile(ctx context.Context, g cluster.RoleGuard) (string, error) {
 	var repositories, builds, statuses int
 	err := c.fenced(ctx, g, func(b *pgx.Batch) {
@@ -168,7 +168,7 @@ func (c *Coordinator) write(ctx context.Context, g cluster.RoleGuard, fill func(
 	return err
 }
 
-// pause returns the polling interval of the loops, except for the loop that polls repositories.
+// pause returns how long the coordinator's loops sleep between iterations. It does not apply to the loop that polls Git repositories.
 func (c *Coordinator) pause() time.Duration {
 	if c.hasRepositories.Load() {
 		return poll

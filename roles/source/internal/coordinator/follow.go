@@ -27,8 +27,8 @@ type job struct {
 	AllowFailure bool
 }
 
-// carelessAgentsSQL lists the agents that ran a job with a cache ($2), but lack the feature label ($3) for fixing file
-// modification times. Their builds may have used stale files.
+// carelessAgentsSQL lists the agents that may have used stale cached files in run $1. These agents ran a job
+// that uses caches (job label $2), but cannot correct file modification times (they lack the agent label $3).
 const carelessAgentsSQL = `
 SELECT DISTINCT a.id FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id JOIN forge.agents a ON a.id = l.agent_id
  WHERE j.run_id = $1 AND $2 = ANY (j.labels) AND $3 <> ALL (a.labels) ORDER BY 1`
@@ -72,7 +72,7 @@ func (c *Coordinator) follow(ctx context.Context, g cluster.RoleGuard, b build) 
 	if result.state != model.Succeeded || !releases {
 		return c.finish(ctx, g, b, result, statuses)
 	}
-	// Report the overall commit status now, before the release, because a channel can be busy for days.
+	// Report the build's final commit status without waiting for its release, which a busy channel can delay for days.
 	return c.write(ctx, g, func(q *pgx.Batch) {
 		queueState(q, b, model.Releasing, "")
 		c.queueFinalStatuses(q, b, result, statuses)
@@ -100,7 +100,7 @@ func resultOf(jobs []job) ending {
 	return result
 }
 
-// maxCancelReason is a length in bytes that stays below the limit for a run's cancellation reason.
+// maxCancelReason is the length in bytes to which the reason for cancelling a run is truncated, so that the run API accepts it.
 const maxCancelReason = 200
 
 func (c *Coordinator) cancelRun(ctx context.Context, g cluster.RoleGuard, r repository, run, reason string) error {

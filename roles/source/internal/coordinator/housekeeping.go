@@ -1,4 +1,5 @@
-// This file cleans up. It cancels runs that a former coordinator submitted after their build had finished, and deletes old rows.
+// This file deletes old database rows and cancels orphaned runs. A run is orphaned if a previous
+// coordinator submitted it after its build had already finished.
 
 package coordinator
 
@@ -19,8 +20,8 @@ const (
 	pruneBatch        = 1000 // the maximum number of rows that one transaction deletes from a table
 )
 
-// lateRunsSQL finds runs that were submitted after their build had ended. That can happen if a former coordinator was
-// paused, because submissions are not fenced.
+// lateRunsSQL finds runs that were submitted after their build had finished. Submitting a run does not check
+// the coordinator's epoch, so a coordinator that was paused and replaced can still submit one when it resumes.
 const lateRunsSQL = `
 SELECT b.id, u.id, r.name, b.reason FROM forge.builds b JOIN forge.repositories r ON r.id = b.repository_id
   JOIN forge.runs u ON (u.submitted_by, u.idempotency_key) = ('` + callerMeans + `:' || r.name, 'build:' || b.id)
@@ -75,8 +76,8 @@ func (c *Coordinator) prune(ctx context.Context, g cluster.RoleGuard) (more bool
 		// Stop sending a removed repository's commit statuses an hour after its removal.
 		const removed = `SELECT id FROM forge.repositories WHERE removed_at < coordination.clock() - interval '1 hour'`
 		b.Queue(`UPDATE forge.statuses SET due_at = NULL WHERE due_at IS NOT NULL AND repository_id IN (` + removed + `)`)
-		// Keep the last row of a removed repository if it has an agent pool. Otherwise a caller with limited permissions could escape the pool by adding the
-		// repository again.
+		// If a removed repository was restricted to an agent pool, keep its newest row. Otherwise a user with
+		// limited permissions could lift the restriction by adding the repository again.
 		b.Queue(`DELETE FROM forge.repositories r WHERE id IN (` + removed + `) AND NOT EXISTS (SELECT FROM forge.builds b WHERE b.repository_id = r.id)
 			AND (coalesce(rights->>'pool', '') = '' OR EXISTS (SELECT FROM forge.repositories n WHERE lower(n.name) = lower(r.name) AND n.id > r.id))`)
 	})

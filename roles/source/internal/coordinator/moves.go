@@ -45,8 +45,8 @@ func headsOf(commits map[model.Ref]string) heads {
 	return h
 }
 
-// moved returns the heads that differ from the stored ones, branches first. A pull request also counts as moved if its target branch has
-// changed. The target selects the jobs, so a successful build for the old target must not satisfy the new target's branch protection.
+// moved returns the refs that have changed compared with `stored`, branches first. A pull request also counts as changed if it has a new
+// target branch. The target determines which jobs run, so a build for the old target must not satisfy the new target's branch protection.
 func (h heads) moved(stored heads) (moved []head) {
 	for ref, now := range h {
 		if was := stored[ref]; was.Commit != now.Commit || was.target() != now.target() {
@@ -104,8 +104,8 @@ func (c *Coordinator) remoteOf(ctx context.Context, f *forge.Forge, name string)
 	return f.Remote(ctx, name)
 }
 
-// apply writes the changes in a repository's refs to the database. It handles pushes before pull requests, so that pushes are built even while
-// the forge's API is down. The last argument holds the branches and tags from the table forge.refs. If it is nil, apply reads them itself.
+// apply records the changes to a repository's refs in the database. It handles pushes before pull requests, so that pushes are built even while the
+// forge's API is down. The argument `stored` holds the previously known branches and tags. If it is nil, apply reads them from the table forge.refs.
 func (s *comparison) apply(ctx, calls context.Context, refs git.Refs, stored map[model.Ref]string) error {
 	var rows []head
 	if refs.DefaultBranch == "" && s.DefaultBranch == "" {
@@ -173,7 +173,8 @@ func (s *comparison) first(ctx, calls context.Context, pushed heads) error {
 	})
 }
 
-// advance stores the refs that have moved. It also deletes each stored ref that ofKind selects and the forge no longer lists.
+// advance updates the stored refs to match `now`, the forge's current list. It stores those that have
+// moved, and deletes those that are gone. It deletes only refs for which ofKind returns true.
 func (s *comparison) advance(ctx, calls context.Context, now heads, ofKind func(model.Ref) bool) error {
 	for _, h := range now.moved(s.stored) {
 		if err := s.confirm(ctx, calls); err != nil {
@@ -199,9 +200,9 @@ func (s *comparison) advance(ctx, calls context.Context, now heads, ofKind func(
 	})
 }
 
-// moveSQL stores a ref's new commit and inserts a build for it. It does nothing if neither the commit
-// nor the pull request's target has changed. The repository's first scan may have stored the ref
-// without a build. Such a ref is not treated as a new branch, and has no base commit for path filters.
+// moveSQL stores a ref's new commit and inserts a build for it. It does nothing if the commit and the pull
+// request's target branch are both unchanged. A ref that was stored by the repository's first scan may never have
+// been built. Its first build has no base commit for path filters, but does not treat the ref as a new branch.
 const moveSQL = `
 WITH moved AS (
   INSERT INTO forge.refs AS f (repository_id, ref, commit, pull) VALUES ($1, $2, $3, $4)
@@ -249,8 +250,8 @@ func (s *comparison) pulls(ctx context.Context) (heads, error) {
 			open[ref] = head{Ref: ref, Commit: p.Commit, Pull: &p.PullRequest}
 		}
 	}
-	// An entry can be skipped if the list changes between two pages, so query each missing pull request
-	// individually. One that was wrongly treated as closed would be built again at the next poll.
+	// Query each known pull request that is missing from the list, because pagination can skip an entry if the
+	// list changes. A pull request that was wrongly treated as closed would be built again at the next poll.
 	for ref, h := range s.stored {
 		if _, listed := open[ref]; listed || h.Pull == nil || ref.Pull() == 0 {
 			continue

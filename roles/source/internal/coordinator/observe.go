@@ -42,11 +42,15 @@ type pollState struct {
 	hints       int64 // the repository's webhook counter at the last poll
 	due         time.Time
 	fullAt      time.Time
-	fingerprint git.Fingerprint // the fingerprint of the refs at the last poll that stored all changes
-	again       bool            // poll again, because a pull request's ref can move before the forge lists it
-	unstamped   bool
+	fingerprint git.Fingerprint // The field "fingerprint" identifies the state of the Git refs at the last poll whose changes were all saved.
+	// The field "again" requests another poll. It is needed because a pull request's Git ref can change
+	// before the forge's API lists the pull request.
+	again     bool
+	unstamped bool
 
-	commits map[model.Ref]string // a cache of the stored branches and tags; set only if there are many, and the last poll stored all changes
+	// commits caches the commit of each branch and tag, as stored in the database. It is kept only for a
+	// repository with many refs, and only if the last poll stored every change.
+	commits map[model.Ref]string
 }
 
 type observer struct {
@@ -95,7 +99,7 @@ func (o *observer) step(ctx context.Context, g cluster.RoleGuard) (time.Duration
 	}
 	if o.clock.Observe(now) {
 		if err := o.rewind(ctx, g); err != nil {
-			o.clock = loop.Clock{} // Reset the clock, so that the next iteration tries again.
+			o.clock = loop.Clock{} // Reset o.clock, so that the next iteration retries the rewind.
 			return 0, err
 		}
 	}
@@ -134,7 +138,7 @@ func (o *observer) unstamped() (ids []int64) {
 	return ids
 }
 
-// WatchFolders wakes the loop that polls repositories after each push to a repository in a local folder, until ctx is done.
+// WatchFolders watches the Git repositories on the local disk until ctx is done. After each push, it wakes the polling loop.
 func (c *Coordinator) WatchFolders(ctx context.Context) error {
 	if err := c.Git.Watch(ctx, c.observe.Notify); err != nil { // Watching can fail, for example at the user's limit of inotify instances.
 		c.Logger.Warn("local repositories cannot be watched, and are only polled", "err", err)
@@ -143,7 +147,8 @@ func (c *Coordinator) WatchFolders(ctx context.Context) error {
 	return nil
 }
 
-// start polls a repository if it is due or is known to have changed, and returns its forge's polling interval.
+// start begins polling a repository if a poll is due or the repository is known to have changed. It
+// returns the polling interval of the repository's forge.
 func (o *observer) start(ctx context.Context, g cluster.RoleGuard, r observed) time.Duration {
 	p, now := o.polls[r.ID], o.Now()
 	if p == nil {
@@ -171,7 +176,7 @@ func (o *observer) start(ctx context.Context, g cluster.RoleGuard, r observed) t
 	})
 	if started {
 		wait := every
-		if p.due.IsZero() { // After this daemon has taken over the role, all repositories are polled at once, so spread out their next polls.
+		if p.due.IsZero() { // A new coordinator first polls all repositories at once. Add jitter, so that their next polls are spread out.
 			wait = every/2 + rand.N(every/2)
 		}
 		p.hints, p.due = r.Hints, now.Add(wait)

@@ -21,7 +21,7 @@ import (
 // other commit statuses, these may stay pending after their build has finished.
 const environmentContext = "forgeyard/env/"
 
-// unreported is a version in one environment whose commit status must be updated, because the result of its rollout may have changed.
+// unreported identifies a version and an environment whose rollout result may have changed. The commit status at the forge has yet to be updated.
 type unreported struct {
 	IDs                  []int64
 	Environment, Version string
@@ -45,15 +45,17 @@ SELECT u.ids, u.environment, u.version, coalesce(b.id, ''), coalesce(b.commit, '
   LEFT JOIN forge.builds b ON b.id = u.build LEFT JOIN forge.repositories r ON r.id = b.repository_id
  ORDER BY u.last`
 
-// wantOutcomeSQL stores an environment's commit status. If a commit has several builds, the most recent change wins.
+// wantOutcomeSQL stores the commit status to send to the forge for an environment. Builds of the same
+// commit share that status, so the last write wins.
 const wantOutcomeSQL = `
 INSERT INTO forge.statuses AS s (repository_id, commit, context, build, state, description, link, verdict) VALUES ($1, $2, $3, $4, $5, $6, $7, true)
 ON CONFLICT (repository_id, commit, context) DO UPDATE
    SET build = excluded.build, state = excluded.state, description = excluded.description, link = excluded.link, ` + resendSQL + `
  WHERE (s.state, s.description) <> (excluded.state, excluded.description)`
 
-// reportOutcomes stores the commit statuses of environments. If hosts are still switching to a version or watching its
-// health, the version is checked again later. Polling is needed because no rollout row changes when the hosts finish.
+// reportOutcomes stores the commit statuses that tell the forge how a version has fared in each
+// environment. If hosts are still switching to the version or are in its watch period, it checks again
+// later. It has to poll, because the rollout's database row does not change when the hosts finish.
 func (c *Coordinator) reportOutcomes(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 	var all []unreported
 	if err := c.fenced(ctx, g, func(b *pgx.Batch) { query.Structs(b, &all, unreportedSQL) }); err != nil || len(all) == 0 {
@@ -68,8 +70,8 @@ func (c *Coordinator) reportOutcomes(ctx context.Context, g cluster.RoleGuard) (
 		if u.result().Settled || u.Build == "" {
 			done = append(done, u.IDs...)
 		}
-		// Report an environment's commit status only from feature version 4 on. Before Forgeyard 0.4.0, the
-		// coordinator would finalise a pending status as soon as its build finished.
+		// Post commit statuses for environments only from feature version 4 on. Until then, a coordinator older than
+		// Forgeyard 0.4.0 could take over, and it would close the pending status as soon as the build finished.
 		if f := c.Forges[u.Forge]; u.Build != "" && (f == nil || f.API != nil) && c.View().Feature >= fsm.Feature4 {
 			latest[place{u.RepositoryID, u.Commit, u.Environment}] = u
 		}

@@ -1,4 +1,5 @@
-// This file decides which paths count as changed. A path filter must never skip a file that differs from what the ref last built or released.
+// This file computes the changed paths for a build's path filters. They must include every file that
+// has changed since the ref's last build or release.
 
 package coordinator
 
@@ -17,9 +18,9 @@ import (
 // maxBases limits how many earlier commits a build is compared with to find the changed paths. Beyond the limit, every path counts as changed.
 const maxBases = 12
 
-// earlierSQL lists the commits of a ref's earlier builds, back to the last build that had succeeded at the time of the push. All of them matter,
-// because each may have created a release or may still do so, even if a force push has dropped its commit. Builds in the state "filtered" are
-// omitted, unless such a build is the oldest in the list. It then marks the start of a branch that has never had a successful build.
+// earlierSQL lists the commits against which a build's changed paths are computed. They come from the ref's earlier builds, back to the last one
+// that had succeeded at the time of the push. Each of those builds may have created a release or may still do so, even if a force push dropped its
+// commit. A build in the state "filtered" counts only if it is the oldest, because it then marks the start of a branch with no successful build.
 const earlierSQL = `
 SELECT DISTINCT commit FROM (
   SELECT commit, state, seq = min(seq) OVER () AS first FROM forge.builds
@@ -40,8 +41,8 @@ func (c *Coordinator) changedPaths(ctx, calls context.Context, g cluster.RoleGua
 	case b.Event != model.PushEvent:
 		return nil, nil
 	case base == "" && b.isTopic():
-		// Compare a new topic branch with its merge base. If the branch has no commits of its own yet, treat all paths
-		// as changed, because the commits that it shares with the default branch have never been built for this branch.
+		// For a new topic branch, compute the changed paths from its merge base. If the branch has no commits
+		// of its own, treat all paths as changed, because nothing has been built for this branch yet.
 		if base, err = commit.MergeBase(calls, b.DefaultBranch); err != nil || base == commit.ID {
 			return nil, err
 		}
@@ -64,8 +65,8 @@ func (c *Coordinator) changedPaths(ctx, calls context.Context, g cluster.RoleGua
 	return &all, nil
 }
 
-// isTopic reports whether b builds a topic branch: one that is not the default branch and may not make
-// releases. For a topic branch, the default branch's builds count as earlier builds.
+// isTopic reports whether b builds a topic branch, meaning one that is not the default branch and has no right to
+// make releases. When changed paths are computed, a topic branch may be compared with builds of the default branch.
 func (b build) isTopic() bool {
 	coversRef := func(r model.ReleaseRight) bool { return r.Refs.Matches(b.Ref, b.DefaultBranch) }
 	return b.Ref.Branch() != b.DefaultBranch && !slices.ContainsFunc(b.Rights.Releases, coversRef)

@@ -1,4 +1,4 @@
-// This file keeps the jobs that build a release apart from the jobs of other branches, and warns when they are not.
+// This file isolates the jobs that produce a release from the jobs of other branches. It warns if the release's jobs may run on untrusted agents.
 
 package coordinator
 
@@ -24,8 +24,8 @@ func protectionOf(plan model.Plan, rights model.Rights) runs.Protection {
 	return p
 }
 
-// exposureWarnings returns warnings if untrusted agents may build the release. It reads the stored run, so it also works
-// for a run that a previous coordinator submitted.
+// exposureWarnings returns warnings if jobs that produce the build's release may run on untrusted
+// agents. It reads the run from the database, so it also works after the coordinator has failed over.
 func (c *Coordinator) exposureWarnings(ctx context.Context, g cluster.RoleGuard, b build) ([]string, error) {
 	plan, _, err := c.storedPlan(ctx, g, b)
 	if err != nil {
@@ -54,8 +54,8 @@ func (b build) exposureWarning(jobs []string, noSecrets bool) string {
 	return fmt.Sprintf("%.120s may run on agents where other branches can change what is built (%s): %s", strings.Join(jobs, ", "), model.CodeExposed, why)
 }
 
-// grantSecretsCommand returns the `forgeyard repo set` command that gives this build's ref access to secrets. It uses the ref
-// pattern that already lets the ref make releases. It also repeats the existing rights, because --secrets replaces the whole list.
+// grantSecretsCommand returns a `forgeyard repo set` command that lets this build's branch or tag use secrets. It grants them to the same
+// ref pattern that has the right to make releases. The command also lists the existing grants, because --secrets replaces the whole list.
 func (b build) grantSecretsCommand() string {
 	rights := slices.Clone(b.Rights.Secrets)
 	if i := slices.IndexFunc(b.Rights.Releases, func(r model.ReleaseRight) bool { return r.Refs.Matches(b.Ref, b.DefaultBranch) }); i >= 0 {

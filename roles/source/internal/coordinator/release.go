@@ -56,14 +56,15 @@ const replaceableSQL = `
 SELECT promotion_id FROM forge.promoted_refs
  WHERE (project, channel, repository) = ($1, $2, $3) AND (ref = $4 OR tag_rank <= nullif($5, '') OR build < $6) ORDER BY build DESC LIMIT 16`
 
-// unrankSQL clears the rank of a promoted Git tag, so that it no longer blocks the promotion of lower
-// versions. It applies if the tag was deleted, or its promotion was rejected or cancelled.
+// unrankSQL lets versions lower than a previously promoted Git tag be promoted again, by clearing the tag's
+// stored sort key (its rank). It applies only if the tag was deleted, or its promotion was rejected or cancelled.
 const unrankSQL = `
 UPDATE forge.promoted_refs m SET tag_rank = NULL WHERE (project, channel, repository) = ($1, $2, $3) AND tag_rank IS NOT NULL
    AND (NOT EXISTS (SELECT FROM forge.refs f WHERE (f.repository_id, f.ref) = ($4, m.ref))
         OR EXISTS (SELECT FROM forge.promotions p WHERE p.id = m.promotion_id AND p.state = 'Cancelled'))`
 
-// markSQL records which push was promoted to the channel. It fails if a newer push was promoted first, which rolls back the promotion in the same transaction.
+// markSQL records the latest push of a ref that was promoted to a channel. It fails if a newer push has already
+// been promoted. It runs in the promotion's transaction, so the outdated promotion is then rolled back.
 const markSQL = `
 INSERT INTO forge.promoted_refs (project, channel, repository, ref, seq, tag_rank, build, promotion_id) VALUES ($1, $2, $3, $4, $5, nullif($6, ''), $7, $8)
 ON CONFLICT (project, channel, repository, ref) DO UPDATE
@@ -131,7 +132,8 @@ func (c *Coordinator) releaseOne(ctx, calls context.Context, g cluster.RoleGuard
 	return err
 }
 
-// versionIsTaken reports whether err says that the version already exists. It compares error codes, because coordinators must not import each other.
+// versionIsTaken reports whether err means that a release with that version already exists. It matches
+// error codes as strings, because this package may not import the release role, which defines the errors.
 func versionIsTaken(err error) bool {
 	var fault *access.Fault
 	return errors.As(err, &fault) && (fault.Code == "FY-REL-003" || fault.Code == "FY-REL-015")
@@ -150,8 +152,8 @@ func notShipped(b build, made model.Release) string {
 	return text
 }
 
-// versionMovedTag chooses the release version for a Git tag that has no number and can move, such as "nightly".
-// If a release already uses the tag's name as its version, the build is versioned as a branch would be.
+// versionMovedTag chooses the release version for a movable Git tag without a version number, such as "nightly". The
+// version is the tag's name, unless a release already has it. In that case the version is formed as for a branch.
 func (c *Coordinator) versionMovedTag(ctx context.Context, g cluster.RoleGuard, b build, plan *model.Plan) error {
 	if b.Ref.Tag() == "" || b.Ref.TagRank() != "" || len(plan.Releases) == 0 {
 		return nil

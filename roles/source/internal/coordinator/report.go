@@ -1,5 +1,5 @@
-// This file sends the newest value of each commit status until the forge has it. Forges have no conditional write, so a request of
-// unknown outcome can arrive late and replace a newer value. Such statuses are read back and repaired.
+// This file posts commit statuses to the forge, and retries until the forge has the newest value. A request that got no answer may still arrive
+// late and overwrite a newer status, because forges have no conditional writes. After such a request, the status is read back and corrected.
 
 package coordinator
 
@@ -37,7 +37,7 @@ func (c *Coordinator) newReporter(pool *loop.Pool[int64]) loop.Step {
 	}
 }
 
-// dueStatus is a commit status that must be sent to the forge. If Sent is true, it must be read back from the forge instead.
+// dueStatus is a commit status that needs a request to the forge. It is posted if Sent is false, and read back for verification if Sent is true.
 type dueStatus struct {
 	Commit, Context   string
 	State             model.StatusState
@@ -53,7 +53,8 @@ SELECT commit, context, state, description, link, version, sent = version, failu
  WHERE repository_id = $1 AND due_at <= (SELECT coordination.clock())
  ORDER BY sent = version, failures, state = 'pending', due_at, context LIMIT 1`
 
-// nextCheckSQL computes when a final status is next read back from the forge to verify it. It is NULL if no further check is needed.
+// nextCheckSQL computes when to next verify that the forge still shows a commit status. It is NULL for
+// a pending status, and after the last scheduled check.
 const nextCheckSQL = `CASE WHEN state <> 'pending' THEN coordination.clock() + ('{2s, 10s, 1min, 5min, 30min, 2h, 24h}'::interval[])[checks + 1] END`
 
 const thisVersionSQL = ` WHERE (repository_id, commit, context, version) = ($1, $2, $3, $4)`
@@ -80,7 +81,8 @@ func (c *Coordinator) reportAll(ctx context.Context, g cluster.RoleGuard, r repo
 	}
 }
 
-// deliver sends a commit status to the forge, or reads back one that was sent earlier. It returns the SQL UPDATE that records the result.
+// deliver sends a commit status to the forge, or checks that the forge has a status that was sent
+// earlier. It returns the SQL UPDATE statement that records the result.
 func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, r repository, s dueStatus) (update string, err error) {
 	f, err := c.forgeOf(r)
 	switch {
@@ -114,7 +116,8 @@ func (c *Coordinator) deliver(ctx context.Context, g cluster.RoleGuard, r reposi
 }
 
 func queueFailure(b *pgx.Batch, r repository, s dueStatus, failure error) {
-	// The forge may still apply this request late and overwrite a newer status. So reset the row's checks, even if the row has changed since.
+	// The request's outcome is unknown, so the forge may still apply it later and overwrite a newer commit status. Reset
+	// the column "checks", so that the status at the forge is verified again, even if the row has changed meanwhile.
 	if !s.Sent && forge.OutcomeUnknown(failure) {
 		b.Queue(`UPDATE forge.statuses SET checks = 0 WHERE (repository_id, commit, context) = ($1, $2, $3)`, r.ID, s.Commit, s.Context)
 	}

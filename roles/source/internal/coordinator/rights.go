@@ -1,4 +1,5 @@
-// This file ensures that a build uses only the rights that its repository has now, and only while the name still refers to the same repository at the forge.
+// This file rechecks a build's rights against its repository's current rights. It also checks that the
+// repository's name still refers to the same repository at the forge.
 
 package coordinator
 
@@ -20,8 +21,8 @@ import (
 // rightsDigestSQL is an SQL expression that hashes all settings that determine the rights of a repository's refs. The repository's table alias is r.
 const rightsDigestSQL = `md5(r.rights::text || r.default_branch)`
 
-// withdrawn returns an error that cancels the build if its plan needs a right that the repository has
-// since lost. The right to make releases is checked later, when a release is created.
+// withdrawn checks that the repository still has the rights that the build was planned with. If not, it returns
+// an error that cancels the build. The right to make releases is checked later, when a release is created.
 func (b build) withdrawn(plan model.Plan) error {
 	lost := func(format string, args ...any) error {
 		return &ending{model.Cancelled, fmt.Sprintf(format, args...) + " after the build was planned; run it again with the present rights"}
@@ -45,7 +46,8 @@ func (b build) withdrawn(plan model.Plan) error {
 	return nil
 }
 
-// recheckRights stops a running build if a permission that it uses has been withdrawn. This matters because its jobs may be queued for days.
+// recheckRights stops a running build that has lost a permission it relies on. Checking only at the
+// start is not enough, because the build's jobs may be queued for days.
 func (c *Coordinator) recheckRights(ctx context.Context, g cluster.RoleGuard, b build) error {
 	plan, _, err := c.storedPlan(ctx, g, b)
 	if err != nil {
@@ -78,8 +80,8 @@ func (c *Coordinator) checkRightsNow(ctx context.Context, g cluster.RoleGuard, b
 
 var errOtherRepository = errors.New("at the forge, this name now belongs to another repository, not the one that was added to Forgeyard")
 
-// identify returns the forge's ID of a repository. The ID matters because someone who registers the old name of a renamed
-// repository must not inherit its rights.
+// identify returns the repository's ID at the forge, and fails if it differs from the ID already known. After a repository is
+// renamed, anyone can register its old name. Comparing IDs keeps that new repository from inheriting the old one's rights.
 func (c *Coordinator) identify(ctx context.Context, f *forge.Forge, r repository, known string) (id string, err error) {
 	if f.API == nil {
 		return known, nil
@@ -96,8 +98,8 @@ func (c *Coordinator) identify(ctx context.Context, f *forge.Forge, r repository
 	return id, err
 }
 
-// confirm checks that the repository at the forge is still the same one. It does so once per poll, before a changed ref is stored. While
-// the forge's API is down, pushes are still built, but awaitIdentity delays the builds that need a right, such as access to secrets.
+// confirm checks that the repository's name at the forge still belongs to the same repository. It runs once per poll, before a changed ref is stored.
+// If the forge's API is down, pushes are still built. In that case awaitIdentity holds back the builds that need a right, such as access to secrets.
 func (s *comparison) confirm(ctx, calls context.Context) error {
 	if s.confirmed {
 		return nil
@@ -113,14 +115,15 @@ func (s *comparison) confirm(ctx, calls context.Context) error {
 	return s.fenced(ctx, s.guard, func(b *pgx.Batch) { b.Queue(`UPDATE forge.repositories SET forge_id = $2 WHERE id = $1`, s.ID, id) })
 }
 
-// awaitIdentity returns an error until the forge has confirmed that the repository's name still refers
-// to the same repository. It applies only to builds that could use a right, such as access to secrets.
+// awaitIdentity keeps a build from using a right, such as access to secrets, if the repository's name might now belong to a different
+// repository. It returns an error until the forge has confirmed the repository's identity. Builds that cannot use any right are not checked.
 func (c *Coordinator) awaitIdentity(ctx, calls context.Context, g cluster.RoleGuard, f *forge.Forge, b build, plan model.Plan) error {
 	if identified, _ := c.identified.Load(b.RepositoryID); identified == true || b.ForgeID == "" {
 		return nil
 	}
 	usesRight := len(plan.Releases)+len(plan.Submodules) > 0 || slices.ContainsFunc(plan.Run.Jobs, func(j runs.JobSpec) bool { return len(j.Secrets) > 0 })
-	// Also check whether any agent has secrets, because a job can read its agent's secrets without declaring them.
+	// The build may have access to secrets even though it declares none, because a job can read those
+	// stored on its agent. So check whether any agent has secrets.
 	if !usesRight && !plan.Confinement.NoSecrets {
 		err := c.fenced(ctx, g, func(q *pgx.Batch) {
 			query.Row(q, &usesRight, `SELECT EXISTS (SELECT FROM forge.agents WHERE $1 = ANY (labels))`, runs.FeatureSecrets)

@@ -1,4 +1,4 @@
-// This file runs schedules. They come from the default branch's file, and each due time creates one build.
+// This file starts scheduled builds. The schedules come from the build file on the default branch. One build is created each time a schedule is due.
 
 package coordinator
 
@@ -20,9 +20,9 @@ const (
 	maxCatchUp  = 24 * time.Hour   // after a longer outage, all scheduled times older than this are recorded as a single missed build
 )
 
-// setScheduleSQL inserts or updates a schedule. If the schedule is unchanged, its next due time never moves
-// later, so a push just after that time does not skip the scheduled build. The time may move earlier. Forgeyard
-// before 0.4.0 could store too late a time, because it required both day fields of a cron line to match.
+// setScheduleSQL inserts or updates a build schedule. For an unchanged schedule, it never postpones next_at. Otherwise
+// a push just after that time would skip a build that is due. It may bring next_at forward, to correct a value from
+// Forgeyard before 0.4.0. Those versions wrongly required both the day of the month and the weekday to match.
 const setScheduleSQL = `
 INSERT INTO forge.schedules AS s (repository_id, name, cron, zone, next_at) VALUES ($1, $2, $3, $4, $5)
 ON CONFLICT (repository_id, name) DO UPDATE SET cron = excluded.cron, zone = excluded.zone, next_at = excluded.next_at
@@ -105,8 +105,8 @@ func (c *Coordinator) fire(ctx context.Context, g cluster.RoleGuard, s dueSchedu
 	})
 }
 
-// rewindScheduleSQL resets a schedule after the clock was set back. It deletes the builds that were wrongly
-// recorded as missed, so that they can still run. A build that ran too early keeps its row, and does not run again.
+// rewindScheduleSQL corrects a build schedule after the clock was set back. While the clock was ahead, some builds were wrongly recorded as missed.
+// It deletes those records, so that the builds run when they are really due. Builds that already ran, although too early, are not repeated.
 const rewindScheduleSQL = `
 WITH moved AS (UPDATE forge.schedules SET next_at = $4 WHERE repository_id = $1 AND name = $2 AND next_at = $3)
 DELETE FROM forge.builds WHERE repository_id = $1 AND cause = 'schedule' AND schedule = $2 AND due_at >= $4 AND state = 'missed'`

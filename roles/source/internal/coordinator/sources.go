@@ -34,8 +34,8 @@ type storedBase struct {
 	Spent           int64
 }
 
-// baseSQL selects the repository's base archive. It skips an archive that contains a submodule that
-// this build may not read, because the agent receives the whole archive.
+// baseSQL selects the repository's newest base archive. It returns no row if the archive includes a submodule
+// that this build may not read. The agent would get that submodule, because it downloads the whole archive.
 const baseSQL = `
 SELECT id, digest, listing, spent FROM (SELECT * FROM forge.source_bases WHERE repository_id = $1 ORDER BY id DESC LIMIT 1) newest
  WHERE NOT damaged AND submodules <@ $2`
@@ -58,8 +58,8 @@ func (c *Coordinator) pack(
 	if err != nil {
 		return source, nil, err
 	}
-	// Pack a new base once the changes stored against the old base add up to the size of a whole tree.
-	// Whatever the commits change, total storage then stays within a small factor of the minimum.
+	// Each build stores its differences from the base. Pack a new base once those differences add up to the size of the
+	// whole source tree. That keeps total storage within a small factor of the optimum, for any sequence of commits.
 	whole, changed := tree.Cost(nil), tree.Cost(base)
 	worn := row.Spent+changed >= whole
 	switch {
@@ -67,8 +67,8 @@ func (c *Coordinator) pack(
 		source, err = c.putWhole(calls, func(w io.Writer) error { return tree.Pack(calls, nil, w) })
 		return source, tree.Warnings(), err
 	case b.Pull != nil:
-		// A pull request is not merged yet, so it never creates a base archive. Its changes also do not count
-		// when deciding whether to replace the base.
+		// A base should contain only merged code, so a pull request never creates one. Report no changes, so
+		// that the pull request cannot cause the current base to be replaced either.
 		changed = 0
 	case worn:
 		if row, base, err = c.putBase(calls, tree); err != nil {
@@ -86,13 +86,13 @@ func (c *Coordinator) pack(
 				source.Bytes(), b.RepositoryID, row.Digest, row.Listing, tree.Submodules)
 			return
 		}
-		// If retention has deleted the base source tree meanwhile, the insert fails. The next attempt then packs a new base.
+		// The insert fails if the base (the packed source tree) has expired and been deleted meanwhile. The retry then packs a new base.
 		q.Queue(`WITH base AS (UPDATE forge.source_bases SET spent = spent + $3 WHERE id = $2 RETURNING id)`+changesSQL, source.Bytes(), row.ID, changed)
 	})
 }
 
-// changesSQL records a source archive that holds only the changes to a base. If the row exists, it keeps the full archive
-// that was assembled for it. A tag and a branch at the same commit share the row, so a job may be downloading that archive.
+// changesSQL records a source archive that holds only the differences from a base. The row may already exist, because a tag and a branch
+// at the same commit share it. In that case the row keeps its reference to the assembled full archive, which a job may be downloading.
 const changesSQL = `
 INSERT INTO forge.source_changes (digest, base_id) VALUES ($1, (SELECT id FROM base))
 ON CONFLICT (digest) DO UPDATE SET base_id = excluded.base_id, needed_at = excluded.needed_at`
@@ -126,7 +126,7 @@ func (c *Coordinator) readBase(ctx context.Context, row storedBase) (*git.Base, 
 	return git.ReadBase(artifact.Digest(row.Digest), listing)
 }
 
-// putBase stores a source tree and its file list as a new base. The row that it returns has no id yet.
+// putBase uploads a source tree and its file list to the artifact store as a new base. It returns a database row for the base, which has no id yet.
 func (c *Coordinator) putBase(ctx context.Context, tree *git.Tree) (storedBase, *git.Base, error) {
 	digest, err := c.putWhole(ctx, func(w io.Writer) error { return tree.PackBase(ctx, w) })
 	if err != nil {
@@ -164,7 +164,8 @@ func (c *Coordinator) submoduleFetcher(b build, f *forge.Forge, allowed []string
 			return "", git.Commit{}, nil
 		}
 		remote, err := c.remoteOf(ctx, f, name)
-		if forge.NotFound(err) { // Fetch the submodule anonymously, because a GitHub App has no installation for another owner's public repository.
+		// The submodule may be another owner's public repository, where the GitHub App is not installed. Try to fetch it anonymously.
+		if forge.NotFound(err) {
 			remote, err = f.Anonymous(name), nil
 		}
 		var sub git.Commit
@@ -185,8 +186,8 @@ func queueDamagedBase(q *pgx.Batch, run string) {
 		   AND EXISTS (SELECT FROM forge.jobs j WHERE j.run_id = $1 AND strpos(j.reason, $2) > 0))`, run, artifact.ErrCorrupt.Code)
 }
 
-// pruneChangesSQL deletes the rows of forge.source_changes that no run refers to. It checks each row
-// once a day. A newly packed source archive therefore has a day for its run to be submitted.
+// pruneChangesSQL deletes the rows of forge.source_changes that no run refers to. It examines a row only after a day,
+// and daily from then on. That leaves a day between packing a source archive and submitting the run that uses it.
 const pruneChangesSQL = `
 WITH due AS MATERIALIZED (
   SELECT c.digest, EXISTS (SELECT FROM forge.runs r WHERE r.source = c.digest) AS named FROM forge.source_changes c

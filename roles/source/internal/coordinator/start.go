@@ -137,7 +137,8 @@ func (c *Coordinator) submit(ctx, calls context.Context, g cluster.RoleGuard, b 
 	plan.Run.Source = source.String()
 	run, err = c.Others.SubmitRun(b.repository().as(ctx), g, plan.Run, b.key(), plan.Confinement, b.Rerun, protectionOf(plan, b.Rights))
 	switch {
-	// A previous coordinator has already submitted the run. The two requests differ because another Forgeyard version packed the source archive.
+	// A previous coordinator has already submitted this run under the same idempotency key. Its request
+	// differed from this one, because its Forgeyard version packed the source archive differently.
 	case errors.Is(err, runner.ErrKeyReused):
 		run, err = c.findRun(ctx, b)
 	case errors.Is(err, runner.ErrSourceMissing):
@@ -185,7 +186,7 @@ func (c *Coordinator) readFile(ctx context.Context, commit git.Commit) (model.Fi
 	return file, nil
 }
 
-// resolve makes the build's plan and stores it with the pending statuses. Every later attempt uses the stored plan.
+// resolve computes the build's plan, and stores it together with the pending commit statuses. Retries use the stored plan.
 func (c *Coordinator) resolve(ctx, calls context.Context, g cluster.RoleGuard, b build, commit git.Commit) (model.Plan, error) {
 	plan, warnings, err := c.plan(ctx, calls, g, b, commit)
 	if end := (*ending)(nil); err != nil && !errors.As(err, &end) {
@@ -238,7 +239,7 @@ func (c *Coordinator) plan(ctx, calls context.Context, g cluster.RoleGuard, b bu
 	if err := model.CheckReleases(selection.Releases); err != nil {
 		return plan, nil, &ending{model.Invalid, "release: " + err.Error()}
 	}
-	describe := b.Ref.Tag() // For a tag, use its own name, because `git describe` would prefer an annotated tag of the same commit.
+	describe := b.Ref.Tag() // When building a tag, use the tag's name directly. `git describe` could return a different, annotated tag of the same commit.
 	if describe == "" {
 		if describe, err = commit.Describe(calls); err != nil {
 			return plan, nil, err
@@ -257,6 +258,6 @@ func (c *Coordinator) plan(ctx, calls context.Context, g cluster.RoleGuard, b bu
 	return plan, warnings, c.versionMovedTag(ctx, g, b, &plan)
 }
 
-// skipMarker matches markers such as [skip ci] in a commit message, which skip the build of a push to a branch. They do not
-// apply to pull requests or merge queues, which would otherwise pass a required check untested.
+// skipMarker matches markers such as [skip ci] in a commit message. A push to a branch with such a marker is not
+// built. Pull requests and merge queues ignore the markers, so that nobody can pass a required check without testing.
 var skipMarker = regexp.MustCompile(`(?i)\[(skip[ _-]ci|ci[ _-]skip|no ci|skip actions|actions skip)\]`)

@@ -25,8 +25,8 @@ type status struct {
 	Verdict     bool              `json:"verdict"` // whether the status is, or will become, a result for the commit
 }
 
-// summaryContext returns the name of the build's overall commit status. It differs for each kind of event, so that a push
-// cannot satisfy the check that a pull request needs.
+// summaryContext returns the name of the build's overall commit status, such as "forgeyard/push". The name
+// includes the triggering event, so that the build of a push cannot satisfy a pull request's required check.
 func (b build) summaryContext() string {
 	event := b.Event
 	if event == model.ManualEvent {
@@ -78,8 +78,8 @@ func (b build) describe(text string) string {
 	return string(chars)
 }
 
-// wantSQL queues commit statuses to send to the forge. If several builds share a commit, the newest result wins, and a build without a result never
-// replaces another build's result. A job's first pending status is delayed by $6. If $7 is true, a status is sent only if its state has changed.
+// wantSQL queues commit statuses to send to the forge. If several builds share a commit, a build with a result takes precedence over one without, and
+// otherwise the newest build wins. A job's first pending status is delayed by $6. If $7 is true, a status is resent only if its state has changed.
 const wantSQL = `
 INSERT INTO forge.statuses AS s (repository_id, commit, build, context, state, description, link, verdict, due_at)
 SELECT $1, $2, $3, n.context, n.state, n.description, n.link, n.verdict,
@@ -92,8 +92,8 @@ ON CONFLICT (repository_id, commit, context) DO UPDATE
 
 const resendSQL = `version = s.version + 1, changed_at = coordination.clock(), due_at = coordination.clock(), failures = 0, checks = s.checks * 0`
 
-// pendingStatusDelay is how long a job's pending status is delayed on a rate-limited forge. Most jobs finish sooner,
-// and so cost only one request.
+// pendingStatusDelay is how long to wait before sending a job's "pending" commit status to a
+// rate-limited forge. Most jobs finish sooner, so that only their final status needs to be sent.
 const pendingStatusDelay = 5 * time.Minute
 
 // queueStatuses stores statuses, unless the forge is plain Git and has none.
@@ -112,8 +112,8 @@ func (c *Coordinator) queueStatuses(q *pgx.Batch, b build, statuses ...status) {
 	}
 }
 
-// queueFinalStatuses stores the summary and the given jobs' statuses, and finalises the build's statuses that are still
-// pending.
+// queueFinalStatuses queues the SQL that stores a finished build's overall commit status, and those of
+// the given jobs. It also finalises any of the build's statuses that are still pending.
 func (c *Coordinator) queueFinalStatuses(q *pgx.Batch, b build, e ending, jobs []status) {
 	summary := b.summary(model.StatusError, e.reason)
 	switch e.state {
@@ -127,7 +127,7 @@ func (c *Coordinator) queueFinalStatuses(q *pgx.Batch, b build, e ending, jobs [
 	default:
 		summary.Verdict = false
 	}
-	// If a build is stopped while it creates its releases, its jobs have already passed, so its commit status stays successful.
+	// Keep the successful commit status if the build is stopped while creating its releases, because its jobs have already passed.
 	if b.State != model.Releasing || e.state == model.Failed {
 		c.queueStatuses(q, b, append(jobs, summary)...)
 	}

@@ -48,7 +48,7 @@ type API interface {
 	SetHook(ctx context.Context, repo, url, secret string) error
 }
 
-// Forge is one forge of the configuration.
+// Forge provides access to one configured forge, such as a GitHub or Gitea server.
 type Forge struct {
 	Name string
 	Poll time.Duration

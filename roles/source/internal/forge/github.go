@@ -80,7 +80,7 @@ func (g *gitHub) installationToken(ctx context.Context, repo string) (string, er
 		if err != nil {
 			return "", fmt.Errorf("find the App's installation for %s: %w", repo, gitHubError(answer, err))
 		}
-		app := *g.app // Copy the transport, because each installation modifies the one that it is given.
+		app := *g.app // Copy the GitHub App's transport, because package ghinstallation modifies it for each installation.
 		installation = ghinstallation.NewFromAppsTransport(&app, found.GetID())
 	}
 	token, err := installation.Token(ctx)

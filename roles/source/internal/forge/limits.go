@@ -15,13 +15,15 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// The initial backoff after a refusal that specifies no delay, and the longest requested delay that is honoured.
+// defaultPause is the initial backoff when a forge rate-limits a request without saying how long to
+// wait. maxPause caps the wait that a forge can ask for.
 const (
 	defaultPause = time.Minute
 	maxPause     = time.Hour
 )
 
-// GitHub allows 80 content-creating requests a minute. One burst plus a minute at this rate stays within that.
+// These constants limit the rate of requests that create content at the forge. GitHub allows 80 a
+// minute, which covers a burst of 20 plus one request a second.
 const (
 	postEvery = time.Second
 	postBurst = 20
@@ -37,7 +39,7 @@ type rateLimiter struct {
 	mu       sync.Mutex
 	until    time.Time
 	refusals int       // consecutive refusals
-	postedTo time.Time // the time at which all POSTs so far would have been sent if they were evenly paced
+	postedTo time.Time // postedTo is the rate limiter's virtual clock: the time by which all POSTs so far would have been sent at a steady rate.
 }
 
 // admit returns how long a request must wait before it may be sent.
@@ -107,7 +109,7 @@ func (l *rateLimiter) pauseOf(answer *http.Response) (pause time.Duration, limit
 		return bounded(time.Unix(reset, 0).Sub(l.now())), true
 	}
 	// Read the body, because only its message distinguishes GitHub's secondary rate limit from a missing permission.
-	message, _ := io.ReadAll(io.LimitReader(answer.Body, 16<<10)) // If this fails, the status alone decides.
+	message, _ := io.ReadAll(io.LimitReader(answer.Body, 16<<10)) // If the body cannot be read, only the HTTP status is used.
 	answer.Body.Close()
 	answer.Body = io.NopCloser(bytes.NewReader(message))
 	return 0, answer.StatusCode == http.StatusTooManyRequests || secondaryLimit.Match(message)

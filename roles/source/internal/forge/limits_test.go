@@ -47,7 +47,7 @@ func TestGitHubAppRateLimitsAreRespected(t *testing.T) {
 				http.Error(w, `{"message": "You have exceeded a secondary rate limit."}`, http.StatusForbidden)
 			case strings.HasPrefix(r.URL.Path, "/repos/calm/secret/"):
 				http.Error(w, `{"message": "Resource not accessible by integration"}`, http.StatusForbidden)
-			default: // The tokens that this server issues are always about to expire.
+			default: // Issue a token that expires immediately, so that the client cannot cache it.
 				fmt.Fprintf(w, `{"id": 7, "token": "t", "expires_at": %q}`, time.Now().Format(time.RFC3339))
 			}
 		}), time.Now)

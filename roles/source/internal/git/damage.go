@@ -36,8 +36,9 @@ func (c Commit) noteDamage(err error) error {
 	return err
 }
 
-// condemn marks the mirror as damaged, unless it has been deleted since the caller read m.generation, which counts
-// deletions. This keeps a reader that failed because of a deletion from getting the new mirror deleted too.
+// condemn marks the Git mirror as damaged, so that it gets deleted. The caller passes the value that
+// m.generation had before its failed read. If the mirror has been deleted since then, that value is outdated
+// and condemn does nothing. The deletion may have caused the failure, and the new mirror should be kept.
 func (m *Mirror) condemn(generation int64) {
 	if generation == m.generation.Load() {
 		m.condemned.Store(generation + 1)

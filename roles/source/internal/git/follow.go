@@ -1,5 +1,5 @@
-// This file updates a Git mirror to match the remote's list of refs. An ordinary fetch walks every ref of both sides several times, so where
-// there are many, only those that have moved are fetched.
+// This file updates a Git mirror to match the remote's refs. If a repository has many refs, only the
+// changed ones are fetched, because an ordinary fetch walks all local and remote refs several times.
 
 package git
 
@@ -22,12 +22,12 @@ const (
 	ManyRefs = 200
 
 	maxNarrow = 64 // the maximum number of refs in one selective fetch
-	// wholeEvery is the interval between fetches of all refs. Such a fetch prunes refs that were too
-	// short-lived to appear in any listing of the remote.
+	// wholeEvery is the interval between full fetches. A full fetch also prunes short-lived refs, which
+	// were created and deleted between two listings of the remote's refs.
 	wholeEvery = 24 * time.Hour
 )
 
-// followed is the listing of refs with which the mirror was last synchronised.
+// followed records the remote repository's refs as of the local mirror's last synchronisation.
 type followed struct {
 	commits    map[model.Ref]string
 	arrived    []string // the commits that the last fetch brought for changed refs
@@ -41,7 +41,8 @@ func (m *Mirror) hasJustFetched(id string) bool {
 	return f != nil && f.generation == m.generation.Load() && slices.Contains(f.arrived, id)
 }
 
-// Follow updates the mirror's branches and tags to match refs, or a newer state of the remote. It keeps a reference to the refs.Commits map.
+// Follow fetches from the remote, so that the mirror's branches and tags are at least as new as those
+// in refs. It retains refs.Commits, so the caller must not modify that map afterwards.
 func (m *Mirror) Follow(ctx context.Context, r Remote, refs Refs) error {
 	return m.write(ctx, func(ctx context.Context) error {
 		was := m.followed.Swap(nil)
@@ -51,7 +52,8 @@ func (m *Mirror) Follow(ctx context.Context, r Remote, refs Refs) error {
 				return nil
 			}
 		}
-		// A full fetch also recovers from a failed selective fetch, or reports the real error.
+		// Fetch all branches and tags. This is also the fallback if fetching only the changed refs has failed.
+		// If that failure is persistent, this fetch reports it.
 		if err := m.fetchHeld(ctx, r, allBranches, allTags); err != nil || len(refs.Commits) <= ManyRefs {
 			return err
 		}
@@ -104,8 +106,8 @@ func (m *Mirror) fetchMoved(ctx context.Context, r Remote, was map[model.Ref]str
 	return arrived, err
 }
 
-// fetchAside fetches refs into the helper repository, and returns the object ID of each. The parameter
-// "known" lists commits whose history the forge need not send.
+// fetchAside fetches refs into a temporary repository inside the mirror's directory, and returns the object ID
+// of each ref. "known" lists commits that the mirror already has, so that the forge does not send their history.
 func (m *Mirror) fetchAside(ctx context.Context, r Remote, refs []model.Ref, known []string) (ids []string, err error) {
 	dir := filepath.Join(m.dir, "aside")
 	defer os.RemoveAll(dir)

@@ -1,4 +1,4 @@
-// This file tests that a mirror of many refs follows its remote without fetching them all.
+// This file tests that the Git mirror of a repository with many refs stays up to date by fetching only the changed refs.
 
 package git
 
@@ -60,7 +60,7 @@ func TestLargeMirrorFetchesOnlyChangedRefs(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "release", described)
 
-	git(remote.URL, "", "update-ref", "-d", "refs/heads/topic") // Delete the branch, so that its name can become a folder of branches.
+	git(remote.URL, "", "update-ref", "-d", "refs/heads/topic") // Delete the branch "topic", because Git cannot create "topic/inner" while it exists.
 	commit("refs/heads/topic/inner", "fourth")
 	follow()
 

@@ -1,5 +1,5 @@
-// Package git reads repositories with the git program: it lists refs, keeps bare mirrors, and packs a commit's tree.
-// Only commit ids, and URLs of the configuration, become arguments. A credential is passed in the environment.
+// Package git reads repositories by running git: it lists refs, keeps bare mirrors, and packs a commit's tree. The only
+// inputs that reach git's command line are commit ids and configured URLs. Credentials are passed in environment variables.
 package git
 
 import (
@@ -30,10 +30,10 @@ type Remote struct {
 	Authorization string // the value of the Authorization header; "" for none
 }
 
-// Limits on git processes. Each forge has its own slots, and local work in mirrors has another set.
+// These constants limit git processes. The concurrency limits apply separately to each forge, and to local operations on mirrors.
 const (
 	quickSlots = 4               // the number of concurrent operations, not counting slow ones
-	slowAfter  = 2 * time.Second // an operation that takes longer counts as slow, and no longer occupies one of quickSlots
+	slowAfter  = 2 * time.Second // A Git operation that runs longer than slowAfter stops counting towards the quickSlots limit.
 	allSlots   = 64              // the number of concurrent operations, including the slow ones
 	niceness   = 10              // git runs at a low CPU priority, because its daemon is usually the Raft leader too
 	killWait   = 3 * time.Second // how long to wait for a killed process; after that, a process that is stuck in an uninterruptible read is abandoned
@@ -100,8 +100,8 @@ func (g *Git) slot(ctx context.Context, forge string) (release func(), err error
 	return slots.take(ctx)
 }
 
-// take acquires a slot in both semaphores, g.all and g.quick. An operation that turns out to be slow
-// gives up its slot in g.quick, so that a few hung repositories do not block the others.
+// take waits until a Git operation may start. It acquires two semaphores: g.all limits all operations, and g.quick limits those
+// that started recently. A slow operation releases g.quick early, so that a few hung repositories do not block the others.
 func (g gate) take(ctx context.Context) (release func(), err error) {
 	select {
 	case g.all <- struct{}{}:

@@ -57,7 +57,8 @@ func (c Commit) writeHistory(ctx context.Context, dir string) error {
 		os.MkdirAll(filepath.Join(dir, "objects", "pack"), 0o700), os.MkdirAll(filepath.Join(dir, "refs"), 0o700),
 		write("HEAD", c.ID+"\n"), write("packed-refs", string(tags)),
 		write("config", "[core]\n\trepositoryformatversion = 0\n\tfilemode = true\n\tbare = false\n"+
-			"\tcheckstat = minimal\n"), // Ignore file owners in the index, because a container sees other owners than the agent that wrote it.
+			// Make Git ignore the file owners in its index. The agent writes the index, and the files have different owners inside a container.
+			"\tcheckstat = minimal\n"),
 	)
 	if err != nil {
 		return err

@@ -30,13 +30,13 @@ type Mirror struct {
 	writing chan struct{} // a lock, held while the mirror is modified
 
 	generation atomic.Int64 // incremented each time the mirror is deleted
-	condemned  atomic.Int64 // copies of the mirror with a generation below this value are damaged
+	condemned  atomic.Int64 // The mirror counts as damaged while generation is less than condemned.
 	used       atomic.Bool  // whether the mirror was used since it was last tidied
 	followed   atomic.Pointer[followed]
 }
 
-// Mirror returns the mirror of a repository, or of one of its submodules. No two repositories share one, so a build
-// can reach only objects of its own.
+// Mirror returns the local Git mirror of a repository, or of one of its submodules. Mirrors are never
+// shared between repositories, so a build cannot read another repository's Git objects.
 func (g *Git) Mirror(repository int64, submodule string) *Mirror {
 	name := "main.git"
 	if submodule != "" {
@@ -90,7 +90,9 @@ func (m *Mirror) fetch(ctx context.Context, r Remote, refspecs ...string) error 
 
 // fetchHeld fetches the refspecs. The caller must hold m.writing.
 func (m *Mirror) fetchHeld(ctx context.Context, r Remote, refspecs ...string) error {
-	if len(refspecs) > 1 { // Several refspecs mean a fetch of all refs. A fetch with a single refspec updates no ref.
+	// Invalidate the cached state of the refs if this fetch may change them. Callers pass several refspecs
+	// to fetch all refs, and a single one for a fetch that updates no ref.
+	if len(refspecs) > 1 {
 		m.followed.Store(nil)
 	}
 	c := m.command(append([]string{
@@ -143,7 +145,7 @@ func createBare(dir string) error {
 // ErrNoCommit says that the forge answers, but does not have the commit.
 var ErrNoCommit = errors.New("the forge does not have the commit")
 
-// Commit is a commit that a mirror has.
+// Commit describes a Git commit in a local mirror.
 type Commit struct {
 	ID, Subject, Author string
 	Message             string
@@ -187,7 +189,7 @@ func (m *Mirror) Commit(ctx context.Context, r Remote, id string, pull int64) (C
 }
 
 func (m *Mirror) local(ctx context.Context, id string) (Commit, error) {
-	// An interrupted fetch can leave a commit without its files, so verify all objects that no ref reaches.
+	// An interrupted fetch can store a commit without its files, so verify every object of the commit that is not reachable from a ref.
 	c := Commit{ID: id, mirror: m, generation: m.generation.Load()}
 	complete, refs := m.hasJustFetched(id), "%D"
 	if complete { // Do not ask git for the commit's ref names, which would read all refs.
@@ -246,7 +248,8 @@ func (c Commit) MergeBase(ctx context.Context, branch string) (string, error) {
 	return strings.TrimSpace(string(out)), unlessRefused(err)
 }
 
-// unlessRefused ignores the error if git exited with a failure status or printed too much. It returns any other error unchanged.
+// unlessRefused returns nil if err means only that git exited with a non-zero status, or exceeded the
+// output limit. It returns any other error unchanged.
 func unlessRefused(err error) error {
 	if exitStatus(err) > 0 || errors.Is(err, errTooMuch) {
 		return nil

@@ -60,7 +60,7 @@ func (c Commit) ReadFile(ctx context.Context, names []string, limit int64) (name
 		}
 		return nil
 	})
-	// `git cat-file` reports an unreadable file as missing, so check the tree to see whether the commit really lacks it.
+	// `git cat-file` also reports a file as missing if its object is unreadable. Use `git ls-tree` to check that the commit really has no such file.
 	if err == nil && name != names[0] {
 		var listed []byte
 		listed, err = c.mirror.command(append([]string{"ls-tree", c.ID, "--"}, names...)...).output(ctx)
@@ -90,8 +90,9 @@ type entry struct {
 	note           note
 }
 
-// entries lists the files in the commit's tree. It calls admit() for each, and stops at the first error. That lets the caller
-// set a limit, since a few Git objects can describe billions of files. Asking for sizes costs a lookup of every object.
+// entries lists the files in the commit's tree. It calls the `admit` callback for each file, and stops at
+// the first error. Callers use that to enforce a limit, because a few Git objects can expand to billions
+// of files. If `sizes` is true, file sizes are included, at the cost of looking up every object.
 func (c Commit) entries(ctx context.Context, sizes bool, admit func(entry) error) (list []entry, err error) {
 	args, columns := []string{"ls-tree", "-r", "-z", "--full-tree"}, 3
 	if sizes {
@@ -121,7 +122,7 @@ func (c Commit) entries(ctx context.Context, sizes bool, admit func(entry) error
 	return list, err
 }
 
-// submoduleURLs returns the URLs of .gitmodules by path.
+// submoduleURLs reads the commit's .gitmodules file, and returns a map from each submodule's path to its URL.
 func (c Commit) submoduleURLs(ctx context.Context) (map[string]string, error) {
 	out, err := c.mirror.command("config", "--no-includes", "-z", "--blob", c.ID+":.gitmodules", "--list").output(ctx)
 	settings, urls := map[string]string{}, map[string]string{}

@@ -1,5 +1,5 @@
-// This file packs a commit as a source. The files come from Git's objects, not from `git archive` or a checkout, so no attribute can
-// drop or change one, and no path of the repository touches the daemon's disk.
+// This file packs a commit's files into a source archive. It reads Git's objects directly, instead of using `git archive` or a checkout.
+// That way .gitattributes cannot drop or change a file, and no file name from the repository is ever created on the daemon's disk.
 
 package git
 
@@ -21,7 +21,7 @@ const (
 	lfsPointer    = "version https://git-lfs.github.com/spec/"
 )
 
-// note is the reason why packing a file causes a warning. The numeric values are stored in each base's file listing, so they must not change.
+// note is the kind of warning that packing a file has produced. The values are stored in the file listings of base archives, so they must not change.
 type note uint8
 
 const (
@@ -84,7 +84,7 @@ type packer struct {
 	buffer []byte
 }
 
-// part packs the files of one commit or submodule, except those that base already has.
+// part adds the files of one commit or submodule to the archive. It skips files that are unchanged from the given base.
 func (p *packer) part(ctx context.Context, of part, base *Base) error {
 	var blobs []*entry
 	for i, e := range of.entries {
@@ -106,7 +106,7 @@ func (p *packer) part(ctx context.Context, of part, base *Base) error {
 	return of.commit.readObjects(ctx, "--batch", blobs, p.blob)
 }
 
-// blob packs the next object as a file or link.
+// blob adds the next Git object to the archive, as a regular file or a symbolic link.
 func (p *packer) blob(o objects, e *entry, size int64) error {
 	start, err := o.Peek(int(min(size, maxLinkTarget)))
 	if err != nil {

@@ -1,4 +1,4 @@
-// This file lists a remote's refs. Hundreds of idle repositories are polled, so the usual cases start no process.
+// This file lists a Git remote's refs. In the common cases it avoids starting a git process, because a fleet may poll hundreds of idle repositories.
 
 package git
 
@@ -23,15 +23,15 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// Refs is what a remote has at one moment.
+// Refs lists the branches and tags of a remote Git repository at one point in time.
 type Refs struct {
 	Commits       map[model.Ref]string // the commit of each branch and tag; nil if the refs still match the fingerprint that the caller passed
 	DefaultBranch string
 	Fingerprint   Fingerprint
 }
 
-// UsualBranch guesses the default branch when HEAD names a branch that was never pushed. It returns main or master if exactly one
-// of them exists, and otherwise "". No other branch qualifies, because it could be a topic branch, which must not get the secrets.
+// UsualBranch guesses the default branch of a repository whose HEAD names a branch that does not exist. It returns "main" or "master" if exactly
+// one of them exists, and otherwise "". It never guesses another name, because the default branch gets secrets, and a topic branch must not.
 func (r Refs) UsualBranch() string {
 	switch main, master := r.Commits[model.BranchRef("main")] != "", r.Commits[model.BranchRef("master")] != ""; {
 	case main && !master:
@@ -79,7 +79,7 @@ func (g *Git) List(ctx context.Context, r Remote, known Fingerprint) (Refs, erro
 	ctx, cancel := limited()
 	defer cancel()
 	listing, err := g.advertisement(ctx, r)
-	if err != nil { // Fall back to git, which supports more ways to connect, and whose errors users can search for.
+	if err != nil { // The direct HTTP request failed, so run `git ls-remote`. Git supports more transports, and its error messages are easy to look up.
 		if listing, err = (command{args: []string{"ls-remote", "--symref", "--", r.URL}, remote: r}).output(ctx); err != nil {
 			return Refs{}, err
 		}
@@ -142,8 +142,8 @@ func (g *Git) advertisement(ctx context.Context, r Remote) ([]byte, error) {
 	return readAdvertisement(io.LimitReader(answer.Body, maxOutput))
 }
 
-// readAdvertisement reads pkt-lines: the service's name, a flush, the refs, a flush. Without the last flush the list
-// may have been cut short, and the missing refs would read as deleted.
+// readAdvertisement parses a Git ref advertisement in pkt-line format: the service name, a flush packet, the refs, and a
+// final flush packet. It requires the final flush, because refs missing from a truncated list would be treated as deleted.
 func readAdvertisement(body io.Reader) (listing []byte, err error) {
 	r := bufio.NewReader(body)
 	for flushes := 0; flushes < 2; {

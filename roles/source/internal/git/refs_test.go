@@ -1,4 +1,4 @@
-// This file tests the list of refs as a server sends it.
+// This file tests parsing the list of refs that a Git server sends.
 
 package git
 

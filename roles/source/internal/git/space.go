@@ -57,7 +57,7 @@ func (g *Git) makeRoom() error {
 	return g.checkReserve()
 }
 
-// withinReserve runs a command that writes to a mirror, and stops it if the free disk space falls to the reserve.
+// withinReserve calls write, which writes to a Git mirror. It cancels write's context if the free disk space drops to the reserved minimum.
 func (g *Git) withinReserve(ctx context.Context, write func(context.Context) error) error {
 	if err := g.makeRoom(); err != nil {
 		return err
@@ -155,7 +155,8 @@ func (g *Git) Tidy(ctx context.Context, gone func(repository int64) bool) (err e
 			}
 		}
 		if gone(id) {
-			_ = os.Remove(filepath.Join(g.dir, name)) // This fails while the folder still has a busy mirror, which is removed next time.
+			// The error is ignored. Remove fails if a mirror in the folder is still in use, and the next Tidy tries again.
+			_ = os.Remove(filepath.Join(g.dir, name))
 		}
 	}
 	return errors.Join(err, g.makeRoom())

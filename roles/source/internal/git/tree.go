@@ -20,7 +20,7 @@ import (
 
 const maxSubmoduleDepth = 4
 
-// PackOptions say what belongs to a tree besides the commit's own files.
+// PackOptions controls how a commit is packed into an archive, including whether history and submodules are added.
 type PackOptions struct {
 	Repository string // the commit's repository
 	Limits     artifact.Limits
@@ -36,8 +36,8 @@ type Base struct {
 	files  map[string]entry // by path
 }
 
-// has returns the base's entry at e's path, and reports whether it equals e. For a submodule the
-// commit is ignored, because a submodule's entry only creates a folder.
+// has looks up e's path in the base. It returns the base's entry, and whether that equals e. Submodule
+// commits are not compared, because unpacking a submodule's entry only creates a folder.
 func (b *Base) has(e entry) (entry, bool) {
 	if b == nil {
 		return e, false
@@ -56,7 +56,8 @@ type Tree struct {
 	warnings []string
 }
 
-// part holds the entries that one commit contributes to a source tree. Their paths are relative to the root of the whole tree.
+// part holds the entries of a source tree that come from one repository: either the main one or a
+// submodule. Their paths are relative to the root of the whole tree.
 type part struct {
 	commit  Commit
 	entries []entry
@@ -100,7 +101,7 @@ func (t *Tree) add(ctx context.Context, c Commit, base *Base, repository, dir st
 	return nil
 }
 
-// list returns a commit's own entries with their sizes, and the URLs of its submodules.
+// list returns the tree entries of commit c with their sizes, without descending into submodules. It also returns the submodules' URLs.
 func (t *Tree) list(ctx context.Context, c Commit, base *Base, dir string) (own []entry, urls map[string]string, err error) {
 	release, err := c.mirror.git.slot(ctx, "")
 	if err != nil {
@@ -207,7 +208,7 @@ func (t *Tree) header(base *Base, at time.Time) sourcebase.Header {
 	return h
 }
 
-// AsBase converts the tree to a Base, given the digest under which the output of PackBase was stored.
+// AsBase returns a Base that lists the tree's files. The digest identifies the stored archive that PackBase produced for this tree.
 func (t *Tree) AsBase(digest artifact.Digest) *Base {
 	b := &Base{Digest: digest, files: make(map[string]entry, t.contents.Entries)}
 	for e := range t.entries {

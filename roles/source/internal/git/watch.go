@@ -1,5 +1,5 @@
-// This file immediately detects a push to a repository in a local folder, which sends no webhook. As with a webhook, polling finds what
-// this misses, such as a push from another machine to a shared folder.
+// This file watches Git repositories in local folders. They send no webhooks, so watching is how a push is noticed
+// at once. Polling catches the pushes that watching misses, such as those from another machine to a shared folder.
 
 package git
 

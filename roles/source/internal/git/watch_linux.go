@@ -44,7 +44,7 @@ func (w *watcher) record(events []byte) (changed bool) {
 	for {
 		var e unix.InotifyEvent
 		n, err := binary.Decode(events, binary.NativeEndian, &e)
-		if err != nil { // no event is left
+		if err != nil { // The buffer holds no more events.
 			return changed
 		}
 		name := bytes.TrimRight(events[n:n+int(e.Len)], "\x00")
@@ -57,9 +57,10 @@ func (w *watcher) record(events []byte) (changed bool) {
 	}
 }
 
-// add watches one folder of a repository's refs. After a failure the folder is only polled.
+// add starts an inotify watch on one of the folders that hold a repository's refs. If that fails, changes in the folder are detected only by polling.
 func (w *watcher) add(repository, folder string) {
-	// The system call can hang on a network share. So it runs without the lock, on a duplicate descriptor that Close does not wait for.
+	// Adding an inotify watch can hang on a network file system. Do it without holding the mutex, and on a
+	// duplicate of the descriptor, so that a hang cannot block Close.
 	fd := -1
 	w.mu.Lock()
 	events := w.events

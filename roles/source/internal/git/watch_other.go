@@ -6,7 +6,7 @@ package git
 
 import "context"
 
-// Watch only blocks until ctx is done on this platform.
+// Watch is not supported on this platform. It just blocks until ctx is done.
 func (g *Git) Watch(ctx context.Context, _ func()) error {
 	<-ctx.Done()
 	return nil

@@ -1,6 +1,5 @@
-// Package guarded is the SourceCoordinator's only interface to other subsystems, whose own APIs also serve clients and
-// so require no fence. Every method here that writes takes the role's guard, so a write without the fence does not
-// compile.
+// Package guarded wraps all calls from the SourceCoordinator to other subsystems. Those subsystems also serve API clients, so their
+// own methods require no fence. Here, every method that writes takes the role's guard, which makes an unfenced write a compile error.
 package guarded
 
 import (
@@ -14,13 +13,13 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// ReleaseAPI is the release subsystem as builds use it. Its methods act on behalf of the context's caller.
+// ReleaseAPI is the interface through which builds create and promote releases. Its methods act on behalf of the caller identified in ctx.
 type ReleaseAPI interface {
 	// Create creates a release from a run's outputs, each given as JOB/NAME. It does nothing if the release was already created from that run.
 	Create(ctx context.Context, project, version, run string, outputs []string) error
-	// Prepare runs the admission checks for a promotion. It returns the promotion's ID, and a function that adds
-	// the SQL for storing it to a batch. If the channel's current promotion awaits approval and is listed in the
-	// parameter replaces, that SQL cancels it first. If any other promotion is in progress, the function is nil.
+	// Prepare runs the admission checks for a new promotion. It returns the promotion's ID, and a function `queue` that
+	// adds the SQL for storing it to a batch. Normally, queue is nil if the channel already has a promotion in progress.
+	// The exception is a promotion that awaits approval and is listed in `replaces`: the SQL cancels that one first.
 	Prepare(ctx context.Context, project, channel, version, key string, replaces []string) (id string, queue func(*pgx.Batch), err error)
 	// EnsureChannel creates a channel without publishers and approvals, unless it exists.
 	EnsureChannel(ctx context.Context, project, channel string) error
@@ -45,7 +44,7 @@ func (s Subsystems) SubmitRun(
 	return s.runs.SubmitProtected(store.WithGuard(ctx, g), spec, key, c, rerun, p)
 }
 
-// CancelRun calls runner.CancelRun for a whole run, under the role's fence.
+// CancelRun cancels all jobs of a run through runner.CancelRun. The write is fenced by g, so it fails if this daemon has lost the role.
 func (s Subsystems) CancelRun(ctx context.Context, g cluster.RoleGuard, run, reason string) (marked int, err error) {
 	return runner.CancelRun(store.WithGuard(ctx, g), s.db, run, "", reason)
 }
