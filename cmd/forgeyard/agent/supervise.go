@@ -1,4 +1,4 @@
-// This file contains the other duties of the agent's program, which are supervising one job and handling signals.
+// This file implements the agent's subcommand that supervises one job, and the agent's signal handling.
 
 package agent
 
@@ -23,8 +23,8 @@ func supervise() *cobra.Command {
 	}
 }
 
-// onSignals calls shutDown at the first SIGINT or SIGTERM, and hurry at the second. A third signal is not caught, and
-// kills the process. It catches even the first signal itself, because an embedding program's context may ignore signals.
+// onSignals calls "shutDown" at the first SIGINT or SIGTERM, and "hurry" at the second. A third signal kills the process. It does
+// not rely on a context for the first signal, because a program that embeds the agent may not cancel its context on signals.
 func onSignals(shutDown, hurry func()) (stop func()) {
 	signals, quit, ended := make(chan os.Signal, 2), make(chan struct{}), make(chan struct{})
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)

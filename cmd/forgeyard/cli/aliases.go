@@ -1,4 +1,4 @@
-// This file contains the public names of the internal packages: the terminal, exit codes and the documents that commands print.
+// This file re-exports names from the CLI's internal packages: the terminal, the exit codes and the types of the commands' output.
 
 package cli
 

@@ -102,7 +102,8 @@ func (a *app) readOwnToken(ctx context.Context) (client.Token, error) {
 	return token, err
 }
 
-// testConnection returns an error unless the fleet knows the token. It returns the cluster's id if the token may read that.
+// testConnection checks that the fleet accepts the connection's token. It also returns the cluster's
+// id, if the token has permission to read the cluster's status.
 func (a *app) testConnection(ctx context.Context, c shell.Connection) (cluster string, err error) {
 	api, err := a.ClientOf(ctx, c)
 	if err != nil {

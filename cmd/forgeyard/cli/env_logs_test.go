@@ -1,4 +1,4 @@
-// This file tests the logs of an environment, as a daemon of an earlier release serves them.
+// This file tests reading an environment's logs from a daemon that runs an older Forgeyard version.
 
 package cli
 

@@ -32,7 +32,8 @@ type screen struct {
 	code     int
 }
 
-// invoke runs one command line against endpoints. prepare may change the terminal.
+// invoke runs the CLI with the given arguments and endpoints, and returns its output and exit code. If
+// the prepare callback is not nil, it can adjust the fake terminal first.
 func invoke(t *testing.T, endpoints []string, prepare func(*screen), args ...string) *screen {
 	t.Helper()
 	s := &screen{}

@@ -244,8 +244,8 @@ func (f *fleetApp) applyCommand() *cobra.Command {
 	})
 }
 
-// apply updates the named machines from the fleet's folder. It first adds the machines in `more` to
-// the fleet, and gives the labels to those that run services.
+// apply updates the machines in `named` to match the fleet folder. If none are named, it adds the
+// machines in `more` to the fleet, and updates all machines. The hosts in `more` get the given labels.
 func (f *fleetApp) apply(ctx context.Context, named []string, more setup.Fleet, labels []string) error {
 	in, hosts, err := f.open(named)
 	if err != nil {
@@ -311,8 +311,8 @@ func (f *fleetApp) addCommand() *cobra.Command {
 			if err := runs.ValidateLabels(labels); err != nil {
 				return shell.Usagef("for example --label env=production", "%s", err.Error())
 			}
-			// Adding a daemon affects the other machines, but adding a host does not. A new host often replaces one that is down, so
-			// tolerate unreachable machines.
+			// Unless a daemon is being added, tolerate unreachable machines by default. A new host does not affect
+			// the other machines, and often replaces one that is down.
 			if more.Hosts == nil && !c.Flags().Changed("absent") {
 				f.absent = math.MaxUint
 			}

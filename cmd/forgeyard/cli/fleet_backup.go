@@ -96,8 +96,9 @@ func (f *fleetApp) backupCommand() *cobra.Command {
 	return c
 }
 
-// changeRepository updates the backup repository's address and access keys in r, if new ones are given. The password and
-// region stay unchanged. A password in secretsFile is returned but not saved, because it may belong to an application.
+// changeRepository updates the backup repository's address and access keys in r, if new ones are given. It keeps
+// the password. It also keeps the S3 region, unless a new address or region is given. If secretsFile contains a
+// password, that is returned but not saved, because it may be the password of an application's backups.
 func (f *fleetApp) changeRepository(ctx context.Context, r *setup.Recovery, address, secretsFile string) (givenPassword string, err error) {
 	password := cmp.Or(r.Password(), rand.Text())
 	if secretsFile != "" {
@@ -157,7 +158,7 @@ func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s
 	if !s.keepAllGiven {
 		s.keepAll = state.KeepAll
 	}
-	// Only --init accepts a password from the user. Try that password first. If the restic repository is unchanged, fall back to the saved password.
+	// If the user gave a password with --init, try it first. Fall back to the saved password if the restic repository's address is unchanged.
 	candidates := []setup.Recovery{r}
 	if s.repository != "" && givenPassword != "" && givenPassword != r.Password() {
 		if candidates[0] = r.WithPassword(givenPassword); r.Address == saved.Address {
@@ -175,7 +176,8 @@ func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s
 	if r.Password() == givenPassword {
 		f.Note(sharedPasswordWarning, s.secrets)
 	} else if s.repository != "" && !generatedPassword.MatchString(r.Password()) {
-		// The password was not generated, so an earlier --init must have saved the user's own, even if that command failed.
+		// The password does not look like a generated one, so the user supplied it to an earlier --init. That
+		// command may have saved it and then failed.
 		f.Note(sharedPasswordWarning, "an earlier --init")
 	}
 	if givenPassword != "" && givenPassword != r.Password() {
@@ -255,8 +257,8 @@ func (f *fleetApp) listBackups(ctx context.Context, backups installer.Backups) e
 	}})
 }
 
-// backUpFolderAfter makes c and its subcommands upload the fleet's folder for backup when they finish, unless
-// the command was refused. To find the folder, it appends the path "relative" to the value of the named flag.
+// backUpFolderAfter wraps c and its subcommands so that each uploads the fleet folder for backup when it finishes.
+// A refused command uploads nothing. The folder's path is the value of the named flag, joined with "relative".
 func (a *app) backUpFolderAfter(c *cobra.Command, flag, relative string) {
 	for _, sub := range c.Commands() {
 		a.backUpFolderAfter(sub, flag, relative)
@@ -283,8 +285,8 @@ func (f *fleetApp) folderVersion() setup.Version {
 	return versions.Current()
 }
 
-// backUpFolder uploads the fleet's folder for backup. A failure is only a warning, because the command's own work is
-// done. If the folder has no recovery file, the upload is tried only after a successful command that called the fleet.
+// backUpFolder uploads the fleet folder for backup after a command has run. A failed upload is only a warning, because the
+// command's own work is done. If the folder has no recovery file, it uploads only when both succeeded and callsFleet are true.
 func (f *fleetApp) backUpFolder(ctx context.Context, succeeded, callsFleet bool) {
 	if in, err := f.installer(); err != nil || !in.Folder.Backup().HasRecoveryFile() && !(succeeded && callsFleet) {
 		return
@@ -293,7 +295,8 @@ func (f *fleetApp) backUpFolder(ctx context.Context, succeeded, callsFleet bool)
 	if err == nil {
 		err = installer.Backups{Installer: in, Overwrite: f.useThisFolder}.StoreFolder(ctx)
 	}
-	if err == nil || !succeeded { // After a failed command no warning is needed, because the user will repeat it.
+	// Warn that the folder was not backed up only if the command itself succeeded. Otherwise the user will run the command again anyway.
+	if err == nil || !succeeded {
 		return
 	}
 	advice := "when the fleet answers, run: forgeyard fleet backup"

@@ -1,4 +1,4 @@
-// This file runs commands in a shell that knows two fleets.
+// This file tests which fleet a command talks to when the user has two fleets configured.
 
 package cli
 
@@ -30,7 +30,7 @@ func writeFleet(t *testing.T, dir, host string) []string {
 func TestFleetCommandsFailIfDirAndEnvVarsNameDifferentFleets(t *testing.T) {
 	home := t.TempDir()
 	t.Chdir(home)
-	t.Setenv("PATH", home) // Without ssh and sh, a command that is not refused still reaches no machine.
+	t.Setenv("PATH", home) // Take ssh and sh off the PATH, so that no machine is contacted even if a command is wrongly accepted.
 	production, staging := filepath.Join(home, "production"), filepath.Join(home, "my work", "fleet")
 	writeFleet(t, production, "127.250.0.1")
 	variables := writeFleet(t, staging, "127.250.0.2")

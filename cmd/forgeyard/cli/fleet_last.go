@@ -52,8 +52,8 @@ func (f *fleetApp) takeLastBackup(ctx context.Context, yes bool) error {
 	}})
 }
 
-// restoreCommandOf returns the `fleet restore` command to run on the new server when a fleet moves. The command needs
-// --replace, unless the fleet is a single server with local PostgreSQL and a DNS name, which the new server takes over.
+// restoreCommandOf returns the `fleet restore` command to run on the new server when a fleet moves. It adds --replace for each machine,
+// with one exception: a single server that has local PostgreSQL and is addressed by a DNS name. The new server simply takes over that name.
 func restoreCommandOf(folder setup.Fleet) string {
 	command, machines := "forgeyard fleet restore RECOVERY-FILE --data --postgres ", folder.Machines()
 	if !folder.UsesLocalPostgres() {
@@ -90,7 +90,8 @@ func (f *fleetApp) resumeAfterLastBackup(ctx context.Context, yes bool) error {
 	if err := move.CheckBegun(); err != nil {
 		return err
 	}
-	// Always ask for confirmation, even if no restored copy of the fleet is found. A restore that is still running has not written a snapshot yet.
+	// Ask for confirmation even if the backups show no sign that another server has restored this fleet. A
+	// restore may be in progress there, and not have taken its first backup yet.
 	successor, err := move.Successor(ctx)
 	if err != nil {
 		f.Note("warning: the backup repository cannot be read to check whether another server has restored this fleet: %v", err)

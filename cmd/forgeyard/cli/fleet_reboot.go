@@ -29,7 +29,8 @@ func (f *fleetApp) rebootCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if !c.Flags().Changed("settle") { // A balancer that is slow to remove a host is also slow to take it back.
+			// Wait at least as long as the load balancer needs to remove a host, because it is equally slow to add the host back.
+			if !c.Flags().Changed("settle") {
 				options.Settle = max(options.Settle, in.Folder.BalancerWait)
 			}
 			options.Confirm = func(outages string) error { return f.confirm(c.Context(), yes, outages, "Reboot?") }

@@ -77,7 +77,8 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 			if !daemonsRun || !o.OnThisServer || c.Context().Err() != nil {
 				return err
 			}
-			f.rememberFleet(in.Folder.Dir) // Remember the fleet even if restoring an environment has failed, because the server is now in use.
+			// The restored daemons are running, so save the fleet for later commands even if an environment failed to restore.
+			f.rememberFleet(in.Folder.Dir)
 			if unretained := installer.RetainPrograms(c.Context(), in); err == nil {
 				return unretained
 			}
@@ -175,7 +176,8 @@ func (f *fleetApp) restore(ctx context.Context, r *installer.Restore, o restoreF
 
 func (f *fleetApp) confirmRestore(ctx context.Context, r *installer.Restore, name string) error {
 	plan, err := r.Plan(ctx)
-	if err == nil && (name == "" || !f.Structured()) { // With --confirm and structured output, skip the plan, so that a script gets only one document.
+	// Do not print the plan if --confirm is combined with structured output, because scripts expect a single document.
+	if err == nil && (name == "" || !f.Structured()) {
 		err = f.printRestorePlan(plan, "plan: restore the fleet "+plan.Name)
 	}
 	if err == nil && name == "" {

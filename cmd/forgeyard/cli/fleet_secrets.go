@@ -1,4 +1,4 @@
-// This file sets up the trusted agent that stored secrets need, for `forgeyard fleet` and `forgeyard standalone`.
+// This file sets up a trusted agent for `forgeyard fleet` and `forgeyard standalone`. Jobs that use stored secrets can run only on a trusted agent.
 
 package cli
 
@@ -39,8 +39,8 @@ func (f *fleetApp) rotateSecretKey(ctx context.Context, named []string) error {
 	return f.done(in.Folder.Hosts, text)
 }
 
-// trustedAgent returns a command that runs standalone's second agent. It first tells the daemon to mark the agent as trusted, so that the agent never takes
-// an untrusted job.
+// trustedAgent returns a command that runs the trusted agent of a standalone daemon. The command has the
+// daemon mark the agent as trusted before starting it, so that the agent never takes an untrusted job.
 func trustedAgent(agent *cobra.Command, dir string, cfg config.Config, slots int) (*cobra.Command, error) {
 	dir, err := setup.WriteStandaloneSecrets(dir)
 	if err != nil {
@@ -67,8 +67,8 @@ func trustedAgent(agent *cobra.Command, dir string, cfg config.Config, slots int
 	})
 }
 
-// isTrusted marks the agent as trusted if necessary. It checks first, because otherwise every start and every retry
-// would write an audit record.
+// isTrusted tries to make the standalone daemon trust its agent for secrets, and reports whether the agent is now
+// trusted. It sends no change if the agent is already trusted, to avoid an audit record on every start and retry.
 func isTrusted(ctx context.Context, daemon *client.Client) bool {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

@@ -14,7 +14,7 @@ import (
 // helpWidth is how many columns help takes at most; a narrower terminal gets its own width.
 const helpWidth = 80
 
-// sharedFlags replaces the list of global flags in a command's help.
+// sharedFlags is a help template that refers to `forgeyard --help` instead of listing the global flags.
 const sharedFlags = `{{if .HasAvailableInheritedFlags}}
 
 Flags of every command (-o, --endpoint, --timeout, …): forgeyard --help{{end}}`
@@ -31,7 +31,7 @@ func fitHelp(root *cobra.Command, columns int) {
 	from := strings.Index(t, "{{if .HasAvailableInheritedFlags}}")
 	to := strings.Index(t, "{{if .HasHelpSubCommands}}")
 	if from < 0 || to < from {
-		return // The template is not the expected one. Keep it: its help is long, but complete.
+		return // cobra's help template has an unexpected form, so leave it unchanged. The help is then longer, but still correct.
 	}
 	t = strings.TrimRight(t[:from], "\n") + sharedFlags + t[to:]
 	// Shorten this line, so that it fits the width even for a nested command.

@@ -23,7 +23,8 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
-// These variables keep secret URLs out of the process list and the shell's history.
+// These environment variables are an alternative to passing secret URLs as flags, which would expose
+// them in the process list and the shell's history.
 const (
 	adminURLVariable     = "FORGEYARD_INIT_POSTGRES"
 	chatURLVariable      = "FORGEYARD_INIT_CHAT_URL"

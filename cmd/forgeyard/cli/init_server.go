@@ -147,8 +147,8 @@ func (a *app) writeServer(ctx context.Context, f setup.Init) (written setup.Resu
 	return written, setupError(err)
 }
 
-// withAdmin runs the callback with a database administrator available. For setup.LocalPostgres, it
-// creates a temporary administrator for the duration of the call, and puts its URL into d.
+// withAdmin calls `do` with d.Admin set to the URL of a PostgreSQL administrator. If d.Admin is
+// setup.LocalPostgres, it creates a temporary administrator on the local server, and drops it afterwards.
 func (a *app) withAdmin(ctx context.Context, d *setup.Database, do func() error) error {
 	if d.Admin != setup.LocalPostgres {
 		return do()

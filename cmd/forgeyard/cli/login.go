@@ -104,7 +104,7 @@ func (a *app) codeFromPerson(ctx context.Context, page, challenge string) (strin
 	})
 }
 
-// codeFromBrowser listens on loopback until the daemon sends the browser there.
+// codeFromBrowser returns the login code. It listens on a loopback port, to which the daemon redirects the browser after sign-in.
 func (a *app) codeFromBrowser(ctx context.Context, page, challenge string) (string, error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -34,8 +34,8 @@ func folderOfAuthority(dir string) string {
 	return ""
 }
 
-// checkCluster returns an error if the daemons that this command calls do not have the given cluster
-// id. A fleet would accept the revocation of another fleet's certificate, but it would have no effect.
+// checkCluster returns an error if the CLI is talking to a cluster other than the one with the given id.
+// Without this check, a revocation sent to the wrong cluster would succeed and leave the certificate valid.
 func (a *app) checkCluster(ctx context.Context, want fsm.ClusterID) error {
 	status, err := shell.Call(ctx, a.App, (*client.Client).ClusterStatus)
 	if err == nil && !status.ClusterID.IsZero() && status.ClusterID != want {
@@ -46,8 +46,8 @@ func (a *app) checkCluster(ctx context.Context, want fsm.ClusterID) error {
 	return err
 }
 
-// unconfirmed lists the known hosts and agents that are disconnected, or that do not use a certificate
-// from the new authority. It is needed because the daemons' own check sees only the connected ones.
+// unconfirmed lists the hosts and agents that are not known to have a certificate from the given CA.
+// Unlike the daemons' own check, it includes those that are disconnected.
 func (a *app) unconfirmed(ctx context.Context, authority fsm.CertificateID) (hosts, agents []string, err error) {
 	certificates, err := shell.Call(ctx, a.App, (*client.Client).Certificates)
 	if err != nil {
@@ -85,8 +85,8 @@ func lacksFeature(err error) bool {
 	return ok && (refusal.Status == http.StatusNotFound || refusal.Problem.Code == cluster.ErrFeature.Code)
 }
 
-// checkHosts refuses to retire the old CA while a host may still need it, because that host would stop every service with
-// volumes. An agent without a new certificate only causes a warning, because it loses no data and may be gone permanently.
+// checkHosts refuses to retire the old CA until every host has connected with a new certificate. A host that is locked out would stop all of its
+// services that have volumes. An agent without a new certificate causes only a warning, because agents lose no data and this one may no longer exist.
 func (a *app) checkHosts(ctx context.Context, req admin.RotateRequest) error {
 	hosts, agents, err := a.unconfirmed(ctx, req.Rotation.To)
 	switch {
@@ -103,8 +103,8 @@ func (a *app) checkHosts(ctx context.Context, req admin.RotateRequest) error {
 	return nil
 }
 
-// checkRotation performs a dry run of a CA rotation step. For a fleet that `forgeyard init` set up, it waits briefly for
-// machines to reload their certificates, and its advice uses the `fleet` commands.
+// checkRotation performs a dry run of one step of a CA rotation. If the CA is part of a fleet folder, a failing check is
+// retried briefly, so that machines can reload their certificates. The error's hint then refers to the `fleet` commands.
 func (a *app) checkRotation(ctx context.Context, dir string, req admin.RotateRequest) (admin.Rotated, error) {
 	req.DryRun = true
 	for deadline := time.Now().Add(reloadWait); ; {

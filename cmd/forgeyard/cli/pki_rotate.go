@@ -1,4 +1,5 @@
-// This file implements forgeyard pki status and pki rotate: what the fleet trusts, and replacing the authority.
+// This file implements `forgeyard pki status`, which shows the certificates that the fleet trusts, and
+// `forgeyard pki rotate`, which replaces its certificate authority.
 
 package cli
 
@@ -153,7 +154,7 @@ func (a *app) loadRotation(ctx context.Context, dir string) (*pki.Rotation, erro
 // nextSteps holds the advice that is printed after a step of a CA rotation.
 type nextSteps struct {
 	byHand       string // what to do for a fleet that was set up by hand
-	fleetCommand string // the equivalent command for a fleet from forgeyard init
+	fleetCommand string // the command to run instead if `forgeyard init` created the fleet
 	outside      string // the manual work that remains after fleetCommand
 	step         string // the next step of the rotation, if there is one
 }
@@ -238,7 +239,8 @@ func (a *app) finishRotation(ctx context.Context, dir string, dry, force, yes bo
 	})
 }
 
-// printRotation prints the result of one step of a CA rotation. The argument "done" is a format string that takes the old and the new authority.
+// printRotation prints the result of one step of a CA rotation. The `done` argument is the success
+// message, with format verbs for the old CA and the new CA.
 func (a *app) printRotation(doc admin.Rotated, done, dir string, next nextSteps) error {
 	return a.Print(shell.Result{Doc: doc, Names: []string{"authority/" + doc.Rotation.To.String()}, Draw: func(p *shell.Painter) {
 		if doc.DryRun {

@@ -78,7 +78,8 @@ func TestCommandsHonourHTTPSProxy(t *testing.T) {
 	proxy := httptest.NewServer(tunnelTo(t, strings.TrimPrefix(g.base, "https://")))
 	defer proxy.Close()
 	endpoint := strings.Replace(g.base, "127.0.0.1", "0.0.0.0", 1) // the same daemon, by an address that does not count as loopback
-	// This error code proves that the daemon was reached: only the daemon reports that the address is not one of its names.
+	// The daemon answers with this code because it does not recognize 0.0.0.0 as its own name. Seeing the
+	// code proves that the request reached the daemon.
 	const reached = "FY-API-007"
 	withLogin := strings.Replace(proxy.URL, "//", "//ci:password@", 1)
 	for _, c := range []struct{ proxy, except, authority, want string }{

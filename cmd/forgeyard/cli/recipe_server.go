@@ -1,4 +1,5 @@
-// This file has the subcommands of forgeyard recipe for one server: an application, its PostgreSQL and Redis, a copy of them, and the jobs of a CI system.
+// This file implements the `forgeyard recipe` subcommands for a single server. The recipes cover an
+// application, its PostgreSQL and Redis, a copy of that setup, and CI jobs.
 
 package cli
 

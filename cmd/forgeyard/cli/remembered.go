@@ -38,8 +38,8 @@ func (a *app) serverFolder(name string) string {
 	return shell.DefaultFolder
 }
 
-// withChosenFolder makes each `forgeyard fleet` subcommand choose the fleet's folder before it runs. If that is
-// the remembered folder, this machine is part of the fleet, so sudo is first allowed to prompt for a password.
+// withChosenFolder makes each `forgeyard fleet` subcommand choose the fleet folder before it runs. If it chooses the folder that
+// `init --server` recorded, this machine is part of the fleet. In that case sudo is first allowed to prompt for a password.
 func (a *app) withChosenFolder(fleet *cobra.Command) *cobra.Command {
 	dir := fleet.PersistentFlags().Lookup("dir")
 	dir.Usage += "; without it, also that of the shell's variables or of init --server"

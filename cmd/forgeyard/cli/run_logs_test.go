@@ -68,7 +68,7 @@ type cutter struct {
 	text string
 	mu   sync.Mutex
 	rng  *rand.Rand
-	cuts int // the remaining disconnects
+	cuts int // how many more times to cut the connection
 	made map[string]int
 }
 
@@ -78,7 +78,7 @@ func (c *cutter) serve(w http.ResponseWriter, r *http.Request) {
 	end, kind := len(c.text), "whole"
 	if c.cuts > 0 {
 		c.cuts--
-		// Keep each break close to the current offset, so that all breaks happen before the log ends.
+		// Cut the response after a few bytes, so that all planned cuts happen before the end of the log.
 		end = min(len(c.text)-1, offset+c.rng.IntN(2*len(c.text)/60))
 		kind = []string{"abort", "abort", "refuse", "empty"}[c.rng.IntN(4)]
 	}
@@ -87,7 +87,7 @@ func (c *cutter) serve(w http.ResponseWriter, r *http.Request) {
 	switch kind {
 	case "refuse":
 		access.WriteError(w, cluster.ErrNoQuorum)
-	case "empty": // A stopping daemon responds this way for a log that has not begun.
+	case "empty": // Send an empty response, as a stopping daemon does for a job that has no log yet.
 	case "abort":
 		serveLog(w, r, c.text, end)
 		_ = http.NewResponseController(w).Flush()
@@ -175,7 +175,7 @@ func TestFollowedLogSwitchesToTheJobsNextAttempt(t *testing.T) {
 		serveLog(w, r, text, len(text))
 		_ = http.NewResponseController(w).Flush()
 		if r.URL.Query().Get("attempt") == "1" && r.URL.Query().Get("follow") == "true" {
-			<-r.Context().Done() // The lost attempt's log never ends.
+			<-r.Context().Done() // Keep the first attempt's log open forever, as if its agent had been lost.
 		}
 	}
 	s := invoke(t, []string{f.serve(t)}, nil, "run", "logs", "-f", failedRun, "vet")
@@ -186,7 +186,8 @@ func TestFollowedLogSwitchesToTheJobsNextAttempt(t *testing.T) {
 	require.True(t, strings.HasSuffix(s.err.String(), "\nrun "+failedRun+" succeeded in 9.7 s\n"), s.err.String())
 }
 
-// Following a log ends with a summary on standard error. Structured output contains the result itself.
+// When the CLI has followed a run's logs to the end, it must print a summary on standard error. With a
+// structured output format, the result is part of the output instead.
 func TestFollowedLogsEndWithTheRunsResult(t *testing.T) {
 	t.Parallel()
 	failed := run(runner.RunFailed)

@@ -1,4 +1,4 @@
-// This file tests the errors for the wrong commands that a user may try in order to deploy an application.
+// This file tests the error messages for users who guess the wrong command for deploying an application.
 
 package cli
 

@@ -90,8 +90,8 @@ func (a *app) standaloneCommand(deps Deps) *cobra.Command {
 	return c
 }
 
-// writeStandalone sets up the standalone server's files. It uses the local PostgreSQL administrator only at the first
-// start, so that later starts need neither sudo nor a running PostgreSQL.
+// writeStandalone sets up the files for `forgeyard standalone`. It logs in as the local PostgreSQL's
+// administrator only the first time, so that later starts need neither sudo nor a running PostgreSQL.
 func (a *app) writeStandalone(ctx context.Context, dir string, db setup.Database) (files setup.Standalone, err error) {
 	if db.Admin == setup.LocalPostgres && setup.HasStandalone(dir) {
 		db.Admin = ""

@@ -1,4 +1,4 @@
-// This file tests that the audit log and the history keep their reasons in a narrow terminal.
+// This file tests that the tables of the audit log and the cluster history still show each entry's reason in a narrow terminal.
 
 package cli
 

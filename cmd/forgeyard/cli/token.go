@@ -1,5 +1,5 @@
-// This file implements forgeyard token keygen|issue: signing keys of the API's tokens, and tokens. The private key
-// never leaves this process.
+// This file implements `forgeyard token keygen`, which creates a signing key, and `forgeyard token
+// issue`, which signs API tokens. The private key is never sent to a daemon.
 
 package cli
 

@@ -52,7 +52,7 @@ func (a *app) colleagueAdvice(ctx context.Context, file string) (text, command s
 	if file != "" {
 		flags = " --token-file " + render.Path(filepath.Base(file))
 	}
-	// The error is ignored, because the daemon's own address can still be suggested while PostgreSQL is down.
+	// Listing the domains fails while PostgreSQL is down. The error is ignored, because the advice can fall back to the daemon's own address.
 	list, _ := shell.Call(ctx, a.App, (*client.Client).Domains)
 	if name := list.Console().Name; name != "" {
 		return "on the colleague's machine, run:", "forgeyard connect https://" + name + flags

@@ -113,7 +113,7 @@ func permissionList(permissions []access.Permission) string {
 	return strings.Join(names, ", ")
 }
 
-// shortTokenID is how much of an id a table shows; token revoke accepts that much.
+// shortTokenID is the length of the abbreviated token ids in tables. `token revoke` accepts such an id.
 const shortTokenID = 12
 
 func (a *app) tokenListCommand() *cobra.Command {

@@ -34,7 +34,7 @@ func (r *records) Record(_ context.Context, row cluster.AuditRecord) error {
 	return nil
 }
 
-// guarded is a daemon's API server that requires TLS and tokens. Its field keys is where it looks for public keys.
+// guarded is a test API server that requires TLS and tokens. It loads the public keys for verifying tokens from the path in the keys field.
 type guarded struct {
 	base, socket, pki, keys string
 	audit                   *records

@@ -1,4 +1,4 @@
-// This file implements forgeyard version, and how a build describes itself.
+// This file implements forgeyard version, and determines the binary's version information.
 
 package cli
 

@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// site holds the components that check whether this database, and not a restored copy of it, owns the artifact store
-// and the published release channels.
+// site holds the components that check whether this daemon's database owns the artifact store and the
+// published release channels. A restored copy of the database could own them instead.
 type site struct {
 	keeper     *storesite.Keeper // decides whether this daemon may take ownership of the artifact store and delete blobs in it
 	publishers pointers.Publishers
@@ -49,8 +49,8 @@ func openArtifactStore(ctx context.Context, p *process, site *storesite.Keeper) 
 	return blobs, nil
 }
 
-// storeStopTimeout is how long a stopping daemon waits for a call to the store. Such a call ignores its deadline while
-// a network file system hangs.
+// storeStopTimeout is how long a stopping daemon waits for a pending call to the artifact store. The
+// limit is needed because a call on a hung network file system ignores its context.
 const storeStopTimeout = time.Second
 
 // runStoreLoop runs a loop that uses the artifact store, until the daemon stops.

@@ -12,7 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// authentication holds the API's credentials that come from files. Modules add service tokens and sign-in.
+// authentication holds the certificates and keys, loaded from files, with which the API authenticates
+// callers. Service tokens and browser sign-in are added later, by daemon modules.
 type authentication struct {
 	access server.Access
 	keys   *token.Keys // the public keys of signed tokens; nil if none is accepted

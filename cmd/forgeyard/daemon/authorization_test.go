@@ -40,7 +40,7 @@ type visitors struct {
 	base    string
 	clients map[string]*http.Client
 	tokens  map[string]string
-	// forwarded makes each request look as if a host had forwarded it from the console's public name.
+	// forwarded makes each request look as if it had been sent to the console's public domain and forwarded by a host's proxy.
 	forwarded bool
 }
 
@@ -80,7 +80,7 @@ func mountedWith(t *testing.T, change func(*server.Access)) (*server.Server, vis
 	bare, err := server.New(server.Config{Listen: l})
 	require.NoError(t, err)
 	probes, _ := bare.Routes()
-	shared = shared[len(probes):] // Every server mounts its own probes first.
+	shared = shared[len(probes):] // Drop the built-in routes at the start of the list, because each new server adds them itself.
 	reached := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
 	for _, list := range [][]access.Route{shared, private} {
 		for i := range list {

@@ -50,7 +50,7 @@ type moduleInputs struct {
 	later     *laterParts
 }
 
-// builtins holds the list of all modules, and the values from the built-in ones that later parts need.
+// builtins holds all daemon modules, and the objects from the built-in modules that the rest of the daemon's startup needs.
 type builtins struct {
 	all            []Module // an embedder's modules come last
 	serviceTokens  credentials.Tokens
@@ -62,8 +62,8 @@ type builtins struct {
 	lastBackup     func() time.Time
 }
 
-// moduleBuilder creates the built-in modules. Some have a hyphen in their name, which avoids
-// collisions because an embedder's module names may not contain one.
+// moduleBuilder creates the built-in daemon modules. Some of their names contain a hyphen. Those
+// cannot collide with the modules of an embedding program, whose names may not contain one.
 type moduleBuilder struct {
 	moduleInputs
 	set      moduleSet
@@ -149,7 +149,8 @@ func (b *moduleBuilder) addRoles(
 ) (*deploy.System, error) {
 	runnable := func(r fsm.Role) bool { return slices.Contains(b.cfg.Roles, r) }
 
-	// These closures break a cycle: the policy modules of package deploy check runs and promotions, while its hook modules submit runs.
+	// Package deploy must approve runs and promotions, but it also submits runs itself. These closures
+	// break that initialization cycle: they use the variable deploys, which is assigned later.
 	var deploys *deploy.System
 	admitRun := func(ctx context.Context, spec runner.RunSpec, store func(runner.RunSpec, string) error) error {
 		return deploys.AdmitRun(ctx, spec, store)

@@ -1,4 +1,4 @@
-// This file tests that the duplicate descriptor of the nodes' socket holds its port until it is released.
+// This file tests that the port for traffic between nodes stays reserved until the duplicate of its socket's file descriptor is closed.
 
 package daemon
 

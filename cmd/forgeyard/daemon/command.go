@@ -38,8 +38,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// stopBound is how long a graceful shutdown may take. After a further stopGrace, a watchdog exits the process, even if some part ignores its deadline, as a
-// store on a hung file system does. Until it exits, the process still votes, and might become the leader without running any actors.
+// stopBound is how long a graceful shutdown may take. After a further stopGrace, a watchdog exits the process, even if the shutdown is stuck,
+// for example on a hung file system. Otherwise the half-stopped daemon would keep voting, and could become a leader that does no work.
 const (
 	stopBound = 15 * time.Second
 	stopGrace = 5 * time.Second
@@ -224,7 +224,8 @@ func open(out *Outside, cfg config.Config) (err error) {
 		if out.Cluster, err = net.ListenPacket("udp", cfg.Cluster.Listen); err != nil {
 			return portError("cluster.listen", cfg.Cluster.Listen, err)
 		}
-		if cfg.Cluster.EarlyElection { // Bind this after the API's listener, so that the API gets the TCP port if both want the same one.
+		// Open the early election's TCP listener after the API's, so that the API wins if both are configured with the same port.
+		if cfg.Cluster.EarlyElection {
 			if out.Lifelines, err = net.Listen("tcp", cfg.Cluster.Listen); err != nil {
 				out.Logger.Warn("the TCP port of cluster.listen could not be opened; "+
 					"without it, the other nodes take about 100 ms longer to notice a crash of this node", "error", err)

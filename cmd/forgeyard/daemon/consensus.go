@@ -26,7 +26,7 @@ import (
 // consensus holds the open coordination backend (Raft or standalone), and the components that are built directly on it.
 type consensus struct {
 	*process
-	engine    cluster.Backend // the backend itself
+	engine    cluster.Backend // the backend without the metrics wrapper
 	backend   cluster.Backend // the backend wrapped with metrics, which the other parts use
 	audit     *audit.Log      // the audit log; it is kept here because each record includes the current epoch
 	endpoints *endpoints
@@ -102,10 +102,10 @@ func openRaft(ctx context.Context, p *process, db *database, start Start) (*cons
 	c.raft, c.nodes, c.admission, c.members = node, nodes, admission, members
 
 	boots.Bind(node)
-	// The boot witness detects a restored data directory. It cannot be a supervised service, because Raft waits for it.
+	// The boot witness detects a data directory that was restored from an old copy. It must run outside
+	// the actor system, because Raft waits for it during startup.
 	p.life.vital("boot witness", boots.Run)
-	// Start admitting peers only now. Until this call they are told to retry, so none can call a handler above before
-	// it is registered.
+	// Admit peers only now that all handlers are registered. Until this call, peers are told to retry.
 	admission.Bind(node, nodes)
 	if node.Fresh() && !start.Bootstrap {
 		// Trust the members listed in the join response, because they may connect before they appear in this node's Raft log.
@@ -154,8 +154,8 @@ func openNode(p *process, nodes *transport.Endpoint, directory *membership.Direc
 	return node, nil
 }
 
-// join redeems the join token, if there is one, and then keeps requesting the Raft log until it
-// arrives. An observer never has a log, so it calls join at every start and fetches the view instead.
+// join adds this node to the cluster in the background. It redeems the join token, if there is one, and then asks for the
+// Raft log until replication starts. An observer stores no log, so it joins at every start and fetches views instead.
 func join(p *process, joiner *membership.Joiner, node *raftnode.Node, start Start, trust func(fsm.View)) {
 	var observing atomic.Bool
 	admitted := func(v fsm.View) {

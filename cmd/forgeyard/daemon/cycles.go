@@ -19,8 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 )
 
-// laterConsensus breaks an initialization cycle. Raft and the boot witness need the node-to-node endpoint, and the endpoint's handshakes
-// consult both of them. (The boot witness detects a restored data directory.) A peer may connect while these fields are still nil.
+// laterConsensus holds the Raft backend and the boot witness once they have been created. It breaks an initialization cycle: both
+// need the node-to-node endpoint, and the endpoint needs both for its handshakes. A peer may connect while the fields are still nil.
 type laterConsensus struct {
 	backend atomic.Pointer[cluster.Backend]
 	boots   atomic.Pointer[bootwitness.Witness] // always nil in standalone mode
@@ -28,12 +28,12 @@ type laterConsensus struct {
 
 // laterParts holds two components that the modules need, but that can be created only after the modules.
 type laterParts struct {
-	// Authority breaks a dependency cycle. The fleet's status is built from the modules' roles, but the modules need
-	// that status to explain why a run is waiting. The field is set before any role starts or any route is served.
+	// Authority gives the modules the fleet's status, which they need to explain why a run is waiting. It is assigned late,
+	// because that status is itself built from the modules' roles. It is set before any role starts or any route is served.
 	scheduler.Authority
 
-	// api is set late, to break a dependency cycle. The API is built from the modules' routes, but the console and the draining of
-	// a node both need the API. The field is set before any route is served, but roles and calls from peers may still find it nil.
+	// api is assigned late in startup, to break a dependency cycle. The API server is built from the modules' routes, but some modules need the
+	// server, for the console and to drain the node. HTTP handlers can rely on api being set. Roles and RPC handlers may still find it nil.
 	api atomic.Pointer[apiServer]
 }
 
@@ -62,7 +62,7 @@ func (l *laterParts) awaitRequests(ctx context.Context) (unfinished int) {
 	return 0
 }
 
-// servingButForDrain runs all readiness checks except the drain check. It tells whether a drained node would be ready.
+// servingButForDrain returns nil if the daemon is ready, or would be if it were not drained. It ignores the readiness check "membership".
 func (l *laterParts) servingButForDrain(ctx context.Context) error {
 	api := l.api.Load()
 	if api == nil {

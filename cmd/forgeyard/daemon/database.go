@@ -49,7 +49,9 @@ func openDatabase(ctx context.Context, p *process) (*database, error) {
 	}
 	witness := commitwitness.Open(p.cfg.DataDir, p.self.Node, p.log)
 	var warm []string
-	if !p.out.Polling { // Prepare statements in advance, except in tests with virtual time, which set Polling. Query planning takes no time there.
+	// Prepare the scheduler's SQL statements in advance. Skip that in virtual-time tests (which set
+	// Polling), where query planning takes no virtual time.
+	if !p.out.Polling {
 		warm = scheduler.Statements()
 	}
 	pools, err := store.Open(ctx, store.Config{
@@ -75,11 +77,11 @@ func openDatabase(ctx context.Context, p *process) (*database, error) {
 
 func (db *database) migrate(ctx context.Context) error {
 	if db.cfg.Postgres.Owner.IsZero() {
-		return nil // This daemon has no owner credentials, so another one migrates. The pools check the schema's owner on every new connection.
+		return nil // Without the schema owner's credentials, leave the migration to another daemon. Each new connection still verifies who owns the schema.
 	}
 	err := db.store.Migrate(ctx)
-	// If this daemon cannot log in as the schema's owner, it will never migrate. In that case do not
-	// report a pending migration, because another daemon may have applied it.
+	// After a failure, mark the migration as pending, unless this daemon cannot log in as the schema's
+	// owner. Such a daemon can never run the migration, and another daemon may already have run it.
 	db.migrating.Store(err != nil && !errors.Is(err, store.ErrDSN))
 	if err != nil && !isPermanent(err) {
 		db.log.Warn("PostgreSQL is not ready; this daemon runs no roles until it is ready", "error", err)
@@ -117,8 +119,8 @@ func isPermanent(err error) bool {
 // readyGrace is how long PostgreSQL may be unavailable before a ready daemon becomes unready.
 const readyGrace = 5 * time.Second
 
-// ready is the readiness check for PostgreSQL. It tolerates a short outage, which would otherwise remove the whole
-// fleet from a load balancer. A daemon that has never reached PostgreSQL is not ready.
+// ready is the readiness check for PostgreSQL. It tolerates a short outage, because otherwise all daemons would become
+// unready at once and a load balancer would drop them all. A daemon that has never reached PostgreSQL is not ready.
 func (db *database) ready(context.Context) error {
 	if refusal := db.store.Refusal(); refusal != nil {
 		return refusal

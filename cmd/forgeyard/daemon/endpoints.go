@@ -16,7 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// endpoints opens both sockets, handles their handshakes, and records what it learns from refused handshakes.
+// endpoints opens the daemon's two transport endpoints, one for nodes and one for agents and hosts. It
+// handles their handshakes, and records the removals and revocations that refused handshakes reveal.
 type endpoints struct {
 	*process
 	later        laterConsensus
@@ -47,8 +48,8 @@ func (e *endpoints) hello() transport.Hello {
 		ProtocolMin: protocol.Min, ProtocolMax: protocol.Max, Endpoint: e.cfg.Cluster.Advertise,
 	}
 	if b := e.later.backend.Load(); b != nil {
-		// Send the generation in which the Raft log was created, and not the current one. Otherwise a follower that
-		// missed a later increase would be refused, and could never catch up.
+		// Send the generation in which the Raft log was created, not the current generation. Otherwise a
+		// follower that was offline while the generation was raised would be refused, and could never catch up.
 		h.Generation = (*b).View().FoundedGeneration()
 	}
 	return h
@@ -87,8 +88,8 @@ func (e *endpoints) serveAgents(modules []Module, db *database, sickness func() 
 	return nil
 }
 
-// serveNodes opens the nodes' socket. It also serves the lifelines, which are idle TCP connections whose closing tells
-// other voters that this process has died.
+// serveNodes opens the socket for traffic between nodes. It also accepts lifelines: idle TCP connections
+// from other voters. When this process dies, the connections close, so the voters notice at once.
 func (e *endpoints) serveNodes(admission *membership.Admission, directory *membership.Directory) (*transport.Endpoint, error) {
 	admit := func(peer transport.Peer, family transport.Family, method string) error {
 		if err := admission.Admit(peer, family, method); err != nil || family != transport.FamilyRaft {

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	firstStartActor = "first-start" // the actor's name in audit records
+	firstStartActor = "first-start" // the user name under which the first start appears in the audit log
 	firstStartRetry = 250 * time.Millisecond
 	foundingTimeout = 30 * time.Second
 )
@@ -60,9 +60,9 @@ func readTicket(ctx context.Context, p *process, db *database, start Start) (fir
 	return ticket, start, nil
 }
 
-// useTicket completes the first start as the ticket file from `forgeyard init` describes. If the node takes over a
-// standalone daemon's database, that finishes before any role starts. The new Raft group counts its epochs from 1, so
-// it needs a higher generation to outrank the epochs in that database.
+// useTicket completes a node's first start, following the ticket file that `forgeyard init` wrote. If the node takes
+// over a standalone daemon's database, the takeover finishes before any role starts. The takeover raises the generation,
+// because the new cluster counts its epochs from 1 and must still outrank the epochs stored in that database.
 func useTicket(ctx context.Context, c *consensus, recovery dbrecovery.Recovery, ticket firststart.Ticket) error {
 	if join := ticket.Join; join != nil {
 		c.life.background("first-start", func(ctx context.Context) error {
@@ -112,8 +112,8 @@ func finishJoining(ctx context.Context, c *consensus, voter bool) error {
 	return err
 }
 
-// retryFirstStart repeats step until it succeeds. It waits longer after each refusal, because each one adds a record to
-// the audit log.
+// retryFirstStart retries a step of a daemon's first-time setup until it succeeds. It backs off when
+// the cluster refuses the step, because each refusal adds a record to the audit log.
 func retryFirstStart(ctx context.Context, log *slog.Logger, step func() error) error {
 	for refusals := 0; ; {
 		err := step()

@@ -12,7 +12,7 @@ import (
 // meant only for test harnesses, so it is not a configuration setting.
 const leaseEnv = "FORGEYARD_LEASE_TTL"
 
-// shortestLease leaves an agent some working time in addition to its safety margin of 5 s.
+// shortestLease is the minimum lease duration that can be configured. It must exceed the agent's safety margin of 5 s, to leave time for work.
 const shortestLease = 10 * time.Second
 
 // leaseTTL parses the value of leaseEnv. For an empty value it returns 0, which selects the default.

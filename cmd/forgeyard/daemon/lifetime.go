@@ -40,7 +40,7 @@ func (l *lifetime) onStop(name string, stop func(context.Context) error) {
 	l.started = append(l.started, startedPart{name, stop})
 }
 
-// end stops the parts in reverse order, and waits for the background work.
+// end stops the daemon's components in the reverse of their start order, and waits for its background goroutines.
 func (l *lifetime) end(ctx context.Context, phase func(string)) error {
 	l.cancel()
 	var errs []error
@@ -53,7 +53,7 @@ func (l *lifetime) end(ctx context.Context, phase func(string)) error {
 	return errors.Join(errs...)
 }
 
-// fail asks the daemon's owner to stop the daemon because of err.
+// fail reports a fatal error to the code that started the daemon, which must then stop the daemon.
 func (l *lifetime) fail(err error) {
 	select {
 	case l.failed <- err:
@@ -76,7 +76,7 @@ func (l *lifetime) vital(name string, f func(context.Context) error) {
 	})
 }
 
-// aside runs f in the background, for short work that outlives the request that started it. A panic is logged.
+// aside runs f in a background goroutine, and logs any panic. It is for short work that must continue after a request has been answered.
 func (l *lifetime) aside(f func()) {
 	l.work.Go(func() { _ = l.protect("diagnosis", func() error { f(); return nil }) })
 }

@@ -41,8 +41,8 @@ func (c *consensus) lostFiles() (found []health.Finding) {
 	return found
 }
 
-// missingKeeperFiles lists the missing systemd unit files that make a host's keeper, the process that runs its services, stop in the
-// right order. It returns none unless `forgeyard fleet` installed this daemon and the machine has a keeper.
+// missingKeeperFiles checks for the systemd files that make the keeper stop in the right order, and lists those
+// that are missing. It returns nil unless `forgeyard fleet` installed this daemon and the machine has a keeper.
 func missingKeeperFiles(dataDir string) []string {
 	root, standard := strings.CutSuffix(dataDir, "/var/lib/forgeyard")
 	exists := func(path string) bool {

@@ -45,11 +45,11 @@ type Outside struct {
 	// start before the timeout. If it is nil, elections start only on a timeout.
 	Probe echo.Dial
 
-	// Lifelines accepts TCP connections on the address of Cluster, by which other voters notice that this process has
-	// died. It may be nil.
+	// Lifelines is an optional TCP listener on the cluster address. Other voters keep an idle connection
+	// to it, whose closing tells them that this process has died.
 	Lifelines net.Listener
-	// Lifeline opens an idle TCP connection to the leader, whose closing shows that the leader's process has died. It
-	// may be nil.
+	// Lifeline dials a TCP connection to the leader that carries no data. When that connection closes,
+	// this node knows that the leader's process has died. Lifeline may be nil.
 	Lifeline echo.DialLifeline
 
 	Tracer trace.Tracer
@@ -65,8 +65,8 @@ type Outside struct {
 	// Modules are an embedder's modules, which are added after the built-in ones.
 	Modules []NewModule
 
-	// MigrationSteps are an embedder's data backfills and migrations that remove parts of the schema, in the order in
-	// which they run.
+	// MigrationSteps are additional migration steps from a program that embeds the daemon. Each one
+	// backfills data or removes a part of the schema. They run in the listed order.
 	MigrationSteps []migration.Step
 	// Release holds an embedder's publishers, in addition to the configured ones.
 	Release release.Destinations
@@ -96,8 +96,8 @@ type Outside struct {
 	Receivers http.RoundTripper
 	// Actors sets the restart budget, the backoff and AllowCrash. The daemon fills in its dependencies.
 	Actors actors.Config
-	// Polling makes the daemon poll for the changes of other daemons, instead of using LISTEN. Tests in virtual time
-	// need it, because a listening session would stop their clock.
+	// Polling makes the daemon poll PostgreSQL for changes made by other daemons, instead of using LISTEN. Virtual-time
+	// tests need this, because a goroutine blocked on a LISTEN connection keeps the virtual clock from advancing.
 	Polling bool
 }
 
@@ -110,7 +110,7 @@ type Disk struct {
 	Probe     func() error // replaces the write that measures the disk's latency
 }
 
-// Start says how a daemon that is not a member yet becomes one.
+// Start says how a new daemon becomes a cluster member: by creating a cluster or by joining one.
 type Start struct {
 	Bootstrap bool             // create a new cluster
 	Token     membership.Token // if not empty, join an existing cluster with this token

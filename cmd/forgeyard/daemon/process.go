@@ -47,7 +47,7 @@ func newProcess(cfg config.Config, out Outside, life *lifetime) (*process, error
 
 func (p *process) distributed() bool { return p.cfg.Cluster.Mode == config.Distributed }
 
-// member returns the member entry that this node announces.
+// member returns the entry that this node proposes for itself in the cluster's member list.
 func (p *process) member() fsm.Member {
 	return fsm.Member{
 		Node: p.self.Node, Incarnation: p.self.Incarnation, Name: p.self.Name, Endpoint: fsm.Endpoint(p.cfg.Cluster.Advertise),

@@ -14,9 +14,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service"
 )
 
-// publicName returns the API server's settings for the console's public host name. Hosts need a key to
-// forward console requests. If the daemon has a certificate, that key stays the same across restarts.
-// This keeps the console reachable while PostgreSQL is down, when hosts could not learn a new key.
+// publicName returns the API server's settings for the console's public domain name. They include the key
+// that hosts need in order to forward console requests. If the daemon has a certificate, the key survives
+// restarts. That keeps the console reachable while PostgreSQL is down, when hosts could not learn a new key.
 func (p *process) publicName() (server.PublicName, error) {
 	name := server.PublicName{Name: p.cfg.Console.Name, Key: rand.Text()}
 	if id := p.out.Identity; id != nil {
@@ -55,8 +55,8 @@ func apiAddresses(listener net.Addr, cfg config.Config) []string {
 // publicURL returns the address at which forges and browsers reach the fleet, or "" if the settings have none.
 func publicURL(cfg config.Config) string { return cmp.Or(cfg.API.PublicURL, cfg.Console.URL()) }
 
-// consoleURL returns the base URL for links in notifications. Without a public address it is this daemon's address, since
-// this daemon is running when it sends a notification. It is "" if the API has no certificate that browsers trust.
+// consoleURL returns the base URL for links in notifications, which is normally the fleet's public URL. The fallback is this daemon's own
+// address, since the sender of a notification is known to be up. If the API has no certificate that browsers trust, the fallback is "".
 func consoleURL(cfg config.Config) string {
 	if public := publicURL(cfg); public != "" || cfg.API.Cert.IsZero() {
 		return public

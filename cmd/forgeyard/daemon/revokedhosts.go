@@ -13,13 +13,13 @@ import (
 
 const (
 	codeRevokedHost = "FY-SVC-055"
-	// revokedHostMemory is how long the daemon keeps reporting a host that it refused for a revoked
-	// certificate. It is far longer than the interval at which a host retries every daemon.
+	// revokedHostMemory is how long the daemon keeps reporting a host after refusing its revoked
+	// certificate. A running host retries each daemon far more often than this, so the report has no gaps.
 	revokedHostMemory = time.Minute
 )
 
-// revokedHosts records when each revoked host was last refused. Only a certificate of this fleet can be revoked, so an
-// outsider cannot make the record grow. The zero value is ready to use, and is safe for concurrent use.
+// revokedHosts records when each host with a revoked certificate was last refused. An outsider cannot make the map grow,
+// because only this fleet's own certificates can be revoked. The zero value is ready to use, and is safe for concurrent use.
 type revokedHosts struct {
 	mu        sync.Mutex
 	refusedAt map[string]time.Time

@@ -29,8 +29,8 @@ type roleRuntime struct {
 	system     *actors.System
 }
 
-// startRoles starts the coordination service and the actor system. It sets the health reporter first, so that the
-// backend's pings carry a report before any role is assigned.
+// startRoles starts cluster.Service and the actor system. It installs the health reporter first, so
+// that this node's pings to the leader include a health report before any role is assigned.
 func startRoles(p *process, db *database, c *consensus, modules builtins, later *laterParts) (*roleRuntime, error) {
 	specs := runnable(modules.all, p.cfg.Roles)
 	roles := make([]fsm.Role, len(specs))
@@ -67,8 +67,8 @@ func startRoles(p *process, db *database, c *consensus, modules builtins, later 
 // without a quorum, and the next leader vacates the roles of a silent node anyway.
 const releaseBound = 2 * time.Second
 
-// stop revokes every guard, stops the role instances and the actor system, and transfers leadership. It runs before any
-// other part stops, so that the roles are released immediately instead of timing out.
+// stop revokes every guard, stops the role instances and the actor system, and transfers Raft leadership. It is the
+// first step of the daemon's shutdown, so that other daemons can take over the roles without waiting for a timeout.
 func (r *roleRuntime) stop(ctx context.Context) error {
 	r.reporter.leaving.Store(true)
 	release, cancel := context.WithTimeout(ctx, releaseBound)
@@ -105,10 +105,11 @@ type healthReporter struct {
 	operations *operations.Node
 	roles      []fsm.Role
 	leaving    atomic.Bool // set when the daemon begins to release its roles for shutdown
-	// system is set late, after the reporter is already in use, but before any role can become active. This breaks
-	// a cycle: the actor system needs health reports to assign roles, and a health report lists the failing actors.
+	// system is nil when the reporter is first used, and is set before any role can become active. That breaks a dependency
+	// cycle: the actor system needs health reports to assign roles, and a health report lists the failing actors.
 	system atomic.Pointer[actors.System]
-	// observer measures the latency to other nodes. It depends on this reporter, so it is set only after the reporter is already in use.
+	// observer measures the latency to other nodes. It is set after the healthReporter is already in use,
+	// because creating it needs the healthReporter.
 	observer atomic.Pointer[health.Observer]
 }
 

@@ -1,5 +1,5 @@
-// This file calls every route whose permission can be limited to a scope with limited tokens, and compares the results
-// with a reviewed table.
+// This file tests tokens that are limited to a scope, such as one repository. It calls every route
+// that supports scopes, and compares the results with a table of expected ones.
 
 package daemon
 
@@ -17,8 +17,8 @@ import (
 
 const scopesFile = "testdata/authorization_scopes.txt"
 
-// nameFixed returns a copy of scope that resolves every request to shop/staging. Resolving the real
-// name may need a database, so that is tested in testkit/suites/api.
+// nameFixed returns a permission scope that treats every request as being about shop/staging. The real
+// scope may need a database to find a request's environment, so it is tested in testkit/suites/api instead.
 func nameFixed(scope *access.Scope) *access.Scope {
 	if scope == nil || scope.Name == nil {
 		return scope

@@ -46,7 +46,7 @@ func observe(c *consensus, commits *commitwitness.Witness, cfg health.Config) *f
 		})
 		c.nodes.Handle(transport.FamilyControl, methodEcho, func(_ context.Context, _ transport.Peer, body []byte) (any, error) {
 			var witness []byte
-			// Forgeyard's first release sends the value true instead of a commit witness. That fails to decode and is ignored.
+			// A peer with the first Forgeyard version sends the boolean true instead of a commit witness. Ignore the resulting decoding error.
 			if cbor.Unmarshal(body, &witness) == nil {
 				commits.Learn(witness)
 			}

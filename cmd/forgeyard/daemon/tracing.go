@@ -66,8 +66,8 @@ func startTracing(cfg config.Config, version string, log *slog.Logger) (stop fun
 	}, nil
 }
 
-// traceFence records a span for a role's database operation if it records a new epoch, fails, or is part of an existing
-// trace. Tracing the scheduler's routine writes would produce hundreds of traces a second.
+// traceFence records a trace span for a fenced database operation. It does so only if the operation writes a new epoch to the
+// fence, fails, or belongs to an existing trace. Tracing the scheduler's routine writes would produce hundreds of traces a second.
 func traceFence(ctx context.Context, op store.Operation) {
 	if op.Kind != store.OperationRaise && op.Err == nil && !trace.SpanFromContext(ctx).IsRecording() {
 		return

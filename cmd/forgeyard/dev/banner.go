@@ -43,7 +43,7 @@ var tryNext = []suggestion{
 	{"forgeyard dev crash watcher", "make an actor panic, and see it restart"},
 }
 
-// suggestions returns tryNext with the placeholders replaced by the daemons' names.
+// suggestions returns the example commands in tryNext, with LEADER and FOLLOWER replaced by the given daemon names.
 func suggestions(leader, follower string) []suggestion {
 	names := strings.NewReplacer("LEADER", leader, "FOLLOWER", follower)
 	var out []suggestion

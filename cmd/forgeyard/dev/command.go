@@ -127,7 +127,7 @@ func outputFormat(cmd *cobra.Command) string {
 	return ""
 }
 
-// printStatus prints a table, JSON or the names. It also prints JSON if YAML is requested, since JSON is valid YAML.
+// printStatus prints s in the given format: a table, JSON, or only names. For "yaml" it also prints JSON, which is valid YAML.
 func printStatus(w io.Writer, s Status, format string) error {
 	switch format {
 	case "json", "yaml":
@@ -255,7 +255,7 @@ func run(ctx context.Context, out io.Writer, o runOptions) (err error) {
 	return nil
 }
 
-// end stops the fleet and says what became of its directory.
+// end stops the fleet, removes its directory if that is temporary, and prints whether it was kept or removed.
 func end(out io.Writer, f *fleet.Fleet, temporary bool) error {
 	err := stopFleet(f)
 	if !temporary {

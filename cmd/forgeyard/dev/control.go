@@ -42,7 +42,7 @@ type Status struct {
 	Hosts []NodeStatus `json:"hosts,omitempty"`
 }
 
-// control serves the sub-commands while the fleet runs.
+// control is the HTTP server through which the subcommands of `forgeyard dev` reach the running fleet.
 type control struct {
 	srv  *http.Server
 	done chan error
@@ -173,7 +173,7 @@ func connect() (*controlClient, error) {
 	return nil, err
 }
 
-// connectTo talks to the fleet in a directory, if one is there.
+// connectTo returns a client for the control socket of the dev fleet in dir, or errNoFleet if there is no such socket.
 func connectTo(dir string) (*controlClient, error) {
 	socket := filepath.Join(dir, socketName)
 	if _, err := os.Stat(socket); dir == "" || err != nil {

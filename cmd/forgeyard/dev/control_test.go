@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 )
 
-// shortDir is a directory whose path leaves room for a socket's name.
+// shortDir returns a temporary directory with a short path, because the length of a Unix socket's path is limited.
 func shortDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/tmp", "fydev")

@@ -1,5 +1,5 @@
-// This file implements `forgeyard demo`: kills the leader during jobs, pushes, a promotion, a deployment and a rollout,
-// and gives its verdict as the exit code.
+// This file implements `forgeyard demo`. The demo kills the Raft leader during jobs, pushes, a
+// promotion, a deployment and a rollout. Its exit code says whether the fleet coped.
 
 package dev
 
@@ -22,7 +22,7 @@ import (
 
 const (
 	demoTimeout  = 10 * time.Minute // the timeout for all stages together; it allows for a busy machine
-	demoAttempts = 8                // the maximum number of tries of a demo stage that kills its target process too late
+	demoAttempts = 8                // A demo stage that kills its target process too late is repeated, up to this many attempts.
 )
 
 // errMissed means that the daemon was killed too late, after the work had finished or the role had moved, so the attempt proves nothing.
@@ -113,8 +113,8 @@ type stage struct {
 	check   func(ctx context.Context) error
 }
 
-// stages runs all stages of the demo, and only then checks their results. So it notices if killing a daemon in a later stage has damaged an earlier stage's
-// result.
+// stages runs all stages of the demo before it checks any results. Each stage kills a daemon, and
+// checking last reveals whether that damaged the result of an earlier stage.
 func (d *demoRun) stages(ctx context.Context) error {
 	all := []stage{
 		{"jobs", fsm.SchedulerLeader, d.killAmidJobs, d.checkJobs},

@@ -7,7 +7,7 @@ import (
 	"fmt"
 )
 
-const demoPushes = 4 // pushes in each attempt
+const demoPushes = 4 // Git pushes in each attempt of this demo stage
 
 func (d *demoRun) killAmidPushes(ctx context.Context, v victim, n int) (err error) {
 	if n == 1 {

@@ -116,7 +116,7 @@ func (d *demoRun) killAmidPromotion(ctx context.Context, v victim, n int) error 
 	if err := forgeyard(ctx, d.fleet, nil, "release", "create", "demo", version, "--file", d.exe); err != nil {
 		return err
 	}
-	if n == 1 { // Publish a first release, so that the interrupted promotion replaces one that readers can see.
+	if n == 1 { // Publish an initial release, so that the channel already has a visible version when the next promotion is interrupted.
 		for _, args := range [][]string{
 			{"release", "channel", "set", "demo/stable", "--publish", "downloads"},
 			{"release", "create", "demo", "1.0.0", "--file", d.exe},
@@ -167,7 +167,7 @@ func (d *demoRun) checkChannel(ctx context.Context) error {
 	return nil
 }
 
-// modules writes an artifact of two tiny modules, which needs no Go toolchain, and returns its path and revision.
+// modules writes a bundle with two tiny policy modules, and returns its path and revision. It needs no Go toolchain.
 func (d *demoRun) modules(version string) (file, revision string, err error) {
 	data := deploytest.Artifact(version)
 	file = filepath.Join(d.fleet.Dir(), "modules-"+version+".tar")
@@ -201,7 +201,7 @@ func (d *demoRun) killAmidDeployment(ctx context.Context, v victim, n int) error
 		return err
 	}
 	var t deploy.Target
-	// Wait until the canary has the new code. Also stop waiting if the deployment ended before any coordinator picked it up.
+	// The query waits until the deployment is past its canary phase. It also matches a deployment that finished without any coordinator starting it.
 	err = d.during(ctx, v, func(ctx context.Context) error {
 		return forgeyard(ctx, d.fleet, &t, "deploy", "apply", file, "--no-wait", "--idempotency-key", revision)
 	}, `SELECT EXISTS (SELECT FROM forge.deploy_targets t LEFT JOIN forge.deployments d ON d.target_id = t.id
@@ -248,7 +248,8 @@ func (d *demoRun) redeploy(ctx context.Context) error {
 	return nil
 }
 
-// converged waits until every daemon is ready, and returns the revision of the newest live receipt. It fails if a ready daemon runs any other revision.
+// converged waits until every daemon is ready, and returns the revision of the last deployment that
+// went live. It fails if a ready daemon runs any other revision.
 func (d *demoRun) converged(ctx context.Context) (revision string, err error) {
 	err = d.fleet.Query(ctx, `SELECT coalesce((SELECT artifact_sha256 FROM forge.deploy_receipts
 		WHERE outcome = 'live' ORDER BY completed_at DESC LIMIT 1), '')`, nil, &revision)

@@ -1,4 +1,4 @@
-// This file gives the example and the demo access to the fleet's hosts: their label, an environment on them, and their responses.
+// This file has the helpers with which the example and the demo label the fleet's hosts, create an environment on them, and send them requests.
 
 package dev
 

@@ -1,4 +1,4 @@
-// This file tests what dev prints: it fits a terminal, and -o gives data.
+// This file tests that the output of `forgeyard dev` fits a terminal, and that -o makes it machine-readable.
 
 package dev
 

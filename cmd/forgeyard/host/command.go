@@ -70,7 +70,8 @@ func KeepCommand() *cobra.Command {
 	f.StringVar(&cfg.Dir, "dir", defaultDir, "`directory` for revisions, data, output and state")
 	f.StringVar(&cfg.Secrets, "secrets-dir", "", "`directory` with the files PROJECT/NAME/SECRET (default DIR/secrets)")
 	f.StringVar(&cfg.Bind, "bind", "", "IP `address` for public ports whose listen names none (default: all)")
-	// The systemd unit sets FORGEYARD_PRIVATE_ADDRESS instead of this flag, so that an older binary without the flag still starts after a downgrade.
+	// The systemd unit passes this value in FORGEYARD_PRIVATE_ADDRESS instead. After a downgrade, an older
+	// binary ignores an unknown variable, but it would reject an unknown flag.
 	f.StringVar(&cfg.PrivateAddress, "private-address", "",
 		"IP `address` for listen: private:PORT and for uses (default: $FORGEYARD_PRIVATE_ADDRESS, or --bind if that is private)")
 	f.StringVar(&cfg.Name, "name", "", "what services get as FORGEYARD_HOST (default: the machine's name)")

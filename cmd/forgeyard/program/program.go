@@ -28,7 +28,8 @@ func Main(modules ...module.New) { MainWith(Options{}, modules...) }
 type Options struct {
 	// Version is the program's version. If it is empty, the version comes from Go's build information.
 	Version string
-	// Outside is called once before a daemon opens its sockets, for example to add release publishers or a deployment loader.
+	// Outside lets the program change a daemon's external dependencies, for example to add release
+	// publishers or a deployment loader. It is called once, before the daemon opens its sockets.
 	Outside func(*daemon.Outside)
 	// Dev and Demo are the commands of package cmd/forgeyard/dev. They are optional because they link the test harness.
 	Dev, Demo *cobra.Command

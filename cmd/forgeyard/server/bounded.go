@@ -13,8 +13,8 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// CollectTimeout is how long a scrape waits for each collector, so that a PostgreSQL outage cannot hide the metrics
-// that report it. Collectors run concurrently.
+// CollectTimeout is how long a scrape waits for each metrics collector. Collectors run concurrently. Without the
+// timeout, a collector that hangs during a PostgreSQL outage would also block the metrics that report the outage.
 const CollectTimeout = time.Second
 
 type boundedCollector struct {
@@ -26,7 +26,7 @@ type boundedCollector struct {
 	now *collection // the running collection, or nil
 }
 
-// collection is one call of a collector. Its metrics may be read once the channel ended is closed.
+// collection holds the result of one call to a Prometheus collector. Read it only after the `ended` channel is closed.
 type collection struct {
 	ended   chan struct{}
 	metrics []prometheus.Metric
@@ -63,7 +63,7 @@ func (b *boundedCollector) running() *collection {
 	return b.now
 }
 
-// begin returns the metrics collection in progress, starting one if there is none. Metrics.settle waits for the collection's goroutine.
+// begin starts collecting metrics in a goroutine, or returns the collection that is already in progress. Metrics.settle waits for that goroutine.
 func (b *boundedCollector) begin() *collection {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -82,7 +82,7 @@ func (b *boundedCollector) begin() *collection {
 	return run
 }
 
-// gather calls a collector and reads every value. Otherwise the scrape would evaluate lazy values, without a timeout.
+// gather collects c's metrics and evaluates them immediately. Lazy values would otherwise be evaluated later in the scrape, where no timeout applies.
 func gather(c prometheus.Collector) (metrics []prometheus.Metric, err error) {
 	ch, done := make(chan prometheus.Metric), make(chan struct{})
 	go func() {
@@ -99,7 +99,9 @@ func gather(c prometheus.Collector) (metrics []prometheus.Metric, err error) {
 		<-done
 	}()
 	c.Collect(ch)
-	return // Use a bare return, because the goroutine above may still be appending to metrics.
+	// Use a bare return, which does not read the named result "metrics". The goroutine above may append to
+	// it until the deferred function has waited for that goroutine.
+	return
 }
 
 // value is a metric whose value has already been read.

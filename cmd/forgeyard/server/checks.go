@@ -44,7 +44,7 @@ type Checks struct {
 	mu       sync.Mutex
 	checks   []Check
 	cached   []Result
-	asking   []chan struct{} // one for each check: closed when it returns, and nil while it is not running
+	asking   []chan struct{} // asking[i] is non-nil while checks[i] is running, and is closed when that check returns.
 	uncached []string        // the names of the checks that run on every probe
 	draining bool
 }
@@ -61,7 +61,7 @@ func (c *Checks) Uncache(name string) {
 	c.uncached = append(c.uncached, name)
 }
 
-// Drain makes the daemon unready from now on, before it stops serving.
+// Drain makes all later readiness checks fail. The daemon calls it before it stops serving requests.
 func (c *Checks) Drain() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

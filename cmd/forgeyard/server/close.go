@@ -28,7 +28,7 @@ func (s *Server) Close(ctx context.Context) error {
 	stopping.Wait()
 	s.wait.Wait()
 	s.cfg.Ready.Drain() // No readiness check starts after this.
-	// The checks get their own timeout, because a slow request may have used up that of the requests.
+	// Use a new timeout to wait for running readiness checks and metric collections, because a slow request may have used up the first timeout.
 	checks, cancel := context.WithTimeout(ctx, StopTimeout)
 	defer cancel()
 	return errors.Join(append(errs, s.cfg.Ready.settle(checks), s.metrics.settle(checks))...)

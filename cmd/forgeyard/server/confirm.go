@@ -9,14 +9,15 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// changesDatabase reports whether a route stores its change in PostgreSQL. The routes of the cluster and of embedders are left
-// out, because they may have to work while PostgreSQL does not.
+// changesDatabase reports whether an API route writes to PostgreSQL. It always returns false for cluster administration
+// routes and for an embedding program's routes, because those may have to work while PostgreSQL is down.
 func changesDatabase(route access.Route) bool {
 	ofCluster := strings.HasPrefix(string(route.Permission), "cluster.")
 	return route.Method != http.MethodGet && !route.Stream && route.Permission.Known() && !ofCluster
 }
 
-// confirmed replaces a route's successful answer with an error if Config.Confirmation fails.
+// confirmed wraps the handler of a route that writes to the database. It runs the check from
+// Config.Confirmation before a success response is sent, and sends an error instead if the check fails.
 func (s *Server) confirmed(route access.Route, next http.Handler) http.Handler {
 	if s.cfg.Confirmation == nil || !changesDatabase(route) {
 		return next

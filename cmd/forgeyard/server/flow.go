@@ -162,7 +162,7 @@ func (w *streamWriter) Write(b []byte) (int, error) {
 	return w.ResponseWriter.Write(b)
 }
 
-// FlushError sends what was written (http.ResponseController).
+// FlushError sends buffered data to the client. http.ResponseController calls it.
 func (w *streamWriter) FlushError() error {
 	w.begin()
 	if err := w.extend(); err != nil {
@@ -188,15 +188,15 @@ func upload(next http.Handler) http.Handler {
 	})
 }
 
-// uploadBody extends the deadlines as bytes arrive.
+// uploadBody wraps a request body, and extends the connection's deadlines as long as data keeps arriving.
 type uploadBody struct {
 	io.ReadCloser
 	control *http.ResponseController
 	had     int64 // bytes read
 }
 
-// extend sets the read deadline to d from now. The write deadline is later by WriteTimeout, plus the time needed to
-// store the bytes read so far. A zero d clears the read deadline, which is done at the end of the body; see stream.
+// extend moves an upload's read deadline to d from now. It sets the write deadline later than that, by WriteTimeout
+// plus the time needed to store the bytes read so far. At the end of the body, pass 0 to clear the read deadline.
 func (b *uploadBody) extend(d time.Duration) error {
 	read, now := time.Time{}, time.Now()
 	if d > 0 {

@@ -58,8 +58,8 @@ func streaming(h http.HandlerFunc) access.Route {
 	return r
 }
 
-// Over HTTP/1.1 and HTTP/2, a stream outlives the request deadlines. At shutdown it can write once more, and closes
-// within a second.
+// A streaming response is exempt from the request timeouts, over both HTTP/1.1 and HTTP/2. When the
+// server shuts down, the handler may write a last message, and the stream must close within a second.
 func TestStreamsEndWithTheServer(t *testing.T) {
 	g := newGate(t)
 	issued, err := g.CA.Issue(pki.Node(g.CA.Cluster(), [16]byte{1}), pki.Validity{})
@@ -339,7 +339,7 @@ func TestLargeUploadGetsExtraTimeForItsResponse(t *testing.T) {
 	})
 }
 
-// A stream may stay silent for long under HTTP/2, where an expired write deadline would end the request even while nothing is being written.
+// A streaming response may be idle for a long time. Under HTTP/2, an expired write deadline would abort the request even if no write is in progress.
 func TestIdleHTTP2StreamIsNotClosedByTheWriteDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, err := New(Config{Admin: &pipeListener{done: make(chan struct{})}})

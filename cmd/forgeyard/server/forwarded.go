@@ -1,4 +1,4 @@
-// This file admits the requests that a host's proxy forwards from the console's public name.
+// This file decides whether to accept requests that were sent to the console's public domain and forwarded by a host's proxy.
 
 package server
 
@@ -37,11 +37,12 @@ var (
 	}
 )
 
-// isForwarded reports whether a host's proxy has forwarded r from the console's public domain name. Forging the
-// header gains nothing: the request only loses the trust given to loopback addresses and client certificates.
+// isForwarded reports whether r has access.VisitorHeader, which a host's proxy adds to requests for the console's public domain.
+// Forging the header is harmless. It only removes the trust that a loopback address or a client certificate would give the request.
 func isForwarded(r *http.Request) bool { return r.Header[access.VisitorHeader] != nil }
 
-// admit checks a forwarded request. If the proxy has authenticated itself, it returns the request with the visitor's address added.
+// admit checks a request that a host's proxy has forwarded to the daemon. If the proxy sent the right
+// key, the returned request carries the visitor's IP address.
 func (p PublicName) admit(r *http.Request) (*http.Request, error) {
 	host, _, _ := strings.Cut(r.Host, ":")
 	if p.Name == "" || !strings.EqualFold(strings.TrimSuffix(host, "."), p.Name) {
@@ -64,7 +65,8 @@ func (p PublicName) admit(r *http.Request) (*http.Request, error) {
 	return r, nil
 }
 
-// limitedCallerOf identifies a request's caller, and limits how many wrong tokens each visitor of the console's public name may try.
+// limitedCallerOf is like callerOf, but rate-limits invalid tokens by client address. The limit
+// applies only to requests that arrive through the console's public domain name.
 func (s *Server) limitedCallerOf(w http.ResponseWriter, r *http.Request, route access.Route, web bool) (access.Caller, error) {
 	token := r.Header.Get("Authorization")
 	if !web || !isForwarded(r) || token == "" {
@@ -77,6 +79,7 @@ func (s *Server) limitedCallerOf(w http.ResponseWriter, r *http.Request, route a
 		return access.Caller{}, errGuessing
 	}
 	caller, err := s.callerOf(r, route, web)
-	done(err == nil && caller.Means != access.BySession) // A valid session cookie does not prove that the token in the same request is valid.
+	// Count the token as valid only if no session cookie authenticated the request, since a valid cookie says nothing about the token.
+	done(err == nil && caller.Means != access.BySession)
 	return caller, err
 }

@@ -19,7 +19,8 @@ import (
 
 const publicName = "console.example.org"
 
-// servePublic returns a function that sends a request, and returns the error's code or else the visitor's address.
+// servePublic starts an API server with a public domain name, and returns a function that sends it a request.
+// The function returns the client address that the server saw, or the error code if the request failed.
 func servePublic(t *testing.T, c *servertest.Cluster, public PublicName) func(host, mark, token string) string {
 	whereFrom := route("GET", "/x", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, visitor.Of(r.Context())) })
 	whereFrom.Permission = access.RunRead

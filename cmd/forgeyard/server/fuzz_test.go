@@ -46,8 +46,8 @@ func FuzzHost(f *testing.F) {
 	})
 }
 
-// A cross-site request that needs no preflight must change nothing. It has one of three content types, and carries its
-// origin.
+// A cross-site request that a browser sends without a CORS preflight must change nothing. Such a
+// request has an Origin header, and a form or text/plain content type.
 func FuzzCrossSite(f *testing.F) {
 	corpus.Add(f, "our console", "http://localhost:7480", "same-origin", "application/json")
 	corpus.Add(f, "another site", "http://evil.example", "cross-site", "application/json")

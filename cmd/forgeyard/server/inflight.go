@@ -19,8 +19,8 @@ type inFlight struct {
 	running map[chan struct{}]bool
 }
 
-// track registers a route's running requests. It skips streams, which never end, and cluster administration, which
-// includes the drain itself.
+// track wraps a route's handler, so that a drain can wait for its requests. Streams are not tracked, because
+// they never finish. Neither are cluster administration requests, because the drain would wait for itself.
 func (f *inFlight) track(route access.Route, next http.Handler) http.Handler {
 	if route.Stream || strings.HasPrefix(route.Pattern, "/v1/cluster/") {
 		return next

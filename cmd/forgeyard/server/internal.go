@@ -8,8 +8,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// ServeInternal serves a route of the API's listener to the caller that the request's context already names. Permissions, the
-// requirement for admin credentials, maintenance and audit apply as they do to a request from outside.
+// ServeInternal serves an API request from within this process. The request's context must already identify the caller.
+// Permissions, the requirement for admin credentials, maintenance and auditing apply as they do to an external request.
 func (s *Server) ServeInternal(w http.ResponseWriter, r *http.Request) { s.internal.ServeHTTP(w, r) }
 
 // mountInternal builds the handler for ServeInternal. It must be called after mount, which validates the routes.

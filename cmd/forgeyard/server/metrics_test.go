@@ -112,7 +112,7 @@ func TestSlowCollectorDoesNotBlockAMetricsScrape(t *testing.T) {
 	})
 }
 
-// A nil metric must be an error and not a panic, because metrics are read in a separate goroutine, where a panic would end the daemon.
+// A collector that sends a nil metric must cause an error. Metrics are read in a separate goroutine, so a panic there would crash the daemon.
 func TestNilMetricIsAnError(t *testing.T) {
 	metrics, err := gather(prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) { ch <- nil }))
 	require.NoError(t, err)

@@ -47,7 +47,8 @@ func (s *Server) mount(routes []access.Route, web bool) (mux *http.ServeMux, err
 	return mux, nil
 }
 
-// mountable returns an error for a route that would be public by accident. All routes that may be public are listed here.
+// mountable validates a route before it is registered. A route that needs no authentication must be on
+// the allowlist in this function, so that none becomes public by accident.
 func (s *Server) mountable(r access.Route) error {
 	switch {
 	case r.Method == "" || r.Handler == nil:
@@ -59,11 +60,11 @@ func (s *Server) mountable(r access.Route) error {
 	case r.Method == http.MethodGet && slices.Contains([]string{"/livez", "/readyz", "/health", "/status"}, r.Pattern):
 		return nil
 	case r.Method == http.MethodGet && slices.Contains([]string{"/{$}", "/console/signin", "/console/assets/{file}"}, r.Pattern):
-		return nil // These routes lead to the sign-in page, and reveal nothing about the fleet.
+		return nil // These routes may be public. They only serve or redirect to the sign-in page, and reveal nothing about the fleet.
 	case slices.Contains([]string{
 		"GET /console/signin/start", "GET /console/signin/callback", "GET /v1/login", "POST /v1/login", "POST /v1/logout",
 	}, r.Method+" "+r.Pattern):
-		return nil // These routes implement the sign-in at the identity provider, in which each step verifies the result of the previous one.
+		return nil // The sign-in routes may be public, because each step verifies the result of the previous one.
 	case r.Method == http.MethodGet && r.Pattern == "/metrics" && s.cfg.Access.PublicMetrics:
 		return nil
 	}
@@ -98,7 +99,7 @@ func (s *Server) authorize(route access.Route, next http.Handler) http.Handler {
 	})
 }
 
-// refuser is a handler for browsers, which shows a refusal as a page.
+// refuser is implemented by handlers that serve browsers. Its method renders the error for a refused request as a web page.
 type refuser interface {
 	Refuse(w http.ResponseWriter, r *http.Request, err error)
 }

@@ -14,7 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// errStepUp means that the action is too dangerous for a bearer token or an anonymous local caller.
+// errStepUp is returned for a dangerous action that requires the administration socket or an admin
+// certificate. A bearer token or an anonymous loopback connection is not enough.
 var errStepUp = &access.Fault{
 	Status: http.StatusForbidden, Code: "FY-AUTH-020", Message: "this action needs the administration socket or an admin certificate",
 	Hint: "on a daemon's host add --endpoint unix://PATH (the setting admin.socket); elsewhere add --cert and --cert-key",
@@ -59,8 +60,9 @@ func permitted(w http.ResponseWriter, r *http.Request, route access.Route, calle
 	return caller.Demand(route.Permission, name)
 }
 
-// refusedAction returns the action name under which a refused request is audited. Some administrative routes
-// write their own audit records, but a refused request never reaches their handler, so the server must record it.
+// refusedAction returns the action name for the audit record of a refused request. This is normally
+// route.Audit. Some administrative routes leave that empty, because their handlers write the record. A
+// refused request never reaches the handler, so for those routes the name is derived from the path.
 func refusedAction(route access.Route) string {
 	if route.Audit != "" || route.Method == http.MethodGet || !strings.HasPrefix(string(route.Permission), "cluster.") {
 		return route.Audit
@@ -68,8 +70,8 @@ func refusedAction(route access.Route) string {
 	return strings.NewReplacer("/v1/", "", "/{id}", "", "/", ".").Replace(route.Pattern)
 }
 
-// audited writes an audit record for each request of an authenticated caller, including refused ones. Unauthenticated
-// callers are only logged, because otherwise anybody could fill the audit table.
+// audited writes an audit record for every authenticated request, even one that is refused.
+// Unauthenticated requests go only to the log, so that strangers cannot fill the audit table.
 func (s *Server) audited(action string, next http.Handler) http.Handler {
 	if action == "" || s.cfg.Audit == nil {
 		return next
@@ -102,7 +104,7 @@ func (s *Server) audited(action string, next http.Handler) http.Handler {
 	})
 }
 
-// maxProblem bounds how much of an error document is kept, in bytes.
+// maxProblem is the maximum number of bytes of an error response's body that problemWriter records.
 const maxProblem = 16 << 10
 
 // problemWriter keeps the body of an error answer.

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// Only the probes are public, and /metrics where that is configured.
+// Only the health probes work without authentication, and also /metrics if PublicMetrics is set.
 func TestOnlyProbesAndOptionallyMetricsArePublic(t *testing.T) {
 	for open, want := range map[bool][]string{
 		false: {"/livez", "/readyz", "/health"},

@@ -1,4 +1,4 @@
-// This file adapts responses for the Go clients of released builds, which fail on the name of a role that they do not know.
+// This file adapts responses for the Go clients of earlier Forgeyard versions, which fail on unknown role names.
 
 package server
 
@@ -16,7 +16,8 @@ import (
 // releasedClient is the User-Agent prefix that identifies old Forgeyard clients. They send Go's default, whereas newer clients set their own.
 const releasedClient = "Go-http-client/"
 
-// hideNewRoles removes the roles of feature version 3 and later from a response if the client is an old Go client, which would fail on their names.
+// hideNewRoles filters the responses to old Go clients, which fail on unknown role names. It removes
+// the roles that were added in feature version 3 or later.
 func hideNewRoles(route access.Route, next http.Handler) http.Handler {
 	if !strings.HasPrefix(route.Pattern, "/v1/cluster/") || route.Stream {
 		return next
@@ -30,7 +31,8 @@ func hideNewRoles(route access.Route, next http.Handler) http.Handler {
 	})
 }
 
-// roleFilter is a ResponseWriter that removes new roles from a JSON response. It relies on access.WriteJSON writing a document in one call.
+// roleFilter is a ResponseWriter that removes from a JSON response the roles that older clients do not
+// know. It relies on access.WriteJSON writing the whole document in one call.
 type roleFilter struct{ http.ResponseWriter }
 
 func (f roleFilter) Unwrap() http.ResponseWriter { return f.ResponseWriter }
@@ -66,7 +68,8 @@ func withoutNewRoles(v any) any {
 	return v
 }
 
-// isNewRole reports whether a JSON list element is the name of a role that old clients do not know, or an object about such a role.
+// isNewRole reports whether the decoded JSON value v refers to a role that old clients do not know. v
+// may be the role's name, or an object with a "role" field.
 func isNewRole(v any) bool {
 	if object, ok := v.(map[string]any); ok {
 		v = object["role"]

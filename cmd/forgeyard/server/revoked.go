@@ -15,7 +15,8 @@ import (
 // recheckInterval limits how long a stream stays open after its caller's credential becomes invalid.
 const recheckInterval = time.Second
 
-// whileTrusted cancels a stream's context once its credential is refused. Other requests are short, and each is verified.
+// whileTrusted is middleware that cancels a streaming request once the caller's credential is no
+// longer valid. Other requests are short, so verifying them at the start is enough.
 func (s *Server) whileTrusted(route access.Route, web bool, next http.Handler) http.Handler {
 	if !route.Stream {
 		return next

@@ -38,7 +38,8 @@ const (
 	LastBytes     = 200 * time.Millisecond // how long clients get to receive the last responses during shutdown
 )
 
-// An upload that is not parsed and is smaller than smallUpload bytes counts against maxSmallUploads instead of MaxUploads.
+// Small uploads have a separate concurrency limit, maxSmallUploads instead of MaxUploads. An upload
+// qualifies if it is under smallUpload bytes and is stored without being parsed.
 const (
 	smallUpload     = 1 << 20
 	maxSmallUploads = 128
@@ -50,7 +51,7 @@ var ErrNotLoopback = &access.Fault{
 	Hint: "submitting a run is remote code execution; set api.tls, or use 127.0.0.1 and an SSH tunnel, or the administration socket",
 }
 
-// Config is what a server needs. Listen and Admin may be nil; at least one is given.
+// Config configures a Server. At least one of Listen and Admin must be set.
 type Config struct {
 	Listen     net.Listener // TCP; on a loopback address unless Access has an identity
 	Admin      net.Listener // the administration socket, see ListenAdmin
@@ -80,7 +81,7 @@ type Server struct {
 	cfg      Config
 	origin   *http.CrossOriginProtection
 	metrics  *Metrics
-	shared   []access.Route // the routes of both listeners
+	shared   []access.Route // routes served on both the TCP listener and the admin socket
 	handler  http.Handler   // serves the TCP listener
 	internal http.Handler   // serves ServeInternal
 	admin    http.Handler   // serves the administration socket
@@ -142,7 +143,8 @@ func New(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// Routes lists what is mounted: on both listeners, and on the administration socket alone.
+// Routes returns the server's routes. The shared ones are served on both the TCP listener and the
+// administration socket, and the private ones only on the socket.
 func (s *Server) Routes() (shared, private []access.Route) {
 	return slices.Clone(s.shared), slices.Clone(s.cfg.Private)
 }
@@ -163,7 +165,8 @@ func (s *Server) Failed() <-chan error { return s.failed }
 func (s *Server) serve(l net.Listener, h http.Handler, web bool) {
 	srv := &http.Server{
 		Handler: h, ReadHeaderTimeout: HeaderTimeout, ReadTimeout: ReadTimeout, WriteTimeout: WriteTimeout,
-		// Allow twice the header limit, so that wrap's own check applies first. net/http would reject the request without an error document.
+		// Give net/http twice our header limit, so that our middleware rejects oversized headers first.
+		// net/http would reject them without a JSON error body.
 		IdleTimeout: IdleTimeout, MaxHeaderBytes: 2 * MaxHeader,
 		ErrorLog: slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelDebug),
 	}

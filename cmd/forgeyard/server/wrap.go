@@ -135,7 +135,7 @@ func headerSize(r *http.Request) int {
 // address, the address at which the connection arrived, or a configured name.
 func (s *Server) ownName(r *http.Request) bool {
 	host, port, err := net.SplitHostPort(r.Host)
-	if err != nil { // Only a missing port is acceptable.
+	if err != nil { // Parse it again with an empty port, because the Host header may have none.
 		host, port, err = net.SplitHostPort(r.Host + ":")
 	}
 	if err != nil || strings.Trim(port, "0123456789") != "" {

@@ -29,8 +29,8 @@ type Watchdog struct {
 	disarm func()
 }
 
-// Arm starts a shutdown watchdog. Once the context is done, the process must stop within the given duration. If it does not, the watchdog
-// calls exit with ExitStuck, and with a reason that names the component last passed to Enter. Call Disarm when everything has stopped.
+// Arm starts a watchdog against a hung shutdown. Once the context `told` is done, the process has the duration `bound` to stop and call Disarm.
+// Otherwise the watchdog calls exit with the code ExitStuck. The reason names the stuck component, which is the last one passed to Enter.
 func Arm(told context.Context, bound time.Duration, exit func(code int, reason string)) *Watchdog {
 	w := &Watchdog{}
 	armed, cancel := context.WithCancel(context.WithoutCancel(told))
@@ -45,7 +45,7 @@ func Arm(told context.Context, bound time.Duration, exit func(code int, reason s
 	return w
 }
 
-// Enter names the part of the process that starts or stops next.
+// Enter records which component is about to start or stop, so that the watchdog can name it if the process hangs.
 func (w *Watchdog) Enter(part string) { w.part.Store(&part) }
 
 // Disarm stops the watchdog. It is idempotent.
@@ -58,8 +58,8 @@ func (w *Watchdog) reason() string {
 	return ErrStuck.Error()
 }
 
-// Exit returns a function that exits the process. That function first runs the given callback, and waits at most
-// two seconds for it. Use it when a process cannot stop its work safely, so that another process can take over.
+// Exit returns a function for an emergency exit. That function calls "say" to report the reason, waits up to two seconds for
+// it, and exits the process. Use it when work cannot be stopped safely in any other way, so that another process can take over.
 func Exit(say func(code int, reason string)) func(code int, reason string) {
 	return func(code int, reason string) {
 		said := make(chan struct{})

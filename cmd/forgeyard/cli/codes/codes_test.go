@@ -16,7 +16,7 @@ import (
 
 const root = "../../../.."
 
-// sourceCodes collects the code literals of the product's own source.
+// sourceCodes finds the error codes that appear as string literals in Forgeyard's source code, outside testkit and testdata.
 func sourceCodes(t *testing.T) map[string]string {
 	t.Helper()
 	literal := regexp.MustCompile(`"(FY-[A-Z]+-\d{3}|FENCED)"`)

@@ -50,7 +50,7 @@ func (q Query) sql() string {
 	return sql + ` ORDER BY seq DESC LIMIT $6`
 }
 
-// recent is a time span short enough that all of its records can be read through the index on time, regardless of the other filters.
+// recent is the longest time range for which a query may scan all audit records through the time index, whatever its other filters are.
 const recent = 32 * 24 * time.Hour
 
 // List returns the audit entries that match a query. The first page begins with those that are still in this node's local file, waiting to be written to

@@ -138,7 +138,7 @@ func (l *Log) spool(e model.AuditEntry) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// pending reads the waiting records and the size of their file.
+// pending returns the audit records that are waiting in the local file, and the size of that file.
 func (l *Log) pending() (entries []model.AuditEntry, size int, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -148,7 +148,8 @@ func (l *Log) pending() (entries []model.AuditEntry, size int, err error) {
 	}
 	for line := range bytes.Lines(text) {
 		var e model.AuditEntry
-		if json.Unmarshal(line, &e) == nil { // Skip a truncated line. Its record was never acknowledged.
+		// A line that does not parse was only partly written. Skipping it is safe, because that write never reported success.
+		if json.Unmarshal(line, &e) == nil {
 			entries = append(entries, e)
 		}
 	}

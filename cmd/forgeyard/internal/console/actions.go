@@ -1,4 +1,5 @@
-// This file runs the console's actions, and defines those on the fleet. Each shows the API's own pre-check and asks before it acts.
+// This file runs the actions that users trigger in the console, and defines those that concern the
+// fleet itself. Each action first shows what the API says would happen, and asks for confirmation.
 
 package console
 
@@ -44,14 +45,14 @@ type question struct {
 	Changes *changes
 	Reason  bool // Reason is set if the user may enter a reason.
 
-	Variable *variableInput // Variable is set if the user types a variable.
+	Variable *variableInput // Variable is set if the form has an input for an environment variable.
 	Choices  []choice
 	// AskAgain shows the form again below the error message if the action is refused, so that the user can correct it.
 	AskAgain bool
-	// Result is shown after a confirmed action, together with Warning, before the user continues.
+	// Result is the message that the user sees, together with Warning, after a confirmed action has run.
 	Result string
-	// Once makes the console ignore a form that is submitted twice. It is set for environment actions
-	// whose duplicates the API does not always detect.
+	// Once makes the console ignore a second submission of the same form. It is needed for those actions
+	// on environments that the API might otherwise perform twice.
 	Once bool
 }
 
@@ -83,8 +84,8 @@ func (a *actedKeys) add(key string) {
 // key returns the idempotency key, so that a form submitted twice acts once.
 func (q *question) key() string { return q.Fields.Get("key") }
 
-// expect rejects a confirmation if the state has changed since the user saw the form. Otherwise it
-// stores basis, a description of the current state, in the form for the next comparison.
+// expect keeps a user from confirming an outdated form. The parameter basis describes the current state, and expect
+// saves it in the form. When the user confirms, expect returns a problem if the saved value no longer matches.
 func (q *question) expect(confirmed bool, basis string) *access.Problem {
 	if confirmed && q.Fields.Get("expect") != basis {
 		return problemOf(errMoved)
@@ -153,7 +154,7 @@ func (c *Console) act(w http.ResponseWriter, r *http.Request) {
 func changeMember(verb, back string, method func(*client.Client, context.Context, admin.Request) (admin.Change, error)) action {
 	return func(v *visit, q *question, confirmed bool) *access.Problem {
 		q.Back = back
-		// The error is ignored, because the field is absent until the confirmation page has been shown.
+		// The parse error is ignored, because only the form on the confirmation page sends the "config" field.
 		expected, _ := strconv.ParseUint(q.Fields.Get("config"), 10, 64)
 		req := admin.Request{Node: q.Fields.Get("node"), DryRun: !confirmed, ExpectedConfig: fsm.ConfigVersion(expected)}
 		plan, err := method(v.console.api, v.request.Context(), req)

@@ -32,7 +32,7 @@ func problemOf(err error) *access.Problem {
 	return &p
 }
 
-// statusOf is the status of the API's answer, or of the console's own error.
+// statusOf returns the HTTP status for err, which may come from an API response or from the console itself.
 func statusOf(err error) int {
 	if failed := (*client.Error)(nil); errors.As(err, &failed) && failed.Status != 0 {
 		return failed.Status

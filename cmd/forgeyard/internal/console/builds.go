@@ -86,7 +86,8 @@ type delivery struct {
 	Environments []service.Environment
 }
 
-// build loads the page that a commit status links to: the build, its run, and its releases' progress to the hosts.
+// build loads the data for a build's page, to which commit statuses link. The page shows the build,
+// its run, and how far its releases have been rolled out.
 func (v *visit) build() any {
 	page := struct {
 		Why        model.Explanation

@@ -1,6 +1,5 @@
-// Package console is the web console that every daemon serves. It renders pages on the server from the daemon's own
-// API, called in process with the visitor's permissions, so it can show and do nothing that the API would refuse. A
-// small script refreshes an open page. Start at Routes.
+// Package console implements the web console that every daemon serves. It renders pages on the server, and a small script refreshes them. It calls
+// the daemon's API in process with the signed-in user's permissions, so it can show and do only what the API allows. The entry point is Routes.
 package console
 
 import (
@@ -42,7 +41,7 @@ const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src
 
 // Config configures a Console.
 type Config struct {
-	// API serves the daemon's routes to the caller in the request's context.
+	// API is the handler of the daemon's HTTP API. It takes the caller's identity from the request's context.
 	API      http.Handler
 	Backend  cluster.Backend
 	Identity *pki.Identity // Identity signs sessions. If it is nil, they are valid only in this process.
@@ -145,7 +144,8 @@ var assetVersion = sync.OnceValue(func() string {
 })
 
 func asset(w http.ResponseWriter, r *http.Request) {
-	// Allow caching only if the requested version is this daemon's. During an upgrade, a page from another daemon may request a different one.
+	// Let the browser cache the asset only if this daemon has the version that the URL asks for. During an
+	// upgrade, the page may have come from a daemon with different assets.
 	w.Header().Set("Cache-Control", "no-cache")
 	if r.URL.Query().Get("v") == assetVersion() {
 		w.Header().Set("Cache-Control", "max-age=31536000, immutable")

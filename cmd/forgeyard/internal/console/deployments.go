@@ -35,7 +35,8 @@ type deploymentPage struct {
 	Rows   []phaseRow
 }
 
-// deployment loads a deployment as a grid of nodes and phases. Phases are stored only for the whole fleet, so each node's own result comes from the receipt.
+// deployment loads the data for a deployment's page, which shows a grid of nodes and phases. The
+// database records phases only for the whole fleet, so the per-node results come from the receipt.
 func (v *visit) deployment() any {
 	page := deploymentPage{Target: readWith(v, v.console.api.Deployment, v.request.PathValue("id")).Target}
 	d := page.Deployment

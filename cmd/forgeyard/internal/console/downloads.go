@@ -1,4 +1,5 @@
-// This file serves downloads of a raw log, an output, and one file of an output. A job controls their content, so a browser may only save them.
+// This file serves downloads of a job's raw log, of a whole output, and of a single file from an
+// output. Their content is untrusted, so browsers are told to save it instead of displaying it.
 
 package console
 
@@ -63,7 +64,7 @@ func (c *Console) logSource(ctx context.Context, run, job string, attempt int) j
 	}
 }
 
-// rawLog sends an attempt's log as it is stored, or one line of it.
+// rawLog serves an attempt's unformatted log as a download. With the query parameter "line", it serves only that line.
 func (c *Console) rawLog(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	read := c.logSource(r.Context(), r.PathValue("id"), q.Get("job"), number(q.Get("attempt")))

@@ -28,8 +28,8 @@ func (v *visit) environments() any {
 	}{read(v, v.console.api.Environments).Environments, readAllowed(v, v.console.api.Hosts).Hosts}
 }
 
-// environmentState summarizes an environment in one word. An outage comes first, then a rollout in flight, then one
-// that has failed, then trouble on a host.
+// environmentState summarizes an environment in one word. If several states apply, the precedence is:
+// maintenance, an outage, a rollout in progress, a failed rollout, a problem on a host.
 func environmentState(e model.Environment) string {
 	switch {
 	case e.Maintenance != nil && len(e.AwaitingRules) > 0:
@@ -103,7 +103,8 @@ func (p environmentPage) Serves() bool { return serves(p.Environment) }
 
 func serves(e model.Environment) bool { return e.Live != nil && e.Live.Action != model.Stop }
 
-// afterwards returns an extra last column of the rollout's grid, for a rollout that failed after going live or was rolled back.
+// afterwards is a pseudo-step that adds a last column to the table of a rollout's progress. The column
+// is shown if the rollout failed or was rolled back after it went live.
 const afterwards model.Step = "afterwards"
 
 type hostRow struct {
@@ -168,10 +169,10 @@ func (p *environmentPage) markUndone(r model.Rollout) {
 // versionChoice is a release that can be deployed.
 type versionChoice struct{ Version, Trouble string }
 
-// judgedReleases limits how many releases one page checks for failure.
+// judgedReleases is how many of the newest releases are checked for failed rollouts when the console preselects a version.
 const judgedReleases = 5
 
-// versionChoices preselects the newest release that has failed in no environment of the project.
+// versionChoices lists a project's recent releases for the user to choose from. It preselects the newest one that has not failed in any environment.
 func (v *visit) versionChoices(project string) (choices []versionChoice, preselected string) {
 	releases := readAllowed(v, func(ctx context.Context) (release.ReleaseList, error) {
 		return v.console.api.Releases(ctx, project, client.Page{Limit: 30})
@@ -198,7 +199,8 @@ func (v *visit) failuresOf(project, version string) (failures []model.Outcome, k
 	return slices.DeleteFunc(r.Outcomes, func(o model.Outcome) bool { return !o.Fate.Bad() || o.Retried }), r.Version != ""
 }
 
-// hostRows returns a rollout's grid of hosts and steps. Hosts report only on the latest rollout, so an older one is shown from its receipt.
+// hostRows returns one table row for each host of a rollout, showing the steps that it has reached.
+// The hosts' reports cover only the latest rollout, so the rows of an older one come from its receipt.
 func hostRows(r model.Rollout, steps []model.Step) (rows []hostRow) {
 	hosts, outcomes := slices.Clone(r.Hosts), map[string]model.HostOutcome{}
 	for _, o := range cmp.Or(r.Receipt, &model.Receipt{}).Hosts {
@@ -231,7 +233,7 @@ func hostRows(r model.Rollout, steps []model.Step) (rows []hostRow) {
 	return rows
 }
 
-// outcomeText says in words what has become of a version.
+// outcomeText returns the display text for a version's state in an environment, such as "not deployed".
 func outcomeText(f model.Fate) string {
 	if f == model.FateNone {
 		return "not deployed"

@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
-// history is a list of changes, newest first, and why it may be incomplete.
+// history lists the cluster's changes, newest first. If some may be missing, Incomplete gives the reason.
 type history struct {
 	Changes    []diagnosis.Change
 	Incomplete string
@@ -46,7 +46,7 @@ func (v *visit) overview() any {
 		}
 	}
 	page.Topology, page.Operations = drawTopology(v.status, report), v.console.cfg.Backend.View().Exclusive
-	if len(v.status.PostgreSQL.Writable) > 0 { // The most important page must not wait for an unavailable database.
+	if len(v.status.PostgreSQL.Writable) > 0 { // Skip the history while PostgreSQL is down, so that the overview page still loads quickly.
 		page.History = v.history("", 8)
 	}
 	return page
@@ -62,7 +62,7 @@ func (v *visit) memberCards() (cards []memberCard) {
 	report, view := v.report(), v.console.cfg.Backend.View().View
 	for _, m := range v.status.Members {
 		card := memberCard{MemberRow: m, Facts: factsOf(v.status, report, m)}
-		// If the member was just removed, the result is the zero value, which says that it cannot be stopped.
+		// The error is ignored. If the member was just removed, Lose returns the zero value, and the page says that the member cannot be stopped.
 		card.CanStop, _ = doctor.Lose(v.status, view, []string{m.Node.String()})
 		cards = append(cards, card)
 	}

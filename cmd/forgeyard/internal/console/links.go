@@ -1,5 +1,5 @@
-// This file has the view's methods for templates: links that keep the page's query, and buttons that the visitor may
-// use.
+// This file defines helper methods for the HTML templates. They build links that preserve the page's
+// query parameters, and buttons for the actions that the user is permitted.
 
 package console
 
@@ -59,7 +59,7 @@ func (v view) JobLink(name string) string {
 	return v.With("job", name, "attempt", "", "line", "", "from", "", "find", "", "skip", "") + "#job"
 }
 
-// Over returns a copy of the view with different data, for a nested template that also needs the signed-in user.
+// Over returns a copy of v with Data replaced. It lets a template pass data to a nested template without losing the signed-in user.
 func (v view) Over(data any) view {
 	v.Data = data
 	return v

@@ -63,14 +63,15 @@ type logView struct {
 	Focus            int // the line to scroll to, or 0 for the end
 	Parts            []logPart
 	Key              string
-	Unchanged        bool   // the page has these lines already
+	Unchanged        bool   // whether the browser already shows these log lines
 	Tail             string // the output tail that the agent reported; used if no log is stored
 	Query            string
 	Hits             joblog.Hits
 	Skipped          int // the number of search matches before those on this page
 }
 
-// logPart is the section of a log that belongs to one step, or precedes the first step. It has no lines if it is outside the range that the page shows.
+// logPart holds the log lines of one step of a job, or the lines before the first step. Lines is empty
+// if the step is outside the part of the log that the page shows.
 type logPart struct {
 	joblog.Step
 	Lines []joblog.Line
@@ -106,7 +107,7 @@ func (v *visit) log(run string, job *runner.Job, attempt *runner.Lease) (l logVi
 	if attempt.Outcome != runner.Failed {
 		l.Failure = 0
 	} else if l.Failure == 0 {
-		last, _ := l.Read(read, max(1, l.Lines-errorWindow+1), l.Lines) // The error is ignored, because reading the page's lines reports it.
+		last, _ := l.Read(read, max(1, l.Lines-errorWindow+1), l.Lines) // The error is ignored here. It is reported when the lines to display are read.
 		l.Failure = l.FirstError(last)
 	}
 	l.Focus, l.First = cmp.Or(l.PickFrom, l.Failure), end

@@ -50,7 +50,7 @@ func sections() []section {
 
 // navEntry is one link of the navigation.
 type navEntry struct {
-	Heading          group // Heading is set for the first entry of an unfolded group.
+	Heading          group // Heading is set on the first link of each group that is shown expanded.
 	Title, Path, Key string
 	Hidden           bool // A hidden entry stays in the page, so that its keyboard shortcut still works.
 }
@@ -81,7 +81,7 @@ func navigation(path string, usesBuilds bool) (entries []navEntry) {
 // usesBuilds reports whether the visitor can see any repository or agent. It returns false if an API
 // call fails, because the only effect is that some navigation links are collapsed.
 func (v *visit) usesBuilds() bool {
-	// Skip these reads when a page refreshes itself, because a refresh does not replace the navigation.
+	// Skip the API calls during a page's automatic refresh, which does not redraw the navigation.
 	refreshing := v.request.Header.Get(refreshHeader) != ""
 	if refreshing || len(v.status.PostgreSQL.Writable) == 0 {
 		return false

@@ -68,12 +68,12 @@ func leads(s health.ClusterStatus, m health.MemberRow) bool {
 	return m.Leader && s.Read == health.ReadQuorum
 }
 
-// timeline has a lane for each role and a box for each epoch. Changes are evenly spaced: on a true scale a failover
-// of 100 ms would not show beside an epoch of a week.
+// timeline is a chart with a lane for each role and a box for each epoch. The changes are evenly spaced
+// instead of drawn to scale. Otherwise a 100 ms failover would be invisible next to a week-long epoch.
 type timeline struct {
 	Width, Height int
 	Lanes, Boxes  []box
-	Marks         []box // the times of the changes
+	Marks         []box // a marker on the time axis for each change
 }
 
 func drawTimeline(s health.ClusterStatus, newestFirst []diagnosis.Change) timeline {

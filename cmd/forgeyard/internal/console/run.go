@@ -83,7 +83,7 @@ func byAttention(a, b *runner.Job) int {
 	switch {
 	case a.FailsRun() == b.FailsRun():
 		return order
-	case a.FailsRun(): // A failure of the run sorts before an allowed failure.
+	case a.FailsRun(): // A job that fails the run sorts before one that is allowed to fail.
 		return -1
 	}
 	return 1

@@ -29,7 +29,7 @@ func secretRows(e service.Environment, stored []model.Secret) (rows []secretRow)
 	for _, s := range stored {
 		states[s.Name] = "unused"
 		if len(s.UsedBy) > 0 {
-			states[s.Name] = "used" // The secret counts as used, although it may be used only by the backup.
+			states[s.Name] = "used" // This includes a secret that only the environment's backup uses.
 		}
 	}
 	for _, name := range e.Secrets {

@@ -45,7 +45,8 @@ func (v *visit) serviceLog() any {
 	page := serviceLogPage{Environment: e.Name, Hosts: e.Hosts}
 	q := model.LogQuery{Requests: v.query("log") == "requests", Grep: v.query("grep"), Process: v.query("process")}
 	var err error
-	// The "Older lines" link uses the query parameter "older" instead of "until", so that a new search does not inherit its position.
+	// Both "older" and "until" give the end of the time range. The "Older lines" link has its own
+	// parameter, so that the paging position does not carry over into the next search.
 	if q.Until, err = parseUntil(cmp.Or(v.query("older"), v.query("until"))); err != nil || page.Environment == "" {
 		v.note(err)
 		return page
@@ -77,7 +78,7 @@ func (v *visit) serviceLog() any {
 	return page
 }
 
-// parseUntil reads the time up to which lines are shown, in UTC unless it names a zone. A date includes its whole day.
+// parseUntil parses the end time of a log search. The time zone defaults to UTC. A date without a time means the end of that day.
 func parseUntil(text string) (time.Time, error) {
 	if text = strings.TrimSpace(text); text == "" {
 		return time.Time{}, nil

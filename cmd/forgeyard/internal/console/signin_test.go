@@ -37,7 +37,7 @@ const (
 	cookieName   = "forgeyard_session"
 )
 
-// forgery changes what the mock provider answers.
+// forgery describes how to falsify the responses of the mock identity provider.
 type forgery struct {
 	claims   jwt.MapClaims // the claims of the ID token; a nil value deletes a claim
 	userinfo jwt.MapClaims

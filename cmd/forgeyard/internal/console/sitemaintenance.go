@@ -29,7 +29,8 @@ func absentHosts(e model.Environment) (names []string) {
 	return names
 }
 
-// askSite reads the environment's name from the form, and warns about disconnected hosts, which would not learn that maintenance mode has changed.
+// askSite prepares the confirmation page for turning an environment's maintenance on or off, and returns
+// the environment. It adds a warning about disconnected hosts, which would not receive the change.
 func (q *question) askSite(v *visit) (model.Environment, error) {
 	name := q.Fields.Get("environment")
 	q.Back, q.Once = pagePath("environments", name), true
@@ -53,7 +54,7 @@ func beginSiteMaintenance(v *visit, q *question, confirmed bool) *access.Problem
 		}
 		return nil
 	}
-	// Keep the existing values of the fields that the form does not set, because somebody else may have begun a maintenance since the page was loaded.
+	// Someone else may have turned maintenance on since the page was loaded. Keep their values for the fields that this form does not set.
 	in, keep := model.MaintenanceRequest{Reason: strings.TrimSpace(q.Fields.Get("reason"))}, []string{"page", "allow", "retry_after"}
 	if in.Reason == "" {
 		keep = append(keep, "reason")
@@ -62,7 +63,7 @@ func beginSiteMaintenance(v *visit, q *question, confirmed bool) *access.Problem
 	return problemOf(err)
 }
 
-// endSiteMaintenance ends an environment's maintenance, but only if it is still the one that the confirmation page showed.
+// endSiteMaintenance takes an environment out of maintenance, unless the maintenance has changed since the user saw the confirmation page.
 func endSiteMaintenance(v *visit, q *question, confirmed bool) *access.Problem {
 	e, err := q.askSite(v)
 	switch {

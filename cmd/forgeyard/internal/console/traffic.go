@@ -63,7 +63,8 @@ func newTrafficChart(t *model.Traffic, rollouts []model.Rollout) *trafficChart {
 		}
 		title := fmt.Sprintf("%s UTC: %s, %s", r.FinishedAt.UTC().Format("15:04"), strings.TrimSpace(string(r.Action)+" "+r.Version), state)
 		mark := rolloutMark{X: min(100, position(*r.FinishedAt)), Rollout: r.ID, Tone: tone(state), Title: title}
-		if state == string(model.Live) { // Draw live rollouts first, so that a rollback's mark does not cover that of the failure before it.
+		// Draw the marks of successful rollouts underneath the others. Otherwise a rollback's mark could hide the failure that caused it.
+		if state == string(model.Live) {
 			c.Marks = slices.Insert(c.Marks, 0, mark)
 		} else {
 			c.Marks = append(c.Marks, mark)

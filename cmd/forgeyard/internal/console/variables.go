@@ -74,7 +74,7 @@ type variableInput struct {
 	Secret      bool
 }
 
-// variableForm handles one request of the actions that set and remove a variable.
+// variableForm holds the state of one console request to set or remove an environment's variable.
 type variableForm struct {
 	*question
 	environment model.Environment
@@ -122,8 +122,8 @@ func changeVariable(remove bool) action {
 	}
 }
 
-// readVariableForm returns what the user entered in the form. It removes that input from q.Fields,
-// which become the confirmation page's hidden fields.
+// readVariableForm returns the values that the user entered in the form. It deletes them from
+// q.Fields, because the confirmation page repeats everything in q.Fields as hidden inputs.
 func readVariableForm(q *question, remove bool) variableForm {
 	take := func(field string) string {
 		defer q.Fields.Del(field)
@@ -184,11 +184,12 @@ func (f variableForm) ask(refusal *access.Problem) {
 	f.offerChoices(cmp.Or(refusal, &access.Problem{}).Code)
 }
 
-// offerChoices adds a checkbox for each risk that a CLI user would have to accept with a flag. The
-// hosts do not report every risk, so the caller also passes the error code of the API's last refusal.
+// offerChoices adds a checkbox to the form for each risk that the user must accept, as a CLI user would with a flag. Some
+// risks become known only when the API rejects the request, so "refused" holds the error code of the last rejection.
 func (f variableForm) offerChoices(refused string) {
 	e := f.environment
-	if refused != model.ErrUnkept.Code { // Omit the warning if the API has just refused for this reason, because its error message has the same text.
+	// Skip the warning about files that would be lost if the API has just refused the change with ErrUnkept. That error already says the same.
+	if refused != model.ErrUnkept.Code {
 		f.warnOfUnkept(e)
 	}
 	if unkeptLoss(e) != "" || refused == model.ErrUnkept.Code || f.discard {
@@ -210,7 +211,8 @@ func (f variableForm) offerChoices(refused string) {
 	}
 }
 
-// report redirects to the page of the change's rollout, which shows the result. If there is a warning or no rollout, it shows a result page instead.
+// report decides what the user sees after changing a variable. Normally it redirects to the page of
+// the resulting rollout. If there is a warning, or no rollout, it shows a result message instead.
 func (f variableForm) report(change model.VariableChange) {
 	f.Warning = change.Warnings
 	switch change.Outcome {

@@ -95,13 +95,14 @@ func (v *visit) report() diagnosis.Report {
 	return cache.report
 }
 
-// findings returns the findings of doctor's report. For those that the cluster status also has, it uses the status's version, which is more recent.
+// findings merges the findings of doctor's report with those of the cluster status. If a finding is in
+// both, the one from the status is used, because it is more recent.
 func (v *visit) findings(report diagnosis.Report) []health.Finding {
 	found := slices.Clone(v.status.Findings)
 	for _, f := range report.Findings() {
 		same := func(g health.Finding) bool { return g.Code == f.Code && g.Subject == f.Subject }
 		if i := slices.IndexFunc(found[:len(v.status.Findings)], same); i >= 0 {
-			found[i].Evidence = f.Evidence // Doctor's evidence is more detailed.
+			found[i].Evidence = f.Evidence // Doctor's report has more detailed evidence than the cluster status.
 		} else if !f.FromStatus() {
 			found = append(found, f)
 		}

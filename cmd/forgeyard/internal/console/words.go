@@ -75,7 +75,7 @@ func runState(r runner.Run) string {
 	return string(r.State)
 }
 
-// verdict is the state of the fleet in one sentence.
+// verdict returns a short summary of the fleet's health for display.
 func verdict(s health.ClusterStatus) string {
 	switch s.Headline {
 	case health.NoQuorum:
@@ -131,7 +131,7 @@ func quorumTrouble(s health.ClusterStatus) string {
 	return strings.Join(sentences, " ")
 }
 
-// keptRule describes the newer access rule that a host still enforces after a database restore, and says what to do about it.
+// keptRule returns an explanation and advice for a host whose access rule is newer than the one in the restored database.
 func keptRule(k service.KeptRule, environment string) string {
 	state, fix := k.Explain(environment)
 	return state + "; " + fix

@@ -242,8 +242,8 @@ func rollBackChannel(v *visit, q *question, confirmed bool) *access.Problem {
 	return q.askChannel(v, h.Channel, h.RollbackTo)
 }
 
-// rollOut returns an action that shows the rollout's plan, as `forgeyard env plan` does, and asks for confirmation. It
-// deploys only if the plan is still the same then.
+// rollOut returns a console action that shows a rollout's plan, like `forgeyard env plan`, and asks
+// for confirmation. After the confirmation, it starts the rollout only if the plan has not changed.
 func rollOut(what service.Action) action {
 	return func(v *visit, q *question, confirmed bool) *access.Problem {
 		ctx, api, name := v.request.Context(), v.console.api, q.Fields.Get("environment")

@@ -95,7 +95,7 @@ func (t Tokens) create(w http.ResponseWriter, r *http.Request) (_ int, doc model
 	return http.StatusCreated, doc, t.Committer.Commit(ctx, "a service token", fsm.AddServiceToken{Token: stored})
 }
 
-// described adds a token's description to the request's audit record, and returns the token as a top-level document.
+// described records the token's id, permissions and expiry in the request's audit record. It returns doc with APIVersion and Kind set.
 func (t Tokens) described(r *http.Request, doc model.ServiceToken) model.ServiceToken {
 	access.Describe(r.Context(), "token/"+doc.Name, fmt.Sprintf("id %s, %s, until %s", doc.ID, join(doc.Permissions, ","), doc.ExpiresAt.Format(time.RFC3339)))
 	doc.APIVersion, doc.Kind = apiVersion, "ServiceToken"

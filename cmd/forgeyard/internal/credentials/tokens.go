@@ -1,5 +1,5 @@
-// Package credentials serves and verifies service tokens. Raft holds a digest of each, so they work without PostgreSQL
-// and on every daemon, and no daemon's disk reveals one.
+// Package credentials implements the API for service tokens, and verifies them. The tokens are recorded in Raft, so
+// they work on every daemon and without PostgreSQL. Only their digests are stored, so a daemon's disk reveals no token.
 package credentials
 
 import (
@@ -49,7 +49,7 @@ func newSecret(now time.Time) string {
 	return token.ServicePrefix + ulid.MustNew(ulid.Timestamp(now), rand.Reader).String() + rand.Text()
 }
 
-// justCreated reports whether a token may be so new that this daemon has not applied it yet.
+// justCreated reports whether a service token is so new that its Raft entry may not have reached this daemon yet.
 func justCreated(text string, now time.Time) bool {
 	text = strings.TrimPrefix(text, token.ServicePrefix)
 	id, err := ulid.Parse(text[:min(len(text), ulid.EncodedSize)])
@@ -110,7 +110,7 @@ func (t Tokens) Findings(context.Context) (found []health.Finding) {
 			verb = "expired"
 		}
 		found = append(found, health.Finding{
-			// Each token needs its own subject, because doctor shows one finding per subject.
+			// Put the token's name in Finding.Subject, because doctor shows only one finding for each Subject.
 			Code: CodeExpires, Severity: health.SeverityWarning, Subject: "token/" + doc.Name,
 			Summary:  fmt.Sprintf("the service token %s %s at %s", doc.Name, verb, doc.ExpiresAt.Format(time.RFC3339)),
 			Evidence: fmt.Sprintf("id %s, created by %s", doc.ID, doc.CreatedBy),

@@ -62,7 +62,8 @@ func (e *Examiner) Alarms(ctx context.Context) diagnosis.Alarms {
 }
 
 func alarmsOf(in Input) (a diagnosis.Alarms) {
-	if noQuorum(in) != "" { // Without a quorum the checks were skipped, and the method Outage reports the cause.
+	// Without a quorum, doctor has skipped its checks, so nothing can be said about alarms. The Outage method reports the lost quorum.
+	if noQuorum(in) != "" {
 		return noVerdict()
 	}
 	all := Examine(in).Findings()
@@ -83,15 +84,15 @@ func alarmsOf(in Input) (a diagnosis.Alarms) {
 	return a
 }
 
-// examined reports whether doctor has enough information to clear the alarm for finding f. A disk
-// alarm also needs the free space to be well above the limit.
+// examined reports whether the alarm for finding f may be cleared, now that doctor no longer finds the problem. That
+// requires that doctor had the data to check for it. For a disk alarm, the free space must also be well above the threshold.
 func (in Input) examined(f health.Finding) bool {
 	needsDatabase := !slices.Contains([]string{health.CodeUnreachable, codeCertExpiry, codeStoreSpace, codeDisk}, f.Code)
 	if needsDatabase && noDatabase(in) != "" {
 		return false
 	}
-	// Clear the alarm about a missing standby only if no PostgreSQL server was silent. A standby that does not answer may still be missing, and
-	// without the primary's answer nothing is known about the standbys.
+	// Clear the missing-standby alarm only if every PostgreSQL server responded. An unresponsive standby
+	// may still be missing, and an unresponsive primary cannot report on its standbys.
 	if f.Code == codeStandby {
 		singleServer := len(in.Locations.PostgresHosts) == 1
 		return len(serversIn(in.Replication, store.ServerSilent)) == 0 && (len(in.Replication.Servers) > 0 || singleServer)
@@ -107,7 +108,8 @@ func (in Input) examined(f health.Finding) bool {
 	node := f.Subject
 	if kind, name, ok := strings.Cut(f.Subject, "/"); ok && f.Code == codeCertExpiry {
 		if kind != apiSubject {
-			// Only a connected machine counts as examined. A disconnected one may be missing precisely because its certificate has expired.
+			// A machine's certificate counts as checked only while the machine is connected. It may be
+			// disconnected precisely because the certificate has expired.
 			return !in.connected()[f.Subject].IsZero()
 		}
 		node = name
@@ -120,7 +122,7 @@ func (in Input) examined(f health.Finding) bool {
 	return !silent && !diskInDoubt && !in.mayHaveMissed(f)
 }
 
-// mayHaveMissed reports whether a module's finding could be absent only because the modules' checks timed out.
+// mayHaveMissed reports whether this round of checks may have overlooked the finding f, because the daemon modules' checks timed out.
 func (in Input) mayHaveMissed(f health.Finding) bool {
 	if strings.HasPrefix(f.Code, "FY-CHECK-") { // Findings with this prefix come from doctor itself, not from a module.
 		return false
@@ -144,7 +146,7 @@ func (e *Examiner) Outage(ctx context.Context) (alarms diagnosis.Alarms, ours bo
 	if alarms = outageOf(status); alarms.Active == nil {
 		return alarms, false
 	}
-	// This node's own checks may know more of the cause: PostgreSQL's error, or a certificate that has expired.
+	// This node's local checks may reveal the cause of the outage, such as a PostgreSQL error or an expired certificate.
 	own := Input{Nodes: []diagnosis.NodeFacts{e.describe(ctx)}, Now: e.host.Now()}
 	f := &alarms.Active[0]
 	if f.Code == health.CodePostgresMissing {
@@ -156,7 +158,8 @@ func (e *Examiner) Outage(ctx context.Context) (alarms diagnosis.Alarms, ours bo
 	return alarms, leads || status.Read != health.ReadQuorum
 }
 
-// outageOf returns an alarm for the problem, if any, that keeps the ReleaseCoordinator from working. That role normally sends the notifications.
+// outageOf returns an alarm if the ReleaseCoordinator role cannot work, for example without a quorum.
+// That role sends the normal notifications, so it cannot report such an outage itself.
 func outageOf(s health.ClusterStatus) diagnosis.Alarms {
 	find := func(code string, subjects ...string) []health.Finding {
 		return slices.DeleteFunc(slices.Clone(s.Findings), func(f health.Finding) bool {

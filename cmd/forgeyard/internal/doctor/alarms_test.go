@@ -17,7 +17,7 @@ func TestOneCauseRaisesOneAlarm(t *testing.T) {
 	soon := healthy().Now.AddDate(0, 0, 2)
 	for name, c := range map[string]struct {
 		fault func(*world)
-		want  string // the code and the subject
+		want  string // the expected alarm's code, and the name of what it concerns
 	}{
 		"a dead daemon":               {func(w *world) { w.health.Facts.Peers[1].ContactMS = 9000 }, "FY-CHECK-003 b"},
 		"a drained daemon is stopped": {func(w *world) { w.health.Facts.Peers[1].ContactMS, w.health.View.Members[1].State = 9000, fsm.Draining }, ""},

@@ -43,7 +43,8 @@ func certificates(in Input) (found []health.Finding) {
 	expiry("authority", "the authority of the cluster's certificates", authority, authorityWarning, extendAdvice)
 	expiry("api-authority", "the authority of the API's certificates", apiAuthority, authorityWarning, extendAdvice)
 	issued := func(subject, what string, at, issuerExpires time.Time) {
-		if !at.Equal(issuerExpires) { // Do not advise a renewal if the CA expires at the same time. The CA has its own finding.
+		// Skip a certificate that expires together with its CA. Renewing it would not help, and the CA's expiry is reported separately.
+		if !at.Equal(issuerExpires) {
 			expiry(subject, what, at, certWarning, renewAdvice)
 		}
 	}

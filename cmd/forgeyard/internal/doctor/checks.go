@@ -199,7 +199,7 @@ func leaderAgreed(in Input) []health.Finding {
 	}}
 }
 
-// answers reports the members that are alive but did not answer doctor's request, so that their checks could not run.
+// answers returns a warning for each live cluster member that could not be checked because it did not respond to doctor.
 func answers(in Input) (found []health.Finding) {
 	for _, name := range slices.Sorted(maps.Keys(in.Silent)) {
 		if in.alive(name) {

@@ -34,7 +34,8 @@ const otherFinding = "OtherFinding"
 
 // coverage lists the notification and the alert for each finding code. The service module's tests check that the notifications about environments are sent.
 var coverage = map[string]struct {
-	// severity is the lowest severity at which this code causes a notification. If it never causes one, this is the code's highest possible severity.
+	// severity is the lowest severity at which a finding with this code triggers a notification. For a
+	// code that never triggers one, it is the highest severity that the finding can have.
 	severity health.Severity
 	kind     model.News
 	alert    string

@@ -43,8 +43,8 @@ func ReadDatabase(ctx context.Context, db *store.Store, now func() time.Time) (D
 	return f, coordination
 }
 
-// missingModules lists the modules whose schema is absent or too old. It asks for all of them at once, because doctor has one second for
-// all its questions, and PostgreSQL may be far away.
+// missingModules lists the daemon modules whose database schema is absent or too old. It queries all
+// modules together to save round trips, because doctor has only one second for all its queries.
 func missingModules(ctx context.Context, db *store.Store) (missing []string, err error) {
 	modules := migrations.Modules()
 	var tables []string
@@ -74,8 +74,8 @@ func missingModules(ctx context.Context, db *store.Store) (missing []string, err
 	return missing, nil
 }
 
-// Skew returns the smallest possible difference between a remote clock and the local one, given that the remote time was
-// read between the local times sent and received.
+// Skew estimates how far a remote clock is from the local one. The remote clock was read at some point
+// between the local times "sent" and "received". Skew returns the smallest offset that fits those readings.
 func Skew(sent, remote, received time.Time) time.Duration {
 	switch {
 	case remote.Before(sent):

@@ -1,4 +1,4 @@
-// This file probes whether a disk can store a block.
+// This file checks that a disk is writable, by writing one block to it.
 
 package doctor
 
@@ -19,7 +19,8 @@ type DiskProbe struct {
 	blocks int
 }
 
-// Run writes and syncs a new block, so it fails on a full disk as storing a Raft vote would.
+// Run appends a block to the probe file and syncs it. Because the block is newly allocated, Run fails
+// on a full disk, just as storing a Raft vote would.
 func (p *DiskProbe) Run() error {
 	f := p.file.Load()
 	if f == nil || p.blocks >= blocksPerFile {
@@ -29,7 +30,8 @@ func (p *DiskProbe) Run() error {
 	return appendBlock(f)
 }
 
-// beginFile switches the probe to a new file. It closes the old file last, because freeing its blocks first would hide a full disk.
+// beginFile creates a new file for the disk probe to write to. It writes to the new file before
+// closing the old one, because the space that closing frees could hide a full disk.
 func (p *DiskProbe) beginFile() error {
 	f, err := os.CreateTemp(p.Dir, ".doctor-*")
 	if err != nil {
@@ -54,7 +56,7 @@ func appendBlock(f *os.File) error {
 	return f.Sync()
 }
 
-// Close frees the file. It does not wait for a Run that hangs.
+// Close closes the probe's file. It returns even if a call of Run is blocked on the disk.
 func (p *DiskProbe) Close() {
 	if f := p.file.Swap(nil); f != nil {
 		_ = f.Close() // The error is ignored, because the file's content does not matter.

@@ -37,7 +37,7 @@ type DatabaseFacts struct {
 	Synchronous  bool   // commits wait for a standby
 	Address      string // Address is the address that the primary reports. It is empty over a Unix socket.
 	Fsync        bool
-	Connections  pgbudget.Budget // Connections does not have its Daemons field set.
+	Connections  pgbudget.Budget // Connections is the budget of PostgreSQL connections. Its Daemons field is not set.
 	MissingParts []string        // the modules for which this binary has a migration that the database lacks
 	StoredBytes  int64           // StoredBytes is the artifact store's size after the last garbage collection.
 	Epochs       map[fsm.Role]health.StoredEpochs

@@ -1,4 +1,4 @@
-// This file inspects this node's disk and the artifact store. A file system that hangs ignores deadlines.
+// This file inspects this node's disk and the artifact store. It has to cope with calls to a hung file system, which no deadline can interrupt.
 
 package doctor
 
@@ -24,7 +24,8 @@ type inspection[T any] struct {
 	facts T
 }
 
-// await returns the result of the running inspection, and starts one if none is running. If ctx is done first, it returns the parameter late instead.
+// await waits for the running inspection and returns its result. It starts an inspection if none is
+// running. If ctx is done first, it returns the fallback value `late`.
 func (s *inspector[T]) await(ctx context.Context, start func(func()), inspect func() T, late T) T {
 	s.mu.Lock()
 	if s.running == nil {
@@ -69,7 +70,8 @@ func (e *Examiner) inspectStore(ctx context.Context) storeFacts {
 		return storeFacts{latency: probed.Latency}
 	}
 	return e.store.await(ctx, e.cfg.Go, func() (facts storeFacts) {
-		ctx, cancel := context.WithTimeout(e.cfg.Running, AskTimeout) // Other callers may be waiting for the same result.
+		// Do not derive from this caller's context, because other callers may be waiting for the same result.
+		ctx, cancel := context.WithTimeout(e.cfg.Running, AskTimeout)
 		defer cancel()
 		err := e.host.Blobs.Health(ctx)
 		if err != nil {
@@ -83,7 +85,7 @@ func (e *Examiner) inspectStore(ctx context.Context) storeFacts {
 	}, storeFacts{problem: "no answer within " + describeTimeout.String()})
 }
 
-// describeFailure returns a bucket's error with its hint, which depends on the cause.
+// describeFailure formats an S3 bucket's error. It appends the error's hint, unless that is only the generic one.
 func describeFailure(err error) string {
 	if failure, ok := errors.AsType[*cluster.Error](err); ok && failure.Hint != "" && failure.Hint != artifact.ErrUnavailable.Hint {
 		return err.Error() + "; " + failure.Hint

@@ -24,7 +24,7 @@ type Locations struct {
 	Store         string // the server of the artifact store's network share or bucket
 }
 
-// Standbys says where PostgreSQL's standbys are.
+// Standbys describes PostgreSQL's standby servers, and whether they are replicating.
 type Standbys struct {
 	Count     int      // Count includes the streaming standbys that the connection string does not name.
 	Required  int      // Required is the number of standbys for which a commit waits.
@@ -48,7 +48,7 @@ func (l *Locations) setReplication(r store.Replication, machine func(host string
 	}
 }
 
-// hasServer reports whether PostgreSQL or the store is known under this address.
+// hasServer reports whether PostgreSQL or the artifact store runs at the given address.
 func (l Locations) hasServer(address string) bool {
 	return address != "" && (address == l.Primary || address == l.Store || slices.Contains(l.PostgresHosts, address))
 }
@@ -76,13 +76,15 @@ func (e *Examiner) locate(db DatabaseFacts, replication store.Replication) Locat
 		case alone:
 			return membership.Name(self)
 		}
-		return "" // The location is unknown: either each daemon has its own local proxy, or they all share a machine.
+		// A local address does not identify the machine if there are several daemons. Each may use its own local proxy, or all may share one machine.
+		return ""
 	}
 	var l Locations
 	for _, host := range e.host.Store.Hosts() {
 		l.PostgresHosts = append(l.PostgresHosts, machine(host))
 	}
-	if !isLoopback(db.Address) { // A loopback address would mean that a pooler runs on the server's machine.
+	// PostgreSQL reports a loopback address if it is reached through a pooler on its own machine. That address does not identify the primary.
+	if !isLoopback(db.Address) {
 		l.Primary = db.Address
 	}
 	l.setReplication(replication, machine)
@@ -91,7 +93,8 @@ func (e *Examiner) locate(db DatabaseFacts, replication store.Replication) Locat
 	} else if mounts, err := os.ReadFile("/proc/self/mounts"); err == nil {
 		server, local := fileServer(string(mounts), dir)
 		l.Store = machine(server)
-		if local && (alone || e.cfg.Settings.Installed) { // In a fleet of several daemons, assume that this machine exports the directory to the others.
+		// The artifact store is on a local disk. If there are other daemons, assume that they mount it from this machine.
+		if local && (alone || e.cfg.Settings.Installed) {
 			l.Store = membership.Name(self)
 		}
 	}
@@ -147,8 +150,8 @@ func (l Locations) postgresWithout(isLost func(address string) bool) diagnosis.E
 	losesHost := len(remaining) < len(l.PostgresHosts)
 	lostStandbys := len(l.Standbys.Streaming) - len(slices.DeleteFunc(slices.Clone(l.Standbys.Streaming), isLost))
 	standbys := l.Standbys.Count - lostStandbys
-	// A pair of PostgreSQL servers is normally configured to continue without a standby after a failover.
-	// In a larger group, the new primary may block commits until it has a standby.
+	// Work out whether commits would block after a PostgreSQL failover. With two servers, the new primary
+	// is normally configured to commit without a standby. With more, it may wait for one.
 	promotionBlocks := len(l.Standbys.Missing)+lostStandbys > 0 && standbys-1 < l.Standbys.Required
 	var missing string
 	for _, host := range l.Standbys.Missing {

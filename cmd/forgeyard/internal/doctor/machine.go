@@ -20,8 +20,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Inspect gathers the facts of this machine. id is nil without a certificate; caFile may be empty. It blocks if the
-// disk hangs.
+// Inspect collects diagnostic information about this machine's data directory and certificates. id is
+// nil if the node has no certificate, and caFile may be empty. Inspect blocks if the disk hangs.
 func Inspect(dataDir string, id *pki.Identity, caFile string) diagnosis.MachineFacts {
 	m := diagnosis.MachineFacts{DataDir: dataDir, Snapshot: newestSnapshot(filepath.Join(dataDir, "raft"))}
 	if id != nil {
@@ -47,8 +47,8 @@ func Inspect(dataDir string, id *pki.Identity, caFile string) diagnosis.MachineF
 	return m
 }
 
-// authorityExpiry returns the latest expiry of the trusted authorities, because the old one may expire during a
-// rotation.
+// authorityExpiry returns the latest expiry time among the CA certificates in a file. During a CA
+// rotation the file holds two, and the old CA's expiry is no cause for alarm.
 func authorityExpiry(file string) (last time.Time) {
 	text, _ := os.ReadFile(file) // The error is ignored here, because the node's Identity already reports an unreadable CA file.
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {

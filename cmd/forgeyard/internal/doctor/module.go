@@ -25,14 +25,14 @@ import (
 type Config struct {
 	Identity      *pki.Identity // nil without a certificate
 	AuthorityFile string
-	SnapshotEvery uint64 // log entries; 0 in standalone mode
+	SnapshotEvery uint64 // log entries between Raft snapshots; 0 in standalone mode
 	Settings      Settings
 	StoreURL      string
 	Site          *storesite.Keeper
 	Publishers    pointers.Publishers
 
 	Running context.Context // Running is canceled when the daemon stops.
-	Go      func(func())    // runs work that the daemon waits for when it stops
+	Go      func(func())    // starts a goroutine that the daemon waits for at shutdown
 }
 
 // Parts holds the components that doctor needs, but that the daemon creates after its modules.
@@ -63,7 +63,7 @@ type Examiner struct {
 
 var errStarting = errors.New("this daemon has not received the cluster's committed state yet")
 
-// Module makes doctor's routes and metrics. Call Bind on the examiner before they are served.
+// Module returns the daemon module that provides doctor's routes and metrics. Call Bind on the returned Examiner before serving them.
 func Module(host module.Host, cfg Config) (module.Module, *Examiner) {
 	e := &Examiner{host: host, cfg: cfg}
 	e.watchSymptoms()

@@ -37,8 +37,8 @@ func Examine(in Input) diagnosis.Report {
 	return r
 }
 
-// causeFirst moves the checks of the given categories to the front of the report, if the category has
-// a failure. Failures in these categories are the likely cause of others.
+// causeFirst reorders the report so that likely root causes come first. For each of the given
+// categories that has a failure, it moves the category's checks to the front.
 func causeFirst(r diagnosis.Report, causes ...diagnosis.Category) {
 	failing := slices.DeleteFunc(slices.Clone(causes), func(c diagnosis.Category) bool {
 		return r.Only([]diagnosis.Category{c}).Count(diagnosis.Result(failure)) == 0

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// AskTimeout is how long a node or PostgreSQL may take to describe itself. Every answer comes within about this time.
+// AskTimeout is the timeout for querying the state of a node or of PostgreSQL. It roughly bounds the response time of doctor's routes.
 const AskTimeout = time.Second
 
 // Source gathers the facts that the routes need. Examiner implements it.

@@ -18,7 +18,7 @@ func (e *Examiner) hostDisks(ctx context.Context, in Input) []diagnosis.HostDisk
 	}
 	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
-	placement, _ := e.Services(ctx) // The error is ignored: without the list of hosts, the daemons' own disk findings raise the alarm.
+	placement, _ := e.Services(ctx) // The error is ignored, because a full disk is still reported by the daemons' own disk checks.
 	return placement.Disks
 }
 
@@ -28,12 +28,13 @@ func lacksSpace(m diagnosis.MachineFacts) bool {
 	return s.Size > 0 && s.Free < diskWarning || s.Inodes > 0 && s.FreeInodes < fewInodes
 }
 
-// hostDisk looks for the disk s, which a node has measured, among the disks that the hosts have reported.
+// hostDisk finds the disk in the hosts' reports that is the same as the disk s of the given node.
 func (in Input) hostDisk(node string, s diagnosis.Space) (_ diagnosis.HostDisk, found bool) {
 	within := func(a, b, margin uint64) bool { return max(a, b)-min(a, b) <= margin }
 	for _, d := range in.HostDisks {
 		same := d.ID == s.ID
-		// Without disk IDs, compare approximately: a host's size excludes the blocks reserved for root, and its report is a few seconds old.
+		// If a disk ID is missing, match the disks by machine, size and free space. Allow some tolerance,
+		// because the host's figures exclude the blocks reserved for root, and are a few seconds old.
 		if d.ID == "" || s.ID == "" {
 			same = d.Host == node && within(d.Size, s.Size, s.Size/10) && within(d.Free, s.Free, s.Size/50)
 		}
@@ -61,8 +62,8 @@ func dataDisks(in Input) []health.Finding {
 	return found
 }
 
-// hasOtherAlarm reports whether another alarm for the same disk already covers a finding about disk space. On one disk, a
-// host's alarm covers the artifact store and the data directories. The artifact store's alarm covers the data directories.
+// hasOtherAlarm reports whether a finding about low disk space duplicates another alarm for the same disk. A host's
+// alarm takes precedence over the artifact store's, and both take precedence over that of a daemon's data directory.
 func (in Input) hasOtherAlarm(f health.Finding) bool {
 	return slices.ContainsFunc(in.Nodes, func(n diagnosis.NodeFacts) bool {
 		switch own := n.Machine.DiskSpace; {

@@ -13,19 +13,20 @@ import (
 
 const codeStandby = "FY-CHECK-071"
 
-// serversIn returns the connection string's servers that are in one of the states.
+// serversIn returns the PostgreSQL servers in r that are in any of the given states.
 func serversIn(r store.Replication, states ...store.ServerState) []store.Server {
 	return slices.DeleteFunc(slices.Clone(r.Servers), func(s store.Server) bool { return !slices.Contains(states, s.State) })
 }
 
-// streamingStandbys counts the streaming standbys that the connection string lists, plus the primary's standbys that it does not list.
+// streamingStandbys counts PostgreSQL's streaming standbys. It includes those that are connected to
+// the primary but missing from the connection string.
 func streamingStandbys(r store.Replication) int {
 	named := len(r.Servers) - len(serversIn(r, store.ServerPrimary))
 	return len(serversIn(r, store.ServerStreaming)) + max(0, r.Senders-named)
 }
 
-// standbys reports the missing PostgreSQL standbys. It ignores a server that is only slow to answer, as long as the primary is connected to every
-// standby. The primary closes the connection to a dead standby after wal_sender_timeout, which is a minute by default.
+// standbys reports the missing PostgreSQL standbys. A standby that does not answer is assumed to be merely slow, as long as the primary is still
+// connected to every standby. A dead standby is reported once the primary drops it after wal_sender_timeout, which is a minute by default.
 func standbys(in Input) []health.Finding {
 	r := in.Replication
 	missing := serversIn(r, store.ServerStalled, store.ServerSilent)

@@ -1,4 +1,4 @@
-// This file tests the finding about standbys, and what they mean for the loss of a machine.
+// This file tests doctor's finding about PostgreSQL standbys, and how the standbys affect its forecast for the loss of a machine.
 
 package doctor
 

@@ -25,7 +25,7 @@ const noPostgres = "PostgreSQL does not answer"
 type Survey struct {
 	Locations
 	Services   diagnosis.Placement
-	Unexamined string // why Services is missing or incomplete
+	Unexamined string // the reason why the Services field is empty or incomplete
 	// Resolve returns the IP addresses of a host name, or nothing.
 	Resolve func(name string) []string
 }
@@ -40,7 +40,7 @@ func (e *Examiner) Survey(ctx context.Context) Survey {
 	}
 	ask, cancel := context.WithTimeout(ctx, 3*AskTimeout)
 	defer cancel()
-	// A powered-off server uses up the whole timeout, so the standbys are queried concurrently with the rest.
+	// Query the PostgreSQL standbys in the background, because one that is powered off would use up the timeout of the other queries.
 	var replication store.Replication
 	var asking tasks.Children
 	asking.Go(func() { replication = e.host.Store.Replication(ask) })

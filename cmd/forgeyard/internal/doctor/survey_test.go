@@ -29,7 +29,7 @@ func TestMachineLossAnalysisCoversPostgresAndTheStore(t *testing.T) {
 	for name, c := range map[string]struct {
 		at    Locations
 		lose  string
-		want  string // the impacts on PostgreSQL and the store, and the voters that remain
+		want  string // want describes the expected impact on PostgreSQL and the artifact store, and the remaining voters.
 		notes int
 	}{
 		"the first server":             {Locations{all[:1], all[0], Standbys{}, "a"}, "a", "down down 2", 2},

@@ -1,5 +1,5 @@
-// This file gathers symptoms, which are problems beyond quorum and roles, from PostgreSQL, the publishers and each
-// node. They appear in status, doctor and the metrics.
+// This file gathers symptoms from PostgreSQL, the release publishers and each node. A symptom is a problem that concerns
+// neither the quorum nor the roles. Symptoms appear in the cluster's status, in doctor's report and in the metrics.
 
 package doctor
 
@@ -36,7 +36,7 @@ type sources struct {
 	symptoms.Asker
 	jobs, channels, peers *symptoms.Look
 	alarms                *symptoms.Look   // the alarms that would be sent as notifications; used only for the metric
-	own                   []*symptoms.Look // own holds the checks of this node.
+	own                   []*symptoms.Look // own holds the health checks that examine the local node.
 }
 
 func (e *Examiner) watchSymptoms() {
@@ -109,7 +109,8 @@ func (e *Examiner) askSymptoms(ctx context.Context) []health.Finding {
 	return slices.Concat(found...)
 }
 
-// unready reports failed readiness checks, except those that the status already reports in another form.
+// unready returns findings for this daemon's failing readiness checks. It omits the checks
+// "postgresql" and "membership", because the cluster status already covers them.
 func (e *Examiner) unready(ctx context.Context) []health.Finding {
 	n := e.viewFacts()
 	n.Unready = slices.DeleteFunc(e.parts().Unready(ctx), func(u diagnosis.Unready) bool { return u.Check == "postgresql" || u.Check == "membership" })
@@ -158,7 +159,7 @@ var findingMetric = prometheus.NewDesc("forgeyard_finding_active",
 // Describe implements prometheus.Collector.
 func (e *Examiner) Describe(out chan<- *prometheus.Desc) { out <- findingMetric }
 
-// Collect implements prometheus.Collector. It never waits, so it shows what the previous scrape or status found.
+// Collect implements prometheus.Collector. To avoid blocking, it exports the findings cached by the previous scrape or status request.
 func (e *Examiner) Collect(out chan<- prometheus.Metric) {
 	active := map[string]float64{
 		health.CodeNoAgent: 0, health.CodeNoAgentFits: 0, health.CodeSchedulerRefused: 0, health.CodeChannel: 0, health.CodeStoreSite: 0,

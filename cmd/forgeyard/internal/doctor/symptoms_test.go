@@ -159,7 +159,8 @@ func TestDoctorReportsThatAgentsRejectTheScheduler(t *testing.T) {
 			w.Await(n+" jobs succeed", func() bool { return w.value("SELECT count(*) FROM forge.jobs WHERE state = 'succeeded'") == n })
 		}
 		agent := w.StartAgent("agent-1", 1, succeed)
-		// Make the agent see an offer of generation 5, as it would have before the database was restored from an old dump.
+		// Stamp the job offers with generation 5, so that the agent has seen a higher generation than the
+		// scheduler's. The same happens when the database is restored from an old dump.
 		w.exec(`CREATE FUNCTION public.later() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.generation := 5; RETURN NEW; END';
 			CREATE TRIGGER later BEFORE INSERT ON forge.dispatch FOR EACH ROW EXECUTE FUNCTION public.later()`)
 		w.submit()

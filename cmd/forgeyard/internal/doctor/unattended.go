@@ -26,7 +26,7 @@ const (
 
 const retentionAdvice = `retention: (releases: "720h")`
 
-// Settings are the facts that doctor takes from the configuration of the daemon that was asked.
+// Settings holds the parts of the local daemon's configuration that doctor checks.
 type Settings struct {
 	// Installed is true if `forgeyard init` created the fleet. It is false for a development fleet, which needs no notification receiver.
 	Installed        bool

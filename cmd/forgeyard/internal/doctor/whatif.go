@@ -34,7 +34,8 @@ func Lose(s health.ClusterStatus, v fsm.View, refs []string) (diagnosis.WhatIf, 
 	}
 	w.Verdict = membership.CanStop(v, up, nodes...)
 	w.QuorumHolds = w.After.Holds()
-	// This check also applies to a node that seems down, because it may only be partitioned and still be needed for the quorum.
+	// Check the quorum even if the node to be stopped already seems down. It may only be unreachable from
+	// here, and the quorum may still depend on it.
 	if w.Allowed && !w.After.Safe() {
 		w.Allowed, w.Hint = false, "bring voters back first: forgeyard cluster status"
 		w.Reason = fmt.Sprintf("without %s, %d of %d voters are available and the quorum needs %d",

@@ -1,5 +1,5 @@
-// Package firststart handles the file that forgeyard init leaves in a data directory to say how the node becomes a
-// member. The daemon deletes it when that is done, so the same command line serves every start.
+// Package firststart handles the ticket file that `forgeyard init` leaves in a data directory. The ticket tells a new
+// node how to become a cluster member. The daemon deletes it afterwards, so the first start needs no special flags.
 package firststart
 
 import (
@@ -31,8 +31,8 @@ type Restoring struct {
 	Detail string         `json:"detail"` // for the audit log
 }
 
-// Founding lets a node create the cluster only while the database is at this generation and epoch. The cluster raises the
-// epoch when it starts its first role, so a copy of the ticket cannot create a second cluster.
+// Founding is a first-start ticket's permission to create the cluster. It is valid only while the database is at this generation
+// and epoch. The new cluster raises the epoch when it starts its first role, so a copied ticket cannot create a second cluster.
 type Founding struct {
 	Generation fsm.Generation `json:"generation"`
 	Epoch      fsm.Epoch      `json:"epoch"`

@@ -12,9 +12,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// withoutAbsent moves offline machines from f.Machines to f.LeftOut, if the command applies to the whole fleet. A machine is
-// offline if ssh cannot reach it and the daemons list it as disconnected. So a wrong address or a broken login still stops the
-// command. A command that adds machines needs only the new ones, so it skips any other unreachable machine that the daemons know.
+// withoutAbsent lets a fleet-wide command skip machines that are switched off, by moving them from f.Machines to f.LeftOut. A machine
+// counts as off only if ssh cannot reach it and the daemons also list it as disconnected. A wrong address or a failed login therefore
+// still stops the command. The rule is looser for a command that adds machines: it skips any existing machine that ssh cannot reach.
 func (in Installer) withoutAbsent(ctx context.Context, f plan.Facts, added []string, command string) plan.Facts {
 	if len(f.Machines) < len(in.Folder.Machines()) || in.restoring != nil {
 		return f

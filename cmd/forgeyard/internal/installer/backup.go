@@ -22,7 +22,7 @@ var errBackup = &cluster.Error{
 // Backups manages the backup of an installer's fleet.
 type Backups struct {
 	Installer Installer
-	Overwrite bool // Overwrite replaces the daemons' copy of the fleet's folder, even if that copy was uploaded from a different folder.
+	Overwrite bool // The daemons store a copy of the fleet folder. Overwrite allows replacing that copy even if it came from a different folder.
 }
 
 func (b Backups) files() setup.Backup { return b.Installer.Folder.Backup() }
@@ -37,7 +37,8 @@ func (b Backups) State(ctx context.Context) (model.FleetBackup, error) {
 	return state, err
 }
 
-// archive packs the fleet folder for the backup. It fails if the copy that the daemons already hold may have changes that the local folder lacks.
+// archive packs the fleet folder for the backup. Unless Overwrite is set, it fails if the local folder
+// may be older than the copy stored with the daemons.
 func (b Backups) archive(r setup.Recovery, state model.FleetBackup) (model.FolderArchive, error) {
 	if state.Repository != "" && !b.Overwrite && !b.files().Descends(state.FolderDigest) {
 		return model.FolderArchive{}, plan.ErrBlocked.Because("the backup holds another copy of the fleet folder, so %s may be outdated",
@@ -62,8 +63,9 @@ func (b Backups) SetUp(ctx context.Context, r setup.Recovery, keepAll bool) (mod
 		return state, b.errNoKey()
 	}
 	folder, err := b.archive(r, state)
-	// The key and the password must be saved before the daemons use them.
-	neverUsed := state.FolderKey == "" // Backups that were set up and later disabled count as used, because the saved password still opens their snapshots.
+	// Save the backup's key and password in the recovery file before the daemons use them.
+	// neverUsed is false even if backups were set up and later disabled, because the saved password is still needed to read the old backups.
+	neverUsed := state.FolderKey == ""
 	if err == nil && (neverUsed || !b.files().HasRecoveryFile()) {
 		err = r.Write(b.files().RecoveryFile())
 	}

@@ -26,7 +26,8 @@ type bucketAccess struct {
 	getenv func(string) string
 }
 
-// daemonsAccess returns the S3 keys and region that the daemons use, so that a test request fails whenever theirs would.
+// daemonsAccess returns the S3 keys and region that the daemons use. Testing the bucket with these
+// reveals the access errors that the daemons would get.
 func daemonsAccess(folder setup.Fleet) bucketAccess {
 	variables := setup.DaemonVariables(folder)
 	return bucketAccess{setup.StoreURL(folder), func(name string) string { return variables[name] }}
@@ -34,7 +35,8 @@ func daemonsAccess(folder setup.Fleet) bucketAccess {
 
 func (b bucketAccess) isBucket() bool { return strings.HasPrefix(b.url, "s3:") }
 
-// hasKeys reports whether S3 keys are set. They are not if the daemons use their machines' IAM role, which the operator's machine does not have.
+// hasKeys reports whether S3 access keys are configured. There are none if the daemons use an IAM
+// role, which is not available on the operator's machine.
 func (b bucketAccess) hasKeys() bool { return b.getenv("AWS_ACCESS_KEY_ID") != "" }
 
 // resolve returns the URL and the options for opening the bucket with package artifact.

@@ -32,7 +32,7 @@ func callWithoutTimeout[T any](ctx context.Context, in Installer, hosts []string
 	return method(c, ctx)
 }
 
-// call1 calls a client method with one argument at any daemon.
+// call1 calls an API method that takes one argument, on whichever daemon responds.
 func call1[A, T any](ctx context.Context, in Installer, method func(API, context.Context, A) (T, error), arg A) (T, error) {
 	return call(ctx, in, in.Folder.Hosts, func(c API, ctx context.Context) (T, error) { return method(c, ctx, arg) })
 }

@@ -34,7 +34,8 @@ func (in Installer) Describe(ctx context.Context, hosts []string) (lines []strin
 	return lines
 }
 
-// withAddresses returns a host name together with the addresses that it resolves to now, because an old server and its replacement often have the same name.
+// withAddresses formats a host name with its current IP addresses, for a message. The addresses help
+// the user tell an old server from its replacement, which often has the same name.
 func (in Installer) withAddresses(ctx context.Context, host string) string {
 	if net.ParseIP(host) != nil {
 		return host

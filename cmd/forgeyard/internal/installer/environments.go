@@ -174,7 +174,7 @@ func (s environments) awaitRollout(ctx context.Context, id string) (service.Roll
 	})
 }
 
-// setMaintenance begins a maintenance with a reason, or ends it if the reason is "".
+// setMaintenance turns an environment's maintenance page on, or off if reason is "". It waits until the hosts have applied the change.
 func (s environments) setMaintenance(ctx context.Context, name, reason string) error {
 	_, err := persist(ctx, func(ctx context.Context) (service.Environment, error) {
 		if reason == "" {
@@ -232,8 +232,8 @@ func (s environments) backUp(ctx context.Context, name string) error {
 // parallelTurns limits how many environments a command changes at a time.
 const parallelTurns = 4
 
-// inTurns calls do(i) for the environment of each turns[i], in dependency order. An environment's call starts once those
-// of its dependencies have succeeded, so a failure blocks only its dependents. The returned error describes all failures.
+// inTurns calls do(i) for each environment in `turns`, in dependency order. A call starts once the calls for that environment's
+// dependencies have succeeded, so a failure blocks only dependent environments. The returned error describes all failures.
 func inTurns(ctx context.Context, turns []plan.Turn, do func(i int) error) error {
 	errs, ended, slots := make([]error, len(turns)), make([]chan struct{}, len(turns)), make(chan struct{}, parallelTurns)
 	var running sync.WaitGroup
@@ -268,7 +268,7 @@ func inTurns(ctx context.Context, turns []plan.Turn, do func(i int) error) error
 	return errors.New(strings.Join(failures, "; "))
 }
 
-// explain adds the hint of a daemon's refusal to the error's message, which would otherwise lose it.
+// explain returns err's message. For an API error it appends the daemon's hint, which err.Error leaves out.
 func explain(err error) string {
 	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Problem.Hint != "" {
 		return fmt.Sprintf("%s (%s)", refusal.Problem.Message, refusal.Problem.Hint)

@@ -1,5 +1,5 @@
-// This file uses the ssh host key to tell whether a command runs on a rented server itself or on its owner's laptop.
-// Neither may have a public address, and a new server answers only on ssh.
+// This file compares ssh host keys to tell whether a command is running on the target server itself or on the operator's
+// laptop. IP addresses cannot tell, because both may be behind NAT. And ssh is the only service that a new server offers.
 
 package installer
 

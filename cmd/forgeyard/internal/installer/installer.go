@@ -39,10 +39,10 @@ type Installer struct {
 	JobWait       time.Duration // how long an agent's jobs may run before it is restarted
 	Overwrite     bool          // the folder's files replace files that were edited on a machine
 	UseThisFolder bool          // UseThisFolder applies this copy of the fleet's folder even if it lacks changes that were made from another copy.
-	// RestartKeepers lets an upgrade restart the keepers that cannot replace themselves, or whose flags have changed.
+	// RestartKeepers lets an upgrade restart a keeper if the keeper cannot switch to the new binary in place, or if its flags have changed.
 	RestartKeepers bool
 
-	restoring *firststart.Restoring // the first-start ticket of a restore; see setup.Tickets
+	restoring *firststart.Restoring // restoring is the ticket for the first start of a restored cluster (see setup.Tickets).
 	adding    []string              // adding lists the machines that this command adds as a daemon, agent or host.
 }
 
@@ -67,7 +67,7 @@ func (in Installer) applying(ctx context.Context, moved []string) decision {
 	tryBucket := sync.OnceValue(func() []string { return daemonsAccess(in.Folder).warnings(ctx) })
 	return func(f plan.Facts) plan.Plan {
 		if in.restoring == nil && !slices.ContainsFunc(f.Daemons, func(m plan.Machine) bool { return m.State.Member }) {
-			// Test the bucket only before the first daemon has joined. Afterwards doctor checks it more reliably.
+			// Test access to the bucket only while no daemon has joined the cluster. Once one has, doctor performs a more reliable check.
 			f.Notes = slices.Concat(f.Notes, tryBucket())
 		}
 		if moved == nil {
@@ -90,8 +90,8 @@ func (in Installer) Apply(ctx context.Context, hosts []string) error {
 	return e.carryOut(ctx, hosts, in.applying(ctx, nil))
 }
 
-// ApplyAll adds the given machines to the fleet folder, applies the folder to all machines, and returns their
-// names. A folder from an earlier Forgeyard version also gets the key that every daemon needs for stored secrets.
+// ApplyAll adds the machines in `more` to the fleet folder, and applies the folder to every machine. It returns the names of all
+// machines. If the folder is from an earlier Forgeyard version and has no encryption key for stored secrets, ApplyAll also creates one.
 func (in Installer) ApplyAll(ctx context.Context, more setup.Fleet) ([]string, error) {
 	needsKey := in.needsFirstKey(ctx)
 	if !needsKey && len(more.Machines()) == 0 {
@@ -159,7 +159,7 @@ func (in Installer) applyChange(ctx context.Context, moved []string, change func
 	return in.Folder.Machines(), e.runLocked(ctx, in.Folder.Machines(), in.applying(ctx, moved))
 }
 
-// Upgrade gives machines a new binary. One that does not become ready returns to its previous binary, and the upgrade stops.
+// Upgrade installs a new Forgeyard binary on the given machines. If a machine does not become ready, Upgrade restores its previous binary and stops.
 func (in Installer) Upgrade(ctx context.Context, hosts []string, image []byte) error {
 	e := executor{in: in, image: image}
 	return e.carryOut(ctx, hosts, func(f plan.Facts) plan.Plan {

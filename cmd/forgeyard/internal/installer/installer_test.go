@@ -237,7 +237,7 @@ func TestOutdatedCopyOfTheFleetFolderIsRefused(t *testing.T) {
 
 		stale.UseThisFolder = true
 		require.NoError(t, stale.Apply(ctx, stale.Folder.Hosts))
-		w.requireCurrent(other) // The other folder counts as current, although the host h still records the folder version that was overridden.
+		w.requireCurrent(other) // The once outdated folder now counts as the current one, although host "h" still has the other copy's version recorded.
 		w.refuses(dir, "got from another copy", func() error { return w.apply(ctx, dir) })
 	})
 }

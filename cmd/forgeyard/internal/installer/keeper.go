@@ -66,7 +66,7 @@ func (u units) restartKeeper(ctx context.Context, host string) error {
 		return err
 	}
 	var stopped process
-	if link.LastSeen != nil { // reports that were stored before this time may come from the old keeper
+	if link.LastSeen != nil { // Remember LastSeen, because any earlier report may be from the keeper that was just stopped.
 		stopped.stopped = *link.LastSeen
 	}
 	if err := u.await(ctx, host, setup.DeployHost, stopped); err != nil {

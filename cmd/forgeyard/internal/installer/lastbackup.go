@@ -40,7 +40,7 @@ func NewMove(in Installer) (*Move, error) {
 	return &Move{in: in, last: last}, err
 }
 
-// Snapshot returns the id of the last snapshot, or "" if it has not been taken.
+// Snapshot returns the restic snapshot ID of the fleet's final backup before the move, or "" if that backup has not been taken.
 func (m *Move) Snapshot() string {
 	if m.last == nil {
 		return ""
@@ -56,7 +56,8 @@ func (m *Move) save(last setup.LastBackup) error {
 // Plan runs all checks that could refuse the final backup before a move. It changes nothing.
 func (m *Move) Plan(ctx context.Context) (plan.Departure, error) {
 	d, err := m.depart(ctx)
-	// Replace the error's hint if a move has begun. The commands that the original hint suggests are not allowed during a move.
+	// If the fleet's move to another server has already begun, advise finishing the move or resuming on
+	// this server. The error's own hint may suggest commands that are blocked during a move.
 	if refusal, ok := errors.AsType[*cluster.Error](err); ok && m.last != nil {
 		return d, refusal.Hinted(finishOrResume)
 	}
@@ -133,7 +134,8 @@ func (m *Move) checkMachines(ctx context.Context) error {
 	return p.Refusal
 }
 
-// Run stops and backs up the environments, takes the fleet's last snapshot, and switches the daemons off.
+// Run shuts the fleet down for its move to another server. It stops and backs up the environments,
+// takes a final backup of the fleet, and stops the daemons.
 func (m *Move) Run(ctx context.Context, d plan.Departure) error {
 	unlock, err := m.in.lock(ctx)
 	if err != nil {
@@ -163,7 +165,7 @@ func (m *Move) Run(ctx context.Context, d plan.Departure) error {
 	return e.runLocked(ctx, nil, func(f plan.Facts) plan.Plan { return plan.SwitchDaemons(f, plan.SwitchOff) })
 }
 
-// SwitchOff switches the daemons off, which repeats the last step of Run.
+// SwitchOff turns off the old fleet's daemons. Move.Run does that as its last step, and SwitchOff repeats only that step.
 func (m *Move) SwitchOff(ctx context.Context) error {
 	e := executor{in: m.in}
 	return e.carryOut(ctx, nil, func(f plan.Facts) plan.Plan { return plan.SwitchDaemons(f, plan.SwitchOff) })
@@ -246,8 +248,8 @@ func (m *Move) freeze(ctx context.Context, s environments, d plan.Departure) err
 	return plan.CheckStillStopped(list, stops)
 }
 
-// closeAndStop stops an environment, waits for all its processes to exit, and returns the ID of the
-// rollout that stopped it. If the parameter closes is true, it first turns on the maintenance page.
+// closeAndStop stops an environment, and waits for all its processes to exit. If `closes` is true, it
+// first shows visitors the maintenance page. It returns the ID of the stop rollout.
 func (s environments) closeAndStop(ctx context.Context, name string, closes bool) (stop string, err error) {
 	if closes {
 		s.note("%s: showing the maintenance page", name)
@@ -286,8 +288,8 @@ func (m *Move) takeSnapshot(ctx context.Context) error {
 	return m.save(last)
 }
 
-// Successor describes the copy of this fleet that was restored from the final backup on another server. It
-// returns nil if there is no such copy, and an error if the backup repository does not show whether there is one.
+// Successor checks the backup repository to see whether this fleet's final backup has been restored on another
+// server. If so, it describes the restored fleet. If not, it returns nil. It returns an error if it cannot tell.
 func (m *Move) Successor(ctx context.Context) (*plan.Successor, error) {
 	if m.Snapshot() == "" {
 		return nil, nil
@@ -312,7 +314,8 @@ func (m *Move) Successor(ctx context.Context) (*plan.Successor, error) {
 	return &plan.Successor{BackedUp: snapshot.Time, Finished: !moving}, nil
 }
 
-// CheckBegun returns an error if no final backup has begun, so that there is nothing to undo.
+// CheckBegun checks that there is a planned move to undo. It returns an error unless `forgeyard fleet
+// backup --last` was started from this fleet folder.
 func (m *Move) CheckBegun() error {
 	if m.last == nil {
 		return plan.ErrBlocked.Because("the folder %s has no final backup (--last) to undo", m.in.Folder.Dir).
@@ -321,7 +324,8 @@ func (m *Move) CheckBegun() error {
 	return nil
 }
 
-// Resume cancels a planned move. It starts the daemons and the environments again, and ends the websites' maintenance. It is idempotent.
+// Resume cancels the fleet's planned move to another server. It starts the daemons and the
+// environments again, and turns off their maintenance pages. It is idempotent.
 func (m *Move) Resume(ctx context.Context) error {
 	unlock, err := m.in.lock(ctx)
 	if err != nil {
@@ -337,7 +341,7 @@ func (m *Move) Resume(ctx context.Context) error {
 			return err
 		}
 	}
-	// Clear the record of the final backup first, because that backup will be outdated once the applications write again.
+	// Forget the final backup before restarting the applications, because their writes will make it outdated.
 	if err := m.save(setup.LastBackup{Stopped: m.last.Stopped, Closed: m.last.Closed, Changed: m.last.Changed}); err != nil {
 		return err
 	}
@@ -367,7 +371,8 @@ func (m *Move) Resume(ctx context.Context) error {
 	case err != nil:
 		return errHost.Wrap(err, "").Hinted("repeat forgeyard fleet backup --resume")
 	}
-	// Delete the record of the planned move even after a failure. The record would block commands that the operator may need for a repair.
+	// Delete the record that the fleet is moving to another server, even if a step above failed. While the
+	// record exists, it blocks commands that the operator may need for repairs.
 	if err := m.in.Folder.Backup().ForgetLast(); err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-// This file tests a planned move, and the return of the environments after a restore.
+// This file tests a planned move of the fleet to another server, and how environments are started again after a restore.
 
 package installer
 

@@ -26,7 +26,8 @@ func (in Installer) lock(ctx context.Context) (unlock func(), err error) {
 		switch release, err := in.Machines.Lock(ctx, host); {
 		case err == nil:
 			held = append(held, release)
-		case errors.Is(err, machine.ErrBusy): // Only a held lock is fatal. A command that needs this machine reports any other error itself.
+		case errors.Is(err, machine.ErrBusy):
+			// Fail only if another command holds the lock. Any other error is reported later, if this command needs the machine.
 			unlock()
 			return nil, plan.ErrBlocked.Because("another command is changing this fleet, and holds the lock on %s; no machine was changed", host).
 				Hinted("repeat the command when the other command has finished")

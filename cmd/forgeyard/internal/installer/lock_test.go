@@ -1,4 +1,4 @@
-// This file tests two concurrent commands, on machines that are simulated by directories.
+// This file tests the locking between two `forgeyard fleet` commands that run at once. Directories simulate the machines.
 
 package installer
 

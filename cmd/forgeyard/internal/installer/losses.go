@@ -20,7 +20,7 @@ import (
 // Restored is the outcome of a restore.
 type Restored struct {
 	Snapshot model.FleetSnapshot `json:"snapshot"`
-	Finished bool                `json:"finished"` // Finished is false if the daemons run but a later step has failed.
+	Finished bool                `json:"finished"` // Finished is false if the restore has started the daemons, but then failed in a later step.
 	Commands []string            `json:"commands"` // Commands lists, in order, the commands that bring the environments back.
 	Notes    []string            `json:"notes,omitempty"`
 
@@ -44,7 +44,7 @@ func (r *Restore) listLosses(ctx context.Context, outcome *Restored) error {
 	}
 	recovery := r.recovery(ctx, list)
 	outcome.Commands = recovery.Commands()
-	// Suggest a new backup of the fleet too, because in the restored fleet's first snapshot everything is still stopped.
+	// Also suggest a new fleet backup, because the first one after the restore was taken while all environments were still stopped.
 	if outcome.Moved && len(outcome.Commands) > 0 {
 		outcome.Commands = append(outcome.Commands, "forgeyard fleet backup")
 	}
@@ -63,8 +63,8 @@ func (r *Restore) listLosses(ctx context.Context, outcome *Restored) error {
 	return nil
 }
 
-// recovery plans how to restart the environments after a restore. It inspects the hosts' volumes only after
-// the environments were listed, so that a rerun of the restore sees all data written since the first attempt.
+// recovery plans how to start the listed environments after a fleet restore. It inspects the hosts'
+// volumes at this late point, so that a repeated restore notices all data written since the first attempt.
 func (r *Restore) recovery(ctx context.Context, list []service.Environment) plan.Recovery {
 	hosts := plan.Hosts{Volumes: r.progress.Volumes, VolumesNow: observer{r.in}.volumes(ctx, r.in.Folder.DeployHosts), Successors: map[string]string{}}
 	if hosts.Volumes == nil { // The restore was begun by a Forgeyard release before 0.8.0, which did not record the hosts' volumes.
@@ -104,7 +104,7 @@ func (r *Restore) revive(ctx context.Context) error {
 			r.progress.Revived = append(r.progress.Revived, name)
 			return r.in.Folder.Backup().SaveProgress(r.progress)
 		})
-		if failure != nil { // The list of what is left to do must not include a restore that is still running.
+		if failure != nil { // Wait for restores that are still running, so that they are not reported to the operator as remaining work.
 			if _, err := s.settle(ctx); err != nil && ctx.Err() == nil {
 				s.note("warning: a restore in the list below may still be running: %v", err)
 			}
@@ -123,7 +123,7 @@ func (r *Restore) revive(ctx context.Context) error {
 	if r.progress.Move == nil {
 		return nil
 	}
-	// Take another backup, because the first one after a move shows everything as still stopped.
+	// Take another fleet backup now. The first backup after a planned move was taken while all environments were still stopped.
 	if err := r.in.Folder.Backup().ForgetLast(); err != nil {
 		return err
 	}
@@ -133,5 +133,5 @@ func (r *Restore) revive(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// formerName returns the name under which the fleet knows a replaced machine.
+// formerName takes a replacement machine, and returns the name of the machine that it replaces. For any other machine it returns its argument.
 func (r *Restore) formerName(host string) string { return cmp.Or(r.progress.Names[host], host) }

@@ -49,7 +49,7 @@ type memory struct {
 
 	mu       sync.Mutex
 	machines map[string]*memoryMachine
-	members  map[string]bool // the hosts that have joined, as the database knows
+	members  map[string]bool // the machines that the simulated database lists as having joined
 	hasData  bool
 	labels   map[string][]string
 	revoked  map[string]bool
@@ -57,7 +57,7 @@ type memory struct {
 	snapshot []byte // the archive of the fleet's folder
 	recovery setup.Recovery
 
-	newerSnapshot []byte // the archive in a later snapshot, which is fetched only by its id
+	newerSnapshot []byte // newerSnapshot is the fleet folder's archive in a later backup. It is returned only if that backup is requested by id.
 
 	off       map[string]*memoryMachine // the machines that are powered off, but still known to the daemons
 	oneServer bool                      // oneServer makes `cluster whatif` answer as for a fleet with one voter and no PostgreSQL standby.
@@ -69,7 +69,7 @@ type memory struct {
 
 	changes     []string
 	interruptAt int    // the number of the change after which the command is interrupted
-	countFrom   string // if set, changes are counted from the one with this name, which gets the number 1
+	countFrom   string // if set, the name of the change that interruptAt counts as number 1
 	interrupt   context.CancelFunc
 }
 
@@ -112,8 +112,8 @@ func (w *memory) open(dir string) (in Installer) {
 	return in
 }
 
-// change applies one change to the simulated fleet, unless the command has been interrupted. If the
-// command is interrupted at exactly this change, the change takes effect but its response is lost.
+// change applies one change to the simulated fleet, unless ctx is cancelled. If the test interrupts
+// the installer at this change (interruptAt), the change takes effect but its response is lost.
 func (w *memory) change(ctx context.Context, what string, do func()) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -186,7 +186,7 @@ func (w *memory) Run(ctx context.Context, host string, script machine.Script, in
 	})
 }
 
-// install follows the manifest, as install.sh does.
+// install simulates install.sh on an in-memory machine. It reads a tar archive, and carries out the manifest in that archive.
 func (w *memory) install(host string, folder io.Reader) {
 	m, files, archive := w.machines[host], map[string][]byte{}, tar.NewReader(folder)
 	for header, err := archive.Next(); err == nil; header, err = archive.Next() {

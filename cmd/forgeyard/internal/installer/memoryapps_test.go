@@ -1,4 +1,4 @@
-// This file adds environments with data to the fleet in memory. They run on the host h, and write new data after every change to the fleet.
+// This file adds environments with volumes to the simulated fleet. They run on the host "h", and write new data after every change to the fleet.
 
 package installer
 
@@ -37,7 +37,7 @@ type memoryApps struct {
 
 	credentials string // credentials is the output of credentials.sh.
 
-	savedApps    map[string]memoryApp // the environments in the fleet's newest backup, which also contains savedCluster
+	savedApps    map[string]memoryApp // savedApps and savedCluster are the contents of the simulated fleet's newest backup.
 	savedCluster model.Maintenance
 }
 
@@ -59,7 +59,7 @@ func (m *memoryApps) runs(name string) bool {
 	return m.apps[name].live.Action != service.Stop && m.writes[name] > 0
 }
 
-// write lets every running environment write once.
+// write simulates one write to the data of each running environment.
 func (m *memoryApps) write() {
 	for name := range m.apps {
 		if m.runs(name) {
@@ -96,7 +96,7 @@ func (m *memoryApps) list() (list []service.Environment) {
 	return list
 }
 
-// changeApp is like change, but is refused while the cluster is read-only.
+// changeApp applies a change to a simulated application. It fails while the cluster is in maintenance.
 func (w *memory) changeApp(ctx context.Context, what, name string, do func(*memoryApp)) error {
 	if now, _ := w.Maintenance(ctx); now.State != fsm.Normal {
 		return &client.Error{Status: 409}

@@ -131,7 +131,7 @@ func (o observer) askDaemon(ctx context.Context, m *plan.Machine) {
 	}
 }
 
-// admissions reads from the database how each new daemon may join. It skips the query if no daemon needs a first-start ticket.
+// admissions reads from the database how each new daemon may join the cluster. It skips the query if no daemon is about to start for the first time.
 func (o observer) admissions(ctx context.Context, f plan.Facts) (map[string]setup.Admission, error) {
 	if !slices.ContainsFunc(f.Machines, plan.Machine.NeedsTicket) {
 		return nil, nil
@@ -173,7 +173,7 @@ func (o observer) answering(ctx context.Context, hosts []string) []string {
 	return slices.DeleteFunc(answers, func(host string) bool { return host == "" })
 }
 
-// volumes returns, for each host, the environments that have files on it; see setup.Progress.Volumes.
+// volumes maps each reachable host to the environments that have volume data on that host; see setup.Progress.Volumes.
 func (o observer) volumes(ctx context.Context, hosts []string) map[string][]string {
 	found := map[string][]string{}
 	for _, host := range hosts {
@@ -199,8 +199,9 @@ func valuesOf(keyword string, out []byte) []string {
 	return values
 }
 
-// features returns the latest feature version that a binary supports, and the one active in the fleet. It runs the binary on a daemon's
-// machine, because the operator's machine may be a different platform. If this check cannot run, a failed upgrade is still rolled back.
+// features returns the latest feature version that a binary supports, and the one active in the fleet.
+// It runs the binary on a daemon's machine, because the operator's machine may be a different
+// platform. It returns zeros if it cannot tell. That is safe, because a failed upgrade is rolled back.
 func (o observer) features(ctx context.Context, f plan.Facts, image []byte) (supported, active fsm.FeatureVersion) {
 	digest := setup.Digest(image)
 	i := slices.IndexFunc(f.Machines, func(m plan.Machine) bool { return m.Standing != plan.Silent && m.State.Image != digest })

@@ -107,7 +107,7 @@ type backupAPI interface {
 
 func dial(folder setup.Fleet, hosts []string) (API, error) { return Connect(folder, hosts) }
 
-// Connect returns a client that calls the daemons on these hosts as the folder's admin.
+// Connect returns a client for the daemons on the given machines. It authenticates with the fleet folder's admin certificate.
 func Connect(folder setup.Fleet, hosts []string) (*client.Client, error) {
 	admin := filepath.Join(folder.Dir, "admin")
 	authorities, err := os.ReadFile(filepath.Join(admin, pki.CAFile))
@@ -133,7 +133,7 @@ func Connect(folder setup.Fleet, hosts []string) (*client.Client, error) {
 	return c, err
 }
 
-// Database has the methods of setup.Tickets and setup.Database that need PostgreSQL.
+// Database is the installer's interface to PostgreSQL. It wraps the methods of setup.Tickets and setup.Database that connect to the server.
 type Database interface {
 	Admissions(context.Context, setup.Tickets) (map[string]setup.Admission, error)
 	ConnectionNotes(context.Context, setup.Fleet) []string
@@ -175,7 +175,8 @@ type Snapshots interface {
 	Fetch(ctx context.Context, r setup.Recovery, id, dir string) (fleetbackup.Snapshot, error)
 	FetchStore(ctx context.Context, s fleetbackup.Snapshot, rehash bool) (dir string, err error)
 	CheckServer(s fleetbackup.Snapshot, version int) error
-	// Successor returns the newest snapshot of a fleet that was restored after the given snapshot, or nil if there is none.
+	// Successor checks whether the fleet was already restored after the backup snapshot id was taken. It
+	// returns the newest snapshot of that restored fleet, or nil.
 	Successor(ctx context.Context, r setup.Recovery, id, dir string) (*fleetbackup.Successor, error)
 }
 

@@ -21,8 +21,8 @@ const continueWithin = 24 * time.Hour
 
 // RebootOptions configures Reboot.
 type RebootOptions struct {
-	// Wait is the timeout for each of two waits: until the fleet can spare a machine, and until the
-	// machine is back in service. For a host that runs services, balancer_wait is added.
+	// Wait limits how long to wait until a machine is safe to reboot and, separately, how long to wait for
+	// it to come back. For a host that runs services, the balancer_wait setting is added.
 	Wait time.Duration
 	// Settle is how long a machine must stay in service after its reboot, so that a load balancer starts using it again.
 	Settle time.Duration
@@ -44,8 +44,8 @@ type rebooter struct {
 	unlock   func()
 }
 
-// Reboot reboots the machines one at a time, and stops at the first one that the fleet cannot spare or that does not come back.
-// It continues an interrupted run for the same machines.
+// Reboot reboots the machines one at a time. It stops if the fleet cannot tolerate losing the next machine, or if a
+// machine does not come back. If an earlier call for the same machines was interrupted, it resumes from that point.
 func (in Installer) Reboot(ctx context.Context, hosts []string, options RebootOptions) (result Rebooted, err error) {
 	r := &rebooter{in: in, RebootOptions: options}
 	if r.unlock, err = in.lock(ctx); err != nil {
@@ -72,7 +72,7 @@ func (in Installer) Reboot(ctx context.Context, hosts []string, options RebootOp
 	return result, in.Folder.EndReboots()
 }
 
-// resume loads the progress of an interrupted run, and waits for the machine that was rebooting.
+// resume loads the progress of an interrupted `fleet reboot`, and waits for the machine that was rebooting.
 func (r *rebooter) resume(ctx context.Context, hosts []string) (err error) {
 	if r.progress, err = r.in.Folder.RebootProgress(); err != nil {
 		return err
@@ -89,7 +89,7 @@ func (r *rebooter) resume(ctx context.Context, hosts []string) (err error) {
 		return nil
 	}
 	if boot, err := r.in.Machines.Boot(ctx, current.Host); err == nil && boot.ID == current.Boot && !boot.Stopping {
-		r.progress.Current = nil // The run was interrupted before the reboot began.
+		r.progress.Current = nil // The earlier command was interrupted before this machine began to reboot.
 		return nil
 	}
 	r.in.Note("%s: still waiting for the machine to reboot", current.Host)
@@ -168,8 +168,8 @@ func (r *rebooter) reboot(ctx context.Context, next plan.Reboot, accepted []plan
 	return r.finish(ctx)
 }
 
-// release prepares a machine for its reboot. It drains the machine's agents, waits until the fleet can do without the machine, and
-// stops the agents. It undrains them before the reboot, because afterwards neither this command nor the daemons may be running.
+// release prepares a machine for a reboot. It drains the machine's agents, waits until the fleet can spare the machine, and stops
+// the agents. It cancels the drain before it returns, because this command and the daemons might not be running after the reboot.
 func (r *rebooter) release(ctx context.Context, next plan.Reboot, accepted []plan.Outage) (before setup.Rebooting, stopped []setup.Unit, err error) {
 	agents := slices.DeleteFunc(slices.Clone(next.Roles), func(role setup.Role) bool { return !role.IsAgent() })
 	for _, role := range agents {
@@ -179,7 +179,8 @@ func (r *rebooter) release(ctx context.Context, next plan.Reboot, accepted []pla
 			return before, nil, failed
 		}
 	}
-	// Check only now that the fleet can spare the machine, because waiting for its jobs may have taken an hour.
+	// Check that the fleet can do without the machine. This comes after the wait for its jobs, which can
+	// take an hour and would make an earlier result stale.
 	err = r.await(ctx, next.Host, r.Wait, func() (err error) {
 		before, err = r.checkSpare(ctx, &next, accepted)
 		return err
@@ -215,7 +216,8 @@ func (r *rebooter) trigger(ctx context.Context, next plan.Reboot, before setup.R
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	// The shutdown may have closed the connection before the script exited.
+	// The error may only mean that the reboot closed the connection before the script exited. Ignore it if
+	// the machine is unreachable, shutting down or already rebooted.
 	if boot, unreachable := r.in.Machines.Boot(ctx, next.Host); unreachable != nil || boot.Stopping || boot.ID != before.Boot {
 		return nil
 	}

@@ -1,4 +1,4 @@
-// This file tests fleet reboot, and commands in a fleet with a machine that is off.
+// This file tests `forgeyard fleet reboot`. It also tests how other commands behave while one machine is powered off.
 
 package installer
 
@@ -108,7 +108,7 @@ func (w *memory) WhatIf(_ context.Context, lose []string) (answer diagnosis.What
 	return answer, nil
 }
 
-// site returns one simulated environment, which runs on the machine named "h".
+// site returns the simulated fleet's list of environments. Its only entry is a website on the machine "h".
 func (w *memory) site() []service.Environment {
 	m := w.machines["h"]
 	if m == nil {
@@ -238,7 +238,7 @@ func TestDisruptiveRebootIsRefusedOrNeedsConfirmation(t *testing.T) {
 		_, err := w.open(dir).Reboot(ctx, []string{"a"}, accept)
 		require.NoError(t, err)
 
-		// The operator's confirmation does not cover an outage that becomes apparent only after the command has begun.
+		// The operator confirms only the outages that are predicted at the start. If a new one is predicted later, the reboot must not go ahead.
 		w.oneServer, w.machines["c"].aptUntil = false, time.Now().Add(time.Minute)
 		in := w.open(dir)
 		in.Note = func(string, ...any) { w.oneServer = true }

@@ -65,8 +65,8 @@ func (r *rebooter) forecast(ctx context.Context, host string) (diagnosis.WhatIf,
 	if lose != nil {
 		return call1(ctx, r.in, API.WhatIf, lose)
 	}
-	// The daemons recognize an agent's machine only if PostgreSQL or the artifact store also runs there.
-	// Otherwise they reject the host name, or mistake it for a prefix of a daemon's name.
+	// WhatIf knows an agent's machine only if PostgreSQL or the artifact store also runs there. Otherwise it rejects
+	// the name, or mistakes it for a prefix of a daemon's name. In both cases, ask again without naming a machine.
 	w, err := call1(ctx, r.in, API.WhatIf, []string{host})
 	refused, _ := errors.AsType[*client.Error](err)
 	if err == nil && !slices.Contains(w.Lose, host) || refused != nil && refused.Problem.Code == membership.ErrNoMember.Code {
@@ -170,8 +170,8 @@ func (r *rebooter) awaitService(ctx context.Context, before setup.Rebooting, lim
 	return err
 }
 
-// checkInService returns nil if everything that worked before the reboot works again. If link.stopped is zero, it sets
-// that field to the time when the host was last seen. Only later reports are certain to come from after the reboot.
+// checkInService returns nil if everything that worked before the reboot works again. On the first call, it saves the time of the
+// host's last contact in link.stopped. Only reports after that time count, because earlier ones may date from before the reboot.
 func (r *rebooter) checkInService(ctx context.Context, before setup.Rebooting, link *process) error {
 	if slices.Contains(before.Roles, setup.DeployHost) && link.stopped.IsZero() {
 		host, err := r.in.link(ctx, r.in.label(before.Host))
@@ -211,8 +211,8 @@ func (r *rebooter) readiness(ctx context.Context, host string) (int, error) {
 	return 0, err
 }
 
-// checkReadiness checks that a host reports ready to load balancers again, if it did before the reboot.
-// checkEnvironments is not enough, because an environment that was already broken can delay the host's readiness.
+// checkReadiness checks that a host that was ready for load balancers before the reboot is ready again. checkEnvironments
+// does not cover this, because an environment that was broken before the reboot can also delay readiness.
 func (r *rebooter) checkReadiness(ctx context.Context, before setup.Rebooting) error {
 	if !before.Ready {
 		return nil

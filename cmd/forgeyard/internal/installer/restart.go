@@ -1,5 +1,5 @@
-// This file restarts one role of one host without losing the quorum, a job or a request, and waits until the role is
-// back.
+// This file restarts the daemon, an agent or the host processes on one machine, and waits until they
+// are back. The restart must not lose the quorum, a job or a request.
 
 package installer
 
@@ -20,7 +20,8 @@ import (
 
 const (
 	readyWithin = 2 * time.Minute
-	// spareWithin is how long to wait until a daemon can be stopped safely. The daemon that was restarted before it may still be catching up.
+	// spareWithin is the timeout for waiting until the cluster can tolerate stopping a daemon. The wait is
+	// needed because the previously restarted daemon may still be catching up.
 	spareWithin = 20 * time.Second
 	callTimeout = 10 * time.Second
 	pollEvery   = 250 * time.Millisecond
@@ -30,7 +31,7 @@ const (
 // units restarts the systemd units of machines, and waits until they are back in service.
 type units struct{ in Installer }
 
-// process identifies a role's process before its restart, so that the new process can be told apart from it.
+// process identifies the process of a daemon, agent or host before a restart, so that the installer can recognise its replacement.
 type process struct {
 	id      string    // a daemon's incarnation, or an agent's session
 	stopped time.Time // the time of a host's last contact with the daemons
@@ -45,8 +46,8 @@ func (u units) restart(ctx context.Context, host string, r setup.Role) error {
 	return errors.Join(err, undrain())
 }
 
-// spare waits until a role's process can be stopped without harming the fleet. The caller must call
-// the returned undrain function, even after an error.
+// spare waits until the machine's daemon or agent, as selected by r, can be stopped without harming
+// the fleet. The caller must call the returned undrain function, even after an error.
 func (u units) spare(ctx context.Context, host string, r setup.Role) (before process, undrain func() error, err error) {
 	switch r {
 	case setup.Agent, setup.TrustedAgent:
@@ -63,7 +64,7 @@ func (u units) restartNow(ctx context.Context, host string, r setup.Role, before
 	if _, err := u.in.change(ctx, host, machine.Restart, nil, string(unit)); err != nil {
 		return errors.Join(err, u.watch(ctx, host, unit))
 	}
-	if r == setup.DeployHost { // For a host, remember the time of its last contact, because any later report comes from the new process.
+	if r == setup.DeployHost { // Note when the host was last seen. Any later contact must come from the restarted process.
 		if link, err := u.in.link(ctx, u.in.label(host)); err == nil && link.LastSeen != nil {
 			before.stopped = *link.LastSeen
 		}
@@ -99,7 +100,8 @@ func (u units) spareDaemon(ctx context.Context, host string) (before process, er
 	return before, err
 }
 
-// spareAgent drains an agent and waits for its jobs to finish. The returned function undrains the agent, unless someone else had requested the drain.
+// spareAgent drains an agent and waits for its jobs to finish, so that a restart does not interrupt them.
+// The returned function lets the agent take jobs again, unless someone else had already drained it.
 func (u units) spareAgent(ctx context.Context, host string, r setup.Role) (before process, undrain func() error, err error) {
 	id, why := r.ID(u.in.Folder.NameOf(host)), runner.AgentRequest{Reason: "forgeyard fleet"}
 	send := func(ctx context.Context, method func(API, context.Context, string, runner.AgentRequest) (runner.AgentDocument, error)) error {
@@ -119,7 +121,8 @@ func (u units) spareAgent(ctx context.Context, host string, r setup.Role) (befor
 	if agent.DrainRequestedAt == nil {
 		undrain = func() error {
 			err := send(context.WithoutCancel(ctx), API.UndrainAgent)
-			// Warn now, because the CLI may print an earlier error instead of this one. Running the command again would not undrain the agent.
+			// Print a warning here, because the CLI may report only an earlier error. The operator must undrain
+			// the agent by hand: repeating the interrupted command would not do it.
 			if err != nil {
 				u.in.Note("%s: the agent may still be drained; to let it take jobs again: forgeyard agents undrain %s", host, id)
 			}
@@ -144,7 +147,7 @@ func (u units) spareAgent(ctx context.Context, host string, r setup.Role) (befor
 	return before, undrain, err
 }
 
-// drain waits for an agent's jobs, and leaves the agent drained.
+// drain stops an agent from taking new jobs, and waits for its running jobs. It undoes the drain only if it fails.
 func (u units) drain(ctx context.Context, host string, r setup.Role) error {
 	_, undrain, err := u.spareAgent(ctx, host, r)
 	if err != nil {
@@ -153,7 +156,8 @@ func (u units) drain(ctx context.Context, host string, r setup.Role) error {
 	return nil
 }
 
-// checkReady waits until role r is ready on the host. It checks once before it calls await, because the role is probably ready already.
+// checkReady waits until the machine's process for r, such as its daemon or agent, is ready. In the
+// common case that it is ready already, checkReady returns after a single check.
 func (u units) checkReady(ctx context.Context, host string, r setup.Role) error {
 	if u.ready(ctx, host, r, process{}) == nil {
 		return nil
@@ -181,7 +185,7 @@ func (u units) await(ctx context.Context, host string, r setup.Role, before proc
 		}
 		for _, unit := range r.Units() {
 			if unit == setup.KeeperUnit && unready == nil {
-				continue // An old restart of the keeper is not a failure of this command.
+				continue // Skip the keeper's unit, so that an earlier restart of the keeper does not make this command fail.
 			}
 			if err := u.watch(ctx, host, unit); err != nil {
 				return true, err
@@ -203,7 +207,7 @@ func (u units) await(ctx context.Context, host string, r setup.Role, before proc
 	return errHost.Because("%s is not ready after %s: %v", host, readyWithin, err)
 }
 
-// ready returns nil if a role is in service with a new process, and otherwise the reason why it is not.
+// ready checks that a restarted daemon, agent or host is back in service with a new process. If it is not, the error says why.
 func (u units) ready(ctx context.Context, host string, r setup.Role, before process) error {
 	switch r {
 	case setup.Agent, setup.TrustedAgent:

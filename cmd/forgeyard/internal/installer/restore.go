@@ -25,7 +25,7 @@ import (
 
 const beginAgain = "to begin a new restore, use empty machines, and name a new --dir and an empty --database"
 
-// Run restores the fleet, and passes the outcome to the function report before it deletes the saved progress.
+// Run restores the fleet. It passes the outcome to the callback `report`, and only then deletes the saved progress.
 func (r *Restore) Run(ctx context.Context, report func(Restored) error) error {
 	if r.Continues() {
 		if err := r.resume(ctx); err != nil {
@@ -57,7 +57,7 @@ func (r *Restore) do(ctx context.Context, s plan.Step) (err error) {
 		if r.store, err = r.fetchStore(ctx, false); err != nil || r.store == "" || !r.hasBucket() {
 			return err
 		}
-		// Fill the bucket before the first change to the fleet, so that the old fleet can continue if the upload fails.
+		// Upload the restored artifact store to its bucket before changing anything else. If the upload fails, the old fleet can then keep running.
 		return r.fillBucket(ctx, r.store)
 	case plan.PlaceFolder:
 		if err := r.in.Folder.Backup().SaveProgress(r.progress); err != nil {
@@ -123,7 +123,8 @@ func (r *Restore) resume(ctx context.Context) error {
 	if err := r.reopen(r.dir); err != nil {
 		return err
 	}
-	// Use the saved recovery file, because the first run found out which password opens the repository.
+	// Take the password from the saved recovery file. The interrupted restore has already determined which
+	// of two passwords opens the backup repository.
 	if saved, err := setup.ReadRecovery(r.in.Folder.Backup().RecoveryFile()); err == nil && saved.Password() == r.opts.OtherPassword {
 		r.opts.Recovery = r.opts.Recovery.WithPassword(saved.Password())
 	}
@@ -265,8 +266,8 @@ func packStore(w io.Writer, dir string) error {
 	return archive.Close()
 }
 
-// oldNodes lists the machines on which a daemon of the lost fleet is still installed. It returns an
-// error if such a daemon is running, either on those machines or on one listed in `former`.
+// oldNodes lists the machines that still have a daemon installed from before the restore. It returns an error
+// if such a daemon is running. The argument `former` lists additional machines to check for a running daemon.
 func (r *Restore) oldNodes(ctx context.Context, former []string) ([]string, error) {
 	facts, err := observer{r.in}.facts(ctx, nil)
 	if err != nil {
@@ -306,7 +307,7 @@ func (r *Restore) connect(ctx context.Context, host string) error {
 // handOverToSuccessor copies the labels of a replaced host to its replacement, and removes the replaced machine from the fleet's lists.
 func (r *Restore) handOverToSuccessor(ctx context.Context, host string) error {
 	former, name := r.formerName(host), r.progress.Replaced[host]
-	if former == r.in.Folder.NameOf(name) { // The names are equal if the machine had changed its address, and is now back at its first one.
+	if former == r.in.Folder.NameOf(name) { // There is nothing to hand over if the machine has returned to its original address, and so has the same name.
 		return nil
 	}
 	old, err := r.in.link(ctx, setup.Label(former))

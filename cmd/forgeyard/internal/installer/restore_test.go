@@ -1,4 +1,4 @@
-// This file tests what a restore learns from everything that is newer than its snapshot.
+// This file tests how a restore uses information that is more recent than the backup being restored.
 
 package installer
 

@@ -19,8 +19,8 @@ import (
 const retiredAuthorityNote = "the snapshot brings back a retired certificate authority, which %s no longer trusts. " +
 	"Its key and all its certificates become valid again, so rotate it again after the restore: forgeyard pki rotate start"
 
-// authorityNotes warns if the backup trusts a CA that has since been retired. It compares the backup's
-// CA certificates with every copy that may be newer, such as those on the machines.
+// authorityNotes warns if the backup trusts a CA that was retired after the backup was taken. To find out, it
+// compares the backup's CA certificates with possibly newer ones, such as those installed on the machines.
 func (r *Restore) authorityNotes(ctx context.Context, machines []plan.Machine) []string {
 	restored := trustedBy(r.in.Folder.Dir)
 	note := func(witness string) []string { return []string{fmt.Sprintf(retiredAuthorityNote, witness)} }
@@ -44,8 +44,8 @@ func trustedBy(dir string) []byte {
 	return bundle
 }
 
-// trustedBySnapshot returns the ca.crt in a fleet backup. It returns nil if the backup is unreadable,
-// since that may be why the operator chose a different one.
+// trustedBySnapshot returns the ca.crt from the fleet backup with the given id, or nil if that backup is
+// unreadable. That is not an error, because the operator may be restoring an older backup for exactly this reason.
 func (r *Restore) trustedBySnapshot(ctx context.Context, id string) []byte {
 	dir, err := os.MkdirTemp(r.scratch.Name(), "newest-")
 	if err != nil {
@@ -63,8 +63,9 @@ func (r *Restore) trustedBySnapshot(ctx context.Context, id string) []byte {
 	return trustedBy(folder.Dir)
 }
 
-// hasRetired reports whether a CA in the bundle "restored" has been replaced in the bundle "other". A CA whose lifetime was only extended
-// does not count, because it keeps its key. A bundle "other" from before a rotation does not count either, because it has no newer CA.
+// hasRetired compares two CA bundles. It reports whether a CA in `restored` has been rotated out of `other`.
+// That is so if `other` lacks the CA's key, and has a CA that is at least as new. The first condition rules
+// out a CA whose lifetime was only extended. The second rules out a bundle from before a rotation.
 func hasRetired(restored, other []byte) bool {
 	others := parseBundle(other)
 	return slices.ContainsFunc(parseBundle(restored), func(ca *x509.Certificate) bool {

@@ -51,8 +51,8 @@ func (r *Restore) moveStore(ctx context.Context) (notes []string, err error) {
 
 func (r *Restore) hasBucket() bool { return daemonsAccess(r.in.Folder).isBucket() }
 
-// bucketNotes returns a warning if the backed-up fleet's bucket no longer exists. It cannot check a
-// bucket that the daemons access through their machines' IAM role.
+// bucketNotes returns a warning if the S3 bucket of the fleet being restored cannot be used from this
+// machine. It skips the check if the daemons have no S3 keys, as when they use an IAM role.
 func (r *Restore) bucketNotes(ctx context.Context) []string {
 	if !r.hasBucket() || !daemonsAccess(r.in.Folder).hasKeys() {
 		return nil

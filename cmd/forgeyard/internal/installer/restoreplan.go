@@ -53,12 +53,12 @@ type RestorePlan struct {
 	Notes      []string            `json:"notes,omitempty"`
 }
 
-// Restore brings a fleet back from its backup. Call Plan unless Continues reports true, and then Run. Always call
-// Close.
+// Restore restores a fleet from its backup. Call Plan, then Run, and always Close. Skip Plan if
+// Continues reports that an interrupted restore is being resumed.
 type Restore struct {
 	opts     RestoreOptions
 	dir      string    // the fleet's folder
-	in       Installer // The Installer uses a copy of the fleet folder inside the scratch folder, until Run moves that copy to dir.
+	in       Installer // This Installer works on a temporary copy of the fleet folder, until Restore.Run moves that copy to its final path.
 	scratch  *os.File  // scratch is the open, locked scratch folder.
 	snapshot fleetbackup.Snapshot
 	last     *setup.LastBackup // last is the record of a planned move that was found in the backed-up fleet folder, or nil.
@@ -66,7 +66,7 @@ type Restore struct {
 	began    setup.Phase // began is the phase of the restore when this command started.
 	store    string      // the folder with the snapshot's artifact store
 	outcome  Restored
-	// borrowsName is true if this command has recorded that the old server's name now means this machine.
+	// borrowsName is true if this command has recorded the old server's name as an alias of this machine.
 	borrowsName bool
 }
 
@@ -257,7 +257,8 @@ func (r *Restore) decide(ctx context.Context, drill bool) (p RestorePlan, err er
 	if err != nil {
 		return p, err
 	}
-	// Check the machines' generations too, because an abandoned earlier restore may have used a generation that no snapshot records.
+	// The restored generation must also exceed the one on each machine. An earlier, abandoned restore may
+	// have used a generation that no backup records.
 	for _, m := range facts.Machines {
 		r.progress.Ticket.Above = max(r.progress.Ticket.Above, m.State.Generation)
 	}
@@ -294,7 +295,7 @@ func (r *Restore) observe(ctx context.Context, p *RestorePlan) (f plan.RestoreFa
 		return f, err
 	}
 	if daemons := r.in.Folder.Hosts; r.opts.OnThisServer && len(daemons) == 1 {
-		// A failure here is not fatal, because the daemon's machine may still be reachable over ssh.
+		// Only note a failure to identify this machine as the daemon's server. The restore may still reach that server over ssh.
 		if err := r.claimServerName(ctx, p); err != nil {
 			p.Notes = append(p.Notes, err.Error())
 		}
@@ -327,8 +328,8 @@ func (r *Restore) observe(ctx context.Context, p *RestorePlan) (f plan.RestoreFa
 	return f, nil
 }
 
-// claimServerName makes the commands on this machine treat the only daemon's host name as this machine. That is needed in
-// a planned move, where DNS still points to the old server.
+// claimServerName records that the host name of the fleet's only daemon now means this machine. Local
+// commands need that when the fleet moves to a new server, because DNS still points to the old one.
 func (r *Restore) claimServerName(ctx context.Context, p *RestorePlan) error {
 	name := r.in.Folder.Hosts[0]
 	moves := r.last != nil && r.last.Complete && len(r.opts.Replace) == 0
@@ -349,7 +350,7 @@ func (r *Restore) renewAdmin() {
 		err = r.in.Folder.Certificates().Renew(admin)
 	}
 	if err != nil {
-		// This is only a note, because the operator can renew the certificate once the folder is in place.
+		// Do not fail the restore, because the operator can renew the certificate once the fleet folder is restored.
 		r.in.Note("the admin's certificate was not renewed: %v", err)
 	}
 }
@@ -378,7 +379,8 @@ func (r *Restore) replaceMachines(p *RestorePlan) error {
 	return r.reopen(folder.Dir)
 }
 
-// prepareFolder gives the restored folder its new node identities, and a version that supersedes all other copies of the folder.
+// prepareFolder replaces the retired identities in the restored fleet folder. It also records a new
+// folder version, which makes all other copies of the folder outdated.
 func (r *Restore) prepareFolder(decided plan.Restoration, round int) error {
 	folder := r.in.Folder
 	r.progress.Empty = decided.Empty

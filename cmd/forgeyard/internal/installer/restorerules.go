@@ -39,8 +39,8 @@ func (r *Restore) awaitReports(ctx context.Context) ([]service.Environment, erro
 	return list.Environments, nil
 }
 
-// ruleNotes tells the operator which access and maintenance rules apply after a fleet restore. Surviving hosts may have kept
-// newer rules, whereas new hosts get only those in the backup. The "last" argument is nil unless a planned move had begun.
+// ruleNotes returns notes that tell the operator which access and maintenance rules apply after a fleet restore. Surviving hosts may have kept
+// newer rules, whereas new hosts get those from the backup. The argument `last` is nil unless a planned move to another server had begun.
 func ruleNotes(environments []service.Environment, last *setup.LastBackup) (notes []string) {
 	var open, private []string
 	for _, e := range environments {
@@ -59,7 +59,7 @@ func ruleNotes(environments []service.Environment, last *setup.LastBackup) (note
 			open = append(open, e.Name)
 		}
 	}
-	if last != nil && last.Complete { // After the final backup of a planned move, no access rule can have changed since the snapshot.
+	if last != nil && last.Complete { // The restore is from the final backup of a planned move. No access rule can have changed after that backup.
 		return notes
 	}
 	if len(open) > 0 {

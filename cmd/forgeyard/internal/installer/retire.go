@@ -14,13 +14,13 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
-// Retirement describes the machine on which this program runs.
+// Retirement describes the old server that is to be uninstalled after a move. It is the machine on which this command runs.
 type Retirement struct {
 	Host  string   // Host is this machine's name in the fleet's folder.
 	Lines []string // Lines describe this machine for the confirmation prompt.
 }
 
-// PlanRetirement describes this machine before it is uninstalled. It returns an error if the machine may still be the fleet's server.
+// PlanRetirement inspects this machine before Forgeyard is uninstalled from it. It returns an error if the fleet may still depend on the machine.
 func (m *Move) PlanRetirement(ctx context.Context) (r Retirement, err error) {
 	state, err := m.in.Machines.Inspect(ctx, machine.Here, nil)
 	if err != nil {

@@ -22,8 +22,8 @@ func (s environments) settle(ctx context.Context) ([]service.Environment, error)
 		return nil, err
 	}
 	for _, e := range list {
-		// Wait for a queued rollout only if it moves data. Other queued rollouts may be blocked until the data
-		// is restored, and this command has not requested that yet.
+		// Wait for a running rollout, and for a queued restore or move. Do not wait for other queued rollouts:
+		// they may be blocked until this command restores the data, which it does later.
 		if r := e.Latest; r != nil && (r.State == service.Running || r.State == service.Waiting && r.Action.MovesData()) {
 			s.note("%s: waiting for its %s to end", e.Name, r.Action)
 			if _, err := s.awaitRollout(ctx, r.ID); err != nil {
@@ -34,8 +34,8 @@ func (s environments) settle(ctx context.Context) ([]service.Environment, error)
 	return s.list(ctx)
 }
 
-// revive starts the environments according to their plans. It calls done() for each environment that
-// is serving again. Those calls are never concurrent.
+// revive brings environments back into service, each as its plan.Revival describes. It calls done with
+// the name of each environment that is serving again. Those calls are never concurrent.
 func (s environments) revive(ctx context.Context, revivals []plan.Revival, done func(name string) error) error {
 	var turns []plan.Turn
 	for _, r := range revivals {
@@ -55,9 +55,9 @@ func (s environments) revive(ctx context.Context, revivals []plan.Revival, done 
 	})
 }
 
-// beginRestores requests restores early, and returns their IDs. It includes each environment whose dependencies
-// are all being restored too. An application can then download its files while its database is loading. This
-// needs feature version 10, in which the coordinator delays the application's start until the database is back.
+// beginRestores starts the restores of several environments in parallel, and returns their IDs by environment. An application
+// can then download its files while its database is still loading. An environment is included only if all its dependencies are
+// too. Before feature version 10 it starts none, because the coordinator would not make the application wait for its database.
 func (s environments) beginRestores(ctx context.Context, revivals []plan.Revival) map[string]string {
 	begun := map[string]string{}
 	if versions, err := persist(ctx, s.api.Versions); err != nil || versions.Active < fsm.Feature10 {
@@ -68,7 +68,7 @@ func (s environments) beginRestores(ctx context.Context, revivals []plan.Revival
 		if waits || r.Obstacle != "" || !slices.Contains(r.Actions, plan.RestoreVolumes) {
 			continue
 		}
-		// An error is ignored, because the restore is requested again when this environment is processed.
+		// Ignore an error, because this is only an early start. The restore is requested again when this environment's turn comes.
 		if rollout, err := s.requestRestore(ctx, r); err == nil {
 			begun[r.Environment] = rollout.ID
 		}
@@ -84,8 +84,8 @@ func (s environments) requestRestore(ctx context.Context, r plan.Revival) (servi
 	})
 }
 
-// reviveOne runs the actions in r, which bring one environment back up. If its data restore has
-// already been requested, the parameter restore is that request's id.
+// reviveOne runs the actions in r to bring one environment back up. If a restore of its data has
+// already been requested, `restore` is the id of that request.
 func (s environments) reviveOne(ctx context.Context, r plan.Revival, restore string) error {
 	if r.Obstacle != "" {
 		return errors.New(r.Obstacle)

@@ -27,8 +27,7 @@ type roster struct{ in Installer }
 // leave takes a daemon out of the cluster.
 func (ro roster) leave(ctx context.Context, host string, lost bool) error {
 	ro.in.Note("%s: leaving the cluster", host)
-	// Retry, because a daemon that has just died still counts as healthy, and a leader that has just stopped has no successor
-	// yet.
+	// Retry for a while, because the cluster needs time to notice that a daemon has died, and to elect a new leader.
 	err := poll(ctx, spareWithin, func() (bool, error) {
 		row, _, err := ro.in.member(ctx, host, ro.in.Folder.Hosts)
 		if err == nil && !row.Node.IsZero() {
@@ -54,7 +53,7 @@ func (ro roster) revoke(ctx context.Context, host string, r setup.Role) error {
 	return nil
 }
 
-// unlist takes an agent or a deploy host off the fleet's lists, once the fleet has noticed that it is gone.
+// unlist removes an agent or a host from the daemons' records through the API. It retries until the daemons have noticed that it has disconnected.
 func (ro roster) unlist(ctx context.Context, name string, r setup.Role) error {
 	err := poll(ctx, forgetWithin, func() (_ bool, err error) {
 		switch r {
@@ -106,7 +105,8 @@ func (ro roster) setTrust(ctx context.Context, host string, trusted bool) error 
 	return err
 }
 
-// trust marks a machine's second agent as trusted. If the fleet does not support that yet, it prints a note, unless quiet is set.
+// trust tells the daemons to trust the agent that was installed as the machine's trusted agent. If the
+// fleet's feature version is too old for that, it only prints a note, which quiet suppresses.
 func (ro roster) trust(ctx context.Context, host string, quiet bool) error {
 	if agent, err := call1(ctx, ro.in, API.Agent, setup.TrustedAgent.ID(ro.in.Folder.NameOf(host))); err == nil && agent.Trusted {
 		return nil

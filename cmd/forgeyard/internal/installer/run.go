@@ -60,7 +60,8 @@ func (in Installer) decide(ctx context.Context, hosts []string, decide decision)
 func (e *executor) carryOut(ctx context.Context, hosts []string, decide decision) error {
 	unlock, busy := e.in.lock(ctx)
 	if busy != nil {
-		// If a daemon's machine is listed under two names, the command blocks on its own lock. Only the plan detects that, so prefer the plan's error.
+		// The lock may be this command's own, if a daemon's machine is listed under two names. Only planning
+		// detects that, so also print the plan's error.
 		if p, _ := e.in.Plan(ctx, hosts); p.Refusal != nil {
 			e.in.Note("%v", p.Refusal)
 		}

@@ -25,9 +25,9 @@ func (in Installer) SecretsActive(ctx context.Context) error {
 	return err
 }
 
-// needsFirstKey reports whether a first encryption key for stored secrets must be created. That is the case if an older Forgeyard
-// version created the fleet's folder, and the fleet now supports stored secrets. It returns false if the fleet already has a key,
-// or has secrets that need an existing one. It also returns false if the fleet does not answer; the next command checks again.
+// needsFirstKey reports whether the fleet needs its first encryption key for stored secrets. A fleet that was created
+// by an older Forgeyard version does, once it supports stored secrets. The result is false if the fleet already has a
+// key or encrypted secrets. It is also false if the fleet does not answer; the next command checks again.
 func (in Installer) needsFirstKey(ctx context.Context) bool {
 	if in.Folder.SecretKeys().Exist() || in.SecretsActive(ctx) != nil {
 		return false
@@ -38,8 +38,8 @@ func (in Installer) needsFirstKey(ctx context.Context) bool {
 	})
 }
 
-// RotateSecretKey gives every daemon a new key, makes it the encryption key, and re-encrypts all secrets. The old keys stay,
-// for old backups. No daemon restarts, and a rotation that was interrupted goes on with the same key.
+// RotateSecretKey installs a new encryption key on every daemon, and re-encrypts all secrets with it. No daemon is restarted. The old keys
+// are kept, so that old backups can still be decrypted. If a rotation was interrupted, calling it again resumes with the same new key.
 func (in Installer) RotateSecretKey(ctx context.Context) (secret.Keys, error) {
 	if err := in.SecretsActive(ctx); err != nil {
 		return secret.Keys{}, err

@@ -25,9 +25,9 @@ var errServer = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-INIT-
 // serverPorts lists the ports that the sites, the daemon and the API need, in the notation of the program ss.
 var serverPorts = []string{"tcp 80", "tcp 443", "tcp 7443", "tcp 7480", "udp 7443", "udp 7444"}
 
-// CheckServer checks that a single-server fleet can be installed on this machine. The host name must lead to this
-// machine, and both it and dir must match any existing installation. The machine must also meet the requirements of a
-// first installation. If the machine is behind NAT, CheckServer records the address and reports it by calling note().
+// CheckServer checks that a single-server fleet can be installed on this machine. The DNS name must point to this machine,
+// and the machine must meet the installation's requirements. If Forgeyard is already installed, name and dir must match that
+// installation. If the machine is behind NAT, CheckServer records its public address, and tells the user through "note".
 func CheckServer(ctx context.Context, dir, name string, note func(format string, args ...any)) error {
 	if _, err := os.Stat("/run/systemd/system"); err != nil {
 		return errServer.Because("systemd does not run on this machine").
@@ -41,7 +41,7 @@ func CheckServer(ctx context.Context, dir, name string, note func(format string,
 		return err
 	}
 	if owner == "" { // Check the ports only on a new machine. On an installed one, Forgeyard itself occupies them.
-		// The error is ignored: if ss is missing, the daemon or the keeper reports a port that is in use later.
+		// The error is ignored. If ss is not installed, a port conflict is reported later, when the daemon or the keeper starts.
 		sockets, _ := setup.AsUser(ctx, "root", "ss", "-Hlntup").Output()
 		if taken := takenPorts(string(sockets)); taken != nil {
 			return errServer.Because("%s; nothing was changed", strings.Join(taken, ", and ")).
@@ -57,18 +57,19 @@ func installedAs() string {
 	return strings.TrimSpace(string(owner))
 }
 
-// claimName records, if necessary, that a name belongs to this machine, so that setup.IsThisMachine accepts it. It returns
-// an error if the name belongs to another machine.
+// claimName checks that a DNS name points to this machine, and returns an error if it points to another one.
+// If the name leads here through NAT, claimName records that, so that setup.IsThisMachine accepts the name.
 func claimName(ctx context.Context, name string, note func(format string, args ...any)) error {
 	address, err := translatedAddress(name, setup.AddressesOf(ctx, name), setup.ReadOwnAddresses())
 	if err != nil || !address.IsValid() {
 		return err
 	}
-	// If Forgeyard is already installed here, do not claim the DNS name. The name may have moved to a new server, or belong to another fleet.
+	// If Forgeyard is already installed here, do not assume that the DNS name refers to this machine. It
+	// may now point to a new server, or belong to another fleet.
 	if installedAs() != "" {
 		return errServer.Because("%s resolves to %s, an address that this machine has not had before", name, address).Hinted("%s", foreignHint(address))
 	}
-	// Nothing listens on these ports of a new server, so whatever answers is another machine.
+	// This server is not installed yet, so it does not listen on these ports. If the address responds on one, it belongs to another machine.
 	if answersAt(ctx, address, 80, 443, 7480) || hasOtherHostKey(ctx, netip.AddrPortFrom(address, 22), "/etc/ssh") {
 		return errServer.Because("%s resolves to %s, where another machine answers", name, address).Hinted("%s", foreignHint(address))
 	}
@@ -79,8 +80,9 @@ func claimName(ctx context.Context, name string, note func(format string, args .
 	return nil
 }
 
-// translatedAddress checks the addresses that name resolves to. It returns the zero address if all are known to belong to
-// this machine. Otherwise it returns one that may reach this machine through NAT, or an error if name points elsewhere.
+// translatedAddress checks that the DNS name points to this machine, given the addresses that it
+// resolves to. If they all belong to this machine, it returns the zero address. If an address could lead
+// here through NAT, it returns that address. If the name clearly points elsewhere, it returns an error.
 func translatedAddress(name string, addresses []netip.Addr, own setup.OwnAddresses) (address netip.Addr, err error) {
 	notOnInterface := setup.OwnAddresses{Interfaces: own.Interfaces}.Foreign(addresses)
 	switch foreign := own.Foreign(addresses); {
@@ -132,7 +134,7 @@ func answersAt(ctx context.Context, address netip.Addr, ports ...uint16) bool {
 // RetainPrograms makes the programs that a fleet needs start at boot. It also keeps the package manager
 // from removing them as unused dependencies. It does nothing unless this machine runs one of the daemons.
 func RetainPrograms(ctx context.Context, in Installer) error {
-	folder, err := setup.Open(in.Folder.Dir) // Read the folder again, because a restore has only just written it.
+	folder, err := setup.Open(in.Folder.Dir) // Reload the fleet folder, because a restore may have just written its files.
 	if err != nil {
 		return err
 	}
@@ -155,7 +157,7 @@ func RetainPrograms(ctx context.Context, in Installer) error {
 
 var socketOwner = regexp.MustCompile(`users:\(\("([^"]+)"`)
 
-// takenPorts describes those of serverPorts that appear in the output of ss -Hlntup.
+// takenPorts returns a description of each port in serverPorts that is already in use. Its argument is the output of `ss -Hlntup`.
 func takenPorts(sockets string) (taken []string) {
 	for line := range strings.Lines(sockets) {
 		fields := strings.Fields(line)

@@ -11,15 +11,15 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
-// switchImage restarts the Forgeyard process of kind r, such as a daemon or an agent, with a new
-// binary. If the process does not become ready, the previous binary is restored.
+// switchImage upgrades one Forgeyard process on a machine to the binary in "image". r selects the process, such
+// as the daemon or the agent. If the restarted process does not become ready, the previous binary is restored.
 func (u units) switchImage(ctx context.Context, host string, r setup.Role, image []byte) (err error) {
 	digest := setup.Digest(image)
 	u.in.Note("%s: copying the binary", host)
 	if _, err := u.in.change(ctx, host, machine.Stage, bytes.NewReader(image), digest); err != nil {
 		return err
 	}
-	// Keep an agent drained until switchImage returns, even while its binary is being rolled back.
+	// If the role is an agent, drain it until switchImage returns. It must also take no jobs during a rollback of its binary.
 	before, undrain, err := u.spare(ctx, host, r)
 	defer func() { err = errors.Join(err, undrain()) }()
 	if err != nil {

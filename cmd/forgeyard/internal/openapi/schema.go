@@ -31,8 +31,8 @@ type schema struct {
 // schemas are the named structs that a document refers to.
 type schemas map[string]*schema
 
-// builder adds the schemas of either responses or requests. A response always has the fields that are not omitted when
-// empty, and may gain new ones. A request must not have unknown fields.
+// builder generates JSON schemas, either for responses or for requests. A response schema requires every
+// field that is always encoded, and allows unknown fields. A request schema forbids unknown fields.
 type builder struct {
 	all     schemas
 	answers schemas // answers holds the schemas that responses use. It is set only while the schemas of requests are built.
@@ -40,7 +40,7 @@ type builder struct {
 
 func (b builder) forRequests() bool { return b.answers != nil }
 
-// optionalInRequests are the fields that Go always writes although a request may leave them out.
+// optionalInRequests lists the fields that API requests may omit, even though the Go types always encode them.
 var optionalInRequests = []string{
 	"admin.Request.node", "artifact.CollectRequest.dry_run", "release.File.mode", "release.File.size",
 	"runner.RunSpec.name", "runner.Step.argv",
@@ -96,8 +96,8 @@ func (b builder) orNull(t reflect.Type) *schema {
 	return s
 }
 
-// namesOf lists the names of an integer enumeration that is encoded by name, and returns nil for any other type. An
-// enumeration formats an unnamed value as Type(7).
+// namesOf returns the value names of an integer enumeration that is encoded as text, or nil for any other
+// type. It tries each small integer, and skips results like "Type(7)", which mark undefined values.
 func namesOf(t reflect.Type) (names []string) {
 	// Roles are not listed as an enumeration, because embedders add their own.
 	if t.Kind() != reflect.Uint8 && t.Kind() != reflect.Int32 || t == reflect.TypeFor[fsm.Role]() {

@@ -74,7 +74,7 @@ func addDeclaration(all map[string]source, prefix string, d *ast.GenDecl) {
 	}
 }
 
-// isJSON reports whether a field has a JSON name or embeds other fields.
+// isJSON reports whether a struct field has a json tag or is embedded.
 func isJSON(f *ast.Field) bool {
 	return f.Names == nil || f.Tag != nil && strings.Contains(f.Tag.Value, "json:")
 }

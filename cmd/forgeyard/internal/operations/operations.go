@@ -1,5 +1,5 @@
-// Package operations is the daemon module for administrative commands, for checking whether this node may be leader, and
-// for reacting to removals and revoked certificates.
+// Package operations is the daemon module that serves administrative commands. It also checks whether
+// this node may be the leader, and reacts when a member is removed or a certificate is revoked.
 package operations
 
 import (
@@ -78,7 +78,8 @@ func (n *Node) agentCertificates() []*x509.Certificate {
 	return nil
 }
 
-// followTrust applies committed revocations and removals, and checks this node's own certificate.
+// followTrust watches the cluster state, and stops trusting revoked certificates and removed nodes. It
+// also keeps checking that this node's own certificate is valid.
 func (n *Node) followTrust(ctx context.Context) error {
 	changed, stop := n.host.Coordination.Changes()
 	defer stop()
@@ -134,8 +135,8 @@ func (n *Node) checkOwnCertificate() {
 	}
 }
 
-// Unfit returns why this node may neither lead nor own a role, or "" if it may. It does not cover a failed log store or
-// an unreadable log entry, after which the engine transfers leadership by itself.
+// Unfit returns the reason why this node must not be the leader or own a role, or "" if there is none. It does not report a
+// failed Raft log store or an unreadable log entry, because the Raft engine transfers leadership by itself in those cases.
 func (n *Node) Unfit() string {
 	if code := n.distrust.Load(); code != nil && n.cfg.Admission != nil {
 		return "its certificate is not valid (" + *code + ")"
@@ -156,7 +157,7 @@ func (n *Node) isServingMember(context.Context) error {
 		return membership.ErrRemoved
 	}
 	view := n.host.Coordination.View()
-	if view.Confirmed.IsZero() { // A view read only from the local disk may not include a drain yet.
+	if view.Confirmed.IsZero() { // Until a leader confirms it, the view comes from the local disk, and may not show that this node has been drained.
 		return errors.New("no leader has confirmed this node's copy of the cluster state since the node started")
 	}
 	if m, _ := view.Member(n.host.Self.Node); m.State == fsm.Draining || m.State == fsm.Leaving {

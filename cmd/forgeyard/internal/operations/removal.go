@@ -11,15 +11,16 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// Removal stops this daemon once it has been removed from the cluster. Otherwise it could keep serving agents, and serving
-// a frozen view. A Removal is created before the daemon module, because the very first handshake may report the removal.
+// Removal stops this daemon once it has been removed from the cluster. Otherwise the daemon would keep
+// serving agents and clients from a view that is no longer updated. A Removal is created before this
+// package's daemon module, because the first handshake with a peer may already report the removal.
 type Removal struct {
 	End     func(error) // End stops the daemon.
 	removed atomic.Bool
 }
 
-// Refused stops this node if a peer rejects it as removed from the cluster. A removed node has no other way to find out,
-// because it no longer receives the Raft log. Only a member's rejection counts, or a removed node could stop the others.
+// Refused stops this node if err says that the node has been removed from the cluster. A removed node gets no more Raft entries, so a peer's
+// rejection is its only way to find out. Rejections from non-members are ignored, because otherwise a removed node could stop the others.
 func (r *Removal) Refused(backend cluster.Backend, peer pki.Subject, err *transport.Error) {
 	node, isNode := peer.NodeID()
 	if !err.Remote || err.Code != transport.CodeRemoved || !isNode {

@@ -23,7 +23,8 @@ const readers = 16
 // Publishers holds, by name, the publishers that store which version each channel points to. Webhook publishers store nothing, and are not included.
 type Publishers map[string]model.Publisher
 
-// Open returns an embedder's own publishers and the configured ones. Nothing needs closing.
+// Open returns the configured release publishers, together with those in `own`, which come from an
+// embedding program. The publishers do not need to be closed.
 func Open(configured []config.Publisher, own Publishers) (Publishers, error) {
 	all := Publishers{}
 	maps.Copy(all, own)

@@ -1,4 +1,4 @@
-// This file is the recipe for an application: how its image runs, and where.
+// This file generates the starter files for an application. They say how to run its container image, and on which hosts.
 
 package recipe
 
@@ -32,9 +32,10 @@ type App struct {
 	Port int
 	// Health is the URL path of the HTTP health check, or "".
 	Health string
-	// Database is the environment that the application reaches as db, or "".
+	// Database names the environment of the application's database, or is "". The application connects to it under the name "db".
 	Database string
-	// Neighbours are the environment files found near the recipe's folder. They show whether Database has a backup.
+	// Neighbours holds the files of other environments that were found near the recipe's folder. They are
+	// used to check whether the environment named in Database is backed up.
 	Neighbours Neighbours
 	// Volumes have the form NAME=PATH.
 	Volumes []string

@@ -53,7 +53,7 @@ func parseAuthority(text []byte) (authority, error) {
 
 func (a authority) certificatePEM() []byte { return encodePEM("CERTIFICATE", a.certificate.Raw) }
 
-// issue returns a certificate and its key, as PEM, which all machines use as servers and as clients of etcd.
+// issue returns a PEM certificate and its key. All machines share it, both as their server certificate and as their etcd client certificate.
 func (a authority) issue(name string, addresses []string, now time.Time) ([]byte, error) {
 	template := &x509.Certificate{
 		// There is no common name, because etcd's HTTP gateway, which Patroni uses, would take it for a user's name.
@@ -67,7 +67,7 @@ func (a authority) issue(name string, addresses []string, now time.Time) ([]byte
 	return a.sign(template)
 }
 
-// sign creates a key and its certificate. The zero authority makes the certificate self-signed.
+// sign creates a key and its certificate. If the receiver is the zero value, the certificate is self-signed.
 func (a authority) sign(template *x509.Certificate) ([]byte, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

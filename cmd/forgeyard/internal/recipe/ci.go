@@ -46,9 +46,9 @@ var plainWord = regexp.MustCompile(`^[\w.][\w./-]*$`)
 type CI struct {
 	System      CISystem
 	Environment string
-	// Servers are the machines of the daemons.
+	// Servers lists the machines on which the fleet's daemons run.
 	Servers []string
-	// Console is the console's public name. A job that uses it needs neither Servers nor the fleet's CA certificate.
+	// Console is the console's public domain name. A CI job that connects through it needs neither the field Servers nor the fleet's CA certificate.
 	Console string
 	// Branch is the Git branch that is deployed. For GitLab, "" stands for the default branch.
 	Branch string
@@ -56,7 +56,8 @@ type CI struct {
 	Settings string
 	// Authority is the path of the fleet's api-ca.crt, quoted for a shell.
 	Authority string
-	// Architecture is the servers' CPU architecture. The job must run on the same one, because it builds their image and runs their forgeyard binary.
+	// Architecture is the servers' CPU architecture. The CI job must use the same architecture, because it
+	// builds an image for the servers and runs their forgeyard binary.
 	Architecture Architecture
 	// Pipeline is the content of the repository's own GitLabFile, or nil.
 	Pipeline []byte
@@ -109,9 +110,9 @@ func (c CI) otherArchitecture() Architecture {
 	return ARM64
 }
 
-// downloadCLI is a shell script that downloads the forgeyard binary from the first daemon that answers. It is a
-// format string. The first two arguments are the line that writes the CA certificate, and curl's flag for that
-// certificate. The last two are for the error message: the other CPU architecture, and the CI runner for it.
+// downloadCLI is the format string of a shell script that downloads the forgeyard binary from the first daemon that responds.
+// Its arguments are: (1) a shell line that writes the CA certificate, (2) the curl flag that uses that certificate, (3) an
+// alternative CPU architecture, and (4) a CI runner with that architecture. The last two appear only in the error message.
 const downloadCLI = `# The CLI comes from the fleet, so the versions match.
 %sfor url in $(echo "$FORGEYARD_ENDPOINTS" | tr , " "); do
   curl -sS --fail-with-body --connect-timeout 5 --speed-time 20 --compressed%s --oauth2-bearer "$FORGEYARD_TOKEN" \

@@ -110,7 +110,7 @@ func TestFailedDatabaseCopyLeavesTheTargetUnchanged(t *testing.T) {
 
 func TestDatabaseCopyRefusesAnOlderTargetServer(t *testing.T) {
 	f := newCopyFixture(t)
-	// The tests have only one server, so fake another version with a function that the target's search path finds first.
+	// The tests have only one PostgreSQL server. Make the target database report version 14 by shadowing current_setting.
 	require.NoError(t, f.exec(f.target, `CREATE FUNCTION public.current_setting(text) RETURNS text LANGUAGE sql RETURN '140000';
 		ALTER DATABASE `+f.target.Name+` SET search_path = public, pg_catalog`))
 	f.refuses("the target is the older PostgreSQL 14", f.url("secret"))

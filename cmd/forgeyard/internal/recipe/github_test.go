@@ -1,4 +1,4 @@
-// This file runs the job that waits for a repository's tests against a mock of GitHub's API.
+// The CI recipe has a job that waits for a repository's tests. This file runs that job against a mock of GitHub's API.
 
 //go:build e2e
 

@@ -1,4 +1,4 @@
-// This file fits the job of GitLab CI into a pipeline that the repository has already.
+// This file adapts the generated GitLab CI job to a repository's existing pipeline.
 
 package recipe
 

@@ -29,7 +29,7 @@ func readEnvironment(name string) (EnvironmentFile, error) {
 	return EnvironmentFile{Settings: settings, Path: name}, err
 }
 
-// service reads the service's file that lies beside the environment's.
+// service reads the environment's service file (service.yaml by default), whose path is relative to the environment file's folder.
 func (e EnvironmentFile) service() (model.Service, error) {
 	name := filepath.Join(filepath.Dir(e.Path), cmp.Or(e.Service, model.DefaultServiceFile))
 	f, err := os.Open(name)
@@ -40,7 +40,7 @@ func (e EnvironmentFile) service() (model.Service, error) {
 	return servicefile.ReadService(name, f, model.Service.ValidateAlone)
 }
 
-// Neighbours lists the valid environment settings files that were found in some folders.
+// Neighbours lists the environment settings files that FindNeighbours has found.
 type Neighbours []EnvironmentFile
 
 // FindNeighbours reads the YAML files in the given folders and one level below them. It skips files that are not environment settings.

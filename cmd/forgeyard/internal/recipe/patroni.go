@@ -83,9 +83,11 @@ func (p Patroni) Servers(prefix, suffix string) string {
 	return prefix + strings.Join(p.Addresses, suffix+","+prefix) + suffix
 }
 
-// Files implements Recipe. It issues a new server certificate if only that file is missing, which is how one is renewed.
+// Files implements Recipe. If only a server certificate is missing from the existing files, it issues
+// a new one. Users therefore renew a certificate by deleting its file.
 func (p Patroni) Files(existing fs.FS) ([]File, error) {
-	// The CA certificate is the last secret to be written. If it exists, an earlier run has finished, and new secrets would not match those on the machines.
+	// The CA certificate is written last, so its presence shows that the recipe has already completed once.
+	// Secrets must then not be generated again, because they would differ from those on the machines.
 	_, err := fs.Stat(existing, authorityCertificatePath)
 	firstRun := err != nil
 	once := func(name string, generate func() ([]byte, error)) (File, error) {

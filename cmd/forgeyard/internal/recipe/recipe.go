@@ -38,7 +38,7 @@ var errFolder = &cluster.Error{
 // secretsDir is the folder, below a recipe's own, for the files that must stay out of Git.
 const secretsDir = "secrets"
 
-// Recipe is a set of files for one purpose.
+// Recipe generates the files for a common setup, such as an application or a PostgreSQL server.
 type Recipe interface {
 	// Files returns all files of the recipe. existing is the destination, which may hold the secrets of an earlier run.
 	Files(existing fs.FS) ([]File, error)

@@ -4,7 +4,7 @@ package recipe
 
 import "io/fs"
 
-// Redis describes a Redis beside an application.
+// Redis holds the parameters of the recipe that adds a Redis server to an application.
 type Redis struct {
 	Store
 	// ApplicationFile is the path of the application's file, relative to the recipe's folder. It is "" if that is unknown.

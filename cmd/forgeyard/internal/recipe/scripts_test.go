@@ -30,7 +30,7 @@ func (f scriptFolder) put(name, content string) {
 	require.NoError(f.t, os.WriteFile(filepath.Join(f.dir, name), []byte(content), 0o644))
 }
 
-// run runs shell code in the folder. The functions that it defines take the place of programs, also in the recipe's scripts.
+// run runs bash code in the folder. Shell functions that the code defines are exported, so they can stub out programs that the recipe's scripts call.
 func (f scriptFolder) run(code string) (string, error) {
 	cmd := exec.Command("bash", "-ac", code)
 	cmd.Dir = f.dir
@@ -95,7 +95,7 @@ func TestPatroniRecipeRefusesPasswordsThatNeedEscaping(t *testing.T) {
 }
 
 func TestPatroniRecipeChecksAllMachinesBeforeChangingAny(t *testing.T) {
-	// The last machine is unsuitable, so install.sh must send only queries and checks to any machine, and no changes.
+	// This fake ssh makes the last machine fail its check. install.sh must then change nothing on any machine.
 	const ssh = `ssh() { case "$*" in
 	*'/check.sh 100.64.0.13 '*) cat >/dev/null; return 1 ;;
 	*'/check.sh '*) cat >/dev/null ;;

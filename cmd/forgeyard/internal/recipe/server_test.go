@@ -27,7 +27,7 @@ func plainPostgres() Postgres {
 	return Postgres{Environment: "db/production", Application: "shop/production", Labels: []string{"true"}, Port: 5433}
 }
 
-// parse reads the two files of a recipe as ship does.
+// parse reads a recipe's environment file and its service.yaml, in the same way as `forgeyard ship`.
 func parse(t *testing.T, dir, settingsFile string) (model.Settings, model.Service) {
 	settings, err := servicefile.ReadEnvironment(settingsFile, bytes.NewReader(read(t, dir, settingsFile)))
 	require.NoError(t, err)

@@ -16,11 +16,11 @@ import (
 
 // Staging describes the staging copies of an application and of the environments that it uses.
 type Staging struct {
-	// Copies lists the copies in dependency order, so the application is last.
+	// Copies lists the staging environments in dependency order, so the application's environment is last.
 	Copies []*environmentCopy
 	// Shared names the secrets whose values are copied from the original application.
 	Shared []string
-	// notCopied names the environments that the application uses, but that are not copied because they have no volumes.
+	// notCopied lists the application's used environments that get no staging copy, because they have no volumes.
 	notCopied []string
 }
 
@@ -42,11 +42,12 @@ func (s Staging) OriginalUses() string {
 
 func (c *environmentCopy) baseName() string { return strings.Replace(c.Name, "/", "-", 1) }
 
-// File returns the name of the staging copy's settings file. The generated scripts compute this name
-// too, as they do for the next two methods, so both must agree.
+// File returns the name of the staging environment's settings file. The generated scripts compute the
+// same name, so keep them in sync with this method and the next two.
 func (c *environmentCopy) File() string { return c.baseName() + ".yaml" }
 
-// PasswordFile returns the path of the file with the generated password, which is a database server's or that of the application's site.
+// PasswordFile returns the path of the file that holds the generated password. Depending on the
+// environment, that password protects a database server or the application's website.
 func (c *environmentCopy) PasswordFile() string {
 	return path.Join(secretsDir, c.baseName()+".password")
 }

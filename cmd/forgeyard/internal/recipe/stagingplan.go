@@ -24,8 +24,8 @@ import (
 type StagingRequest struct {
 	// Environment is the name of the application's staging environment.
 	Environment string
-	// From lists settings files. The first is the application's. The rest belong to environments that the
-	// application uses, and are listed only if they are not stored next to the first.
+	// From lists the environment files to copy, starting with the application's. The files of its
+	// dependencies (`uses`) need to be listed only if they are in a different directory.
 	From []string
 	// Domain is "" for a staging copy that listens only on loopback.
 	Domain string
@@ -40,7 +40,8 @@ type serverKind struct {
 	Secret string
 	// Empty is a command that deletes all data of a running server, or "".
 	Empty string
-	// variable is the environment variable that gets the server's URL, and host is the server's usual name under `uses`.
+	// `variable` names the environment variable in which an application gets the server's URL. `host` is
+	// the DNS name by which applications usually list the server under `uses`.
 	variable, host string
 	// settings names the variables that are always copied, whatever their values are.
 	settings []string
@@ -54,10 +55,12 @@ var (
 	redisKind = serverKind{Secret: "REDISCLI_AUTH", variable: "REDIS_URL", host: "redis", Empty: "redis-cli -e -s /data/redis.sock flushall"}
 )
 
-// serverURL holds the parts of a server's URL, which is stored as a secret. The script adds the password and the port.
+// serverURL holds the parts of the URL of a backing server, such as a database. The generated script
+// adds the password and the port, and stores the URL as a secret.
 type serverURL struct{ Variable, Of, Prefix, Host, Path string }
 
-// environmentCopy holds the contents of a staging copy's settings file. Only the settings that the template names are copied.
+// environmentCopy holds the values for the settings file of a staging environment that is copied from
+// another environment. A setting is copied only if the file's template includes it.
 type environmentCopy struct {
 	Name           string
 	Original       EnvironmentFile
@@ -94,7 +97,8 @@ func NewStaging(in StagingRequest) (Staging, error) {
 	if err := p.check(); err != nil {
 		return Staging{}, err
 	}
-	// Ignore the error. The service file is read only to list the secrets' names early, and the script later gets them from the fleet.
+	// The error is ignored, because the service file is needed only to list the secrets' names in advance.
+	// The generated script gets them from the fleet anyway.
 	service, _ := p.given[0].service()
 	_, err := p.addCopy(p.given[0], service)
 	return p.result, err

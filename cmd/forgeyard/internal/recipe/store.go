@@ -33,8 +33,8 @@ func (s Store) check(folder string, r Recipe) error {
 	return checkDescription(folder, r, s.Repository)
 }
 
-// storeFiles renders a database recipe's templates, and adds a password file. Generating a new password in a fresh Git
-// checkout is harmless, because install.sh keeps the one that the fleet has.
+// storeFiles renders a database recipe's templates, and adds a password file. If no password file exists, as in a fresh Git checkout,
+// a new password is generated. That is harmless, because install.sh never replaces a password that the fleet already stores.
 func storeFiles(folder string, r Recipe, existing fs.FS) ([]File, error) {
 	password, err := secret(existing, "password", newPassword)
 	if err != nil {

@@ -34,14 +34,14 @@ func (f Fleet) privateAddress(host string) string {
 	return ""
 }
 
-// PrivateAddress returns the address that the machine's keeper gets, or "".
+// PrivateAddress returns the private IP address to configure for this machine's keeper, or "" if there is none.
 func (p page) PrivateAddress() string { return p.privateAddress(p.Host) }
 
 // HasLocalAddress reports whether the keeper's unit must create its private address.
 func (p page) HasLocalAddress() bool { return p.PrivateAddress() == services.LocalAddress }
 
-// TellsKeeperItsAddress reports whether install.sh can pass the private address to a running keeper. It cannot for the
-// machine-local address, which is created only when the keeper starts.
+// TellsKeeperItsAddress reports whether install.sh can pass the host's private address to a keeper that is already
+// running. That is impossible for a machine-local address, because such an address is created only when the keeper starts.
 func (p page) TellsKeeperItsAddress() bool {
 	return p.DeployHost && p.PrivateAddress() != "" && !p.HasLocalAddress() && !p.hasAddressFlag()
 }
@@ -50,7 +50,8 @@ func (f Fleet) hasAddressFlag() bool {
 	return slices.ContainsFunc(f.KeeperFlags, func(flag string) bool { return strings.HasPrefix(flag, "--private-address") })
 }
 
-// giveLocalAddresses gives a machine-local address to hosts that are in no private network, so that they can use `listen: private:`.
+// giveLocalAddresses assigns localAddress as the private address of each given host that has none. The
+// address is reachable only on the host itself, but lets its environments use `listen: private:PORT`.
 func (f Fleet) giveLocalAddresses(hosts []string) error {
 	hosts = slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return f.privateAddress(host) != "" })
 	if len(hosts) == 0 {
@@ -64,7 +65,8 @@ func (f Fleet) giveLocalAddresses(hosts []string) error {
 	})
 }
 
-// Add adds the fleet's machines to fleet.yaml. A deploy host that is not installed yet gets a local address, unless it has a private one.
+// Add adds the fleet's machines to fleet.yaml. Each new host that has no private address is given a
+// local one, which only that host and its containers can reach.
 func (f Fleet) Add() error {
 	installed := func(host string) bool { return slices.Contains(f.Installed(host), DeployHost) }
 	if err := f.Describe(); err != nil {
@@ -99,7 +101,7 @@ func (f Fleet) AddressNotes() []string {
 	return []string{"keeper_flags in fleet.yaml gives every host the same --private-address; remove the flag, and list each host under private_addresses"}
 }
 
-// DomainsAddress returns the address at which a deploy host can reach its own HTTP port that serves the domains.
+// DomainsAddress returns the IP address and HTTP port on which a host serves its domains, as seen from the host itself.
 func (f Fleet) DomainsAddress() (ip, port string) {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.ParseErrorsAllowlist.UnknownFlags = true

@@ -1,4 +1,4 @@
-// This file derives from an agent's flags which of the operator's files its host gets, and whether it runs Podman.
+// This file inspects an agent's flags to decide which files to copy to its machine, and whether the agent uses Podman.
 
 package setup
 
@@ -51,8 +51,8 @@ func (h HostFiles) secretsFolder(host string) string {
 	return ""
 }
 
-// withholdSecrets removes from files every secrets folder that this machine's agent does not use, including the one named
-// "secrets". An agent without --secrets-dir runs builds that have no right to secrets, and those builds can read all its files.
+// withholdSecrets removes other agents' secrets from the files to be installed on a machine. It also removes the default "secrets" folder,
+// unless this machine's agent uses it. An agent without --secrets-dir runs untrusted builds, which can read all of the agent's files.
 func (h HostFiles) withholdSecrets(host string, files map[string][]byte) {
 	secret := map[string]bool{"secrets": true}
 	for _, other := range h.fleet.Agents {

@@ -1,4 +1,5 @@
-// This file adds an ACME account, a chat webhook, a heartbeat URL or the console's name to the settings.ron of an earlier init.
+// This file updates an existing settings.ron when `forgeyard init` is run again. It can add an ACME
+// account, a chat webhook, a heartbeat URL or the console's domain name.
 
 package setup
 
@@ -23,7 +24,7 @@ func (f Init) ACME() string {
 	return "(email: " + strconv.Quote(f.ACMEEmail) + ", directory: " + strconv.Quote(cmp.Or(f.ACMEDirectory, LetsEncrypt)) + ")"
 }
 
-// notifyFields lists, for each file that urlFiles returns, the `notify` setting that refers to the file.
+// notifyFields gives the `notify` setting that reads each URL file. The files are those that urlFiles returns.
 var notifyFields = []struct{ file, name, value string }{
 	{"chat.url", "receivers", `[Slack(name: "chat", url_from: File("/etc/forgeyard/chat.url"))]`},
 	{"heartbeat.url", "heartbeat", `File("/etc/forgeyard/heartbeat.url")`},
@@ -34,7 +35,8 @@ var (
 	settingsStart = regexp.MustCompile(`(?m)^\(`)
 	notifyStart   = regexp.MustCompile(`(?m)^\s*notify\s*:\s*\(`)
 	consoleStart  = regexp.MustCompile(`(?m)^\s*console\s*:\s*\(`)
-	// consoleName matches the `console` setting up to the end of its name field. Its capture group is the text before that field.
+	// consoleName finds the field `name` in the `console` section of settings.ron. Its capture group is
+	// the text from the start of the section up to that field.
 	consoleName = regexp.MustCompile(`(?m)(^\s*console\s*:\s*\((?://.*\n|[^)/]|/\d)*?)\bname\s*:\s*"[^"]*"`)
 )
 
@@ -69,7 +71,7 @@ func (f Init) amended(text string) string {
 
 func (f Init) consoleField() string { return "name: " + strconv.Quote(f.Console) }
 
-// withConsole sets the console's name in the settings. If the console only gets a new name, its address list is kept.
+// withConsole returns the settings text with console.name set to f.Console. It keeps any existing console.addresses.
 func (f Init) withConsole(text string) string {
 	switch {
 	case f.Console == "":

@@ -22,7 +22,8 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/firststart"
 )
 
-// Backup manages the folder's backup files: its archive, the recovery file, and the progress of a restore.
+// Backup manages the files needed to back up and restore a fleet folder: the folder's archive, the
+// recovery file, and the record of a restore's progress.
 type Backup struct{ fleet Fleet }
 
 // Backup returns the manager of the folder's backup files.
@@ -123,8 +124,7 @@ func modeOf(name string) int64 {
 	return 0o600
 }
 
-// Descends reports whether digest identifies the current or an earlier state of the local fleet
-// folder. If not, the local folder may be an outdated copy.
+// Descends reports whether the local fleet folder has, or once had, the given digest. If it never did, the local folder may be an outdated copy.
 func (b Backup) Descends(digest string) bool {
 	return readDigests(filepath.Join(b.fleet.Dir, historyName))[digest] != ""
 }

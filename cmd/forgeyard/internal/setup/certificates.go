@@ -27,15 +27,16 @@ const day = 24 * time.Hour
 // Lifetimes of certificates, in days.
 const (
 	machineDays = 5*365 + 1
-	// apiDays is the lifetime of an API certificate. Apple's systems refuse a certificate that is valid for more than 825 days, even from a private
-	// CA. One day less allows for our backdating by an hour.
+	// apiDays is the lifetime of an API certificate. Apple's systems refuse a certificate that is valid for more than
+	// 825 days, even from a private CA. The value is one day less because certificates are backdated by an hour.
 	apiDays   = 824
 	adminDays = 365
-	// shortestDays is the minimum lifetime of a certificate. It ensures that renewal is due before doctor starts to warn, 30 days before expiry.
+	// shortestDays is the minimum lifetime of a certificate, in days. It is long enough for the certificate
+	// to become due for renewal before doctor warns about it, which happens 30 days before expiry.
 	shortestDays = 90
 )
 
-// authorityNotice is how long before the CA's expiry the fleet commands mention it. Doctor warns from the same day.
+// authorityNotice is how long before the CA expires the `forgeyard fleet` commands begin to warn about it. Doctor uses the same threshold.
 const authorityNotice = 180 * day
 
 // Certificate describes a certificate in the fleet's folder. Its issuer is one of the certificate authorities in the same folder.
@@ -68,7 +69,7 @@ func (certs Certificates) validity(host string, days int) pki.Validity {
 // isDue reports whether cert should be renewed. The limit argument is the time at which its CA expires.
 func isDue(cert *x509.Certificate, limit, now time.Time) bool {
 	half := cert.NotBefore.Add(cert.NotAfter.Sub(cert.NotBefore) / 2)
-	// An expired certificate is always due, so that the renewal attempt can report if the CA has expired too.
+	// Always try to renew an expired certificate. If its CA has expired too, the attempt fails and reports that.
 	return now.After(cert.NotAfter) || now.After(half) && limit.After(cert.NotAfter)
 }
 
@@ -95,8 +96,8 @@ func (certs Certificates) Of(host string) (all []Certificate, err error) {
 	return all, nil
 }
 
-// readAPICertificate reads an API certificate, and reports whether the fleet's own CA issued it. An unreadable file counts
-// as the user's, because it may be in a form that only the daemon can read.
+// readAPICertificate reads an API certificate, and reports whether the fleet's own CA issued it. A file that
+// cannot be read is treated as a user-supplied certificate, because the daemon may still be able to read it.
 func (certs Certificates) readAPICertificate(file string) (cert, ca *x509.Certificate, ours bool) {
 	cert, unreadable := pki.ReadCertificate(file)
 	ca, missing := pki.ReadCertificate(filepath.Join(pkiDir(certs.fleet.Dir), pki.APICAFile))
@@ -121,7 +122,7 @@ func (certs Certificates) read(file string, next pki.Validity) (Certificate, err
 	return Certificate{File: file, Expires: cert.NotAfter, Due: retired || isDue(cert, ca.Expires(), time.Now()), Retired: retired, validity: next}, nil
 }
 
-// Renew replaces certificates in the folder by new ones for the same holders.
+// Renew reissues the given certificates in the fleet folder, keeping their identities.
 func (certs Certificates) Renew(certificates ...Certificate) error {
 	for _, c := range certificates {
 		if err := certs.Record(c.File); err != nil {
@@ -180,7 +181,7 @@ func (certs Certificates) Revocation(host string, r Role, reason string) (model.
 	return request, nil
 }
 
-// File is the path of the certificate that a host has for a role.
+// File returns the path, within the fleet folder, of a machine's certificate for role r.
 func (certs Certificates) File(host string, r Role) string {
 	return filepath.Join(certs.fleet.HostDir(host), r.folder(), string(r.Kind())+".crt")
 }

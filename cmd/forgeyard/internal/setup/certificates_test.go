@@ -63,7 +63,7 @@ func TestCertificateIsDueForRenewalAfterHalfOfItsLifetime(t *testing.T) {
 
 func TestRenewalKeepsOldAndNewCertificatesRevocable(t *testing.T) {
 	f := writeFolder(t, "daemons: [a]\nagents: [b]", true)
-	// Renew without recording the certificate, as earlier Forgeyard versions did.
+	// Imitate older Forgeyard versions, which renewed a certificate without keeping a record of it.
 	unrecorded, err := pki.Renew(pkiDir(f.Dir), f.Certificates().File("b", Agent), pki.Validity{})
 	require.NoError(t, err)
 	certificates, err := f.Certificates().Of("b")

@@ -1,4 +1,4 @@
-// This file checks whether PostgreSQL has enough connections for the daemons of a folder.
+// This file checks whether PostgreSQL's connection limit is high enough for all daemons that the fleet folder lists.
 
 package setup
 

@@ -26,13 +26,13 @@ import (
 type Database struct {
 	Admin      string // URL of a user who may create roles and databases; it is never stored
 	Name       string
-	Owner, App string // connection strings of roles that exist
+	Owner, App string // connection strings for existing PostgreSQL roles
 
 	tenant string // tenant is the suffix that a pooler requires after each role name, such as .PROJECT.
 }
 
-// withTenant determines what a dot in the database administrator's user name means. It may be part of
-// the role's name, or a separator, as in the ROLE.PROJECT of Supabase's pooler.
+// withTenant detects whether the database administrator's user name has a tenant suffix, as in the ROLE.PROJECT
+// form that Supabase's pooler requires. It asks the server, because the dot could also be part of the role's name.
 func (d Database) withTenant(ctx context.Context) Database {
 	cfg, err := pgconn.ParseConfig(d.Admin)
 	if d.Admin == "" || err != nil || !strings.Contains(cfg.User, ".") {
@@ -47,8 +47,8 @@ func (d Database) withTenant(ctx context.Context) Database {
 	return d
 }
 
-// tenantOf returns the ".PROJECT" suffix of the login's user name, which connection poolers such as Supabase's
-// require, or "" if there is none. If role is empty, it recognizes the pooler by the server's host name.
+// tenantOf returns the ".PROJECT" suffix of the login's user name, or "" if there is none. Connection poolers such as Supabase's
+// require user names of the form ROLE.PROJECT. If `role` is empty, tenantOf recognizes Supabase's pooler by its host name instead.
 func tenantOf(login *pgconn.Config, role string) string {
 	dot := strings.LastIndex(login.User, ".")
 	if dot > 0 && (login.User[:dot] == role || role == "" && strings.HasSuffix(login.Host, ".pooler.supabase.com")) {
@@ -57,7 +57,7 @@ func tenantOf(login *pgconn.Config, role string) string {
 	return ""
 }
 
-// ErrNoDatabase says that neither the flags nor an earlier run name a database.
+// ErrNoDatabase means that no database was specified, either in the command's flags or by an earlier invocation.
 var ErrNoDatabase = errors.New("no database is given")
 
 // database is a prepared database, connected as its owner.
@@ -74,7 +74,8 @@ func readDSN(file string) (string, error) {
 	return config.DSN{Ref: config.SecretRef{Source: config.FromFile, Name: file}}.Read()
 }
 
-// logins returns the roles' connection strings. New passwords are saved before they are sent to the server.
+// logins returns the connection strings of Forgeyard's two PostgreSQL roles. It saves each new
+// password to a file before that password is set in PostgreSQL.
 func (d Database) logins(dir string) (db *database, err error) {
 	db = &database{}
 	for _, role := range []struct {
@@ -86,7 +87,8 @@ func (d Database) logins(dir string) (db *database, err error) {
 			*role.dsn = role.given
 		case exists(role.file):
 			*role.dsn, err = readDSN(role.file)
-			// Derive the role's URL from the administrator's URL again, because an earlier attempt may have saved one for the wrong server.
+			// Rebuild the PostgreSQL role's URL from the administrator's URL, because an earlier setup attempt may
+			// have saved a URL for the wrong server.
 			if err == nil && d.Admin != "" && !exists(filepath.Join(dir, "pki")) {
 				*role.dsn, err = d.roleURL(role.name+d.tenant, passwordOf(*role.dsn))
 			}
@@ -112,8 +114,8 @@ func (db *database) save(dir string) error {
 	return errors.Join(replace(ownerFile(dir), []byte(db.owner+"\n"), 0o600), replace(appFile(dir), []byte(db.app+"\n"), 0o600))
 }
 
-// saveGenerated saves newly generated passwords right away, because they exist nowhere else. URLs that the user gave
-// replace the saved ones only after a successful login.
+// saveGenerated saves newly generated database passwords at once, because they exist nowhere else. It does
+// nothing if the user supplied the connection URLs. Those are saved only after a login with them has succeeded.
 func (d Database) saveGenerated(db *database, dir string) error {
 	if d.Owner != "" {
 		return nil
@@ -146,7 +148,9 @@ func passwordOf(dsn string) string {
 // statement is an SQL statement with a query that tells whether it can be skipped.
 type statement struct {
 	sql, done string
-	plain     string // plain is sql with the password in place of its hash. It is empty if sql has no password.
+	// plain is the same statement as the field sql, but with the plaintext password instead of its hash.
+	// It is empty if the statement sets no password.
+	plain string
 }
 
 func (db *database) statements() ([]statement, error) {
@@ -168,7 +172,7 @@ func (db *database) statements() ([]statement, error) {
 		{sql: "GRANT " + app + " TO " + owner, done: "SELECT pg_has_role('" + owner + "', '" + app + "', 'USAGE')"},
 		// PostgreSQL lets a user create a database owned by a role only if the user is a member of that role.
 		{sql: "GRANT " + owner + " TO CURRENT_USER", done: created + " OR pg_has_role('" + owner + "', 'USAGE')"},
-		// The server's default encoding may be another one, and only template0 can be copied into any encoding.
+		// Use template0, because the server's default encoding may not be UTF8, and only template0 allows choosing a different one.
 		{sql: "CREATE DATABASE " + pgx.Identifier{cfg.Database}.Sanitize() + " OWNER " + owner + " ENCODING 'UTF8' TEMPLATE template0", done: created},
 	}, nil
 }

@@ -15,7 +15,7 @@ func TestDatabaseRolesKeepTheSuffixThatAPoolerNeeds(t *testing.T) {
 		require.Equal(t, want, tenantOf(&pgconn.Config{Host: "db", User: "postgres.project"}, role))
 	}
 	dir := t.TempDir()
-	// The method SQL does not connect to the server, so it has to recognize the pooler by its host name.
+	// Database.SQL does not connect to the server, so it must recognize a connection pooler from the host name alone.
 	statements, err := Database{Admin: "postgres://postgres.project@eu.pooler.supabase.com/postgres", Name: "shop"}.SQL(dir)
 	require.NoError(t, err)
 	require.Contains(t, statements, "CREATE ROLE forgeyard_app LOGIN")

@@ -61,7 +61,7 @@ type Fleet struct {
 	TrustedAgents []string // machines that run a second agent for stored secrets
 	DeployHosts   []string // machines that run services
 	KeeperFlags   []string
-	// BalancerWait is how long a stopping deploy host keeps serving. If it is zero, the host waits for 30 s at most.
+	// BalancerWait is how long a host keeps serving when it shuts down, so that a load balancer has time to remove it. Zero means at most 30 s.
 	BalancerWait time.Duration
 
 	privateAddresses map[string]string   // by host
@@ -71,7 +71,7 @@ type Fleet struct {
 	balancers        services.Balancers
 }
 
-// Of lists the hosts that have a role.
+// Of lists the machines that have the given function, such as daemon or agent.
 func (f Fleet) Of(r Role) []string {
 	return map[Role][]string{Daemon: f.Hosts, Agent: f.Agents, TrustedAgent: f.TrustedAgents, DeployHost: f.DeployHosts}[r]
 }
@@ -111,7 +111,7 @@ func CheckHosts(hosts []string) error {
 	return nil
 }
 
-// Open reads the folder that init wrote, and brings the hosts' folders in it up to date. dir is an absolute path.
+// Open reads the fleet folder that `forgeyard init` created, and updates its per-machine subfolders. dir must be an absolute path.
 func Open(dir string) (Fleet, error) {
 	if err := refuseHalfRestored(dir); err != nil {
 		return Fleet{}, err
@@ -129,7 +129,8 @@ func Open(dir string) (Fleet, error) {
 	return f, f.HostFiles().writeHosts()
 }
 
-// OpenDuringMove is like Open, for the commands of a planned move to another server. Only they may use a folder after its final backup has begun.
+// OpenDuringMove is like Open, but also accepts a fleet folder whose final backup before a move to
+// another server has begun. Only the commands that perform the move may call it.
 func OpenDuringMove(dir string) (Fleet, error) {
 	if err := refuseHalfRestored(dir); err != nil {
 		return Fleet{}, err
@@ -137,8 +138,8 @@ func OpenDuringMove(dir string) (Fleet, error) {
 	return OpenRestored(dir)
 }
 
-// OpenRestored is like Open, but accepts a folder whose database has not been loaded yet. Only `forgeyard fleet restore` may use
-// it. It also accepts an overly broad address range for load balancers, because the fleet.yaml inside a backup cannot be corrected.
+// OpenRestored is like Open, but works in the middle of a restore, before the database dump has been loaded. Only `forgeyard fleet restore` may call
+// it. Unlike Open, it tolerates a load balancer address range that is too broad, because the operator cannot edit the fleet.yaml inside a backup.
 func OpenRestored(dir string) (Fleet, error) {
 	f, err := readFolder(dir)
 	if err != nil {
@@ -272,7 +273,8 @@ func (f Fleet) Describe() error {
 	})
 }
 
-// Forget takes a host out of fleet.yaml and deletes its folder with its keys. A host of that name can then be added as a new one.
+// Forget removes a machine from fleet.yaml, and deletes its subfolder of the fleet folder, including
+// its keys. The name can then be used for a new machine.
 func (f Fleet) Forget(host string) error {
 	err := editDescription(f.Dir, func(top *yaml.Node) {
 		for _, r := range Roles() {

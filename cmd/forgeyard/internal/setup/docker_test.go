@@ -14,7 +14,7 @@ func TestOnlyListedAgentsGetDockerAccess(t *testing.T) {
 	const hosts = "daemons: [d]\nagents: [a, b]\ntrusted_agents: [a]\ndeploy_hosts: [b]\n"
 	for name, c := range map[string]struct {
 		settings, host, notes string
-		agent, trusted        bool // whether each agent's unit joins the docker group
+		agent, trusted        bool // These say whether the systemd units of the ordinary agent and of the trusted agent should join the docker group.
 	}{
 		"by default":              {host: "a", notes: "^$"},
 		"a flag grants nothing":   {settings: "agent_flags: {a-trusted: [--container-runtime, docker]}", host: "a", notes: "add a-trusted to docker_access"},

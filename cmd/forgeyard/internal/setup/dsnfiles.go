@@ -17,7 +17,8 @@ func keepFiles(dir, role, dsn string) (string, error) {
 		kept := filepath.Join(dir, "postgres", role+"-"+option+".pem")
 		content, err := os.ReadFile(path)
 		if err != nil {
-			if filepath.Base(path) == filepath.Base(kept) && exists(kept) { // The file is already a copy, and only the fleet's folder has moved.
+			// The file was copied into the fleet folder earlier, and the folder has moved since. Use the copy's new path.
+			if filepath.Base(path) == filepath.Base(kept) && exists(kept) {
 				return kept, nil
 			}
 			return "", errFolder.Wrap(err, "the file named by the option %s of the database URL cannot be read", option).

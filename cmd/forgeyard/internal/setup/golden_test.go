@@ -1,4 +1,5 @@
-// This file tests the folder's files and the record of a restore, which other releases read and write too. UPDATE_GOLDEN=1 rewrites the golden files.
+// This file has golden tests for the fleet folder's files and a restore's progress file, because other
+// Forgeyard versions read and write them too. UPDATE_GOLDEN=1 rewrites the golden files.
 
 package setup
 

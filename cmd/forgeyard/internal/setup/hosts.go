@@ -72,8 +72,8 @@ func (h HostFiles) page(host string) page {
 	return p
 }
 
-// Endpoints returns the daemon addresses for the machine's agents and host process. A daemon on the same machine
-// comes first, and is reached over loopback, because its DNS name may resolve to a NAT address or DNS may be down.
+// Endpoints returns the comma-separated daemon addresses to which this machine's agents and host process connect. If the machine runs a daemon
+// itself, the list may start with the loopback address. Loopback works even if DNS is down or the machine's name resolves to a NAT address.
 func (p page) Endpoints() string {
 	hosts := p.Hosts
 	if p.Daemon && p.Listen != p.Host {
@@ -86,7 +86,8 @@ func (p page) Endpoints() string {
 	return strings.Join(endpoints, ",")
 }
 
-// MountUnits names the systemd units of every mount that the store could be on. systemd ignores those that do not exist.
+// MountUnits returns a systemd mount unit name for the artifact store's directory and for each of its
+// parents, since any of them could be a mount point. systemd ignores units that do not exist.
 func (p page) MountUnits() (units []string) {
 	for dir := p.Store; dir != "/" && dir != "."; dir = filepath.Dir(dir) {
 		var name strings.Builder
@@ -105,7 +106,7 @@ func (p page) MountUnits() (units []string) {
 	return units
 }
 
-// Mounts formats MountUnits for a unit file.
+// Mounts returns the result of MountUnits as a space-separated list, for use in a systemd unit file.
 func (p page) Mounts() string { return strings.Join(p.MountUnits(), " ") }
 
 // unitWord quotes an argument of ExecStart.
@@ -256,7 +257,8 @@ func (h HostFiles) addDaemonFiles(p *page, files map[string][]byte) (err error) 
 	return nil
 }
 
-// writeKeys issues the certificates that a role lacks, and updates the authorities that it trusts.
+// writeKeys issues any missing certificates for role r (such as daemon or agent) on a machine. It also
+// rewrites that role's file of trusted certificate authorities.
 func (h HostFiles) writeKeys(ca *pki.Authority, host string, r Role) error {
 	dir := filepath.Dir(h.fleet.Certificates().File(host, r))
 	subject := pki.Subject{Cluster: ca.Cluster(), Kind: r.Kind(), ID: r.ID(h.fleet.NameOf(host))}

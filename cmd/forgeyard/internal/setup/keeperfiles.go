@@ -1,5 +1,5 @@
-// This file lists the files of a deploy host that take effect without a restart of its keeper: the units that order a
-// shutdown, the exemption from needrestart, and the settings for load balancers.
+// This file lists the configuration files on a host that can change without restarting the keeper. They are the systemd
+// units that set the shutdown sequence, the exemption from the needrestart tool, and the load balancer settings.
 
 package setup
 
@@ -17,10 +17,11 @@ type keeperFile struct {
 	content []byte
 }
 
-// keeperFiles returns the files that take effect without a restart of the keeper. They are the same for every deploy host, and uninstall.sh must list them too.
+// keeperFiles returns the keeper's configuration files that can be updated without restarting it. They
+// are the same on every host. Keep this list in sync with uninstall.sh.
 func (f Fleet) keeperFiles() (files []keeperFile) {
 	add := func(name, path string, content []byte) {
-		// Put the file below "extra", so that it is deleted from the host's folder when it is no longer generated.
+		// Put the file in the subfolder "extra" of the host's folder. Files there are deleted once Forgeyard no longer generates them.
 		files = append(files, keeperFile{File{"root", 0o644, NoUnit, DeployHost.folder() + "/extra/" + name, path}, content})
 	}
 	addTemplate := func(name, path string) { add(name, path, render(name, page{})) }
@@ -28,7 +29,8 @@ func (f Fleet) keeperFiles() (files []keeperFile) {
 	addTemplate("forgeyard-runtime.target", units+"forgeyard-runtime.target")
 	// This file name sorts before an operator's override.conf, which therefore takes precedence.
 	addTemplate("keeper-stop.conf", units+string(KeeperUnit)+".d/10-stop.conf")
-	// These are the systemd units of Podman's and Docker's containers, of the user managers that hold rootless ones, and of WireGuard's tunnels.
+	// Add an ordering drop-in to the systemd units that services depend on: Podman and Docker containers,
+	// user managers (for rootless containers), and WireGuard tunnels.
 	for _, pattern := range []string{"libpod-.scope", "docker-.scope", "user@.service", "wg-quick@.service"} {
 		addTemplate("before-runtime.conf", units+pattern+".d/forgeyard-runtime.conf")
 	}

@@ -1,5 +1,5 @@
-// This file records the progress of a planned move to another server in the fleet's folder, so that both the old server
-// and its final snapshot have that record.
+// This file records the progress of a planned move to another server. The record is kept in the fleet
+// folder, so that it is both on the old server and in that server's final backup.
 
 package setup
 
@@ -15,18 +15,19 @@ import (
 // start. It is deleted when that command is undone, or when a new server has started the environments.
 const lastBackupName = "last-backup.json"
 
-// LastBackup records what forgeyard fleet backup --last has changed. It is a stored format.
+// LastBackup records the changes that `forgeyard fleet backup --last` has made to the fleet. It is saved to disk, so its format must stay compatible.
 type LastBackup struct {
 	Stopped []string `json:"stopped"` // the environments that were running before the command stopped them
 	Closed  []string `json:"closed"`  // the environments that the command has put into maintenance
-	// Changed lists the environments whose settings had changes that were not deployed yet. That can no longer be seen once an environment is stopped.
+	// Changed lists the environments whose settings had undeployed changes. It is recorded here because
+	// such changes cannot be detected once an environment is stopped.
 	Changed []string `json:"changed,omitempty"`
 	// Complete is set once every environment is stopped and backed up, and the fleet accepts no more changes.
 	Complete bool `json:"complete"`
-	// Snapshot is the ID of the fleet's final backup. That backup contains a copy of this record, in which the field is empty.
+	// Snapshot is the restic snapshot ID of the fleet's final backup. It is empty in the copy of this record that is stored inside that backup.
 	Snapshot string `json:"snapshot,omitempty"`
-	// Restored is true in the new server's copy of this record. That copy does not block any command. It is kept until
-	// the environments run again, so that the new server's first backups also record which environments were running.
+	// Restored is true once this record has been restored onto the new server, where it blocks no command. The record is kept
+	// until the environments run again. That way, backups taken in the meantime still say which environments were running.
 	Restored bool `json:"restored,omitempty"`
 }
 
@@ -46,7 +47,8 @@ func ReadLastBackup(dir string) (*LastBackup, error) {
 	return last, nil
 }
 
-// IsMoving reports whether an archive of the fleet's folder was made during a move to a new server, before that server finished restoring.
+// IsMoving reports whether the given archive of the fleet folder was made during a move to a new
+// server. A move lasts until the restore on the new server has finished.
 func (r Recovery) IsMoving(archive []byte) (moving bool, err error) {
 	err = r.walk(archive, func(name string, _ []byte) error {
 		moving = moving || name == lastBackupName
@@ -67,8 +69,8 @@ func (b Backup) SaveLast(last LastBackup) error {
 // ForgetLast deletes the record of `fleet backup --last`.
 func (b Backup) ForgetLast() error { return os.RemoveAll(filepath.Join(b.fleet.Dir, lastBackupName)) }
 
-// refuseAfterLastBackup returns an error once `fleet backup --last` has begun for the fleet in dir. This keeps other commands from
-// restarting the old daemons. It also keeps them from changing the new server, which the machines' DNS names may already point to.
+// refuseAfterLastBackup returns an error if the fleet in dir is moving to another server, which begins with `fleet backup --last`. Other commands
+// could otherwise restart the old daemons. They could also change the new server by mistake, because the machines' DNS names may already point to it.
 func refuseAfterLastBackup(dir string) error {
 	last, err := ReadLastBackup(dir)
 	switch {

@@ -1,4 +1,4 @@
-// This file gives init and restore a temporary administrator of the PostgreSQL on this machine.
+// This file creates a temporary admin user in this machine's PostgreSQL server, for use by the init and restore commands.
 
 package setup
 
@@ -25,8 +25,8 @@ import (
 const LocalPostgres = "local"
 
 const (
-	// setupRole is the temporary PostgreSQL role that sets up the database. It is a superuser, because
-	// PostgreSQL refuses to drop an ordinary role whose grants are still in use.
+	// setupRole is the temporary PostgreSQL role that sets up the database. It is a superuser so that it can be dropped
+	// afterwards: PostgreSQL refuses to drop an ordinary role while privileges that it granted are still in effect.
 	setupRole        = "forgeyard_setup"
 	dropSetupRole    = "DROP ROLE IF EXISTS " + setupRole + ";\n"
 	minServerVersion = 15
@@ -47,8 +47,9 @@ func startPostgresHint(manager ospackage.Manager) string {
 	return "start it with: " + start + "; if it is not installed: " + install
 }
 
-// loginHint returns advice for a failed PostgreSQL login over TCP. The suggested pg_hba.conf line names only Forgeyard's roles, so other programs
-// are unaffected. It uses samehost, because PostgreSQL would match localhost only against the first name to which the client's address resolves.
+// loginHint returns advice for a failed PostgreSQL login over TCP. The suggested pg_hba.conf line
+// names only Forgeyard's database roles, so other programs are unaffected. It says "samehost", because
+// "localhost" would match only if that is the first name in a reverse lookup of the client's address.
 func loginHint(failure error, hbaFile string) string {
 	if _, refused := errors.AsType[*pgconn.PgError](failure); !refused {
 		return "add localhost to listen_addresses in its postgresql.conf, and run: sudo systemctl restart postgresql"

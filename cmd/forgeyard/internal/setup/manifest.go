@@ -1,4 +1,5 @@
-// This file lists the files of a host: where each goes, and the digests that tell a generated file from an edited one.
+// This file implements the manifest of the files generated for a machine. It records where each file
+// is installed, and a digest to detect manual edits.
 
 package setup
 
@@ -31,12 +32,13 @@ const (
 	NoUnit Unit = "-" // NoUnit marks a file that is reloaded without a restart.
 )
 
-// Units lists the units of a role, in the order in which they start.
+// Units returns the systemd units that a machine with role r runs, in start order.
 func (r Role) Units() []Unit {
 	return map[Role][]Unit{Daemon: {DaemonUnit}, Agent: {AgentUnit}, TrustedAgent: {TrustedUnit}, DeployHost: {KeeperUnit, LinkUnit}}[r]
 }
 
-// MainUnit returns the systemd unit that connects the role to the fleet. This is the unit to restart after a change.
+// MainUnit returns the systemd unit that connects a machine of this kind (daemon, agent or host) to
+// the fleet. This is the unit to restart after a change.
 func (r Role) MainUnit() Unit { return r.Units()[len(r.Units())-1] }
 
 // user returns the system user that runs the role. The role's directory in /etc has the same name.
@@ -55,11 +57,12 @@ type File struct {
 
 // These are the bookkeeping files in a host's folder.
 const (
-	manifestFile  = "manifest"
-	markFile      = "owner"
-	generatedFile = "generated" // generatedFile holds the digest that each file had when it was last generated, keyed by the file's Source field.
-	// releasedFile holds the digests, keyed by Path, of the files that were installed by an older
-	// Forgeyard version. That version's install script kept no record on the machine.
+	manifestFile = "manifest"
+	markFile     = "owner"
+	// generatedFile lists the digests of the files as they were generated, before any manual edits. It is keyed by each file's Source.
+	generatedFile = "generated"
+	// releasedFile lists the digests of the files that an older Forgeyard version installed, keyed by each
+	// file's Path. It is needed because that version did not record the digests on the machine itself.
 	releasedFile = "released"
 )
 
@@ -121,7 +124,7 @@ func writeManifest(dir string, files []File) error {
 	return replace(filepath.Join(dir, manifestFile), text, 0o600)
 }
 
-// Manifest lists the files of a host.
+// Manifest lists the files that the fleet folder installs on a machine, with their owners, modes and paths.
 func (h HostFiles) Manifest(host string) (files []File, err error) {
 	text, err := os.ReadFile(filepath.Join(h.fleet.HostDir(host), manifestFile))
 	for line := range strings.Lines(string(text)) {

@@ -22,13 +22,13 @@ const nameFile = "name"
 
 // NameOf returns the name under which the fleet knows a machine: usually the address with which it was installed.
 func (f Fleet) NameOf(host string) string {
-	// The error is ignored. If it leads to a wrong name, the ownership check on the machine rejects that name.
+	// If the file cannot be read, use the address as the name. Should that be wrong, the check of the machine's recorded owner rejects it.
 	name, _ := os.ReadFile(filepath.Join(f.HostDir(host), nameFile))
 	return cmp.Or(strings.TrimSpace(string(name)), host)
 }
 
-// nameNewMachine gives a new machine a unique name. A machine is normally named after its address, but
-// one that has moved keeps its old name. If the name is taken in that way, a numeric suffix is added.
+// nameNewMachine gives a new machine a unique name, which is normally its address. Another machine may have that name
+// already, because machines keep their names when their address changes. In that case a numeric suffix is added.
 func (h HostFiles) nameNewMachine(host string) error {
 	if exists(h.fleet.HostDir(host)) {
 		return nil
@@ -68,7 +68,8 @@ func Move(f Fleet, from, to string) error {
 	if err := f.renameInDescription(from, to); err != nil {
 		return err
 	}
-	// Remove the host folder for the new address, which Open has generated if the operator edited fleet.yaml first.
+	// A host folder for the new address may already exist, so remove it. Open generates one if the
+	// operator edited fleet.yaml before running this command.
 	if err := os.RemoveAll(f.HostDir(to)); err != nil {
 		return err
 	}
@@ -103,7 +104,7 @@ func Draft(f Fleet, change func(Fleet) error) (draft Fleet, discard func(), err 
 	draft = f
 	draft.Dir, err = os.MkdirTemp(f.Dir, ".draft-") // Create the copy inside the fleet's folder, so that private keys never leave it.
 	dir := draft.Dir
-	discard = func() { _ = os.RemoveAll(dir) } // If the removal fails, the leftover is harmless: it is neither installed nor archived.
+	discard = func() { _ = os.RemoveAll(dir) } // The error is ignored, because a leftover draft folder is never installed or archived.
 	if err != nil {
 		return draft, discard, errFolder.Wrap(err, "")
 	}
@@ -117,7 +118,7 @@ func Draft(f Fleet, change func(Fleet) error) (draft Fleet, discard func(), err 
 	return draft, discard, err
 }
 
-// copyFolder copies a fleet's folder. It leaves the binary empty, because no plan reads it.
+// copyFolder copies a fleet folder for use in planning. The copy has an empty file in place of the Forgeyard binary, which planning never reads.
 func copyFolder(from, to Fleet) error {
 	names, err := archivedFiles(os.DirFS(from.Dir), ".")
 	if err != nil {

@@ -1,4 +1,4 @@
-// This file keeps forgeyard init from adding a machine to a folder that was meant for another name or another fleet.
+// This file makes `forgeyard init` refuse to add a machine to what appears to be the wrong fleet folder.
 
 package setup
 
@@ -10,8 +10,8 @@ import (
 
 var errOtherFleet = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-INIT-007", Message: "the folder or the machine has a fleet already"}
 
-// CheckServerFolder refuses an init --server that would give a folder a second daemon, or a machine a second fleet. The parameter owner is the machine's
-// installation marker (see HostFiles.Owner), or "" if nothing is installed.
+// CheckServerFolder returns an error if `init --server` would add a second daemon to the fleet folder, or install a second
+// fleet on the machine. `owner` is the machine's installation marker (see HostFiles.Owner), or "" if nothing is installed.
 func CheckServerFolder(dir, name, owner string) error {
 	f := Fleet{Dir: dir}
 	if exists(descriptionFile(dir)) {
@@ -41,7 +41,7 @@ func CheckServerFolder(dir, name, owner string) error {
 	return nil
 }
 
-// CheckName refuses a folder whose cluster has another name than the requested one. The user has probably forgotten --out.
+// CheckName returns an error if the fleet folder already belongs to a cluster with a different name. That usually means that the user forgot --out.
 func (f Init) CheckName() error {
 	existing := Fleet{Dir: f.Dir}
 	if !HasSettings(f.Dir) || !exists(descriptionFile(f.Dir)) {

@@ -1,4 +1,4 @@
-// This file tests which folders and machines a repeated init accepts.
+// This file tests which existing fleet folders and machines `forgeyard init` accepts when it is run again.
 
 package setup
 

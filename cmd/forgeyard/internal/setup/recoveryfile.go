@@ -1,4 +1,5 @@
-// This file reads and writes the recovery file, which opens the fleet's backups. Users keep it in password managers, so its format must stay readable.
+// This file reads and writes the recovery file, which holds the credentials for the fleet's backups.
+// Users keep old copies in password managers, so its format must stay backward compatible.
 
 package setup
 
@@ -33,16 +34,16 @@ var errRecoveryFile = &cluster.Error{
 // recoveryName is the name of the recovery file inside the fleet folder.
 const recoveryName = "backup.recovery"
 
-// Recovery is the content of a recovery file.
+// Recovery is the content of a recovery file, which holds the repository address and the keys needed to restore a fleet from its backup.
 type Recovery struct {
 	Cluster fsm.ClusterID `json:"cluster"`
 	fleetbackup.Repository
-	// Key is the age private key for the encrypted copy of the fleet's folder. The public key is kept
-	// secret too, so that a daemon cannot forge a folder.
+	// Key is the private key, in the format of the tool age, that decrypts the backup of the fleet folder.
+	// The public key is also kept secret, so that a daemon cannot forge such a backup.
 	Key string `json:"folder_key"`
 }
 
-// PasswordVariable names the repository's password among its secrets.
+// PasswordVariable is the key in Recovery.Secrets that holds the password of the restic repository.
 const PasswordVariable = "RESTIC_PASSWORD"
 
 // Password returns the repository's password.

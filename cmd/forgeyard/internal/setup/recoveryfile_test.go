@@ -1,4 +1,4 @@
-// This file tests the folder's archive, and recovery files that a password manager has reformatted.
+// This file tests archiving the fleet folder, and reading a recovery file that a password manager has reformatted.
 
 package setup
 

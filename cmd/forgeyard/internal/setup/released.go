@@ -23,9 +23,8 @@ var (
 	seedsList     = regexp.MustCompile(`seeds:\s*\[[^\]]*\]`)
 )
 
-// convertReleased upgrades an old fleet folder that has no fleet.yaml. It writes settings.ron from the first
-// daemon's configuration, then writes fleet.yaml, and changes no other file. A host's file that differs from
-// what `forgeyard init` wrote is not marked as generated, so it is kept as an override for that host.
+// convertReleased upgrades a fleet folder from a Forgeyard version that had no fleet.yaml. It writes only two files: settings.ron, from the first
+// daemon's configuration, and then fleet.yaml. Any per-machine file that was edited after `forgeyard init` is kept as an override for that machine.
 func convertReleased(dir string) error {
 	if exists(descriptionFile(dir)) || !exists(filepath.Join(dir, "hosts")) {
 		return nil
@@ -44,7 +43,7 @@ func convertReleased(dir string) error {
 	if len(f.Hosts) == 0 {
 		return nil
 	}
-	// Read the file `env`, because only it records the order of the daemons, which decides which of them vote.
+	// The order of the daemons decides which of them vote. In an old fleet folder, only the file `env` records that order.
 	env, _ := os.ReadFile(filepath.Join(dir, "env"))
 	place := func(host string) int { return strings.Index(string(env), "//"+bracketed(host)+":") }
 	slices.SortStableFunc(f.Hosts, func(a, b string) int { return cmp.Compare(uint(place(a)), uint(place(b))) })
@@ -61,7 +60,7 @@ func convertReleased(dir string) error {
 	return f.Describe()
 }
 
-// withPlaceholders returns a daemon's configuration with placeholders for what is particular to its host.
+// withPlaceholders reads the daemon configuration of one machine, and replaces the machine-specific values with placeholders such as ${HOST}.
 func (h HostFiles) withPlaceholders(host string) (string, error) {
 	text, err := os.ReadFile(filepath.Join(h.fleet.HostDir(host), "daemon", "forgeyard.ron"))
 	p := h.page(host)
@@ -71,8 +70,8 @@ func (h HostFiles) withPlaceholders(host string) (string, error) {
 	).Replace(seedsList.ReplaceAllLiteralString(string(text), "seeds: [${SEEDS}]")), err
 }
 
-// recordReleased records which files an older Forgeyard version's install script put on the host. It
-// also records which of them are still unedited in the fleet's folder.
+// recordReleased records the digests of the files that the install script of an older Forgeyard version
+// put on host. It also records which of those files the operator has left unedited in the fleet folder.
 func (h HostFiles) recordReleased(host, settings string) error {
 	installed, generated := Digests{}, Digests{}
 	for _, file := range h.standardFiles(host) {

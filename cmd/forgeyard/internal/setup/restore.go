@@ -23,11 +23,12 @@ type Progress struct {
 	Snapshot model.FleetSnapshot `json:"snapshot"`
 	// Replaced maps old machine names to new ones, or to "" if the machine has left the fleet.
 	Replaced    map[string]string     `json:"replaced,omitempty"`
-	Empty       []string              `json:"empty,omitempty"`  // the machines on which nothing was installed
-	Revocations []model.RevokeRequest `json:"revocations"`      // the requests that revoke the replaced certificates
-	Ticket      *firststart.Restoring `json:"ticket,omitempty"` // the first daemon's first-start ticket, kept until the daemons run
-	Database    string                `json:"database"`         // Database identifies the database that was found empty.
-	Loaded      bool                  `json:"loaded"`           // Loaded is set once the dump has been loaded.
+	Empty       []string              `json:"empty,omitempty"` // the machines on which nothing was installed
+	Revocations []model.RevokeRequest `json:"revocations"`     // the requests that revoke the replaced certificates
+	// Ticket lets the first daemon bootstrap the restored cluster. It is kept until the daemons are running.
+	Ticket   *firststart.Restoring `json:"ticket,omitempty"`
+	Database string                `json:"database"` // Database identifies the database that was found empty.
+	Loaded   bool                  `json:"loaded"`   // Loaded is set once the dump has been loaded.
 
 	Names map[string]string `json:"names,omitempty"` // Names holds Fleet.NameOf for each replaced machine.
 	// Volumes maps each reachable host to the environments that had files on it before the restore.
@@ -49,7 +50,7 @@ const (
 	DaemonsRun
 )
 
-// Phase returns the phase that a stored progress describes.
+// Phase returns the phase that the restore had reached when p was saved.
 func (p Progress) Phase() Phase {
 	switch {
 	case p.Snapshot.ID == "":
@@ -86,7 +87,8 @@ func (b Backup) SaveProgress(p Progress) error {
 	return replace(filepath.Join(b.fleet.Dir, progressName), text, 0o600)
 }
 
-// EndRestore deletes the restore's progress record, and the first-start ticket that holds the backed-up state.
+// EndRestore cleans up after a fleet restore. It deletes the progress file, and the ticket file from
+// which the first daemon loaded the backed-up cluster state.
 func (b Backup) EndRestore() error {
 	return errors.Join(firststart.Remove(filepath.Join(b.fleet.HostDir(b.fleet.Hosts[0]), "daemon")), os.RemoveAll(filepath.Join(b.fleet.Dir, progressName)))
 }

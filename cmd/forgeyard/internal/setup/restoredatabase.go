@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// Target describes the database of a restore.
+// Target describes the PostgreSQL database into which a fleet's backup will be restored.
 type Target struct {
 	Name, Server string
 	Version      int  // the server's major version
@@ -30,8 +30,9 @@ type Target struct {
 
 func (t Target) String() string { return t.Name + " on " + t.Server }
 
-// Redirect makes the restored fleet folder dir use this database, unless the callback accept returns an error. It does not change the database.
-// The PostgreSQL roles keep their passwords, in case the old server has survived. The database name stays the same too, unless a new one is given.
+// Redirect points the restored fleet folder in dir at the PostgreSQL server that d describes. It first calls "accept",
+// which can veto the change by returning an error. The server itself is not modified. The folder keeps its database
+// passwords, in case the old server has survived. It also keeps the database's name, unless a new one is given.
 func (d Database) Redirect(ctx context.Context, dir string, accept func(Target) error) error {
 	db, err := Database{Owner: d.Owner, App: d.App}.logins(dir)
 	if err != nil {
@@ -75,8 +76,8 @@ func (d Database) Redirect(ctx context.Context, dir string, accept func(Target) 
 	return db.save(dir)
 }
 
-// targetSQL inspects the database into which a backup is to be restored. $1 is the database's name. If
-// $2 is true, the session's user is the owner role. Otherwise $3 names the owner role.
+// targetSQL inspects database $1, into which a backup is to be restored. The PostgreSQL role that will
+// own the tables is the current user if $2 is true, and otherwise the role named by $3.
 const targetSQL = `
 WITH owner AS (SELECT oid, rolname FROM pg_roles WHERE rolname = CASE WHEN $2 THEN current_user ELSE $3 END)
 SELECT current_setting('server_version_num')::int / 10000,
@@ -97,8 +98,8 @@ func (db *database) checkPasswords(ctx context.Context) error {
 	return nil
 }
 
-// moveLogins points the connection URLs of the owner and app roles in db at the server of d.Admin. It
-// returns the URL with which the administrator connects to the same database.
+// moveLogins rewrites db.owner and db.app, so that they connect to the same PostgreSQL server as d.Admin.
+// It returns a URL with which the administrator can connect to Forgeyard's database on that server.
 func (d Database) moveLogins(db *database) (adminURL string, err error) {
 	old, unread := pgconn.ParseConfig(db.owner)
 	admin, err := pgconn.ParseConfig(d.Admin)
@@ -134,8 +135,8 @@ func (d Database) Load(ctx context.Context, dir string, s fleetbackup.Snapshot) 
 	return nil
 }
 
-// Rehearse prepares a database and loads the dump, as the methods Redirect and Load do, but in a scratch database. It then drops that database, and the roles
-// that it has created. dir must be a scratch folder.
+// Rehearse tests a restore by loading the backup's dump into a temporary database, with the same steps as Redirect
+// and Load. It then drops that database, and any PostgreSQL roles that it created. dir must be a temporary folder.
 func (d Database) Rehearse(ctx context.Context, dir string, s fleetbackup.Snapshot) (err error) {
 	d = Database{Admin: d.Admin, Name: "forgeyard_drill_" + strings.ToLower(rand.Text()[:8])}
 	admin, err := connect(ctx, d.Admin)
@@ -158,8 +159,8 @@ func (d Database) Rehearse(ctx context.Context, dir string, s fleetbackup.Snapsh
 	return err
 }
 
-// leftBehind returns an error that lists the database and roles that a restore drill could not drop. It quotes loadErr instead
-// of wrapping it. The CLI prints only one error of a chain, and would print just "interrupted" if the load was cancelled.
+// leftBehind returns an error that lists the database and PostgreSQL roles that a restore drill could not drop. It includes loadErr as text instead
+// of wrapping it, because the CLI prints only one error of a chain. A wrapped cancellation would reduce the whole message to "interrupted".
 func (d Database) leftBehind(roles []string, loadErr, dropErr error) error {
 	message := "the restore drill could not clean up"
 	if loadErr != nil {

@@ -1,4 +1,4 @@
-// This file tests what a drill says when it cannot drop its scratch database.
+// This file tests the message that a restore drill (a practice restore) prints if it cannot drop its temporary database.
 
 package setup
 

@@ -1,4 +1,4 @@
-// This file manages the folder's keys for stored secrets, their rotation, and trusted agents.
+// This file manages the fleet folder's encryption keys for stored secrets, the rotation of those keys, and trusted agents.
 
 package setup
 
@@ -28,7 +28,7 @@ const (
 	keysHeading    = "# The keys of stored secrets; the first encrypts. A backup of the database needs the keys of its time.\n"
 )
 
-// File is the path of the keys that every daemon gets.
+// File returns the path of the file that holds the encryption keys for secrets. Every daemon gets a copy of that file.
 func (k SecretKeys) File() string { return filepath.Join(k.fleet.Dir, secretKeysFile) }
 
 // nextKey returns the file that holds the new key during a rotation, so that a repeated command reuses the key.
@@ -65,7 +65,7 @@ func (k SecretKeys) Enable() error {
 	return create(k.File(), keys)
 }
 
-// copyTo copies the keys into a daemon's folder.
+// copyTo copies the encryption keys for secrets, if there are any, into a daemon's folder.
 func (k SecretKeys) copyTo(dir string) error {
 	keys, err := os.ReadFile(k.File())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -82,8 +82,8 @@ func (k SecretKeys) copyTo(dir string) error {
 	return errors.Join(history.write(k.keyHistory()), replace(filepath.Join(dir, secretKeysFile), keys, 0o600))
 }
 
-// MayReplace reports whether a machine's key file, identified by its digest, came from this copy of the fleet's
-// folder. If not, the folder may be outdated, and overwriting the file could destroy the only copy of a key.
+// MayReplace reports whether it is safe to overwrite a machine's key file, which has the given digest. It is safe if the machine has no such file,
+// or if the file came from this copy of the fleet folder. Otherwise the folder may be outdated, and the file may hold the only copy of a key.
 func (k SecretKeys) MayReplace(digest string) bool {
 	return digest == "" || k.Exist() && readDigests(k.keyHistory())[digest] != ""
 }
@@ -102,7 +102,7 @@ func (k SecretKeys) AddNext() (id string, err error) {
 	})
 }
 
-// PreferNext makes the new key the one that encrypts. Every daemon must have it by then.
+// PreferNext moves the new key to the front of the key file, so that it is used to encrypt secrets. Call it only after every daemon has the key.
 func (k SecretKeys) PreferNext() error {
 	_, err := k.placeNextKey(func(keys, next []byte) []byte {
 		return slices.Concat([]byte(keysHeading), next, bytes.ReplaceAll(bytes.TrimPrefix(keys, []byte(keysHeading)), next, nil))
@@ -127,7 +127,7 @@ func (k SecretKeys) placeNextKey(place func(keys, next []byte) []byte) (id strin
 	return ids[0], k.fleet.HostFiles().writeHosts()
 }
 
-// trustedSuffix follows a host's label in the id of its trusted agent.
+// trustedSuffix is appended to a machine's id to form the id of its trusted agent.
 const trustedSuffix = "-trusted"
 
 // ID returns the id in the certificate that the given machine has for role r. It does not apply to the Daemon role.
@@ -170,8 +170,8 @@ func (p page) PodmanUsers() (users []string) {
 	return users
 }
 
-// add merges the daemons' encryption keys into the fleet folder's key file. This covers a key rotation
-// that began after the folder was archived. The new keys come first, as they do on the daemons.
+// add copies into the fleet folder's key file any of the daemons' encryption keys that it lacks. Keys are missing
+// if a rotation began after the folder was backed up. The added keys go first, matching their order on the daemons.
 func (k SecretKeys) add(daemons []byte) error {
 	have, err := os.ReadFile(k.File())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

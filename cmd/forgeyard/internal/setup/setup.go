@@ -1,6 +1,5 @@
-// Package setup implements forgeyard init and the first half of forgeyard standalone. It prepares the database and
-// writes the fleet's folder: fleet.yaml, and the hosts' files that are generated from it. Running it again replaces no
-// key, password or setting.
+// Package setup implements `forgeyard init`, and the initial setup for `forgeyard standalone`. It prepares the database and writes the fleet folder,
+// which holds fleet.yaml and the files generated from it for each machine. Running the setup again keeps all existing keys, passwords and settings.
 package setup
 
 import (
@@ -44,7 +43,7 @@ type Init struct {
 	Name      string
 	Database  Database
 	CAS       string
-	ACMEEmail string // ACMEEmail is the address of the ACME account, or empty for no account.
+	ACMEEmail string // the email address for the ACME account; empty for no account
 	Binary    string // the Linux binary for the hosts
 	Adopt     bool   // take over the database of a standalone daemon
 
@@ -60,7 +59,7 @@ type Init struct {
 // settingsPage is the data passed to the settings templates.
 type settingsPage struct {
 	Init
-	NewFleet bool // set if the fleet has no releases yet, so that a default retention policy cannot delete anything
+	NewFleet bool // NewFleet is set if the fleet has no releases yet, which makes it safe to enable the default retention policy.
 }
 
 // Result describes the fleet folder that Init.Write has written.
@@ -76,7 +75,7 @@ type Result struct {
 	Warnings []string `json:"warnings"`
 }
 
-// maxVoters is the limit above which more voters cost more than they help. Further hosts stay learners.
+// maxVoters is the maximum number of Raft voters. More would cost more than they help, so any further daemons remain learners.
 const maxVoters = 5
 
 // Voters returns the largest odd number of voters that the hosts and maxVoters allow. One more would tolerate no
@@ -119,13 +118,15 @@ func (f Init) Write(ctx context.Context) (Result, error) {
 	return r, err
 }
 
-// WriteFiles is the part of Write that needs no database.
+// WriteFiles writes the fleet folder's files. Unlike Write, it does not access the database.
 func (f Init) WriteFiles(ca *pki.Authority, newFleet bool) (Fleet, error) {
 	again := exists(settingsFile(f.Dir))
 	if err := errors.Join(f.writeOperator(ca, newFleet), f.Add()); err != nil {
 		return Fleet{}, err
 	}
-	if !again { // Create the keys for secrets only in a new folder. An existing one gets them from `fleet apply`, which can check with the daemons first.
+	// Create the encryption keys for secrets only in a new fleet folder. For an existing fleet, `fleet
+	// apply` creates them, because it can consult the daemons first.
+	if !again {
 		if err := f.SecretKeys().Enable(); err != nil {
 			return Fleet{}, err
 		}
@@ -136,7 +137,7 @@ func (f Init) WriteFiles(ca *pki.Authority, newFleet bool) (Fleet, error) {
 	return f.Fleet, f.HostFiles().writeHosts()
 }
 
-// FewDaemonsWarning is among the warnings of a fleet with fewer than three voters.
+// FewDaemonsWarning is the warning for a fleet with fewer than three voters.
 const FewDaemonsWarning = "with fewer than three daemons the fleet does not survive the loss of one"
 
 func (f Init) warnings(ctx context.Context, db *database, again bool) []string {
@@ -228,7 +229,8 @@ func (f Init) writeOperator(ca *pki.Authority, newFleet bool) error {
 	)
 }
 
-// urlFiles returns the URLs that were given to `forgeyard init`. Each is keyed by the name of the file in files/daemon that stores it.
+// urlFiles returns the chat and heartbeat URLs that were given to `forgeyard init`. The key is the
+// name of the file in files/daemon where the URL is stored.
 func (f Init) urlFiles() map[string]string {
 	files := map[string]string{"chat.url": f.ChatURL, "heartbeat.url": f.HeartbeatURL}
 	maps.DeleteFunc(files, func(_, url string) bool { return url == "" })

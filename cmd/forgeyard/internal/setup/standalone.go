@@ -1,5 +1,5 @@
-// This file prepares a standalone machine, which runs an agent and a daemon without Raft. The directory is laid out as
-// a fleet's, so init --adopt continues from it.
+// This file sets up a standalone machine, which runs an agent and a daemon without Raft. Its directory
+// has the layout of a fleet folder, so that `init --adopt` can later turn it into a fleet.
 
 package setup
 
@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// StandaloneName is the id of the machine's agent, and of its host.
+// StandaloneName is the id of both the agent and the host in a standalone installation.
 const StandaloneName = "local"
 
 // Standalone holds the paths of the files that were set up for a standalone daemon and its agent.
@@ -57,7 +57,7 @@ func WriteStandalone(ctx context.Context, dir string, d Database) (Standalone, e
 	return s, create(s.Config, render("standalone.ron", settings))
 }
 
-// RenewStandalone renews the certificates of a prepared machine that are past half of their life.
+// RenewStandalone renews the certificates of the standalone installation in dir. It renews only those that are past half of their lifetime.
 func RenewStandalone(dir string) error {
 	if !exists(filepath.Join(pkiDir(dir), pki.CAKeyFile)) {
 		return nil // Skip the renewal, because the operator may have moved the CA's key to a safe place. Doctor warns before a certificate expires.
@@ -81,8 +81,8 @@ func WriteStandaloneHost(dir string) (string, error) {
 	return standaloneRole(dir, DeployHost)
 }
 
-// WriteStandaloneSecrets gives a prepared machine a key for secrets. It returns the folder with the trusted agent's
-// agent.crt, agent.key and ca.crt.
+// WriteStandaloneSecrets sets up stored secrets for the standalone installation in dir, by creating
+// the encryption key. It returns the folder with the trusted agent's agent.crt, agent.key and ca.crt.
 func WriteStandaloneSecrets(dir string) (string, error) {
 	if err := create(standaloneKeys(dir), newKeysFile()); err != nil {
 		return "", err

@@ -1,4 +1,4 @@
-// This file handles the artifact store that a folder names, and the keys with which its daemons reach a bucket.
+// This file handles the artifact store's settings in a fleet folder, including the S3 keys that the daemons use.
 
 package setup
 

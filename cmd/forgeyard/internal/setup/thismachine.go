@@ -1,5 +1,5 @@
-// This file decides whether a name leads to the machine on which this program runs, also if a provider translates the machine's
-// public address (NAT).
+// This file decides whether a host name resolves to the local machine. It also handles a machine whose
+// public address is translated by its hosting provider (NAT).
 
 package setup
 
@@ -13,12 +13,12 @@ import (
 	"strings"
 )
 
-// PublicAddressFile lists the addresses that lead to this machine without being on any of its interfaces. Unlike a line in
-// /etc/hosts, it survives cloud-init, and affects no other program.
+// PublicAddressFile is a file that lists IP addresses which reach this machine but are not on its interfaces,
+// as with NAT. It is used instead of /etc/hosts, which cloud-init overwrites and other programs read.
 const PublicAddressFile = "/opt/forgeyard/public-address"
 
-// ownNameFile holds the host name that this server took over from the old server in a planned move. It
-// lets the restore finish while DNS still points to the old server, which shows a maintenance page.
+// ownNameFile holds the host name that this server took over when the fleet was moved from another server. With it, the
+// restore can finish before DNS is updated. Until then the name resolves to the old server, which shows a maintenance page.
 const ownNameFile = "/opt/forgeyard/own-name"
 
 var (
@@ -47,7 +47,7 @@ func ReadOwnAddresses() (own OwnAddresses) {
 	return own
 }
 
-// parseAddresses skips the words that are not addresses.
+// parseAddresses parses the words as IP addresses, and skips those that are invalid.
 func parseAddresses(words []string) (addresses []netip.Addr) {
 	for _, word := range words {
 		if address, err := netip.ParseAddr(word); err == nil {
@@ -70,8 +70,8 @@ func (o OwnAddresses) Foreign(addresses []netip.Addr) []netip.Addr {
 	})
 }
 
-// MayBeTranslated reports whether the given addresses, which a host name resolves to, could reach this machine through
-// NAT. That requires exactly one public IPv4 address, and no public IPv4 address on this machine's own interfaces.
+// MayBeTranslated reports whether a host name that resolves to the given addresses could reach this machine through NAT. That
+// is possible if the name resolves to a single public IPv4 address, and this machine's interfaces have no public IPv4 address.
 func (o OwnAddresses) MayBeTranslated(foreign []netip.Addr) bool {
 	isPublic := func(a netip.Addr) bool {
 		return a.Is4() && a.IsGlobalUnicast() && !a.IsPrivate() && !sharedRange.Contains(a)
@@ -95,7 +95,7 @@ func isOwnName(host string) bool {
 	return err == nil && strings.EqualFold(strings.TrimSpace(string(name)), host)
 }
 
-// RecordOwnName makes the commands on this machine treat the name as this machine, regardless of DNS.
+// RecordOwnName stores name as this machine's own host name. Forgeyard commands on this machine then treat it as local, regardless of DNS.
 func RecordOwnName(ctx context.Context, name string) error {
 	return writeAsRoot(ctx, ownNameFile, name)
 }
@@ -118,8 +118,8 @@ func writeAsRoot(ctx context.Context, file, line string) error {
 	return nil
 }
 
-// ResolveDaemon returns the addresses at which to call a daemon. If the daemon is on this machine behind NAT, it returns
-// loopback, because the provider's firewall may allow only web traffic to the public address.
+// ResolveDaemon returns the IP addresses at which to call the daemon on host. For a daemon on this machine behind NAT, it returns
+// the loopback address. The public address may not work, because the hosting provider's firewall may allow only web traffic.
 func ResolveDaemon(ctx context.Context, host string) ([]string, error) {
 	if isOwnName(host) {
 		return []string{"127.0.0.1"}, nil

@@ -1,4 +1,4 @@
-// This file writes each daemon's first-start ticket, which tells it to create the cluster or to join it.
+// This file writes each daemon's ticket: a file that tells the daemon, at its first start, whether to create the cluster or to join it.
 
 package setup
 
@@ -23,16 +23,17 @@ type Tickets struct {
 	Restoring *firststart.Restoring
 }
 
-// Tickets returns the manager of the folder's first-start tickets.
+// Tickets returns the manager of the fleet folder's tickets. A ticket tells a daemon at its first start whether to create the cluster or to join it.
 func (f Fleet) Tickets() Tickets { return Tickets{fleet: f} }
 
 // founder records which daemon creates the cluster. The choice is saved, so that repeating the command never picks a second founder.
 type founder struct {
-	Host       string         `json:"host"`
-	Adopt      bool           `json:"adopt"`
-	Generation fsm.Generation `json:"generation"` // Generation is the generation of an adopted database. The adoption raises it.
+	Host  string `json:"host"`
+	Adopt bool   `json:"adopt"`
+	// Generation is the generation of the existing database that the new cluster adopts. Adopting the database raises it.
+	Generation fsm.Generation `json:"generation"`
 
-	waits bool // the cluster did not exist yet when this record was read
+	waits bool // true if the founding daemon had not yet created the cluster
 }
 
 // pending reports whether the cluster is still to be created.
@@ -77,8 +78,8 @@ func (t Tickets) founder(ctx context.Context, db *database, adopt bool) (first f
 	return first, create(file, append(text, '\n'))
 }
 
-// renameFounder renames the daemon that founder.json records as the cluster's creator, if that is the given host. A new machine with the old name then joins
-// the cluster instead of creating one.
+// renameFounder updates founder.json, which names the machine that bootstraps the cluster, when that machine
+// is renamed. Otherwise a new machine that gets the old name would create a second cluster instead of joining.
 func (t Tickets) renameFounder(host, name string) error {
 	var first founder
 	file := filepath.Join(t.fleet.Dir, "founder.json")
@@ -93,8 +94,8 @@ func (t Tickets) renameFounder(host, name string) error {
 	return replace(file, append(text, '\n'), 0o600)
 }
 
-// Write creates a new first-start ticket for each daemon that has never been a cluster member, and
-// returns the hosts of those daemons. It connects to the database.
+// Write creates a ticket for each daemon that has never been a member, and returns the machines of those
+// daemons. A ticket lets a daemon found or join the cluster on its first start. Write connects to the database.
 func (t Tickets) Write(ctx context.Context) (waiting []string, err error) {
 	db, err := Database{}.prepare(ctx, t.fleet.Dir)
 	if err != nil {
@@ -115,7 +116,7 @@ func (t Tickets) Write(ctx context.Context) (waiting []string, err error) {
 	return t.writeTickets(ctx, db, first)
 }
 
-// Admission says how a daemon without data can become a member.
+// Admission says whether a daemon with an empty data directory joins the cluster, creates it, or is refused.
 type Admission int
 
 // These are the values of Admission.
@@ -125,7 +126,8 @@ const (
 	Founds
 )
 
-// Admissions returns the kind of first-start ticket that Write would give each daemon. It does not change the database.
+// Admissions is a dry run of Write. For each daemon, it returns the kind of ticket that would admit it
+// to the cluster at its first start. It does not change the database.
 func (t Tickets) Admissions(ctx context.Context) (map[string]Admission, error) {
 	db, err := Database{}.prepare(ctx, t.fleet.Dir)
 	if err != nil {
@@ -172,8 +174,8 @@ func (t Tickets) writeTickets(ctx context.Context, db *database, first founder) 
 	return waiting, nil
 }
 
-// writeTicket writes a fresh first-start ticket for a machine that is not a cluster member yet. If the
-// machine is already a member, it deletes the ticket.
+// writeTicket writes a new ticket, with which a machine's daemon creates or joins the cluster on its
+// first start. If the machine is already a member, writeTicket deletes its ticket instead.
 func (t Tickets) writeTicket(ctx context.Context, db *database, first founder, host string, subject pki.Subject) (waiting bool, err error) {
 	var ticket firststart.Ticket
 	if host == first.Host && t.Restoring != nil {
@@ -219,7 +221,7 @@ func (db *database) joining(ctx context.Context, subject pki.Subject, voter bool
 	return &firststart.Joining{Token: token, Voter: voter}, err
 }
 
-// Refound makes the first daemon the founder of the restored cluster, so that it gets the restore's first-start ticket.
+// Refound records that the first listed daemon will bootstrap the restored cluster. That daemon later gets the ticket for the cluster's first start.
 func (t Tickets) Refound() error {
 	text, err := json.Marshal(founder{Host: t.fleet.Hosts[0]})
 	if err != nil {

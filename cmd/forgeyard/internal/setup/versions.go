@@ -1,5 +1,5 @@
-// This file tracks the versions of a folder. Machines record the version that was last applied, so that a command can tell whether
-// its copy of the folder has all changes of the other copies.
+// This file tracks the versions of a fleet folder, of which several operators may have copies. Each machine records
+// the version that was last applied to it. A command can therefore tell whether its copy of the folder is outdated.
 
 package setup
 
@@ -23,10 +23,10 @@ import (
 // format is stored, and must stay compatible.
 const versionsName = "versions"
 
-// Version identifies one change to the fleet's configuration. A machine that has not recorded any has the zero Version.
+// Version identifies a state of the fleet folder. Each machine records the Version that was last applied to it, and has the zero Version until then.
 type Version struct {
-	// Round is incremented by a restore, and when the operator overrides other copies of the fleet's folder.
-	// A Version with a higher Round always wins, even on a machine that was unreachable when Round changed.
+	// Round is a counter that decides between conflicting copies of the fleet folder. A restore increments it, and so does an operator who
+	// overrides the other copies. The Version with the higher Round always wins, even on a machine that was unreachable during the increment.
 	Round int
 	ID    string
 	Made  string // when and by whom the version was created, as text for people
@@ -58,7 +58,8 @@ func (vs Versions) Current() Version {
 	return vs[len(vs)-1]
 }
 
-// Include reports whether v is in the fleet folder's version history vs, or was deliberately superseded by a later Round.
+// Include reports whether the fleet folder's version history vs covers version v. It does if it
+// contains v, or if its current Round is higher, which means that v was deliberately superseded.
 func (vs Versions) Include(v Version) bool {
 	return v.ID == "" || v.Round < vs.Current().Round || slices.ContainsFunc(vs, func(own Version) bool { return own.ID == v.ID })
 }
@@ -80,7 +81,7 @@ func ReadVersions(dir string) (versions Versions, err error) {
 // maxVersions limits the fleet folder's version history, so that the history's file does not make the folder's archive too large.
 const maxVersions = 5000
 
-// AddVersion appends a new version with the given round to the folder's history.
+// AddVersion appends a new Version to the fleet folder's history, recording who made it, where and when. The argument round becomes its Round.
 func AddVersion(dir string, round int) error {
 	versions, err := ReadVersions(dir)
 	if err != nil {

@@ -50,7 +50,7 @@ type flow struct {
 	terminal
 }
 
-// Routes returns the routes for signing in and out. The server has its own list of those that may be public.
+// Routes returns the routes for signing in and out. A route that needs no authentication must also be on the allowlist in package server.
 func (s *Sessions) Routes() []access.Route {
 	page := func(pattern string, h http.HandlerFunc) access.Route {
 		return access.Route{Method: http.MethodGet, Pattern: pattern, Permission: access.Public, Handler: h}
@@ -80,7 +80,8 @@ func (s *Sessions) signIn(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// rememberNext stores the page to redirect to after the next sign-in by link. It ignores the background requests of an open page.
+// rememberNext saves the requested page in a cookie, so that the user returns there after opening a
+// sign-in link. It does so only for browser navigations, and not for a page's background requests.
 func (s *Sessions) rememberNext(w http.ResponseWriter, r *http.Request, next string) {
 	if next != "" && r.Header.Get("Sec-Fetch-Mode") == "navigate" {
 		s.setCookie(w, r, nextCookie, signInPath, url.QueryEscape(next), flowLife)
@@ -125,7 +126,7 @@ func (s *Sessions) SignOut(w http.ResponseWriter, r *http.Request) {
 	http.Redirect(w, r, signInPath, http.StatusSeeOther)
 }
 
-// setCookie deletes the cookie if life is negative.
+// setCookie sets an HttpOnly cookie with the given lifetime. A negative lifetime deletes the cookie.
 func (s *Sessions) setCookie(w http.ResponseWriter, r *http.Request, name, path, value string, life time.Duration) {
 	http.SetCookie(w, &http.Cookie{
 		Name: name, Value: value, Path: path, MaxAge: int(life.Seconds()), HttpOnly: true, SameSite: http.SameSiteLaxMode,
@@ -165,7 +166,7 @@ func isConsolePage(target string) bool {
 		return strings.HasPrefix(p+"/", "/console/") && !strings.HasPrefix(p, signInPath)
 	}
 	u, err := url.Parse(target)
-	sent, _, _ := strings.Cut(target, "?") // http.Redirect cleans this whole part as a path, including a fragment.
+	sent, _, _ := strings.Cut(target, "?") // http.Redirect treats everything before the "?" as a path and cleans it, even a fragment.
 	return err == nil && len(target) <= maxNext && strings.HasPrefix(target, "/console/") && !strings.Contains(u.Path, `\`) && inside(u.Path) && inside(sent)
 }
 
@@ -239,7 +240,9 @@ func (s *Sessions) admit(r *http.Request, f flow) (claims, error) {
 	}
 	who, err := s.provider().identify(r.Context(), f, q.Get("code"))
 	actor := access.NewCaller(access.ByLogin, who.name, "").String()
-	if errors.Is(err, errNoGroup) { // Audit only this refusal. The others identify no user, so anybody could flood the audit log with them.
+	// Audit a refused sign-in only if the user was identified but is in no permitted group. Other failures
+	// need no account, so anyone could flood the audit log with them.
+	if errors.Is(err, errNoGroup) {
 		s.record(r.Context(), cluster.AuditRecord{Actor: actor, Action: "session.signin", Target: "session", Outcome: "refused", Detail: err.Error()})
 	}
 	if err != nil {

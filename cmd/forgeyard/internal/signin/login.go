@@ -1,5 +1,5 @@
-// This file implements the command line's login. A browser signs in at the provider and passes a code to the command line. Only the
-// process that began the login can exchange that code for a token (PKCE again, with the daemon as the server).
+// This file implements the daemon's side of `forgeyard login`. The user signs in at the identity provider in a browser, which passes a code
+// to the CLI. The CLI exchanges the code for a token at the daemon. PKCE ensures that only the CLI process that began the login can do so.
 
 package signin
 

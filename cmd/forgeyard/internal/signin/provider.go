@@ -43,14 +43,14 @@ var (
 type provider struct {
 	config.OIDC
 	now       func() time.Time
-	ownScopes bool // ownScopes is set if the configuration lists the scopes.
+	ownScopes bool // true if the configuration sets the OIDC scopes explicitly
 }
 
 func (s *Sessions) provider() provider {
 	return provider{s.cfg.OIDC.WithDefaults(), s.cfg.Now, len(s.cfg.OIDC.Scopes) > 0}
 }
 
-// connection holds the provider's freshly discovered configuration.
+// connection is a client for the sign-in provider, built from its freshly fetched configuration.
 type connection struct {
 	*oidc.Provider                 // the OpenID Connect provider; nil when signing in with GitHub
 	ctx            context.Context // carries the HTTP client for requests to the provider
@@ -78,7 +78,8 @@ func (p provider) connect(ctx context.Context, redirect string) (connection, err
 	if err != nil {
 		return connection{}, errProviderDown.Because("the sign-in provider cannot be used: %.300v", err)
 	}
-	// Google and Entra refuse scopes that they do not advertise. Other providers advertise only some of theirs, so configured scopes are always requested.
+	// Request only those default OAuth scopes that the provider advertises, because Google and Entra refuse any others.
+	// Scopes that the operator configured are always requested, because some providers advertise an incomplete list.
 	var offer struct {
 		Scopes []string `json:"scopes_supported"`
 	}

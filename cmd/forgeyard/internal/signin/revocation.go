@@ -98,7 +98,8 @@ func holderKey(caller string) fsm.CredentialID {
 	return credentials.ID("holder " + strings.ToLower(holderOf(caller)))
 }
 
-// maxSignOuts limits the entries that sign-outs may use in Raft's list of session revocations, so that there is always room for an admin's revocations.
+// maxSignOuts limits how many entries in Raft's list of revoked sessions may come from users signing
+// out. The rest of the list is reserved for revocations by admins.
 const maxSignOuts = fsm.MaxCutoffs * 3 / 4
 
 var errTooManyEnded = &access.Fault{

@@ -57,7 +57,7 @@ var errSession = &access.Fault{
 type claims struct {
 	jwt.RegisteredClaims
 	Permissions []access.Permission `json:"perm"`
-	Until       *jwt.NumericDate    `json:"until"` // the session's end
+	Until       *jwt.NumericDate    `json:"until"` // when the session expires
 
 	Since     fsm.UnixMilli `json:"since,omitempty"`
 	Groups    []string      `json:"groups,omitempty"` // Groups lists the user's groups at the provider.

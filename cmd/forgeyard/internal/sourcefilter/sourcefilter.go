@@ -113,7 +113,7 @@ func ignoredIn(ctx context.Context, dir string, options ...string) ([]string, er
 }
 
 func git(ctx context.Context, dir string, args ...string) (string, error) {
-	// An upload must not run a program that the directory's own configuration names.
+	// Disable core.fsmonitor, so that uploading a directory cannot run a program named in that directory's Git configuration.
 	cmd := exec.CommandContext(ctx, "git", append([]string{"-c", "core.fsmonitor=false"}, args...)...)
 	cmd.Dir = dir
 	// Remove the variables that a git hook sets, which would point git at the hook's repository.

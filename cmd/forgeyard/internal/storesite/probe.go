@@ -15,16 +15,17 @@ const (
 	probeEvery = 4 * time.Minute
 	// reprobeEvery is the interval between probes after a probe, or any other request to the bucket, has failed.
 	reprobeEvery = 3 * time.Second
-	// foreignEvery is the probe interval for a bucket that belongs to another copy of the cluster. It
-	// applies after two consecutive probes have found that. The situation can last for weeks.
+	// foreignEvery is the probe interval once two consecutive probes have found that another copy of the
+	// cluster owns the bucket. It is longer than reprobeEvery, because that state can last for weeks.
 	foreignEvery = 30 * time.Second
 	probeTimeout = 15 * time.Second
 )
 
 // Condition is the result of a probe. The zero value stands for a bucket that has not been probed yet.
 type Condition struct {
-	Health    error         // the result of the store's Health method
-	Ownership error         // the result of Keeper.Owns; nil if Health is an error
+	Health error // the result of the store's Health method
+	// Ownership is the error from checking that this fleet owns the artifact store (Keeper.Owns). The check is skipped if Health is an error.
+	Ownership error
 	Latency   time.Duration // Latency estimates the time of one request. It is zero if Health is an error.
 
 	at         time.Time
@@ -71,7 +72,8 @@ func (k *Keeper) probeIfDue(ctx context.Context) {
 	if c.Health = k.blobs.Health(ctx); c.Health == nil {
 		checked := time.Now()
 		c.Ownership = k.Owns(ctx)
-		// Use the faster of the two calls as the store's latency. Health may have to connect and write, and Owns also queries PostgreSQL.
+		// Estimate the artifact store's latency from the faster of the calls to Health and Owns. Either can
+		// overstate it: Health may have to connect and write, and Owns also queries PostgreSQL.
 		if c.Latency = checked.Sub(began); c.Ownership == nil {
 			c.Latency = min(c.Latency, time.Since(checked))
 		}

@@ -38,7 +38,8 @@ func TestBucketProbeRepeatsEarlyOnlyAfterAFailure(t *testing.T) {
 	}
 }
 
-// flakyNotes is an in-memory store for notes, which fails a given number of reads of the note "question".
+// flakyNotes is an in-memory fake of the small named files (notes) in an artifact store. It fails the
+// next toBeFailed reads of the note named "question".
 type flakyNotes struct {
 	mu                sync.Mutex
 	notes             map[string][]byte

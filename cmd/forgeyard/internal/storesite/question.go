@@ -1,5 +1,5 @@
-// This file finds out whether another site, a copy of this cluster, uses the artifact store, by writing a question into the store and waiting for an
-// answer. The two sites may share nothing else. Unlike a heartbeat, this needs no clock and writes nothing while no site is asking.
+// This file detects whether another running copy of this cluster (a site) uses the same artifact store. The store may be all that the two share,
+// so one writes a question into it and waits for an answer. Unlike a heartbeat, this needs no clock, and writes nothing until a site asks.
 
 package storesite
 
@@ -18,39 +18,41 @@ const (
 	answerNote   = "answer"
 )
 
-// These constants time the wait for an answer to a question that was left in the artifact store. If
-// the store is a directory, every daemon polls it for questions once a second.
+// A daemon finds out whether another copy of the cluster uses the artifact store by writing a question there. These constants
+// control how long it waits for an answer. If the store is a directory, every daemon polls it for questions once a second.
 const (
 	Patience = 2500 * time.Millisecond
-	// Glance is how long to wait for another copy of the cluster to answer while computing a recovery plan. It is short, because a client waits at most three
-	// seconds for a plan.
+	// Glance is the timeout for detecting another running copy of the cluster while a recovery is being
+	// planned. It is short, because a client waits at most three seconds for the plan.
 	Glance = 1200 * time.Millisecond
 
 	lookEvery = 100 * time.Millisecond
 )
 
-// A daemon polls the artifact store for a note in which another copy of the cluster asks whether the store is in use. Bucket requests are billed,
-// so it polls a bucket only every bucketPoll, and the asker waits a little longer than that. Three daemons then make 194,000 requests a month.
+// Another copy of the cluster can ask whether the artifact store is in use, by writing a note into it. Daemons
+// poll for that note. Bucket requests are billed, so a bucket is polled only every bucketPoll, which makes
+// 194,000 requests a month for three daemons. The asking cluster waits a little longer, for bucketPatience.
 const (
 	bucketPoll     = 40 * time.Second
 	bucketPatience = bucketPoll + 5*time.Second
 )
 
-// RecoveryTimeout is the time that a client should allow a recovery, including the wait for another copy of the cluster to answer.
+// RecoveryTimeout is how long a client should wait for a recovery request. It includes the time needed
+// to find out whether another copy of the cluster uses the artifact store.
 const RecoveryTimeout = time.Minute + bucketPatience
 
-// pollsBucket reports whether it is time to check the bucket again for a question from another copy of the
-// cluster. Every daemon polls, not just the leader, for two reasons. A clone of only some of the fleet's machines
-// would regard the other daemons as its own. And the leader may be the daemon that cannot reach the bucket.
+// pollsBucket reports whether it is time to poll the artifact store's bucket again. A copy of this cluster may have left a question
+// there, to find out whether the original still runs. Every daemon polls, not just the leader, for two reasons. First, a clone of
+// only some machines would mistake the remaining original daemons for its own. Second, the leader may be unable to reach the bucket.
 func pollsBucket(feature fsm.FeatureVersion, since time.Duration) bool {
-	// Below feature version 9, always poll. A restored copy of this fleet may run a Forgeyard release before 0.9.0, which waits for an answer only for the
-	// duration Patience.
+	// Below feature version 9, poll the bucket every time. A restored copy of this fleet may run a
+	// Forgeyard version before 0.9.0, which waits only briefly (see Patience) for an answer.
 	return feature < fsm.Feature9 || since >= bucketPoll
 }
 
 type question struct {
 	ID   string              `json:"id"`
-	From []fsm.IncarnationID `json:"from"` // the daemons of the fleet that asks, which must not answer their own question
+	From []fsm.IncarnationID `json:"from"` // the asking fleet's own daemons, which must not answer
 }
 
 type answer struct {
@@ -59,8 +61,8 @@ type answer struct {
 	Process  fsm.IncarnationID `json:"process"`
 }
 
-// ask checks whether another copy of the cluster uses the artifact store. It writes a question into the store, and
-// returns the foreign daemon that answers, or "" if none answers in time. The callback `own` lists this fleet's daemons.
+// ask checks whether another copy of the cluster uses the artifact store. It writes a question file to the store, and waits for a daemon of another
+// copy to write an answer. It returns that daemon, or "" on a timeout. The callback `own` lists this fleet's daemons, whose answers do not count.
 func ask(ctx context.Context, notes artifact.Notes, own func() []fsm.IncarnationID, patience time.Duration) (user string, err error) {
 	q := question{ID: rand.Text(), From: own()}
 	if err := writeNote(ctx, notes, questionNote, q); err != nil {
@@ -80,7 +82,8 @@ func ask(ctx context.Context, notes artifact.Notes, own func() []fsm.Incarnation
 		if err := readNote(ctx, notes, answerNote, &a); err != nil {
 			return "", err
 		}
-		// Check the list of our own daemons again, because one of them may have restarted with a new ID meanwhile.
+		// Ignore an answer from one of this fleet's own daemons. Fetch their list again, because a daemon may
+		// have restarted under a new incarnation ID since the question was written.
 		if a.Question == q.ID && !slices.Contains(own(), a.Process) {
 			user = "daemon " + fsm.Clip(a.Node, 64)
 		}
@@ -89,7 +92,9 @@ func ask(ctx context.Context, notes artifact.Notes, own func() []fsm.Incarnation
 	if err := readNote(ctx, notes, questionNote, &standing); err != nil && user == "" {
 		return "", err
 	}
-	if standing.ID == q.ID { // Remove the question only if it is still ours. A leftover one is harmless, because a question's ID is never reused.
+	// Delete the question and answer files, unless another process has since written its own question.
+	// Leftover files are harmless, because question IDs are never reused.
+	if standing.ID == q.ID {
 		_ = notes.RemoveNote(ctx, questionNote)
 		_ = notes.RemoveNote(ctx, answerNote)
 	} else if user == "" {
@@ -108,15 +113,16 @@ func (k *Keeper) Answer(ctx context.Context) {
 		if isBucket(k.URL) && !pollsBucket(k.View().Feature, now.Sub(looked)) {
 			return
 		}
-		// After a failure, retry in a second, because the fleet that wrote the question will not wait for the next regular poll.
+		// Count the poll as done only if it succeeds, so that a failure is retried in a second. Another fleet
+		// may be asking whether the store is in use, and would not wait for the next regular poll.
 		if k.answerOnce(ctx, &answered) == nil {
 			looked = now
 		}
 	})
 }
 
-// answerOnce checks whether another fleet has asked, through a note in the artifact store, whether the store is in use.
-// If so, it writes an answer. *answered holds the ID of the last question answered, so that none is answered twice.
+// answerOnce tells another fleet that this artifact store is in use, if that fleet has asked. The question and the answer are
+// small files in the store. *answered holds the ID of the last question that was answered, so that none is answered twice.
 func (k *Keeper) answerOnce(ctx context.Context, answered *string) error {
 	var q question
 	if err := readNote(ctx, k.notes, questionNote, &q); err != nil {

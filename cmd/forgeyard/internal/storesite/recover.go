@@ -41,7 +41,7 @@ func (k *Keeper) plan(ctx context.Context, patience time.Duration) (p model.Stor
 	surveyor := Surveyor{Cluster: k.Self.Cluster, URL: k.URL, Processes: k.Processes}
 	p.Store, err = surveyor.lookAtStore(ctx, store.Inspection{SystemIdentifier: own.System, Name: own.Database}, patience)
 	var cause *cluster.Error
-	// Compare by identity, because errors.Is would also match an outage, which has the same code.
+	// Use == here. errors.Is would also match an outage of the artifact store, which has the same error code as errEmpty.
 	if p.Empty = errors.As(err, &cause) && cause == errEmpty; p.Empty {
 		err = nil
 	}
@@ -72,7 +72,8 @@ func (k *Keeper) Recover(ctx context.Context, req model.StoreRecoveryRequest) (m
 	if err := errors.Join(notesErr, keptErr); err != nil {
 		return p, err
 	}
-	// Use the store's long-term (kept) area once, which creates its directories. Daemons that used the lost store assume that they exist.
+	// Call Stat only for its side effect of creating the directories of the artifact store's long-term
+	// area. Daemons that were running before the store was lost assume that those directories exist.
 	if _, err := kept.Stat(ctx, artifact.Digest{}); !errors.Is(err, artifact.ErrMissing) && err != nil {
 		return p, err
 	}
@@ -122,8 +123,8 @@ func (k *Keeper) serve(w http.ResponseWriter, r *http.Request) {
 	reply(w, p, err)
 }
 
-// AllowRecoveryTime extends the response's write deadline. A recovery waits for any other copy of the
-// cluster to answer through the bucket, and the default deadline leaves too little time after that.
+// AllowRecoveryTime extends the HTTP write deadline of a recovery request. The default is too short,
+// because a recovery first waits to see whether another copy of the cluster is using the bucket.
 func AllowRecoveryTime(w http.ResponseWriter) {
 	// This fails only if the writer has no deadline, or if the client has gone.
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(RecoveryTimeout))

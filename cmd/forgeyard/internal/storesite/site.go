@@ -1,6 +1,6 @@
-// Package storesite keeps two sites of one cluster from sharing an artifact store. A site is a set of daemons with their database, such as the live fleet or
-// one that was restored from its dump. A small file in the store, the note "site", records the one database and generation that may delete blobs there. In
-// addition, running daemons answer when another site asks through the store whether it is in use.
+// Package storesite keeps two copies of a cluster from sharing an artifact store. Each copy, with its daemons and database, is called a site:
+// for example, the live fleet and a fleet restored from its dump. A small file named "site" in the artifact store records which database and
+// generation may delete blobs. A site can also ask whether the store is in use by writing a question to it, which running daemons answer.
 package storesite
 
 import (
@@ -60,8 +60,8 @@ func writeNote[T record | question | answer](ctx context.Context, notes artifact
 	return notes.WriteNote(ctx, name, append(text, '\n'))
 }
 
-// CopyName copies the ownership record from an artifact store to its copy, so that a recovery can take
-// over either one. It does nothing if the copy already has an owner.
+// CopyName copies the record of who owns the artifact store `from` into its copy `to`, so that
+// disaster recovery can take over either store. It does nothing if `to` already has an owner.
 func CopyName(ctx context.Context, to, from artifact.Store) error {
 	source, unknownSource := artifact.NotesIn(from)
 	target, unknownTarget := artifact.NotesIn(to)
@@ -78,8 +78,8 @@ func CopyName(ctx context.Context, to, from artifact.Store) error {
 	return writeNote(ctx, target, siteNote, named)
 }
 
-// Keeper protects the artifact store from being used by both a fleet and a restored copy of that fleet. It decides whether this
-// daemon's fleet may take ownership of the store and delete blobs. It implements artifact.Site, and is unrelated to a host's keeper.
+// Keeper stops a fleet and a restored copy of it from both using one artifact store. It implements artifact.Site, by deciding
+// whether this daemon's fleet may claim the store and delete blobs. It is unrelated to the keeper process on a host.
 type Keeper struct {
 	DB   *store.Store
 	Self cluster.Identity
@@ -88,14 +88,14 @@ type Keeper struct {
 
 	blobs artifact.Store
 	notes artifact.Notes
-	// alone is the time of this daemon's last check for another copy of the cluster that uses the artifact store. It is set only if no copy answered.
+	// alone is when this daemon last confirmed that no other copy of the cluster uses the artifact store.
 	alone atomic.Pointer[time.Time]
 
 	condition atomic.Pointer[Condition] // the result of the last probe of the artifact store's bucket
-	suspect   atomic.Bool               // suspect is set if the result in condition may be outdated.
+	suspect   atomic.Bool               // true if the probe result in `condition` may be outdated
 }
 
-// Open opens the artifact store, with this Keeper deciding whether it may be claimed and whether blobs may be deleted.
+// Open opens the artifact store. The store will ask k for permission before it marks itself as this cluster's, and before it deletes blobs.
 func (k *Keeper) Open(ctx context.Context, opts artifact.Options) (s artifact.Store, err error) {
 	opts.Site, opts.Failed = k, func() { k.suspect.Store(true) }
 	if s, err = artifact.Open(ctx, k.URL, k.Self.Cluster, opts); err != nil {
@@ -106,14 +106,15 @@ func (k *Keeper) Open(ctx context.Context, opts artifact.Options) (s artifact.St
 	return s, err
 }
 
-// claimSQL allows this database to take ownership of an empty artifact store, unless the database has used a store
-// before. Forgeyard versions before 0.3.0 did not set had_store, so the query also looks for rows that refer to blobs.
+// claimSQL permits this database to become the owner of an empty artifact store, but only if the database has never used one. The column
+// had_store records such use. Forgeyard versions before 0.3.0 did not set it, so the query also checks for rows that refer to blobs.
 const claimSQL = `
 UPDATE coordination.content_store SET claim_generation = (SELECT generation FROM coordination.cluster)
  WHERE NOT (had_store OR EXISTS (SELECT FROM forge.log_chunks) OR EXISTS (SELECT FROM forge.artifacts) OR EXISTS (SELECT FROM forge.releases)
             OR EXISTS (SELECT FROM forge.deploy_targets WHERE revision <> '') OR EXISTS (SELECT FROM forge.runs WHERE source IS NOT NULL))`
 
-// MayClaim implements artifact.Site. Its errors are retryable, so that a failed claim does not keep the daemon from starting and voting.
+// MayClaim implements artifact.Site. It checks whether this cluster may take ownership of an artifact
+// store that has no marker file. Its errors are retryable, so that the daemon can still start and vote.
 func (k *Keeper) MayClaim(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
@@ -146,8 +147,8 @@ func (k *Keeper) readRow(ctx context.Context) (r row, err error) {
 // Owns returns ErrOtherSite unless the artifact store records this fleet's database as its owner. If the database has the right to take ownership, Owns first
 // writes that record.
 func (k *Keeper) Owns(ctx context.Context) error {
-	// Read the database row before the ownership record in the artifact store. The order matters because another
-	// daemon may be taking ownership: it writes the record first, and then clears the permission in the row.
+	// Read the database row before the artifact store's ownership record. Another daemon that is taking ownership writes
+	// the record first, and then clears the row's permission to take ownership. Reading in that same order could miss both.
 	own, err := k.readRow(ctx)
 	if err != nil {
 		return err
@@ -176,16 +177,17 @@ func (k *Keeper) name(ctx context.Context, notes artifact.Notes, own model.Store
 	return k.remember(ctx, own)
 }
 
-// remember records in the database that the fleet has claimed the artifact store, and clears the permission
-// to claim one. Otherwise a copy of the fleet restored from a database dump would inherit that permission.
+// remember records in the database that this fleet owns an artifact store, and withdraws the fleet's permission to take
+// ownership of one. If the permission stayed in the database, any copy of the fleet restored from a dump would have it too.
 func (k *Keeper) remember(ctx context.Context, own model.StoreSite) error {
 	_, err := k.DB.Exec(ctx, "UPDATE coordination.content_store SET had_store = true, "+
 		"claim_generation = CASE WHEN claim_generation > $1 THEN claim_generation ELSE 0 END", int64(own.Generation))
 	return err
 }
 
-// MayDelete implements artifact.Site. It checks the artifact store's ownership file, and also asks whether other copies of the cluster
-// use the store. The file alone cannot tell cloned machines apart, or reveal a copy that was down when this one took ownership.
+// MayDelete implements artifact.Site. It checks that the artifact store's ownership file names this cluster,
+// and that no other running copy of the cluster uses the store. The file alone is not enough. A copy on
+// cloned machines matches the same file, and another copy may have been down when this one took ownership.
 func (k *Keeper) MayDelete(ctx context.Context) error {
 	if err := k.Owns(ctx); err != nil {
 		return err
@@ -223,10 +225,11 @@ func (k *Keeper) Processes() []fsm.IncarnationID {
 // recovery. If the store is a bucket, Follow also probes it periodically. It runs until ctx is done.
 func (k *Keeper) Follow(ctx context.Context) {
 	if isBucket(k.URL) {
-		everySecond(ctx, func() { k.probeIfDue(ctx) }) // For a bucket, the periodic probe also calls Owns, so nothing else is needed.
+		// The bucket's periodic probe already checks who owns the artifact store, so no separate check is needed.
+		everySecond(ctx, func() { k.probeIfDue(ctx) })
 		return
 	}
-	settled := ^fsm.Generation(0) // An impossible value makes the first check run without waiting for a view.
+	settled := ^fsm.Generation(0) // Start with an impossible generation, so that the first check runs even before this node has a view.
 	everySecond(ctx, func() {
 		if generation := k.View().Generation; generation != settled {
 			if err := k.Owns(ctx); err == nil || errors.Is(err, ErrOtherSite) { // Do not retry after ErrOtherSite, which doctor reports as a finding.

@@ -27,7 +27,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// TestMain sets the credentials of the S3 fake for the whole process, so that tests may wait for answers side by side.
+// TestMain sets the fake S3 server's credentials for the whole process, so that the tests can run in parallel.
 func TestMain(m *testing.M) {
 	for name, value := range map[string]string{"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test", "AWS_EC2_METADATA_DISABLED": "true"} {
 		if err := os.Setenv(name, value); err != nil {
@@ -44,7 +44,8 @@ type site struct {
 	blobs artifact.Store
 }
 
-// newSite creates a database for the cluster. If restored is true, the database is marked as having had a store, as a restored dump would be.
+// newSite creates a test database for the cluster. If restored is true, the database records that it
+// has used an artifact store before, as a restored dump would.
 func newSite(t *testing.T, id fsm.ClusterID, url string, restored bool) *site {
 	pg := pgtest.New(t)
 	db, err := store.Open(t.Context(), store.Config{Owner: pg.Owner, App: pg.App, Cluster: id, Name: "test"})
@@ -187,8 +188,8 @@ func TestOnlyTheStoresOwnerCollectsGarbage(t *testing.T) {
 	require.NoFileExists(t, files[0])
 }
 
-// An artifact store written by the previous Forgeyard version has no ownership record, and that
-// version's daemons do not answer queries about the store.
+// The previous Forgeyard version did not record which cluster owns an artifact store, and its daemons
+// cannot be asked. A recovered copy of the cluster must still not delete from such a store.
 func TestRecoveredClusterCannotDeleteFromALegacyStore(t *testing.T) {
 	t.Parallel()
 	ctx, id, dir := t.Context(), cluster.NewClusterID(), t.TempDir()

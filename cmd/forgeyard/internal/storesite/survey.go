@@ -1,4 +1,5 @@
-// This file inspects the artifact store and the publishers before a recovery, to find out whether the store is in use and which generations were used before.
+// This file inspects the artifact store and the release publishers before a disaster recovery. It
+// finds out whether other daemons still use the store, and which generation numbers are already taken.
 
 package storesite
 
@@ -18,7 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// maxGeneration is the highest accepted generation. It leaves room for later recoveries, and every JSON parser represents it exactly.
+// maxGeneration is the highest generation that a recovery accepts. Every JSON parser can represent
+// numbers up to this one exactly, and later recoveries can still increase it without overflow.
 const maxGeneration = 1 << 53
 
 var (
@@ -49,8 +51,8 @@ type nonClaimingSite struct{}
 func (nonClaimingSite) MayClaim(context.Context) error  { return errEmpty }
 func (nonClaimingSite) MayDelete(context.Context) error { return ErrOtherSite }
 
-// Survey inspects the artifact store and the release publishers, and makes no lasting change. If any
-// of them does not respond, Survey only adds a note, because the disaster may have destroyed it too.
+// Survey inspects the artifact store and the release publishers before a disaster recovery. It makes no lasting
+// change. One that does not respond yields a note instead of an error, because the disaster may have destroyed it.
 func (s Surveyor) Survey(ctx context.Context, db store.Inspection, patience time.Duration) model.StoreSurvey {
 	timeout := patience + time.Second
 	if patience >= Patience {
@@ -113,7 +115,9 @@ func (s Surveyor) lookAtStore(ctx context.Context, db store.Inspection, patience
 	case isBucket(s.URL):
 		patience = bucketPatience
 	case patience >= Patience && (found.System != db.SystemIdentifier || found.Database != db.Name):
-		patience *= 2 // Wait longer, because another copy of the cluster is likely to be running, and its daemons may be busy.
+		// The artifact store's records name a different database, so another copy of the cluster is probably
+		// using it. Give that copy's daemons longer to answer, since they may be busy.
+		patience *= 2
 	}
 	own := s.Processes
 	if own == nil {
@@ -136,7 +140,8 @@ func Refusal(s model.StoreSurvey, c model.StoreChoices) error {
 	return s.Unanswered
 }
 
-// NextGeneration chooses the generation to use after a recovery. The parameter known is the highest generation in Raft and the database.
+// NextGeneration chooses the cluster's generation after a recovery. The argument `known` is the
+// highest generation recorded in Raft or in the database.
 func NextGeneration(s model.StoreSurvey, known fsm.Generation, c model.StoreChoices) (fsm.Generation, error) {
 	used := max(known, s.Highest)
 	next := cmp.Or(c.Generation, used+1)
@@ -150,8 +155,8 @@ func NextGeneration(s model.StoreSurvey, known fsm.Generation, c model.StoreChoi
 	return next, nil
 }
 
-// RecoverDatabase switches db to the new generation. The first daemon of that generation then records itself
-// as the artifact store's owner, provided that the store was unused or the operator chose to take it over.
+// RecoverDatabase switches db to the new generation. If the artifact store was unused, or the operator
+// chose to take it over, it also lets that generation's first daemon claim the store.
 func RecoverDatabase(ctx context.Context, s model.StoreSurvey, db *store.Store, from, to fsm.Generation, c model.StoreChoices) error {
 	if err := Refusal(s, c); err != nil {
 		return err

@@ -23,10 +23,11 @@ type Look struct {
 	Find   func(context.Context) []health.Finding
 	MaxAge time.Duration // MaxAge is how long a result without findings is cached.
 
-	mu      sync.Mutex
-	found   []health.Finding
-	began   time.Time     // began is when the latest check started.
-	running chan struct{} // running is nil unless a check is in progress. Checks never overlap, so a hung network file system leaks no goroutines.
+	mu    sync.Mutex
+	found []health.Finding
+	began time.Time // began is when the latest check started.
+	// running is non-nil while a check is in progress. Only one check runs at a time, so goroutines cannot pile up on a hung network file system.
+	running chan struct{}
 }
 
 // Asker runs checks in the background of a daemon.
@@ -51,7 +52,8 @@ func (a Asker) Ask(patience time.Duration, looks ...*Look) (found []health.Findi
 	return found
 }
 
-// Last returns the cached findings without waiting. It reruns the checks that are older than maxAge, for the next call.
+// Last returns the cached findings without waiting. Checks whose results are older than maxAge are
+// rerun in the background, so that a later call gets fresh findings.
 func (a Asker) Last(maxAge time.Duration, looks ...*Look) (found []health.Finding) {
 	for _, l := range looks {
 		a.refresh(l, func() time.Duration { return maxAge })
@@ -82,8 +84,8 @@ func (a Asker) refresh(l *Look, maxAge func() time.Duration) {
 	})
 }
 
-// await waits for the result. The timeout counts from the start of the check, so a hung check delays only its first
-// callers.
+// await waits for the running check and returns the findings. The timeout `patience` counts from the
+// start of the check, not of this call, so later callers do not wait for a hung check.
 func (l *Look) await(patience time.Duration) []health.Finding {
 	l.mu.Lock()
 	running, left := l.running, patience-time.Since(l.began)

@@ -40,7 +40,7 @@ func Channels(ctx context.Context, db *store.Store, publishers pointers.Publishe
 	v := view()
 	for _, p := range read {
 		name := p.Channel.Project + "/" + p.Channel.Name
-		if p.Channel.Moving || latest[name] != p.Channel.Latest { // A promotion was running while the pointer was read.
+		if p.Channel.Moving || latest[name] != p.Channel.Latest { // Skip the channel if a promotion ran while its published pointer was being read.
 			continue
 		}
 		f, wrong := compare(name, p, v)

@@ -1,4 +1,5 @@
-// This file finds jobs that cannot start because no agent is alive, none fits, or the agents refuse the scheduler.
+// This file finds jobs that cannot start. The possible causes are that no agent is alive, no agent has
+// the required labels, or the agents reject the scheduler's job offers.
 
 package symptoms
 
@@ -12,9 +13,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
-// unservedSQL finds the queued jobs that no live agent can run. An agent counts as alive while the scheduler trusts its
-// connection, and briefly after a disconnect, because it may be moving to another daemon. The query finds the distinct
-// kinds of queued job by skipping through an index, so a long queue costs nothing extra.
+// unservedSQL finds the queued jobs that no live agent can run. An agent is live while the scheduler considers
+// it connected. It stays live briefly after a disconnect, because it may be moving to another daemon. The query
+// uses an index skip scan to find the distinct (queue, labels) pairs, so its cost does not grow with the queue.
 const unservedSQL = `
 WITH RECURSIVE kind AS (
   (SELECT queue, labels FROM forge.jobs WHERE state = 'queued' ORDER BY queue, labels LIMIT 1)
@@ -34,8 +35,8 @@ SELECT j.run_id, j.name, k.labels, extract(epoch FROM moment.now - j.queued_at):
  WHERE NOT EXISTS (SELECT FROM alive a WHERE a.works AND forge.fits(k.labels, a.labels))
  ORDER BY j.queued_at LIMIT 1`
 
-// refusingSQL finds the agents that refuse job offers because of the scheduler's epoch. A refusal from an earlier
-// epoch still counts until the agent accepts a lease, because a quarantined agent gets no new offers to refuse.
+// refusingSQL finds the agents that reject job offers because they do not accept the scheduler's epoch. Rejections recorded under an
+// earlier epoch count too, until the agent accepts a lease. Otherwise a quarantined agent would be missed, because it gets no new offers.
 const refusingSQL = `
 SELECT coalesce(array_agg(a.id::text ORDER BY a.id), '{}'), coalesce(max(r.generation), 0), coalesce(max(r.epoch), 0)
   FROM coordination.refused_orders r JOIN forge.agents a ON a.id = r.agent_id JOIN coordination.fence f ON f.role = 1 AND f.generation = r.generation

@@ -18,7 +18,8 @@ const (
 	Interval = 10 * time.Second
 )
 
-// These limit the memory that Guesses uses. The oldest token is forgotten first.
+// maxVisitors and maxTokens limit how many visitors Guesses tracks, and how many tried tokens it
+// remembers for each. The oldest token is forgotten first.
 const maxVisitors, maxTokens = 8192, 16
 
 // Guesses counts wrong tokens. Its zero value is ready to use, and it is safe for concurrent use.
@@ -39,8 +40,8 @@ type history struct {
 	seenAt       time.Time
 }
 
-// Begin rate-limits token guesses: it reports whether a token from address may be verified now. If so, the caller must pass the result
-// to done. An attempt counts against the limit at once, which also limits parallel guesses. It is refunded if the token is valid.
+// Begin rate-limits token guessing. It reports whether the caller may verify a token from address now. If so, the caller must then call
+// done with the result. The attempt is charged up front, so that parallel guesses are limited too, and is refunded if the token is valid.
 func (g *Guesses) Begin(address netip.Addr, token string, now time.Time) (done func(valid bool), allowed bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -51,7 +52,8 @@ func (g *Guesses) Begin(address netip.Addr, token string, now time.Time) (done f
 	if !h.allowance.AllowN(now, 1) {
 		return nil, false
 	}
-	h.wrong = remember(h.wrong, tried) // Record the token before it is verified, so that concurrent requests with it count as one guess.
+	// Record the token as a wrong guess even before verifying it, so that concurrent requests with the same token count only once.
+	h.wrong = remember(h.wrong, tried)
 	return func(valid bool) {
 		g.mu.Lock()
 		defer g.mu.Unlock()

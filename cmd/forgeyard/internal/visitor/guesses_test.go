@@ -26,7 +26,7 @@ func (v *visitors) try(address, token string) bool {
 	return allowed
 }
 
-// guess returns how many of 100 different wrong tokens were verified.
+// guess tries 100 different wrong tokens from the address, and returns how many of them got past the rate limit.
 func (v *visitors) guess(address string) (verified int) {
 	for i := range 100 {
 		if v.try(address, fmt.Sprint("wrong", v.now.Unix(), address, i)) {

@@ -1,5 +1,5 @@
-// Package visitor deals with the callers who reach the API through the console's public name: it carries their address to
-// the audit log, and limits their guesses of tokens.
+// Package visitor handles callers who reach the API through the console's public host name. It passes
+// their IP address to the audit log, and rate-limits their attempts with wrong tokens.
 package visitor
 
 import (

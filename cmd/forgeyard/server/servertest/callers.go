@@ -70,7 +70,7 @@ func Certificate(t testing.TB, ca *pki.Authority, s pki.Subject, v pki.Validity)
 	return &pair
 }
 
-// Claims returns claims that let "ci" read runs for an hour, after the function change has modified them.
+// Claims returns token claims that let the subject "ci" read runs for an hour. If "change" is not nil, it is called to modify them.
 func (c *Cluster) Claims(change func(*token.Claims)) token.Claims {
 	now := time.Now().Truncate(time.Second)
 	claims := token.Claims{RegisteredClaims: jwt.RegisteredClaims{

@@ -39,8 +39,8 @@ func (a *app) actorsCommand() *cobra.Command {
 	return c
 }
 
-// ownersElsewhere finds the roles that the responding daemon supports but is not running, and returns the daemons that run them. It
-// fetches the cluster's status only if there are such roles and the output format is human-readable. It returns nil if the fetch fails.
+// ownersElsewhere names the daemons that run the roles that are idle in the actor listing f. That takes a request for
+// the cluster's status. It returns nil if no role is idle, the output format is machine-readable, or the request fails.
 func (a *app) ownersElsewhere(ctx context.Context, f actors.Forest) []string {
 	var idle []fsm.Role
 	for _, i := range f.Actors {
@@ -59,7 +59,7 @@ func (a *app) ownersElsewhere(ctx context.Context, f actors.Forest) []string {
 	var hints []string
 	for _, r := range s.RoleRows {
 		switch {
-		case !slices.Contains(idle, r.Role) || r.Owner == f.Node: // The daemon may run the role although --depth hides its actors.
+		case !slices.Contains(idle, r.Role) || r.Owner == f.Node: // Give no hint if this daemon owns the role. Its actors may just be hidden by --depth.
 		case r.Owner.IsZero():
 			hints = append(hints, fmt.Sprintf("no member runs %s; why: forgeyard cluster roles", r.Role))
 		default:

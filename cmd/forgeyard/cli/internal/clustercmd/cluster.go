@@ -131,7 +131,7 @@ func headlineTail(s health.ClusterStatus) string {
 		return " - " + margin(s.Quorum)
 	case health.Degraded:
 		if missing := len(s.PostgreSQL.Missing); missing > 0 && len(s.PostgreSQL.Writable) == 0 {
-			if missing < len(s.Members) { // Nothing is known about whether the other members can reach PostgreSQL.
+			if missing < len(s.Members) { // Some members have not reported whether they can reach PostgreSQL.
 				return " - no known daemon can write to PostgreSQL"
 			}
 			return " - no daemon can write to PostgreSQL: no run is accepted, no job started"
@@ -206,7 +206,7 @@ func drawProblem(p *shell.Painter, reasons []string, hint string) {
 	}
 }
 
-// drawBanner warns above a list when there is no quorum, because the list may be behind.
+// drawBanner prints a warning that the following output may be outdated, if the cluster has no quorum or its state is unknown.
 func drawBanner(p *shell.Painter, h health.Headline) {
 	if h == health.NoQuorum || h == health.Unknown {
 		p.Prose("%s - this is one node's last known state, which may be outdated", p.Bad(string(h)))

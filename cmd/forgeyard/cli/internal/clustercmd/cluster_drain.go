@@ -1,5 +1,5 @@
-// This file implements forgeyard cluster drain|undrain|remove|transfer-leader: show the plan, confirm, change, show
-// before and after.
+// This file implements the subcommands drain, undrain, remove and transfer-leader of `forgeyard cluster`.
+// Each shows its plan, asks for confirmation, makes the change, and prints the state before and after.
 
 package clustercmd
 
@@ -64,8 +64,8 @@ func (a *app) change(ctx context.Context, f *fleetChange) error {
 	req.DryRun, req.Node, req.ExpectedConfig = false, plan.Node.String(), plan.Config
 	switch {
 	case !plan.Verdict.Allowed:
-		// Send the refused request anyway, so that the refusal is audited. The user has not confirmed it, so
-		// it must fail even if it has become safe meanwhile. An impossible configuration number ensures that.
+		// The dry run was refused. Send the real request anyway, so that the refusal appears in the audit log. An impossible
+		// configuration number makes it fail even if the change has become safe, because the user has not confirmed it.
 		req.ExpectedConfig = math.MaxInt32
 	case f.confirm != nil && !plan.Already:
 		if err := f.confirm(ctx, plan, &req); err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
-// A reason in the headline is not repeated. A member whose name has the same suffix still gets its own reason.
+// If the status headline already states a member's problem, it is not printed again. A headline about node-a must not hide the problem of xnode-a.
 func TestStatusPrintsEachMembersProblemOnlyOnce(t *testing.T) {
 	const reason = "no contact for 42 s"
 	rows := []health.MemberRow{{Name: "node-a", Reason: reason}, {Name: "xnode-a", Reason: reason}}

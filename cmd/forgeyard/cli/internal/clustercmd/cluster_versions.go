@@ -1,4 +1,4 @@
-// This file implements forgeyard cluster versions, and the version skew that cluster members shows.
+// This file implements `forgeyard cluster versions`. It also formats the version skew for `forgeyard cluster members`.
 
 package clustercmd
 
@@ -43,7 +43,7 @@ func (a *app) versionsCommand() *cobra.Command {
 	}
 }
 
-// skew fetches the version skew. It is empty if the daemon is too old to report it.
+// skew fetches the report on which Forgeyard versions the fleet runs. The report is empty if the daemon is too old to provide it.
 func (a *app) skew(ctx context.Context) (r features.Report) {
 	if !a.Structured() {
 		r, _ = shell.Call(ctx, a.App, (*client.Client).Versions)

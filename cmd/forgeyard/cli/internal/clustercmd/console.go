@@ -1,4 +1,4 @@
-// This file implements forgeyard console: a link that signs a browser in.
+// This file implements `forgeyard console`, which prints a sign-in link for the web console.
 
 package clustercmd
 
@@ -24,7 +24,7 @@ func (a *app) consoleCommand() *cobra.Command {
 			"public name while that works.",
 		Example: "  forgeyard console\n  forgeyard console --read-only --address https://forge.example.com",
 		RunE: func(c *cobra.Command, _ []string) error {
-			a.AvoidSocket = true // Avoid the admin socket: a daemon knows which address a browser can use only if it is called over the network.
+			a.AvoidSocket = true // Call the daemon over the network, not the admin socket. Only then does it know which address to put into the link.
 			link, err := shell.Call1(c.Context(), a.App, (*client.Client).ConsoleLink, req)
 			if err != nil {
 				return err
@@ -53,14 +53,16 @@ func (a *app) consoleCommand() *cobra.Command {
 // publicAddress returns the console's public URL if the sign-in link should use it, and otherwise "". The link is a
 // credential, so it uses that name only if the hosts are known to serve the console there.
 func (a *app) publicAddress(ctx context.Context, link string) string {
-	// Ignore errors, because the endpoint's own address still works without PostgreSQL or the permission env.read.
+	// Listing the domains fails if PostgreSQL is down or the user lacks the permission env.read. Ignore
+	// that, because the sign-in link can use the daemon's own address instead.
 	list, _ := shell.Call(ctx, a.App, (*client.Client).Domains)
 	console := list.Console()
 	if console.Name == "" {
 		return ""
 	}
 	const apiPort = "7480"
-	if u, err := url.Parse(link); err == nil && u.Hostname() == console.Name && u.Port() != apiPort { // The link already uses the public name.
+	// The URL already uses the console's public host name.
+	if u, err := url.Parse(link); err == nil && u.Hostname() == console.Name && u.Port() != apiPort {
 		return ""
 	}
 	if !console.Works() {

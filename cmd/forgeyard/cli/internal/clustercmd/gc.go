@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
-// gcTimeout limits the wait for a collection, unless --timeout is given.
+// gcTimeout is how long to wait for garbage collection of the artifact store, unless --timeout is given.
 const gcTimeout = 10 * time.Minute
 
 func (a *app) gcCommand() *cobra.Command {

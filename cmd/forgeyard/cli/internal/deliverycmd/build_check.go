@@ -151,8 +151,8 @@ func readBuildFile(root string) (path string, file model.File, err error) {
 	return "", file, errBuildFile.Because("%s has no %s", root, model.FileNames()[0])
 }
 
-// scheduleWarnings warns about release entries that have no event filter, and so would also run in scheduled builds.
-// A checkout does not reliably know the default branch, so the check tries main, master and the current branch.
+// scheduleWarnings warns about `release` entries in the build file that have no event filter, because every scheduled build would create
+// a release again. The default branch cannot be determined reliably from a checkout, so it checks main, master and the current branch.
 func scheduleWarnings(file model.File, own model.Ref) (warnings []string) {
 	if file.On == nil || len(file.On.Schedule) == 0 {
 		return nil

@@ -17,7 +17,8 @@ import (
 // manifest matches a Kubernetes or Knative manifest, which is often named service.yaml too.
 var manifest = regexp.MustCompile(`(?m)^apiVersion:`)
 
-// checkServiceFile reports the errors of service.yaml that apply to every environment, and prints its warnings. The file is optional.
+// checkServiceFile validates service.yaml, if it exists, and prints its warnings. It runs only the
+// checks that do not depend on an environment's settings.
 func checkServiceFile(root string, note func(format string, args ...any)) error {
 	text, err := os.ReadFile(filepath.Join(root, service.DefaultServiceFile))
 	if errors.Is(err, fs.ErrNotExist) || manifest.Match(text) {

@@ -45,7 +45,7 @@ func (a *app) readComingBuild(c *cobra.Command, given string) (model.Build, erro
 	return b, err
 }
 
-// comesNext reports whether the argument refers to the build that its repository will create next.
+// comesNext reports whether "given", of the form REPOSITORY#NUMBER, names the repository's next build, which does not exist yet.
 func (a *app) comesNext(c *cobra.Command, given string) bool {
 	name, _, _ := strings.Cut(given, "#")
 	if _, err := shell.Call1(c.Context(), a.App, (*client.Client).Repository, name); err != nil {

@@ -20,7 +20,8 @@ import (
 
 const (
 	deploymentPoll = 50 * time.Millisecond
-	// deploymentWait is how long a command follows a deployment, unless --timeout is given. It exceeds the default stage timeout and token lifetime.
+	// deploymentWait is how long the CLI waits for a deployment unless --timeout is given. It is longer than the
+	// defaults for the deployment's own limits: the timeout of its stage phase, and the lifetime of its tokens.
 	deploymentWait = 5 * time.Minute
 	rollingWait    = time.Hour
 	rollingPoll    = 200 * time.Millisecond
@@ -165,7 +166,8 @@ func (a *app) followDeployment(c *cobra.Command, d deploy.TargetDocument) (deplo
 				a.noteStep(d.Target, shown)
 			}
 		}
-		// Nodes become ready again only after the finalize phase, so wait for that, but not forever, because the coordinator may have died.
+		// Wait for the finalize phase to finish, because only then are the nodes ready again. The wait has a
+		// timeout, in case the coordinator has died.
 		if d.State == deploy.Live && d.Deployment.Phase == deploy.PhaseFinalize {
 			if finalizing.IsZero() {
 				finalizing = time.Now()

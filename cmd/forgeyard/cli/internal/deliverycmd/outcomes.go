@@ -50,7 +50,8 @@ func outcomesOf(b model.Build) (all []service.Outcome) {
 
 func failedRollout(r model.Rollout) bool { return r.Fate.Bad() && !r.Retried }
 
-// rolloutToCome returns a pending rollout of the build that --live should wait for. It returns none once any rollout has failed.
+// rolloutToCome returns an expected or unfinished rollout of the build's releases, for the --live flag
+// to wait on. It returns false if there is none, or if any of the build's rollouts has failed.
 func rolloutToCome(b model.Build) (model.Rollout, bool) {
 	i := slices.IndexFunc(b.Rollouts, func(r model.Rollout) bool { return r.Expected || r.Retried || r.Fate == service.FateDeploying })
 	if i < 0 || slices.ContainsFunc(b.Rollouts, failedRollout) {

@@ -1,5 +1,4 @@
-// This file implements forgeyard release promote, approve, cancel, retry and rollback, and how a promotion is followed
-// and drawn.
+// This file implements forgeyard release promote, approve, cancel, retry and rollback, and displays a promotion's progress.
 
 package deliverycmd
 

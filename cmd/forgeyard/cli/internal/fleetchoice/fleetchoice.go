@@ -40,7 +40,7 @@ type Fleet struct {
 	Dir       string   // the absolute path of its folder, if that is known
 	Cluster   string   // the cluster's id, if that is known
 	Endpoints []string // empty for a folder that cannot be read
-	// ByName is true if the fleet is remembered by an address instead of a folder. That address may be the console's public name.
+	// ByName is true if the CLI has saved this fleet as an API address, and not as a fleet folder. The address may be the console's public domain.
 	ByName bool
 }
 
@@ -81,10 +81,11 @@ func (f Fleet) hosts() (hosts []string) {
 	return hosts
 }
 
-// Sources lists the fleets that a command's flags, variables and other sources select, at most one for each source.
+// Sources lists the fleets that a command could act on. Each way of selecting a fleet, such as a flag
+// or an environment variable, contributes at most one.
 type Sources []Fleet
 
-// of returns the fleets of the given sources, in the given order.
+// of returns the first fleet in s for each Source in `order`, in that order. It skips a Source that names no fleet.
 func (s Sources) of(order ...Source) (fleets Sources) {
 	for _, source := range order {
 		if i := slices.IndexFunc(s, func(f Fleet) bool { return f.Source == source }); i >= 0 {
@@ -101,7 +102,7 @@ func (s Sources) first() Fleet {
 	return s[0]
 }
 
-// Command describes what a command needs.
+// Command says whether a CLI command needs a fleet folder, and whether it changes the fleet.
 type Command struct {
 	NeedsFolder bool
 	Changes     bool
@@ -110,8 +111,8 @@ type Command struct {
 // Choice is the fleet that Choose selected for a command.
 type Choice struct {
 	Fleet
-	// Overruled is the fleet that would have been chosen if environment variables had not selected a
-	// different one. It is set only for commands that change something.
+	// Overruled is set if environment variables changed which fleet is selected. It is the fleet that
+	// would have been used without them. It is never set for read-only commands.
 	Overruled Fleet
 }
 
@@ -137,8 +138,8 @@ func chooseAPI(changes bool, s Sources) (Choice, error) {
 		case choice.Source != Variables:
 			return Choice{}, disagreement(choice.Fleet, other).Hinted("for the first, %s; for the second, %s", howToCall(choice.Fleet), howToCall(other))
 		case other.Source != WorkingDirectory:
-			// Record the conflict instead of returning an error. Environment variables are the only way to point a
-			// script, such as a recipe's, at a second fleet.
+			// Let the environment variables win, and only record the conflict. They are the only way to point a
+			// script at a second fleet, so this cannot be an error.
 			choice.Overruled = other
 		}
 	}
@@ -149,7 +150,7 @@ func chooseFolder(changes bool, s Sources) (Fleet, error) {
 	named := s.of(DirFlag, EndpointFlag, Variables, WorkingDirectory, Remembered)
 	winner := named.first()
 	if winner.Source == EndpointFlag || winner.Source == Variables || winner.ByName {
-		// Prefer the working directory: if there are two copies of a fleet's folder, that is the one that the user edits.
+		// If the fleet folder exists in two copies, prefer the one in the working directory, because the user is editing that one.
 		folders := s.of(WorkingDirectory, EndpointFlag, Variables, Remembered)
 		i := slices.IndexFunc(folders, func(f Fleet) bool { return f.Dir != "" && winner.Same(f) })
 		if i < 0 {

@@ -40,7 +40,7 @@ func withDefaults(text []byte, place []string, process service.Process) ([]byte,
 
 func isNull(n *yaml.Node) bool { return n.ShortTag() == "!!null" }
 
-// fill copies defaults into the places where target has no value.
+// fill recursively copies values from the YAML node `defaults` into `target`, wherever `target` has none.
 func fill(target, defaults *yaml.Node) {
 	if defaults.Kind != yaml.MappingNode {
 		if isNull(target) {
@@ -56,7 +56,8 @@ func fill(target, defaults *yaml.Node) {
 	}
 }
 
-// ownField returns the value of a key for editing, and adds the key if it is missing. A value that comes from a YAML merge key is copied first.
+// ownField returns the value node of a key in a YAML mapping, adding the key if it is missing. A value inherited
+// through a merge key (<<) is copied into the mapping, so that editing it leaves the original unchanged.
 func ownField(mapping *yaml.Node, key string) *yaml.Node {
 	for pair := range slices.Chunk(mapping.Content, 2) {
 		if pair[0].Value == key {

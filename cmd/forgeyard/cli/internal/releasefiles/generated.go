@@ -42,7 +42,8 @@ func (s *Shipment) complete(text []byte, described service.Service, from Sources
 	web.Protocol = cmp.Or(web.Protocol, described.Protocol)
 	live := cmp.Or(s.To.Plan.Live, &model.LiveService{})
 	var added service.Process
-	// If the live service listens on $PORT, keep that. The image's EXPOSE may come from a base image, and name a port that the service cannot open.
+	// If the live service listens on $PORT, do not switch to the port in the image's EXPOSE. That port may
+	// be inherited from a base image, and the service may be unable to open it.
 	onAssignedPort := live.Image != "" && live.Port == 0
 	if web.Port == 0 && (from.Generate || settings.Public() && !onAssignedPort) {
 		if added.Port, err = s.choosePort(from, live.Port, web.Protocol); err != nil {
@@ -145,7 +146,8 @@ func readHealthcheck(config File) (healthcheck, error) {
 	return image.Config, err
 }
 
-// health converts the image's HEALTHCHECK, and returns the zero value if there is none. The image's timings can only lengthen the defaults.
+// health converts the image's HEALTHCHECK to a service.Health, or returns the zero value if there is
+// none. A duration from the image is used only if it is longer than Forgeyard's default.
 func (c healthcheck) health() (h service.Health) {
 	check := c.Healthcheck
 	switch {

@@ -74,7 +74,7 @@ func (l *layout) visit(f File) error {
 		}
 		return nil
 	}
-	// Several tags are ambiguous: a host runs the first image that fits its architecture, which may be an old one.
+	// Refuse an index that has several images for the same architecture. A host would run the first one, which may be outdated.
 	other := func(d v1.Descriptor) bool {
 		return slices.ContainsFunc(doc.Manifests, func(e v1.Descriptor) bool { return compete(d, e) })
 	}
@@ -183,7 +183,7 @@ func (s *spool) put(r io.Reader) (model.File, error) {
 	return s.write(func(w io.Writer) error { _, err := io.Copy(w, r); return err })
 }
 
-// files returns the entries as Files, each with a reader for its content in the spool.
+// files pairs each entry with the spooled blob that has its digest, so that its content can be read.
 func (s *spool) files(entries []model.File) (files []File) {
 	for _, entry := range entries {
 		files = append(files, File{File: entry, content: s.blobs[entry.Digest]})

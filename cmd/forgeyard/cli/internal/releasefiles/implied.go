@@ -45,8 +45,8 @@ func writtenAt(path string) time.Time {
 	return info.ModTime()
 }
 
-// ReplacedBy returns the live version if its image is newer than i, and "" otherwise. It compares the order in which the images
-// were deployed. If i is not in that list, for example because its release was pruned, it uses the modification time of i's file.
+// ReplacedBy returns the live version if the live image is newer than image i, and "" otherwise. Images are compared by their
+// position in deployed. If i is not listed, for example because its release was pruned, its file's modification time is used instead.
 func (i ImpliedImage) ReplacedBy(deployed []model.DeployedImage) string {
 	live := slices.IndexFunc(deployed, func(d model.DeployedImage) bool { return d.Live })
 	// With --keep-image, the ID is the image's registry name followed by "@" and its digest.

@@ -17,7 +17,8 @@ type KeptImage struct {
 	Pulled  bool
 }
 
-// keepFiles adds the files of the reused image, which need no upload. The earlier release's other files are kept too, unless --file names new ones.
+// keepFiles adds the image files of an earlier release to this shipment, so that they are not uploaded
+// again. If the user gave no --file, it also adds that release's other files.
 func (s *Shipment) keepFiles(kept KeptImage) {
 	folder, keepOthers := path.Clean(kept.Image), len(s.Files) == 0
 	if kept.Pulled {

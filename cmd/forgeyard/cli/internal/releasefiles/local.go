@@ -80,8 +80,8 @@ func findLocal(ctx context.Context, name string, programs []Origin) (image local
 	return image, nil
 }
 
-// pull fetches a registry's image with the caller's login, and returns the program that has it now. Each program has its own
-// logins, so both are tried unless the user has chosen one.
+// pull pulls an image from a registry with the user's credentials, and returns which of Docker and Podman
+// succeeded. They keep separate credentials, so pull tries each in turn unless the user has chosen one.
 func pull(ctx context.Context, name string, chosen Origin) (Origin, error) {
 	var refusals []string
 	for _, program := range []Origin{Docker, Podman} {

@@ -1,4 +1,4 @@
-// This file decides in which form each image layer is shipped. It reuses the form that the fleet already has, and otherwise compresses the layer.
+// This file prepares image layers for upload. It reuses the fleet's stored copy of a layer if there is one, and otherwise compresses the layer.
 
 package releasefiles
 
@@ -74,7 +74,8 @@ func withDigest(files []File, d artifact.Digest) File {
 func (s *Shipment) chooseLayer(ctx context.Context, given model.Layer) (model.Layer, error) {
 	stored, known := s.To.layerWith(given.DiffID)
 	switch compressed := given.Digest != given.DiffID; {
-	// Keep Docker's compressed form. Docker checks only for its own digest, and would otherwise compress the layer again at every push.
+	// Use the layer as Docker compressed it. Docker skips a layer only if the registry has that exact
+	// digest, so it would otherwise compress the layer again at every push.
 	case compressed && s.pushedBy == Docker:
 		return given, nil
 	case compressed && (!known || s.To.has(given.Digest)):

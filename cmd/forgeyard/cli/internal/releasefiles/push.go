@@ -1,4 +1,4 @@
-// This file receives a local image through a registry on loopback.
+// This file obtains an image from the local container runtime, by having the runtime push it to a temporary registry on loopback.
 
 package releasefiles
 
@@ -22,7 +22,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// contactTimeout is how long the runtime may take to connect to the local registry. Without it, an engine in another network namespace may try for minutes.
+// contactTimeout is how long Docker or Podman may take to connect to the local registry. Without this
+// timeout, an engine in another network namespace may keep trying for minutes.
 const contactTimeout = 15 * time.Second
 
 // pushObstacle returns the reason why pushing the image to the loopback registry is not worth trying, or nil.
@@ -47,7 +48,7 @@ func (s *Shipment) push(ctx context.Context, image localImage, name, configDir s
 		return err
 	}
 	_, err := run(ctx, Docker, "--config", configDir, "push", name)
-	s.untagging.Go(func() { // Remove the temporary tag during the upload. Docker does not mind that configDir is gone by then.
+	s.untagging.Go(func() { // Remove the temporary tag in the background while the upload continues. This works even if configDir has already been deleted.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), contactTimeout)
 		defer cancel()
 		_, _ = run(ctx, Docker, "--config", configDir, "rmi", "--no-prune", name) // If this fails, the next ship reuses the leftover tag.
@@ -98,8 +99,9 @@ func blobEntry(d artifact.Digest, size int64) model.File {
 	return model.File{Name: v1.ImageBlobsDir + "/sha256/" + d.Hex(), Size: size, Digest: d, Mode: model.Regular}
 }
 
-// Claim tells the pushing runtime to skip a layer that the fleet already has. Podman first asks by the uncompressed digest, so this
-// works even on a fresh CI runner with no record of earlier pushes. Pack later substitutes the stored layer.
+// Claim reports whether the fleet already stores an image layer, so that Podman or Docker can skip pushing
+// it. For Podman, Claim also matches the layer's uncompressed digest. That lets even a fresh CI runner, which
+// does not know the compressed digest, skip the layer. Pack later makes the image refer to the stored layer.
 func (r *receiver) Claim(_ context.Context, asked digest.Digest) (int64, bool, error) {
 	r.silence.Stop()
 	d, err := artifact.ParseDigest(asked.String())
@@ -133,11 +135,12 @@ func (r *receiver) Put(_ context.Context, pushed digest.Digest, size int64, file
 // ScratchDir returns a directory on disk for the pushed blobs, so that they do not fill a tmpfs.
 func (r *receiver) ScratchDir() string { return scratchDir() }
 
-// Get fails, because a push downloads nothing.
+// Get always returns ErrUnsupported, because an image push never downloads blobs.
 func (r *receiver) Get(context.Context, digest.Digest, io.Writer) error { return errors.ErrUnsupported }
 
-// Tee starts uploading a layer while the container runtime is still compressing it. It returns nil if the fleet may already have the
-// layer. It has to guess, because Docker on a fresh CI runner pushes every layer, and the digest is known only after the last byte.
+// Tee returns a writer that uploads a layer while the container runtime is still compressing it. It
+// returns nil if the fleet may already have the layer. That is only a guess: the layer's digest is
+// unknown until its last byte, and Docker on a fresh CI runner pushes even the layers that the fleet has.
 func (r *receiver) Tee() io.WriteCloser {
 	r.silence.Stop()
 	if r.to.Client == nil || len(r.image.RootFS.Layers) == 0 {

@@ -44,7 +44,8 @@ const imageFolder = "image"
 
 // Sources lists the inputs of `forgeyard ship`, as given on the command line.
 type Sources struct {
-	Service string // the path of the service file; if empty, the file name from the environment's settings, in the working directory
+	// Service is the path of the service file. By default the file is in the working directory, under the name that the environment's settings give.
+	Service string
 	Image   string // the value of --image; if empty, the service file's image is used
 	From    Origin
 	Files   []string // the values of --file
@@ -56,7 +57,8 @@ type Sources struct {
 	Keep *KeptImage // an earlier release's image to reuse instead of Image; may be nil
 }
 
-// Shipment is the content of a release. Set To, call Gather and Pack, upload Files, and then call Close.
+// Shipment collects the content of a new release. To use it, set the field To, call the methods Gather
+// and Pack, upload the resulting Files, and call Close.
 type Shipment struct {
 	To    *Uploader
 	Files []File // sorted by name
@@ -102,7 +104,7 @@ func (s *Shipment) Version() string {
 	return fmt.Sprintf("%.6x", sum.Sum(nil))
 }
 
-// Matches reports whether a release has the same content, apart from the format of its image.
+// Matches reports whether release r has the same files and container image as s. Images are compared by ID, so their storage format may differ.
 func (s *Shipment) Matches(r model.Release) bool {
 	own := Entries(s.Files)
 	if s.imageID == nil || r.Image == nil {
@@ -150,7 +152,7 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 	if from.Keep != nil {
 		s.keepFiles(*from.Keep)
 	}
-	s.remove(name) // Remove any earlier entry, because a folder given with --file may contain the service file too.
+	s.remove(name) // A folder given with --file may contain its own copy of the service file, so remove that copy first.
 	image, source, err := s.locateImage(from, described.Image)
 	if err != nil {
 		return imageError(err)
@@ -170,7 +172,8 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 		if i := slices.IndexFunc(s.Files, func(f File) bool { return strings.HasPrefix(f.Name+"/", s.ImageFolder+"/") }); i >= 0 {
 			return shell.Usagef("name another folder in the field image of "+from.Service, "the file %s is in the place of the image", s.Files[i].Name)
 		}
-		s.setImage([]File{inMemory("index.json", nil)}) // Use a placeholder for the checks, because reading a local image would already start its upload.
+		// Run the checks below with a placeholder for the image. Reading the real image would start its upload before the checks have passed.
+		s.setImage([]File{inMemory("index.json", nil)})
 	}
 	if err := model.CheckFiles(Entries(s.Files)); err != nil {
 		return err
@@ -297,7 +300,7 @@ func (s *Shipment) readImage(ctx context.Context, a *shell.App, from Sources, so
 	return err
 }
 
-// setImage replaces the files of the image's folder.
+// setImage replaces the shipment's files under ImageFolder with those of the given OCI image layout.
 func (s *Shipment) setImage(layout []File) {
 	s.remove(s.ImageFolder)
 	for _, f := range layout {

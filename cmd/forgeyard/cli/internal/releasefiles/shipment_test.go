@@ -36,7 +36,7 @@ func descriptor(text string) string {
 	return fmt.Sprintf(`{"digest": %q, "size": %d}`, artifact.DigestOf([]byte(text)).String(), len(text))
 }
 
-// project returns test files with two images: an OCI layout with a stale blob, and an archive.
+// project returns a test file tree with two container images. One is an OCI layout that contains a stale blob, and the other is a tar archive.
 func project(t *testing.T) tree {
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)

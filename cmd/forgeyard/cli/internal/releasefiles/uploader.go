@@ -27,8 +27,7 @@ const (
 	largeAtOnce = 8
 )
 
-// codeBusy is the error code of a daemon that has no free upload slot. Such an upload is retried until
-// busyPatience passes without any successful upload.
+// A daemon returns codeBusy when it is handling too many uploads. The CLI retries, and gives up once no upload has succeeded for busyPatience.
 const (
 	codeBusy     = "FY-API-013"
 	busyPatience = time.Minute
@@ -104,7 +103,7 @@ func (w streamWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// endStreams aborts the streams that were not closed, and waits for the others.
+// endStreams aborts the streaming uploads of incomplete layers, and waits for the other streaming uploads to finish.
 func (u *Uploader) endStreams() {
 	u.mu.Lock()
 	for _, w := range u.streams {

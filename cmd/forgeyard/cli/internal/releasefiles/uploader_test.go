@@ -1,4 +1,4 @@
-// This file tests uploads to a daemon that has few slots, or waits for its store. Time is virtual.
+// This file tests uploads to a daemon that accepts few concurrent uploads, or that is waiting for its artifact store. The tests run in virtual time.
 
 package releasefiles
 
@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
-// slowDaemon stores a file in a fixed time, and refuses the uploads for which it has no slot.
+// slowDaemon is a fake daemon that takes a fixed time to store each file. It refuses uploads beyond its concurrency limit.
 type slowDaemon struct {
 	slots           chan struct{}
 	takes           time.Duration
@@ -44,7 +44,7 @@ func (d *slowDaemon) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// upload sends small files, and returns the time that took and what the user was told.
+// upload uploads count small files. It returns the elapsed time and the progress messages that were printed.
 func (d *slowDaemon) upload(t *testing.T, count int) (time.Duration, string) {
 	c, err := client.NewWithTransport([]string{"http://daemon"}, d)
 	require.NoError(t, err)

@@ -27,7 +27,7 @@ func Amount(n int64) string {
 	return strconv.FormatInt(n, 10)
 }
 
-// Count is Amount for an int.
+// Count formats a number as Amount does, but takes an int.
 func Count(n int) string { return Amount(int64(n)) }
 
 // Plural appends an s unless n is 1.

@@ -29,7 +29,7 @@ func (a *app) completeRun(c *cobra.Command, given []string, _ string) ([]cobra.C
 	return out, cobra.ShellCompDirectiveNoFileComp | cobra.ShellCompDirectiveKeepOrder
 }
 
-// completeRunJob completes RUN and then JOB.
+// completeRunJob provides shell completion for the arguments RUN and JOB.
 func (a *app) completeRunJob(c *cobra.Command, given []string, typed string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	if len(given) == 0 {
 		return a.completeRun(c, given, typed)

@@ -121,7 +121,7 @@ func (a *app) followEvents(ctx context.Context, c *client.Client, path, after, r
 func (a *app) pastEvents(ctx context.Context, c *client.Client, path, after string) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	var idle *time.Timer // The idle timer starts with the first response. Before that, the client's own errors are more precise.
+	var idle *time.Timer // Start the idle timeout only once a daemon has responded. Until then, the API client reports failures with more specific errors.
 	opened := func() error {
 		if idle == nil {
 			idle = time.AfterFunc(a.Timeout, func() { stop(errEventsMissing) })
@@ -129,7 +129,7 @@ func (a *app) pastEvents(ctx context.Context, c *client.Client, path, after stri
 		return nil
 	}
 	err := c.Events(ctx, &client.Events{Path: path, After: after, Past: true, Patience: a.Timeout, Opened: opened, Each: func(e client.Event) error {
-		idle.Stop() // Time spent blocked on a pager must not count.
+		idle.Stop() // Stop the idle timer while printing, which may block on a pager.
 		defer idle.Reset(a.Timeout)
 		return a.event(e)
 	}})

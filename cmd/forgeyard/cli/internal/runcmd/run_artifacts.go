@@ -83,8 +83,8 @@ func (a *app) artifactsCommand() *cobra.Command {
 	return c
 }
 
-// subdirectory returns an output's path below --out. It includes the job and output names that the user did not
-// specify.
+// subdirectory returns the folder below --out into which an output is downloaded. The path is
+// JOB/OUTPUT, without the parts that the user named on the command line.
 func subdirectory(x runner.Artifact, named int) string {
 	parts := []string{PlainName(x.Job), PlainName(x.Name)}
 	return filepath.Join(parts[min(named, 3)-1:]...)
@@ -99,7 +99,7 @@ func PlainName(name string) string {
 	return s
 }
 
-// artifactsOf lists the outputs of a run, of a job, or the one that is named.
+// artifactsOf lists a run's outputs. `named` may hold a job name, or a job name and an output name, to narrow the list.
 func (a *app) artifactsOf(ctx context.Context, run string, named []string) (l runner.ArtifactListDocument, err error) {
 	if l, err = shell.Call1(ctx, a.App, (*client.Client).Outputs, run); err != nil || len(named) == 0 {
 		return l, err
@@ -168,7 +168,8 @@ func (a *app) fetch(ctx context.Context, run string, l runner.ArtifactListDocume
 
 func (a *app) fetchOne(ctx context.Context, c *client.Client, run string, x runner.Artifact, to string, unpack bool) (err error) {
 	where := filepath.Dir(to)
-	// Use the system's temporary directory here, because an existing target directory must stay empty and its parent may be read-only.
+	// Do not download next to a target directory that already exists, because its parent may be read-only.
+	// The target itself must stay empty, so use the system's temporary directory.
 	if _, err := os.Stat(to); unpack && err == nil || to == stdoutName {
 		where = ""
 	} else if err := os.MkdirAll(where, 0o755); err != nil {

@@ -91,8 +91,8 @@ func (a *app) exec(ctx context.Context, spec runner.RunSpec, f runFlags) error {
 	return a.execVerdict(d, interrupted)
 }
 
-// submitUnlessPressed packs, uploads and submits a run, and gives up at the first Ctrl-C. The result
-// `pressed` is true if Ctrl-C came too late to prevent the submission.
+// submitUnlessPressed packs and uploads a run's files and submits the run, unless the user presses
+// Ctrl-C. If the run was submitted despite a Ctrl-C, the result `pressed` is true.
 func (a *app) submitUnlessPressed(
 	work context.Context, c *client.Client, presses <-chan os.Signal, spec runner.RunSpec, f runFlags,
 ) (d runner.RunDocument, pressed bool, err error) {
@@ -109,9 +109,10 @@ func (a *app) submitUnlessPressed(
 	d, err = a.submit(submitting, c, spec, f)
 	giveUp()
 	wait.Wait()
-	// Ctrl-C has aborted the submission only if its error is a cancellation. Otherwise the submission finished at the same moment.
+	// The submission may have finished just as Ctrl-C was pressed. Report an interruption only if it was actually cancelled.
 	if pressed && errors.Is(err, context.Canceled) {
-		err = shell.Verdict{Code: shell.ExitInterrupted} // submit has already said whether a run may exist.
+		// Exit without another message. submit has already told the user whether the run may have been created.
+		err = shell.Verdict{Code: shell.ExitInterrupted}
 	}
 	return d, pressed, err
 }
@@ -160,9 +161,9 @@ func (a *app) presses(ctx context.Context) (<-chan os.Signal, func()) {
 	return ch, func() { close(done); once.Wait() }
 }
 
-// onPress handles Ctrl-C in a new goroutine. The first press cancels the run, and the second stops following
-// it. If the parameter early is true, the run is cancelled immediately. Call the returned function once the
-// context "work" is done: it waits for the goroutine, and reports whether Ctrl-C was pressed.
+// onPress starts a goroutine that handles Ctrl-C. The first press cancels the run, and the second stops
+// following its logs. If early is true, the first press has already happened. The returned function waits
+// for the goroutine, and reports whether Ctrl-C was pressed. Call it only after the context `work` is done.
 func (a *app) onPress(work context.Context, presses <-chan os.Signal, early bool, run string, leave context.CancelCauseFunc) func() bool {
 	var pressed bool
 	var wg sync.WaitGroup

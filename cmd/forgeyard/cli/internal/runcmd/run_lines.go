@@ -1,5 +1,5 @@
-// This file prints logs: unchanged to a pipe, sanitized on a terminal, prefixed by job if there are several, or as
-// documents.
+// This file prints job logs, as text or as structured output. Text is written unchanged to a pipe, and
+// sanitized for a terminal. With several jobs, each line is prefixed with its job's name.
 
 package runcmd
 
@@ -89,7 +89,8 @@ func (l *logLines) Write(b []byte) (int, error) {
 	return len(b), l.eager()
 }
 
-// eager prints an unfinished line if only one log is shown, so that progress dots and prompts appear at once.
+// eager prints a partial line without waiting for its newline, so that progress dots and prompts
+// appear immediately. It does nothing if several logs are being shown.
 func (l *logLines) eager() error {
 	if l.p.width > 0 || l.p.app.Structured() || len(l.rest) == 0 || bytes.ContainsAny(l.rest, "\x1b\r") || !utf8.Valid(l.rest) {
 		return nil

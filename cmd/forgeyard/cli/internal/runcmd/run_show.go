@@ -38,7 +38,7 @@ func (a *app) runShowCommand() *cobra.Command {
 	}
 }
 
-// runResult shows a run. why is the reason for which it waits, or "" if there is none.
+// runResult returns the CLI output for a run. The parameter "why" explains why the run is waiting, and may be empty.
 func runResult(d runner.RunDocument, why string) shell.Result {
 	return shell.Result{Doc: d, Names: []string{"run/" + d.ID}, Draw: func(p *shell.Painter) {
 		drawRun(p, d.Run)

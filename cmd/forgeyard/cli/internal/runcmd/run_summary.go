@@ -30,7 +30,7 @@ func urgency(j runner.Job) int {
 	return slices.Index([]runner.JobState{runner.JobFailed, "", runner.JobLeased, runner.JobBackoff, runner.JobCancelled}, j.State)
 }
 
-// shownJobs returns every job of a small run, and of a large one those that have failed, are running or were cancelled.
+// shownJobs selects the jobs to list. For a small run, that is all of them. For a large run, it is only the failed, running and cancelled ones.
 func shownJobs(p *shell.Painter, jobs []runner.Job) []runner.Job {
 	if p.Wide || len(jobs) <= allRowsUpTo {
 		return jobs

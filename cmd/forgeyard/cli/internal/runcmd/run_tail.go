@@ -53,7 +53,7 @@ type tail struct {
 	attempt int // the attempt that is being shown, or was shown last
 	busy    bool
 	unread  bool               // whether the attempt's log, or a part of it, could not be read
-	later   time.Time          // when a later attempt was first seen
+	later   time.Time          // when a newer attempt than the one being shown was first seen
 	drain   context.CancelFunc // stops waiting for more output once the existing log is read
 	err     error
 }
@@ -191,7 +191,7 @@ func (f *follower) begin(ctx context.Context, t *tail) {
 	}()
 }
 
-// show prints one attempt's log as it grows. Once the second context is done, it prints what is already stored and returns.
+// show prints one attempt's log as it grows. When the context "waiting" is done, show prints the rest of what is stored so far, and returns.
 func (f *follower) show(ctx, waiting context.Context, job string, attempt int) error {
 	if attempt > 1 {
 		f.note("%s: attempt %d", job, attempt)

@@ -1,4 +1,5 @@
-// This file implements forgeyard run why. It lists the conditions between submission and a running process, and marks those that block a job.
+// This file implements forgeyard run why. It lists the conditions that a submitted job must meet
+// before it can start, and marks those that are not met.
 
 package runcmd
 
@@ -91,7 +92,7 @@ type link struct {
 	fine string // the text to print if the condition holds, if any
 }
 
-// links returns the conditions that must hold for a job to start, in the order in which the job passes them.
+// links returns the chain of conditions that a job must meet, one after another, before it can start.
 func links(s scheduler.RoleState) []link {
 	owner := s.Owner
 	if owner == "" {
@@ -144,8 +145,8 @@ func reasonOf(j scheduler.JobWhy, code scheduler.ReasonCode) *scheduler.Reason {
 	return nil
 }
 
-// isIrrelevant reports whether the condition l does not matter for why j is waiting. Capacity does not
-// matter if no agent has the job's labels. Labels do not matter if there are no agents.
+// isIrrelevant reports whether the scheduling condition l can be ignored when explaining why job j is waiting.
+// Capacity is irrelevant if no agent has the job's labels. Labels are irrelevant if there are no agents.
 func (l link) isIrrelevant(j scheduler.JobWhy) bool {
 	switch l.code {
 	case scheduler.WaitsForCapacity:
@@ -161,7 +162,7 @@ func drawLink(p *shell.Painter, mark shell.Cell, name, text string) {
 	p.Hanging(18, "  %s%s %-10s %s", mark, strings.Repeat(" ", 4-len(mark.Text)), name, text)
 }
 
-// waits reports whether a reason is ordinary waiting, rather than a problem for an operator.
+// waits reports whether r is a normal reason for a job to wait, as opposed to a problem that needs an operator.
 func waits(r scheduler.Reason) bool {
 	switch r.Code {
 	case scheduler.WaitsForScheduler, scheduler.WaitsForLabels:

@@ -14,7 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/secret/model"
 )
 
-// singleValue returns the value that a file or a pipe holds. It converts the encoding only if the text begins with a byte order mark.
+// singleValue converts the contents of a file or pipe to one secret value. If they begin with a byte
+// order mark, it first converts them to plain UTF-8.
 func singleValue(raw []byte) string {
 	for _, mark := range []string{"\ufeff", "\xff\xfe", "\xfe\xff"} {
 		if bytes.HasPrefix(raw, []byte(mark)) {
@@ -141,8 +142,9 @@ func cutValue(text string) (value string, quote byte, rest, problem string) {
 
 var plainInShell = regexp.MustCompile(`^[\w@%+=:,./-]*$`)
 
-// shellWarnings warns if a shell would read the backup's password in a .env file differently. The manual's instructions for restoring
-// with plain restic have a shell read that file, so the difference would show only after the fleet is lost.
+// shellWarnings checks a .env file that contains the backup's password. It warns about values that a
+// shell would parse differently from Forgeyard. The manual's procedure for restoring with plain restic
+// sources this file in a shell, so a mismatch would otherwise show only after the fleet is lost.
 func shellWarnings(raw []byte, values map[string]string) []string {
 	if values["RESTIC_PASSWORD"]+values["BACKUP_RESTIC_PASSWORD"] == "" {
 		return nil

@@ -1,4 +1,4 @@
-// This file tests files and typed values as people write them.
+// This file tests reading secrets from hand-written .env files and from typed input.
 
 package secretcmd
 

@@ -18,8 +18,8 @@ var (
 	sitePassword = regexp.MustCompile(`(?i)(^|_)(SITE|ACCESS|STAGING|PREVIEW|VISITOR|BASIC_?AUTH|HTTP_?AUTH)_?(PASSWORD|PASSWD|PASS|PW)$`)
 )
 
-// notesOnUnused returns notes about an environment's secrets that no process receives, except for obvious backup keys. The notes suggest
-// a command that passes secrets to the application. That command leaves out anything that could be a backup key or a site password.
+// notesOnUnused returns notes about the environment's secrets that no process receives. Obvious backup keys are not reported. The notes
+// suggest a command for passing the secrets to the application, but omit from it any secret that might be a backup key or a site password.
 func notesOnUnused(environment string, secrets []model.Secret) []string {
 	var unused []string
 	for _, x := range secrets {

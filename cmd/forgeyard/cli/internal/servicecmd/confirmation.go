@@ -28,8 +28,8 @@ func AbsentFlag(c *cobra.Command, allowed *uint) *cobra.Command {
 	return c
 }
 
-// awaitConfirmation polls an environment until its hosts have confirmed a change. The callback `pending` returns the hosts that
-// have not. Up to `allowed` disconnected hosts may stay unconfirmed. The text in `change` describes what the hosts must confirm.
+// awaitConfirmation polls the named environment until its hosts have confirmed a change. The callback `pending` returns the hosts that
+// have not confirmed it yet. Up to `allowed` of them are ignored if they are disconnected. `change` describes the change in messages.
 func (a *app) awaitConfirmation(
 	ctx context.Context, name, change string, allowed uint, pending func(model.Environment) []string,
 ) (e model.Environment, err error) {

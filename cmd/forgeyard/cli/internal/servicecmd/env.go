@@ -36,7 +36,7 @@ func (a *app) envCommand(read VariablesReader, readSecret SecretReader) *cobra.C
 func withEnv(run func(c *cobra.Command, name string, rest []string) error) func(*cobra.Command, []string) error {
 	return func(c *cobra.Command, given []string) error {
 		name := given[0]
-		if strings.Count(name, "/") == 2 { // Accept the form that -o name prints.
+		if strings.Count(name, "/") == 2 { // Also accept environment/PROJECT/NAME, which `-o name` prints.
 			name = strings.TrimPrefix(name, "environment/")
 		}
 		if model.CheckName(name) != nil {

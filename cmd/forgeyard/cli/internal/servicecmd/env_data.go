@@ -72,8 +72,9 @@ func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
 	return c
 }
 
-// storeBackupSecrets reads an environment's backup secrets from a .env file and stores them. The file may use either the secret's name or
-// restic's variable name. Once the backup repository has a snapshot, the stored password is never replaced, because it may be the only copy.
+// storeBackupSecrets reads an environment's backup secrets from a .env file and stores them. Each may be
+// listed under the secret's name or under restic's variable name. Once a backup exists, the stored repository
+// password is never overwritten, because it may be the only copy of the password that decrypts the backup.
 func (a *app) storeBackupSecrets(ctx context.Context, name, file string, read VariablesReader) error {
 	variables, err := read(ctx, a.App, file)
 	if err != nil {
@@ -108,7 +109,7 @@ func (a *app) storeBackupSecrets(ctx context.Context, name, file string, read Va
 	return err
 }
 
-// prepareBackup runs a task that must precede the backup. If the task fails, the last argument is the prefix of the error message.
+// prepareBackup runs a task that must precede the backup, and waits for it. If the task fails, the error message begins with the text in "failure".
 func (a *app) prepareBackup(ctx context.Context, name, task, failure string) error {
 	c, err := shell.Call3(ctx, a.App, (*client.Client).RunTask, "", name, task)
 	if err == nil {

@@ -130,7 +130,8 @@ func (a *app) attach(ctx context.Context, command model.Command, in model.ExecRe
 	return verdict(a, ended)
 }
 
-// errReaderGone means that the reader of our output has exited. It does not wrap EPIPE, which would be mistaken for a lost daemon.
+// errReaderGone means that the program reading the CLI's output has exited. It does not wrap EPIPE,
+// because that would be mistaken for a broken connection to the daemon.
 var errReaderGone = errors.New("the output pipe was closed")
 
 // stop cancels a remote command whose output is no longer being read. It returns the exit status of a program that was killed by SIGPIPE.
@@ -193,7 +194,8 @@ func (s session) copyOutput(ctx context.Context) (model.Command, error) {
 		}
 		switch {
 		case out.Ended != nil:
-		// The output is being relayed, so try the remaining endpoints to find the daemon to which the host is connected.
+		// This daemon only relays the output from another daemon. For a large transfer, try the other
+		// endpoints, to find the daemon that the host is connected to.
 		case out.Relayed && len(untried) > 0 && (size >= worthTransfer || s.muchInput.Load()):
 			s.api.Prefer(untried[0])
 			untried = untried[1:]

@@ -18,16 +18,17 @@ const (
 	// transferPause is how long no transfer is tried after one has failed. In a fleet older than 0.5.0, every transfer
 	// fails.
 	transferPause = 5 * time.Second
-	// confirmEvery limits the duration of one bulk transfer of a command's output. The client acknowledges output only at the start of a
-	// transfer, and the host drops output after a minute without an acknowledgement. Without this limit, a slow reader could exceed that minute.
+	// confirmEvery is the maximum duration of one bulk transfer of a command's output. The host drops output after a minute without an
+	// acknowledgement, and the client acknowledges only when it starts a transfer. So even a slow client must start new transfers regularly.
 	confirmEvery = 10 * time.Second
 )
 
-// transfers tracks whether bulk transfers are paused after a failure. There is one for input and one for output.
+// transfers pauses the bulk data transfers of `env exec` for a while after one has failed. The
+// command's input and its output each have their own value.
 type transfers struct{ notBefore time.Time }
 
-// try calls the callback, unless bulk transfers are paused, and reports whether it transferred data. Bulk
-// transfers are paused for transferPause if the callback fails, or takes over half a second and transfers nothing.
+// try attempts a bulk transfer by calling `move`, and reports whether any data was transferred. If the call
+// fails, or takes over half a second without transferring anything, try skips further attempts for transferPause.
 func (t *transfers) try(move func() (moved bool, err error)) (moved bool) {
 	began := time.Now()
 	if began.Before(t.notBefore) {
@@ -40,8 +41,8 @@ func (t *transfers) try(move func() (moved bool, err error)) (moved bool) {
 	return moved
 }
 
-// transferOutput copies the command's output in bulk for as long as much output is pending. It returns
-// the position from which to continue, and an error only if writing the output fails.
+// transferOutput copies the command's output with bulk transfers until the backlog is small. It returns
+// the position at which to continue reading. The only errors that it returns are from writing the output.
 func (s session) transferOutput(ctx context.Context, t *transfers, after int64) (_ int64, unwritten error) {
 	for more := true; more && unwritten == nil; {
 		more = t.try(func() (_ bool, err error) {
@@ -50,7 +51,8 @@ func (s session) transferOutput(ctx context.Context, t *transfers, after int64) 
 				size, unwritten = size+len(chunk.Data), s.write(chunk)
 				return unwritten
 			}))
-			if errors.Is(err, errConfirmationDue) { // The next request acknowledges what was written, and receives the rest again.
+			// This is not a failure. The next request acknowledges the output written so far, and fetches the rest again.
+			if errors.Is(err, errConfirmationDue) {
 				err = nil
 			}
 			return size >= worthTransfer, err

@@ -148,8 +148,8 @@ func (a *app) envAbortCommand() *cobra.Command {
 	return c
 }
 
-// printRollout prints a rollout. With wait it first waits for the rollout's end, and returns an error unless the final state
-// is one of wanted.
+// printRollout prints a rollout. If "wait" is true, it first waits for the rollout to finish, and
+// returns an error unless the final state is listed in "wanted".
 func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted ...model.State) (err error) {
 	if wait {
 		r, err = a.awaitRollout(c, r)
@@ -296,7 +296,7 @@ type rolloutView struct {
 	drawn int // the number of lines that are currently drawn on the terminal
 }
 
-// maxGridHosts keeps the grid within a terminal's height.
+// maxGridHosts limits the hosts in a rollout's progress table, so that the table fits in a terminal's height.
 const maxGridHosts = 15
 
 // restoreSteps explains the phases of a restore or a move, each of which may take long.

@@ -31,7 +31,7 @@ const environmentExample = `  name: shop/production
     keep: {daily: 30}
     secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]`
 
-// settingsSetter has the flags of env set.
+// settingsSetter holds the flags of `forgeyard env set`.
 type settingsSetter struct {
 	*app
 	yes, keep bool
@@ -103,8 +103,8 @@ func (s *settingsSetter) set(ctx context.Context, file servicefile.EnvironmentFi
 	return s.Print(environmentResult(e))
 }
 
-// readBefore returns the environment as it is before the change, or the zero value if it is new. If s.keep is false, an
-// environment that the caller may not read, or whose row is damaged, also gives the zero value. This lets `env set` repair it.
+// readBefore returns the environment before the change, or the zero value if it is new. It also returns the zero value if the caller may not
+// read the environment or its database row is damaged, so that `env set` can repair it. If s.keep is set, those two cases are errors instead.
 func (s *settingsSetter) readBefore(ctx context.Context, name string) (model.Environment, error) {
 	e, err := shell.Call1(ctx, s.App, (*client.Client).Environment, name)
 	switch {

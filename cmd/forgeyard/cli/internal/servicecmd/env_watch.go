@@ -83,7 +83,8 @@ func (a *app) progress(format string, args ...any) {
 	}
 }
 
-// noteWatch tells the user after --wait that the rollout is still in its watch period, and may yet be rolled back.
+// noteWatch is called after --wait has finished. If the rollout is still in its watch period, it tells
+// the user that the version may yet be rolled back.
 func (a *app) noteWatch(ctx context.Context, name string) {
 	if a.Structured() {
 		return
@@ -151,7 +152,8 @@ func watchHasFailed(r model.Rollout) bool {
 }
 
 func (w *watcher) look(ctx context.Context) (done bool, status string, err error) {
-	// Read the environment before the rollout. If the environment shows a rollback, the rollout that is read afterwards then shows it too.
+	// Read the environment first and the rollout second. In the opposite order, a rollback between the two
+	// reads would show in the environment but not in the rollout.
 	e, err := shell.Call1(ctx, w.App, (*client.Client).Environment, w.rollout.Environment)
 	if err != nil {
 		return false, "", err
@@ -173,14 +175,14 @@ func (w *watcher) look(ctx context.Context) (done bool, status string, err error
 		return w.judgeReplaced(ctx, e)
 	}
 	watch, waited := e.Settings.Rollout.WatchTime(), time.Since(w.began)
-	// Normally the hosts report the end of the watch period. A host that missed the rollout and caught up
-	// later does not, so fall back on the elapsed time.
+	// Hosts normally report when the watch period is over. A host that missed the rollout and caught up
+	// later never reports that, so also measure how long the revision has been live.
 	live := max(waited, time.Since(*r.FinishedAt))
 	pending, over := pendingHosts(r), live >= watch
 	passedBefore := w.passed
 	w.passed = over && pending == nil
 	switch {
-	// Require success in two consecutive polls, because one response may show that a host's watch has ended, but not yet the failure that ended it.
+	// Require success in two consecutive polls. If a host's watch period ends with a failure, the end may show up one poll before the failure does.
 	case w.passed:
 		return passedBefore || watch == 0, "", nil
 	case waited < watch+reportPatience && over:
@@ -241,7 +243,7 @@ func (w *watcher) judgeReplaced(ctx context.Context, e model.Environment) (done 
 		return false, "", errWatch.Because("%s went live, but was replaced before its watch period was over: %s", r.Version, successor).
 			Hinted("see: forgeyard env history %s", r.Environment)
 	}
-	if !w.passed { // Hosts report only on the live rollout, so it is unknown whether every host ran this version.
+	if !w.passed { // Hosts report only on the live rollout. This one has been replaced, so it is unknown whether every host ran its version.
 		return false, "", unknownOutcome(errWatch.Code, r.Environment,
 			fmt.Sprintf("%s went live, but was replaced before this command had seen the end of its watch: %s", r.Version, successor))
 	}
@@ -249,8 +251,8 @@ func (w *watcher) judgeReplaced(ctx context.Context, e model.Environment) (done 
 	return true, "", nil
 }
 
-// explainFailure waits for the automatic rollback, whose receipt has the reason for the failure and
-// the last log lines. An environment's first rollout has no rollback to wait for.
+// explainFailure reports why a rollout failed during its watch period. It waits for the automatic rollback, because that rollback's
+// receipt has the reason and the last log lines. It does not wait after an environment's first rollout, which cannot be rolled back.
 func (w *watcher) explainFailure(ctx context.Context) error {
 	var rollback model.Rollout
 	began := time.Now()

@@ -64,7 +64,7 @@ func hostsResult(doc any, hosts ...model.Host) shell.Result {
 	}}
 }
 
-// fitsOneCell reports whether the column SERVES can name all of a host's environments.
+// fitsOneCell reports whether the names of a host's environments fit in the SERVES column of the table of hosts.
 func fitsOneCell(environments []string) bool {
 	const width = 60
 	return len(environments) < 2 || len(strings.Join(environments, ",")) <= width

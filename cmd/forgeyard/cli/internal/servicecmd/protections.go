@@ -12,8 +12,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 )
 
-// missingProtections returns the protected settings that the environment has but the file lacks. `omitted` lists those that the file does
-// not mention, and `removed` those that it sets to "none". An access rule counts even if, after a restore, only the hosts still have it.
+// missingProtections returns the protective settings, such as an access rule, that applying the file would
+// take from the environment. `omitted` lists those that the file does not mention, and `removed` those that it
+// sets to "none". It includes an access rule that a restored database has lost but the hosts still enforce.
 func missingProtections(file servicefile.EnvironmentFile, e model.Environment) (omitted, removed []servicefile.Protection) {
 	if slices.ContainsFunc(e.KeptRules, func(k model.KeptRule) bool { return k.Rule == model.AccessRule && k.On }) {
 		e.Settings.Access = &model.Access{}
@@ -30,8 +31,8 @@ func missingProtections(file servicefile.EnvironmentFile, e model.Environment) (
 	return omitted, removed
 }
 
-// withProtections copies the protected settings listed in `kept` from the stored settings into a
-// file's settings. It returns an error if the result is invalid.
+// withProtections returns `settings`, as read from an environment's file, with the protections listed
+// in `kept` copied over from `stored`. It returns an error if the combination is invalid.
 func withProtections(settings, stored model.Settings, kept []servicefile.Protection) (model.Settings, error) {
 	for _, p := range kept {
 		p.Copy(&settings, stored)
@@ -72,8 +73,8 @@ func hostsKeepAccess(e model.Environment) bool {
 	return slices.ContainsFunc(e.KeptRules, func(k model.KeptRule) bool { return k.Rule == model.AccessRule })
 }
 
-// oldPasswordWarning returns a warning if applying the access rule could bring back an old site password, and ""
-// otherwise. After a database restore, the hosts keep their own rule, while the database has the password from the backup.
+// oldPasswordWarning returns a warning if applying the access rule could revert a site's password, and "" otherwise. That can
+// happen after a database restore: the hosts still enforce the latest password, but the database has the one from the backup.
 func oldPasswordWarning(e model.Environment, rule *model.Access) string {
 	stored := e.Settings.Access
 	if !hostsKeepAccess(e) || e.PasswordMissing || rule == nil || stored == nil || rule.PasswordSecret == "" || rule.PasswordSecret != stored.PasswordSecret {

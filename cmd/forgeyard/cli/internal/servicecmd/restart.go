@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Restart does what env restart --wait does. It prints the rollout only if the output is for people, so that the caller's JSON
-// stays valid.
+// Restart is the equivalent of `forgeyard env restart --wait`, for use by other commands. It prints
+// the rollout only in human-readable output, so that it cannot corrupt the calling command's JSON.
 func Restart(invocation *shell.App, c *cobra.Command, environment string) error {
 	a := &app{invocation}
 	if err := a.confirmRollout(c.Context(), environment, model.Restart, "", false); err != nil {

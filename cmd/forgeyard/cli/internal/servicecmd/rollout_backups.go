@@ -1,4 +1,4 @@
-// This file says which backups a rollout has taken before its migration, and how they undo that migration.
+// This file prints the backups that a rollout took before its migration, with instructions for undoing the migration.
 
 package servicecmd
 
@@ -9,7 +9,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// backupFacts returns a rollout's lines about its backups. For a rollback, they are the backups of the version that is being rolled back.
+// backupFacts returns the label and text of each output line about a rollout's backups. For a
+// rollback, the lines refer to the backups of the version being rolled back.
 func backupFacts(r model.Rollout) (facts [][2]string) {
 	if r.Action == model.Rollback {
 		for _, advice := range undoAdvice(r) {

@@ -13,7 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// migrationReadTimeout keeps a slow host or a flood of output from delaying the rollout's result.
+// migrationReadTimeout limits the time spent reading the output of a rollout's `before` command.
+// Otherwise a slow host or a flood of output could delay the rollout's result.
 const migrationReadTimeout = 3 * time.Second
 
 // migrationLog follows the output of a service's `before` command, which typically runs database migrations.
@@ -22,15 +23,15 @@ type migrationLog struct {
 	cursors map[string]string // by host; nil while no migration is being followed
 }
 
-// show prints the new lines while the migration runs, and the remaining ones after its end. A failed read is repeated by the
-// next call, and never affects the rollout.
+// show prints the new output of a rollout's migration (its `before` command). Once the migration has finished, it
+// prints whatever remains. If reading the log fails, the next call tries again, and the rollout is unaffected.
 func (m *migrationLog) show(ctx context.Context, r model.Rollout) {
 	i := slices.IndexFunc(r.Phases, func(p model.PhaseStart) bool { return p.Phase == model.Before })
 	if i < 0 || m.view.Structured() || m.view.Format == shell.FormatName || r.Phase != model.Before && m.cursors == nil {
 		return
 	}
 	if m.cursors == nil {
-		// The log does not distinguish the migration's output from that of a running service of the same version.
+		// Show nothing if a host already runs this version. In the log, that service's output could not be told apart from the migration's.
 		if slices.ContainsFunc(r.Hosts, func(h model.HostStatus) bool { return h.Version == r.Version }) {
 			return
 		}

@@ -47,7 +47,8 @@ func whereItRuns(e model.Environment) string {
 	return " (" + where + ")"
 }
 
-// confirmFor is like Confirm, but its warning also says where the environment runs, if the caller has permission to read that.
+// confirmFor asks the user to confirm an action on an environment. It adds to the warning where the
+// environment runs, unless the user lacks permission to see that.
 func (a *app) confirmFor(ctx context.Context, environment string, yes bool, warning, question string) error {
 	if yes {
 		return nil

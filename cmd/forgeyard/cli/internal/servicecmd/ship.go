@@ -23,12 +23,12 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// shipper deploys one version to one environment. It stores nothing itself: each step first reads what the fleet has, so a
-// repeated command resumes where the last one was killed.
+// shipper deploys one version to one environment. It saves no progress. Instead, each step first reads
+// the fleet's state, so rerunning an interrupted command resumes its work.
 type shipper struct {
 	*app
 	environment      string
-	project, channel string // The field channel is the name of the channel that the environment follows, without the project, or "" if there is none.
+	project, channel string // The channel that the environment follows has no project prefix, and is "" if there is none.
 	givenVersion     string // the value of --version
 	version          string
 	commit           *release.Commit // nil if it is not known
@@ -72,7 +72,8 @@ func (a *app) shipCommand() *cobra.Command {
 					"%s takes ENV, %d given", c.CommandPath(), len(rest)+1)
 			case sources.From != "" && !slices.Contains(origins, string(sources.From)):
 				return shell.Usagef("choose one of "+strings.Join(origins, ", "), "--from: unknown origin %q", sources.From)
-			// Refuse an empty --image, or an unset variable in a CI job would ship a different image.
+			// Refuse an empty --image instead of using the default. It probably comes from an unset shell variable
+			// in a CI job, and the wrong image would be shipped.
 			case c.Flags().Changed("image") && sources.Image == "":
 				return shell.Usagef("name the image, or leave the flag out", "--image is empty")
 			case c.Flags().Changed("commit") && commit == "":
@@ -241,7 +242,7 @@ func (s *shipper) persist(ctx context.Context, step func() error) error {
 		if err := backoff.Sleep(ctx, pace.Next); err != nil {
 			return err
 		}
-		_, _ = s.readEnvironment(ctx) // A read makes the client switch away from a hanging daemon. A write without an idempotency key would not.
+		_, _ = s.readEnvironment(ctx) // Send a read so that the client fails over if its daemon hangs. A write without an idempotency key never fails over.
 		if ok, err := pace.Look(ctx, step); ok || err != nil {
 			return err
 		}
@@ -259,7 +260,7 @@ func (s *shipper) deploy(ctx context.Context, created release.Release) (r model.
 	var e model.Environment
 	var history model.RolloutList
 	err = s.persist(ctx, func() (err error) {
-		// Read in this order, so that a rollout that goes live between the two reads appears in at least one of them.
+		// Read the list of rollouts before the environment. A rollout that goes live between the two reads then appears in at least one result.
 		if history, err = shell.Call2(ctx, s.App, (*client.Client).Rollouts, s.environment, client.Page{}); err == nil {
 			e, err = s.readEnvironment(ctx)
 		}
@@ -295,8 +296,8 @@ func (s *shipper) deploy(ctx context.Context, created release.Release) (r model.
 	return r, err
 }
 
-// rolloutToJoin returns an existing rollout of the release for this command to report on, or nil if a new rollout is needed. The
-// history must be sorted newest first. A release that never went live gets a new rollout, but one that was rolled back does not.
+// rolloutToJoin returns an existing rollout of the release that `forgeyard ship` should report on, or nil if it must start a new one. A
+// release that failed before going live is tried again, but one that was rolled back is not. The history must be sorted newest first.
 func rolloutToJoin(e model.Environment, history []model.Rollout, of release.Release) *model.Rollout {
 	ofRelease := func(r model.Rollout) bool { return r.Version == of.Version && !r.RequestedAt.Before(of.CreatedAt) }
 	inFlight := slices.IndexFunc(history, func(r model.Rollout) bool { return !r.State.Final() })
@@ -312,8 +313,8 @@ func rolloutToJoin(e model.Environment, history []model.Rollout, of release.Rele
 	return nil
 }
 
-// confirm returns an error if the shipped version has failed its watch period, using the same check as a promotion
-// gate. A failure in an earlier rollout also counts, if a rollback has since returned the hosts to this version.
+// confirm returns an error if the shipped version has failed during its watch period. It uses the same check as a
+// promotion gate. If the hosts were rolled back to this version, a failure after its earlier rollout counts too.
 func (s *shipper) confirm(ctx context.Context) error {
 	var o model.Outcome
 	if err := s.persist(ctx, func() (err error) { o, err = s.outcome(ctx); return err }); err != nil || o.Fate != model.FateFailed {

@@ -20,7 +20,7 @@ import (
 
 var errOutdated = &access.Fault{Code: "FY-REL-016", Message: "the commit was rolled back, or a newer pipeline has already deployed"}
 
-// noCommit is the value of --commit that ignores the CI system's variables.
+// noCommit is the --commit value that records no commit, even if the CI system's environment variables name one.
 const noCommit = "none"
 
 // commitOf returns the commit given by the flag, or else by the CI system. It returns nil if neither
@@ -99,8 +99,8 @@ func triggeringCommit(file string) string {
 	return cmp.Or(event.Run.SHA, event.PullRequest.Head.SHA)
 }
 
-// checkedOut returns the commit of the CI job's repository that is checked out in the working directory or the workspace. It returns ""
-// if neither contains that repository. It ignores commits that the job itself has added, because they differ each time the job runs.
+// checkedOut returns the commit that the CI job has checked out. It looks for the job's repository in the working directory and in the
+// CI workspace, and returns "" if neither has it. It ignores commits made by the job itself, because they differ each time the job runs.
 func checkedOut(ctx context.Context, getenv func(string) string) string {
 	named := cmp.Or(getenv("CI_COMMIT_SHA"), getenv("GITHUB_SHA"))
 	repository := strings.ToLower(cmp.Or(getenv("CI_PROJECT_PATH"), getenv("GITHUB_REPOSITORY")))
@@ -165,7 +165,8 @@ func checkCommit(c *release.Commit, environment string, plan release.ShipmentPla
 	return nil
 }
 
-// recheckCommit repeats checkCommit, to detect a rollback or a newer pipeline that appeared during the upload or the wait for a channel.
+// recheckCommit checks again that the commit may be shipped (see checkCommit). A rollback or a newer
+// CI pipeline may have intervened while this command was uploading or waiting for a channel.
 func (s *shipper) recheckCommit(ctx context.Context) (err error) {
 	if s.commit != nil {
 		_, err = s.readPlan(ctx)

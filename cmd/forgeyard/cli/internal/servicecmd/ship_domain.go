@@ -1,4 +1,5 @@
-// This file checks the domains of forgeyard ship --domain: their DNS records first, and their certificates last.
+// This file checks the domains passed to `forgeyard ship --domain`. Their DNS records are checked when
+// the command starts, and their certificates when it finishes.
 
 package servicecmd
 

@@ -45,8 +45,8 @@ func (s *shipper) liveImage(ctx context.Context, live *release.LiveService) (*re
 	})
 }
 
-// checkStillLive checks, for --keep-image, that the version whose image is kept is not being replaced by another. Otherwise shipping
-// would bring the old image back. It also checks the hosts' reports, because a restored database may not know the other version.
+// checkStillLive guards --keep-image, which reuses the image of the version `kept`. It fails if another version is replacing that one, because
+// shipping would then bring the old image back. It also checks the hosts' reports, because a restored database may have lost the newer version.
 func (s *shipper) checkStillLive(ctx context.Context, kept string) error {
 	var e model.Environment
 	if err := s.persist(ctx, func() (err error) { e, err = s.readEnvironment(ctx); return err }); err != nil {

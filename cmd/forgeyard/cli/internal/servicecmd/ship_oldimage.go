@@ -1,4 +1,5 @@
-// This file stops `forgeyard ship` from accidentally deploying an older image that only the service file specifies.
+// This file stops `forgeyard ship` from deploying an outdated image by accident. That could happen
+// when the command line names no image and the service file names an old one.
 
 package servicecmd
 
@@ -37,7 +38,7 @@ func (s *shipper) checkImplied(image *releasefiles.ImpliedImage, deployed []rele
 	if from.Pull {
 		back += " --pull"
 	}
-	if image.Pulled && from.From == "" { // With --image, a short name would mean a local image instead of the registry's.
+	if image.Pulled && from.From == "" { // Add --from to the suggested command, because --image alone would treat a short name as a local image.
 		back += " --from " + string(releasefiles.Registry)
 	}
 	return errOldImage.Because("the service's file names %s, which is older than the image of version %s in %s; nothing was changed\n"+

@@ -76,7 +76,8 @@ func refusedAs(err error, fault *access.Fault) bool {
 	return errors.As(err, &refused) && refused.Problem.Code == fault.Code
 }
 
-// explainDenial adds the command that creates a fitting token, unless the daemon has more specific advice.
+// explainDenial adds a hint to a permission error, with the command that creates a token for
+// `forgeyard ship`. It keeps the daemon's own hint if that is more specific.
 func (s *shipper) explainDenial(err error) error {
 	var refused *client.Error
 	if errors.As(err, &refused) && refusedAs(err, access.ErrDenied) && (refused.Problem.Hint == "" || refused.Problem.Hint == access.ErrDenied.Hint) {

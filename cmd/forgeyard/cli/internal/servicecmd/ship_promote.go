@@ -67,7 +67,7 @@ func promotionStatus(p release.Promotion) string {
 // requestPromotion returns the promotion of this version, and requests one unless it is already in progress or published. If another version is being
 // promoted, it waits for that first.
 func (s *shipper) requestPromotion(ctx context.Context) (p release.Promotion, err error) {
-	refusedBehind := "" // the ID of another promotion in progress that has caused this request to be refused
+	refusedBehind := "" // refusedBehind is the ID of the unfinished promotion, if any, because of which this request was refused.
 	err = s.poll(ctx, s.environment, func() (bool, string, error) {
 		h, err := s.readChannel(ctx)
 		if err != nil {
@@ -108,7 +108,8 @@ func (s *shipper) requestPromotion(ctx context.Context) (p release.Promotion, er
 func (s *shipper) awaitFollow(ctx context.Context, promoted time.Time) (r model.Rollout, err error) {
 	migration := migrationLog{view: &rolloutView{app: s.app}}
 	err = s.poll(ctx, s.environment, func() (bool, string, error) {
-		// Read the channel and the environment before the rollout, so that a failure seen in them is never newer than the rollout's state.
+		// Read the channel and the environment first, and the rollout last. If either of the first two shows a
+		// failure, the rollout's state is then at least as recent.
 		h, err := s.readChannel(ctx)
 		if err != nil {
 			return false, "", err

@@ -1,5 +1,5 @@
-// This file orders the changes of protections, such as an access rule, in forgeyard ship --settings. A new protection is in force before
-// the version is deployed, and one that the file removes stays until the version has passed its watch period.
+// This file decides when `forgeyard ship --settings` adds and removes an environment's protections, such as an access rule. A new protection
+// takes effect before the new version is deployed. A protection is removed only after the new version has passed its watch period.
 
 package servicecmd
 
@@ -21,8 +21,8 @@ func (s *shipper) protectedSettings(existing *model.Environment) (model.Settings
 	return withProtections(s.fromFile.Settings, existing.Settings, slices.Concat(missingProtections(*s.fromFile, *existing)))
 }
 
-// announceProtections prints what will happen to each protected setting that the environment has but
-// the file lacks. It reports whether the file removes any of them.
+// announceProtections handles protective settings, such as an access rule, that the environment has but the settings
+// file lacks. It tells the user which are kept and which will be removed, and reports whether any will be removed.
 func (s *shipper) announceProtections(existing model.Environment) (removes bool) {
 	omitted, removed := missingProtections(*s.fromFile, existing)
 	s.noteKept(omitted)
@@ -47,8 +47,8 @@ func (s *shipper) awaitAccess(ctx context.Context, change string) error {
 	return err
 }
 
-// removeProtections removes the protective settings that the environment's file sets to "none". If somebody has changed
-// the environment during the rollout, it keeps them and returns an error, because that change is newer than the file.
+// removeProtections removes the protective settings that the environment's file sets to "none". If someone else changed
+// the environment during the rollout, the file may be outdated. In that case it removes nothing and returns an error.
 func (s *shipper) removeProtections(ctx context.Context) error {
 	var e model.Environment
 	if err := s.persist(ctx, func() (err error) { e, err = s.readEnvironment(ctx); return err }); err != nil {

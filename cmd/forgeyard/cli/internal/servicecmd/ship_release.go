@@ -51,8 +51,8 @@ func (s *shipper) release(ctx context.Context, sources releasefiles.Sources, set
 		}
 	}
 	r, err := s.releaseWith(ctx, plan, sources, settings)
-	// Upload all files if one that the fleet reported as stored is missing. The artifact store may have
-	// lost it, or its release may just have been deleted.
+	// Retry with a full upload if a file that was skipped as already stored turns out to be missing. The
+	// artifact store may have lost it, or the release that contained it may just have been deleted.
 	if refusedAs(err, release.ErrFiles) && len(plan.Files) > 0 {
 		s.progress("uploading all files after: %v", err)
 		plan.Files, plan.Layers = nil, nil
@@ -64,7 +64,8 @@ func (s *shipper) release(ctx context.Context, sources releasefiles.Sources, set
 func (s *shipper) releaseWith(ctx context.Context, plan release.ShipmentPlan, from releasefiles.Sources, to model.Settings) (r release.Release, err error) {
 	shipment := releasefiles.Shipment{To: &releasefiles.Uploader{Plan: plan, Meter: &releasefiles.Meter{App: s.App}}}
 	defer shipment.Close()
-	obstacle := s.uploadObstacle(ctx, plan) // This error is ignored if the release already exists, because the command then only waits for its rollout.
+	// This error matters only if the release must be uploaded. If it already exists, the command just waits for its rollout.
+	obstacle := s.uploadObstacle(ctx, plan)
 	if obstacle == nil {
 		shipment.To.Client, obstacle = s.Client(ctx)
 	}
@@ -96,7 +97,7 @@ func (s *shipper) releaseWith(ctx context.Context, plan release.ShipmentPlan, fr
 	if obstacle != nil {
 		return r, obstacle
 	}
-	// A concurrent CI job may have created this version from the same image, but compressed differently.
+	// If the version already exists, check whether it can be reused. A concurrent CI job may have uploaded the same image with different compression.
 	if r, err = s.create(ctx, &shipment); refusedAs(err, release.ErrExists) {
 		return s.existingRelease(ctx, &shipment)
 	}
@@ -129,8 +130,8 @@ func (s *shipper) existingRelease(ctx context.Context, shipment *releasefiles.Sh
 		return r, release.ErrExists.Because("release %s %s exists with other files", s.project, s.version).
 			Hinted("a release never changes; choose a new --version, or leave the flag out")
 	}
-	// Wait until the release has been replicated to PostgreSQL's standby. Normally the write that starts the
-	// rollout waits for that. With --no-deploy there is no such write, so call readPlan, which also waits.
+	// Make sure that the release has reached PostgreSQL's standby. Normally the rollout request waits for
+	// replication. With --no-deploy there is no such request, so call readPlan, which also waits for replication.
 	if s.noDeploy {
 		if _, err := s.readPlan(ctx); err != nil {
 			return r, err
@@ -171,7 +172,7 @@ func (s *shipper) create(ctx context.Context, shipment *releasefiles.Shipment) (
 	return r, err
 }
 
-// printRelease is the output of --no-deploy.
+// printRelease prints the result of `forgeyard ship --no-deploy`.
 func (s *shipper) printRelease(r release.Release) error {
 	return s.Print(shell.Result{Doc: r, Names: []string{"release/" + r.Project + "/" + r.Version}, Draw: func(p *shell.Painter) {
 		p.Line("release %s %s is ready; nothing was deployed", r.Project, r.Version)

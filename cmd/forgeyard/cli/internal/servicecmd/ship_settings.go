@@ -20,13 +20,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// servesLabel is the prefix of the label that ship adds to the hosts if they have no other label in common.
+// servesLabel is the prefix of a host label that `forgeyard ship` creates. It is used if an
+// environment's hosts have no label in common by which they could be selected.
 const servesLabel = "serves="
 
 // target is the desired state of the environment, according to the command line.
 type target struct {
 	model.Settings
-	// unlabelled lists the hosts that must get the labels in Settings before the environment can select them.
+	// The field "unlabelled" lists the hosts that should run the environment, but still lack the labels by which Settings selects hosts.
 	unlabelled []string
 }
 
@@ -83,8 +84,8 @@ func (s *shipper) checkHasDomains(settings model.Settings) error {
 	return nil
 }
 
-// onAllHosts returns a target whose settings select all the given hosts by their common labels. If they
-// share no label, it uses one that is unique to this environment, and lists the hosts as needing that label.
+// onAllHosts returns a deployment target that selects all the given hosts through the labels that they share. If
+// they share none, it uses a new label named after the environment, and records that each host still needs it.
 func onAllHosts(environment string, hosts []model.Host) target {
 	t := target{Settings: model.Settings{Name: environment}}
 	t.Hosts = slices.DeleteFunc(slices.Clone(hosts[0].Labels), func(label string) bool {
@@ -114,7 +115,8 @@ func changedFields(before, after model.Settings) (changed []string) {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return bytes.Equal(old[name], now[name]) })
 }
 
-// applySettings stores the environment's settings. It runs only after the release exists, so that a wrong image or a superseded pipeline changes no setting.
+// applySettings stores the environment's settings. It is called only after the release has been created. So if
+// `forgeyard ship` stops earlier, because of a wrong image or a superseded CI pipeline, the settings stay unchanged.
 func (s *shipper) applySettings(ctx context.Context, t target) error {
 	existing, err := s.findEnvironment(ctx) // Read the environment again, because it may have changed during a long upload.
 	if err != nil {
@@ -138,7 +140,8 @@ func (s *shipper) applySettings(ctx context.Context, t target) error {
 			}
 		case len(changed) > 0:
 			done = fmt.Sprintf("changed the settings of %s: %s", s.environment, strings.Join(changed, ", "))
-		case removes: // Store the settings although they are unchanged, so that a missing permission is detected before anything is deployed.
+		case removes:
+			// Send the settings although they look unchanged, so that the command fails before deploying if the user lacks permission to store them.
 			done = ""
 		default:
 			return nil

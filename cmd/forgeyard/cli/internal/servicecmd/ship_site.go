@@ -21,7 +21,7 @@ const siteTimeout = 10 * time.Second
 // reportSite prints the status of a site's front page, and fails for a server error. A site that cannot be reached is only a
 // warning, because a CI job or a server behind NAT may have no route to it.
 func (s *shipper) reportSite(ctx context.Context, site url.URL, inMaintenance bool) error {
-	// An embedding program that supplies its own transport has replaced the network, so the site cannot be reached.
+	// Skip the check for a wildcard domain, and if an embedding program has replaced the network with its own transport.
 	if s.Transport != nil || strings.HasPrefix(site.Host, "*") {
 		s.progress("%s is live at %s; that address was not checked", s.environment, site.String())
 		return nil
@@ -53,7 +53,7 @@ func askSite(ctx context.Context, site url.URL, verify bool) (status int, err er
 	ctx, cancel := context.WithTimeout(ctx, siteTimeout)
 	defer cancel()
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: !verify}}
-	if model.IsLocal(site.Hostname()) { // Browsers resolve these names themselves, and many name servers do not know them.
+	if model.IsLocal(site.Hostname()) { // Connect to 127.0.0.1 directly for localhost names, as browsers do. Many DNS servers do not resolve them.
 		transport.Proxy, transport.DialContext = nil, func(ctx context.Context, network, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, network, net.JoinHostPort("127.0.0.1", cmp.Or(site.Port(), site.Scheme)))
 		}

@@ -1,4 +1,5 @@
-// This file asks for confirmation before a command deletes files in an image's VOLUME for which the service has no persistent volume.
+// This file asks for confirmation before a command would lose container data. That happens if the
+// image declares a VOLUME, but the service has no persistent volume at that path.
 
 package servicecmd
 
@@ -17,7 +18,7 @@ import (
 const (
 	discardUsage    = "do not ask before deleting the files in an image VOLUME that is not kept"
 	discardQuestion = "Delete those files?"
-	// rollbackReadTimeout limits how long the check for files that would be lost can delay a rollback.
+	// rollbackReadTimeout limits the time spent checking which files a rollback would delete, so that the check cannot hold up the rollback.
 	rollbackReadTimeout = 3 * time.Second
 )
 
@@ -77,8 +78,9 @@ func (a *app) confirmRollback(ctx context.Context, environment string) error {
 	return a.askOrWarn(ctx, unkeptLoss(e), false)
 }
 
-// confirmLoss asks for confirmation before `forgeyard ship` deletes files outside persistent volumes. With --keep-image, even a
-// script needs --yes. Users pass --keep-image to add a missing volume, and wrongly expect the new volume to contain the files.
+// confirmLoss asks for confirmation before `forgeyard ship` discards a container's files that are not
+// in a volume. With --keep-image, even non-interactive use needs --yes. That is because users pass
+// --keep-image to add a missing volume, and wrongly expect the existing files to move into it.
 func (s *shipper) confirmLoss(ctx context.Context, e model.Environment, wanted model.Settings) error {
 	loss := unkeptLoss(e)
 	unchanged := !replacesContainers(e, s.version) && reflect.DeepEqual(wanted, e.Settings)

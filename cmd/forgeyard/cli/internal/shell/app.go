@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
-// App is what the commands of one invocation share.
+// App holds the state of one CLI invocation, such as its terminal and global flags.
 type App struct {
 	IO        IO
 	Format    string

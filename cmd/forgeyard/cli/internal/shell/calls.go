@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
-// These types describe methods of the client, such as (*client.Client).Run, by the number of their arguments after the
-// context.
+// These are the types of client method expressions, such as (*client.Client).Run. The digit in each
+// name is the number of arguments after the context.
 type (
 	Method[T any]           = func(*client.Client, context.Context) (T, error)
 	Method1[A, T any]       = func(*client.Client, context.Context, A) (T, error)
@@ -86,7 +86,8 @@ func (p *PageFlags) Flags(c *cobra.Command) {
 
 func (p PageFlags) Page() client.Page { return Page(p.limit, p.after) }
 
-// Page returns the page for --limit and --after. It turns --limit 0 into -1, which the daemon refuses, because the client would treat 0 as its default.
+// Page converts --limit and --after to a client.Page. The client would treat a limit of 0 as "use the
+// default", so Page replaces 0 with -1 to make the daemon reject it.
 func Page(limit int, after string) client.Page {
 	return client.Page{Limit: cmp.Or(limit, -1), After: after}
 }

@@ -66,7 +66,7 @@ func (a *App) AskForName(ctx context.Context, danger, name string) (string, erro
 	if !a.IO.InTTY || !a.IO.OutTTY || a.NoInput {
 		return "", &Refusal{Message: danger, Hint: "add --confirm " + name + " when that is intended"}
 	}
-	if a.api != nil { // Show the fleet only for commands that call the API. Other commands work on a stopped node's files or on a backup.
+	if a.api != nil { // Name the fleet in the prompt only if the command calls its API. The other commands work on a stopped node's files or on a backup.
 		a.noteFleet()
 	}
 	if _, err := fmt.Fprintf(a.IO.Err, "%s\nType %s to confirm: ", Clean(danger), Clean(name)); err != nil {

@@ -1,4 +1,4 @@
-// This file remembers a fleet by its address, for a machine that does not have the fleet's folder.
+// This file saves a fleet's address for later commands, on a machine that does not have the fleet folder.
 
 package shell
 
@@ -17,14 +17,15 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
-// Connection is what forgeyard connect stores.
+// Connection holds a fleet's address and token, as saved by `forgeyard connect`.
 type Connection struct {
 	Address string // an https:// URL, or an http:// URL on loopback
-	Cluster string // the cluster's id, if the token may read it
+	Cluster string // the cluster's id; empty if Token lacks permission to read it
 	Token   client.Token
 }
 
-// ClientOf returns a client for a connection that is not stored yet. It presents no client certificate, so that a call really tests the token.
+// ClientOf returns an API client for an address and token that have not been saved yet. The client
+// sends no certificate, so a successful call proves that the token is valid.
 func (a *App) ClientOf(ctx context.Context, c Connection) (*client.Client, error) {
 	shown := credentials{ca: a.Shown.ca}
 	security, err := UntilInterrupted(ctx, func() (client.Security, error) { return shown.read(IO{}) })
@@ -38,8 +39,8 @@ func (a *App) ClientOf(ctx context.Context, c Connection) (*client.Client, error
 // GivenToken returns the token from --token-file, or "". It ignores environment variables, because a token there may belong to another fleet.
 func (a *App) GivenToken() (client.Token, error) { return ReadToken(a.Shown.TokenFile, "") }
 
-// RememberConnection makes a connection the default of this user's commands, together with the CA certificate from --ca.
-// It returns the fleet that was remembered before, if that was another one.
+// RememberConnection saves c and the CA certificate from --ca as the default for this user's commands.
+// If a different fleet was the default before, it returns that fleet.
 func (a *App) RememberConnection(c Connection) (replaced string, err error) {
 	if a.configPath("fleet") == "" {
 		return "", errors.New("HOME is not set")
@@ -71,8 +72,8 @@ func (a *App) storeAuthority(address string) error {
 	return replacePrivate(file, string(text))
 }
 
-// rememberedConnection returns the connection that `forgeyard connect` has saved, without its token. It returns the zero
-// value if there is none, or if a fleet's folder is remembered instead.
+// rememberedConnection returns the connection that `forgeyard connect` has saved, without its token. It returns
+// the zero value if nothing is saved, or if the saved default is a fleet folder rather than an address.
 func (a *App) rememberedConnection() (c Connection) {
 	if text := a.remembered(); isAddress(text) {
 		c.Address, c.Cluster, _ = strings.Cut(text, " ")
@@ -97,7 +98,8 @@ func (a *App) storedAuthority(address string) string {
 	return file
 }
 
-// endpointFile returns the path of an endpoint's file in a folder of the user's configuration, or "" without a home directory.
+// endpointFile returns the path of the file in which the CLI saves data about an API endpoint. The file is in
+// the given subfolder of the user's configuration directory. It returns "" if the user has no home directory.
 func (a *App) endpointFile(folder, endpoint string) string {
 	dir := a.configPath(folder)
 	if dir == "" {

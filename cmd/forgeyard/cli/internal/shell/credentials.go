@@ -66,8 +66,9 @@ func (c *credentials) read(in IO) (s client.Security, err error) {
 	return s, nil
 }
 
-// parseAuthorities parses CA certificates, which are either a cluster's own CAs or ordinary ones. If the file contains any
-// cluster CA, the stricter rules for clusters apply. Appending another certificate to ca.crt therefore cannot weaken the check.
+// parseAuthorities parses PEM-encoded CA certificates. If any of them is a Forgeyard cluster CA, the
+// whole file must pass the stricter pki.ParseAuthorities. Otherwise they are returned as an ordinary
+// certificate pool. Appending an ordinary CA to a cluster's ca.crt therefore cannot weaken verification.
 func parseAuthorities(text []byte) (*pki.Authorities, *x509.CertPool, error) {
 	ofCluster := false
 	for block, rest := pem.Decode(text); block != nil && !ofCluster; block, rest = pem.Decode(rest) {
@@ -81,8 +82,8 @@ func parseAuthorities(text []byte) (*pki.Authorities, *x509.CertPool, error) {
 	return authorities, nil, err
 }
 
-// Readable returns advice for a file that could not be read. After a permission error it advises fixing the permissions,
-// because the file exists and need not be recreated. After any other error it returns the given default advice.
+// Readable returns the hint to show for an error from reading a file. For a permission error, the hint
+// is to fix the file's permissions. For any other error, it is the `otherwise` argument.
 func Readable(err error, otherwise string) string {
 	if errors.Is(err, fs.ErrPermission) {
 		return "let this user read the file, or run as the one it belongs to"

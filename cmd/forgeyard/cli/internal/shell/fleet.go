@@ -1,4 +1,5 @@
-// This file finds the fleets that an invocation's flags, variables and folders name, and lets package fleetchoice choose one.
+// This file decides which fleet a command talks to. It collects candidates from flags, environment
+// variables and fleet folders, and package fleetchoice picks one.
 
 package shell
 
@@ -85,8 +86,8 @@ func formerEndpoints(dir string) (endpoints []string) {
 	return endpoints
 }
 
-// onInstalledHost reports whether this user can reach the daemon that forgeyard init has installed here. Its API has
-// TLS, so the default endpoint would fail.
+// onInstalledHost reports whether `forgeyard init` has installed a daemon on this machine, and this user can see its
+// administration socket. The CLI's default endpoint would not work with such a daemon, because its API requires TLS.
 func onInstalledHost() bool {
 	_, noSocket := os.Stat(installedSocket)
 	_, noCertificate := os.Stat("/etc/forgeyard/api.crt")
@@ -97,8 +98,8 @@ func (a *App) authorityVariable() string {
 	return userinput.Path(strings.TrimSpace(a.IO.Getenv("FORGEYARD_CA")))
 }
 
-// shellSources returns the fleets that are selected by something other than flags, such as environment
-// variables. Unlike flags, these also apply to the user's next command.
+// shellSources returns the fleets selected by the user's shell setup, such as environment variables,
+// rather than by flags. Unlike a flag, such a selection also applies to later commands.
 func (a *App) shellSources() (s fleetchoice.Sources) {
 	var endpoints []string
 	for name := range strings.SplitSeq(a.IO.Getenv("FORGEYARD_ENDPOINTS"), ",") {
@@ -201,7 +202,7 @@ func (a *App) withEndpoint(text string) string {
 	if len(a.endpoints) == 0 || !apiCommand.MatchString(text) || strings.Contains(text, "--endpoint") {
 		return text
 	}
-	// The error is ignored, because Choose refuses only commands that change something.
+	// Choose cannot fail here, because the zero Command is read-only and only modifying commands are refused.
 	next, _ := fleetchoice.Choose(fleetchoice.Command{}, a.shellSources())
 	if next.Source == "" || next.Same(a.calledFleet()) {
 		return text

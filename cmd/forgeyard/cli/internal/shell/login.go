@@ -23,7 +23,7 @@ func (a *App) LoginFiles() (files []string) {
 	return files
 }
 
-// SavedLogin is the token that forgeyard login or connect has saved for all the endpoints; "" if there is none.
+// SavedLogin returns the token saved by `forgeyard login` or `forgeyard connect`. It returns "" unless the same token is saved for every endpoint.
 func (a *App) SavedLogin() (saved client.Token) {
 	for _, file := range a.LoginFiles() {
 		token, err := ReadToken(file, "")

@@ -137,7 +137,7 @@ func (p *Painter) Paint(c Cell) string {
 	return p.style().Paint(render.Cell{Text: c.Text, Colour: c.Colour})
 }
 
-// Table draws rows and returns the headings that fitted.
+// Table prints a table, and returns the headings of the columns that fit the terminal's width.
 func (p *Painter) Table(cols []Column, rows [][]Cell) (shown []string) {
 	columns := make([]render.Column, len(cols))
 	for i, c := range cols {

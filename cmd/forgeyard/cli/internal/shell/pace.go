@@ -39,14 +39,15 @@ func NewHeldPace() *Pace {
 	return p
 }
 
-// pauseAfter returns the pause after a successful read that took the given time. After a long poll, no further pause is needed.
+// pauseAfter returns how long to wait before polling again, given how long the last successful poll
+// took. Time that the daemon spent holding a long poll adds nothing to the wait.
 func (p *Pace) pauseAfter(took time.Duration) time.Duration {
 	if p.Hold > 0 && took >= p.Hold {
 		return took - p.Hold
 	}
 	rest := 5 * took // Pause longer after a slow read, to reduce the load on a busy daemon.
 	if !p.began.IsZero() {
-		rest = min(rest, time.Since(p.began)/2) // Limit that pause, so that one slow read does not double the length of a short wait.
+		rest = min(rest, time.Since(p.began)/2) // Pause for at most half of the time waited so far, so that one slow read does not double a short wait.
 	}
 	return max(p.interval(), rest)
 }

@@ -55,7 +55,8 @@ func (a *App) RememberedFleet() string {
 	return ""
 }
 
-// remembered returns the saved choice of fleet, which is either a folder's path or the line that RememberConnection wrote.
+// remembered returns the fleet that is saved in the user's configuration directory. The result is
+// either a fleet folder's path or a line written by RememberConnection.
 func (a *App) remembered() string {
 	text, _ := os.ReadFile(a.configPath("fleet")) // The error is ignored, because most users have no such file.
 	return strings.TrimSpace(string(userinput.Text(text)))
@@ -77,14 +78,14 @@ func endpointsOf(dir string) ([]string, error) {
 	return strings.Split(string(line[1]), ","), nil
 }
 
-// credentialsToUse returns the credentials from the flags, with missing ones taken from the user's saved
-// default fleet. That fleet's certificate is never sent to an endpoint that the user has named explicitly.
+// credentialsToUse returns the credentials from the flags. If the command goes to the user's saved default fleet, that
+// fleet's credentials fill in any that are missing. Its certificate is never sent to an explicitly given endpoint.
 func (a *App) credentialsToUse() (credentials, error) {
 	c, called := a.Shown, a.calledFleet()
 	if called.Source != fleetchoice.Remembered {
 		return c, nil
 	}
-	if called.ByName { // A fleet that is remembered by its address uses the token that was saved for that address.
+	if called.ByName { // The user's saved fleet is an address rather than a folder, so use the credentials that were saved for that address.
 		if c.ca+a.IO.Getenv("FORGEYARD_CA") == "" {
 			c.ca = a.storedAuthority(called.Endpoints[0])
 		}

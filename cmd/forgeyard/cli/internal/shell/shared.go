@@ -49,17 +49,18 @@ func Named(names map[string]string, id string) string {
 	return id
 }
 
-// StepUp makes a command that needs administrator access use $FORGEYARD_STEP_UP_ENDPOINTS, unless --endpoint is given.
+// StepUp is a cobra hook for commands that need administrator access. Unless --endpoint is given, it
+// takes the endpoints from $FORGEYARD_STEP_UP_ENDPOINTS.
 func (a *App) StepUp(*cobra.Command, []string) {
 	if len(a.endpoints) == 0 {
 		a.endpoints = strings.FieldsFunc(a.IO.Getenv("FORGEYARD_STEP_UP_ENDPOINTS"), func(r rune) bool { return r == ',' })
 	}
 }
 
-// APIVersion is the version with which every document begins.
+// APIVersion is the API version stated at the top of every JSON document that a command prints.
 const APIVersion = "forgeyard.dev/v1"
 
-// Load reads the configuration as a daemon would, with file in the place of --config.
+// Load reads the configuration in the same way as a daemon does. The parameter file acts as the value of --config.
 func (a *App) Load(ctx context.Context, file string) (*config.Loaded, error) {
 	return UntilInterrupted(ctx, func() (*config.Loaded, error) {
 		return config.Load(config.Options{File: file, Environ: a.IO.Environ, Search: config.SearchPath()})

@@ -26,7 +26,7 @@ func hasQuorum(s health.ClusterStatus) bool {
 	return s.Headline != health.NoQuorum && s.Headline != health.Unknown
 }
 
-// BestStatus returns the status of an endpoint that has a quorum, if there is one. Later calls begin at that endpoint.
+// BestStatus fetches the cluster's status, preferably from a daemon that is in contact with a quorum. Later API calls try that daemon first.
 func (a *App) BestStatus(ctx context.Context) (best FleetStatus, err error) {
 	err = a.Call(ctx, func(ctx context.Context, c *client.Client) error {
 		if best.ClusterStatus, err = c.ClusterStatus(ctx); err != nil || hasQuorum(best.ClusterStatus) {
@@ -66,13 +66,13 @@ func (p *Painter) OtherViews(s FleetStatus) {
 		if hasQuorum(s.ClusterStatus) {
 			p.Prose("other view: %s is cut off from the quorum that %s sees, and says %s%s", v.Name, s.ObservedName, p.Bad(string(v.Headline)), reason)
 		} else {
-			// The main status may be newer than this daemon's report, or may show no headline, so do not claim that the two agree.
+			// Do not say that this daemon agrees with the main status. The main status may be newer, or may be printed without its headline.
 			p.Prose("other view: %s says %s%s", v.Name, p.Bad(string(v.Headline)), reason)
 		}
 	}
 }
 
-// With returns a copy of r that also prints the reports of the daemons that see the fleet differently.
+// With returns a copy of r whose output also lists the daemons that disagree about the cluster's status.
 func (r Result) With(s FleetStatus) Result {
 	draw := r.Draw
 	r.Draw = func(p *Painter) {

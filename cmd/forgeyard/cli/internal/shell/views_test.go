@@ -1,4 +1,4 @@
-// This file tests the lines that show the status which other daemons report.
+// This file tests how the CLI prints the cluster status as seen by other daemons.
 
 package shell
 
@@ -10,7 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 )
 
-// Just after the leader dies, a daemon may report the status UNKNOWN and yet answer the next request as healthy.
+// Just after the leader dies, one daemon may report UNKNOWN for one request and healthy for the next.
+// So the output must only quote what the other daemon said, and not claim that the daemons agree.
 func TestStatusPrintsAnotherDaemonsViewWithoutClaimingAgreement(t *testing.T) {
 	var p Painter
 	p.OtherViews(FleetStatus{

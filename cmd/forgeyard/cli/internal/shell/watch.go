@@ -65,7 +65,8 @@ func (a *App) watchScreen(_ any, draw func(*Painter), err error) error {
 	return werr
 }
 
-// watchLines returns a function that prints a document only if it differs from the previous one. Differences in times are ignored.
+// watchLines returns a function that prints each polled result as a line of JSON. The function skips a
+// result that equals the previous one, apart from its time values.
 func (a *App) watchLines() func(any, func(*Painter), error) error {
 	var last []byte
 	return func(doc any, _ func(*Painter), err error) error {

@@ -1,5 +1,5 @@
-// Package jobgraph lays out the graph of a run's jobs. Each box stands one column right of the last box that it needs. An
-// edge that skips columns has a lane of its own in each, so no edge passes behind a box, where it would seem to start or end.
+// Package jobgraph lays out the dependency graph of a run's jobs. Each job's box is placed one column to the right of its rightmost
+// dependency. An edge that crosses a column gets its own lane there. Otherwise it could pass behind a box, and seem to start or end at it.
 package jobgraph
 
 import (
@@ -19,7 +19,7 @@ const (
 	leastGrouped = 6   // the minimum number of jobs with the same edges that are grouped into one box
 	failedApart  = 3   // the maximum number of failed jobs in a group that get a box of their own
 	maxBoxes     = 80  // A larger graph would be unreadable.
-	maxLanes     = 400 // A lane carries an edge across a column. A graph with more of them would be unreadable.
+	maxLanes     = 400 // maxLanes keeps the graph readable. A lane is the space for one edge to cross one column.
 )
 
 // Graph is the layout of a run's jobs, in pixels.
@@ -33,16 +33,17 @@ type Graph struct {
 // Box is a job, or a group of jobs.
 type Box struct {
 	X, Y, Width int
-	Jobs        []*runner.Job // several for a group
+	Jobs        []*runner.Job // one job, or all the jobs of a group
 }
 
-// Edge is a line between two adjacent columns of the graph. If the dependency spans more columns, the line also continues across the second one.
+// Edge is a line from one column of the graph to the next. Lane is set if the line continues across
+// that next column, because the dependency spans several columns.
 type Edge struct {
 	X1, Y1, X2, Y2 int
 	Lane           bool
 }
 
-// Path is the edge in SVG.
+// Path returns the SVG path data that draws the edge.
 func (e Edge) Path() string {
 	middle := (e.X1 + e.X2) / 2
 	path := fmt.Sprintf("M%d %dC%d %d %d %d %d %d", e.X1, e.Y1, middle, e.Y1, middle, e.Y2, e.X2-6, e.Y2)
@@ -52,7 +53,8 @@ func (e Edge) Path() string {
 	return path + fmt.Sprintf("H%d", e.X2-1)
 }
 
-// node is a cell of the layout. It is a box of jobs or, if it has no jobs, a lane through which an edge crosses a column.
+// node is one cell in the drawing of the job graph. A node with jobs is drawn as a box. A node without
+// jobs reserves space (a lane) for an edge that crosses its column.
 type node struct {
 	jobs   []*runner.Job
 	from   []*node
@@ -146,7 +148,7 @@ func arrange(nodes []*node) (columns [][]*node) {
 		}
 		columns[n.column] = append(columns[n.column], n)
 	}
-	laneAfter := map[*node]*node{} // the edges of one box share their lanes
+	laneAfter := map[*node]*node{} // Edges that leave the same job share one path through the columns that they cross.
 	for _, n := range nodes {
 		for i, from := range n.from {
 			for ; from.column < n.column-1; from = laneAfter[from] {
@@ -192,7 +194,7 @@ func place(columns [][]*node) (g Graph) {
 	return g
 }
 
-// urgency is a sort key that is 0 for a box with a failed job, so that it comes first among boxes that otherwise tie.
+// urgency returns a tie-breaking sort key for a box in the job graph. It is 0 if one of the box's jobs has failed, and 1 otherwise.
 func urgency(jobs []*runner.Job) int {
 	if slices.ContainsFunc(jobs, func(j *runner.Job) bool { return j.State == runner.JobFailed }) {
 		return 0

@@ -11,7 +11,7 @@ import (
 	"sync"
 )
 
-// Source is a function that copies a log from a byte offset to its present end. It stops at the first error of w, and returns it.
+// Source writes a job's log to w, from the byte offset up to the log's current end. If a write fails, it stops and returns that error.
 type Source func(offset int64, w io.Writer) error
 
 // Step is a named step of the job, from the line that announces it to the next step.
@@ -39,7 +39,7 @@ type Outline struct {
 type Index struct {
 	mu      sync.Mutex
 	outline Outline  // Its field Lines counts only the lines that have ended.
-	coming  []string // the steps that have not been announced yet
+	coming  []string // the job's steps whose headings have not appeared in the log yet
 	head    []byte   // the beginning of the unfinished line
 }
 
@@ -49,7 +49,8 @@ func NewIndex(steps []string) *Index {
 	return &Index{coming: steps, outline: Outline{marks: []mark{{line: 1}}}}
 }
 
-// Update indexes the new part of the log, unless its first size bytes are already indexed. After an error, the next call continues where this one stopped.
+// Update extends the index to cover the log's new data. It reads nothing if the index already covers
+// `size` bytes. After an error, the next call resumes where this one stopped.
 func (x *Index) Update(read Source, size int64) (o Outline, err error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -92,13 +93,14 @@ func (x *Index) add(p []byte) error {
 	return nil
 }
 
-// stepPrefix is how an agent announces a step. It follows the previous step's output, which may lack a newline.
+// stepPrefix marks the start of a step in a job's log. It may appear in the middle of a line, if the
+// previous step's output did not end with a newline.
 const stepPrefix = "== step "
 
 // failedTest matches the failure messages of the test runners of Go, Python, JavaScript, Rust and Java. It does not match "0 FAILED".
 var failedTest = regexp.MustCompile(`(^|[^0] |[^\w ]|\d0 )FAIL(ED|URE)?($|[^\w:=]|: *($|[^0 ]))`)
 
-// scan indexes complete lines.
+// scan adds a block of log text to the index. The block must consist of complete lines.
 func (x *Index) scan(lines []byte) {
 	o := &x.outline
 	from := 0 // where the last step's output begins
@@ -139,7 +141,7 @@ func eachLineWith(lines []byte, text string, found func(start, end int) bool) {
 	}
 }
 
-// before returns the last recorded line offset at or before the given line.
+// before returns the nearest index entry at or before the given line. An entry maps a line number to its byte offset.
 func (o Outline) before(line int) mark {
 	return o.marks[max(0, sort.Search(len(o.marks), func(i int) bool { return o.marks[i].line > line })-1)]
 }

@@ -1,4 +1,5 @@
-// This file tests lines, colours, steps, finding the failure, and searches, however the log is cut into chunks.
+// This file tests the parsing of a job log into lines, colours and steps, as well as searching it and
+// locating a failure. The results must not depend on how the log is split into chunks.
 
 package joblog
 

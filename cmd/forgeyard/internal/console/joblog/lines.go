@@ -60,7 +60,7 @@ func (o Outline) CopyLine(w io.Writer, read Source, line int) error {
 	})
 }
 
-// maxRaw is how much of one line is interpreted, in bytes.
+// maxRaw is the maximum number of bytes of one log line that are rendered. Longer lines are truncated.
 const maxRaw = 32 << 10
 
 // Read returns the lines in the range [first, last]. A colour that was set in an earlier line is not applied.

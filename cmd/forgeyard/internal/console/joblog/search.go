@@ -26,15 +26,15 @@ const maxCarry = 1 << 20
 
 type search struct {
 	Hits
-	text          string // in lower case
+	text          string // the text to search for, in lower case
 	ascii         bool
 	skip, most    int
 	line, lastHit int // the line number at which the `carry` buffer begins, and that of the last match
 	carry         []byte
-	plain, folded []byte // buffers
+	plain, folded []byte
 }
 
-// Search counts the lines that contain text, and returns one page of them. The parameter skip is the offset, and the parameter most is the limit.
+// Search counts the lines that contain text, and returns one page of them. The page omits the first `skip` matches, and has up to `most` lines.
 func Search(read Source, text string, skip, most int) (Hits, error) {
 	s := &search{skip: skip, most: most, line: 1, ascii: len(text) == utf8.RuneCountInString(text)}
 	s.text = string(s.fold([]byte(text)))

@@ -102,7 +102,7 @@ func (t *terminal) control(parameters string, final byte) {
 	var numbers []int
 	for p := range strings.SplitSeq(strings.ReplaceAll(strings.ReplaceAll(parameters, "::", ":"), ":", ";"), ";") {
 		n, err := strconv.ParseUint(p, 10, 16)
-		if err != nil && p != "" { // Ignore a sequence with invalid parameters, such as a terminal's private one.
+		if err != nil && p != "" { // Ignore an escape sequence whose parameters are not numbers, such as a terminal-specific one.
 			return
 		}
 		numbers = append(numbers, int(n))
@@ -154,8 +154,8 @@ func (s *style) set(codes []int) {
 	}
 }
 
-// extendedColour parses the colour codes 38;5;N or 38;2;R;G;B, and returns the remaining codes, starting with the last one that it used. It maps the colour to
-// the nearest of the eight basic ones, because those are readable on the log's background and the page may not use inline styles.
+// extendedColour parses the ANSI colour codes 38;5;N or 38;2;R;G;B, and returns the nearest of the eight basic colours. Only those are used, because
+// they are readable on the log's background and the page may not use inline styles. The result "rest" begins with the last code that was consumed.
 func extendedColour(codes []int) (colour uint8, rest []int) {
 	nearest := func(r, g, b int) (bits uint8) {
 		for i, part := range []int{r, g, b} {

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// inProcess hands requests to the API's handler. Their context names the caller.
+// inProcess is an http.RoundTripper that calls the API's handler directly. Each request's context carries the caller's identity.
 type inProcess struct{ api http.Handler }
 
 // NewClient returns a client that buffers each response. Use Copy for large ones.

@@ -37,7 +37,7 @@ func (s Shell) Boot(ctx context.Context, host string) (Boot, error) {
 	if b.ID == "" {
 		return b, fmt.Errorf("%s did not report its boot id", host)
 	}
-	// Compare the boot IDs, which identifies this machine even if ssh reaches it through an address that is on none of its interfaces.
+	// Compare boot IDs to tell whether host is the local machine. That works even if its address is not on a local interface.
 	b.Local = b.ID == localBootID() || needsNoLogin(ctx, host)
 	return b, nil
 }

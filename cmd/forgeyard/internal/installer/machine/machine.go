@@ -78,8 +78,9 @@ type State struct {
 	Node     string        // the id in its daemon's certificate
 	Version  setup.Version // Version is the version of the fleet's folder that was last applied to the machine.
 
-	Feature       fsm.FeatureVersion // the latest feature version of its binary, or 0 if the binary does not say
-	CommandIsCopy bool               // whether /usr/local/bin/forgeyard is a file, and not the link that follows upgrades
+	Feature fsm.FeatureVersion // the latest feature version of its binary, or 0 if the binary does not say
+	// CommandIsCopy is true if /usr/local/bin/forgeyard is a regular file. Normally it is a symlink, so that it stays current after an upgrade.
+	CommandIsCopy bool
 
 	Files    setup.Digests          // Files holds the files' current digests.
 	Recorded setup.Digests          // Recorded holds the digests that the files had when they were installed.
@@ -139,7 +140,7 @@ func parseState(out []byte) State {
 			certificate, _ := base64.StdEncoding.DecodeString(value) // The error is ignored, because NodeOf rejects damaged data.
 			s.Node = NodeOf(certificate)
 		case "generation":
-			// Accept only 53 bits, because a larger generation would leave no room for a recovery to increase it.
+			// Ignore a generation that needs more than 53 bits, so that a recovery always has room to increase it.
 			if seen, err := strconv.ParseUint(value, 10, 53); err == nil {
 				s.Generation = max(s.Generation, fsm.Generation(seen))
 			}

@@ -74,7 +74,7 @@ func (Shell) Run(ctx context.Context, host string, script Script, input io.Reade
 
 // Lock implements Machines.
 func (Shell) Lock(ctx context.Context, host string) (release func(), err error) {
-	// After Ctrl-C an upgrade still rolls back, and needs the lock to do so.
+	// Keep the lock even if ctx is cancelled later. An upgrade that is interrupted by Ctrl-C needs the lock to roll back.
 	holding, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer context.AfterFunc(ctx, stop)()
 	cmd, err := remote(holding, host, lock)

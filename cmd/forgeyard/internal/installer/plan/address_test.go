@@ -1,4 +1,4 @@
-// This file tests machines that are known by an address that is on none of their interfaces, as behind NAT.
+// This file tests machines whose configured address does not belong to any of their network interfaces, as is the case behind NAT.
 
 package plan
 

@@ -36,8 +36,8 @@ func Apply(f Facts, overwrite bool) Plan {
 		p.add(FetchImage, f.Daemons[source].Host, "")
 	}
 	p.startDaemons(f.Admissions)
-	// Mark agents as trusted before they start, so that they never run an untrusted job. A failure is ignored and retried at
-	// the end, because this command may be the one that repairs an unreachable fleet.
+	// Mark agents as trusted before they start, so that they never run an untrusted job. This can fail if the operator
+	// is running `fleet apply` to repair an unreachable fleet, so ignore a failure and retry at the end of the plan.
 	p.trustAgents(Ignore)
 	for _, r := range setup.Roles() {
 		for _, h := range p.inOrder(r) {
@@ -129,14 +129,14 @@ func (f Facts) refuseLostMembers() error {
 		return nil
 	}
 	refusal := ErrBlocked.Because("%s was a member of the cluster, but has lost its data; no machine was changed", lost[0])
-	if 2*len(lost) >= members { // Too few voters remain for a quorum, which removing the member would need.
+	if 2*len(lost) >= members { // The lost member cannot simply be removed, because the remaining voters have no quorum.
 		return refusal.Hinted(RecoveryAdvice)
 	}
 	return refusal.Hinted("replace it: forgeyard fleet remove %s --lost --yes, then forgeyard fleet add daemon %[1]s", lost[0])
 }
 
-// freeUID returns the id of a system user that no machine uses. Distributions assign ids downwards from 999 and upwards from
-// 100, so machines that are added later are unlikely to use it either.
+// freeUID returns a system user id that is free on every machine, searching from 700. Linux distributions
+// assign such ids upwards from 100 and downwards from 999, so the id is probably free on future machines too.
 func (f Facts) freeUID() int {
 	uid := 700
 	for uid < 799 && slices.ContainsFunc(f.Machines, func(m Machine) bool { return slices.Contains(m.State.TakenUIDs, uid) }) {
@@ -145,8 +145,8 @@ func (f Facts) freeUID() int {
 	return uid
 }
 
-// Move is like Apply, but is used when some machines have new addresses. A keeper restarts if its private address changes.
-// Move skips unreachable machines that have not moved, because the fleet may be unable to remove them until the move is done.
+// Move is like Apply, for a fleet in which some machines have new addresses. A keeper restarts if its private address changes. An unreachable
+// machine is skipped unless it is listed in "moved", because removing it from the fleet may be impossible until the move is done.
 func Move(f Facts, moved []string, overwrite bool) Plan {
 	var present []Machine
 	for _, m := range f.Machines {
@@ -169,8 +169,8 @@ func Move(f Facts, moved []string, overwrite bool) Plan {
 			p.Refusal = ErrBlocked.Because("the machine at %s is not %s; nothing was changed", host, h.machine.Owner).
 				Hinted("a move only changes the address of an existing machine; for a new machine, see forgeyard fleet add and forgeyard fleet restore")
 		}
-		// Restart the keeper. That disrupts little, because its old address is gone anyway. A restart also
-		// works for keepers of earlier Forgeyard versions.
+		// Restart the keeper to apply the machine's new address. That causes little extra disruption, because
+		// the old address is already gone. It also works with keepers of earlier Forgeyard versions.
 		if i := slices.IndexFunc(h.Notes, func(note string) bool { return note == keeperWaits || note == keeperReaddressed }); i >= 0 {
 			p.Remarks = slices.DeleteFunc(p.Remarks, func(remark string) bool { return remark == host+": "+h.Notes[i] })
 			p.add(RestartKeeper, host, "")
@@ -179,8 +179,8 @@ func Move(f Facts, moved []string, overwrite bool) Plan {
 	return p
 }
 
-// noDaemonStays is the warning for a change that gives every daemon a new address. The change is still
-// allowed, because recovering the quorum needs the files that it installs.
+// noDaemonStays is the warning for a change that gives every daemon a new address. Such a change is
+// still allowed, because it installs the files that are needed to recover the quorum.
 const noDaemonStays = "warning: no daemon answers at its old address, so the daemons cannot find each other. If they stay without a quorum, " +
 	"stop them, run forgeyard cluster recover quorum on one and start it, and then remove and add the others with forgeyard fleet"
 
@@ -192,7 +192,8 @@ type UpgradeRequest struct {
 	Supports, Active fsm.FeatureVersion
 }
 
-// FeatureOf returns the latest feature version that a Forgeyard binary may support. Only binaries with feature version 8 or later report it themselves.
+// FeatureOf returns the highest feature version that a Forgeyard binary may support. Binaries report
+// it from feature version 8 on. For older binaries, it is inferred from the version number.
 func FeatureOf(build model.Version) fsm.FeatureVersion {
 	if build.LatestFeature > 0 {
 		return build.LatestFeature
@@ -229,8 +230,8 @@ func Upgrade(f Facts, request UpgradeRequest) Plan {
 	p.renewDue()
 	for _, r := range setup.Roles() {
 		for _, h := range p.inOrder(r) {
-			// A machine's roles share one symlink to the binary. Only the step for its first role switches the
-			// symlink, and only that step may switch it back.
+			// All Forgeyard services on a machine share one symlink to the binary. Only the step that upgrades the
+			// first of them switches the symlink, and only that step may switch it back.
 			switch process, runs := h.machine.State.Units[r.MainUnit()]; {
 			case h.Image != request.Digest && !p.has(SwitchImage, h.Host):
 				p.add(SwitchImage, h.Host, r)

@@ -33,7 +33,7 @@ type Change struct {
 // HostPlan is what `forgeyard fleet apply` would do on one host.
 type HostPlan struct {
 	Host    string       `json:"host"`
-	New     bool         `json:"new"`             // nothing is installed
+	New     bool         `json:"new"`             // true if Forgeyard is not installed on the machine yet
 	Image   string       `json:"image,omitempty"` // the SHA-256 of the host's Forgeyard binary
 	Changes []Change     `json:"changes"`
 	Start   []setup.Unit `json:"start"`
@@ -46,7 +46,7 @@ type HostPlan struct {
 	renewalUnfinished bool // the folder has a renewed certificate that an interrupted command did not install
 }
 
-// writes reports whether apply must copy files to the host.
+// writes reports whether `fleet apply` must copy files to the machine.
 func (h HostPlan) writes() bool {
 	return len(h.Start) > 0 || slices.ContainsFunc(h.Changes, func(c Change) bool { return c.Action != Keep })
 }
@@ -180,8 +180,8 @@ func (h *HostPlan) planFiles(overwrite bool) map[setup.Unit]bool {
 	for _, path := range slices.Sorted(maps.Keys(m.State.Recorded)) {
 		if m.wanted(path) == "" {
 			h.Changes = append(h.Changes, Change{Path: path, Action: Delete})
-			// Restart a daemon after deleting one of its configuration files. If the file is still needed, the
-			// first daemon's restart then fails before the other daemons lose their copies.
+			// Restart a daemon after deleting one of its configuration files. If the file turns out to be needed,
+			// the first daemon fails to restart while the other daemons still have the file.
 			changed[setup.DaemonUnit] = changed[setup.DaemonUnit] || strings.HasPrefix(path, "/etc/forgeyard/")
 		}
 	}
@@ -194,7 +194,7 @@ func (m Machine) backupNotes() (notes []string) {
 	switch {
 	case !m.Has(setup.Daemon):
 		return nil
-	case m.CannotBackUp != "": // The daemon's own check also covers the programs' versions.
+	case m.CannotBackUp != "": // Prefer the reason that the daemon reports, because the daemon also checks the versions of the backup tools.
 		return []string{unable + m.CannotBackUp}
 	}
 	for _, program := range m.State.Lacks {
@@ -229,8 +229,8 @@ const keeperWaits = "the keeper's change takes effect at its next start; that re
 
 const keeperReaddressed = "the keeper takes its new private address without a restart"
 
-// onlyReaddresses reports whether the only change to the keeper's systemd unit is a private address. install.sh can pass
-// that to the running keeper without a restart.
+// onlyReaddresses reports whether the host's private address is all that changes in the keeper's systemd
+// unit. Such a change needs no restart, because install.sh can pass the address to the running keeper.
 func (h *HostPlan) onlyReaddresses() bool {
 	i := slices.IndexFunc(h.Changes, func(c Change) bool { return strings.HasSuffix(c.Path, "/"+string(setup.KeeperUnit)) })
 	if i < 0 || h.machine.State.Units[setup.KeeperUnit].Outdated {

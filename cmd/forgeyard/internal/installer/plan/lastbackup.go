@@ -24,8 +24,8 @@ func isClosedBy(last setup.LastBackup, e service.Environment) bool {
 type Departure struct {
 	Record setup.LastBackup
 	Sites  []string // Sites lists the domains whose visitors get the maintenance page.
-	Losses []string // Losses describes the data that the new server will not get.
-	BackUp []string // BackUp lists the environments with a backup, including those that were stopped long ago.
+	Losses []string // Losses describes the data that will not reach the new server.
+	BackUp []string // BackUp lists the environments to back up: all that have backups configured, even if they were stopped long ago.
 }
 
 // Depart plans the final backup before the fleet moves to another server. `volumes` maps each host to
@@ -74,8 +74,9 @@ func (d *Departure) addData(e service.Environment, ran bool, volumes map[string]
 	}
 }
 
-// CheckOneHistory returns an error if a backup repository has diverging snapshot histories. In a planned move, the new server would then have
-// to ask which snapshot to restore while the websites are down. fleetFork describes such a divergence in the fleet's own backups, or is "".
+// CheckOneHistory returns an error if the snapshot histories in a backup repository have diverged. That
+// would stall a planned move: the new server would have to ask which snapshot to restore, while the websites
+// are down. fleetFork describes a divergence in the fleet's own backups, or is "" if there is none.
 func CheckOneHistory(environments []service.Environment, fleetFork string) error {
 	var accept []string
 	if fleetFork != "" {
@@ -93,8 +94,8 @@ func CheckOneHistory(environments []service.Environment, fleetFork string) error
 		Hinted("switch that copy off, and if this fleet is the real one, run: %s", strings.Join(accept, "; "))
 }
 
-// CheckStillStopped returns an error if someone restarted a stopped environment before the fleet stopped
-// accepting changes. The map `stops` holds the ID of each confirmed stop rollout, by environment.
+// CheckStillStopped verifies that the environments that were stopped for the final backup have stayed stopped. Someone could have
+// started one before the fleet began to refuse changes. "stops" maps each environment to the ID of the rollout that stopped it.
 func CheckStillStopped(environments []service.Environment, stops map[string]string) error {
 	for _, e := range environments {
 		started := e.Live != nil && (!IsStopped(e) || stops[e.Name] != "" && stops[e.Name] != e.Live.ID)
@@ -123,8 +124,8 @@ func Resume(environments []service.Environment, last setup.LastBackup) (r Recove
 	return r
 }
 
-// SwitchDaemons plans to turn every daemon on or off. It refuses if a host name now resolves to a different machine than
-// the one that was installed. Turning them on needs only a majority, so that one lost machine does not keep the sites down.
+// SwitchDaemons plans to turn every daemon on or off. It refuses if a daemon's host name now resolves to a different
+// machine. To turn them on, only a majority must be reachable, so that one lost machine does not keep the websites down.
 func SwitchDaemons(f Facts, kind Kind) (p Plan) {
 	var elsewhere []string
 	silent := slices.DeleteFunc(slices.Clone(f.Daemons), Machine.reached)
@@ -150,7 +151,7 @@ func SwitchDaemons(f Facts, kind Kind) (p Plan) {
 // Successor describes the state of a fleet after its move to a new server, according to its newest backup.
 type Successor struct {
 	BackedUp time.Time
-	Finished bool // Finished is set if the restore had succeeded by then.
+	Finished bool // Finished is true if the restore on the new server had completed when that backup was taken.
 }
 
 // String tells the user, in a confirmation prompt, that another server is restoring or has restored this fleet.
@@ -168,15 +169,15 @@ type RetirementFacts struct {
 	Only       bool // Only is set if this is the fleet's only machine.
 	DaemonRuns bool
 
-	Moved        bool       // Moved is set if `fleet backup --last` has been run from this machine's fleet folder.
+	Moved        bool       // Moved is true if the fleet's final backup before a move (`fleet backup --last`) was taken from this machine's fleet folder.
 	Successor    *Successor // the fleet that was restored from the final backup, if there is one
-	NoRepository error      // NoRepository is the error that prevented looking up Successor.
+	NoRepository error      // NoRepository is the error from reading the backup repository. If it is set, Successor is unknown.
 
 	NameLeadsAway bool // NameLeadsAway is set if this machine's DNS name resolves only to other machines.
 }
 
-// Retire returns the evidence that a machine has been replaced by a new server, or an error if it must not be uninstalled. The old and the new server have
-// the same name and nearly the same folder, so the command may well be typed on the wrong one.
+// Retire checks that it is safe to uninstall this machine, because a new server has replaced it. It returns the evidence for that, or an error.
+// An operator could easily run the command on the new server by mistake, since both have the same name and nearly the same fleet folder.
 func Retire(f RetirementFacts) (evidence string, _ error) {
 	switch {
 	case f.Moved && f.DaemonRuns:

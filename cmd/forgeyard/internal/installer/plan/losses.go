@@ -1,4 +1,4 @@
-// This file decides how the environments of a restored fleet come back, and which of their volumes are lost.
+// This file plans how to restart each environment after the fleet was restored from a backup, and determines which volumes are lost.
 
 package plan
 
@@ -28,12 +28,12 @@ func (h Hosts) hasFiles(host, environment string) bool {
 	return h.hadFiles(host, environment) || slices.Contains(h.VolumesNow[host], environment)
 }
 
-// RevivalAction is one step that brings an environment back.
+// RevivalAction is one step in making an environment run again after a fleet restore.
 type RevivalAction int
 
-// These are the actions, in the order in which they are applied to an environment.
+// These are the actions that bring an environment back into service, in the order in which they are applied.
 const (
-	RestoreVolumes RevivalAction = iota // RestoreVolumes also starts the service.
+	RestoreVolumes RevivalAction = iota // RestoreVolumes restores the volumes and starts the service.
 	EmptyVolumes                        // EmptyVolumes lets the environment start with empty volumes on its home host.
 	Start                               // Start starts the revision that the environment ran before it was stopped.
 	Migrate                             // Migrate deploys the last version again, so that its migration prepares an empty database.
@@ -47,7 +47,7 @@ type Revival struct {
 	Actions  []RevivalAction
 	Host     string // Host is the host that will hold the data after RestoreVolumes or EmptyVolumes, or "" if the operator must choose one.
 	NewHome  bool   // NewHome is set if Host differs from the present home.
-	Obstacle string // Obstacle is set if only the operator can decide how to continue.
+	Obstacle string // Obstacle, if set, explains why the environment cannot be started without the operator's decision.
 }
 
 // Commands returns the command lines with which an operator can perform the actions by hand.
@@ -94,8 +94,8 @@ func (r Recovery) Commands() []string {
 	return commands
 }
 
-// Recover plans how to start every environment that should be running, except those listed in the parameter done. The
-// parameter last records what `fleet backup --last` has stopped. The plan never overwrites a host's existing files.
+// Recover plans how to start the environments that should run after a fleet restore. It skips those listed in "done". The
+// parameter "last" says which environments `fleet backup --last` stopped. The plan never overwrites a host's existing files.
 func Recover(environments []service.Environment, hosts Hosts, last setup.LastBackup, done []string) (r Recovery) {
 	var earlier []service.Environment
 	for _, e := range usedFirst(environments) {
@@ -110,7 +110,8 @@ func Recover(environments []service.Environment, hosts Hosts, last setup.LastBac
 func (r *Recovery) add(e service.Environment, earlier []service.Environment, hosts Hosts, last setup.LastBackup) {
 	revival, note := hosts.reviveHome(e)
 	if IsStopped(e) && !slices.Contains(last.Stopped, e.Name) {
-		if slices.Contains(revival.Actions, RestoreVolumes) { // Restoring the volumes would also start this environment, with its workers.
+		// Do not restore a stopped environment's volumes, because that would also start its service and workers.
+		if slices.Contains(revival.Actions, RestoreVolumes) {
 			r.Notes = append(r.Notes,
 				fmt.Sprintf("%s was stopped, so its data stays in its backup; to restore and start it: %s", e.Name, revival.Commands()[0]))
 		}
@@ -130,7 +131,7 @@ func (r *Recovery) add(e service.Environment, earlier []service.Environment, hos
 	isDown := e.HealthState() != service.Healthy
 	switch {
 	case revival.Obstacle != "", slices.Contains(revival.Actions, RestoreVolumes):
-	// Deploy again only if the settings are unchanged, because a deployment would also apply the changed settings.
+	// Redeploy to rerun the migration only if the settings are unchanged, because a rollout would also apply any pending changes to them.
 	case isDown && !e.Changed && !slices.Contains(last.Changed, e.Name) && hosts.allEmptied(used):
 		revival.Actions = append(revival.Actions, Migrate)
 	case IsStopped(e):
@@ -147,7 +148,7 @@ func (r *Recovery) add(e service.Environment, earlier []service.Environment, hos
 	r.Revivals = append(r.Revivals, revival)
 }
 
-// turnOf returns an environment's place in the start order, which is after the environments that it uses.
+// turnOf returns e's place in the start order: e starts after the environments listed under its `uses`.
 func (r Recovery) turnOf(e service.Environment) Turn {
 	turn := Turn{Environment: e.Name}
 	for _, other := range r.Revivals {
@@ -189,7 +190,7 @@ func (h Hosts) reviveHome(e service.Environment) (r Revival, note string) {
 	case h.hasFiles(successor, e.Name):
 		r.Obstacle = fmt.Sprintf("%s has files of %s; if they are the newest, run: forgeyard env home %[2]s %[1]s; otherwise: %[3]s --to %[1]s",
 			successor, e.Name, restore)
-	case r.Host != "" && !answers: // The host does not answer, and its volumes may have received writes since the restore began.
+	case r.Host != "" && !answers: // Do not overwrite the volumes of a host that has not reported. They may hold data written since the restore began.
 		r.Obstacle = fmt.Sprintf("%s has not reported whether it has files of %s; see: forgeyard env status %[2]s", r.Host, e.Name)
 	case e.Settings.Backup == nil:
 		r.Actions = []RevivalAction{EmptyVolumes}

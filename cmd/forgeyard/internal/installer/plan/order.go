@@ -51,9 +51,9 @@ func uses(e service.Environment, used string) bool {
 	return slices.Contains(slices.Collect(maps.Values(e.Settings.Uses)), used)
 }
 
-// StopOrder returns the order in which to stop the environments. Each stops after the environments that use it.
-// An internal environment, which serves no visitors, also waits for the public ones before it in the order.
-// That is because an application may connect to a database by address without declaring it under `uses`.
+// StopOrder returns the order in which to stop the environments. A dependency stops after the environments
+// that use it. An internal environment, such as a database, also waits for every public environment that
+// is listed before it. This protects applications that connect by address without declaring `uses`.
 func StopOrder(environments []service.Environment) (turns []Turn) {
 	ordered := usedFirst(environments)
 	slices.Reverse(ordered)

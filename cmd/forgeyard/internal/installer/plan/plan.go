@@ -1,6 +1,5 @@
-// Package plan decides what a fleet command does. Its functions are pure: they turn the folder's desired state, the
-// observations of the machines and the request into a list of steps, or into a refusal. Every refusal therefore comes
-// before the first change.
+// Package plan decides what a `forgeyard fleet` command will do. Its functions are pure. They take the fleet folder's desired state, the
+// machines' observed state and the request, and return a list of steps or an error. A command is therefore rejected before it changes anything.
 package plan
 
 import (
@@ -34,9 +33,9 @@ type Facts struct {
 	Daemons  []Machine // all daemons, including those that the CLI command does not act on
 	LeftOut  []LeftOut // LeftOut lists the machines that are off. They are not among Machines.
 
-	Dropped   []string // the hosts that lost a role in fleet.yaml without being removed; see setup.Fleet.Dropped
+	Dropped   []string // Dropped lists the machines that were deleted from a list in fleet.yaml, but not removed from the fleet; see setup.Fleet.Dropped.
 	Admin     setup.Certificate
-	KeysFile  string // the path of the folder's file with the keys for stored secrets
+	KeysFile  string // KeysFile is the path of the file in the fleet folder that holds the encryption keys for stored secrets.
 	HasBackup bool
 	Notes     []string
 
@@ -44,7 +43,7 @@ type Facts struct {
 	UseThisFolder bool // the operator has chosen to discard the changes that were made from other copies of the folder
 
 	// Admissions says how each daemon may join the cluster. It is read from the database only if some
-	// daemon has no data. If that read fails, NoAdmissions holds the error.
+	// daemon has no Raft data yet. If that read fails, NoAdmissions holds the error.
 	Admissions   map[string]setup.Admission
 	NoAdmissions error
 }
@@ -55,7 +54,7 @@ type LeftOut struct {
 	Warning string
 }
 
-// LeaveOut describes a machine that does not answer. The warning tells the operator to run the given command once the machine is back.
+// LeaveOut returns the warning for skipping an unreachable machine. It tells the operator to run the given command once the machine is back.
 func (m Machine) LeaveOut(command string) LeftOut {
 	return LeftOut{Host: m.Host, Warning: fmt.Sprintf("warning: %s is left out (%s); when it answers, run: %s %[1]s", m.Host, m.Unreachable, command)}
 }
@@ -64,7 +63,7 @@ func (m Machine) LeaveOut(command string) LeftOut {
 type Machine struct {
 	Host         string
 	Roles        []setup.Role // what fleet.yaml says the machine runs, such as a daemon or an agent
-	Issued       []setup.Role // Issued lists the roles for which the folder has a certificate.
+	Issued       []setup.Role // Issued lists the machine's components, such as its daemon or agent, that have a certificate in the fleet folder.
 	Owner        string
 	Files        []File
 	Released     setup.Digests
@@ -73,10 +72,11 @@ type Machine struct {
 
 	State        machine.State
 	Unreachable  string // the error that prevented reading State, if any
-	ForeignKeys  bool   // whether the machine's keys for stored secrets came from somewhere other than this folder
+	ForeignKeys  bool   // ForeignKeys is true if the machine's encryption keys for stored secrets did not come from this fleet folder.
 	Standing     Standing
 	CannotBackUp string // CannotBackUp is the daemon's own report of why it cannot take a backup.
-	OtherBackup  bool   // whether the machine's daemon backs up a different copy of the fleet folder, with changes that the local copy lacks
+	// OtherBackup is true if the machine's daemon backs up another copy of the fleet folder, and that copy has changes that the local folder lacks.
+	OtherBackup bool
 }
 
 // File is a file that the fleet's folder provides for a machine.
@@ -85,8 +85,8 @@ type File struct {
 	Content []byte
 }
 
-// Standing is a daemon's rank in the restart order. Unresponsive daemons come first, because the quorum
-// cannot spare another daemon until they are back. The leader comes last, so that leadership moves only once.
+// Standing determines the order in which daemons are restarted. Unresponsive daemons come first, because stopping a
+// healthy one while they are down could break the quorum. The leader comes last, so that leadership moves only once.
 type Standing int
 
 // These are the values of Standing.
@@ -99,7 +99,8 @@ const (
 // Has reports whether fleet.yaml gives the machine a role.
 func (m Machine) Has(r setup.Role) bool { return slices.Contains(m.Roles, r) }
 
-// NeedsTicket reports whether the machine should run a daemon but has no Raft data yet, so that it needs a first-start ticket to join.
+// NeedsTicket reports whether the machine's daemon needs a ticket for its first start in order to join
+// the cluster. It does if the machine is reachable and should run a daemon, but has no Raft data yet.
 func (m Machine) NeedsTicket() bool { return m.Has(setup.Daemon) && m.reached() && !m.State.Member }
 
 func (m Machine) reached() bool { return m.Unreachable == "" }
@@ -153,7 +154,7 @@ const (
 	SwitchOn            Kind = "switch-on"
 )
 
-// These are the steps that call the daemons.
+// These kinds of plan step are carried out through the daemons' API.
 const (
 	Await          Kind = "await"
 	CheckReady     Kind = "check-ready"
@@ -179,7 +180,7 @@ const (
 	Ignore // ignore the failure, because a later step tries again
 )
 
-// Step is one action of a command.
+// Step is one action in the plan that a `forgeyard fleet` command carries out.
 type Step struct {
 	Kind         Kind
 	Host         string

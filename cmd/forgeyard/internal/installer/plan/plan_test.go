@@ -161,7 +161,7 @@ func TestPlanListsTheStepsAndProblemsOfEachFleetState(t *testing.T) {
 func TestRestoreAndDrillPlansRefuseUnsafeStates(t *testing.T) {
 	for name, c := range map[string]struct {
 		change         func(*fleet, *RestoreFacts)
-		restore, drill string // the expected refusals
+		restore, drill string // the expected errors from planning a restore and a drill
 	}{
 		"a lost fleet":            {func(*fleet, *RestoreFacts) {}, "<nil>", "<nil>"},
 		"a daemon answers":        {func(_ *fleet, r *RestoreFacts) { r.Answering, r.Database.Tables = []string{"old"}, 1 }, "is alive", "<nil>"},

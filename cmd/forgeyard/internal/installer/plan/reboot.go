@@ -43,7 +43,8 @@ func CheckReboots(machines []Machine) error {
 	return nil
 }
 
-// checkRestart refuses to stop a daemon whose Raft state exists only in memory, because its files were deleted.
+// checkRestart returns an error if the machine's daemon is running although its Raft log file was
+// deleted. Once stopped, such a daemon could not start again.
 func (m Machine) checkRestart() error {
 	if m.State.LostLog && m.State.Runs(setup.DaemonUnit) {
 		return ErrBlocked.Because("the daemon on %s could not start again, because its raft.db was deleted; no machine was changed", m.Host).
@@ -77,8 +78,8 @@ func (r Reboot) LosesPrimary() bool {
 	return e != nil && e.Replication != nil && e.Replication.LosesPrimary
 }
 
-// Outages lists what the reboot would interrupt. It returns an error instead if the fleet has lost its
-// intended redundancy. The operator should then restore the redundancy rather than accept an outage.
+// Outages lists what the reboot would interrupt, so that the operator can accept that. It returns an error instead if the
+// outage is due to missing redundancy, such as another voter being down. The operator should restore the redundancy first.
 func (r Reboot) Outages() (outages []Outage, err error) {
 	w, e := r.Forecast, r.Forecast.Effects
 	if !w.Allowed && w.Before.Voters > 1 {
@@ -114,7 +115,7 @@ func (r Reboot) Outages() (outages []Outage, err error) {
 	return outages, nil
 }
 
-// unexamined is the placeholder name for an outage whose effects the daemons cannot predict.
+// unexamined is used as an Outage's name when the daemons cannot tell which environments a reboot would stop.
 const unexamined = "possibly an environment"
 
 // CheckAccepted returns an error if the reboot would stop anything besides the accepted outages.

@@ -33,7 +33,8 @@ func Remove(f Facts, removal Removal) (p Plan) {
 	if p.Refusal != nil {
 		return p
 	}
-	for _, r := range m.Issued { // Remove the daemon first, so that no agent is left drained if the cluster refuses the removal.
+	// Remove the machine's daemon before its agent. If the cluster refuses to give up the daemon, the agent has then not been drained for nothing.
+	for _, r := range m.Issued {
 		switch {
 		case r == setup.Daemon && lost:
 			p.add(Expel, m.Host, r)
@@ -43,7 +44,8 @@ func Remove(f Facts, removal Removal) (p Plan) {
 			p.add(Drain, m.Host, r)
 		}
 	}
-	unrevoked := Stop // Stop the command if revoking the certificates fails, because somebody else may have a lost machine's keys.
+	// By default, abort the removal if the machine's certificates cannot be revoked. If the machine is lost, somebody else may have its private keys.
+	unrevoked := Stop
 	if !lost {
 		p.uninstall(m, Stop)
 		unrevoked = Warn

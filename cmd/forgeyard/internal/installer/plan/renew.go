@@ -25,7 +25,8 @@ const skippedRenewal = "its certificates are due for renewal, but are not renewe
 // planRenewals adds the certificates that are due for renewal to the machine's plan. The plan's file changes must have been computed already.
 func (h *HostPlan) planRenewals() {
 	certificates := h.machine.Certificates
-	// The folder may be a copy from before a CA rotation. An upgrade must not reinstall its retired CA.
+	// Check whether the machine's CA differs from the fleet folder's. The folder may predate a CA
+	// rotation, and an upgrade must not reinstall the retired CA.
 	otherAuthority := slices.ContainsFunc(certificates, func(c setup.Certificate) bool {
 		authority := path.Join(path.Dir(c.Path), pki.CAFile)
 		return slices.ContainsFunc(h.Changes, func(change Change) bool { return change.Path == authority && change.Action != Add })
@@ -33,12 +34,12 @@ func (h *HostPlan) planRenewals() {
 	var edited []Renewal
 	for _, c := range certificates {
 		switch action := h.machine.actionFor(c.Path, false); {
-		case action == Keep: // Somebody has put another certificate on the machine, so the age of the folder's certificate is irrelevant.
+		case action == Keep: // The machine's certificate was replaced manually, so it does not matter when the copy in the fleet folder expires.
 			if path.Base(c.Path) != "api.crt" {
 				edited = append(edited, Renewal{c.Path, c.Expires, c})
 			}
-		// Exclude certificates from a retired CA. They mean that the machine has missed a CA rotation, and not
-		// that this copy of the fleet's folder has.
+		// A certificate from another CA suggests that this copy of the fleet folder has missed a CA rotation.
+		// But if that CA is retired, it is the machine that missed the rotation, so this case does not apply.
 		case otherAuthority && c.Due && !c.Retired:
 			h.Notes = append(h.Notes, skippedRenewal)
 			return
@@ -48,8 +49,8 @@ func (h *HostPlan) planRenewals() {
 			h.renewalUnfinished = true
 		}
 	}
-	// A renewal's install step also overwrites any certificates that were edited on the machine. Renew
-	// those too, because their copies in the fleet's folder may be expired or revoked.
+	// If anything is renewed, also renew the certificates that were manually replaced on the machine. The
+	// install step overwrites them with the fleet folder's copies, which may be expired or revoked.
 	if h.Renew != nil || h.renewalUnfinished {
 		h.Renew = append(h.Renew, edited...)
 	}
@@ -71,8 +72,8 @@ func (p *Plan) renewDue() {
 	}
 }
 
-// renewOn adds a step that renews the certificates in the fleet folder. If m was installed from this
-// folder, it also adds a step that installs them on m.
+// renewOn adds a step that renews the given certificates in the fleet folder. If machine m was
+// installed from that folder, a second step installs the new certificates there.
 func (p *Plan) renewOn(m Machine, certificates ...setup.Certificate) {
 	p.Steps = append(p.Steps, Step{Kind: RenewCertificates, Host: m.Host, Certificates: certificates})
 	if !m.isEmpty() && m.isOurs() {

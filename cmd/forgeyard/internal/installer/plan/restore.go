@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
-// ErrRestore is the refusal or the failure of a restore.
+// ErrRestore means that restoring a fleet from its backup was refused or has failed.
 var ErrRestore = &cluster.Error{
 	Kind: cluster.MembershipConflict, Code: "FY-FLEET-006", Message: "the fleet cannot be restored", Hint: "fix the cause, and repeat the command",
 }
@@ -21,7 +21,7 @@ const (
 	ReadStore      Kind = "read-store"
 	PlaceFolder    Kind = "place-folder" // PlaceFolder is the first step that changes anything.
 	RestoreData    Kind = "restore-data"
-	SetAside       Kind = "set-aside" // SetAside moves away the state of the lost fleet's daemons.
+	SetAside       Kind = "set-aside" // SetAside moves aside any daemon state that the old fleet left on the machines.
 	InstallDaemons Kind = "install-daemons"
 	RevokeLost     Kind = "revoke-lost"
 	Connect        Kind = "connect"
@@ -37,7 +37,7 @@ const (
 type RestoreFacts struct {
 	Facts
 	Replaced  map[string]string // maps old machine names to new ones; see setup.Progress
-	Answering []string          // the daemons that answer under their old names
+	Answering []string          // the daemons that are still reachable at their old host names
 	Platform  string            // Platform is the platform of the forgeyard binary in the backup, or "" if the operator chose another binary.
 	Drill     bool
 	Occupied  []string // Occupied lists the hosts that already hold an environment's files. It is set only in a planned move of the fleet.
@@ -49,7 +49,7 @@ type RestoreFacts struct {
 // Restoration says what a restore does with each machine.
 type Restoration struct {
 	Machines map[string]string       // Machines describes in words what happens to each machine.
-	Retire   map[string][]setup.Role // the certificates that are replaced, because the lost machines may return
+	Retire   map[string][]setup.Role // Retire lists the certificates to replace, by machine. A lost machine may come back with the old ones.
 	Empty    []string
 	Notes    []string
 }
@@ -157,20 +157,20 @@ func RestoreSteps(phase setup.Phase, others []string, replaced map[string]string
 		}
 		steps = append(steps, Step{Kind: RestoreData}, Step{Kind: SetAside}, Step{Kind: InstallDaemons})
 	}
-	// The following steps continue after a failure, because operators need their results to bring the applications back.
+	// If one of the remaining steps fails, the others still run, because the operator needs their results to restart the applications.
 	add := func(kind Kind, host string) { steps = append(steps, Step{Kind: kind, Host: host, OnFailure: Continue}) }
 	add(AllowChanges, "")
 	add(RevokeLost, "")
-	for _, host := range slices.Backward(others) { // Go backwards, so that the hosts of services come first.
+	for _, host := range slices.Backward(others) { // Iterate in reverse, so that the machines that run services are connected first.
 		add(Connect, host)
 	}
 	for _, host := range slices.Sorted(maps.Keys(replaced)) {
 		add(Succeed, host)
 	}
-	if moves { // In a planned move, take a backup before the sites accept writes. That backup tells the old server that it has been replaced.
+	if moves { // In a planned move, take a backup before the applications accept writes. The old server learns from that backup that it has been replaced.
 		add(ResumeBackups, "")
 		add(Revive, "")
-	} else { // Otherwise back up last, because a backup would compete with the restores for CPU time.
+	} else { // Unless this is a planned move, resume backups last, because they would compete with the restores for CPU time.
 		add(Revive, "")
 		add(ResumeBackups, "")
 	}
@@ -178,8 +178,8 @@ func RestoreSteps(phase setup.Phase, others []string, replaced map[string]string
 	return steps
 }
 
-// OldNodes lists the machines that still have a daemon of the lost fleet installed. The old fleet may have come back since the
-// user confirmed the restore, so OldNodes fails if such a daemon is running, or if the list of answering machines is not empty.
+// OldNodes lists the machines that still have a daemon installed from before the restore. It fails if the old fleet has come
+// back since the user confirmed the restore. That is the case if such a daemon is running, or if `answering` lists any machine.
 func OldNodes(f Facts, answering []string) (hosts []string, err error) {
 	if len(answering) > 0 {
 		return nil, errFleetRunning(answering[0])
@@ -199,8 +199,8 @@ func OldNodes(f Facts, answering []string) (hosts []string, err error) {
 	return hosts, nil
 }
 
-// CheckDatabaseAgain checks the database when a restore is retried, so that the operator can correct its URL. It accepts existing
-// tables only if this restore created them. The parameter logins is the folder that holds the connection URLs of the PostgreSQL roles.
+// CheckDatabaseAgain validates the target database when a restore is retried, possibly with a corrected URL. The database must be empty, or be
+// the one that this restore has already used. `logins` is the folder with the daemons' PostgreSQL connection URLs, and appears only in a hint.
 func CheckDatabaseAgain(p setup.Progress, db setup.Target, logins string) error {
 	switch loaded := p.Phase() >= setup.DataLoaded; {
 	case db.String() == p.Database, loaded && db.Unchanged:

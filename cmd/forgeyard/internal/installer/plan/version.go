@@ -1,4 +1,4 @@
-// This file keeps an outdated copy of the folder, or an outdated program, from undoing newer changes.
+// This file stops an operator with an outdated fleet folder or forgeyard binary from undoing newer changes.
 
 package plan
 
@@ -23,8 +23,8 @@ const (
 	nodeCertificatePath = "/var/lib/forgeyard/identity/node.crt"
 )
 
-// observed returns each inspected machine once, with the daemons' machines first. Every fleet command
-// inspects those, so they have a record of every change to the fleet's folder.
+// observed returns all inspected machines without duplicates, starting with those that run a daemon. These come
+// first because every fleet command inspects them, so they have recorded every change to the fleet folder.
 func (f Facts) observed() []Machine {
 	return slices.Concat(f.Daemons, slices.DeleteFunc(slices.Clone(f.Machines), func(m Machine) bool { return m.Has(setup.Daemon) }))
 }
@@ -37,8 +37,8 @@ func (f Facts) Outdated() error {
 				m.Host, m.State.Version.Made)
 		}
 	}
-	// Older Forgeyard versions and the `forgeyard pki` commands change the fleet's folder without recording
-	// a new version. Detect such changes from the copy of the folder that they upload for backups.
+	// Older Forgeyard versions and the `forgeyard pki` commands change the fleet folder without recording a new
+	// folder version. They do upload the folder for backup, so use that uploaded copy to detect their changes.
 	if slices.ContainsFunc(f.Daemons, func(m Machine) bool { return m.OtherBackup }) {
 		return ErrOutdated.Because("the fleet's backup holds another copy of the fleet's folder, with changes that this folder lacks; nothing was changed")
 	}
@@ -47,8 +47,8 @@ func (f Facts) Outdated() error {
 
 var errOlderProgram = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-FLEET-009", Message: "this program is older than the fleet"}
 
-// refuseOlderProgram returns an error if the machines were installed by a newer Forgeyard version than
-// this program. This program would generate only the files that it knows, and delete the others.
+// refuseOlderProgram returns an error if a machine has a newer feature version than this binary. An older
+// binary would generate only the files that it knows, and delete those that the newer version added.
 func (f Facts) refuseOlderProgram() error {
 	for _, m := range f.observed() {
 		if m.isOurs() && m.State.Feature > fsm.LatestFeature() {
@@ -60,8 +60,8 @@ func (f Facts) refuseOlderProgram() error {
 	return nil
 }
 
-// NextRound returns a value for setup.Version.Round that is higher than that of any known version of
-// the fleet's folder. A version with this value supersedes those on all machines.
+// NextRound returns a setup.Version.Round that is higher than the fleet folder's and every observed
+// machine's. A folder with this Round supersedes the folder versions that the machines have recorded.
 func (f Facts) NextRound() int {
 	round := f.Versions.Current().Round
 	for _, m := range f.observed() {
@@ -85,9 +85,9 @@ func (f Facts) keepIdentities() error {
 	return nil
 }
 
-// Versioned adds the fleet folder's version check to any command's plan. If the folder is outdated, the
-// plan is refused and has no steps. Otherwise the plan records the folder's version before its first
-// change. An outdated copy of the folder then cannot undo the changes, even if the command is interrupted.
+// Versioned protects a plan against outdated copies of the fleet folder. If this copy is outdated, the returned plan
+// has a refusal and no steps. Otherwise the plan records the folder's version on the machines before it changes
+// anything. Older copies are then refused even if the command is interrupted, so they cannot undo its changes.
 func Versioned(f Facts, p Plan) Plan {
 	outdated, refusal := f.Outdated(), f.keepIdentities()
 	if refusal == nil && !f.UseThisFolder {
@@ -118,8 +118,8 @@ func Versioned(f Facts, p Plan) Plan {
 	return p
 }
 
-// onUnrecorded returns what to do if the version of the fleet's folder cannot be written to m, for example
-// because its disk is full. The result is Stop if the plan installs anything on m, and otherwise Warn.
+// onUnrecorded returns how to handle a failure to record the fleet folder's version on machine m, as
+// when its disk is full. It returns Stop if the plan installs anything on m, and Warn otherwise.
 func (p Plan) onUnrecorded(m Machine) OnFailure {
 	if p.has(Install, m.Host) || p.has(InstallCertificates, m.Host) || p.has(InstallKeys, m.Host) {
 		return Stop
@@ -127,8 +127,8 @@ func (p Plan) onUnrecorded(m Machine) OnFailure {
 	return Warn
 }
 
-// outdatesCopies reports whether a step makes other copies of the fleet's folder outdated. That is the
-// case if applying an old copy would undo the step.
+// outdatesCopies reports whether step s makes every other copy of the fleet folder outdated. It does
+// if running `fleet apply` from such a copy would undo the step.
 func (p Plan) outdatesCopies(s Step) bool {
 	if s.Kind == Install {
 		return slices.ContainsFunc(p.Host(s.Host).Changes, func(c Change) bool { return c.Action != Keep })

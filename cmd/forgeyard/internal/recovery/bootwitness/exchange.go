@@ -1,4 +1,5 @@
-// This file exchanges a node's progress with its witnesses, which are its peers and PostgreSQL.
+// This file exchanges a node's Raft progress with its boot witnesses: its peers and PostgreSQL. They
+// remember the progress, so that a start from an old copy of the data directory is noticed.
 
 package bootwitness
 
@@ -27,7 +28,7 @@ const (
 // request reports the sender's progress to a peer. The peer replies with the progress that it last recorded for the sender.
 type request struct {
 	Start store.NodeProgress `cbor:"1,keyasint"`
-	// Now is the sender's current progress. It is zero if the sender only wants to read the peer's record.
+	// Now is the sender's current progress, for the peer to record. It is zero if the sender only wants to know what the peer has recorded about it.
 	Now store.NodeProgress `cbor:"2,keyasint"`
 }
 
@@ -57,8 +58,9 @@ func (w *Witness) exchange(ctx context.Context, peer fsm.NodeID, now store.NodeP
 	return err
 }
 
-// progress returns what this node reports to its boot witnesses. It returns zero until the cluster has accepted this process
-// as the node's current incarnation. Otherwise a rejected clone could leave a record that makes the original node stop.
+// progress returns the boot count and Raft log position that this node reports to its boot witnesses. It
+// returns zero until the cluster has accepted this process as the node's current incarnation. Otherwise
+// a rejected clone of the node could report progress that makes the original look outdated and stop.
 func (w *Witness) progress() store.NodeProgress {
 	v, self := w.node.View(), w.node.Self()
 	if m, _ := v.Member(self.Node); m.Incarnation != self.Incarnation || m.Role == fsm.Observer || !w.count() {
@@ -82,8 +84,8 @@ func (w *Witness) count() bool {
 	return w.counted && !w.stopped.Load()
 }
 
-// Run checks this node's progress against the records of its witnesses (its peers and PostgreSQL), and then keeps them
-// informed until ctx is done. It sends nothing while the cluster state is unchanged.
+// Run first compares this node's Raft progress with what its boot witnesses (its peers and PostgreSQL)
+// have recorded. It then sends them each change of that progress, until ctx is done.
 func (w *Witness) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { w.follow(ctx, w.tellPeers(askTimeout)) })
@@ -91,8 +93,8 @@ func (w *Witness) Run(ctx context.Context) error {
 		var told store.NodeProgress
 		w.follow(ctx, func(ctx context.Context, now store.NodeProgress) bool {
 			if now.Founded != 0 && told.Founded == 0 {
-				// Report a start to the voters first. A start recorded only in PostgreSQL would go unnoticed while
-				// PostgreSQL is down.
+				// Tell the voters that this node has started before telling PostgreSQL. If only PostgreSQL knew of the
+				// start, no witness could report it during a database outage.
 				w.tellPeers(startTimeout)(ctx, now)
 			}
 			ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
@@ -130,7 +132,7 @@ func (w *Witness) readDatabase(ctx context.Context) bool {
 	return true
 }
 
-// follow calls tell() after every change of this node's progress. If tell returns false, the call is retried later.
+// follow passes this node's boot count and Raft log position to "tell" whenever they change. If tell returns false, the call is retried later.
 func (w *Witness) follow(ctx context.Context, tell func(context.Context, store.NodeProgress) bool) {
 	changed, unsubscribe := w.node.Changes()
 	defer unsubscribe()
@@ -154,7 +156,7 @@ func (w *Witness) follow(ctx context.Context, tell func(context.Context, store.N
 	}
 }
 
-// tellPeers returns a function that sends each voter the updates that it has not received yet.
+// tellPeers returns a function that sends this node's progress to the other voters. It skips voters that already have the current value.
 func (w *Witness) tellPeers(timeout time.Duration) func(context.Context, store.NodeProgress) bool {
 	told := map[fsm.NodeID]store.NodeProgress{}
 	return func(ctx context.Context, now store.NodeProgress) bool {

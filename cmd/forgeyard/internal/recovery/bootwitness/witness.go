@@ -1,6 +1,6 @@
-// Package bootwitness keeps a node from voting with a data directory that was restored from a copy. Each node tells its
-// peers and PostgreSQL its boot count, term and log index once they are on disk. At a start it asks them, and stops if
-// an earlier process of its own had come further than the directory.
+// Package bootwitness keeps a node from voting with a data directory that was restored from an old copy.
+// Each node reports its boot count, term and log index to its peers and PostgreSQL once they are on
+// disk. On startup the node reads those values back, and stops if they are ahead of its data directory.
 package bootwitness
 
 import (
@@ -64,7 +64,7 @@ type Witness struct {
 	firstRefusal, lastRefusal time.Time // when peers rejected this process as a duplicate
 }
 
-// Open reads the boot count, and refuses a directory that an earlier start found to be an old copy.
+// Open reads the node's boot count and returns a Witness. It fails if an earlier start has marked the data directory as an outdated copy.
 func Open(cfg Config) (*Witness, error) {
 	boots, err := cfg.Files.Boots()
 	if err != nil {
@@ -91,16 +91,18 @@ func (w *Witness) Bind(node *raftnode.Node) {
 	w.cfg.Endpoint.Handle(transport.FamilyControl, methodProgress, w.handle)
 }
 
-// behind reports whether this process started with older state than an earlier process of the same node had reached.
+// behind reports whether a node's state has gone backwards. It compares the progress at this process's
+// start with the progress that an earlier process of the node had reached.
 func behind(start, earlier store.NodeProgress) bool {
 	return earlier.Founded == start.Founded && earlier.Incarnation != start.Incarnation &&
 		(earlier.Boots > start.Boots || earlier.Term > start.Term || earlier.Index > start.Index)
 }
 
-// judge stops the daemon if a witness's record shows that the data directory is an old copy.
+// judge stops the daemon if its data directory is an outdated copy. It compares the directory with the
+// progress that a peer or PostgreSQL remembers for this node.
 func (w *Witness) judge(witness string, known store.NodeProgress) {
 	switch {
-	case w.start.Founded == 0: // A member that starts without any Raft state is not judged here. The leader decides whether it may return.
+	case w.start.Founded == 0: // Skip the check if the node started without any Raft state. The leader decides whether such a node may rejoin.
 	case known.Founded > w.start.Founded:
 		w.stop(errRefounded.Because("the quorum was recovered in generation %d, and this node's state is older than that recovery", known.Founded))
 	case behind(w.start, known):
@@ -111,8 +113,7 @@ func (w *Witness) judge(witness string, known store.NodeProgress) {
 		}
 		w.file.Lock()
 		defer w.file.Unlock()
-		// Record on disk that the data directory is an outdated copy. Otherwise the node would vote after a
-		// restart at which it reaches no boot witness.
+		// Record on disk that the data directory is an outdated copy. Otherwise the node could restart while no boot witness is reachable, and vote.
 		w.cfg.Stop(errors.Join(outdated(evidence), w.cfg.Files.SetBoots(raftnode.Boots{Count: w.boots.Count, Outdated: evidence})))
 	}
 }
@@ -123,8 +124,8 @@ func (w *Witness) stop(err error) {
 	}
 }
 
-// Admit decides whether to accept Raft messages from a peer. On the first call for a peer, it waits until the peer and PostgreSQL have been asked
-// what progress they recorded for this node. If either is down, there is no delay. If either hangs, only this call is delayed, by askTimeout.
+// Admit decides whether to accept Raft messages from a peer. The first call for each peer asks that peer and PostgreSQL what progress
+// they have recorded for this node. If either is down, there is no delay. If either hangs, that first call waits for at most askTimeout.
 func (w *Witness) Admit(ctx context.Context, peer fsm.NodeID) error {
 	if _, done := w.compared.Load(peer); !done && w.start.Founded != 0 {
 		ctx, cancel := context.WithTimeout(ctx, askTimeout)

@@ -58,8 +58,8 @@ func Module(host module.Host, cfg Config) module.Module {
 	return m
 }
 
-// continueOnLoss automatically recovers a database that has lost commits. It acts only on the leader.
-// Switching to a different PostgreSQL system still requires an operator.
+// continueOnLoss runs the database recovery automatically when PostgreSQL has lost commits. It acts only while this node
+// is the leader. If the database is a different PostgreSQL system altogether, an operator must still start the recovery.
 func continueOnLoss(ctx context.Context, host module.Host, recovery dbrecovery.Recovery) error {
 	tick := time.NewTicker(lossPatience)
 	defer tick.Stop()

@@ -1,5 +1,5 @@
-// Package commitwitness shares and saves what PostgreSQL has acknowledged, so that a server which lacks commits is
-// refused.
+// Package commitwitness saves the latest commit counter that PostgreSQL has acknowledged, and shares
+// it among the daemons. They use it to reject a PostgreSQL server that has lost commits.
 package commitwitness
 
 import (
@@ -17,13 +17,13 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// methodWitness is the RPC that asks a node for its store.Witnessed. Every latency probe also carries the sender's value.
+// methodWitness is the RPC that asks a node for its commit witnesses (store.Witnessed). Nodes also send their witnesses with every latency probe.
 const methodWitness = "witness"
 
 const (
 	askPeersTimeout = 300 * time.Millisecond
-	// saveEvery is the minimum interval between saves. It is just under the one-second interval at which
-	// the roles run, so that an idle daemon needs no separate timer for saving.
+	// saveEvery is the minimum interval between saves of the commit witness. It is just under the roles'
+	// one-second polling interval. An idle daemon can therefore save on each poll, without a separate timer.
 	saveEvery = 900 * time.Millisecond
 )
 
@@ -80,7 +80,7 @@ func (w *Witness) followGeneration(ctx context.Context) error {
 	host := w.host.Load()
 	changed, stop := host.Coordination.Changes()
 	defer stop()
-	w.askPeers(ctx) // Ask the peers, because the fleet has continued while this node was down.
+	w.askPeers(ctx) // Fetch the peers' commit counters, which may have advanced while this node was down.
 	for {
 		w.Merge(store.Witnessed{Generation: host.Coordination.View().Generation})
 		select {

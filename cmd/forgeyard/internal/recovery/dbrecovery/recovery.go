@@ -52,7 +52,7 @@ type Recovery struct {
 	Reason string
 	// LackedKeys, if set, returns those of the given secret key ids that this daemon does not have.
 	LackedKeys func(ids []string) []string
-	// Surveyor looks at the artifact store and the publishers.
+	// Surveyor inspects the artifact store and the publishers for the generations that they have recorded.
 	Surveyor storesite.Surveyor
 	Choices  model.StoreChoices
 }
@@ -99,8 +99,8 @@ func (r Recovery) plan(ctx context.Context, patience time.Duration) (model.Datab
 	return p, err
 }
 
-// Run performs the recovery. It must run on the leader, which alone may propose to Raft. PostgreSQL is changed first:
-// if the Raft step then fails, the daemons still refuse the database, and another Run finishes the work.
+// Run recovers the database. It must be called on the leader, because it makes a Raft proposal. It updates PostgreSQL first and
+// Raft second. If the Raft update fails, the daemons keep refusing the database, and calling Run again completes the recovery.
 func (r Recovery) Run(ctx context.Context) (model.DatabaseRecovery, error) {
 	v := r.Backend.View()
 	if err := membership.RequireFeature(v.View, fsm.Feature2, "recovering the database"); err != nil {
@@ -128,8 +128,8 @@ func (r Recovery) Run(ctx context.Context) (model.DatabaseRecovery, error) {
 	return p, err
 }
 
-// leaderCall is the RPC request that forwards a recovery to the leader, which replies with its Plan as
-// JSON. If the operator made no choices, the request is empty, as Forgeyard versions before 0.4.0 expect.
+// leaderCall is the RPC that forwards a database recovery to the leader. The request holds the operator's StoreChoices, and the reply
+// is the leader's Plan as JSON. Without any choices the request is empty, which keeps it compatible with Forgeyard before 0.4.0.
 type leaderCall = membership.LeaderCall[model.StoreChoices, []byte]
 
 // These describe the routes' parameters in the API reference.

@@ -1,4 +1,4 @@
-// This file contains the refusals of the recovery commands.
+// This file defines the errors with which the recovery commands refuse to run.
 
 package raftrecovery
 

@@ -1,4 +1,5 @@
-// This file takes the inventory before a recovery: which members still run, and what PostgreSQL, the artifact store and the publishers have seen.
+// This file gathers the facts that a Raft recovery needs. It finds the members that still run, and
+// reads what PostgreSQL, the artifact store and the publishers have recorded about the cluster.
 
 package raftrecovery
 
@@ -57,7 +58,8 @@ func (s *Stopped) inventory(ctx context.Context, p *Plan, members []fsm.Member) 
 		return 0, err
 	}
 	defer db.Close()
-	// Query this before running the migrations, which would take ownership of an empty database that was named by mistake.
+	// Run this query before the migrations. If the configuration names an empty database by mistake, the
+	// query fails, whereas the migrations would create Forgeyard's tables there.
 	if err := db.QueryRow(ctx, "SELECT coalesce(max(epoch), 0) FROM coordination.audit").Scan(&highest); err != nil {
 		return 0, err
 	}
@@ -73,7 +75,7 @@ func (s *Stopped) inventory(ctx context.Context, p *Plan, members []fsm.Member) 
 	if p.Peers, err = s.survey(ctx, members); err != nil {
 		return 0, err
 	}
-	// This query also finds running daemons that this node cannot reach, or does not know.
+	// Find the daemons that have written to the database meanwhile. Unlike the network survey, this also finds unreachable and unknown ones.
 	err = db.QueryRow(ctx, "SELECT ARRAY(SELECT node FROM coordination.witness WHERE node || value <> ALL($1) ORDER BY node)", before).Scan(&p.Writers)
 	if err != nil {
 		return 0, err
@@ -95,7 +97,7 @@ func (s *Stopped) inventory(ctx context.Context, p *Plan, members []fsm.Member) 
 	return max(highest, p.Database.HighestEpoch), nil
 }
 
-// survey asks the other members and the seeds at once. It always takes surveyTime.
+// survey queries the other members and the seed addresses concurrently. It always takes the full surveyTime.
 func (s *Stopped) survey(ctx context.Context, members []fsm.Member) ([]Peer, error) {
 	self, peers := s.files.Self, []Peer{}
 	add := func(name, address string) {
@@ -119,7 +121,7 @@ func (s *Stopped) survey(ctx context.Context, members []fsm.Member) ([]Peer, err
 	if err != nil {
 		return nil, errDirectory.Wrap(err, "cluster.listen %s could not be opened", s.cfg.Cluster.Listen)
 	}
-	// Send no generation in the hello, so that a cluster that was already recovered answers too.
+	// Omit the generation from the handshake, so that peers answer even if a recovery has already raised theirs.
 	endpoint, err := transport.Listen(transport.Config{Conn: conn, Identity: s.identity, Hello: func() transport.Hello {
 		return transport.Hello{
 			Cluster: self.Cluster, ID: self.Node.String(), Incarnation: self.Incarnation, ProtocolMin: protocol.Min, ProtocolMax: protocol.Max,

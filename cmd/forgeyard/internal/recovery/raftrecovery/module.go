@@ -13,7 +13,8 @@ type Config struct {
 	Node  *raftnode.Node // nil in standalone mode
 }
 
-// Module serves the snapshot routes, and reports replicas that differ as a finding.
+// Module returns the daemon module that serves the API routes for Raft snapshots. The module also
+// reports a finding to doctor if the members' Raft states differ.
 func Module(host module.Host, cfg Config) module.Module {
 	m := module.Module{Name: "raft_state", Routes: Routes(cfg.Files, cfg.Node, host.Now)}
 	if cfg.Node != nil {

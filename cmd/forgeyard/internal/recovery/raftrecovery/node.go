@@ -83,7 +83,7 @@ func Open(cfg config.Config) (*Stopped, error) {
 	return s, nil
 }
 
-// Close lets the daemon start.
+// Close releases the lock on the node's data directory, so that its daemon can start again.
 func (s *Stopped) Close() error { return s.lock.Close() }
 
 // Export returns the coordination state from the node's Raft store.
@@ -109,12 +109,12 @@ func (s *Stopped) audit(ctx context.Context, action, outcome, detail string) err
 	return log.Record(ctx, cluster.AuditRecord{Actor: "offline:" + who, Action: action, Target: s.files.Self.Name, Outcome: outcome, Detail: detail})
 }
 
-// refuse audits a refusal and returns it.
+// refuse writes an audit record that the action was refused, and returns the error why.
 func (s *Stopped) refuse(ctx context.Context, action string, why error) error {
 	return errors.Join(why, s.audit(ctx, action, "refused", why.Error()))
 }
 
-// existing checks the Raft files and the named files in the data directory, and returns the paths of those that exist.
+// existing returns the paths of the node's Raft files and of the named files in its data directory, omitting any that do not exist.
 func (s *Stopped) existing(names ...string) []string {
 	paths := s.files.Paths()
 	for _, name := range names {

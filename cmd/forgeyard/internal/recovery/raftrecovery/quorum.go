@@ -23,18 +23,18 @@ import (
 
 const actionRecover = "cluster.recover_quorum"
 
-// epochMargin is added to the highest known epoch during a recovery. The lost voters may have issued epochs that are in neither
-// the recovered Raft state nor the database. Safety does not depend on the margin, because generations are compared before epochs.
+// epochMargin is added to the highest known epoch when a cluster is recovered after losing its quorum. The lost voters may have issued higher epochs,
+// of which no record has survived. The margin is not needed for safety, because a recovery raises the generation, which is compared before the epoch.
 const epochMargin = 1000
 
-// Source says where the recovered state comes from, which by default is the node's own Raft store, and holds the operator's choices.
+// Source holds the operator's options for a quorum recovery, mainly where to read the cluster state from. The default is the node's own Raft store.
 type Source struct {
 	Snapshot string // an exported file
 	SHA256   string // SHA256 is the expected digest of Snapshot.
-	Database bool   // Database recovers from PostgreSQL alone.
+	Database bool   // Database rebuilds the cluster's state from PostgreSQL, without a Raft snapshot.
 	model.StoreChoices
 
-	used fsm.Generation // used is the highest generation in the backups of a restored fleet.
+	used fsm.Generation // used is the highest generation found in the fleet's backups. It is set when the fleet is restored from a backup.
 }
 
 // Plan describes the state that a recovery has found, and what it will do or has done.
@@ -44,7 +44,7 @@ type Plan struct {
 	ClusterID  fsm.ClusterID     `json:"cluster_id"`
 	Node       string            `json:"node"`
 	Source     string            `json:"source"`
-	Position   raftnode.Position `json:"position"` // Position is the source's position in the Raft log.
+	Position   raftnode.Position `json:"position"` // Position is the Raft log position of the state being recovered.
 	Peers      []Peer            `json:"peers"`
 	Writers    []string          `json:"database_writers"` // nodes that write to PostgreSQL right now
 	Database   store.Inspection  `json:"database"`
@@ -130,7 +130,8 @@ func (p *Plan) note(applies bool, text string) {
 	}
 }
 
-// readSource loads the Raft state from which to recover into p. It returns the state in the node's own Raft store, which may be empty.
+// readSource loads the Raft state that `from` selects for the recovery, and saves it in p. It also
+// returns the state in this node's own Raft store, which may be empty.
 func (s *Stopped) readSource(from Source, p *Plan) (own fsm.View, err error) {
 	state, at, unreadable := s.files.Read()
 	if unreadable == nil {
@@ -183,8 +184,8 @@ func (s *Stopped) Recover(ctx context.Context, from Source, confirm string) (Pla
 	return p, nil
 }
 
-// refound starts a new Raft log after the quorum was lost. It updates PostgreSQL first, which blocks
-// writes by all old members. If the recovery is run again after that update, it uses the next generation.
+// refound starts a new Raft log after the quorum was lost. It first raises the generation in PostgreSQL, which
+// blocks writes by all old members. If the recovery is repeated after that point, it raises the generation again.
 func (s *Stopped) refound(ctx context.Context, p *Plan, choices model.StoreChoices) error {
 	db, err := s.openStore(ctx, nil)
 	if err != nil {
@@ -194,7 +195,8 @@ func (s *Stopped) refound(ctx context.Context, p *Plan, choices model.StoreChoic
 	if p.SetAside, err = s.newAside(); err != nil {
 		return err
 	}
-	// Export the old state first. If this run stops before the new store exists, a second run can import that file.
+	// Export the old state to a file first. If the recovery is interrupted before it has created the new
+	// Raft store, a second attempt can import that file.
 	if source, err := export(p.old); err == nil {
 		if err := WriteFile(filepath.Join(p.SetAside, "source.snapshot"), source.Content); err != nil {
 			return err

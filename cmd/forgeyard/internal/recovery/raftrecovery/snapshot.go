@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// The routes of a running daemon.
+// These are the HTTP paths at which a running daemon lists and exports its Raft snapshots.
 const (
 	ListPath   = "/v1/cluster/snapshots"
 	ExportPath = "/v1/cluster/snapshots/export"
@@ -33,14 +33,15 @@ func List(files raftnode.Files) (model.SnapshotList, error) {
 	return model.SnapshotList{APIVersion: apiVersion, Kind: "SnapshotList", Node: files.Self.Name, Items: items}, err
 }
 
-// An export waits up to confirmationTimeout for the leader to confirm its state, which is long enough for an election. It checks every confirmationPoll.
+// Before it exports the Raft state, a daemon waits for the leader to confirm that the state is current.
+// It checks every confirmationPoll for up to confirmationTimeout, which is long enough for an election.
 const (
 	confirmationTimeout = 2 * time.Second
 	confirmationPoll    = 20 * time.Millisecond
 )
 
-// Export exports the state of a running node. The result is Current if it holds everything that was committed before the call.
-// now must be the node's clock.
+// Export exports the coordination state of a running node. It sets the result's field Current if the export
+// includes everything committed before the call. The parameter "now" must be the clock that the node uses.
 func Export(ctx context.Context, node *raftnode.Node, now func() time.Time) (model.SnapshotExport, error) {
 	ctx, cancel := context.WithTimeout(ctx, confirmationTimeout)
 	defer cancel()
@@ -94,7 +95,7 @@ func readExport(path, want string) (*fsm.State, error) {
 	return state, nil
 }
 
-// Routes returns the routes of a daemon. node is nil in standalone mode.
+// Routes returns the API routes for a daemon's Raft snapshots. `node` is nil in standalone mode.
 func Routes(files raftnode.Files, node *raftnode.Node, now func() time.Time) []access.Route {
 	return []access.Route{
 		{

@@ -1,4 +1,4 @@
-// This file logs in while standbys are still replaying a new role or database.
+// This file retries a PostgreSQL login when a standby has not yet replicated a newly created database role or database.
 
 package pglogin
 
@@ -20,8 +20,8 @@ const (
 	wrongPassword  = "28P01" // PostgreSQL also returns this code for a role that does not exist.
 )
 
-// AwaitReplay repeats a login with a role or a database that has just been created. If the connection string lists a standby
-// before the primary, that standby refuses the login for a moment, and neither pgx nor libpq then tries the next host.
+// AwaitReplay retries logIn while a newly created PostgreSQL role or database has not reached the standbys. A standby refuses
+// the login until then. If the connection string lists it before the primary, neither pgx nor libpq tries the next host.
 func AwaitReplay(ctx context.Context, dsn string, logIn func(context.Context) error) error {
 	cfg, err := pgconn.ParseConfig(dsn)
 	mayReachStandby := err == nil && migrations.HasSeveralHosts(cfg)

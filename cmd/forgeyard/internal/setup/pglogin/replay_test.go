@@ -1,4 +1,4 @@
-// This file tests which refused logins are repeated.
+// This file tests which failed PostgreSQL logins are retried.
 
 package pglogin
 
