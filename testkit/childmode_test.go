@@ -1,4 +1,5 @@
-// This file checks that the product's init functions take over a process, before main runs, only through the table in roles/internal/childmode.
+// This file checks that only roles/internal/childmode can switch a process into a helper mode before
+// main runs. No other init function in the product may do so.
 
 package testkit
 

@@ -74,7 +74,7 @@ func fileReferences(t *testing.T, dir string) map[string]map[string]bool {
 			files, uses[path] = append(files, file), map[string]bool{}
 		}
 	}
-	// Without an importer, only the package's own names are resolved, and the others are errors.
+	// Type-check without an importer, and ignore the resulting errors. Only the package's own names need to be resolved.
 	info := &types.Info{Uses: map[*ast.Ident]types.Object{}}
 	checked, _ := (&types.Config{Error: func(error) {}}).Check(dir, positions, files, info)
 	for name, object := range info.Uses {
@@ -96,7 +96,8 @@ func reaches(uses map[string]map[string]bool, from, to string, seen map[string]b
 	return false
 }
 
-// At most a tenth of the references between a package's files may be part of a cycle, so that the package can be read one file at a time.
+// In each of the agent's packages, at most a tenth of the dependencies between files may be part of a
+// cycle. That keeps a package readable one file at a time.
 func TestAgentSourceFilesHaveFewCyclicReferences(t *testing.T) {
 	root, total := moduleRoot(t), 0
 	for part := range strings.FieldsSeq("agent attempt images inputs jobcache link outputs registry shipping transfer workspace") {

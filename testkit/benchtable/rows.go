@@ -14,7 +14,7 @@ type row struct {
 // goal is the target for a benchmark result. It has at most one bound, and a row without one is only informational.
 type goal struct {
 	least, most float64
-	none        bool // the figure must be 0
+	none        bool // if set, the measured value must be 0
 }
 
 func (g goal) text(suffix string) string {
@@ -39,7 +39,7 @@ func (g goal) verdict(v float64) string {
 	return "met"
 }
 
-// ratios names the dividend and the divisor of each figure that compares two benchmarks.
+// ratios maps each metric that compares two benchmarks to its numerator and denominator.
 var ratios = map[metric][2]metric{
 	{"ShortJobs", "x-nomad"}:    {{"ShortJobs", "jobs/s"}, {"Nomad/ShortJobs", "jobs/s"}},
 	{"FirstCommand", "x-nomad"}: {{"Nomad/FirstCommand", "p50-ms"}, {"FirstCommand", "p50-ms"}},

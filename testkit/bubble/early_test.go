@@ -40,8 +40,8 @@ func TestDeadLeaderIsReplacedBeforeTheElectionTimeout(t *testing.T) {
 					}
 					return false
 				})
-				// Compare with four fifths of the timeout. A follower's timeout counts from the last append, which may have arrived up to a fifth
-				// of it before the fault.
+				// An election counts as early if it finishes within 4/5 of the heartbeat timeout. The margin is needed
+				// because a Raft follower's timer starts at the last append, up to 1/5 of the timeout before the fault.
 				require.Equal(t, c.early, time.Since(at) < raftnode.DefaultTimers().HeartbeatTimeout*4/5, "after %s", time.Since(at))
 			})
 		})

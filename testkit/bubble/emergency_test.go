@@ -28,7 +28,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// commandLine runs commands against the administration sockets of three daemons, in their order.
+// commandLine runs CLI commands against three daemons, and tries their administration sockets in order.
 type commandLine struct {
 	*bubble.Fleet
 	t       *testing.T

@@ -46,7 +46,7 @@ type Options struct {
 	Ended func(dir string)
 }
 
-// Fleet is a fleet in a bubble. Use it from one goroutine.
+// Fleet is a test fleet that runs in virtual time, inside a synctest bubble. Use it from one goroutine.
 type Fleet struct {
 	t         testing.TB
 	opts      Options
@@ -60,8 +60,8 @@ type Fleet struct {
 	Hosts     []*hosttest.Host
 }
 
-// New starts a fleet of size daemons: the first bootstraps, the others join and
-// are promoted. Call it inside the bubble, with a database made outside of it.
+// New starts a fleet with the given number of daemons. The first bootstraps the cluster, and the
+// others join it as voters. Call New inside a synctest bubble, but create db outside the bubble.
 func New(t testing.TB, db *pgtest.Database, size int, seed uint64) *Fleet {
 	t.Helper()
 	return NewWith(t, db, Options{Size: size, Seed: seed})

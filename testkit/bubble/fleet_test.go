@@ -51,8 +51,8 @@ func run(name string, jobs int) runner.RunSpec {
 	return spec
 }
 
-// TestIsolatedLeaderStopsItsRoleAndTheMajorityTakesOver partitions the leader from its peers but not from PostgreSQL. The leader stops its role by
-// itself within the confirmation timeout, the majority takes the role over under a higher epoch, and no attempt starts twice.
+// TestIsolatedLeaderStopsItsRoleAndTheMajorityTakesOver partitions the leader from its peers, but not from PostgreSQL. The leader must stop its
+// scheduler within the timeout for confirming its view. Another node must take the role over under a higher epoch. No job attempt may start twice.
 func TestIsolatedLeaderStopsItsRoleAndTheMajorityTakesOver(t *testing.T) {
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {

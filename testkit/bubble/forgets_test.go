@@ -1,4 +1,4 @@
-// This file tests that a leader that is killed forgets nothing.
+// This file tests that no state is lost when the leader is killed.
 
 package bubble
 

@@ -29,5 +29,5 @@ func (f *Fleet) StartHost(name string) *hosttest.Host {
 	return h
 }
 
-// Identity issues a certificate of the fleet, for a test that speaks the protocol itself.
+// Identity returns a TLS identity signed by the fleet's CA. With it, a test can connect to a daemon as if it were an agent or a host.
 func (f *Fleet) Identity(kind pki.Kind, id string) *pki.Identity { return f.identity(kind, id) }

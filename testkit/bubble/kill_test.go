@@ -1,5 +1,4 @@
-// This file tests that a killed daemon loses PostgreSQL and its clients at once, although its goroutines take a while
-// to exit.
+// This file tests that a simulated kill disconnects a daemon from PostgreSQL and from clients immediately, even though its goroutines exit later.
 
 package bubble
 
@@ -26,7 +25,8 @@ func TestKilledDaemonCommitsNothing(t *testing.T) {
 		c, err := pgx.Connect(t.Context(), db.Super)
 		require.NoError(t, err)
 		defer func() { require.NoError(t, c.Close(context.Background())) }()
-		// sessions counts the owner's PostgreSQL sessions. It waits in pg_sleep, which takes real time, so no virtual time passes.
+		// sessions counts the PostgreSQL sessions of the daemon that owns the role. Its query calls pg_sleep,
+		// so that real time passes while virtual time stands still.
 		sessions := func() (count int) {
 			require.NoError(t, c.QueryRow(t.Context(), `SELECT count(*) FROM pg_sleep(0.01), pg_stat_activity
 				WHERE datname = current_database() AND application_name LIKE 'forgeyard ' || $1 || ' %'`, owner.Name).Scan(&count))

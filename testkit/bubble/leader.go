@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Leader waits until a running daemon leads, and returns it. The owner of a role need not be the leader.
+// Leader waits until a running daemon is the Raft leader, and returns that daemon. Roles may be running on other daemons.
 func (f *Fleet) Leader() (leader *Node) {
 	f.t.Helper()
 	f.Await("a leader", func() bool {
@@ -26,8 +26,8 @@ func (f *Fleet) Leader() (leader *Node) {
 	return leader
 }
 
-// Commit proposes a command on whichever daemon leads, and waits until every running daemon has applied it. The function
-// command builds it from the leader's view.
+// Commit proposes a Raft command on the current leader, and waits until every running daemon has
+// applied it. The callback `command` builds the command from the leader's view.
 func (f *Fleet) Commit(command func(fsm.View) fsm.Command) {
 	f.t.Helper()
 	proposal := fsm.Proposal{Request: cluster.NewRequestID(), Command: command(f.Leader().Coordination().View().View)}

@@ -16,7 +16,7 @@ type line struct {
 	open  map[*lineConn]bool
 }
 
-// lineConn is a tracked connection.
+// lineConn is a connection of a simulated daemon. It is tracked so that it can be closed when the daemon is killed.
 type lineConn struct {
 	net.Conn
 	of *line

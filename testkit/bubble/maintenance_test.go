@@ -108,8 +108,8 @@ func TestLeaderWithARevokedCertificateIsDisconnected(t *testing.T) {
 	})
 }
 
-// In this test, only the leader itself finds its certificate invalid, so no connection breaks and no election would
-// help.
+// Only the leader knows that its certificate is revoked. Its connections therefore stay up and no
+// election starts, so it must transfer leadership itself.
 func TestLeaderWithAnInvalidCertificateTransfersLeadership(t *testing.T) {
 	sample.Costly(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {

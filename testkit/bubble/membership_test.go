@@ -32,7 +32,7 @@ func TestClusterGrowsAndShrinksDespiteLeaderFaults(t *testing.T) {
 				interrupted := func(name string, req any) {
 					leader, through := f.Leader(), f.running()[random.IntN(len(f.running()))]
 					var first sync.WaitGroup
-					// The error is ignored, because this first attempt may or may not succeed.
+					// The error is ignored, because the fault injected below may interrupt the command.
 					first.Go(func() { _ = through.command(name, req, nil) })
 					f.pass(time.Duration(random.IntN(60)) * time.Millisecond)
 					if faults++; faults%2 == 0 {
@@ -101,7 +101,7 @@ func TestRemovedNodeIsRefusedAndCannotStartAnElection(t *testing.T) {
 	})
 }
 
-// The next leader has never reached either lost voter, so each could block the removal of the other.
+// Two voters die, one of them the leader. The new leader has never had contact with either, so each dead voter could block the removal of the other.
 func TestTwoLostVotersCanBeRemoved(t *testing.T) {
 	sample.Costly(t)
 	operate(t, 5, 1, func(t *testing.T, f *Fleet) {
@@ -118,7 +118,8 @@ func TestTwoLostVotersCanBeRemoved(t *testing.T) {
 func TestMembershipChangeFailsIfItsPlanIsOutdated(t *testing.T) {
 	sample.Long(t)
 	operate(t, 5, 1, func(t *testing.T, f *Fleet) {
-		// Both changes are safe, alone and together. The second is refused only because the plan that its operator saw is outdated.
+		// Two operators change the membership concurrently. The changes would be safe even together, but the
+		// second must be refused because it was planned against the old membership.
 		for _, name := range []string{"drain", "remove"} {
 			config := f.Leader().Coordination().View().Config
 			errs := make([]error, 2)
@@ -138,7 +139,7 @@ func TestMembershipChangeFailsIfItsPlanIsOutdated(t *testing.T) {
 			require.NoError(t, errs[0])
 			if name == "drain" {
 				requireCode(t, errs[1], admin.ErrConflict.Code)
-			} else { // With one voter drained, the second removal is also unsafe.
+			} else { // The second removal may also be refused as unsafe, because one voter is already drained.
 				requireCode(t, errs[1], admin.ErrConflict.Code, membership.ErrUnsafe.Code)
 			}
 		}

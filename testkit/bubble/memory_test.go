@@ -46,8 +46,8 @@ func TestVoterWithAnEmptyDiskExitsInsteadOfRejoining(t *testing.T) {
 	})
 }
 
-// A new node is killed between its admission and its first entry, and started again without the token. It must still
-// join.
+// A new node is killed after the cluster has admitted it, but before it gets its first Raft log entry.
+// It must still join when it is restarted without the join token.
 func TestAdmittedNodeJoinsAfterARestartWithoutItsToken(t *testing.T) {
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -44,7 +44,7 @@ type Node struct {
 	line    *line // connections of the current or last incarnation
 	daemon  *daemon.Daemon
 	exited  chan string
-	ending  chan error        // receives the last incarnation's result, which is nil after a requested stop
+	ending  chan error        // receives the daemon's exit error; nil after a requested stop
 	killed  bool              // whether the last incarnation was ended by Kill
 	traces  []*trace.Recorder // the traces of all incarnations
 }
@@ -60,7 +60,7 @@ func (n *Node) Start(start daemon.Start) error {
 	cfg.Cluster.Listen, cfg.Cluster.Advertise = n.cluster.String(), n.cluster.String()
 	cfg.Agents.Listen, cfg.Agents.Advertise = n.agents.String(), n.agents.String()
 	for _, other := range n.fleet.Nodes {
-		if other != n && !start.Bootstrap { // Skip the seeds for the node that bootstraps the cluster, because no other node exists yet.
+		if other != n && !start.Bootstrap { // Use the other nodes as seed addresses, unless this node bootstraps the cluster and so has nobody to join.
 			cfg.Cluster.Seeds = append(cfg.Cluster.Seeds, other.cluster.String())
 		}
 	}
@@ -103,7 +103,7 @@ func (n *Node) Start(start daemon.Start) error {
 	return nil
 }
 
-// exit records that a real process would have exited.
+// exit simulates the exit of the daemon's process by recording the reason.
 func (n *Node) exit(reason string) {
 	select {
 	case n.exited <- reason:
@@ -111,7 +111,7 @@ func (n *Node) exit(reason string) {
 	}
 }
 
-// Ended returns the reason why a real process would have exited, or "" while it runs.
+// Ended returns "" while the simulated daemon is running. After a failure that would make a real process exit, it returns the reason.
 func (n *Node) Ended() string {
 	if n.daemon == nil {
 		return ""

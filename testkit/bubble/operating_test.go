@@ -24,7 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
-// operate runs a test on a fleet whose API is the administration socket.
+// operate runs a test on a fleet in which all API calls go to the daemons' administration sockets.
 func operate(t *testing.T, size int, seed uint64, test func(t *testing.T, f *Fleet)) {
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -1,4 +1,5 @@
-// This file tests which notifications the remaining receiver and the heartbeat monitor get when other receivers fail, and when the fleet is recovered.
+// This file tests notifications when some receivers fail, and after a disaster recovery. It checks
+// what the working receiver and the heartbeat monitor are sent.
 
 package bubble
 
@@ -23,7 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// chats fakes all receivers and the monitor, and tells them apart by host name.
+// chats is a fake for all notification receivers and for the heartbeat monitor. A request's host name selects which of them it goes to.
 type chats struct {
 	deleted, heard sync.Map
 	beats          atomic.Int64

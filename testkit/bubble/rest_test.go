@@ -1,4 +1,4 @@
-// This file tests that a new Raft entry is not delayed behind the empty appends that an idle leader postpones.
+// An idle Raft leader delays its empty AppendEntries calls. This file tests that a new log entry does not have to wait behind them.
 
 package bubble
 

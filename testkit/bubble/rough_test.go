@@ -44,7 +44,8 @@ func (l *latency) wait(times int64) {
 // machine holds the simulated disk and PostgreSQL latencies of one daemon.
 type machine struct{ fsync, postgres latency }
 
-// syncsPerWrite is the number of fsyncs in one bolt transaction, or in one write of the high-water mark. The store combines the two writes of a vote into one.
+// syncsPerWrite is the number of fsyncs in one write to the Raft store. A write is a bolt transaction, or an update
+// of the file that records the applied index. A vote counts as one write, because its two keys are stored together.
 const syncsPerWrite = 2
 
 type slowLog struct {
@@ -120,7 +121,7 @@ func rough(t *testing.T, test func(t *testing.T, f *roughFleet)) {
 		defer f.slowDisks(0)
 		f.StartAgent("agent-1", 4, f.ran.executor(time.Millisecond))
 		f.awaitHealthy()
-		f.pass(3 * time.Second) // Wait until early election is armed.
+		f.pass(3 * time.Second) // Wait until the Raft followers are ready to start an early election if the leader dies.
 		test(t, f)
 	})
 }

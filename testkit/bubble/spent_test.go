@@ -1,4 +1,5 @@
-// This file tests that, however an owner loses its epoch, a single command reactivates the role under a higher one.
+// This file tests the ways in which a role's owner can lose the use of its epoch. In each case, a
+// single Raft command must reactivate the role under a higher epoch.
 
 package bubble
 
@@ -81,7 +82,8 @@ func (f *Fleet) spend(what string, do func(owner *Node, epoch fsm.Epoch)) {
 	require.Equal(f.t, 1, active, what)
 }
 
-// vacated returns 1 if the Raft leader ended the epoch, and 0 if the role's owner did.
+// vacated returns 1 if the Raft leader took the role away from its owner in the given epoch. It
+// returns 0 otherwise, as when the owner gave the role up itself.
 func (f *Fleet) vacated(epoch fsm.Epoch) int {
 	for _, row := range f.leader().Status().RoleRows {
 		if x := row.LastRelease; row.Role == role && x != nil && x.Epoch == epoch && f.count(role, epoch, trace.Release) == 0 {

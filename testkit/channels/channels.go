@@ -39,8 +39,9 @@ UNION ALL
 SELECT format('promotion %s does not have exactly one audit record of its publication', p.id) FROM forge.promotions p
  WHERE p.state = 'Published' AND 1 <> (SELECT count(*) FROM coordination.audit a WHERE a.action = 'release.publish' AND a.detail LIKE 'promotion ' || p.id || ':%')`
 
-// Check returns the number of published promotions, and an error for every violated invariant. dir is the named publisher's
-// directory. Check assumes that no promotion is in progress, and that none has failed after moving that publisher's channel pointer.
+// Check verifies the invariants of the release channels, and returns the number of published promotions.
+// The error lists all violations. dir is the directory that the publisher writes to. Check assumes that
+// no promotion is in progress, and that no failed promotion has updated a channel's pointer in dir.
 func Check(ctx context.Context, c *pgx.Conn, publisher, dir string) (published int, err error) {
 	rows, _ := c.Query(ctx, violationsSQL)
 	violations, err := pgx.CollectRows(rows, pgx.RowTo[string])

@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-// Pace of the traffic, in virtual time.
+// These delays set the pace of the generated promotions, in virtual time.
 const (
 	callTime = 150 * time.Millisecond // delay before and after a publisher call takes effect, so that faults hit promotions in progress
 	retry    = 500 * time.Millisecond
@@ -34,7 +34,7 @@ const publisherName = "downloads"
 // Ask sends one request to the nth daemon, as bubble.Node.Ask does. n is taken modulo the number of daemons.
 type Ask func(ctx context.Context, n int, method, path string, header http.Header, req, resp any) (status int, err error)
 
-// Traffic promotes releases to an ordinary and a global channel.
+// Traffic generates test load by promoting releases to two channels. One of them is global, so its promotions take a cluster-wide lock.
 type Traffic struct {
 	dir     string
 	stop    context.CancelFunc
@@ -56,7 +56,7 @@ func (t *Traffic) Configure(cfg *config.Config) {
 	cfg.CAS.URL = "file://" + filepath.Join(t.dir, "cas")
 }
 
-// Equip adds the test's publisher to a daemon.
+// Equip configures a daemon to publish releases to the test's download directory, through a deliberately slow publisher.
 func (t *Traffic) Equip(out *daemon.Outside) {
 	out.Release.Publishers = map[string]model.Publisher{publisherName: slow{release.Directory(t.downloads())}}
 }
@@ -95,7 +95,7 @@ func (t *Traffic) Start(ctx context.Context, ask Ask, every time.Duration) {
 	}
 }
 
-// Stop lets each client finish its promotion and start no other. It reports whether all have finished.
+// Stop tells the clients to start no more promotions, without waiting for the current ones. It reports whether all clients have already finished.
 func (t *Traffic) Stop() bool {
 	t.stop()
 	t.mu.Lock()
@@ -138,7 +138,8 @@ func (c *client) call(method, path, key string, req, resp any) error {
 	return c.ctx.Err()
 }
 
-// promote creates a release, which the other client may have done already, promotes it and waits.
+// promote creates a release, promotes it to the channel, and waits for the result. It is fine if a
+// concurrent test client has already created the same release.
 func (c *client) promote(version, channel string) (string, error) {
 	var file model.Upload
 	if err := c.call(http.MethodPost, "/v1/release-files", "", "content of "+version, &file); err != nil {

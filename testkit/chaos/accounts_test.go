@@ -47,8 +47,8 @@ func newAccounts(t *testing.T, w *scenario.World, c *client, n *nemesis) *accoun
 	return &accounts{t: t, w: w, c: c, n: n, conn: conn}
 }
 
-// checkAll runs a job in every agent slot, and then runs all checks, which cover those jobs too.
-// `others` is the number of jobs that were submitted outside the pipelines.
+// checkAll verifies that every agent slot can still run a job, and then checks the invariants over all
+// jobs. The arguments give the number of pipelines, and of other jobs, that the test has submitted.
 func (a *accounts) checkAll(pipelines, others int) {
 	a.t.Helper()
 	others += a.w.FillSlots(a.t)
@@ -90,7 +90,8 @@ var facts = []struct{ what, sql string }{
 		    OR l.log_bytes <> (SELECT coalesce(max(c.start + c.length), 0) FROM forge.log_chunks c WHERE c.lease_id = l.id))`},
 }
 
-// endedWrong is a query that counts and names the jobs whose result differs from the one that Pipeline intends. The cancelled runs in $1 may have any result.
+// endedWrong counts the jobs that did not finish in the state that the test's Pipeline should produce,
+// and describes one of them. It ignores the cancelled runs listed in $1.
 const endedWrong = `
 SELECT count(*), coalesce(min(format('%s of %s is %s after %s attempts (%s)', name, run_id, state, attempt, reason)), '')
   FROM forge.jobs
@@ -114,7 +115,7 @@ func (a *accounts) none(what, sql string, args ...any) {
 	require.Zero(a.t, n, "%s, such as %s", what, example)
 }
 
-// checkLogs requires every log of a successful attempt to be whole, and reads some.
+// checkLogs requires that the log of every successful attempt is complete, and checks the content of a sample.
 func (a *accounts) checkLogs(pipelines int) {
 	a.t.Helper()
 	require.Eventually(a.t, func() bool {
@@ -174,8 +175,8 @@ func (a *accounts) get(i int, path string) io.ReadCloser {
 	return resp.Body
 }
 
-// checkFaults asserts that each kind of fault happened at least once per two minutes, and that the faults affected the
-// work. It adds them to the recorded fault counts.
+// checkFaults asserts that the injected faults affected the workload, and that each kind occurred at
+// least once per two minutes (four for the long-lasting kind). It adds the number of faults to counts.
 func (a *accounts) checkFaults(minutes float64, counts *record.Suite) {
 	a.t.Helper()
 	all := slices.Concat(daemonKinds(), agentKinds(), outlasting())
@@ -183,7 +184,7 @@ func (a *accounts) checkFaults(minutes float64, counts *record.Suite) {
 		counts.Add(k.Name, a.n.done[k.Name])
 		owed := max(1, int(minutes/2))
 		if k.Name == outlast {
-			owed = max(1, int(minutes/4)) // Require fewer of these, because each takes more than a minute.
+			owed = max(1, int(minutes/4)) // Require fewer faults of this kind, because each lasts more than a minute.
 		}
 		require.GreaterOrEqual(a.t, a.n.done[k.Name], owed, "%s: it happened too rarely", k.Name)
 	}

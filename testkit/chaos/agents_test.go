@@ -26,8 +26,8 @@ const (
 
 const (
 	cutSpan = 20 * time.Second
-	working = 10 // the number of busy agents in the fleet with long leases
-	losing  = 8  // the number of agents that lose their leases at once; the same number of others take over
+	working = 10 // how many agents run jobs in the scenario with long leases
+	losing  = 8  // losing is how many agents lose their leases at the same time. As many other agents then take over their jobs.
 )
 
 // TestChaosAgents injects faults into agents that use real supervisors. It runs two fleets concurrently, one with long leases and
@@ -38,7 +38,7 @@ func TestChaosAgents(t *testing.T) {
 	end := time.Now().Add(time.Duration(number(t, "FORGEYARD_CHAOS_AGENTS_MINUTES", 8) * float64(time.Minute)))
 	var mu sync.Mutex
 	hits := map[string]int{}
-	// until repeats one kind of fault until enough agents were hit.
+	// until injects one kind of fault repeatedly, until the required number of agents has been affected or time runs out.
 	until := func(t *testing.T, kind string, hit func() int) {
 		owed := record.Owes(suite, kind)
 		require.Positive(t, owed, kind)

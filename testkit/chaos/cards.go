@@ -4,17 +4,18 @@ package chaos
 
 import "math/rand/v2"
 
-// Deck draws fault kinds like cards, in an order determined by its random source. It first deals one
-// card of each kind, and then whole shuffled decks.
+// Deck picks kinds of fault in random order, like cards from a deck. The first round has each kind
+// exactly once. Later rounds use the full deck, which may hold several copies of a kind.
 type Deck[C any] struct {
 	rand  *rand.Rand
 	all   []C
-	often func(C) int // returns how many copies of a card the deck contains
+	often func(C) int // returns a card's weight: the number of copies in the deck
 	dealt bool
 	cards []C
 }
 
-// NewDeck returns a deck from which faults are drawn like cards. Each kind of fault appears often(kind) times.
+// NewDeck returns a deck from which faults are drawn in random order, like cards. The function "often"
+// says how many cards the deck has for each element of "all".
 func NewDeck[C any](r *rand.Rand, all []C, often func(C) int) *Deck[C] {
 	return &Deck[C]{rand: r, all: all, often: often}
 }

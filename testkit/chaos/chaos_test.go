@@ -21,8 +21,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// roundsOfAFleet is the number of faults that are injected into a fleet before its whole history is
-// checked. leasesOfARound is the minimum number of leases per fault.
+// Each round injects one fault. A fleet runs roundsOfAFleet rounds before its history is checked, and
+// must grant at least leasesOfARound leases per round.
 const (
 	roundsOfAFleet = 14
 	leasesOfARound = 20

@@ -31,7 +31,7 @@ const (
 	clientPause = 200 * time.Millisecond
 	fullQueue   = 400 // submissions pause while this many jobs are queued
 	cancelEvery = 25  // every n-th run is cancelled
-	sourceEvery = 4   // every n-th run has a source
+	sourceEvery = 4   // every n-th run uploads a source tree
 )
 
 // client submits the pipelines of one chaos run.
@@ -138,7 +138,7 @@ func (c *client) note(key uuid.UUID, outcome history.Outcome) {
 	c.outcomes[key] = outcome
 }
 
-// call posts to the i-th daemon, modulo their number, whatever its state.
+// call sends a POST request to the daemon with index i, modulo the number of daemons. It does not check whether that daemon is running.
 func (c *client) call(ctx context.Context, i int, path, key string, body, answer any) (int, error) {
 	ctx, done := context.WithTimeout(ctx, clientCall)
 	defer done()

@@ -1,4 +1,5 @@
-// This file lists the faults and their weights. How often each must have been injected, summed over all runs, is defined in testkit/record.
+// This file lists the faults that chaos tests inject, with weights for choosing among them. Package
+// testkit/record defines how many injections of each fault are required across all test runs.
 
 package chaos
 

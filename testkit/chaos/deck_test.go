@@ -1,4 +1,4 @@
-// This file tests that a seed determines the order of faults, and that every kind is dealt.
+// This file tests that the order of faults is determined by the seed, and that every kind of fault is drawn.
 
 package chaos
 
@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/record"
 )
 
-// Every kind of fault has a target count and vice versa, including the kinds that this machine cannot inject.
+// The kinds of fault must match those for which record.Owed requires a number of injections. That includes the kinds that this machine cannot inject.
 func TestEveryFaultKindHasATargetCount(t *testing.T) {
 	var made, owed []string
 	for _, f := range append(processFaults(), privilegedFaults()...) {

@@ -22,7 +22,7 @@ import (
 // versitygw is built from the module proxy at this version; the product does not depend on it.
 const versitygw = "github.com/versity/versitygw/cmd/versitygw@v1.8.0"
 
-// These are the gateway's only account, and its bucket, which is a directory.
+// These are the credentials and the bucket of the test's S3 gateway, which stores the bucket in a directory.
 const (
 	gatewayAccess = "forgeyard"
 	gatewaySecret = "forgeyard-chaos-secret"

@@ -20,8 +20,8 @@ import (
 // harmless lists the methods that may be called after the final check, because they cause no work.
 var harmless = []string{"Nodes", "Endpoint"}
 
-// A test that starts a fleet must call World.Settle, or World.Judge if it has started agents and jobs that Settle does not
-// know of. It must not use the fleet afterwards, because that work would go unchecked.
+// Every test that starts a fleet must finish by checking its invariants with World.Settle. A test that starts its own
+// agents and jobs must use World.Judge instead. It must not use the fleet afterwards, because that work would go unchecked.
 func TestEveryChaosTestEndsByCheckingTheFleetsInvariants(t *testing.T) {
 	names, err := filepath.Glob("*.go")
 	require.NoError(t, err)
@@ -43,7 +43,8 @@ func TestEveryChaosTestEndsByCheckingTheFleetsInvariants(t *testing.T) {
 	require.GreaterOrEqual(t, suites, 5, "suites were not found")
 }
 
-// Work after the final check is found in any function, and work before it is not reported.
+// The linter must report a test that changes the fleet after its final invariant check, even through a
+// helper function. It must not report changes made before that check.
 func TestLinterDetectsFleetUseAfterTheFinalInvariantCheck(t *testing.T) {
 	const before = `package p
 func judged(t *testing.T, w *scenario.World) { w.Judge(t, nil, nil) }
@@ -82,8 +83,8 @@ func TestX(t *testing.T) { w := scenario.Start(t, o); b := &book{w.Fleet}; n := 
 // code is the source of a package. Identifiers are matched by name, without regard to scope.
 type code struct {
 	funcs map[string][]*ast.FuncDecl // the declarations of functions and methods, by name
-	world map[string]bool            // names of type *scenario.World or *fleet.Fleet
-	parts map[string]bool            // values that the current function got from a fleet, such as a node
+	world map[string]bool            // identifiers whose type is *scenario.World or *fleet.Fleet
+	parts map[string]bool            // parts holds the variables that the analyzed function derives from a fleet, such as a node.
 }
 
 func readCode(t *testing.T, files ...string) *code {
@@ -167,7 +168,8 @@ func (c *code) isWorld(e ast.Expr) bool {
 	return false
 }
 
-// methods returns the chain of selectors in e, and whether it starts at a fleet or a part of one.
+// methods returns the selector names in the expression e, such as B and C for a.B.C. It also reports
+// whether e begins with a test fleet, or with a value obtained from one.
 func (c *code) methods(e ast.Expr) (names []string, of bool) {
 	if c.isWorld(e) {
 		return nil, true
@@ -210,7 +212,7 @@ func (c *code) judges(e ast.Expr) bool {
 	return of && len(names) == 1 && (names[0] == "Settle" || names[0] == "Judge")
 }
 
-// works reports whether e is a call that directly uses a fleet.
+// works reports whether the expression e is a call that operates on a test fleet, either as a method or by taking the fleet as an argument.
 func (c *code) works(e ast.Expr) bool {
 	call, ok := e.(*ast.CallExpr)
 	if !ok {
@@ -222,7 +224,7 @@ func (c *code) works(e ast.Expr) bool {
 	return c.funcs[called(e)] == nil && slices.ContainsFunc(call.Args, c.isWorld)
 }
 
-// reaches reports whether the named function, or any function that it calls, contains an expression for which kind returns true.
+// reaches reports whether the named function, or any function that it calls, contains an expression that matches the predicate `kind`.
 func (c *code) reaches(from string, kind func(ast.Expr) bool) bool {
 	seen, found := map[string]bool{}, false
 	for open := []string{from}; len(open) > 0 && !found; open = open[1:] {
@@ -243,7 +245,7 @@ func (c *code) reaches(from string, kind func(ast.Expr) bool) bool {
 	return found
 }
 
-// late lists the operations on a fleet that come after its final check.
+// late lists the places in the tests' source code that still use a fleet after its final check.
 func (c *code) late() (late []string) {
 	for name, decls := range c.funcs {
 		for _, f := range decls {
@@ -266,8 +268,8 @@ func (c *code) late() (late []string) {
 	return late
 }
 
-// after finds code that uses a fleet after the fleet's final check. It searches to the end of the
-// function that owns the fleet, and returns the first such use, or "" if there is none.
+// after looks for test code that still uses a fleet after the call "judgement", which should be the fleet's final check.
+// It searches the rest of the function that declares the fleet. It returns the first such use, or "" if there is none.
 func (c *code) after(judgement *ast.CallExpr, around []ast.Node) (did string) {
 	whose := root(judgement.Fun)
 	if i := slices.IndexFunc(judgement.Args, c.isWorld); i >= 0 {

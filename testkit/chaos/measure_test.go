@@ -33,7 +33,8 @@ func threads() figure     { return figure{"threads", Flat{Share: 0.10, Least: 3}
 func descriptors() figure { return figure{"file descriptors", Flat{Share: 0.05, Least: 6}} }
 func connections() figure { return figure{"database connections", Flat{Least: 3}} } // measured for all daemons together
 
-// part returns a figure that breaks down the total listed before it. It has no growth limit, and only shows which part of the total grew.
+// part returns a figure (a measured quantity) for one component of the preceding total. It has no
+// growth limit, because it only serves to show which component grew.
 func part(name string) figure { return figure{"  of them " + name, Flat{Least: math.Inf(1)}} }
 
 // series holds the samples of one resource for one process, or for all daemons together.
@@ -146,7 +147,7 @@ func (m *measures) flat(t *testing.T) {
 	require.Empty(t, steep)
 }
 
-// status reads a number of /proc/PID/status.
+// status returns the numeric value of a field in /proc/PID/status.
 func status(t *testing.T, pid int, field string) float64 {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))

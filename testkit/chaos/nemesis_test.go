@@ -1,6 +1,6 @@
 //go:build chaos
 
-// This file injects and undoes the faults that a Storm draws, and counts those that took effect.
+// This file injects the faults that a Storm picks at random, undoes them, and counts those that took effect.
 
 package chaos
 
@@ -87,8 +87,8 @@ func (n *nemesis) count(kind string) {
 	n.done[kind]++
 }
 
-// hitDaemons injects one fault into the daemons or their database. The fault lasts its full time even if the fault period
-// ends, because a shortened fault might have no effect.
+// hitDaemons injects one fault into the daemons or their database. The fault lasts its full duration
+// even if ctx is cancelled, because a shorter one might have no effect.
 func (n *nemesis) hitDaemons(ctx context.Context, b Blow) error {
 	ctx, done := context.WithTimeout(context.WithoutCancel(ctx), b.Lasts+healing)
 	defer done()
@@ -149,7 +149,7 @@ func (n *nemesis) loseQuorum(ctx context.Context, b Blow, victims ...*fleet.Node
 	return nil
 }
 
-// hitAgents injects one fault into an agent other than the one reserved for hitFirst.
+// hitAgents injects one fault into any agent except the first, whose faults come from hitFirst.
 func (n *nemesis) hitAgents(ctx context.Context, b Blow) error {
 	others := n.f.Agents()[1:]
 	return n.hitAgent(ctx, b, others[b.Victim%len(others)])

@@ -23,7 +23,7 @@ const (
 	LinesJob    = "lines-1"
 )
 
-// surviving is the attempt limit of every job. It lets a job survive up to nine attempts that are lost to faults.
+// surviving is the maximum number of attempts for every job. A job can still succeed after injected faults have cost it nine attempts.
 const surviving = runner.MaxAttemptLimit
 
 // Pipeline returns the specification of the i-th run. The run has a build job whose output passes through two more jobs. It also has

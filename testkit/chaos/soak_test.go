@@ -89,7 +89,7 @@ func TestSoak(t *testing.T) {
 	defer done()
 	var work sync.WaitGroup
 	defer work.Wait()
-	busy, halt := context.WithCancel(t.Context()) // This context lasts until the last fault has ended, because that fault needs running jobs.
+	busy, halt := context.WithCancel(t.Context()) // Keep submitting jobs until the last fault is over, because each fault needs running jobs.
 	defer halt()
 	submitted := 0
 	work.Go(func() { submitted = submitSlowly(busy, w.Fleet) })

@@ -85,9 +85,9 @@ func waitForAgents(t *testing.T, w *scenario.World) {
 	}
 }
 
-// withoutStore kills the artifact store's server and submits jobs. A job that does not need the store must finish,
-// unless waiting jobs occupy every slot. A job with an output must wait, report why, and succeed once the store is
-// back. The results are the number of jobs submitted, and whether the first one finished during the outage.
+// withoutStore kills the artifact store's server and submits jobs. A job that does not need the artifact store must
+// finish, unless waiting jobs occupy every slot. A job with an output must wait, report why, and succeed once the
+// server is back. It returns the number of jobs submitted, and whether the first job finished during the outage.
 func withoutStore(t *testing.T, w *scenario.World, g *gateway, b Blow, i int) (jobs int, without bool) {
 	t.Helper()
 	ctx, done := context.WithTimeout(t.Context(), storeBound)
@@ -127,7 +127,8 @@ func withoutStore(t *testing.T, w *scenario.World, g *gateway, b Blow, i int) (j
 	return 2, without
 }
 
-// endsOrNoSlotIsFree waits until the run has succeeded, or until all agent slots hold jobs that report waiting for the artifact store.
+// endsOrNoSlotIsFree returns true once the run has succeeded. It returns false once every agent slot
+// is taken by a job that is waiting for the artifact store.
 func endsOrNoSlotIsFree(ctx context.Context, t *testing.T, w *scenario.World, run string) (ended bool) {
 	t.Helper()
 	for {

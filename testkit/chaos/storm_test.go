@@ -18,7 +18,7 @@ func TestSeedDeterminesTheTimingAndKindsOfFaults(t *testing.T) {
 		}
 		return blows
 	}
-	const long = 203 // Draw one fault of each kind, followed by forty full shuffled decks of faults.
+	const long = 203 // Draw enough for one fault of each kind, and then forty shuffled rounds of faults.
 	require.Equal(t, draw(7, 1, long), draw(7, 1, long))
 	require.NotEqual(t, draw(7, 1, long), draw(8, 1, long))
 	require.NotEqual(t, draw(7, 1, long), draw(7, 2, long))

@@ -203,7 +203,7 @@ func (f *fixture) rivals() {
 	l := f.lead()
 	start := f.propose(f.assign(l, fsm.SchedulerLeader, 0)).Epoch
 	var mu sync.Mutex
-	won := map[fsm.Epoch]int{} // the number of successful proposals, by the epoch that they ended
+	won := map[fsm.Epoch]int{} // counts the successful proposals that replaced each epoch
 	var wg sync.WaitGroup
 	for range 6 {
 		wg.Go(func() {
@@ -295,7 +295,7 @@ func (f *fixture) contexts() {
 	require.Error(f.T, err)
 	require.Less(f.T, time.Since(start), cluster.DefaultRequestTimeout)
 
-	// Whatever a call with a very short deadline returns, a retry with the same request ID reveals the outcome.
+	// A proposal with a very short deadline may or may not be committed. In either case, a retry with the same request ID must return its result.
 	p := proposal(f.assign(l, fsm.ReleaseCoordinator, 0))
 	short, cancel := context.WithTimeout(f.Context(), time.Microsecond)
 	defer cancel()

@@ -1,5 +1,5 @@
-// This file tests that an exclusive scope has one holder, is abandoned when its authority is lost, and can be taken
-// over.
+// This file tests the locks (scopes) of exclusive operations. A lock has only one holder at a time. It
+// becomes abandoned when the holder loses its authority, and can then be taken over.
 
 package conformance
 

@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Add gives the target a seed under a name that is unique among its seeds. The
-// arguments are those of the target: []byte, string, bool, byte, int or int64.
+// Add adds a seed input to a fuzz target. The name must be unique among the target's seeds. The args
+// must match the target's parameters, which may be []byte, string, bool, byte, int or int64.
 func Add(f *testing.F, name string, args ...any) {
 	f.Helper()
 	f.Add(args...)

@@ -1,4 +1,5 @@
-// This file runs in the supervised process, and hands its file operations to the supervisor at startup.
+// This file contains the code that runs in the process under test. At startup, it arranges for the
+// supervising test process to intercept its file operations.
 
 package disk
 
@@ -29,8 +30,8 @@ var watched = []uint32{
 // Supervised reports whether this process was started by Start.
 func Supervised() bool { return os.Getenv(envSupervised) != "" }
 
-// Confine makes the kernel intercept this process's file operations from now on, and returns once its supervisor has
-// taken over. Programs that it executes stay confined.
+// Confine installs a seccomp filter that passes this process's file operations to the fault-injecting supervisor.
+// It returns once the supervisor is handling them. Programs that this process executes inherit the filter.
 func Confine() error {
 	program := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}} // load the system call number
 	for i, nr := range watched {
@@ -45,13 +46,15 @@ func Confine() error {
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
 		return fmt.Errorf("no new privileges: %w", err)
 	}
-	// A signal must not restart a call that the supervisor is executing. The Go runtime sends itself many signals.
+	// These flags keep a signal from restarting a system call while the supervising process is carrying it
+	// out. That would happen often, because the Go runtime sends itself many signals.
 	const flags = unix.SECCOMP_FILTER_FLAG_NEW_LISTENER | unix.SECCOMP_FILTER_FLAG_TSYNC | unix.SECCOMP_FILTER_FLAG_TSYNC_ESRCH | unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV
 	listener, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, flags, uintptr(unsafe.Pointer(&filter)))
 	if errno != 0 {
 		return fmt.Errorf("seccomp filter: %w", errno)
 	}
-	// This cannot block on the supervisor, which is not listening yet, because sendmsg and recvmsg are not intercepted.
+	// The supervising process cannot handle intercepted system calls until it has received the seccomp
+	// listener. Sending it does not deadlock, because sendmsg and recvmsg are not intercepted.
 	if err := uninterrupted(func() error { return unix.Sendmsg(socketFD, []byte{0}, unix.UnixRights(int(listener)), nil, 0) }); err != nil {
 		return fmt.Errorf("hand over the listener: %w", err)
 	}

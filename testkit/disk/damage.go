@@ -16,7 +16,8 @@ func Flip(b []byte, rng *rand.Rand) (damaged []byte, what string) {
 	return damaged, fmt.Sprintf("bit %d of byte %d of %d flipped", bit, at, len(b))
 }
 
-// Shorten returns a truncated copy of b. It spreads the given number of lengths evenly from 0 to len(b)-1, and truncates to the n-th.
+// Shorten returns a truncated copy of b, and a description of the damage. As n goes from 0 to
+// lengths-1, the copy's length grows evenly from 0 to len(b)-1.
 func Shorten(b []byte, n, lengths int) (damaged []byte, what string) {
 	length := 0
 	if lengths > 1 {

@@ -36,7 +36,7 @@ func (p *Process) decode(n notification) (*operation, error) {
 	}
 	target, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", p.cmd.Process.Pid, int32(n.args[0])))
 	if err != nil {
-		return nil, nil // Let the kernel run the call, and report that the descriptor is closed.
+		return nil, nil // Pass the call on to the kernel, which will report the closed descriptor.
 	}
 	path, ok := p.below(target)
 	if !ok {
@@ -50,7 +50,7 @@ func (p *Process) decode(n notification) (*operation, error) {
 	done := func(err error) (int64, unix.Errno) { return 0, errnoOf(err) }
 	switch uint32(n.nr) {
 	case unix.SYS_FSYNC, unix.SYS_FDATASYNC:
-		// Power cuts are simulated from the record, so there is no need to sync the real disk.
+		// Skip the real fsync, because power cuts are simulated from the recorded operations.
 		op.event.Op, op.run = Sync, func() (int64, unix.Errno) { return 0, 0 }
 		return op, nil
 	case unix.SYS_FTRUNCATE:

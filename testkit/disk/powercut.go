@@ -20,7 +20,7 @@ type Loss uint8
 const (
 	Drop  Loss = iota // no unsynced operation survives
 	Cut               // for each file and directory, the first few unsynced operations survive
-	Tear              // random sectors of each write survive, and the first few operations on each directory
+	Tear              // Tear keeps random sectors of each unsynced write. For directories, it acts like Cut.
 	Kinds             // how many kinds there are
 )
 
@@ -46,14 +46,14 @@ func PowerCut(to string, events []Event, loss Loss, rng *rand.Rand) (lost int, e
 
 // node is a file or a directory.
 type node struct {
-	entries, durable map[string]*node // directories only
+	entries, durable map[string]*node // a directory's current entries, and those synced to disk
 	pending          []change         // directory changes since the last sync
 	content          []byte
 	writes           []Event // content changes since the last sync
 }
 
-// change is an update of a directory, in which nil removes a name. A rename within one directory is one change of two
-// names.
+// change is one atomic update of a directory's entries. A nil value removes the name. A rename within
+// a directory is a single change with two entries.
 type change map[string]*node
 
 func newDirectory() *node { return &node{entries: map[string]*node{}, durable: map[string]*node{}} }
@@ -132,8 +132,8 @@ func (n *node) apply(e Event) error {
 	return nil
 }
 
-// refused applies a failed operation. As in real kernels, a failed sync loses its data, and a later successful sync
-// does not restore it.
+// refused simulates the effect of a failed file system operation. As in real kernels, a failed fsync
+// discards the file's unsynced writes, and a later successful fsync does not bring them back.
 func (n *node) refused(e Event) error {
 	if e.Op != Sync {
 		return nil
@@ -146,7 +146,7 @@ func (n *node) refused(e Event) error {
 	return nil
 }
 
-// written returns the content after a write or a truncation, which changes it in place.
+// written applies the write or truncation e to a file's content, and returns the result. It may modify content in place.
 func written(content []byte, e Event) []byte {
 	end := int(e.At) + len(e.Data)
 	if e.Op == Truncate && end < len(content) {
@@ -209,7 +209,7 @@ func (c *powerCut) content(n *node) []byte {
 	return content
 }
 
-// tear applies a random subset of the sectors that a write touches.
+// tear simulates a torn write: it applies only a random subset of the sectors of w to content.
 func (c *powerCut) tear(content []byte, w Event) []byte {
 	if w.Op == Truncate {
 		if c.rng.IntN(2) == 0 {

@@ -169,7 +169,7 @@ type (
 	}
 )
 
-// serve answers notifications until the process has ended.
+// serve handles the process's intercepted system calls until it exits.
 func (p *Process) serve() {
 	for {
 		ready := []unix.PollFd{{Fd: int32(p.listener), Events: unix.POLLIN}}
@@ -205,7 +205,7 @@ func (p *Process) serve() {
 func (p *Process) handle(n notification) {
 	op, err := p.decode(n)
 	if err != nil {
-		// Refuse a call that cannot be decoded, because the record would otherwise be wrong.
+		// Fail a system call that cannot be decoded. If it ran, it would be missing from the recording of disk operations.
 		p.answer(answer{id: n.id, errno: -int32(unix.EUCLEAN)})
 		return
 	}

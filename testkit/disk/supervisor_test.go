@@ -187,7 +187,7 @@ func TestInjectedDiskFaultsReachTheProgram(t *testing.T) {
 	})
 }
 
-// A program needs no changes to be supervised, and its disk starts to fail when the test injects a fault.
+// Disk faults can be injected into an unmodified program. Its writes succeed until the test calls Inject.
 func TestDiskFaultBeginsOnRequest(t *testing.T) {
 	dir := t.TempDir()
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "/bin/sh", "-c", `echo 1 > "$0/file"; read go; echo 2 >> "$0/file"`, dir)

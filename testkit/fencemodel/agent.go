@@ -4,9 +4,10 @@ package fencemodel
 
 import "fmt"
 
-// Each committed write creates a lease and sends a job offer to the agent. A newer owner's write also repeats the offers of all older leases under its own
-// epoch. An offer that was sent once may arrive at any time and any number of times. There is one agent, which handles one offer after the other; it loses
-// everything that is not on disk when it restarts. The daemon's grant between acceptance and start is left out: here it never refuses.
+// This file models an agent. Each committed write of the role's owner creates a lease and sends the agent a job offer. A
+// write by a later owner also resends all earlier offers with the new epoch. A sent offer may arrive at any time, and any
+// number of times. The model has one agent, which handles one offer at a time and loses its in-memory state on restart. A
+// real agent needs the daemon's permission to start an accepted job; the model assumes that it is always given.
 
 // AgentOp is one step that the modelled agent takes to handle a job offer. The agent may restart between any two steps.
 type AgentOp uint8
@@ -37,7 +38,7 @@ func RightAgent() []AgentOp {
 	return []AgentOp{CheckMark, RaiseMark, CheckStarts, Accept, NoteStart, Run}
 }
 
-// WrongAgents returns protocols in which the role owners are correct, but the agent has one bug.
+// WrongAgents returns deliberately faulty variants of the fencing protocol. Each has one bug in the agent, while the role owners behave correctly.
 func WrongAgents() []Protocol {
 	with := func(name string, steps ...AgentOp) Protocol {
 		p := Right()
@@ -52,7 +53,7 @@ func WrongAgents() []Protocol {
 	}
 }
 
-// maxLeases is the maximum number of leases that an owner creates in a model with an agent.
+// maxLeases is how many leases each owner of the scheduler role may create, when the model includes an agent.
 const maxLeases = 2
 
 // orders records the job offers that were sent, as one bit set of leases for each epoch.

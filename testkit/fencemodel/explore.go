@@ -43,9 +43,10 @@ func (r Result) String() string {
 	return b.String()
 }
 
-// Explore visits every state that the protocol can reach within the bounds, and stops at the first violation of these rules. No write of an older
-// epoch commits after the fence was raised. The fence never decreases. A write that was reported as committed is never rolled back. The agent never
-// accepts or starts a lease with an epoch below one it has seen, and never starts a lease twice. There is no deadlock while an owner has work left.
+// Explore visits every state that the protocol can reach within the bounds, and stops at the first violated invariant. The invariants
+// are: (1) Once the fence has a new epoch, no write with an older epoch commits. (2) The fence's epoch never decreases. (3) A write
+// that was reported as committed is never rolled back. (4) The agent never accepts or starts a lease whose epoch is below the highest
+// that it has seen. (5) It never starts a lease twice. (6) There is no deadlock while a role's owner has work left.
 func Explore(p Protocol, b Bounds) Result {
 	m := machine{protocol: p, bounds: b}
 	var start world

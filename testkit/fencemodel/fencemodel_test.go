@@ -60,7 +60,7 @@ func refute(t *testing.T, p Protocol, b Bounds) string {
 	return r.Violation
 }
 
-// Each incorrect agent is combined with correct owners, and must violate a property of the agent.
+// The model checker runs each deliberately broken agent protocol with correct role owners. It must report a violation by the agent.
 func TestModelCheckerFindsViolationsInIncorrectAgents(t *testing.T) {
 	for _, p := range WrongAgents() {
 		t.Run(p.Name, func(t *testing.T) {

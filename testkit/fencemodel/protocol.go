@@ -5,12 +5,12 @@
 // of coordination.fence and coordination.raise_fence; roles/store tests the same orders on a real server.
 package fencemodel
 
-// Op is one step of a transaction. Two sessions interleave between any two of them.
+// Op is one atomic step of a transaction. Another session may run between any two steps.
 type Op uint8
 
 // These are the steps of a modelled database transaction.
 const (
-	// Snap takes a new snapshot, as each statement does under READ COMMITTED.
+	// Snap takes a new MVCC snapshot of the database, as PostgreSQL does for each statement under READ COMMITTED.
 	Snap Op = iota
 	// Latest reads the newest committed version of the fence row, as a row lock does after its wait.
 	Latest
@@ -19,12 +19,12 @@ const (
 	// CheckUp models the check in the SQL function raise_fence. If the fence row has a higher epoch than
 	// the owner, the transaction fails with FENCED. If the epochs are equal, it finishes without a change.
 	CheckUp
-	// LockShared and LockExclusive wait for the role's advisory lock. Whoever waits
-	// for the exclusive one may end the sessions that hold the shared one.
+	// LockShared and LockExclusive wait for the role's PostgreSQL advisory lock, in shared or exclusive mode.
+	// A session that waits for the exclusive lock may terminate the sessions that hold the shared lock.
 	LockShared
 	LockExclusive
-	// RowKeyShare, RowShare and RowUpdate wait for a lock of the fence row, of the
-	// modes FOR KEY SHARE, FOR SHARE and FOR NO KEY UPDATE.
+	// RowKeyShare, RowShare and RowUpdate lock the fence row, waiting if necessary. They model FOR KEY
+	// SHARE, FOR SHARE and FOR NO KEY UPDATE, respectively.
 	RowKeyShare
 	RowShare
 	RowUpdate
@@ -36,7 +36,8 @@ const (
 	Commit
 	// Release frees the transaction's locks.
 	Release
-	// Tell is the step at which the owner treats the mutation as committed, and so dispatches jobs, acknowledges requests and notifies others.
+	// Tell is the step at which the role's owner treats its write as committed. The owner dispatches jobs,
+	// acknowledges requests and sends notifications.
 	Tell
 )
 

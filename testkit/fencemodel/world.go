@@ -6,7 +6,7 @@ import "fmt"
 
 const (
 	maxOwners = 3
-	perOwner  = 2 // database sessions per role owner: the current one, and an old one that still runs after the owner lost its connection
+	perOwner  = 2 // Each role owner has up to two database sessions: the current one, and an old one that survives on the server after a lost connection.
 )
 
 // task is the kind of transaction that a modelled session runs.
@@ -18,23 +18,23 @@ const (
 	mutating
 )
 
-// session is a backend of PostgreSQL. It keeps running even if its owner has disconnected.
+// session models one PostgreSQL server process. It keeps running even after its client, a role owner, has disconnected.
 type session struct {
 	task   task
 	pc     uint8 // the next step
-	snap   uint8 // the fence's value in the session's snapshot
+	snap   uint8 // the fence's value in the session's MVCC snapshot
 	lock   Op    // the lock that the session holds; Snap means none
 	heard  bool  // the session's client is still connected and waits for the result
-	fence  bool  // has written the fence row
-	wrote  bool  // has written leader-owned rows
+	fence  bool  // whether the session has written the fence row
+	wrote  bool  // whether the session has written rows that the fence protects
 	told   bool  // the role owner that uses this session believes that the write has committed
 	placed bool  // its writes are committed
 }
 
 // owner is a process that owns the role. Owner n has epoch n, for n from 1 to 3.
 type owner struct {
-	done uint8 // 0 until the fence is raised, and then 1 plus the number of finished mutations
-	gone bool  // whether the owner has stopped, because it crashed, was FENCED, lost an outcome, or has finished
+	done uint8 // done counts the owner's completed steps. The first step writes its epoch to the fence, and each later step is one write of data.
+	gone bool  // gone is true once the owner has stopped. It crashed, was FENCED, could not learn the outcome of a write, or finished.
 }
 
 // world is one state of the model. It is comparable, and equal worlds have the same successors.
@@ -42,7 +42,7 @@ type world struct {
 	owners   [maxOwners]owner
 	sessions [maxOwners][perOwner]session
 	fence    uint8 // the epoch in the committed fence row
-	high     uint8 // the highest epoch whose raise was ever committed
+	high     uint8 // the highest epoch ever committed to the fence row
 	crashes  uint8 // how many more crashes the bounds allow
 	losses   uint8
 	restarts uint8
@@ -56,7 +56,7 @@ type world struct {
 type move struct {
 	kind  moveKind
 	owner uint8 // the role owner that makes this transition
-	of    uint8 // the owner whose session is terminated by raising the fence
+	of    uint8 // the role owner whose database session this transition terminates
 	done  uint8 // the progress of the owner whose session is terminated; see owner.done
 	task  task
 	op    Op // the operation, if this transition is a step of a transaction
@@ -117,7 +117,7 @@ func (m move) String() string {
 	return "the database restarts"
 }
 
-// event classifies state transitions, so that an exploration can show that it was not trivial.
+// event is the kind of a state transition. The model checker uses it to confirm that it has covered the interesting cases.
 type event uint8
 
 const (
@@ -125,7 +125,7 @@ const (
 	raised
 	mutated
 	fenced
-	ended // a session was terminated by raising the fence
+	ended // raising the fence has terminated a database session
 	crashed
 	lost
 	restarted
@@ -207,8 +207,8 @@ func (m machine) ownerMoves(w *world, i int, add func(*move)) {
 		mv.next.losses--
 		s.heard = false
 		mv.next.sessions[i][0], mv.next.sessions[i][1] = session{}, s
-		// If the owner was writing its epoch to the fence, it retries on another session. If it was writing
-		// data, the outcome is unknown, so it must give up its epoch.
+		// The role's owner has lost its database connection. If it was writing its epoch to the fence, it retries on a new
+		// connection. If it was writing data, it cannot know whether the write committed, so it must give up its epoch.
 		mv.next.owners[i].gone = s.task == mutating
 		add(&mv)
 	}
@@ -232,8 +232,8 @@ func (m machine) sessionMoves(w *world, i, j int, add func(*move)) {
 	add(&mv)
 }
 
-// free reports whether no other session holds a conflicting lock. A session that waits to raise the fence may terminate
-// the holders of the shared lock, which does not undo their commits.
+// free reports whether no other session holds a conflicting lock. It also adds the transitions in which a session that
+// waits to raise the fence terminates a holder of the shared lock. Terminating a session does not undo its commits.
 func (m machine) free(w *world, i, j int, wait Op, add func(*move)) bool {
 	free := true
 	for a := range m.bounds.Owners {
@@ -320,7 +320,7 @@ func (mv *move) commit(s *session, epoch uint8) {
 	s.placed = s.fence || s.wrote
 }
 
-// answer finishes a session's transaction. Its owner continues if it is still connected.
+// answer finishes the transaction of role owner i in its database session j. The owner sees the result only if it is still connected.
 func (m machine) answer(w *world, i, j int, ok bool) {
 	heard := w.sessions[i][j].heard
 	w.sessions[i][j] = session{}

@@ -59,7 +59,7 @@ func (f *Fleet) AddNode(ctx context.Context, observer bool) (*Node, error) {
 	return n, err
 }
 
-// seeds lists the running daemons, or only the first daemon while the fleet starts.
+// seeds returns the cluster addresses through which a new node can join: those of the running daemons, or the first daemon's if none is running.
 func (f *Fleet) seeds() (seeds []string) {
 	nodes := f.Nodes()
 	for _, n := range nodes {

@@ -21,8 +21,8 @@ import (
 // agentNice is the nice value of agents and their jobs.
 const agentNice = 10
 
-// agentParty is the relay's name for any sender on a daemon's documented agent port. The fleet's own agents have
-// dedicated relay ports and are known by their names.
+// agentParty is the name that the network relay uses for agents that the test fleet did not start. They all connect
+// through a daemon's regular agent port. The fleet's own agents each have a relay port, so the relay knows their names.
 const agentParty = "agents"
 
 // Agent is one agent process, which can be started again after it was killed. Its name is also one of its labels.

@@ -52,7 +52,7 @@ func (f *Fleet) StopPostgres(ctx context.Context) error {
 // PausePostgres stops the server and all its sessions with SIGSTOP. Connections stay open but get no replies.
 func (f *Fleet) PausePostgres() error {
 	srv := f.Postgres()
-	// Pause twice, because the server may have started a session while the first signals were being sent.
+	// Pause twice, to catch any backend process that PostgreSQL forked during the first round of signals.
 	return errors.Join(srv.Pause(), srv.Pause())
 }
 

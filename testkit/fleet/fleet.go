@@ -48,8 +48,8 @@ type Options struct {
 
 	Forges    []string // more entries of source.forges, as config text
 	Receivers []string // entries of notify.receivers, as config text
-	// OIDC is api.oidc as config text. The API then demands credentials, so the fleet's own calls go to each daemon's
-	// administration socket; see Node.Socket.
+	// OIDC is the text of the daemon setting api.oidc. If it is set, the API requires credentials, so this
+	// package sends its own requests to each daemon's administration socket instead. See Node.Socket.
 	OIDC string
 
 	// Namespaces gives each daemon its own network namespace, if this process has the privileges for that.

@@ -17,7 +17,8 @@ func (f *Fleet) GitDir() string {
 	return f.path("git")
 }
 
-// forges are the entries of source.forges. Polling a folder starts no process, so it can be frequent.
+// forges returns the entries of the daemon setting source.forges. The local Git forge gets a short
+// polling interval, which is cheap because polling a folder does not run git.
 func (f *Fleet) forges() []string {
 	if !f.opts.Git {
 		return f.opts.Forges

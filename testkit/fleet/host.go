@@ -97,7 +97,7 @@ func (h *Host) HTTPSPort() uint16 { return cmp.Or(h.fleet.opts.HTTPSPort, 443) }
 // Dir is the keeper's folder.
 func (h *Host) Dir() string { return filepath.Join(h.dir, "data") }
 
-// SecretsDir is the folder that holds PROJECT/NAME/SECRET.
+// SecretsDir returns the host's folder of secret files. Their paths in it have the form PROJECT/NAME/SECRET.
 func (h *Host) SecretsDir() string { return filepath.Join(h.Dir(), "secrets") }
 
 // Partition cuts the host off from all daemons. Its public ports stay reachable.
@@ -114,7 +114,7 @@ func (h *Host) IsCut() bool {
 // Kill kills the host's link and keeper processes, and with them its services, as a power cut would.
 func (h *Host) Kill() error { return errors.Join(h.Link.Kill(), h.Keeper.Kill()) }
 
-// Pause stops both processes.
+// Pause suspends the host's link and keeper processes.
 func (h *Host) Pause(ctx context.Context) error {
 	return errors.Join(h.Link.Pause(ctx), h.Keeper.Pause(ctx))
 }

@@ -30,7 +30,7 @@ func (f *Fleet) startFirstNode(ctx context.Context) error {
 		return err
 	}
 	if _, err := first.WaitStatus(ctx, "the first leader", func(s health.ClusterStatus) bool {
-		// Also wait for the database, which join tokens need.
+		// Also wait for a writable database, because join tokens cannot be issued without one.
 		return s.Leader.Node == first.ID && s.Leader.Epoch.Epoch > 0 && len(s.PostgreSQL.Writable) > 0
 	}); err != nil {
 		return err
@@ -39,7 +39,7 @@ func (f *Fleet) startFirstNode(ctx context.Context) error {
 	return nil
 }
 
-// startOtherNodes starts all joiners at once; only the promotions are one by one.
+// startOtherNodes starts all nodes but the first, lets them join concurrently, and then promotes them to voters one at a time.
 func (f *Fleet) startOtherNodes(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
@@ -91,8 +91,8 @@ func (f *Fleet) promote(ctx context.Context, n *Node) error {
 	}
 }
 
-// postWithRetry retries a POST while the daemon reports a temporary failure that changed nothing. On an overloaded machine the
-// leader may briefly lose its majority, and the next leader starts without health reports.
+// postWithRetry sends a POST, and retries it after temporary errors that had no effect. Such errors occur on an
+// overloaded test machine: the leader may briefly lose its quorum, and a new leader has no health reports at first.
 func (n *Node) postWithRetry(ctx context.Context, path string, req, resp any) error {
 	for {
 		err := n.call(ctx, http.MethodPost, path, req, resp)

@@ -213,7 +213,7 @@ func (f *Fleet) writeConfig(n *Node) error {
 	})
 }
 
-// Downloads is the folder of the fleet's directory publisher, which is named downloads; "" without Options.Downloads.
+// Downloads returns the folder to which the publisher named "downloads" writes releases. It returns "" unless Options.Downloads is set.
 func (f *Fleet) Downloads() string {
 	if !f.opts.Downloads {
 		return ""

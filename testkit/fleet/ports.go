@@ -30,7 +30,8 @@ const firstFree, lastFree = 10000, 32767
 // FreeAddress returns an unused loopback address for "udp" or "tcp", on which a process can later listen. It fails if fifty ports in a row are taken.
 func FreeAddress(network string) (netip.AddrPort, error) { return addressNear(network, 0, 0) }
 
-// addressNear returns the port want when it is free, else the next free one in steps of step; for want 0, any free one.
+// addressNear returns a loopback address with a free port. It tries the ports want, want+step,
+// want+2*step and so on. If want is 0, it tries random ports.
 func addressNear(network string, want, step int) (_ netip.AddrPort, err error) {
 	for try := range 50 {
 		port := want + try*step

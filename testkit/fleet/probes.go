@@ -35,8 +35,8 @@ func (f *Fleet) DropICMP(drop bool) error {
 	return f.router.hub.ip(fmt.Sprintf("rule %s ipproto icmp lookup %d pref %d", verb(drop), voidTable, icmpPref))
 }
 
-// RefuseProbes starts or stops refusing datagrams to a daemon's port, except those from another daemon's port. QUIC
-// between daemons is not affected.
+// RefuseProbes turns a network fault on or off that makes liveness probes to daemon n fail with "connection refused". It refuses every
+// UDP datagram to n's port that does not come from another daemon's listening port. The daemons' QUIC traffic is therefore unaffected.
 func (f *Fleet) RefuseProbes(n *Node, refuse bool) error {
 	if f.router == nil {
 		return errNoNetworks

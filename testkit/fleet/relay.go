@@ -26,7 +26,7 @@ type Relay struct {
 	wg      sync.WaitGroup
 }
 
-// link is one direction between two parties.
+// link identifies the one-way traffic from one named sender to one receiver.
 type link struct{ from, to string }
 
 // NewRelay returns a relay that serves nothing yet.
@@ -34,14 +34,14 @@ func NewRelay() *Relay {
 	return &Relay{names: map[netip.AddrPort]string{}, dials: map[netip.AddrPort]func(network, addr string) (net.Conn, error){}, cut: map[link]bool{}, dropped: map[link]uint64{}}
 }
 
-// Announce tells the relay which party sends from a socket address.
+// Announce tells the relay that packets from addr belong to the process named by party.
 func (r *Relay) Announce(addr netip.AddrPort, party string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.names[addr] = party
 }
 
-// Enter registers the dial function for a socket that is in another network namespace.
+// Enter makes the relay use dial to reach the socket at the address "back". It is needed for a socket in another network namespace.
 func (r *Relay) Enter(back netip.AddrPort, dial func(network, addr string) (net.Conn, error)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -57,8 +57,8 @@ func (r *Relay) dialer(back netip.AddrPort) func(network, addr string) (net.Conn
 	return net.Dial
 }
 
-// Serve forwards datagrams from the front address to the named party's socket at the back address. It returns
-// the replies to their senders. The last argument is the name to use for senders that the relay does not know.
+// Serve forwards datagrams that arrive at "front" to "back", and passes the replies back to their senders. "party" names
+// the process that listens at "back". "unknown" is the name that the relay uses for senders that it cannot identify.
 func (r *Relay) Serve(front netip.AddrPort, party string, back netip.AddrPort, unknown string) error {
 	_, err := r.serve(front, party, back, unknown)
 	return err
@@ -116,7 +116,7 @@ func (r *Relay) forward(front *net.UDPConn, party string, back netip.AddrPort, u
 	}
 }
 
-// answer forwards the reply datagrams from the connection "up" back to the original sender.
+// answer relays replies. It reads datagrams from the upstream connection, and forwards them to the sender of the original request.
 func (r *Relay) answer(up net.Conn, front *net.UDPConn, to netip.AddrPort, party, sender string) {
 	defer r.wg.Done()
 	buf := make([]byte, maxDatagram)
@@ -164,7 +164,7 @@ func (r *Relay) passes(l link) bool {
 	return true
 }
 
-// Cut drops everything between two parties, in both directions.
+// Cut drops all datagrams between a and b, in both directions.
 func (r *Relay) Cut(a, b string) { r.set(true, link{a, b}, link{b, a}) }
 
 // CutOneWay drops the datagrams in one direction, from the first party to the second.

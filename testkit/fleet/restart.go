@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Restart kills the daemon with SIGKILL and replaces it at once. Starting a program would leave the port unbound for
-// too long, so the new process starts in advance and waits for its configuration. Restart returns an upper bound on the
-// time for which the port was unbound. It fails if the new daemon exits or does not bind the port in time.
+// Restart kills the daemon with SIGKILL and replaces it immediately. To keep the daemon's port closed only
+// briefly, it starts the new process in advance and makes it wait for its configuration. Restart returns an upper
+// bound on how long the port was closed. It fails if the new daemon exits or does not bind the port in time.
 func (n *Node) Restart(ctx context.Context) (gap time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, restartTimeout)
 	defer cancel()
@@ -28,7 +28,7 @@ func (n *Node) Restart(ctx context.Context) (gap time.Duration, err error) {
 	if err != nil {
 		return 0, err
 	}
-	began := time.Now() // Start the clock now, because the kernel frees the port before it reports that the process has ended.
+	began := time.Now() // Measure the downtime from before the kill, because the port closes before the kernel reports that the process has exited.
 	err = n.Kill()
 	if err == nil {
 		_, err = pipe.Write(config)
@@ -40,7 +40,7 @@ func (n *Node) Restart(ctx context.Context) (gap time.Duration, err error) {
 	n.proc, n.paused = next, false
 	n.mu.Unlock()
 	for {
-		// This file lists the UDP sockets in the new process's network namespace.
+		// /proc/PID/net/udp lists the UDP sockets in the new process's network namespace.
 		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/udp", next.PID()))
 		if err == nil && hasBoundPort(string(text), n.ownCluster.Port()) {
 			return time.Since(began), nil

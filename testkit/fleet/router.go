@@ -18,7 +18,7 @@ type Cutting string
 // These are the ways to implement a partition. The relay supports only Drop.
 const (
 	Drop   Cutting = "dropped"             // packets vanish
-	Refuse Cutting = "network unreachable" // answered by ICMP; a UDP socket takes no notice
+	Refuse Cutting = "network unreachable" // the sender gets an ICMP error, which UDP sockets do not report
 	Forbid Cutting = "prohibited"          // answered by ICMP; a connected UDP socket gets an error
 	Unplug Cutting = "unplugged"           // the daemon's link is down
 )
@@ -73,7 +73,7 @@ func newRouter() (*router, error) {
 	return r, nil
 }
 
-// port creates the next daemon's namespace and returns it with the daemon's address.
+// port creates a network namespace for one more daemon and connects it to the router. It returns the namespace and the daemon's address.
 func (r *router) port() (*namespace, netip.Addr, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

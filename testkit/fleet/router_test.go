@@ -1,7 +1,7 @@
 //go:build e2e
 
-// This file tests the router with real packets, and a full disk. Both tests need root; fleets that use the relay cover
-// the rest.
+// This file tests two things that need root: routing real packets, and filling a disk. The rest of the
+// package is covered by tests whose fleets use the UDP relay.
 
 package fleet
 

@@ -24,8 +24,8 @@ func (f *Fleet) postgresDir() string {
 	return f.pgDir
 }
 
-// UsePostgres points every daemon at another server, which runs in dir, and cuts their sessions, as a moved address
-// would. The fleet takes ownership of srv, and the caller must stop the previous server.
+// UsePostgres switches every daemon to the PostgreSQL server srv, whose directory is dir. It closes the daemons' open sessions,
+// as if the database's address had moved to srv. The fleet takes ownership of srv, and the caller must stop the previous server.
 func (f *Fleet) UsePostgres(srv *postgres.Server, dir string) {
 	f.mu.Lock()
 	f.pg, f.pgDir = srv, dir
@@ -70,7 +70,7 @@ func (f *Fleet) FailoverPostgres(ctx context.Context, lossy bool) (old string, e
 	return old, nil
 }
 
-// fallBehind stops the standby's replication and waits until the daemons have committed for a second without it.
+// fallBehind makes the PostgreSQL standby lag. It stops replication, and waits until the primary has one second of commits that the standby lacks.
 func fallBehind(ctx context.Context, primary, standby *postgres.Server) error {
 	if err := standby.Configure(ctx, "primary_conninfo", ""); err != nil {
 		return err

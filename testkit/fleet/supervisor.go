@@ -1,4 +1,4 @@
-// This file makes the fleet act as the provider for rolling deployments, which restarts daemons with the binary that they request.
+// This file makes the test fleet a provider for rolling deployments. It restarts each daemon with the binary that the deployment requests.
 
 package fleet
 

@@ -34,12 +34,12 @@ type wire struct {
 
 	mu         sync.Mutex
 	statements map[string]string // prepared statements, by name
-	text       []string          // statements since the last Sync
+	text       []string          // the SQL that the client has sent since its last Sync message
 	rounds     [][]string        // the statements of each request that the server has not answered yet
 }
 
 func newWire(p *Proxy) *wire {
-	// The startup packet is not a regular message, but it is also answered by a ReadyForQuery.
+	// Begin with one pending round trip, because PostgreSQL also answers the startup packet with ReadyForQuery.
 	return &wire{p: p, statements: map[string]string{}, rounds: [][]string{nil}}
 }
 
@@ -71,7 +71,7 @@ func (w *wire) sent(m []byte) {
 	switch m[0] {
 	case 'P': // Parse: name, text
 		w.statements[string(name)] = string(second)
-	case 'B': // Bind: portal, name
+	case 'B': // A Bind message starts with the portal name and the statement name.
 		w.text = append(w.text, w.statements[string(second)])
 	case 'Q':
 		w.rounds = append(w.rounds, []string{string(name)})
@@ -80,8 +80,8 @@ func (w *wire) sent(m []byte) {
 	}
 }
 
-// down forwards PostgreSQL's messages to the client. If a reply may have to be dropped, down buffers
-// it until the server reports the end of the transaction.
+// down forwards messages from PostgreSQL to the client. When the test wants to drop a reply, down
+// buffers the messages until the transaction has finished.
 func (w *wire) down(client net.Conn, server *bufio.Reader) error {
 	var held []byte
 	failed := false
@@ -117,14 +117,14 @@ func (w *wire) down(client net.Conn, server *bufio.Reader) error {
 	}
 }
 
-// wanted reports whether the current reply is a candidate for dropping.
+// wanted reports whether PostgreSQL's current reply answers a statement whose reply the test has asked the proxy to drop.
 func (w *wire) wanted() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return len(w.rounds) > 0 && w.p.watches(w.rounds[0])
 }
 
-// answered removes the oldest request that was waiting for the server's reply, and returns its statements.
+// answered is called when PostgreSQL replies. It removes the oldest pending request from the queue, and returns that request's SQL statements.
 func (w *wire) answered() (round []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -139,13 +139,13 @@ func forward(to io.Writer, b []byte) error {
 	return err
 }
 
-// readStartup reads the first message: a length and no type.
+// readStartup reads a PostgreSQL startup message. Unlike later messages, it has no type byte before its length.
 func readStartup(r io.Reader) ([]byte, error) {
 	var head [4]byte
 	return readBody(r, head[:], 0)
 }
 
-// readMessage reads a type, a length and what follows.
+// readMessage reads one PostgreSQL protocol message: its type byte, its length and its body.
 func readMessage(r io.Reader) ([]byte, error) {
 	var head [5]byte
 	return readBody(r, head[:], 1)
@@ -165,15 +165,15 @@ func readBody(r io.Reader, head []byte, at int) ([]byte, error) {
 	return m, err
 }
 
-// LoseReply drops the reply to the next committed transaction with a statement that contains loss.SQL, and then closes
-// its connection. It needs Options.LoseReplies.
+// LoseReply simulates a lost COMMIT reply. The next transaction whose SQL contains loss.SQL commits,
+// but the proxy drops the reply and closes the connection. It requires Options.LoseReplies.
 func (p *Proxy) LoseReply(loss Loss) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.loss = &loss
 }
 
-// KeepReplies cancels a LoseReply that has not matched yet.
+// KeepReplies cancels an earlier call of LoseReply, if that has not dropped a reply yet.
 func (p *Proxy) KeepReplies() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -205,8 +205,8 @@ func (p *Proxy) matches(round []string) bool {
 	return false
 }
 
-// loses decides whether the proxy drops a complete reply from the database. A configured Loss drops
-// only one reply, and never that of a rolled-back transaction.
+// loses reports whether the proxy should drop PostgreSQL's reply to the given statements. Each
+// configured Loss drops one reply. The reply to a rolled-back transaction is never dropped.
 func (p *Proxy) loses(round []string, failed bool) (Loss, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -1,4 +1,5 @@
-// This file tests that only the selected reply, or its final message, is dropped after the commit.
+// This file tests how the PostgreSQL proxy simulates a lost reply. The transaction must commit, and
+// the proxy must drop only the selected reply, or only that reply's last message.
 
 package fleet
 

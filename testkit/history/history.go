@@ -64,9 +64,10 @@ func AddAgentEvents(ctx context.Context, conn *pgx.Conn, events []AgentEvent) er
 	return err
 }
 
-// Report is what was recorded, and which invariants it breaks.
+// Report summarizes the recorded history, and lists the invariants that the history violates.
 type Report struct {
-	Counts     map[string]int    // rows of hist by kind, and by kind and state: "write", "write active"
+	// Counts holds the number of recorded rows for each kind, such as "write", and for each kind and state, such as "write active".
+	Counts     map[string]int
 	Violations map[string]string // the first row of each violated invariant, by the name of its view
 }
 
@@ -134,7 +135,7 @@ func Check(ctx context.Context, conn *pgx.Conn) (Report, error) {
 // QuorumLoss is the kind of fault during which no role may be granted.
 const QuorumLoss = "quorum_loss"
 
-// Outcome is what a client knows of an operation that it asked for.
+// Outcome is the result of an operation as its client saw it: acknowledged, rejected or unknown.
 type Outcome string
 
 // These are the outcomes, spelled as in the table client_op.

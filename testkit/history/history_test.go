@@ -18,7 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// These are the ids in the correct history.
+// These ids are used in the tests' valid example history.
 const (
 	cluster = "01CLVSTER00000000000000000"
 	run     = "01RVN000000000000000000000"
@@ -172,9 +172,9 @@ func TestDatabaseTriggersRecordOnlyWatchedChanges(t *testing.T) {
 	require.ErrorContains(t, report.Err(map[string]int{"write active": 3}), "too little traffic")
 }
 
-// planted lists invariant violations to inject into a correct history. Some unavoidably break a second
-// invariant, named in the field "also". For example, a decreasing epoch is also a non-increasing grant or
-// a write after a takeover. An epoch with two owners was either granted twice or used without a grant.
+// planted lists invariant violations to inject into a correct history. Some cannot break one invariant without breaking
+// another, which the field `also` names. For example, giving an epoch two owners means either granting it twice or using it
+// without a grant. Likewise, lowering the epoch means either a grant that does not increase it or a write after a takeover.
 var planted = []struct {
 	view  string
 	also  []string

@@ -30,7 +30,8 @@ func Read(dir string) (entries []runner.Entry, err error) {
 	if err != nil {
 		return nil, err
 	}
-	// Skip the entries that the rotation copied to the start of the new file. Any later duplicate was really recorded twice.
+	// Rotating the journal copies some entries to the start of the new file. Skip those copies. Keep later
+	// duplicates, because the agent really wrote them twice.
 	for len(now) > 0 && copied[string(now[0])] {
 		delete(copied, string(now[0]))
 		now = now[1:]

@@ -1,4 +1,4 @@
-// This file has the intervals, outcomes and error reports that both models share.
+// This file defines the time intervals, outcomes and error reports that are shared by the linearizability models of grants and leases.
 
 package linear
 

@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// Raises extracts the Raise operations from the traces of all processes, which may be in any order. Each spans from the
-// Grant event to the Fenced event. Without a Fenced event, its outcome is unknown.
+// Raises returns a Raise operation for each attempt by a role's owner to write its epoch to the fence. It reads the trace events of all processes,
+// in any order. An operation starts at a Grant event and ends at the matching Fenced event. If that event is missing, the outcome is unknown.
 func Raises(events []trace.Event) []Grant {
 	type key struct {
 		role  fsm.Role
@@ -39,14 +39,14 @@ func Raises(events []trace.Event) []Grant {
 	return history
 }
 
-// Journals extracts lease operations from the agents' journals, each with the interval in which it took effect. A lease was
-// taken between its dispatch and its start. The callback "done" reports whether the database shows a lease as completed. If
-// so, it was completed between the end of the job and the daemon's acknowledgement. Otherwise it expired at some later time.
+// Journals converts the agents' journals into a history of lease operations. Each operation has a time interval within which it took
+// effect. A lease was acquired between the job's dispatch and its start. If done(lease) is true, the database shows the lease as
+// completed, which happened between the job's exit and the daemon's acknowledgement. Otherwise the lease expired at some later time.
 func Journals(journals map[string][]runner.Entry, done func(lease string) bool) []Lease {
 	var history []Lease
 	for agent, entries := range journals {
 		ordered := map[string]int64{} // when each lease's job offer was first accepted
-		last := map[string]int{}      // index in the history of the operation that ends a lease
+		last := map[string]int{}      // for each lease, the index in "history" of its final operation
 		for _, e := range entries {
 			op := Lease{Job: e.Job, Holder: agent, Attempt: e.Attempt}
 			switch e.What {
@@ -77,9 +77,9 @@ func Journals(journals map[string][]runner.Entry, done func(lease string) bool) 
 	return history
 }
 
-// Recorded reads the grants and leases that the SQL triggers of testkit/history logged. Each row was numbered under its
-// writer's lock, so the rows of one role or job are in commit order and no operations overlap. A write of a job or a
-// dispatch counts only as an observation of the role's owner. Consecutive writes by one owner become one observation.
+// Recorded reads the role grants and job leases that the SQL triggers of testkit/history logged. Each row got its sequence number
+// while its writer held a lock. The rows of one role or job are therefore in commit order, and their operations never overlap. A
+// write to a job or dispatch row is treated as a read of who owns the role. Consecutive writes by the same owner become one read.
 func Recorded(ctx context.Context, conn *pgx.Conn) (grants []Grant, leases []Lease, err error) {
 	rows, err := conn.Query(ctx, `SELECT seq, kind, coalesce(substr(role, 6), '0')::int, generation, coalesce(epoch, 0), coalesce(node || '/' || inc, ''),
  coalesce(subject, ''), coalesce(attempt, 0), coalesce(state, '') FROM public.hist WHERE kind IN ('acquire', 'write', 'complete') ORDER BY seq`)

@@ -18,15 +18,15 @@ import (
 // GrantKind is the kind of an operation on the ownership of a role.
 type GrantKind uint8
 
-// These are the operations. All but Raise act on the committed state.
+// These are the operations on a role's grant. Raise acts on the fence in PostgreSQL, and all others on Raft's committed state.
 const (
 	Assign  GrantKind = iota // the role, which was at epoch Expected, was assigned to Owner under Epoch
-	Renew                    // Owner, who held epoch Expected, got Epoch instead
+	Renew                    // Owner kept the role, and its epoch changed from Expected to Epoch
 	Release                  // Owner gave up Epoch
 	Vacate                   // Owner's process was replaced, so it lost the role if it had it
-	Remove                   // the node named by Owner was removed, so none of its processes has the role or can ever get it again
+	Remove                   // The node named by Owner was removed from the cluster. It loses the role, and can never get it again.
 	Raise                    // Owner raised the fence to Epoch
-	Observe                  // somebody read that Owner has Epoch; an empty Owner is a vacant role
+	Observe                  // a read returned Owner and Epoch; Owner is "" if the role was vacant
 )
 
 var grantNames = [...]string{"assign", "renew", "release", "vacate", "remove", "raise", "observe"}
@@ -78,7 +78,7 @@ func (h held) String() string {
 	return fmt.Sprintf("%s epoch %d of generation %d, owner %q", at, h.epoch, h.generation, h.owner)
 }
 
-// at reports whether h's epoch could be e. If h.above is set, h.epoch is only a lower bound.
+// at reports whether the role's current epoch could be e. If h.above is set, the exact epoch is unknown and h.epoch is a lower bound.
 func (h held) at(e fsm.Epoch) bool { return h.epoch == e || h.above && h.epoch < e }
 
 // gone reports whether a process belongs to a removed node.
@@ -101,7 +101,7 @@ func (h held) without(node string) held {
 	return h
 }
 
-// below reports whether the state is certainly below a generation and epoch.
+// below reports whether h's generation and epoch are lower than g and e. The generation is compared first.
 func (h held) below(g fsm.Generation, e fsm.Epoch) bool {
 	return h.generation < g || h.generation == g && h.epoch < e
 }
@@ -133,7 +133,7 @@ var grantModel = porcupine.NondeterministicModel{
 	DescribeState:     func(s any) string { return s.(held).String() },
 }
 
-// after returns the state after an operation, and whether the operation is valid.
+// after returns the role's ownership state after operation g, and whether g is valid in state h.
 func (h held) after(g Grant) (held, bool) {
 	next := held{g.Generation, g.Epoch, g.Owner, false, h.removed}
 	switch g.Kind {
@@ -159,7 +159,7 @@ func (h held) after(g Grant) (held, bool) {
 	case Remove:
 		return h.without(g.Owner), true
 	}
-	if g.Epoch == 0 { // the role was observed as never granted, in any generation
+	if g.Epoch == 0 { // Epoch 0 means that the read found that the role had never been granted, in any generation.
 		return h, h == held{removed: h.removed}
 	}
 	return next, h.at(g.Epoch) && h.owner == g.Owner && h.generation == g.Generation

@@ -14,7 +14,7 @@ type LeaseKind uint8
 // These are the operations on a lease.
 const (
 	Take     LeaseKind = iota // Holder got the lease
-	Complete                  // Holder ended the lease with a result; a repetition gets the same answer as the first call
+	Complete                  // Holder reported the job's result, which closes the lease. A repeated report gets the same response.
 	Expire                    // the lease was ended without a result from its holder
 )
 
@@ -44,7 +44,7 @@ func Leases(history []Lease) error {
 	return check("leases", leaseModel, ops)
 }
 
-// leased is the state of one job.
+// leased is the state of one job's lease.
 type leased struct {
 	attempt   int
 	holder    string

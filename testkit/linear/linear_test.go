@@ -15,7 +15,7 @@ import (
 
 const role = fsm.SchedulerLeader
 
-// on returns the grant with its call and response times set.
+// on returns g as an operation that was called at the time `call` and returned at the time `answer`.
 func on(call, answer int64, g Grant) Grant {
 	g.Interval, g.Role, g.Generation = Interval{call, answer}, role, 1
 	return g
@@ -99,7 +99,8 @@ func TestRoleHistoriesAreCheckedForLinearizability(t *testing.T) {
 	}
 }
 
-// A recorded removal uses the same node name as the node's processes, so it applies to all of them.
+// In the model, removing a member must apply to every incarnation of that node. For that, the removal
+// and the incarnations must be recorded under the same node name.
 func TestRemovalAppliesToEveryProcessOfANode(t *testing.T) {
 	n := cluster.NewNodeID()
 	ops := operations(fsm.RemoveMember{Node: n}, 1)
@@ -176,7 +177,7 @@ func TestFenceEpochUpdatesAreExtractedFromTraces(t *testing.T) {
 	require.NoError(t, Grants(Raises(append(one, two...))))
 	require.NoError(t, Grants(Raises(append(two, one...))), "processes may come in any order")
 
-	// The first owner raised its fence only after the second had.
+	// Here the earlier owner writes its epoch to the fence after its successor has done so, which must be reported as a violation.
 	late := []trace.Event{of(10, trace.Grant, 3, 1), of(11, trace.Fenced, 3, 1)}
 	require.Error(t, Grants(Raises(append(late, two...))))
 	require.NoError(t, Grants(Raises(append(late[:1], two...))), "it tried, and was refused")

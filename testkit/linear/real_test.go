@@ -1,4 +1,5 @@
-// This file checks histories from real engines: concurrent proposals, and owners and leases in PostgreSQL.
+// This file runs the linearizability checks on histories recorded from real components: concurrent
+// proposals, and the role owners and leases stored in PostgreSQL.
 
 package linear
 
@@ -94,14 +95,14 @@ func (l *lagging) LinearizableView(ctx context.Context) (cluster.View, error) {
 	return old, err
 }
 
-// This test runs the same concurrent clients on an engine that serves stale reads.
+// This test runs concurrent clients against a deliberately faulty backend that serves stale reads. The linearizability check must fail.
 func TestLinearizabilityCheckDetectsStaleReads(t *testing.T) {
 	var rec Recorder
 	rivals(t, rec.Watch(&lagging{Backend: engine(t)}))
 	require.ErrorContains(t, Grants(rec.Grants()), "not linearizable")
 }
 
-// A retried request takes effect only once, and a refusal of the second attempt says nothing about the first.
+// A retried request takes effect only once. Even if the retry is refused, the first attempt may have succeeded.
 func TestRetriedRequestIsRecordedAsOneOperation(t *testing.T) {
 	var rec Recorder
 	b := rec.Watch(engine(t))
@@ -164,11 +165,11 @@ func TestCheckerAcceptsARealHistoryAndRejectsATamperedOne(t *testing.T) {
 	require.NoError(t, leases)
 
 	exec(`INSERT INTO hist (kind, role, epoch, node, inc, subject, attempt, state) SELECT kind, role, epoch, node, inc, subject, attempt + 5, state FROM hist
- WHERE kind = 'write' AND epoch = 5 LIMIT 1`) // Plant a row, as if a paused former owner had granted a lease.
+ WHERE kind = 'write' AND epoch = 5 LIMIT 1`) // Insert a fake row, as if a replaced scheduler had resumed from a pause and granted a lease.
 	grants, leases = verdicts()
 	require.ErrorContains(t, grants, "not linearizable")
 	require.NoError(t, leases, "the job was free")
-	// Record the job's completion a second time, after the planted lease.
+	// Tamper with the history again: record a second completion of the job, after the fake lease that was inserted above.
 	exec(`INSERT INTO hist (kind, subject, attempt, state) SELECT kind, subject, attempt, state FROM hist WHERE kind = 'complete'`)
 	_, leases = verdicts()
 	require.ErrorContains(t, leases, "not linearizable")

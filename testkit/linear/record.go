@@ -19,10 +19,11 @@ type Recorder struct {
 	mu           sync.Mutex
 	ops          []Grant
 	asked        map[fsm.RequestID]*asked
-	incarnations map[fsm.NodeID]fsm.IncarnationID // the newest watched incarnation of each node
+	incarnations map[fsm.NodeID]fsm.IncarnationID // the latest process of each node whose calls are being recorded
 }
 
-// asked is one recorded request. Its attempts together count as one operation. A request that affects several roles counts as one operation per role.
+// asked links a recorded request to its operations in the history. A request has one operation for
+// each role that it affects. Retries add no operations.
 type asked struct {
 	first, n int // the range of its operations in ops
 	attempts int
@@ -35,9 +36,9 @@ func (r *Recorder) Grants() []Grant {
 	return slices.Clone(r.ops)
 }
 
-// Watch wraps b to record its role proposals and linearizable reads. The replacement of a node's process is recorded as
-// a Vacate of every role, and the removal of a member as a Remove. After a restart, b announces its new process by
-// itself, at an unknown time or never. So Watch also records a Vacate of the previous process, with an unknown outcome.
+// Watch wraps b so that its role proposals and linearizable reads are recorded in the history. Replacing a node's process is recorded as a
+// Vacate of every role, and removing a member as a Remove. A restarted backend registers its new process internally, so the wrapper cannot
+// see when, or whether, that happens. For a restarted node, Watch therefore records a Vacate of the old process with an unknown outcome.
 func (r *Recorder) Watch(b cluster.Backend) cluster.Backend {
 	self := b.Self()
 	r.mu.Lock()
@@ -57,7 +58,7 @@ func (r *Recorder) Watch(b cluster.Backend) cluster.Backend {
 	return watched{b, r}
 }
 
-// vacate returns the operations that revoke a process's grants when it exits.
+// vacate returns the history operations that model a process's exit: one Vacate for each built-in role.
 func vacate(n fsm.NodeID, inc fsm.IncarnationID, g fsm.Generation) (ops []Grant) {
 	for _, role := range fsm.BuiltinRoles() {
 		ops = append(ops, Grant{Kind: Vacate, Role: role, Generation: g, Owner: Process(n, inc)})
@@ -107,7 +108,7 @@ func (w watched) LinearizableView(ctx context.Context) (cluster.View, error) {
 	return v, nil
 }
 
-// called records the operations of a command, at first with an unknown outcome.
+// called adds a proposal's operations to the recorded history. Their outcome is initially unknown.
 func (r *Recorder) called(p fsm.Proposal, g fsm.Generation) *asked {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -127,7 +128,7 @@ func (r *Recorder) called(p fsm.Proposal, g fsm.Generation) *asked {
 	}
 	request.attempts++
 	for i := range request.n {
-		// The earlier attempt was refused, but this one may still commit.
+		// If an earlier try of this proposal was refused, reset its outcome to Unknown, because the retry may still commit.
 		if op := &r.ops[request.first+i]; op.Outcome == Refused {
 			op.Outcome, op.Return = Unknown, Open
 		}
@@ -135,8 +136,8 @@ func (r *Recorder) called(p fsm.Proposal, g fsm.Generation) *asked {
 	return request
 }
 
-// answered records the outcome of an attempt. A refusal applies only to that attempt, because an earlier one may still
-// be in flight.
+// answered records the outcome of one attempt to send a request. A refused retry does not prove that
+// the request failed, because an earlier attempt may still be in flight.
 func (r *Recorder) answered(request *asked, commit cluster.Commit, err error) {
 	at := now()
 	r.mu.Lock()

@@ -21,8 +21,8 @@ type process struct {
 
 func (p process) Self() cluster.Identity { return p.self }
 
-// The recorder must allow a restarted node to revoke the grants of its previous process at any time.
-// The engine announces the restart by itself, so no call is recorded for it.
+// When a node restarts, the coordination engine revokes the roles of the node's previous process. The
+// recorder sees no call for this, so it must allow the revocation at any time.
 func TestRecorderAcceptsRoleRevocationByARestart(t *testing.T) {
 	var rec linear.Recorder
 	node, first, second := fsm.NodeID{15: 1}, fsm.IncarnationID{15: 1}, fsm.IncarnationID{15: 2}
@@ -38,7 +38,7 @@ func TestRecorderAcceptsRoleRevocationByARestart(t *testing.T) {
 	}
 }
 
-// answers is a stub engine that returns these results for successive proposals.
+// answers is a stub coordination backend. Each proposal returns the next error in errs.
 type answers struct {
 	process
 	errs *[]error
@@ -52,7 +52,8 @@ func (a answers) Propose(context.Context, fsm.Proposal) (cluster.Commit, error) 
 	return cluster.Commit{Result: fsm.Result{Epoch: 10}}, err
 }
 
-// A refusal applies only to its own attempt. The last attempt decides the outcome of the request.
+// A request is recorded as Done if any of its attempts succeeds. It is recorded as Refused only if it
+// had a single attempt, because the refusal of a retry says nothing about earlier attempts.
 func TestLastAttemptDecidesTheRecordedOutcomeOfARequest(t *testing.T) {
 	for name, c := range map[string]struct {
 		errs []error

@@ -31,8 +31,8 @@ const (
 	SecretKey = "hunter2-never-shown"
 )
 
-// untilInputCloses runs a program, and kills it when standard input is closed by Stop or by the end of the test binary.
-// Pdeathsig would kill it too early, because that signal is sent when the thread that forked ends.
+// untilInputCloses is a shell script that runs a program and kills it when standard input closes. That happens when Stop
+// is called or the test binary exits. Pdeathsig would kill the program too early, as soon as the parent thread exits.
 const untilInputCloses = `trap '' INT TERM HUP; "$@" & read -r _; kill -9 $!; wait`
 
 var server struct {

@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// endThreads makes the Go runtime's idle OS threads exit. It locks goroutines to them and returns without
-// unlocking, so the runtime discards the threads. The same happens in package fleet whenever a process exits.
+// endThreads makes the Go runtime's idle OS threads exit, by locking goroutines to them and returning without unlocking.
+// This imitates package fleet, which loses a thread in the same way whenever one of its child processes exits.
 func endThreads() {
 	for range 10 {
 		var locked, returned sync.WaitGroup
@@ -32,7 +32,7 @@ func endThreads() {
 
 func TestMinIOKeepsRunningWhenThreadsOfTheTestProcessExit(t *testing.T) {
 	t.Cleanup(Stop)
-	for range 3 { // Start the server several times. The main thread never exits, so a single start on that thread could pass by chance.
+	for range 3 { // Repeat the test. It passes trivially if the server happens to be started from the main thread, which never exits.
 		bucket := New(t, nil)
 		endThreads()
 		exists, err := bucket.Client.BucketExists(t.Context(), bucket.Name)

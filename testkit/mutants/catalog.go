@@ -19,7 +19,7 @@ type Test struct {
 	Run     string // what -test.run selects
 }
 
-// Catalog has one case for each fault.
+// Catalog lists each deliberately injected bug (a mutant), together with the test that must detect it.
 func Catalog() []Case {
 	return []Case{
 		{
@@ -137,7 +137,7 @@ func Catalog() []Case {
 	}
 }
 
-// Quick returns the cases of the catalog that are run for every code change. Each needs only the tests of a small package, and no server.
+// Quick returns the mutation tests that are cheap enough to run for every code change. Each runs the tests of one small package, and needs no server.
 func Quick() []Case {
 	var quick []Case
 	for _, c := range Catalog() {

@@ -31,7 +31,7 @@ type Lab struct {
 	clean    map[Test]Run
 }
 
-// NewLab makes a lab for the module that the working directory is in; binaries go to dir.
+// NewLab returns a Lab for the Go module that contains the working directory. The Lab writes the binaries that it compiles to dir.
 func NewLab(ctx context.Context, dir string) (*Lab, error) {
 	out, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}").Output()
 	if err != nil {
@@ -40,7 +40,7 @@ func NewLab(ctx context.Context, dir string) (*Lab, error) {
 	return &Lab{root: strings.TrimSpace(string(out)), dir: dir, binaries: map[string]string{}, clean: map[Test]Run{}}, nil
 }
 
-// Compile makes the test binary of a package without a fault, once, and returns its path.
+// Compile builds a package's test binary from the unmutated source, and returns its path. The binary is cached for later calls.
 func (l *Lab) Compile(ctx context.Context, pkg string) (string, error) {
 	if b, done := l.binaries[pkg]; done {
 		return b, nil
@@ -62,8 +62,8 @@ func (l *Lab) goCommand(ctx context.Context, args ...string) error {
 	return nil
 }
 
-// Try runs a case's test without the fault and with it. The error is nil when
-// the test passed without and caught the fault.
+// Try runs a case's test twice: on the original code, and with the planted fault. It returns nil if
+// the first run passes and the second detects the fault.
 func (l *Lab) Try(ctx context.Context, c Case) (t Trial, err error) {
 	dir, err := os.MkdirTemp(l.dir, string(c.Mutant))
 	if err != nil {

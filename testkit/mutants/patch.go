@@ -20,7 +20,7 @@ import (
 	"strings"
 )
 
-// edit is one replacement of a patch.
+// edit is one hunk of a patch, which replaces some lines of source code.
 type edit struct {
 	in       string
 	old, new []string // the lines to replace, and their replacement

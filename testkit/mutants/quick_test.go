@@ -1,6 +1,7 @@
 //go:build e2e
 
-// This file tests that the quickest mutants are caught. Each needs a compilation with its patch.
+// This file checks that the tests detect deliberately introduced bugs (mutants). It runs only the
+// quickest ones, because each needs its own patched compilation.
 
 package mutants
 

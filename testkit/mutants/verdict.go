@@ -21,7 +21,7 @@ type Run struct {
 // Trial holds the results of running one test twice: on the original code, and with a planted bug.
 type Trial struct{ Clean, Planted Run }
 
-// ErrSurvived means that a test passed although its fault was planted.
+// ErrSurvived means that a test still passed after the bug that it should detect was deliberately introduced.
 var ErrSurvived = errors.New("the mutant survived")
 
 // verdict returns nil if the test passed without the fault, and one of its assertions failed with the fault. A test that

@@ -44,7 +44,7 @@ func (n *Network) DialAs(process, to string) net.Conn {
 	return n.Dial(at.String(), to)
 }
 
-// LoseRefusals drops all refusals, like a firewall that blocks ICMP.
+// LoseRefusals sets whether "connection refused" replies are dropped, as by a firewall that blocks ICMP.
 func (n *Network) LoseRefusals(lose bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -63,7 +63,8 @@ func (n *Network) Reject(addr string, reject bool) {
 	}
 }
 
-// refuses reports whether a packet of a connected socket is refused, and whether the sender is notified of that.
+// refuses reports whether the destination rejects a packet from a connected socket, as a closed port
+// does. The result "heard" says whether the rejection reaches the sender.
 func (n *Network) refuses(from, to netip.AddrPort) (refused, heard bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -102,7 +103,7 @@ func (c *dialled) Write(b []byte) (int, error) {
 	return c.WriteTo(b, net.UDPAddrFromAddrPort(c.to))
 }
 
-// Read waits for the next packet, or for a refusal.
+// Read blocks until a packet arrives. It returns an error if the peer's address has refused a packet.
 func (c *dialled) Read(b []byte) (int, error) {
 	for {
 		if err := c.pending("read"); err != nil {

@@ -46,7 +46,7 @@ type link struct{ from, to netip.AddrPort }
 // Weather describes the random faults of all links, in addition to their base delay.
 type Weather struct {
 	Loss      float64       // this share of the packets is dropped, 0 to 1
-	Duplicate float64       // this share arrives twice
+	Duplicate float64       // the fraction of packets that are delivered twice
 	Reorder   float64       // Reorder is the fraction of packets that are delayed by up to HoldBack, so that later packets overtake them.
 	HoldBack  time.Duration // maximum delay of a reordered packet
 	Slow      time.Duration // maximum extra delay of every packet
@@ -138,8 +138,8 @@ func (n *Network) HealAll() {
 	clear(n.cuts)
 }
 
-// Unplug drops all packets from and to an address until Plug is called. As with a dead process, peers are not notified,
-// and packets from connected sockets are refused.
+// Unplug simulates a dead process at addr, by dropping all its incoming and outgoing packets until
+// Plug is called. Peers are not notified, but a connected socket that sends to addr gets a refusal.
 func (n *Network) Unplug(addr string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -293,7 +293,8 @@ func (n *Network) deliver(to netip.AddrPort, p packet) bool {
 	return true
 }
 
-// cable returns the link whose faults apply to the packets between two sockets. The caller holds mu.
+// cable returns the link whose simulated faults apply to packets sent over l. A socket that is behind
+// another address shares that address's faults. The caller holds mu.
 func (n *Network) cable(l link) link {
 	if of, ok := n.behind[l.from]; ok {
 		l.from = of
@@ -322,7 +323,8 @@ func (n *Network) Stopped(from, to string) int {
 	return n.spent[link{parse(from), parse(to)}]
 }
 
-// arrive reports whether a packet that is due reaches its reader. It also counts the packet as overtaken if it was held back and a later one has arrived first.
+// arrive is called at p's delivery time, and reports whether p gets through to its destination. If p
+// was delayed and a later packet arrived first, arrive counts p as overtaken.
 func (n *Network) arrive(p *packet, to netip.AddrPort) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

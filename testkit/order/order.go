@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Require checks the whole trace of one process that has stopped: epochs rise,
-// loops of two epochs never overlap, and every epoch ended in the right order.
+// Require checks the complete trace of a stopped daemon process. For each role, the epochs must increase, and the
+// loops of different epochs must never overlap. The shutdown steps of every epoch must be in the right order.
 func Require(t testing.TB, events []trace.Event) {
 	t.Helper()
 	var roles []fsm.Role // Take the roles from the trace, so that an embedder's roles are checked too.
@@ -54,8 +54,8 @@ func Require(t testing.TB, events []trace.Event) {
 	}
 }
 
-// Revocation checks how one epoch of a role ended, and returns the cause. The events "inactive", "cancel" and "invalidate"
-// must each occur once. They must follow all events that need a guard, and precede any that stop the role instance.
+// Revocation checks the trace of a role's revocation in one epoch, and returns the cause. The events "inactive", "cancel" and
+// "invalidate" must each occur once. They must come after the last use of the guard, and before the role instance is stopped.
 func Revocation(t testing.TB, events []trace.Event) (cause string) {
 	t.Helper()
 	var steps []trace.Kind

@@ -1,4 +1,4 @@
-// This file tests that the checker rejects each wrong order.
+// This file tests that the checker rejects each invalid ordering of trace events.
 
 package order
 

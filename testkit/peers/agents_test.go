@@ -1,5 +1,5 @@
-// This file runs Forgeyard's agents for the benchmarks. Bare agents only speak the protocol; whole agents also have a
-// journal, directories and logs.
+// This file runs two kinds of Forgeyard agents for the benchmarks. A "bare" agent only speaks the wire
+// protocol. A "whole" agent also keeps a journal, job directories and logs.
 
 package peers
 
@@ -44,7 +44,7 @@ func (p *plane) bare(b *testing.B, n, slots int) (stop func()) {
 	}
 }
 
-// network serves this daemon's sessions in memory.
+// network returns an in-memory network on which agents can connect to the test's daemon.
 func (p *plane) network() *runnertest.Network {
 	net := runnertest.NewNetwork()
 	net.Start("daemon", p.sessions)
@@ -91,7 +91,8 @@ func nothingToDo(context.Context, runner.Task, io.Writer) runner.Exit {
 	return runner.Exit{Code: &code}
 }
 
-// whole runs n real agents in this process. The callback returns the dialer and address with which each agent reaches the daemon.
+// whole starts n real agents in this process, and returns a function that stops them. For each agent
+// ID, the `how` callback supplies the dialer and the daemon's address.
 func (p *plane) whole(b *testing.B, n, slots int, how func(id string) (runner.Dialer, string)) (stop func()) {
 	b.Helper()
 	dir, err := os.MkdirTemp("/tmp", "fyagents")
@@ -126,7 +127,7 @@ func (p *plane) inMemory(b *testing.B, n, slots int) (stop func()) {
 	return func() { quit(); net.Close() }
 }
 
-// overQUIC links whole agents over loopback sockets, each with its own certificate and its own socket.
+// overQUIC starts n real agents, and connects them to the daemon over QUIC on loopback. Each agent has its own certificate and socket.
 func (p *plane) overQUIC(b *testing.B, n, slots int) (stop func()) {
 	ca, err := pki.NewAuthority("", pki.AuthorityOptions{})
 	require.NoError(b, err)

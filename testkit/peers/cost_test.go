@@ -15,10 +15,11 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
 
-// cost is what some work used. Processor time varies far less with other load on the machine than elapsed time does.
+// cost holds the CPU time and the WAL bytes that a benchmark used. It uses CPU time because other load
+// on the machine affects that far less than elapsed time.
 type cost struct {
 	server, client time.Duration
-	wal            int64 // bytes
+	wal            int64 // bytes written to PostgreSQL's write-ahead log
 }
 
 func (c cost) perJob(jobs int) string {

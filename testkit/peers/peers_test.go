@@ -20,7 +20,7 @@ import (
 const (
 	rounds = 5 // rounds is the number of measurements of each compared system. The systems alternate, so that background load affects both.
 	many   = 10
-	few    = 2 // the number of jobs, in thousands, in a round with real agents; it is small because they sync their journal twice per job
+	few    = 2 // few is how many thousand jobs a round with real agents runs. It is small because an agent syncs its journal twice per job.
 	// atOnce is the limit on concurrent jobs for both of the compared systems.
 	atOnce = 1000
 )
@@ -75,7 +75,7 @@ func BenchmarkLeaseAndComplete(b *testing.B) {
 	}
 }
 
-// BenchmarkSubmit stores one run of 1,000 jobs beside one InsertMany of 1,000.
+// BenchmarkSubmit compares submitting a run of 1,000 jobs to Forgeyard with inserting 1,000 jobs through InsertMany of the job queue River.
 func BenchmarkSubmit(b *testing.B) {
 	srv := durable(b)
 	river, fleet := newRiver(b, srv, "river", 1), newPlane(b, srv, "plane")
@@ -125,7 +125,8 @@ func BenchmarkAgents(b *testing.B) {
 	}
 }
 
-// compare reports the medians, their ratio, the spread of the rounds, and the ratio of each pair of rounds.
+// compare reports two systems' measurements over several benchmark rounds. It gives each system's
+// median and range, the ratio of the medians, and the ratios within each round.
 func compare(b *testing.B, unit string, ours, theirs []float64) {
 	b.Helper()
 	ratios := make([]float64, len(ours))

@@ -111,7 +111,7 @@ func (p *plane) lead(b *testing.B, backend *local.Backend) {
 		defer done()
 		ended := make(chan struct{})
 		var reporter sync.WaitGroup
-		reporter.Go(func() { // This goroutine replaces the actor system, by stopping the role when it is revoked.
+		reporter.Go(func() { // This goroutine stands in for the actor system: it stops the role when the grant is revoked.
 			for t := time.NewTicker(time.Millisecond); ; {
 				select {
 				case <-ended:

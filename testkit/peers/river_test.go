@@ -62,7 +62,7 @@ func newRiver(b *testing.B, srv *postgres.Server, db string, workers int) *river
 	return r
 }
 
-// insert adds n jobs in one InsertMany.
+// insert adds n jobs to the River queue with one call of InsertMany.
 func (r *rivers) insert(b *testing.B, n int) {
 	b.Helper()
 	all := make([]river.InsertManyParams, n)
@@ -79,8 +79,8 @@ func (r *rivers) tidy(b *testing.B) {
 	require.NoError(b, err)
 }
 
-// drain runs the queued jobs and returns how long that took, from the start of the client to the last completion. Each
-// poll costs one lookup in the index that River fetches by.
+// drain lets River run its queued jobs, and returns the time from starting the client until the last job
+// completes. Polling for completion costs only one lookup, in the index that River uses to fetch jobs.
 func (r *rivers) drain(b *testing.B) time.Duration {
 	b.Helper()
 	began := time.Now()

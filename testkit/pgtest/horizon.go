@@ -16,8 +16,8 @@ BEGIN
   WHILE pg_snapshot_xmin(pg_current_snapshot()) < committed LOOP PERFORM pg_sleep(0.005); END LOOP;
 END $$`
 
-// AwaitHorizon waits until all committed transactions are older than pg_snapshot_xmin. Only then do the outbox readers and
-// the retention process their rows. The test fails if an older transaction stays open for a minute.
+// AwaitHorizon waits until all committed transactions are older than pg_snapshot_xmin, the oldest transaction still open. Until
+// then, outbox readers and retention ignore the rows that those transactions wrote. The test fails if the wait takes a minute.
 func (d *Database) AwaitHorizon(t testing.TB) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), setupTimeout)

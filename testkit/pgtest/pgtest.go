@@ -23,7 +23,7 @@ type Database struct {
 	Direct string // DSN of forgeyard_app that bypasses any pooler, for fence operations, LISTEN and locks
 	Super  string // DSN of the superuser, for faults that a test injects
 	Host   string // directory of the server's socket
-	Port   int    // number in the socket's name
+	Port   int    // the port number, which is part of the Unix socket's file name
 }
 
 const setupTimeout = 60 * time.Second

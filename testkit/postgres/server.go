@@ -169,7 +169,7 @@ func (s *Server) launch(bin Binaries, data string, cred *syscall.Credential, o O
 	return nil
 }
 
-// ready polls until the server answers a query; it notices an early exit.
+// ready polls until the server accepts a connection. It returns an error if the server exits first.
 func (s *Server) ready(ctx context.Context) error {
 	for {
 		conn, err := pgx.Connect(ctx, s.DSN(Superuser, "postgres"))

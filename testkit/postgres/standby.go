@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Replicable returns the settings of Options.Extra that let a server have standbys.
+// Replicable returns the PostgreSQL settings that a server needs in order to have standbys. Pass them in Options.Extra.
 func Replicable() []string { return []string{"wal_level=replica", "max_wal_senders=4"} }
 
 // Tool returns a command of the installed PostgreSQL, such as pg_dump, that connects to this server as its superuser.

@@ -13,10 +13,10 @@ import (
 	"syscall"
 )
 
-// watchScript is a shell script that cleans up if this process dies. It blocks reading a pipe from this process. The line "done"
-// means that the server was shut down cleanly. End of file means that this process died, so the script sends SIGQUIT to the
-// postmaster. It uses the pid file for that, because the postmaster may only just have started. In both cases it removes the
-// directories in $@. Pdeathsig cannot replace it: that fires when the forking thread exits, and the Go runtime may end threads.
+// watchScript is a shell script that cleans up a test PostgreSQL server, even if this process dies. It waits on a pipe from this
+// process. The line "done" means that the server was shut down cleanly. EOF means that this process died, so the script sends SIGQUIT
+// to the postmaster. It takes the pid from the pid file, because the postmaster may only just have started. In both cases it removes
+// the directories in $@. Pdeathsig is no alternative: it fires when the parent thread exits, and the Go runtime may terminate threads.
 const watchScript = `trap '' INT TERM HUP
 data=$1; shift
 read -r word

@@ -13,9 +13,8 @@ import (
 	"strings"
 )
 
-// Commits lists HEAD of the enclosing repository and its ancestors, newest first, back to and including the commit in
-// SinceEnv. It returns nil outside a repository, and an error if git fails, for example because SinceEnv is not a
-// commit.
+// Commits lists the current Git repository's commits, from HEAD backwards. If the environment variable SinceEnv names a commit, the list ends
+// with that commit. Commits returns nil outside a repository. It returns an error if git fails, for example because the variable names no commit.
 func Commits(ctx context.Context) ([]string, error) {
 	args := []string{"rev-list", "HEAD"}
 	if since := os.Getenv(SinceEnv); since != "" {
@@ -40,7 +39,7 @@ func head(ctx context.Context) (string, error) {
 	return id[0][:12], nil
 }
 
-// git returns the words that a command of git prints; nil outside of a repository.
+// git runs a git command and returns its output split into words. It returns nil if the working directory is not in a repository.
 func git(ctx context.Context, args ...string) ([]string, error) {
 	inside, err := insideRepository()
 	if err != nil || !inside {

@@ -1,4 +1,4 @@
-// This file tests that only runs of this repository's commits count, and that an invalid SinceEnv is an error.
+// This file tests that recorded test results count only for commits in this repository, and that an invalid value of SinceEnv is an error.
 
 package record
 
@@ -56,11 +56,11 @@ func TestCommitRangeRejectsAnInvalidStart(t *testing.T) {
 	}
 }
 
-// A run is recorded under HEAD, whatever the value of SinceEnv.
+// A chaos test's results are recorded for the HEAD commit, whatever the environment variable SinceEnv is set to.
 func TestChaosRunIsRecordedUnderTheHeadCommit(t *testing.T) {
 	all := repository(t)
 	require.NoError(t, exec.CommandContext(t.Context(), "git", "checkout", "-q", all[1]).Run())
-	for _, since := range append([]string{""}, all...) { // The newest commit is not an ancestor of HEAD.
+	for _, since := range append([]string{""}, all...) { // One of these commits is newer than HEAD, and so is not its ancestor.
 		recorded := recorded(t)
 		t.Setenv(SinceEnv, since)
 		r := &run{TB: t}

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// realProcesses is a pseudo suite name. Under it, all suites record the time that they spend injecting
-// faults into real processes. The target is one hour in total.
+// These constants name the total time that all suites spend injecting faults into real processes. It is
+// recorded like a fault count, with realProcesses in place of a suite's name. The target is one hour.
 const (
 	realProcesses  = "real processes"
 	secondsOfThese = "seconds of scenarios that break them"
@@ -85,8 +85,8 @@ func (s *Suite) Add(fault string, count int) {
 	s.counts = append(s.counts, Count{Suite: s.name, Fault: fault, Count: count})
 }
 
-// Broken records the duration of a scenario that injects faults into real processes, including its setup and recovery.
-// Overlapping periods, such as those of two concurrent fleets, count once.
+// Broken adds a period to the total time for which real processes were tested under faults. The period covers a whole
+// scenario, including its setup and recovery. Overlapping periods, such as those of two concurrent fleets, count once.
 func (s *Suite) Broken(from, to time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -129,7 +129,7 @@ func printed(t testing.TB, what string, counts Counts) {
 	}
 }
 
-// of returns the counts in t whose suite also appears in the given test run.
+// of filters t, keeping only the counts of the test suites that appear in run.
 func (t Counts) of(run Counts) (kept Counts) {
 	for _, c := range t {
 		if slices.ContainsFunc(run, func(r Count) bool { return r.Suite == c.Suite }) {

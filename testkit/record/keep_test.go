@@ -1,4 +1,4 @@
-// This file tests that a run is added to the record only at its very end, and only if all of it has passed.
+// This file tests that a chaos test run is recorded only when it has finished, and only if all its tests passed.
 
 package record
 
@@ -129,7 +129,7 @@ func TestBeginRejectsASubtest(t *testing.T) {
 	require.Empty(t, all())
 }
 
-// Overlapping periods count once, because the target is an hour of wall-clock time.
+// The fault scenarios are meant to run for an hour of wall-clock time in total, so time in which several run at once counts only once.
 func TestOverlappingFaultScenariosCountOnceTowardsTheTotalTime(t *testing.T) {
 	at := func(seconds int) time.Time { return time.Unix(1e9, 0).Add(time.Duration(seconds) * time.Second) }
 	for name, c := range map[string]struct {

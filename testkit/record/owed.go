@@ -2,8 +2,9 @@
 
 package record
 
-// Owed returns the required number of injections for each kind of fault, summed over all chaos runs. The actual counts in the result are 0. The
-// table of totals starts from this list, so it also shows faults that never ran or never passed. A suite may count more than is listed here.
+// Owed returns the targets of the chaos tests: how often each kind of fault must be injected over all test
+// runs. The Count field of every entry is 0. The table of totals starts from this list, so that it also
+// shows faults that never ran or never passed. A suite may also count faults that are not listed here.
 func Owed() (all Counts) {
 	owe := func(suite string, times int, faults ...string) {
 		for _, f := range faults {
@@ -55,7 +56,8 @@ func Owed() (all Counts) {
 		"token raced for", "token expired", "hand-over", "hand-over cut", "daemon paused", "links slow", "all disks slow",
 		"takeover", "fenced refusal", "unknown outcome", "election", "leader elected early", "snapshot taken", "snapshot installed",
 		"hand-over failed", "task run", "notification delivered")
-	// The target counts of these faults are in seconds. Time counts only if each daemon has its own network.
+	// For these faults, the target is a total duration in seconds instead of a number of injections. Only
+	// tests in which each daemon has its own network count.
 	for _, line := range []string{
 		"probes are refused while QUIC passes", "ICMP is dropped, followers die", "ICMP is dropped, leaders die",
 		"a follower is paused for 10 s", "a learner is present", "the leader is back on its port at once", "all cores are busy",
@@ -67,7 +69,8 @@ func Owed() (all Counts) {
 	return all
 }
 
-// Owes returns how often a suite must inject a fault over all runs, or 0 if there is no target.
+// Owes returns how many times a test suite is required to inject the named fault, summed over all of
+// its runs. It returns 0 if there is no such requirement.
 func Owes(suite, fault string) int {
 	for _, c := range Owed() {
 		if c.Suite == suite && c.Fault == fault {

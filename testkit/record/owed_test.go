@@ -1,4 +1,5 @@
-// This file tests that Owed is the only source of target counts, and names only faults that the suites inject.
+// This file tests the function Owed, which says how often each fault must be injected. No other code
+// may define such counts, and Owed may list only faults that a test suite injects.
 
 package record
 
@@ -28,8 +29,8 @@ func TestSuiteRecordsActualAndTargetFaultCounts(t *testing.T) {
 	require.Equal(t, []int{20, 0}, []int{all()[0].Owed, all()[1].Owed})
 }
 
-// If no suite injects a fault, its target count can never be reached. So each fault's name must appear
-// in the Go source, as one string literal or as two concatenated ones.
+// A fault's target count says how often the test suites should inject it. To catch targets for faults that no suite injects,
+// this test looks for each fault's name in the Go source. The name may be one string literal or two concatenated ones.
 func TestTargetCountsExistOnlyForInjectedFaults(t *testing.T) {
 	literals := map[string]bool{}
 	require.NoError(t, filepath.WalkDir("../..", func(path string, e fs.DirEntry, err error) error {

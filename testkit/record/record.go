@@ -17,8 +17,8 @@ import (
 // FileEnv is the variable with the record's absolute path. If it is unset, nothing is recorded.
 const FileEnv = "FORGEYARD_CHAOS_RECORD"
 
-// SinceEnv is the variable with the first commit whose runs count. If it is unset, runs of HEAD and all its ancestors
-// count.
+// SinceEnv is the environment variable that names the oldest commit whose recorded chaos test runs are
+// counted. If it is unset, the test runs of HEAD and all its ancestors are counted.
 const SinceEnv = "FORGEYARD_CHAOS_SINCE"
 
 // Count records how often a run injected one kind of fault and observed the required outcome.
@@ -34,7 +34,7 @@ type Count struct {
 // Counts records how often each fault was injected.
 type Counts []Count
 
-// Append adds the counts of a run to the record.
+// Append appends the counts from one test run to the given file, as JSON lines.
 func (t Counts) Append(file string) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		return fmt.Errorf("record: %w", err)
@@ -71,8 +71,8 @@ func Read(file string) (t Counts, err error) {
 	return t, lines.Err()
 }
 
-// Sum adds up the counts of all test runs for each suite and fault, in order of first appearance. It
-// sets Owed to the current target count, and ignores the recorded one.
+// Sum returns one total for each combination of test suite and fault, in order of first appearance.
+// Each total's Owed field is the current target, not the target recorded with the counts.
 func (t Counts) Sum() (sums Counts) {
 	at := map[[2]string]int{}
 	for _, c := range t {

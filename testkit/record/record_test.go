@@ -1,4 +1,4 @@
-// This file tests that the record sums the counts of earlier runs of these commits, and nothing else.
+// This file tests that the totals of recorded test runs include only runs at the given commits.
 
 package record
 
@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// killed is a fault with a target of 20 in the agents suite.
+// killed is the name of a fault that the test suite "agents" aims to inject 20 times.
 const killed = "an agent's daemon killed"
 
 func TestFaultCountsAreSummedOverRecordedRuns(t *testing.T) {

@@ -50,7 +50,7 @@ func New(t testing.TB) *Server {
 // Intercept routes all later requests through f; nil ends that.
 func (s *Server) Intercept(f Interceptor) { s.intercept.Store(&f) }
 
-// Object returns the content under a key of the publisher.
+// Object returns the content of an object in the bucket. The key is relative to the publisher's prefix, "site/".
 func (s *Server) Object(key string) string {
 	s.t.Helper()
 	o, err := s.backend.GetObject(bucket, "site/"+key, nil)
@@ -61,14 +61,14 @@ func (s *Server) Object(key string) string {
 	return string(content)
 }
 
-// Pointer returns the pointer of PROJECT/CHANNEL.
+// Pointer reads a channel's pointer file, which names its current release, from the bucket. The channel is given as PROJECT/CHANNEL.
 func (s *Server) Pointer(channel string) (p model.Pointer) {
 	s.t.Helper()
 	require.NoError(s.t, json.Unmarshal([]byte(s.Object(channel+".json")), &p))
 	return p
 }
 
-// Has reports whether the publisher has an object under a key.
+// Has reports whether the test bucket contains the object "site/" + key.
 func (s *Server) Has(key string) bool {
 	_, err := s.backend.HeadObject(bucket, "site/"+key)
 	return err == nil

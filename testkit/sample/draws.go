@@ -1,15 +1,16 @@
-// This file supports property tests whose random draws must reach certain cases.
+// This file repeats a property test until its random inputs have covered all required cases.
 
 package sample
 
 import "pgregory.net/rapid"
 
-// mostRounds limits how many rounds of random inputs [Reaching] tries. If a case occurs in one round
-// out of three, the chance of missing it is about 1 in 10^17.
+// mostRounds is the maximum number of rounds of random inputs that [Reaching] tries. An input class
+// that appears in a third of the rounds is missed with a probability of about 1 in 10^17.
 const mostRounds = 100
 
-// Reaching repeatedly checks a property with new random inputs, until the callback `missing` reports that all cases are covered. A
-// fixed number of inputs could miss a case by chance. The test fails at the property's first failure, or if a case is never covered.
+// Reaching checks a property with random inputs until all required cases have occurred, since a fixed
+// number of inputs could miss one by chance. The callback "missing" lists the cases that have not occurred
+// yet. The test fails if the property fails, or if a case is still missing after mostRounds rounds.
 func Reaching(t rapid.TB, property func(*rapid.T), missing func() []string) {
 	t.Helper()
 	for range mostRounds {

@@ -1,5 +1,5 @@
-// Package sample decides how much of a test runs in make test and make race. make e2e runs every case of each test that
-// calls Costly, Of, Count or Reaching, either itself or through a helper in the test files of its package.
+// Package sample lets `make test` and `make race` run only some cases of expensive tests. `make e2e` runs all of their cases.
+// It selects the tests that call Costly, Of, Count or Reaching, directly or through a test helper in the same package.
 package sample
 
 import (
@@ -10,7 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/tier"
 )
 
-// currentTier returns "" if the flag -run asks for particular tests, so that none of them is skipped.
+// currentTier returns the test tier, which decides which tests are skipped. It returns "" if the -run
+// flag is set, so that explicitly selected tests always run.
 func currentTier() tier.Tier {
 	if flag.Lookup("test.run").Value.String() != "" {
 		return ""

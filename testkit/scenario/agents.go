@@ -46,8 +46,8 @@ type CutOff struct {
 	dropped uint64
 }
 
-// CutAgent partitions an agent from all daemons while it runs a job. It returns when the fleet has noticed, because until
-// then the scheduler may lease further jobs to the agent, and their first attempts are lost.
+// CutAgent partitions an agent from all daemons while it runs a job. It waits until the fleet has
+// noticed. Before that, new jobs could still be leased to the agent, and would lose their first attempt.
 func CutAgent(t testing.TB, w *World, agent string) *CutOff {
 	c := &CutOff{w: w, agent: agent, goOn: w.gate(t, "cut")}
 	c.run = w.submit(t, "cut-off", shell("work", w.alone(t, "cut", "echo before; "+c.goOn.wait()+"; echo after"), agent))
@@ -58,8 +58,8 @@ func CutAgent(t testing.TB, w *World, agent string) *CutOff {
 	return c
 }
 
-// Mend lets the job finish while its agent is disconnected. It heals the partition once that has lasted for the given duration, which
-// must be shorter than a lease. It then asserts that the job had one attempt, and that the attempt's result and log were accepted.
+// Mend lets the job finish while its agent is still partitioned, and then reconnects the agent. "span" is the total length of the
+// partition, and must be shorter than a lease. Mend asserts that the job ran only once, and that its result and log were accepted.
 func (c *CutOff) Mend(t testing.TB, span time.Duration) {
 	c.goOn.open(t)
 	elapse(t, span-time.Since(c.since))

@@ -97,7 +97,9 @@ func PauseFollower(t testing.TB, w *World, asleep time.Duration) {
 		w.moreLeases(t, 10)
 		after := w.waitAllHealthy(t, leader)
 		_, last := w.owner(t, 0)
-		if same(before, during) { // A difference means that overload caused an election while only one follower was running.
+		// Skip these checks if the leadership had already changed during the pause. That can happen on an
+		// overloaded machine, and is not caused by the resumed daemon.
+		if same(before, during) {
 			require.True(t, same(before, after), "the daemon that woke disturbed the others: term %d -> %d", before.Term, after.Term)
 			require.Equal(t, epoch, last, "the role took an extra epoch")
 			t.Logf("%s slept %s: term %d, epoch %d of %s", follower.Name, asleep, after.Term, last, owner.Name)

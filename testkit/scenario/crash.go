@@ -21,8 +21,9 @@ func Kinds() []actors.Kind {
 	}
 }
 
-// CrashActor makes an actor panic under load, on the role's owner or the leader. The process must survive and the role
-// must be active. A crash of one of the role's actors must raise the epoch, because they are never restarted in place.
+// CrashActor makes an actor of the given kind panic while jobs are running. It picks the daemon that owns the role,
+// or the leader for KindLeader. Afterwards the daemon must still be running and the role must be active. If the actor
+// belonged to the role, the role must have a new epoch, because its actors are never restarted under the same one.
 func CrashActor(t testing.TB, w *World, kind actors.Kind) {
 	w.moreLeases(t, 10)
 	ctx := bounded(t)
@@ -45,8 +46,8 @@ func CrashActor(t testing.TB, w *World, kind actors.Kind) {
 	require.Equal(t, pid, victim.PID(), "the process must survive")
 }
 
-// CrashRoot makes the root actor of the role's owner panic under load: the process
-// ends with exit status 70 and another daemon has the role active within 5 s.
+// CrashRoot makes the root actor panic in the daemon that owns the role, while the fleet is under load.
+// That daemon must exit with status 70, and the role must be active on another daemon within 5 s.
 func CrashRoot(t testing.TB, w *World) {
 	w.moreLeases(t, 10)
 	ctx := bounded(t)
@@ -70,7 +71,7 @@ func crash(t testing.TB, n *fleet.Node, kind actors.Kind) {
 	ctx := bounded(t)
 	eventually(t, n.Name+" has a living "+string(kind), func() bool {
 		forest, err := n.Actors(ctx)
-		if err != nil { // If the daemon has exited, an earlier request has crashed the root actor without getting a response.
+		if err != nil { // If the daemon has exited, an earlier request to crash its root actor worked, although no response arrived.
 			return kind == actors.KindRoot && n.State() != "running"
 		}
 		for _, a := range forest.Actors {

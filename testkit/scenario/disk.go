@@ -61,7 +61,7 @@ func FailDisk(t testing.TB, w *World, fault disk.Fault) {
 	w.failDisk(t, leader, disks[leader], fault)
 }
 
-// supervise restarts a daemon so that this process intercepts its file operations below dir.
+// supervise restarts daemon n under package disk, so that the test can intercept the daemon's file operations below dir.
 func (w *World) supervise(t testing.TB, n *fleet.Node, confine, dir string) (p *disk.Process) {
 	t.Helper()
 	require.NoError(t, n.Kill())
@@ -116,7 +116,7 @@ func (w *World) failDisk(t testing.TB, victim *fleet.Node, p *disk.Process, faul
 	require.NoError(t, err)
 	died := now()
 	if fault.Delay == disk.Hang {
-		// Allow 11 s, because a sync may hang for 10 s and the watchdog checks only twice a second.
+		// The daemon must exit within 11 s: its watchdog tolerates a hanging disk sync for 10 s, and checks only twice a second.
 		within(t, 11*time.Second, hit, died, victim.Name+" ended")
 	}
 	require.Equal(t, exitStorage, code, "see %s", victim.LogFile())
@@ -130,7 +130,9 @@ func (w *World) failDisk(t testing.TB, victim *fleet.Node, p *disk.Process, faul
 		within(t, 5*time.Second, died, step(t, successor, after, trace.Active).Mono, "active on "+successor.Name+" after the disk of "+victim.Name+" failed")
 	}
 	w.moreLeases(t, 10)
-	stop() // Do not wait for new acknowledgements. There may be none, because the failed node still holds its exclusive operations until it restarts.
+	// Stop without waiting for more operations to succeed. None may, because the failed node holds the
+	// locks of its exclusive operations until it restarts.
+	stop()
 	require.NoError(t, victim.Resume(ctx))
 	w.waitAllHealthy(t, victim)
 	w.agree(t, seen())

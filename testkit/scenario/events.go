@@ -24,10 +24,10 @@ type Listener struct {
 	w *World
 
 	mu    sync.Mutex
-	first string // the id with which the first stream began
+	first string // the event id at which the listener's first stream started
 	heard []heard
 	drop  context.CancelFunc // cancels the open stream
-	lost  int                // streams that ended
+	lost  int                // the number of event streams that have disconnected
 }
 
 // heard is one event, either as the client received it or as stored in the outbox table.
@@ -56,7 +56,7 @@ func Listen(t testing.TB, w *World) *Listener {
 	return l
 }
 
-// run opens one stream after the other, each on another daemon.
+// run reads the event stream until ctx is done. Whenever the stream breaks, it reconnects to the next daemon.
 func (l *Listener) run(ctx context.Context) {
 	var last string
 	for i := 0; ctx.Err() == nil; i++ {

@@ -18,9 +18,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 )
 
-// Flood overloads one queue and then submits a few jobs to another. Both queues also hold jobs that no agent can run.
-// The flooded queue may get at most one lease between two leases of the other queue. Before the other queue's first
-// lease, it may get only the leases that were already planned.
+// Flood checks that scheduling is fair. It overloads the queue "flood", and then submits a few jobs to the
+// queue "calm". Both also hold jobs that no agent can run. Until calm's first lease, flood may get only
+// the leases that were already planned. After that, it may get at most one between any two of calm's.
 func Flood(t testing.TB, w *World, slots int) {
 	odd := []string{w.submitUnrunnable(t, "calm"), w.submitUnrunnable(t, "flood")}
 	flood := runner.RunSpec{Name: "flood", Queue: "flood"}

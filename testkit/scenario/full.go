@@ -41,7 +41,7 @@ func FillDisk(t testing.TB, w *World) {
 	successor, after := w.ownerOtherThan(t, victim, before)
 	require.Greater(t, after, before)
 	eventually(t, victim.Name+" says that its disk fails", func() bool { return logged(t, victim, cluster.ErrStoreFailed.Code) > told })
-	stop() // Stop the load only now, because the disk probe may move the role before the Raft log has run out of room.
+	stop() // Keep the load running until the daemon has reported the failure. The disk probe may move the role earlier, while the Raft log still has room.
 	w.moreLeases(t, 10)
 	state := victim.State()
 	if state == "dead" {
@@ -51,7 +51,7 @@ func FillDisk(t testing.TB, w *World) {
 	}
 
 	require.NoError(t, victim.FreeDisk())
-	if victim.State() == "running" { // The daemon may still be ended by its watchdog, or it may recover.
+	if victim.State() == "running" { // Accept either outcome: the daemon recovers, or its watchdog makes it exit.
 		waitHealthyOrDead(t, w, successor, victim)
 	}
 	if victim.State() == "dead" {
@@ -70,15 +70,15 @@ func FillDisk(t testing.TB, w *World) {
 	t.Logf("%s: %d bytes filled, then %s; epoch %d -> %d of %s", victim.Name, filled, state, before, after, successor.Name)
 }
 
-// acknowledged records the commits that daemons have confirmed. It is a lower bound on what was committed.
+// acknowledged summarizes the writes that the daemons reported as committed. More writes may have been committed without a successful response.
 type acknowledged struct {
 	count int // successful responses
 	index uint64
 	epoch fsm.Epoch
 }
 
-// entries keeps committing Raft entries until stop is called. It does so by requesting garbage collections, each of which
-// takes and releases a cluster-wide lock under a new epoch. Calling seen returns what the daemons have acknowledged so far.
+// entries generates Raft log entries until stop is called. It repeatedly requests garbage collection, which takes and releases
+// a cluster-wide lock under a new epoch. The returned function seen reports what the daemons have acknowledged so far.
 func (w *World) entries(t testing.TB) (seen func() acknowledged, stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
@@ -125,7 +125,7 @@ func (w *World) ownerOtherThan(t testing.TB, n *fleet.Node, above fsm.Epoch) (*f
 	}
 }
 
-// waitHealthyOrDead waits until the witness daemon reports n as healthy, or n has exited.
+// waitHealthyOrDead waits until daemon n has exited, or until another daemon, `witness`, reports that all voters are healthy.
 func waitHealthyOrDead(t testing.TB, w *World, witness, n *fleet.Node) {
 	t.Helper()
 	eventually(t, n.Name+" recovers or ends", func() bool {

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// jobSet is one run whose jobs each occupy one agent. The fleet's agents must have one slot.
+// jobSet is a submitted run in which each job occupies a different agent. This requires that every agent has exactly one job slot.
 type jobSet struct {
 	w      *World
 	run    string
@@ -139,7 +139,7 @@ func KillDaemonsOfAgents(t testing.TB, w *World, count int) (hit int) {
 		require.NoError(t, n.Resume(bounded(t)))
 		w.waitAllHealthy(t, n)
 	}
-	for _, g := range h.goOn { // Release the remaining jobs, whose agents were reconnecting each time that a daemon was killed.
+	for _, g := range h.goOn { // Let the remaining jobs finish. No kill hit their agents, because those happened to be reconnecting each time.
 		g.open(t)
 	}
 	w.ended(t, h.run, runner.RunSucceeded)
@@ -174,9 +174,9 @@ func CutFault() AgentFault {
 	}
 }
 
-// LoseLeases applies a fault to count agents, and returns the number of affected agents. The fault lasts for at least span, and until their
-// leases have expired and their jobs have finished elsewhere. Each job must be retried once, on another agent, after its first lease has expired.
-// Late reports from the affected agents must change nothing, and those agents must run jobs again. The fleet needs LeaseEnv and 2*count agents.
+// LoseLeases makes `count` busy agents lose their leases by injecting a fault, and returns how many agents were affected. The fault lasts
+// until their jobs have finished on other agents, and at least for `span`. Each job must be retried exactly once, after its lease has expired.
+// When the agents return, their late reports must be ignored, and they must get new jobs. The fleet must have 2*count agents and use LeaseEnv.
 func LoseLeases(t testing.TB, w *World, count int, span time.Duration, fault AgentFault) int {
 	h := startJobSet(t, w, "lost", count, false)
 	since := time.Now()

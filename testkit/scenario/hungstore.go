@@ -22,9 +22,8 @@ const (
 	stuckCode = "FY-STOP-001"
 )
 
-// StopOnHungStore makes the artifact store hang for one daemon that is storing its agents' logs, and then stops that
-// daemon. It must exit within 20 s and log the reason. Jobs must continue, and the daemon must be healthy after a
-// restart on a working file system. The requirements are those of FailDisk.
+// StopOnHungStore stops a daemon while its writes of job logs to the artifact store hang. The daemon must exit within 20 s and log the reason. Jobs
+// must continue, and the daemon must be healthy after a restart on a working file system. This scenario has the same prerequisites as FailDisk.
 func StopOnHungStore(t testing.TB, w *World) {
 	ctx := bounded(t)
 	victim := w.Nodes()[0]
@@ -50,7 +49,8 @@ func StopOnHungStore(t testing.TB, w *World) {
 	}
 }
 
-// attract moves agents to the first daemon by killing and restarting the other daemons. It calls work() repeatedly until shows() returns true.
+// attract makes agents reconnect to the first daemon, by killing and restarting the other daemons in
+// turn. Each round first calls `work`. It stops as soon as the condition `shows` is true.
 func (w *World) attract(t testing.TB, shows func() bool, work func()) {
 	t.Helper()
 	for i := range 4 * tries {

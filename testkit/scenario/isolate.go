@@ -20,7 +20,8 @@ import (
 // stopsWithin is the time within which an isolated leader must stop its roles. It equals cluster.ConfirmationBound.
 const stopsWithin = 500 * time.Millisecond
 
-// stopBound returns stopsWithin, or more if the daemon has lengthened its timeouts after earlier faults.
+// stopBound returns how long daemon n may take to stop its roles. That is normally stopsWithin, but 2
+// seconds if earlier faults have made the cluster lengthen its timeouts.
 func stopBound(t testing.TB, n *fleet.Node) time.Duration {
 	s, err := n.Status(bounded(t))
 	require.NoError(t, err)
@@ -30,9 +31,9 @@ func stopBound(t testing.TB, n *fleet.Node) time.Duration {
 	return stopsWithin
 }
 
-// IsolateOwner tests a partition under load. It cuts off the leader, which owns the role, from the other daemons but not from
-// PostgreSQL. The leader must stop the role by itself, and the majority must take it over. A late write with the old epoch, sent
-// through the isolated daemon's proxy, must be refused as FENCED. After the partition heals, the old leader must be a follower.
+// IsolateOwner partitions the leader from the other daemons under load. The leader owns the role, and can still reach PostgreSQL.
+// It must stop the role by itself, and another daemon must take the role over. A late write with the old epoch, sent through the
+// isolated daemon's PostgreSQL proxy, must be refused as FENCED. After the partition heals, the old leader must be a Raft follower.
 func IsolateOwner(t testing.TB, w *World) {
 	w.moreLeases(t, 20)
 	dropped := w.dropped(t)
@@ -53,7 +54,8 @@ func IsolateOwner(t testing.TB, w *World) {
 	t.Logf("epoch %d of %s -> %d of %s", before, owner.Name, after, successor.Name)
 }
 
-// IsolateOwnerBy is like IsolateOwner, but implements the partition in the given way. The fleet's daemons need network namespaces.
+// IsolateOwnerBy is like IsolateOwner, but the parameter "how" selects the method that cuts the
+// network. Each daemon must be running in its own network namespace.
 func IsolateOwnerBy(t testing.TB, w *World, how fleet.Cutting) {
 	require.True(t, w.CutBy(how), "the daemons have no networks of their own")
 	defer w.CutBy(fleet.Drop)

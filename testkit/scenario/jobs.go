@@ -42,7 +42,7 @@ func (g gate) open(t testing.TB) {
 	require.NoError(t, os.WriteFile(string(g), nil, 0o644))
 }
 
-// wait is the shell command that waits for the gate.
+// wait returns a shell command that blocks until the gate is opened, that is, until the file g exists.
 func (g gate) wait() string { return "until [ -e " + string(g) + " ]; do sleep 0.05; done" }
 
 // shell returns a job that runs one shell script on an agent with the given labels.

@@ -1,4 +1,4 @@
-// This file kills the role's owner and checks what it owns after a restart.
+// This file kills the daemon that owns the scheduler role, restarts it, and checks which roles it owns afterwards.
 
 package scenario
 
@@ -48,7 +48,7 @@ func KillOwner(t testing.TB, w *World, leases int) {
 	require.Zero(t, w.count(t, `SELECT count(*) FROM hist WHERE seq > $1 AND inc = $2`, mark, dead.String()), "the killed incarnation acted")
 }
 
-// lastIncarnation is the incarnation that a daemon traced last.
+// lastIncarnation returns the incarnation in the newest event of a daemon's trace.
 func lastIncarnation(t testing.TB, n *fleet.Node) fsm.IncarnationID {
 	t.Helper()
 	events := traceOf(t, n)

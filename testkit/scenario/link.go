@@ -1,4 +1,5 @@
-// This file partitions a follower that owns the role from the leader for a second. Exactly one Raft command must end its epoch.
+// This file tests a one-second partition between the Raft leader and a follower that owns a role. The
+// role's epoch must then be replaced or released by exactly one Raft command.
 
 package scenario
 
@@ -14,9 +15,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// CutOwnersLeaderLink cuts the network between the leader and the follower that owns the role, for at least 1 s. The
-// owner's guard must be revoked. Exactly one committed command must end its epoch: the owner renews the role or gives it
-// up, or the leader takes it away. The role must then become active again under a higher epoch, without intervention.
+// CutOwnersLeaderLink cuts the network between the Raft leader and a follower that owns the role under test, for at least 1
+// s. The owner's guard must be revoked. Exactly one Raft command must supersede the old epoch: the owner renews the role or
+// gives it up, or the leader takes it away. The role must then become active under a higher epoch without an operator's help.
 func CutOwnersLeaderLink(t testing.TB, w *World) {
 	ctx := bounded(t)
 	var leader *fleet.Node
@@ -41,10 +42,13 @@ func CutOwnersLeaderLink(t testing.TB, w *World) {
 	own := steps(t, owner, epoch, trace.Bump, trace.Release)
 	s, err := successor.Status(ctx)
 	require.NoError(t, err)
-	vacated, later := 0, s.Leader.Epoch.Epoch > epoch // A new leader grants all roles again, so then there is no single command to count.
+	// `later` is true if the leader has changed. A new leader grants all roles again, so the role's move
+	// is then not due to one particular Raft command.
+	vacated, later := 0, s.Leader.Epoch.Epoch > epoch
 	for _, r := range s.RoleRows {
 		if l := r.LastRelease; r.Role == role && l != nil {
-			// If the role has moved on to a later epoch, the command that ended this one can no longer be identified.
+			// The status shows only the last time that the role was given up. If that was in a later epoch, the
+			// test cannot tell which Raft command ended the epoch under test.
 			later = later || l.Epoch > epoch
 			if l.Epoch == epoch && l.Code == placement.CodeOwnerSilent {
 				vacated = 1

@@ -15,7 +15,8 @@ import (
 
 func contains(b []byte, text string) bool { return bytes.Contains(b, []byte(text)) }
 
-// CancelTree cancels a run whose job has left its process group, its session and its parents, and ignores SIGTERM. None of its processes may survive.
+// CancelTree checks that cancelling a run kills all processes of its job. The processes try to escape:
+// they ignore SIGTERM, start new sessions and process groups, and outlive their parents.
 func CancelTree(t testing.TB, w *World) {
 	const variable = "TREE_OF"
 	word := variable + "=" + w.Dir() // The directory makes the marker unique among the fleets on this machine.

@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// PauseOwner pauses the role's owner for 10 s under load, and then resumes it. By then another process must have the role under a higher
-// epoch. The old guard's first check after resuming must fail, and the guard must be revoked within 100 ms.
+// PauseOwner pauses the daemon that owns the role for 10 s under load. During the pause, another daemon must take over the role under
+// a higher epoch. When the old owner resumes, its first check of its guard must fail, and the guard must be revoked within 100 ms.
 func PauseOwner(t testing.TB, w *World) {
 	w.moreLeases(t, 20)
 	owner, before := w.pausedOwner(t)
@@ -40,7 +40,8 @@ func PauseOwner(t testing.TB, w *World) {
 	w.waitAllHealthy(t, owner)
 }
 
-// pausedOwner stops a daemon that owns the role at that moment.
+// pausedOwner pauses the daemon that owns the role, and returns it with the role's epoch. It retries
+// if the daemon lost the role just before the pause.
 func (w *World) pausedOwner(t testing.TB) (*fleet.Node, fsm.Epoch) {
 	t.Helper()
 	for range tries {

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// pipelineSource is the pipeline's source tree. say.sh NAME GATE prints numbered lines and waits for the gate half-way.
+// pipelineSource is the test pipeline's source tree. Its script `say.sh NAME FILE` prints numbered lines, and pauses halfway until FILE exists.
 var pipelineSource = map[string]string{
 	"say.sh": `i=1
 while [ $i -le 400 ]; do
@@ -48,8 +48,8 @@ type Pipeline struct {
 	followers map[string]*follower // by job; "" follows the whole run
 }
 
-// StartPipeline uploads a source tree and submits a chain of three jobs, in which test consumes the output of build. It puts the
-// given word into every field that accepts user text. The log followers connect to the leader first.
+// StartPipeline uploads a source tree and submits a chain of three jobs. The job "test" uses the output of the job "build".
+// The argument word is put into every field that accepts user text. The clients that stream the logs try the leader first.
 func StartPipeline(t testing.TB, w *World, word string) *Pipeline {
 	ctx := bounded(t)
 	dir := t.TempDir()
@@ -96,7 +96,7 @@ func StartPipeline(t testing.TB, w *World, word string) *Pipeline {
 	return p
 }
 
-// half waits until the first half of a job's log has been shown. The job waits at that point.
+// half waits until the client that follows a job's log has received half of its lines. The job pauses at that point.
 func (p *Pipeline) half(t testing.TB, job string) {
 	t.Helper()
 	p.followers[job].shows(t, fmt.Sprintf("%s line %d", job, printedLines/2))

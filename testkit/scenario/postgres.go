@@ -47,8 +47,8 @@ func StopPostgres(t testing.TB, w *World, away time.Duration) {
 	w.moreLeases(t, 20)
 }
 
-// StopIdlePostgres stops PostgreSQL while the fleet is idle. The role's owner must give up the role, even though no write is in
-// flight whose lost reply would force that. Jobs must run again when PostgreSQL is back. The caller must generate no other traffic.
+// StopIdlePostgres stops PostgreSQL while the fleet is idle. The role's owner must notice that and give up the role, without
+// being prompted by a failed write. Jobs must run again once PostgreSQL is back. The caller must not generate any traffic.
 func StopIdlePostgres(t testing.TB, w *World) {
 	ctx := bounded(t)
 	b := w.injectFault(t, w.anyOwner(t),
@@ -61,7 +61,8 @@ func StopIdlePostgres(t testing.TB, w *World) {
 	w.ended(t, w.submitSpec(t, fleet.ShellRun("after", 4, "true")), runner.RunSucceeded)
 }
 
-// windows returns how many backoff periods (1 s, 2 s, 4 s and so on) begin within a time span. The role may move once in each.
+// windows returns how many consecutive backoff periods (1 s, 2 s, 4 s and so on) begin within span.
+// That is the number of times that a failing role may move.
 func windows(span time.Duration) (n int) {
 	for w := time.Second; span > 0; w *= 2 {
 		span -= w
@@ -82,7 +83,8 @@ func CutOwnerFromPostgres(t testing.TB, w *World) {
 	within(t, 10*time.Second, cut, b.ended.Mono, owner.Name+" gave the role up")
 	var epoch fsm.Epoch
 	successor := owner
-	for epoch = before; successor.Name == owner.Name; { // The owner may renew its epoch before its health report says that PostgreSQL is unreachable.
+	// Wait for a different owner. The old owner may get the role again under a new epoch, until it reports that PostgreSQL is unreachable.
+	for epoch = before; successor.Name == owner.Name; {
 		successor, epoch = w.owner(t, epoch)
 	}
 	within(t, 12*time.Second, cut, step(t, successor, epoch, trace.Active).Mono, "active on "+successor.Name)

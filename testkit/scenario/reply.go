@@ -64,8 +64,8 @@ func (w *World) loseLeaseReply(t testing.TB, tail bool) bool {
 	return made > 0
 }
 
-// loseOwnersReply makes the role's current owner lose one reply from PostgreSQL, retrying until its
-// proxy has dropped one. It returns that daemon, and the event that revoked its epoch.
+// loseOwnersReply drops one reply from PostgreSQL to the daemon that owns the scheduler role. It retries until the daemon's
+// database proxy has actually dropped one. It returns the daemon, and the trace event that shows the revocation of its epoch.
 func (w *World) loseOwnersReply(t testing.TB, tail bool) (*fleet.Node, trace.Event) {
 	t.Helper()
 	for range tries {
@@ -83,8 +83,8 @@ func (w *World) loseOwnersReply(t testing.TB, tail bool) (*fleet.Node, trace.Eve
 	return nil, trace.Event{}
 }
 
-// LoseCompletionReply loses the reply to a batch of completions. The agents resend them, which must succeed. Each job
-// must finish once, in one attempt.
+// LoseCompletionReply drops PostgreSQL's reply to a transaction that records finished jobs. The agents
+// must resend their results successfully, and each job must run exactly once.
 func LoseCompletionReply(t testing.TB, w *World) {
 	w.moreLeases(t, 10)
 	const jobs = 8
@@ -98,7 +98,7 @@ func LoseCompletionReply(t testing.TB, w *World) {
 	t.Logf("a reply to completions of %s was lost", n.Name)
 }
 
-// loseReply tells the PostgreSQL proxy of a daemon that has agents to drop the reply to the given statement.
+// loseReply picks a daemon to which agents are connected. It makes that daemon's PostgreSQL proxy drop the reply to the given SQL statement.
 func (w *World) loseReply(t testing.TB, sql string) (*fleet.Node, uint64) {
 	t.Helper()
 	var found *fleet.Node
@@ -119,7 +119,8 @@ func (w *World) loseReply(t testing.TB, sql string) (*fleet.Node, uint64) {
 // waitReplyLost waits until the daemon's PostgreSQL proxy has dropped a reply. It keeps submitting jobs, so that there are replies to drop.
 func (w *World) waitReplyLost(t testing.TB, n *fleet.Node, before uint64) {
 	t.Helper()
-	for i := 0; ; i++ { // The daemon's agents may have moved, so give short jobs to every agent in order to reach those that remain.
+	// Submit short jobs for all agents, because some may have reconnected to other daemons. Those that still use this daemon cause the replies.
+	for i := 0; ; i++ {
 		if n.Proxy().LostReplies() > before {
 			return
 		}

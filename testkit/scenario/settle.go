@@ -26,7 +26,8 @@ func (w *World) Settle(t testing.TB, leases int) fleet.Verdict {
 	t.Helper()
 	ctx := bounded(t)
 	require.NoError(t, w.WaitTerminal(ctx))
-	leases += w.FillSlots(t) // Add these leases to the required number, because they do not count as traffic.
+	// FillSlots creates leases of its own. Raise the required minimum by that many, so that only the test's leases count towards it.
+	leases += w.FillSlots(t)
 	v, err := w.Check(ctx)
 	require.NoError(t, err)
 	require.Empty(t, v.Problems())
@@ -103,7 +104,7 @@ func (w *World) journals(t testing.TB) map[string][]runner.Entry {
 	return all
 }
 
-// checkLinear checks the grants and leases recorded by PostgreSQL, the daemons and the agents against the models.
+// checkLinear checks that the role grants and job leases are linearizable, as recorded by PostgreSQL, the daemons and the agents.
 func (w *World) checkLinear(ctx context.Context, t testing.TB, c *pgx.Conn, journals map[string][]runner.Entry) {
 	t.Helper()
 	grants, leases, err := linear.Recorded(ctx, c)

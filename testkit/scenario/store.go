@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-// largeLog is a script that prints too much for a completion message to carry, so its log needs the artifact store.
+// largeLog is a script whose log must go to the artifact store, because it is too large to be sent inline when the job completes.
 const largeLog = "seq 5000"
 
 // StoreAway makes the artifact store's directory disappear, like a lost mount. Jobs that do not need the store must
@@ -55,8 +55,8 @@ func StoreAway(t testing.TB, w *World) {
 	t.Logf("meanwhile: %s", note)
 }
 
-// Canary asserts that no daemon's Raft files contain the given word, which tests put into user input
-// and job output. To check that the search works, it also looks for a string that must be present.
+// Canary asserts that user data never reaches Raft. It searches every daemon's Raft files for "word", which the test has
+// put into its runs and their output. To prove that the search works, it also checks that it finds the daemon's name.
 func Canary(t testing.TB, w *World, word string) {
 	require.Positive(t, w.count(t, `SELECT count(*) FROM forge.runs WHERE name LIKE $1 || '%'`, word))
 	for _, n := range w.Nodes() {
@@ -71,7 +71,8 @@ func NoEntries(t testing.TB, w *World, word string) {
 	j := shell(word+"-job", "echo "+word+"-log; echo "+word+"-file > file")
 	j.Outputs = []runner.Output{{Name: "file", Path: "file"}}
 	added := uint64(1)
-	for try := 0; added > 0 && try < tries; try++ { // Retry, because overload may move a role to another daemon, which adds a Raft entry.
+	// Try several times. On an overloaded test machine a role may fail over, which adds an unrelated Raft entry.
+	for try := 0; added > 0 && try < tries; try++ {
 		before := w.settledIndex(t)
 		w.ended(t, w.submit(t, word+"-quiet", j), runner.RunSucceeded)
 		added = w.settledIndex(t) - before

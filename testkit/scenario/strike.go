@@ -12,13 +12,13 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// tries limits how often a fault is retried if it misses its target.
+// tries limits the attempts to inject a fault that hits the role's owner.
 const tries = 5
 
 // injectedFault describes a fault that hit the role's owner.
 type injectedFault struct {
 	owner *fleet.Node
-	epoch fsm.Epoch // the epoch that the fault ended
+	epoch fsm.Epoch // the owner's epoch before the fault
 	at    int64     // when the fault was injected
 	ended trace.Event
 }
@@ -43,13 +43,13 @@ func (w *World) injectFault(t testing.TB, pick func() (*fleet.Node, fsm.Epoch), 
 	return injectedFault{}
 }
 
-// anyOwner picks whoever owns the role.
+// anyOwner returns a function that finds the role's current owner and its epoch.
 func (w *World) anyOwner(t testing.TB) func() (*fleet.Node, fsm.Epoch) {
 	return func() (*fleet.Node, fsm.Epoch) { return w.owner(t, 0) }
 }
 
-// leadingOwner returns a function that picks a daemon that is both the leader and a role's owner. After some faults
-// a follower keeps the role. The function may then force a change of leader, which moves all roles to the new one.
+// leadingOwner returns a function that finds a daemon that is both the Raft leader and the role's owner. If an earlier
+// fault has left the role on a Raft follower, the function may force an election, which moves all roles to the new leader.
 func (w *World) leadingOwner(t testing.TB) func() (*fleet.Node, fsm.Epoch) {
 	return func() (*fleet.Node, fsm.Epoch) {
 		t.Helper()

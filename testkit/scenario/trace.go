@@ -56,8 +56,8 @@ func steps(t testing.TB, n *fleet.Node, epoch fsm.Epoch, kinds ...trace.Kind) (c
 	return count
 }
 
-// moves counts how often the scheduler role was granted between two instants, in all daemons' traces, and how many of them went to a different daemon than
-// the previous grant.
+// moves reads all daemons' traces between the times `from` and `to`. It returns how often the
+// scheduler role moved to a different daemon, and how often it was granted in total.
 func (w *World) moves(t testing.TB, from, to int64) (moves, grants int) {
 	t.Helper()
 	var all []trace.Event
@@ -81,8 +81,9 @@ func (w *World) moves(t testing.TB, from, to int64) (moves, grants int) {
 	return moves, grants
 }
 
-// checkOrder checks every epoch in the daemons' traces. An epoch must be granted to only one process. Its revocation must take the steps "inactive",
-// "cancel" and "invalidate" in that order. Its loops must stop before its role instance does. Only then may the same process begin the next epoch.
+// checkOrder checks the order of events for every role epoch in the daemons' traces. Each epoch must be granted to
+// only one process. Revoking it must record "inactive", "cancel" and "invalidate", in that order. The role's loops
+// must stop before the role instance does. The process may start the role under a new epoch only after all that.
 func (w *World) checkOrder(t testing.TB) {
 	t.Helper()
 	had := map[fsm.Epoch]fsm.IncarnationID{}

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/history"
 )
 
-// The traffic submits trafficBatch more jobs whenever fewer than trafficLow are queued.
+// The background load generator submits trafficBatch more jobs whenever fewer than trafficLow jobs are queued.
 const (
 	trafficLow   = 60
 	trafficBatch = 60

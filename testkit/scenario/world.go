@@ -84,8 +84,8 @@ func bounded(t testing.TB) context.Context {
 	return ctx
 }
 
-// database runs do with a superuser's connection that bypasses the proxies, so only faults of the server itself affect
-// it.
+// database calls the function "do" with a superuser connection to PostgreSQL. The connection bypasses
+// the test's fault-injecting proxies, so it fails only if the server itself does.
 func (w *World) database(t testing.TB, do func(context.Context, *pgx.Conn)) {
 	t.Helper()
 	ctx := bounded(t)
@@ -95,7 +95,7 @@ func (w *World) database(t testing.TB, do func(context.Context, *pgx.Conn)) {
 	do(ctx, conn)
 }
 
-// count reads one number.
+// count runs a SQL query and returns its single integer result.
 func (w *World) count(t testing.TB, sql string, args ...any) (n int) {
 	t.Helper()
 	require.NoError(t, w.Query(bounded(t), sql, args, &n))
@@ -132,7 +132,7 @@ func (w *World) waitAllHealthy(t testing.TB, n *fleet.Node) health.ClusterStatus
 // now is this instant on the time scale of the traces.
 func now() int64 { return trace.Mono(time.Now()) }
 
-// within asserts that the time between from and to is at most Slack times the documented limit.
+// within asserts that the interval between the timestamps "from" and "to" is at most Slack*bound. The bound is a limit that the documentation states.
 func within(t testing.TB, bound time.Duration, from, to int64, what string) {
 	t.Helper()
 	took := time.Duration(to - from)

@@ -1,6 +1,6 @@
 //go:build chaos
 
-// This file runs new seeds for a given time, or replays one seed.
+// This file runs the fault simulation with new random seeds for a given time, or replays a single seed.
 
 package seeds
 
@@ -49,7 +49,8 @@ func TestChaosSeeds(t *testing.T) {
 	}
 }
 
-// drawForChaos generates a seed's fault schedule. Every fourth seed gets one that is longer than progressBound, so that a stall can be detected.
+// drawForChaos generates the fault schedule for a random seed. For every fourth seed the faults last
+// longer than progressBound, so that the test can detect that jobs have stopped starting.
 func drawForChaos(seed uint64) Schedule {
 	if seed%4 == 0 {
 		return drawRough(seed)
@@ -57,7 +58,7 @@ func drawForChaos(seed uint64) Schedule {
 	return Draw(seed, fullFaultPhase)
 }
 
-// TestReplay runs FORGEYARD_SEED again and again, as a chaos run does.
+// TestReplay reruns the fault schedule that a chaos run generates for the seed in FORGEYARD_SEED, once or several times.
 func TestReplay(t *testing.T) {
 	seed := number(t, seedEnv, 0)
 	require.NotZero(t, seed, "%s says which seed", seedEnv)

@@ -66,7 +66,7 @@ func (l sickLog) DeleteRange(low, high uint64) error {
 	return l.Log.DeleteRange(low, high)
 }
 
-// sickStable injects faults into the store of term and vote.
+// sickStable injects disk faults into Raft's stable store, which holds the current term and vote.
 type sickStable struct {
 	raftnode.Stable
 	disk *disk
@@ -161,7 +161,7 @@ func (d *disk) startHanging() {
 	})
 }
 
-// release makes the blocked writes fail, and lets later ones succeed.
+// release clears the disk's simulated hang. The writes that were blocked fail, and later writes succeed.
 func (d *disk) release() {
 	d.set(func(d *disk) {
 		if d.hang != nil {
@@ -178,7 +178,7 @@ func (d *disk) counts() (slowed, failed, hung int) {
 	return d.slowed, d.failed, d.hung
 }
 
-// hungLately reports whether writes hung recently enough to have affected a shutdown that has just finished.
+// hungLately reports whether disk writes are hanging now, or hung recently enough to have delayed a daemon that has just shut down.
 func (d *disk) hungLately() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -192,7 +192,7 @@ func (d *disk) hanging() bool {
 	return d.hang != nil
 }
 
-// stores reports whether writes succeed now, however slowly.
+// stores reports whether the simulated disk currently completes writes, even if slowly.
 func (d *disk) stores() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -1,4 +1,5 @@
-// This file counts the effects of faults. Each effect must occur for at least one seed, or the checks would pass trivially.
+// This file counts what the injected faults cause, such as early elections and fenced writes. Each
+// such effect must occur for at least one seed, or the tests would pass without exercising it.
 
 package seeds
 
@@ -10,7 +11,7 @@ import (
 	"sync"
 )
 
-// These kinds are observed effects, not injected faults. Like the faults, they are counted over all seeds of a test run.
+// These kinds are events that the test observes, as opposed to faults that it injects. Both are totalled over all random seeds of a test run.
 const (
 	Takeover       Kind = "takeover"             // a new owner took the scheduler role over, and wrote its epoch to the database
 	Refusal        Kind = "fenced refusal"       // a write was refused as FENCED, because its guard's epoch was over
@@ -32,7 +33,7 @@ func commonEffects() []Kind {
 // Effects lists the kinds of event that a simulation run can cause, including the rare ones.
 func Effects() []Kind { return append(commonEffects(), Installed, Interrupted) }
 
-// These are the exact log messages that indicate effects.
+// The test looks for these exact log messages to confirm that its faults caused elections, log compaction and snapshot installation.
 const (
 	saysCampaign  = "campaigning early: the leader's process is gone"
 	saysLeads     = "leadership established"
@@ -56,7 +57,7 @@ func (l *listener) hear(message string, attr func(name string) uint64) {
 	case saysCampaign:
 		l.campaign = attr("term")
 	case saysLeads:
-		if l.campaign > 0 && attr("term") == l.campaign+1 { // Compare the terms to check that the daemon won its early election, and not a later one.
+		if l.campaign > 0 && attr("term") == l.campaign+1 { // The early election is for term l.campaign+1. Winning any later term does not count.
 			l.tally.Add(LedEarly, 1)
 		}
 	case saysCompacted:

@@ -1,4 +1,4 @@
-// This file tests which events count as effects.
+// This file tests which events are counted as effects of the injected faults.
 
 package seeds
 
@@ -33,7 +33,8 @@ func TestSimulatorCountsFaultEffectsInDaemonLogs(t *testing.T) {
 	require.Contains(t, tally.effects(), "snapshot installed: 2, hand-over failed: 0")
 }
 
-// A restart is recorded as an operation without a response, but must not be counted as a proposal with an unknown outcome.
+// The history records a node's restart as a Vacate operation with the outcome Unknown. That is not a
+// real proposal, so it must not be counted as an unanswered one.
 func TestRestartDoesNotCountAsAnUnknownOutcome(t *testing.T) {
 	vacated := linear.Grant{Kind: linear.Vacate, Role: fsm.SchedulerLeader, Outcome: linear.Unknown}
 	lost := linear.Grant{Kind: linear.Renew, Role: fsm.SchedulerLeader, Outcome: linear.Unknown}
@@ -42,7 +43,8 @@ func TestRestartDoesNotCountAsAnUnknownOutcome(t *testing.T) {
 	require.Equal(t, 1, unanswered([]linear.Grant{vacated, lost, done}))
 }
 
-// A leadership transfer counts only if it began. It counts as interrupted by a partition only if it was still in progress then.
+// The fault statistics include a leadership transfer only if it actually began. They count it as hit
+// by a partition only if it was in progress when the partition started.
 func TestLeadershipTransferIsCountedOnlyIfItBegan(t *testing.T) {
 	failed := cluster.ErrNoQuorum.Wrap(nil, "leadership was not handed over")
 	for _, none := range []error{cluster.ErrNotLeader, cluster.ErrEngineClosed, raftnode.ErrStoreStalled.Wrap(nil, "leadership cannot be handed over")} {

@@ -1,4 +1,4 @@
-// This file tests that each checker detects a planted violation.
+// This file tests the simulation's invariant checkers, by giving each one a deliberate violation to detect.
 
 package seeds
 

@@ -1,4 +1,4 @@
-// This file saves the evidence of a failed run.
+// This file saves debugging data when a simulation fails.
 
 package seeds
 
@@ -40,7 +40,7 @@ var tables = [...]string{
 // failed reports whether the run failed or was aborted. It checks for an abort too, because a panicking test runs its cleanups before it is marked as failed.
 func (w *world) failed() bool { return w.t.Failed() || !w.judged }
 
-// keepFiles saves the directories of daemons and agents of a failed run before the fleet removes them.
+// keepFiles copies the daemons' and agents' directories if the test has failed, so that they survive the fleet's cleanup.
 func (w *world) keepFiles(dir string) {
 	if !w.failed() {
 		return
@@ -50,7 +50,7 @@ func (w *world) keepFiles(dir string) {
 	}
 }
 
-// keep saves the evidence of a failed run, and removes the directory of one that passed.
+// keep saves the logs, traces and database rows of a failed test. If the test passed, it removes the test's directory.
 func (w *world) keep(db *pgtest.Database) {
 	if !w.failed() {
 		require.NoError(w.t, os.RemoveAll(w.dir))
@@ -124,7 +124,7 @@ func (w *world) traces() (lines []any) {
 	return lines
 }
 
-// operation is a recorded request, on the time scale of the traces.
+// operation is a recorded request. Its timestamps use the same clock as the trace files.
 type operation struct {
 	On     string `json:"on"`
 	Call   int64  `json:"call_ns,omitzero"`
@@ -132,7 +132,7 @@ type operation struct {
 	What   string `json:"what"`
 }
 
-// operations returns the requests to the replicated state and the responses to clients.
+// operations returns the recorded history of the simulation: the Raft proposals for roles and locks, and the results that clients received.
 func (w *world) operations() (lines []any) {
 	for _, g := range w.grants.Grants() {
 		lines = append(lines, operation{"grants", g.Call, g.Return, g.String()})

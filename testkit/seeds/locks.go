@@ -38,7 +38,8 @@ type locks struct {
 	unknown int // proposals with an unknown outcome
 }
 
-// startLocks runs exclusive operations through each daemon in turn, until halt is called.
+// startLocks starts a background workload that runs exclusive operations on each daemon in turn. The
+// workload continues until its halt method is called.
 func startLocks(ctx context.Context, node func(i int) *bubble.Node) *locks {
 	l := &locks{}
 	ctx, l.stop = context.WithCancel(ctx)
@@ -51,8 +52,8 @@ func startLocks(ctx context.Context, node func(i int) *bubble.Node) *locks {
 	return l
 }
 
-// act acquires the scope if it is free or abandoned, and releases it if this process holds it. Errors are expected
-// under faults.
+// act releases the test's cluster-wide lock if this daemon holds it. Otherwise it tries to acquire the lock,
+// which succeeds if the lock is free or abandoned. Errors are ignored, because faults are being injected.
 func (l *locks) act(ctx context.Context, engine cluster.Backend) {
 	self, v := engine.Self(), engine.View()
 	start := fsm.StartExclusiveOperation{Scope: lockScope, Owner: self.Node, Incarnation: self.Incarnation}
@@ -88,14 +89,14 @@ func (l *locks) propose(ctx context.Context, engine cluster.Backend, c fsm.Comma
 	return commit, err
 }
 
-// taken returns the operations started so far.
+// taken returns the exclusive operations that the test has started so far.
 func (l *locks) taken() []taken {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.history)
 }
 
-// halt stops the administrator.
+// halt stops the workload of exclusive operations, and waits for it to exit.
 func (l *locks) halt() {
 	l.stop()
 	l.work.Wait()

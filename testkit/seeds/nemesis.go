@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// pollInterval is how often the nemesis checks the clock and looks for daemons that have exited.
+	// pollInterval is how often the fault injector checks for faults that are due, and for daemons that have exited.
 	pollInterval = 50 * time.Millisecond
 	// restartAfter is the delay before a daemon that has exited is restarted, as by a service manager.
 	restartAfter = time.Second
@@ -54,7 +54,7 @@ func (n *nemesis) run(steps []Step, length time.Duration) {
 	}
 }
 
-// attend undoes the faults that are due, runs queued functions, and restarts daemons that have exited.
+// attend runs the queued functions, removes the injected faults whose time is up, and restarts daemons that have exited.
 func (n *nemesis) attend() {
 	for asked := true; asked; {
 		select {
@@ -87,7 +87,7 @@ func (n *nemesis) attend() {
 	}
 }
 
-// unhang ends the hang of a daemon's disk, and counts the fault if it has blocked any write.
+// unhang makes a daemon's hung disk work again. The fault is added to the tally only if it blocked at least one write.
 func (n *nemesis) unhang(node *bubble.Node) {
 	ill := n.w.disks[node.Place()]
 	if _, _, hung := ill.counts(); hung > 0 && ill.hanging() {
@@ -100,15 +100,15 @@ func (n *nemesis) after(d time.Duration, do func()) {
 	n.undos = append(n.undos, undo{time.Now().Add(d), do})
 }
 
-// end undoes all active faults at once, and waits for background work: token races, removals and
-// promotions. It restarts any daemon that exits meanwhile.
+// end removes all injected faults, and waits for the background work that they started, such as joins
+// and membership changes. It restarts any daemon that exits during the wait.
 func (n *nemesis) end() {
 	for i := range n.undos {
 		n.undos[i].at = time.Time{}
 	}
 	n.settle()
 	done := make(chan struct{})
-	go func() { // No new background work can start now, because all faults were undone.
+	go func() { // Waiting is safe now: all faults have been undone, so no new background work can start.
 		n.w.side.Wait()
 		close(done)
 	}()

@@ -1,4 +1,4 @@
-// This file tests that testkit/record has a goal for every kind of fault and every effect.
+// This file tests that testkit/record specifies a required count for every kind of fault, and for every effect that faults should cause.
 
 package seeds
 

@@ -9,8 +9,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 )
 
-// progressBound is the longest allowed time between two job starts. It applies while two voters can write to disk and reach each other, and an agent
-// can reach them. It holds despite slow disks, slow or lossy links, pauses and one hung disk. A fault that can depose the leader resets the timer.
+// progressBound is the longest time that the simulation may go without starting a job. The limit applies whenever two
+// voters can write to disk, reach each other and be reached by an agent. Slow disks, slow or lossy networks, pauses and
+// a single hung disk do not suspend it. The time is counted afresh after any fault that can cause a change of leader.
 const progressBound = 45 * time.Second
 
 // progress is the state of the check that jobs keep starting.

@@ -9,7 +9,7 @@ import (
 	"sync"
 )
 
-// replicas collects the state hash that every incarnation reports after each entry.
+// replicas detects Raft replicas that diverge. It collects the hash of the state that each daemon process reports after applying each log entry.
 type replicas struct {
 	mu      sync.Mutex
 	entries map[uint64]*state
@@ -44,7 +44,8 @@ func (r *replicas) heard(process string, index uint64, hash [32]byte) {
 	}
 }
 
-// story returns diagnostic records. They give the state hash after each Raft entry and the processes that reported it, and then any mismatches.
+// story returns records for debugging. There is one for each Raft entry, with the resulting state hash
+// and the processes that reported that hash. Records of any hash mismatches follow.
 func (r *replicas) story() (lines []any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -62,14 +63,14 @@ func (r *replicas) story() (lines []any) {
 	return lines
 }
 
-// reached is the newest entry that a process has applied.
+// reached returns the index of the last Raft entry that the process has applied.
 func (r *replicas) reached(process string) uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.last[process]
 }
 
-// verdict returns the number of log entries that were compared between processes, and the differences found.
+// verdict returns how many Raft log entries were compared between replicas, and describes each mismatch.
 func (r *replicas) verdict() (compared int, differ []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -47,7 +47,7 @@ const (
 	slots    = 4
 	leaseTTL = 15 * time.Second // short enough that a partitioned agent loses its leases
 
-	promoteEvery = time.Second     // pause of each release client
+	promoteEvery = time.Second     // the pause between two promotions by one client
 	deployEvery  = time.Second     // the pause between two deployments
 	pushEvery    = 8 * time.Second // the pause between two pushes; each costs real time, in git
 	rolloutEvery = 8 * time.Second
@@ -132,7 +132,7 @@ func Run(t *testing.T, s Schedule, total *Tally) {
 	t.Logf("seed %d: %s of real time", s.Seed, time.Since(began).Round(time.Millisecond))
 }
 
-// open creates the world, but starts no fleet yet.
+// open sets up the simulation's state and its files in dir. It does not start the fleet.
 func open(t testing.TB, s Schedule, dir string) *world {
 	// All daemons share this file, so each line must be a single write.
 	file, err := os.OpenFile(filepath.Join(dir, logFile), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
@@ -257,7 +257,7 @@ func (w *world) again(kind Kind) {
 	step := w.schedule.Steps[i]
 	step.At, step.Who = 0, Leader
 	if kind == CutTransfer {
-		step.Pick = uint64(atOnce) // Use the shortest delay, because the random one was too long to interrupt the transfer.
+		step.Pick = uint64(atOnce) // Partition the leader at once. With the random delay, the partition came too late to interrupt the leadership transfer.
 	}
 	w.awaitLeader()
 	w.nemesis.run([]Step{step}, step.Lasts+time.Second)
@@ -300,8 +300,8 @@ func (w *world) leader() int {
 	return 0
 }
 
-// start runs a daemon again as soon as its last incarnation has stopped. A token is only used by a node that has not
-// joined yet.
+// start restarts a daemon as soon as its previous process has stopped. It always passes the node's
+// join token, which is ignored if the node has already joined.
 func (w *world) start(n *bubble.Node) {
 	switch {
 	case n.Running():

@@ -57,8 +57,8 @@ type Step struct {
 	At    time.Duration // the time after the start of the traffic
 	Lasts time.Duration // how long the fault lasts before it is undone; 0 when there is nothing to undo
 	Kind  Kind
-	Who   int           // a node index or Leader; the next node is used if that one is not eligible
-	Other int           // the other end of a partition, as an offset from the victim's index
+	Who   int           // Who is the fault's target: a node's index, or Leader. If that node is not eligible for the fault, the next one is used.
+	Other int           // Other selects the second node of a network partition, as an offset from the first node's index.
 	Share float64       // for FailingLog, the fraction of writes that fail
 	By    time.Duration // for SlowLog, the maximum delay
 	Pick  uint64        // selects the victim of CrashActor, CutAgent and KillAgent, the direction of CutOneWay, and the delay of CutTransfer
@@ -75,7 +75,7 @@ type Schedule struct {
 // faultLimits limits how often a kind of fault is drawn and how long it lasts.
 type faultLimits struct {
 	kind           Kind
-	most           int // the maximum count in a schedule of one minute
+	most           int // the maximum number of such faults in a one-minute schedule
 	atLeast, under time.Duration
 }
 
@@ -98,7 +98,7 @@ func stepLimits() []faultLimits {
 		{Transfer, 4, 0, 0},
 		{CutTransfer, 4, time.Second, 6 * time.Second},
 		{shortPause, 12, 150 * time.Millisecond, 1200 * time.Millisecond},
-		{slowLinks, 2, 5 * time.Second, 45 * time.Second}, // This is long enough for the others to classify the daemon as slow (sick).
+		{slowLinks, 2, 5 * time.Second, 45 * time.Second}, // The fault lasts long enough for the other daemons to classify the slowed daemon as sick.
 		{slowDisks, 1, 5 * time.Second, 45 * time.Second},
 	}
 }
@@ -170,7 +170,7 @@ func (s Schedule) Drawn() map[Kind]int {
 	return drawn
 }
 
-// drawnSteps is like Drawn, but omits the network conditions.
+// drawnSteps counts the schedule's faults by kind, like Drawn, but omits packet loss, duplication, reordering and delay.
 func (s Schedule) drawnSteps() map[Kind]int {
 	drawn := s.Drawn()
 	for _, weather := range []Kind{Loss, Duplicate, Reorder, Delay} {

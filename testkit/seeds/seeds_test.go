@@ -24,8 +24,8 @@ const (
 // fixed lists seeds that together cover every kind of fault.
 var fixed = [...]uint64{5425, 868, 2025, 1273, 2660}
 
-// TestFixedSeedsProduceTheirFaultsAndEffects runs the fixed seeds. Every fault that a seed draws must occur, and the seeds together must produce the
-// expected effects.
+// TestFixedSeedsProduceTheirFaultsAndEffects runs the simulation with a fixed list of random seeds. Every fault
+// in a seed's schedule must actually occur. Each expected effect of the faults must occur with at least one seed.
 func TestFixedSeedsProduceTheirFaultsAndEffects(t *testing.T) {
 	sample.Long(t)
 	total := NewTally()
@@ -35,8 +35,8 @@ func TestFixedSeedsProduceTheirFaultsAndEffects(t *testing.T) {
 	if testing.Short() { // Skip this check under -short, because a single seed does not draw every kind of fault.
 		return
 	}
-	// Also kill the leader with no other fault active. With other faults, an election timeout may fire as
-	// soon as the early election would, and so hide it.
+	// Also test killing the leader as the only fault. With other faults active, a regular election timeout
+	// may fire first, so that no early election is observed.
 	t.Run("only-the-leader-is-killed", func(t *testing.T) {
 		Run(t, Schedule{Seed: 1, Length: shortFaultPhase, Steps: []Step{{At: 2 * time.Second, Kind: Kill, Who: Leader, Lasts: 3 * time.Second}}}, total)
 	})
@@ -46,7 +46,8 @@ func TestFixedSeedsProduceTheirFaultsAndEffects(t *testing.T) {
 	}
 }
 
-// A daemon that is stopped while its log hangs is restarted, even if the hang ends at the same instant.
+// The simulator must restart a daemon that it stopped while writes to the daemon's log were hanging.
+// Here the restart and the end of the hang are due at the same instant.
 func TestSimulatorRestartsAStoppedDaemonDespiteAHungLog(t *testing.T) {
 	sample.Costly(t)
 	Run(t, Schedule{Seed: 1, Length: 20 * time.Second, Steps: []Step{
@@ -70,7 +71,7 @@ func drawRough(seed uint64) Schedule {
 	return s
 }
 
-// One seed is enough here, because make chaos draws such a schedule for every fourth seed.
+// One seed is enough here, because `make chaos` also simulates degraded machines, on every fourth seed.
 func TestJobsStartOnDegradedMachines(t *testing.T) {
 	sample.Costly(t)
 	Run(t, drawRough(3), NewTally())

@@ -10,7 +10,8 @@ import (
 	"sync"
 )
 
-// These are the names of the suite and of a whole schedule in the record of chaos runs.
+// These names are used in the fault counts that testkit/record keeps. suite names this test suite, and
+// aSeed is the entry that counts whole simulation runs.
 const (
 	suite = "seeds"
 	aSeed = "a seed"
@@ -32,7 +33,7 @@ func (t *Tally) Add(kind Kind, n int) {
 	t.count[kind] += n
 }
 
-// Counts returns a copy.
+// Counts returns a copy of the counts so far, by kind.
 func (t *Tally) Counts() map[Kind]int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -51,7 +52,7 @@ func (t *Tally) Missing(wanted map[Kind]int) (missing []Kind) {
 	return missing
 }
 
-// String is one line for each kind that happened.
+// String formats the non-zero counts of faults and effects, one per line.
 func (t *Tally) String() string {
 	var b strings.Builder
 	counts := t.Counts()

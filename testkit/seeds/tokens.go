@@ -39,8 +39,8 @@ func (w *world) token(ctx context.Context, node string, id membership.AddRequest
 	return ""
 }
 
-// raceForToken lets three processes redeem one join token concurrently. Two have different certificates for
-// the intended node, and one of them may win. The third has another node's certificate, and must never win.
+// raceForToken has three processes use one join token concurrently. The two "twins" have different certificates for the node
+// that the token was issued to, and at most one of them may succeed. The "thief" has another node's certificate, and must fail.
 func (w *world) raceForToken(ctx context.Context, twins [2]*bubble.Stranger, thief *bubble.Stranger) {
 	token := w.token(ctx, "twins", membership.AddRequest{Node: twins[0].ID})
 	if token == "" {
@@ -89,8 +89,7 @@ func (w *world) redeemExpired(ctx context.Context, late *bubble.Stranger) {
 	}
 }
 
-// stranger returns a non-member process that only tries to join the cluster. It gets a new node ID,
-// unless another Stranger is passed whose ID it should reuse.
+// stranger returns a process that is not a cluster member and does nothing but try to join. It has a new node ID, or the ID of the optional argument.
 func (w *world) stranger(id ...*bubble.Stranger) *bubble.Stranger {
 	w.strangers++
 	node := cluster.NewNodeID()
@@ -112,8 +111,8 @@ func (w *world) problem(format string, args ...any) {
 	w.problems = append(w.problems, text)
 }
 
-// removeStrangers removes the members that the test added by racing for a join token, as an operator
-// would. They were admitted but never started, and a member that does not answer blocks every deployment.
+// removeStrangers removes the members named "stranger-*", as an operator would. The test added them by using
+// a join token concurrently, but never started them. Such unresponsive members would block every deployment.
 func (w *world) removeStrangers() {
 	for _, n := range w.fleet.Nodes {
 		for _, m := range n.Coordination().View().Members {

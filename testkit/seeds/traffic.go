@@ -30,7 +30,8 @@ const (
 	slowAnswer = time.Second             // slower responses are logged
 )
 
-// These are the jobs' program names. One program fails on its first attempt, and another is used by the run that fills all agent slots.
+// These are the names of the programs that the test's jobs run. "fail-first" fails on its first
+// attempt, and "fill" is used to occupy every agent slot.
 const (
 	works      = "work"
 	failsFirst = "fail-first"
@@ -43,7 +44,7 @@ type traffic struct {
 	log  *slog.Logger
 	stop context.CancelFunc // stops new submissions
 	work sync.WaitGroup
-	room chan struct{} // a token for each submission in progress
+	room chan struct{} // a semaphore that limits concurrent submissions
 
 	mu       sync.Mutex
 	rnd      *rand.Rand
@@ -124,7 +125,8 @@ func (tr *traffic) newKey() (key uuid.UUID) {
 	return key
 }
 
-// next generates a random run, with one or two jobs that others depend on. One in four of those jobs fails in its first attempt.
+// next generates an idempotency key and a random run of one to three jobs. Each job may depend on the
+// previous one. On average, one job in four fails on its first attempt.
 func (tr *traffic) next(i int) (uuid.UUID, runner.RunSpec) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
@@ -188,11 +190,11 @@ func pass(ctx context.Context, d time.Duration) {
 // work executes jobs in process and counts the starts of each lease.
 type work struct {
 	mu     sync.Mutex
-	starts map[string]int // by lease
+	starts map[string]int // the number of starts, by lease id
 	fill   int            // number of running slot-filling jobs
 }
 
-// filling returns the number of running slot-filling jobs.
+// filling returns how many filler jobs are running. Their purpose is to occupy the agents' slots.
 func (w *work) filling() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// transferTimeout is the timeout of the request. The engine has its own timeouts too.
+	// transferTimeout limits a request to transfer leadership. The Raft node also applies its own timeouts.
 	transferTimeout = 5 * time.Second
 	// cutWithin is the maximum delay between requesting a leadership transfer and partitioning the network. A transfer takes a few round trips.
 	cutWithin = 8 * time.Millisecond
@@ -20,8 +20,8 @@ const (
 	atOnce = time.Millisecond
 )
 
-// handOver asks the leader to step down, as a daemon does at shutdown. For the fault CutTransfer it
-// then isolates the leader a moment later, unless the leader has already answered.
+// handOver asks the leader to transfer its leadership, as a daemon does at shutdown. If the step's kind
+// is CutTransfer, it partitions the leader a moment later, unless the transfer call has already returned.
 func (n *nemesis) handOver(s Step) {
 	s.Who = Leader
 	node := n.victim(s)
@@ -55,8 +55,8 @@ func (n *nemesis) handOver(s Step) {
 	})
 }
 
-// handedOver returns the event kinds to count for a leadership transfer that returned err. `amid` is true if the leader was partitioned
-// before it responded. The result is nil if the transfer never began, because the node was not the leader, was closed, or had a hung disk.
+// handedOver classifies the result of a leadership transfer for the test's statistics. "amid" is true if the leader was partitioned during
+// the transfer. It returns nil if the transfer never began, because the node was not the leader, had shut down, or had a hung disk.
 func handedOver(err error, amid bool) (kinds []Kind) {
 	for _, none := range []error{cluster.ErrNotLeader, cluster.ErrEngineClosed, raftnode.ErrStoreStalled} {
 		if errors.Is(err, none) {

@@ -26,25 +26,25 @@ import (
 const (
 	roleBound = 90 * time.Second
 	workBound = 3 * time.Minute
-	fillFor   = 20 * time.Second // duration of the jobs that show that no slot has leaked
+	fillFor   = 20 * time.Second // fillFor is the duration of the final jobs, which fill every agent slot to prove that none has leaked.
 )
 
-// These are the minimum amounts of traffic for every ten seconds of faults. A test with less would prove nothing.
+// These are the minimum amounts of work that the fleet must do per ten seconds of fault injection. With less, a passing test would prove nothing.
 const (
 	leastRuns       = 3
 	leastLeases     = 4
 	leastPromotions = 1
 	leastEntries    = 5 // the minimum number of entries that are compared between replicas
-	leastTakeover   = 1 // the minimum number of exclusive operations that the simulated administrator has started
+	leastTakeover   = 1 // leastTakeover is how many exclusive operations the simulated administrator must at least have started.
 )
 
 // These are the numbers of extra runs and leases that world.recover creates.
 const (
-	ownRuns   = daemons + 1    // one run through each daemon, plus the run that fills all agent slots
-	ownLeases = agents * slots // leases of the run that fills all slots
+	ownRuns   = daemons + 1    // one run submitted to each daemon, and one that fills all agent slots
+	ownLeases = agents * slots // the leases of the run that occupies every slot of every agent
 )
 
-// recover is the second phase of a run. All faults are over, and the fleet must recover by itself.
+// recover runs the second phase of a simulation. All faults are over, and the fleet must recover by itself.
 func (w *world) recover() {
 	healed := time.Now()
 	w.note("all faults are over")
@@ -64,7 +64,7 @@ func (w *world) recover() {
 	answered := make(chan struct{})
 	go func() { // The clients retry only until w.ctx is done, so this goroutine always exits.
 		for i := range daemons {
-			w.traffic.begin(w.ctx, w.ctx, i) // one more run through each daemon
+			w.traffic.begin(w.ctx, w.ctx, i) // Submit one final run to each daemon.
 		}
 		w.traffic.halt()
 		close(answered)
@@ -204,8 +204,8 @@ func (w *world) reached(events []trace.Event, grants []linear.Grant) {
 	}
 }
 
-// unanswered counts the proposals whose outcome no caller learned. The end of an incarnation is also recorded without a
-// response, but is not a proposal.
+// unanswered counts the proposals whose caller never learned the outcome. It skips Vacate entries,
+// which also have no response but record a process's exit.
 func unanswered(grants []linear.Grant) (n int) {
 	for _, g := range grants {
 		if g.Outcome == linear.Unknown && g.Kind != linear.Vacate {
@@ -232,13 +232,13 @@ func (w *world) judgeHistory(ctx context.Context, c *pgx.Conn, tens int) {
 	require.NoError(w.t, c.QueryRow(ctx, `SELECT count(*) FROM unnest($1::text[]) r(id) WHERE NOT EXISTS (SELECT FROM forge.runs WHERE id::text = r.id)`,
 		w.traffic.runs).Scan(&missing))
 	require.Zero(w.t, missing, "acknowledged runs are gone")
-	// An attempt fails only by losing its lease or by a deliberate first failure, and jobs have enough attempts for
-	// both.
+	// Every job must have succeeded. An attempt can fail only through a lost lease or a deliberately
+	// failing first try, and each job is allowed enough attempts for both.
 	require.NoError(w.t, c.QueryRow(ctx, `SELECT count(*) FROM forge.jobs WHERE state <> 'succeeded'`).Scan(&bad))
 	require.Zero(w.t, bad, "jobs did not succeed")
 }
 
-// judgeLeases checks the grants and leases recorded by PostgreSQL and the agents against the models.
+// judgeLeases checks that the history of grants and leases is linearizable. It takes the history from PostgreSQL and from the agents' journals.
 func (w *world) judgeLeases(ctx context.Context, c *pgx.Conn) {
 	grants, leases, err := linear.Recorded(ctx, c)
 	require.NoError(w.t, err)

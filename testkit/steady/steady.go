@@ -13,8 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// Start sends requests through the CLI's client, which knows every daemon; every fifth request submits a run. finish
-// stops them and waits for those in flight. It may be called more than once.
+// Start begins sending a steady stream of API requests, of which every fifth submits a run. It uses the CLI's client, which fails over
+// between the daemons. The returned function stops the stream and waits for the requests in flight. It may be called more than once.
 func Start(f *fleet.Fleet) (finish func() (sent int, failed []error), err error) {
 	var endpoints []string
 	for _, n := range f.Nodes() {

@@ -48,7 +48,7 @@ func Start(ctx context.Context, client func(n int) *http.Client, every time.Dura
 	until, stop := context.WithCancel(ctx)
 	t := &Traffic{ctx: ctx, client: client, stop: stop, answered: map[int]bool{}}
 	t.clients.Go(func() {
-		// The last deployment starts after Stop, when the faults are over, and is repeated until it is live.
+		// Keep deploying new versions. After Stop, when no more faults are injected, continue until one more deployment has gone live.
 		for version, done := 1, false; !done && ctx.Err() == nil; version++ {
 			last := until.Err() != nil
 			done = t.deploy(version) && last
@@ -82,7 +82,7 @@ func (t *Traffic) call(n int, method, path, key string, body []byte, answer any)
 
 func artifactOf(version int) []byte { return deploytest.Artifact(strconv.Itoa(version)) }
 
-// deploy reports whether the version went live.
+// deploy deploys the given version of the test policy module, waits for the result, and reports whether it went live.
 func (t *Traffic) deploy(version int) bool {
 	var target deploy.Target
 	for n := version; target.ID == "" || !target.State.Final(); n++ {
@@ -128,7 +128,8 @@ func (t *Traffic) watch(until context.Context) {
 	}
 }
 
-// Stop tells the traffic to end with one last deployment. It reports whether that deployment is live and all daemons run it.
+// Stop tells the load generator to make one last deployment and then stop. It does not wait, and
+// reports whether that deployment is already live on all daemons.
 func (t *Traffic) Stop(daemons int) bool {
 	t.stop()
 	t.mu.Lock()
@@ -153,7 +154,8 @@ SELECT format('live target %s did not replace the live one before it', id) FROM 
     FROM forge.deploy_targets t LEFT JOIN forge.deployments d ON d.target_id = t.id WHERE t.state = 'live') chain
  WHERE prior_revision IS DISTINCT FROM before`
 
-// Verdict returns the number of targets in each state, and an error for every broken rule. Call it after Stop has returned true.
+// Verdict returns the number of deployment requests in each state, and an error that lists every
+// violated invariant. Call it after Stop has returned true.
 func (t *Traffic) Verdict(ctx context.Context, c *pgx.Conn) (map[deploy.State]int, error) {
 	t.Wait()
 	rows, _ := c.Query(ctx, violationsSQL)

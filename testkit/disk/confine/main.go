@@ -1,4 +1,4 @@
-// Command confine executes its arguments under the supervisor that started it with disk.Start.
+// Command confine runs the command line given in its arguments, so that a test can inject disk faults into it. It must be started by disk.Start.
 package main
 
 import (

@@ -17,8 +17,9 @@ const Days = 3 * 365
 //go:embed history.sql
 var historySQL string
 
-// Add inserts perDay releases for each day of a simulated history, whose length is the constant Days. It must be called only once per database, with
-// the superuser's DSN. The releases are named old-1, old-2 and so on, and are assigned round-robin to the environments that have a live rollout.
+// Add fills a database with a simulated history of releases: perDay for each day, over the number of
+// days in Days. The releases are named old-1, old-2 and so on. They are spread round-robin over the
+// environments that have a live rollout. Call Add only once per database, with the superuser's DSN.
 func Add(t testing.TB, dsn string, perDay int) {
 	conn, err := pgx.Connect(t.Context(), dsn)
 	require.NoError(t, err)

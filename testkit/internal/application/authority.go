@@ -28,8 +28,8 @@ const callTime = 100 * time.Millisecond
 
 var quiet = log.New(io.Discard, "", 0)
 
-// validator is shared by all fleets in the process, because its goroutine never exits and so must start outside a synctest
-// bubble. It accepts every ACME challenge unchecked, because it would need a real socket to reach a simulated host.
+// validator returns the ACME challenge validator of Pebble, the test CA. It is shared by all test fleets, because its goroutine never exits and
+// so must be started outside any synctest bubble. It accepts every challenge without checking, because it cannot connect to simulated hosts.
 var validator = sync.OnceValues(func() (*va.VAImpl, *db.MemoryStore) {
 	for name, value := range map[string]string{"PEBBLE_VA_ALWAYS_VALID": "1", "PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0"} {
 		if err := os.Setenv(name, value); err != nil {
@@ -40,9 +40,9 @@ var validator = sync.OnceValues(func() (*va.VAImpl, *db.MemoryStore) {
 	return va.New(quiet, 0, 0, false, "", store), store
 })
 
-// authority passes requests to Pebble without a socket.
+// authority passes requests in-process to Pebble, the test ACME server.
 type authority struct {
-	pebble func() http.Handler // made at the first request, so that its root is valid in virtual time
+	pebble func() http.Handler // pebble returns the test ACME server. It is created on first use, so that its root certificate is valid in virtual time.
 	issued atomic.Int64
 }
 

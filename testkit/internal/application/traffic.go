@@ -43,7 +43,8 @@ const (
 	retry       = 500 * time.Millisecond
 )
 
-// Traffic acts as the fleet's client, its certificate authority and its receiver of notifications.
+// Traffic generates test activity for a fleet. It acts as an API client, and also as the fleet's
+// external certificate authority and notification receiver.
 type Traffic struct {
 	keyFile, hookFile config.SecretRef
 	authority         *authority
@@ -79,7 +80,7 @@ func (t *Traffic) Configure(cfg *config.Config) {
 	cfg.Notify.Receivers = []config.Receiver{{Kind: config.WebhookReceiver, Name: "hook", URL: "http://hook.test/", Secret: t.hookFile}}
 }
 
-// Equip routes a daemon's requests to the test's certificate authority and notification receiver.
+// Equip configures a daemon to use the test's fake ACME certificate authority, and its fake notification receiver.
 func (t *Traffic) Equip(out *daemon.Outside) { out.Service.Authority, out.Receivers = t.authority, t }
 
 // RoundTrip acts as a fake webhook receiver, and records the notification in req.
@@ -97,8 +98,8 @@ func (t *Traffic) RoundTrip(req *http.Request) (*http.Response, error) {
 	return httptest.NewRecorder().Result(), nil
 }
 
-// Start runs rounds of test traffic in the background until Stop is called. The hosts get the test
-// label of package rollouts. daemon(n) must return a client for daemon n, modulo the number of daemons.
+// Start generates test traffic in the background until Stop is called. It gives the hosts the label that package rollouts
+// uses. The function daemon must return an HTTP client for the daemon with index n, modulo the number of daemons.
 func (t *Traffic) Start(ctx context.Context, daemon func(n int) *http.Client, hosts []*hosttest.Host, every time.Duration) {
 	t.daemon, t.hosts = daemon, hosts
 	t.work.Go(func() {
@@ -142,7 +143,8 @@ func (t *Traffic) round(ctx context.Context, n int) {
 		"tasks: {report: {run: [%t, take=1s], cron: '* * * * *'}}", n%2 == 0)
 	t.persist(ctx, func(d rollouts.Daemon) error { _, err := d.Release(ctx, project, version, service); return err })
 
-	// Request the promotion before the rollout, so that it waits at the staging gate. If faults make the rollout revert, the promotion fails.
+	// Request the promotion before the rollout, so that the channel's gate makes the promotion wait. If
+	// injected faults revert the rollout, the promotion fails.
 	t.persist(ctx, func(d rollouts.Daemon) error {
 		var list release.History
 		if err := d.Get(ctx, "/v1/channels/"+channel, &list); err != nil || list.Channel.Version == version {

@@ -1,4 +1,4 @@
-// Package dbclock ties the database's clock to virtual time, so that leases and schedules fall due as they do in a fleet.
+// Package dbclock makes the database's clock follow a test's virtual time, so that leases expire and schedules fire as they would in production.
 package dbclock
 
 import (
@@ -13,14 +13,15 @@ import (
 // expire in the database before it expires for its agent.
 const Step = 500 * time.Millisecond
 
-// clockSQL makes coordination.clock() read the time from a sequence, whose value every session and every snapshot sees at once. The function
-// has no FROM clause, so that PostgreSQL inlines it like the real one, instead of planning it again in each statement.
+// clockSQL creates the sequence from which the fake coordination.clock() reads the time. A sequence is
+// used because all transactions see its new value immediately. The fake function (see OffsetSQL) has no
+// FROM clause, so that PostgreSQL inlines it like the real one, instead of planning it in each statement.
 const clockSQL = `
 CREATE SEQUENCE public.harness_clock MINVALUE 0;
 SELECT setval('public.harness_clock', 0);
 GRANT SELECT ON public.harness_clock TO forgeyard_app, forgeyard_owner;`
 
-// OffsetSQL returns the statement that sets the database's clock to virtual time plus ahead.
+// OffsetSQL returns the statement that makes the database's clock run ahead of virtual time by the given duration.
 func OffsetSQL(ahead time.Duration) string {
 	zero := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).Add(ahead)
 	return fmt.Sprintf(`

@@ -24,7 +24,7 @@ type Application struct {
 	SecretFile string
 }
 
-// AddApplication registers a client. Call Allow once the daemons have their addresses.
+// AddApplication registers an OAuth client with Gitea, using a placeholder redirect URL. Call Allow once the daemons' addresses are known.
 func (s *Server) AddApplication() *Application {
 	a := &Application{server: s, SecretFile: filepath.Join(s.t.TempDir(), "secret")}
 	a.store(http.MethodPost, "", []string{s.URL + "/unused"})
@@ -52,7 +52,8 @@ func (a *Application) store(method, id string, redirects []string) {
 	require.NoError(a.server.t, os.WriteFile(a.SecretFile, []byte(stored.Secret+"\n"), 0o600))
 }
 
-// Setting is api.oidc as config text, for fleet.Options.OIDC. An example of groups is {"staff:developers": ["*"]}.
+// Setting returns the text of the daemon setting api.oidc, for use in fleet.Options.OIDC. The argument
+// maps groups to permissions, as in {"staff:developers": ["*"]}.
 func (a *Application) Setting(groups string) string {
 	return fmt.Sprintf("(issuer: %q, client_id: %q, client_secret: File(%q), groups: %s)", a.server.URL, a.ClientID, a.SecretFile, groups)
 }

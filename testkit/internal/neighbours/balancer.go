@@ -23,7 +23,7 @@ type Balancer struct {
 	Address string
 	// Hosts are the IPv4 addresses of the hosts.
 	Hosts []string
-	// Ports are forwarded to the same ports of the hosts.
+	// Ports lists the ports on which the balancer listens. Each is forwarded to the same port on the hosts.
 	Ports []int
 	// CheckPath is requested from the first of Ports, in plain HTTP and without a Host header, and must answer 200.
 	// If it is empty, a check only opens a connection to the forwarded port.
@@ -63,8 +63,8 @@ defaults
 	return config.String()
 }
 
-// Script returns a script, to be run as root, that starts the balancer on a Debian machine with the package haproxy. If
-// the balancer runs already, it takes the new settings without dropping a connection.
+// Script returns a shell script that configures and starts HAProxy. It must run as root on a Debian machine
+// with haproxy installed. If HAProxy is already running, the script reloads it without dropping connections.
 func (b Balancer) Script() string {
 	return "cat >/etc/haproxy/haproxy.cfg <<'END'\n" + b.Config() + "END\nsystemctl reset-failed haproxy; systemctl reload-or-restart haproxy\n"
 }

@@ -30,7 +30,7 @@ const (
 	proxySignature = "\r\n\r\n\x00\r\nQUIT\n"
 )
 
-// backend answers a visitor with its own address, followed by the address that a PROXY header has named.
+// backend is a test server behind the balancer. Its response contains the server's address, and the client address from the PROXY protocol header.
 type backend struct {
 	net.Listener
 	unready              atomic.Bool
@@ -86,7 +86,8 @@ func (b *backend) serve(conn net.Conn) {
 	fmt.Fprintf(conn, "HTTP/1.0 %d -\r\n\r\n%s%s", status, b.ip(), source)
 }
 
-// startBalancer starts b in front of two backends. visit returns the answer to one request, or "failed".
+// startBalancer starts HAProxy with the settings in b, in front of two backends. The returned function
+// "visit" sends one request through it, and returns the response or "failed".
 func startBalancer(t *testing.T, b Balancer) (first, second *backend, visit func() string) {
 	first = startBackend(t, "127.0.0.2:0")
 	port := first.Addr().(*net.TCPAddr).Port
@@ -119,7 +120,7 @@ func TestBalancerRemovesAHostAfterThreeFailedChecks(t *testing.T) {
 	first, second, visit := startBalancer(t, Balancer{CheckPath: checkPath, ProxyProtocol: true})
 	require.ElementsMatch(t, []string{first.ip() + " for " + visitorAddress, second.ip() + " for " + visitorAddress}, []string{visit(), visit()})
 
-	// Wait for a successful check first. Without one, HAProxy would remove the host at its first failed check.
+	// Wait until the host has passed a health check. HAProxy removes a host that has never passed one after a single failure, instead of three.
 	require.Eventually(t, func() bool { return first.checks.Load() >= 2 }, time.Minute, 50*time.Millisecond)
 	first.unready.Store(true)
 	require.Eventually(t, func() bool { return len(slices.Compact([]string{visit(), visit()})) == 1 }, time.Minute, 50*time.Millisecond)

@@ -8,7 +8,7 @@ func Firewall(rules string) string {
 	return "ufw default deny incoming; ufw default deny routed; ufw logging off\n" + rules + "\nufw --force enable\n"
 }
 
-// Podman is a script that sets up Podman on a lab host. It must run as root. It keeps the default cgroup manager, so each container is a
-// systemd scope, which systemd stops at shutdown. It lifts only the default process limit, because the lab's cgroups may have no controllers.
+// Podman is a script that configures Podman on a test host, and must run as root. It removes the default process limit, because the host's cgroups
+// may have no controllers to enforce it. It leaves the cgroup manager alone, so that each container is a systemd scope and is stopped at shutdown.
 const Podman = `printf '[containers]\npids_limit = 0\n' >/etc/containers/containers.conf
 `

@@ -1,5 +1,5 @@
-// This file packs Debian's Redmine and Redis into images. Redmine stores its issues in PostgreSQL and its uploads in /www/uploads,
-// and gives its mail to Sidekiq once it has REDIS_URL.
+// This file builds container images from Debian's Redmine and Redis packages. Redmine stores its issues in
+// PostgreSQL and its uploads in /www/uploads. If REDIS_URL is set, it sends mail through the job queue Sidekiq.
 
 package neighbours
 

@@ -1,4 +1,4 @@
-// This file packs the application in the folder shop, which uses express and node-postgres, into an image.
+// This file builds a container image of the sample application in the folder "shop". The application uses Express and node-postgres.
 
 package neighbours
 
@@ -13,8 +13,8 @@ const (
 	ShopPackages = "nodejs node-express node-pg"
 	// ShopStartTime is how long the web process waits before it listens.
 	ShopStartTime = 10 * time.Second
-	// JobOrder is the number of a shop order that the sample application's worker stores 20 s after being
-	// told to stop. The worker does so only if its data folder has a file named "job".
+	// JobOrder is an order number that lets tests check a graceful shutdown. If the sample shop's data
+	// folder has a file named "job", its worker stores this order 20 s after being told to stop.
 	JobOrder = 20
 )
 

@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// Binary returns the binary that make has built and named in FORGEYARD_BIN. Without that, it builds one for the test.
+// Binary returns the path of the Forgeyard binary, which the Makefile passes in FORGEYARD_BIN. If that
+// variable is empty, Binary compiles a binary for the test.
 func Binary(t testing.TB) string {
 	t.Helper()
 	if b := os.Getenv("FORGEYARD_BIN"); b != "" {

@@ -4,12 +4,13 @@ package pushes
 
 import "fmt"
 
-// ArchiveScript returns a shell script that writes shop.tar with four new layers, which compress to a third.
+// ArchiveScript returns a shell script that writes the container image archive shop.tar. The image has
+// four new layers, which compress to a third of their size.
 func ArchiveScript(megabytes int) string {
 	return fmt.Sprintf("size=%d; %s", megabytes*250, archiveScript)
 }
 
-// archiveScript writes layers of $size kB each.
+// archiveScript is a shell script that creates shop.tar, an image archive with four layers of $size kB each.
 const archiveScript = `rm -rf shop.tar layers; mkdir layers; cd layers
 for n in 1 2 3 4; do
 	{ head -c $((size*3/10))kB /dev/urandom; head -c $((size*7/10))kB /dev/zero; } >$n

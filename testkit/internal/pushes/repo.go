@@ -33,7 +33,7 @@ func Link(target string) string { return "\x00120000" + target }
 // Executable returns the value in Files for an executable file.
 func Executable(text string) string { return "\x00100755" + text }
 
-// Submodule returns the value in Files for a submodule at the given commit.
+// Submodule returns a special file content for use in Files. It creates a Git submodule at the given commit.
 func Submodule(commit string) string { return "\x00160000" + commit }
 
 // Deleted is the value in Files that removes a file or folder.

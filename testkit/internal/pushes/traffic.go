@@ -73,8 +73,8 @@ func (t *Traffic) Stop(ctx context.Context, c *pgx.Conn) (settled bool) {
 // Wait returns when the pushes have ended.
 func (t *Traffic) Wait() { t.work.Wait() }
 
-// Verdict checks that each observed commit has one build, that each build has one run, and that they agree. It
-// returns the number of builds.
+// Verdict checks that no commit was built twice, that each build has exactly one run, and that each
+// build's state matches its job's. It returns the number of builds.
 func (t *Traffic) Verdict(ctx context.Context, c *pgx.Conn) (builds int, err error) {
 	var commits, runs, agreeing int
 	err = c.QueryRow(ctx, `

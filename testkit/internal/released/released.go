@@ -45,8 +45,8 @@ func Binary(t testing.TB) string {
 	return BinaryOf(t, features.PreviousRelease)
 }
 
-// InTier reports whether the current test tier tests against the Forgeyard release at the given
-// commit. The core tier (make core) builds only the latest release.
+// InTier reports whether the running make target should test compatibility with the Forgeyard version
+// at the given commit. `make core` tests only against the most recently released version.
 func InTier(commit string) bool {
 	return commit == features.PreviousRelease || tier.Current() != tier.Core
 }

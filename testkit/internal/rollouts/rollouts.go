@@ -143,8 +143,8 @@ func (t *Traffic) Stop(ctx context.Context, c *pgx.Conn) (settled bool) {
 // Wait returns when the deployments have ended.
 func (t *Traffic) Wait() { t.work.Wait() }
 
-// Verdict checks the rollouts' receipts. Each rollout that began must have exactly one, with the rollout's state and the
-// revision that was live before it. It returns how many rollouts went live.
+// Verdict checks that every rollout that began has exactly one receipt. The receipt must state the rollout's
+// final state and the previously live revision correctly. Verdict returns the number of rollouts that went live.
 func Verdict(ctx context.Context, c *pgx.Conn) (live int, err error) {
 	var wrong []string
 	err = c.QueryRow(ctx, `

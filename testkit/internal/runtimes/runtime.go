@@ -51,7 +51,8 @@ func start(t testing.TB, kind Kind) *Runtime {
 // SecondStore returns a container runtime of the same kind with an empty image store, as on another
 // machine. To use it, run commands with the variables in its Env field.
 func (r *Runtime) SecondStore(t testing.TB) *Runtime {
-	dir, err := os.MkdirTemp("", "store") // This is removed later together with the namespaces' folder, because it contains mounts and other users' files.
+	// This folder will contain mounts and other users' files, so it is removed only later, with the folder of the test's namespaces.
+	dir, err := os.MkdirTemp("", "store")
 	require.NoError(t, err)
 	second := &Runtime{Kind: r.Kind, dir: dir}
 	if r.Kind == Docker {

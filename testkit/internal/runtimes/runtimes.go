@@ -25,7 +25,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// Kind is a runtime, and the name of its subtest.
+// Kind identifies a container runtime. It is also the name of that runtime's subtest.
 type Kind string
 
 // These are the supported container runtimes.
@@ -48,15 +48,16 @@ func (k Kind) needs() []string {
 	return append(common, map[Kind][]string{RootlessPodman: {"newuidmap", "slirp4netns"}, Docker: {"dockerd"}}[k]...)
 }
 
-// kindVariable tells the new process that it is inside the namespaces.
+// kindVariable is the environment variable that is set when a test is rerun in a child process. It names
+// the container runtime, and tells the child that it is already inside the test's Linux namespaces.
 const kindVariable = "FORGEYARD_TEST_RUNTIME"
 
 //go:embed enter.sh
 var enterScript string
 
-// Each runs a test as one parallel subtest per given runtime, or for all three if none is given. `make
-// core` uses only the first. Each also marks t as parallel. The subtests run in new processes, so they may
-// call t.Setenv. Every such process reruns the calling test, which must therefore do nothing but call Each.
+// Each marks t as parallel, and runs test as a parallel subtest for each given container runtime, or for all
+// three if none is given. Under `make core`, only the first runtime is used. Each subtest runs in a new process,
+// so it may call t.Setenv. That process reruns the calling test, which must therefore do nothing but call Each.
 func Each(t *testing.T, test func(*testing.T, *Runtime), kinds ...Kind) {
 	if tier.Current() == tier.Core {
 		kinds = orAll(kinds)[:1]
@@ -83,7 +84,8 @@ func EachInEveryTier(t *testing.T, test func(*testing.T, *Runtime), kinds ...Kin
 	}
 }
 
-// EachBenchmark is Each for a benchmark that runs once. The metrics that it reports are passed on.
+// EachBenchmark is like Each, but for benchmarks. It runs one iteration per container runtime in a
+// child process, and reports the child's metrics as its own.
 func EachBenchmark(b *testing.B, benchmark func(*testing.B, *Runtime), kinds ...Kind) {
 	for _, kind := range orAll(kinds) {
 		b.Run(string(kind), func(b *testing.B) {

@@ -13,5 +13,5 @@ const (
 	Core Tier = "core"
 )
 
-// Current returns the tier that is running, or "" if there is none.
+// Current returns the test tier that $FORGEYARD_TEST_TIER selects, or "" if the variable is unset.
 func Current() Tier { return Tier(os.Getenv("FORGEYARD_TEST_TIER")) }

@@ -39,7 +39,7 @@ func TestRecordedFaultCountsArePrinted(t *testing.T) {
 	}
 	require.Equal(t, "3 of 20 owed: NOT REACHED", rows["processes, kill the owner"])
 	require.Equal(t, "4", rows["s, kill"])
-	// Targets are listed even for suites that never ran, or that this machine cannot run.
+	// The required fault counts are listed even for suites that never ran, or that this machine cannot run.
 	require.Equal(t, "0 of 1 owed: NOT REACHED", rows["soak, an hour flat"])
 	require.Equal(t, "0 of 5 owed: NOT REACHED", rows["processes, the leader's disk full"])
 	require.Len(t, rows, len(record.Owed())+1)

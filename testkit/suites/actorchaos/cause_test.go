@@ -1,4 +1,5 @@
-// This file tests that every cause of a revocation keeps the same order, even if a loop ignores its context.
+// This file tests that a role instance shuts down in the same sequence of steps, whatever caused its
+// role to be revoked. That must hold even if one of its loops ignores cancellation.
 
 package actorchaos
 
@@ -59,9 +60,9 @@ func endings() []ending {
 	}
 }
 
-// For every way in which a role can lose its epoch, revocation must follow the same order. The guard
-// becomes inactive before its context is cancelled, and invalid before any part of the role instance stops.
-// No write may follow. The role must then resume under a higher epoch, after at most one Raft command.
+// However a role is revoked, the steps must run in the same order. The guard must become inactive before its
+// context is cancelled. It must become invalid before any part of the role instance stops, and nothing may
+// be written after that. The role must then resume under a higher epoch, after at most one Raft command.
 func TestRoleRevocationStepsAlwaysRunInOrder(t *testing.T) {
 	seed := chaosSeed(t)
 	for _, e := range endings() {
@@ -97,7 +98,7 @@ func (n *node) endBy(e ending, role fsm.Role) {
 	require.Empty(n.t, n.exits.all())
 }
 
-// A daemon that shuts down revokes its roles in the same order.
+// Shutting down a daemon must run the steps of revoking a role in the same order as any other revocation.
 func TestShutdownRunsRoleRevocationStepsInOrder(t *testing.T) {
 	inBubble(t, chaosSeed(t), actors.Budget{}, func(t *testing.T, n *node) {
 		for _, w := range n.roles {
@@ -121,7 +122,8 @@ func TestShutdownRunsRoleRevocationStepsInOrder(t *testing.T) {
 	})
 }
 
-// requireDeaf asserts that the loop which ignores cancellation ran for its full time, and that all its later writes were refused.
+// requireDeaf checks the test loop that deliberately ignores cancellation. That loop must have kept
+// running for its full duration, and all its writes after the cancellation must have been refused.
 func (n *node) requireDeaf(role fsm.Role, epoch fsm.Epoch) {
 	n.t.Helper()
 	var cancelled, ended int64
@@ -138,7 +140,7 @@ func (n *node) requireDeaf(role fsm.Role, epoch fsm.Epoch) {
 	require.Len(n.t, kinds(n.trace.Of(role, epoch), trace.CheckRefused), 1, "the first refusal is traced, once")
 }
 
-// endedBy returns the first epoch, starting at from, that ended with the given cause.
+// endedBy searches the trace for the role's first epoch >= from whose guard was revoked with the given cause.
 func (n *node) endedBy(role fsm.Role, cause string, from fsm.Epoch) (fsm.Epoch, bool) {
 	for _, e := range n.trace.Events() {
 		if e.Role == role && e.Kind == trace.Inactive && e.Epoch >= from && e.Detail == cause {
@@ -148,7 +150,7 @@ func (n *node) endedBy(role fsm.Role, cause string, from fsm.Epoch) (fsm.Epoch, 
 	return 0, false
 }
 
-// kinds lists the events of some kinds, in order.
+// kinds returns the kind of each event, in order, keeping only the kinds listed in `of`.
 func kinds(events []trace.Event, of ...trace.Kind) (found []trace.Kind) {
 	for _, e := range events {
 		for _, k := range of {

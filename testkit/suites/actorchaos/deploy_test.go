@@ -1,4 +1,4 @@
-// This file tests the real DeploymentCoordinator and participants, killed at the stored phases of deployments.
+// This file kills the real DeploymentCoordinator and its participants in the phases that a deployment records in the database.
 
 package actorchaos
 
@@ -44,7 +44,7 @@ func TestDeploymentsSurviveKilledActors(t *testing.T) {
 					case stored <- struct{}{}:
 					default:
 					}
-					<-time.After(5 * time.Millisecond) // Wait briefly, so that the kill hits this phase.
+					<-time.After(5 * time.Millisecond) // Pause, so that the actor is killed during this deployment phase.
 				}
 			},
 		})

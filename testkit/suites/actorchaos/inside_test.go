@@ -106,7 +106,8 @@ func TestDaemonsSurvivePanicsDuringWork(t *testing.T) {
 	withBusyFleet(t, 3, w.equip, func(d busyDaemon) {
 		t := d.t // the bubble's testing.T
 		victims := []struct{ row, function string }{
-			// These entries cover one worker of each pool. The pool that reports commit statuses is tested in suites/builds, because this fleet has no forge.
+			// These entries make one worker of each worker pool panic. The pool that sends commit statuses is
+			// tested in suites/builds instead, because this fleet has no forge.
 			{"roles/SourceCoordinator/*/observe/", "(*observer).poll"},
 			{"roles/SourceCoordinator/*/build/", "(*Coordinator).advance"},
 			{"roles/ReleaseCoordinator/*/promote/", "release/internal/coordinator.(*workers).start"},
@@ -117,7 +118,7 @@ func TestDaemonsSurvivePanicsDuringWork(t *testing.T) {
 			// These entries make loops panic while their workers are running.
 			{"roles/DeploymentCoordinator/*/rollouts", "(*focus).read"},
 			{"roles/SchedulerLeader/*/lease", "(*Scheduler).LeaseBatch"},
-			// These entries are services.
+			// These entries make the daemon's background services panic.
 			{"services/host-links", "(*exchanger).exchange"},
 			{"services/agent-sessions/", "(*Sessions).apply"},
 		}

@@ -17,20 +17,20 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/record"
 )
 
-// suite is the name under which kills are counted.
+// suite is this test suite's name in the counts of killed actors.
 const suite = "actors"
 
 // victim is a kind of actor that the test kills.
 type victim struct {
 	name   string
-	prefix string // prefix of its path
+	prefix string // the prefix of the actor's path in the actor tree
 	depth  int    // number of segments in its path
 	// spacing is the pause between two kills. Some kinds of actor need it, because the process exits if they exhaust their restart budget.
 	spacing time.Duration
 	kill    func(*node, fsm.Role) bool
 }
 
-// victims lists all kinds except the root, which has its own test.
+// victims lists the kinds of actor to crash. It omits the root actor, which has its own test.
 func victims() []victim {
 	at := func(path func(*node, fsm.Role) string) func(*node, fsm.Role) bool {
 		return func(n *node, role fsm.Role) bool { return n.system.Crash(path(n, role)) == nil }
@@ -38,7 +38,7 @@ func victims() []victim {
 	fixed := func(path string) func(*node, fsm.Role) bool {
 		return at(func(*node, fsm.Role) string { return path })
 	}
-	const withinBudget = 3400 * time.Millisecond // This pause allows at most 3 kills in any 10 s.
+	const withinBudget = 3400 * time.Millisecond // Pausing this long between kills keeps them within the restart budget of 3 in any 10 s.
 	return []victim{
 		{"coordination supervisor", "coordination", 1, withinBudget, fixed("coordination")},
 		{"watcher", "watcher", 1, withinBudget, fixed("watcher")},
@@ -61,7 +61,7 @@ func (n *node) leaderPath() string {
 	return "leader/none"
 }
 
-// disturb causes an unrelated event on a role, so that the actors receive messages.
+// disturb triggers a random event for the role, such as losing its grant, so that the actors have messages to handle.
 func (n *node) disturb(role fsm.Role) {
 	g := n.roles[role].held()
 	switch n.rng.IntN(6) {
@@ -126,7 +126,8 @@ func TestDeathOfTheRootActorStopsTheProcess(t *testing.T) {
 			n.random(time.Second)
 			require.Equal(t, []int{actors.ExitRootDied}, n.exits.all())
 			require.Equal(t, 1, n.panics.count("root", 1))
-			_ = n.system.Crash("root") // Crash the root again, because a real process may take a moment to exit after it was told to.
+			// A real process takes a moment to exit, so the root actor could crash again meanwhile. That must not trigger a second exit.
+			_ = n.system.Crash("root")
 			n.random(time.Second)
 			require.Equal(t, []int{actors.ExitRootDied}, n.exits.all(), "the process is told to end once")
 		})
@@ -134,8 +135,8 @@ func TestDeathOfTheRootActorStopsTheProcess(t *testing.T) {
 	counts.Add("root killed", rounds)
 }
 
-// No role can be controlled without the watcher, the leader supervisor or their supervisor. So if one of them exhausts its
-// restart budget, the process exits, exactly once.
+// A daemon cannot control its roles without three actors: the watcher, the leader supervisor and their
+// parent. If any of them exceeds its restart limit, the daemon must call its exit function exactly once.
 func TestProcessExitsWhenASupervisorExhaustsItsRestarts(t *testing.T) {
 	seed := chaosSeed(t)
 	for _, path := range []string{"coordination", "watcher", "leader"} {
@@ -155,8 +156,8 @@ func TestProcessExitsWhenASupervisorExhaustsItsRestarts(t *testing.T) {
 	}
 }
 
-// A role that exhausts its restart budget is released, and the status shows the reason. The other roles continue, and
-// the role recovers later.
+// A daemon gives up a role that has exhausted its restart budget, and the status shows the reason. The
+// other roles continue, and the role recovers later.
 func TestRoleIsReleasedWhenItExhaustsItsRestarts(t *testing.T) {
 	seed := chaosSeed(t)
 	budgets := []actors.Budget{{}, {Restarts: 1, Window: 30 * time.Second}}

@@ -133,7 +133,7 @@ func (n *node) eventually(what string, ok func() bool) {
 	}
 }
 
-// active waits until a role runs under its committed epoch and no other, and returns that epoch.
+// active waits until the role is active under its committed epoch, with nothing still running under another epoch. It returns the committed epoch.
 func (n *node) active(role fsm.Role) (epoch fsm.Epoch) {
 	n.t.Helper()
 	n.eventually(role.String()+" is active", func() bool {
@@ -167,14 +167,14 @@ func (n *node) row(role fsm.Role) health.RoleRow {
 	return health.RoleRow{}
 }
 
-// vacate takes a role away as the coordination leader does.
+// vacate takes a role from its owner by proposing ReleaseRole, as the Raft leader would.
 func (n *node) vacate(role fsm.Role) {
 	v := n.backend.View()
 	g := v.Role(role)
 	_, _ = n.backend.Propose(context.Background(), fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.ReleaseRole{
 		Leader: v.LeaderEpoch, Role: role, ExpectedEpoch: g.Epoch, Node: g.Owner, Incarnation: g.Incarnation,
 		Code: "FY-TEST-001", Reason: "the test moves it",
-	}}) // The command is refused if the owner has renewed its epoch meanwhile, and the role then stays.
+	}}) // The error is ignored. If the owner has renewed its epoch meanwhile, the command is refused and the owner keeps the role.
 }
 
 // exits records the requests to exit the process.
@@ -228,8 +228,7 @@ func (p *panics) all() []string {
 	return slices.Clone(p.paths)
 }
 
-// count says how many panics there were of actors whose path begins with prefix
-// and has depth parts.
+// count returns the number of panics in actors whose path begins with `prefix` and has exactly `depth` segments.
 func (p *panics) count(prefix string, depth int) (n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -19,8 +19,9 @@ import (
 type backend struct {
 	*local.Backend
 
-	mu          sync.Mutex
-	confirmed   time.Time // the last confirmation before contact was lost; zero while in contact
+	mu sync.Mutex
+	// confirmed is when the quorum last confirmed this node's view before the simulated partition. It is zero if there is no partition.
+	confirmed   time.Time
 	generations fsm.Generation
 }
 
@@ -73,7 +74,7 @@ func (b *backend) Propose(ctx context.Context, p fsm.Proposal) (cluster.Commit, 
 	return b.Backend.Propose(ctx, p)
 }
 
-// trees wraps the coordination service that the actor system uses, so that a test can make it refuse one guard.
+// trees wraps the actor system's coordination service, so that a test can make one request for a role's guard fail.
 type trees struct {
 	cluster.Trees
 
@@ -101,8 +102,8 @@ func (t *trees) AcquireRole(ctx context.Context, role fsm.Role) (cluster.RoleGua
 	return t.Trees.AcquireRole(ctx, role)
 }
 
-// planner places roles like cluster/placement, but without backoff after failures, because these tests
-// are about how roles stop. A test can pause it with hold.
+// planner assigns roles to nodes as package placement does. It omits the backoff after failures, which
+// is irrelevant to these tests of how roles stop. Calling hold pauses it.
 type planner struct{ held atomic.Bool }
 
 func (p *planner) begin() actors.Planner { return p }
@@ -119,5 +120,6 @@ func (p *planner) Plan(view cluster.View, reports []cluster.NodeReport, now time
 	return cmds
 }
 
-// Settled returns false, so that a withheld plan is retried without waiting for a change.
+// Settled always returns false, so that the leader keeps calling the planner. A plan that the test has
+// suppressed is then retried even if nothing changes.
 func (p *planner) Settled(cluster.View, []cluster.NodeReport) bool { return false }

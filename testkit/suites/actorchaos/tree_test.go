@@ -89,7 +89,8 @@ func withBusyFleet(t *testing.T, size int, equip func(*daemon.Outside), test fun
 		app.Start(ctx, client, d.Hosts, 2*time.Second)
 		t.Cleanup(func() { builds.Wait(); releases.Wait(); deployments.Wait(); app.Wait() })
 		for _, pattern := range []string{"services/host-links/*", "services/agent-sessions/agent:*", "roles/DeploymentCoordinator/*/certificates/*"} {
-			if size == 1 { // Wait only in a fleet of one daemon. In a larger one, the hosts and agents may be connected to any daemon.
+			// Wait for these actors only if there is a single daemon. With several, the hosts and agents may be connected to a different one.
+			if size == 1 {
 				d.await(pattern)
 			}
 		}
@@ -127,8 +128,8 @@ func find(tree []actors.ActorInfo, pattern string) (row actors.ActorInfo, found 
 	return row, false
 }
 
-// await waits until a matching entry of the actor tree is running, and returns it with the tree at that moment. It skips entries that
-// are not running, since a worker that has panicked after its last step stays in the tree for two minutes.
+// await waits until a running entry of the actor tree matches pattern. It returns that entry and the whole tree.
+// Stopped entries are ignored, because a worker that panicked after its last step stays listed for two minutes.
 func (d busyDaemon) await(pattern string) (row actors.ActorInfo, tree []actors.ActorInfo) {
 	d.t.Helper()
 	d.Await(pattern+" runs", func() (found bool) {
@@ -145,7 +146,8 @@ func runs(row actors.ActorInfo) bool {
 
 var epochInPath = regexp.MustCompile(`^(roles/\w+|leader)/\d+`)
 
-// victims returns path patterns for the actors to crash: all permanent entries of the tree, with * for an epoch, and one worker of each of several pools.
+// victims returns the path patterns of the actors to crash, with * in place of epochs. It covers the
+// long-lived entries of the actor tree, and one worker from each of several pools.
 func (d busyDaemon) victims() (patterns []string) {
 	sampled := map[string]bool{}
 	for _, row := range d.node.Actors().Tree() {
@@ -199,7 +201,7 @@ func TestDaemonSurvivesAPanicInEachActor(t *testing.T) {
 	})
 }
 
-// daemonLabel marks the goroutines that descend from the daemon's start. An actor's label replaces it.
+// daemonLabel is the pprof label that all of the daemon's goroutines inherit. An actor replaces it with its own label.
 const daemonLabel = "daemon"
 
 // outsideTheTree lists the daemon's goroutines that are allowed to run outside any actor. The key is a
@@ -262,8 +264,8 @@ func explained(function string) bool {
 	return false
 }
 
-// runsAModule reports whether a goroutine's stack shows subsystem code running outside an actor, as with
-// Module.Background. Only goroutines started by the daemon or the transport count, so API requests do not.
+// runsAModule reports whether a goroutine's stack shows a daemon module's code running outside an actor, for example through
+// Module.Background. It considers only goroutines that the packages daemon and transport started, which excludes API requests.
 func runsAModule(functions [][]string) bool {
 	outermost := functions[len(functions)-1][1]
 	return (strings.HasPrefix(outermost, "cmd/forgeyard/daemon") || strings.HasPrefix(outermost, "transport")) &&

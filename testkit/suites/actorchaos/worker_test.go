@@ -1,5 +1,5 @@
-// This file implements an observable role that raises its fence, reconciles and writes. One of its loops, the deaf
-// loop, ignores cancellation for a while.
+// This file implements a fake role whose actions the test can observe. The role records its epoch in the fence,
+// reconciles and then writes. One of its loops, called "deaf", deliberately ignores cancellation for a while.
 
 package actorchaos
 
@@ -42,7 +42,7 @@ type worker struct {
 	writes  []fsm.Epoch // the epochs of the writes that passed the guard, in order
 	refused int
 	early   bool // whether a context was cancelled before its guard became inactive
-	deaf    bool // whether the loop that ignores cancellation always does so for the full time
+	deaf    bool // If deaf is true, the loop that ignores cancellation always delays its exit by the maximum time.
 	above   bool // whether the next attempt to raise the fence fails, as if the database had a higher epoch
 }
 
@@ -93,7 +93,7 @@ func (w *worker) writing(ctx context.Context, g cluster.RoleGuard) error {
 	}
 }
 
-// ignoring keeps trying to write for a while after its context has ended.
+// ignoring is a role loop that ignores cancellation. It keeps trying to write for a while after ctx is done.
 func (w *worker) ignoring(ctx context.Context, g cluster.RoleGuard) error {
 	<-ctx.Done()
 	w.mu.Lock()
@@ -122,7 +122,7 @@ func (w *worker) breaking(ctx context.Context, _ cluster.RoleGuard) error {
 	}
 }
 
-// breakLoop makes the brittle loop panic, if it runs now.
+// breakLoop makes the test role's loop named "brittle" panic. It returns false if that loop is not running.
 func (w *worker) breakLoop() bool {
 	select {
 	case w.breaks <- struct{}{}:
@@ -177,7 +177,7 @@ func (w *worker) leave(e fsm.Epoch) {
 	}
 }
 
-// runsOnly reports whether all loops of the epoch are running, and no others.
+// runsOnly reports whether all of the role's loops are running under epoch e, and none under any other epoch.
 func (w *worker) runsOnly(e fsm.Epoch) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -117,7 +117,8 @@ func killed(t *testing.T, s *site) {
 	s.succeeds(t, a, "cache: [idle]\nrun: test -e idle/f")
 }
 
-// marks is a job script that prints and corrupts the cache's contents, and then adds the build's event and commit to it.
+// marks is a build file whose job prints the contents of its cache, and then appends the contents of
+// the file "name" to the cache. On any ref other than main, the job also overwrites a cached file.
 const marks = `
 on: {push: {branches: [main, side]}, pull_request: {}}
 jobs:
@@ -164,7 +165,7 @@ func TestPullRequestCannotPoisonTheDefaultBranchCache(t *testing.T) {
 	pull := push("change", first, pushes.Files{"name": "pull1"})
 	gitea.Call(owner, http.MethodPost, "/repos/"+shop+"/pulls", giteatest.Object{"head": "change", "base": "main", "title": "change"}, nil)
 	require.Regexp(t, "copied from the default branch.*\nsaw main1 whole.", built(pull))
-	// Together with the default branch's cache, the pull request's cache exceeds the size limit, and must be evicted.
+	// Grow the pull request's cache until it no longer fits beside the default branch's cache. The pull request's must be the one that is evicted.
 	log := built(push("change", pull, pushes.Files{"name": "pull2", ".forgeyard.yaml": marks + "      head -c 975000 /dev/zero >c/big\n"}))
 	require.Contains(t, log, "saw main1 pull1 damaged.")
 	require.Contains(t, log, "no room")

@@ -91,7 +91,8 @@ run: |
   echo "inherited $(cat /proc/[0-9]*/environ | grep -c 'FORGEYARD_[BT]')"`, key, private))
 	require.Contains(t, log, "found []\nneighbours 0\ninherited 0\n")
 
-	// The agent reads outputs and caches outside the container, where these symlinks would point to its own files.
+	// The job plants symlinks to the agent's private files in its outputs and caches. The agent reads
+	// those paths outside the container, and must not follow the links.
 	log = s.fails(t, a, fmt.Sprintf(`
 cache: [deps, deep/data]
 outputs: [{name: a, path: key, when: always}, {name: b, path: dir/agent.key, when: always}, {name: c, path: "dir/*.key", when: always}]
@@ -103,7 +104,8 @@ run: rm -r deps deep; ln -s %s key; for link in dir deps deep; do ln -s %s $link
 	s.ends(t, neighbour, "succeeded")
 }
 
-// running waits for a job's file "started", and returns the process ids of its container as this machine counts them.
+// running waits until a job has created the file "started". It returns the PIDs of the processes in
+// the job's container, as seen from outside the container.
 func running(t *testing.T, p podman, a *agent) (pids []int) {
 	a.awaitFile(t, "started")
 	for _, field := range strings.Fields(p.run(t, "top", p.containers(t, a)[0], "hpid"))[1:] {
@@ -149,7 +151,7 @@ steps:
 }
 
 func killedAgent(t *testing.T, s *site, p podman) {
-	// stubborn is a job that ignores SIGTERM. It also kills the process that would end the container when its input closes.
+	// stubborn is a job that is hard to stop. It ignores SIGTERM, and kills the helper process that normally stops the container when stdin closes.
 	const stubborn = inImage + "attempt_limit: 1\nrun: trap '' TERM; kill -KILL -1 || true; touch started; sleep 600"
 	a := s.agent(t, "killed", p.flags()...)
 	id := s.submit(t, a, stubborn)

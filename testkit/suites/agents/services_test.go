@@ -1,6 +1,7 @@
 //go:build e2e
 
-// This file tests the services of jobs, with real Podman: a PostgreSQL made of this machine's, and servers of busybox.
+// This file tests jobs' service containers under real Podman. The services are busybox servers, and a
+// PostgreSQL image built from this machine's installation.
 
 package agents
 
@@ -21,7 +22,7 @@ const (
 	postgresImage = "localhost/postgres:test"
 )
 
-// importServers makes an image that runs its command, and one whose command starts PostgreSQL.
+// importServers imports two container images into Podman: a plain BusyBox image, and one that starts PostgreSQL.
 func importServers(t *testing.T, p podman) {
 	bin, err := postgres.Find()
 	require.NoError(t, err)

@@ -110,7 +110,7 @@ func (s *site) cli(t testing.TB, args ...string) string {
 	return out
 }
 
-// submit submits a run of the one job "it", given as lines of YAML, for an agent.
+// submit submits a run with a single job, named "it", that only agent a can take. The argument job holds the job's fields as YAML.
 func (s *site) submit(t testing.TB, a *agent, job string, flags ...string) (id string) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "ci.yaml")

@@ -99,7 +99,8 @@ func (w *world) configure(cfg *config.Config) {
 
 var executor = runner.ExecutorFunc(execute)
 
-// execute writes a line and the file "app". The program "wait" runs until it is cancelled.
+// execute is a fake job executor that logs one line and creates the file "app". If the job's command
+// is "wait", it instead blocks until it is cancelled.
 func execute(ctx context.Context, task runner.Task, log io.Writer) runner.Exit {
 	if task.Steps[0].Argv[0] == "wait" {
 		<-ctx.Done()
@@ -118,7 +119,7 @@ func must[T any](doc T, err error) func(*world) T {
 	}
 }
 
-// ok is like must, for a call whose result the test does not need.
+// ok asserts that a call returned no error, and discards its result.
 func (w *world) ok(_ any, err error) {
 	w.t.Helper()
 	assert.NoError(w.t, err)

@@ -1,4 +1,4 @@
-// This file implements a transport that validates what passes through it, and notes which routes have answered.
+// This file implements an HTTP transport that validates API traffic, and records which routes have responded.
 
 package api
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file runs the Example of the module in the folder consumer against real processes, and kills its daemon.
+// This file runs the Example from the Go module in the folder "consumer" against real daemons. It also kills the daemon that the Example uses.
 
 package api
 
@@ -35,7 +35,7 @@ func TestExternalGoClientFollowsALogAcrossAFailover(t *testing.T) {
 
 	leader, err := f.Leader(ctx)
 	require.NoError(t, err)
-	endpoints := []string{leader.Endpoint()} // the first one serves the log
+	endpoints := []string{leader.Endpoint()} // List the leader first, so that the client reads the log from it.
 	for _, n := range f.Nodes() {
 		if n != leader {
 			endpoints = append(endpoints, n.Endpoint())

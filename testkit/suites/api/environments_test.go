@@ -27,7 +27,8 @@ func askEnvironments(w *world) {
 	conclude := func(id string) {
 		var validated model.Rollout
 		w.Await("the rollout ends", func() bool {
-			// Poll without the validating client, which is slow, so that each state and phase is validated only once.
+			// Poll with a plain call, because validating each response against the OpenAPI document is slow.
+			// Validate only when the rollout's state or phase has changed.
 			var now model.Rollout
 			w.Nodes[0].Call(http.MethodGet, "/v1/rollouts/"+id, nil, &now)
 			if now.State == validated.State && now.Phase == validated.Phase {

@@ -50,7 +50,8 @@ func (b bearer) RoundTrip(r *http.Request) (*http.Response, error) {
 	return b.next.RoundTrip(r)
 }
 
-// scoped is an HTTP transport that sends each request first with the out-of-scope token, and then with the in-scope one.
+// scoped is an HTTP transport for testing permission scopes. It sends each request twice: first with a
+// token whose scope excludes the requested object, and then with one whose scope includes it.
 type scoped struct {
 	*checker
 	next, outsider, insider http.RoundTripper
@@ -58,7 +59,8 @@ type scoped struct {
 
 func (w *world) scoped(c *checker, next http.RoundTripper) scoped {
 	return scoped{c, next,
-		bearer{w.token("outsider", limitedTo("acme/sho", "ap", "shop/prod")...), next}, // prefixes of the insider's scopes
+		// These scopes are prefixes of the insider token's, and must not match them.
+		bearer{w.token("outsider", limitedTo("acme/sho", "ap", "shop/prod")...), next},
 		bearer{w.token("insider", limitedTo("acme/shop", "app/*", "shop/production")...), next},
 	}
 }
@@ -87,14 +89,14 @@ func (s scoped) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 	defer answer.Body.Close()
 	text, err := io.ReadAll(answer.Body)
 	require.NoError(s.t, err)
-	if pattern == "GET /v1/cli" { // The binary is the same for every project, so there is nothing to hide.
+	if pattern == "GET /v1/cli" { // This route returns the CLI binary, which cannot leak another project's data.
 		assert.True(s.t, bytes.HasPrefix(text, []byte("\x7fELF")))
 	} else if scope == "any" && answer.StatusCode < 300 {
 		assert.NotRegexp(s.t, `shop|"app"|web-1`, string(text), "%s shows it to an outsider", pattern)
 	} else {
 		assert.Contains(s.t, string(text), access.ErrDenied.Code, "%s lets an outsider in", pattern)
 	}
-	if pattern == "GET /v1/hosts" { // Use the unscoped caller here, because other tests also list hosts that belong to no environment.
+	if pattern == "GET /v1/hosts" { // Send this request without a scoped token, because other tests expect to see hosts that belong to no environment.
 		return s.next.RoundTrip(again())
 	}
 	return s.insider.RoundTrip(again())
@@ -139,7 +141,7 @@ func askBeyondScopes(w *world) {
 	assert.True(w.t, slices.ContainsFunc(must(owner.Builds(ctx, client.BuildFilter{}))(w).Builds, func(b source.Build) bool { return b.ID == id }))
 	assert.NotEmpty(w.t, must(owner.Releases(ctx, "", client.Page{}))(w).Releases)
 	assert.NotEmpty(w.t, must(owner.Channels(ctx, ""))(w).Channels)
-	w.ok(w.api.Builds(ctx, client.BuildFilter{})) // This request is also sent with the out-of-scope token.
+	w.ok(w.api.Builds(ctx, client.BuildFilter{})) // The test's client also repeats this request with a token whose scopes do not match.
 	w.ok(w.api.Releases(ctx, "", client.Page{}))
 	w.ok(w.admin.SetRepositoryRights(ctx, shop, source.RightsRequest{Pool: new("sandbox"), Secrets: &[]source.SecretRight{}}))
 	w.ok(owner.RemoveRepository(ctx, shop))

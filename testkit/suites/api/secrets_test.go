@@ -23,7 +23,7 @@ func askSecrets(w *world) {
 	assert.EqualValues(w.t, 1, must(w.api.RevertSecret(ctx, model.RevertRequest{Scope: shop, Name: "A"}))(w).RevertedTo)
 	w.ok(w.api.RemoveSecrets(ctx, model.RemoveRequest{Scope: shop, Names: []string{"A"}}))
 
-	// A token scope with a project's name covers its environments, but a scope for an environment never covers a repository.
+	// The token scope env/acme covers all environments of the project acme, but no repository.
 	team := must(client.NewWithTransport([]string{"http://localhost"}, bearer{w.token("team", "secret.manage:env/acme", "secret.read:env/acme", "secret.manage:env/acme/shop"), w.Nodes[0].Client().Transport}))(w)
 	w.ok(team.SetSecrets(ctx, model.SetRequest{Scope: model.Scope{Environment: "acme/web"}, Values: map[string]string{"C": "third value"}}))
 	_, err = team.SetSecrets(ctx, model.SetRequest{Scope: shop, Values: map[string]string{"B": "another value"}})

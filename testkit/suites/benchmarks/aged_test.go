@@ -1,6 +1,7 @@
 //go:build e2e
 
-// This file measures what three years of history cost: the database pages that everyday work reads, and the time and memory of cleaning.
+// This file benchmarks a fleet with three years of history. It measures how many database pages
+// routine operations read, and how much time and memory it takes to delete old data.
 
 package benchmarks
 
@@ -49,7 +50,7 @@ func startShipping(b *testing.B, perDay int, o fleet.Options) *shippingFleet {
 	f := &shippingFleet{Fleet: startFleetWith(b, o), b: b}
 	require.NoError(b, f.Postgres().Configure(b.Context(), "shared_preload_libraries", "pg_stat_statements"))
 	require.NoError(b, f.StopPostgres(b.Context()))
-	// Wait until the daemons have noticed the outage. Otherwise their first write afterwards could get a closed session from a pool.
+	// Wait until the daemons have noticed that PostgreSQL is down. Otherwise their first write after its restart could use a dead pooled connection.
 	f.awaitReadiness(http.StatusServiceUnavailable)
 	require.NoError(b, f.StartPostgres(b.Context()))
 	f.awaitReadiness(http.StatusOK)
@@ -138,7 +139,7 @@ func BenchmarkAgedReads(b *testing.B) {
 	}
 }
 
-// storeOldFiles puts an old, empty file into the artifact store for each added release.
+// storeOldFiles creates count empty, year-old blobs in the artifact store, one for each release that the benchmark has added.
 func (f *shippingFleet) storeOldFiles(count int) {
 	for n := 1; n <= count; n++ {
 		sum := sha256.Sum256(binary.BigEndian.AppendUint32(nil, uint32(n)))
@@ -149,7 +150,8 @@ func (f *shippingFleet) storeOldFiles(count int) {
 	}
 }
 
-// BenchmarkAgedCleaning times a garbage collection that finds nothing, pruning each project as the manual describes, and the collection after that.
+// BenchmarkAgedCleaning times three steps on a fleet with a long history: a garbage collection with
+// nothing to delete, `release prune` for each project, and a second garbage collection.
 func BenchmarkAgedCleaning(b *testing.B) {
 	var smaller map[string]float64
 	for _, perDay := range []int{30, 300} {

@@ -27,7 +27,7 @@ import (
 // distantLoopback is the address that reaches 127.0.0.1 over the simulated slow link.
 var distantLoopback = netip.MustParseAddr("10.77.0.2")
 
-// inOwnNetwork reruns the benchmark in a new network namespace. It returns only in that copy.
+// inOwnNetwork reruns the benchmark in a child process with its own network namespace. It returns only in the child.
 func inOwnNetwork(b *testing.B) {
 	const marker = "BENCHMARK_IN_OWN_NETWORK"
 	if os.Getenv(marker) != "" {

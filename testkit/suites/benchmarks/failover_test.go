@@ -26,13 +26,15 @@ import (
 
 const (
 	trials = 7
-	// These are the number of trials with early elections and the pause between them. Early elections must be at least ten seconds apart.
+	// earlyTrials is how many early elections are measured, and earlyRest is the pause between them. Nodes
+	// allow only one early election every ten seconds.
 	earlyTrials = 13
 	earlyRest   = early.Rest + 300*time.Millisecond
 	// settle is how long the benchmark waits for every voter to find the leader and probe it successfully.
 	// An early election is possible only after that.
 	settle = 1500 * time.Millisecond
-	// undisturbed is how long the benchmark sends no queries after a fault, because each query starts a PostgreSQL process.
+	// undisturbed is how long the benchmark waits after a fault before it queries the database. Each query
+	// starts a PostgreSQL process, which would distort the measured failover.
 	undisturbed = 250 * time.Millisecond
 	// outage is how long a partition continues after the failover. Repeated shorter partitions would make the fleet lengthen its timeouts.
 	outage     = 5 * time.Second
@@ -84,9 +86,9 @@ func killed(_ *fleet.Fleet, n *fleet.Node) error { return n.Kill() }
 
 func resumed(ctx context.Context, _ *fleet.Fleet, n *fleet.Node) error { return n.Resume(ctx) }
 
-// BenchmarkFailoverEarly is like BenchmarkFailoverKill, but uses network namespaces. There a dead process's
-// port refuses packets, so elections start early. PostgreSQL runs with fsync, as in production. Jobs are
-// submitted only when the fault is injected, because running them earlier would take CPU from what is measured.
+// BenchmarkFailoverEarly is like BenchmarkFailoverKill, but runs the daemons in network namespaces. Packets to a killed
+// daemon are then refused, so its peers start an election without waiting for a timeout. PostgreSQL runs with fsync, as
+// in production. No jobs are submitted until the daemon is killed, because their CPU use would distort the measurement.
 func BenchmarkFailoverEarly(b *testing.B) {
 	if !fleet.Privileged() {
 		b.Skip("not privileged: a relay between the daemons swallows refusals, so the elections wait for the timers")
@@ -148,7 +150,7 @@ type steps struct {
 
 	noticed, campaigned, elected, barrier, granted, raised, reconciled, leased time.Duration
 	active                                                                     time.Duration // when the last of the lost daemon's roles became active
-	// moved is when the last agent reconnected to another daemon, or 0 if none had to.
+	// moved is the time until all agents of the lost daemon had reconnected to another one. It is 0 if no agent had to reconnect.
 	moved time.Duration
 }
 

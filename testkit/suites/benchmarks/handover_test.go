@@ -18,9 +18,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// BenchmarkPlannedHandOver transfers leadership 100 times, with jobs in the queue. The metric "gap" starts when the first
-// old role instance goes inactive, and ends when the last new one is active. The database may fence an old instance before
-// that start. So the metric "from-grant" gives an upper bound: it starts at the first new grant, if that is earlier.
+// BenchmarkPlannedHandOver transfers leadership 100 times while jobs are queued. The metric "gap" runs from when the first old
+// role instance goes inactive until the last new one is active. That can understate the downtime, because the database may fence
+// an old instance earlier. The metric "from-grant" is an upper bound: it starts at the first new grant, if that is earlier.
 func BenchmarkPlannedHandOver(b *testing.B) {
 	f := startFleet(b)
 	var changes []admin.Change

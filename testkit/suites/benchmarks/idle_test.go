@@ -25,8 +25,9 @@ const (
 	idleFor   = 15 * time.Second // how long CPU time is counted
 )
 
-// BenchmarkIdleDaemon reports resident memory, CPU and context switches of the leader and of the busier follower in a fleet without work. With root privileges
-// the daemons reach each other directly, as in production. Otherwise a UDP relay is between them, which does not carry their idle TCP connections (lifelines).
+// BenchmarkIdleDaemon measures resident memory, CPU time and context switches in an idle fleet. It reports them for
+// the Raft leader, and for the busier of the two followers. When it runs as root, the daemons connect directly, as
+// in production. Otherwise they use a UDP relay, and lack the TCP connections that detect a peer's death.
 func BenchmarkIdleDaemon(b *testing.B) { idleDaemons(b, fleet.Options{}, idleFor) }
 
 // BenchmarkIdleDaemonQuick measures an idle daemon with the short timers of BenchmarkFailoverKillQuick.

@@ -91,7 +91,7 @@ func BenchmarkManyAgents(b *testing.B) {
 	b.Logf("%d agents: at most %.0f MiB resident (%.0f MiB without agents), %.1f %% of a core", manyAgents, most, alone, used)
 }
 
-// agentSocket is the address on which a daemon listens for agents, without the fleet's relay in between.
+// agentSocket returns the address on which daemon n listens for agents. Connecting to it bypasses the test fleet's network relay.
 func agentSocket(b *testing.B, n *fleet.Node) string {
 	config, err := os.ReadFile(filepath.Join(filepath.Dir(n.DataDir()), "forgeyard.ron"))
 	require.NoError(b, err)

@@ -50,7 +50,7 @@ func BenchmarkNomad(b *testing.B) {
 		b.ReportMetric(0, "ns/op")
 		b.ReportMetric(median(rates), "jobs/s")
 	})
-	// The dead leader's ports refuse connections here, which can only favour Nomad.
+	// In this setup, connections to the dead leader are refused at once instead of timing out. That can only improve Nomad's result.
 	b.Run("FailoverKill", func(b *testing.B) {
 		var took []float64
 		for range nomadTrials {

@@ -264,7 +264,7 @@ func (n *nomad) leader(b *testing.B) int {
 	return int(named[0][len(named[0])-1] - '0')
 }
 
-// submit registers a batch job that runs a script count times, and repeats that until server i has taken it.
+// submit sends Nomad server i a batch job that runs the script count times. It retries until the server accepts the job.
 func (n *nomad) submit(b *testing.B, i, count int, script string) {
 	n.await(b, "a job", func() bool { return n.offer(b.Context(), i, count, script) == nil })
 }

@@ -22,7 +22,7 @@ import (
 
 const (
 	slowDiskTrials = 3
-	// slowBefore is how long the disks are slow before the leader is killed. It is also at least the minimum interval between two early elections.
+	// slowBefore is how long the disks are slow before the leader is killed. It is long enough for the cooldown between two early elections to pass.
 	slowBefore = 10 * time.Second
 )
 
@@ -64,7 +64,7 @@ func rough(b *testing.B, s servers) {
 	})
 }
 
-// electionsUnderPauses stops whichever server leads, again and again, and returns by how much the term has risen.
+// electionsUnderPauses repeatedly pauses the current leader with SIGSTOP. It returns the increase of the Raft term, as a count of elections.
 func electionsUnderPauses(b *testing.B, s servers, times int, pause, every time.Duration) float64 {
 	before := s.term(b)
 	for range times {
@@ -103,7 +103,7 @@ func failoverOnSlowDisks(b *testing.B, s servers, fsync time.Duration) time.Dura
 	return trialBound
 }
 
-// daemons implements servers for a Forgeyard fleet.
+// daemons adapts a Forgeyard fleet to the benchmarks' `servers` interface.
 type daemons struct{ *fleet.Fleet }
 
 func (d daemons) leader(b *testing.B) int {

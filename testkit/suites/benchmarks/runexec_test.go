@@ -31,7 +31,7 @@ func BenchmarkRunExec(b *testing.B) {
 	b.ReportMetric(middle(execs).Seconds()/middle(lists).Seconds(), "x-list")
 }
 
-// command prepares a call of the CLI at the fleet's first daemon.
+// command returns a forgeyard CLI command that connects to the fleet's first daemon.
 func command(b *testing.B, f *fleet.Fleet, args ...string) *exec.Cmd {
 	return exec.CommandContext(b.Context(), product.Binary(b), append([]string{"--endpoint", f.Nodes()[0].Endpoint()}, args...)...)
 }

@@ -31,7 +31,7 @@ const (
 	quietFor = 40 * time.Millisecond
 )
 
-// clockFile gets a line from each job: the time of its first command.
+// clockFile is the path of a file to which each job appends the time at which its first command ran.
 type clockFile string
 
 func newClockFile(b *testing.B) clockFile {
@@ -45,7 +45,7 @@ func (c clockFile) script() string {
 	return "date +%s%N >> " + string(c) + "; echo built > result; echo ok"
 }
 
-// await returns the time of the nth job's first command.
+// await waits until the nth job has run its first command, and returns the time that the command recorded.
 func (c clockFile) await(b *testing.B, n int) time.Time {
 	for end := time.Now().Add(trialBound); ; {
 		<-time.After(quietFor)
@@ -136,7 +136,8 @@ func reportFirstCommands(b *testing.B, n int, submit func(i int, script string),
 	b.ReportMetric(median(took), "p50-ms")
 }
 
-// startSupervisingAgent starts `forgeyard agent` as an operator does. The agents of a benchmark's fleet run jobs without supervisors.
+// startSupervisingAgent starts a real `forgeyard agent` process, which runs its jobs under supervisor
+// processes. The benchmark fleet's default agents do not use supervisors.
 func startSupervisingAgent(b *testing.B, f *fleet.Fleet, id string, daemon *fleet.Node) {
 	dir := b.TempDir()
 	issued, err := f.Authority().Issue(pki.Subject{Cluster: f.Cluster(), Kind: pki.KindAgent, ID: id}, pki.Validity{})

@@ -64,7 +64,8 @@ func (s *transferSite) medians(size int) map[string]time.Duration {
 	return medians
 }
 
-// together transfers one file by all methods concurrently. With packet loss they take minutes, and compete for neither bandwidth nor CPU.
+// together transfers a file with every method at once, and returns each method's duration. This saves
+// time under packet loss, where transfers take minutes and are too slow to compete for bandwidth or CPU.
 func (s *transferSite) together(size int) map[string]time.Duration {
 	times := map[string]time.Duration{}
 	var mu sync.Mutex
@@ -81,8 +82,9 @@ func (s *transferSite) together(size int) map[string]time.Duration {
 	return times
 }
 
-// BenchmarkRoughTransfers moves 200 MB over a round trip of 50 ms, without loss and with 0.1 % in each direction. From a
-// rollout and a job it subtracts the time that they take with a tiny file. With -short it leaves out the loss.
+// BenchmarkRoughTransfers measures 200 MB transfers over a network with a round-trip time of 50 ms. It
+// runs without packet loss and then, unless -short is set, with 0.1% loss in each direction. The
+// results for rollouts and jobs exclude their fixed overhead, which is measured with a tiny file.
 func BenchmarkRoughTransfers(b *testing.B) {
 	const size = 200_000_000
 	inOwnNetwork(b)

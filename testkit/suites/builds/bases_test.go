@@ -37,7 +37,7 @@ type grove struct {
 	libHeads []string
 	history  []string
 	seen     map[string][]string    // the files that the jobs saw, by commit; guarded by the mutex of the test's world
-	bulk     map[string]fs.FileInfo // the file "bulk" that a job saw, by commit; guarded by the mutex of the test's world
+	bulk     map[string]fs.FileInfo // bulk maps each commit to the metadata of the file named "bulk", as a job saw it. The test fixture's mutex guards it.
 	kinds    map[string]int
 }
 
@@ -59,7 +59,8 @@ func (g *grove) noise(size int) string {
 	return string(content)
 }
 
-// agent starts an agent that lists each job's files as `git ls-tree` would, including empty folders. It then corrupts the files.
+// agent starts an agent with a fake executor. For each job, it records the source files in the format of `git
+// ls-tree`, plus any empty folders. It then corrupts the files, so that any reuse by a later job is noticed.
 func (g *grove) agent(name string, labels ...string) *bubble.Agent {
 	return g.StartAgentWith(name, 1, runner.ExecutorFunc(func(_ context.Context, task runner.Task, _ io.Writer) runner.Exit {
 		var tree []string
@@ -200,7 +201,7 @@ func keptBases(a *bubble.Agent) []string {
 	return files
 }
 
-// preparedTree waits until the agent has unpacked the newest base in advance, and returns that directory.
+// preparedTree waits until agent a has unpacked the newest base source tree into its cache, ready for the next job. It returns the tree's directory.
 func (g *grove) preparedTree(a *bubble.Agent) string {
 	var base string
 	require.NoError(g.t, g.sql.QueryRow(g.t.Context(), `SELECT encode(digest, 'hex') FROM (`+newestBase+`) b`).Scan(&base))
@@ -333,11 +334,12 @@ func TestBaseSourceArchivesSurviveRetentionAndFailover(t *testing.T) {
 			return err != nil
 		})
 
-		g.head = g.history[0] // Go back in history, so that the new coordinator's mirror never gets the base's commit.
+		g.head = g.history[0] // Rewind the branch, so that the new coordinator never fetches the commit from which the base archive was made.
 		g.requireTree(g.push(trunk, pushes.Files{"bulk": pushes.Deleted, "fewer": strings.Repeat("x", 280<<10)}))
 		require.Equal(t, 2, g.bases())
 
-		// Simulate an agent of an earlier Forgeyard version. An agent with the maximum number of labels cannot announce that it caches base archives.
+		// Simulate an agent that is too old to cache base archives. Agents announce that feature with an extra
+		// label, so give this one the maximum number of labels to leave no room for it.
 		labels := []string{"late"}
 		for len(labels) < 32 {
 			labels = append(labels, fmt.Sprint("label-", len(labels)))

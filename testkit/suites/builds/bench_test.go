@@ -22,8 +22,8 @@ import (
 
 const trials = 15
 
-// BenchmarkPushToJob measures from the return of git push to the job's first command, and from the job's end to the
-// moment at which Gitea has acknowledged the summary.
+// BenchmarkPushToJob measures two latencies: from the return of git push to the job's first command,
+// and from the job's exit until Gitea acknowledges the build's overall commit status.
 func BenchmarkPushToJob(b *testing.B) {
 	for _, size := range []string{"small", "module"} {
 		b.Run(size, func(b *testing.B) {
@@ -82,7 +82,7 @@ func BenchmarkIdleRepositories(b *testing.B) {
 		for bit := range spelling {
 			spelling[bit] ^= byte(i>>bit&1) << 5
 		}
-		var id int64 // Insert the rows directly, because the API refuses a second spelling of a name.
+		var id int64 // Insert the rows directly, because the API refuses repository names that differ only in case.
 		require.NoError(b, m.fleet.Query(b.Context(), `INSERT INTO forge.repositories (name, forge, rights, added_by) SELECT $1, forge, rights, added_by FROM forge.repositories LIMIT 1 RETURNING id`,
 			[]any{owner + "/" + string(spelling)}, &id))
 	}

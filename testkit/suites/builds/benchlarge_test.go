@@ -30,7 +30,7 @@ type timedRepo struct {
 	name, head string
 	starts     string
 	pushes     int
-	green      time.Duration // from the end of the last command to the status at Gitea, after the last push
+	green      time.Duration // green is the time from the end of the latest build's last command until Gitea has the commit status.
 	webhook    time.Duration // the time from the last push until Gitea sent its webhook
 }
 
@@ -52,7 +52,8 @@ func sh(b testing.TB, stdin, script string, args ...string) time.Duration {
 	return time.Since(begun)
 }
 
-// push changes one file, and returns the time from the end of git push to the first command of the last job.
+// push pushes a small commit whose build has the given number of jobs. It returns the time from the
+// end of `git push` until all the jobs have started.
 func (r *timedRepo) push(jobs int) time.Duration {
 	r.pushes++
 	file := "jobs:\n"
@@ -125,8 +126,8 @@ func largeRepo(b *testing.B) (*team, *timedRepo) {
 	return m, r
 }
 
-// rest waits until the agent has prepared count source trees, and returns their paths. It also waits
-// until Gitea is idle, because Gitea computes language statistics for seconds after each push.
+// rest waits for background work that would distort the benchmark. First, the agent must have cached the given number of source
+// trees, whose paths rest returns. Second, Gitea must be idle: it computes language statistics for seconds after each push.
 func (r *timedRepo) rest(b *testing.B, count int) (trees []string) {
 	r.m.await("the trees are prepared", func() bool {
 		trees, _ = filepath.Glob(filepath.Join(r.m.fleet.Dir(), "*", "data", "cache", "tree*"))

@@ -70,7 +70,8 @@ func TestForgeOutageIsReportedAndBuildsResumeAfterIt(t *testing.T) {
 		w.hook(shop, hookSecret)
 		w.Await("the repository is failing", func() bool { return w.repository(shop).Error != "" })
 		require.Equal(t, model.CauseFetchFails, w.why("main").Cause)
-		w.reaches(topic, model.Succeeded) // The failed fetch must not have been taken for a deleted branch.
+		// The topic branch's build must still succeed. That shows that the failed Git fetch was not mistaken for a deletion of the branch.
+		w.reaches(topic, model.Succeeded)
 		<-time.After(92 * time.Second)
 		var codes []string
 		for _, f := range w.via.Await("there are findings", func(s health.ClusterStatus) bool { return len(s.Findings) > 2 }).Findings {

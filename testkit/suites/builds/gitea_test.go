@@ -33,7 +33,8 @@ const (
 	patience = 3 * time.Minute
 )
 
-// team is a fleet of one daemon and two agents, and a Gitea. It polls so rarely that only webhooks can report a push in time.
+// team is a test fixture with a Gitea server and a fleet of one daemon and two agents. The daemon
+// rarely polls Gitea, so it notices a push promptly only if the webhook works.
 type team struct {
 	t     testing.TB
 	gitea *giteatest.Server
@@ -83,7 +84,8 @@ func (m *team) await(what string, ok func() bool) {
 	}
 }
 
-// reaches waits for the build of a ref at a commit.
+// reaches waits for the newest build of ref to be for the given commit and in the given state. It
+// fails the test if the build finishes in another state.
 func (m *team) reaches(ref, commit string, state model.State) (b model.Build) {
 	m.t.Helper()
 	m.await(fmt.Sprintf("the build of %s is %s", ref, state), func() bool {

@@ -49,7 +49,7 @@ type gitHub struct {
 	down         bool
 	limitedUntil time.Time
 	whileLimited int            // requests received while rate-limited
-	delay        time.Duration  // delays the next commit status, which is recorded even if the client has timed out
+	delay        time.Duration  // delay slows down the next request that sets a commit status. The status is recorded even if the client times out.
 	hidden       int            // the number of a pull request that the list omits
 	id           int            // the id that every repository has
 	noPulls      bool           // pull requests are switched off

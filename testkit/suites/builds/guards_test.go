@@ -1,4 +1,5 @@
-// This file tests revoked rights, reused repository names, and that triggers behave as on GitHub and other systems.
+// This file tests builds after a repository's rights are revoked or its name is reused. It also tests
+// that build triggers behave as in GitHub Actions and other CI systems.
 
 package builds
 

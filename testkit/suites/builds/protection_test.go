@@ -1,4 +1,4 @@
-// This file tests that a release is built on a trusted agent, and a build says so when it is not.
+// This file tests that releases are built on trusted agents, and that a build reports it if an untrusted agent was used.
 
 package builds
 
@@ -29,7 +29,7 @@ func (w *world) agentsOf(b model.Build) map[string]string {
 	return agents
 }
 
-// requireExposed asserts that a build has released with the warning that untrusted agents may have built it, and that doctor reports that too.
+// requireExposed asserts that build b has created a release, and that both the build and doctor warn that untrusted agents may have built it.
 func (w secretWorld) requireExposed(b model.Build, why string) {
 	w.t.Helper()
 	require.Len(w.t, b.Releases, 1)

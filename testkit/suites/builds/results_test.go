@@ -88,8 +88,8 @@ func (r *receivers) answerWith(decide func(*http.Request) (*http.Response, error
 	r.answer = decide
 }
 
-// of returns the requests sent to one receiver. If attempts is true, it returns all of them. Otherwise
-// it returns only the accepted ones, without duplicates.
+// of returns the requests that the named notification receiver accepted, without duplicates. If the
+// `attempts` argument is true, it returns every request sent to that receiver instead.
 func (r *receivers) of(receiver string, attempts bool) (found []message) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -314,7 +314,7 @@ func TestResultNotificationsSurviveFailoverAndReceiverOutages(t *testing.T) {
 		s.receivers.answerWith(func(*http.Request) (*http.Response, error) {
 			return response(http.StatusTooManyRequests, http.Header{"Retry-After": {"20"}}), nil
 		})
-		killOwner(fsm.ReleaseCoordinator) // Kill the coordinator while the receiver is still holding its request.
+		killOwner(fsm.ReleaseCoordinator) // Kill the coordinator while it is still waiting for the notification receiver's response.
 		after("the receiver asks for a pause", `SELECT count(*) FROM forge.notification_deliveries WHERE detail LIKE '%Too Many%'`, fsm.ReleaseCoordinator)
 		limited := s.receivers.of("chat", true)
 		s.receivers.answerWith(nil)

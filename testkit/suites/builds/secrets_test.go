@@ -38,10 +38,10 @@ const (
 	token  = `it's "` + canary + `" $HOME\n`
 )
 
-// largeKey has 64 KiB in many lines, and ends in a line break.
+// largeKey is a multi-line secret of 64 KiB that ends in a newline.
 var largeKey = strings.Repeat(canary+"ä\n", 4096)
 
-// secretWorld is a world whose daemons have a key, and whose agents print the secrets that their jobs get.
+// secretWorld is a test fleet whose daemons have an encryption key for secrets. Its agents print the secrets that each job receives.
 type secretWorld struct {
 	*world
 	api *client.Client
@@ -111,7 +111,7 @@ func (w secretWorld) answer(path string) string {
 	return string(text)
 }
 
-// requireNowhere asserts that the canary is in no table, and in no file below the folders.
+// requireNowhere asserts that the test's secret value (canary) appears in no database table, and in no file below the folders.
 func (w secretWorld) requireNowhere(folders ...string) {
 	require.Zero(w.t, w.count(`
 SELECT count(*) FROM pg_tables WHERE schemaname IN ('forge', 'coordination')
@@ -146,8 +146,8 @@ func TestStoredSecretsReachOnlyTheirJobs(t *testing.T) {
 		require.Contains(t, w.why("main").Message, "no trusted agent exists")
 		require.Empty(t, w.startsOf(waiting), "an agent that is not trusted has run it")
 
-		// Simulate an agent of an earlier Forgeyard version. With this many labels, it has no room for the
-		// label that advertises support for stored secrets.
+		// Simulate an old agent that does not support stored secrets. An agent advertises that support with a
+		// label, so fill its label list until there is no room for it.
 		w.trust("released", true)
 		released := w.agent("released", func(cfg *runner.AgentConfig) {
 			for i := range runs.MaxLabels - 2 {
@@ -159,7 +159,8 @@ func TestStoredSecretsReachOnlyTheirJobs(t *testing.T) {
 		require.Empty(t, w.startsOf(waiting), "an agent that cannot fetch secrets has run it")
 		released.Stop()
 
-		// Mark the build's rights as checked, as if the job had started sooner. Otherwise the coordinator would cancel the build.
+		// Change the repository's rights, but mark the build as already checked against the new rights. This
+		// simulates a job that starts before the coordinator notices the change and cancels the build.
 		_, err := w.sql.Exec(t.Context(), `SET LOCAL session_replication_role = replica;
 UPDATE forge.repositories SET rights = rights || '{"secrets": [{"refs": "default-branch", "names": ["KEY"]}]}';
 UPDATE forge.builds SET checked_rights = (SELECT md5(rights::text || default_branch) FROM forge.repositories)`)
@@ -191,7 +192,8 @@ WITH copied AS (UPDATE forge.secret_versions v SET ciphertext = o.ciphertext FRO
 		w.act(w.builds(other)[0], "rerun")
 		w.failsWith(other, "FY-SECRET-003")
 
-		// This run imitates a build as closely as an API caller can. Only trusted agents are left to run it.
+		// Submit a run through the API that looks as much like a build as possible. Trust the last untrusted
+		// agent first, so that only trusted agents can take the run.
 		w.trust("plain", true)
 		var byHand runs.RunDocument
 		spec := runs.RunSpec{Name: "acme/shop#1", Jobs: []runs.JobSpec{

@@ -1,4 +1,5 @@
-// This file tests that a successful build releases the files of its own commit. It covers caches, path filters, release entries, tags and concurrency groups.
+// This file tests that a build's release contains the files of that build's commit, and never those of
+// another. It covers caches, path filters, `release` entries, tags and concurrency groups.
 
 package builds
 
@@ -25,7 +26,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// shellAgent runs each job's first step for real, and returns a function that gives the output of a build's job.
+// shellAgent starts an agent that executes the first step of each job as a real process. The returned
+// function looks up what that step printed in a given build.
 func (w *world) shellAgent() (output func(model.Build) string) {
 	outputs := map[string]string{}
 	w.StartAgentWith("shell", 1, runner.ExecutorFunc(func(_ context.Context, task runner.Task, _ io.Writer) runner.Exit {

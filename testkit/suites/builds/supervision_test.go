@@ -1,4 +1,5 @@
-// This file tests a build's worker that panics, and that the runs and releases of a build are written under the coordinator's fence.
+// This file tests recovery from a panic in a build's worker. It also tests that the coordinator
+// creates a build's runs and releases in fenced transactions.
 
 package builds
 
@@ -98,7 +99,8 @@ func TestCommitStatusIsSentLaterIfItsReporterPanics(t *testing.T) {
 	})
 }
 
-// labelOfGoroutine returns the profile's entry for the calling goroutine, which has its actor's path.
+// labelOfGoroutine returns the calling goroutine's entry in the pprof goroutine profile. The entry's
+// labels include the path of the goroutine's actor.
 func labelOfGoroutine() string {
 	var profile strings.Builder
 	_ = pprof.Lookup("goroutine").WriteTo(&profile, 1) // The error is ignored, because writing to a strings.Builder never fails.

@@ -40,8 +40,8 @@ func TestBuildCompletesWhenTheCoordinatorIsLostAtAnyStep(t *testing.T) {
 	}
 }
 
-// loseOwner injects a fault into the daemon that runs the coordinator. It calls begin(), and injects the fault when the coordinator reaches
-// the given step. The old coordinator then continues immediately, unless the fault is a pause, which lasts until meanwhile() returns.
+// loseOwner calls begin(), waits until the coordinator reaches the given step, and injects the fault into the coordinator's daemon.
+// If the fault is a pause, that coordinator stays blocked until meanwhile() returns. After any other fault it is unblocked at once.
 func (w *world) loseOwner(fault string, step source.Step, begin, meanwhile func()) {
 	for _, n := range w.Nodes {
 		n.Await("all are healthy", func(s health.ClusterStatus) bool { return s.Quorum.VotersHealthy == 3 && s.Roles.Active == 3 })
@@ -68,7 +68,8 @@ func (w *world) loseOwner(fault string, step source.Step, begin, meanwhile func(
 		close(trap.resume)
 	}
 	w.Heal()
-	if fault != "killed" && owner.Ended() != "" { // The daemon's process exits if a role does not stop in time.
+	// A daemon that was not killed may still have exited, which it does if one of its roles fails to stop in time.
+	if fault != "killed" && owner.Ended() != "" {
 		owner.Kill()
 	}
 	if !owner.Running() {
@@ -123,7 +124,7 @@ func (w *world) bringForward() {
 	require.NoError(w.t, err)
 }
 
-// A submission whose outcome is unknown can arrive after its build has been superseded.
+// The submission of a build's run can be delayed until after a newer push has superseded the build. That late run must be cancelled.
 func TestLateRunOfASupersededBuildIsCancelled(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {

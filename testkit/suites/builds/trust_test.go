@@ -51,7 +51,7 @@ func TestBuildsNeedRightsForSecretsReleasesAndTrustedAgents(t *testing.T) {
 			require.Empty(t, b.Releases)
 			require.Zero(t, w.count(`SELECT count(*) FROM forge.runs WHERE queue <> 'default'`))
 		}
-		branch := w.push("refs/heads/v2", nil) // This branch has a name that matches the pattern of the tags that may release.
+		branch := w.push("refs/heads/v2", nil) // A branch must not get the right to release just because its name matches the pattern for release tags.
 		w.reaches(branch, model.Running)
 		<-time.After(3 * time.Second)
 		require.Equal(t, "job build: its build has no right to secrets, and every matching agent holds secrets", w.why("v2").Message)

@@ -1,4 +1,4 @@
-// This file sets up a fleet in virtual time with a forge, real repositories and agents that note what their jobs see.
+// This file sets up a fleet in virtual time, with a forge and real Git repositories. Its agents record what each job receives.
 
 package builds
 
@@ -46,7 +46,8 @@ const (
 	maxEntries = 50 // the limit on the entries of a commit's tree
 )
 
-// releasing is a build file that makes a release from every ref that is allowed to. The file "seconds" sets how long its job takes.
+// releasing is a build file that creates a release on every Git ref with the right to do so. A test
+// sets the job's duration through a file named "seconds".
 const releasing = `
 jobs:
   test: {argv: [test]}
@@ -55,7 +56,7 @@ release:
   - {project: shop, files: [build/app], promote: staging}
 `
 
-// started records what one attempt of a job saw.
+// started records the agent, environment variables and files with which a job attempt started.
 type started struct {
 	agent, job string // job is the last argument of the job's command.
 	env        map[string]string
@@ -267,7 +268,7 @@ func (w *world) reaches(commit string, state model.State) (b model.Build) {
 	return b
 }
 
-// shows waits until the forge shows a status in a state.
+// shows waits until the named commit status at the forge has the given state, and returns that status.
 func (w *world) shows(commit, context string, state model.StatusState) commitStatus {
 	w.t.Helper()
 	w.Await(fmt.Sprintf("%s of %.7s is %s", context, commit, state), func() bool { return w.forge.status(commit, context).State == string(state) })

@@ -187,7 +187,7 @@ func TestMisconfiguredDaemonExitsWithoutChangingFiles(t *testing.T) {
 	t.Run("the copies themselves are good", func(t *testing.T) { veteran.branch(t).start(t).leads() })
 }
 
-// The commands that run processes are as strict about their arguments as the others.
+// The commands daemon, agent, dev and demo must reject wrong arguments as strictly as all other commands do.
 func TestLongRunningCommandsRefuseWrongArguments(t *testing.T) {
 	exe := product(t)
 	for _, args := range []string{"daemon extra", "daemon --bogus", "agent extra", "dev bogus", "dev kill", "dev kill a b", "dev --port x", "demo extra"} {
@@ -277,5 +277,5 @@ func TestUnusableDatabaseStopsRolesButNotRaft(t *testing.T) {
 	}
 }
 
-// deadDSN names a directory without a server.
+// deadDSN is a PostgreSQL connection string that cannot connect, because its socket directory does not exist.
 const deadDSN = "host=/nonexistent user=forgeyard_app dbname=forgeyard sslmode=disable"

@@ -1,4 +1,4 @@
-// This file runs the binary to completion.
+// This file has helpers that run the forgeyard binary and wait for it to exit.
 
 package cli
 
@@ -34,8 +34,8 @@ func product(t testing.TB) string {
 	return out
 }
 
-// scratch is a directory with a short path (unix sockets live below it) that
-// another user may pass through (PostgreSQL, when the tests run as root).
+// scratch returns a temporary directory. Its path is short enough for Unix sockets. Other users may
+// traverse it, because PostgreSQL runs as another user when the tests run as root.
 func scratch(t testing.TB) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "fyc")

@@ -51,7 +51,7 @@ func (d *dev) output() string {
 	return string(b)
 }
 
-// pointer is the file by which sub-commands find the fleet.
+// pointer returns the path of the file that tells subcommands where the dev fleet is.
 func (d *dev) pointer() string {
 	found, err := filepath.Glob(filepath.Join(d.temp, "forgeyard-dev.*"))
 	require.NoError(d.t, err)
@@ -72,14 +72,14 @@ func (d *dev) suggested() (lines []string) {
 	return lines
 }
 
-// shell is a second terminal in which the banner's eval line was run.
+// shell returns a command that runs the given line as a user would in a second terminal, after evaluating the output of `forgeyard dev env`.
 func (d *dev) shell(ctx context.Context, line string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "sh", "-c", `eval "$(`+d.exe+` dev env)"; exec `+line)
 	cmd.Dir, cmd.Env = "/", environment("TMPDIR="+d.temp)
 	return cmd
 }
 
-// try runs one suggested line to its end.
+// try runs a command line that `forgeyard dev` has suggested, and asserts that it succeeds and prints something.
 func (d *dev) try(line string) {
 	d.t.Helper()
 	ctx, cancel := context.WithTimeout(d.t.Context(), commandBound)

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// TestDevFleetRestartsAfterBeingKilled kills a fleet's parent first, so that the fleet under test has to start despite the leftovers of a killed one.
+// TestDevFleetRestartsAfterBeingKilled kills a `forgeyard dev` process. A second dev fleet must then start despite what the first has left behind.
 func TestDevFleetRestartsAfterBeingKilled(t *testing.T) {
 	exe, temp, logs := product(t), scratch(t), scratch(t)
 	victim := startDev(t, exe, temp, filepath.Join(logs, "first"))

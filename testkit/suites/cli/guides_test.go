@@ -1,7 +1,6 @@
 //go:build e2e
 
-// This file tests that the commands of the guides run word for word on `forgeyard dev`, beside the files that the
-// guides show.
+// This file runs the guides' commands verbatim against `forgeyard dev`, in a directory that contains the guides' example files.
 
 package cli
 
@@ -58,8 +57,8 @@ func (r reader) run(t require.TestingT, line string) string {
 	return out
 }
 
-// follow writes the files that a manual page shows, and runs its commands. If a command line begins
-// with a key of the given map, that key's value is run in its place.
+// follow works through a page of the manual: it writes the files that the page shows, and runs its commands. The
+// map "instead" overrides commands. Each key is the prefix of a command line, and its value is the replacement.
 func (r reader) follow(page string, instead map[string]string) {
 	text, err := os.ReadFile("../../../docs/" + page + ".md")
 	require.NoError(r.t, err)
@@ -74,7 +73,7 @@ func (r reader) follow(page string, instead map[string]string) {
 			for start, other := range instead {
 				if strings.HasPrefix(line, start) {
 					line = strings.ReplaceAll(other, "LINE", strings.TrimSpace(line))
-					break // Stop at the first match, because the replacement may itself begin with another key.
+					break // Stop at the first match, or the replaced line could be replaced again.
 				}
 			}
 			r.run(r.t, strings.TrimSpace(line))
@@ -154,7 +153,7 @@ func TestCommandsOfTheGuidesWork(t *testing.T) {
 	await("forgeyard env status shop/staging | grep '^live'")
 	await("forgeyard build show acme/shop#1 | grep -i 'waits\\|approv'")
 
-	// Replace the command about tasks, because this service has none.
+	// Replace the guide's `env tasks` example, because the test's service has no tasks.
 	r.follow("troubleshooting", map[string]string{"forgeyard env tasks": "forgeyard env tasks shop/production"})
 	r.follow("secrets", map[string]string{
 		"forgeyard fleet": "true", "forgeyard agents trust": "forgeyard agents trust agent-2",

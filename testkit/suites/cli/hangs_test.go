@@ -72,7 +72,7 @@ var hangs = []hang{
 		return []string{"cluster", "add", pipe}
 	}, 1, 0, 130, "interrupted"},
 	{"key of the authority", func(t *testing.T, s *site, pipe string) []string {
-		require.NoError(t, os.Symlink(pipe, filepath.Join(s.dir, pki.CAKeyFile))) // Put the blocking pipe next to ca.crt.
+		require.NoError(t, os.Symlink(pipe, filepath.Join(s.dir, pki.CAKeyFile))) // Make the CA's key file a named pipe, so that reading it blocks.
 		return []string{"pki", "issue", "agent", "a", "--dir", s.dir}
 	}, 1, 0, 130, "interrupted"},
 	{"token of a command", func(_ *testing.T, _ *site, pipe string) []string {
@@ -80,7 +80,7 @@ var hangs = []hang{
 	}, 1, 0, 130, "interrupted"},
 }
 
-// agentOn returns the arguments for an agent that has a blocking pipe in place of one of its files.
+// agentOn returns the command line of an agent that will hang on file I/O, because its highwater.json is a symlink to the given pipe.
 func agentOn(t *testing.T, s *site, pipe string) []string {
 	cert, key := s.issue(t, s.ca, pki.Subject{Kind: pki.KindAgent, ID: "agent-1"}, "agent", pki.Validity{})
 	dir := filepath.Join(s.dir, "agent")

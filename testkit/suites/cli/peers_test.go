@@ -27,8 +27,8 @@ func fy(c transport.Code) string {
 	return code
 }
 
-// TestWrongCertificatesAreRefused presents each kind of certificate to each socket of a running daemon, for every RPC
-// family. The daemon must close each connection with the right reason, both on the wire and in its log.
+// TestWrongCertificatesAreRefused tries every combination of wrong certificate, socket and RPC family against a
+// running daemon. The daemon must close each connection, and give the right reason both to the peer and in its log.
 func TestWrongCertificatesAreRefused(t *testing.T) {
 	d := newSite(t, product(t)).start(t, "--bootstrap").leads()
 	stranger, err := pki.NewAuthority("", pki.AuthorityOptions{})
@@ -76,7 +76,8 @@ func TestWrongCertificatesAreRefused(t *testing.T) {
 			for _, family := range c.families {
 				conn := dial(t, c.socket, pair(t, issued))
 				err := conn.greet(c.says)
-				if c.want == transport.CodeWrongFamily { // Everything else is valid, so the daemon answers the hello.
+				// In this case the handshake succeeds, and the daemon rejects only the following frame, for its message family.
+				if c.want == transport.CodeWrongFamily {
 					require.NoError(t, err)
 					err = conn.send(frame(byte(family), 1, encoded(t, map[int]any{1: true, 2: "ping"})))
 				}
@@ -180,8 +181,8 @@ func TestOversizedProposalNeverReachesTheLog(t *testing.T) {
 	require.NoError(t, err)
 	conn := dial(t, d.Cluster, cert)
 	require.NoError(t, conn.greet(hello(who)))
-	// Retry until the log index stays unchanged for one round, because a new leader may still be committing
-	// role assignments. If a bad proposal were accepted, the index would advance in every round.
+	// The invalid proposals must not advance the Raft log index. A new leader may still advance it by assigning
+	// roles, so repeat until one round leaves it unchanged. An accepted proposal would advance it in every round.
 	for round := 1; ; round++ {
 		before, ok := d.status()
 		require.True(t, ok)

@@ -83,7 +83,7 @@ func hello(s pki.Subject) transport.Hello {
 	return transport.Hello{Cluster: s.Cluster, ID: s.ID, Incarnation: fsm.IncarnationID(ulid.Make()), ProtocolMin: 1, ProtocolMax: 1}
 }
 
-// greet sends the first exchange and waits for its answer, or for the end of the connection.
+// greet sends the hello message, and waits for the reply or for the connection to close.
 func (c *raw) greet(h transport.Hello) error {
 	return c.send(frame(helloFamily, 1, encoded(c.t, map[int]any{1: h})))
 }
@@ -102,8 +102,7 @@ func (c *raw) ask(b []byte) (payload []byte, err error) {
 	if err != nil {
 		return nil, err
 	}
-	// The daemon may respond and stop reading before this side has closed the stream. The response then matters more
-	// than the write error.
+	// Read the response even if sending fails. The daemon may answer and stop reading early, which causes a write error here.
 	_, sendErr := s.Write(b)
 	sendErr = errors.Join(sendErr, s.Close())
 	if err := s.SetReadDeadline(time.Now().Add(rawBound)); err != nil {

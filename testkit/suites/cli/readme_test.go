@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file tests that the shell blocks of README.md run word for word beside the example that `make run` starts.
+// This file runs the shell blocks of README.md verbatim, while the example that `make run` starts is running.
 
 package cli
 
@@ -37,7 +37,7 @@ func readmeBlocks(t *testing.T) (blocks [][]string) {
 func TestCommandsOfTheReadmeWork(t *testing.T) {
 	blocks := readmeBlocks(t)
 	require.Len(t, blocks, 4)
-	install, push, failover := blocks[0], blocks[2], blocks[3] // make hosttest runs the second block, which needs a server.
+	install, push, failover := blocks[0], blocks[2], blocks[3] // blocks[1] needs a server, so `make hosttest` tests it instead.
 
 	// The README's first code block clones this repository and runs its tests. Instead of its `make run`,
 	// run the equivalent `forgeyard dev --example`.

@@ -34,7 +34,7 @@ type site struct {
 	Cluster, Agents, HTTP string // addresses
 	Seed                  string // "" for none
 	Owner, App, Direct    string // DSNs; "" for none
-	ClusterExtra          string // further text inside cluster: (…)
+	ClusterExtra          string // extra settings for the configuration file's `cluster` section
 }
 
 // newSite creates the files of one daemon, with a new certificate authority.
@@ -66,7 +66,8 @@ func (s *site) issue(t testing.TB, ca *pki.Authority, who pki.Subject, name stri
 	return cert, key
 }
 
-// branch returns the files of a second daemon with the same node identity, a copy of the data, and different addresses.
+// branch sets up the files for a clone of this daemon. The clone has the same node identity and a copy
+// of the data directory, but different addresses.
 func (s *site) branch(t testing.TB) *site {
 	t.Helper()
 	b := siteOf(t, s.exe, s.ca, s.id)

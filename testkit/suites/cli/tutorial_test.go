@@ -21,7 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// lesson is one block of commands, and the output that the page shows for it.
+// lesson is one block of commands in the tutorial, with its expected output.
 type lesson struct{ commands, output string }
 
 func lessons(t *testing.T) (all []lesson) {
@@ -48,7 +48,7 @@ func normalized(text string) string {
 	return varying.ReplaceAllString(strings.Join(strings.Fields(text), " "), "_")
 }
 
-// shows reports whether got is the lesson's output, in which … stands for any text.
+// shows reports whether got matches the output that the tutorial shows for this command. A … in the tutorial matches any text.
 func (l lesson) shows(got string) bool {
 	pattern := strings.ReplaceAll(regexp.QuoteMeta(normalized(l.output)), "…", ".*")
 	return regexp.MustCompile("^" + pattern + "$").MatchString(normalized(got))
@@ -111,7 +111,7 @@ func TestTutorialCommandsPrintWhatThePageShows(t *testing.T) {
 		}
 	}
 
-	// The reference of metrics is generated from the source. This fleet has used every role, so its real metrics show whether the reference misses one.
+	// Check that the generated metrics reference is complete. This fleet is suitable for that, because the tutorial has exercised every role.
 	t.Run("the reference lists every metric", func(t *testing.T) {
 		page, err := os.ReadFile("../../../docs/reference/metrics.md")
 		require.NoError(t, err)

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file tests processes whose log nobody reads.
+// This file tests how processes behave when nothing reads their log output.
 
 package cli
 

@@ -54,8 +54,8 @@ func BenchmarkConsole(b *testing.B) {
 	api, home := s.Nodes()[2].Endpoint(), s.Nodes()[2].Endpoint()+"/console/" // Use the third daemon, which is a follower.
 	report(b, "overview", loadPage(b, home+"fleet", 500))
 
-	// Measure from the start of the transfer. Its response comes only when the new leader's roles are active, which
-	// would understate the delay.
+	// Measure from the start of each leadership transfer. The transfer request returns only when the new
+	// leader's roles are active, so measuring from there would understate the delay.
 	browser := newBrowser(b)
 	browser.open(home + "fleet")
 	var took []time.Duration
@@ -95,8 +95,8 @@ func firstScreen(b *testing.B, browser *browser, url, selector, want string) tim
 const fullLog = `awk 'BEGIN { for (n = 1; n <= 780000; n++) if (n == 770000) print "--- FAIL: TestCheckout"; else
 	printf "\033[32mok\033[0m  shop/internal/cart/case_%06d  %09d  coverage: 81.5%% of statements\n", n, rand() * 1e9 }'; exit 1`
 
-// BenchmarkWork opens full logs, searches them, and opens a run of 2,000 jobs, in Chromium. No daemon has read a log
-// before it is opened.
+// BenchmarkWork measures three console operations in Chromium: opening a full job log, searching it,
+// and opening a run of 2,000 jobs. Each log is opened cold, before any daemon has read it.
 func BenchmarkWork(b *testing.B) {
 	const trials = 5
 	s := start(b, fleet.Options{})

@@ -27,7 +27,8 @@ var pages = [][2]string{
 	{"releases", "app/stable"}, {"deployments", "number 1"}, {"maintenance", "Everything works"}, {"recovery", "recover quorum"}, {"audit", "release.promote"},
 }
 
-// fill gives the fleet a run with a graph, a release that waits for approval, a deployment and a change of leader.
+// fill creates sample content for the console's pages: a run with dependent jobs, a release that
+// awaits approval, a deployment and a change of leader.
 func (s *site) fill(api string) (run string) {
 	type job struct {
 		Name  string   `json:"name"`

@@ -52,13 +52,15 @@ func (b *browser) inspect(page string) {
 		if i == len(looks)-1 {
 			only = "undefined"
 		}
-		// A log's lines are all alike, and checking the contrast of a thousand takes many seconds.
+		// Run the accessibility check on only the first few log lines and job rows. They all look alike, and
+		// checking the colour contrast of a thousand takes many seconds.
 		assert.Empty(b.t, b.eval(`axe.run({exclude: ["#log div:nth-of-type(n+12):not(.failure, .picked)", ".jobs tr:nth-child(n+12)"]}, {resultTypes: ["violations"], runOnly: `+only+`})
 			.then(r => r.violations.filter(v => /serious|critical/.test(v.impact)).map(v => v.id + " " + v.nodes[0].html))`), name)
 	}
 }
 
-// picture is like inspect, but runs only if screenshots are requested, because another test checks this page's markup.
+// picture takes screenshots of a page by calling inspect, if FORGEYARD_SCREENSHOTS is set. Use it
+// instead of inspect when another test already checks the page's markup.
 func (b *browser) picture(page string) {
 	b.t.Helper()
 	if os.Getenv("FORGEYARD_SCREENSHOTS") != "" {

@@ -74,7 +74,7 @@ awk -v broken=$broken 'BEGIN { for (n = 4; n <= 20000; n++)
 exit $broken
 `
 
-// team is a fleet that builds a repository of a Gitea, and deploys it to three hosts.
+// team is a test fleet that builds a repository from a Gitea server, and deploys the result to three hosts.
 type team struct {
 	*site
 	gitea            *giteatest.Server
@@ -209,7 +209,7 @@ func (b *browser) download(selector, name string) string {
 	return string(content)
 }
 
-// inSight asserts that a line is within the visible part of the log.
+// inSight waits until the given line of the log is visible in the browser.
 func (b *browser) inSight(line int) {
 	b.t.Helper()
 	b.until(fmt.Sprintf(`((line, log) => line.height && line.top >= log.top && line.bottom <= log.bottom)(

@@ -54,7 +54,7 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
-// nestings lists "parent > child", with ">>" where the child ran on another node.
+// nestings lists the parent-child pairs among the received trace spans, as "parent > child". It uses ">>" if the child span ran on another node.
 func (r *receiver) nestings() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -76,7 +76,8 @@ func TestDaemonsExportTheirMetricsAndTraceSpans(t *testing.T) {
 	s := start(t, fleet.Options{Env: []string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + otlp.URL, "OTEL_BSP_SCHEDULE_DELAY=100"}})
 	api := s.Nodes()[0].Endpoint()
 
-	// Scrape before anything has happened. Every counter must already exist, because increase() would miss the first event of one that appears later.
+	// Scrape the metrics of the idle fleet. Every counter must already exist, because Prometheus's
+	// increase() misses the first increment of a counter that is created on first use.
 	var scrape string
 	for _, n := range s.Nodes() {
 		resp, err := http.Get(n.Endpoint() + "/metrics")

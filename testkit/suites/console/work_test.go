@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file tests the rest of a developer's pages, on the fleet of the journey.
+// This file tests more of the console pages that developers use. It reuses the fleet that the user journey test sets up.
 
 package console
 
@@ -56,8 +56,8 @@ func (m *team) releaseByHand(b *browser) {
 	b.await("#rollout .title", "live")
 	m.serves("main.1-")
 
-	// Confirming an outdated prompt does nothing.
-	// Select the version explicitly, because the page does not preselect one that was rolled back.
+	// Check that confirming an outdated deploy prompt has no effect. The version must be selected
+	// explicitly, because the page does not preselect a version that was rolled back.
 	b.eval(`document.querySelector("[name=version]").selectedIndex = 0`)
 	b.click(`form[action$="/deploy"] button`)
 	b.await("form.card", "Deploy main.3-")
@@ -225,7 +225,7 @@ func (m *team) liveLog(b *browser) {
 	require.Equal(b.t, "2", b.eval(`document.querySelectorAll("#runs li").length`))
 }
 
-// largeRun checks the page of a run with 500 jobs, of which only the 400th can run, and fails.
+// largeRun checks the console's page for a run with 500 jobs. Job 400 fails, and nearly all others stay queued because no agent has their label.
 func (m *team) largeRun(b *browser) {
 	jobs := []runner.JobSpec{script("prepare", "true")}
 	for n := 2; n <= 500; n++ {

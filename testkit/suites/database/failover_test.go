@@ -55,7 +55,8 @@ func TestDaemonsAcceptALosslessFailoverAndRefuseTheOldPrimary(t *testing.T) {
 func (s *site) tool(srv *postgres.Server, name string, args ...string) {
 	cmd, err := srv.Tool(s.t.Context(), name, args...)
 	require.NoError(s.t, err)
-	// A restore deadlocks with the daemons' open sessions. PostgreSQL cancels whichever session checks for deadlocks first, so make the restore check late.
+	// Restoring the database can deadlock with the daemons' sessions, and PostgreSQL aborts whichever side detects
+	// that first. Give the restore a long deadlock_timeout, so that a daemon's transaction is aborted instead.
 	cmd.Env = append(cmd.Environ(), "PGOPTIONS=-c deadlock_timeout=1min")
 	out, err := cmd.CombinedOutput()
 	require.NoError(s.t, err, string(out))
@@ -112,8 +113,8 @@ func TestOneCommandRecoversFromLostCommitsOrAReplacedDatabase(t *testing.T) {
 	s.recover()
 
 	stop()
-	// Submit a new run, because the load's last one may have been stored after the dump, and so be lost. Retry, because a follower accepts the new
-	// server a moment after the leader.
+	// Submit a new run, because the background load's last run may be newer than the dump and therefore lost.
+	// Retry, because the other daemons accept the new PostgreSQL server slightly later than the leader.
 	var id string
 	require.Eventually(t, func() bool {
 		run, err := s.Submit(t.Context(), 0, fleet.ShellRun("moved", 1, "true"))
@@ -125,8 +126,7 @@ func TestOneCommandRecoversFromLostCommitsOrAReplacedDatabase(t *testing.T) {
 	out, exit = s.cli("events", "--run", id)
 	require.Zero(t, exit, out)
 	require.Contains(t, out, "job.succeeded")
-	// The audit record appears late. The daemon was still refusing to use the database when it wrote the
-	// record, so it must copy it from its local file.
+	// Wait for the audit record. The daemon wrote it to a local file while it was still refusing to use the database, and copies it over later.
 	require.Eventually(t, func() bool {
 		out, _ := s.cli("audit", "list", "--action", "recover_database")
 		return strings.Contains(out, "generation 3 -> 4")

@@ -34,7 +34,7 @@ type site struct {
 	exe string
 }
 
-// newDir is short, because unix sockets live below it. It is kept when the test fails.
+// newDir creates a temporary directory whose path is short enough for Unix sockets. The directory is kept if the test fails.
 func newDir(t *testing.T) string {
 	dir, err := os.MkdirTemp("", "fydb")
 	require.NoError(t, err)
@@ -106,7 +106,7 @@ func (s *site) count(sql string, args ...any) (n int) {
 
 func (s *site) leases() int { return s.count("SELECT count(*) FROM forge.leases") }
 
-// awaitLease returns how long the next lease took.
+// awaitLease waits until the scheduler grants one more lease, and returns how long that took.
 func (s *site) awaitLease() time.Duration {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(s.t.Context(), patience)

@@ -68,7 +68,8 @@ func TestDaemonWorksThroughPgBouncer(t *testing.T) {
 			stop()
 			require.Empty(t, s.settle().Problems())
 
-			// Without the pooler no daemon may stay ready, because the health check must use the same path as real work.
+			// Killing PgBouncer must make every daemon unready. This proves that the readiness check connects
+			// through PgBouncer, as ordinary queries do.
 			require.NoError(t, pooler.Process.Kill())
 			require.Eventually(t, func() bool { return s.ready() == 0 }, patience, poll)
 		})

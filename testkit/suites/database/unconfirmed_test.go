@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file tests that a repeated CI job does not report a release which a failover would lose.
+// This file tests that a retried CI job does not report a release as created while a PostgreSQL failover could still lose it.
 
 package database
 
@@ -38,7 +38,8 @@ func TestRepeatedShipCommandWaitsForTheSynchronousStandby(t *testing.T) {
 	out, exit = s.cli(job...)
 	require.Zero(t, exit, out)
 
-	// Pause PostgreSQL's standby. A release created now is not replicated, just as if its wait for the standby had been cancelled.
+	// Pause PostgreSQL's standby, so that the next release is not replicated. This has the same effect as
+	// cancelling the commit's wait for the standby.
 	require.NoError(t, standby.Pause())
 	out, exit = s.cli(append(job, "--timeout", "3s")...)
 	require.NoError(t, standby.Resume())

@@ -1,6 +1,7 @@
 //go:build chaos
 
-// This file applies each fault to its own fleet, and compares terms and epochs before and after.
+// This file tests whether faults cause elections or move roles. It injects each fault into a separate
+// fleet, and compares the Raft terms and the epochs before and after.
 
 package elections
 
@@ -27,26 +28,27 @@ import (
 )
 
 const (
-	suite = "elections" // name in the record of chaos runs
+	suite = "elections" // this suite's name in the fault counts that testkit/record keeps
 	role  = fsm.SchedulerLeader
 	bound = 90 * time.Second // timeout of one step
 	// atOnce is the time within which a restarted leader must have bound its port again.
 	atOnce = 50 * time.Millisecond
-	// campaigned is the log message of a daemon that starts an early election, and timedOut that of one whose election timeout expires.
+	// A daemon logs the message in "campaigned" when it starts an early election. It logs the message in
+	// "timedOut" when it starts an election after a heartbeat timeout.
 	campaigned = "campaigning early"
 	timedOut   = "heartbeat timeout reached, starting election"
 	// established is the log message of a daemon that has become leader.
 	established = "leadership established"
 )
 
-// cost counts how often a fault killed the leader. Each death may use up one Raft term and one role
-// epoch. The field atOnce counts the deaths that were followed by an instant restart.
+// cost counts the leader deaths that a fault has caused. The test allows one new Raft term and one new
+// role epoch for each. atOnce counts the deaths after which the leader was restarted immediately.
 type cost struct{ deaths, atOnce int }
 
 // line is a test case for one kind of fault. Its fault function runs until ctx is done, and returns how many new terms and epochs are acceptable.
 type line struct {
 	name     string
-	late     bool // ICMP refusals do not arrive, so elections wait for the timeout
+	late     bool // If late is set, ICMP errors are dropped, so a dead leader is detected only by the election timeout.
 	needsNet bool // the fault needs network namespaces
 	fault    func(ctx context.Context, t *testing.T, f *fleet.Fleet) cost
 }
@@ -109,7 +111,7 @@ func run(t *testing.T, f *fleet.Fleet, l line, counts *record.Suite) {
 	require.EqualValues(t, allowed.deaths, grants, "epochs")
 	require.EqualValues(t, allowed.deaths, logged(t, f, established)-leaders, "leaders")
 	if l.late && allowed.deaths > 0 {
-		// In an election after a timeout, two candidates may split the votes, which uses a term without electing a leader.
+		// These elections start only after a timeout, so split votes are possible. Each split vote adds a term without electing a leader.
 		require.Zero(t, logged(t, f, campaigned))
 		require.GreaterOrEqual(t, terms, uint64(allowed.deaths))
 		require.LessOrEqual(t, terms, uint64(allowed.deaths+splits(allowed.deaths)), "terms")
@@ -117,9 +119,9 @@ func run(t *testing.T, f *fleet.Fleet, l line, counts *record.Suite) {
 		require.EqualValues(t, allowed.deaths, terms, "terms")
 	}
 
-	// The checks above would also pass if early elections never triggered, so kill the leader and expect one. This may take
-	// several tries. The kernel limits ICMP errors per host to a burst of six and then one per second, and QUIC traffic to
-	// the dead port may use them up. A busy node's probe then gets no error, and the election waits for the normal timeout.
+	// The checks above would also pass if early elections were broken, so kill the leader and require an early election. Allow several
+	// tries, because an early election depends on an ICMP error from the dead leader's port. The kernel rate-limits those errors (a burst of
+	// six per host, then one per second), and QUIC traffic may use up the allowance. The election then starts only after the normal timeout.
 	deaths, early := allowed.deaths, false
 	for try := 0; try < 8 && !early; try++ {
 		pass(t.Context(), 12*time.Second)
@@ -203,7 +205,7 @@ func highestTerm(t *testing.T, f *fleet.Fleet) (term uint64) {
 	return term
 }
 
-// granted counts the epochs under which the role was granted, by the daemons' own traces.
+// granted reads the daemons' trace files, and returns the number of distinct epochs under which the role was granted.
 func granted(t *testing.T, f *fleet.Fleet) int {
 	epochs := map[fsm.Epoch]bool{}
 	for _, n := range f.Nodes() {
@@ -268,7 +270,7 @@ func refuseProbes(ctx context.Context, t *testing.T, f *fleet.Fleet) cost {
 	return cost{}
 }
 
-// dropICMP returns a fault in which processes die while ICMP is dropped, so that their peers get no refusal.
+// dropICMP returns a fault that kills daemons while ICMP packets are dropped. Their peers therefore receive no "port unreachable" errors.
 func dropICMP(death func(*testing.T, *fleet.Fleet) int) func(context.Context, *testing.T, *fleet.Fleet) cost {
 	return func(ctx context.Context, t *testing.T, f *fleet.Fleet) (c cost) {
 		if f.Namespaced() {
@@ -292,7 +294,7 @@ func killLeader(t *testing.T, f *fleet.Fleet) int {
 	return 1
 }
 
-// killFollower keeps a follower dead for longer than the leader would take to notice it.
+// killFollower kills a daemon other than the Raft leader, waits long enough for the leader to notice, and restarts the daemon.
 func killFollower(t *testing.T, f *fleet.Fleet) int {
 	leads := leader(t, f)
 	n := f.Nodes()[slices.IndexFunc(f.Nodes(), func(n *fleet.Node) bool { return n != leads })]

@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// team is an operator with a directory that jobs write to, as $SHARED.
+// team extends the operator fixture with a directory for jobs to write to. Jobs find its path in $SHARED.
 type team struct {
 	operator
 	shared string

@@ -98,7 +98,7 @@ func TestEmbeddedRoleFailsOver(t *testing.T) {
 	require.NoError(t, err)
 	defer func() { require.NoError(t, f.Stop(context.WithoutCancel(ctx))) }()
 
-	// writer waits until the role has written under an epoch above the given one.
+	// writer waits until the custom role has written to the database under an epoch greater than `above`. It returns the owner and that epoch.
 	writer := func(above fsm.Epoch) (owner *fleet.Node, epoch fsm.Epoch) {
 		for wrote := false; !wrote; {
 			owner, epoch, err = f.RoleOwner(ctx, fsm.FirstCustomRole, above)

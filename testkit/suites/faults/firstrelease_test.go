@@ -1,7 +1,7 @@
 //go:build e2e
 
-// This file tests this build beside daemons of the first release, which know neither new job fields nor feature
-// versions.
+// This file tests the current binary in a cluster with daemons of Forgeyard's first published version.
+// Those daemons support neither newer job fields nor feature versions.
 
 package faults
 
@@ -28,8 +28,8 @@ func TestOldDaemonsForwardUnknownJobFields(t *testing.T) {
 	activationWaitsForEveryBuild(t, o)
 }
 
-// releasedBuildsDropNoJobField checks that daemons of the old Forgeyard version preserve job fields
-// that they do not know. It leaves the first follower upgraded.
+// releasedBuildsDropNoJobField checks that daemons of an old Forgeyard version preserve unknown job
+// fields. As a side effect, it upgrades one Raft follower to the current binary.
 func releasedBuildsDropNoJobField(t *testing.T, o installation) {
 	nodes := o.leaderLast()
 	node, leader := nodes[0], nodes[2]
@@ -62,10 +62,12 @@ func releasedBuildsDropNoJobField(t *testing.T, o installation) {
 	o.requireHealthyVoters(len(nodes))
 }
 
-// activationWaitsForEveryBuild upgrades node by node, and downgrades nodes in between.
+// activationWaitsForEveryBuild checks that a feature version can be activated only when every daemon
+// runs the new binary. It upgrades the daemons one at a time, and downgrades some in between.
 func activationWaitsForEveryBuild(t *testing.T, o installation) {
 	nodes := o.leaderLast()
-	// switchTo does not wait for readiness, because a node that is drained or in maintenance does not become ready.
+	// switchTo restarts a node with the given binary. It does not wait for readiness, because a node that
+	// is drained or in maintenance never becomes ready.
 	switchTo := func(binary string, n *fleet.Node) {
 		o.install(binary)
 		o.restart(n)

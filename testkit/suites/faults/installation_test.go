@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file sets up a fleet that starts on a released build, and whose binary a test replaces.
+// This file sets up a fleet for upgrade tests. The fleet starts with the binary of an earlier Forgeyard version, which the test then replaces.
 
 package faults
 

@@ -29,7 +29,7 @@ type operator struct {
 	exe string
 }
 
-// operatorOf uses the binary that the fleet's daemons run now.
+// operatorOf returns an operator whose CLI is the same binary that the fleet's first daemon is running.
 func operatorOf(t *testing.T, f *fleet.Fleet) operator {
 	exe, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", f.Nodes()[0].PID()))
 	require.NoError(t, err)

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file upgrades fleets of released commits by the steps of docs/upgrades.md.
+// This file upgrades fleets that run released Forgeyard versions, following the steps in docs/upgrades.md.
 
 package faults
 
@@ -29,7 +29,7 @@ func (o operator) store(name string) {
 	o.run("run", "submit", file, "--wait")
 }
 
-// reads asserts that the given daemon can serve the log and the artifact from an earlier call of the store method.
+// reads asserts that daemon n serves the log and the artifact of the named run, which operator.store has created earlier.
 func (o operator) reads(n *fleet.Node, name string) {
 	var id string
 	require.NoError(o.t, o.Query(o.t.Context(), `SELECT id FROM forge.runs WHERE name = $1`, []any{name}, &id))
@@ -77,8 +77,8 @@ func (o operator) requireEveryJobRanOnce() {
 	require.Equal(o.t, verdict.Submitted, verdict.LeasesMade, "no job was leased twice")
 }
 
-// newFieldsAvoidReleasedBuilds checks that jobs with new fields are not sent to old agents. A daemon and the
-// first agent must already be upgraded. The second agent must still run Forgeyard's second released version.
+// newFieldsAvoidReleasedBuilds checks that jobs with new fields are not sent to old agents. The given daemon
+// and agent 0 must already be upgraded. Agent 1 must still run the second published version of Forgeyard.
 func newFieldsAvoidReleasedBuilds(o installation, upgraded *fleet.Node) {
 	m := team{o.operator, o.t.TempDir()}
 	refusal, _ := o.try("run", "submit", m.file(`jobs: {a: {run: "true", allow_failure: true}}`), "--endpoint", upgraded.Endpoint())
@@ -89,7 +89,7 @@ func newFieldsAvoidReleasedBuilds(o installation, upgraded *fleet.Node) {
 	require.NotContains(o.t, shown, o.Agents()[1].Name)
 }
 
-// This test does not run in parallel, because its client keeps a fixed request rate even on a busy machine.
+// This test does not run in parallel, because its load generator does not slow down when the machine is busy.
 func TestFleetUpgradesFromThePreviousRelease(t *testing.T) {
 	o := startReleased(t, released.Binary(t), fleet.Options{Env: []string{fleet.CheapJobs}, Downloads: true, Git: true, Hosts: 2})
 	oldCLI, nodes := o.oldCLI(), o.leaderLast()
@@ -203,7 +203,7 @@ func TestOfflineUpgradeWorksFromTheFirstForgeyardVersion(t *testing.T) {
 		o.awaitReady(n)
 	}
 	o.requireHealthyVoters(len(nodes))
-	o.store("upgraded") // This runs on an agent from Forgeyard's first release.
+	o.store("upgraded") // The agent that does this work still runs the first Forgeyard version.
 	o.insist("cluster", "activate", "--yes")
 	o.activate(nodes[0])
 	require.NoError(t, o.WaitHealthy(t.Context()))

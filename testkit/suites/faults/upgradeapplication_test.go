@@ -1,7 +1,7 @@
 //go:build e2e
 
-// This file upgrades a fleet of an earlier release while it has a container with a stored secret, a domain, a task, and
-// a promotion that waits at its gate. It also has a tcp service with a volume, whose image a job has pushed.
+// This file tests upgrading a fleet in use from an earlier Forgeyard version. The fleet runs a container with a stored secret, a domain
+// and a task, and has a promotion waiting at its gate. It also runs a tcp service with a volume, from an image that a job has pushed.
 
 package faults
 
@@ -31,7 +31,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
 )
 
-// The test application stores the first version that ran in a file that only its own user can read.
+// On its first start, the test application writes its version to a file. Only the application's user can read that file.
 const (
 	upgradedImage   = "USER 1234\nCMD umask 077; cd $FORGEYARD_DATA; [ -e first ] || printf $FORGEYARD_VERSION >first; exec httpd -f -p $PORT"
 	upgradedService = `image: image
@@ -42,7 +42,8 @@ tasks: {check: 'test "$TOKEN" = stored-before-the-upgrade'}
 `
 )
 
-// The test's database service records each start in its volume. Its service file uses the volume's name twice, which Forgeyard's fifth release accepted.
+// These constants define the test's fake database service, which logs each of its starts in its volume.
+// Its service.yaml uses the volume's name twice, which Forgeyard's fifth released version allowed.
 const (
 	upgradedDatabase = "db/production"
 	pushDatabase     = `jobs:
@@ -121,7 +122,8 @@ func upgradeApplication(t *testing.T, commit string) {
 			hosts, _ := o.try("host", "list", "-o", "json")
 			return strings.Contains(hosts, `"container-settings"`)
 		})
-		o.run("env", "deploy", upgradedDatabase, "1", "--wait") // The service file must still produce the revision that is live.
+		// After the upgrade, deploying the same release must produce the same revision, so that nothing restarts.
+		o.run("env", "deploy", upgradedDatabase, "1", "--wait")
 		require.Equal(t, "started,", rows())
 		require.Equal(t, containers, rt.Containers(t), "the upgrade restarts no container")
 		o.run("env", "tasks", staging, "--run", "check", "--wait")
@@ -149,7 +151,8 @@ func upgradeApplication(t *testing.T, commit string) {
 	}, runtimes.Podman)
 }
 
-// newVisitor returns a function that asks for the first version over HTTPS, on a new connection.
+// newVisitor returns a function that checks that the application still serves its first version. Each
+// call makes an HTTPS request on a new connection.
 func newVisitor(authority, address string) func() error {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(authority))

@@ -1,6 +1,7 @@
 //go:build e2e
 
-// This file tests that a fleet that mixes this build with the last release continues under pauses and slow disks.
+// This file tests that a mixed-version fleet keeps working despite process pauses and slow disks. The
+// fleet runs both the current code and the last published Forgeyard version.
 
 package faults
 

@@ -39,7 +39,7 @@ type shop struct {
 	builds                int
 }
 
-// openShop sets up the example shop with the given operator's CLI, and waits until its first push is live.
+// openShop sets up the example application "shop" through the CLI, and waits until the first pushed commit is live.
 func openShop(o operator) *shop {
 	s := &shop{operator: o, checkout: o.t.TempDir()}
 	free, err := net.Listen("tcp", "127.0.0.11:0")
@@ -117,7 +117,8 @@ func (s *shop) get(url, token string) (status int, body string) {
 	return res.StatusCode, string(text)
 }
 
-// requireWhole asserts that a daemon lists each build exactly once, and that the service token still has its single permission.
+// requireWhole asserts that daemon n sees the test's data intact. It must list each build exactly
+// once, and must grant the service token its one permission and no more.
 func (s *shop) requireWhole(n *fleet.Node) {
 	var list struct{ Builds []struct{ State string } }
 	require.NoError(s.t, json.Unmarshal([]byte(s.run("build", "list", "shop", "-o", "json", "--endpoint", n.Endpoint())), &list))

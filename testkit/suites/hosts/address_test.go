@@ -1,4 +1,5 @@
-// This file has the three-machine test's checks of the database's one address: who can use it, when it starts, and what it costs.
+// This file is part of the three-machine test. It checks the single address through which clients
+// reach the database: who can use it, when it becomes available, and its overhead.
 
 //go:build hosts
 
@@ -18,11 +19,13 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/neighbours"
 )
 
-// frameworkPaths are the files of Debian's Ruby and Python, with Rails's Active Record and Django. psycopg asks ldconfig for libpq.
+// frameworkPaths lists the Debian files needed to run Ruby with Active Record, and Python with Django.
+// It includes ldconfig because psycopg, Python's PostgreSQL driver, uses it to locate libpq.
 const frameworkPaths = `/usr/bin/ruby /usr/lib/ruby /usr/lib/*/ruby /usr/share/rubygems-integration \
 	/usr/bin/python3 /usr/lib/python3 /usr/lib/python3.* /usr/lib/*/libpq.so.5 /usr/sbin/ldconfig /etc/ld.so.cache`
 
-// frameworksService has one task for each framework. Both read DATABASE_URL as a new project does.
+// frameworksService is a service.yaml with one task for each of two web frameworks. Each task reads
+// DATABASE_URL in the same way as a newly generated project of its framework.
 const frameworksService = `image: frameworks.tar
 processes: {idle: {run: [sleep, infinity]}}
 secrets: [DATABASE_URL]
@@ -102,7 +105,8 @@ func (m *threeMachines) reportFirstWrite(after string) {
 	m.t.Logf("figure: after %s, the application wrote again %.1f s after the new primary accepted connections", after, orders[i].ended.Sub(promoted).Seconds())
 }
 
-// measureHop reports the median time of a trivial query from a standby's machine, directly and through the keeper and HAProxy.
+// measureHop reports the median latency of a trivial query to the PostgreSQL primary, sent from a
+// standby's machine. It compares a direct connection with one through the keeper and HAProxy.
 func (m *threeMachines) measureHop() {
 	primary := m.primary()
 	from := allMachines[(slices.Index(allMachines, primary)+1)%len(allMachines)]

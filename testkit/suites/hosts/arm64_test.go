@@ -1,4 +1,4 @@
-// This file runs the build for arm64 on Debian 13's kernel for that processor, under QEMU.
+// This file tests Forgeyard's arm64 binary under QEMU, with Debian 13's arm64 kernel.
 
 //go:build hosts
 
@@ -15,7 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// unpackARM makes the folder $1. The packages are only unpacked, because this machine cannot run their scripts.
+// unpackARM is a script that creates a Debian root file system for arm64 in the folder $1. It extracts the
+// packages without installing them, because their installation scripts cannot run on this machine's processor.
 const unpackARM = `[ ! -e "$1/ready" ] || exit 0
 rm -rf "$1"
 mmdebstrap --mode=root --variant=extract --architectures=arm64 --skip=check/qemu --include=linux-image-cloud-arm64,busybox-static,podman,crun,nftables \
@@ -33,7 +34,7 @@ exec timeout 14m qemu-system-aarch64 -machine virt -cpu neoverse-n1 -accel tcg -
 	-drive file=arm-disk,format=raw,if=none,id=disk,cache=unsafe -device nvme,drive=disk,serial=lab \
 	-netdev user,id=net -device virtio-net-pci,netdev=net,romfile=`
 
-// armInit is the guest's only start script. When it exits, the kernel panics and QEMU ends.
+// armInit is the init script of the arm64 virtual machine. When it exits, the kernel panics and QEMU exits.
 const armInit = `#!/usr/bin/busybox sh
 set -e
 export PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=/root

@@ -40,7 +40,7 @@ var (
 // the fleet.
 type threeMachines struct {
 	*oneServer
-	variables string // the guide's assignments and functions, which each later script needs
+	variables string // shell variables and functions from the guide, needed by later scripts
 	visitors  visitors
 	managed   bool // PostgreSQL is a managed service, and not Patroni
 }
@@ -56,7 +56,7 @@ func TestAnyOfThreeMachinesMayFail(t *testing.T) {
 	m.run(m.manual("ci", "A token for the job", "sh"))
 
 	m.visitors = m.startVisitors(1000)
-	m.follow("Send visitors to all machines") // The balancer comes first here, so that it carries the visitors while the fleet grows.
+	m.follow("Send visitors to all machines") // Set up the load balancer first, so that the visitors' traffic passes through it while machines are added.
 	m.balance(11)
 	m.pointDomainsAtBalancer()
 	m.outside.await(visit + "/up")
@@ -95,7 +95,8 @@ func TestAnyOfThreeMachinesMayFail(t *testing.T) {
 	require.Contains(t, m.run("forgeyard env exec dumps/production -- restic dump latest stdin | pg_restore -f - | cut -f1 | grep -x 1001"), "1001")
 }
 
-// The lab's own PostgreSQL stands in for a managed one. It has a private CA, and the schema public belongs to the provider.
+// The test's PostgreSQL server imitates a managed database service. Its certificate comes from a
+// private CA, and the schema "public" belongs to the hosting provider.
 func TestStartWithThreeMachines(t *testing.T) {
 	m := newThreeMachines(newLab(t, patroniPackages))
 	m.managed = true
@@ -114,7 +115,7 @@ cd /srv/share; rm shop.tar; podman save -q -o shop.tar localhost/shop:ci; chmod 
 	}
 	m.follow("The application's database")
 	m.run(m.variables + m.blockAfter("availability", "as on Azure", "sh"))
-	// Run the guide's rehearsal too, which must not take away the right to create tables.
+	// Also run the guide's commands for rehearsing and then emptying the database. They must leave the privilege to create tables intact.
 	m.run(m.variables + m.blockAfter("availability", "and then empty it", "sh"))
 	m.startWithThree()
 	m.run(m.inLab.Replace(m.manual("recovery", "Back up the fleet", "sh")))
@@ -141,9 +142,10 @@ func (m *threeMachines) giveSchemaToProvider() {
 	m.must(m.script("hub", "bash", "-euc", script))
 }
 
-// newThreeMachines creates the lab for the three-machine guide. Its application has one more secret and no volume, and the lab has the guide's bucket.
+// newThreeMachines sets up the test of the manual's three-machine guide, including its S3 bucket.
+// Unlike in newOneServer, the application has an extra secret and no volume.
 func newThreeMachines(l *lab) *threeMachines {
-	// The settings already have a rollout section, so that the lab does not add a second one.
+	// This text identifies the guide's settings that already have a `rollout` section. The test setup must not add a second one to them.
 	const hasRollout = "hosts: [env=production]\ndomains: [shop.example.org]\nuses: {db: patroni"
 	s := newOneServer(l,
 		"endpoint=s3.example.org", "endpoint=10.0.0.1:9000&insecure=true",
@@ -272,7 +274,8 @@ func (m *threeMachines) place(leader, primary int) {
 	require.Equal(m.t, primary, m.primary())
 }
 
-// cutPower cuts a machine's power, and starts the CI job at the same moment. No operator command changes anything until the machine is back.
+// cutPower powers off a machine, and starts the CI job at the same moment. The fleet must cope by
+// itself: the test makes no repairs until the machine is back.
 func (m *threeMachines) cutPower(host int) {
 	others := slices.DeleteFunc(slices.Clone(allMachines), func(other int) bool { return other == host })
 	version, before := fmt.Sprint("without-", host), strings.TrimSpace(m.run(visitAt(host)))

@@ -15,9 +15,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// packApplication is a script for a Debian system with PostgreSQL. It prints the files of one container image that holds
-// both the database and the application. The database starts in the same way as in PostgreSQL's published image. For each
-// shop order, the application stores a row and an uploaded file of the same name. It lists only the orders that have both.
+// packApplication is a script that writes the file system of a test container image to standard output. It must run on Debian
+// with PostgreSQL installed. The image holds PostgreSQL, which starts as in the official image, and a small shop application.
+// For each purchase, the shop stores a database row and a file of the same name. It lists a purchase only if both exist.
 const packApplication = `tree=$(mktemp -d -p /tmp); trap 'rm -r $tree' EXIT; chmod 755 $tree; cd $tree; pg=/usr/lib/postgresql/17
 programs="$(echo $pg/bin/{postgres,initdb,psql,pg_dump,pg_restore} $pg/lib/{plpgsql,dict_snowball}.so) /bin/busybox /usr/bin/setpriv"
 cp --parents -L $programs $(ldd $programs | grep -o '\s/[^ ]*' | sort -u) /usr/share/zoneinfo/UTC .

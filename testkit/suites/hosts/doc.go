@@ -1,3 +1,3 @@
-// Package hosts follows the manual on hosts with real systemd, sshd and sudo. It needs root and takes minutes, so its
-// tests have the build tag hosts, and run with make hosttest.
+// Package hosts tests the manual's instructions on machines with real systemd, sshd and sudo. The
+// tests need root and take minutes, so they have the build tag "hosts". Run them with `make hosttest`.
 package hosts

@@ -74,7 +74,7 @@ forgeyard env set production.yaml; forgeyard release create shop 1 --file boxed;
 	l.awaitFor(time.Minute, "forgeyard env status shop/production | tr -s ' \n' ' ' | grep 'systemctl restart docker, which also stops foreign'")
 	l.run(serves)
 	l.root(web, "docker rm --force foreign")
-	// A running `env exec` would also postpone Docker's restart, so wait for the warning to clear before running one.
+	// Wait for the firewall warning to clear before using `env exec`. Like the foreign container, a running command would postpone Docker's restart.
 	l.awaitFor(time.Minute, "forgeyard env status shop/production >status && ! grep firewall status")
 	l.awaitFor(time.Minute, serves+" && "+reachesOthers)
 }

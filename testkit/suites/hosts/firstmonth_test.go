@@ -1,4 +1,5 @@
-// This file has the part of TestOneServerByTheGuide that follows the page "The first month" with Debian's Redmine.
+// This file is part of TestOneServerByTheGuide. It carries out the manual's page "The first month",
+// using Debian's Redmine package as the application.
 
 //go:build hosts
 
@@ -40,8 +41,8 @@ type month struct {
 	visitors visitors
 }
 
-// firstMonth follows the manual's page "The first month". Afterwards the application is back at its
-// original version, and runs on the given successor host.
+// firstMonth runs the steps of the manual page "The first month". When it returns, the application is
+// back at its original version, and has moved to the test machine numbered `successor`.
 func (s *oneServer) firstMonth(successor int) {
 	before := strings.TrimSpace(s.run("forgeyard env exec shop/production -- sh -c 'echo $FORGEYARD_VERSION' 2>/dev/null"))
 	m := &month{oneServer: s}
@@ -86,7 +87,7 @@ func (m *month) shipRedmine() {
 	m.pack(folder, neighbours.PackRedis(), "redis-tree.tar")
 	m.root(outside, "cd /srv/share; podman import -q -c 'ENV PATH=/bin' redis-tree.tar localhost/redis; podman save -q -o redis.tar localhost/redis; chmod 644 *.tar")
 	m.buildRedmine("")
-	// Rails starts slowly on the lab's processors.
+	// Lengthen the health check's timeout, because Rails starts slowly on the test machines.
 	m.run("sed -i 's|^health: .*|health: {http: /up, within: 3m}|' service.yaml; cat >>service.yaml <<'E'\n" +
 		m.manual("first-month", "Run a long migration", "yaml") + "E\nforgeyard ship shop/production --image shop.tar")
 	m.outside.run(visit + " | grep '<title>Redmine'")
@@ -128,7 +129,7 @@ func (m *month) makeStaging() {
 	commands := commandsOf(m.commands("Make a staging copy"))
 	m.run(commands[0])
 	m.runPastFirewall(commands[1])
-	m.run("forgeyard env logs shop/staging --grep '== a firewall' | grep 5433") // The migration printed this line while it was hanging.
+	m.run("forgeyard env logs shop/staging --grep '== a firewall' | grep 5433") // This line was logged while the firewall blocked the migration.
 	m.followWarning("shop/staging", "uses.redis")
 	m.requireOrders("staging", saved)
 

@@ -1,5 +1,4 @@
-// This file tests containers on Debian 13's own kernel, whose AppArmor this machine's kernel may lack. QEMU boots that
-// kernel.
+// This file tests containers under AppArmor. The test machine's kernel may lack AppArmor, so the tests boot Debian 13's kernel in QEMU.
 
 //go:build hosts
 
@@ -17,7 +16,8 @@ import (
 )
 
 const (
-	// emulated is the virtual machine. It has the agents and the keeper; the daemon and its database are outside.
+	// emulated is the number of the test's virtual machine, which runs the agents and the keeper. The
+	// daemon and its database run outside that machine.
 	emulated       = 40
 	kernelPackages = "udev kmod linux-image-cloud-amd64 tiny-initramfs apparmor"
 )
@@ -37,8 +37,8 @@ exec postgres -D /db/data -h 0.0.0.0 -k /db
 E
 tar -c .`
 
-// pushPostgres is a job that pushes the PostgreSQL image, and also runs it with pasta's network. Nothing restricts that container, so its setuid program
-// works.
+// pushPostgres defines a job that pushes a PostgreSQL image, and then runs it with Podman's rootless networking
+// (pasta). The job starts that container itself, without restrictions, so the setuid program in the image works.
 const pushPostgres = `jobs:
   build:
     run: |
@@ -48,8 +48,8 @@ const pushPostgres = `jobs:
       podman run --rm "$FORGEYARD_IMAGE" sh -c 'echo "setuid gives $(setuid-id -u)"; ip -o address' || echo "podman run has failed"
     outputs: [{name: image, image: true}]`
 
-// postgresService is a service file with a task that opens two database sessions. Each continues only after it has seen the other hold a lock or wait for
-// one.
+// postgresService is a service.yaml that runs PostgreSQL. Its task "lock" opens two database sessions
+// that compete for a lock. Each session waits until it sees the other holding or requesting a lock.
 const postgresService = `image: image
 protocol: tcp
 port: 5432
@@ -67,7 +67,7 @@ tasks:
       psql -h /db -c "$(await 'objid = 7')" -c 'SELECT pg_advisory_lock(7)'
       wait $!`
 
-// signalsInJob signals a process, in a job's container and in that of its service.
+// signalsInJob defines a job that tests sending a signal to a process, both in the job's container and in its service container.
 const signalsInJob = `jobs:
   boxed:
     image: localhost/box
@@ -135,8 +135,8 @@ forgeyard release create db 1 --file release; forgeyard host label 10.0.0.40 db;
 	}
 }
 
-// bootKernel boots the virtual machine from a Debian folder. The folder keeps AppArmor's compiled profiles, since
-// compiling them is most of the first boot.
+// bootKernel boots the virtual machine from the Debian root file system in the folder base. AppArmor's
+// compiled profiles are cached in that folder, because compiling them takes most of the first boot.
 func (l *lab) bootKernel(base string) {
 	l.must(l.script("emulate", fmt.Sprint(emulated), base))
 	// An ssh login to the emulated machine takes seconds, so share one connection among all commands.

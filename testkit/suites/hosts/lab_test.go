@@ -1,4 +1,4 @@
-// This file sets up the lab: hosts that lab.sh boots, PostgreSQL with TLS beside them, and an operator's shell.
+// This file sets up the test lab. It consists of hosts booted by lab.sh, a PostgreSQL server with TLS, and an operator's shell.
 
 //go:build hosts
 

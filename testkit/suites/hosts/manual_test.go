@@ -186,7 +186,7 @@ func replace(l *lab) {
 	l.boot(14)
 	l.root(14, "useradd --system --user-group forgeyard") // Create the user with an ID that differs from that of the artifact store's owner.
 	l.refuses("forgeyard fleet apply 10.0.0.13", "10.0.0.13")
-	// Retry until the daemons have also lost contact with the machine.
+	// Retry, because the command skips an unreachable machine only after the daemons have lost contact with it too.
 	l.await(`forgeyard fleet apply --absent 1 >applied 2>&1 && tr -s ' \n' ' ' <applied | grep '10.0.0.13 is left out'`)
 	l.run(l.manual("operations", "Replace a node", "sh"))
 	l.await(healthy)

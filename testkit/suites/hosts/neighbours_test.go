@@ -1,4 +1,4 @@
-// This file places the programs of the package neighbours in the lab, and tests that they behave as described.
+// This file installs the third-party programs from package neighbours in the test lab, and checks that they behave as that package describes.
 
 //go:build hosts
 
@@ -69,7 +69,7 @@ func (l *lab) inNetwork(open func() error) error {
 	return <-done
 }
 
-// pack runs a script in a Debian folder, and saves its output in the lab's shared folder.
+// pack runs a script in a chroot of the Debian root file system in `folder`. It saves the script's output as a file in the lab's shared folder.
 func (l *lab) pack(folder, script, file string) {
 	l.must(l.script("hub", "bash", "-euc", `chroot "$0" bash -euc "$1" >"$LAB/share/$2"`, folder, script, filepath.Base(file)))
 }
@@ -92,7 +92,7 @@ func (l *lab) pointDomainsAtBalancer() {
 	l.root(outside, "sed -i 's/ shop.example.org//' /etc/hosts; echo "+addressOf(outside)+" shop.example.org blog.example.org >>/etc/hosts")
 }
 
-// This test uses no fleet, so its failure shows that the lab is at fault, and not the product.
+// This test checks the test environment without running Forgeyard, so a failure is not a bug in the product.
 func TestNeighbours(t *testing.T) {
 	const server = 11
 	l := newLab(t, patroniPackages)

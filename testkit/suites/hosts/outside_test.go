@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// outside is the lab host that runs the external services, such as DNS. It is also the machine of the CI job, the colleague and the visitors.
+	// outside is the number of the lab machine that runs external services, such as DNS. The simulated CI
+	// job, colleague and visitors also connect from it.
 	outside       = 21
 	acmeDirectory = "https://10.0.0.21:14000/dir"
 	// receivers is the base URL of a fake chat webhook (/hook) and a fake heartbeat monitor (/ping). They
@@ -39,7 +40,8 @@ chmod 755 www/cgi-bin/hook; cp www/cgi-bin/hook www/cgi-bin/ping
 systemd-run busybox httpd -f -p 10.0.0.21:8000 -h /srv/www`)
 }
 
-// pointDNS adds the DNS names used in the guides to /etc/hosts on the given hosts. Both name and shop.example.org resolve to the given server.
+// pointDNS edits /etc/hosts on the given hosts, so that `name` and shop.example.org resolve to the
+// given server. It also adds the other DNS names that the guides use.
 func (l *lab) pointDNS(name string, server int, hosts ...int) {
 	for _, host := range hosts {
 		l.root(host, fmt.Sprintf(`sed -i /example.org/d /etc/hosts; echo '10.0.0.%d %s shop.example.org' >>/etc/hosts

@@ -1,4 +1,5 @@
-// This file tests the recipe for Patroni without a fleet: a late address, long absences, and the certificate.
+// This file tests the Patroni recipe on its own, without a Forgeyard fleet. It covers a machine that
+// gets its IP address late, long outages of a machine, and the server certificate.
 
 //go:build hosts
 
@@ -24,7 +25,7 @@ func TestPatroniRecipe(t *testing.T) {
 	}
 	l.run(guide("Install Patroni") + guide("The application's database"))
 	l.refuses("patroni/install.sh replace 10.0.0.13", "it is not a new machine")
-	// The switchover fails if that machine is already the primary.
+	// Ignore a failure of the switchover, because 10.0.0.11 may already be the primary.
 	l.run("ssh 10.0.0.12 sudo " + patronictl + "switchover --force --candidate 10.0.0.11 || true")
 	l.awaitStandbys()
 
@@ -73,12 +74,13 @@ func (l *lab) awaitStreaming(standbys int) {
 	l.awaitFor(4*time.Minute, fmt.Sprintf("ssh 10.0.0.12 sudo %slist | tee /dev/stderr | grep -c 'Quorum Standby.*streaming' | grep -x %d", patronictl, standbys))
 }
 
-// missWAL powers a standby off until Patroni has dropped it from the member list. It then makes the primary write more WAL than it would keep
-// without a replication slot. In the recipe's configuration a member's slot gets no time to live, so this is equivalent to an outage of any length.
+// missWAL simulates a very long outage of a PostgreSQL standby. It powers the standby off, and waits until Patroni
+// has dropped it from the member list. It then makes the primary write more WAL than it would keep without a
+// replication slot. The recipe gives member slots no time to live, so a longer outage would change nothing.
 func (l *lab) missWAL(host int, meanwhile func()) {
 	l.powerOff(host)
 	l.await(fmt.Sprintf("ssh 10.0.0.12 sudo %slist >members && ! grep -F %s members", patronictl, addressOf(host)))
-	// A WAL sender that still writes to the dead machine would hold up the checkpoints below.
+	// Wait until PostgreSQL has stopped replicating to the powered-off standby. Its WAL sender would delay the checkpoints below.
 	l.await(`. patroni/env; psql "$admin" -Atc 'SELECT count(*) FROM pg_stat_replication' | grep -x 1`)
 	meanwhile()
 	// Each pg_switch_wal call skips the rest of a 16 MB WAL segment. Skip more than the 128 MB that Patroni keeps for any standby.

@@ -20,12 +20,13 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/neighbours"
 )
 
-// removalTime is the time after which a host with a broken application must get no more visitors.
+// removalTime is the deadline for the load balancer to stop sending visitors to a host whose application is broken.
 const removalTime = 30 * time.Second
 
 var allStreams = []stream{shopPages, shopReader, shopOrders, blogPages}
 
-// twoSites has a shop with a database and a blog without one, on three machines behind the balancer.
+// twoSites is a test fixture with two websites: a shop that has a database, and a blog that has none.
+// They run on three machines behind a load balancer.
 type twoSites struct {
 	*threeMachines
 	traffic *traffic
@@ -104,11 +105,12 @@ func (s *twoSites) requireVisitorsAddress() {
 	}
 }
 
-// withFirmware simulates firmware while the given function runs: it boots any machine that shuts down. It returns the number of boots.
+// withFirmware calls the function "during". Until that returns, it starts any machine that shuts down,
+// as real hardware does in a reboot. It returns how many times it started one.
 func (s *twoSites) withFirmware(during func()) (boots int) {
 	done := make(chan struct{})
 	var firmware sync.WaitGroup
-	defer firmware.Wait() // Wait for the goroutine before returning, because it may still add to the result.
+	defer firmware.Wait() // Wait for the goroutine, because it may still increment the named result `boots`.
 	defer close(done)
 	firmware.Go(func() {
 		for ticks := time.Tick(time.Second); ; {
@@ -144,8 +146,8 @@ func (s *twoSites) rebootFleet() {
 	}
 }
 
-// rebootStandby reboots the machine of a PostgreSQL standby. It first gives that machine's worker a job which needs the database 20 s after the worker is
-// told to stop.
+// rebootStandby reboots the machine of a PostgreSQL standby, and checks that the database stays reachable during
+// the shutdown. The shop's worker on that machine must be able to store an order 20 s after it is told to stop.
 func (s *twoSites) rebootStandby() {
 	s.awaitAllCopies()
 	host := allMachines[(slices.Index(allMachines, s.primary())+1)%len(allMachines)]
@@ -174,7 +176,7 @@ func (s *twoSites) signalWeb(site string, host int, signal string) {
 done`, site, signal))
 }
 
-// crash and freeze break a site's web process. They also affect each later start of the process, until repair is called.
+// crash kills a site's web process on the given host. Every later start of the process crashes too, until repair is called.
 func (s *twoSites) crash(site string, host int) {
 	s.root(host, "echo crash >"+dataFolder(site)+"/fault")
 	s.signalWeb(site, host, "KILL")
@@ -190,7 +192,8 @@ func (s *twoSites) repair(site string, host int) {
 	s.signalWeb(site, host, "CONT")
 }
 
-// breakOneCopy breaks the application on one host. It chooses the host with an open connection, because the balancer does not move that connection elsewhere.
+// breakOneCopy breaks the application on the host to which the test's client has an open connection.
+// It picks that host because the balancer does not move open connections.
 func (s *twoSites) breakOneCopy(event string, fault func(site string, host int)) {
 	host := s.traffic.readersHost()
 	s.root(outside, ": >/srv/hook")

@@ -21,14 +21,16 @@ const (
 forgeyard env exec shop/production -- sh -c 'for n in $(seq 250); do head -c 1000000 /dev/urandom >/www/uploads/file-$n; done'
 forgeyard env backup db/production; forgeyard env backup shop/production; forgeyard fleet backup`
 
-	// restoreByHand loads the dump into the server's own PostgreSQL, which is already running.
+	// restoreByHand is a script that restores the backups with restic and pg_restore, without Forgeyard.
+	// It loads the dump into a PostgreSQL that already runs on the server.
 	restoreByHand = `set -a; . ~installer/backup.env; set +a; mkdir -m 755 /srv/by-hand; cd /srv/by-hand
 for name in db shop; do restic -q -r s3:http://` + bucketAddress + `/backups/$name restore latest --target $name --host $name/production --tag forgeyard; done
 runuser -u postgres -- createdb by_hand
 runuser -u postgres -- pg_restore -d by_hand --single-transaction <db/volumes/dumps/db.dump`
 )
 
-// BenchmarkRecovery compares fleet restore --data, without its installation, with restic and pg_restore on the same server.
+// BenchmarkRecovery compares `forgeyard fleet restore --data` with running restic and pg_restore
+// directly on the same server. The time that the command spends on installation is excluded.
 func BenchmarkRecovery(b *testing.B) {
 	s := newOneServer(newBareLab(b, operator, serverPackages))
 	s.install()

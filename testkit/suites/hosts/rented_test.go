@@ -23,7 +23,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/neighbours"
 )
 
-// A rented server has neither PostgreSQL, restic nor Podman. They are only in apt's cache, from which Forgeyard's package installs them.
+// These package lists simulate a freshly rented server. PostgreSQL, restic and Podman are not
+// installed, but are in apt's cache, so that installing Forgeyard's package can pull them in.
 const (
 	fromMirror   = " cached:postgresql cached:restic cached:podman"
 	dockerServer = dockerPackages + " ufw nftables" + fromMirror
@@ -69,7 +70,7 @@ func (l *lab) foreignStart() string {
 docker inspect -f '{{.State.StartedAt}}' foreign`)
 }
 
-// startPayments starts an API on another machine than the server, at port 8080 of all of the gateway's addresses.
+// startPayments starts a mock payment API outside the server under test. It listens on port 8080 on all addresses of the test network's gateway.
 func (l *lab) startPayments() {
 	api := httptest.Server{Listener: l.listen(":8080"), Config: &http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "paid\n") }),
@@ -86,7 +87,7 @@ const reloadFirewall = "sudo nft flush ruleset; sudo /usr/lib/ufw/ufw-init force
 
 var advisedCommand = regexp.MustCompile(`(?m)(sudo .+?)(?:;|, which| why: |$)`)
 
-// runAdvice runs the commands in a text, as they are printed.
+// runAdvice finds the commands that a message suggests, and runs them verbatim.
 func (l *lab) runAdvice(text string) {
 	l.t.Helper()
 	commands := advisedCommand.FindAllStringSubmatch(text, -1)

@@ -1,5 +1,5 @@
-// This file tests stored secrets on real hosts: one build machine for main and for pull requests, and a service that
-// boots without the fleet.
+// This file tests stored secrets on real hosts. It covers one machine that builds both the branch main
+// and pull requests, and a service that starts at boot while the daemons are unavailable.
 
 //go:build hosts
 

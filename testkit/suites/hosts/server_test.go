@@ -1,5 +1,5 @@
-// This file follows the guides "One server in production" and "Deploy from your own CI": from a server in use to HTTPS,
-// through two losses of that server and its first month, and on to a second host.
+// This file tests the guides "One server in production" and "Deploy from your own CI". It sets up HTTPS on a server
+// that is already in use, recovers twice from losing that server, covers its first month, and adds a second host.
 
 //go:build hosts
 
@@ -23,7 +23,8 @@ const (
 	serverName = "server.example.org"
 	savedFiles = "/srv/share/saved.tar"
 	visit      = "curl -sSf -m 20 --cacert /srv/share/visitors.crt https://shop.example.org"
-	// buildShop stands in for a CI job's docker build. The image answers /up with the given word.
+	// buildShop is a shell command that stands in for `docker build` in a CI job. It is a format string,
+	// whose argument is the text that the image serves at /up.
 	buildShop = `podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGKILL' -c 'EXPOSE 3000' \
     -c 'CMD ["sh", "-c", "echo %s >/www/up; exec httpd -f -u 33:33 -p 3000 -h /www"]' /srv/share/tree.tar localhost/shop:ci` + "\n"
 	useLabAuthority   = `sed -i '/acme:/s|https://[^"]*|` + acmeDirectory + `|' fleet/settings.ron; `
@@ -36,8 +37,9 @@ type oneServer struct {
 	name    string // the DNS name of the current server
 	outside *lab
 	inLab   *strings.Replacer
-	saved   []string // the shop orders that were acknowledged before a backup
-	// foreign is the start time of an unrelated Docker container on the current server. It is set only for a rented server with Docker.
+	saved   []string // the purchases that the example shop confirmed before a backup
+	// foreign is the start time of a Docker container that does not belong to Forgeyard. It is set only if
+	// the test simulates a rented server that already runs Docker.
 	foreign string
 
 	withoutVolume bool
@@ -95,7 +97,8 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.requireWatched()
 
 	t.Log("the restored fleet backs itself up, and comes back on a server of another name")
-	// These backups stand in for the hourly ones. Without them, the next restore could not tell this fleet's snapshots from those of a restore drill.
+	// Take the backups that would normally run hourly. Without them, the next restore could not tell this
+	// fleet from a copy that was restored only as a drill.
 	s.run("forgeyard env backup db/production; forgeyard env backup shop/production")
 	s.run("forgeyard fleet backup; forgeyard fleet backup --list; forgeyard cluster status")
 	s.destroyUnderWrites()
@@ -142,8 +145,8 @@ func (s *oneServer) cutPowerAndBoot() {
 	s.foreign = s.foreignStart()
 }
 
-// requireDockerStays asserts that the keeper keeps using Docker on a server where Podman was installed later. A keeper of 0.9.0 has not recorded which
-// runtime it uses.
+// requireDockerStays asserts that the keeper keeps using Docker after Podman is installed. It checks
+// again without the file that records the runtime, because Forgeyard 0.9.0 did not write that file.
 func (s *oneServer) requireDockerStays() {
 	const onlyDocker = `test -z "$(podman ps --all --quiet)"; grep -x docker /var/lib/forgeyard-host/container-runtime`
 	s.root(s.shell, onlyDocker)
@@ -152,8 +155,8 @@ func (s *oneServer) requireDockerStays() {
 	s.root(s.shell, onlyDocker)
 }
 
-// admitToDatabase adds the firewall rule that an environment needs to reach its database on a rented server. Other servers already have the rules from their
-// guide.
+// admitToDatabase adds the firewall rule that lets an environment's containers reach the database. Only a
+// simulated rented server needs this. On other test servers, following the guide has already added the rule.
 func (s *oneServer) admitToDatabase(environment string) {
 	if s.foreign != "" {
 		s.followWarning(environment, "answers this host, but not its containers")
@@ -237,7 +240,7 @@ func (s *oneServer) install() {
 
 func (s *oneServer) addDatabaseAndAlarms() {
 	createTable := s.manual("database", "Connect to it", "sh")
-	if s.withNode { // The Node application's migration creates the table. The recipe does not overwrite this file.
+	if s.withNode { // The Node.js application creates the table in its own migration. The recipe will keep the service.yaml that is written here.
 		createTable = ""
 		s.run("cat >service.yaml <<'E'\n" + strings.Replace(neighbours.ShopService, "[DATABASE_URL]", "[DATABASE_URL, MAIL_KEY]", 1) + "E\n" +
 			"echo for-customers | forgeyard secret set MAIL_KEY --env shop/production")
@@ -270,7 +273,7 @@ func (s *oneServer) drill() {
 	s.admitToDatabase("shop/drill")
 	const visitCopy = `curl -sSf -u "tester:$(cat drill/secrets/shop-drill.password)" 127.0.0.1:8081/cgi-bin/order?2 127.0.0.1:8081/cgi-bin/orders`
 	copied := strings.Fields(s.run(visitCopy))
-	if s.withoutVolume { // The application's page lists only the shop orders that have an upload.
+	if s.withoutVolume { // Query the database instead, because the application's page omits shop orders whose uploaded file is missing.
 		copied = strings.Fields(s.run("forgeyard env exec db/drill -- psql -U postgres -Atc 'SELECT id FROM orders'"))
 	}
 	require.Subset(s.t, copied, append([]string{"2"}, s.saved...))
@@ -299,7 +302,7 @@ func (s *oneServer) destroyUnderWrites() {
 	visitors.stop()
 }
 
-// replaceServer prepares a new server, which gets the package and the saved files.
+// replaceServer moves the test to a new server, copies the Forgeyard package to it, and unpacks the files saved from the old server.
 func (s *oneServer) replaceServer(host int, name string) {
 	s.lab, s.name = s.at(host), name
 	s.rent(host, dockerServer)
@@ -314,7 +317,8 @@ func (s *oneServer) replaceServer(host int, name string) {
 // Once the application's database is restored, it inserts a row, which must survive the final attempt.
 func (s *oneServer) restoreDespiteKills(command string) {
 	const psql = "forgeyard env exec db/production -- psql -U postgres -Atc "
-	// The fourth attempt waits for the database's restore, and only then mentions the application.
+	// Kill the command as soon as it prints each of these lines. The fourth attempt prints
+	// "shop/production: " only after the application's database is restored.
 	for _, step := range []string{"loading the database", s.name + ": installing", "db/production: restoring", "shop/production: "} {
 		s.run(fmt.Sprintf(`%s >log 2>&1 &
 until grep -qF '%s' log; do kill -0 $! || { cat log; exit 1; }; sleep .05; done; sleep .2; kill -9 $!; cat log`, strings.TrimSpace(command), step))
@@ -325,8 +329,8 @@ until grep -qF '%s' log; do kill -0 $! || { cat log; exit 1; }; sleep .05; done;
 	s.refuses(command, "the fleet is alive")
 }
 
-// requireHomesWait checks the fleet after it was restored without application data. No service may run
-// on empty volumes, and no backup of them may be taken. `env status` must suggest `env restore`.
+// requireHomesWait checks that services wait for their data after the fleet was restored without it. No service may
+// start on empty volumes, and the empty volumes must not be backed up. `env status` must suggest `env restore`.
 func (s *oneServer) requireHomesWait() {
 	for _, name := range []string{"db/production", "shop/production"} {
 		s.await("forgeyard env status " + name + " | tr -s ' \n' ' ' | grep 'forgeyard env restore " + name + "'")
@@ -344,7 +348,8 @@ func (s *oneServer) requireApplication(version, certificate string) {
 	require.Subset(s.t, strings.Fields(s.outside.run(visit+"/cgi-bin/orders")), s.saved)
 }
 
-// requireWatched checks that the current server is healthy, and that it reaches the chat and the heartbeat monitor.
+// requireWatched checks that monitoring works on the server under test: doctor passes, and both the
+// chat webhook and the heartbeat monitor receive its requests.
 func (s *oneServer) requireWatched() {
 	s.await("forgeyard cluster doctor")
 	s.run("forgeyard cluster doctor; forgeyard notify test; forgeyard notify list")

@@ -13,12 +13,12 @@ import (
 )
 
 const (
-	// likeABrowser makes a shell trust only the root of the lab's public certificates.
+	// likeABrowser is a shell line that limits the trusted CAs to the test lab's stand-in for a public CA, as a visitor's browser would have it.
 	likeABrowser  = "export SSL_CERT_FILE=/srv/share/visitors.crt SSL_CERT_DIR=/nonexistent\n"
 	colleagueAsks = likeABrowser + "forgeyard env status shop/production"
 )
 
-// nameConsole gives the console a public name, and checks that the firewall still closes port 7480.
+// nameConsole gives the console a public domain name, and checks that the firewall still blocks the daemon's port 7480.
 func (s *oneServer) nameConsole() {
 	command := s.guide("Work from laptops and CI")
 	require.Contains(s.t, s.run(command), "https://"+serverName)
@@ -26,14 +26,15 @@ func (s *oneServer) nameConsole() {
 	s.outside.run("if curl -sk -m 2 https://" + serverName + ":7480/livez; then exit 1; fi")
 }
 
-// renameConsole changes the console's domain name. It follows the advice that is printed after a restore onto a server with a different name.
+// renameConsole sets the console's domain name to the name of the new server, as the output of the restore advises.
 func (s *oneServer) renameConsole(restoreOutput string) {
 	require.Contains(s.t, restoreOutput, "settings.ron still names "+serverName)
 	s.run("sed -i s/" + serverName + "/" + s.name + "/ fleet/settings.ron; forgeyard fleet apply")
 	s.outside.await("curl -sSf -m 20 --cacert /srv/share/visitors.crt https://" + s.name + "/livez")
 }
 
-// workAsColleague does a colleague's daily work from another machine. At its end the first version is live.
+// workAsColleague plays a colleague who signs in from another machine, ships a new version and rolls
+// it back. The version "first" is live again when it returns.
 func (s *oneServer) workAsColleague() {
 	steps := s.guide("On the colleague's machine")
 	advice := s.run(s.guide("Let a colleague in") + "sudo install -m 644 colleague.token /srv/share")
@@ -53,8 +54,8 @@ func (s *oneServer) workAsColleague() {
 	s.outside.refuses(likeABrowser+"forgeyard env exec db/production -- true", "FY-AUTH-006")
 }
 
-// githubJob and gitlabJob read the CI job that the guide's recipe generates, and return the commands after its build
-// step. The job connects to the given daemons on port 7480. If none are given, it uses the console's public name.
+// githubJob generates the GitHub Actions job as the guide describes, and returns the commands that follow its build step. gitlabJob
+// does the same for GitLab. The job connects to the given daemons on port 7480, or to the console's public domain if none are given.
 func (s *oneServer) githubJob(daemons ...string) string {
 	var workflow struct {
 		Jobs map[string]struct {
@@ -78,7 +79,8 @@ func (s *oneServer) gitlabJob(daemons ...string) string {
 	return jobVariables(jobs["ship"].Variables["FORGEYARD_ENDPOINTS"], daemons) + strings.Join(jobs["ship"].Script[1:], "\n")
 }
 
-// jobVariables exports the CI job's environment variables: its own addresses, and the values that the first server has issued.
+// jobVariables returns shell commands that export the variables that a CI job needs to call the fleet:
+// the API endpoints, a token and the CA certificates.
 func jobVariables(endpoints string, daemons []string) string {
 	variables := "export FORGEYARD_ENDPOINTS=" + endpoints + " FORGEYARD_TOKEN=$(cat /srv/share/shop-ci.token)\n"
 	if len(daemons) > 0 {
@@ -95,7 +97,7 @@ func (s *oneServer) jobFile(heading, file string, daemons []string) []byte {
 	return []byte(s.root(outside, "cd $(mktemp -d); {\n"+recipe+"} >/dev/null; cat "+file))
 }
 
-// runJob builds a version, and ships it with a job's script.
+// runJob simulates a CI job. It builds the given version, ships it by running script, and checks that the site serves that version.
 func (s *oneServer) runJob(version, script string) {
 	s.root(outside, s.build(version))
 	s.ship(script)

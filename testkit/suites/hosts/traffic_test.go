@@ -49,7 +49,7 @@ func (r request) String() string {
 	return fmt.Sprintf("%s at %s: %v", r.stream, r.began.Format("15:04:05.0"), r.err)
 }
 
-// traffic starts a request of each stream every requestInterval, whether or not the earlier ones have ended.
+// traffic is a load generator. Every requestInterval it starts one request of each kind, without waiting for earlier requests to finish.
 type traffic struct {
 	lab      *lab
 	reader   *http.Client // This client keeps its connection open between requests.
@@ -125,7 +125,7 @@ func (l *lab) startTraffic() *traffic {
 	return tr
 }
 
-// readersHost returns the host that serves the client tr.reader.
+// readersHost returns the host to which the requests of the HTTP client tr.reader currently go.
 func (tr *traffic) readersHost() int {
 	name, err := fetch(tr.reader, "https://shop.example.org/host", http.Header{})
 	require.NoError(tr.lab.t, err)
@@ -146,13 +146,13 @@ func (tr *traffic) failures(since time.Time, streams ...stream) []request {
 	return slices.DeleteFunc(tr.requests(since, streams...), func(r request) bool { return r.err == nil })
 }
 
-// continueUntil returns once every request that began before the given time has finished.
+// continueUntil keeps the test traffic running until all requests that began before "end" have finished.
 func (tr *traffic) continueUntil(end time.Time) {
 	end = end.Add(requestTimeout)
 	require.Eventually(tr.lab.t, func() bool { return len(tr.requests(end, shopPages)) > 0 }, max(0, time.Until(end))+time.Minute, requestInterval)
 }
 
-// report logs how many requests of each stream have failed since an event, and for how long.
+// report logs, for each kind of traffic, how many requests have failed since the event, and when the first and last of them began.
 func (tr *traffic) report(event string, since time.Time) {
 	for _, s := range []stream{shopPages, shopReader, shopOrders, blogPages} {
 		failed, span := tr.failures(since, s), ""

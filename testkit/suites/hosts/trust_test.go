@@ -1,4 +1,5 @@
-// This file tests the boundaries between branches and releases, and between environments, on hosts that init installs.
+// This file tests two security boundaries: between branch builds and releases, and between
+// environments. It uses hosts installed through `forgeyard init`.
 
 //go:build hosts
 
@@ -13,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/neighbours"
 )
 
-// labPodman prepares root's Podman, and the files of a small image.
+// labPodman is a script that sets up Podman for root, and packs the files for a small test image.
 const labPodman = neighbours.Podman + packTree
 
 // rootlessPodman is a script that sets up Podman for an agent's user. It selects the vfs driver,
@@ -50,7 +51,7 @@ const protectedBuild = `jobs:
 release:
   - {project: shop, files: [package/app], only: {branches: [main]}}`
 
-// privateService keeps its secret in its arguments, its data folder and a writable folder.
+// privateService is a test service that copies its secret to three places: its command line, its data folder and another writable folder.
 const privateService = `run:
   - /bin/sh
   - -c
@@ -60,14 +61,15 @@ drain: 1s
 secrets: [PASSWORD]
 %s`
 
-// search is a shell script that prints all arguments, environment variables and files of services that it is able to read.
+// search is a shell script that looks for leaked secrets. It prints every command line, environment variable and service file that it can read.
 const search = `cat /proc/[0-9]*/cmdline /proc/[0-9]*/environ 2>/dev/null | tr '\0' '\n'
 busybox find /var/lib/forgeyard-host/environments/*/* /var/lib/forgeyard-host/environments/$1/production/* "$FORGEYARD_DATA" -type f -size -64k 2>/dev/null |
 	while read -r f; do cat "$f" 2>/dev/null; done
 for f in $2; do cat "$f" 2>/dev/null; done; true`
 
 func TestTrustBoundariesOnSharedMachines(t *testing.T) {
-	l := newLab(t, podmanPackages, "restic") // Ask for the same packages as the test of backups, so that the two share one cached Debian folder.
+	// Install the same packages as the backup test, so that both tests can use the same cached Debian root file system.
+	l := newLab(t, podmanPackages, "restic")
 	l.boot(11, agent, web)
 	l.root(agent, rootlessPodman)
 	l.root(web, labPodman+"\nln -s busybox /bin/httpd")
@@ -124,7 +126,8 @@ forgeyard run logs $(forgeyard run list -o name | head -1); exit $status`)
 	require.NotContains(l.t, out, "forgeyard-trusted")
 }
 
-// stagingBesideProduction deploys the folder of a project to two environments of one host, and searches for production's secrets from staging.
+// stagingBesideProduction deploys a project as both staging and production on the same host. It then
+// checks that staging cannot find production's secrets.
 func (l *lab) stagingBesideProduction(project, service string) {
 	l.run(fmt.Sprintf(`p=%s; cat >$p/service.yaml <<'E'
 %s
@@ -137,7 +140,8 @@ for e in production staging; do
 done`, project, service, 8000+100*int(project[0]-'a')))
 	value := "value-of-" + project + "-production"
 	require.Contains(l.t, l.root(web, "ps -e -ww -o args="), "-r "+value)
-	// Give the staging environment the exact paths of the files, because a file can be readable even if its folder cannot be listed.
+	// Let a command in the staging environment try production's files by their exact paths. A file can be
+	// readable even if its folder cannot be listed.
 	files := l.root(web, "grep -rlaF "+value+" /var/lib/forgeyard-host | xargs")
 	require.Contains(l.t, files, "/session")
 	const exec = "cat >search <<'E'\n%s\nE\nforgeyard env exec %s/staging -- /bin/sh -c \"$(cat search)\" - %[2]s '%s' | grep -a value-of-"

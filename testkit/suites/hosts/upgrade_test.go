@@ -1,4 +1,4 @@
-// This file follows the manual to upgrade fleets that an earlier release has installed.
+// This file tests the manual's upgrade instructions on fleets that were installed with an earlier Forgeyard version.
 
 //go:build hosts
 
@@ -19,7 +19,7 @@ func TestFleetOfTheFourthRelease(t *testing.T) {
 	l.boot(11, 12, 13, agent, web)
 	l.run("mkdir new; cp /usr/local/bin/forgeyard new")
 	l.copy(released.BinaryOf(t, released.Fourth), "/usr/local/bin/forgeyard")
-	l.run(strings.Replace(l.manual("install", "A fleet", "sh"), "--daemon", "--host", 1)) // Use the name that the flag had in that Forgeyard release.
+	l.run(strings.Replace(l.manual("install", "A fleet", "sh"), "--daemon", "--host", 1)) // In that Forgeyard version, the flag --daemon was called --host.
 	deployService(l)
 	addDomain(l)
 	service := l.root(web, "pgrep -x busybox")
@@ -46,7 +46,8 @@ func TestFleetOfTheFourthRelease(t *testing.T) {
 	l.run("forgeyard env restart shop/production --wait; forgeyard run exec -- true; forgeyard cluster doctor")
 }
 
-// Forgeyard's second release needed the shared folder to belong to its user, whose ID is the same on identical hosts.
+// The second published version of Forgeyard required the user forgeyard to own the shared folder. That
+// works here because the machines are identical, so the user gets the same ID on each.
 func TestFleetOfTheSecondRelease(t *testing.T) {
 	l := newLab(t)
 	l.boot(11, 12, 13, agent)

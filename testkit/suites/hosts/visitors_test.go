@@ -1,4 +1,4 @@
-// This file simulates visitors who place orders steadily.
+// This file simulates a steady stream of visitors who buy from the test shop.
 
 //go:build hosts
 
@@ -13,9 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// keepOrdering is a shell script that keeps placing orders in the test shop, at the host named in the file
-// "target". It is a format string with two arguments: the starting order number, and a script that places order
-// $n at host $1. That script must set $outcome to "stored", or to "closed" if it got the maintenance page.
+// keepOrdering is a shell script that keeps placing orders in the test shop. It reads the host from the
+// file "target". The %d is the starting order number, and the %s is a script that places order $n at host
+// $1. That script must set $outcome to "stored" on success, or to "closed" if it gets the maintenance page.
 const keepOrdering = `rm -f stop stopped; : >orders; n=%d
 (until [ -e stop ]; do
   set -- $(cat target); n=$((n + 1)); began=$(date +%%s%%3N) outcome=failed
@@ -54,8 +54,8 @@ func (v visitors) sendTo(host int) {
 	v.outside.run(fmt.Sprint("echo ", host, " >target.new; mv target.new target"))
 }
 
-// overlap makes the visitors place each shop order without waiting for the previous one. The load balancer holds a request to
-// a dead host for 5 s. With sequential orders, the test could not see during that time that the other hosts have recovered.
+// overlap makes the simulated visitors send their purchases concurrently. A request that the load balancer sends to a
+// dead host blocks for 5 s. With sequential requests, the test would be unable to observe a recovery during that time.
 func (v visitors) overlap() { v.outside.run("touch overlap") }
 
 // awaitMore waits until four more shop orders in a row have been stored, and returns all orders.

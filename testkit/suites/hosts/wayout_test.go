@@ -1,4 +1,4 @@
-// This file takes rented servers with other firewalls, networks and systems through the README's commands.
+// This file runs the README's commands on simulated rented servers, with various firewalls, network setups and operating systems.
 
 //go:build hosts
 
@@ -12,13 +12,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// firstCommands has the README's commands for a lab without external DNS or CA, so the domain is a local one.
+// firstCommands holds the README's getting-started commands. They are changed to use a .localhost
+// domain, because the test machines have no public DNS or certificate authority.
 type firstCommands struct {
 	*lab
 	install, initServer, ship string
 }
 
-// newRentedServer makes a lab whose only host is a rented server, with Forgeyard's package in the operator's folder.
+// newRentedServer creates a test machine that is set up like a newly rented server. Forgeyard's package is copied to it, but not installed yet.
 func newRentedServer(t *testing.T, packages string) firstCommands {
 	t.Parallel()
 	l := newEmptyLab(t, operator)
@@ -44,7 +45,7 @@ func (c firstCommands) reboot() {
 	c.await("forgeyard host list | grep present")
 }
 
-// The server is behind NAT, and its PostgreSQL is set up as Red Hat's packages leave it.
+// The server in this test is behind NAT, and its PostgreSQL has the default configuration of Red Hat's packages.
 func TestOneServerWithUfwAndPodman(t *testing.T) {
 	c := newRentedServer(t, ufwServer)
 	c.run(c.install)

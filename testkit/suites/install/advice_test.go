@@ -1,6 +1,7 @@
 //go:build e2e
 
-// This file runs the commands that a CA rotation, doctor and a restore advise, exactly as printed, and checks that a site keeps its data.
+// This file tests the commands that Forgeyard suggests during a CA rotation, in doctor's findings and
+// during a restore. It runs them exactly as printed, and checks that a deployed website keeps its data.
 
 package install
 
@@ -15,7 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// newShop installs the daemon 10.0.0.11, and a site on the given host whose volume holds the word "monday" and has a backup.
+// newShop installs a fleet with a daemon at 10.0.0.11, and deploys a website on the given host. The
+// website's volume contains the word "monday", and has been backed up.
 func newShop(t *testing.T, host string) backupSite {
 	if os.Geteuid() != 0 {
 		sample.Unavailable(t, "the keeper's unit runs as root")

@@ -69,7 +69,8 @@ func TestSingleDaemonFleetIsRestoredFromItsBackup(t *testing.T) {
 	s.refuses(restore, good)
 	s.refuses("forgeyard fleet restore shop.recovery --snapshot "+good+adminURL, "--confirm shop")
 	s.run("test ! -e fleet -a ! -e fleet.restoring -a ! -e /mnt/shared/forgeyard -a ! -e 10.0.0.11/etc")
-	s.sql(postgres.Superuser, "CREATE ROLE forgeyard_owner; DROP ROLE forgeyard_owner") // This succeeds only if no refused command has created the role.
+	// Check that the refused restores did not create the PostgreSQL role: CREATE ROLE fails if it exists.
+	s.sql(postgres.Superuser, "CREATE ROLE forgeyard_owner; DROP ROLE forgeyard_owner")
 
 	s.run(`tr '\n' ' ' <shop.recovery | fold -w 50 | sed 's/$/\r/' >pasted; mv pasted shop.recovery`)
 	t.Log(restoreUnderKills(s, restore+" --snapshot "+good))
@@ -122,8 +123,8 @@ func worthlessBackupsFail(s backupSite) {
 	s.run("mv working bin/restic")
 }
 
-// daemonHoldsNoAuthority checks that the CA's private key is neither on the daemon's machine nor in anything that its
-// credentials can open. Only the recovery file decrypts the backed-up folder.
+// daemonHoldsNoAuthority checks that a daemon cannot obtain the CA's private key, either from its own machine
+// or from the backups that it can read. Decrypting the backup of the fleet folder requires the recovery file.
 func daemonHoldsNoAuthority(s backupSite) {
 	s.run(s.guide("reference/recovery", "Without Forgeyard") + "cmp recovered/fleet/pki/ca.key fleet/pki/ca.key; rm -r recovered/fleet")
 	secrets := s.run("sed -sn 2p fleet/pki/*.key fleet/admin/admin.key; cat folder.key; age-keygen -y folder.key")
@@ -155,7 +156,7 @@ func damageNewestSnapshot(s backupSite) {
 	require.NoError(s.t, err)
 }
 
-// restoreUnderKills kills the command in each of its steps, and then lets it finish.
+// restoreUnderKills runs the restore command repeatedly, and kills it at a different step each time. Finally it lets the command finish.
 func restoreUnderKills(s backupSite, command string) string {
 	const kill, finish = `touch $SITE/killed; kill -9 $(cat $SITE/pid); exit 1`, `$real "$@"; `
 	for _, step := range []struct{ program, arguments, first string }{
@@ -280,7 +281,7 @@ func TestHostsServeWhileThreeDaemonsAreRestored(t *testing.T) {
 	}
 	s.sql(postgres.Superuser, "ALTER DATABASE forgeyard RENAME TO old")
 	s.run("rm -r fleet /mnt/shared/forgeyard")
-	// Make the machine look remote, so that the store is copied through ssh, as from a laptop.
+	// Make the machine appear remote, as if the operator worked on a laptop. The artifact store is then copied over ssh.
 	s.hook("ssh", `case "$*" in *proof-*) echo elsewhere; exit ;; esac`)
 	s.hook("pg_restore", `[ $1 = --list ] || exit 0`)
 	s.refuses(restore+" --replace 10.0.0.11=10.0.0.14 --replace 10.0.0.12=10.0.0.15", "does not hold the rows")
@@ -310,12 +311,13 @@ func TestHostsServeWhileThreeDaemonsAreRestored(t *testing.T) {
 	deploy("collected")
 }
 
-// oldDaemonsReturn starts one daemon of the lost fleet next to the restored fleet, and then a quorum of old daemons with their own database.
+// oldDaemonsReturn tests what happens when the original daemons come back after their fleet was restored
+// elsewhere. It first starts one of them, and then a quorum of them that uses the old database.
 func oldDaemonsReturn(s backupSite) {
 	before := s.snapshots()
 	s.refuses("forgeyard daemon --config 10.0.0.11/forgeyard.ron", "FY-STORE-010")
 
-	s.stopDaemon(13) // Stop this daemon, which would tell the old ones about the recovery.
+	s.stopDaemon(13) // Stop this daemon, so that the old daemons cannot learn of the recovery from it.
 	s.run("sed -i 's|/forgeyard$|/old|' 10.0.0.1[12]/etc/forgeyard/postgres-*.url")
 	s.startUnit(s.root(11), "forgeyard.service", s.env)
 	s.startUnit(s.root(12), "forgeyard.service", s.env)
@@ -327,7 +329,7 @@ func oldDaemonsReturn(s backupSite) {
 	s.sql(postgres.Superuser, "DROP DATABASE old WITH (FORCE)")
 }
 
-// keepRequesting fails the test if a request fails before stop is called.
+// keepRequesting sends GET requests to the address in the background until the returned function is called. Any failed request fails the test.
 func keepRequesting(t *testing.T, address string) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var requesting sync.WaitGroup

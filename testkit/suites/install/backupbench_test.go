@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file measures the fleet's backup and restore, beside pg_dump, pg_restore and restic by hand.
+// This file benchmarks the fleet's backup and restore, and compares them with running pg_dump, pg_restore and restic directly.
 
 package install
 
@@ -29,7 +29,9 @@ func BenchmarkFleetBackup(b *testing.B) {
 		s.run("set -a; . ./backup.env; RESTIC_REPOSITORY=" + s.repository + "-by-hand; " + line)
 	}
 	byHand("restic init")
-	s.bucket.Copy(b, "fleet-by-hand/", "fleet/") // restic calibrates the cost of each new key, so copy the repository to give both sides the same cost.
+	// Copy the restic repository, so that Forgeyard and plain restic are measured with the same key.
+	// restic would calibrate a different key derivation cost for a new one.
+	s.bucket.Copy(b, "fleet-by-hand/", "fleet/")
 	s.run("forgeyard fleet backup --recovery-file shop.recovery --secrets backup.env --init " + s.repository)
 	s.reportPeakDuring(b, "daemon-empty-MiB", func() { s.backUp("") })
 
@@ -52,7 +54,9 @@ func BenchmarkFleetBackup(b *testing.B) {
 	backUpByHand := func() {
 		byHand(`pg_dump -Fc -Z0 -f database.dump "$(cat fleet/postgres/owner.url)"; restic backup database.dump shared; restic forget --keep-last 3`)
 	}
-	for range 9 { // Take enough snapshots that each measured backup deletes one, as in a fleet that has run for a day.
+	// Take enough backups in advance that retention deletes an old one during each measured backup. That
+	// is the steady state after a fleet's first day.
+	for range 9 {
 		s.backUp("")
 	}
 	grow(100)
@@ -100,8 +104,8 @@ func (s backupSite) reportPeakDuring(b *testing.B, metric string, do func()) {
 	b.ReportMetric(kib/1024, metric)
 }
 
-// restoreInTwoParts runs a fleet restore. The first part, which restores the data, runs inside the
-// given callback so that it can be timed. It then waits for the second part, the installation.
+// restoreInTwoParts runs a fleet restore, which first restores the data and then installs the machines. It passes
+// the data phase as a function to the callback "around", which can time it. It then waits for the installation.
 func (s backupSite) restoreInTwoParts(snapshot string, around func(data func())) {
 	cmd := s.command(s.t.Context(), restore+" --snapshot "+snapshot)
 	progress, err := cmd.StderrPipe()

@@ -1,7 +1,6 @@
 //go:build e2e
 
-// This file sets up a site whose fleet backs itself up with the real restic and pg_dump, and the faults that the tests
-// apply to it.
+// This file sets up a test installation that backs itself up with the real restic and pg_dump. It also has helpers that inject faults.
 
 package install
 
@@ -68,7 +67,8 @@ func (s backupSite) write(name, text string) {
 
 func (s backupSite) hook(program, lines string) { s.write(program+".hook", lines+"\n") }
 
-// hold makes the next calls of a program block until release is called. The function reached waits until such a call has begun.
+// hold makes a program block whenever it is run with the given first argument. It returns two
+// functions: "reached" waits until the program is blocked, and "release" unblocks it.
 func (s backupSite) hold(program, firstArgument string) (reached, release func()) {
 	s.run("rm -f " + program + ".held")
 	s.hook(program, fmt.Sprintf("case $1 in %s) touch $SITE/%s.held; while [ -e $SITE/%[2]s.held ]; do sleep 0.1; done ;; esac", firstArgument, program))
@@ -79,7 +79,7 @@ func (s backupSite) init(machines string) {
 	s.run("forgeyard init --name shop --cas file:///mnt/shared/forgeyard " + machines + adminURL)
 }
 
-// guide returns the commands under a heading of the page about the fleet's backup.
+// guide returns the shell commands under a heading of a manual page, with the example backup repository replaced by the test's.
 func (s backupSite) guide(page, heading string) string {
 	return strings.ReplaceAll(manualPage(s.t, page, heading), "s3:https://s3.example.org/backups/fleet", s.repository)
 }

@@ -25,7 +25,7 @@ func TestStoreMovesIntoABucketWithoutConditionalWrites(t *testing.T) {
 	storeIn := func(bucket string) string {
 		return " --cas 's3://" + bucket + "/store?insecure=true&endpoint=" + proxy.Addr + "'"
 	}
-	// The fake systemctl reads no environment file, so put the keys into the home directory that the units use.
+	// Write the S3 keys to .aws/credentials in the systemd units' home directory, because the fake systemctl does not load environment files.
 	s.run("mkdir .aws; (echo [default]; grep ^AWS backup.env | sed 's/^[A-Z_]*/\\L&/') >.aws/credentials")
 
 	t.Log("init tries a bucket for which it has keys")

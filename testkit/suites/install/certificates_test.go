@@ -27,7 +27,8 @@ func (s *site) certificates(patterns string) (files []string) {
 	return files
 }
 
-// age reissues every certificate in the fleet's folder with a lifetime of one year that ends at the given time, and installs them.
+// age reissues the certificates in the fleet folder so that they expire at "end", after a lifetime of
+// one year. It then installs them on the machines.
 func (s *site) age(end time.Time) {
 	for _, file := range s.certificates("fleet/hosts/*/*/*.crt fleet/admin/*.crt") {
 		_, err := pki.Renew(filepath.Join(s.dir, "fleet/pki"), file, pki.Validity{NotBefore: end.AddDate(-1, 0, 0), NotAfter: end})
@@ -61,7 +62,7 @@ func TestFleetRecoversFromAnExpiredAuthority(t *testing.T) {
 	require.NoError(t, err)
 	s.age(end)
 	s.refuses(". fleet/env; forgeyard run list", "FY-CERT-004")
-	s.stopDaemon(13) // Stop this daemon, which could not start after a reboot with its expired certificate.
+	s.stopDaemon(13) // Simulate a reboot, after which this daemon cannot start because its certificate has expired.
 	s.refuses(". fleet/env; forgeyard run list", "now: renew the fleet's certificates")
 	s.refuses(". fleet/env; forgeyard cluster doctor", "now: renew the fleet's certificates")
 	s.refuses("forgeyard fleet renew", "pki extend")

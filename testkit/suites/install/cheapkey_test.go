@@ -1,7 +1,7 @@
 //go:build e2e
 
-// This file writes a restic key file that is cheap to open. restic's own costs half a second of CPU in each of a test's
-// many calls, and restic has no option to lower that.
+// This file writes a restic key file that is cheap to decrypt. A key that restic generates costs half
+// a second of CPU on every call, and restic has no option to lower that. A test makes many calls.
 
 package install
 
@@ -42,7 +42,7 @@ func (s backupSite) cheapenKey() {
 	require.NoError(s.t, err)
 }
 
-// encrypt returns a nonce, the text under AES-256 in counter mode, and its Poly1305-AES, as restic stores them.
+// encrypt encrypts text in restic's format: a nonce, the AES-256-CTR ciphertext, and a Poly1305-AES MAC.
 func (s backupSite) encrypt(key, text []byte) []byte {
 	nonce := bytes.Repeat([]byte{1}, aes.BlockSize)
 	block, err := aes.NewCipher(key[:32])

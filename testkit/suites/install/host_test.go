@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file follows the page about hosts: init --deploy-host, and standalone --host.
+// This file tests the commands in the manual's page about hosts: `forgeyard init --deploy-host` and `forgeyard standalone --host`.
 
 package install
 

@@ -1,7 +1,7 @@
 //go:build e2e
 
-// This file tests a fleet's folder and backup with several operators, new keys, new addresses, managed databases, and
-// the last release.
+// This file tests the fleet folder and the fleet's backup when several operators share them, and when
+// keys or addresses change. It also covers managed databases and the previous Forgeyard version.
 
 package install
 
@@ -27,7 +27,7 @@ func TestTwoOperatorsCanChangeTheBackupFromSeparateFleetFolders(t *testing.T) {
 	s.run("forgeyard fleet apply")
 	setUp := "forgeyard fleet backup --recovery-file shop.recovery --secrets backup.env --init " + s.repository
 	const sharedPassword = "its hosts can read all of the fleet's secrets"
-	s.hook("restic", "[ $1 != init ] || sleep 11") // Delay restic for longer than a response stream may be silent.
+	s.hook("restic", "[ $1 != init ] || sleep 11") // Make `restic init` take longer than the idle timeout of a response.
 	require.Contains(t, s.run(setUp+" --keep-all"), sharedPassword)
 	s.hook("restic", "")
 	s.cheapenKey()
@@ -53,7 +53,7 @@ func TestTwoOperatorsCanChangeTheBackupFromSeparateFleetFolders(t *testing.T) {
 	require.Contains(t, out, sharedPassword, "the password that is kept came from backup.env")
 }
 
-// addForeignObjects adds objects to a database, as hosting providers and monitoring tools do.
+// addForeignObjects adds an extension, a view and other objects that are not Forgeyard's to a database, as hosting providers and monitoring tools do.
 func (s backupSite) addForeignObjects(database string) {
 	s.sqlIn(database, `CREATE EXTENSION pg_stat_statements; CREATE SCHEMA watch; CREATE VIEW watch.slow AS SELECT query FROM pg_stat_statements;
 		CREATE FUNCTION public.slow() RETURNS SETOF pg_stat_statements LANGUAGE sql AS 'TABLE pg_stat_statements';
@@ -75,7 +75,7 @@ func restoreReleased(t *testing.T, previous string) backupSite {
 	s.run("rm -r 10.0.0.11")
 
 	require.Contains(t, s.run(drill+adminURL), "the dump was loaded")
-	// This succeeds only if the drill has left no role, and no database of that role.
+	// Check that the restore drill has dropped its PostgreSQL role, and therefore also that role's databases. Otherwise CREATE ROLE fails.
 	s.sql(postgres.Superuser, "CREATE ROLE forgeyard_owner; DROP ROLE forgeyard_owner")
 	s.run(restore + "; cmp 10.0.0.11/opt/forgeyard/current " + previous)
 	s.run(asAdmin + "forgeyard release show shop 1; forgeyard secret list --env shop/production | grep WORD; cmp file /mnt/shared/forgeyard/kept/sha256/*/*")
@@ -92,7 +92,8 @@ func TestRestoreAcceptsASnapshotFromThePreviousForgeyardVersion(t *testing.T) {
 	require.Contains(t, s.run(drill), newest)
 }
 
-// The seventh Forgeyard release does not record where a backup history branched, so the operator must accept the restored history once.
+// Backups taken by Forgeyard's seventh version do not record which earlier backup they descend from.
+// After restoring one, the operator must confirm the new backup history once, with --accept.
 func TestRestoredLegacySnapshotNeedsItsHistoryConfirmed(t *testing.T) {
 	t.Parallel()
 	s := restoreReleased(t, released.BinaryOf(t, released.Seventh))
@@ -151,7 +152,8 @@ func TestSingleServerKeepsItsDataAfterAnAddressChange(t *testing.T) {
 		forgeyard env set production.yaml; forgeyard release create db 1 --file service.yaml; forgeyard env deploy db/production 1 --wait
 		forgeyard env exec db/production -- sh -c 'echo friday >rows/index.html'`)
 	s.readdress(11, 14)
-	s.run("ln -s 10.0.0.14 10.0.0.11") // Link the old directory to the new one, because a real machine would keep its paths.
+	// The test names each machine's directory after its address. A symlink keeps the old paths valid, as they would be on a real machine.
+	s.run("ln -s 10.0.0.14 10.0.0.11")
 	s.refuses("sed -i s/10.0.0.11/10.0.0.14/ fleet/fleet.yaml; forgeyard fleet apply", "forgeyard fleet move")
 	t.Log(s.run(manual(t, "A new address")))
 	s.await("curl -sSf 10.0.0.99:8080 | grep friday")

@@ -16,10 +16,12 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// asColleague is a shell command that runs a command with only a token. It uses its own mount namespace, with a hosts file in place of DNS.
+// asColleague is a shell command prefix that runs forgeyard as a colleague whose only credential is a
+// token. It uses a private mount namespace, in which a custom /etc/hosts replaces DNS.
 const asColleague = `unshare -m sh -ec 'mount --bind hosts /etc/hosts; exec forgeyard "$@" --token-file colleague.token' - `
 
-// These are the two ways to reach the API. The fleet signs the certificate for a name under localhost itself.
+// These flags make the CLI reach the API through its public name or directly at a daemon's port. The
+// name ends in .localhost, so the fleet signs its certificate itself.
 const (
 	throughName = " --endpoint https://console.localhost --ca local-ca.crt"
 	throughPort = " --endpoint https://10.0.0.11:7480 --ca fleet/pki/api-ca.crt"

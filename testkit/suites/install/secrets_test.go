@@ -1,5 +1,5 @@
-// This file tests stored secrets on an installed fleet: a folder without a key, an interrupted rotation, and an old
-// copy of the folder.
+// This file tests stored secrets on an installed fleet. It covers a fleet folder without an encryption
+// key, an interrupted key rotation, and an outdated copy of the fleet folder.
 
 //go:build e2e
 
@@ -15,7 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// killingSSH is a script that installs a fake ssh. Each call that installs keys decrements the number in the file "fuse", and at 0 the fake kills its caller.
+// killingSSH is a shell script that installs a wrapper around ssh. The wrapper decrements the counter in the file
+// "fuse" whenever it is called to install secret keys. When the counter reaches 0, it kills the calling process.
 const killingSSH = `mkdir -p killing; cat >killing/ssh <<'E'
 #!/bin/sh
 case "$*" in *--secret-keys*) left=$(($(cat $SITE/fuse) - 1)); echo $left >$SITE/fuse; [ $left != 0 ] || { kill -9 $PPID; exit 1; } ;; esac
@@ -40,7 +41,8 @@ func storeAndRotate(s *site) {
 	for call := 1; call <= 6; call++ {
 		s.refuses(fmt.Sprintf("echo %d >fuse; PATH=$SITE/killing:$PATH forgeyard fleet renew --secrets; exit", call), "")
 		require.Equal(s.t, "0\n", s.run("cat fuse"))
-		// Set the secret through each daemon in turn. A daemon would refuse if it lacked the key that the previous one has used.
+		// Set the secret through each daemon in turn, to check that they share their encryption keys. A daemon
+		// refuses the request if it lacks the key that the previous daemon used.
 		for _, host := range []string{"13", "12", "11"} {
 			s.run(fmt.Sprintf("%secho canary %d %s | forgeyard secret set PASSWORD --env shop/production --endpoint https://10.0.0.%[3]s:7480", env, call, host))
 		}
@@ -50,8 +52,8 @@ func storeAndRotate(s *site) {
 	require.Equal(s.t, "1\n", s.run("sha256sum fleet/secret.keys "+hostKeys+" | cut -c1-64 | sort -u | wc -l"))
 
 	s.t.Log("an old copy of the folder destroys no key")
-	// secret.keys must not be in the list of installed files. The install.sh of a Forgeyard version
-	// without stored secrets would delete it, as it deletes every listed file that it does not ship.
+	// secret.keys must not appear in the machine's list of installed files. install.sh deletes every listed
+	// file that it does not ship, so the script of an older Forgeyard version would delete the keys.
 	require.NotContains(s.t, s.run("cat 10.0.0.1?/opt/forgeyard/installed"), "secret.keys")
 	s.refuses("forgeyard fleet apply --dir stale --overwrite --use-this-folder", "did not come from this folder")
 	s.run("test ! -e stale/secret.keys; rm -r stale; cp changed.ron fleet/settings.ron")

@@ -1,7 +1,7 @@
 //go:build e2e
 
-// This file sets up a site to install on: PostgreSQL with passwords, and hosts that are directories and loopback
-// addresses.
+// This file sets up the test bed for installations: a PostgreSQL server with passwords, and simulated
+// machines. Each machine is a directory and a loopback address.
 
 package install
 
@@ -105,7 +105,7 @@ func (s *site) exec(dsn, statement string) {
 	require.NoError(s.t, err)
 }
 
-// command is a shell script of the manual, with this site's addresses in place of the manual's.
+// command returns a command that runs a shell script from the manual. It replaces the manual's example addresses and paths with those of the test.
 func (s *site) command(ctx context.Context, script string) *exec.Cmd {
 	script = strings.NewReplacer(
 		"10.0.0.", s.subnet, "db.example.org", fmt.Sprint("127.0.0.1:", s.pg.Port()), "/mnt/shared", filepath.Join(s.dir, "shared"),
@@ -167,7 +167,8 @@ func (s *site) start(cmd *exec.Cmd) *process {
 	started := make(chan error)
 	go func() {
 		defer close(p.done)
-		// Lock the thread, because Pdeathsig kills the child when the thread that forked it exits, and another goroutine could otherwise end that thread.
+		// Pdeathsig kills the child when the thread that forked it exits. Lock this thread, so that no other
+		// goroutine can run on it and make it exit.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		started <- cmd.Start()
@@ -216,7 +217,8 @@ var (
 	execStart = regexp.MustCompile(`(?m)^ExecStart=(.*)$`)
 )
 
-// rooted writes a copy of a host's file in which the absolute paths are moved below the host's directory, and returns the copy's path.
+// rooted copies a file of a simulated host into the directory root, and prefixes the absolute paths in
+// its text with root. It returns the rewritten text.
 func rooted(root, path string) (string, error) {
 	text, err := os.ReadFile(filepath.Join(root, path))
 	if err != nil {
@@ -257,7 +259,7 @@ func (s *site) stopUnit(root, unit string) *process {
 
 func (s *site) root(host int) string { return filepath.Join(s.dir, fmt.Sprint(s.subnet, host)) }
 
-// stopDaemon stops a daemon and returns its ended process. A later systemctl call would start the unit again.
+// stopDaemon stops a daemon and returns its exited process. It also marks the unit as not running, so that a later systemctl call can start it.
 func (s *site) stopDaemon(host int) *process {
 	p := s.stopUnit(s.root(host), "forgeyard.service")
 	require.NoError(s.t, os.Remove(filepath.Join(s.root(host), "forgeyard.service.running")))

@@ -41,7 +41,8 @@ func TestOneDaemonFitsASmallPostgresConnectionLimit(t *testing.T) {
 
 func unwrapped(text string) string { return strings.Join(strings.Fields(text), " ") }
 
-// Azure gives the schema public of every new database to a role of its own, so the database's owner may not create tables there.
+// On Azure, the schema "public" of a new database belongs to one of Azure's own PostgreSQL roles. Even
+// the database's owner cannot create tables in it.
 func TestFleetDoesNotUseThePublicSchema(t *testing.T) {
 	t.Parallel()
 	s := newBackupSite(t, debianRestic(t))

@@ -1,4 +1,4 @@
-// This file tests that the command line accepts every command that a finding or a notification can advise.
+// This file tests that every command suggested by a doctor finding or a notification is valid CLI syntax.
 
 package manual
 
@@ -39,7 +39,7 @@ func textOf(e ast.Expr) string {
 	return "1"
 }
 
-// textsOfFindings returns the texts of the source files that make findings or notifications.
+// textsOfFindings returns the message texts in the Go source files that create doctor's findings or notifications.
 func textsOfFindings(t *testing.T) (texts []string) {
 	require.NoError(t, filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {

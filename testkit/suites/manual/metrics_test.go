@@ -1,5 +1,5 @@
-// This file reads the list of metrics from the source, because a running daemon serves some only after their first
-// event. TestTutorialCommandsPrintWhatThePageShows compares the list with what real daemons serve.
+// This file extracts the list of metrics from the Go source code. Scraping a daemon would miss the metrics that appear
+// only once they have a value. TestTutorialCommandsPrintWhatThePageShows compares the list with what real daemons serve.
 
 package manual
 
@@ -83,7 +83,7 @@ func (p *metricPackage) metrics(t *testing.T) (all []metric) {
 	for _, file := range p.files {
 		ast.Inspect(file, func(n ast.Node) bool {
 			if f, ok := n.(*ast.FuncDecl); ok && f.Name.Name == "desc" {
-				return false // Skip the helper function in cluster/obs. Its calls are read instead.
+				return false // Skip the body of desc, the helper in cluster/obs. The metrics are collected from the calls to it.
 			}
 			call, ok := n.(*ast.CallExpr)
 			if !ok {
@@ -119,7 +119,8 @@ func described(name, help string, labels []string) metric {
 	return metric{name, "gauge", help, labels}
 }
 
-// options reads a literal such as prometheus.CounterOpts, or a call helper(name, help) that adds the package's metricPrefix.
+// options extracts a metric's name and help text from a Go expression. The expression is either a literal such as prometheus.CounterOpts,
+// or a call with the name and help text as arguments. For a call, the package's metricPrefix is prepended to the name.
 func (p *metricPackage) options(t *testing.T, e ast.Expr) metric {
 	if call, ok := e.(*ast.CallExpr); ok {
 		return metric{name: p.text(t, p.constants["metricPrefix"]) + p.text(t, call.Args[0]), help: p.text(t, call.Args[1])}

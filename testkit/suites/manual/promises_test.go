@@ -1,4 +1,4 @@
-// This file tests that the tests that contributing.md names for the README's promises are part of make test.
+// contributing.md names tests for the README's promises. This file checks that `make test` runs all of them.
 
 package manual
 

@@ -62,7 +62,7 @@ func (p *page) table(heads ...string) {
 
 func code(text string) string { return "`" + text + "`" }
 
-// plain keeps Markdown from interpreting a help text.
+// plain escapes the characters of a help text that Markdown would treat as markup.
 var plain = strings.NewReplacer("*", `\*`, "<", `\<`).Replace
 
 func commandTree() *cobra.Command {

@@ -1,4 +1,4 @@
-// The JSON Schemas for editors are generated from the types that the parsers fill, and from the tables of the reference.
+// This file generates the JSON Schemas for editors from the parsers' Go types, and from the tables in the reference documentation.
 
 package manual
 
@@ -73,7 +73,7 @@ func choice(values ...string) spelling { return as(anyOf(schema{Enum: values}, p
 // generator makes the schema of one kind of file.
 type generator struct {
 	spellings map[string]spelling // by Type.field, or else by field
-	meanings  map[string]string   // descriptions, keyed like spellings
+	meanings  map[string]string   // descriptions, keyed by "Type.field" or just "field"
 }
 
 func (g generator) of(t reflect.Type) schema {
@@ -119,7 +119,8 @@ var (
 	fieldName    = regexp.MustCompile("`([a-z_.]+)(?:: true)?`")
 )
 
-// meanings reads field descriptions from the last column of the first table after marker. owners maps a field prefix, such as "health.", to its Go type.
+// meanings reads field descriptions from a reference page, and adds them to the map "into". They come from the last column
+// of the first table after the text in marker. The map "owners" gives the Go type for each field prefix, such as "health.".
 func meanings(t *testing.T, into map[string]string, page, marker string, owners map[string]string) {
 	_, rest, found := strings.Cut(prose(t, filepath.Join(root, "docs/reference", page)), marker)
 	require.True(t, found, "%s lacks %q", page, marker)

@@ -1,4 +1,4 @@
-// This file tests that the README and the installation guide name the same systems.
+// This file tests that the README and the installation guide name the same operating systems.
 
 package manual
 

@@ -1,4 +1,4 @@
-// This file tests that the manual names releases by their version numbers, and only one table has their commits.
+// This file tests that the manual refers to Forgeyard versions by number. Their commit hashes may appear in only one table.
 
 package manual
 

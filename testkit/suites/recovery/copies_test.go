@@ -50,7 +50,8 @@ func TestNodeWithARestoredDataDirectoryDoesNotVote(t *testing.T) {
 	require.NoError(t, s.Partition(c.Name, false))
 	require.Contains(t, s.exits(c), "FY-STORE-009", "it remembers, although it reaches no witness")
 
-	// Now the old copy's vote would complete a quorum. Only PostgreSQL can tell that it is outdated, because the other voter has restarted.
+	// Node c runs from an old copy of its data directory, and its vote would now complete a quorum with
+	// node a. Node a restarts here, so only PostgreSQL still knows that c is outdated.
 	s.kill(a, b)
 	require.NoError(t, s.Heal(c.Name))
 	c.Proxy().Heal()
@@ -94,5 +95,5 @@ func TestCloneOfARunningNodeIsRefused(t *testing.T) {
 		require.Equal(t, m.Incarnation, after.Members[i].Incarnation)
 	}
 	s.kill(c)
-	s.restartWitnessed(c, 2) // The refused copy must have left nothing that stops the original from starting.
+	s.restartWitnessed(c, 2) // The original node must still be able to restart after its clone was refused.
 }

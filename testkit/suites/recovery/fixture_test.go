@@ -1,6 +1,7 @@
 //go:build e2e
 
-// This file sets up a fleet with work for all three coordinators, and an operator who follows the manual.
+// This file contains the fixture of the recovery tests: a fleet whose three coordinator roles are all
+// busy, and helpers that run the documented recovery steps.
 
 package recovery
 
@@ -85,7 +86,7 @@ func (s *site) ctx() context.Context {
 
 func home(n *fleet.Node) string { return filepath.Dir(n.DataDir()) }
 
-// workOn makes the offline commands act on the node n.
+// workOn sets the variables NODE, CONFIG and NEW, so that the test's offline recovery commands act on node n.
 func (s *site) workOn(n *fleet.Node) {
 	s.vars["NODE"], s.vars["CONFIG"], s.vars["NEW"] = n.Name, filepath.Join(home(n), "forgeyard.ron"), filepath.Join(s.t.TempDir(), "identity")
 }
@@ -138,7 +139,7 @@ func (s *site) follow(heading string) (out string) {
 	return out
 }
 
-// replaceSteps runs the manual's steps for replacing a node, from first to last. They are numbered from 1.
+// replaceSteps runs part of the manual's procedure for replacing a node. "first" and "last" are inclusive step numbers, starting at 1.
 func (s *site) replaceSteps(first, last int) {
 	s.t.Helper()
 	for _, line := range s.commands("operations.md", "The same steps by hand")[first-1 : last] {
@@ -146,7 +147,7 @@ func (s *site) replaceSteps(first, last int) {
 	}
 }
 
-// rejoin follows the manual until n is a voter again.
+// rejoin makes n a voter again, using the documented steps for replacing a node.
 func (s *site) rejoin(n *fleet.Node) {
 	s.workOn(n)
 	s.replaceSteps(2, 4)
@@ -242,7 +243,7 @@ func (s *site) createRelease(version string) {
 	s.run("release channel set app/stable --publish bucket")
 }
 
-// The requests below go to the first daemon, and return an id, or "" when they were refused.
+// The helpers below send a request to the first daemon. Each returns the id from the response, or "" if the request was refused.
 
 func (s *site) promote(version string) string {
 	var p model.Promotion
@@ -283,7 +284,7 @@ func (s *site) deployment(id string) (t deploy.Target) {
 	return t
 }
 
-// works checks that all three coordinator roles are working.
+// works checks that the fleet can run a job, promote a release and deploy policy modules.
 func (s *site) works(version string) {
 	s.t.Helper()
 	s.createRelease(version)

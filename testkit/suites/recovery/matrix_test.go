@@ -19,10 +19,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// quiet is a wait longer than the polling interval of every coordinator.
+// quiet is long enough for every coordinator to poll for work at least once.
 const quiet = 2 * time.Second
 
-// coordinated counts what the three coordinators have begun.
+// coordinated returns how much work the scheduler, the release coordinator and the deployment coordinator have each started.
 func (s *site) coordinated() [3]int64 {
 	return [3]int64{s.number("SELECT count(*) FROM forge.leases"), s.held.Load(), s.number("SELECT count(*) FROM forge.deployments")}
 }

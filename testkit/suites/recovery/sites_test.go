@@ -77,7 +77,8 @@ func TestSeveralClustersCanBeRecoveredFromOneDump(t *testing.T) {
 		version := fmt.Sprint(generation)
 		s.createRelease(version)
 		overwrite := ""
-		if generation == 3 { // The channel's pointer refers to a promotion from generation 2, which the dump lacks.
+		// The channel's pointer file in the bucket names a promotion from generation 2. The database dump does not contain that promotion.
+		if generation == 3 {
 			s.await("the finding", func() bool { return strings.Contains(s.run("cluster status"), "disagrees with its pointer") })
 			overwrite = " --overwrite-pointer " + s.bucket.Pointer("app/stable").Promotion
 		}

@@ -1,4 +1,4 @@
-// This file tests access rules and maintenance on a fleet: rollouts, reboots, older keepers and the gate of a channel.
+// This file tests how access rules and maintenance mode interact with rollouts, reboots, older keepers and channel gates.
 
 package services
 
@@ -20,7 +20,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// answers waits until the hosts answer a visitor with a status. The visitor gives the password unless that is empty.
+// answers waits until each host responds to a request with the given HTTP status. If password is not
+// empty, the request sends it with basic authentication.
 func (w *world) answers(status int, password string, hosts ...*hosttest.Host) {
 	w.t.Helper()
 	for _, h := range hosts {

@@ -1,5 +1,5 @@
-// This file tests that a service is never downgraded or started again by accident, and no old version serves
-// unreported.
+// This file tests that a service is never accidentally downgraded, or started again after a stop. It
+// also tests that a host that still serves an old version is always reported.
 
 package services
 
@@ -40,8 +40,8 @@ func (w *world) backUp(more ...string) (restore func()) {
 	}
 }
 
-// recoverDatabase simulates restoring the database under a new generation. It raises the generation before it calls
-// restore. Daemons would refuse a really restored database until then, but they cannot detect the simulated restore.
+// recoverDatabase simulates a restore of the database: it raises the generation, and then calls restore. After a real restore, daemons
+// refuse the database until the generation is raised. They cannot detect the simulated restore, so here the generation must be raised first.
 func (w *world) recoverDatabase(restore func()) {
 	view := w.via.Coordination().View()
 	in := clustermodel.DatabaseRecoveryRequest{Confirm: view.ClusterID.String()}

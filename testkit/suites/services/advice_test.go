@@ -17,8 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// follows acts on printed advice: it finds phrase in the text, runs the next command line after it, and returns the last
-// command's output. replacements holds pairs of a placeholder and its value.
+// follows runs the command that a message advises, as a user would. It takes the first forgeyard command line after "phrase" in text,
+// and returns the output of the last command on that line. "replacements" alternates placeholders and the values to substitute for them.
 func (p *pipeline) follows(text, phrase string, replacements ...string) (out string) {
 	p.w.t.Helper()
 	_, rest, _ := strings.Cut(text, phrase)
@@ -95,7 +95,8 @@ func TestMajorUpgradeOfThePostgresRecipeLosesNoRow(t *testing.T) {
 		w.writeRow(w.Hosts[0], "written-later")
 
 		for line := range strings.Lines(appendTo(t, filepath.Join(dir, "service.yaml"), "")) {
-			if strings.HasPrefix(line, "#   forgeyard ") { // Simulated hosts run no PostgreSQL, so they get a simulated database's file.
+			// Run the commands in the recipe's comments. Simulated hosts cannot run PostgreSQL, so substitute the service.yaml of a fake database.
+			if strings.HasPrefix(line, "#   forgeyard ") {
 				operator.follows(line, "#", "VERSION", "18", "service.yaml", w.fileWith(dumping))
 			}
 		}

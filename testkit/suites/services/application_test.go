@@ -36,7 +36,7 @@ const withGunicorn = `python=$(realpath /usr/bin/python3); library=/usr/lib/${py
 	cp -L --parents /usr/bin/python3 /usr/bin/gunicorn $(ldd "$python" "$library"/lib-dynload/_ssl* "$library"/lib-dynload/_ctypes.* | grep -o '/lib[^ ]*\.so[^ :]* ') .
 	cp -a --parents "$library" "$packages"/gunicorn* "$packages/pkg_resources" .; rm -rf ".$library"/config-* ".$library/test"; chmod -R a+rX .; mkdir -m 1777 tmp`
 
-// shop is a small WSGI application in place of the guide's. Its user is not root.
+// shop is a small WSGI application that stands in for the example in the manual. It runs as a non-root user.
 var shop = pushes.Files{
 	"Dockerfile": "FROM " + baseImage + "\nCOPY --chmod=755 manage.py index.html /app/\nCOPY wsgi.py /app/shop/\nWORKDIR /app\nUSER 1234\n" +
 		"CMD gunicorn shop.wsgi --bind 0.0.0.0:$PORT\n",
@@ -172,7 +172,8 @@ func TestApplicationGuideWorksAsWritten(t *testing.T) {
 	stop()
 
 	t.Log("a registry's image, and a rollback after the others were pruned")
-	// Build a separate image. If a release held the same image and were removed last, the image would keep its registry name.
+	// Push an image that no release contains. Otherwise the image could keep its registry tag on the
+	// hosts, if the release that contains it were pruned last.
 	builder.run(t, fmt.Sprintf(`cd %s/next; printf 'FROM shop\nCOPY index.html /pulled' >Dockerfile; podman build --quiet -t pulled .
 		podman push --quiet pulled %s/shop:2`, m.dir, registry))
 	m.run("release", "create", "shop", "pulled", "--file", m.write("service.yaml", "image: "+registry+"/shop:2\nport: 3000\nhealth: {steady: 200ms}"))

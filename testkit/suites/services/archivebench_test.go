@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file benchmarks `forgeyard ship` of a large archive, and compares it with the last release.
+// This file benchmarks `forgeyard ship` with a large image archive. The baseline is the last released Forgeyard version.
 
 package services
 
@@ -21,9 +21,9 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/released"
 )
 
-// BenchmarkShipArchive measures `forgeyard ship` with an image archive of 2 GB, or of ARCHIVE_MB if that is set. The
-// current binary gets a /tmp of a twentieth of that size. The previous Forgeyard version needs a real disk for its
-// temporary files. The reported peak memory is an upper bound, because on Linux a child starts with its parent's peak.
+// BenchmarkShipArchive measures `forgeyard ship` with a large image archive, in the current and the previous Forgeyard version. The
+// archive has 2 GB, unless ARCHIVE_MB is set. The current version runs with a /tmp of only a twentieth of that size, whereas the previous
+// one needs a real disk. The reported peak memory is an upper bound, because on Linux a child process inherits its parent's peak.
 func BenchmarkShipArchive(b *testing.B) {
 	megabytes, err := strconv.Atoi(cmp.Or(os.Getenv("ARCHIVE_MB"), "2000"))
 	require.NoError(b, err)

@@ -57,7 +57,7 @@ type authority struct {
 	issued   int
 	began    time.Time       // when the last ACME order began
 	took     time.Duration   // the time from the last ACME order to its certificate's download
-	held     map[string]bool // the steps whose next response is delayed until resume is signalled
+	held     map[string]bool // The field "held" names the ACME steps whose next response blocks until the test signals the channel "resume".
 	resume   chan struct{}
 	renewNow bool // the next renewal information names a time in the past, so the renewal is due at once
 }
@@ -80,7 +80,7 @@ func startAuthority(t testing.TB) *authority {
 	go func() { _ = dns.ActivateAndServe(l, nil, a) }()
 
 	quiet, store := log.New(io.Discard, "", 0), db.NewMemoryStore()
-	// Certificates get a short lifetime, because the issuer waits at least a hundredth of it before it renews.
+	// Use short-lived certificates to keep the tests fast, because a renewal waits for at least 1% of the certificate's lifetime.
 	signer := ca.New(quiet, store, "", "ecdsa", 0, 1, map[string]ca.Profile{"default": {ValidityPeriod: 1000}})
 	validator := va.New(quiet, int(a.options.HTTPPort), int(a.options.HTTPSPort), false, l.Addr().String(), store)
 	front := wfe.New(quiet, store, validator, signer, []string{"authority.test"}, false, false, 0, 0)
@@ -104,7 +104,8 @@ func (a *authority) with(change func()) {
 	change()
 }
 
-// ServeDNS answers each query with the next host's address. Pebble validates three times, so it asks every host.
+// ServeDNS answers queries with the hosts' addresses in round-robin order. Pebble, the test ACME
+// server, validates each challenge three times, and so reaches every host.
 func (a *authority) ServeDNS(w dns.ResponseWriter, question *dns.Msg) {
 	answer := new(dns.Msg).SetReply(question)
 	if q := question.Question[0]; q.Qtype == dns.TypeA && q.Name != unreachable+"." {
@@ -129,7 +130,8 @@ func orderedName(req *http.Request) string {
 	return order.Identifiers[0].Value
 }
 
-// ServeHTTP relays a request to Pebble. It delays a response only after Pebble has acted on the request, which is the hard case for the next coordinator.
+// ServeHTTP relays a request to Pebble, the ACME test server. Any injected delay comes after Pebble
+// has acted on the request, because that is the harder case for a coordinator that takes over.
 func (a *authority) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	path, name, answer := req.URL.Path, orderedName(req), httptest.NewRecorder()
 	renew := false
@@ -151,7 +153,8 @@ func (a *authority) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	case renew:
 		answer.Header().Set("Content-Type", "application/json")
 		fmt.Fprint(answer, `{"suggestedWindow": {"start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z"}}`)
-	// Replace Pebble's renewal window. With such a short lifetime it could fall at any moment, possibly during the test.
+	// Suggest a renewal window far in the future. The certificates are so short-lived that the window
+	// suggested by Pebble, the test CA, could trigger a renewal during the test.
 	case strings.Contains(path, "renewalInfo"):
 		answer.Header().Set("Content-Type", "application/json")
 		fmt.Fprint(answer, `{"suggestedWindow": {"start": "2090-01-01T00:00:00Z", "end": "2090-01-02T00:00:00Z"}}`)

@@ -29,7 +29,7 @@ const (
 	// filesVariable names the environment variable that overrides the number of files, for a quick check of the benchmark itself.
 	filesVariable = "FORGEYARD_BENCH_FILES"
 	uploadSize    = 100_000
-	// changeEvery makes every hundredth file change between two backups.
+	// The benchmark modifies one in every changeEvery files between two backups.
 	changeEvery = 100
 	// handAddress is the address of the manually started server. It is free, because the benchmark has its own network namespace.
 	handAddress = "127.0.0.1:8099"
@@ -46,14 +46,14 @@ type backupBench struct {
 	seconds map[string][]float64
 }
 
-// BenchmarkBackup measures an environment's backups. It needs the container runtime's namespaces only
-// so that the keepers can run with --users, as installed keepers do.
+// BenchmarkBackup measures an environment's backups. It uses the container runtime's test setup only
+// for its namespaces. They let the keepers run with --users, as in a real installation.
 func BenchmarkBackup(b *testing.B) {
 	runtimes.EachBenchmark(b, func(b *testing.B, _ *runtimes.Runtime) {
 		m := newBackupBench(b)
 		m.byHand("restic init")
-		// Copy the repository, so that both sides of the benchmark use the same key. For a new key, restic
-		// would tune the key derivation cost by timing the machine.
+		// Copy the restic repository, so that Forgeyard and plain restic use the same key. Separate keys could
+		// take different times to derive, because restic calibrates that cost by timing the machine.
 		m.bucket.Copy(b, "hand/", "fleet/")
 		m.run("env", "backup", production, "--init")
 		m.rollout("restore", "--yes")
@@ -145,7 +145,7 @@ func (m *backupBench) record(name string, began time.Time) {
 	m.seconds[name] = append(m.seconds[name], time.Since(began).Seconds())
 }
 
-// inTurns runs two functions, and alternates their order from round to round.
+// inTurns calls both functions, in the given order in even rounds and in reverse order in odd rounds.
 func inTurns(round int, both ...func()) {
 	both[round%2]()
 	both[1-round%2]()

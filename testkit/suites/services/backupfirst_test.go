@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// storefront is an application whose database is the environment production.
+	// storefront names the application's environment. It uses the test's production environment as its database.
 	storefront  = "shop/web"
 	slowDumping = tcpWithVolumes + "backup: {dump: [true, 'copy=rows:dumps', take=20s], load: [true, 'copy=dumps:rows'], volumes: dumps}"
 )
@@ -195,7 +195,7 @@ func TestPreRolloutBackupRequiresPermissionOnTheDatabase(t *testing.T) {
 		set(&pipeline{w: w, admin: true}, "{backup_first: [db/production]}", 0, "")
 		set(manager, "{backup_first: [db/production], watch: 1s}", 0, "")
 		set(manager, "{watch: 2s}", 0, "keeping rollout.backup_first", "--keep-protections")
-		w.set(func(*model.Settings) {}) // This is the request of a client that does not know the setting.
+		w.set(func(*model.Settings) {}) // Simulate a client that does not know rollout.backup_first, and so omits it.
 		require.NotNil(t, w.environment().Settings.Rollout.BackupFirst)
 		set(manager, "{backup_first: none}", 0, "")
 		require.Nil(t, w.environment().Settings.Rollout.BackupFirst)

@@ -30,7 +30,8 @@ import (
 // exampleBucket is the bucket's address as the manual writes it.
 const exampleBucket = "https://s3.example.org/backups"
 
-// newBucket starts a bucket, writes the manual's file backup.env for it, and returns the address that replaces exampleBucket.
+// newBucket creates a test S3 bucket, and writes its credentials to backup.env as the manual
+// describes. It returns the bucket's URL, for use in place of exampleBucket.
 func (m *team) newBucket() string { return m.useBucket(miniotest.New(m.t, nil)) }
 
 func (m *team) useBucket(bucket miniotest.Bucket) string {
@@ -51,8 +52,8 @@ func newerRestic(t testing.TB) string {
 	return dir
 }
 
-// swapper is a hostile service. It keeps replacing a folder of its volume with a symlink to an outside folder, which has a file of the same name.
-// It also keeps looking for restic's password in the processes of its user.
+// swapper is the script of a malicious service that attacks its own backup. It keeps swapping a folder in its volume with a symlink,
+// to trick restic into reading a file outside the volume. It also searches the environments of other processes for restic's password.
 const swapper = `mkdir -p uploads/real; for n in $(seq 200); do echo harmless >uploads/real/$n; done
 while [ ! -e uploads/enough ]; do
 	mv uploads/real uploads/swapped; mv uploads/swapped uploads/real; ln -s "$OUTSIDE" uploads/swapped; rm uploads/swapped; echo x >>uploads/swaps
@@ -76,7 +77,7 @@ type backupTeam struct {
 	repository, folder string
 }
 
-// distantCron returns a daily schedule that is half a day away, so that no scheduled backup gets between those of a test.
+// distantCron returns a daily cron schedule that is next due in about 12 hours, so that no scheduled backup runs during the test.
 func distantCron() string {
 	return fmt.Sprintf("cron: '0 %d * * *'", time.Now().UTC().Add(12*time.Hour).Hour())
 }
@@ -191,7 +192,8 @@ func (m backupTeam) checkLinksExposeNothing() {
 	m.run("env", "backup", production)
 }
 
-// newRESTRepository serves restic's REST protocol, for a test whose user cannot run the MinIO in root's cache.
+// newRESTRepository starts a backup repository that speaks restic's REST protocol. It replaces MinIO
+// in tests that run as an unprivileged user, who cannot execute the MinIO binary in root's cache.
 func newRESTRepository(t *testing.T) string {
 	dir := t.TempDir()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -21,7 +21,8 @@ import (
 
 var crashingDatabase = strings.Replace(dumping, "[serve]", "[serve, exit-at-start]", 1)
 
-// dataDay generates random events for a database service. No event deliberately replaces the data, so every acknowledged write must survive.
+// dataDay subjects a service that stores data to random events. None of the events is meant to discard
+// data, so every acknowledged write must survive.
 type dataDay struct {
 	*world
 	*rand.Rand
@@ -60,7 +61,7 @@ type dataEvent struct {
 	happen func()
 }
 
-// events returns every kind of event at least once, so that the seed decides only their order, their hosts and their timing.
+// events returns the events to inject, with every kind at least once. The random seed affects only their order, timing and target hosts.
 func (d *dataDay) events() []dataEvent {
 	request := func(action model.Action) func() { return func() { d.ask("/"+string(action), model.RolloutRequest{}) } }
 	move := dataEvent{"a move", func() {
@@ -97,7 +98,7 @@ func (d *dataDay) events() []dataEvent {
 
 func (d *dataDay) anyHost() *hosttest.Host { return d.Hosts[d.IntN(len(d.Hosts))] }
 
-// ask makes a request that the fleet may refuse.
+// ask sends a POST request for the environment. An error is logged, and does not fail the test.
 func (d *dataDay) ask(path string, in any) {
 	if err := d.api().Post(d.t.Context(), envPath+path, in, nil); err != nil {
 		d.t.Logf("refused: %.200s", err)
@@ -124,7 +125,8 @@ func (d *dataDay) recover() (home *hosttest.Host) {
 		d.giveLabel(h)
 	}
 	<-time.After(5 * time.Second)
-	// Confirming the recorded home is safe here: all hosts are connected, so no other one can have become the home unnoticed.
+	// Confirm the environment's recorded home host. That is safe because all hosts are connected, so no
+	// other host can have become the home unnoticed.
 	if e := d.environment(); slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return strings.Contains(h.Problem, "has lost how that ended") }) {
 		d.via.Call(http.MethodPost, envPath+"/home", model.HomeRequest{Host: e.Data.Home}, nil)
 		<-time.After(5 * time.Second)

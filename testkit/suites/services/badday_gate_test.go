@@ -1,5 +1,5 @@
-// This file extends the property test of badday_test.go with a gate, a secret, a certificate, a task and restores of
-// the database. The test fleet's default environment acts as staging here, and the environment behind its gate acts as production.
+// This file extends the property test in badday_test.go with a promotion gate, a secret, a certificate, a task and database restores.
+// The fixture's default environment acts as staging. A second environment acts as production, and gets only versions that pass the gate.
 
 package services
 
@@ -25,10 +25,11 @@ const (
 	billing    = withSecret + "\ntasks: {bill: {run: [true, take=40s], cron: '* * * * *', timeout: 45s}}"
 )
 
-// gatedDay generates random events around a gated promotion. It keeps its own record of what has happened, because a restore erases that from the database.
+// gatedDay generates random events for a test of promotions through a gate. It tracks the shipped and
+// rolled-back versions itself, because restoring the database erases their records.
 type gatedDay struct {
 	*day
-	edge        *hosttest.Host // the only host of the environment behind the gate
+	edge        *hosttest.Host // the only host of the environment that follows the gated channel
 	rolledBack  map[string]bool
 	shipped     map[string]bool
 	certificate string // the last certificate that the fault-free host received
@@ -75,7 +76,8 @@ func (d *gatedDay) setUp() {
 	d.ship()
 }
 
-// offer promotes a new version, with the given flaw, to both channels. It returns once the staging environment has that version.
+// offer releases a version of the test service that has the given defect, and requests its promotion
+// to both the staging and the gated channel. It returns once the staging environment has that version.
 func (d *gatedDay) offer(flaw string) release.Promotion {
 	return d.pushToGate(strings.Replace(billing, "serve,", "serve, "+flaw+",", 1))
 }
@@ -114,7 +116,8 @@ func (d *gatedDay) pass(span time.Duration) {
 	}
 }
 
-// round injects random faults during the watch period of a version. If worst is true, it partitions the only host on which that version fails.
+// round deploys a new version, and injects random faults during its watch period. If `worst` is true,
+// the version fails on only one host, and that host is cut off from the daemons.
 func (d *gatedDay) round(worst bool) {
 	d.backUpAll()
 	flaw := []string{"answer-500, only-on=web1", "die-after=15s, only-on=web2", "die-after=15s", "sound"}[d.IntN(4)]

@@ -1,4 +1,5 @@
-// This file has a seeded property test of the planner and the keepers together: several faults and requests at once.
+// This file has a randomized test of the rollout planner together with the hosts' keepers. Each seed
+// produces several overlapping faults and user requests.
 
 package services
 
@@ -30,8 +31,8 @@ const firstSeed = 5
 
 const (
 	migrates = "before: [true, take=6s, ignore-sigterm]\ntimeout: 10s\n" + good
-	// migratesLong is a service with a slow migration. The migration outlasts the 30 s that a host waits
-	// for new orders (record.TokenTTL), and ignores SIGTERM for the whole drain time.
+	// migratesLong is a service.yaml with a slow migration. The migration takes longer than record.TokenTTL, the 30 s after
+	// which a host without new orders reverts a rollout. It also ignores SIGTERM, so stopping it takes the whole drain time.
 	migratesLong = "before: [true, take=50s, ignore-sigterm]\ntimeout: 55s\ndrain: 20s\nrun: [serve]\nhealth: {steady: 500ms}"
 	crashes      = "run: [serve, exit-at-start]" + probed
 	answers500   = "run: [serve, answer-500]" + probed
@@ -43,7 +44,7 @@ func (w *world) follow(change func(*model.Settings)) {
 	w.set(func(s *model.Settings) { s.Follow = "shop/stable"; change(s) })
 }
 
-// push releases a service and returns when the channel has published it.
+// push creates a release with the given service file, promotes it to shop/stable, and waits until the channel points to it.
 func (w *world) push(service string) (version string) {
 	version = w.release(service)
 	w.via.Call(http.MethodPost, "/v1/channels/shop/stable/promote", release.PromoteRequest{Version: version}, nil)
@@ -78,7 +79,7 @@ func (w *world) watchBefores() (stop func()) {
 	return func() { cancel(); watching.Wait() }
 }
 
-// day generates random events and tracks the expected outcome.
+// day is the state of one randomized test. It generates random events for a service, and tracks which version must end up live.
 type day struct {
 	*world
 	*rand.Rand
@@ -142,7 +143,7 @@ func (d *day) round() {
 		d.rollBack()
 	case draw == 1:
 		d.pushAny()
-		<-time.After(45 * time.Second) // Wait longer than a host stays in a rollout without new orders (record.TokenTTL).
+		<-time.After(45 * time.Second) // Wait until a host that gets no new orders gives up the rollout, which takes record.TokenTTL.
 	}
 	d.heal()
 }
@@ -163,7 +164,8 @@ func (d *day) abort() {
 	}
 }
 
-// impair injects a fault into a host. It never picks the last host, so one healthy host always reflects the coordinator's decisions.
+// impair injects a random fault into one of the first two hosts. The last host stays healthy, so that
+// the test can always see there what the coordinator has decided.
 func (d *day) impair() {
 	h, fault := d.Hosts[d.IntN(2)], []string{"absent", "hung", "full", "reboot"}[d.IntN(4)]
 	if d.impaired[h] != "" {
@@ -210,15 +212,15 @@ func (d *day) rollBack() {
 	d.wanted = r.Version // rule 3: the version that was chosen last stays live
 }
 
-// watchRollsBack checks rule 2: a version that answers only 500 during its watch period is rolled back.
-// The version has had no request yet, so it fails only now.
+// watchRollsBack checks rule 2: a version that answers every request with status 500 during its watch
+// period is rolled back. It triggers the failure by sending that version its first requests.
 func (d *day) watchRollsBack(sour string) {
 	if !within(10*time.Second, func() bool { load(d.Hosts[2]); return d.environment().Live.Version != sour && d.soundHostsLeave(sour) }) {
 		d.t.Errorf("rule 2: %s answers only 500 within its watch, and was not rolled back", sour)
 	}
 }
 
-// heal removes the faults, and checks two rules. Rule 3: the wanted version ends up live. Rule 4: a host with a hung keeper counts as absent.
+// heal removes the faults. It checks that the wanted version ends up live (rule 3), and that a host with a hung keeper counts as absent (rule 4).
 func (d *day) heal() {
 	for _, h := range d.Hosts {
 		if d.impaired[h] == "hung" && !within(15*time.Second, func() bool {

@@ -174,8 +174,8 @@ func (l loopback) Listen(address string) net.PacketConn {
 func (loopback) Plug(string)   {}
 func (loopback) Unplug(string) {}
 
-// BenchmarkManyHosts measures from the request until 300 hosts serve the version. Their keepers, links and disks are
-// real, and share this process; only the service's processes are simulated.
+// BenchmarkManyHosts measures the time from a rollout request until 300 hosts serve the new version. The hosts
+// use real disks, and run real keepers and links inside this process. Only the service's processes are simulated.
 func BenchmarkManyHosts(b *testing.B) {
 	// Run without the network relay. It would share this process with the hosts, and on a busy machine its delays cause elections.
 	m := newTeam(b, fleet.Options{Fsync: true, Unrelayed: true}, "")

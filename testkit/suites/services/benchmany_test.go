@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file measures what a rollout costs beside many environments in which nothing happens.
+// This file measures the cost of a rollout in a fleet with many idle environments.
 
 package services
 

@@ -1,6 +1,7 @@
 //go:build e2e
 
-// This file tests a fleet whose artifact store is MinIO behind a proxy with a vendor's delay and limits. Requests are counted, not timed.
+// This file tests a fleet whose artifact store is MinIO. A proxy in front of MinIO adds the latency
+// and limits of a commercial S3 service. The tests count requests instead of timing them.
 
 package services
 
@@ -71,7 +72,7 @@ func shipSite(dir string, more ...string) []string {
 	return append([]string{"ship", production, "--service", dir + "/service.yaml", "--file", dir}, more...)
 }
 
-// finishedLog returns a finished run whose log has one chunk for each line. It does not use an agent, which would send only two chunks a second.
+// finishedLog creates a finished run whose log has one chunk per line. It writes the chunks directly, because an agent sends only two per second.
 func (m *bucketTeam) finishedLog(lines int) (run, job, text string) {
 	m.run("run", "exec", "--", "true")
 	var lease string
@@ -125,8 +126,8 @@ func (m *bucketTeam) count(f func()) farbucket.Counts {
 	return m.proxy.Counts()
 }
 
-// requireConcurrent checks that an operation sends its bucket requests concurrently. It compares the request counts for a few items with those for ten times as
-// many.
+// requireConcurrent asserts that an operation sends most of its S3 requests concurrently, and that their number grows
+// about linearly. `few` holds the request counts for a small input, and `many` those for an input ten times as large.
 func (m *bucketTeam) requireConcurrent(what string, few, many farbucket.Counts) {
 	m.t.Logf("%s: %+v, and for ten times as many: %+v", what, few, many)
 	require.LessOrEqual(m.t, many.Requests, 12*few.Requests, what)

@@ -1,7 +1,7 @@
 //go:build e2e
 
-// This file measures shipping to a distant bucket beside rclone, reading a log from it, and the requests of an idle
-// fleet.
+// This file has benchmarks with a high-latency S3 bucket. They measure shipping a release (compared
+// with rclone), reading a log, and how many S3 requests an idle fleet makes.
 
 package services
 
@@ -141,8 +141,9 @@ func (m *bucketTeam) randomImage(layers int, size int64) string {
 	return filepath.Join(m.dir, dir)
 }
 
-// BenchmarkIdleBucket estimates the bucket requests of three idle daemons over 30 days. It counts the requests during two probe periods, and adds
-// the rarer ones: 120 garbage collections per daemon, of which it measures one, and a write probe every half hour.
+// BenchmarkIdleBucket estimates how many S3 requests three idle daemons make in 30 days. It
+// extrapolates from the requests during two probe intervals. It then adds the rarer work of each
+// daemon: a write probe every half hour, and 120 garbage collections, based on one measured collection.
 func BenchmarkIdleBucket(b *testing.B) {
 	const daemons, month, window = 3, 30 * 24 * time.Hour, 8*time.Minute + 10*time.Second
 	const collections, writeProbes = daemons * int(month/(6*time.Hour)), daemons * int(month/(30*time.Minute))

@@ -30,8 +30,9 @@ import (
 
 const burstPushes, burstRollouts = 200, 50
 
-// BenchmarkLeaseInBurst measures from a job's submission to its lease: in an idle fleet, and during 200 pushes and 50 rollouts at once.
-// To separate out CPU contention, it also measures the idle fleet beside as many busy-looping processes as were runnable during the burst.
+// BenchmarkLeaseInBurst measures the time from a job's submission to its lease. It compares an idle
+// fleet with one that handles a burst of 200 pushes and 50 rollouts. To isolate CPU contention, it also
+// measures an idle fleet while busy loops create the same number of runnable processes as the burst.
 func BenchmarkLeaseInBurst(b *testing.B) {
 	m := newTeam(b, fleet.Options{Fsync: true, Git: true, Hosts: 1}, "")
 	repo := pushes.NewRepo(b, filepath.Join(m.GitDir(), "shop.git"))
@@ -41,7 +42,7 @@ func BenchmarkLeaseInBurst(b *testing.B) {
 	for i := range burstRollouts {
 		m.run("env", "set", m.write("burst.yaml", fmt.Sprintf("name: shop/e%d\nhosts: %s", i, rollouts.Label)))
 	}
-	// The commits are made ahead, under refs that are not built. Their jobs wait for an agent that does not exist.
+	// Create the commits in advance, under Git refs that trigger no build. Their jobs require a label that no agent has, so they never run.
 	for i := range burstPushes {
 		repo.Commit(fmt.Sprint("refs/ahead/", i), "", pushes.Files{".forgeyard.yaml": "jobs: {wait: {labels: [nobody], run: 'true'}}"})
 	}
@@ -92,8 +93,8 @@ func BenchmarkLeaseInBurst(b *testing.B) {
 
 var procsRunning = regexp.MustCompile(`procs_running (\d+)`)
 
-// leases runs jobs one after the other while the function more returns true.
-// It returns the milliseconds from the insertion of each to its lease, and the mean number of other threads that were runnable.
+// leases measures scheduling latency by running one job at a time while `more` returns true. It returns each job's wait
+// from insertion to lease, in milliseconds. It also returns the mean number of other runnable threads on the machine.
 func (m *team) leases(more func(done int) bool) (waits []float64, runnable int) {
 	spec := runner.RunSpec{Name: "probe", Jobs: []runner.JobSpec{{Name: "probe", Argv: []string{"true"}}}}
 	for more(len(waits)) {

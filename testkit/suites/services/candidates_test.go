@@ -48,7 +48,7 @@ func TestRolloutOfABrokenVersionLosesNoRequest(t *testing.T) {
 	})
 }
 
-// load sends enough requests for the error rate to be significant.
+// load sends each host enough requests for its error rate to be evaluated. It returns the number of failed requests.
 func load(hosts ...*hosttest.Host) (failed int) {
 	for _, h := range hosts {
 		for range 25 {

@@ -22,8 +22,8 @@ import (
 
 const localConsole = "console.localhost"
 
-// withConsole returns a function that sets the console's domain in a daemon's settings. It reads *name each time that a daemon starts. The simulated API has no
-// TLS and only pretends to be remote, so these tests send no request to that domain.
+// withConsole returns an option that sets the console's domain to *name, which is read each time a daemon starts.
+// These tests send no requests to that domain, because the simulated API has no TLS and no real network listener.
 func withConsole(name *string) func(*config.Config) {
 	return func(cfg *config.Config) { cfg.Console.Name = *name }
 }
@@ -34,8 +34,8 @@ func (w *world) consoleState() model.Domain {
 	return list.Console()
 }
 
-// daemonsOf returns the number of daemons to which h can forward console requests. It returns -1
-// unless h serves the given domain name with a certificate.
+// daemonsOf returns the number of daemons to which host h can forward console requests. It returns -1
+// if h does not serve the console under the given domain name, or has no certificate for it.
 func daemonsOf(h *hosttest.Host, name string) int {
 	var stored struct {
 		List []struct {

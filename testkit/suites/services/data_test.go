@@ -99,7 +99,7 @@ func (w *world) servers() []*hosttest.Host {
 	return slices.DeleteFunc(slices.Clone(w.Hosts), func(h *hosttest.Host) bool { return !h.Serves(production) })
 }
 
-// servedBy waits until exactly one host serves, and the fleet knows that.
+// servedBy waits until h is the only host that serves the environment, and the API reports h as up to date and healthy.
 func (w *world) servedBy(h *hosttest.Host) {
 	w.t.Helper()
 	w.Await(h.Name+" alone serves", func() bool {

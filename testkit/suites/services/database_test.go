@@ -26,8 +26,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// startPostgres is a start script that reads the same variables as the official PostgreSQL image.
-// All of the server's processes inherit its file lock, so the file "overlap" appears if two servers ever run at once.
+// startPostgres is a script that starts PostgreSQL, configured by the same variables as the official image. To detect two servers running
+// at once, it takes a file lock that the server's processes inherit. If the lock is already held, it creates the file "overlap" and fails.
 const startPostgres = `#!/bin/sh -e
 if [ "$(id -u)" = 0 ]; then
 	mkdir -p "$PGDATA"; chown postgres: "$PGDATA" /run/postgresql; chmod 700 "$PGDATA"
@@ -88,7 +88,7 @@ func writeOrders(t *testing.T, first int64, url string) *orderWriter {
 	return w
 }
 
-// database is the environment of docs/database.md.
+// database is the name of the environment that docs/database.md sets up.
 const database = "db/production"
 
 // guideDatabase is a fleet on which the manual steps of docs/database.md have been run, except for the last command.

@@ -71,7 +71,8 @@ func rate(b *testing.B, t *http.Transport, url string) float64 {
 	return float64(answered.Load()) / time.Since(began).Seconds()
 }
 
-// BenchmarkHTTPSBesideCaddy gives Forgeyard's proxy, Caddy and nginx the same certificate and process, and reports the round with the median ratio.
+// BenchmarkHTTPSBesideCaddy compares Forgeyard's proxy with Caddy and nginx over HTTPS. All three use the
+// same certificate and backend. Of several rounds, it reports the one with the median performance ratio.
 func BenchmarkHTTPSBesideCaddy(b *testing.B) {
 	m, dir, port := newNamed(b, "shop.test"), b.TempDir(), freePort(b)
 	m.awaitReady("shop.test")

@@ -30,7 +30,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/programs"
 )
 
-// named is a test team whose environment shop/production is served under domain names, and has no `listen`.
+// named is a test fixture that serves the environment shop/production under domain names, without a `listen` setting.
 type named struct {
 	*team
 	*authority
@@ -45,7 +45,7 @@ func newNamed(t testing.TB, domains ...string) named {
 	return m
 }
 
-// newNamedWith starts a fleet with the authority's options, and deploys nothing.
+// newNamedWith starts a fleet that gets its domain certificates from the test CA a. It deploys nothing.
 func newNamedWith(t testing.TB, a *authority) named {
 	m := named{newTeam(t, a.options, ""), a, &tls.Config{RootCAs: x509.NewCertPool()}}
 	m.trust.RootCAs.AddCert(a.root)
@@ -110,7 +110,7 @@ func (m named) serial(h *fleet.Host, name string) string {
 	return conn.ConnectionState().PeerCertificates[0].SerialNumber.Text(16)
 }
 
-// post sends POST requests, which no client retries, over reused and new connections until the returned function is called.
+// post keeps sending requests over both reused and new connections, until stop is called. It uses POST, so that a client retry cannot hide a failure.
 func (m named) post(name string) (stop func()) {
 	var posting sync.WaitGroup
 	ctx, cancel := context.WithCancel(m.t.Context())
@@ -305,7 +305,7 @@ func TestCertificateIsIssuedOnceDespiteFailoverAtAnyACMEStep(t *testing.T) {
 		repair := fault(owner)
 		_, _, err = m.RoleOwner(ctx, role, epoch)
 		require.NoError(t, errors.Join(err, repair()))
-		close(release) // the old coordinator continues beside its successor
+		close(release) // Unblock the old coordinator's ACME requests, now that its successor is running too.
 		require.NoError(t, m.WaitHealthy(ctx))
 		m.awaitReady(domains[2:]...)
 		m.with(func() { require.Equal(t, len(domains[2:]), m.issued, "one certificate for each name") })

@@ -1,4 +1,5 @@
-// This file tests what a team sees when a backup is suspiciously small, when a server is killed in a move, and when two databases share a host.
+// This file tests what users are told in three situations: a backup is suspiciously small, a server is
+// killed during a move to another host, and two databases share a host.
 
 package services
 

@@ -30,8 +30,8 @@ drain: 1s
 tasks: {late: {run: [timeout, -s, KILL, "0.1", sleep, "600"]}}
 `
 
-// checkFailuresAreExplained checks that the environment's status and log explain why a container failed. The archive
-// must come from uploadsImage, and that image's volume must exist. The check leaves the environment stopped.
+// checkFailuresAreExplained checks that the environment's status and log explain why a container failed. "archive" is an image
+// archive made by uploadsImage, and the volume for that image must already exist. The environment is stopped afterwards.
 func (m *team) checkFailuresAreExplained(rt *runtimes.Runtime, archive string) {
 	t, service := m.t, stubbornService
 	if rt.Kind != runtimes.RootlessPodman {

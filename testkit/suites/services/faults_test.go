@@ -19,7 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// phases lists the points at which a fault is injected. The fault is injected just before the phase is stored, so the hosts are still in the previous phase.
+// phases lists the rollout phases at which the tests inject a fault. The fault comes just before the
+// coordinator records the phase, while the hosts are still in the previous one.
 var phases = []model.Phase{model.Stage, model.Prepare, model.Before, model.Canary, model.Apply, model.Verify, model.Commit, receipt}
 
 func TestRolloutGoesLiveDespiteAFaultInAnyPhase(t *testing.T) {
@@ -70,7 +71,7 @@ func TestRolloutGoesLiveDespiteAFaultInAnyPhase(t *testing.T) {
 	}
 }
 
-// This is the only case of TestRolloutGoesLiveDespiteAFaultInAnyPhase that `make test` runs.
+// `make test` skips TestRolloutGoesLiveDespiteAFaultInAnyPhase, so this test covers one of its cases.
 func TestRolloutGetsOneReceiptDespiteACoordinatorFailover(t *testing.T) {
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		w.awaitHealthy()
@@ -91,8 +92,8 @@ func (w *world) awaitHealthy() {
 	w.awaitPresent(3)
 }
 
-// loseCoordinator takes the coordinator's role away from its daemon by the given fault.
-// A paused daemon resumes only after its successor has finished the rollout.
+// loseCoordinator injects the named fault into the daemon that owns the coordinator role, so that the role
+// moves. If the fault is a pause, the daemon resumes only after the new owner has finished the rollout r.
 func (w *world) loseCoordinator(fault string, r model.Rollout, resume func()) {
 	owner, epoch := w.ActiveAbove(role, 0, w.Nodes...)
 	others := slices.DeleteFunc(slices.Clone(w.Nodes), func(n *bubble.Node) bool { return n == owner })
@@ -113,7 +114,7 @@ func (w *world) loseCoordinator(fault string, r model.Rollout, resume func()) {
 		resume()
 	}
 	w.Heal()
-	if fault != "killed" && owner.Ended() != "" { // the process exits if a role does not stop in time
+	if fault != "killed" && owner.Ended() != "" { // The daemon may have exited by itself, because its role did not stop in time.
 		owner.Kill()
 	}
 	if !owner.Running() {
@@ -121,7 +122,7 @@ func (w *world) loseCoordinator(fault string, r model.Rollout, resume func()) {
 	}
 }
 
-// The host reverts when its own timer expires, so the rollout must not go live without that host.
+// A partitioned host reverts the rollout when its own timer expires. The rollout must therefore fail, instead of going live on the other hosts.
 func TestRolloutFailsIfAHostIsPartitionedBeforeItCommits(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

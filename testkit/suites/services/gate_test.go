@@ -1,4 +1,4 @@
-// This file tests the gate of a channel, with hosts in a network partition and versions that fail late.
+// This file tests a channel's gate when hosts are cut off by a network partition, and when a version starts well but fails later.
 
 package services
 
@@ -16,7 +16,8 @@ import (
 
 const gatedWatch = 30 * time.Second
 
-// gate makes the world's environment follow shop/stable, and makes promotions to the channel shop/gated wait for that environment.
+// gate makes the test environment follow the channel shop/stable. It also creates the channel
+// shop/gated, which accepts only versions that have been healthy in that environment.
 func (w *world) gate() {
 	w.follow(func(s *model.Settings) { s.Rollout.Watch = new(model.Duration(gatedWatch)) })
 	w.via.Call(http.MethodPost, "/v1/channels/shop/gated", release.ChannelRequest{After: new(production)}, nil)

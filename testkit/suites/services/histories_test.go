@@ -47,7 +47,7 @@ func TestBackupsStayIntactWhenAReplacedServerComesBack(t *testing.T) {
 		w.takeSnapshot()
 		saved := w.backUp()
 		w.takeSnapshot()
-		// Hide the lost server's last backup until after the restore. This simulates a lost server that boots again and takes a backup.
+		// Take one more backup now, but hide it until after the restore. It then looks as if the lost server had come back and taken a backup.
 		late := w.withToken("ci", "--ship", production)
 		late.exits(0, "", "env", "backup", production)
 		returned := w.environment().Data.Backup.Last.ID

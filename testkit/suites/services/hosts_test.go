@@ -1,4 +1,4 @@
-// This file tests hosts that reboot, return, join and leave, and a database that has lost what they run.
+// This file tests hosts that reboot, reconnect, join and leave. It also tests a database that has lost its record of what the hosts run.
 
 package services
 
@@ -90,7 +90,8 @@ func TestShipSkipsAHostThatStopsResponding(t *testing.T) {
 	})
 }
 
-// The test writes the stale order into the database. It stands for an order that a daemon read before a failover and sent long after.
+// A daemon might read an order before a failover and send it long afterwards. The test simulates that
+// by writing an order with an old epoch into the database.
 func TestHostRefusesAnOrderWithAStaleEpoch(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
@@ -101,7 +102,7 @@ func TestHostRefusesAnOrderWithAStaleEpoch(t *testing.T) {
 		w.Await("the hosts know the new epoch", func() bool {
 			return w.count(`SELECT count(*) FROM forge.host_reports WHERE (report->'stamp'->>'epoch')::bigint = $1`, uint64(epoch)) == 3
 		})
-		r, resume := w.holdAt(model.Stage, w.release(good)) // pause the coordinator, so that it does not correct the rows
+		r, resume := w.holdAt(model.Stage, w.release(good)) // Pause the coordinator, so that it does not overwrite the orders that the test forges below.
 		const leave = `BEGIN; SET LOCAL session_replication_role = replica;
 			UPDATE forge.host_orders SET wanted = wanted - 'runs' || '{"leave": true}', seq = nextval('forge.order_stamps'), epoch = epoch - (host <> 'web1')::int; COMMIT`
 		w.exec(leave)

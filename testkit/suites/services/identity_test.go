@@ -1,4 +1,5 @@
-// This file tests that neither reused names nor stops change what a gate, a rollback or `follow` knows about a release.
+// This file tests that promotion gates, rollbacks and `follow` still see a release's correct history
+// after a name is reused or an environment is stopped.
 
 package services
 

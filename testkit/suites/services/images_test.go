@@ -20,8 +20,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
 )
 
-// uploadsImage is an image that records each start in its volume, serves that volume on port 80 as a non-root user, and stops at SIGQUIT.
-// It records its host name in a second VOLUME, which lies inside the first.
+// uploadsImage holds the Dockerfile instructions of a test image. The container logs each start to its volume, serves that volume
+// on port 80 as a non-root user, and stops on SIGQUIT. It writes its host name to a second VOLUME, nested inside the first.
 const uploadsImage = `RUN mkdir -p /storage/private /storage/a/inner /public && echo from the image >/storage/starts && chown -R 1234:1234 /storage && chmod 700 /storage/private
 RUN echo style >/style && ln -s /style /public/site.css
 RUN echo 'hostname >>/storage/a/inner/names; echo "is process $$ with $(grep NoNewPrivs /proc/self/status | xargs)"' >/entry
@@ -68,7 +68,7 @@ func TestContainerServicesFollowDockerSemantics(t *testing.T) {
 		m.await("the filling has begun", func() bool { _, err := os.Stat(partial); return err == nil })
 		require.NoError(t, h.Keeper.Kill())
 		require.NoDirExists(t, filepath.Join(dir, "volumes/storage"))
-		// The write fails if the partial copy already belongs to another user, which is harmless.
+		// The error is ignored, because the half-filled volume may already belong to another user.
 		_ = os.WriteFile(filepath.Join(partial, "starts"), []byte("from th"), 0o644)
 		require.NoError(t, h.Keeper.Start())
 		m.await("the rollout has been reverted", func() bool { return m.holds(`SELECT finished_at IS NOT NULL FROM forge.rollouts WHERE version = '2'`) })
@@ -143,7 +143,7 @@ func (m *team) checkContainersKeepTheirUser(rt *runtimes.Runtime, dir string) {
 		require.EqualValues(t, user, ownerOf(t, other+"/data/mine"), "root in the container is the environment's user")
 		require.EqualValues(t, subordinate+60706, ownerOf(t, other+"/data"))
 	}
-	// Open up each parent folder, so that a process can reach its revision.
+	// Make each parent folder accessible to all users, so that the service's process can reach its files.
 	for _, folder := range []string{"", "/..", "/../..", "/../../..", "/../../../..", "/../../../../.."} {
 		require.NoError(t, os.Chmod(filepath.Clean(other+folder), 0o755))
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// addEnvironment creates an environment on the hosts of production.
+// addEnvironment creates another environment on the same hosts as the test's production environment.
 func (w *world) addEnvironment(name string, port int) {
 	w.via.Call(http.MethodPost, "/v1/environments", model.Settings{Name: name, Hosts: []string{rollouts.Label}, Listen: fmt.Sprint(":", port)}, nil)
 }
@@ -149,7 +149,8 @@ func TestUndecodableRowFailsOnlyItsEnvironment(t *testing.T) {
 		w.writeSecretKey()
 		w.set(func(s *model.Settings) { s.Name, s.Listen, s.Domains = domain, "", []string{"bad.localhost"} })
 		w.certificateOf("bad.localhost")
-		// This domain is added first, because none can be added while an environment is unreadable. It later loses its certificate, and needs a new one.
+		// Add this domain before corrupting the rows, because no domain can be added while an environment is
+		// unreadable. The test later checks that it gets a new certificate after losing this one.
 		w.set(func(s *model.Settings) { s.Domains = []string{"sound.localhost"} })
 		lost := w.certificateOf("sound.localhost")
 		_, epoch := w.ActiveAbove(role, 0, w.Nodes...)

@@ -12,8 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// keep waits until every host has reported since the database restore. It then checks how many access or maintenance
-// rules the hosts kept because they were newer than the database's. The argument is the expected number per host.
+// keep asserts that each host has kept the given number of access or maintenance rules that a database
+// restore had lost. It first waits until every host has reported.
 func (w *world) keep(rules int) {
 	w.t.Helper()
 	w.Await("all hosts confirm", func() bool { return w.environment().AwaitingRules == nil })
@@ -76,7 +76,7 @@ func TestRestoreDoesNotReinstateAnOldSitePassword(t *testing.T) {
 		w.answers(http.StatusUnauthorized, "leaked password", w.Hosts...)
 		w.answers(http.StatusServiceUnavailable, "second password", w.Hosts...)
 		admin.exits(0, "", "env", "maintenance", "off", production)
-		w.store("third password") // This password gets the same version number as the one that the restore lost.
+		w.store("third password") // The restored database has forgotten the second password, so the third one reuses its version number.
 		w.keep(0)
 		w.answers(http.StatusOK, "third password", w.Hosts...)
 	})

@@ -47,7 +47,8 @@ func peakMemory(t *testing.T, pid int) (bytes int) {
 func TestLogsAreSearchedOnEachHost(t *testing.T) {
 	t.Parallel()
 	const token = "only-for-the-service"
-	// The keepers get Go's default GOGC. With the GOGC that make sets, their peak memory would be mostly garbage, and vary with the load.
+	// Run the keepers with Go's default GOGC. With the higher value that the Makefile sets, their peak
+	// memory would be mostly uncollected garbage, and would vary with the load.
 	m := newTeam(t, fleet.Options{Nodes: 1, KeeperEnv: []string{"GOGC=100"}}, "rollout: {watch: 0s}")
 	for _, h := range m.Hosts() {
 		require.NoError(t, os.MkdirAll(filepath.Join(h.SecretsDir(), production), 0o700))

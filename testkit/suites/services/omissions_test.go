@@ -1,4 +1,5 @@
-// This file tests that omitting a setting never removes a protection such as an access rule, and that a command succeeds only once the hosts have confirmed it.
+// This file tests that omitting a setting never removes a protection, such as an access rule. It also
+// tests that a command reports success only after the hosts have confirmed its change.
 
 package services
 

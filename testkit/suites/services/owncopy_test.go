@@ -1,4 +1,5 @@
-// This file tests an application whose processes use the copy of an internal service on their own host.
+// This file tests an application that uses an internal service that runs on several hosts. Each
+// application process should connect to the service on its own host.
 
 package services
 

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file tests a real PostgreSQL whose piped dump begins to fail.
+// This file tests backups of a real PostgreSQL whose dump command is part of a shell pipeline, and starts to fail.
 
 package services
 

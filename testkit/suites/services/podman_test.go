@@ -50,7 +50,7 @@ tmp_dir = "DIR/tmp"`,
 	return p
 }
 
-// forHosts makes the hosts of any fleet that is started later use this Podman.
+// forHosts sets the test's environment variables so that hosts started afterwards use this Podman installation.
 func (p podman) forHosts(t testing.TB) podman {
 	for _, variable := range p {
 		name, value, _ := strings.Cut(variable, "=")

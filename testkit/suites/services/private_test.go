@@ -1,6 +1,7 @@
 //go:build e2e
 
-// This file visits a compressed, private site in Chromium, takes it through a maintenance, and gives it to an older keeper.
+// This file tests a password-protected website with compression, using Chromium. It also covers the
+// site's maintenance page, and a host whose keeper runs an older Forgeyard version.
 
 package services
 
@@ -55,8 +56,8 @@ func (m named) visitPrivateSite(browse func(url string) string) {
 	require.NotContains(t, requests, password)
 }
 
-// replaceKeeperByOlder replaces the keeper with that of the last Forgeyard version that did not
-// support access rules. The host's link is down at first. It must be called after visitPrivateSite.
+// replaceKeeperByOlder restarts the keeper with the last Forgeyard version that did not support access
+// rules. The host's link is down at first. Call this method after visitPrivateSite.
 func (m named) replaceKeeperByOlder(h *fleet.Host) {
 	const withoutRules = released.Eighth
 	if !released.InTier(withoutRules) {

@@ -149,7 +149,7 @@ func (w *world) watchTasks() (stop func()) {
 	return func() { close(done); <-ended }
 }
 
-// taskHost waits until a host runs the task.
+// taskHost waits until some host is running a task of the test environment, and returns that host.
 func (w *world) taskHost() (h *hosttest.Host) {
 	w.t.Helper()
 	require.True(w.t, within(4*time.Minute, func() bool {

@@ -19,7 +19,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// tab is a page of a Chromium that trusts Pebble's root, and reaches nothing but port 443 of the console's name.
+// tab is a Chromium tab. The browser trusts the root certificate of Pebble, the test ACME server, and
+// can connect only to port 443 of the console's domain.
 type tab struct {
 	named
 	ctx context.Context
@@ -68,8 +69,8 @@ func (b tab) shows(selector, text string) {
 
 func (b tab) click(selector string) { b.t.Helper(); b.when(selector, "setTimeout(() => e.click())") }
 
-// look checks that the page fits a laptop and a phone, and leaves it at the phone's size. It saves pictures in the folder
-// FORGEYARD_SCREENSHOTS, if that is set.
+// look checks that the page needs no horizontal scrolling at laptop width or at phone width. It leaves
+// the viewport at phone width. If FORGEYARD_SCREENSHOTS names a folder, it saves screenshots there.
 func (b tab) look(page string) {
 	b.t.Helper()
 	for _, width := range []int64{1280, 390} {

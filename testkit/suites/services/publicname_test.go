@@ -29,7 +29,8 @@ import (
 
 const publicConsole = "console.test"
 
-// laptop is a colleague's machine. It trusts only Pebble's root, and reaches nothing but port 443 of the console's name.
+// laptop simulates a colleague's machine outside the fleet's network. It can reach only port 443 of
+// the console's public domain, and trusts only the root certificate of Pebble, the test ACME server.
 type laptop struct {
 	named
 	home, tunnel, roots string
@@ -93,8 +94,8 @@ func (l laptop) status(path string, header http.Header) int {
 	return resp.StatusCode
 }
 
-// The fleet's API has no TLS and trusts loopback, which is the dangerous case for a public console. testkit/suites/hosts tests the console's domain with a TLS
-// API.
+// In this test the API has no TLS and trusts all loopback connections, which is the riskiest setup for
+// a publicly reachable console. An API with TLS is covered in testkit/suites/hosts.
 func TestRemoteUserReachesTheAPIThroughTheConsolesPublicDomain(t *testing.T) {
 	a := startAuthority(t)
 	a.options.Console = fmt.Sprintf("(name: %q)", publicConsole)

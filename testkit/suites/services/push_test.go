@@ -30,7 +30,8 @@ type imageShop struct {
 	head        string
 }
 
-// newImageShop starts a fleet. The parameter more is a script that adds files to the base image, and the parameter jobs holds extra lines for .forgeyard.yaml.
+// newImageShop starts a fleet with a repository whose builds produce a container image. The script
+// `more` adds files to the base image. The text `jobs` is added to .forgeyard.yaml.
 func newImageShop(t testing.TB, rt *runtimes.Runtime, opts fleet.Options, more, jobs string) *imageShop {
 	s := &imageShop{agent: rt, host: rt.SecondStore(t)}
 	base := rt.PublishBase(t, more)
@@ -45,7 +46,8 @@ func newImageShop(t testing.TB, rt *runtimes.Runtime, opts fleet.Options, more, 
 	s.files = pushes.Files{
 		".forgeyard.yaml": strings.Replace(strings.ReplaceAll(ofGuide[".forgeyard.yaml"], "podman", rt.Program()), "release:", jobs+"release:", 1),
 		"service.yaml":    "image: image\nhealth: {http: /, steady: 0s}\ndrain: 1s",
-		// As in Debian's image, one folder is private to a user other than root. A layer also deletes a file of the base.
+		// This image has two awkward features. One folder is readable only by a non-root user, as in Debian's
+		// image. And a layer deletes a file of the base image.
 		"Dockerfile": "FROM " + base + "\nRUN mkdir -p /private/x && chown -R 1000 /private && chmod 700 /private && rm /bin/vi\n" +
 			"COPY index.html /www/\nCMD httpd -f -p $PORT -h /www\n",
 	}
@@ -106,7 +108,8 @@ func TestPushedImageGoesLive(t *testing.T) {
 
 		t.Log("of each branch and job, only the newest image stays on the agent")
 		count := `$RUNTIME images --format '{{.Repository}}:{{.Tag}}' | grep '/forgeyard/image:[0-9a-f]' | sort -u | wc -l`
-		if rt.Kind == runtimes.RootlessPodman { // the branch's image store also has the images of main
+		// With rootless Podman, a branch has its own image store, which also contains the images of the branch main.
+		if rt.Kind == runtimes.RootlessPodman {
 			count = `cat ` + s.dir + `/*/*/cache/*/storage/overlay-images/images.json | grep -o '"names":[^]]*' |
 				grep -o '/forgeyard/image:[0-9a-f-]*' | sort -u | wc -l`
 		}

@@ -1,7 +1,7 @@
 //go:build e2e
 
-// This file measures the time from git push to the first response of a large image with one changed layer, and compares
-// it with the manual steps.
+// This file measures the time from git push until the new version serves its first request. The application has
+// a large container image in which one layer changes. The result is compared with doing the same steps by hand.
 
 package services
 
@@ -38,7 +38,7 @@ SELECT EXISTS (SELECT FROM forge.rollouts WHERE finished_at IS NOT NULL) OR EXIS
 
 func measureImagePush(b *testing.B, rt *runtimes.Runtime, megabytes int) {
 	const rounds, rest = 5, 4 * time.Second // The pause between rounds lets the agent clean up its images.
-	// The base has files of 50 kB that compress to a third of their size, like those of a Linux distribution.
+	// Fill the base image with 50 kB files. Overall they compress to about a third of their size, like the files of a Linux distribution.
 	base := fmt.Sprintf("mkdir lib; { head -c %dMB /dev/urandom; head -c %dMB /dev/zero; } | split -a 5 -b 50kB - lib/", megabytes*3/10, megabytes*7/10)
 	s := newImageShop(b, rt, fleet.Options{Fsync: true, Unrelayed: true}, base, "")
 	figures, stored := map[string][]time.Duration{}, 0

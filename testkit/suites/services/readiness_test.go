@@ -31,7 +31,8 @@ func (w *world) awaitReadiness(want string, within time.Duration) {
 	}
 }
 
-// crashInALoop kills a host's process every two seconds, so that it is healthy most of the time at first.
+// crashInALoop kills the service's process on host h every two seconds, until stop is called. At
+// first, the process restarts quickly enough to be healthy most of the time.
 func (w *world) crashInALoop(h *hosttest.Host, version string) (stop func()) {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var killer sync.WaitGroup
@@ -109,7 +110,8 @@ func TestHostWithAFrozenProcessLeavesTheBalancer(t *testing.T) {
 		w.deployWithADomain()
 		frozen := w.Hosts[1]
 		frozen.Freeze(production)
-		var early sync.WaitGroup // Keep one request open from the start. An open request postpones the restart, because the process may only be busy.
+		// Keep a request open, to delay the restart of the frozen process. The keeper assumes that a process with open requests may just be busy.
+		var early sync.WaitGroup
 		defer early.Wait()
 		early.Go(func() { frozen.Request(production) })
 		w.awaitReadiness("200 503 200", 15*time.Second)

@@ -48,8 +48,8 @@ func chat(address string) (version string, err error) {
 	return version, err
 }
 
-// visit sends keep-alive requests, slow requests and WebSocket messages to every host until the returned function is called.
-// No request may fail, and no version may have answered before it was live.
+// visit sends keep-alive requests, slow requests and WebSocket messages to every host until the returned
+// function is called. It fails the test if a request fails, or is answered by a version that is not live yet.
 func (m *team) visit() (stop func()) {
 	var visiting sync.WaitGroup
 	var mu sync.Mutex

@@ -19,7 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-// recipeShop serves its version. Its migration and its worker each leave a row with the environment's name.
+// recipeShop is the service.yaml of a test application that responds with its version. Its migration
+// and its worker each insert a database row with the environment's name.
 const recipeShop = `image: shop.tar
 secrets: [DATABASE_URL, SECRET_KEY_BASE, MAIL_KEY]
 volumes: {uploads: /uploads}
@@ -93,8 +94,8 @@ func (m recipeTeam) status(environment string) (e model.Environment) {
 	return e
 }
 
-// productionState returns the production environment's backup repositories, rollouts, settings and
-// warnings. A copy of the environment must never change these.
+// productionState returns a fingerprint of the production environments: their backups, live rollouts, settings
+// and warnings. Tests use it to check that working with a copy of an environment leaves production unchanged.
 func (m recipeTeam) productionState() string {
 	state := m.sh(`set -a; . ./backup.env; for r in db shop; do for kind in snapshots packs locks; do
 		restic --no-cache --no-lock -q -r ` + m.bucket + `/$r list $kind | sort; done; done`)

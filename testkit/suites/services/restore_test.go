@@ -68,8 +68,8 @@ func TestBackupRestoresALostHostsDataOnAnotherHost(t *testing.T) {
 	})
 }
 
-// Forgeyard's own database can be backed up at any moment. After a restore it may therefore list work
-// as unfinished although the lost host had finished it.
+// The fleet's database is backed up while a host is in the middle of some work. The host finishes that work,
+// and is then lost. Recovery must succeed although the restored database lists the work as unfinished.
 func TestRestoreWorksAfterLosingBothAHostAndTheFleetDatabase(t *testing.T) {
 	sample.Costly(t)
 	slowDump := strings.Replace(dumping, "dump: [true,", "dump: [true, take=20s,", 1)
@@ -205,7 +205,7 @@ type fault struct {
 func cutOff(w *world, h *hosttest.Host) {
 	w.Net.Isolate(h.Address())
 	h.Reboot()
-	<-time.After(45 * time.Second) // Wait longer than a host stays in a rollout without new orders (record.TokenTTL).
+	<-time.After(45 * time.Second) // Wait until the disconnected host gives up the rollout, which takes record.TokenTTL.
 	w.Heal()
 }
 
@@ -222,7 +222,8 @@ var restoreFaults = []fault{
 	{"the new home reboots without a network", func(w *world, _, to *hosttest.Host) { cutOff(w, to) }},
 }
 
-// strikeIn injects a fault just before the coordinator stores a phase, or one second into a phase that takes longer.
+// strikeIn starts a rollout by calling request, and injects fault f when the rollout reaches the given phase. For a long
+// phase, the fault comes one second after the phase begins. Otherwise it comes just before the coordinator stores the phase.
 func (w *world) strikeIn(phase model.Phase, f fault, from, to *hosttest.Host, request func() model.Rollout) (ended model.Rollout) {
 	t := &trap{phase: phase, resume: make(chan struct{})}
 	w.trap.Store(t)

@@ -1,4 +1,5 @@
-// This file tests a home host, which holds a service's data, whose certificate is revoked. That happens when its machine is removed as lost.
+// This file tests revoking the certificate of a home host, which is the host that holds a service's
+// data. The certificate is revoked when an operator removes the machine as lost.
 
 package services
 

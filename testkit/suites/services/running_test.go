@@ -1,4 +1,4 @@
-// This file tests what a team learns about a service after its post-deployment watch period: notifications of failures, the last hour's requests, and restarts.
+// This file tests the monitoring of a live service after its watch period: failure notifications, request counts for the last hour, and restarts.
 
 package services
 

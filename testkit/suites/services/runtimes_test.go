@@ -22,7 +22,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
 )
 
-// newSoloTeam starts the smallest fleet, whose one host uses a runtime. keeperArgs holds extra options for the runtime's run command.
+// newSoloTeam starts a fleet with one daemon and one host, which uses the container runtime rt.
+// keeperArgs is the value of the keeper's --container-args flag.
 func newSoloTeam(t testing.TB, rt *runtimes.Runtime, opts fleet.Options, keeperArgs string) *team {
 	opts.Nodes, opts.Hosts = 1, 1
 	opts.KeeperFlags = append([]string{"--container-runtime", rt.Program(), "--container-args", keeperArgs}, opts.KeeperFlags...)
@@ -97,8 +98,8 @@ func TestServicesRunUnderEachContainerRuntime(t *testing.T) {
 	})
 }
 
-// dyingPodman is a wrapper around Podman. Once the file "armed" exists, the next "run" simulates a client that is killed after creating the
-// volumes and before recording the container. A real kill cannot hit that window, which lasts only about 10 ms.
+// dyingPodman is a wrapper script that simulates a crash of Podman. Once the file "armed" exists, the next `podman run` dies after creating
+// the container's volumes but before recording the container. That window lasts about 10 ms, which is too short to hit with a real kill.
 const dyingPodman = `#!/bin/sh
 if [ "$1" = run ] && rm "$(dirname "$0")/armed" 2>/dev/null; then
 	shift 2
@@ -179,7 +180,8 @@ func (m *team) checkDetachKeysArrive() {
 	require.NoError(m.t, cmd.Wait())
 }
 
-// The first container of a named network starts the DNS server that the later ones use.
+// Podman starts a named network's DNS server together with the network's first container. Later
+// containers still need that server after the first one has stopped.
 func TestNamedPodmanNetworkKeepsItsDNS(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		rt.Sh(t, "podman network create shop")

@@ -1,4 +1,4 @@
-// This file tests rollbacks, restores and fetches of secrets while something else is wrong already.
+// This file tests rollbacks, restores and secret downloads in a fleet that already has another fault.
 
 package services
 

@@ -91,7 +91,7 @@ func (p *pipeline) exits(code int, want string, args ...string) string {
 	return out
 }
 
-// shipping returns the arguments that ship a new version of a service.
+// shipping writes a new version of a service file, and returns the arguments for deploying it with `forgeyard ship`.
 func (w *world) shipping(service string, more ...string) []string {
 	w.versions++
 	file := filepath.Join(w.t.TempDir(), "service.yaml")
@@ -99,7 +99,7 @@ func (w *world) shipping(service string, more ...string) []string {
 	return append([]string{"ship", production, "--service", file}, more...)
 }
 
-// withToken returns a pipeline that has a new token.
+// withToken creates an API token, and returns a simulated CI pipeline that uses it.
 func (w *world) withToken(name string, flags ...string) *pipeline {
 	file := filepath.Join(w.t.TempDir(), "token")
 	(&pipeline{w: w, admin: true}).exits(0, "written", append([]string{"token", "create", name, "--out", file}, flags...)...)
@@ -217,7 +217,7 @@ func TestShipTokenCannotBypassItsEnvironmentOrPromotionGate(t *testing.T) {
 	})
 }
 
-// step is a point in a run of `forgeyard ship`. It is the response to a request with the given method and path suffix.
+// step identifies a moment during `forgeyard ship`: the response to its nth HTTP request with this method and path suffix.
 type step struct {
 	method, path string
 	nth          int
@@ -232,8 +232,8 @@ var shipSteps = []step{
 	{http.MethodGet, production, 1, true},
 }
 
-// at returns a pipeline that calls the fault callback at step s, and then drops that step's response.
-// The second result reports whether this has happened yet.
+// at returns a simulated CI pipeline that fails at step s: it calls fault, and drops the HTTP
+// response. The function struck reports whether that has happened yet.
 func (w *world) at(s step, fault func()) (p *pipeline, struck func() bool) {
 	seen, before := 0, w.rolloutCount()
 	return &pipeline{w: w, answered: func(r *http.Request) error {

@@ -27,8 +27,8 @@ func BenchmarkShip(b *testing.B) { benchmarkNewLayer(b, 231, "local", "layout", 
 
 func BenchmarkShipLarge(b *testing.B) { benchmarkNewLayer(b, 2000, "local", "layout") }
 
-// benchmarkNewLayer ships one small new layer on a base of the given size in megabytes. The path "layout" is measured only with Podman, because Docker writes
-// no OCI layouts.
+// benchmarkNewLayer measures shipping one small new layer on a base image of the given size in megabytes. `paths`
+// lists the ways of passing the image. "layout" is measured only with Podman, because Docker writes no OCI layouts.
 func benchmarkNewLayer(b *testing.B, megabytes int, paths ...string) {
 	runtimes.EachBenchmark(b, func(b *testing.B, rt *runtimes.Runtime) {
 		const rounds = 9
@@ -78,7 +78,8 @@ func (s *shipShop) byHand(page string) time.Duration {
 	return took
 }
 
-// BenchmarkShipFirst sends a whole image over a slow line. The image has the machine's own programs, so that compression is realistic.
+// BenchmarkShipFirst measures the first upload of a whole container image over a slow network. The
+// image is filled from this machine's /usr/bin and /usr/lib, so that it compresses realistically.
 func BenchmarkShipFirst(b *testing.B) {
 	runtimes.EachBenchmark(b, func(b *testing.B, rt *runtimes.Runtime) {
 		s := newShipShop(b, rt, fleet.Options{Fsync: true, Unrelayed: true}, "")

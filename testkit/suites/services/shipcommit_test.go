@@ -1,4 +1,4 @@
-// This file tests forgeyard ship in CI jobs that are repeated or late, and without a deployment.
+// This file tests `forgeyard ship` in CI jobs that are rerun or run late. It also tests shipping a release without deploying it.
 
 package services
 
@@ -17,7 +17,7 @@ import (
 
 var commitA, commitB, commitC = strings.Repeat("a", 40), strings.Repeat("b", 40), strings.Repeat("c", 40)
 
-// inGitLab returns the same pipeline with the variables of a GitLab job.
+// inGitLab returns a copy of the simulated CI pipeline that has the environment variables of a GitLab job.
 func (p *pipeline) inGitLab(number int, commit string) *pipeline {
 	return &pipeline{w: p.w, token: p.token, environ: []string{
 		"CI_COMMIT_SHA=" + commit, fmt.Sprint("CI_PIPELINE_ID=", number), "CI_PROJECT_URL=https://git.example.org/shop", "CI_COMMIT_TITLE=Change the cart",

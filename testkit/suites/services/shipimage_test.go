@@ -55,7 +55,7 @@ func TestActionlintAcceptsTheWorkflows(t *testing.T) {
 	require.NoError(t, err, "%s", report)
 }
 
-// shipShop is a fleet that builds images in one image store, and whose host uses another.
+// shipShop is a test fleet with two separate container image stores: one for building images, and one for the host that runs them.
 type shipShop struct {
 	*team
 	builder, host *runtimes.Runtime
@@ -90,7 +90,7 @@ func (s *shipShop) ship(page string, flags ...string) (string, time.Duration) {
 	return out, took
 }
 
-// saveLayout writes an image of the builder as an OCI layout.
+// saveLayout exports the named image from the build machine's Podman as an OCI layout, and returns its path.
 func (s *shipShop) saveLayout(name string) string {
 	layout := filepath.Join(s.dir, "layout")
 	s.builder.Sh(s.t, fmt.Sprintf("rm -rf %s; podman save --quiet --format oci-dir -o %[1]s %s", layout, name))
@@ -168,7 +168,7 @@ func TestShipUploadsOnlyMetadataIfAllLayersExist(t *testing.T) {
 	}, runtimes.RootlessPodman)
 }
 
-// startNginx starts nginx to terminate TLS on port 443. Its certificate is an ordinary one, whose authority is in the folder "front".
+// startNginx starts nginx as a TLS-terminating proxy on port 443. The CA that issued its certificate is stored in the folder "front".
 func (s *shipShop) startNginx() {
 	dir := filepath.Join(s.dir, "front")
 	require.NoError(s.t, os.Mkdir(dir, 0o700))
@@ -187,7 +187,8 @@ func (s *shipShop) startNginx() {
 	})
 }
 
-// checkJobsOfTheGuide runs the steps after the build in both CI jobs of the guide. The requests go through nginx, and the first endpoint is down.
+// checkJobsOfTheGuide runs the guide's GitHub Actions and GitLab CI jobs, from the step after the
+// image build. Their API requests go through nginx, and the first configured endpoint is down.
 func (s *shipShop) checkJobsOfTheGuide() {
 	var github struct {
 		Jobs map[string]struct{ Steps []struct{ Run string } }
@@ -216,7 +217,7 @@ func (s *shipShop) checkJobsOfTheGuide() {
 }
 
 func TestShipWorksWithTheCLIOfThePreviousRelease(t *testing.T) {
-	// The previous Forgeyard release was already built outside the test's namespaces, so this call finds its binary in the cache.
+	// Inside the test's namespaces, this call only reads the cache. The previous Forgeyard version was compiled before entering them.
 	previous := released.Binary(t)
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		s := newShipShop(t, rt, fleet.Options{}, "")

@@ -24,7 +24,8 @@ import (
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// savedImage describes what Docker's containerd store saves: an index of all platforms, and a manifest.json that names the first.
+// savedImage describes an image archive in the format that Docker writes when it uses the containerd image
+// store. The archive has an index of all platforms, and a manifest.json that refers to the first platform.
 type savedImage struct {
 	architectures []string
 	layers        []string

@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file ships images that were not made for Forgeyard, and programs that fail.
+// This file tests `forgeyard ship` with ordinary container images that were not designed for Forgeyard, and with applications that fail.
 
 package services
 

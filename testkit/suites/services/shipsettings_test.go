@@ -1,5 +1,5 @@
-// This file tests that forgeyard ship creates an environment for --domain, and changes one only for --settings.
-// It also tests that `env backup --secrets` never replaces a repository password that is in use.
+// This file tests how commands treat an environment's settings. `forgeyard ship --domain` may create an environment, but only
+// --settings may change an existing one. `env backup --secrets` must never replace the password of a backup repository that is in use.
 
 package services
 

@@ -120,7 +120,8 @@ func (m *team) rollout(verb string, args ...string) (r model.Rollout) {
 	return r
 }
 
-// release creates the next version, with more arguments for the service and more lines for its file.
+// release creates the next release of the project "shop" and returns its version. It appends `args` to
+// the service's command line, and `more` to service.yaml.
 func (m *team) release(args, more string) (version string) {
 	exe, err := os.Executable()
 	require.NoError(m.t, err)

@@ -23,7 +23,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
-// newExecTeam returns a team with one host, and its daemons. The first daemon is the one to which that host is connected.
+// newExecTeam starts a test fleet with one host and a deployed service. It also returns the daemons,
+// beginning with the one to which the host is connected.
 func newExecTeam(t testing.TB, opts fleet.Options) (*team, []*fleet.Node) {
 	opts.Hosts, opts.Secrets = 1, true
 	m := newTeam(t, opts, "rollout: {watch: 0s}")
@@ -49,11 +50,13 @@ func TestExecSurvivesTheLossOfDaemonsDuringATransfer(t *testing.T) {
 	require.NoError(t, cmd.Start())
 
 	got, want := sha256.New(), sha256.New()
-	for _, n := range []*fleet.Node{nodes[0], nodes[1]} { // the host's daemon, and then another that may have taken over
+	// Take down the daemon to which the host is connected, and then one to which it may have reconnected.
+	for _, n := range []*fleet.Node{nodes[0], nodes[1]} {
 		_, err = io.CopyN(got, out, size/4)
 		require.NoError(t, err)
 		require.NoError(t, n.Kill())
-		_, err = io.CopyN(got, out, size/5) // Read more than all the buffers on the way can hold.
+		// Read more than the buffers between the host and the client can hold, so that the transfer must continue without the killed daemon.
+		_, err = io.CopyN(got, out, size/5)
 		require.NoError(t, err)
 		require.NoError(t, n.Resume(t.Context()))
 	}

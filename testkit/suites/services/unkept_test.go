@@ -1,4 +1,5 @@
-// This file tests that no command deletes the files in an image's VOLUME that the service does not keep, without warning first.
+// The files in an image's VOLUME are lost with the container, unless the service keeps them in a
+// volume. This file tests that every command warns before it deletes such files.
 
 package services
 

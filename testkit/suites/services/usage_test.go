@@ -21,7 +21,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
 )
 
-// checkUsage deploys a web process, and two workers that hold memory and sometimes compute.
+// checkUsage tests the reported CPU and memory usage of a service. The service has a web process, and
+// two workers that allocate memory and use the CPU intermittently.
 func (m *team) checkUsage(rt *runtimes.Runtime) {
 	// A unique comment in the awk program makes the workers of this test recognizable among all processes of the machine.
 	mark := fmt.Sprint("# ", os.Getpid(), " ", time.Now().UnixNano())
@@ -48,7 +49,7 @@ processes:
 		if u := e.Hosts[0].Usage; u != nil && len(u.Processes) > 0 {
 			worker = u.Processes[0]
 		}
-		// firstProcesses is the memory allowance for PID 1 of the containers, which is the forgeyard binary.
+		// firstProcesses allows for the memory of the forgeyard binary, which runs as PID 1 in each container.
 		const firstProcesses = 2 * 48 << 20
 		kernel := residentBytes(mark)
 		return kernel > 2<<25 && worker.Memory > kernel*9/10 && worker.Memory < kernel+firstProcesses

@@ -1,4 +1,4 @@
-// This file follows the advice that commands print about variables and secrets.
+// This file tests the CLI's hints about variables and secrets by doing what they suggest.
 
 package services
 

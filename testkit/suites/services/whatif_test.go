@@ -1,4 +1,4 @@
-// This file tests that cluster whatif predicts what the loss of each machine then does.
+// This file tests that `forgeyard cluster whatif` correctly predicts the effect of losing each machine.
 
 package services
 
@@ -69,7 +69,7 @@ func TestWhatIfPredictsTheEffectOfLosingEachMachine(t *testing.T) {
 			if i < len(w.Nodes) {
 				w.Nodes[i].Kill()
 			}
-			<-time.After(15 * time.Second) // Wait 15 s, because until then the hosts of the dead daemon still count as connected.
+			<-time.After(15 * time.Second) // Hosts that were connected to the killed daemon still count as connected for 15 s.
 			w.awaitPresent(5)
 			require.Equal(t, forecast.After.Reachable, w.via.Status().Quorum.VotersHealthy)
 			happened := map[string]diagnosis.Impact{production: observe(production, machines[0]), application: observe(application, machines[1], machines[3])}

@@ -1,4 +1,4 @@
-// This file sets up a fleet in virtual time with three simulated hosts, and a visitor who keeps asking each of them.
+// This file sets up a fleet in virtual time with three simulated hosts. A simulated visitor sends requests to every host continuously.
 
 package services
 
@@ -36,11 +36,11 @@ const (
 	envPath    = "/v1/environments/" + production
 	probed     = "\nhealth: {http: /up, within: 3s, steady: 500ms}\ndrain: 1s"
 	good       = "run: [serve]" + probed
-	// receipt is a pseudo-phase: the point just before a rollout's result is stored.
+	// receipt is not a real rollout phase. Tests use it to name the moment just before a rollout's receipt is stored.
 	receipt model.Phase = ""
 )
 
-// trap blocks the first coordinator that is about to store a given phase, as if its process had been paused.
+// trap simulates a paused coordinator. It blocks the coordinator just before the given rollout phase is stored. It triggers only once.
 type trap struct {
 	phase   model.Phase
 	reached atomic.Bool

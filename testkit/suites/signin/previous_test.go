@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file tests that a release without scoped permissions does not treat one as unrestricted.
+// This file tests that a Forgeyard version from before scoped permissions does not treat a scoped permission as unrestricted.
 
 package signin
 

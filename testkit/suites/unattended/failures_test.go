@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// roomy is a disk size just above the free space at which the artifact store's space warning clears.
+// roomy is a disk size just large enough to clear the artifact store's warning about low disk space.
 const roomy = "420m"
 
 // The scenarios wait for minutes and use little CPU, so they all run at once, whatever -parallel says.
@@ -46,7 +46,8 @@ func deadDaemon(t *testing.T) {
 	require.NoError(t, leader.Resume(t.Context()))
 	require.NoError(t, w.WaitHealthy(t.Context()))
 
-	// The role that is waiting for the hanging receiver also handles promotions, which must not be blocked.
+	// The ReleaseCoordinator role both sends notifications and handles promotions. Check that a hung
+	// notification receiver does not block a promotion.
 	require.Eventually(t, func() bool { return w.hangs.Load() > 0 }, promised, 100*time.Millisecond)
 	w.sh("echo 1 >file; forgeyard release create app 1 --file file; forgeyard release channel set app/stable; forgeyard release promote app 1 --to stable --wait")
 	w.hears(model.FleetMended, "FY-CHECK-003 "+leader.Name)
@@ -59,7 +60,7 @@ func (w *watched) outage(code string, fail, repair func()) {
 	w.awaitBeatAfter(0)
 	fail()
 	beats := w.beats.Load()
-	w.hears(model.FleetFailing, code) // By the time this message arrives, the next heartbeat would have been due.
+	w.hears(model.FleetFailing, code) // This notification takes longer than a heartbeat interval, so the next line proves that the heartbeats have stopped.
 	require.Equal(w.t, beats, w.beats.Load())
 	repair()
 	w.hears(model.FleetMended, code)
@@ -153,7 +154,7 @@ func sharedDisk(t *testing.T) {
 	w.hears(model.DiskLow, "nearly full.* used by: set-aside volumes of app/b .*sudo rm -r "+aside)
 	require.Contains(t, w.sh("forgeyard cluster doctor || true"), "shares this disk")
 	beats := w.beats.Load()
-	w.awaitBeatAfter(beats + 1) // After another heartbeat, doctor's findings have had enough time to be announced.
+	w.awaitBeatAfter(beats + 1) // Wait for one more heartbeat, so that any notification about doctor's findings has time to arrive.
 	w.sh("rm -r " + aside)
 	w.hears(model.DiskMended, "app/a")
 	require.Len(t, w.messages(), 2)

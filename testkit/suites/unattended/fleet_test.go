@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file sets up a fleet with a webhook, a receiver that hangs, and a monitor of its heartbeat.
+// This file sets up a test fleet that reports to three servers: a working webhook, a webhook that hangs, and a heartbeat monitor.
 
 package unattended
 
