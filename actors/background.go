@@ -13,9 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// Background records the failures of work that starts before the actor system or stops after it. [System.Tree] shows
-// such work as background/NAME while it is failing, and permanently after a panic. A Background is safe for concurrent
-// use.
+// Background records the failures of goroutines that cannot be actors, because they start before the actor system or outlive it. [System.Tree] lists
+// such a goroutine as background/NAME while it is failing. After a panic, it stays listed permanently. A Background is safe for concurrent use.
 type Background struct {
 	sys *System // this System is never started; it only provides the clock, logger and registry that an Entry needs
 }

@@ -16,9 +16,8 @@ type stall struct{ release <-chan struct{} }
 
 var errNoChaos = errors.New("actors: injecting crashes requires Config.AllowCrash")
 
-// Crash makes the actor, loop or worker at path panic. An actor panics at its next message, and a loop when it next
-// reads [Entry.CrashRequests]. A worker's context is cancelled, and the worker panics when its function returns or is
-// next started.
+// Crash injects a panic into the actor, loop or worker at path. An actor panics at its next message. A loop panics when it next
+// reads [Entry.CrashRequests]. A worker has its context cancelled, and panics when its function returns or is started again.
 func (s *System) Crash(path string) error {
 	rec, err := s.chaosTarget(path)
 	if err != nil {
@@ -78,7 +77,7 @@ func (s *System) chaosTarget(path string) (*record, error) {
 // handleChaos handles a wakeUp or stall message, and reports whether msg was one of those.
 func (s *System) handleChaos(msg any) bool {
 	switch m := msg.(type) {
-	case *wakeUp: // Nothing is left to do: an actor that receives this message has already crashed on an earlier one.
+	case *wakeUp: // Ignore it. A wakeUp gets this far only if an earlier message has already triggered the injected crash.
 		return true
 	case *stall:
 		<-m.release

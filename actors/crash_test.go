@@ -83,7 +83,8 @@ func TestPanicDuringRoleStartupRestartsTheRoleUnderANewEpoch(t *testing.T) {
 	}
 }
 
-// Without our middleware, the actor engine would restart an actor that panics in Stopping, and block the parent of one that panics in Stopped.
+// This tests the middleware that handles a panic while an actor stops. Without it, a panic on the
+// Stopping message would restart the actor, and a panic on the Stopped message would block its parent.
 func TestPanicWhileStoppingDoesNotReviveAnActor(t *testing.T) {
 	for name, meanwhile := range map[string]string{
 		"alone": "", "while its supervisor restarts": rolePath(role), "while everything restarts": pathCoordination,
@@ -128,7 +129,8 @@ type deaf struct{ cluster.Trees }
 
 func (deaf) Changes() (<-chan struct{}, func()) { return make(chan struct{}), func() {} }
 
-// cluster.Service expects a TreeEnded report for every epoch that Desired has returned, including those that were superseded before a role instance started.
+// The actor system must call TreeEnded for every epoch that cluster.Service.Desired has returned. That
+// includes an epoch that was superseded before its role instance started.
 func TestInstancesOfARoleNeverOverlap(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		moves := rapid.SliceOfN(rapid.SampledFrom([]string{"here", "there", "fenced", "cut", "pause"}), 1, 25).Draw(rt, "moves")

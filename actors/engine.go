@@ -22,8 +22,8 @@ func newProtoSystem(log *slog.Logger) *actor.ActorSystem {
 	)
 }
 
-// warnings is a log handler that passes on only the engine's warnings and errors. This package logs the other events
-// itself, in more detail.
+// warnings is a log handler for the underlying actor library. It drops everything below the level
+// Warn, because this package logs those events itself, in more detail.
 type warnings struct{ next slog.Handler }
 
 func (h warnings) Enabled(ctx context.Context, l slog.Level) bool {

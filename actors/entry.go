@@ -1,4 +1,4 @@
-// This file lets a loop or service record its status, and that of its own goroutines, in the output of System.Tree.
+// This file lets a background loop or service of the daemon report its status and the status of its goroutines. System.Tree shows them.
 
 package actors
 
@@ -30,8 +30,7 @@ func EntryOf(ctx context.Context) Entry {
 	return e
 }
 
-// enter sets the calling goroutine's pprof label to the path of the loop, service or worker, and returns a context from
-// which EntryOf returns e.
+// enter returns a context from which EntryOf returns e. It also sets the calling goroutine's pprof label to e's path in the actor tree.
 func (e Entry) enter(ctx context.Context) context.Context {
 	ctx = pprof.WithLabels(context.WithValue(ctx, entryKey{}, e), pprof.Labels(Label, e.rec.path))
 	pprof.SetGoroutineLabels(ctx)
@@ -53,13 +52,13 @@ func (e Entry) Succeeded() {
 	}
 }
 
-// Report records the result of one attempt in the status of the loop, service or worker that ctx belongs to. It is
-// meant for code that retries by itself, and logs only the first of several consecutive failures. An error is ignored
-// if ctx is done. The count of consecutive failures is reset a minute after the last one.
+// Report records the result of one attempt, for code that does its own retries. The result appears in the
+// status of the loop, service or worker that ctx belongs to. Only the first of several consecutive failures
+// is logged, and their count is reset a minute after the last one. Report does nothing if ctx is done.
 func Report(ctx context.Context, err error) { ReportEvery(ctx, 0, err) }
 
-// ReportEvery is like Report, for work that is attempted once per period. The count of consecutive failures is kept for
-// two periods longer, so that it does not expire between attempts.
+// ReportEvery is like Report, for work that runs once per period. It delays the expiry of the
+// consecutive-failure count by two periods, so that the count survives between attempts.
 func ReportEvery(ctx context.Context, period time.Duration, err error) {
 	switch e := EntryOf(ctx); {
 	case e.rec == nil || ctx.Err() != nil:
@@ -91,8 +90,8 @@ func (e Entry) Protect(f func() error) error {
 	return err
 }
 
-// Handle serves one request from a peer on the calling goroutine, and labels the goroutine with e's path for pprof
-// meanwhile. [System.Tree] does not list the request. A panic is logged and returned as an error.
+// Handle calls the function "request", which serves a peer's request, on the current goroutine. Profiles attribute
+// that work to e's actor, but [System.Tree] does not list it. A panic is logged and returned as an error.
 func (e Entry) Handle(ctx context.Context, request func(context.Context) error) error {
 	if e.rec == nil {
 		return tasks.Protect(func() error { return request(ctx) })
@@ -149,9 +148,9 @@ func (e Entry) Run(ctx context.Context, work func(context.Context) error) error 
 	return err
 }
 
-// Together runs the given functions concurrently. Each is listed in the actor tree as a worker under the entry
-// that ctx belongs to. When one returns or panics, the contexts of the others are cancelled. Together waits for
-// all of them and returns the first one's result, so that the caller's supervisor restarts them as a group.
+// Together runs the given functions concurrently, as workers below EntryOf(ctx) in the actor tree. When
+// one returns or panics, the contexts of the others are cancelled. Together waits for all of them, and
+// returns the result of the first to finish. The caller's supervisor therefore restarts them as a group.
 func Together(ctx context.Context, parts ...Service) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -221,7 +221,7 @@ func (h *host) settle(d time.Duration) {
 	synctest.Wait()
 }
 
-// active waits until exactly the committed epoch of the role runs here, and returns it.
+// active waits until the role is active on this node under its committed epoch, and no other epoch's loops are running. It returns that epoch.
 func (h *host) active(r fsm.Role) fsm.Epoch {
 	h.t.Helper()
 	var g fsm.RoleGrant

@@ -33,8 +33,8 @@ func (s *System) Tree() []ActorInfo {
 	return infos
 }
 
-// rows returns the status records that Tree lists: those of everything that is running, plus the services that are
-// waiting for a restart and the background work that has failed. It omits workers whose parent has stopped.
+// rows returns the status records for System.Tree. They cover running actors, services that are
+// waiting to restart, and failed background work. A worker is omitted if its parent has stopped.
 func (s *System) rows() []*record {
 	records := s.registry.all()
 	if _, running := s.registry.get(pathCoordination); running && s.cfg.Background != nil {
@@ -52,9 +52,8 @@ func (s *System) rows() []*record {
 	return slices.DeleteFunc(records, func(r *record) bool { return r.kind == KindWorker && !present[r.parent] })
 }
 
-// RoleFailure returns a one-line description of why a role that is active here is not making progress, or "" if nothing
-// is wrong. It names a loop that has failed five times in a row, or a loop or worker that keeps failing or is stalled.
-// Like Tree, it sends no messages.
+// RoleFailure explains in one line why a role on this node is not making progress, or returns "" if nothing is wrong. It reports a loop that
+// has failed five times in a row, and any loop or worker that is stalled or marked KeepsFailing. Like Tree, it sends no messages to actors.
 func (s *System) RoleFailure(role fsm.Role, epoch fsm.Epoch) string {
 	var failures []string
 	now := s.cfg.Now()
@@ -127,7 +126,7 @@ func depthOf(i ActorInfo) int {
 	case KindLoop:
 		return 4
 	case KindWorker:
-		if i.Role == 0 { // The worker belongs to a service.
+		if i.Role == 0 { // The worker's parent is a daemon-wide service, not a role.
 			return 3
 		}
 		return 5

@@ -1,5 +1,5 @@
-// This file tests that the actors endpoint is complete, can be filtered, is not delayed by stuck actors, and reveals no
-// guards.
+// This file tests the HTTP endpoint that lists the actors. It must list all of them, support filters,
+// and respond even if an actor is stuck. It must not expose role guards.
 
 package actors
 

@@ -158,8 +158,8 @@ func (t *roleInstance) acquire() (cluster.RoleGuard, error) {
 	t.mu.Unlock()
 	context.AfterFunc(g.Context(), func() { // This runs in its own goroutine, so it cannot block the cluster.Service that revokes the guard.
 		t.cancel(context.Cause(g.Context()))
-		// Ask the supervisor to stop this role instance. The watcher actor normally does that, but it misses this epoch if a newer view arrives before it
-		// checks.
+		// Ask the supervisor to stop this role instance. The actor that watches the view normally does that.
+		// But it reads only the latest view, so it can miss a short-lived epoch.
 		t.sys.send(rolePath(t.role()), &poison{t.epoch})
 	})
 	if leaving {
@@ -176,7 +176,7 @@ func (t *roleInstance) advance(g cluster.RoleGuard, ev cluster.TreeEvent, to clu
 			return err
 		}
 	}
-	return context.Cause(g.Context()) // Take the cause from the guard's context, because after a revocation t.ctx is cancelled only a moment later.
+	return context.Cause(g.Context()) // Take the cause from the guard's context. Right after a revocation, t.ctx may not be cancelled yet.
 }
 
 // attempt retries one startup step of the role with backoff, until it succeeds, fails permanently or
@@ -203,8 +203,8 @@ func (t *roleInstance) attempt(what string, step func() error) error {
 	}
 }
 
-// isPermanent reports whether a retry cannot help. For example, the database may refuse to accept this epoch as the current one. That means that Raft state
-// was lost or that a second fleet exists, and both need an operator.
+// isPermanent reports whether retrying after err is pointless. One example is the database rejecting the role's newly
+// granted epoch. That happens if Raft state was lost or a second fleet uses the database, and only an operator can fix it.
 func isPermanent(err error) bool {
 	var e *cluster.Error
 	if !errors.As(err, &e) {
@@ -238,8 +238,8 @@ func (t *roleInstance) giveUp(code, reason string) {
 	t.sys.report(t.role(), t.epoch, cluster.TreeFailed, code, fsm.Clip(reason, fsm.MaxReason))
 }
 
-// abandon revokes the guard, after which cluster.Service requests a new epoch. If the guard has not been acquired yet,
-// stopping the instance has the same effect.
+// abandon gives up the role instance's epoch, so that cluster.Service requests a new one. It revokes
+// the guard and stops the instance. Stopping alone is enough if the instance has no guard yet.
 func (t *roleInstance) abandon(cause error) {
 	t.currentGuard().Lost(cause)
 	t.cancel(cause)

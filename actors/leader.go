@@ -22,7 +22,7 @@ import (
 // supervisor, so that it survives that actor's restarts.
 type leaderState struct {
 	mu         sync.Mutex
-	leadership *leadership // set until its actor has stopped and its goroutine has returned
+	leadership *leadership // leadership is the current period of leading. It stays non-nil until the leader actor and its goroutine have both stopped.
 }
 
 func (s *leaderState) current() *leadership {
@@ -95,7 +95,7 @@ func (v *leaderSupervisor) spawn(c actor.Context, term uint64) {
 	v.child = pid
 }
 
-// HandleFailure stops the failed leader actor. That actor's Terminated message then causes a new one to be spawned.
+// HandleFailure stops the leader actor after it has failed. The supervisor spawns a replacement when it receives the Terminated message.
 func (v *leaderSupervisor) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, _ any) {
 	now := v.sys.cfg.Now()
 	again := v.crashes.add(now)

@@ -1,5 +1,5 @@
-// This file tests the coordination leader, which first commits its epoch, then executes plans, and stops when its term
-// is over.
+// This file tests the coordination leader's actor. The actor commits its epoch, assigns roles as the
+// planner decides, and stops when the node loses leadership.
 
 package actors
 
@@ -58,8 +58,8 @@ func TestLeaderCommitsItsEpochBeforeAssigningRoles(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// A restarted node that is elected before Raft has recorded its new process must not propose anything. Each rejected proposal would add a log entry, which
-// would wake the leader for yet another attempt.
+// A restarted node can win an election before its new incarnation is recorded in Raft. It must not propose anything until
+// then. Otherwise it would spin: each rejected proposal adds a log entry, and each entry wakes the leader to try again.
 func TestLeaderProposesNothingUntilItsProcessIsRegistered(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		m, ok := h.backend.view().Member(member(1).Node)
@@ -174,7 +174,8 @@ func TestLeaderReportsRepeatedProposalFailures(t *testing.T) {
 	}, &probe{role: role})
 }
 
-// An attempt with an unknown outcome is retried with the same request id, so one leadership takes only one epoch.
+// If a new leader does not learn the outcome of its proposal for an epoch, it retries with the same
+// request id. This ensures that it is given only one epoch.
 func TestLeaderReusesTheRequestIDWhenRetryingItsEpochProposal(t *testing.T) {
 	bubble(t, planWith(grantHere), func(t *testing.T, h *host) {
 		h.backend.refuseWith(&cluster.Error{Kind: cluster.TransportFailure, Code: "FY-TEST-004", OutcomeUnknown: true})

@@ -20,8 +20,8 @@ const (
 	proposalBackoffMax = time.Second
 )
 
-// establishTimeout is how long a newly elected leader may take to commit its leadership epoch. It allows for two attempts that
-// time out. A leader that misses it must transfer leadership. That can happen if its binary is outdated or it is not a member.
+// establishTimeout is how long a newly elected leader may take to commit its leadership epoch. It is long enough for two attempts to time out.
+// After that, the leader must transfer leadership. The commit can keep failing if the node's binary is outdated, or if the node is not a member.
 const establishTimeout = 2*cluster.DefaultRequestTimeout + time.Second
 
 // leaderLoop plans and proposes role assignments for as long as this node leads the term.
@@ -33,7 +33,7 @@ func (l *leadership) leaderLoop() error {
 	for l.leading() {
 		view := l.sys.cfg.Backend.View()
 		if !l.established(view) {
-			return nil // Another leader has committed its epoch.
+			return nil // Another node has become the leader.
 		}
 		var seen uint64
 		reports := l.sys.cfg.Backend.Reports()
@@ -103,8 +103,8 @@ func (l *leadership) transferLeadership(view cluster.View, waited time.Duration)
 	l.sys.log.Error("this node cannot start acting as the leader, and no other member could take over", "term", l.term, "reason", reason)
 }
 
-// announced reports whether the committed view lists this process as its node's current incarnation. Until it does, the
-// proposal of a leadership epoch would be rejected, and each rejection adds an entry to the Raft log.
+// announced reports whether the committed view lists this process as its node's current incarnation. The leader must wait
+// for that before proposing its epoch. An earlier proposal would be rejected, but would still add an entry to the Raft log.
 func (l *leadership) announced(view cluster.View) bool {
 	m, member := view.Member(l.sys.self.Node)
 	return member && m.Incarnation == l.sys.self.Incarnation
@@ -136,8 +136,8 @@ func (l *leadership) propose(p fsm.Proposal) (cluster.Commit, bool) {
 	return commit, err == nil
 }
 
-// wait blocks until the next wake-up, or for at most the given interval. It then waits until the view has reached the given log index. An older
-// view lacks the commands that were just committed, so planning from it would propose them again. It returns false if the leadership is cancelled.
+// wait blocks until the next wake-up, or for at most pace. It then waits until this node's view includes the given Raft log index. Planning
+// from an older view would propose the commands that were just committed a second time. wait returns false if this node's leadership has ended.
 func (l *leadership) wait(index uint64, pace time.Duration) bool {
 	again := tasks.NewTicker(pace)
 	defer again.Stop()

@@ -27,7 +27,8 @@ func newMailbox(s *System, rec *record) *mailbox {
 	return &mailbox{Mailbox: actor.Unbounded()(), sys: s, rec: rec, started: make(chan struct{})}
 }
 
-// Start starts the mailbox and unblocks the senders. The engine calls it last, after it has posted Started.
+// Start starts the mailbox and unblocks the senders. The actor library calls it as the last step of
+// spawning an actor, after posting the Started message.
 func (m *mailbox) Start() {
 	m.Mailbox.Start()
 	close(m.started)
@@ -41,7 +42,8 @@ func (m *mailbox) PostSystemMessage(msg any) {
 	m.Mailbox.PostSystemMessage(msg)
 }
 
-// PostUserMessage queues a message, unless it is a duplicate tick or work beyond MaxWork.
+// PostUserMessage queues a message for the actor. It drops a tick if another tick is pending, and
+// refuses work with ErrOverloaded if the queue already holds MaxWork items.
 func (m *mailbox) PostUserMessage(msg any) {
 	<-m.started
 	switch w := actor.UnwrapEnvelopeMessage(msg).(type) {
@@ -59,7 +61,7 @@ func (m *mailbox) PostUserMessage(msg any) {
 	m.Mailbox.PostUserMessage(msg)
 }
 
-// posted records that a message was added to the actor's mailbox. The methods taken and handled are called later for each such message.
+// posted records that a message was added to the actor's mailbox. Each call is later followed by one call of r.taken and one of r.handled.
 func (r *record) posted(now time.Time) {
 	r.queued.Add(1)
 	r.mu.Lock()

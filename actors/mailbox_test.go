@@ -27,8 +27,8 @@ func (i *invoker) InvokeUserMessage(msg any) {
 }
 func (*invoker) EscalateFailure(any, any) {}
 
-// The engine registers a name before the mailbox behind it works. A message that is posted in between must neither
-// cause a panic nor be handled before Started.
+// protoactor registers an actor's name before its mailbox is ready. A message sent in that window must
+// not cause a panic, and must be handled after the Started message.
 func TestActorReceivesStartedBeforeMessagesSentDuringSpawn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &System{cfg: Config{Now: time.Now}, log: slog.New(slog.DiscardHandler)}

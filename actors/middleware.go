@@ -21,8 +21,8 @@ func (s *System) props(rec *record, producer actor.Producer) *actor.Props {
 		actor.WithMailbox(func() actor.Mailbox {
 			return newMailbox(s, rec)
 		}),
-		// Register the actor in OnInit, which runs only if its name is unique. The producer is the wrong place, because
-		// the engine calls it even for a duplicate name.
+		// Register the actor in OnInit, which runs only if the actor's name is unique. protoactor calls the
+		// producer function even for a duplicate name, so registering there would be wrong.
 		actor.WithOnInit(func(actor.Context) { s.registry.add(rec, s.cfg.Now()) }),
 		actor.WithReceiverMiddleware(func(next actor.ReceiverFunc) actor.ReceiverFunc {
 			return func(c actor.ReceiverContext, env *actor.MessageEnvelope) { s.receive(rec, next, c, env) }

@@ -19,21 +19,22 @@ import (
 // fakeService stands in for the Service of one role. It tracks what should run and what has been reported.
 type fakeService struct {
 	desired fsm.Epoch
-	owed    map[fsm.Epoch]bool // the epochs that Desired has returned, and for which TreeEnded has not been called yet
+	owed    map[fsm.Epoch]bool // owed holds the epochs for which a TreeEnded report is still expected. An epoch is added when Desired returns it.
 	ended   map[fsm.Epoch]int
 	failed  map[fsm.Epoch]bool
 
 	answers []fsm.Epoch // the results of Desired so far
 	late    []fsm.Epoch // outdated epochs that Desired will return before any new ones
-	changes int         // how often the desired epoch has changed since the last result
+	changes int         // how often the desired epoch has changed since Desired last returned
 	seen    views
 }
 
-// views counts the out-of-order, merged and duplicated results of Desired, so that the test can check that each kind has occurred.
+// views counts the anomalies that the test has injected into the results of Desired: reordering,
+// merging and duplication. The test checks that each of them has occurred.
 type views struct {
-	back    int // results that were older than one already delivered
-	lower   int // of the results counted in back, those with a lower epoch than an earlier result
-	merged  int // results that covered several changes
+	back    int // results of Desired that were older than a previous result
+	lower   int // the out-of-order results whose epoch also went down
+	merged  int // results of Desired that combined several epoch changes
 	doubled int // results that the watcher received twice
 }
 
@@ -74,7 +75,7 @@ func (o *fakeService) Report(_ fsm.Role, epoch fsm.Epoch, ev cluster.TreeEvent, 
 		delete(o.owed, epoch)
 		o.ended[epoch]++
 		if o.desired == epoch {
-			o.want(0) // The epoch may no longer be used.
+			o.want(0) // No role instance may be started under this epoch again.
 		}
 	case cluster.TreeFailed:
 		o.failed[epoch] = true
@@ -108,7 +109,7 @@ func (d *supervision) look() {
 	d.mailbox = append(d.mailbox, messages...)
 }
 
-// converge runs the step that the supervisor takes for any message.
+// converge simulates what the role supervisor does on every message: it stops or starts a role instance to match the wanted epoch.
 func (d *supervision) converge(t *rapid.T) {
 	want := d.state.wanted(d.fakeService)
 	switch step, old := d.state.decide(want); step {
@@ -149,7 +150,7 @@ func TestRoleStartsAtMostOncePerEpochDespiteLostOrReorderedMessages(t *testing.T
 		}
 		drop := func(i int) { d.mailbox = append(d.mailbox[:i:i], d.mailbox[i+1:]...) }
 		wants := func(e fsm.Epoch) {
-			// The Service creates the next guard only after the previous instance has stopped.
+			// Like the real cluster.Service, do not start a new epoch until the previous role instance has stopped.
 			if e != 0 && len(d.fakeService.owed) > 0 {
 				return
 			}
@@ -159,7 +160,7 @@ func TestRoleStartsAtMostOncePerEpochDespiteLostOrReorderedMessages(t *testing.T
 			"a new epoch is wanted": func(*rapid.T) { epoch += fsm.Epoch(rapid.IntRange(1, 3).Draw(t, "gap")); wants(epoch) },
 			"nothing is wanted":     func(*rapid.T) { wants(0) },
 			"the watcher looks":     func(*rapid.T) { d.look() },
-			"a view goes back": func(t *rapid.T) { // In this action, Desired returns outdated epochs, each once or twice.
+			"a view goes back": func(t *rapid.T) { // Make Desired return outdated epochs, each once or twice.
 				if len(d.fakeService.answers) > 0 {
 					old := rapid.SampledFrom(d.fakeService.answers).Draw(t, "older")
 					d.fakeService.late = slices.Repeat([]fsm.Epoch{old}, rapid.IntRange(1, 2).Draw(t, "times"))
@@ -215,7 +216,7 @@ func TestRoleStartsAtMostOncePerEpochDespiteLostOrReorderedMessages(t *testing.T
 			d.look()
 			d.converge(t)
 			if len(d.running) > 0 && (d.running[0].epoch != d.fakeService.desired || d.stops[d.running[0].epoch] > 0) {
-				d.end() // A role instance that was told to stop does stop, even if the request was based on an outdated view.
+				d.end() // Once a role instance is told to stop, it must stop, even if that decision came from an outdated view.
 			}
 		}
 		if d.fakeService.desired == 0 {

@@ -11,8 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// startNotifier starts the notifier goroutine; stopNotifier cancels it and Stop waits for it. It never
-// blocks on an actor, because a mailbox holds at most one tick.
+// startNotifier starts the goroutine that notifies actors of role and view changes. stopNotifier cancels it, and
+// Stop waits for it. The goroutine never blocks on an actor, because each mailbox holds at most one notification.
 func (s *System) startNotifier() {
 	ctx, cancel := context.WithCancel(context.Background())
 	s.stopNotifier = cancel
@@ -36,7 +36,7 @@ func (s *System) notify(ctx context.Context, trees, views <-chan struct{}) {
 			return
 		case _, open := <-trees:
 			if !open {
-				trees = nil // The channel is closed, so rely on the periodic reload.
+				trees = nil // Stop selecting on the closed channel. The periodic reload still picks up changes.
 			}
 			s.send(pathWatcher, &tick{})
 		case _, open := <-views:

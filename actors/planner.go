@@ -16,8 +16,8 @@ import (
 type Planner interface {
 	// Plan returns the commands to propose now, in order.
 	Plan(view cluster.View, reports []cluster.NodeReport, now time.Time) []fsm.Command
-	// Settled reports whether the plan stays the same even if pending timeouts and backoffs expire. If so,
-	// the leader need not plan again until the next view arrives or Config.Reload elapses.
+	// Settled reports whether Plan would return the same commands after all pending timeouts and backoffs
+	// expire. If so, the leader need not call Plan again until the view changes or Config.Reload elapses.
 	Settled(view cluster.View, reports []cluster.NodeReport) bool
 }
 

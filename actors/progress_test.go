@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// entryAt returns the Entry of a loop or worker whose clock is *now.
+// entryAt returns an Entry for an actor of the given kind, and a context that carries it. The Entry reads the current time from *now.
 func entryAt(kind Kind, now *time.Time) (context.Context, Entry) {
 	sys := &System{log: slog.New(slog.DiscardHandler)}
 	sys.cfg.Now = func() time.Time { return *now }

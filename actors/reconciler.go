@@ -36,7 +36,7 @@ type reconcilerActor struct {
 
 	ctx      context.Context // cancelled when the actor stops or is restarted
 	term     uint64          // the Raft term in which the consistency checks last ran
-	due      time.Time       // when the consistency checks are next due in that term
+	due      time.Time       // when the checks are next due, unless the Raft term changes
 	sweeping bool
 }
 
@@ -48,7 +48,7 @@ func newReconciler(s *System, rec *record) *reconcilerActor {
 
 // swept is the message that tells the actor that a run of the consistency checks has finished.
 type swept struct {
-	from   *reconcilerActor // the actor that started the sweep, so that a result from before a restart can be ignored
+	from   *reconcilerActor // from is the actor that started the checks. A restarted actor uses it to ignore its predecessor's results.
 	report reconcile.Report
 	err    error
 }

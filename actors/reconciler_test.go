@@ -19,7 +19,7 @@ import (
 type sweeper struct {
 	mu     sync.Mutex
 	count  int
-	now    int // the number of sweeps in progress
+	now    int // the number of reconciliation passes in progress
 	most   int
 	answer func(ctx context.Context) (reconcile.Report, error)
 }

@@ -50,7 +50,7 @@ type record struct {
 	path   string
 	parent string
 	kind   Kind
-	key    string // set only for a worker
+	key    string // identifies a worker's work item; empty for other kinds
 	role   fsm.Role
 	epoch  fsm.Epoch
 	guard  func() cluster.GuardState // returns the state of the role's guard; nil for anything that runs without one
@@ -71,7 +71,7 @@ type record struct {
 
 	mu        sync.Mutex
 	waiting   []time.Time // when each queued message, and the one being handled, was posted
-	leaving   bool        // whether Stopping or Restarting has been received
+	leaving   bool        // whether the actor has received a Stopping or Restarting message
 	started   time.Time
 	restarts  int
 	failure   string

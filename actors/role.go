@@ -50,8 +50,8 @@ type Loop struct {
 	Run  func(ctx context.Context, g cluster.RoleGuard) error
 }
 
-// Stuck wraps a loop's error to say that the loop cannot run on this node. The role is then released at once. Otherwise a loop that fails slowly would never
-// exhaust its restart budget, and the role would stay on a node that cannot run it.
+// Stuck marks a loop's error as meaning that the loop cannot run on this node, which then gives up the role immediately.
+// Without the mark, a loop that takes long to fail would never reach its restart limit, and the role would stay on this node.
 func Stuck(err error) error { return &stuckError{err} }
 
 type stuckError struct{ error }

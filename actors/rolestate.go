@@ -18,9 +18,9 @@ type roleState struct {
 	spec RoleSpec
 
 	mu          sync.Mutex
-	instance    *roleInstance // set until its actor has stopped and its loops have returned
+	instance    *roleInstance // instance is the current role instance. It stays set until the instance's actor has stopped and its loops have returned.
 	ending      bool          // whether the instance has been told to stop
-	last        fsm.Epoch     // the highest epoch that had an instance or was skipped
+	last        fsm.Epoch     // the highest epoch whose role instance was started or skipped
 	requested   fsm.Epoch     // the highest epoch that cluster.Service.Desired has returned
 	closed      bool          // whether the actor system is stopping
 	crashes     failures
@@ -29,8 +29,8 @@ type roleState struct {
 
 func newRoleState(spec RoleSpec) *roleState { return &roleState{spec: spec} }
 
-// wanted asks cluster.Service under which epoch the role should run. The Service expects a TreeEnded report for every epoch that it
-// hands out. If an epoch is superseded before its role instance starts, wanted sends that report. Once s is closed, wanted returns 0.
+// wanted returns the epoch under which cluster.Service wants the role to run, or 0 once s is closed. The Service expects a TreeEnded report
+// for every epoch that it hands out. So if an epoch was superseded before its role instance started, wanted sends that report itself.
 func (s *roleState) wanted(trees cluster.Trees) fsm.Epoch {
 	s.mu.Lock()
 	closed := s.closed
@@ -45,7 +45,9 @@ func (s *roleState) wanted(trees cluster.Trees) fsm.Epoch {
 		skipped, s.last = s.requested, s.requested
 	}
 	s.requested = max(s.requested, want)
-	late := fsm.Epoch(0) // the wanted epoch, if the state was closed while Desired was running; otherwise 0
+	// late is the epoch of a role instance that will never start, because the actor system began to stop
+	// during the call to Desired. Otherwise it is 0.
+	late := fsm.Epoch(0)
 	if s.closed && s.requested > s.last {
 		late, s.last = s.requested, s.requested
 	}
@@ -78,7 +80,7 @@ const (
 // supervisorInput is the state from which a role supervisor decides its next step.
 type supervisorInput struct {
 	have   fsm.Epoch // the epoch of the current instance, or 0 if there is none
-	last   fsm.Epoch // the highest epoch that had an instance or was skipped
+	last   fsm.Epoch // the highest epoch for which a role instance was started or skipped
 	ending bool
 	closed bool
 }
@@ -118,7 +120,7 @@ func (s *roleState) decide(want fsm.Epoch) (step, *roleInstance) {
 	return next, s.instance
 }
 
-// take creates the role's instance. It returns nil if there already is one, or if the state is closed.
+// take calls create, and registers the result as the role's instance. It returns nil instead if the role already has an instance, or s is closed.
 func (s *roleState) take(create func() *roleInstance) *roleInstance {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -142,9 +144,8 @@ func (s *roleState) free(t *roleInstance) {
 	}
 }
 
-// pause returns how long a new instance must wait before it starts. The wait grows once two instances in a row have
-// stopped before becoming active. Each such stop commits a new epoch through Raft, which must not happen in a tight
-// loop.
+// pause returns the backoff before the next role instance may start. It is zero until two instances in a row have stopped
+// without becoming active, and then grows. Without it, a failing role would commit new epochs through Raft in a tight loop.
 func (s *roleState) pause(b Backoff) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -154,8 +155,8 @@ func (s *roleState) pause(b Backoff) time.Duration {
 	return b.wait(s.neverActive - 2)
 }
 
-// close prevents new role instances from starting. It returns the instance that must still be stopped, or
-// nil. If cluster.Service has requested an instance that will now never start, close also returns its epoch.
+// close prevents new role instances from starting. The first result is the running instance that the caller must stop,
+// or nil. The second is the epoch of an instance that cluster.Service requested but that will now never start, or 0.
 func (s *roleState) close() (*roleInstance, fsm.Epoch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -146,9 +146,9 @@ func (k *coordination) find(pid *actor.PID) *childSpec {
 	return nil
 }
 
-// HandleFailure restarts a child actor until its restart budget is used up. What happens then depends on the child. A role
-// supervisor releases its role and stays stopped for Config.Budget.Window, so that the other roles continue. The reconciler and
-// service actors only pause. A failure of the watcher or the leader supervisor is escalated, because every role depends on them.
+// HandleFailure restarts a child actor until its restart budget is used up. What happens after that depends on the child. A role
+// supervisor gives up its role and stays stopped for Config.Budget.Window, while the other roles continue. The reconciler and background
+// services only pause. A failure of the view watcher or the leader supervisor is escalated, because every role depends on them.
 func (k *coordination) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, message any) {
 	s := k.find(child)
 	if s != nil && s.rec.kind == KindService {

@@ -104,7 +104,7 @@ func (s *script) assign(r fsm.Role, n uint64) fsm.Epoch {
 		if res, err := s.apply(fsm.Proposal{Request: cluster.NewRequestID(), Command: c}); err == nil {
 			return res.Epoch
 		}
-		// The owner has renewed its epoch in the meantime, so try again.
+		// The assignment was rejected because the role's owner renewed its epoch concurrently, so retry.
 	}
 }
 

@@ -1,4 +1,4 @@
-// This file supervises services, which run on every node regardless of roles and leadership.
+// This file supervises the daemon's background services (type Service). They run on every node, regardless of roles and leadership.
 
 package actors
 
@@ -29,7 +29,7 @@ func servicePath(name string) string { return "services/" + name }
 type serviceState struct {
 	Service
 	running sync.Mutex             // held during each call of Run
-	latest  atomic.Pointer[record] // the record that Tree shows while the service is paused and has no actor
+	latest  atomic.Pointer[record] // latest is the record of the service's most recent actor. Tree shows it while the service is paused and has no actor.
 }
 
 func newServices(list []Service) ([]*serviceState, error) {

@@ -1,5 +1,5 @@
-// This file tests a standalone node in real time, with the local backend, the service, placement and the actors
-// together.
+// This file has integration tests of a standalone node, in real time. They combine the local
+// coordination backend, the coordination service, role placement and the actors.
 
 package actors
 

@@ -39,8 +39,8 @@ func waits(set *token.FileSet, files []*ast.File) []string {
 	bodies := map[string][]*ast.BlockStmt{}
 	for _, f := range files {
 		for _, d := range f.Decls {
-			// Skip Do and Stop: no message handler calls them, but they have the same names as methods of the actor engine. Skip handleChaos too, which
-			// blocks only when a test asks for it.
+			// Calls are matched by name only, so skip Do and Stop, which would be confused with the actor engine's methods. No
+			// message handler calls this package's Do or Stop. Also skip handleChaos, which blocks only at a test's request.
 			if fn, ok := d.(*ast.FuncDecl); ok && fn.Body != nil && !slices.Contains([]string{"Do", "Stop", "handleChaos"}, fn.Name.Name) {
 				bodies[fn.Name.Name] = append(bodies[fn.Name.Name], fn.Body)
 			}

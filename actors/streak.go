@@ -12,7 +12,7 @@ const (
 	// A loop, service or worker is reported as "keeps failing" after failingCount consecutive failures that span at
 	// least failingFor.
 	failingCount, failingFor = 5, time.Minute
-	// Work that is rarely attempted is also reported as failing once its consecutive failures span failingLong, even if there are fewer than failingCount.
+	// failingLong covers work that runs too rarely to reach failingCount. Such work is reported once it has done nothing but fail for this long.
 	failingLong = 30 * time.Minute
 	// streakExpiry is the time without a failure after which a service's or loop's count of consecutive failures is reset.
 	// The count has to expire, because services and loops are not required to report a success.
@@ -30,8 +30,8 @@ func (s streak) keepsFailing() bool {
 	return s.failures >= failingCount && s.last.Sub(s.first) >= failingFor || s.last.Sub(s.first) >= failingLong
 }
 
-// currentStreak returns the current series of consecutive failures, or a zero one if it has expired. By default a
-// worker's series does not expire, because a single attempt may take long. The caller must hold r.mu.
+// currentStreak returns the actor's streak of consecutive failures, or the zero value if the last failure is too old. For
+// a worker actor, the streak does not expire by default, because one try can take a long time. The caller must hold r.mu.
 func (r *record) currentStreak(now time.Time) streak {
 	if (r.kind != KindWorker || r.streak.expiry > 0) && now.Sub(r.streak.last) > cmp.Or(r.streak.expiry, streakExpiry) {
 		return streak{}

@@ -38,7 +38,7 @@ type Config struct {
 	// Background optionally holds work that no actor supervises. [System.Tree] includes its failures.
 	Background *Background
 
-	// NewPlanner returns the planner for a new leadership. Daemons use [Placement.Begin].
+	// NewPlanner creates a Planner each time this node becomes the leader. Daemons use [Placement.Begin].
 	NewPlanner func() Planner
 
 	// Reconciler runs the consistency checks while this node leads. If it is nil, no reconciler actor is started.
@@ -176,9 +176,9 @@ func Start(cfg Config) (*System, error) {
 	return s, nil
 }
 
-// Stop releases every role and stops its instance, and then stops the watcher, the leader and the supervisors. It
-// returns when every actor and goroutine has exited. If ctx is done first, the error lists what is still running. Such
-// work no longer holds an active guard.
+// Stop shuts the actor system down. It first gives up every role and stops the role instances, and then
+// stops the remaining actors. It returns when all actors and their goroutines have exited. If ctx is
+// done first, the error lists those that are still running. None of them has an active guard any more.
 func (s *System) Stop(ctx context.Context) error {
 	s.stopOnce.Do(func() {
 		s.stopping.Store(true) // From here on, no role instance starts.

@@ -35,7 +35,8 @@ func (l *waitGroup) start(f func()) bool {
 	return true
 }
 
-// done is called once when the actor has stopped, and by each goroutine just before it returns.
+// done decrements the count, and calls l.ended when it reaches zero. It is called once for the stopped
+// actor, and once by each goroutine just before it returns.
 func (l *waitGroup) done() {
 	defer l.wg.Done()
 	l.mu.Lock()

@@ -9,15 +9,16 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// spawn and poison are the messages that tell a role supervisor to start and to stop an instance. Their epoch is only for logging. The supervisor asks
-// cluster.Service again which epoch is wanted, so a duplicated, late or reordered message is harmless.
+// spawn tells a role supervisor to start a role instance, and poison tells it to stop one. The epoch field is used only for logging:
+// the supervisor always asks cluster.Service which epoch should run. Duplicated, late or reordered messages are therefore harmless.
 type (
 	spawn  struct{ epoch fsm.Epoch }
 	poison struct{ epoch fsm.Epoch }
 )
 
-// watcher is the actor that requests role instances. On each tick, it compares every role's desired instance with its last request. It ticks on
-// each notification and at least every Config.Reload, so a lost notification causes only a delay. After a restart it sends every request again.
+// watcher is the actor that asks for role instances to be started and stopped. For each role, it compares
+// the instance that should run with the one that it last requested. It does so on every notification, and
+// at least every Config.Reload in case a notification is lost. After a restart it repeats all requests.
 type watcher struct {
 	sys      *System
 	rec      *record
@@ -47,7 +48,7 @@ func (w *watcher) reconcile() {
 	}
 }
 
-// request is what the watcher last asked of one role supervisor.
+// request records the epochs for which the watcher actor has asked one role's supervisor to run a role instance.
 type request struct {
 	live    fsm.Epoch // the epoch whose instance was requested, or 0 if none is
 	highest fsm.Epoch // the highest epoch that was ever requested

@@ -26,7 +26,7 @@ var errRoleStopped = cluster.ErrFenced.Because("the role stopped before the work
 var errNotActive = &cluster.Error{Kind: cluster.NotLeader, Code: "FY-ROLE-014",
 	Message: "the role is not active yet", Hint: "retry with back-off"}
 
-// These are the states of a call of System.Do. The goroutine that moves it out of workWaiting must send its answer.
+// These are the states of a System.Do call. Whichever goroutine changes the state from workWaiting must send the result to the caller.
 const (
 	workWaiting int32 = 0
 	workTaken   int32 = 1
@@ -65,8 +65,8 @@ func (s *System) Do(ctx context.Context, role fsm.Role, do func(context.Context,
 	case err := <-w.answer:
 		return err
 	case <-t.revoked():
-		// The role instance has been cancelled, so fail the call here. Its actor may never answer: it could be
-		// stuck, or have stopped with messages still queued.
+		// The role instance was cancelled, so fail the call without waiting for a reply. The instance's actor
+		// may be stuck, or may have stopped before it read the request.
 		w.refuse(errRoleStopped)
 	case <-ctx.Done():
 		w.refuse(context.Cause(ctx))

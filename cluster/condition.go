@@ -1,4 +1,4 @@
-// This file defines a node's measured condition: its disk, its timers, and which daemon is too slow to work.
+// This file defines a node's health measurements: the state of its disk and timers, and which daemon, if any, is too slow.
 
 package cluster
 
@@ -11,8 +11,8 @@ import (
 // Condition describes the measured health of this node and its peers. Unlike the rest of a View, it is not committed
 // through Raft. The zero value means that all is well.
 type Condition struct {
-	// Grace extends ConfirmationBound and OwnerSilence, for example while the disk is slow or the fleet has lengthened
-	// its timers.
+	// Grace is extra time that is added to the timeouts ConfirmationBound and OwnerSilence, for example
+	// while the disk is slow or the election timeouts are lengthened.
 	Grace time.Duration
 	// Patience explains why the election timeouts are currently longer than configured. It is empty if they are not.
 	Patience string
@@ -25,7 +25,7 @@ type Condition struct {
 	Sickness string
 }
 
-// ConfirmationBound returns the maximum age of the view's last confirmation, including Grace.
+// ConfirmationBound returns how long a view remains usable after a quorum last confirmed it. The result includes c.Grace.
 func (c Condition) ConfirmationBound() time.Duration { return ConfirmationBound + c.Grace }
 
 // SicknessOf returns the measurement that shows why node is too slow to lead or own roles, or "" if it is not.

@@ -43,13 +43,13 @@ type Coordination interface {
 // Trees is the part of the Service that the actor system uses to start and stop role instances.
 type Trees interface {
 	Coordination
-	// Desired returns the role instance that should run now. For every epoch that Desired returns, the caller must later report TreeEnded, even if it did
-	// not start the instance. Other epochs need no report.
+	// Desired returns the role instance that should be running now. Once Desired has returned an epoch, the caller must eventually
+	// report TreeEnded for it, even if it never starts the instance. Epochs that Desired never returned need no such report.
 	Desired(role fsm.Role) Tree
 	// Changes returns a channel that receives a value when the result of Desired has changed for some role, and a
 	// function that unsubscribes. Notifications are coalesced and may be lost.
 	Changes() (hint <-chan struct{}, stop func())
-	// Report records a lifecycle event of that epoch's role instance. The code and reason are used only for TreeFailed.
-	// An event for an epoch other than the current instance's is ignored.
+	// Report records a lifecycle event of the role instance with the given role and epoch. It ignores the
+	// event unless that is the current instance. The code and reason are used only if ev is TreeFailed.
 	Report(role fsm.Role, epoch fsm.Epoch, ev TreeEvent, code, reason string)
 }

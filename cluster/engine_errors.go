@@ -7,14 +7,14 @@ var (
 	// ErrStoreInUse means that another process has the store open.
 	ErrStoreInUse = &Error{Kind: StorageFailure, Code: "FY-STORE-001", Message: "the data directory is in use",
 		Hint: "another forgeyard process runs on this directory; stop it or choose another directory"}
-	// ErrStoreEmptied means that this node has run in the directory before, but its store is missing.
+	// ErrStoreEmptied means that the node's stored coordination state is missing or empty, although the node has run in this data directory before.
 	ErrStoreEmptied = &Error{Kind: StorageFailure, Code: "FY-STORE-002", Message: "the store is missing or empty, though this node has run before",
 		Hint: "a voter that has lost its data could vote twice, and epochs would start again; restore the volume, " +
 			"or remove the node, run forgeyard node reset and join under a new identity"}
 	// ErrStoreCorrupt means that the store's content is damaged.
 	ErrStoreCorrupt = &Error{Kind: StorageFailure, Code: "FY-STORE-003", Message: "the store is corrupt",
 		Hint: "the files were left as they are; remove the node, run forgeyard node reset and join under a new identity"}
-	// ErrStoreForeign means that the directory belongs to another node or cluster.
+	// ErrStoreForeign means that the data directory belongs to another node or cluster.
 	ErrStoreForeign = &Error{Kind: StorageFailure, Code: "FY-STORE-005", Message: "the data directory belongs to another node",
 		Hint: "start with the identity this directory was made with, or choose an empty directory"}
 	// ErrStoreFailed means that a read or write of the store failed.

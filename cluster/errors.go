@@ -16,10 +16,10 @@ const (
 	NotLeader           Kind = 1 // Refresh the view, and retry with a limited backoff.
 	NoQuorum            Kind = 2 // Wait, and raise an alert.
 	Fenced              Kind = 3 // Stop the role. The write was refused, so never retry with the same guard.
-	MembershipConflict  Kind = 4 // Read the membership again, and then decide.
+	MembershipConflict  Kind = 4 // The caller should reread the member list before it decides whether to retry.
 	JoinRejected        Kind = 5 // Do not retry with the same join token.
 	IncompatibleVersion Kind = 6 // Upgrade instead of retrying.
-	StorageFailure      Kind = 7 // Give up this node's roles.
+	StorageFailure      Kind = 7 // The node's storage has failed, so the node should give up its roles.
 	TransportFailure    Kind = 8 // Retry with backoff. A proposal that was sent may have been committed.
 	Internal            Kind = 9 // Do not retry automatically.
 )
@@ -37,7 +37,7 @@ func (k Kind) String() string {
 	return fmt.Sprintf("Kind(%d)", uint8(k))
 }
 
-// Retryable reports whether the same call may be repeated later without any other action.
+// Retryable reports whether a call that failed with this kind of error can simply be retried later.
 func (k Kind) Retryable() bool { return k == NotLeader || k == NoQuorum || k == TransportFailure }
 
 // Error is the type of error that every coordination call returns. When it is sent to another node or to a client, all
@@ -104,20 +104,20 @@ func (e *Error) Wrap(err error, format string, args ...any) *Error {
 	return &c
 }
 
-// CodeDatabaseAhead is the error code for a role whose epoch is higher in PostgreSQL than in Raft, within the same generation.
-// Either Raft state was lost, or a second fleet uses the database. The daemon gives up the role, which stays unassigned until
-// an operator raises the generation. Otherwise new grants would eventually exceed the database's epoch and hide the problem.
+// CodeDatabaseAhead is the error code for a role whose epoch is higher in PostgreSQL than in Raft, within the same generation. Either
+// Raft state was lost, or a second fleet uses the database. The role is then left unassigned until an operator raises the generation.
+// Reassigning it would hide the problem, because each grant raises Raft's epoch, which would eventually pass PostgreSQL's.
 const CodeDatabaseAhead = "FY-DB-006"
 
-// CodeDatabaseHistory is the error code for a role whose epoch was recorded in another PostgreSQL history, for
-// example before a restore. The daemon gives up the role. As with CodeDatabaseAhead, an operator must intervene.
+// CodeDatabaseHistory is the error code used when PostgreSQL's commit history is no longer the one in which a role's epoch was recorded.
+// That can happen after a database restore. The daemon gives up the role, and an operator must intervene, as for CodeDatabaseAhead.
 const CodeDatabaseHistory = "FY-DB-007"
 
 // These errors are returned by guards and by the Service. Other packages declare their own errors next to the code that
 // returns them.
 var (
-	// ErrFenced means that a write was refused because its epoch is no longer, or not yet, the current one. Note that
-	// in GuardFenced the same word means that the epoch may write.
+	// ErrFenced means that a write was refused because its epoch is no longer, or not yet, the current
+	// one. Do not confuse it with the state GuardFenced, in which a guard is allowed to write.
 	ErrFenced = &Error{Kind: Fenced, Code: "FENCED", Message: "the write was refused because its epoch is not the role's current one",
 		Hint: "the role stops and the current owner continues; nothing to do"}
 	// ErrNotOwner means that the committed view does not assign the role to this process.

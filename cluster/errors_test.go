@@ -88,7 +88,7 @@ func TestRejectedCommandsAreNeverReportedAsPossiblyApplied(t *testing.T) {
 	require.Equal(t, cluster.Internal, cluster.FromRejection(&fsm.Rejection{Code: 99}).Kind)
 }
 
-// The underlying error is not transferred, but its text becomes part of the message.
+// An error keeps its fields when it is sent to another node. A wrapped cause survives only as text in the message.
 func TestErrorKeepsItsFieldsAcrossTheNetwork(t *testing.T) {
 	sent := &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-TEST-001", Message: "no answer", Hint: "retry", OutcomeUnknown: true}
 	require.Equal(t, sent, cluster.FromWireFields(sent.WireFields()))

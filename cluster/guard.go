@@ -15,12 +15,14 @@ import (
 // GuardState is the stage that a grant has reached. The order is Granted, Fenced, Active, Revoked.
 type GuardState int32
 
-// These are the states of a guard. In GuardGranted the role may only record its epoch in the database, which shuts out
-// earlier owners. Once that is done (GuardFenced), its reconciliation may write, and in GuardActive its loops may run.
+// These are the states of a guard, in order. In GuardGranted, the role may only write its epoch to the fence, which locks out earlier
+// owners. In GuardFenced, that write is done, and the role may reconcile its state in the database. In GuardActive, its loops may run.
 const (
 	GuardNone    GuardState = 0
 	GuardGranted GuardState = 1
-	GuardFenced  GuardState = 2 // The database has accepted this epoch, so the role may write. This is unrelated to ErrFenced, which means a refused write.
+	// GuardFenced means that the database has accepted the guard's epoch, so the role may write. Do not
+	// confuse it with ErrFenced, which means that a write was refused.
+	GuardFenced  GuardState = 2
 	GuardActive  GuardState = 3
 	GuardRevoked GuardState = 4
 )
@@ -71,13 +73,13 @@ type guardCell struct {
 	incarnation fsm.IncarnationID
 
 	state     atomic.Int32 // a GuardState
-	valid     atomic.Bool  // false once the epoch is invalidated
+	valid     atomic.Bool  // false once this process may no longer use the guard's epoch
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
 	confirmed func() time.Time
 	bound     func() time.Duration // returns how long a confirmed view may be trusted; at least ConfirmationBound
 	now       func() time.Time
-	lost      func(c *guardCell, cause error) // reports a failed check or write; the guard is revoked before it returns
+	lost      func(c *guardCell, cause error) // lost is called when a check or a write fails. It revokes the guard before returning.
 	traced    atomic.Bool                     // whether a failed check has been traced; only the first failure is traced
 	refused   func(c *guardCell, err error)   // traces a failed check
 }
@@ -140,8 +142,8 @@ func (g RoleGuard) Context() context.Context {
 	return g.cell.ctx
 }
 
-// CheckGranted returns nil if the guard is valid, even if it may not write yet. That suffices for recording its epoch
-// in the database.
+// CheckGranted is a weaker form of Check: it also accepts a valid guard that may not write yet. Use it
+// before recording the guard's epoch in the database.
 func (g RoleGuard) CheckGranted() error { return g.check(GuardGranted) }
 
 // Check returns nil if the guard may write. Reconciliation and loops call it before every write.
@@ -200,8 +202,8 @@ func (g RoleGuard) AwaitConfirmation(ctx context.Context) error {
 	return nil
 }
 
-// Lost tells the Service that a write under this guard returned ErrFenced or has an unknown outcome. The guard is
-// revoked before Lost returns, and its epoch is never used again.
+// Lost revokes the guard permanently, and returns once that is done. Call it when a write under the
+// guard returns ErrFenced or has an unknown outcome. The guard's epoch is never used again.
 func (g RoleGuard) Lost(cause error) {
 	if g.cell != nil {
 		g.cell.lost(g.cell, cause)

@@ -1,4 +1,5 @@
-// This file tests what this package may import, and which packages may know that there are two backends.
+// This file tests the import rules. They limit what this package may import, and which packages may
+// depend directly on the Raft or the standalone backend.
 
 package cluster_test
 

@@ -8,17 +8,20 @@ import "github.com/forgeyard/forgeyard/fsm"
 // lifecycle is the state of this process's state machine for one role. It is comparable and contains
 // no clock or pointer, so a test can explore all of its reachable values.
 type lifecycle struct {
-	view      grant          // the role's assignment in the newest committed view
-	confirmed bool           // whether the view is known to be current
-	declined  pendingCommand // set if this process refuses all grants, because it is closing or cannot run the role
-	instance  grant          // the grant of the role instance in this process, or zero if there is none
-	phase     GuardState     // the instance's state; GuardRevoked while it is stopping
-	taken     bool           // whether the actor system has been told about the instance; if so, it must report TreeEnded
+	view      grant // the role's assignment in the newest committed view
+	confirmed bool  // whether the view is known to be current
+	// declined is the command to propose in response to any grant. It is set only if this process is closing or cannot run the role.
+	declined pendingCommand
+	instance grant      // the grant of the role instance in this process, or zero if there is none
+	phase    GuardState // the role instance's state; GuardRevoked while it is stopping
+	// taken is true once the actor system has been told to run the role instance. The actor system must then eventually report TreeEnded.
+	taken bool
 	// highestEpoch is the highest epoch that this process has used or declined. No guard is ever created again for this epoch or a lower one.
 	highestEpoch fsm.Epoch
-	pending      pendingCommand // pending is the Raft command that renews or gives up the grant. It is set if this process may no longer use view.epoch.
-	proposal     proposalState  // the progress of proposing the pending command to Raft
-	exitOrdered  bool           // whether the process has already been told to exit because the role instance hangs
+	// pending is the Raft command to propose once this process may no longer use view.epoch. It either renews the grant or gives it up.
+	pending     pendingCommand
+	proposal    proposalState // the progress of proposing the pending command to Raft
+	exitOrdered bool          // whether the process has already been told to exit because the role instance hangs
 }
 
 // grant is one role's assignment in the committed view.
@@ -28,8 +31,8 @@ type grant struct {
 	ours       bool // whether this incarnation of this node is the owner
 }
 
-// pendingCommand is the command that must be committed for a spent epoch. An epoch is spent if the view still assigns
-// it to this process, although the process may no longer use it.
+// pendingCommand is the Raft command that this process still has to propose after it has stopped using an
+// epoch. Until the command is committed, the view shows the role as granted to this process under that epoch.
 type pendingCommand struct {
 	kind         commandKind
 	code, reason string // set only for commandRelease
@@ -43,7 +46,8 @@ const (
 	commandRelease             // ReleaseRole: this process gives up the role
 )
 
-// proposalState describes the newest Raft proposal to renew or give up a role whose epoch this process may no longer use.
+// proposalState tracks the latest Raft proposal that was made because a role's epoch became unusable.
+// The proposal either renews the role or gives it up.
 type proposalState struct {
 	epoch    fsm.Epoch
 	kind     commandKind
@@ -81,13 +85,13 @@ type event struct {
 type outputKind uint8
 
 const (
-	outMint     outputKind = iota // create the epoch's guard, and ask for its instance to be started
-	outFence                      // let the guard write
+	outMint     outputKind = iota // create the epoch's guard, and request the start of its role instance
+	outFence                      // mark the guard as fenced, which allows database writes
 	outActivate                   // let the loops run
 	outRevoke                     // mark the guard inactive, cancel its context and invalidate its epoch
 	outPoison                     // ask for the role instance to be stopped
-	outArmStop                    // schedule evOverdue after the stop timeout
-	outSpent                      // record in the trace that the epoch is still assigned to this process but may no longer be used
+	outArmStop                    // start the stop timeout, which sends the event evOverdue if it expires
+	outSpent                      // outSpent emits a trace event: this process still holds the grant, but may no longer use its epoch.
 	outPropose                    // propose the pending command
 	outArmRetry                   // schedule evRetry after the backoff
 	outExit                       // log an error and exit the process
@@ -153,7 +157,7 @@ func step(s lifecycle, e event) (lifecycle, []output) {
 	return m.lifecycle, m.out
 }
 
-// transition holds the state and outputs of one step while it is computed.
+// transition accumulates the new state and the outputs while a role's state machine handles one event.
 type transition struct {
 	lifecycle
 	out []output
@@ -185,8 +189,8 @@ func (m *transition) apply(e event) {
 		}
 		command := pendingCommand{kind: commandBump}
 		if m.phase == GuardGranted {
-			// Give up the role, because the database has recorded a higher epoch or another owner. Repeated
-			// renewals would eventually exceed that epoch, which would hide lost Raft state or a second fleet.
+			// The database has recorded a higher epoch or another owner, so give up the role instead of renewing it. Repeated renewals would
+			// eventually pass the recorded epoch. That would hide the real problem: lost Raft state, or a second fleet using this database.
 			command = pendingCommand{commandRelease, ErrFenced.Code, "the database refused to raise the fence to this epoch"}
 		}
 		m.spend(causeFenced, command)
@@ -225,8 +229,8 @@ func (m *transition) apply(e event) {
 			return
 		}
 		if e.kind == evRefused && m.proposal.kind == commandBump && m.pending.kind == commandBump {
-			// The renewal was refused although the view still shows this epoch, so a lagging view is not the
-			// cause. This member may not own roles now, so give up the role.
+			// The request for a new epoch was refused. An outdated view cannot be the cause, since the view still
+			// shows this epoch. So this member is currently not allowed to own roles, and must give this one up.
 			m.pending = pendingCommand{commandRelease, ErrNotRenewed.Code, ErrNotRenewed.Message}
 		}
 		m.proposal.inFlight = false
@@ -287,13 +291,14 @@ func (s lifecycle) wanted() fsm.Epoch {
 	return s.instance.epoch
 }
 
-// spent reports whether the view still assigns this process an epoch that it may no longer use.
+// spent reports whether the view still grants the role to this process under an epoch that the process
+// can no longer use, for example because its guard was revoked.
 func (s lifecycle) spent() bool {
 	return s.view.ours && s.view.epoch <= s.highestEpoch && !(s.live() && s.instance == s.view)
 }
 
-// spend gives up the role's current epoch, although the view still grants it to this process. It
-// revokes the guard, and records the Raft command that will replace the epoch.
+// spend stops using the role's current epoch, even though the committed view still grants the role to this
+// process. It revokes the guard, and records which Raft command to propose in order to replace the epoch.
 func (m *transition) spend(c cause, command pendingCommand) {
 	m.pending = command
 	m.revoke(c)

@@ -15,8 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// world is one state of the model checker. It is the lifecycle's state together with a model of its environment: the committed state, the actor system, the
-// proposals in flight and the timers. It is comparable.
+// world is one state that the model checker explores. It combines a role's state machine with models of the
+// committed grant, the actor system, the pending proposals and the timers. Values can be compared with ==.
 type world struct {
 	s         lifecycle
 	committed grant
@@ -24,9 +24,9 @@ type world struct {
 	minted    fsm.Epoch // the last epoch for which a guard was created
 	desired   fsm.Epoch // the epoch of the role instance that the actor system should run
 	tree      fsm.Epoch // the epoch of the role instance that the actor system is running
-	dying     bool      // whether that instance has been told to stop
+	dying     bool      // whether the running role instance has been told to stop
 	calls     [2]call
-	retry     fsm.Epoch // the epoch whose retry timer is set
+	retry     fsm.Epoch // the epoch for which a retry is scheduled
 	stop      fsm.Epoch // the epoch whose stop timer is set
 	exited    bool
 }
@@ -50,7 +50,7 @@ type edgeKind uint8
 
 const (
 	hostile    edgeKind = iota // the transition may happen, but is never guaranteed
-	fair                       // the transition always happens eventually
+	fair                       // a transition that must eventually happen if it stays possible
 	renewing                   // the transition happens eventually if the cluster renews this member's epochs
 	unrenewing                 // the transition happens eventually if the cluster refuses to renew this member's epochs
 )
@@ -59,7 +59,7 @@ type stepFunc func(lifecycle, event) (lifecycle, []output)
 
 type explorer struct {
 	step       stepFunc
-	recoveries bool // whether the generation can rise
+	recoveries bool // whether the explored events include disaster recovery
 	late       bool // whether a proposal can be applied after its caller has given up
 }
 
@@ -123,13 +123,13 @@ func (w *world) play(o output) error {
 	return nil
 }
 
-// start adds a call in flight. If there is no room for it, the oldest call is permanently lost.
+// start adds c to the calls in flight. The model tracks only two, so the oldest is dropped and never gets a result.
 func (w *world) start(c call) {
 	w.calls[1] = w.calls[0]
 	w.calls[0] = c
 }
 
-// edges lists every transition that is possible in w.
+// edges returns every transition that the model can take from state w.
 func (x explorer) edges(w world) ([]edge, error) {
 	if w.exited {
 		return nil, nil
@@ -146,7 +146,7 @@ func (x explorer) edges(w world) ([]edge, error) {
 		all = append(all, edge{name, kind, w.canonical()})
 	}
 
-	// Other nodes change the committed state.
+	// Add the transitions in which other nodes change the committed state.
 	fresh := w.committed
 	fresh.epoch++
 	fresh.ours = true
@@ -162,13 +162,13 @@ func (x explorer) edges(w world) ([]edge, error) {
 		add(hostile, "the cluster is recovered", w.with(recovered))
 	}
 
-	// Views and confirmations arrive at this node.
+	// The following transitions model this node receiving a new view, or a confirmation that its view is current.
 	add(fair, "view arrives", w, event{kind: evView, grant: w.committed})
 	add(fair, "confirmed", w, event{kind: evConfirmed})
 	add(hostile, "unconfirmed", w, event{kind: evUnconfirmed})
 	add(hostile, "declines", w, event{kind: evDecline, code: "D", reason: "closing"})
 
-	// The actor system starts and stops role instances.
+	// The following transitions model the actor system as it starts and stops role instances.
 	if w.desired != 0 && w.tree == 0 {
 		n := w
 		n.tree, n.dying = w.desired, false
@@ -204,7 +204,7 @@ func (x explorer) edges(w world) ([]edge, error) {
 	return all, firstErr
 }
 
-// callEdges lists the possible results of the proposals in flight.
+// callEdges adds a state transition for each possible result of each Raft proposal in flight.
 func (x explorer) callEdges(w world, add func(edgeKind, string, world, ...event)) {
 	for i, c := range w.calls {
 		if c.epoch == 0 {
@@ -338,8 +338,8 @@ func (x explorer) explore() (*space, error) {
 	return sp, nil
 }
 
-// stuck returns an error if some state can never reach a stable state. It follows only the given kinds
-// of transition, which model the rest of the system behaving well.
+// stuck returns an error if the model has a state from which no stable state can be reached. It searches
+// only along the "cooperative" kinds of transition, in which the rest of the system behaves correctly.
 func (sp *space) stuck(cooperative ...edgeKind) error {
 	reached := make([]bool, len(sp.worlds))
 	var queue []int

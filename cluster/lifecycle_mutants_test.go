@@ -1,4 +1,4 @@
-// This file injects bugs into the role lifecycle, to check that the explorer finds each of them.
+// This file injects bugs into the state machine of the role lifecycle, and checks that the state-space exploration test finds each one.
 
 package cluster
 

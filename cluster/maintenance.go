@@ -1,4 +1,4 @@
-// This file defines MaintenanceGuard, the capability that every irreversible operation on the cluster needs.
+// This file defines MaintenanceGuard, a value that code must hold in order to perform any irreversible operation on the cluster.
 
 package cluster
 
@@ -52,9 +52,8 @@ type MaintenanceGuard struct {
 	basis   fsm.Epoch
 }
 
-// MaintenanceGuard returns the guard for a destructive operation. For RemoveVoter, node is the member to remove;
-// otherwise it is zero. The error is ErrNotInMaintenance if the committed view does not permit the operation, and
-// ErrUnconfirmed if the view is too old to decide.
+// MaintenanceGuard returns the guard that authorizes the destructive operation act. If act is RemoveVoter, node is the member to remove. Otherwise
+// node is zero. It returns ErrNotInMaintenance if the committed view does not permit the operation, and ErrUnconfirmed if the view may be stale.
 func (s *Service) MaintenanceGuard(act Destructive, node fsm.NodeID) (MaintenanceGuard, error) {
 	basis, err := s.permits(act, node)
 	if err != nil {
@@ -81,12 +80,12 @@ func (g MaintenanceGuard) Act() Destructive { return g.act }
 // Node returns the member to remove if the operation is RemoveVoter, and zero otherwise.
 func (g MaintenanceGuard) Node() fsm.NodeID { return g.node }
 
-// Epoch returns the epoch of the maintenance state or exclusive operation on which this guard is
-// based. It returns 0 if the guard permits removing a member in the state Leaving.
+// Epoch returns the epoch of the cluster maintenance or exclusive operation that authorized this
+// guard. It returns 0 for a guard that only permits removing a Leaving member.
 func (g MaintenanceGuard) Epoch() fsm.Epoch { return g.basis }
 
-// Check returns nil while the cluster is still in the maintenance state that permitted the operation. Once
-// that state has changed, it returns ErrFenced, even if the cluster has since returned to the same state.
+// Check returns nil if the cluster's maintenance state has not changed since the guard was issued.
+// After any change it returns ErrFenced, even if the change was later undone.
 func (g MaintenanceGuard) Check() error {
 	if g.service == nil {
 		return ErrFenced.Because("an uninitialized role guard permits nothing")

@@ -1,5 +1,4 @@
-// This file tests that a maintenance guard is issued only in the required state, and fails as soon as that state is
-// left.
+// This file tests that a maintenance guard is issued only while the cluster is in the required state, and becomes invalid as soon as that changes.
 
 package cluster_test
 

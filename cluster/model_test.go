@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-// This test applies random events to both processes, and checks every guard after each step.
+// This test applies random events to two simulated daemon processes, and checks every guard after each step.
 func TestGuardInvariantsHoldUnderRandomEvents(t *testing.T) {
 	done := map[string]int{}
 	synctest.Test(t, func(t *testing.T) {

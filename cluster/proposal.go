@@ -1,5 +1,5 @@
-// This file proposes to renew or release a role whose current epoch this process may no longer use, and retries until
-// the view shows the change.
+// This file handles a role whose epoch this process may no longer use. It proposes a Raft command to
+// get a new epoch or to give up the role, and retries until the view shows the change.
 
 package cluster
 
@@ -17,13 +17,13 @@ import (
 const (
 	firstRetry = 50 * time.Millisecond
 	lastRetry  = time.Second
-	// maxRefusals is how often a refused proposal is retried before the refusal counts as final. The retries take about 1.5 s. A temporary refusal may be
-	// caused by a lagging view, or by a leader that is about to reassign the role.
+	// maxRefusals is how many times a refused proposal is retried, which takes about 1.5 s in all. Retrying
+	// helps when this node's view is out of date, or when the leader is about to reassign the role.
 	maxRefusals = 5
 )
 
-// retryingProposal is a Raft proposal to renew or give up a role whose epoch this process may no
-// longer use. All attempts share a request id, so the command applies at most once.
+// retryingProposal tracks the attempts to commit one Raft command after this process has had to stop using a role's epoch.
+// The command either gets a new epoch or gives up the role. All attempts share a request id, so it is applied at most once.
 type retryingProposal struct {
 	epoch    fsm.Epoch
 	kind     commandKind
@@ -37,7 +37,7 @@ func (c retryingProposal) backoff() time.Duration {
 	return backoff.Delay(c.attempts-1, firstRetry, lastRetry)
 }
 
-// propose starts one attempt. The caller holds the role's lock.
+// propose makes one attempt, in the background, to commit the role's pending command through Raft. The caller must hold the role's lock.
 func (s *roleState) propose(epoch fsm.Epoch, pending pendingCommand) {
 	if s.proposal.epoch != epoch || s.proposal.kind != pending.kind {
 		s.proposal = retryingProposal{epoch: epoch, kind: pending.kind, request: NewRequestID()}
@@ -70,7 +70,7 @@ func (s *roleState) answer(request fsm.RequestID, pending pendingCommand, err er
 	s.unanswered--
 	c := &s.proposal
 	if c.request != request {
-		return evUncertain // A later proposal has replaced this one, so the lifecycle ignores the event.
+		return evUncertain // This reply is for a proposal that has since been superseded. The role's state machine will ignore the event.
 	}
 	switch {
 	case err == nil:
@@ -95,7 +95,7 @@ func (k commandKind) traced() trace.Kind {
 	return trace.Bump
 }
 
-// refusal reports whether the state machine certainly refused the command.
+// refusal reports whether err is a definite rejection of a proposal: the outcome is known, and a retry cannot help.
 func refusal(err error) bool {
 	var e *Error
 	return errors.As(err, &e) && !e.OutcomeUnknown && !e.Kind.Retryable()

@@ -22,7 +22,7 @@ import (
 
 const scheduler = fsm.SchedulerLeader
 
-// engine is a local backend from which a test can withhold confirmations, replies and notifications.
+// engine wraps local.Backend with injectable faults, such as a network partition, lost replies and dropped change notifications.
 type engine struct {
 	*local.Backend
 	cut        atomic.Bool  // stops confirmations and proposals, as a network partition does
@@ -63,7 +63,7 @@ func (e *engine) Changes() (<-chan struct{}, func()) {
 
 func (e *engine) now() time.Time { return time.Now().Add(time.Duration(e.skew.Load())) }
 
-// Propose is called only by the Service. The test proposes directly to the local backend.
+// Propose injects the test's faults into the Service's proposals. The test's own proposals bypass it, and go directly to the local backend.
 func (e *engine) Propose(ctx context.Context, p fsm.Proposal) (cluster.Commit, error) {
 	if e.cut.Load() {
 		return cluster.Commit{}, cluster.ErrNoQuorum

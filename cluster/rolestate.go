@@ -15,15 +15,15 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// roleState is the state of one role in this process. Its lock is held while step runs, guards are updated and trace
-// lines are written, but never while a proposal is in flight.
+// roleState is the state of one role in this process. Its mutex is held while the lifecycle state machine makes a transition,
+// while guards are updated, and while trace lines are written. It is never held while waiting for a Raft proposal.
 type roleState struct {
 	service *Service
 	role    fsm.Role
 
 	mu         sync.Mutex
 	state      lifecycle
-	cell       *guardCell // the shared state of the newest guard that was created for the role
+	cell       *guardCell // the state shared by all copies of the role's newest guard
 	stop       deadline
 	retry      deadline
 	proposal   retryingProposal
@@ -31,7 +31,7 @@ type roleState struct {
 	closed     bool
 }
 
-// deadline is a timer of the lifecycle. The Service's loop fires it.
+// deadline is a pending timeout of a role's state machine, for one epoch. The Service's loop triggers it when it is due.
 type deadline struct {
 	epoch fsm.Epoch
 	at    time.Time
@@ -60,8 +60,8 @@ func (s *roleState) lost(c *guardCell, why error) {
 	s.handle(event{kind: kind, epoch: c.epoch}, c, why)
 }
 
-// handle processes one event and sends the resulting notifications. If the event was reported through a guard, the parameter "from" is that guard's shared
-// state and "why" is the reported error. Otherwise both are nil.
+// handle passes one event to the role's state machine, and sends the resulting notifications. If a
+// guard reported the event, `from` identifies the guard and `why` is its error. Otherwise both are nil.
 func (s *roleState) handle(e event, from *guardCell, why error) {
 	exit, moved := s.advance(e, from, why)
 	if moved {
@@ -96,8 +96,8 @@ func (s *roleState) advance(e event, from *guardCell, why error) (exit string, m
 	return exit, next.wanted() != before
 }
 
-// execute performs one output of the role's state machine. If that revokes a guard, the parameter "why" is the
-// cause with which the guard's context is cancelled. It is nil unless the event was reported through a guard.
+// execute performs one action that the role's state machine has requested. If the action revokes a guard, "why"
+// becomes the cancellation cause of the guard's context. "why" is nil unless the event e was reported through a guard.
 func (s *roleState) execute(o output, e event, why error) {
 	switch o.kind {
 	case outMint:
@@ -114,8 +114,8 @@ func (s *roleState) execute(o output, e event, why error) {
 		}
 		s.revoke(o.cause, why)
 	case outPoison:
-		// The instance is stopped elsewhere: Desired no longer returns its epoch, and handle notifies the actor system
-		// of that.
+		// Nothing needs doing here. Desired no longer returns the role instance's epoch, so the actor system
+		// stops the instance once the method handle notifies it.
 	case outArmStop:
 		s.stop = deadline{o.epoch, s.service.now().Add(s.service.stopTimeout)}
 		signal(s.service.wake)
@@ -147,10 +147,9 @@ func (s *roleState) mint() {
 	s.service.tracer.Trace(granted)
 }
 
-// revoke invalidates all copies of the guard in three steps: it marks the guard inactive, cancels its context and
-// invalidates its epoch. Marking comes first, so that code which the cancellation wakes can never pass a check. The
-// guard's state is read back after each step. Those observations are written to the trace only at the end, so that a
-// slow disk cannot delay a step.
+// revoke invalidates all copies of the guard. It marks the guard inactive, cancels its context, and invalidates its epoch,
+// in that order. A goroutine that is woken by the cancellation therefore always finds the guard inactive. The state after
+// each step is recorded for the trace, but is written only at the end, so that a slow disk cannot delay the revocation.
 func (s *roleState) revoke(c cause, why error) {
 	cell := s.cell
 	seen := revocation{cell: cell, now: s.service.now}
@@ -179,8 +178,8 @@ type observedStep struct {
 	at   time.Time
 }
 
-// observe records the steps that have taken effect since its last call. If several have, their true order is
-// unknown. It deliberately records them in reverse, so that a test of the order fails instead of passing by luck.
+// observe records the revocation steps that have taken effect since the last call. If it finds several, it cannot tell which
+// came first. It then records them in the reverse of the required order, so that a test of the order cannot pass by luck.
 func (r *revocation) observe() {
 	at := r.now()
 	record := func(kind trace.Kind, done bool) {
@@ -258,7 +257,9 @@ func (s *roleState) status() (RoleStatus, bool) {
 		st.Epoch, st.State = s.state.instance.epoch, s.state.phase
 	case s.state.spent():
 		st.Epoch, st.State = s.state.view.epoch, GuardRevoked
-	case s.state.view.ours: // The role is assigned here, but gets no guard until the view is confirmed and the previous instance has stopped.
+	case s.state.view.ours:
+		// The role is assigned to this process, but has no guard yet. It gets one when the view is confirmed
+		// as current and the previous role instance has stopped.
 		st.Epoch, st.State = s.state.view.epoch, GuardNone
 	case s.state.instance.epoch != 0:
 		st.Epoch, st.State = s.state.instance.epoch, GuardRevoked

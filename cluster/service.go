@@ -17,11 +17,10 @@ import (
 
 // These are the intervals and limits of the Service.
 const (
-	// reloadInterval is the longest time until the Service sees a view whose notification was lost. The delay is safe,
-	// because PostgreSQL refuses the former owner's writes for a role that was reassigned meanwhile.
+	// reloadInterval is how often the Service rereads the view, in case a change notification was lost.
+	// Noticing a reassigned role this late is safe, because PostgreSQL rejects the former owner's writes.
 	reloadInterval = 500 * time.Millisecond
-	// unconfirmedPoll is how often the Service checks for a confirmation while the view is unconfirmed and a role is
-	// waiting for it.
+	// unconfirmedPoll is the polling interval while a role is waiting for the quorum to confirm that this node's view is current.
 	unconfirmedPoll = 20 * time.Millisecond
 	// defaultStopTimeout is how long a role instance may take to stop after its guard is revoked.
 	defaultStopTimeout = 10 * time.Second
@@ -41,7 +40,7 @@ type ServiceConfig struct {
 	// Exit terminates the process when a role instance has not stopped within StopBound. It is called once for each
 	// such instance, and must not wait for the Service.
 	Exit func(code int, reason string)
-	// Roles lists the roles that this process can run. A grant of any other role is released.
+	// Roles lists the roles that this process can run. If it is granted any other role, it gives that role up.
 	Roles []fsm.Role
 	// StopBound is how long a role instance may take to stop. It defaults to 10 seconds.
 	StopBound time.Duration
@@ -186,11 +185,11 @@ func (p *seenView) newer(v View) bool {
 	return true
 }
 
-// refresh tells every role's lifecycle about the newest view and whether it is still confirmed, and returns the time
-// until the next deadline.
+// refresh passes the newest view to each role's lifecycle state machine, along with whether a quorum
+// has confirmed the view recently enough. It returns the time until the next deadline.
 func (s *Service) refresh(seen *seenView) time.Duration {
-	// Read the time of the last confirmation before reading the view, so that the view is at least as new as the one
-	// that was confirmed. An expired confirmation revokes the guards before anything else happens.
+	// Read the confirmation time before the view. In the opposite order, a new confirmation could be attributed
+	// to an older view. If the confirmation has expired, the guards are revoked before the view is processed.
 	now, confirmed := s.now(), s.backend.Confirmed()
 	age := now.Sub(confirmed)
 	view := s.backend.View()

@@ -20,8 +20,8 @@ import (
 
 var unknown = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-TEST-003", Message: "57P01", OutcomeUnknown: true, Err: errLost}
 
-// Whatever causes a revocation, the guard is marked inactive, cancelled and invalidated, in that order. Only then does its
-// role instance stop. For each revoked epoch, exactly one Raft command is committed, which renews or gives up the role.
+// For every cause of revocation, the guard must be marked inactive, cancelled and invalidated, in that order, before
+// its role instance stops. Exactly one Raft command must follow each revoked epoch, to renew the role or give it up.
 func TestGuardIsRevokedBeforeItsRoleStopsWhateverTheCause(t *testing.T) {
 	const (
 		nothing = iota
@@ -239,8 +239,8 @@ func TestRoleRenewalIsNotRepeatedWhileTheLocalViewLags(t *testing.T) {
 	})
 }
 
-// A grant from an earlier leadership cannot be renewed. Unless the leader reassigns the role, the
-// owner must give it up, so that the role can get a working owner.
+// A grant that a previous leader made cannot be renewed. If the new leader does not reassign the role,
+// the owner must give it up. Otherwise the role would stay with an owner that cannot run it.
 func TestRoleIsReleasedWhenItsRenewalIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
@@ -294,7 +294,7 @@ func TestServicePollsForRoleChangesWhenNotificationsAreLost(t *testing.T) {
 	})
 }
 
-// Releasing the role tells the leader immediately, so that it does not have to wait for a timeout.
+// A process that is granted a role it cannot run must give the role up immediately. Otherwise the leader would have to wait for a timeout.
 func TestProcessReleasesARoleThatItCannotRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, func(_ *engine, cfg *cluster.ServiceConfig) { cfg.Roles = []fsm.Role{scheduler} })

@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// The next instance starts only after the actors of the previous one have terminated and its last loop has returned.
+// A new role instance starts only after all actors and loops of the previous role instance have stopped.
 func TestNewRoleInstanceStartsOnlyAfterThePreviousOneHasStopped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)

@@ -9,8 +9,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// rejectionErrors maps each rejection to an error kind and code. The outcome of a rejected attempt is always known:
-// nothing was changed.
+// rejectionErrors maps each of the state machine's rejection codes to an error. None of these errors
+// has an unknown outcome, because a rejected proposal changes nothing.
 var rejectionErrors = map[fsm.RejectCode]Error{
 	fsm.RejectInvalid:       {Kind: Internal, Code: "FY-CMD-001"},
 	fsm.RejectUninitialised: {Kind: MembershipConflict, Code: "FY-CMD-002", Hint: "bootstrap the cluster on one node first"},
@@ -28,16 +28,16 @@ var rejectionErrors = map[fsm.RejectCode]Error{
 	fsm.RejectUnsupported:   {Kind: IncompatibleVersion, Code: "FY-CMD-009", Hint: "upgrade every member, then run: forgeyard cluster activate"},
 }
 
-// permanentRejections lists the rejection codes for which a retry can never succeed. Epochs, terms and versions only rise, and incarnations and
-// removed ids are never reused. Other rejections may be temporary, such as those due to the membership, a held cluster-wide lock, or a size limit.
+// permanentRejections lists the rejection codes for which a retry can never succeed. They are permanent
+// because epochs, terms and versions only rise, and incarnations and removed ids are never reused. Other
+// rejections may be temporary, such as those due to the membership, a held cluster-wide lock, or a size limit.
 var permanentRejections = map[string]bool{
 	rejectionErrors[fsm.RejectInvalid].Code: true, rejectionErrors[fsm.RejectInitialised].Code: true, rejectionErrors[fsm.RejectStaleEpoch].Code: true,
 	rejectionErrors[fsm.RejectConfig].Code: true, rejectionErrors[fsm.RejectRemoved].Code: true,
 }
 
-// Settles reports whether err is a permanent rejection of c by the state machine. Such an error proves that no attempt
-// to commit c can succeed, including one that is still in flight. Other errors of the same kind, such as a refusal by
-// the transport, and unknown codes do not prove that.
+// Settles reports whether err means that the state machine has permanently rejected c. If so, no attempt to commit c can succeed, not even
+// one still in flight. It returns false for a refusal by the transport and for unknown error codes, even if they have the same error kind.
 func Settles(err error, c fsm.Command) bool {
 	if _, begins := c.(fsm.StartExclusiveOperation); begins {
 		return false // This command does not depend on a particular epoch, so a later attempt may still be accepted.

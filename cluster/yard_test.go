@@ -1,5 +1,5 @@
-// This file contains the model for the property-based test: a committed state, and backends whose views the test
-// delivers one at a time.
+// This file contains the simulated cluster for the property-based test. Its fake backends share one
+// committed state, and the test controls when each backend sees a new view.
 
 package cluster_test
 
@@ -19,8 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// modelFleet is the committed state and the history of its views. Nodes 1 and 2 are the processes under test. Node 3
-// leads and has no Service.
+// modelFleet simulates a cluster's committed state, and keeps every past view of it. Nodes 1 and 2
+// each run a Service under test. Node 3 is the Raft leader, and runs none.
 type modelFleet struct {
 	mu    sync.Mutex
 	state *fsm.State
@@ -82,7 +82,7 @@ func (y *modelFleet) last() int {
 	return len(y.views) - 1
 }
 
-// at returns the i-th view and the time at which the next one replaced it. For the newest view that time is now.
+// at returns the i-th view and the time until which it was current. For the newest view, it returns the present time.
 func (y *modelFleet) at(i int) (v fsm.View, until time.Time) {
 	y.mu.Lock()
 	defer y.mu.Unlock()
@@ -95,7 +95,7 @@ func (y *modelFleet) at(i int) (v fsm.View, until time.Time) {
 	return y.views[i], y.since[i+1]
 }
 
-// fate selects what happens to the next proposals of a process.
+// fate is the simulated outcome of a proposal: it is committed, it is lost, or its reply is lost.
 type fate int
 
 const (
@@ -105,9 +105,9 @@ const (
 	fates
 )
 
-// process is a fake backend whose views the test delivers, together with the Service that uses it.
+// process simulates one daemon: a Service on top of a fake Backend. The test decides when the Backend sees each new view.
 type process struct {
-	cluster.Backend // nil, because the Service calls only the methods that process defines
+	cluster.Backend // The embedded Backend is nil. This type overrides every method that the Service calls.
 	modelFleet      *modelFleet
 	self            cluster.Identity
 	hints           cluster.Hints
@@ -163,7 +163,7 @@ func (p *process) View() cluster.View {
 	return cluster.View{View: v}
 }
 
-// Confirmed returns a time at which the newest delivered view was current, as a real backend must.
+// Confirmed returns a time at which this process's newest view was known to be up to date. Real backends must give the same guarantee.
 func (p *process) Confirmed() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -216,7 +216,7 @@ func (p *process) end(ctx context.Context) error {
 	return err
 }
 
-// look acquires the guards that are available now, and checks every guard that was ever acquired.
+// look tries to acquire a guard for each role, and then checks the invariants of all guards acquired so far.
 func (p *process) look(t *rapid.T) {
 	given, _ := p.modelFleet.at(p.newest)
 	for _, role := range fsm.Roles() {

@@ -28,8 +28,8 @@ func (c StartExclusiveOperation) apply(b *body, _ entry) (Result, *Rejection) {
 	return Result{Epoch: x.Epoch}, nil
 }
 
-// expectScope checks that no other exclusive operation of this kind (its scope) is in progress. The only exception is the abandoned operation that c asks to
-// take over.
+// expectScope rejects c if another exclusive operation holds the same scope. It makes an exception if
+// that operation is abandoned and c asks to take it over.
 func (c StartExclusiveOperation) expectScope(b *body, i int, held bool) *Rejection {
 	if !held {
 		if c.Abandoned != 0 {

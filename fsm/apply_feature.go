@@ -109,8 +109,8 @@ func (c RaiseGeneration) apply(b *body, _ entry) (Result, *Rejection) {
 	if c.Refound {
 		b.Founded = c.To
 	}
-	// Release every role, even those without an owner, to overwrite the recorded reason why it was last given up.
-	// If that reason still said that the database's epoch is ahead of Raft's, the leader would not assign the role.
+	// Vacate every role, including those without an owner, to overwrite the recorded reason for the last vacancy.
+	// The leader would not assign a role while that reason says that the database's epoch is ahead of Raft's.
 	for _, g := range b.Roles {
 		b.vacate(g, CodeGenerationRaised, "a recovery raised the generation")
 	}

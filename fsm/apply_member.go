@@ -175,8 +175,8 @@ func (b *body) process(n NodeID, inc IncarnationID) (Member, *Rejection) {
 	return m, nil
 }
 
-// vacateRolesOf takes away every role that a node owns. The locks of the node's exclusive operations stay held, but nobody may complete those operations.
-// They count as abandoned until another process takes them over and inspects their effects.
+// vacateRolesOf vacates every role that node n owns. It does not release the locks of the node's exclusive operations. Those
+// operations count as abandoned, and cannot complete until another process takes them over and inspects their effects.
 func (b *body) vacateRolesOf(n NodeID, code, reason string) {
 	for _, g := range b.Roles {
 		if g.Owner == n {

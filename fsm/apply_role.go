@@ -37,9 +37,9 @@ func (c BumpEpoch) apply(b *body, e entry) (Result, *Rejection) {
 	return c.renewGrant(b)
 }
 
-// beginLeadership allocates the epoch of a newly elected leader, at most once per Raft term. Raft alone decides who leads, so any member's process may
-// propose this. The entry must belong to the term that the command names, so a proposal that a later leader appended is refused. If the same process repeats
-// the command in the same term, nothing changes.
+// beginLeadership allocates the epoch of a newly elected leader, at most once per Raft term. Any member may propose it,
+// because Raft alone decides who leads. The command's term must equal the term of its log entry, which rejects a stale
+// proposal that a later leader has appended. If the same process repeats the command in the same term, nothing changes.
 func (c BumpEpoch) beginLeadership(b *body, e entry) (Result, *Rejection) {
 	if _, rej := b.process(c.Node, c.Incarnation); rej != nil {
 		return Result{}, rej
@@ -68,9 +68,8 @@ func (c BumpEpoch) beginLeadership(b *body, e entry) (Result, *Rejection) {
 	return Result{Epoch: b.Leader.Epoch.Epoch}, nil
 }
 
-// renewGrant gives a role's owner a new epoch. It refuses to renew a grant from an earlier leadership, because the
-// renewed grant would look like a grant of the current leadership, and prevent the new leader from reassigning the
-// role.
+// renewGrant gives a role's owner a new epoch. It refuses if the grant was made under a previous leader. With a new
+// epoch, that grant would look as if the current leader had made it, and the leader could no longer reassign the role.
 func (c BumpEpoch) renewGrant(b *body) (Result, *Rejection) {
 	g, rej := b.owned(c.Role, c.ExpectedEpoch, c.Node, c.Incarnation)
 	if rej != nil {

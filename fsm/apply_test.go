@@ -100,7 +100,7 @@ func testRemoveMember(t *testing.T) {
 	l := fleet(t)
 	l.assign(SchedulerLeader, 2)
 	x := l.must(StartExclusiveOperation{Scope: TrustRootRotation, Owner: node(2), Incarnation: inc(2)})
-	// The member is Active, and the removal is not forced.
+	// Removing an Active member without Force must be rejected.
 	l.refuse(RejectMember, RemoveMember{ExpectedConfig: l.config(), Node: node(2)})
 	l.refuse(RejectMember, RemoveMember{ExpectedConfig: l.config(), Node: node(8), Force: true})
 	l.refuse(RejectConfig, RemoveMember{ExpectedConfig: l.config() - 1, Node: node(2), Force: true})
@@ -215,7 +215,7 @@ func testBumpEpoch(t *testing.T) {
 		l.refuse(RejectStaleLeader, BumpEpoch{Term: 4, ExpectedEpoch: first.Epoch, Node: node(2), Incarnation: inc(2)})
 
 		l.term = 6
-		// The entry was appended by a later leader.
+		// A command from term 5 is rejected if it reaches the log in term 6.
 		l.refuse(RejectStaleLeader, BumpEpoch{Term: 5, ExpectedEpoch: first.Epoch, Node: node(1), Incarnation: inc(1)})
 		second := l.must(BumpEpoch{Term: 6, ExpectedEpoch: first.Epoch, Node: node(2), Incarnation: inc(2)})
 		require.Greater(t, second.Epoch, first.Epoch)
@@ -324,7 +324,7 @@ func testCompleteExclusive(t *testing.T) {
 	require.Empty(t, l.s.View().Exclusive)
 	l.refuse(RejectStaleEpoch, done)
 
-	// The lock is free again. The previous holder must not be able to complete the next operation with its old epoch.
+	// Start a new operation on the freed lock. The previous holder must not be able to complete it with its old epoch.
 	l.must(StartExclusiveOperation{Scope: GlobalGcCoordination, Owner: node(1), Incarnation: inc(1)})
 	l.refuse(RejectStaleEpoch, done)
 }

@@ -138,7 +138,7 @@ func TestUndefinedEnumValuesAreRejected(t *testing.T) {
 					continue
 				}
 				require.NoError(t, textErr)
-				// A value that the enumeration defines may still be invalid in this command, but then the error must give a specific reason.
+				// The command may reject a defined enum value, but only with a specific reason instead of errNoValue.
 				if err != nil {
 					require.NotErrorIs(t, err, errNoValue, "value %d has no place at all", v)
 				}

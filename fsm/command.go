@@ -36,7 +36,7 @@ func (k CommandKind) String() string { return enumName("CommandKind", kindNames,
 // Command is a request to change the state. Only this package can define commands.
 type Command interface {
 	Kind() CommandKind
-	// check rejects what no state could accept, such as unknown enum values, zero ids and oversized text.
+	// check validates the command without looking at the state. It rejects, for example, unknown enum values, zero ids and oversized text.
 	check() error
 	// apply changes b, which is a private copy of the state. After a rejection the copy is discarded.
 	apply(b *body, e entry) (Result, *Rejection)
@@ -109,8 +109,8 @@ type BumpEpoch struct {
 	Incarnation   IncarnationID `cbor:"5,keyasint"`
 }
 
-// ReleaseRole vacates a role without allocating an epoch. If the owner gives up the role, Leader is zero. If the
-// coordination leader takes it away, Leader must be the current LeaderEpoch.
+// ReleaseRole is the command that leaves a role without an owner. It uses up no epoch. If the owner gives the role up
+// voluntarily, the field Leader is zero. If the cluster's leader takes the role away, Leader must be the current LeaderEpoch.
 type ReleaseRole struct {
 	Leader        LeaderEpoch   `cbor:"1,keyasint"`
 	Role          Role          `cbor:"2,keyasint"`

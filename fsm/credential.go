@@ -22,7 +22,7 @@ const (
 	MaxCutoffs       = 1024 // the maximum number of unexpired [Cutoff] entries
 )
 
-// CredentialID is the first half of a SHA-256, so it identifies a secret without revealing it.
+// CredentialID is the first half of a secret's SHA-256 hash. It identifies the secret without revealing it.
 type CredentialID [16]byte
 
 func (id CredentialID) String() string { return CertificateID(id).String() }
@@ -43,12 +43,13 @@ type ServiceToken struct {
 	Expires     UnixMilli    `json:"expires_ms" cbor:"6,keyasint"`
 }
 
-// Cutoff revokes all signed credentials that carry ID and were issued no later than Through. Such credentials are not
-// stored, so they cannot be revoked by deleting them.
+// Cutoff revokes all signed credentials that have the given ID and were issued at or before the time `Through`.
+// A cutoff is needed because the cluster does not store signed credentials, and so cannot simply delete them.
 type Cutoff struct {
 	ID      CredentialID `json:"id" cbor:"1,keyasint"`
 	Through UnixMilli    `json:"through_ms" cbor:"2,keyasint"`
-	Expires UnixMilli    `json:"expires_ms" cbor:"3,keyasint"` // when every credential that this entry revokes will have expired anyway
+	// Expires is when this entry can be dropped, because all the credentials that it revokes have expired by then.
+	Expires UnixMilli `json:"expires_ms" cbor:"3,keyasint"`
 }
 
 // AddServiceToken makes a token valid. If the list is full, tokens that expired before Token.Since are removed first.
@@ -81,7 +82,7 @@ func (v View) ServiceToken(id CredentialID) (ServiceToken, bool) {
 	return ServiceToken{}, false
 }
 
-// CutOff reports whether a credential that carries id and was issued at that time is revoked.
+// CutOff reports whether a credential with the given id and issue time has been revoked.
 func (v View) CutOff(id CredentialID, issued UnixMilli) bool {
 	i, ok := slices.BinarySearchFunc(v.Cutoffs, Cutoff{ID: id}, compareCutoffs)
 	return ok && issued <= v.Cutoffs[i].Through

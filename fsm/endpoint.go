@@ -52,8 +52,8 @@ func checkHost(s string) error {
 		if !ok || err != nil || !a.Is6() {
 			return fmt.Errorf("host %q is not an IPv6 address in brackets", s)
 		}
-		// Reject an IPv6 zone, because it is meaningful on only one machine. It may also contain arbitrary bytes, and
-		// an entry with invalid UTF-8 would be committed although no replica could decode it.
+		// Reject an IPv6 zone, which has no meaning on other machines. A zone could also contain invalid
+		// UTF-8. Raft would then commit a log entry that no replica can decode.
 		if a.Zone() != "" {
 			return fmt.Errorf("host %q has an IPv6 zone, which is meaningless on other machines", s)
 		}
@@ -67,8 +67,8 @@ func checkHost(s string) error {
 	return nil
 }
 
-// isHostLabel reports whether s is a valid DNS label. That includes the numbers of an IPv4 address; as with any name,
-// only dialling shows whether the address exists.
+// isHostLabel reports whether s is a valid DNS label. All-digit labels are accepted, so the parts of
+// an IPv4 address pass too. Only the syntax is checked.
 func isHostLabel(s string) bool {
 	if len(s) == 0 || len(s) > 63 || s[0] == '-' || s[len(s)-1] == '-' {
 		return false

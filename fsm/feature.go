@@ -1,5 +1,5 @@
-// This file defines the feature versions and the commands of version 2. A command must not enter the log until its
-// feature version is active.
+// This file defines the feature versions, and the Raft commands that feature version 2 added. A
+// command must not enter the Raft log until its feature version is active.
 
 package fsm
 
@@ -16,8 +16,8 @@ const Feature3 FeatureVersion = 3
 // daemons would ignore or delete, such as stored secrets and the newer fields of services.
 const Feature4 FeatureVersion = 4
 
-// Feature5 adds nothing to Raft. It enables data that daemons of feature version 4 would ignore or delete, such as
-// protected jobs, pushed images and the volumes of services.
+// Feature5 adds no Raft commands or state. It allows new kinds of data to be stored, such as protected jobs,
+// pushed images and the volumes of services. Daemons of feature version 4 would ignore or delete that data.
 const Feature5 FeatureVersion = 5
 
 // Feature6 adds nothing to Raft. It enables data that daemons of feature version 5 would ignore or delete, such as the
@@ -119,7 +119,7 @@ type UnixMilli uint64
 // MaintenanceNote explains the current maintenance state.
 type MaintenanceNote struct {
 	Reason string    `json:"reason" cbor:"1,keyasint"` // at most MaxReason bytes
-	By     string    `json:"by" cbor:"2,keyasint"`     // at most MaxBy bytes
+	By     string    `json:"by" cbor:"2,keyasint"`     // who set the maintenance state; at most MaxBy bytes
 	Since  UnixMilli `json:"since_ms" cbor:"3,keyasint"`
 	Until  UnixMilli `json:"until_ms,omitempty" cbor:"4,keyasint"` // when the leader ends the maintenance automatically; 0 means never
 }
@@ -150,9 +150,9 @@ type RevokeCertificate struct {
 	Now        UnixMilli  `cbor:"2,keyasint"`
 }
 
-// RotateAuthority records that every member trusts the certificate authority Rotation.To. If Retire is set, it
-// instead completes the rotation and revokes Rotation.From. Retire is the old authority's expiry time, and the
-// revocation lasts until then. Epoch must match the exclusive operation that holds the TrustRootRotation lock.
+// RotateAuthority records a step in rotating the certificate authority. If Retire is zero, it records that every member trusts
+// the new authority, Rotation.To. Otherwise it completes the rotation, and revokes the old authority, Rotation.From, until
+// that expires at the time Retire. Epoch must be the epoch of the exclusive operation that holds the TrustRootRotation lock.
 type RotateAuthority struct {
 	Epoch    Epoch     `cbor:"1,keyasint"`
 	Rotation Rotation  `cbor:"2,keyasint"`
@@ -166,7 +166,8 @@ type RaiseGeneration struct {
 	Expected Generation `cbor:"1,keyasint"`
 	To       Generation `cbor:"2,keyasint"`
 	MinEpoch Epoch      `cbor:"3,keyasint"`
-	// Refound is set in a recovery from a lost quorum, which starts a new Raft log. View.FoundedGeneration then returns To.
+	// Refound is set when the cluster is recovered after losing its quorum, which starts a new Raft log.
+	// The generation in the field To then also becomes the cluster's View.FoundedGeneration.
 	Refound bool `cbor:"4,keyasint"`
 }
 

@@ -54,8 +54,7 @@ func FuzzDecodeSnapshot(f *testing.F) {
 	corpus.Add(f, "next schema", append([]byte("FYSN\x01\x00\x00\x00\xff"), snap[snapshotVersions:]...), true)
 	corpus.Add(f, "flipped", append(bytes.Clone(snap[:len(snap)-1]), snap[len(snap)-1]^1), false)
 	f.Fuzz(func(t *testing.T, data []byte, reseal bool) {
-		// The checksum rejects nearly every mutation, so half of the inputs are given a valid one in order to reach the
-		// decoder.
+		// Nearly every fuzzed input would fail the checksum. So if reseal is set, fix up the checksum to let the input reach the decoder.
 		if reseal && len(data) >= snapshotHeader {
 			data = bytes.Clone(data)
 			sum := checksum(data[:snapshotVersions], data[snapshotHeader:])

@@ -80,7 +80,7 @@ func (g RoleGrant) SchedulerEpoch() (SchedulerEpoch, bool) {
 	return SchedulerEpoch(g.Epoch), g.Role == SchedulerLeader && !g.Vacant()
 }
 
-// Release records why a role was last given up or vacated. Only the latest one is kept for each role.
+// Release records why a role lost its owner. Only the latest record is kept for each role.
 type Release struct {
 	Role        Role          `json:"role" cbor:"1,keyasint"`
 	Epoch       Epoch         `json:"epoch" cbor:"2,keyasint"` // the epoch under which the role was held
@@ -124,7 +124,8 @@ type View struct {
 	MaintenanceNote MaintenanceNote `json:"maintenance_note,omitzero"`
 	Revoked         []Revocation    `json:"revoked,omitempty"` // sorted by id
 	Rotation        Rotation        `json:"rotation,omitzero"`
-	Founded         Generation      `json:"founded,omitempty"` // the generation at which this Raft history began; read it with FoundedGeneration
+	// Founded is the generation in which the Raft log was last started afresh. Use FoundedGeneration to read it.
+	Founded Generation `json:"founded,omitempty"`
 
 	// The following fields are sorted by id, and empty until feature version 3 is active.
 	ServiceTokens []ServiceToken `json:"service_tokens,omitempty"`
@@ -185,9 +186,9 @@ func (v View) Held(s Scope) (ExclusiveLease, bool) {
 	return ExclusiveLease{}, false
 }
 
-// Abandoned reports whether nobody may complete a held operation any more. That is the case if its owner is no longer a
-// member, has restarted, or has lost the coordinator role under which it began the operation. The operation's effects
-// are then unknown until a successor has inspected them. An operation is never abandoned because of a timeout.
+// Abandoned reports whether an exclusive operation can no longer be completed by its owner. That happens when
+// the owner leaves the cluster, restarts, or loses the coordinator role under which it began the operation.
+// It never happens because of a timeout. Whoever takes the operation over must find out how far it got.
 func (v View) Abandoned(x ExclusiveLease) bool {
 	m, _ := v.Member(x.Owner)
 	role, _ := x.Scope.Coordinator()

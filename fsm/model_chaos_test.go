@@ -1,6 +1,7 @@
 //go:build chaos
 
-// This file sets the size of the comparison with the reference model for chaos runs, and records it in their statistics.
+// This file applies only to chaos runs. It sets how extensively the state machine is compared with the
+// reference model, and adds that count to the run's statistics.
 
 package fsm
 

@@ -44,7 +44,8 @@ func newReference(t require.TestingT, v View) *reference {
 	return r
 }
 
-// judge reports whether a proposal must be accepted, and applies it if so.
+// judge applies a proposal to the reference model. It returns the result expected of the real state
+// machine, and whether that should accept the proposal.
 func (r *reference) judge(p Proposal, term uint64) (Result, bool) {
 	if res, again := r.answers[p.Request]; again {
 		res.Replay = true
@@ -287,7 +288,7 @@ func (r *reference) requireEqual(t require.TestingT, got View) {
 func TestStateMachineAgreesWithTheReferenceModel(t *testing.T) {
 	keep := counted(t)
 	kinds := map[string]int{}
-	resumed, replayed := 0, 0                // the number of snapshot restores that were followed by commands, and the total number of those commands
+	resumed, replayed := 0, 0                // resumed counts the snapshot restores after which commands were applied, and replayed counts those commands.
 	for resumed < sequences && !t.Failed() { // rapid generates 100 sequences per call, or 20 with -short.
 		rapid.Check(t, func(t *rapid.T) {
 			s := founded(t)

@@ -15,7 +15,7 @@ type Refounding struct {
 	Founder    Member // the only member; its Role and State are ignored
 	Generation Generation
 	MinEpoch   Epoch
-	// Index and Term are the position of the new state in the new log.
+	// Index and Term are the Raft log position at which the recovered cluster starts.
 	Index, Term uint64
 }
 

@@ -27,8 +27,8 @@ const FirstCustomRole Role = 128
 // Custom reports whether the role was defined by an embedder. The name of such a role is "Role(N)".
 func (r Role) Custom() bool { return r >= FirstCustomRole }
 
-// Feature returns the feature version that must be active before the role is granted, or mentioned in a message to
-// another member.
+// Feature returns the feature version that introduced the role. Until that version is active, the role
+// must not be granted or named in messages to other members.
 func (r Role) Feature() FeatureVersion {
 	switch {
 	case r.Custom():
@@ -53,7 +53,7 @@ var roleNames = map[Role]string{
 	SourceCoordinator: "SourceCoordinator",
 }
 
-// Scope is a kind of operation of which at most one may run in the cluster at a time. It has no parameters.
+// Scope identifies a kind of exclusive operation. Only one operation of each kind may run in the cluster at a time, whatever it acts on.
 type Scope uint8
 
 // These are the exclusive scopes.

@@ -24,7 +24,7 @@ func TestRetryOfARecentRequestReturnsTheOriginalResult(t *testing.T) {
 	require.Equal(t, before, l.s.Hash())
 	require.Equal(t, uint64(101), l.s.View().Index)
 
-	// The result is kept across later commands and a snapshot, until MaxRecent newer requests have been accepted.
+	// The request's result must still be remembered after MaxRecent-1 newer requests, and after restoring a Raft snapshot.
 	for i := range MaxRecent - 1 {
 		l.must(SetMaintenance{ExpectedEpoch: l.s.body.MaintenanceEpoch, State: Maintenance(1 + (i+1)%2)})
 	}

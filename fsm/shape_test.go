@@ -125,7 +125,8 @@ func TestStateHasNoFieldsForJobsOrOtherUserData(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			for _, w := range forbidden {
 				if at, ok := seen[w]; ok {
-					// The word "body" is allowed here, because it names the type of the state itself and not a payload.
+					// A forbidden word may appear only at snapshot.State. That field's type is named "body", but it holds
+					// the coordination state and no user data.
 					require.Equal(t, "snapshot.State", at, "%q", w)
 				}
 			}

@@ -30,8 +30,8 @@ func schemaOf(f FeatureVersion) uint32 {
 // entries owns it, and publishes Views for the others.
 type State struct {
 	body body
-	// The field at is the log position of the last entry that was passed to Apply. It is not part of the
-	// hashed state, because a rejected entry advances it without changing the state.
+	// The field "at" is the Raft log position of the last entry passed to Apply. It is left out of the
+	// state's hash, because it also advances for a rejected entry, which changes no state.
 	at entry
 }
 
@@ -71,7 +71,7 @@ type body struct {
 	Cutoffs       []Cutoff       `cbor:"21,keyasint,omitempty"`
 }
 
-// leader is the current coordination leadership, and the process that committed it.
+// leader records the cluster's current leader: its node, its incarnation and the epoch of its leadership.
 type leader struct {
 	Epoch       LeaderEpoch   `cbor:"1,keyasint"`
 	Node        NodeID        `cbor:"2,keyasint"`

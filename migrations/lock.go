@@ -17,7 +17,7 @@ import (
 // lockKey is the key of the PostgreSQL advisory lock that migrations hold. It encodes ("FY", 2).
 const lockKey int64 = 0x46590002
 
-// LockedError says that another migrator held the lock, or that a dump ran, for the whole wait.
+// LockedError reports a timeout while waiting for the migration lock. Another migrator held the lock, or a database dump was running.
 type LockedError struct {
 	Waited time.Duration
 	Holder string // PostgreSQL's description of the session that holds the lock

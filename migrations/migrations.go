@@ -28,7 +28,7 @@ const (
 	AppRole   = "forgeyard_app"   // the role with which daemons write; it owns no objects
 )
 
-// VersionTable records which migrations a database has.
+// VersionTable is the name of the table that records which migrations have been applied.
 const VersionTable = "coordination.schema_version"
 
 // RolesSQL makes the two database roles; an administrator runs it once per server.
@@ -40,7 +40,7 @@ func Sources() fs.FS { return sources }
 // Config names the two connections a migration needs.
 type Config struct {
 	Owner  string        // DSN of forgeyard_owner
-	Direct string        // a DSN without a pooler, because its session holds the lock
+	Direct string        // Direct is the DSN of the session that holds the migration lock, so it must bypass any connection pooler.
 	Name   string        // identifies this migrator to others that wait for the lock
 	Wait   time.Duration // how long to wait for another migrator; defaults to DefaultWait
 }

@@ -1,5 +1,5 @@
-// This file applies the migrations of modules. Forgeyard's first release refuses a database whose coordination.schema_version is above its own. Every later
-// migration is therefore recorded in its module's own version table, which that release never reads.
+// This file applies the database migrations of modules. Each module records its migrations in its own version table, and not in
+// coordination.schema_version. The reason is that Forgeyard's first released version refuses a database in which that number is higher than its own.
 
 package migrations
 
@@ -93,7 +93,7 @@ func (m Module) Version() int64 {
 // contract step) has removed something that the binary needs.
 type TooOldError struct {
 	Module        string
-	Needs, Binary int64  // the module version that the database requires, and the one that this binary has
+	Needs, Binary int64  // Needs is the module version that the database requires. Binary is the version in this binary.
 	OldestBuild   string // the oldest Forgeyard version that has the required module version
 }
 

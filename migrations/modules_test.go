@@ -1,5 +1,5 @@
-// This file tests that the migrations of modules are not recorded in the version table of Forgeyard's first release. It also tests that an older build is
-// refused only if the database records a minimum version.
+// This file tests that module migrations stay compatible with older binaries. They must not appear in the schema version table
+// that the first Forgeyard version reads. An older binary must be refused only if the database records a minimum version.
 
 package migrations_test
 

@@ -130,7 +130,8 @@ func TestColumnsRejectUpdatesFromAnyoneButTheirOwner(t *testing.T) {
 	}
 }
 
-// Any daemon may complete a job, without a fenced transaction. The state transitions that belong to the scheduler need one.
+// The database must accept the scheduler's state transitions only in a fenced transaction. Completing
+// a job needs no fence, because any daemon may do it.
 func TestDatabaseRejectsStateTransitionsByTheWrongWriter(t *testing.T) {
 	columns, moves := design(t)
 	db := filled(t)
@@ -140,8 +141,8 @@ func TestDatabaseRejectsStateTransitionsByTheWrongWriter(t *testing.T) {
 	covered := map[string]bool{}
 	for _, m := range moves {
 		covered[m.table] = true
-		// Put the row into its starting state with the triggers disabled. Set only the state column, as the
-		// tested transition does, even if a check constraint ties other columns to it.
+		// Put the row into its starting state, with the triggers disabled. Drop the check constraints too,
+		// because the test changes only the state column and they tie other columns to it.
 		_, err := super.Exec(t.Context(), "ALTER TABLE "+m.table+" DISABLE TRIGGER ALL")
 		require.NoError(t, err)
 		dropChecks(t, super, m.table)
@@ -173,7 +174,8 @@ func dropChecks(t *testing.T, super *pgx.Conn, table string) {
 	}
 }
 
-// In a transaction that has checked the role's epoch (a fenced transaction), the leader may make all these writes. The rows then record that epoch.
+// The current leader may write every column that is reserved for it, provided that the transaction has
+// checked the role's epoch. The written rows must record that epoch.
 func TestFenceAdmitsTheCurrentLeaderAndRecordsItsEpoch(t *testing.T) {
 	db := filled(t)
 	columns, _ := design(t)

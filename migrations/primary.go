@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// These are the connect timeouts for each host of a DSN that lists several. They apply unless the DSN sets connect_timeout.
+// These connect timeouts apply to each server when a DSN lists several. A connect_timeout in the DSN overrides them.
 const (
 	dialTimeout    = 3 * time.Second
 	sessionTimeout = 10 * time.Second
@@ -37,7 +37,7 @@ func parsePrimary(dsn string) (*pgx.ConnConfig, error) {
 	return cfg, nil
 }
 
-// Connect opens a session as a migration does. If the DSN lists several hosts, it uses the first writable one.
+// Connect connects to PostgreSQL in the same way as a migration. If the DSN lists several hosts, it uses the first writable one.
 func Connect(ctx context.Context, dsn string) (*pgx.Conn, error) {
 	cfg, err := parsePrimary(dsn)
 	if err != nil {

@@ -21,11 +21,11 @@ const (
 	backlogHigh = 224
 	backlogLow  = 128
 	backlogPoll = 200 * time.Microsecond
-	// backlogMaxPause limits the length of one pause. It is needed because packets that QUIC discards, such as
-	// duplicates, never count as processed.
+	// backlogMaxPause limits how long the socket's reader waits for QUIC to process its backlog of packets. The wait
+	// could otherwise last forever, because packets that QUIC discards, such as duplicates, never count as processed.
 	backlogMaxPause = 50 * time.Millisecond
-	// backlogCooldown is the minimum time between a pause of the socket's reader that timed out and the
-	// next pause. It keeps invalid packets from slowing the socket down much.
+	// backlogCooldown is how long the socket's reader may not pause again after a pause has timed out. It
+	// limits how much invalid packets can slow down reading.
 	backlogCooldown = 250 * time.Millisecond
 )
 
@@ -44,7 +44,7 @@ type peerBacklog struct {
 	consumers []*consumer
 }
 
-// consumer is one QUIC connection that processes the packets of a peer.
+// consumer tracks how many of a peer's packets one QUIC connection has processed.
 type consumer struct {
 	processed func() uint64
 	counted   uint64
@@ -57,8 +57,7 @@ func backlogKey(addr net.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
 }
 
-// track registers a connection until the returned function is called. The processed function returns the number of
-// packets that the connection has handled.
+// track registers a connection until stop is called. The callback `processed` must return the number of packets that the connection has handled.
 func (b *backlog) track(remote net.Addr, distant bool, processed func() uint64) (stop func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -84,7 +83,7 @@ func (b *backlog) track(remote net.Addr, distant bool, processed func() uint64) 
 	}
 }
 
-// add counts a packet that has been read.
+// add records a packet from the given peer that has been read from the socket but not yet processed.
 func (b *backlog) add(from net.Addr) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -123,8 +122,8 @@ func (b *backlog) drain(peer *peerBacklog) bool {
 	return true
 }
 
-// pending updates and returns the estimated number of a peer's unprocessed packets. It is always 0 for a low-latency
-// peer, whose congestion window recovers from a loss immediately.
+// pending estimates how many of a peer's packets have been read from the socket but not yet processed. It returns 0 for a low-latency
+// peer. A backlog matters little there, because the peer's congestion window recovers immediately if packets are dropped.
 func (b *backlog) pending(peer *peerBacklog) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -36,8 +36,8 @@ func (e *Endpoint) OpenBulkStreamAddr(ctx context.Context, addr string, fam Fami
 
 func (c *conn) distant() bool { return c.qc.ConnectionStats().SmoothedRTT >= distantRoundTrip }
 
-// bulkUse counts the streams of a connection that was opened for file transfers, and closes the connection when it has
-// had none for bulkLinger.
+// bulkUse counts the open streams on a connection that is dedicated to file transfers. It closes the
+// connection after it has been idle for the duration bulkLinger.
 type bulkUse struct {
 	mu      sync.Mutex
 	streams int

@@ -77,8 +77,8 @@ func (e *Endpoint) openStream(ctx context.Context, fam Family, connect func(cont
 }
 
 func (e *Endpoint) openOn(ctx context.Context, c *conn, fam Family) (*Stream, error) {
-	// Including the timeout makes the first packet large enough for a restarted peer to reply with a stateless reset. A
-	// restarted peer ignores smaller packets, so the dead connection would be noticed later.
+	// Sending the timeout also enlarges the stream's first packet. A restarted peer answers a packet of this size with
+	// a QUIC stateless reset, which reveals at once that the connection is dead. It would ignore a smaller packet.
 	deadline, _ := ctx.Deadline()
 	out, err := e.encodeOpening(c, fam, opening{Timeout: time.Until(deadline)})
 	if err != nil {
@@ -198,8 +198,8 @@ func (e *Endpoint) readAnswer(ctx context.Context, s *Stream) (answer []byte, ag
 	return nil, false, CodeMalformed.Because("the peer's answer has the unknown status %d", b[0])
 }
 
-// outcomeKnown reports whether an error proves the outcome of a call. That is the case if the handler replied, or if
-// the peer refused the call before running the handler.
+// outcomeKnown reports whether err shows for certain what happened to a call: either the remote
+// handler replied, or the peer refused the call without running it.
 func outcomeKnown(err error) bool {
 	var w *WireError
 	if errors.As(err, &w) {
@@ -227,7 +227,7 @@ func withUnknownOutcome(err error) error {
 	return &marked
 }
 
-// reason returns the reason why the connection was closed, if it was. Otherwise it returns the stream's error.
+// reason explains a stream's error. If the connection has closed, it returns the cause of that. Otherwise it returns err.
 func (c *conn) reason(err error) error {
 	if c.alive() {
 		return err

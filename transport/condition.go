@@ -17,7 +17,7 @@ const (
 	Unready Fitness = 2 // the daemon cannot serve requests
 )
 
-// Condition is a daemon's own assessment of its fitness.
+// Condition is a daemon's own report of how healthy it is, with the cause of any problem.
 type Condition struct {
 	Fitness Fitness `cbor:"1,keyasint,omitempty"`
 	Cause   string  `cbor:"2,keyasint,omitempty"`

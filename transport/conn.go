@@ -22,7 +22,8 @@ type conn struct {
 	dialled     string    // the address that was dialled; empty for an incoming connection
 	notAfter    time.Time // when the peer's certificate expires
 	idleStreams idleStreams
-	// verified is the version of the certificates and revocations against which the peer was last checked. After registration only recheckLoop uses it.
+	// verified identifies the set of certificates and revocations that the peer was last verified against.
+	// Once the connection is registered, only recheckLoop may access this field.
 	verified pki.Revision
 
 	bulk          *bulkUse    // nil unless this side dialled the connection for file transfers
@@ -184,7 +185,8 @@ func (e *Endpoint) write(ctx context.Context, s *Stream, v any) error {
 	return s.WriteFrame(ctx, b)
 }
 
-// preferRefusal returns the local refusal error, if there is one, instead of any error from sending that refusal to the peer.
+// preferRefusal returns refused if it is not nil, and err otherwise. The reason for refusing a peer
+// matters more than a failure to tell the peer about it.
 func preferRefusal(refused, err *Error) *Error {
 	if refused != nil {
 		return refused
@@ -220,7 +222,8 @@ func (e *Endpoint) run(c *conn) {
 			e.tasks.Go(c.checkPath)
 		}
 	}
-	// Only sockets for agents use backpressure. It pauses the socket's reader, which must never happen to Raft's traffic.
+	// Apply backpressure only on sockets between agents and daemons. Backpressure pauses reading from the
+	// socket, and Raft traffic must never be paused.
 	if withAgents(e.cfg.Accept, e.cfg.Identity.Subject().Kind) {
 		untrack := e.backlog.track(c.peer.Remote, c.distant(), func() uint64 { return c.qc.ConnectionStats().PacketsReceived })
 		defer untrack()

@@ -102,8 +102,8 @@ func (e *Endpoint) resolve(n fsm.NodeID) (string, bool) {
 	return e.peers.lastEndpoint(n)
 }
 
-// dial waits for the attempt in progress, or starts one when the backoff has elapsed. If ctx is done first, the attempt
-// continues for later callers.
+// dial connects to a peer. It joins a connection attempt that is in progress, or starts one after the
+// backoff. The attempt continues even if ctx is cancelled, so that later callers can use it.
 func (e *Endpoint) dial(ctx context.Context, k dialKey) (*conn, error) {
 	for {
 		a, wait, last := e.dials.join(k, e)
@@ -135,8 +135,8 @@ func (e *Endpoint) dial(ctx context.Context, k dialKey) (*conn, error) {
 	}
 }
 
-// join returns the dial attempt that is in progress for the target k, and starts one if necessary. During a backoff it returns the remaining wait instead.
-// Both results are zero if the endpoint is closed.
+// join returns the current dial attempt for k, and starts one if there is none. During a backoff, it returns a
+// nil attempt and the time left to wait. If the endpoint is closed, it returns a nil attempt and a wait of 0.
 func (d *dialer) join(k dialKey, e *Endpoint) (a *attempt, wait time.Duration, last *Error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -12,11 +12,12 @@ import (
 // incumbentTimeout is how long a node's current process has to respond when another process connects with the same node ID.
 const incumbentTimeout = 300 * time.Millisecond
 
-// methodAlive is the RPC method that checks whether a process still responds. No Forgeyard version has
-// a handler for it. The resulting refusal proves that the process is alive, just as a reply would.
+// methodAlive is the RPC method for checking that a peer still responds. It deliberately has no
+// handler, because the peer's error for an unknown method is proof enough.
 const methodAlive = "alive"
 
-// checkDuplicate refuses an incoming connection if the node's current process still responds on another connection.
+// checkDuplicate detects two processes with the same node identity. It refuses connection c if another
+// incarnation of that node is connected and still responds.
 func (e *Endpoint) checkDuplicate(ctx context.Context, c *conn) *Error {
 	node := c.peer.Node()
 	if e.cfg.Incumbent == nil || node.IsZero() {

@@ -45,16 +45,16 @@ type Config struct {
 	// AcceptHosts also lets hosts, the machines that run services, connect to this socket. Agents and hosts can still make only the calls that are meant for
 	// their own kind.
 	AcceptHosts bool
-	// Hello returns this side's current description of itself.
+	// Hello returns the message in which this endpoint describes itself to a peer during the handshake.
 	Hello func() Hello
-	// Admit decides whether a peer may use a message family (a kind of traffic, such as Raft). It is called for every incoming call and
-	// stream, after the peer's kind has been checked against the family. For a stream, method is empty. If it returns an *Error, the peer
-	// receives that code, and CodeRemoved also closes the connection. Admit is required unless Accept is empty.
+	// Admit authorizes each incoming call and stream. It runs after the endpoint has checked that this kind of peer may use
+	// the message family (a class of traffic, such as Raft). `method` is empty for a stream. If Admit returns an *Error,
+	// its code is sent to the peer. CodeRemoved also closes the connection. Admit may be nil only if Accept is empty.
 	Admit func(p Peer, fam Family, method string) error
 	// Rejected is called when this side refuses a peer, or a peer refuses this side. It must not block.
 	Rejected func(remote net.Addr, peer pki.Subject, err *Error)
-	// Incumbent returns the process that currently holds a node id. While that process responds, connections from other
-	// processes with the same id are refused. If Incumbent is nil, the later process always wins.
+	// Incumbent returns the incarnation that is currently registered for a node ID. As long as that process responds, the endpoint
+	// refuses other processes that use the same node ID. If Incumbent is nil, a newer process always replaces the older one.
 	Incumbent func(fsm.NodeID) fsm.IncarnationID
 	// Echo makes the endpoint answer the probes of package transport/echo.
 	Echo   bool
@@ -130,9 +130,8 @@ func Listen(cfg Config) (*Endpoint, error) {
 	e.peers.init(limits)
 	e.dials.init(limits)
 	e.routes.init()
-	// The stateless reset key stays the same across restarts, so that the new process can immediately reset connections
-	// that peers still have to the previous one. Each socket has its own key, because one socket must not reset the
-	// other's connections.
+	// Use the same QUIC stateless reset key after every restart, so that the new process can immediately reset its peers'
+	// stale connections. Use a different key for each socket, so that a socket cannot reset another socket's connections.
 	key := quic.StatelessResetKey(cfg.Identity.ResetKey("accept " + string(cfg.Accept)))
 	e.tr = &quic.Transport{
 		Conn:               quiet(cfg.Conn, &e.backlog),

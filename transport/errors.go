@@ -90,7 +90,7 @@ func (e *WireError) WireFields() (kind uint8, code, message, hint string, outcom
 	return e.Kind, e.Code, e.Message, e.Hint, e.OutcomeUnknown
 }
 
-// wireFielder is an error that provides its own fields for sending, as cluster.Error does.
+// wireFielder is implemented by errors, such as cluster.Error, that define how they are encoded for a peer.
 type wireFielder interface {
 	WireFields() (kind uint8, code, message, hint string, outcomeUnknown bool)
 }
@@ -111,8 +111,8 @@ func wireError(err error) *WireError {
 	return w
 }
 
-// clip truncates a text and removes invalid UTF-8 from it. The peer's codec would otherwise reject the whole error, and
-// its reason would be lost.
+// clip prepares an error's text for sending to a peer, by truncating it and removing invalid UTF-8.
+// Otherwise the peer's decoder would reject the whole error message.
 func clip(s string) string {
 	return strings.ToValidUTF8(s[:min(len(s), maxWireText)], "")
 }

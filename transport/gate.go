@@ -24,7 +24,7 @@ type visit struct {
 	gone atomic.Bool
 }
 
-// leave releases the slot, and reports whether it was still held.
+// leave stops counting the connection towards the limit on unauthenticated connections. It returns false if that was already done.
 func (v *visit) leave() bool {
 	held := v.gone.CompareAndSwap(false, true)
 	if held {
@@ -37,8 +37,8 @@ type visitKey struct{}
 
 var errFull = errors.New("the connection limit has been reached")
 
-// enter reserves a slot for an incoming connection when its first packet arrives. The slot is always
-// released, because ctx is cancelled when the connection closes.
+// enter reserves a slot for an incoming connection when its first packet arrives. The slot cannot
+// leak: it is released at the latest when the connection closes, which cancels ctx.
 func (e *Endpoint) enter(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
 	waiting := int(e.gate.waiting.Add(1))
 	if waiting > e.limits.Handshakes || waiting+e.peers.total() > e.limits.Connections || !e.tasks.Begin() {
@@ -51,8 +51,8 @@ func (e *Endpoint) enter(ctx context.Context, info *quic.ClientInfo) (context.Co
 		if !v.leave() {
 			return
 		}
-		// The connection was closed before the peer sent its hello message. Either the TLS handshake failed, or the peer was refused, which has already been
-		// reported.
+		// The connection was closed before the peer sent its hello message. Report that only if the TLS
+		// handshake failed. If this node refused the peer, the refusal has already been reported.
 		var err *Error
 		if errors.As(classify(context.Cause(ctx)), &err) && (err.Code == CodeNetwork || err.Code == CodeNoCertificate) {
 			e.rejected(info.RemoteAddr, pki.Subject{}, err)

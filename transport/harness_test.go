@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// early returns a validity that begins before the start time of synctest bubbles.
+// early returns a certificate validity period that starts in 1970, so that certificates are also valid under synctest's fake clock.
 func early() pki.Validity { return pki.Validity{NotBefore: time.Unix(0, 0)} }
 
 func nodeID() fsm.NodeID { return fsm.NodeID(ulid.Make()) }
@@ -53,7 +53,7 @@ func (r *refusals) add(_ net.Addr, _ pki.Subject, err *transport.Error) {
 	r.hit <- struct{}{}
 }
 
-// next waits for a refusal.
+// next waits until the endpoint has refused a connection, and returns the error that it reported.
 func (r *refusals) next(t *testing.T) *transport.Error {
 	t.Helper()
 	select {
@@ -127,7 +127,7 @@ func listen(t *testing.T, o options) *side {
 	return s
 }
 
-// node starts a node's endpoint that accepts nodes.
+// node starts an endpoint that has a node certificate, and accepts connections from other nodes.
 func node(t *testing.T, ca *pki.Authority) *side {
 	t.Helper()
 	return listen(t, options{identity: identity(t, ca, pki.Node(ca.Cluster(), nodeID())), accept: pki.KindNode})

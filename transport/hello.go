@@ -21,8 +21,8 @@ type Hello struct {
 	Endpoint    string            `cbor:"7,keyasint,omitempty"` // the host:port at which the sender can be dialled; at most fsm.MaxEndpoint bytes
 }
 
-// greeting is the first frame that the dialling side sends. It holds either a hello, or the reason for rejecting the peer. The
-// reason needs a frame because QUIC omits it if a connection is closed before the handshake is confirmed (RFC 9000, section 10.2.3).
+// greeting is the first frame that the dialling side sends. It holds either a hello or the dialler's reason for rejecting the peer. The
+// reason cannot be sent as QUIC's close reason, because QUIC drops that until the handshake is confirmed (RFC 9000, section 10.2.3).
 type greeting struct {
 	Hello   Hello    `cbor:"1,keyasint,omitzero"`
 	Refused *refusal `cbor:"2,keyasint,omitempty"`

@@ -50,7 +50,7 @@ func TestInvalidCertificateIsRefusedWithAReason(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			raw, err := dialRaw(t, server.Addr(), c.cert)
 			mine := server.refused.next(t)
-			if err == nil { // If there is an error, the refusal arrived before the dial finished.
+			if err == nil { // The dial can succeed before the server's refusal arrives, so wait for the connection to close.
 				<-raw.Context().Done()
 				err = context.Cause(raw.Context())
 			}
@@ -121,7 +121,8 @@ func TestClientRefusesAServerWithAnInvalidCertificate(t *testing.T) {
 			require.Equal(t, c.want, client.refused.next(t).Code)
 			theirs := server.refused.next(t)
 			require.Equal(t, c.want, theirs.Code)
-			// Skip this check for a certificate of another cluster, because then each side refuses the other independently.
+			// Normally the server learns of the rejection from the client. If they belong to different clusters,
+			// the server also rejects the client itself, so its error may be a local one.
 			if name != "other cluster" {
 				require.True(t, theirs.Remote)
 			}

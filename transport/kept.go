@@ -4,8 +4,8 @@ package transport
 
 import "sync"
 
-// maxIdleStreams limits the idle streams of one connection. Each costs both sides a stream, and the called side a
-// waiting goroutine.
+// maxIdleStreams limits the idle streams that one connection keeps for reuse. Each uses resources at
+// both ends, including a blocked goroutine on the server.
 const maxIdleStreams = 4
 
 // idleStreams holds the call streams of one connection that are available for reuse. Each peer makes several calls a

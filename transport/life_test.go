@@ -111,7 +111,7 @@ func TestConnectionClosesWhenItsCertificateExpires(t *testing.T) {
 	})
 }
 
-// await waits for a refusal like refusals.next, but with a longer timeout.
+// await waits up to d for the transport to report a refusal, and returns that error.
 func await(t *testing.T, r *refusals, d time.Duration) *transport.Error {
 	t.Helper()
 	select {
@@ -290,7 +290,7 @@ func TestUnresolvablePeerIsDialledAtItsLastAdvertisedAddress(t *testing.T) {
 	require.NoError(t, server.Call(soon(t), client.id, transport.FamilyControl, "echo", 1, nil), "dialled at the endpoint of the last hello")
 }
 
-// If another caller establishes a connection between a caller's lookup and its dial, that connection is reused.
+// A call finds no connection to the peer, but another call opens one before it can dial. The first call must reuse that connection.
 func TestCallReusesAConcurrentlyOpenedConnection(t *testing.T) {
 	ca := authority(t)
 	var hellos atomic.Int64

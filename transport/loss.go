@@ -46,8 +46,8 @@ func (p packetCounts) plus(q packetCounts) packetCounts {
 	return packetCounts{p.sent + q.sent, p.received + q.received}
 }
 
-// connectionEnd identifies the dialling or the accepting end of a connection. A probe must say whose packet
-// counts it carries, because Forgeyard before 0.9.0 echoes the dialler's counts instead of sending its own.
+// connectionEnd identifies the dialling or the accepting side of a connection. A probe packet uses it to say which side's packet
+// counts it carries. That is needed because a peer older than Forgeyard 0.9.0 echoes the dialler's counts instead of sending its own.
 type connectionEnd byte
 
 const (
@@ -55,7 +55,7 @@ const (
 	acceptingEnd
 )
 
-// countsSize is the size of a connectionEnd and two counts.
+// countsSize is the size in bytes of a probe packet's header: a connectionEnd, then the numbers of sent and received packets.
 const countsSize = 1 + 8 + 8
 
 // put writes one end's counts of sent and received packets to the start of a probe packet.
@@ -68,7 +68,7 @@ func (p packetCounts) put(probe []byte, of connectionEnd) {
 }
 
 // countsIn decodes the counts of sent and received packets from a probe packet. It returns false if
-// the packet is too short, or holds the counts of the connection's other end.
+// the packet is too short, or if its counts are not from the requested end of the connection.
 func countsIn(probe []byte, of connectionEnd) (packetCounts, bool) {
 	if len(probe) < countsSize || connectionEnd(probe[0]) != of {
 		return packetCounts{}, false

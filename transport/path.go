@@ -16,7 +16,8 @@ const packetSize = 1200
 const (
 	// pathProbeSize is the largest datagram that quic-go puts into a packet of packetSize.
 	pathProbeSize = packetSize - 37
-	// pathProbeEvery is the number of seconds between an answered full-size probe packet and the next probe.
+	// pathProbeEvery is how many seconds to wait after a successful path probe before sending the next. A
+	// probe checks that full-size packets reach the peer.
 	pathProbeEvery = 5
 	// maxLostPathProbes is how many consecutive probes may go unanswered before the connection is closed.
 	// A probe counts as lost only if other packets are arriving.

@@ -10,8 +10,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// recheckInterval is the longest time that a connection stays open after a revocation or after a certificate file is
-// replaced.
+// recheckInterval is how often the certificates of open connections are verified again. It bounds how
+// long a revocation or a replaced certificate file takes to affect them.
 const recheckInterval = time.Second
 
 func (e *Endpoint) recheckLoop() {
@@ -32,9 +32,8 @@ func (e *Endpoint) recheckLoop() {
 	}
 }
 
-// recheck closes a connection if the peer's certificate is no longer valid, or if our own has been replaced. It uses a
-// normal close code and never a refusal, because the peer may have a newer certificate by now, which the next handshake
-// will verify.
+// recheck closes a connection if the peer's certificate is no longer valid, or if this endpoint's certificate has been replaced.
+// It closes with CodeShutdown rather than a refusal, so that the peer reconnects. The peer may have a valid certificate by then.
 func (e *Endpoint) recheck(c *conn, now pki.Revision) {
 	want := pki.Expect{Purpose: pki.AsClient, Kind: c.peer.Subject.Kind}
 	if c.dialled != "" {

@@ -86,7 +86,7 @@ func (r *routes) stream(fam Family) StreamHandler {
 	return r.streams[fam]
 }
 
-// opening is the first frame of each call or stream. Only the stream that carries the hello has none.
+// opening is the first frame of each call or stream, except for the stream of the connection's hello handshake.
 type opening struct {
 	Call    bool          `cbor:"1,keyasint"` // true for a call, which is one request and one reply; false for a stream
 	Method  string        `cbor:"2,keyasint,omitempty"`
@@ -101,7 +101,7 @@ const maxOpening = 512
 const (
 	statusOK      = 0
 	statusError   = 1    // a WireError follows
-	statusRefused = 2    // a refusal follows
+	statusRefused = 2    // the call was refused, and the reason follows the status byte
 	statusAgain   = 0x80 // a flag: another call may follow on this stream
 )
 
@@ -249,8 +249,8 @@ func (e *Endpoint) serveCalls(s *Stream, open opening) {
 	}
 }
 
-// nextCall waits for another call on the stream. It has no timeout, because the number of the caller's streams is
-// already limited, and closing the stream from this side could race with a new call.
+// nextCall waits for the client to reuse the stream for another call. There is no idle timeout, because closing the
+// stream here could race with a new call. Idle streams cannot pile up, since each client may open only a limited number.
 func (e *Endpoint) nextCall(s *Stream) (opening, error) {
 	var open opening
 	b, err := s.readUpTo(s.Context(), maxOpening)

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// quietSocket is a net.UDPConn that reads and writes with raw system calls. An ordinary system call wakes the runtime's
-// monitor thread, which then polls every 20 µs. At a few packets a second, that costs more than the packets do.
+// quietSocket is a net.UDPConn that saves CPU time by using raw system calls. An ordinary system call wakes the Go runtime's
+// sysmon thread, which then polls every 20 µs. At a few packets a second, that polling costs more than handling the packets.
 type quietSocket struct {
 	*net.UDPConn
 	raw syscall.RawConn

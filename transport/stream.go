@@ -1,4 +1,4 @@
-// This file defines Stream, which carries length-prefixed frames of one family over one QUIC stream.
+// This file defines Stream, which carries length-prefixed frames over one QUIC stream. All of its frames belong to one protocol family, such as Raft.
 
 package transport
 
@@ -17,8 +17,8 @@ type Stream struct {
 	qs  *quic.Stream
 	fam Family
 
-	// release tells the connection that this stream no longer needs it. It is set only on connections for
-	// file transfers, which close when idle. It is a pointer so that Stream stays comparable.
+	// The callback "release" marks this stream as finished, so that its connection can close once it is idle. It is
+	// set only on connections for file transfers. It is a pointer because a func field would make Stream incomparable.
 	release *func()
 }
 

@@ -1,4 +1,4 @@
-// This file contains the kinds of work that routes start, and the maintenance states that forbid them.
+// This file classifies API routes by the kind of work that they start, and says which kinds each maintenance state forbids.
 
 package access
 
@@ -14,7 +14,7 @@ type Activity uint8
 // These are the kinds of work that cluster maintenance can forbid.
 const (
 	Write      Activity = iota + 1 // any write of users' data, such as a run, a source archive or a release
-	Promotion                      // moving a release channel
+	Promotion                      // pointing a channel to another release
 	Deployment                     // deploying policy modules or the daemon's binary
 )
 

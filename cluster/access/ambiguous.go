@@ -15,8 +15,9 @@ import (
 // value.
 type structFields map[reflect.Type][]reflect.StructField
 
-// check reads the next JSON value from d, which must be well-formed, and rejects duplicate keys and null elements in it. `under`
-// is the value's key, and `into` is the Go type that it will be decoded into. The result reports whether the value itself is null.
+// check reads the next JSON value from d, and returns an error if it contains a duplicate key or a null
+// list element. The JSON must be well-formed. `under` is the key that holds the value, and `into` is the
+// Go type that the value will be decoded into. The result `null` is true if the whole value is null.
 func (s structFields) check(d *json.Decoder, under string, into reflect.Type) (null bool, err error) {
 	t, err := d.Token()
 	open, nested := t.(json.Delim)
@@ -50,8 +51,8 @@ func (s structFields) check(d *json.Decoder, under string, into reflect.Type) (n
 	return false, err
 }
 
-// member returns the name and Go type into which the JSON decoder stores an object's key or a list's
-// element. Struct fields match case-insensitively, but map keys do not: "PATH" and "path" are different.
+// member finds where encoding/json would store the given key when decoding into the type "of". It returns the name and type of
+// that field or element. Struct fields match case-insensitively, but map keys do not, so "PATH" and "path" are different keys.
 func (s structFields) member(of reflect.Type, key string) (name string, value reflect.Type) {
 	switch of.Kind() {
 	case reflect.Map, reflect.Slice, reflect.Array:

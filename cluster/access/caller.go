@@ -40,8 +40,8 @@ func NewCaller(m Means, name, id string, permissions ...Permission) Caller {
 // Permissions returns the caller's permissions, including the scoped ones.
 func (c Caller) Permissions() []Permission { return slices.Clone(c.permissions) }
 
-// May reports whether the caller holds a permission without a scope. It is always false for a permission that is
-// neither Known nor Custom.
+// May reports whether the caller has permission p for all resources, not just for particular ones. It
+// is always false if p is neither a built-in nor a custom permission.
 func (c Caller) May(p Permission) bool {
 	return slices.Contains(c.permissions, p) && (p.Known() || p.Custom())
 }
@@ -51,7 +51,8 @@ func (c Caller) String() string {
 	if c.Name == "" {
 		return string(c.Means)
 	}
-	// A console session gets the same name that its user has in the API. Otherwise users could approve their own promotions in the console.
+	// Give a user the same name in a console session as in the API. Otherwise a user could request a
+	// promotion through the API, and approve it in the console as if they were someone else.
 	if c.Means == BySession {
 		return c.Name
 	}

@@ -173,8 +173,8 @@ func statusOf(e *cluster.Error) int {
 	return http.StatusInternalServerError
 }
 
-// retryAfter returns the value of Retry-After in seconds, or 0 for none. An election takes about a second, and a lost
-// quorum lasts longer.
+// retryAfter returns the Retry-After header's value in seconds, or 0 to omit the header. The usual value is one
+// second, about the length of an election. It is higher after a loss of quorum, which takes longer to resolve.
 func retryAfter(status int, p Problem) int {
 	switch {
 	case status != http.StatusServiceUnavailable:
@@ -197,9 +197,9 @@ func tooLarge(long *http.MaxBytesError) *Fault {
 	return ErrTooLarge.Because("the body is larger than %d bytes", long.Limit)
 }
 
-// ReadJSON decodes one JSON document into v. It rejects unknown fields, trailing data, and a body above the limit set
-// by LimitBody (MaxBody by default). It also rejects invalid Unicode, which the decoder would replace with U+FFFD, so
-// that a different command would run than was sent. Its errors are *Fault.
+// ReadJSON decodes the request's JSON body into v. It rejects unknown fields, trailing data, and a body above
+// the limit set by LimitBody (MaxBody by default). It also rejects invalid Unicode, because the decoder would
+// silently replace it with U+FFFD and could thus alter a submitted command. Its errors are *Fault.
 func ReadJSON(w http.ResponseWriter, r *http.Request, v any) error {
 	if _, bounded := r.Body.(boundedBody); !bounded {
 		LimitBody(w, r, MaxBody)

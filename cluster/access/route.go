@@ -100,8 +100,8 @@ type Route struct {
 	Permission Permission
 	Handler    http.Handler
 
-	// Scope supports callers whose permission is limited to certain names, such as one repository. They
-	// are admitted if the request concerns one of those names. If Scope is nil, they are rejected.
+	// Scope tells which resource a request is about. A caller whose permission covers only some resources, such
+	// as one repository, may use the route for those. If Scope is nil, such callers cannot use the route at all.
 	Scope *Scope
 
 	// Upload is the maximum body size in bytes of a route that takes an upload instead of JSON. Zero means a JSON route, to

@@ -66,10 +66,10 @@ func (p Permission) Check(custom []Permission) error {
 	return nil
 }
 
-// Project returns the name that a scope must cover to grant access to a whole project, such as to its releases.
+// Project returns the resource name for permission checks on a whole project, such as access to its releases.
 func Project(project string) string { return project + "/" }
 
-// Scopes are the names and prefixes for which a caller holds a permission.
+// Scopes lists the objects, such as repositories, for which a caller has a permission. They are matched by exact name or by name prefix.
 type Scopes struct {
 	Names    []string
 	Prefixes []string // the empty prefix means that the permission is unrestricted
@@ -80,7 +80,8 @@ func (s Scopes) Cover(name string) bool {
 	return slices.Contains(s.Names, name) || slices.ContainsFunc(s.Prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
-// Scopes returns the scopes in which the caller holds permission p, which must itself have no scope. List handlers use them to filter their results.
+// Scopes returns the names and name prefixes for which the caller has permission p. p must be a plain
+// permission, without a scope suffix. Handlers that list resources use the result as a filter.
 func (c Caller) Scopes(p Permission) (s Scopes) {
 	if c.May(p) {
 		return Scopes{Prefixes: []string{""}}
@@ -103,13 +104,13 @@ func (c Caller) Scopes(p Permission) (s Scopes) {
 // MayOn reports whether the caller has a permission for the given name, either without a scope or with a scope that covers the name.
 func (c Caller) MayOn(p Permission, name string) bool { return c.Scopes(p).Cover(name) }
 
-// MaySomewhere reports whether the caller has a permission for at least one name.
+// MaySomewhere reports whether the caller has the permission p for at least one resource, such as a single project or environment.
 func (c Caller) MaySomewhere(p Permission) bool {
 	s := c.Scopes(p)
 	return len(s.Names)+len(s.Prefixes) > 0
 }
 
-// Demand returns an ErrDenied unless the caller holds the permission for the name.
+// Demand returns ErrDenied unless c has permission p on the named resource.
 func (c Caller) Demand(p Permission, name string) error {
 	if c.MayOn(p, name) {
 		return nil
@@ -120,13 +121,13 @@ func (c Caller) Demand(p Permission, name string) error {
 	return ErrDenied.Because("%s lacks the permission %s for %.200q", c, p, name)
 }
 
-// Scope lets callers use a route although they have its permission only for certain
-// names. A route without a Scope requires the unlimited permission.
+// Scope opens an API route to callers whose permission is limited to particular resources, such as one
+// repository. A route without a Scope requires the permission for all resources.
 type Scope struct {
-	// Of is the kind of name that the caller's scope must cover, such as "repository".
+	// Of is the kind of resource by which permissions for this route can be limited, such as "repository".
 	Of string
-	// Name returns the name of the resource that a request concerns, which the caller's scope must cover. It is nil if the route
-	// concerns no single resource. Any scope is then accepted, and the handler must filter its results by the caller's Scopes.
+	// Name extracts the resource's name from a request. The caller's scope must include that name. Name is nil for a route that is
+	// not about a single resource. Such a route accepts any scope, so its handler must filter the results by the caller's Scopes.
 	Name func(http.ResponseWriter, *http.Request) (string, error)
 }
 

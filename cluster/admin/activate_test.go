@@ -1,4 +1,4 @@
-// This file tests a request to activate a feature version that arrives just before Raft has recorded a member's upgrade.
+// This file tests a race in activating a feature version: a member has just been upgraded, but Raft has not recorded that yet.
 
 package admin_test
 

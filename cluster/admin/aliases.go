@@ -4,7 +4,7 @@ package admin
 
 import "github.com/forgeyard/forgeyard/cluster/model"
 
-// Types that package model defines and documents.
+// These are aliases for types of package model, which documents them.
 type (
 	ActivateRequest = model.ActivateRequest
 	Activation      = model.Activation

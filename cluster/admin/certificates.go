@@ -77,8 +77,8 @@ func (o *Operator) ownCertificates() (n NodeCertificate) {
 	return n
 }
 
-// Revoke makes every member refuse the certificates and close their connections. A member's current
-// certificate is revoked only if the cluster can safely lose that member.
+// Revoke makes every member refuse the given certificates and close the connections that use them. A
+// certificate that a member currently uses is revoked only if the cluster can safely lose that member.
 func (o *Operator) Revoke(ctx context.Context, req RevokeRequest) (Revoked, error) {
 	if n := len(req.Certificates); n == 0 || n > maxRevokedAtOnce {
 		return Revoked{}, access.ErrBadRequest.Because("certificates: list between 1 and %d certificates", maxRevokedAtOnce)

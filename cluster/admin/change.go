@@ -40,8 +40,8 @@ func checkRequest(r Request, c Change) error {
 	return c.Verdict.Err()
 }
 
-// run plans a membership change, applies it, and waits for the roles to move. The request refers to the member by id, so that a retry affects the same
-// member. If the parameter "vacates" is true, the member must end up without any role.
+// run performs a membership change, first as a dry run and then for real, and waits for the roles to move. The real request names
+// the member by id, so that a retry cannot affect a different member. If "vacates" is true, run waits until the member owns no role.
 func (o *Operator) run(ctx context.Context, kind string, req Request, vacates bool, call func(context.Context, Request) (Change, error)) (Change, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -96,8 +96,8 @@ func handedOver(v cluster.View, c Change) bool {
 	return c.Kind == "LeaderTransfer" && v.KnownLeader == c.Node || c.Kind == "Drain" && m.State == fsm.Draining && v.KnownLeader != c.Node
 }
 
-// doneUnderOlderLeader completes the result c from the local view, and adds a warning. It is used when
-// the new leader runs an older Forgeyard version, which does not support the call.
+// doneUnderOlderLeader is the fallback for when leadership has moved to a daemon whose Forgeyard version is
+// too old for the requested operation. It fills in the result c from this node's own view, and adds a warning.
 func (o *Operator) doneUnderOlderLeader(c Change) Change {
 	v := o.cfg.Backend.View()
 	c.After = Placement{Leader: nameOf(v.View, v.KnownLeader), Roles: []Owner{}}
@@ -153,8 +153,9 @@ func (o *Operator) serveSettle(ctx context.Context, req settleRequest) (Placemen
 	}
 }
 
-// vacated reports whether a node is not the leader, owns no role, and has no role instance that is still stopping. A new leader
-// may have no health report from the node yet. In that case, vacated returns true only after the node's guards would have expired.
+// vacated reports whether node n has handed over all its work: it is not the leader, owns no role, and has no
+// role instance that is still stopping. The last condition comes from the node's health report, which a new
+// leader may not have yet. Without a report, `waited` must be long enough for the node's guards to have expired.
 func (o *Operator) vacated(v fsm.View, n fsm.NodeID, waited time.Duration) bool {
 	owns := slices.ContainsFunc(v.Roles, func(g fsm.RoleGrant) bool { return g.Owner == n })
 	r, fresh := o.report(n)

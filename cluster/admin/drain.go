@@ -77,7 +77,7 @@ func (o *Operator) serveDrain(ctx context.Context, v fsm.View, req Request) (Cha
 	return c, o.beginDrain(ctx, v, up, m)
 }
 
-// beginDrain commits Draining and, when the member is this leader, hands leadership over.
+// beginDrain sets the state of member m to Draining. If m is this node, which is the leader, it also transfers the leadership.
 func (o *Operator) beginDrain(ctx context.Context, v fsm.View, up membership.Reachable, m fsm.Member) error {
 	var target fsm.Member
 	var err error
@@ -96,7 +96,7 @@ func (o *Operator) beginDrain(ctx context.Context, v fsm.View, up membership.Rea
 	ctx = context.WithoutCancel(ctx)
 	if err = o.transferTo(ctx, target); err != nil && m.State == fsm.Active {
 		if undo := o.setState(ctx, m, fsm.Active); undo != nil {
-			return undo // This node no longer leads, so the caller repeats the drain on the next leader.
+			return undo // This node is no longer the leader, so the caller retries the drain on the new leader.
 		}
 	}
 	return err

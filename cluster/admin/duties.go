@@ -1,4 +1,5 @@
-// This file contains the leader's background tasks: transferring leadership when it should not lead, finishing removals, and expiring maintenance.
+// This file contains the leader's background tasks. They transfer leadership if this node should not
+// lead, finish removing members, and turn off cluster maintenance when it expires.
 
 package admin
 
@@ -32,7 +33,7 @@ func (o *Operator) Run(ctx context.Context) error {
 		if err == nil {
 			failure = ""
 		} else {
-			wake = nil // Ignore view changes for now: a rejected command changes the view too, and would cause an immediate retry.
+			wake = nil // Do not wake up on a view change. The rejected command itself changes the view, so it would be retried without a pause.
 			if err.Error() != failure && ctx.Err() == nil {
 				o.cfg.Logger.Warn("a background task of the leader failed and will be retried", "error", err)
 			}
@@ -80,8 +81,8 @@ func (o *Operator) handOverIfUnfit(ctx context.Context, v fsm.View) error {
 	return o.transferTo(ctx, target)
 }
 
-// handOverIfImpaired transfers leadership away from a node that is much slower than the others or cannot write to its disk. The node
-// stays leader if too few voters have a working disk to elect a successor. That is acceptable, because it can still run its roles.
+// handOverIfImpaired transfers leadership if this node is sick or cannot write to its disk. It does not if too few voters
+// have a working disk to elect a successor. Staying leader is then acceptable, because this node can still run its roles.
 func (o *Operator) handOverIfImpaired(ctx context.Context, v fsm.View) error {
 	condition := o.cfg.Backend.View().Condition
 	why := cmp.Or(condition.DiskFault, condition.SicknessOf(o.self()))
@@ -103,8 +104,8 @@ func (o *Operator) finishRemovals(ctx context.Context, v fsm.View) (err error) {
 			err = errors.Join(err, o.expel(ctx, m))
 		}
 	}
-	// Remove from Raft's configuration any node that is no longer a member. A node that was removed while it was joining may have been added there
-	// afterwards.
+	// Drop removed members from Raft's configuration. If a node is removed while it is joining, the join
+	// may still add it to the configuration after the removal.
 	for _, n := range o.cfg.Raft.Suffrage().Nonvoters {
 		if v.Tombstoned(n) {
 			err = errors.Join(err, o.cfg.Raft.RemoveServer(ctx, n))

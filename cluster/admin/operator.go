@@ -52,7 +52,7 @@ type Config struct {
 	Report func(context.Context, error)
 }
 
-// Operator serves the commands on one node. It is safe for concurrent use.
+// Operator serves the cluster's administrative commands, such as drain and remove, on one node. It is safe for concurrent use.
 type Operator struct {
 	cfg    Config
 	scopes *exclusive.Operations // used for TrustRootRotation only
@@ -90,8 +90,8 @@ func New(cfg Config) *Operator {
 	return o
 }
 
-// exclusively returns a call that runs on the leader, one administrative command at a time. It starts from a linearizable view, so that its safety check
-// sees every earlier change by other operators.
+// exclusively wraps an administrative command so that it runs on the leader, and never concurrently with
+// another one. The callback "serve" gets a linearizable view, so its safety checks see all earlier changes.
 func exclusively[Req, Resp any](o *Operator, method string, serve func(context.Context, fsm.View, Req) (Resp, error)) *membership.LeaderCall[Req, Resp] {
 	return membership.NewLeaderCall(o.cfg.Backend, o.cfg.Control, method, func(ctx context.Context, req Req) (resp Resp, err error) {
 		select {
@@ -155,8 +155,8 @@ func (o *Operator) CanStop(ctx context.Context, node string) (membership.Verdict
 	return membership.CanStop(v, o.reachable(ctx, v), m.Node), nil
 }
 
-// CheckStop is like CanStop, but returns an error if the member must not be stopped. It is meant for
-// roles, whose code knows nothing about Raft voters.
+// CheckStop is like CanStop, but reduces the verdict to an error, which is nil if the member may be
+// stopped. Code in roles can therefore use it without knowing about Raft voters.
 func (o *Operator) CheckStop(ctx context.Context, node fsm.NodeID) error {
 	verdict, err := o.CanStop(ctx, node.String())
 	if err != nil {

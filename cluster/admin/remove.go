@@ -50,7 +50,8 @@ func (o *Operator) serveRemove(ctx context.Context, v fsm.View, req Request) (Ch
 		return c, o.expel(ctx, m)
 	}
 	if m.State == fsm.Draining && req.ExpectedConfig+1 == v.Config {
-		// Skip the check that the membership is unchanged. This command has itself changed it, by draining the member under the previous leader.
+		// Skip the ExpectedConfig check. The only membership change since the request was made by this same
+		// removal, which drained the member before the leader changed.
 		req.ExpectedConfig = 0
 	}
 	if err := checkRequest(req, c); err != nil {
@@ -78,7 +79,7 @@ func (o *Operator) beginLeaving(ctx context.Context, v fsm.View, up membership.R
 		return cluster.ErrNotLeader // the caller repeats the command on the new leader
 	}
 	if up[m.Node] {
-		// Wait for the member's roles to move. If no other node can run a role, the removal itself takes it from the member.
+		// Wait for the member's roles to move to other nodes. A role that cannot move is not an error, because removing the member revokes it.
 		if _, err := o.serveSettle(ctx, settleRequest{Vacate: m.Node}); err != nil && !errors.Is(err, ErrUnfinished) {
 			return err
 		}
@@ -86,12 +87,12 @@ func (o *Operator) beginLeaving(ctx context.Context, v fsm.View, up membership.R
 	return o.setState(ctx, m, fsm.Leaving)
 }
 
-// expel finishes the removal of a member that is Leaving or never finished joining.
+// expel performs the last steps of removing a member from the cluster. The member's state must be Leaving or Joining.
 func (o *Operator) expel(ctx context.Context, m fsm.Member) error {
 	step, cancel := context.WithTimeout(ctx, cluster.DefaultRequestTimeout)
 	defer cancel()
 	if m.State != fsm.Joining { // A member that is still joining has never voted.
-		// The maintenance guard reads the committed view again, because m may have been read before the member was drained.
+		// Do not rely on m.State, which may date from before the member was drained. AwaitMaintenanceGuard checks the current state.
 		_, err := cluster.AwaitMaintenanceGuard(step, o.cfg.Backend, o.cfg.Now, cluster.RemoveVoter, m.Node)
 		if o.cfg.Backend.View().Tombstoned(m.Node) {
 			return nil

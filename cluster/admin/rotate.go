@@ -47,7 +47,8 @@ func (o *Operator) serveRotate(ctx context.Context, v fsm.View, req RotateReques
 	}
 	op, held := o.scopes.Current(fsm.TrustRootRotation)
 	if !held {
-		// Each step is a single Raft command, so a process that died while holding the lock has left nothing half done.
+		// It is safe to take over an abandoned lock. Each rotation step is a single Raft command, so the
+		// previous holder cannot have left one half done.
 		_, abandoned := exclusive.StateOf(v, fsm.TrustRootRotation)
 		if op, err = o.scopes.Begin(ctx, exclusive.Request{Scope: fsm.TrustRootRotation, Abandoned: abandoned.Epoch}); err != nil {
 			return out, err
@@ -67,9 +68,10 @@ func (o *Operator) serveRotate(ctx context.Context, v fsm.View, req RotateReques
 	return out, errors.Join(err, op.Complete(release))
 }
 
-// pruneRevokedBefore returns a cutoff time: revocations that expire before it are dropped. Retiring a CA needs one free entry in the
-// revocation list. If the list is full, the cutoff covers the old CA's whole lifetime, because revocations of its certificates are no
-// longer needed. Entries do not name their issuer, so this may also drop revocations under the new CA. It therefore requires req.Force.
+// pruneRevokedBefore returns the cutoff for pruning the revocation list: entries that expire earlier are dropped.
+// The cutoff is normally now. But retiring a CA needs a free entry, so if the list is full, the cutoff moves past
+// the old CA's expiry. That drops the revocations of the old CA's certificates, which are no longer needed. It may
+// also drop some of the new CA's, because entries do not name their issuer. This case therefore requires req.Force.
 func pruneRevokedBefore(list []fsm.Revocation, req RotateRequest, now fsm.UnixMilli) (fsm.UnixMilli, error) {
 	hasRoom := len(list) < fsm.MaxRevoked || slices.ContainsFunc(list, func(r fsm.Revocation) bool { return r.Expires < now })
 	if req.Retire == 0 || hasRoom {
@@ -79,8 +81,8 @@ func pruneRevokedBefore(list []fsm.Revocation, req RotateRequest, now fsm.UnixMi
 		return 0, ErrRotation.Because("the list of revoked certificates is full, and retiring the old authority needs one more entry").
 			Hinted("add --force to drop the entries that expire no later than the old authority; then repeat any revocation made since pki rotate switch")
 	}
-	// Drop at least the entry that expires first. The old authority's expiry may not be late enough,
-	// because revocations by serial number outlast every certificate authority.
+	// Make sure that at least one entry is dropped, namely the one that expires first. A cutoff at the old
+	// CA's expiry might drop none, because revocations by serial number expire later than any CA.
 	first := slices.MinFunc(list, func(a, b fsm.Revocation) int { return cmp.Compare(a.Expires, b.Expires) })
 	return max(req.Retire, first.Expires) + 1, nil
 }

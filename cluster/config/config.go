@@ -167,8 +167,8 @@ type Retention struct {
 	Releases time.Duration `ron:"releases" doc:"how long a release is kept that no channel, environment or rollback needs; 0s keeps all"`
 }
 
-// Secrets configures the keys with which stored secrets are encrypted. The default is a key file that need not exist. A fleet can therefore get its first
-// key without a new setting, which older versions of Forgeyard would reject as unknown.
+// Secrets configures the keys that encrypt stored secrets. Keys defaults to a fixed file, which need not exist. A fleet can therefore get
+// its first key without changing its configuration. That matters because older Forgeyard versions would reject this setting as unknown.
 type Secrets struct {
 	Keys []SecretRef `ron:"keys" doc:"files with one key on each line, the same on every daemon; the first key encrypts"`
 }
@@ -179,8 +179,7 @@ type Log struct {
 	Format Format `ron:"format" choices:"Text,Json" doc:"Text or Json"`
 }
 
-// Default returns the defaults. The TLS references and the admin socket follow
-// data_dir and are filled in by Load.
+// Default returns the default configuration. It omits the paths of the TLS files and of the admin socket, which Load derives from data_dir.
 func Default() Config {
 	return Config{
 		Cluster: Cluster{
@@ -284,7 +283,7 @@ func (l *Level) UnmarshalText(b []byte) error {
 // Audience says who may read something: only callers with the required permission (Permission), or everyone (Public).
 type Audience string
 
-// Everyone is the audience that needs no permission.
+// Everyone is the Audience that includes all callers, whatever their permissions.
 const Everyone Audience = "Public"
 
 // UnmarshalText implements encoding.TextUnmarshaler.

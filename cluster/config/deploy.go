@@ -53,8 +53,8 @@ func (h HookKeys) String() string {
 
 const aliasPrefix = "OPENAGENTS_"
 
-// deployAliases maps settings to their environment variables in OpenAgents, the system on which the deployment
-// transaction is modelled.
+// deployAliases maps deployment settings to alternative environment variable names. The names come
+// from OpenAgents, the system on which Forgeyard's deployment protocol is modelled.
 var deployAliases = map[string]string{
 	"deploy.enabled":             "OPENAGENTS_FEATURE_FORGE_DEPLOY",
 	"deploy.boot_convergence":    "OPENAGENTS_FEATURE_BOOT_CONVERGENCE",

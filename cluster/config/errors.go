@@ -15,7 +15,7 @@ const (
 	CodeSyntax       = "FY-CONFIG-002" // not RON, or a field or value of the wrong shape
 	CodeInvalid      = "FY-CONFIG-003" // a value that is out of bounds or contradicts another
 	CodeNotLoopback  = "FY-CONFIG-004" // the API listens on a non-loopback address without TLS
-	CodeInlineSecret = "FY-CONFIG-005" // key material instead of a reference
+	CodeInlineSecret = "FY-CONFIG-005" // a secret is written into the configuration, instead of referenced
 	CodeIdentity     = "FY-CONFIG-006" // the data directory belongs to another node or cluster
 	CodeUnknownEnv   = "FY-CONFIG-007" // a FORGEYARD_ variable that matches no setting
 )
@@ -54,7 +54,7 @@ func (e Errors) Unwrap() []error {
 	return all
 }
 
-// refuse returns an error that points at v and has a code other than CodeSyntax.
+// refuse returns an error with the given code, located at the value v. Use it for errors that should not get the default code, CodeSyntax.
 func refuse(code string, v ron.Value, message string) error {
 	return &Error{Code: code, Err: v.Errorf("%s", message)}
 }

@@ -17,7 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// A configuration either is refused with a code, or loads, in which case the output of Show loads to the same result.
+// Loading any configuration must either fail with an error code or succeed. If it succeeds, printing
+// it with Show and loading that text must give the same configuration.
 func FuzzLoad(f *testing.F) {
 	for name, s := range map[string]string{
 		"example": Example(), "sample": sample, "nothing": "()", "empty": "", "JSON": `{"cluster":{"mode":"Distributed","node_id":"a","seeds":["10.0.0.11:7443"]}}`,

@@ -84,8 +84,8 @@ func TestDamagedIdentityIsRefused(t *testing.T) {
 	require.Error(t, err)
 }
 
-// A flipped bit or a changed end of the file must be detected, because a standalone daemon has no certificate that
-// would reveal a wrong id.
+// A flipped bit or a damaged tail in the node's identity file must be detected. A standalone daemon
+// has no certificate against which a wrong id would show.
 func TestCorruptedIdentityFileIsRefused(t *testing.T) {
 	const flips, cuts = 100, 50
 	first := mint()

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 )
 
-// Layer is where a value came from.
+// Layer says where a configuration value came from: a default, the file, an environment variable or a flag.
 type Layer uint8
 
 // These are the configuration layers, from lowest to highest precedence.
@@ -148,7 +148,7 @@ func readBounded(path string) ([]byte, error) {
 	return src, nil
 }
 
-// overlay applies the environment, then the flags.
+// overlay overrides the loaded settings with environment variables, and then with command-line flags.
 func (l *Loaded) overlay(env, flags map[string]string) error {
 	known := map[string]bool{}
 	for _, s := range Settings() {

@@ -29,7 +29,8 @@ func (k *ReceiverKind) UnmarshalText(b []byte) error {
 	return oneOf((*string)(k), string(b), string(SlackReceiver), string(WebhookReceiver))
 }
 
-// Receiver is one destination. RON writes the kind before the parenthesis; JSON has the field kind.
+// Receiver is a destination for notifications. In RON its kind is written as a name before the
+// parenthesis, as in Slack(...). In JSON it is the field "kind".
 type Receiver struct {
 	Kind    ReceiverKind `ron:"kind" choices:"Slack,Webhook"`
 	Name    string       `ron:"name"`
@@ -45,7 +46,7 @@ type Receiver struct {
 // WantsFleet reports whether the receiver gets alerts about the fleet's own health.
 func (r Receiver) WantsFleet() bool { return r.Fleet || len(r.Repositories)+len(r.Projects) == 0 }
 
-// UnmarshalRON reads one receiver and checks it, so that an error points at it.
+// UnmarshalRON decodes and validates one notification receiver. Validating here lets an error include the receiver's position in the file.
 func (r *Receiver) UnmarshalRON(v ron.Value) error {
 	type fields Receiver // This type lacks UnmarshalRON, which avoids recursion.
 	if _, err := ron.Decode(v, (*fields)(r)); err != nil {

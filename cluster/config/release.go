@@ -37,7 +37,7 @@ func (k *PublisherKind) UnmarshalText(b []byte) error {
 type Publisher struct {
 	Kind      PublisherKind `ron:"kind" choices:"Directory,S3,Webhook"`
 	Name      string        `ron:"name"`
-	Path      string        `ron:"path"`       // only for Directory
+	Path      string        `ron:"path"`       // the target directory; used only if Kind is Directory
 	URL       string        `ron:"url"`        // for S3 and Webhook
 	AccessKey SecretRef     `ron:"access_key"` // optional, for S3
 	SecretKey SecretRef     `ron:"secret_key"` // for S3, together with access_key
@@ -45,7 +45,7 @@ type Publisher struct {
 	StatusURL string        `ron:"status_url"` // optional, for Webhook
 }
 
-// UnmarshalRON reads one publisher and checks it, so that an error points at it.
+// UnmarshalRON decodes and validates one publisher. Validating here lets an error give the publisher's position in the file.
 func (p *Publisher) UnmarshalRON(v ron.Value) error {
 	type fields Publisher // This type lacks UnmarshalRON, which avoids recursion.
 	if _, err := ron.Decode(v, (*fields)(p)); err != nil {

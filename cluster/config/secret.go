@@ -1,4 +1,5 @@
-// References to secrets, which hold only a secret's location, and connection strings, which are redacted when shown.
+// This file defines secret references and connection strings. A reference holds a secret's location,
+// never its value. A connection string is redacted when it is printed.
 
 package config
 

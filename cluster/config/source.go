@@ -34,7 +34,8 @@ func (k *ForgeKind) UnmarshalText(b []byte) error {
 	return oneOf((*string)(k), string(b), string(GitForge), string(GiteaForge), string(GitHubForge))
 }
 
-// Forge is one named server or folder of repositories. RON writes the kind before the parenthesis; JSON has the field kind.
+// Forge configures one place that hosts repositories, which is a server or a local folder. In RON its
+// kind is written as the type name, as in Gitea(...). In JSON it is the field "kind".
 type Forge struct {
 	Kind   ForgeKind     `ron:"kind" choices:"Git,Gitea,GitHub"`
 	Name   string        `ron:"name"`
@@ -51,7 +52,7 @@ type Forge struct {
 // minPoll is the shortest polling interval, so that a mistyped unit cannot flood a forge with requests.
 const minPoll = 100 * time.Millisecond
 
-// UnmarshalRON reads one forge and checks it, so that an error points at it.
+// UnmarshalRON decodes one forge's settings. It also validates them, so that an error can show their position in the file.
 func (f *Forge) UnmarshalRON(v ron.Value) error {
 	type fields Forge // This type lacks UnmarshalRON, which avoids recursion.
 	if _, err := ron.Decode(v, (*fields)(f)); err != nil {

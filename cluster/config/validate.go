@@ -150,7 +150,8 @@ func (c *checker) limits() {
 	bound("limits.connections", int64(l.Connections), 8, 65536)
 	bound("limits.agents", int64(l.Agents), 1, 65536)
 	bound("limits.body", int64(l.Body), 1<<10, 64<<20)
-	// With fewer log entries between snapshots, the snapshots would cost more than they save. With more, replaying the log at startup would take minutes.
+	// Below the minimum, Raft snapshots would be so frequent that they cost more than they save. Above the
+	// maximum, replaying the Raft log at startup would take minutes.
 	bound("snapshots.entries", int64(s.Entries), 64, 1<<20)
 	bound("snapshots.bytes", int64(s.Bytes), 64<<10, 1<<30)
 	if n := c.l.Postgres.Connections; n < MinConnections || n > MaxConnections {
@@ -237,8 +238,8 @@ func (c *checker) api() {
 
 const maxHost = 253 // the maximum length of a DNS name
 
-// item returns the setting path for an error in one element of a list. If the list did
-// not come from a file, it returns the path of the whole list.
+// item returns the name under which to report an error in element i of a list setting, such as
+// "seeds[0]". It omits the index if the list was not read from a file.
 func (c *checker) item(list string, i int) string {
 	if path := fmt.Sprintf("%s[%d]", list, i); c.l.Origins[path].Layer != 0 {
 		return path

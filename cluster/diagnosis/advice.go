@@ -10,7 +10,8 @@ type AdvicePart struct {
 	Command bool
 }
 
-// These patterns find a command, which starts at the beginning of a text or a clause and extends to the end of that clause.
+// These patterns find a suggested shell command in a message. A command starts at the beginning of the
+// text or of a clause, and extends to the end of that clause.
 var (
 	commandStart = regexp.MustCompile(`(?:^|: |\b(?:then|or|run|with) )((?:forgeyard|systemctl) [a-z]|sudo (?:rm|du|journalctl|apt-get clean)\b)`)
 	commandEnd   = regexp.MustCompile(`[;,.:]\s| \(|\)|\n|\.?$`)

@@ -12,8 +12,8 @@ import (
 // finding.
 type Alarms struct {
 	Active []health.Finding
-	// Ended reports whether an earlier finding is known to be resolved. Its absence from Active does not
-	// prove that: its node may not have answered, or a finding about its root cause may have replaced it.
+	// Ended reports whether an earlier finding is known to be resolved. A finding can be missing from Active without being
+	// resolved. The affected node may not have answered, or the finding may have been replaced by one about the root cause.
 	Ended func(health.Finding) bool
 }
 
@@ -21,7 +21,7 @@ type Alarms struct {
 type AlarmSource interface {
 	// Alarms runs every check.
 	Alarms(context.Context) Alarms
-	// Outage returns at most one finding: the reason why the fleet cannot send the notifications that it has stored. The result named "ours" is true if this
-	// daemon is the one that should report it.
+	// Outage returns a finding if an outage keeps the fleet from sending its queued notifications. It
+	// returns at most one. `ours` is true if this daemon, rather than another, should report it.
 	Outage(context.Context) (alarms Alarms, ours bool)
 }

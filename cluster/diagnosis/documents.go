@@ -40,7 +40,7 @@ type NodeFacts struct {
 	StoreSpace Space                `json:"store_space,omitzero"` // absent unless the artifact store is a directory
 	// Findings are the problems that the node's modules report, such as a deployment that could not be rolled back.
 	Findings []health.Finding `json:"findings,omitempty"`
-	// FindingsIncomplete reports that the modules' checks timed out, so that Findings may lack some.
+	// FindingsIncomplete is true if the health checks of the daemon modules timed out, so that problems may be missing from Findings.
 	FindingsIncomplete bool `json:"findings_incomplete,omitempty"`
 }
 
@@ -50,7 +50,7 @@ type Space struct {
 	Free       uint64 `json:"free"` // bytes
 	Inodes     uint64 `json:"inodes"`
 	FreeInodes uint64 `json:"free_inodes"`
-	// ID is the same for all processes that use the file system, until the machine boots again. Daemons of 0.9.0 or older omit it.
+	// ID identifies the file system. All processes on the machine see the same ID until the next boot. Daemons of version 0.9.0 or older omit it.
 	ID string `json:"id,omitempty"`
 }
 
@@ -128,7 +128,7 @@ type Snapshot struct {
 // Category groups checks; --category chooses among them.
 type Category string
 
-// The categories.
+// These are the categories into which doctor's checks are grouped.
 const (
 	Quorum       Category = "quorum"
 	Network      Category = "network"
@@ -216,7 +216,8 @@ type Goroutines struct {
 type WhatIf struct {
 	health.Header
 	Lose []string `json:"lose"`
-	// QuorumHolds reports whether Raft would still have a majority. Allowed is stricter, because it also counts drained voters as lost.
+	// QuorumHolds reports whether Raft would still have a majority without the nodes in Lose. The field
+	// Allowed is stricter, because it also treats drained voters as unavailable.
 	QuorumHolds bool `json:"quorum_holds"`
 	clustermodel.Verdict
 	// Effects is nil if the daemon is older than 0.8.0. Those versions predict only whether Raft keeps its quorum.
@@ -249,7 +250,7 @@ func (w WhatIf) quorumSentences() []string {
 	return out
 }
 
-// LinkState says whether one of the conditions that a role needs in order to work is met.
+// LinkState is the state of one link in the chain of conditions that a role needs in order to work.
 type LinkState string
 
 // These are the states of a condition.
@@ -260,7 +261,7 @@ const (
 	LinkWaiting LinkState = "waiting" // an earlier condition in the chain is not met
 )
 
-// Link is one of the conditions that must hold for a role to work.
+// Link is one step in the chain of conditions that a role needs in order to work.
 type Link struct {
 	Name   string    `json:"name"`
 	State  LinkState `json:"state"`

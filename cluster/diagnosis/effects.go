@@ -42,7 +42,7 @@ type Effects struct {
 	Replication *Replication `json:"replication,omitempty"`
 }
 
-// Replication describes PostgreSQL's primary and standbys as they are now, before the hypothetical loss of machines.
+// Replication describes the current PostgreSQL primary and standbys. It is used to predict what losing some machines would do.
 type Replication struct {
 	Streaming    int      `json:"streaming"`         // Streaming is the number of standbys that follow the primary.
 	Missing      []string `json:"missing,omitempty"` // Missing lists the standbys in the connection string that do not follow the primary.

@@ -17,8 +17,8 @@ var (
 	ErrNeedsRole = &cluster.Error{Kind: cluster.NotLeader, Code: "FY-EXCL-001",
 		Message: "only the owner of the coordinator role may take this cluster-wide lock",
 		Hint:    "ask the node that owns the role: `forgeyard cluster roles`"}
-	// ErrUninspected means that this operation took over from an abandoned one, and has not called Inspect
-	// yet. It must first find out what the abandoned operation did.
+	// ErrUninspected means that an exclusive operation has taken over from an abandoned one without
+	// calling Inspect. It must call Inspect first, to learn what its predecessor did.
 	ErrUninspected = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY-EXCL-002",
 		Message: "the effects of the abandoned operation have not been inspected yet",
 		Hint:    "the inspection is retried automatically; see the underlying error"}

@@ -20,19 +20,19 @@ type Backend interface {
 	Propose(ctx context.Context, p fsm.Proposal) (cluster.Commit, error)
 }
 
-// Request names the scope to acquire, and the caller's authority for it.
+// Request names the cluster-wide lock (scope) to acquire, with proof that the caller may acquire it.
 type Request struct {
 	Scope fsm.Scope
-	// Guard proves that the caller owns the scope's coordinator role. ClusterMigration, ReleaseChannelPromotion and
-	// DeploymentGlobalSwitch require it, and other scopes ignore it. The operation loses its authority when the guard is revoked.
+	// Guard proves that the caller owns the coordinator role responsible for Scope. It is required for ClusterMigration, ReleaseChannelPromotion
+	// and DeploymentGlobalSwitch, and ignored for other scopes. Once the guard is revoked, the operation may no longer continue.
 	Guard cluster.RoleGuard
-	// Abandoned is the epoch of the abandoned operation to take over, as StateOf
-	// reports it; 0 when the scope must be free.
+	// Abandoned is the epoch of the abandoned operation to take over, as StateOf reports it. If it is 0,
+	// the request succeeds only if no operation holds the scope.
 	Abandoned fsm.Epoch
 }
 
-// Operations tracks the exclusive operations that this process has begun. A process must have only one Operations. Raft may
-// commit an operation that Begin never returns, and only a single tracker can be sure that such an operation has had no effects.
+// Operations tracks the exclusive operations that this process has begun. A process must have only one Operations value. The reason is that Raft
+// may commit an operation even though Begin fails. Only a tracker that sees every call of Begin can be sure that this operation has done nothing.
 type Operations struct {
 	backend Backend
 	now     func() time.Time
@@ -117,8 +117,8 @@ func (r Request) check() error {
 	return r.Guard.Check()
 }
 
-// take commits this process as the scope's holder. It returns its epoch, and the epoch of the operation that was taken
-// over.
+// take acquires the scope's cluster-wide lock for this process through Raft. It returns the new
+// operation's epoch and, if it took over an abandoned operation, that operation's epoch.
 func (o *Operations) take(ctx context.Context, s *slot, r Request) (epoch, predecessor fsm.Epoch, err error) {
 	earlier := s.pending != nil
 	if !earlier {
@@ -132,7 +132,8 @@ func (o *Operations) take(ctx context.Context, s *slot, r Request) (epoch, prede
 	case cluster.OutcomeUnknown(err):
 		return 0, 0, err
 	case err != nil && earlier:
-		// An earlier attempt may have succeeded although this one was rejected, because the state machine remembers only recent request ids.
+		// An earlier attempt may already have acquired the lock. The state machine remembers only recent
+		// request ids, so it may have rejected this retry instead of recognizing it.
 		if x, ours := o.unreturned(s, r.Scope); ours {
 			commit.Epoch, err = x.Epoch, nil
 		}
@@ -141,8 +142,8 @@ func (o *Operations) take(ctx context.Context, s *slot, r Request) (epoch, prede
 	return commit.Epoch, start.Abandoned, err
 }
 
-// unreturned finds an operation that Raft has committed for this process, but that
-// Begin never returned, for example because the reply was lost.
+// unreturned finds an exclusive operation that this process holds without knowing it. Raft has committed
+// the operation, but Begin never returned it to a caller, for example because the leader's reply was lost.
 func (o *Operations) unreturned(s *slot, scope fsm.Scope) (fsm.ExclusiveLease, bool) {
 	v, self := o.backend.View(), o.backend.Self()
 	x, held := v.Held(scope)

@@ -60,7 +60,7 @@ func (n *node) otherBegins(t *testing.T, s fsm.Scope) fsm.Epoch {
 	return n.must(t, fsm.StartExclusiveOperation{Scope: s, Owner: n.other.Node, Incarnation: n.other.Incarnation}).Epoch
 }
 
-// otherRestarts replaces the other member's process.
+// otherRestarts simulates a restart of the cluster member n.other, by giving it a new incarnation.
 func (n *node) otherRestarts(t *testing.T) {
 	t.Helper()
 	was := n.other.Incarnation
@@ -143,7 +143,7 @@ func TestLockTakeoverRequiresInspectingTheAbandonedOperation(t *testing.T) {
 	require.Equal(t, Free, n.state(scope))
 }
 
-// A replaced process can neither continue nor complete its operation.
+// Once a node has a new incarnation, the old process can neither continue nor complete its exclusive operation.
 func TestReplacedProcessCannotContinueItsExclusiveOperation(t *testing.T) {
 	n := newNode(t)
 	op, err := New(n, nil).Begin(t.Context(), Request{Scope: fsm.TrustRootRotation})
@@ -253,7 +253,7 @@ func TestBeginFindsItsCommittedOperationAfterALostReply(t *testing.T) {
 	}
 }
 
-// The operation pauses while the view is unconfirmed, and continues afterwards.
+// An exclusive operation pauses if its node's view has not been confirmed within ConfirmationBound. It resumes once the view is confirmed again.
 func TestOperationPausesWhileTheViewIsUnconfirmed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)

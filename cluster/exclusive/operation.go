@@ -42,9 +42,9 @@ func (op *Operation) Epoch() fsm.Epoch { return op.epoch }
 // Predecessor is the epoch of the abandoned operation that this one took over; 0 when none.
 func (op *Operation) Predecessor() fsm.Epoch { return op.predecessor }
 
-// Inspect resolves an abandoned earlier operation by running the given callback. The callback must find out what that operation
-// did in the database and external systems, finish or undo it, and record the result. This operation becomes usable only after the
-// callback returns nil. Inspect may be called again after an error. If no operation was abandoned, it is unnecessary but harmless.
+// Inspect cleans up after the lock's previous holder, if that holder abandoned its operation. The callback must find out what the
+// abandoned operation did in the database and in external systems, finish or undo it, and record the result. Until the callback
+// returns nil, op cannot be used. Inspect may be called again after an error. It does nothing if no operation was abandoned.
 func (op *Operation) Inspect(ctx context.Context, look func(context.Context) error) error {
 	if op.inspected.Load() {
 		return nil
@@ -59,9 +59,10 @@ func (op *Operation) Inspect(ctx context.Context, look func(context.Context) err
 	return nil
 }
 
-// Check returns nil if the operation may take its next step. It reads only atomics and the cached view, so call it before each step. It returns
-// an error of kind [cluster.Fenced] once the operation is completed or abandoned, and ErrUninspected before Inspect. While no quorum confirms
-// this node's view it returns [cluster.ErrUnconfirmed], and the operation may continue later.
+// Check returns nil if the operation may take its next step. It is cheap, since it reads only atomics and the cached view;
+// call it before each step. Once the operation is completed or abandoned, it returns an error of kind [cluster.Fenced]. If
+// the lock was taken over from an abandoned operation, it returns ErrUninspected until Inspect is called. While no quorum
+// confirms this node's view, it returns [cluster.ErrUnconfirmed], and the operation may continue later.
 func (op *Operation) Check() error {
 	if err := op.authority(); err != nil {
 		return err
@@ -93,11 +94,11 @@ func (op *Operation) authority() error {
 	return nil
 }
 
-// viewPoll is how often the view is polled, to notice that a quorum has confirmed it or that it has changed without a notification.
+// viewPoll is how often await rereads the view. Polling is needed because there may be no notification when the view changes or a quorum confirms it.
 const viewPoll = 50 * time.Millisecond
 
-// await waits until this node has a confirmed view in which op holds its scope. It returns early if
-// that can no longer happen, or if ctx is cancelled.
+// await waits until this node's view shows that op holds the lock of its scope, and a quorum has
+// confirmed that view. It returns early if op has lost the lock, or if ctx is cancelled.
 func (op *Operation) await(ctx context.Context) {
 	changed, stop := op.operations.backend.Changes()
 	defer stop()

@@ -7,7 +7,7 @@ import "github.com/forgeyard/forgeyard/fsm"
 // State is the state of an exclusive scope.
 type State string
 
-// The three states of a scope.
+// These are the states of a scope, which is the cluster-wide lock of an exclusive operation.
 const (
 	Free    State = "Free"
 	Held    State = "Held"    // a running process holds the lock, and may complete the operation

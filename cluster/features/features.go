@@ -1,5 +1,5 @@
-// Package features declares which versions work together, and reports the version differences within
-// a cluster. The rule is N/N-1: a build works with the release before it.
+// Package features declares which Forgeyard versions are compatible, and reports version skew within a
+// cluster. Each version works with the one before it.
 package features
 
 import (

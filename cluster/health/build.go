@@ -182,7 +182,7 @@ func (s *ClusterStatus) conclude(in Input, quorumWhy []string, symptoms []Findin
 // shortcomings lists the problems of a cluster that has a quorum.
 func (s *ClusterStatus) shortcomings() []string {
 	var out []string
-	for _, n := range s.PostgreSQL.Missing { // List PostgreSQL before the roles, which stop because of it.
+	for _, n := range s.PostgreSQL.Missing { // List PostgreSQL's problems first, because they also cause the roles to stop.
 		out = append(out, n+" cannot write to PostgreSQL")
 	}
 	for _, r := range s.RoleRows {

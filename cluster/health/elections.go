@@ -16,8 +16,8 @@ const (
 	electionWindow = 5 * time.Minute
 	someElections  = 5
 	manyElections  = 10
-	// followedWithin is how recently this node must have known a leader for new Raft terms to count as
-	// recent elections. After a longer gap, the node cannot tell when those terms began.
+	// followedWithin limits which new Raft terms are counted as recent elections. They count only if this
+	// node knew a leader at most this long ago. After a longer gap, it cannot tell when the terms began.
 	followedWithin = 10 * time.Second
 )
 

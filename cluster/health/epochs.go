@@ -26,14 +26,15 @@ func (s Stamp) String() string {
 	return fmt.Sprintf("epoch %d of generation %d", s.Epoch, s.Generation)
 }
 
-// StoredEpochs holds one role's stamps in the database. A zero stamp means that there is none.
+// StoredEpochs holds the generations and epochs that the database has recorded for one role. A zero Stamp means that none is recorded.
 type StoredEpochs struct {
 	Fence Stamp `json:"fence"` // the generation and epoch of the role's row in coordination.fence
 	Rows  Stamp `json:"rows"`  // the highest generation and epoch on the rows that the role's owners wrote
 }
 
-// EpochReader reads each role's stored epochs from the database in one round trip. It reads the role's row in coordination.fence, and the highest
-// epoch on the role's active rows. For SchedulerLeader, these are the scheduler's tick row, the active leases, and the undelivered job dispatches.
+// EpochReader reads two epochs for each role from the database, in one round trip. One is in the role's row of
+// coordination.fence. The other is the highest epoch among the active rows that the role has written. For
+// SchedulerLeader, those rows are the record of its last tick, the active leases and the undelivered job dispatches.
 type EpochReader interface {
 	HighestEpochs(ctx context.Context) (map[fsm.Role]StoredEpochs, error)
 }

@@ -36,7 +36,7 @@ type Finding struct {
 	Fix      string   `json:"fix,omitempty"`
 	// Expires is set if the finding is about something that expires, such as a certificate.
 	Expires time.Time `json:"expires,omitzero"`
-	// Down says that an application is down, which people should read before anything else.
+	// Down is true if the finding reports an application outage. Such findings should be shown first.
 	Down bool `json:"down,omitempty"`
 	// Affected is the number of subjects, such as repositories, that this finding covers. An increase causes a new notification.
 	Affected int `json:"affected,omitempty"`
@@ -67,7 +67,7 @@ const (
 	CodePatient   = "FY-CHECK-019"
 )
 
-// FromStatus reports whether findings of this kind can be derived from a status alone.
+// FromStatus reports whether the cluster's status alone is enough to produce a finding with f's code.
 func (f Finding) FromStatus() bool { return f.Code >= CodeNoQuorum && f.Code <= CodePatient }
 
 // SortFindings puts the most urgent findings first and keeps the order among equals.

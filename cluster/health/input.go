@@ -43,10 +43,11 @@ type Input struct {
 	Installed bool
 }
 
-// Facts holds what only the leader knows. It is sent to other nodes, so it has ages instead of timestamps.
+// Facts holds the health information that only the Raft leader has. Times are given as ages instead of
+// timestamps, because Facts is sent to other nodes, whose clocks may differ.
 type Facts struct {
 	From    fsm.NodeID    `json:"from"`    // the leader that reported the facts
-	Applied uint64        `json:"applied"` // its applied index
+	Applied uint64        `json:"applied"` // the index of the last Raft entry that the leader has applied
 	Reports []ReportFact  `json:"reports"`
 	Peers   []PeerFact    `json:"peers"`
 	Backoff []BackoffFact `json:"backoff"`

@@ -1,5 +1,5 @@
-// This file rewrites advice for a fleet that "forgeyard init" created. There the "forgeyard cluster" commands
-// would change the members without updating the fleet's folder of configuration files.
+// This file adapts the advice in findings to a fleet that `forgeyard init` created. The usual `forgeyard cluster`
+// commands are wrong for such a fleet, because they change the members without updating the fleet folder.
 
 package health
 

@@ -39,7 +39,7 @@ const (
 	MemberHealthy     MemberHealth = "healthy"
 	MemberLagging     MemberHealth = "lagging"     // alive, but its log is behind by more than LagLimit, or it cannot write to its disk
 	MemberUnreachable MemberHealth = "unreachable" // no contact within ContactLimit
-	MemberUnknown     MemberHealth = "unknown"     // this node cannot tell
+	MemberUnknown     MemberHealth = "unknown"     // this node cannot determine the member's health
 )
 
 // Read is the consistency level of the view on which a status is based.
@@ -103,7 +103,7 @@ type QuorumStatus struct {
 	VotersTotal     int          `json:"voters_configured"`
 	Needed          int          `json:"needed"`   // a majority of the configured voters
 	CanLose         int          `json:"can_lose"` // healthy voters that may still fail; -1 when unknown
-	HighlyAvailable bool         `json:"ha"`       // survives the loss of any one voter by design
+	HighlyAvailable bool         `json:"ha"`       // whether there are enough configured voters to survive losing one
 }
 
 // LeaderStatus is the known Raft leader; Node is zero when none is known.
@@ -150,7 +150,7 @@ type MemberRow struct {
 	Agents      fsm.Endpoint      `json:"agent_endpoint"`
 	Protocol    fsm.VersionRange  `json:"protocol"`
 	Build       string            `json:"build"`
-	Unfit       string            `json:"unfit,omitempty"`      // why it may neither lead nor own a role
+	Unfit       string            `json:"unfit,omitempty"`      // why the member may not be the leader or own a role
 	DiskFault   string            `json:"disk_fault,omitempty"` // why the member cannot write a Raft vote to its disk
 	Sickness    string            `json:"sickness,omitempty"`   // the measurement that shows that the member is much slower than the others
 }
@@ -174,7 +174,7 @@ type RoleRow struct {
 	OwnerName   string            `json:"owner_name"`
 	Incarnation fsm.IncarnationID `json:"incarnation"`
 	Epoch       fsm.Epoch         `json:"epoch"`
-	Owned       Fact              `json:"owned"`  // the committed view names an owner
+	Owned       Fact              `json:"owned"`  // whether Raft has committed an owner for the role
 	Fenced      Fact              `json:"fenced"` // the owner has recorded this epoch in the database's fence row, so it may write
 	Active      Fact              `json:"active"` // the role's loops are running on its owner
 	Why         string            `json:"why"`

@@ -204,8 +204,8 @@ func (o *Observer) Facts() Facts {
 	return f
 }
 
-// Observe gathers the input of a status. It blocks only on a follower, which waits up to AskTimeout for the leader's
-// facts.
+// Observe gathers the data from which the cluster's health status is computed. It blocks only on a
+// Raft follower, which queries the leader and waits up to AskTimeout.
 func (o *Observer) Observe(ctx context.Context) Input {
 	in := o.Local()
 	if leader := in.View.KnownLeader; in.Facts.From.IsZero() && !leader.IsZero() && o.cfg.Ask != nil && leader != in.Self.Node {

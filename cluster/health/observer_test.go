@@ -27,7 +27,7 @@ type stage struct {
 	view  cluster.View
 	self  cluster.Identity
 	leads bool
-	seen  time.Time // when every report and contact was last refreshed
+	seen  time.Time // the timestamp of all fake health reports and peer contacts
 }
 
 func (s *stage) set(change func(s *stage)) {
@@ -123,7 +123,7 @@ func TestFollowerFetchesStatusFactsFromTheLeaderWithATimeout(t *testing.T) {
 		answer = func(context.Context) (Facts, error) { return Facts{From: node(3), Applied: 9}, nil }
 		require.Zero(t, o.Observe(t.Context()).Facts)
 
-		// Without a leader nobody is asked: the answer is immediate.
+		// If no leader is known, Observe must return immediately without calling another node.
 		st.set(func(s *stage) { s.view.KnownLeader = fsm.NodeID{} })
 		answer = func(context.Context) (Facts, error) {
 			require.Fail(t, "asked")

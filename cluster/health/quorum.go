@@ -95,7 +95,7 @@ func confirmed(q QuorumStatus, t tally) (QuorumStatus, []string) {
 		why = append(why, fmt.Sprintf("%s is %s: %s", m.Name, m.Health, m.Reason))
 	}
 	if t.unknown > 0 {
-		// A majority has just confirmed the leader, so there is a quorum. This node just cannot tell which voters are healthy.
+		// There is a quorum, because a majority has just confirmed the leader. Only the number of healthy voters is unknown.
 		q.Health, q.VotersHealthy, q.CanLose = QuorumDegraded, -1, -1
 		why = append(why, "the leader did not report the health of the other voters")
 	}
@@ -124,7 +124,7 @@ func names(rows []MemberRow) string {
 	return strings.Join(out, ", ")
 }
 
-// earliest returns the time since which all of the given members have been unreachable from this node.
+// earliest returns the earliest time at which one of the given members became unreachable from this node, formatted for display.
 func earliest(in Input, rows []MemberRow) string {
 	at := in.Now
 	for _, m := range rows {

@@ -41,8 +41,8 @@ func memberRow(in Input, m fsm.Member) MemberRow {
 	return row
 }
 
-// contact sets a member's health and the time since its last contact. It uses what the leader has reported about the member, and otherwise this
-// node's own probes. A contact counts only within ContactLimit, so that an old one cannot show a dead node as healthy.
+// contact fills in the member's health and the time since it was last heard from. It uses the leader's report if there is one, and
+// otherwise this node's own probes. It ignores a contact older than ContactLimit, so that a dead node is not shown as healthy.
 func (row *MemberRow) contact(in Input) {
 	peer, known := in.peer(row.Node)
 	switch {
@@ -90,7 +90,7 @@ func (row *MemberRow) byProbe(in Input) {
 		row.ContactMS = in.Now.Sub(p.LastOK).Milliseconds()
 	}
 	if p.Err == "" && row.Node == in.View.Leader && !in.current() && in.unconfirmedSince(p.LastOK) {
-		// The last probe of a leader that has just died still shows success, so do not trust it.
+		// The last probe of the leader succeeded, but the leader has stopped confirming this node's view. It may have died since that probe.
 		row.Health, row.Reason = MemberUnknown, "it has stopped confirming that this node's cluster state is current"
 		return
 	}

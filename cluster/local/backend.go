@@ -34,7 +34,7 @@ type Config struct {
 	Now      func() time.Time // defaults to time.Now
 }
 
-// Backend is the engine of a standalone node. One goroutine owns the state.
+// Backend implements coordination for a standalone node, without Raft. A single goroutine modifies its state.
 type Backend struct {
 	self  cluster.Identity
 	term  uint64 // this process's term; every start begins a new one
@@ -67,8 +67,8 @@ type answer struct {
 	err    error
 }
 
-// Open loads or creates the state and begins a new leadership term. A directory
-// that is in use, damaged, emptied or of another node is refused and left as it is.
+// Open loads or creates the coordination state, and begins a new leadership term. It fails without changing
+// anything if the data directory is in use, is damaged, has been emptied, or belongs to another node.
 func Open(cfg Config) (*Backend, error) {
 	b := &Backend{
 		self: cfg.Self, log: cfg.Logger, now: cfg.Now,
@@ -100,8 +100,8 @@ func Open(cfg Config) (*Backend, error) {
 	return b, nil
 }
 
-// begin makes this process the leader and the only voter. It either creates the cluster, or registers this process in place of the previous one, which loses
-// its roles.
+// begin makes this process the leader and only voter. On the first start it creates the cluster. On later
+// starts it registers this process as the node's new incarnation, which vacates the old incarnation's roles.
 func (b *Backend) begin(state *fsm.State, name string, protocol fsm.VersionRange) (*fsm.State, error) {
 	v := state.View()
 	b.term = v.Term + 1
@@ -126,8 +126,8 @@ func (b *Backend) begin(state *fsm.State, name string, protocol fsm.VersionRange
 		cmd = fsm.InitCluster{ClusterID: b.self.Cluster, Name: name, Founder: founder}
 	}
 	next, _, err := b.apply(state, fsm.Proposal{Request: cluster.NewRequestID(), Command: cmd})
-	// Do not activate a higher feature version than the caller supports. A program that embeds Forgeyard and was written for an earlier version announces a
-	// lower one.
+	// Activate feature versions only up to protocol.Max. That may be below the latest if the program that
+	// embeds Forgeyard was written for an earlier Forgeyard version.
 	if latest := min(fsm.LatestFeature(), fsm.FeatureVersion(protocol.Max)); !v.Initialised() && latest >= fsm.Feature2 {
 		for f := fsm.FeatureVersion(1); f <= latest && err == nil; f++ {
 			next, _, err = b.apply(next, fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.ActivateFeature{Expected: f - 1, Feature: f}})
@@ -139,7 +139,8 @@ func (b *Backend) begin(state *fsm.State, name string, protocol fsm.VersionRange
 	return next, nil
 }
 
-// recognise fills in missing ids from the state, and rejects the state of another node or cluster.
+// recognise checks that the stored state v belongs to this node and cluster, and returns the node's
+// Member. If the node id or the cluster id is not configured, it is taken from v.
 func (b *Backend) recognise(v fsm.View) (fsm.Member, error) {
 	if b.self.Cluster.IsZero() {
 		b.self.Cluster = v.ClusterID
@@ -209,7 +210,7 @@ func (b *Backend) Propose(ctx context.Context, p fsm.Proposal) (commit cluster.C
 	if err := b.usable(ctx); err != nil {
 		return cluster.Commit{}, err
 	}
-	if _, err := fsm.EncodeProposal(p); err != nil { // Enforce the same limits as in a fleet.
+	if _, err := fsm.EncodeProposal(p); err != nil { // Encode the proposal only to enforce the size limits that a Raft cluster would.
 		return cluster.Commit{}, cluster.ErrMalformedCommand.Wrap(err, "")
 	}
 	ctx, end := spans.Propose(ctx, p.Command)
@@ -270,7 +271,7 @@ func (b *Backend) isClosed() bool {
 	}
 }
 
-// Close stops the engine and frees the directory. Proposals in progress are answered or fail.
+// Close stops the engine and unlocks its data directory. Each proposal in progress either completes or fails.
 func (b *Backend) Close() error {
 	b.closing.Do(func() {
 		close(b.done)

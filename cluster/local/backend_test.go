@@ -137,7 +137,7 @@ func TestUnusableStateDirectoryIsRefusedAndLeftUnchanged(t *testing.T) {
 		"a newer build's": {func(t *testing.T, dir string) cluster.Identity {
 			data, err := os.ReadFile(state(dir))
 			require.NoError(t, err)
-			const versions, header = 9, 9 + sha256.Size // offsets in fsm's snapshot layout
+			const versions, header = 9, 9 + sha256.Size // the offsets at which the checksum in a snapshot's header starts and ends
 			data[4]++                                   // the format version
 			sum := sha256.Sum256(append(slices.Clone(data[:versions]), data[header:]...))
 			copy(data[versions:], sum[:])

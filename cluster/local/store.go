@@ -15,14 +15,14 @@ import (
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
-// These are the names of the files in the state directory. The lock file also records that a state was once written, so that a directory whose
-// state file was deleted is not mistaken for a new one.
+// These are the names of the files in the state directory. The lock file also records that the state file has been
+// written at least once. If the state file is deleted, the directory is therefore not mistaken for a new one.
 const (
 	stateFile = "state"
 	lockFile  = "lock"
 )
 
-// store keeps the state of one process in a locked directory. A nil store keeps nothing.
+// store persists a standalone daemon's coordination state in a directory, which it locks. A nil store persists nothing.
 type store struct {
 	dir    string
 	lock   *os.File
@@ -104,7 +104,8 @@ func (s *store) save(state *fsm.State) error {
 	return s.mark()
 }
 
-// mark records in the lock file that a state has been written, so that a deleted state is detected later.
+// mark notes in the lock file that the state has been saved at least once. A missing state file can
+// then be recognized as deleted, instead of being taken for a new directory.
 func (s *store) mark() error {
 	if s.marked {
 		return nil

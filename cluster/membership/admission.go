@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// Knowledge is what the admission policy reads from the engine. raftnode.Node implements it.
+// Knowledge provides the cluster state that is needed to decide whether to admit a peer. raftnode.Node implements it.
 type Knowledge interface {
 	View() cluster.View
 	Suffrage() raftnode.Suffrage
@@ -68,11 +68,13 @@ func NewAdmission(self cluster.Identity, logger *slog.Logger, now func() time.Ti
 	return a
 }
 
-// Bind supplies the consensus engine and the endpoint, which are created after the Admission. Before calling it, register their handlers and those of
-// the Registrar. Otherwise a peer's call could find no handler. The peer would take this node for an older Forgeyard version, and would not retry.
+// Bind gives the Admission the consensus engine and the transport endpoint, which do not exist yet when
+// it is created. Register all RPC handlers, including the Registrar's, before calling Bind. A peer that
+// finds a handler missing assumes that this node runs an older Forgeyard version, and does not retry.
 func (a *Admission) Bind(k Knowledge, c Control) { a.engine.Store(&engine{knowledge: k, control: c}) }
 
-// Trust lets the voters that are listed in the reply to a join request connect to this node. That lasts until this node has its own view from the Raft log.
+// Trust accepts connections from the voters in v, which is the view from a join reply. It applies only
+// until this node has built its own view from the Raft log.
 func (a *Admission) Trust(v fsm.View) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -118,8 +120,8 @@ func (a *Admission) Admit(p transport.Peer, family transport.Family, method stri
 	return transport.CodeNotMember.Because("node %s is not a member of the cluster", node)
 }
 
-// RefusedAsRemoved reports whether a call failed because the peer knows this node as removed. If the error has
-// the same code but Remote is false, it was this node that disconnected a removed peer.
+// RefusedAsRemoved reports whether a peer refused a call because this node was removed from the cluster. It returns false
+// for the opposite case, in which this node disconnected a removed peer. That error has the same code, but Remote is false.
 func RefusedAsRemoved(err error) bool {
 	var refusal *transport.Error
 	return errors.As(err, &refusal) && refusal.Remote && refusal.Code == transport.CodeRemoved

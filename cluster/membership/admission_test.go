@@ -126,7 +126,7 @@ func TestJoiningNodeAdmitsOnlyTheVotersNamedInTheJoinReply(t *testing.T) {
 	a.Trust(fsm.View{Members: []fsm.Member{{Node: voter, Role: fsm.Voter}, {Node: learner, Role: fsm.Learner}}})
 	require.NoError(t, admit(voter))
 	require.Error(t, admit(learner))
-	// Once the node has a committed membership, it no longer trusts the voters that the join reply named.
+	// Once the node has a member list from Raft, that list replaces the voters named in the join reply.
 	k.view = fsm.View{ClusterID: c, Members: []fsm.Member{{Node: self, Role: fsm.Learner}}}
 	require.Error(t, admit(voter))
 }
@@ -174,8 +174,8 @@ func TestUnknownPeerIsAdmittedOnlyIfAMajorityOfVotersConfirmsIt(t *testing.T) {
 	}
 }
 
-// A new voter joins and becomes leader while a learner is offline. The learner must then follow a leader that it does
-// not know. An offline voter would block further membership changes instead.
+// A new voter joins and becomes leader while a learner is offline. When the learner returns, it must follow a leader
+// that it does not know. The test uses a learner, because an offline voter would block the membership changes.
 func TestLaggingMemberFollowsALeaderItDoesNotKnow(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)

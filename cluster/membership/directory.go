@@ -20,7 +20,7 @@ type Directory struct {
 // NewDirectory makes an empty directory.
 func NewDirectory() *Directory { return &Directory{learned: map[fsm.NodeID]fsm.Endpoint{}} }
 
-// Bind sets the source of the committed view.
+// Bind sets the function from which the Directory reads the committed cluster state.
 func (d *Directory) Bind(view func() fsm.View) { d.view.Store(&view) }
 
 // Learn stores the members' addresses from the reply to a join request.

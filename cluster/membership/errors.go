@@ -18,7 +18,7 @@ var (
 	// ErrAlreadyMember means that the id belongs to a member that has finished joining.
 	ErrAlreadyMember = &cluster.Error{Kind: cluster.JoinRejected, Code: "FY-JOIN-004", Message: "a node with this id is already a member",
 		Hint: "start it without a token; if its data is lost, remove it and issue a new identity"}
-	// ErrNoSeed means that no seed answered.
+	// ErrNoSeed means that a joining node got no response from any of its seed addresses.
 	ErrNoSeed = &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-JOIN-005", Message: "none of the seed nodes answered",
 		Hint: "check the seeds and that their UDP ports are reachable"}
 	// ErrClusterExists means that a node tried to bootstrap although a seed already belongs to a cluster.

@@ -1,4 +1,5 @@
-// This file declares aliases of the feature version check, kept because this package has released these names.
+// This file declares aliases for the feature version check. They remain for compatibility, because
+// earlier Forgeyard versions exported these names from this package.
 
 package membership
 

@@ -158,7 +158,8 @@ func (r *Registrar) listens(v cluster.View, node fsm.NodeID) (any, error) {
 	switch {
 	case !known:
 		return nil, ErrNotMember.Because("node %s has not joined", node)
-	case m.State != fsm.Joining && m.Role != fsm.Observer: // An observer stores no Raft log, so it has none to lose.
+	case m.State != fsm.Joining && m.Role != fsm.Observer:
+		// Refuse an existing member that has lost its data. Observers are exempt, because they never store a Raft log.
 		return nil, ErrAlreadyMember.Because("node %s is a member already (%s %s), but holds no data", label(m), m.State, m.Role)
 	}
 	select {

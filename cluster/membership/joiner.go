@@ -19,7 +19,7 @@ import (
 // Joiner performs the steps by which a new node joins the cluster.
 type Joiner struct {
 	Control Control
-	Seeds   []string   // addresses of members, any of them
+	Seeds   []string   // the addresses of one or more existing members
 	Member  fsm.Member // this node's description of itself
 	Logger  *slog.Logger
 }
@@ -31,9 +31,9 @@ const (
 	maxRedirects = 3
 )
 
-// Join redeems the token and returns a view of the members that this node may now trust. It retries all seeds until
-// ctx ends. It fails at once if the leader rejects the token or the id. A single seed's refusal (JoinRejected,
-// IncompatibleVersion) is final only if no other reachable seed might still admit the node.
+// Join redeems the join token, and returns a view that lists the members that this node may now trust. It keeps trying all
+// seed addresses until ctx is done, but fails immediately if the leader rejects the token or the node's id. If one seed
+// refuses (JoinRejected, IncompatibleVersion), Join continues as long as another reachable seed might admit the node.
 func (j *Joiner) Join(ctx context.Context, token Token) (fsm.View, error) {
 	if err := token.Check(); err != nil {
 		return fsm.View{}, err
@@ -41,23 +41,22 @@ func (j *Joiner) Join(ctx context.Context, token Token) (fsm.View, error) {
 	return j.repeat(ctx, joinRequest{Step: stepRedeem, Token: string(token), Member: j.Member}, func(fsm.View) bool { return true })
 }
 
-// Settle asks the leader to send the Raft log, and repeats that until joined() returns true. It also resumes joining after a
-// crash that followed Join. It passes the view in each reply to admitted(), so that a node restarted without its token learns
-// which members to trust. It returns JoinRejected if this node already had the log once, which means that its data was lost.
+// Settle completes a join, including one that a crash interrupted after Join. It repeatedly asks the leader for the Raft log until
+// joined() returns true. Each reply contains a view, which is passed to admitted(), so a node restarted without its join token learns
+// which members to trust. Settle returns JoinRejected if this node has received the log before, because that means it has lost its data.
 func (j *Joiner) Settle(ctx context.Context, admitted func(fsm.View), joined func() bool) error {
 	_, err := j.repeat(ctx, joinRequest{Step: stepListen, Member: j.Member}, func(v fsm.View) bool {
 		admitted(v)
 		return joined()
 	})
 	if joined() {
-		return nil // The node received the Raft log while the request was in progress.
+		return nil // Ignore any error, because the node has received the Raft log in the meantime and so has joined.
 	}
 	return err
 }
 
-// CheckNoCluster returns an error if a seed already belongs to a cluster, because bootstrapping a second one would
-// split the fleet. It asks all seeds concurrently, for at most 5 s. A seed that is silent, or still starting by then,
-// does not block the bootstrap.
+// CheckNoCluster returns an error if any seed node already belongs to a cluster, because bootstrapping a second cluster would
+// split the fleet. It asks all seed nodes concurrently. Those that have not answered or finished starting within 5 s are ignored.
 func (j *Joiner) CheckNoCluster(ctx context.Context) error {
 	call, cancel := context.WithTimeout(ctx, joinCall)
 	defer cancel()
@@ -80,8 +79,8 @@ func (j *Joiner) CheckNoCluster(ctx context.Context) error {
 	}
 }
 
-// look returns ErrClusterExists if the seed belongs to a cluster. It retries while the seed is starting, because the
-// seed cannot answer yet.
+// look asks the node at the seed address whether it already belongs to a cluster, and returns
+// ErrClusterExists if so. It retries while that node is still starting.
 func (j *Joiner) look(ctx context.Context, seed string) error {
 	for {
 		var reply joinReply
@@ -133,16 +132,17 @@ func final(err error) bool {
 	return k == cluster.JoinRejected || k == cluster.IncompatibleVersion
 }
 
-// verdict reports whether err makes it pointless to ask another seed. That is so if the leader rejected the token or the node id, or if a member
-// knows that the id was removed. Other permanent errors concern only one seed, which may belong to another cluster or run an older Forgeyard version.
+// verdict reports whether a join error is final, so that trying another seed address is pointless. It is final
+// if the leader rejected the token or the node id, or if that id was removed from the cluster. Other permanent
+// errors concern only one seed, which may belong to another cluster or run an older Forgeyard version.
 func verdict(err error) bool {
 	var told *transport.WireError // This type of error comes from the peer's handler, and not from the transport.
 	judged := errors.As(err, &told) && cluster.KindOf(err) == cluster.JoinRejected
 	return judged || errors.Is(err, &transport.Error{Code: transport.CodeRemoved})
 }
 
-// askAny tries the seeds in order and follows each one's redirect to the leader. It returns a seed's permanent error only after it has tried all seeds, and
-// only if no other node replied with a retryable error.
+// askAny sends the join request to each seed in turn, following redirects to the leader. A permanent error from one seed
+// does not stop it from trying the others. It returns such an error only if no other node replied with a retryable one.
 func (j *Joiner) askAny(ctx context.Context, req joinRequest) (fsm.View, error) {
 	var refused, hope error
 	last := error(ErrNoSeed.Because("no seed address to join through is configured"))

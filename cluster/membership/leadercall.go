@@ -16,11 +16,11 @@ import (
 const (
 	// leaderWait is how long a call is retried while there is no leader to serve it. It is long enough for a few elections.
 	leaderWait = 4 * time.Second
-	// leaderPoll is the pause between attempts, and how often a call in flight checks who leads.
+	// leaderPoll is the pause between attempts to call the leader. It is also how often a pending call checks whether the leader has changed.
 	leaderPoll = 20 * time.Millisecond
 )
 
-// Leading is what a LeaderCall needs of a cluster.Backend.
+// Leading is the subset of cluster.Backend that LeaderCall uses.
 type Leading interface {
 	Self() cluster.Identity
 	View() cluster.View
@@ -97,8 +97,8 @@ func (c *LeaderCall[Req, Resp]) attempt(ctx context.Context, req Req) (resp Resp
 	return resp, raftnode.CallError(err)
 }
 
-// awaitOtherLeader returns when a different leader is known, or when none has been known for leaderWait. A call to a
-// dead leader would otherwise block until its deadline.
+// awaitOtherLeader blocks until a node other than `leader` leads, or until no leader has been known for
+// the duration leaderWait. It lets the caller abandon an RPC to a dead leader before the RPC's deadline.
 func (c *LeaderCall[Req, Resp]) awaitOtherLeader(ctx context.Context, leader fsm.NodeID) {
 	tick := time.NewTicker(leaderPoll)
 	defer tick.Stop()

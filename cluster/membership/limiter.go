@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	joinsPerSource = 10 // the maximum number of join attempts per minute from one source
+	joinsPerSource = 10 // the maximum join attempts per minute for one node id and IP address
 	joinsInAll     = 120
 	joinWindow     = time.Minute
 	maxSources     = 1024

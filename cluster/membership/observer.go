@@ -26,7 +26,8 @@ type observeRequest struct {
 }
 
 type observeReply struct {
-	Leader fsm.NodeID    `cbor:"1,keyasint"`           // the leader, which the observer should ask; only the leader itself sets the other fields
+	// Leader is the current leader. If another node replies, it sets only this field, and the observer should ask the leader instead.
+	Leader fsm.NodeID    `cbor:"1,keyasint"`
 	View   *fsm.View     `cbor:"2,keyasint,omitempty"` // nil if the observer already has the current view
 	Age    time.Duration `cbor:"3,keyasint"`           // the time since a majority confirmed the leader
 	Term   uint64        `cbor:"4,keyasint"`

@@ -61,7 +61,7 @@ func (f *brokenFollower) View() cluster.View {
 	return cluster.View{KnownLeader: cluster.NewNodeID()}
 }
 
-// silentControl answers no call.
+// silentControl is a fake transport whose calls block until their context is done.
 type silentControl struct{ voters }
 
 func (silentControl) Call(ctx context.Context, _ fsm.NodeID, _ transport.Family, _ string, _, _ any) error {

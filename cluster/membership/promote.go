@@ -12,8 +12,8 @@ import (
 
 const methodPromote = "promote"
 
-// Promote makes a learner a voter, forwarding the request to the leader if necessary. It does nothing to a node that
-// is already a voter. ErrNotReady says which limits the learner misses.
+// Promote makes a learner a voter, forwarding the request to the leader if necessary. It does nothing to a node
+// that is already a voter. If the learner does not qualify yet, it returns ErrNotReady with the unmet requirements.
 func (r *Registrar) Promote(ctx context.Context, req PromoteRequest, actor string) (Promoted, error) {
 	p, err := r.promotion.Do(ctx, req)
 	r.audit(ctx, actor, "cluster.promote", req.Node, p.Name, err)
@@ -39,8 +39,8 @@ func (r *Registrar) promote(ctx context.Context, req PromoteRequest) (p Promoted
 	return p, nil
 }
 
-// intend checks that a learner may become a voter, and commits that change to the member list unless it is already recorded. It does not change Raft's
-// configuration.
+// intend is the first step of making a learner a voter. It checks that the learner qualifies, and marks
+// it as a voter in the member list, unless that is already done. It does not change Raft's configuration.
 func (r *Registrar) intend(ctx context.Context, req PromoteRequest) (Promoted, error) {
 	v := r.cfg.Engine.View()
 	m, err := Resolve(v.View, req.Node)

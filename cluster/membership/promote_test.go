@@ -1,4 +1,4 @@
-// This file tests the pure functions of promotion, and the HTTP routes.
+// This file tests the pure functions for promoting a learner to a voter, and the package's HTTP routes.
 
 package membership
 

@@ -100,7 +100,7 @@ func Start(cfg Config) *Registrar {
 	return r
 }
 
-// protect runs f and returns its panic as an error. It logs the panic, for work that has no caller to pass it on to.
+// protect runs f, and converts a panic into an error. It also logs the panic, because background work has no caller that would report it.
 func protect(log *slog.Logger, work string, f func()) error {
 	err := tasks.Protect(func() error { f(); return nil })
 	if p, panicked := err.(*tasks.Panic); panicked {

@@ -17,7 +17,7 @@ import (
 // The repair loop's polling intervals. Notifications wake it sooner.
 const (
 	repairInterval = 250 * time.Millisecond // the interval while a membership change is unfinished
-	repairReload   = 2 * time.Second        // the interval at other times, in case a notification is lost
+	repairReload   = 2 * time.Second        // the interval while idle, in case a notification is lost
 )
 
 // repairRestartMax is the longest pause before the repair loop starts again after a panic.
@@ -51,7 +51,7 @@ func (r *Registrar) repairLoop(ctx context.Context) {
 	}
 }
 
-// repair advances each unfinished join or promotion as far as is possible now, and reports whether it found any.
+// repair resumes interrupted joins and interrupted promotions of learners to voters. It reports whether it found any.
 func (r *Registrar) repair(ctx context.Context) (unfinished bool) {
 	suffrage := r.cfg.Engine.Suffrage()
 	var absent []fsm.Member
@@ -86,7 +86,7 @@ func (r *Registrar) reportRepair(ctx context.Context, err error) {
 	}
 }
 
-// activate makes a joiner Active once it has caught up and reports its health.
+// activate marks a joining member as Active once it has caught up with the Raft log and is sending health reports.
 func (r *Registrar) activate(ctx context.Context, m fsm.Member) error {
 	if CaughtUp(r.progress(m)) != nil {
 		return nil
@@ -95,8 +95,8 @@ func (r *Registrar) activate(ctx context.Context, m fsm.Member) error {
 	return r.try(m, "mark as Active", err)
 }
 
-// listening returns the members that are reachable. It dials them concurrently, so all silent ones together cost one
-// timeout. The transport verifies that the expected certificate answers.
+// listening returns the members that answer an RPC. It calls them concurrently, so it takes at most one
+// timeout. An answer always comes from the right member, because the transport verifies its certificate.
 func (r *Registrar) listening(ctx context.Context, members []fsm.Member) []fsm.Member {
 	answered := make([]bool, len(members))
 	var calls tasks.Children
@@ -119,7 +119,8 @@ func (r *Registrar) listening(ctx context.Context, members []fsm.Member) []fsm.M
 	return out
 }
 
-// try logs the result of a step, and returns an error if the step has failed. A conflict is not a failure.
+// try logs the result err of one step of a membership change, and returns err with added context. It
+// returns nil for a conflict, which only postpones the step.
 func (r *Registrar) try(m fsm.Member, step string, err error) error {
 	switch {
 	case err == nil:

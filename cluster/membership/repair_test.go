@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// lastRepair holds the text of the last result.
+// lastRepair records the result of the latest membership repair, as "succeeded" or as the error's text.
 type lastRepair struct{ atomic.Value }
 
 func (l *lastRepair) Failed(err error) { l.Store(err.Error()) }

@@ -34,9 +34,8 @@ func count(members []fsm.Member, up Reachable) (q Quorum) {
 	return q
 }
 
-// CanStop says whether the nodes may be stopped together. After.Holds() tells whether Raft would keep its quorum.
-// Allowed is stricter, because it also counts drained voters as stopped. Stopping a node that has no vote, or is
-// already unreachable, is always allowed.
+// CanStop checks whether the nodes can be stopped at the same time. In the result, After.Holds() reports whether Raft would keep its quorum.
+// Allowed is stricter, because it assumes that drained voters stop too. Stopping a nonvoter or an unreachable node is always allowed.
 func CanStop(v fsm.View, up Reachable, nodes ...fsm.NodeID) Verdict {
 	left, costsVote := Reachable{}, false
 	for _, m := range v.Members {
@@ -51,8 +50,8 @@ func CanStop(v fsm.View, up Reachable, nodes ...fsm.NodeID) Verdict {
 	return out
 }
 
-// CanDrain says whether a member may be drained. It refuses whenever stopping the member would be
-// refused, because a drained member may be stopped at any time. Repeating a drain is allowed.
+// CanDrain reports whether it is safe to drain a member. A drained member may be stopped at any time,
+// so draining is allowed only if stopping would be. Draining an already drained member is allowed.
 func CanDrain(v fsm.View, up Reachable, node fsm.NodeID) Verdict {
 	m, _ := v.Member(node)
 	after := changed(v, node, func(m *fsm.Member) { m.State = fsm.Draining })
@@ -69,8 +68,8 @@ func CanDrain(v fsm.View, up Reachable, node fsm.NodeID) Verdict {
 	return out
 }
 
-// CanRemove says whether a member may be removed. An unreachable voter needs
-// force. Force never overrides the quorum arithmetic.
+// CanRemove decides whether a member may be removed. An unreachable voter may be removed only if force
+// is true. The quorum checks apply even with force.
 func CanRemove(v fsm.View, up Reachable, node fsm.NodeID, force bool) Verdict {
 	m, _ := v.Member(node)
 	after := slices.DeleteFunc(slices.Clone(v.Members), func(m fsm.Member) bool { return m.Node == node })
@@ -126,7 +125,7 @@ func changed(v fsm.View, node fsm.NodeID, change func(*fsm.Member)) []fsm.Member
 	return members
 }
 
-// newVerdict returns the initial verdict on a membership change. The change is allowed if all given nodes are members.
+// newVerdict creates the Verdict for a membership change, before any quorum check. It refuses the change only if one of the nodes is not a member.
 func newVerdict(v fsm.View, up Reachable, after Quorum, nodes ...fsm.NodeID) Verdict {
 	out := Verdict{Allowed: true, Before: QuorumOf(v, up), After: after, LeaderMoves: slices.Contains(nodes, v.Leader)}
 	for _, n := range nodes {

@@ -17,7 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-// For one second, the seed accepts connections although its Raft node has not started yet.
+// The node that is contacted for the join (the seed) opens its socket one second before it starts
+// Raft. The joining node must wait instead of failing.
 func TestJoinWaitsForASeedNodeThatIsStillStarting(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
@@ -36,7 +37,7 @@ func TestJoinWaitsForASeedNodeThatIsStillStarting(t *testing.T) {
 	})
 }
 
-// The first seed never finishes starting, and the second one is the leader.
+// The joining node is given two nodes to contact (seeds). The first never finishes starting, and the second is the leader.
 func TestJoinSkipsASeedThatIsStillStarting(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
@@ -81,8 +82,8 @@ func TestProposalsRetryUntilARestartingLeaderIsReady(t *testing.T) {
 	})
 }
 
-// A seed can say whether it belongs to a cluster only after its Raft node has started. Bootstrap waits for
-// such a seed until the timeout, but does not wait for the node's own address.
+// Before creating a cluster, a node asks its configured peers (seeds) whether one already exists. A seed cannot answer until its Raft
+// node has started, so the node must wait for it until the timeout. The node must not wait for itself if it is listed as a seed.
 func TestBootstrapWaitsForAStartingSeed(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(1)
@@ -107,7 +108,7 @@ func TestBootstrapWaitsForAStartingSeed(t *testing.T) {
 	})
 }
 
-// script is a Control that answers each seed's calls in order, and then repeats the last answer.
+// script is a fake Control with a list of scripted answers for each seed node. It returns them in order, and repeats the last one when they run out.
 type script struct {
 	voters
 	answers map[string][]answer
@@ -129,8 +130,8 @@ func (s *script) CallAddr(_ context.Context, addr string, _ transport.Family, _ 
 	return transport.Peer{Subject: pki.Node(cluster.NewClusterID(), a.from)}, a.err
 }
 
-// A refusal fails the join only after all seed nodes have been tried, and only if no responding seed
-// might still admit the node. The exception is a refusal by the leader, which fails the join at once.
+// One seed node's refusal does not fail a join. The join fails only when all seeds have been tried, and none of
+// those that responded might admit the node later. A refusal by the leader, however, fails the join at once.
 func TestJoinTriesOtherSeedsAfterARefusal(t *testing.T) {
 	self, a, b := cluster.NewNodeID(), cluster.NewNodeID(), cluster.NewNodeID()
 	refuse := func(c transport.Code) error { return &transport.Error{Code: c, Remote: true} }

@@ -14,7 +14,7 @@ import (
 // Presence is the state of the node at an address, as Survey finds it.
 type Presence string
 
-// The values of Presence. Only Silent allows a recovery.
+// These are the states in which a surveyed member can be found. Only Silent allows a recovery of the cluster.
 const (
 	Silent        Presence = "silent" // nothing answers, or whatever answers does not hold this cluster's state
 	Running       Presence = "running"
@@ -32,7 +32,8 @@ func Survey(ctx context.Context, control Control, addr string) Presence {
 	case err != nil, !reply.View.Initialised():
 		return Silent
 	}
-	// Either reply shows a quorum: a follower redirects to its leader, and a leader rejects this node as not joining.
+	// Send a join request to find out whether the node has a quorum. If it does, it either redirects to
+	// its leader or, if it is the leader, replies with JoinRejected.
 	_, err = control.CallAddr(ctx, addr, transport.FamilyControl, methodJoin, joinRequest{Step: stepListen}, &reply)
 	if err == nil || cluster.KindOf(raftnode.CallError(err)) == cluster.JoinRejected {
 		return RunningQuorum

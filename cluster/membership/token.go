@@ -64,7 +64,7 @@ func (t Token) hash() ([sha256.Size]byte, error) {
 // String hides the secret from logs.
 func (t Token) String() string { return tokenPrefix + "…" }
 
-// IssueToken stores a token that lasts MaxTokenTTL, for a cluster that may not be running yet.
+// IssueToken creates a join token for a node, valid for MaxTokenTTL. It writes directly to the token store, so the cluster need not be running yet.
 func IssueToken(ctx context.Context, tokens cluster.TokenStore, c fsm.ClusterID, node fsm.NodeID, by string) (Token, error) {
 	token := newToken()
 	hash, err := token.hash()

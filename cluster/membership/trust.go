@@ -1,4 +1,5 @@
-// This file implements `cluster trust`, with which an operator admits a Raft peer that the voters known to this node cannot confirm.
+// This file implements `cluster trust`, which lets an operator vouch for an unknown Raft peer. It is
+// needed when none of this node's known voters can confirm that the peer is a member.
 
 package membership
 
@@ -10,7 +11,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// trustDuration is long enough to receive the peer's log, after which the peer is a known member.
+// trustDuration is how long TrustPeer trusts an unknown node. It is long enough to receive that node's
+// Raft log, which shows that the node is a member.
 const trustDuration = 10 * time.Minute
 
 // TrustPeer lets one unknown node send Raft messages to this process, for a limited time.

@@ -1,5 +1,5 @@
-// This file confirms an unknown peer's membership. A node with an outdated view asks the voters that it knows, so that it does not
-// lock out a leader that joined while it was away.
+// This file checks whether an unknown peer is a cluster member, by asking the known voters. Without
+// this, a node that has been offline could reject a leader that joined the cluster in the meantime.
 
 package membership
 
@@ -18,10 +18,11 @@ const (
 	methodVouch = "vouch"
 
 	vouchTimeout = 2 * time.Second // the timeout of one round of asking the voters whether a peer is a member
-	// vouchLasts is how long a confirmation of a peer's membership is cached; if the Raft log does not list the peer by then, it is checked again.
+	// vouchLasts is how long to trust the voters' confirmation that an unknown peer is a member. If this
+	// node's Raft log still does not list the peer after that, the voters are asked again.
 	vouchLasts = 30 * time.Second
 	vouchPause = time.Second      // the minimum pause between two checks of the same peer
-	vouchAlarm = 30 * time.Second // log an error if a peer stays unconfirmed this long
+	vouchAlarm = 30 * time.Second // vouchAlarm is how long an unknown peer's membership may stay unconfirmed before an error is logged.
 	maxUnknown = 16               // the maximum number of peers that are checked at a time
 )
 
@@ -33,7 +34,7 @@ type vouchReply struct {
 	Member bool `cbor:"1,keyasint"`
 }
 
-// vouching tracks the checks of unknown peers. A zero time means never.
+// vouching tracks the inquiries into whether unknown peers are members of the cluster. In an inquiry, a zero time means never.
 type vouching struct {
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -58,8 +59,8 @@ func (v *vouching) close() {
 	v.rounds.Wait()
 }
 
-// vouchedFor reports whether a majority recently confirmed that the node is a member. It asks the
-// other members again if that is due. It does not wait for their replies, because the node will retry.
+// vouchedFor reports whether a majority of the voters recently confirmed that an unknown node is a cluster member. If needed,
+// it asks them again in the background. It does not wait for their replies, because the node will try to connect again.
 func (a *Admission) vouchedFor(e *engine, node fsm.NodeID) bool {
 	v := &a.vouched
 	v.mu.Lock()
@@ -95,9 +96,8 @@ func (v *vouching) forget(now time.Time) {
 	}
 }
 
-// inquire asks every voter whether the peer is a member, over connections that this node dials. This node counts as a
-// yes if it is a voter. The voters come from the last committed configuration, because an uncommitted entry may still
-// be overwritten.
+// inquire asks every voter whether an unknown peer is a cluster member. It uses only outgoing connections. If this node is a voter, it counts
+// itself as a yes. The list of voters comes from the last committed Raft configuration, because an uncommitted one may still be overwritten.
 func (a *Admission) inquire(e *engine, node fsm.NodeID, q *inquiry) {
 	var voters []fsm.NodeID
 	var yes int

@@ -11,12 +11,13 @@ import (
 
 // ActorInfo describes one running actor, loop or worker. It has a guard's state, but never the guard itself.
 type ActorInfo struct {
-	Path       string             `json:"path"`
-	Parent     string             `json:"parent,omitempty"`
-	Kind       ActorKind          `json:"kind"`
-	State      string             `json:"state"` // running, stalled, stopping, or waiting to start again after a failure
-	Role       fsm.Role           `json:"role,omitzero"`
-	Epoch      fsm.Epoch          `json:"epoch,omitzero"` // the epoch of a role's actor; the leader's actor has its Raft term in its path instead
+	Path   string    `json:"path"`
+	Parent string    `json:"parent,omitempty"`
+	Kind   ActorKind `json:"kind"`
+	State  string    `json:"state"` // running, stalled, stopping, or waiting to start again after a failure
+	Role   fsm.Role  `json:"role,omitzero"`
+	// Epoch is set only for a role's actor. The leader actor has none, but its path contains the Raft term.
+	Epoch      fsm.Epoch          `json:"epoch,omitzero"`
 	GuardState cluster.GuardState `json:"guard_state,omitzero"`
 	// MailboxDepth counts queued messages, without the one being handled.
 	MailboxDepth int64 `json:"mailbox_depth"`

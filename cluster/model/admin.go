@@ -160,8 +160,8 @@ type MaintenanceChange struct {
 	After      Maintenance `json:"after"`
 }
 
-// RotateRequest asks for one step in replacing the certificate authority. If Retire is zero, the fleet confirms that
-// every member trusts the new authority. Otherwise the old authority is refused from then on.
+// RotateRequest requests one step of replacing the fleet's certificate authority (CA). If Retire is zero, the step confirms
+// that every member trusts the new CA. Otherwise the step retires the old CA, whose certificates are rejected from then on.
 type RotateRequest struct {
 	Rotation fsm.Rotation  `json:"rotation"`
 	Retire   fsm.UnixMilli `json:"retire_ms,omitempty"` // when the old authority expires

@@ -16,8 +16,8 @@ type FleetBackup struct {
 	Fork      string `json:"fork,omitempty"`
 	Unable    string `json:"unable,omitempty"`     // why the answering daemon cannot take a backup
 	RunningOn string `json:"running_on,omitempty"` // the daemon that is taking a backup now
-	// Requested and Served count the backup requests made and completed. To wait for a request, note
-	// Requested in its response, and wait until Served reaches that value.
+	// Requested counts the backups that were requested, and Served counts the completed requests. To wait for
+	// a backup, take Requested from the response to your request, and poll until Served reaches that value.
 	Requested int64 `json:"requested"`
 	Served    int64 `json:"served"`
 	// FolderKey and FolderDigest identify the daemons' encrypted copy of the folder that "forgeyard init" created.
@@ -59,5 +59,5 @@ type LostReleases struct {
 	APIVersion string   `json:"apiVersion"`
 	Kind       string   `json:"kind"`
 	Count      int      `json:"count"`
-	Newest     []string `json:"newest,omitempty"` // at most 100, as PROJECT/VERSION
+	Newest     []string `json:"newest,omitempty"` // the newest lost releases (at most 100), as PROJECT/VERSION
 }

@@ -1,4 +1,4 @@
-// This file defines the API document that describes a daemon's build.
+// This file defines the API document that describes a daemon's binary and its version.
 
 package model
 

@@ -10,7 +10,7 @@ import (
 
 // ServiceTokenRequest asks for a service token.
 type ServiceTokenRequest struct {
-	Name        string              `json:"name"` // a token and its replacements have the same name
+	Name        string              `json:"name"` // the token's name, which is kept when the token is replaced
 	Permissions []access.Permission `json:"permissions"`
 	TTLSeconds  int64               `json:"ttl_seconds"` // from a minute to 366 days
 }
@@ -40,7 +40,9 @@ type ServiceTokenList struct {
 type LoginPage struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
-	URL        string `json:"url"` // accepts the query parameter "challenge", and "port" for a redirect to loopback
+	// URL is the address of the sign-in page. It takes the query parameter "challenge". With the parameter
+	// "port", it redirects to that port on loopback afterwards.
+	URL string `json:"url"`
 }
 
 // LoginRequest exchanges the one-time code that the browser received for a token.

@@ -12,7 +12,7 @@ type ChannelPointer struct {
 	Publishers    []string
 	Version       string   // "" before the first promotion
 	Promotion     string   // the promotion that published Version
-	PublishedTo   []string // the publishers to which that promotion published; a publisher that was added later points to no version yet
+	PublishedTo   []string // PublishedTo lists the publishers that received Version. A publisher that was added to the channel later has no version yet.
 	Latest        string   // the newest promotion that has reached the publishers, whatever its outcome
 	Moving        bool     // a promotion is in progress, and may be updating the publishers now
 }
@@ -38,8 +38,7 @@ type DatabaseInspection struct {
 	HighestEpoch     fsm.Epoch      `json:"highest_epoch"`
 	// Problem says why the database appears to have lost commits, or why its events cannot be read. It is "" if neither is the case.
 	Problem string `json:"problem,omitempty"`
-	// UnfinishedJobs counts the jobs that are unfinished in this database. Those whose completion was lost would run
-	// again.
+	// UnfinishedJobs counts the jobs that this database shows as unfinished. If the database has lost a job's completion, that job would run again.
 	UnfinishedJobs int      `json:"unfinished_jobs"`
 	SomeJobs       []string `json:"some_jobs"` // the first 20, as RUN/JOB
 

@@ -20,13 +20,13 @@ type DatabaseRecovery struct {
 	From       fsm.Generation     `json:"from_generation"`
 	To         fsm.Generation     `json:"to_generation"`
 	Done       bool               `json:"done"`
-	// MissingSecretKeys are the ids of keys that secrets in this database need, and that the daemon lacks.
+	// MissingSecretKeys lists the ids of the encryption keys that the daemon would need to decrypt this database's secrets, but does not have.
 	MissingSecretKeys []string `json:"missing_secret_keys,omitempty"`
 }
 
 // DatabaseRecoveryRequest is the body of a request to recover the database.
 type DatabaseRecoveryRequest struct {
-	Confirm string `json:"confirm"` // the cluster's id
+	Confirm string `json:"confirm"` // must be the cluster's id, to confirm the request
 	StoreChoices
 }
 

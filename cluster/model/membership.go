@@ -103,5 +103,5 @@ type Trusted struct {
 	Kind       string     `json:"kind"`
 	Node       fsm.NodeID `json:"node"`
 	Already    bool       `json:"already"` // this node knows the peer as a member
-	Seconds    int64      `json:"seconds"` // how long the peer is admitted
+	Seconds    int64      `json:"seconds"` // how long this node will accept connections from the peer
 }

@@ -18,5 +18,5 @@ type StoredSnapshot struct {
 	Position
 	Bytes   int64     `json:"bytes"`
 	Written time.Time `json:"written"`
-	Problem string    `json:"problem,omitempty"` // why it cannot be used
+	Problem string    `json:"problem,omitempty"` // why the snapshot is unusable; empty if it is usable
 }

@@ -15,7 +15,7 @@ type StoreRecovery struct {
 	Kind       string        `json:"kind"`
 	ClusterID  fsm.ClusterID `json:"cluster_id"`
 	Node       string        `json:"node"` // the node that examined the store
-	Site       StoreSite     `json:"site"` // the site of the daemon that responded
+	Site       StoreSite     `json:"site"` // the database and generation that the responding daemon uses
 	Store      StoreSurvey   `json:"store"`
 	Empty      bool          `json:"empty"` // the store has no marker file that names its owner
 	Needed     bool          `json:"needed"`
@@ -24,11 +24,12 @@ type StoreRecovery struct {
 
 // StoreRecoveryRequest is the body of a request to recover the artifact store.
 type StoreRecoveryRequest struct {
-	Confirm   string `json:"confirm"`              // the cluster's id
-	TakeStore bool   `json:"take_store,omitempty"` // take the store over even if daemons with another database use it
+	Confirm string `json:"confirm"` // the cluster's id
+	// TakeStore takes ownership of the artifact store, even if it is in use by daemons that have a different database.
+	TakeStore bool `json:"take_store,omitempty"`
 }
 
-// StoreSite identifies a user of the artifact store: one database in one recovery generation.
+// StoreSite identifies one copy of a fleet that uses the artifact store, by its PostgreSQL database and its recovery generation.
 type StoreSite struct {
 	System     int64          `json:"system_identifier,string"`
 	Database   string         `json:"database"`
@@ -42,22 +43,24 @@ func (s StoreSite) String() string {
 // StoreChoices holds the operator's decisions for a recovery.
 type StoreChoices struct {
 	Generation fsm.Generation `json:"generation,omitempty"` // 0 selects the next free generation
-	// TakeStore takes over the artifact store even if daemons with another database may still use it.
+	// TakeStore makes the recovered fleet the owner of the artifact store, even if daemons with a different database may still be using it.
 	TakeStore bool `json:"take_store,omitempty"`
 }
 
 // StoreSurvey describes who owns and uses the artifact store, as found before a recovery.
 type StoreSurvey struct {
-	Site    StoreSite      `json:"site,omitzero"`       // the owner that is recorded in the store
-	InUseBy string         `json:"in_use_by,omitempty"` // a daemon that is using the store with another database, if there is one
-	Highest fsm.Generation `json:"highest_generation"`  // the highest generation found in the store and at the publishers
+	Site StoreSite `json:"site,omitzero"` // the owner that is recorded in the store
+	// InUseBy names a daemon that uses this artifact store but has a different database. It is empty if there is none.
+	InUseBy string         `json:"in_use_by,omitempty"`
+	Highest fsm.Generation `json:"highest_generation"` // the highest generation found in the store and at the publishers
 	Notes   []string       `json:"notes,omitempty"`
 
-	// Unanswered is set if the artifact store is readable, but the check whether it is still in use has failed.
+	// Unanswered is the error from checking whether a running cluster still uses the artifact store. It is set only if the store itself is readable.
 	Unanswered error `json:"-"`
 }
 
-// Detail returns the text to append to a recovery's audit record if the recovery took over a store that other daemons were using.
+// Detail returns a suffix for a recovery's audit record, which says from which daemons the artifact
+// store was taken over. It returns "" if no other daemons were using the store.
 func (s StoreSurvey) Detail() string {
 	if s.InUseBy == "" {
 		return ""

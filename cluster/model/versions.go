@@ -1,4 +1,4 @@
-// This file defines the API documents that list the members' builds, and which of them may run together.
+// This file defines the API documents that list the members' Forgeyard versions, and which versions are compatible.
 
 package model
 
@@ -7,7 +7,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// PairSupport says until when a pair of versions works together.
+// PairSupport says how far, or until which step of an upgrade, two Forgeyard versions are compatible.
 type PairSupport string
 
 // These are the values of PairSupport.
@@ -18,7 +18,7 @@ const (
 	OlderCommands   PairSupport = "the commands of N-1"
 )
 
-// VersionPair is one entry of the compatibility matrix.
+// VersionPair is one entry of the version compatibility matrix. It says whether running Part together with With is supported.
 type VersionPair struct {
 	Part    string      `json:"part"`
 	With    string      `json:"with"`

@@ -23,7 +23,7 @@ type FencedOperation struct {
 	Began      time.Time
 	Took       time.Duration
 	Outcome    string
-	Err        error // nil when it was applied
+	Err        error // nil if the operation was applied
 }
 
 // Fences counts fenced operations. It is a prometheus.Collector.
@@ -34,8 +34,8 @@ type Fences struct {
 	rejected   *prometheus.CounterVec
 }
 
-// NewFences returns a Fences. Both spans and log may be nil. It logs every operation at debug level, because a role
-// that loses its epoch logs the cause itself.
+// NewFences returns an observer of fenced database operations. Both spans and log may be nil. Even
+// failures are logged only at debug level, because a revoked role logs the cause itself.
 func NewFences(spans Spans, log *slog.Logger) *Fences {
 	if spans == nil {
 		spans = NoSpans

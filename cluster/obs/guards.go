@@ -64,7 +64,8 @@ func (g *Guards) Trace(e trace.Event) {
 	}
 }
 
-// settle removes the event's grant from the list of grants that are not active yet, and returns it.
+// settle stops tracking the pending grant for e's role and epoch, and returns the event with which
+// that grant began. It returns false if no such grant is pending.
 func (g *Guards) settle(e trace.Event) (trace.Event, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

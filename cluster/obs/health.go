@@ -22,8 +22,8 @@ type healthCollector struct {
 	quorum, configured, healthy, tolerance, changes, maintenance, postgres *prometheus.Desc
 }
 
-// NewHealth returns a collector of the cluster's health as this node sees it, without asking other nodes. It omits the
-// number of healthy voters when only the leader could know it.
+// NewHealth returns a Prometheus collector for the cluster's health. It uses only this node's own knowledge,
+// and queries no other node. It omits the number of healthy voters when this node cannot determine it.
 func NewHealth(o Observer) prometheus.Collector {
 	return &healthCollector{
 		observer:    o,

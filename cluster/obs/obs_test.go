@@ -216,7 +216,6 @@ func TestCoordinationMetricsHaveTheExpectedNamesAndValues(t *testing.T) {
 	require.Error(t, told.list[3].Err)
 }
 
-// The metrics of a node that does not lead, and of one that knows no leader.
 func TestRaftMetricsShowWhenANodeFollowsOrKnowsNoLeader(t *testing.T) {
 	f := follower{view: cluster.View{RaftTerm: 7, KnownLeader: cluster.NewNodeID()}}
 	got := gather(t, NewRaft(&f, nil))

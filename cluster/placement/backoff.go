@@ -23,9 +23,9 @@ const (
 // wait before it gets that role again, and the wait doubles with every failure. Otherwise a bad database row that
 // crashes every owner would make the role bounce between nodes. The zero value is empty. A Backoff is immutable.
 type Backoff struct {
-	leadership fsm.Epoch // the state is discarded when the leadership changes
+	leadership fsm.Epoch // the leader's epoch; the Backoff is reset when it changes
 	failures   map[place]failure
-	released   map[fsm.Role]fsm.Epoch // the epoch at which each role was last released and counted as a failure
+	released   map[fsm.Role]fsm.Epoch // released holds, for each role, the last epoch in which its owner gave it up and was charged with a failure.
 	activity   map[fsm.Role]activity
 	noPostgres map[fsm.NodeID]time.Time // the time since which each node has reported that it cannot write to PostgreSQL
 	draining   time.Time                // the time at which this node, the leader, was first seen in the state Draining; zero if it is not draining
@@ -41,8 +41,8 @@ type failure struct {
 	until time.Time
 }
 
-// activity records when a role was last seen active on its owner. If it never was, the time is when the assignment was first seen.
-// Renewing the grant does not reset this time, so an owner that keeps renewing without becoming active still loses the role.
+// activity records when a role was last seen active on its owner. For a role that has never been active, it records when the assignment was
+// first seen. Renewing the grant does not reset the time. An owner that keeps renewing but never activates the role therefore still loses it.
 type activity struct {
 	owner fsm.IncarnationID
 	last  time.Time

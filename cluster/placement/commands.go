@@ -16,7 +16,7 @@ const (
 	CodeNoPostgres  = "FY-ROLE-024" // the role's owner has been without PostgreSQL for PostgresGrace
 	CodeUnplaceable = "FY-ROLE-025" // no node can run the role after a change of leader
 	CodeMaintenance = "FY-ROLE-026" // the cluster is in FullMaintenance
-	CodeUnfit       = "FY-ROLE-028" // the owner reports that it is unfit
+	CodeUnfit       = "FY-ROLE-028" // the role's owner reports that it cannot run roles
 	codeImpaired    = "FY-ROLE-029" // the owner is much slower than the others or cannot write to its disk, and another node is healthy
 )
 

@@ -103,7 +103,7 @@ func TestOneFaultMovesEachRoleAtMostOnce(t *testing.T) {
 	})
 }
 
-// leadership is a node that plans on a possibly stale view, until it learns of a newer leader.
+// leadership simulates a node that believes it is the leader. It keeps planning from a possibly stale view until it learns of a newer leader.
 type leadership struct {
 	self   fsm.NodeID
 	since  time.Time
@@ -181,8 +181,8 @@ func TestFormerLeadersCommandsAreRejected(t *testing.T) {
 	t.Log(done)
 }
 
-// requireInOrder checks that an accepted command belongs to the current leadership, and was planned for exactly this
-// state of its role.
+// requireInOrder asserts that an accepted Raft command was not stale. It must carry the current leader
+// epoch, and expect exactly the state that its role was in.
 func requireInOrder(t *rapid.T, before, after fsm.View, c fsm.Command, res fsm.Result) {
 	switch c := c.(type) {
 	case fsm.AssignRole:
@@ -200,8 +200,8 @@ func requireInOrder(t *rapid.T, before, after fsm.View, c fsm.Command, res fsm.R
 	}
 }
 
-// A node gets no role if its newest report is stale, comes from another process, or lacks PostgreSQL or the role. The
-// conditions are tested separately and together.
+// A node gets no role if its latest health report is stale or comes from another incarnation. It also gets none
+// if it cannot write to PostgreSQL or cannot run the role. The conditions are tested separately and together.
 func TestUnhealthyNodeGetsNoRole(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := newSim(t, 2)

@@ -15,11 +15,11 @@ import (
 const (
 	// ReportFresh is how old a node's report may be for the node to be given a role.
 	ReportFresh = time.Second
-	// StartWait applies when a new leader cannot run a role itself. It is how long that leader waits for
-	// health reports before it looks for another node.
+	// StartWait is how long a new leader waits for health reports before it looks for another node to run
+	// a role. It applies only if the leader cannot run the role itself.
 	StartWait = 300 * time.Millisecond
-	// HandOverWait is how long a drained leader keeps its roles. Such a leader is about to transfer
-	// leadership, and the transfer moves all of its roles in one epoch change.
+	// HandOverWait is how long the leader keeps its roles after its node is drained. The wait gives it
+	// time to transfer leadership, which moves all of its roles in a single epoch change.
 	HandOverWait = time.Second
 	// PostgresGrace is how long a role's owner may be unable to write to PostgreSQL. After that, the role moves to a node that can write.
 	PostgresGrace = 5 * time.Second
@@ -70,9 +70,9 @@ func (in Input) roles() []fsm.Role {
 	return roles
 }
 
-// Settled reports whether the plan will stay the same until the view changes or a role exceeds InactiveBound. This requires
-// that this node is Active, can write to PostgreSQL, and holds every runnable role. In any other state the plan can change with
-// time: an owner on another node may stop responding, and a vacant role waits for reports and backoffs. Settled ignores in.Now.
+// Settled reports whether the role placement is stable: the plan cannot change until the view changes or a role exceeds InactiveBound. That is the
+// case only if this node is Active, can write to PostgreSQL, and holds every runnable role. Otherwise the plan can change as time passes. For
+// example, another node that holds a role may stop responding, or a vacant role may be waiting for node reports or a backoff. Settled ignores in.Now.
 func Settled(in Input) bool {
 	self, _ := in.View.Member(in.Self)
 	wanted := map[fsm.Role]bool{}
@@ -153,22 +153,24 @@ func (p *planner) decide(role fsm.Role) fsm.Command {
 	if d := p.Backoff.withoutPostgres(g.Owner, p.Now); d > PostgresGrace {
 		return p.vacate(g, CodeNoPostgres, "the owner had no writable PostgreSQL for %s and another node has one", d)
 	}
-	// A leader that is slow or has a failing disk transfers its leadership instead, which moves all roles in one step.
+	// Move the role away from a sick owner, unless that owner is the leader. A sick leader transfers its
+	// leadership instead, which moves all of its roles in one step.
 	if why := p.impairment(g.Owner); why != "" && g.Owner != p.Self && p.impairment(other.Node) == "" {
 		return p.vacate(g, codeImpaired, "the owner is sick: %s", why)
 	}
 	return nil
 }
 
-// held reports whether the role must not be granted, because the database's fence had a higher epoch than
-// the role's last owner. Repeated grants would eventually exceed the fence's epoch and hide the problem.
+// held reports whether the role must stay vacant, because its last owner found a higher epoch in the database than Raft had
+// granted. Every new grant raises the epoch, so retrying would eventually pass the database's epoch and hide the inconsistency.
 func (p *planner) held(g fsm.RoleGrant) bool {
 	x, released := p.View.Release(g.Role)
 	return released && g.Vacant() && x.Epoch == g.Epoch && x.Code == cluster.CodeDatabaseAhead
 }
 
-// place returns the Raft command for a role that is vacant or was assigned by an earlier leader. Until StartWait
-// has passed, a new leader assigns the role only to itself. After that, the role is vacated if no node can run it.
+// place returns the Raft command that assigns a role that is vacant, or was assigned by an earlier
+// leader. During its first StartWait, a new leader assigns roles only to itself. After that, if no node
+// can run the role, the command takes it from its old owner. place returns nil if there is nothing to do.
 func (p *planner) place(g fsm.RoleGrant) fsm.Command {
 	c, found := p.candidate(g.Role, fsm.NodeID{})
 	young := p.Now.Sub(p.LeadingSince) < StartWait
@@ -181,9 +183,8 @@ func (p *planner) place(g fsm.RoleGrant) fsm.Command {
 	return p.vacate(g, CodeUnplaceable, "after the change of leader no node can run the role")
 }
 
-// candidate returns the member that should get the role: the leader if it can
-// run it, else the first other node in id order, so that roles stay together.
-// An impaired member gets a role only if no other member can.
+// candidate chooses the member that should get the role. It prefers the leader, and then the eligible node with the lowest id, so
+// that all roles end up on one node. A member that is sick or has a failing disk is chosen only if no other member is eligible.
 func (p *planner) candidate(role fsm.Role, except fsm.NodeID) (fsm.Member, bool) {
 	var best fsm.Member
 	for _, m := range p.View.Members {
@@ -225,7 +226,7 @@ func (p *planner) eligible(m fsm.Member, role fsm.Role) bool {
 		!p.Backoff.blocks(role, m.Node, p.Now)
 }
 
-// report returns the newest health report from the member's current process, as the committed view names it.
+// report returns a member's newest health report. It returns false unless the report comes from the member's current incarnation.
 func (p *planner) report(m fsm.Member) (cluster.NodeReport, bool) {
 	r, ok := p.reports[m.Node]
 	return r, ok && r.Incarnation == m.Incarnation
@@ -240,8 +241,8 @@ func runs(r cluster.NodeReport, role fsm.Role) bool {
 	return false
 }
 
-// silence returns the time since the role owner's last ping. A new leader counts from the start of its
-// leadership. The leader needs no ping from itself.
+// silence returns how long the leader has not heard from a role's owner. The time counts from the owner's
+// last ping or from the leader's election, whichever is later. It is 0 if the leader itself owns the role.
 func (p *planner) silence(g fsm.RoleGrant) time.Duration {
 	if g.Owner == p.Self {
 		return 0

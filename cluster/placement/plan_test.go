@@ -99,8 +99,8 @@ func TestBackoffIsResetByANewLeadership(t *testing.T) {
 	require.Equal(t, 1, s.owner(fsm.SchedulerLeader))
 }
 
-// The leader takes a role from an unresponsive owner only after cluster.OwnerSilence. By then the owner has revoked its own guard, which it does after
-// cluster.ConfirmationBound.
+// An owner that loses contact with the leader stops its role after cluster.ConfirmationBound. The
+// leader waits for the longer cluster.OwnerSilence before it takes the role away.
 func TestUnresponsiveOwnerLosesItsRoleOnlyAfterTheTimeout(t *testing.T) {
 	require.Less(t, cluster.ConfirmationBound, cluster.OwnerSilence, "revocation comes before vacating")
 	s := newSim(t, 2)
@@ -154,8 +154,7 @@ func TestPlanDoesNotChangeItsInput(t *testing.T) {
 	require.Len(t, next.Delays(in.Now), len(before)+1)
 }
 
-// A report of an earlier epoch, or of an earlier process, does not show that the
-// current grant is active.
+// A node's report that a role is active must be ignored if it is for an earlier epoch, or comes from an earlier incarnation of the node.
 func TestStaleReportDoesNotMarkARoleActive(t *testing.T) {
 	for name, spoil := range map[string]func(r *cluster.NodeReport){
 		"epoch": func(r *cluster.NodeReport) {
@@ -184,7 +183,8 @@ func TestStaleReportDoesNotMarkARoleActive(t *testing.T) {
 	}
 }
 
-// When the leader owns every role, Settled reports that the plan will not change. Breaking any one of its conditions must make it report false.
+// Settled must be true while a healthy leader owns every role, because no role needs to move. It must
+// become false after any single disturbance, such as a vacant role or a new leader.
 func TestSettledIsTrueOnlyWhileAHealthyLeaderOwnsEveryRole(t *testing.T) {
 	for name, perturb := range map[string]func(s *sim){
 		"":                   func(*sim) {},

@@ -79,8 +79,8 @@ func checkPlan(t *rapid.T, s *sim) []fsm.Command {
 	return cmds
 }
 
-// requireLasting checks that a settled plan stays the same while the view does, even as time passes
-// and other nodes report. The plan may change only if an owner fails to activate its role.
+// requireLasting checks that a settled role placement is stable. While the view is unchanged, neither time nor other
+// nodes' reports may cause a new command. The only exception is taking a role from an owner that has not activated it.
 func requireLasting(t *rapid.T, in Input) {
 	own := slices.DeleteFunc(slices.Clone(in.Reports), func(r cluster.NodeReport) bool { return r.Node != in.Self })
 	for _, reports := range [][]cluster.NodeReport{in.Reports, own} {
@@ -113,7 +113,7 @@ func requireEligible(t *rapid.T, in Input, c fsm.AssignRole) {
 	require.True(t, report.PGWritable)
 	require.Contains(t, report.RunnableRoles, c.Role)
 	if in.Backoff.leadership != in.View.LeaderEpoch.Epoch {
-		return // Roles that were given up under another leader do not count as failures.
+		return // Skip the backoff check, because backoffs recorded under an earlier leader no longer apply.
 	}
 	for _, d := range in.Backoff.Delays(in.Now) {
 		require.False(t, d.Role == c.Role && d.Node == c.Owner, "assigned during its back-off")
@@ -127,7 +127,7 @@ func TestPlansAreValidAndConvergeUnderRandomFaults(t *testing.T) {
 		for range rapid.IntRange(1, 20).Draw(t, "steps") {
 			perturb(t, s)
 			for range rapid.IntRange(1, 20).Draw(t, "ticks") {
-				// With a fixed input, the plan is empty after at most one vacate and one assignment.
+				// If nothing else changes, planning must converge in two rounds: one to vacate roles, and one to assign them.
 				for round := 0; ; round++ {
 					cmds := checkPlan(t, s)
 					if len(cmds) == 0 {
@@ -136,7 +136,7 @@ func TestPlansAreValidAndConvergeUnderRandomFaults(t *testing.T) {
 					require.Less(t, round, 2, "the plan flaps:\n%s", s.history.String())
 					for _, c := range cmds {
 						s.record(c)
-						s.apply(c) // This must succeed, because the expected epochs are exact.
+						s.apply(c) // The command must be accepted, because it was planned with up-to-date epochs.
 					}
 				}
 				s.now = s.now.Add(step)
@@ -145,7 +145,8 @@ func TestPlansAreValidAndConvergeUnderRandomFaults(t *testing.T) {
 	})
 }
 
-// From any state, once the fleet is healthy again, every role must become active under the current leader within the longest backoff.
+// After any sequence of faults, every role must become active again under the current leader. That may
+// take at most the maximum backoff, counted from when the fleet is healthy again.
 func TestEveryRoleGetsAnOwnerOnceTheFleetIsHealthy(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := newSim(t, 3)

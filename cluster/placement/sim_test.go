@@ -182,7 +182,7 @@ func (s *sim) memberState(n int, st fsm.MemberState) {
 	s.apply(fsm.UpdateMember{Node: m.Node, ExpectedIncarnation: m.Incarnation, State: st})
 }
 
-// owner is the number of the role's owner; 0 when vacant.
+// owner returns the 1-based index of the node that owns the role, or 0 if the role is vacant.
 func (s *sim) owner(r fsm.Role) int {
 	for i, n := range s.order {
 		if s.state.View().Role(r).Owner == n {

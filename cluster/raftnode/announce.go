@@ -62,8 +62,8 @@ func (c *contact) announceLoop() {
 	}
 }
 
-// loggedAnnouncement records that this node's proposal of its own member entry reached the Raft log but had no effect. It is used
-// to delay the retry. Even a rejected command changes the view and wakes announceLoop, which would otherwise retry in a tight loop.
+// loggedAnnouncement records a failed attempt by this node to update its entry in the member list: the command reached the Raft log, but had
+// no effect. announceLoop uses the record to back off. It would otherwise spin, because even a rejected command changes the view and wakes it.
 type loggedAnnouncement struct {
 	command fsm.Command
 	count   int
@@ -93,8 +93,8 @@ func isRefusal(err error) bool { return !cluster.KindOf(err).Retryable() }
 func (c *contact) announcement(v fsm.View, m fsm.Member, member bool) fsm.Command {
 	want := c.cfg.Member
 	if !v.Initialised() {
-		// A node can lead an uninitialised cluster only if it was bootstrapped. So the leader may propose InitCluster
-		// even without Config.Bootstrap, which covers a crash between the bootstrap and InitCluster.
+		// Any leader of an uninitialised cluster may propose InitCluster, even without Config.Bootstrap. That is safe, because only
+		// a bootstrapped node can be such a leader. It lets a node recover from a crash between bootstrapping and InitCluster.
 		if _, leads := c.leadership.established(); !leads {
 			return nil
 		}
@@ -123,7 +123,7 @@ func (c *contact) announcement(v fsm.View, m fsm.Member, member bool) fsm.Comman
 // just founded activates versions automatically, up to the latest one that it supports. An upgraded cluster never does,
 // because activation makes a downgrade impossible.
 func (c *contact) activation(v fsm.View) fsm.Command {
-	next := max(v.Feature+1, fsm.Feature2) // Start at version 2, so that a binary that supports only version 1 activates nothing.
+	next := max(v.Feature+1, fsm.Feature2) // Feature version 1 is never activated explicitly, so a binary that supports only that version proposes nothing.
 	if _, leads := c.leadership.established(); !leads || !c.founded || next > fsm.LatestFeature() || len(v.Members) > 1 || len(v.Unsupporting(next)) > 0 {
 		return nil
 	}

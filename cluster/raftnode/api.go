@@ -113,9 +113,9 @@ func (n *Node) RemoveServer(ctx context.Context, node fsm.NodeID) error {
 	return n.membership.removeServer(ctx, node)
 }
 
-// Settled returns nil if Raft's membership may change now. The previous change must be known, and stored by
-// every voter, because two concurrent changes could create two majorities. If a voter has not stored it, or
-// has not replied to this leader yet, Settled returns a MembershipConflict error that names the voter.
+// Settled returns nil if it is safe to change Raft's membership now. Every voter must have stored the previous
+// change, because two overlapping changes could create two majorities. Otherwise Settled returns a MembershipConflict
+// error that names the voter. It also does so for a voter that has not yet replied to this leader.
 func (n *Node) Settled() error { return n.membership.settled(fsm.NodeID{}) }
 
 // SettledWithout is like Settled, but for the removal of a node. It ignores that node and other voters that are leaving.
@@ -129,7 +129,7 @@ func (n *Node) Opened() Position {
 	return Position{Term: n.replica.store.Found.Term, Index: n.replica.store.Found.Held()}
 }
 
-// Durable returns a Raft position that is safely on disk, so the store will have at least that position after a crash.
+// Durable returns a Raft term and log index that are synced to disk. After a crash, the node restarts at this position or a later one.
 func (n *Node) Durable() Position {
 	return Position{Term: n.lib.term(), Index: n.replica.view().Index}
 }

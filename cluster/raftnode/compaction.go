@@ -89,8 +89,8 @@ func (c *compaction) run() {
 	}
 }
 
-// snapshot compacts the log if anything has changed since the last snapshot. The byte count is reset even if the
-// snapshot fails, so that a failing disk is retried after another SnapshotPolicy.Bytes and not at every write.
+// snapshot takes a Raft snapshot to compact the log, unless nothing has changed since the last one. It resets
+// the count of log bytes even on failure. Otherwise, with a failing disk, every write would trigger another try.
 func (c *compaction) snapshot(ctx context.Context) {
 	c.growth.reset()
 	index := c.replica.view().Index

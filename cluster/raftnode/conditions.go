@@ -14,16 +14,15 @@ import (
 )
 
 // conditions is a summary of the node's health, which the monitor computes periodically. It is immutable
-// once published. Base decisions on its typed fields, and never on the human-readable messages in `public`.
+// once published. Its field `public` holds messages for people; code must use the typed fields instead.
 type conditions struct {
 	// measurements are this node's own health measurements, which it sends to the leader with each ping.
 	measurements reports.Measurements
-	// timers are the Raft timeouts after adjustment for slow disks and pauses, and trouble holds the measurements from
-	// which they were computed.
+	// The field "timers" holds the Raft timeouts, adjusted for slow disks and pauses. The field "trouble"
+	// holds the measurements behind that adjustment.
 	timers  adaptive.Timers
 	trouble adaptive.Trouble
-	// grace is added to cluster.ConfirmationBound, which is how long this node trusts its view after a quorum last
-	// confirmed it.
+	// grace is extra time for which this node trusts its view after the quorum's last confirmation. It is added to cluster.ConfirmationBound.
 	grace time.Duration
 	disk  vitals.DiskHealth
 	// sick names the daemon, if any, that the leader has found to be much slower than the others.

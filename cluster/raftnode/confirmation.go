@@ -49,9 +49,9 @@ func (c *confirmation) raise(t time.Time) {
 	}
 }
 
-// answered records a reply from the leader. The reply confirms this node's view once the node has applied the log up to a.index,
-// and is queued until then. `applied` is the applied index as last read by the caller. If the queue is full, the reply replaces
-// the newest entry. Evicting the oldest instead could, under steady load, drop every reply before its index was applied.
+// answered records a reply from the leader. The parameter "applied" is this node's applied log index, as the caller last read
+// it. The reply is queued until that index reaches a.index, and then confirms the node's view. If the queue is full, the
+// reply replaces the newest entry. Replacing the oldest could, under steady load, drop every reply before it took effect.
 func (c *confirmation) answered(a answer, applied uint64) {
 	if a.index <= applied || a.at.IsZero() {
 		c.raise(a.at)
@@ -60,7 +60,7 @@ func (c *confirmation) answered(a answer, applied uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if a.index <= c.applied {
-		c.raise(a.at) // This node has applied the reply's index since the caller checked, so the reply confirms the view immediately.
+		c.raise(a.at) // This node has caught up with the reply's log index in the meantime, so the reply confirms the view immediately.
 		return
 	}
 	for i, w := range c.waiting {
@@ -74,8 +74,8 @@ func (c *confirmation) answered(a answer, applied uint64) {
 	c.waiting = append(c.waiting, a)
 }
 
-// appliedTo records that the log has been applied up to index, and confirms the view for each queued reply that was
-// waiting for that.
+// appliedTo records that the Raft log has been applied up to `index`. Confirmations from the leader
+// that were waiting for those entries now take effect, and mark this node's view as current.
 func (c *confirmation) appliedTo(index uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

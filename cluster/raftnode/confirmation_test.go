@@ -16,7 +16,8 @@ func TestFollowerConfirmsItsViewOnlyAfterCatchingUp(t *testing.T) {
 	require.True(t, c.at().IsZero())
 	c.answered(answer{at: at(1), index: 10}, 10)
 	require.Equal(t, at(1), c.at())
-	// In these replies the leader has applied more entries than this node, whose state machine may be hung. They must not confirm the view yet.
+	// These ping replies show that the leader is ahead of this node. They must not confirm the view until
+	// this node catches up, because its state machine could be hung.
 	c.answered(answer{at: at(2), index: 12}, 10)
 	c.answered(answer{at: at(3), index: 14}, 10)
 	require.Equal(t, at(1), c.at())

@@ -1,5 +1,5 @@
-// This file contains what a node learns from the other nodes: whether its view is current, their health reports, and the leader's assessment of their
-// health.
+// This file tracks what a node learns from its peers: whether its own view is current, what each peer
+// reports about its health, and how the leader rates that health.
 
 package raftnode
 
@@ -74,8 +74,8 @@ func (c *contact) confirmedAt() time.Time {
 		if soleVoter := len(voters) == 1 && voters[0] == c.cfg.Self.Node; !soleVoter {
 			at = c.cfg.Transport.Confirmed(l.Term, voters)
 		}
-		// Use the current commit index. Only this leader commits in its term, so that index covers everything that was
-		// committed when the majority acknowledged.
+		// It is safe to use the current commit index, although the majority acknowledged earlier, at the time
+		// `at`. Only this leader commits in its term, so the index includes everything that was committed by then.
 		c.confirmation.answered(answer{at: at, index: c.lib.commitIndex()}, c.replica.machine.passed.Load())
 	}
 	return c.confirmation.at()

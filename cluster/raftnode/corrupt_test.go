@@ -40,7 +40,7 @@ type verdict int
 const (
 	refused verdict = iota
 	same            // all acknowledged data is present, and the state is unchanged
-	equal           // the state is intact, and the node then ran until it had caught up with the others
+	equal           // the state is intact, and the restarted node caught up with its peers
 )
 
 // past is the Raft state that a node had acknowledged before its files were damaged.
@@ -101,9 +101,8 @@ func (p past) forgotten(st *storage.Store) error {
 	return nil
 }
 
-// damageOne damages one of m's files, tries to open m's Raft store, and always restores the file
-// afterwards. If the store opens and rejoin is true, the node runs until it has caught up with the others.
-// The parameter "was" records what m had acknowledged before the damage, and is filled in on first use.
+// damageOne corrupts one of member m's files, and tries to open m's Raft store. If the store opens and rejoin is true, it runs the node until it has
+// caught up. It always restores the file afterwards. The first call saves the undamaged node's acknowledged state in *was, and later calls reuse it.
 func (f *fleet) damageOne(l *ledger, m *member, was *past, rejoin bool, pattern string, damage func(b []byte) ([]byte, string)) verdict {
 	f.t.Helper()
 	if was.terms == nil {
@@ -142,7 +141,8 @@ func (f *fleet) damageOne(l *ledger, m *member, was *past, rejoin bool, pattern 
 		require.NoError(f.t, m.node.Failure(), what)
 		m.close()
 		*was = past{}
-		// A snapshot is never rewritten, so the damaged file is still there if another snapshot was used instead.
+		// Restore the file if it is still damaged. That happens with a Raft snapshot, because the node falls
+		// back on another snapshot and never rewrites the damaged one.
 		if now, err := os.ReadFile(path); err == nil && bytes.Equal(now, bad) {
 			require.NoError(f.t, os.WriteFile(path, whole, 0o600))
 		}
@@ -158,8 +158,9 @@ func (f *fleet) damageOne(l *ledger, m *member, was *past, rejoin bool, pattern 
 	return refused
 }
 
-// runDamage damages each given class of file on one of three nodes, by flipping bits and by truncating. If the damaged store still opens, the
-// node is restarted, but only in one of every "rejoins" cases. That is because a restart takes a hundred times as long as reading the files.
+// runDamage corrupts files of the given classes on one of three nodes, by flipping bits and by truncating.
+// Where the damaged Raft store still opens, it also restarts the node in a sample of the cases; `rejoins` is
+// the sampling interval. It samples because a restart takes a hundred times as long as reading the files.
 func runDamage(t *testing.T, seed uint64, flips, cuts, rejoins int, classes ...string) {
 	t.Helper()
 	withDisks(t, func(t *testing.T, f *fleet, _ map[fsm.NodeID]*badDisk, l *ledger) {

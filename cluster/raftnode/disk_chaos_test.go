@@ -83,8 +83,8 @@ func TestChaosDiskFailsWithoutLosingAcknowledgedWrites(t *testing.T) {
 	}
 }
 
-// A disk is slow or hangs for a random time. Leadership must either stay or move within the watchdog's limit, no other
-// node may start an election, and the replicas must stay equal.
+// One node's disk is slow, or hangs for a random time. If leadership moves, it must do so within the
+// watchdog's time limit. There must be no other election, and the replicas must stay identical.
 func TestChaosSlowDisksCauseNoNeedlessElection(t *testing.T) {
 	const times = 20
 	counts := recordSuite(t)

@@ -204,7 +204,7 @@ func hungLeader(t *testing.T, limit time.Duration) {
 		require.True(t, cluster.OutcomeUnknown(err), "%v", err)
 		require.Contains(t, <-leader.exits, ErrStoreStalled.Code)
 		f.leader(f.others(leader)...)
-		// Allow for the stall limit, two more checks by the watchdog, and one election.
+		// A new leader must be elected within the timeout for a stalled disk, plus two watchdog intervals and one election.
 		require.Less(t, time.Since(begin), limit+limit/10+3*fast.ElectionTimeout)
 		require.Greater(t, f.work(5*time.Second, f.others(leader)...), 30)
 		require.LessOrEqual(t, f.leader(f.others(leader)...).node.View().RaftTerm, term+3, "one election, whose vote may split")
@@ -215,8 +215,8 @@ func hungLeader(t *testing.T, limit time.Duration) {
 	}, func(c *Config) { c.StallLimit = limit })
 }
 
-// A leader whose disk hangs must refuse to transfer leadership. The library would start the transfer only after the
-// write, and would never answer if it was stopped before then.
+// A leader whose disk hangs must refuse to transfer leadership, because the request could block forever. The
+// Raft library starts a transfer only after the hung write finishes, and never answers if it is shut down first.
 func TestLeaderWithAHungDiskRefusesToTransferLeadership(t *testing.T) {
 	withDisks(t, func(t *testing.T, f *fleet, disks map[fsm.NodeID]*badDisk, _ *ledger) {
 		leader := f.leader()
@@ -227,8 +227,8 @@ func TestLeaderWithAHungDiskRefusesToTransferLeadership(t *testing.T) {
 	}, func(c *Config) { c.StallLimit = time.Hour })
 }
 
-// A call that is made just as the disk begins to hang must return once the hang is over, even if the node was closed in
-// the meantime. The library itself never answers the requests that it had queued.
+// A call is made just as the disk starts to hang, and the node is then closed. The call must return
+// when the disk recovers, although the Raft library never answers queued requests after a shutdown.
 func TestCallReturnsIfTheNodeClosesDuringADiskHang(t *testing.T) {
 	for name, ask := range map[string]func(context.Context, *Node) error{
 		"hand over": func(ctx context.Context, n *Node) error { return n.StepDown(ctx, "it is asked") },
@@ -272,8 +272,7 @@ func TestClosedNodeReleasesItsFilesWhenTheDiskRecovers(t *testing.T) {
 	}, func(c *Config) { c.StallLimit = time.Hour })
 }
 
-// A disk error must end the process. The data may or may not have been written, and a second attempt could falsely
-// report success.
+// The leader must exit after a disk write fails. It cannot know whether the data was written, and a retry could falsely report success.
 func TestLeaderExitsAfterAFailedWrite(t *testing.T) {
 	withDisks(t, func(t *testing.T, f *fleet, disks map[fsm.NodeID]*badDisk, _ *ledger) {
 		leader := f.leader()
@@ -343,8 +342,8 @@ func TestDiskFullErrorIsRetriedOnlyIfNothingWasSynced(t *testing.T) {
 	require.False(t, spaceMayReturn(errors.Join(storage.ErrStoredUnmarked, diskFull)), "the entries are stored all the same")
 }
 
-// A follower that cannot store a snapshot is sent it again at growing intervals. The failed attempts leave nothing on
-// its disk, and it catches up once there is space.
+// If a Raft follower's disk is too full for a snapshot, the leader must resend the snapshot with backoff.
+// Failed installations must leave no files behind, and the follower must catch up once it has space.
 func TestFailedSnapshotInstallationIsRetriedWithBackoff(t *testing.T) {
 	withDisks(t, func(t *testing.T, f *fleet, _ map[fsm.NodeID]*badDisk, l *ledger) {
 		leader := f.leader()

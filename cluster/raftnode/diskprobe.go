@@ -28,8 +28,8 @@ func (p *diskProbe) result() vitals.Probe {
 	return vitals.Probe{}
 }
 
-// run probes the disk of the replica r while the cluster has other members. The watchdog does not time these probes, because
-// a node with a hung disk still answers heartbeats, and the leader may need it for its majority.
+// run periodically probes the disk of replica r, except while this node is the cluster's only member. A hung probe deliberately
+// does not trigger the watchdog. A node with a hung disk still answers heartbeats, and the leader may need it for a majority.
 func (p *diskProbe) run(r *replica) {
 	tick := tasks.NewTicker(probeInterval)
 	defer tick.Stop()

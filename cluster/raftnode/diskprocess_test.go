@@ -35,8 +35,8 @@ const processTimeout = 3 * time.Minute
 // envNode makes the child process run a node instead of the store driver.
 const envNode = "FORGEYARD_DISK_NODE"
 
-// runNode proposes changes one after another until its input is closed, and takes a snapshot from time to time. It
-// records in the journal what was acknowledged.
+// runNode runs a Raft node in the test's child process. Until standard input is closed, it proposes one change
+// after another and occasionally takes a snapshot. It records each acknowledged change in the test's journal.
 func runNode(ctx context.Context) (err error) {
 	if err := disk.Confine(); err != nil {
 		return err
@@ -171,14 +171,14 @@ func requireEntryIn(t *testing.T, dir string, last step) {
 type diskCase struct {
 	fault  disk.Fault
 	ends   int // the expected exit status, or 0 if the node must keep running
-	spread int // the fault hits one of this many operations after the first fault.Skip
+	spread int // The first fault.Skip operations succeed. The fault then hits one of the next "spread" operations.
 }
 
 // creationOps is an upper bound on the disk operations of any one kind, such as writes or syncs, that are needed to create a Raft store.
 const creationOps = 30
 
-// diskCases lists the disk faults to inject. A node must survive some faults in the file that records its applied index (the high-water
-// mark). Those faults start only after eight syncs, because the first syncs may record a new term, and a failure there is fatal.
+// diskCases lists the disk faults to inject. Some hit the high-water mark file, which records the node's term and applied index, and the
+// node must survive those. They skip the first eight syncs, because those may record a new term, and failing to record a term is fatal.
 var diskCases = map[string]diskCase{
 	"log: a sync fails once":          {disk.Fault{Op: disk.Sync, Path: storage.LogFile, Skip: creationOps, Times: 1, Errno: unix.EIO}, ExitStorage, 200},
 	"log: a sync finds no space":      {disk.Fault{Op: disk.Sync, Path: storage.LogFile, Skip: creationOps, Times: 1, Errno: unix.ENOSPC}, ExitStorage, 200},
@@ -197,7 +197,7 @@ var diskCases = map[string]diskCase{
 	"high-water mark: it has no room": {disk.Fault{Op: disk.Write, Path: storage.MarkFile, Skip: 8, Times: 2, Errno: unix.ENOSPC}, 0, 0},
 }
 
-// run starts a node, injects the fault after the given number of further matching operations, and checks the outcome.
+// run starts a node with the case's disk fault, and checks the outcome. The fault is postponed by `later` additional disk operations.
 func (c diskCase) run(t *testing.T, later int) {
 	t.Helper()
 	c.fault.Skip += later

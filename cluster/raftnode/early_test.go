@@ -33,7 +33,7 @@ func TestLeaderCrashTriggersAnElectionBeforeTheTimeout(t *testing.T) {
 		<-time.After(2 * time.Second)
 		require.Equal(t, term+1, w.term(), "the restarted node disturbs nobody")
 
-		// The next crash comes too soon for another early election, so the ordinary timers must handle it.
+		// Crash the new leader too. The previous early election is too recent to allow another, so this election must wait for the normal timeout.
 		at = time.Now()
 		w.crash(next)
 		w.awaitTimedElection(at, term+1, w.others(next)...)
@@ -52,7 +52,7 @@ func TestHarmlessDisturbancesCauseNoElection(t *testing.T) {
 			fault func()
 		}{
 			{"the probe port is rejected", func() {
-				for range 4 { // Repeat, so that the leader has recently answered a probe each time.
+				for range 4 { // Block the port in several short periods, so that each begins soon after the leader has answered a probe.
 					w.sim.Reject(w.ports[leader.id], true)
 					<-time.After(watched / 4)
 					w.sim.Reject(w.ports[leader.id], false)
@@ -106,7 +106,8 @@ func TestDeadLeaderCausesExactlyOneLeaderChange(t *testing.T) {
 	})
 }
 
-// requireOnlyVotersTestify checks that only voters may ask whether the leader has died, and that they are identified by their certificates.
+// requireOnlyVotersTestify asserts that a node answers the question "has the leader died?" only if the
+// caller's certificate belongs to a voter of the same cluster.
 func requireOnlyVotersTestify(t *testing.T, w *wires, leader, follower, learner *member) {
 	ask := func(as pki.Subject) error {
 		_, err := follower.node.election.handleTestify(t.Context(), transport.Peer{Subject: as}, []byte{0xa0})
@@ -124,7 +125,8 @@ func requireOnlyVotersTestify(t *testing.T, w *wires, leader, follower, learner 
 	require.Equal(t, follower.node.lib.raft.LastIndex(), said.Position.Index)
 }
 
-// An append that arrives after the last check shows that the leader is alive, and must cancel the campaign.
+// A Raft follower may receive an append after it last checked on the leader, but before it starts an
+// election. The append proves that the leader is alive, so it must cancel the election.
 func TestAppendFromTheLeaderCancelsAnEarlyElection(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		follower := f.others(f.leader())[0]

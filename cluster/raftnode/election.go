@@ -1,5 +1,5 @@
-// This file connects a node to the two packages that influence its elections: early, which starts an election as soon
-// as the leader's process has died, and rafttransport, which filters late heartbeats and pre-votes.
+// This file connects a Raft node to two packages that influence elections. Package early starts an election
+// as soon as the leader's process has died. Package rafttransport filters late heartbeats and pre-votes.
 
 package raftnode
 
@@ -59,9 +59,9 @@ func (e *election) RefusesPreVote(term uint64) bool {
 	}
 	age, current := e.cfg.Now().Sub(*stored), e.conditions.current()
 	if current.trouble.Patient() && e.replica.view().Feature < fsm.Feature8 {
-		// A Raft candidate older than Forgeyard 0.9.0 cannot win here, because it times out before a slow disk
-		// has stored the vote. Each vote for it would still postpone this node's own campaign. So refuse
-		// pre-votes for three heartbeat timeouts, which gives this node time to start campaigning.
+		// The cluster is slow, and may contain daemons older than Forgeyard 0.9.0. Such a daemon cannot win an
+		// election, because it times out before a slow disk has stored the vote. Yet each vote for it postpones this
+		// node's own campaign. So refuse pre-votes for three heartbeat timeouts, to let this node campaign first.
 		return age < 3*current.timers.Heartbeat
 	}
 	return age < e.cfg.Timers.HeartbeatTimeout && e.lib.term() == term
@@ -80,8 +80,8 @@ func (e *election) Standing() early.Standing {
 		}
 		s.Appended = later(e.cfg.Transport.Heard(leader), e.lib.lastContact())
 		if e.replica.log.logWrite.since.Load() != nil {
-			// This node is still writing entries from the leader, so report that an append has arrived just now. The write will change this node's log
-			// position, which decides which voter should be the candidate.
+			// Entries from the leader are still being written, so delay an early election by treating them as just
+			// received. The candidate is chosen by log position, and the write is about to change this node's position.
 			s.Appended = e.cfg.Now()
 		}
 	}
@@ -106,8 +106,8 @@ func (e *election) Ask(ctx context.Context, voter fsm.NodeID) (early.Testimony, 
 
 var errLeaderBack = errors.New("the leader is sending entries again, or a newer term has begun")
 
-// Campaign implements early.Engine. It starts an election unless the leader has changed or been heard from again. A message from
-// the leader can still arrive after that check, before the Raft library handles the request. The deadline of ctx bounds this race.
+// Campaign implements early.Engine. It starts an election, unless the leader has changed or has sent an append since the state `was` was observed.
+// There is a race: the leader may send a message after this check but before the election starts. The deadline of ctx limits that window.
 func (e *election) Campaign(ctx context.Context, was early.Standing) error {
 	s := e.Standing()
 	if !s.Follows || s.Term != was.Term || s.Leader != was.Leader || s.Appended.After(was.Appended) {

@@ -9,8 +9,8 @@ import (
 
 // These errors are returned by Open, Propose and the methods that change the membership.
 var (
-	// ErrStoreBackwards means that the log store is older than the position that this node last recorded in its
-	// identity directory, as after restoring a backup.
+	// ErrStoreBackwards means that the Raft log has lost entries, for example because it was restored from a backup.
+	// The node detects this by comparing the log with the last position that it saved in its identity directory.
 	ErrStoreBackwards = storage.ErrStoreBackwards
 	// ErrStoreUnmarked means that the log store holds state, but the file that names its node and cluster is missing.
 	ErrStoreUnmarked = storage.ErrStoreUnmarked

@@ -1,4 +1,4 @@
-// This file tests an exclusive operation that a follower starts, abandons by restarting, and loses to another node.
+// This file tests the takeover of an exclusive operation. A Raft follower starts the operation and then restarts, and another node takes it over.
 
 package raftnode
 

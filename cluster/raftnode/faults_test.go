@@ -159,8 +159,8 @@ func TestIsolatedLeaderReportsAProposalOutcomeAsUnknown(t *testing.T) {
 		require.Error(t, err)
 		require.True(t, cluster.OutcomeUnknown(err), "%v", err)
 
-		// Once the partition heals, a member's command about itself is retried through the new leader. The first
-		// attempt's outcome is unknown, but the request ID makes the retry harmless.
+		// The isolated node proposes a command on its own behalf, and retries it through the new leader once the
+		// partition heals. The first attempt may have been committed, but the request ID prevents a duplicate.
 		f.leader(f.others(leader)...)
 		p := fsm.Proposal{Request: cluster.NewRequestID(), Command: exclusive(leader)}
 		done := make(chan error, 1)
@@ -193,7 +193,7 @@ func TestNewLeaderAppliesAllEarlierEntriesBeforeItLeads(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()
 		commit := f.propose(leader.node, fsm.SetMaintenance{State: fsm.NoScheduling})
-		// Whichever successor wins, its state machine is blocked until this channel is closed.
+		// Block the next leader's state machine until this channel is closed, whichever node wins the election.
 		let := make(chan struct{})
 		var held atomic.Bool
 		var nodes []*Node
@@ -229,7 +229,7 @@ func TestNewLeaderAppliesAllEarlierEntriesBeforeItLeads(t *testing.T) {
 			}
 			return heir != nil
 		})
-		// Give a faulty leader time to report itself as leading before it has applied the earlier entries.
+		// Wait long enough to catch a node that wrongly reports itself as the leader before it has applied the earlier entries.
 		<-time.After(5 * leadershipPoll)
 		_, leads := heir.Leadership()
 		require.False(t, leads, "it leads without its barrier")
@@ -240,8 +240,8 @@ func TestNewLeaderAppliesAllEarlierEntriesBeforeItLeads(t *testing.T) {
 	})
 }
 
-// A leader whose state machine hangs is still acknowledged by its followers, but its view is out of date. Until it
-// catches up, it must confirm neither its own view nor theirs.
+// If the leader's state machine hangs, the followers still acknowledge its appends, but its view becomes outdated.
+// Until the state machine catches up, the leader must not confirm any node's view as current, including its own.
 func TestViewsBecomeStaleWhileTheLeadersStateMachineHangs(t *testing.T) {
 	for _, voters := range []int{1, 3} {
 		bubble(t, 0, func(t *testing.T, f *fleet) {
@@ -308,7 +308,8 @@ func TestNodeStopsApplyingTheLogAtAnUndecodableEntry(t *testing.T) {
 		_, err := m.node.Propose(t.Context(), fsm.Proposal{Request: cluster.NewRequestID(), Command: exclusive(m)})
 		require.ErrorIs(t, err, cluster.ErrNewerBuild)
 
-		// The node must not apply a later entry either, even one that it can decode. Nor may a snapshot hide the missing entry.
+		// After an undecodable entry, the node must not apply any later entry, even a valid one. It must not
+		// take a Raft snapshot either, which would hide the missing entry.
 		data, err := fsm.EncodeProposal(fsm.Proposal{Request: cluster.NewRequestID(), Command: exclusive(m)})
 		require.NoError(t, err)
 		require.NoError(t, m.node.lib.raft.Apply(data, time.Second).Error())
@@ -342,7 +343,7 @@ func TestLeaderWithAHungDiskStopsLeading(t *testing.T) {
 		require.Contains(t, <-leader.exits, ErrStoreStalled.Code)
 		require.ErrorIs(t, leader.node.Failure(), ErrStoreStalled)
 		require.True(t, leader.node.Confirmed().IsZero())
-		// Its heartbeats have stopped, so the others elect a leader. The hung node must still answer calls.
+		// The hung leader sends no more heartbeats, so the other nodes elect a new leader. The hung node must still answer calls.
 		next := f.leader(f.others(leader)...)
 		require.NotEqual(t, leader.id, next.id)
 		require.Len(t, leader.node.View().Members, 3)

@@ -60,7 +60,8 @@ func (s *flaky) StoreLogs(entries []*raft.Log) error {
 }
 
 func TestFollowerCatchesUpAfterReplicationFaults(t *testing.T) {
-	// None of the uncommitted entries may survive the snapshot, or this node could send them to others once it leads.
+	// A follower that installs a Raft snapshot must discard all its uncommitted entries. Otherwise it
+	// could replicate them if it later becomes the leader.
 	t.Run("uncommitted entries", func(t *testing.T) { divergedTail(t, 50) })
 
 	// A follower's disk is full for three seconds under load. When it has space again, the same leader must resume
@@ -122,8 +123,8 @@ func TestCommitDoesNotWriteTheFreePageList(t *testing.T) {
 	})
 }
 
-// divergedTail isolates a leader that holds the given number of uncommitted entries. The others continue until the old
-// leader can catch up only from a snapshot.
+// divergedTail isolates a Raft leader that has the given number of uncommitted entries. The other
+// nodes then commit so many entries that the old leader needs a Raft snapshot to catch up.
 func divergedTail(t *testing.T, uncommitted int) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		stale, rest, from := f.strand(uncommitted)

@@ -47,9 +47,9 @@ func (p *proposer) forward(ctx context.Context, leader fsm.NodeID, data []byte) 
 	return reply.commit(), nil
 }
 
-// whileFollowing returns a context that is also cancelled when a different leader becomes known. Otherwise a hung
-// leader would block the call until its deadline, although the new leader could commit it. The cancel function waits
-// for the goroutine that watches the leader.
+// whileFollowing returns a child of ctx that is cancelled as soon as a different node is known to be
+// the leader. Otherwise a proposal sent to a hung leader would block until its deadline, although the
+// new leader could commit it. The returned cancel function waits for the watching goroutine to exit.
 func (p *proposer) whileFollowing(ctx context.Context, leader fsm.NodeID) (_ context.Context, cancel func()) {
 	ctx, end := context.WithCancel(ctx)
 	var watch sync.WaitGroup
@@ -95,8 +95,8 @@ func (p *proposer) handlePropose(ctx context.Context, from transport.Peer, body 
 	if err := p.admits(proposal.Command); err != nil {
 		return nil, err
 	}
-	// Count a forwarded proposal as a ping. Otherwise a node that has just reconnected still looks silent, and the leader takes away the role that the node
-	// has just renewed.
+	// Treat a forwarded proposal as a sign of life, like a ping. Otherwise a node could reconnect and
+	// renew its role, and then lose the role because its first ping has not arrived yet.
 	p.reports.Heard(member, from.Hello.Incarnation, p.cfg.Now())
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()

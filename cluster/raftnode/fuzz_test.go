@@ -69,7 +69,8 @@ func FuzzControlRequest(f *testing.F) {
 	})
 }
 
-// FuzzControlReply fuzzes a leader's replies. No reply may mark the view as current at a time later than the ping was sent.
+// FuzzControlReply fuzzes the replies that a follower receives from the leader. Whatever the reply to a
+// ping says, the view's confirmation time must not be later than the time at which the ping was sent.
 func FuzzControlReply(f *testing.F) {
 	for name, v := range map[string]any{
 		"proposed": proposeReply{Result: fsm.Result{Epoch: 8, Config: 3}, Index: 10, Term: 2}, "replayed": proposeReply{Result: fsm.Result{Epoch: 8, NoOp: true}, Index: 10, Term: 2, Replay: true},
@@ -86,7 +87,8 @@ func FuzzControlReply(f *testing.F) {
 	corpus.Add(f, "an index below zero", []byte{0xa1, 0x02, 0x20})
 	sent := time.Date(2026, 11, 30, 0, 0, 0, 0, time.UTC)
 	f.Fuzz(func(t *testing.T, b []byte) {
-		// Decode the replies with DecodeRequest. The transport's own decoder has looser limits, but neither reply has a field for which that matters.
+		// These are replies, but DecodeRequest can stand in for the transport's reply decoder. That decoder
+		// has looser limits, which affect no field of these two types.
 		var proposed proposeReply
 		if DecodeRequest(b, &proposed) == nil {
 			commit := proposed.commit()

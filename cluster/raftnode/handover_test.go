@@ -18,8 +18,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// wedge reproduces hashicorp/raft#696. The leader starts a transfer whose TimeoutNow is never answered, steps down
-// during it, and is then elected again.
+// wedge leaves the leader stuck in a leadership transfer, to reproduce hashicorp/raft#696. The leader sends a TimeoutNow
+// request that gets no answer. It then loses leadership and is re-elected while the transfer is still pending.
 func wedge(t *testing.T, f *fleet, leader *member) {
 	t.Helper()
 	leader.raft.blockTransfer = make(chan struct{})
@@ -107,7 +107,7 @@ func TestFailedLeadershipTransferIsRetriedWithBackoff(t *testing.T) {
 				leader.raft.unfit = errLineCut
 				if c.voters == 1 {
 					require.NoError(t, leader.node.lib.raft.Apply([]byte("from a newer build"), time.Second).Error())
-				} else { // Do not use an undecodable log entry here, because it would make the other nodes fail too.
+				} else { // Inject the fatal error directly, because an undecodable log entry would make the other nodes fail too.
 					leader.node.life.fail(cluster.ErrNewerBuild)
 				}
 				f.eventually(func() bool { return leader.node.Failure() != nil })

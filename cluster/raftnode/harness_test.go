@@ -115,7 +115,7 @@ type fleet struct {
 	virtual bool // whether the fleet runs in a synctest bubble
 }
 
-// member is one node across its restarts.
+// member is a Raft node of the test cluster. The same value is reused when the node restarts.
 type member struct {
 	f     *fleet
 	id    fsm.NodeID
@@ -259,7 +259,7 @@ func (f *fleet) grow(voters int) {
 	}
 }
 
-// admit makes a running node an Active learner that receives the log.
+// admit adds the running node m to the cluster as a learner, and waits until m sees itself as Active.
 func (f *fleet) admit(leader, m *member) {
 	f.t.Helper()
 	f.propose(leader.node, fsm.AddLearner{ExpectedConfig: leader.node.View().Config, Member: m.describe(m.cfg.Self.Incarnation)})

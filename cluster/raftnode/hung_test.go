@@ -66,7 +66,7 @@ func TestLeaderWithAHungStateMachineTransfersLeadership(t *testing.T) {
 		require.Empty(t, leader.exits, "it could hand over, so it stays as a follower")
 		f.propose(next.node, fsm.SetMaintenance{State: fsm.ReadOnly})
 
-		// The hung node still votes and stores entries, but gives up any leadership that it is handed.
+		// The node with the hung state machine still votes and stores log entries. If leadership is transferred back to it, it must give it up again.
 		err := next.node.StepDown(t.Context(), "the test")
 		require.NoError(t, err)
 		f.eventually(func() bool { return f.leader() != leader })
@@ -88,8 +88,7 @@ func TestHungLeaderExitsIfItHasNoSuccessor(t *testing.T) {
 	})
 }
 
-// The library's main loop blocks once the state machine's queue is full. After that, only exiting the process can end
-// the leadership.
+// If the state machine hangs, its queue fills up and blocks the Raft library's main loop. The node can then give up leadership only by exiting.
 func TestNodeExitsWhenAHungStateMachineBlocksTheRaftLoop(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		l := newLatch()
@@ -100,7 +99,7 @@ func TestNodeExitsWhenAHungStateMachineBlocksTheRaftLoop(t *testing.T) {
 		l.shut.Store(true)
 		data, err := fsm.EncodeProposal(fsm.Proposal{Request: cluster.NewRequestID(), Command: exclusive(leader)})
 		require.NoError(t, err)
-		blocked := func() bool { // The Raft library counts as blocked once a further entry is not even stored in the log.
+		blocked := func() bool { // blocked proposes one more entry, and reports whether the Raft library fails even to append it to the log.
 			last := leader.node.lib.raft.LastIndex()
 			leader.node.lib.raft.Apply(data, time.Millisecond)
 			for range 50 {

@@ -49,8 +49,8 @@ func maintenance(leader *member, to fsm.Maintenance) fsm.Command {
 	return fsm.SetMaintenance{ExpectedEpoch: leader.node.View().MaintenanceEpoch, State: to}
 }
 
-// begin makes the node's write of its high-water mark hang, and checks that entries are still applied. It
-// cannot use a timeout to detect blocking, because virtual time stops while a goroutine waits for a mutex.
+// begin blocks the node's write of its high-water mark (the file that records the applied index), and checks that Raft entries are
+// still applied. A failure makes the test hang instead of time out, because virtual time stops while a goroutine waits for a mutex.
 func (h *hungMark) begin(t *testing.T, f *fleet, m *member) {
 	t.Helper()
 	h.on.Store(true)
@@ -96,8 +96,8 @@ func TestNodeExitsIfTheAppliedIndexWriteHangs(t *testing.T) {
 	})
 }
 
-// A node that is closed while a write of its high-water mark hangs must close in time, stop
-// taking part in the cluster, and release its files when the disk recovers.
+// The disk hangs while a node writes its high-water mark, the highest applied index. Close must still return in
+// time, and the node must stop taking part in the cluster. It must release its files once the disk recovers.
 func TestCloseDoesNotHangOnAStuckAppliedIndexWrite(t *testing.T) {
 	bubble(t, 0, func(t *testing.T, f *fleet) {
 		m := f.add()

@@ -1,5 +1,5 @@
-// This file works around defects in how the library handles the log when a snapshot is installed or when a leader
-// overwrites the log's last entries. Each workaround says which upstream change would make it unnecessary.
+// This file works around bugs in hashicorp/raft's handling of the log. They occur when a snapshot is installed, or when
+// a leader overwrites the log's last entries. Each workaround names the upstream change that would make it unnecessary.
 
 package raftnode
 
@@ -22,12 +22,12 @@ type installedLog struct {
 	// before holds the index and term of the entry just before the start of the log. They come from an
 	// installed Raft snapshot. It is nil if no snapshot on disk ends at that entry.
 	before atomic.Pointer[raft.Log]
-	empty  atomic.Bool // whether the log is empty; if so, the next append updates the field "before"
+	empty  atomic.Bool // empty is true if the Raft log has no entries. The next append then defines the log's start, and must update `before`.
 
-	// undeleted is a range of entries that a snapshot replaced, but that could not be deleted because the disk was
-	// full. It is nil if there is no such range.
+	// undeleted is the range of obsolete log entries that could not be deleted after a Raft snapshot was
+	// installed, because the disk was full. It is nil if there are none.
 	undeleted atomic.Pointer[span]
-	// kept is set when a snapshot was installed that covers only a prefix of the log, and the log was kept.
+	// kept is set if the log was not deleted after installing a snapshot, because the snapshot covers only a prefix of it.
 	kept atomic.Bool
 	// shortened is true while the log's last entries have been deleted and their replacements are not stored yet.
 	shortened atomic.Bool
@@ -36,7 +36,8 @@ type installedLog struct {
 // span is an inclusive range of log indexes.
 type span struct{ low, high uint64 }
 
-// newInstalledLog wraps log for the library. The wrapper calls the function "stuck" when only a restart can make the library work again.
+// newInstalledLog wraps the log store for use by the Raft library. The wrapper calls "stuck" if the
+// library gets into a state from which only a restart of the process can recover.
 func newInstalledLog(log *logStore, snapshots *storage.Snapshots, stuck func(*cluster.Error)) (*installedLog, error) {
 	l := &installedLog{logStore: log, snapshots: snapshots, stuck: stuck}
 	first, err := l.FirstIndex()
@@ -50,7 +51,7 @@ func newInstalledLog(log *logStore, snapshots *storage.Snapshots, stuck func(*cl
 // begin looks for the Raft snapshot that ends just before the log's first index. It stores that snapshot's index and term in l.before.
 func (l *installedLog) begin(first uint64) error {
 	if first <= 2 {
-		return nil // No snapshot ends at entry 1, so none can precede this log.
+		return nil // A snapshot before this log would have to end at entry 1 or earlier, which never happens.
 	}
 	all, err := l.snapshots.All()
 	if err != nil {
@@ -125,8 +126,8 @@ func (l *installedLog) deleteAfterSnapshot(snapshot *raft.SnapshotMeta, low, hig
 			return err
 		}
 		if same.Term == snapshot.Term {
-			// The log entries after the snapshot may change the set of voters, and the Raft library rereads them only on a restart. So the
-			// process must exit. Delay that until the next GetLog: the leader must get the reply first, or it would send the snapshot again.
+			// The Raft library rereads the log entries after the snapshot only on a restart, and they may change the set of voters. So if there are
+			// any, the process must exit. It does so at the next GetLog, because the leader would resend the snapshot if it got no reply first.
 			l.kept.Store(high > snapshot.Index)
 			return nil
 		}

@@ -1,4 +1,5 @@
-// This file checks that an installed snapshot replaces the log, even if the node crashes in between.
+// This file checks that a Raft snapshot received from the leader replaces the node's log, even if the
+// node crashes after storing the snapshot and before deleting the log.
 
 package raftnode
 
@@ -106,9 +107,8 @@ func (f fullAfterwards) StoreLogs(entries []*raft.Log) error {
 	return f.LogStore.StoreLogs(entries)
 }
 
-// An isolated leader holds uncommitted entries. The next leader makes it delete them, and then its disk is too full for
-// their replacements. The library would keep using the deleted entries, so the process must exit and recover after a
-// restart.
+// A former leader must replace its uncommitted log entries with those of the new leader. It deletes them, but its disk is then too full
+// to write the new ones. The Raft library would keep using the deleted entries, so the process must exit and recover after a restart.
 func TestNodeExitsIfItCannotReplaceConflictingEntries(t *testing.T) {
 	var full atomic.Int32
 	wrap := func(c *Config) { c.WrapLog = func(s raft.LogStore) raft.LogStore { return fullAfterwards{s, &full} } }
@@ -130,8 +130,8 @@ func TestNodeExitsIfItCannotReplaceConflictingEntries(t *testing.T) {
 	})
 }
 
-// A follower's disk is full for a while, and the leader's log begins just before the entries that the follower lacks.
-// The follower must resume as soon as there is space, and must not be sent a snapshot of entries that it already has.
+// A Raft follower falls behind while its disk is full. The leader's log has been compacted, but still has every entry that
+// the follower lacks. Once there is space, the follower must catch up from that log at once, without being sent a snapshot.
 func TestFollowerResumesWithoutASnapshotAfterAFullDisk(t *testing.T) {
 	wired(t, func(t *testing.T, w *wires) {
 		leader := w.leader()
@@ -174,8 +174,8 @@ func (s slowAt) StoreLogs(entries []*raft.Log) error {
 	return s.LogStore.StoreLogs(entries)
 }
 
-// A follower installs a snapshot, and then takes so long to store the next entry that the leader's request times out.
-// The resent entry must be accepted, although the log does not contain its predecessor.
+// A Raft follower installs a snapshot, and then stores the next log entry so slowly that the leader times out and resends
+// it. The follower must accept the resent entry, although the preceding entry is only in the snapshot and not in its log.
 func TestResentEntryIsAcceptedAfterASnapshot(t *testing.T) {
 	wired(t, func(t *testing.T, w *wires) {
 		leader := w.leader()
@@ -231,8 +231,8 @@ func (m *member) leaveBehind(entries int) {
 	require.NoError(m.f.t, m.node.lib.raft.Snapshot().Error())
 }
 
-// This test opens every kind of log that an interrupted installation can leave. Entries that the snapshot replaced must
-// be deleted, and later ones must be kept.
+// This test opens each kind of Raft log that can remain if installing a snapshot is interrupted.
+// Entries that the snapshot replaced must be deleted, and later ones must be kept.
 func TestOpenDeletesEntriesThatASnapshotReplaced(t *testing.T) {
 	const snapshotTerm = 2
 	for name, c := range map[string]struct {
@@ -279,8 +279,8 @@ func TestOpenDeletesEntriesThatASnapshotReplaced(t *testing.T) {
 	}
 }
 
-// This test installs a Raft snapshot over every kind of log that a running node can have. The process
-// must exit whenever the Raft library's cached state would no longer match the log.
+// This test installs a Raft snapshot on nodes whose logs end before, at or after the snapshot, with matching or conflicting
+// terms. If the installation leaves the Raft library with outdated cached information about the log, the process must exit.
 func TestInstallingASnapshotKeepsTheLogOnlyIfItMatchesTheSnapshot(t *testing.T) {
 	const snapshot, snapshotTerm = uint64(20), 2
 	for name, c := range map[string]struct {

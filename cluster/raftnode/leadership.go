@@ -17,13 +17,13 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// The library's notifications only wake the leadership loop, which then reads the library's state. The loop also polls,
-// in case it misses a notification.
+// These intervals drive the leadership loop. The loop reads the Raft library's state whenever the
+// library signals a change, and also polls in case it misses a signal.
 const (
-	// leadershipPoll is the polling interval while this node is the Raft leader but may not act as the leader yet.
+	// leadershipPoll is the polling interval after this node has won a Raft election, until it has established its leadership.
 	leadershipPoll = 100 * time.Millisecond
-	// leadershipIdlePoll is the polling interval whenever leadershipPoll does not apply. It can be long,
-	// because leadership.established checks the Raft library's state itself.
+	// leadershipIdlePoll is the polling interval on a follower or an established leader. It can be long,
+	// because leadership.established reads the Raft library's current state and does not depend on polling.
 	leadershipIdlePoll = time.Second
 	// maxTransferBackoff is the longest pause between a failed node's attempts to transfer leadership.
 	maxTransferBackoff = 2 * time.Second
@@ -58,15 +58,15 @@ func (l *leadership) start() {
 	l.life.loops.Go(l.run)
 }
 
-// established returns the term that this node leads, provided that it has applied every entry of the earlier terms. It
-// does not block.
+// established reports whether this node is the leader and has applied all log entries from earlier
+// terms. It also returns the term. It does not block.
 func (l *leadership) established() (term uint64, leads bool) {
 	s := l.state.Load()
 	return s.term, s.phase == leading && l.life.active() && l.lib.leadsIn(s.term)
 }
 
-// current is like the method established: it reports whether this node leads and has applied all
-// earlier entries. In addition, it requires that InitCluster has been applied.
+// current reports whether this node is ready to act as the leader. It must have won the election and
+// applied all earlier log entries, and the cluster must be initialised.
 func (l *leadership) current() (cluster.Leadership, bool) {
 	term, leads := l.established()
 	if !leads || !l.replica.view().Initialised() {
@@ -109,8 +109,8 @@ func (l *leadership) relayTransitions() {
 			return
 		case elected := <-l.lib.transitions:
 			if !elected {
-				// This node no longer leads, so let the transport send the AppendEntries requests that it has been
-				// delaying. If they were sent later, they would delay the next election.
+				// This node has lost leadership, so tell the transport to send any held-back AppendEntries requests
+				// now. Arriving later, they would postpone the next election.
 				noteAppending(l.cfg.Transport, 0)
 			}
 			l.life.changes.Notify()
@@ -119,7 +119,7 @@ func (l *leadership) relayTransitions() {
 	}
 }
 
-// run advances the state and does the work of each phase, until the node is closed.
+// run drives this node's leadership state machine until the node is closed.
 func (l *leadership) run() {
 	poll := time.NewTimer(leadershipPoll)
 	defer poll.Stop()

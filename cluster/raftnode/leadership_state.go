@@ -16,7 +16,8 @@ const (
 	failed
 )
 
-// leadershipState is a phase and, while the node is establishing or leading, the term that it has won.
+// leadershipState is the node's current leadership phase. It includes the Raft term that the node has
+// won, if the node is the leader or is establishing itself as the leader.
 type leadershipState struct {
 	phase phase
 	term  uint64
@@ -25,7 +26,7 @@ type leadershipState struct {
 // leadershipFacts holds the facts that determine the next leadership state.
 type leadershipFacts struct {
 	term           uint64 // the library's current term
-	raftLeader     bool   // this node is the Raft leader of that term
+	raftLeader     bool   // whether this node is the Raft leader in the current term
 	barrierApplied bool   // the Raft barrier has just completed, so all entries of earlier terms are applied
 	failed         bool   // the node has had a fatal error
 }

@@ -25,13 +25,13 @@ type library struct {
 	// transitions receives true when this node becomes the Raft leader and false when it steps down. The library
 	// blocks when the channel is full, so it must be read for as long as the node runs.
 	transitions chan bool
-	// calls tracks the goroutines that are waiting for one of the library's futures.
+	// calls tracks the goroutines that are waiting for a raft.Future.
 	calls tasks.Group
 	// stopped is closed when the library has shut down.
 	stopped chan struct{}
 	// refusals measures how long the Raft library has been refusing new entries because of a leadership transfer.
 	refusals timer
-	// campaignTimeout is an upper bound on the timeout with which the current Raft election timer was started. Only setTimers uses it.
+	// campaignTimeout is the longest duration that the running Raft election timer may have been set to. Only setTimers uses it.
 	campaignTimeout time.Duration
 }
 
@@ -60,7 +60,7 @@ func startLibrary(cfg *Config, m *machine, stores libraryStores) (*library, erro
 		}
 	}
 	if l.raft, err = raft.NewRaft(settings, m, log, stores.stable, stores.snapshots, cfg.Transport); err != nil {
-		// openStore has just verified everything that the library reads, so this is an I/O failure and not damage.
+		// Report an I/O failure rather than corruption, because openStore has just verified all the data that the Raft library reads.
 		return nil, cluster.ErrStoreFailed.Wrap(err, "start Raft from the data in %s", cfg.Dir)
 	}
 	return l, nil
@@ -90,8 +90,8 @@ func serverID(n fsm.NodeID) raft.ServerID { return raft.ServerID(n.String()) }
 
 func serverAddress(n fsm.NodeID) raft.ServerAddress { return raft.ServerAddress(n.String()) }
 
-// noteAppending tells the transport the log's last index. Until the log grows, the transport may delay empty AppendEntries
-// requests, which only repeat the commit index. Passing 0 sends the delayed requests and turns the delay off.
+// noteAppending tells the transport the Raft log's last index. Until the log grows, the transport may hold back empty
+// AppendEntries requests, which only carry the commit index. An index of 0 makes it send those requests and stop holding any back.
 func noteAppending(t RaftTransport, last uint64) {
 	if t, ok := t.(interface{ Appending(uint64) }); ok {
 		t.Appending(last)
@@ -205,7 +205,7 @@ func (l *library) barrier() error {
 	return nil
 }
 
-// verifyLeadership proves with a round trip to a majority that this node still leads, and then waits for a barrier.
+// verifyLeadership asks a majority to confirm that this node is still the leader. It then waits until all earlier log entries have been applied.
 func (l *library) verifyLeadership(ctx context.Context) error {
 	return l.await(ctx, func() error {
 		if err := l.wait(l.raft.VerifyLeader()); err != nil {
@@ -280,7 +280,8 @@ func (l *library) drain() { l.calls.WaitAtMost(drainBound) }
 // shutdown stops the library. It blocks for as long as the disk hangs.
 func (l *library) shutdown() error {
 	future := l.raft.Shutdown()
-	noteAppending(l.cfg.Transport, 0) // Send the delayed AppendEntries requests, or the library's shutdown would wait for them.
+	// Let the transport send the AppendEntries requests that it is holding back, or the Raft library's shutdown would wait for them.
+	noteAppending(l.cfg.Transport, 0)
 	err := future.Error()
 	close(l.stopped)
 	l.drain()

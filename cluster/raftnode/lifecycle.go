@@ -17,7 +17,7 @@ type lifecycle struct {
 	// running is cancelled by Close.
 	running context.Context
 	stop    context.CancelFunc
-	// healthy is cancelled by Close or by the first fatal error, which is stored in failure.
+	// healthy is a context that is cancelled by Close or by the first fatal error. The field `failure` holds that error.
 	healthy       context.Context
 	markUnhealthy context.CancelFunc
 	failure       atomic.Pointer[cluster.Error]
@@ -27,7 +27,7 @@ type lifecycle struct {
 	// changes is notified when the view, the leadership or the node's condition changes.
 	changes cluster.Hints
 
-	// loops tracks the goroutines that return promptly once running is cancelled.
+	// loops tracks the background goroutines that exit promptly when the context "running" is cancelled.
 	loops sync.WaitGroup
 	// diskLoops tracks the goroutines that write to the disk, which can block for as long as the disk hangs.
 	diskLoops sync.WaitGroup
@@ -61,7 +61,7 @@ func (l *lifecycle) usable() error {
 	return nil
 }
 
-// fail permanently stops this node from confirming its view or leading. Only the first cause is kept.
+// fail records a fatal error. From then on, this node never leads, and never treats its view as current. Only the first error is kept.
 func (l *lifecycle) fail(e *cluster.Error) {
 	if !l.failure.CompareAndSwap(nil, e) {
 		return

@@ -113,7 +113,7 @@ type stableStore struct {
 	high *storage.HighWater
 	log  *logStore
 	stop context.Context
-	once bool // if true, a write error is returned instead of retried; used for bootstrap, before any vote is cast
+	once bool // If once is true, a failed write is not retried. It is set during bootstrap, before the node has cast any vote.
 }
 
 const stableRetry = 100 * time.Millisecond
@@ -122,12 +122,13 @@ func (s stableStore) Set(key, value []byte) error {
 	return s.persist(func() error { return s.StableStore.Set(key, value) })
 }
 
-// SetUint64 skips the write if the value is unchanged. On startup the library rewrites the term that it has just read.
-// The watchdog is not running yet, so a hung or full disk would block Open forever.
+// SetUint64 stores a value, but skips the write if the value is unchanged. This matters at startup, when the Raft library writes back
+// the term that it has just read. On a hung or full disk, that write would block Open forever, because the watchdog is not running yet.
 func (s stableStore) SetUint64(key []byte, value uint64) error {
 	if was, err := s.GetUint64(key); was == value && (err == nil || errors.Is(err, raftboltdb.ErrKeyNotFound)) {
 		if string(key) == storage.KeyCurrentTerm {
-			// Raise the term in the high-water mark file, where a crash may have left an older one. If this fails, watermarkLoop retries.
+			// The term is already stored, but a crash may have left an older term in the high-water mark file, so
+			// update that file. The error is ignored, because watermarkLoop retries.
 			_ = s.high.RaiseTerm(value)
 		}
 		return nil

@@ -52,8 +52,8 @@ type applied struct {
 	err    error
 }
 
-// newMachine returns a state machine whose first view is the restored state, which is known to be committed. Otherwise
-// the view would be stale after a restart, because the Raft library learns the commit index only from the next leader.
+// newMachine returns a state machine that starts with a view of "restored", the committed state that was read from disk. Without that,
+// a restarted node's view would be stale until it hears from a leader, because the Raft library does not store the commit index.
 func newMachine(restored *fsm.State, now func() time.Time) *machine {
 	m := &machine{state: fsm.NewState(), now: now}
 	v := restored.View()
@@ -66,8 +66,8 @@ func newMachine(restored *fsm.State, now func() time.Time) *machine {
 // current returns the newest committed view.
 func (m *machine) current() fsm.View { return *m.view.Load() }
 
-// publish makes the state visible to readers. While the log is replayed after a restart, it does nothing until the
-// state has caught up with the view that was restored from disk.
+// publish makes the current state visible to readers, unless they already see a newer view. That happens
+// after a restart, until the replay of the Raft log catches up with the view restored from disk.
 func (m *machine) publish() {
 	v := m.state.View()
 	if v.Index < m.view.Load().Index {
@@ -85,8 +85,8 @@ func (m *machine) reportHash() {
 	}
 }
 
-// pass records that every entry up to index has been applied. The library passes only commands and configurations to
-// the state machine, so other entries are counted when a later barrier completes.
+// pass records that every log entry up to index has been applied. The Raft library gives the state machine only
+// commands and configurations. Other entries therefore count as applied only once a later barrier completes.
 func (m *machine) pass(index uint64) {
 	if raise(&m.passed, index) {
 		m.caughtUp(index)
@@ -170,9 +170,8 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 		return nil, m.stopped // Refuse the snapshot, because the log must not be compacted past an entry that was not applied.
 	}
 	if m.restoredAt > 0 && m.passed.Load() == m.restoredAt {
-		// When the log is empty after an installed snapshot, the library's count of the entries since that snapshot
-		// underflows. It would then rewrite the same snapshot every few seconds until the next entry. This check can be
-		// removed when the library counts correctly.
+		// Work around a bug in the Raft library. If the log is empty after a snapshot was installed, the library's count of newer entries
+		// underflows. It would then rewrite the same snapshot every few seconds until an entry arrives. Remove this check once the library is fixed.
 		return nil, raft.ErrNothingNewToSnapshot
 	}
 	b, err := m.state.EncodeSnapshot()
@@ -194,7 +193,7 @@ func (m *machine) Restore(r io.ReadCloser) error {
 	m.state = state
 	m.reportHash()
 	m.publish()
-	// The snapshot's configuration entry may have a higher index than its last command.
+	// Use the higher of the two log indexes, because the snapshot's last entry may be a Raft configuration change and not a command.
 	m.pass(max(state.View().Index, m.configuredAt()))
 	m.restoredAt = m.passed.Load()
 	return nil

@@ -96,8 +96,8 @@ func (m *membership) change(ctx context.Context, change suffrageChange, node fsm
 	return nil
 }
 
-// awaitCommitted waits until a change that is already in this node's log is committed and stored by the voters.
-// Another caller may have just requested the change, and it could still be lost if this leader fails.
+// awaitCommitted waits until the voters have committed and stored a membership change that is already in this node's log.
+// Being in the log is not enough: a change that another caller has just requested can still be lost if this leader fails.
 func (m *membership) awaitCommitted(ctx context.Context, done func(committed Suffrage) bool) error {
 	if err := m.life.usable(); err != nil {
 		return err
@@ -124,9 +124,9 @@ func (m *membership) awaitCommitted(ctx context.Context, done func(committed Suf
 	}
 }
 
-// awaitSettled waits until every voter has stored the change that was just committed. A voter with the old
-// configuration refuses to vote for a node that it still sees as a nonvoter. If the leader died at that point, the
-// remaining majority might be unable to elect. A timeout does not undo the change.
+// awaitSettled waits until every voter has stored the membership change that was just committed. Until
+// then, a voter may refuse to vote for a newly promoted node. If the leader died in that window, the
+// remaining majority might be unable to elect a new one. If the wait times out, the change stays in effect.
 func (m *membership) awaitSettled(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, settleBound)
 	defer cancel()
@@ -149,8 +149,8 @@ func (m *membership) awaitSettled(ctx context.Context) {
 func (m *membership) settled(leaving fsm.NodeID) error {
 	previous := m.replica.machine.configuredAt()
 	if previous == 0 {
-		// The index of the committed configuration is still unknown (0). Refuse the change, because the library would
-		// take 0 to mean that it need not check for concurrent changes.
+		// Refuse the change while the index of the committed configuration is unknown (0). Passing 0 to the
+		// Raft library would disable its check for concurrent changes.
 		return ErrConfigurationMoved.Because("this node does not know the committed Raft configuration yet")
 	}
 	match := map[fsm.NodeID]uint64{m.cfg.Self.Node: m.lib.lastIndex()}

@@ -23,7 +23,7 @@ type memRaft struct {
 	sent map[fsm.NodeID]acknowledged
 
 	blockTransfer chan struct{} // if not nil, every TimeoutNow blocks until it is closed
-	unfit         error         // if not nil, every TimeoutNow fails with this error
+	unfit         error         // if not nil, every leadership transfer RPC fails with this error
 }
 
 func (m *memRaft) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {

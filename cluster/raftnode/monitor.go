@@ -14,7 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// monitorInterval equals the interval of an idle follower's pings, so that one wake-up serves both.
+// monitorInterval is how often the monitor runs. It equals the ping interval of an idle Raft follower,
+// so that the process wakes up only once for both.
 const monitorInterval = idlePing
 
 // monitor watches this node's health. It adapts the Raft timers, publishes a summary of the node's health, and runs the
@@ -36,7 +37,7 @@ type monitor struct {
 	disk, postgres, links vitals.Series
 	loss                  vitals.LossSeries
 	leadingSince          time.Time       // zero while this node does not lead
-	installed             adaptive.Timers // the timers that the library and the transport were last given
+	installed             adaptive.Timers // the timeouts currently set in the Raft library and its transport
 }
 
 func newMonitor(c *contact) *monitor {
@@ -149,9 +150,9 @@ func (m *monitor) update() {
 	}
 }
 
-// relayGrace returns the extra time for which a Raft follower may trust its view, compared with the leader. A
-// follower learns of each quorum confirmation up to one ping late, both before and after the leader pauses. Without
-// the extra time, a short pause of the leader would cost the follower its roles while the leader kept its own.
+// relayGrace returns how much longer than the leader a Raft follower may trust its view. A follower learns of a
+// quorum confirmation up to one ping late, and that delay applies on both sides of a pause of the leader. Without
+// the grace period, followers would lose their roles in a pause that is too short to affect the leader's.
 func (m *monitor) relayGrace() time.Duration {
 	if m.replica.view().Leader == m.cfg.Self.Node || !m.contact.ownsRole() {
 		return 0
@@ -174,11 +175,11 @@ func (m *monitor) assessIfLeading(own reports.Measurements, now time.Time) {
 	}
 }
 
-// install passes the timers to the library and the transport, if they have changed.
+// install applies the Raft timeouts to the Raft library and the transport, if the timeouts have changed.
 func (m *monitor) install(timers adaptive.Timers) {
 	if m.lib.inLeaderState() {
-		// Keep the configured heartbeat timeout on the leader. There it only sets the interval between heartbeats, and
-		// a longer interval could make a follower that still uses the configured timeout start an election.
+		// The leader keeps the configured heartbeat timeout, which on a leader only sets the interval between heartbeats. A
+		// Raft follower may not have lengthened its own timeout yet, and would start an election if heartbeats became rarer.
 		timers.Heartbeat = m.cfg.Timers.HeartbeatTimeout
 	}
 	if timers == m.installed {

@@ -87,8 +87,8 @@ func (n *Node) start(store *storage.Store) error {
 	return nil
 }
 
-// LostFile returns the path of a file of the store that was deleted or replaced while the node ran, or "". The node could not
-// start again without it. The files are checked every few seconds if Config.ProbeDisk is set.
+// LostFile returns the path of a Raft storage file that was deleted or replaced while the node was running, or "" if there is none.
+// The node would be unable to restart without that file. The check runs every few seconds, and only if Config.ProbeDisk is set.
 func (n *Node) LostFile() string {
 	if path := n.replica.lostFile.Load(); path != nil {
 		return *path
@@ -109,8 +109,8 @@ func (n *Node) shutdown() error {
 	n.life.loops.Wait()
 	done := make(chan error, 1)
 	timedOut := make(chan struct{})
-	// If the disk hangs, this goroutine outlives shutdown. It closes the store when the disk recovers, so that another
-	// process can open it, and logs the error that it can no longer return.
+	// Close the store in a goroutine, so that shutdown can time out if the disk hangs. The goroutine still closes the store
+	// once the disk recovers, so that another process can open it. After a timeout, it logs any error instead of returning it.
 	go func() {
 		err := n.lib.shutdown()
 		n.life.diskLoops.Wait()

@@ -64,8 +64,8 @@ func TestStateSurvivesARestart(t *testing.T) {
 		}
 		for _, m := range f.nodes {
 			n := m.start()
-			// The members must be known immediately, before a leader says what is committed. Otherwise the node could
-			// neither dial nor admit its peers.
+			// A restarted node must know the cluster's members before it hears from a leader. It needs the member
+			// list to dial its peers and to accept their connections.
 			require.Len(t, n.View().Members, 3)
 			require.Equal(t, f.cluster, n.View().ClusterID)
 		}
@@ -110,7 +110,7 @@ func TestLeaderConfirmsItsViewOnlyWithAMajority(t *testing.T) {
 		cut := time.Now()
 		leader.connect(false)
 		f.leader(f.others(leader)...)
-		// The isolated leader cannot confirm any time after the partition.
+		// The isolated leader's last confirmation by a majority must not be later than the partition.
 		require.False(t, leader.node.Confirmed().After(cut))
 		f.eventually(func() bool { _, leads := leader.node.Leadership(); return !leads })
 		require.False(t, leader.node.Confirmed().After(cut))
@@ -219,7 +219,8 @@ func TestCommittedVoterListExcludesUncommittedMembershipChanges(t *testing.T) {
 	})
 }
 
-// A restarted follower that is slow to apply entries must propose its new member entry only once. It must not repeat the proposal while its view catches up.
+// After a restart, a Raft follower proposes an update that registers its new incarnation. If the follower applies
+// entries slowly, its own view does not show the update for a while. It must not repeat the proposal during that time.
 func TestSlowFollowerProposesItsMemberUpdateOnlyOnce(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()

@@ -37,8 +37,8 @@ func (f Files) Read() (*fsm.State, Position, error) {
 	return found.State, Position{Term: found.Term, Index: found.Held()}, err
 }
 
-// Found creates (founds) the Raft store of a new cluster. The store begins with the given state and has this node as its only voter. None of the files in
-// Paths may exist. The snapshot is written last, so an interrupted call leaves a node that belongs to no cluster.
+// Found creates the Raft store of a new cluster, with the given initial state and this node as the only voter. None of the
+// files in Paths may exist yet. The Raft snapshot is written last, so if Found is interrupted, the node belongs to no cluster.
 func (f Files) Found(state *fsm.State) (err error) {
 	cfg := Config{Self: f.Self, Dir: f.Dir, IdentityDir: f.IdentityDir, Bootstrap: true}
 	if err := cfg.setDefaults(); err != nil {

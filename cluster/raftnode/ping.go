@@ -28,13 +28,13 @@ type pingReply struct {
 	Age time.Duration `cbor:"1,keyasint"`
 	// Index is the leader's applied index.
 	Index uint64 `cbor:"2,keyasint"`
-	// Assessment is the leader's judgement of the members' health. It is zero if no daemon is too slow and none has
-	// paused recently, and always before feature version 8.
+	// Assessment is the leader's evaluation of the members' health. It is zero if no daemon is too slow or
+	// has paused recently. Below feature version 8 it is always zero.
 	Assessment reports.Assessment `cbor:"3,keyasint,omitzero"`
 }
 
-// proof returns the latest time at which the leader's view is known to have been current: the ping's send time
-// minus r.Age. A negative Age counts as zero, so that no guard outlives this node's last contact with the leader.
+// proof returns the time at which the leader's view was last known to be current, which is the ping's send time minus r.Age. A
+// negative Age counts as zero. It would otherwise extend the validity of this node's guards beyond what the ping has proved.
 func (r pingReply) proof(sent time.Time) answer {
 	return answer{at: sent.Add(-max(0, r.Age)), index: r.Index}
 }
@@ -81,9 +81,9 @@ func (c *contact) pingLoop() {
 	}
 }
 
-// pingInterval returns the time between this node's pings to the leader. It is short while this node owns a role,
-// because guards expire without pings. It is also short while there is no leader, so that a new one gets a report
-// at once. On the leader itself it is long: there is nobody to ping, and losing leadership wakes the loop.
+// pingInterval returns the time between this node's pings to the leader. The interval is short in two cases. A node that
+// owns a role needs frequent pings to keep its guards valid. A node that knows no leader must send its health report as soon
+// as one is elected. The leader itself sends no pings and uses a long interval; its loop is woken if it loses leadership.
 func (c *contact) pingInterval(leader fsm.NodeID, known bool) time.Duration {
 	switch {
 	case known && leader == c.cfg.Self.Node:

@@ -1,5 +1,5 @@
-// This file contains the driver, a child process that uses the store as the library does. It records in a journal what
-// the store has acknowledged, while the test intercepts its disk access.
+// This file implements the child process of the power cut tests. It uses the Raft store as the Raft library would,
+// while the parent intercepts its disk access. It logs each operation that the store has acknowledged to a journal.
 
 package raftnode
 
@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/disk"
 )
 
-// These environment variables configure the driver.
+// These environment variables configure the child process that writes to the Raft store in the power cut tests.
 const (
 	envDriverDir   = "FORGEYARD_DISK_DIR"
 	envDriverSeed  = "FORGEYARD_DISK_SEED"
@@ -32,8 +32,8 @@ const (
 
 const journalFile = "journal"
 
-// step is one store operation, as recorded in a line of the journal. It is written before the store is called, and again with Done set after the call
-// returns.
+// step is a line in the test's journal of Raft store operations. Each operation is written twice:
+// before the call, and again with Done set after the call returns.
 type step struct {
 	Kind        string
 	First, Last uint64 // the affected entries; a compaction keeps those after Last
@@ -220,7 +220,7 @@ func driverEntry(index, term uint64) *raft.Log {
 	return e
 }
 
-// commit applies some entries to the state machine, after which the high-water mark may cover them.
+// commit applies a random number of pending log entries to the state machine. The store's high-water mark may then advance up to the last of them.
 func (d *driver) commit() error {
 	upTo := d.applied + 1 + d.rng.Uint64N(d.last-d.applied)
 	return d.journaled(step{Kind: stepConfirm, Last: upTo}, func() error {
@@ -243,7 +243,7 @@ func (d *driver) commit() error {
 	})
 }
 
-// replace acts like a follower whose uncommitted entries conflict with the leader's.
+// replace overwrites the end of the log with entries of a new term, as a Raft follower does when its uncommitted entries conflict with the leader's.
 func (d *driver) replace() error {
 	from := d.applied + 1 + d.rng.Uint64N(d.last-d.applied)
 	d.term++

@@ -36,7 +36,7 @@ func startDriver(t *testing.T, dir string, seed uint64, steps int, faults ...dis
 	return p, &out
 }
 
-// promise is the Raft state that the store had reported as durable when the power failed.
+// promise is the Raft state that must survive a simulated power failure, because the store had already reported it as durable.
 type promise struct {
 	term, voteTerm uint64
 	candidate      string
@@ -46,7 +46,8 @@ type promise struct {
 	open           step // the step that was started but not acknowledged, which may or may not have taken effect
 }
 
-// promises replays the journal writes among the disk events, and returns what the Raft store had acknowledged before the power cut.
+// promises returns what the Raft storage had acknowledged as durable before the power cut. It
+// reconstructs this from the recorded writes to the test driver's journal file.
 func promises(events []disk.Event) (promise, error) {
 	p := promise{first: 1, terms: map[uint64]uint64{}}
 	for _, e := range events {
@@ -110,7 +111,8 @@ func (p promise) kept(dir string) error {
 		last = p.open.First - 1
 	}
 	if s := st.Found.Snapshot; s != nil && s.Index > last {
-		first = s.Index + 1 // The snapshot was installed, so startup deletes the log that it replaced.
+		// The node has installed a snapshot that is newer than its whole log. It deletes that log at startup, so expect none of the old entries.
+		first = s.Index + 1
 	}
 	for i := first; i <= last; i++ {
 		var e raft.Log
@@ -136,7 +138,8 @@ func (p promise) keptVote(st *storage.Store) error {
 		candidate = string(v)
 	}
 	given := term == p.voteTerm && candidate == p.candidate
-	giving := p.open.Candidate != "" && term == p.open.Term // A vote that was still being stored has not been sent to the candidate yet, so it may be lost.
+	// The power cut may lose a vote that was still being written. That is safe, because the vote had not been sent to the candidate yet.
+	giving := p.open.Candidate != "" && term == p.open.Term
 	if !given && !giving {
 		return fmt.Errorf("voted in term %d for %q, not in %d for %q", term, candidate, p.voteTerm, p.candidate)
 	}
@@ -165,7 +168,7 @@ func cutPower(t *testing.T, events []disk.Event, points int, losses []disk.Loss,
 	return wrong, lost
 }
 
-// recordDriver runs the driver to completion, and returns its disk events.
+// recordDriver runs the child process that exercises the Raft storage until it exits, and returns the disk operations that it made.
 func recordDriver(t *testing.T, seed uint64, steps int) []disk.Event {
 	t.Helper()
 	p, out := startDriver(t, t.TempDir(), seed, steps)

@@ -14,8 +14,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
-// After an attempt that may have been committed, or may still reach the log, only a permanent rejection by the state
-// machine makes the outcome certain.
+// A proposal is retried although its first attempt may have been committed, or may still be. Its
+// outcome must stay unknown if the retry fails, unless the state machine rejects it permanently.
 func TestTemporaryRejectionOfARetryLeavesTheOutcomeUnknown(t *testing.T) {
 	verdict := func(c fsm.RejectCode) error { return cluster.FromRejection(&fsm.Rejection{Code: c}) }
 	transported := func(k cluster.Kind, code string) error { return &cluster.Error{Kind: k, Code: code} }
@@ -31,14 +31,14 @@ func TestTemporaryRejectionOfARetryLeavesTheOutcomeUnknown(t *testing.T) {
 		{verdict(fsm.RejectConfig), true},
 		{verdict(fsm.RejectRemoved), true},
 		{verdict(fsm.RejectInvalid), true},
-		// These rejections are temporary, so an earlier attempt that is still in flight may yet be accepted.
+		// These rejections of a retry are temporary. The original proposal may still be in flight, and could be accepted later.
 		{verdict(fsm.RejectUninitialised), false},
 		{verdict(fsm.RejectHeld), false},
 		{verdict(fsm.RejectAbandoned), false},
 		{verdict(fsm.RejectMember), false},
 		{verdict(fsm.RejectBound), false},
 		{verdict(fsm.RejectUnsupported), false},
-		// The second attempt reaches a leader that does not know this node yet, or that runs an older Forgeyard version.
+		// In these cases, the retry reaches a leader that does not know this node yet or runs an older Forgeyard version.
 		{transported(cluster.JoinRejected, "FY-NET-012"), false},
 		{transported(cluster.IncompatibleVersion, "FY-NET-026"), false},
 		{transported(cluster.TransportFailure, "FY-NET-015"), false},

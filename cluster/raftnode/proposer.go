@@ -81,8 +81,8 @@ func (p *proposer) admits(c fsm.Command) error {
 	return nil
 }
 
-// withOutcome sets OutcomeUnknown on err if an earlier attempt may have been committed, or may still be. The exception
-// is a permanent rejection by the state machine, which settles the outcome.
+// withOutcome sets OutcomeUnknown on a proposal's error if the parameter "unknown" is true. That means that an earlier attempt at the proposal
+// may have been committed, or may yet be. A permanent rejection by the state machine is returned unchanged, because its outcome is certain.
 func withOutcome(err error, unknown bool, c fsm.Command) error {
 	var e *cluster.Error
 	if !unknown || !errors.As(err, &e) || e.OutcomeUnknown || cluster.Settles(e, c) {

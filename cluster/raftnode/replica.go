@@ -28,7 +28,7 @@ type replica struct {
 	published chan struct{}
 	// snapshotFailures counts the snapshots that were begun and not completed.
 	snapshotFailures atomic.Uint64
-	// lostFile is the result of store.LostFile at the last probe of the disk.
+	// lostFile caches the result of store.LostFile, which checks for a missing Raft file. Each disk probe updates it.
 	lostFile atomic.Pointer[string]
 }
 
@@ -66,7 +66,7 @@ func newReplica(cfg *Config, life *lifecycle, store *storage.Store, applied func
 	return r
 }
 
-// wrapped applies a test's wrapper to a store, if there is one.
+// wrapped returns wrap(store), or store itself if wrap is nil. Tests use such wrappers to intercept Raft's storage.
 func wrapped[S any](store S, wrap func(S) S) S {
 	if wrap == nil {
 		return store
@@ -74,13 +74,13 @@ func wrapped[S any](store S, wrap func(S) S) S {
 	return wrap(store)
 }
 
-// libraryStores returns the stores to pass to hashicorp/raft. They time their writes for the watchdog.
-// They also count the bytes appended since the last Raft snapshot in the given logGrowth.
+// libraryStores returns the log, stable and snapshot stores to pass to hashicorp/raft. They report the duration of their
+// writes to the watchdog. They also update `growth`, which counts the bytes appended since the last Raft snapshot.
 func (r *replica) libraryStores(growth *logGrowth) (libraryStores, error) {
 	r.log.wrote = growth.wrote
 	r.store.Snapshots.Completed = func(index uint64, c raft.Configuration) {
 		growth.reset()
-		// Record only the configuration. An installed snapshot is not applied yet; Restore advances the applied index.
+		// Record only the snapshot's Raft configuration, because its state has not been applied yet. Restore advances the applied index later.
 		r.machine.configure(&configuration{index: index, suffrage: suffrageOf(c)})
 	}
 	log, err := newInstalledLog(r.log, r.store.Snapshots, func(e *cluster.Error) { r.life.exit(ExitStorage, e) })
@@ -117,8 +117,8 @@ func (r *replica) writeFailed(err error) {
 	r.life.exit(ExitStorage, e)
 }
 
-// watermarkLoop writes the applied index (the high-water mark) to disk every markInterval, and immediately after a membership change.
-// After a restart, the node replays the log only up to the mark. It can connect only with the members that the replayed entries contain.
+// watermarkLoop saves the last applied log index to disk every markInterval. A restarted node replays its log only up to that index,
+// and can connect only to the members that it finds there. So the loop also saves the index immediately after a membership change.
 func (r *replica) watermarkLoop() {
 	tick := tasks.NewTicker(markInterval)
 	defer tick.Stop()
@@ -138,16 +138,16 @@ func (r *replica) watermarkLoop() {
 	}
 }
 
-// persistRevocation writes the applied index to disk before a credential's revocation becomes visible. This is the
-// only case in which applying an entry waits for that write. A restart replays the log only up to the stored index.
-// Without the write, a node that was killed and restarted without a leader would accept the revoked credential again.
+// persistRevocation writes the applied log index to disk before a credential's revocation becomes visible. After
+// a restart, a node replays its log only up to the stored index, until it hears from a leader. With an outdated
+// index, it would accept the revoked credential again. No other kind of log entry waits for this write.
 func (r *replica) persistRevocation(index uint64) {
 	r.store.High.RaiseApplied(index)
 	r.flushWatermark()
 }
 
-// flushWatermark writes the applied index (the high-water mark) to disk, and lets the watchdog time the write. This
-// detects a hung disk on an idle node, which may append nothing. Such a disk would also hang when Raft saves a term.
+// flushWatermark writes the last applied log index to disk. The watchdog times this write, so that it notices a hung disk
+// even on an idle node that appends no entries. That matters because a hung disk would block Raft when it next saves a term.
 func (r *replica) flushWatermark() {
 	finished := r.log.otherWrites.start(r.cfg.Now())
 	err := r.store.High.Flush()
@@ -157,7 +157,7 @@ func (r *replica) flushWatermark() {
 	}
 }
 
-// close writes the final high-water mark and closes the files. The library must have stopped.
+// close saves the last applied log index in the high-water mark file, and closes the storage. The Raft library must already have shut down.
 func (r *replica) close() error {
 	r.store.High.RaiseApplied(r.view().Index)
 	return errors.Join(r.store.High.Flush(), r.store.Close())

@@ -13,8 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 )
 
-// slowTerms is a stable store that takes a second to store a term, and records whether a lower term is stored
-// afterwards.
+// slowTerms wraps Raft's stable store so that writing a term takes one second. It also detects whether the stored term ever decreases.
 type slowTerms struct {
 	Stable
 	writing, lowered atomic.Bool

@@ -118,8 +118,8 @@ func snapshots(t *testing.T, m *member) []*raft.SnapshotMeta {
 	return list
 }
 
-// A follower that catches up from a snapshot must learn the configuration index from it, so that it can change the
-// membership when it leads.
+// A Raft follower that installs a snapshot must adopt the snapshot's configuration index. The node
+// needs that index to change the membership if it later becomes the leader.
 func TestFollowerLearnsTheRaftConfigurationFromAnInstalledSnapshot(t *testing.T) {
 	bubble(t, 3, func(t *testing.T, f *fleet) {
 		leader := f.leader()

@@ -25,17 +25,16 @@ func (t *timer) elapsed(now time.Time) time.Duration {
 	return 0
 }
 
-// stall measures how long the current operation of a timer has been running, by adding up the time between checks. Each
-// check adds at most a fixed amount. Otherwise a pause of the process, or a lack of CPU, would look like a hung disk.
+// stall measures how long a timed operation, such as a disk write, has been running. It adds up the intervals between its
+// periodic checks, and caps each interval. Without the cap, a paused or CPU-starved process would look like a hung disk.
 type stall struct {
 	timer     *timer
-	operation *time.Time // the operation seen at the last check, identified by its pointer
+	operation *time.Time // the start time of the operation last seen; compared by pointer
 	last      time.Time
 	total     time.Duration
 }
 
-// check adds the time since the previous check, but at most maxStep, and returns the total. It returns 0 if no
-// operation is running.
+// check returns how long the current operation has been running, or 0 if there is none. The time between two calls counts as at most maxStep.
 func (s *stall) check(now time.Time, maxStep time.Duration) time.Duration {
 	if op := s.timer.since.Load(); op == nil {
 		s.operation, s.total = nil, 0

@@ -211,8 +211,8 @@ func TestBootstrapIsRefusedIfTheNodeAlreadyHasState(t *testing.T) {
 	require.Equal(t, m.f.cluster, m.node.View().ClusterID)
 }
 
-// The node crashes between the library's bootstrap and the InitCluster command. The next start must finish the
-// bootstrap that the operator asked for, even without the flag.
+// The node crashes after raft.BootstrapCluster but before the InitCluster command. The next start must
+// finish the bootstrap, even if the operator does not request it again.
 func TestInterruptedBootstrapIsFinishedAtTheNextStart(t *testing.T) {
 	f := newFleet(t)
 	m := f.add()
@@ -295,8 +295,8 @@ func (pageFault) Error() string { return "unexpected fault address" }
 func (pageFault) RuntimeError() {}
 func (pageFault) Addr() uintptr { return 4096 }
 
-// An unreadable snapshot may be intact. The node must neither fall back to an older one nor report it as damaged,
-// whatever is wrong with the other snapshots.
+// A Raft snapshot that cannot be read is not necessarily damaged. So the node must neither report
+// damage nor fall back to an older snapshot, regardless of the state of the other snapshots.
 func TestUnreadableSnapshotIsRefused(t *testing.T) {
 	original := stoppedNode(t)
 	original.start(alone)
@@ -315,11 +315,12 @@ func TestUnreadableSnapshotIsRefused(t *testing.T) {
 		}
 	}
 	for name, c := range map[string]struct {
-		damage  func(*testing.T, Config) // permanent damage that is applied before the file is made unreadable
-		refuse  int                      // the snapshot of which one file is made unreadable
+		damage  func(*testing.T, Config) // damage corrupts the stored data permanently. It runs before the test makes a snapshot file unreadable.
+		refuse  int                      // selects the Raft snapshot in which a file is made unreadable
 		file    string
 		refused bool
-		from    int // The snapshot from which the node must start. If the first start is refused, this applies once the file is readable again.
+		// from is the Raft snapshot that the node must load. If the node refuses to start, this is checked after the file was made readable again.
+		from int
 	}{
 		"newest, its state":                      {nil, newest, storage.StateFile, true, newest},
 		"newest, its seal":                       {nil, newest, storage.SealFile, true, newest},

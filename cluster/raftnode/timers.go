@@ -17,7 +17,7 @@ type Timers struct {
 	HeartbeatTimeout   time.Duration // how long a follower waits for the leader before it starts an election
 	ElectionTimeout    time.Duration // how long one election may take
 	LeaderLeaseTimeout time.Duration // how long a leader waits for a majority before it steps down
-	CommitTimeout      time.Duration // an idle follower learns of a commit within one to two times this
+	CommitTimeout      time.Duration // In an idle cluster, a Raft follower learns of a commit after one to two times CommitTimeout.
 }
 
 // DefaultTimers returns the default timers, with which a failover takes at most about 1.5 s. CommitTimeout is 100 ms. It cannot
@@ -36,9 +36,9 @@ const (
 	minTimer = 20 * time.Millisecond
 	maxTimer = 10 * time.Second
 
-	// snapshotEntries and snapshotBytes are the defaults of SnapshotPolicy. They are low because the state
-	// is small: 2 MiB is a quarter of what 1024 maximum-size entries take. The entry count is checked every
-	// snapshotInterval, and the byte count at every write. Any change is compacted within snapshotPeriod.
+	// These are the defaults for taking Raft snapshots (see SnapshotPolicy). The thresholds are low because the state is
+	// small. snapshotEntries is checked every snapshotInterval. snapshotBytes is checked at every write, and is a quarter
+	// of the size of 1024 maximum-size entries. Below both thresholds, a change is still compacted within snapshotPeriod.
 	snapshotEntries  = 1024
 	snapshotBytes    = 2 << 20
 	snapshotInterval = 2 * time.Second
@@ -61,21 +61,21 @@ const (
 	announceBackoffMax = 2 * time.Second
 	// announceRefusedMax is the maximum backoff after the state machine rejects this process's registration. Each retry costs a Raft log entry.
 	announceRefusedMax = time.Minute
-	// announceWarnAfter is the number of rejections after which a warning is logged. The first few can be caused by a
-	// view that is out of date.
+	// announceWarnAfter is how often this process's registration may be rejected before a warning is
+	// logged. The first few rejections can be caused by an outdated view.
 	announceWarnAfter = 5
 	// settleBound is how long a membership change waits for every voter to store it.
 	settleBound = 2 * time.Second
 	settlePoll  = 5 * time.Millisecond
 	// drainBound is how long Close waits for proposals in flight.
 	drainBound = 2 * time.Second
-	// closeBound is how long Close waits, after drainBound, for the library to stop, for any remaining calls and for
-	// the store's last writes. A hung disk could block these forever.
+	// closeBound limits the second phase of Close, which follows the drainBound phase. In it, Close waits for the Raft
+	// library to stop, and for remaining calls and disk writes to finish. With a hung disk they might never finish.
 	closeBound = 10 * time.Second
 )
 
-// validate rejects timers with which no leader could stay elected. The library accepts a lease far below the heartbeat
-// interval, which makes every leader step down immediately.
+// validate rejects Raft timeouts with which no leader could stay elected. The Raft library's own validation is not enough.
+// It accepts a leader lease far shorter than the heartbeat interval, which makes every leader step down immediately.
 func (t Timers) validate() error {
 	for _, x := range []struct {
 		name  string
@@ -95,14 +95,14 @@ func (t Timers) validate() error {
 	case t.LeaderLeaseTimeout > t.HeartbeatTimeout:
 		return ErrTimers.Because("leader lease timeout %s is above heartbeat timeout %s", t.LeaderLeaseTimeout, t.HeartbeatTimeout)
 	case t.LeaderLeaseTimeout < t.HeartbeatTimeout/4:
-		// Heartbeats are sent every HeartbeatTimeout/10 at best. With a shorter lease, two lost heartbeats would depose
-		// the leader.
+		// Heartbeats are at least HeartbeatTimeout/10 apart. If the lease were below a quarter of
+		// HeartbeatTimeout, two lost heartbeats would make the leader step down.
 		return ErrTimers.Because("leader lease timeout %s is below a quarter of heartbeat timeout %s", t.LeaderLeaseTimeout, t.HeartbeatTimeout)
 	}
 	return nil
 }
 
-// adaptable converts the configured timers into the type that package adaptive lengthens when disks are slow or daemons pause.
+// adaptable converts the configured Raft timeouts to adaptive.Timers. Package adaptive lengthens them when disks are slow or daemons pause.
 func (t Timers) adaptable() adaptive.Timers {
 	return adaptive.Timers{Heartbeat: t.HeartbeatTimeout, Election: t.ElectionTimeout, Lease: t.LeaderLeaseTimeout, Confirmation: cluster.ConfirmationBound}
 }

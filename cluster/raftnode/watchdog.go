@@ -55,7 +55,9 @@ func (w *watchdog) run() {
 		}
 		if code, e := w.check(w.cfg.Now()); e != nil {
 			w.life.exit(code, e)
-			w.lib.closeTransport() // Config.Exit has returned, as it may in tests, so stop the heartbeats by closing the transport.
+			// This is reached only if Config.Exit returns, as it may in tests. Close the transport, so that the
+			// node stops sending heartbeats as if it had exited.
+			w.lib.closeTransport()
 			return
 		}
 	}

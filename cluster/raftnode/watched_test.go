@@ -1,5 +1,5 @@
-// This file tests a disk that hangs in a write other than an append. A follower that waits for it can neither vote nor
-// append, so it must exit.
+// This file tests a disk that hangs during a write other than a log append. A Raft follower that is
+// blocked in such a write can neither vote nor append entries, so it must exit.
 
 package raftnode
 
@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// hangsAt blocks one kind of write until it is released.
+// hangsAt simulates a hung disk. It blocks the named write operation until the test unblocks it.
 type hangsAt struct {
 	name string
 	let  chan struct{}

@@ -38,7 +38,7 @@ type wire struct {
 	endpoint *transport.Endpoint
 }
 
-// wired runs a test with three voters and the default timers.
+// wired runs a test against three voters on a simulated network, in virtual time and with the default timers.
 func wired(t *testing.T, run func(t *testing.T, w *wires)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -94,7 +94,7 @@ func (w *wires) settle() {
 	<-time.After(3 * time.Second)
 }
 
-// plug returns an option that connects a member's next process to the network.
+// plug returns a Config option that connects m to the simulated network when m next starts.
 func (w *wires) plug(m *member) func(*Config) {
 	return func(c *Config) {
 		cert, err := w.ca.Issue(pki.Node(w.cluster, m.id), pki.Validity{NotBefore: time.Unix(0, 0)})
@@ -154,8 +154,8 @@ func (w *wires) term() (highest uint64) {
 	return highest
 }
 
-// awaitTimedElection waits for a new leader, after the old one died at the given time and term. It requires that the ordinary election
-// timers triggered the election. Two timers may expire together and split the vote, which costs one more term and a whole election timeout.
+// awaitTimedElection waits for a new leader, and asserts that the election began only after the normal Raft timeout. "died" and "term"
+// say when the old leader died. Each additional term must be due to a split vote, and so must have taken a whole election timeout.
 func (w *wires) awaitTimedElection(died time.Time, term uint64, among ...*member) (next *member, led uint64) {
 	w.t.Helper()
 	const oldestAppend = 110 * time.Millisecond // the longest possible time between a leader's last append and its death

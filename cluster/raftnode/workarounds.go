@@ -79,7 +79,8 @@ func (l *library) shortenCampaign(stored *atomic.Value, settings raft.Config) er
 	return l.raft.ReloadConfig(wanted)
 }
 
-// storedSettings returns the unexported field that holds the library's configuration, or nil if there is no such field.
+// storedSettings uses reflection to get the unexported field "conf" of raft.Raft, which holds its
+// configuration. It returns nil if this version of the library has no such field.
 func (l *library) storedSettings() *atomic.Value {
 	field := reflect.ValueOf(l.raft).Elem().FieldByName("conf")
 	if !field.IsValid() || field.Type() != reflect.TypeFor[atomic.Value]() {
@@ -101,7 +102,7 @@ func (l *library) lastPosition() early.Position {
 	number := func(key string) uint64 {
 		v, err := strconv.ParseUint(stats[key], 10, 64)
 		if err != nil {
-			return 0 // Return 0, so that this node never claims a longer log than it is known to have.
+			return 0 // Treat an unparsable value as 0. Understating this node's log position is safe, but overstating it is not.
 		}
 		return v
 	}
@@ -112,8 +113,8 @@ func (l *library) lastPosition() early.Position {
 	return log
 }
 
-// noteRefusal tracks how long a leadership transfer has been blocking new entries. It starts the timer l.refusals when
-// the library refuses an entry for that reason, and stops it on any other result.
+// noteRefusal measures how long a leadership transfer has been blocking Raft proposals. It starts the
+// stopwatch l.refusals at the first ErrLeadershipTransferInProgress, and stops it on any other result.
 func (l *library) noteRefusal(err error) {
 	if errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 		l.refusals.startIfStopped(l.cfg.Now())
@@ -136,8 +137,8 @@ func (l *library) transferStall(s *stall, now time.Time, maxStep time.Duration) 
 		return 0
 	}
 	if d > maxStep {
-		// Submit a Raft barrier to find out whether the leadership transfer still blocks new entries. An idle
-		// leader proposes nothing, so it would otherwise never notice that the transfer is over.
+		// Test whether the leadership transfer still blocks new log entries, by submitting a Raft barrier. An
+		// idle leader submits nothing else, so it would never notice that the transfer has finished.
 		l.calls.Go(func() { _ = l.barrier() })
 	}
 	return d

@@ -28,7 +28,7 @@ type Facts struct {
 type HeldLock struct {
 	Role fsm.Role
 	PID  int
-	Held time.Duration // age of its transaction
+	Held time.Duration // the age of the transaction that holds the lock
 }
 
 // RecordedMaintenance is the newest maintenance state that the database records.
@@ -37,8 +37,8 @@ type RecordedMaintenance struct {
 	Epoch fsm.Epoch
 }
 
-// LockGrace is how long a transaction may hold a role's lock before it is checked. A fenced transaction normally takes
-// one round trip.
+// LockGrace is how long a transaction may hold a role's PostgreSQL advisory lock before the
+// consistency checks examine it. A fenced transaction normally holds the lock for only one round trip.
 const LockGrace = 5 * time.Second
 
 // Compare runs every consistency check once. `stored` is the state read from the database, or nil if
@@ -70,7 +70,7 @@ func checkView(v fsm.View) []Finding {
 	return found
 }
 
-// checkDatabase finds where the database and the view disagree. The view must have been read after the database.
+// checkDatabase reports the differences between the Raft view v and the database state f. The caller must read f before v.
 func checkDatabase(v fsm.View, f Facts) []Finding {
 	found := checkLocks(v, f)
 	g := v.Role(fsm.SchedulerLeader)
@@ -94,8 +94,8 @@ func (f Facts) raised(v fsm.View, r fsm.Role) bool {
 	return f.Epochs[r].Fence == health.Stamp{Generation: v.Generation, Epoch: v.Role(r).Epoch}
 }
 
-// checkLocks finds database sessions that would block a role's next owner. Such a session has held the
-// role's lock for a long time, although the role has no owner or its fence row is outdated.
+// checkLocks finds database sessions that would block a role's next owner, because they have held the role's
+// lock for longer than LockGrace. It checks only roles that are vacant or whose fence row is outdated.
 func checkLocks(v fsm.View, f Facts) []Finding {
 	byRole := map[fsm.Role][]HeldLock{}
 	for _, l := range f.Locks {

@@ -29,7 +29,7 @@ func fleet() fsm.View {
 	}
 }
 
-// sound returns a database state that agrees with the view from the function fleet, so that no check finds a problem.
+// sound returns database facts that pass every check when compared with the view that fleet() returns.
 func sound() Facts {
 	return Facts{Epochs: map[fsm.Role]health.StoredEpochs{
 		fsm.SchedulerLeader:    {Fence: health.Stamp{Generation: 1, Epoch: 17}, Rows: health.Stamp{Generation: 1, Epoch: 17}},
@@ -179,7 +179,7 @@ func TestInconsistencyIsLoggedOnlyAfterASecondCheckConfirmsIt(t *testing.T) {
 	require.Contains(t, report.String(), "without the database: connection refused")
 }
 
-// A stale cached view causes no finding, and nothing is reported without a linearizable view.
+// The reconciler must not report an inconsistency just because its cached view is stale. It may report one only after a linearizable read.
 func TestStaleCachedViewCausesNoFalseInconsistencyReport(t *testing.T) {
 	b := engine(t)
 	self := b.Self()

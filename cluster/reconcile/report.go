@@ -1,8 +1,8 @@
 // This file defines the report of a sweep, which is one run of all consistency checks.
 
-// Package reconcile detects disagreements between the committed coordination state, the database and the fleet. It only
-// reports them, and other components repair them: the planner moves roles, the next holder inspects an abandoned
-// operation, raising a fence terminates old sessions, and a role's own scan repairs its rows.
+// Package reconcile detects inconsistencies between the committed coordination state, the database and the fleet. It only
+// reports them, because other components make the repairs. The placement planner moves roles. A lock's next holder inspects an
+// abandoned exclusive operation. Raising a fence terminates old database sessions. Each role scans and repairs its own rows.
 package reconcile
 
 import (

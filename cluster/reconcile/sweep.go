@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 )
 
-// Coordination is what a Reconciler needs of a cluster.Backend.
+// Coordination is the subset of cluster.Backend that a Reconciler uses.
 type Coordination interface {
 	View() cluster.View
 	Leadership() (cluster.Leadership, bool)
@@ -84,7 +84,8 @@ func (r *Reconciler) Sweep(ctx context.Context) (Report, error) {
 	}
 	found := check(r.cfg.Coordination.View())
 	if len(found) > 0 {
-		// The cached view may be older than what was read from the database. A linearizable read costs a round trip, so it is made only to confirm findings.
+		// The mismatches may only mean that the cached view is stale, so check again with a linearizable view.
+		// That costs a round trip, which is why the first check uses the cached view.
 		v, err := r.cfg.Coordination.LinearizableView(ctx)
 		if err != nil {
 			return Report{}, fmt.Errorf("reread the Raft state to confirm that it differs from the database: %w", err)
@@ -106,8 +107,8 @@ func (r *Reconciler) facts(ctx context.Context) (Facts, error) {
 	return r.cfg.Database.CoordinationFacts(ctx)
 }
 
-// keep stores the report. It carries over the start times of known findings, and logs those that are newly confirmed or
-// resolved.
+// keep stores the report. A finding that was also in the previous report keeps its start time and
+// counts as confirmed. Newly confirmed and resolved findings are logged.
 func (r *Reconciler) keep(report *Report) {
 	before, _ := r.Last()
 	same := func(list []Finding, f Finding) int {

@@ -8,7 +8,7 @@ import (
 	"hash/crc32"
 )
 
-// ErrBroken is returned for a file whose checksum does not match its line.
+// ErrBroken is returned for a file whose content does not match its checksum.
 var ErrBroken = errors.New("checksum mismatch")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

@@ -1,4 +1,4 @@
-// This file tests that Open returns the line that was given to Add. For any other content, Open must return an error or report that there is no checksum.
+// This file tests that a line round-trips through Add and Open. For altered content, Open must fail or report a missing checksum.
 
 package seal
 

@@ -14,14 +14,14 @@ var anchor = newAnchor()
 
 type clockAnchor struct {
 	at   time.Time
-	mono int64 // CLOCK_MONOTONIC at that instant
+	mono int64 // the value of CLOCK_MONOTONIC at the time `at`
 }
 
 func newAnchor() clockAnchor {
 	var ts unix.Timespec
 	at := time.Now()
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &ts); err != nil {
-		return clockAnchor{at: at} // Without the machine's clock, at least the events of this process are ordered correctly.
+		return clockAnchor{at: at} // Without CLOCK_MONOTONIC, events can still be ordered within this process, but not across processes.
 	}
 	return clockAnchor{at: at, mono: ts.Nano()}
 }

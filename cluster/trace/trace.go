@@ -7,20 +7,20 @@ import "github.com/forgeyard/forgeyard/fsm"
 // Kind names a traced step.
 type Kind string
 
-// These are the kinds of traced event. cluster.Service writes Grant through Release, and Exit. The actor system writes Poison
-// (a role instance is asked to stop) through LoopEnd. Each writer's own lines are in order. But a loop notices a cancelled
-// context at once, so its LoopEnd may precede the Service's three lines about the revocation. Event.Mono gives the true order.
+// These are the kinds of traced event. cluster.Service writes the kinds from Grant to Release, and Exit. The actor system writes those from
+// Poison (a role instance is asked to stop) to LoopEnd. Each writer's lines are in order, but the two may interleave out of order. For example,
+// a loop exits as soon as it is cancelled, so LoopEnd may be written before Inactive, Cancel and Invalidate. Event.Mono gives the true order.
 const (
 	Grant        Kind = "grant"         // a guard was created
 	Fenced       Kind = "fenced"        // the role's epoch is recorded in the database's fence row, so it may write
-	Active       Kind = "active"        // loops may run
+	Active       Kind = "active"        // the role is active, and its loops may run
 	CheckRefused Kind = "check_refused" // a guard failed a check; traced only the first time for each grant
 	Inactive     Kind = "inactive"      // first step of a revocation: the guard is marked inactive
 	Cancel       Kind = "cancel"        // second step of a revocation: the guard's context is cancelled
 	Invalidate   Kind = "invalidate"    // third step of a revocation: the guard's epoch is invalidated
 	Spent        Kind = "spent"         // a guard was revoked although the view still assigns its epoch to this process
-	Bump         Kind = "bump"          // a BumpEpoch that renews a revoked epoch was committed
-	Release      Kind = "release"       // a ReleaseRole that gives up a revoked epoch was committed
+	Bump         Kind = "bump"          // a BumpEpoch was committed to replace a revoked epoch with a new one
+	Release      Kind = "release"       // a ReleaseRole command was committed after the guard was revoked
 	Poison       Kind = "poison"
 	Stop         Kind = "stop"
 	Terminated   Kind = "terminated"

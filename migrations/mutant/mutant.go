@@ -10,14 +10,14 @@ type Name string
 const (
 	PlainReadFence       Name = "plain-read-fence"           // the fence row is read without the lock
 	KeyShareFence        Name = "key-share-fence"            // a FOR KEY SHARE row lock replaces the advisory lock
-	FenceInsideStatement Name = "fence-inside-the-statement" // the mutation's own statement takes the lock and reads the row
+	FenceInsideStatement Name = "fence-inside-the-statement" // The fence is locked and read inside the writing SQL statement, instead of before it.
 	NoBarrier            Name = "no-barrier-before-leading"  // a leader acts before it has applied all committed entries
 	GuardOutlivesLease   Name = "guard-outlives-its-lease"   // a guard is not revoked when the view cannot be confirmed
 	LoopNotJoined        Name = "loop-not-joined"            // a role's next instance starts without waiting for the loops of the previous one
 	AgentIgnoresEpochs   Name = "agent-ignores-epochs"       // an agent accepts dispatches from a replaced scheduler
-	// AckBeforeCommit acknowledges a write before its batch of statements has committed (in BatchResults.Close).
+	// AckBeforeCommit is a planted bug that acknowledges a write before BatchResults.Close has committed it.
 	AckBeforeCommit Name = "ack-before-commit"
-	HeaderUnchecked Name = "header-id-unchecked" // a Raft header may name another node than the certificate
+	HeaderUnchecked Name = "header-id-unchecked" // HeaderUnchecked skips the check that the sender named in a Raft message matches the peer's certificate.
 	// CommittedTokenExpires makes a node roll a deployment back by itself although it has already committed that deployment.
 	CommittedTokenExpires Name = "committed-token-expires"
 	CursorBySeq           Name = "cursor-by-seq" // the event outbox is read by sequence number alone, which can skip late commits
@@ -25,8 +25,8 @@ const (
 	CancelBeforeInactive   Name = "cancel-before-inactive"   // a revocation cancels the context of a guard that is still active
 	InvalidateBeforeCancel Name = "invalidate-before-cancel" // a revocation invalidates the epoch before it cancels the context
 
-	// PointerNotFenced makes a new release coordinator read a channel's published version without first
-	// fencing the previous coordinator at the publisher.
+	// PointerNotFenced injects a bug: a new release coordinator reads a channel's published version while
+	// the previous coordinator can still overwrite it.
 	PointerNotFenced Name = "pointer-not-fenced"
 	ContractUngated  Name = "contract-ungated" // a requested schema cleanup (contract step) runs although its preconditions are not met
 
@@ -45,9 +45,11 @@ const (
 	GuardMissing   Name = "guard-missing"   // a build's run is submitted without checking that the submitting role's epoch is still current
 
 	// MoveIgnoresStop makes the old host keep serving after it was told to stop, when an environment's data moves to another host.
-	MoveIgnoresStop      Name = "move-ignores-stop"
-	EmptiedHomeStarts    Name = "emptied-home-starts"     // the host to which an environment's data has moved starts empty after losing its disk
-	StopEndsWithDatabase Name = "stop-ends-with-database" // after a database restore, the host that formerly held an environment's data serves again
+	MoveIgnoresStop Name = "move-ignores-stop"
+	// EmptiedHomeStarts makes an environment's new home host start the service with empty volumes after the host loses its disk.
+	EmptiedHomeStarts Name = "emptied-home-starts"
+	// StopEndsWithDatabase is a planted bug: after a database restore, an environment's former home host starts serving it again.
+	StopEndsWithDatabase Name = "stop-ends-with-database"
 
 	TimersNeverGrow Name = "timers-never-grow" // election timeouts are never lengthened for slow disks
 	HungVoterCounts Name = "hung-voter-counts" // a voter whose disk hangs counts as available

@@ -51,7 +51,7 @@ func question(nonce [nonceSize]byte) []byte {
 	return out
 }
 
-// parseReply returns the incarnation in the reply to the probe with this nonce.
+// parseReply parses a probe reply and returns the sender's incarnation. It returns false if the packet is malformed or has a different nonce.
 func parseReply(packet []byte, nonce [nonceSize]byte) (fsm.IncarnationID, bool) {
 	var of fsm.IncarnationID
 	if len(packet) != size || string(packet[:kindAt]) != magic || packet[kindAt] != telKind || !bytes.Equal(packet[nonceAt:incarnationAt], nonce[:]) {

@@ -19,8 +19,8 @@ import (
 const (
 	// greeting, followed by the process's incarnation id, is the only data that is ever sent on a lifeline connection.
 	greeting = "Forgeyard lifeline 1"
-	// maxLifelines limits the accepted lifelines (idle TCP connections that reveal this process's death), and is far above the number of voters. When it is
-	// exceeded, the oldest connection is reset.
+	// maxLifelines limits the number of accepted lifelines. A lifeline is an idle TCP connection whose closing tells a peer that
+	// this process has died. The limit is far above the number of voters. If it is exceeded, the oldest connection is reset.
 	maxLifelines = 64
 	greetWait    = 2 * time.Second
 	acceptPause  = 100 * time.Millisecond // the pause after an error, such as a lack of file descriptors
@@ -38,8 +38,9 @@ func DialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	return (&net.Dialer{Timeout: greetWait, KeepAliveConfig: keepAlive}).DialContext(ctx, "tcp", addr)
 }
 
-// ServeLifelines accepts lifeline connections, and answers each with this process's incarnation, until the listener is closed. It
-// resets every connection that it drops itself, because an orderly close means that the process has died.
+// ServeLifelines accepts lifelines, the idle TCP connections through which peers detect this process's death.
+// It sends this process's incarnation on each, and runs until the listener is closed. To drop a connection it
+// sends a TCP reset, because a peer would take a normal close to mean that this process has died.
 func ServeLifelines(l net.Listener, of fsm.IncarnationID) {
 	var open lifelines
 	var readers sync.WaitGroup
@@ -65,7 +66,7 @@ func ServeLifelines(l net.Listener, of fsm.IncarnationID) {
 	}
 }
 
-// lifelines are the accepted connections, oldest first.
+// lifelines holds the accepted connections that peers keep open to detect this process's exit, oldest first.
 type lifelines struct {
 	mu    sync.Mutex
 	conns []net.Conn

@@ -28,7 +28,8 @@ func serveLifelines(t *testing.T) net.Listener {
 	return l
 }
 
-// hold opens a lifeline connection and returns once it is established. The returned channel receives the result when the connection ends.
+// hold opens a lifeline, a TCP connection that is kept open to detect the peer's death. It returns
+// once the connection is established. The returned channel receives the result of HoldLifeline.
 func hold(ctx context.Context, t *testing.T, l net.Listener) <-chan error {
 	conn, err := DialTCP(ctx, l.Addr().String())
 	require.NoError(t, err)

@@ -27,8 +27,8 @@ const (
 type Reply struct {
 	Outcome
 	Incarnation fsm.IncarnationID // the process that replied; zero unless Echoed
-	// Sent is when the probe was sent. The reply proves nothing about later times, because it may have been buffered
-	// while this process was paused.
+	// Sent is when the probe was sent. Treat the outcome as true at that time, and not when the reply was
+	// read. The reply may have waited in a buffer while this process was paused.
 	Sent time.Time
 }
 
@@ -62,7 +62,9 @@ func (s *Socket) Ask(wait time.Duration) (Reply, error) {
 		n, err := s.conn.Read(s.buf[:])
 		switch {
 		case err != nil && s.now().Sub(reply.Sent) > 2*wait:
-			return reply, ignoreLoss(err) // This process was paused, so a "connection refused" error may be stale. Count it as no answer.
+			// The read returned far too late, so this process must have been paused. A "connection refused" error
+			// may be stale by now, so treat it as no answer.
+			return reply, ignoreLoss(err)
 		case errors.Is(err, syscall.ECONNREFUSED):
 			reply.Outcome = Refused
 			return reply, nil
@@ -76,8 +78,8 @@ func (s *Socket) Ask(wait time.Duration) (Reply, error) {
 	}
 }
 
-// send sends a packet, and retries if the write returns the "connection refused" error of an earlier packet. The kernel reports such an error on the next
-// write, which then sends nothing.
+// send writes a UDP packet, and retries once after ECONNREFUSED. That error belongs to an earlier
+// packet: the kernel reports it on the next write, and does not send that write's data.
 func (s *Socket) send(packet []byte) error {
 	_, err := s.conn.Write(packet)
 	if errors.Is(err, syscall.ECONNREFUSED) {

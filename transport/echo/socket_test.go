@@ -48,7 +48,7 @@ func TestProbeTellsAnOpenPortFromAClosedOne(t *testing.T) {
 
 	require.NoError(t, held.Close())
 	<-answered
-	for range 3 { // A refusal is reported once, and does not affect the next probe.
+	for range 3 { // Probe several times, to check that one probe's refusal does not affect the next probe.
 		r, err = s.Ask(testTimeout)
 		require.NoError(t, err)
 		require.Equal(t, Refused, r.Outcome)
@@ -65,7 +65,7 @@ func TestProbeTellsAnOpenPortFromAClosedOne(t *testing.T) {
 	require.ErrorIs(t, err, net.ErrClosed)
 }
 
-// A refusal that is read long after its probe was sent is stale, and counts as silence.
+// A "port unreachable" error that is read long after the probe was sent may be outdated. It must be treated as if the probe got no answer.
 func TestStalePortUnreachableErrorCountsAsNoAnswer(t *testing.T) {
 	held, err := net.ListenPacket("udp", "127.0.0.1:0")
 	require.NoError(t, err)

@@ -20,7 +20,8 @@ func Device(dir string) (uint64, error) {
 	if err := unix.Stat(dir, &file); err != nil {
 		return 0, err
 	}
-	// Each subvolume of Btrfs has a device number of its own, although all share their space. The list of mounts has the common number.
+	// Btrfs subvolumes share their disk space, but stat gives each a different device number.
+	// /proc/self/mountinfo has the number of the whole file system.
 	if unix.Statfs(dir, &system) == nil && uint32(system.Type) == btrfsMagic {
 		// The error is ignored: without the list of mounts, the subvolume's own device number is used.
 		mounts, _ := os.ReadFile("/proc/self/mountinfo")

@@ -29,7 +29,8 @@ func (c *Cache) Dial(ctx context.Context, address string, dial func(ctx context.
 	return race(ctx, alternate(ips), func(ctx context.Context, ip string) (net.Conn, error) { return dial(ctx, net.JoinHostPort(ip, port)) })
 }
 
-// race starts a connection attempt to each address in turn, and returns once all started attempts have finished.
+// race dials the addresses with staggered starts, and returns the first connection that succeeds. It
+// waits for the other started dials to finish before it returns.
 func race(ctx context.Context, ips []string, dial func(context.Context, string) (net.Conn, error)) (winner net.Conn, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

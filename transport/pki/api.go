@@ -11,9 +11,9 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// ServerTLS returns the TLS configuration of the API listener. It uses TLS 1.3 without session resumption, and serves this node's newest certificate
-// or its API certificate. The handshake proves only that a client holds its certificate's key, so VerifyClient must check the certificate on every
-// request. That is because a failed handshake cannot tell the client why, and a certificate can expire while its connection is open.
+// ServerTLS returns the TLS configuration of the API listener. It uses TLS 1.3 without session resumption, and serves this node's newest
+// certificate or its API certificate. The handshake only proves that a client holds its certificate's key, so call VerifyClient on every
+// request. Verifying per request lets the server explain a rejection, and catches a certificate that expires while its connection is open.
 func (i *Identity) ServerTLS() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, GetCertificate: i.serverCertificate, ClientAuth: tls.RequestClientCert,

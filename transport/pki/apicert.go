@@ -28,8 +28,8 @@ const (
 	apiCAKeyFile = "api-ca.key"
 )
 
-// wantsNode is an ALPN protocol name that asks the server for its node certificate. It is sent by
-// clients that do not verify a host name. The server never selects it as the protocol.
+// wantsNode is an ALPN name with which a client asks for the daemon's node certificate instead of its API certificate.
+// Clients send it if they do not verify a host name. It is only a signal, and is never negotiated as the protocol.
 const wantsNode = "forgeyard-node/1"
 
 // apiCertificate is a certificate and key that are reloaded when their files change.

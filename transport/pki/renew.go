@@ -16,7 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
-// issuedDir keeps a copy of every issued certificate, so that one can be revoked after its holder is lost.
+// issuedDir is the directory that holds a copy of every issued certificate. The copy makes it possible
+// to revoke a certificate even if its machine is lost.
 const issuedDir = "issued"
 
 // ReadCertificate reads the first certificate of a PEM file. Errors match ErrFiles.
@@ -48,7 +49,8 @@ func (i *Issued) Record(dir string) error {
 	return writeNew(filepath.Join(dir, issuedDir, SerialOf(i.Certificate).String()+".crt"), i.CertPEM)
 }
 
-// IssuedTo returns the certificates of one holder that the subdirectories of the authority's directory contain.
+// IssuedTo returns the certificates that were issued to the given kind and id. It searches the
+// subdirectories of dir, the certificate authority's directory.
 func IssuedTo(dir string, kind Kind, id string) []*x509.Certificate {
 	files, _ := fs.Glob(os.DirFS(dir), "*/*.crt") // Glob fails only for an invalid pattern.
 	var out []*x509.Certificate
@@ -69,9 +71,8 @@ func KeyFileOf(certFile string) string {
 	return strings.TrimSuffix(certFile, filepath.Ext(certFile)) + ".key"
 }
 
-// Renew replaces a certificate and its key with new ones for the same holder, and updates the ca.crt next
-// to them. The old certificate may have expired, but it must be signed by one of the CAs in the directory
-// dir. If that CA has been retired, dir must also hold the copy of the certificate that Record made.
+// Renew replaces certFile and its key with new ones for the same subject, and updates the ca.crt next to them. The old certificate may have
+// expired, but must be signed by one of the CAs in dir. If that CA has been retired, the certificate must also have been saved in dir by Record.
 func Renew(dir, certFile string, v Validity) (*Issued, error) {
 	old, err := ReadCertificate(certFile)
 	if err != nil {
@@ -155,8 +156,8 @@ func replaceFiles(files ...replacement) error {
 	return nil
 }
 
-// stage writes the new file with the old one's mode and owner, because the daemon may run as another user than the
-// operator.
+// stage writes the new content to f.path + ".new". It copies the existing file's mode and owner,
+// because the daemon that reads the file may run as a different user from the operator.
 func (f replacement) stage() error {
 	staged := f.path + ".new"
 	_ = os.Remove(staged) // Remove a leftover of an interrupted run. If that fails, writeNew reports it.

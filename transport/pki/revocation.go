@@ -1,4 +1,4 @@
-// This file tracks the certificates and authorities that an identity refuses, and reports what the identity trusts.
+// This file tracks which peer certificates and certificate authorities an Identity rejects, and reports which ones it trusts.
 
 package pki
 
@@ -86,7 +86,7 @@ type Revision struct {
 // Revision reloads any changed certificate files, and returns the current version of those files and the revocation list.
 func (i *Identity) Revision() Revision { return Revision{i.fresh(), i.revoked.Load()} }
 
-// SameCertificate reports whether this process presents the same certificate in r as in other.
+// SameCertificate reports whether both revisions of this process's identity have the same leaf certificate.
 func (r Revision) SameCertificate(other Revision) bool {
 	return r.material.cert.Leaf.Equal(other.material.cert.Leaf)
 }
@@ -118,8 +118,8 @@ const (
 	APIAuthority   = "API authority"
 )
 
-// Expiries lists this process's certificate, its authority and, if there is one, the API certificate.
-// The API's authority is listed if the API certificate's file contains it.
+// Expiries returns the expiry times of this process's certificate and of its CA. If the API has its
+// own certificate, that is included too, along with its CA if the certificate file contains it.
 func (i *Identity) Expiries() []Expiry {
 	m := i.fresh()
 	out := []Expiry{{string(m.subject.Kind) + " certificate", m.cert.Leaf.NotAfter}}
@@ -133,8 +133,8 @@ func (i *Identity) Expiries() []Expiry {
 		chain := api.current()
 		out = append(out, Expiry{APICertificate, chain.Leaf.NotAfter})
 		for _, der := range chain.Certificate[1:] {
-			// Report only a self-signed issuer. A public CA's intermediate certificate is replaced together with
-			// the API certificate, and the user cannot renew it.
+			// Report the issuer's expiry only if the issuer is self-signed. The user cannot renew a public CA's
+			// intermediate certificate, which is replaced together with the API certificate anyway.
 			if ca, err := x509.ParseCertificate(der); err == nil && ca.CheckSignatureFrom(ca) == nil && chain.Leaf.CheckSignatureFrom(ca) == nil {
 				out = append(out, Expiry{APIAuthority, ca.NotAfter})
 			}

@@ -18,7 +18,7 @@ import (
 
 const nextKeyFile = "ca-next.key"
 
-// Rotation is a rotation that was started in an authority's directory.
+// Rotation describes a CA rotation in progress, as recorded in the CA's directory.
 type Rotation struct {
 	From, To *x509.Certificate
 	Switched bool // whether the new authority now signs certificates

@@ -15,7 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Kind is the type of a certificate's holder. No kind is accepted in place of another.
+// Kind says whether a certificate belongs to a node, an agent, a host or an administrator. A
+// certificate of one kind is never accepted as another kind.
 type Kind string
 
 // The kinds of certificate holder.

@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Purpose is what the peer uses its certificate for.
+// Purpose says whether a peer's certificate is verified as a client's or as a server's.
 type Purpose uint8
 
 // These are the purposes for which a certificate can be verified. The client is the side that dials, and the server is the side that accepts.

@@ -1,4 +1,5 @@
-// This file provides what an early election needs from the transport: the time of the leader's last message, and a TimeoutNow to this node itself.
+// This file supports starting an election before the election timeout. It tracks when the leader was
+// last heard from, and lets this node trigger a campaign by sending itself a TimeoutNow request.
 
 package rafttransport
 

@@ -75,8 +75,8 @@ func (t *Transport) peerStream(k streamKey) (*peerStream, error) {
 	return l, nil
 }
 
-// roundTrip sends a request and reads its response, within the given timeout. The result named "sent" is the time just before the successful attempt was
-// sent. Repeating a Raft request is harmless, so if the stream has died unnoticed, roundTrip retries once on a new one.
+// roundTrip sends a Raft request and reads the response within the given timeout. If the stream turns out to be broken, it retries once
+// on a new stream, which is safe because Raft requests are idempotent. It returns the time just before the successful request was sent.
 func (t *Transport) roundTrip(
 	id raft.ServerID, kind streamKind, wait time.Duration, req []byte, decode func([]byte) (raft.RPCHeader, error),
 ) (sent time.Time, err error) {

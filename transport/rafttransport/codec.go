@@ -114,7 +114,7 @@ func (r *reader) header() raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersion(v), ID: r.bytes(maxID), Addr: r.bytes(maxID)}
 }
 
-// end returns the first error. Trailing bytes count as an error.
+// end finishes decoding, and returns the first error that occurred. Unread bytes at the end of the buffer are an error too.
 func (r *reader) end() error {
 	if r.err == nil && len(r.b) > 0 {
 		r.fail("bytes left over")
@@ -156,7 +156,7 @@ func decodeAppend(r *reader) (*raft.AppendEntriesRequest, error) {
 		PrevLogEntry: r.uint(), PrevLogTerm: r.uint(), LeaderCommitIndex: r.uint(),
 	}
 	n := r.uint()
-	// An entry takes at least six bytes, so the count cannot claim more than the frame holds.
+	// Reject a count of entries that cannot fit into the rest of the frame. Each entry takes at least six bytes.
 	if n > maxEntries || n > uint64(len(r.b)/6) {
 		r.fail("bad number of entries")
 		return nil, r.err
@@ -270,7 +270,7 @@ func readable(configuration []byte) (ok bool) {
 	return true
 }
 
-// decodeRequest reads any request. The error matches errMalformed.
+// decodeRequest decodes a Raft request of any type. Every error that it returns matches errMalformed.
 func decodeRequest(b []byte) (raft.WithRPCHeader, error) {
 	r := &reader{b: b}
 	switch m := message(r.byte()); m {

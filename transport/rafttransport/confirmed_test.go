@@ -1,4 +1,5 @@
-// This file tests the time at which a leader counts as confirmed: it is when the leader sent the newest append that a majority has acknowledged.
+// This file tests how a leader computes when a majority last confirmed its leadership. It takes the
+// newest append that a majority has acknowledged, and uses the time at which it sent that append.
 
 package rafttransport_test
 
@@ -25,7 +26,7 @@ type follower struct {
 // answerer returns a fake follower's response to an append. It may block.
 type answerer func(q *raft.AppendEntriesRequest) *raft.AppendEntriesResponse
 
-// follow answers a transport's requests in place of Raft, until the transport is closed.
+// follow starts a fake Raft follower on peer p. It answers requests by calling h, until its transport is closed.
 func follow(p *peer, h answerer) *follower {
 	f := &follower{peer: p, done: make(chan struct{})}
 	f.trans = rafttransport.New(rafttransport.Config{Endpoint: p.Endpoint, Self: p.id})
@@ -63,7 +64,7 @@ func agree(q *raft.AppendEntriesRequest) *raft.AppendEntriesResponse {
 	return &raft.AppendEntriesResponse{Term: q.Term, Success: true}
 }
 
-// lead is a transport that sends appends as a leader's raft would.
+// lead is a test node that sends AppendEntries requests as a Raft leader would.
 type lead struct {
 	*peer
 	trans *rafttransport.Transport
@@ -147,12 +148,12 @@ func TestQuorumConfirmationUsesTheSendTimeOfTheAppend(t *testing.T) {
 		require.WithinDuration(t, sent, confirmed, 100*time.Millisecond, "connecting took what is above zero")
 		require.Greater(t, time.Since(confirmed), 9*time.Second)
 
-		// Neither a rejected append nor a successful one from another term confirms leadership.
+		// An append must not confirm leadership if the follower rejected it, or if it belongs to another Raft term.
 		require.NoError(t, l.append(denies.id, 1, 0, 0))
 		require.True(t, l.trans.Confirmed(1, []fsm.NodeID{l.id, denies.id}).IsZero())
 		require.True(t, l.trans.Confirmed(2, two).IsZero())
 
-		// Entries confirm leadership too, and move the match index; a later heartbeat does not move it back.
+		// An append with log entries also confirms leadership, and advances the follower's match index. A later heartbeat must not lower that index.
 		require.NoError(t, l.append(quick.id, 1, 7, 3))
 		require.NoError(t, l.append(quick.id, 1, 0, 0))
 		peers := l.trans.Peers()
@@ -164,7 +165,7 @@ func TestQuorumConfirmationUsesTheSendTimeOfTheAppend(t *testing.T) {
 			}
 		}
 
-		// A new term starts without acknowledgements, and those of an old term never count again.
+		// A new term discards all acknowledgements from the previous term.
 		require.NoError(t, l.append(quick.id, 2, 0, 0))
 		require.Len(t, l.trans.Peers(), 1)
 		require.Zero(t, l.trans.Peers()[0].MatchIndex)
@@ -175,8 +176,8 @@ func TestQuorumConfirmationUsesTheSendTimeOfTheAppend(t *testing.T) {
 	})
 }
 
-// Only a refusal caused by the follower's disk becomes an error, so that the leader does not rewind its position in the
-// follower's log.
+// If a follower rejects an append because its disk failed, the transport returns an error. Otherwise the
+// leader would assume a log conflict, and resend earlier entries. Other rejections are passed on unchanged.
 func TestFollowerDiskFailureIsNotTreatedAsALogConflict(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := netsim.New(5)

@@ -62,7 +62,7 @@ type refusal struct {
 	err  *transport.Error
 }
 
-// peer is an endpoint of a node, with or without raft on it.
+// peer is the transport endpoint of a test node. The node need not run Raft.
 type peer struct {
 	*transport.Endpoint
 	id       fsm.NodeID
@@ -70,7 +70,7 @@ type peer struct {
 	refused  chan refusal
 }
 
-// open starts the endpoint of a node on a socket and enters it in the directory.
+// open starts a node's transport endpoint on conn, and registers the node in dir.
 func open(t testing.TB, ca *pki.Authority, dir *directory, id fsm.NodeID, conn net.PacketConn) *peer {
 	t.Helper()
 	cert, err := ca.Issue(pki.Node(ca.Cluster(), id), early())

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// heard waits until an endpoint reports that it has refused an impersonating node.
+// heard waits until p reports that it has refused a connection from an impostor, and returns the report.
 func heard(t *testing.T, p *peer) refusal {
 	t.Helper()
 	select {
@@ -96,7 +96,7 @@ func TestRequestThatClaimsAnotherNodesIDIsRefused(t *testing.T) {
 	}
 }
 
-// A responder cannot claim another node's id either.
+// The sender of a Raft response, like the sender of a request, cannot claim another node's id.
 func TestResponderCannotClaimAnotherNodesID(t *testing.T) {
 	ca, dir := authority(t), &directory{addr: map[fsm.NodeID]string{}}
 	l := leading(open(t, ca, dir, newID(), loopback(t)), 10*time.Second)

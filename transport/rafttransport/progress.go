@@ -1,4 +1,4 @@
-// This file tracks the followers' acknowledgements in the current term, and computes the latest time at which a majority still followed this leader.
+// This file tracks the followers' acknowledgements in the current Raft term. From them it computes when a majority last accepted this node as leader.
 
 package rafttransport
 

@@ -1,4 +1,4 @@
-// This file delays repeats, which are empty appends with no new information for a follower, so that an idle leader sends only heartbeats.
+// This file delays "repeats": empty AppendEntries requests that tell a Raft follower nothing new. As a result, an idle leader sends only heartbeats.
 
 package rafttransport
 
@@ -11,15 +11,15 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// repeatEvery is the longest delay of a redundant empty append. Such appends must still be sent,
-// because a restarted follower learns the commit index of an idle log from them.
+// repeatEvery is the maximum time to hold back an empty AppendEntries request that only repeats the commit index.
+// Such requests cannot be dropped, because in an idle cluster a restarted follower learns the commit index from them.
 const repeatEvery = 2 * time.Second
 
-// repeats delays the empty appends with which the Raft library resends the commit index to every follower once per CommitTimeout. They are
-// only delayed, and never answered locally, because the library counts every response as contact with the follower.
+// repeats delays redundant AppendEntries calls. The Raft library sends an empty one to every follower once per CommitTimeout, only to repeat
+// the commit index. Such calls cannot be answered locally, because the library treats every response as proof of contact with the follower.
 type repeats struct {
 	mu      sync.Mutex
-	last    uint64                  // the index of this node's newest log entry; if 0, no append is delayed
+	last    uint64                  // last is the index of this node's newest log entry. While it is 0, all AppendEntries requests are sent without delay.
 	changed chan struct{}           // closed whenever the field "last" is set
 	settled map[raft.ServerID]point // what each follower has stored and knows to be committed
 }
@@ -27,9 +27,9 @@ type repeats struct {
 // point is a position in the Raft log, together with the term of the leader that sent it.
 type point struct{ term, index uint64 }
 
-// Appending tells the transport that this node's log is about to grow to the given index. From then on, the
-// transport delays empty AppendEntries requests that only repeat what a follower has acknowledged. The delay
-// lasts until the next call, or at most two seconds. Pass 0 when leadership ends, to turn the delay off.
+// Appending tells the transport that the leader's log is about to grow to `index`. The transport then holds back
+// redundant AppendEntries requests: empty ones that repeat what a follower has already acknowledged. It holds
+// them until Appending is called again, for at most two seconds. Pass 0 on losing leadership, to turn this off.
 func (t *Transport) Appending(index uint64) {
 	r := &t.repeats
 	r.mu.Lock()
@@ -41,8 +41,8 @@ func (t *Transport) Appending(index uint64) {
 	}
 }
 
-// settles returns the term and commit index of req, if req has no entries and says that the whole log
-// is committed. Otherwise it returns the zero point.
+// settles checks whether req is an empty append that marks the whole log as committed. If so, it
+// returns the request's term and commit index, and otherwise the zero point.
 func settles(req *raft.AppendEntriesRequest) point {
 	if len(req.Entries) > 0 || req.PrevLogEntry != req.LeaderCommitIndex {
 		return point{}
@@ -50,7 +50,7 @@ func settles(req *raft.AppendEntriesRequest) point {
 	return point{req.Term, req.PrevLogEntry}
 }
 
-// wait delays a request if it is an empty append that tells the follower nothing new.
+// wait delays an AppendEntries request that has no entries and only repeats a commit index that the follower already knows.
 func (r *repeats) wait(closed <-chan struct{}, id raft.ServerID, req *raft.AppendEntriesRequest) {
 	at := settles(req)
 	r.mu.Lock()

@@ -1,4 +1,4 @@
-// This file tests which redundant empty appends are delayed, and what ends the delay.
+// This file tests when the transport delays a redundant, empty AppendEntries request, and when it finally sends it.
 
 package rafttransport
 

@@ -77,7 +77,8 @@ func (t *Transport) request(ctx context.Context, from transport.Peer, s *transpo
 	return t.answer(ctx, s, a)
 }
 
-// beat answers a heartbeat. If that is safe (see needsMainLoop), it bypasses Raft's main loop, which may be waiting for the disk.
+// beat handles a heartbeat from the leader. It normally bypasses Raft's main loop, which may be
+// blocked on the disk. needsMainLoop decides when that would be unsafe.
 func (t *Transport) beat(ctx context.Context, term uint64, rpc raft.RPC, answers <-chan raft.RPCResponse) raft.RPCResponse {
 	t.mu.Lock()
 	fast := t.heartbeat

@@ -16,7 +16,7 @@ import (
 // chunkSize is the payload of one snapshot frame, in bytes.
 const chunkSize = 64 << 10
 
-// sendSnapshot sends the request, exactly Size bytes, and waits for the answer.
+// sendSnapshot sends req to a peer, followed by exactly req.Size bytes of Raft snapshot data. It then waits for the response.
 func (t *Transport) sendSnapshot(id raft.ServerID, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	node, err := parseNode(id)
 	if err != nil {
@@ -131,7 +131,7 @@ func (c *chunks) fill() {
 	})
 }
 
-// drain reads what raft left unread, so that the sender can read its answer.
+// drain discards the snapshot data that the Raft library did not read, so that the sender can go on to read the response.
 func (c *chunks) drain() error {
 	_, err := io.Copy(io.Discard, c)
 	return err

@@ -152,7 +152,7 @@ func TestSnapshotTransferTimesOutOnlyWhenItStopsProgressing(t *testing.T) {
 		require.Equal(t, 1<<20, <-s.size)
 		require.NoError(t, <-s.got)
 
-		// Exactly Size bytes are taken, also when the sender's reader has more.
+		// Only the snapshot's declared size is transferred, even if the reader has more data.
 		require.NoError(t, send(1000, bytesOf(5000)))
 		require.Equal(t, 1000, <-s.size)
 		require.NoError(t, <-s.got)

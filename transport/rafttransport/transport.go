@@ -26,9 +26,9 @@ type Endpoint interface {
 type Config struct {
 	Endpoint Endpoint
 	Self     fsm.NodeID
-	// HeartbeatTimeout and ElectionTimeout are Raft's timeouts, and default to 500 ms each. A heartbeat waits up to
-	// HeartbeatTimeout for its response, and a vote up to ElectionTimeout. TimeoutNow waits half of ElectionTimeout,
-	// because the leader refuses all writes while a transfer hangs.
+	// HeartbeatTimeout and ElectionTimeout are Raft's timeouts, and default to 500 ms each. They also serve
+	// as the timeouts of heartbeat RPCs and vote RPCs, respectively. The TimeoutNow RPC, which transfers
+	// leadership, gets only half of ElectionTimeout, because the leader refuses all writes while it waits.
 	HeartbeatTimeout time.Duration
 	ElectionTimeout  time.Duration
 	// AppendTimeout bounds one AppendEntries (5 s); it must outlast a slow fsync of the follower.
@@ -158,9 +158,9 @@ func (t *Transport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, req *r
 	return nil
 }
 
-// errNotStored is returned instead of a rejection when a follower's log matches but its disk write
-// failed. The Raft library would treat a rejection as a log conflict, and retry one entry earlier each
-// time. It would finally send a snapshot, which would make the follower discard all its later entries.
+// errNotStored means that a Raft follower's log matches the leader's, but the follower failed to write new entries to
+// disk. Reporting this as an ordinary rejection would look like a log conflict to the Raft library. The library would step
+// back one entry at a time and finally send a snapshot, and the follower would discard all entries after that snapshot.
 var errNotStored = errors.New("the follower could not store the entries; see that daemon's log output for the reason")
 
 // RequestVote asks for a vote.
@@ -187,8 +187,9 @@ func (t *Transport) TimeoutNow(id raft.ServerID, _ raft.ServerAddress, req *raft
 	return err
 }
 
-// Confirmed returns the send time of the newest append that a majority of the voters acknowledged in this term, or zero if there is
-// none. This node always counts as having acknowledged. The result is meaningful only on the term's leader.
+// Confirmed returns the latest time at which this node is known to have been the leader of the given
+// term. That is the send time of the newest AppendEntries request that a majority of voters has
+// acknowledged, counting this node. It returns zero if there is none. Call it only on that term's leader.
 func (t *Transport) Confirmed(term uint64, voters []fsm.NodeID) time.Time {
 	return t.progress.confirmed(term, voters, t.cfg.Self, t.cfg.Now())
 }
@@ -200,7 +201,7 @@ type Peer struct {
 	LastContact time.Time // when its last acknowledgement was read (monotonic)
 }
 
-// Peers reports the nodes that acknowledged an append in the newest term in which this node sent one.
+// Peers returns the nodes that have acknowledged an append during this node's latest term as leader.
 func (t *Transport) Peers() []Peer { return t.progress.peers() }
 
 // Close cancels every call in progress and waits for the handlers of incoming streams. The endpoint stays open. Calling

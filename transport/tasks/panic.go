@@ -19,7 +19,8 @@ type Panic struct {
 
 func (p *Panic) Error() string { return fmt.Sprintf("panic: %v", p.Value) }
 
-// Unlogged returns true only on its first call, so that a panic is logged just once although it is passed up through several goroutines.
+// Unlogged reports whether the caller should log the panic, and returns true only once. This avoids
+// duplicate log entries when a panic is passed on through several goroutines.
 func (p *Panic) Unlogged() bool { return p.logged.CompareAndSwap(false, true) }
 
 // Protect calls f, and returns a panic of f as a *Panic.
@@ -39,7 +40,8 @@ func Protect(f func() error) (err error) {
 // Children is like a sync.WaitGroup for the goroutines that one parent starts. If one of
 // them panics, Wait panics in the parent. The zero value is ready.
 type Children struct {
-	// Abort is called when a child panics. Set it if the parent or another child could otherwise wait forever for that child.
+	// Abort, if set, is called when one of the goroutines panics. Use it to unblock the parent or sibling
+	// goroutines that may be waiting for the one that panicked.
 	Abort func(error)
 
 	wg    sync.WaitGroup

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Aligned returns the time until the wall clock reaches the next multiple of period. A multiple that is less than a hundredth
-// of the period away is skipped, because the caller's timer has just fired slightly early for it.
+// Aligned returns the time until the wall clock reaches the next multiple of period. If that is less than 1%
+// of period away, it assumes that the caller's timer fired slightly early, and uses the following multiple.
 func Aligned(period time.Duration) time.Duration {
 	wait := period - time.Duration(time.Now().UnixNano())%period
 	if wait < period/100 {

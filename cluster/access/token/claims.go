@@ -47,7 +47,7 @@ type Request struct {
 	TTLSeconds  int64               `json:"ttl_seconds"`
 }
 
-// Grant holds the exact claims that the holder of the private key may sign.
+// Grant holds the approved claims of a new token. Whoever has the private key creates the token by signing exactly these claims.
 type Grant struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`

@@ -1,4 +1,4 @@
-// This file tests that a key file that is corrupted on disk either yields the same key, or makes no token valid.
+// This file tests corrupted key files. Reading one must either still yield the original key, or result in every token being rejected.
 
 package token
 

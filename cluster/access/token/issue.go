@@ -1,4 +1,5 @@
-// This file grants tokens. A daemon chooses a token's JWT claims and writes them to the audit log. It has no signing key, so it cannot create a token alone.
+// This file implements the daemon's part in issuing a token. The daemon chooses the JWT claims and
+// writes them to the audit log. It cannot sign the token, because it has no signing key.
 
 package token
 
@@ -25,7 +26,7 @@ type Granter struct {
 	Keys    *Keys // nil when api.tokens.keys is not configured
 	Audit   cluster.Audit
 	Now     func() time.Time
-	Custom  []access.Permission // the permissions of the daemon's modules
+	Custom  []access.Permission // additional permissions that daemon modules define
 }
 
 // Routes returns POST /v1/tokens/grants, which must be served only on the administration socket.
@@ -49,8 +50,8 @@ func (g Granter) serve(w http.ResponseWriter, r *http.Request) {
 	access.WriteJSON(w, http.StatusCreated, out)
 }
 
-// Grant checks a request, writes an audit record, and returns the claims to sign. It fails if the record cannot be
-// written. While PostgreSQL is down, operators administer the fleet through the socket instead.
+// Grant validates a request for a token, writes an audit record, and returns the claims to sign. It fails if the audit record
+// cannot be written, so no token is granted while PostgreSQL is down. Operators can then still use the administration socket.
 func (g Granter) Grant(ctx context.Context, in Request) (Grant, error) {
 	if err := in.CheckWith(g.Custom); err != nil {
 		return Grant{}, err

@@ -104,7 +104,7 @@ func ReadSigner(path string) (Signer, error) {
 // KeyID returns the id of the signer's public key.
 func (s Signer) KeyID() string { return KeyID(s.key.Public().(ed25519.PublicKey)) }
 
-// Sign returns the signed token for the claims of a grant.
+// Sign returns a signed JWT with the given claims.
 func (s Signer) Sign(c Claims) (string, error) {
 	t := jwt.NewWithClaims(jwt.SigningMethodEdDSA, c)
 	t.Header["kid"] = s.KeyID()

@@ -300,7 +300,7 @@ func (d *decoder) mismatch(v Value, path, want string) error {
 	return v.Errorf("%sexpected %s, found %s", label(path), want, v.describe())
 }
 
-// label returns the path as the prefix of a message, if there is a path.
+// label returns "PATH: " as a prefix for an error message, or "" if path is empty.
 func label(path string) string {
 	if path == "" {
 		return ""

@@ -37,7 +37,7 @@ func (e *Error) Summary() string {
 	return fmt.Sprintf("%s:%d:%d: %s", e.File, e.Span.Line, e.Span.Col, e.Message)
 }
 
-// Document is the source that values point into.
+// Document holds the name and text of a RON file. Parsed values refer to positions in it.
 type Document struct {
 	File string
 	src  string

@@ -135,7 +135,7 @@ func (p *parser) parens(v Value, depth int) (Value, error) {
 		return v, err
 	}
 	if p.tok.is(")") {
-		v.Kind = Struct // Treat Name() and () as a struct without fields, which can also be decoded as a unit.
+		v.Kind = Struct // Parse Name() and () as a struct without fields. The decoder also accepts that as RON's unit value.
 		return v, p.advance()
 	}
 	isStruct := false
@@ -232,7 +232,7 @@ func (p *parser) entries(depth int) ([]Field, error) {
 	return fields, p.advance()
 }
 
-// entry reads `name: value` when the next token is the name.
+// entry parses a `name: value` pair. The parser must be positioned at the name.
 func (p *parser) entry(key Value, open token, closing string, depth int) (Field, error) {
 	if err := p.advance(); err != nil {
 		return Field{}, err

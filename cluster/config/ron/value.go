@@ -24,7 +24,7 @@ const (
 	Map     Kind = 5 // {key: value}
 	Tuple   Kind = 6 // (a, b) or Name(a, b)
 	Struct  Kind = 7 // (field: value) or Name(field: value)
-	Variant Kind = 8 // a bare name: Distributed, None, null; and () with an empty name
+	Variant Kind = 8 // a bare name such as None or null; also (), whose name is empty
 )
 
 func (k Kind) String() string {

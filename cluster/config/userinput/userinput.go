@@ -59,8 +59,8 @@ func Path(path string) string {
 	return strings.TrimSuffix(home, "/") + path[1:]
 }
 
-// passwords lists the patterns that find passwords. Each has one group, the password. They err on
-// the side of matching too much, because the text is often malformed.
+// passwords holds the regular expressions that find passwords in a text. The only capture group of
+// each is the password. They deliberately match too much, because the text is often malformed.
 var passwords = []*regexp.Regexp{
 	regexp.MustCompile(`://[^:/@\s"]*:([^"]*)@`),
 	regexp.MustCompile(`(?i)(?:password|pwd)\s*=\s*('(?:[^'\\]|\\.)*'?|(?:[^\s\\"]|\\.)+)`),

@@ -19,9 +19,9 @@ const QuoteAdvice = "put the whole command in single quotes, or write it below r
 
 var (
 	errorLine = regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
-	// This matches a value that starts with YAML syntax and continues with more text.
+	// startsAsSyntax matches a value that needs quotes because its beginning has a special meaning in YAML, as in `[a] b` or `@x`.
 	startsAsSyntax = regexp.MustCompile("^\\s*(- +)?([\\w-]+: +)?([@`%]|[>|] *[^\\s#+0-9-]|(\"[^\"]*\"|'[^']*'|\\[.*\\]|\\{.*\\}) *[^\\s#:,\\]}])")
-	// This matches a URL query, a ${variable} or a port without a host. YAML requires quotes around them only inside brackets.
+	// This matches the "?" of a URL query, a ${variable}, or a bare port such as :8080. YAML requires quotes around such values only inside brackets.
 	syntaxInBrackets = regexp.MustCompile(`\?|\$\{|[\[, ]:\S`)
 )
 
@@ -30,7 +30,7 @@ var version12 = regexp.MustCompile(`\A((?:[ \t]*(?:#.*|%TAG.*)?\r?\n)*%YAML[ \t]
 // Readable rewrites a %YAML 1.2 directive, which the library rejects although it can read YAML 1.2.
 func Readable(text []byte) []byte { return version12.ReplaceAll(text, []byte("${1}1")) }
 
-// Explain adds the likely cause to the library's message, which rarely names it.
+// Explain adds the likely cause to a YAML syntax error, because the parser's message rarely names it.
 func Explain(path string, text []byte, err error) error {
 	m := errorLine.FindStringSubmatch(err.Error())
 	if m == nil {

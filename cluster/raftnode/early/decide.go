@@ -19,21 +19,22 @@ const (
 	// Silence is how long a voter waits after the leader's last append before it suspects that the leader has
 	// died. The leader sends heartbeats at least every fifth of the heartbeat timeout.
 	Silence = 120 * time.Millisecond
-	// AskAfter is how long a voter waits after the leader's last append before it probes the leader's port, and treats a refusal as
-	// evidence. It is shorter than Silence, so that the probe goes out before QUIC's retransmissions exhaust the kernel's ICMP rate limit
-	// (see refusalLife). An idle leader appends every 50 to 100 ms, so a voter with no TCP connection to it probes a few times a second.
+	// AskAfter is how long a voter waits after the leader's last AppendEntries before it probes the leader's port. A
+	// "port unreachable" reply is evidence that the leader has died. AskAfter is shorter than Silence, so that the probe
+	// is sent before QUIC's retransmissions exhaust the kernel's ICMP rate limit (see refusalLife). An idle leader sends
+	// AppendEntries every 50 to 100 ms, so a voter with no TCP connection to it probes a few times a second.
 	AskAfter = 75 * time.Millisecond
-	// EchoAge is how recently the leader must have answered a probe for a refused probe to count. Without a
-	// recent answer on the same socket, a refusal does not prove that the process has died.
+	// EchoAge is the maximum age of the leader's last answer to a probe. A refused probe proves that the
+	// leader's process has died only if it answered on the same socket within this time.
 	EchoAge = 2 * time.Second
 	// Rest is the minimum time between two early campaigns, in any term.
 	Rest = 10 * time.Second
-	// refusalLife is how long a refused probe (ICMP port unreachable) counts as evidence that a silent leader has
-	// died. The refusal is remembered because the next probe may get no answer: the kernel sends each host a burst of
-	// six refusals, and then one per second. QUIC's retransmissions can use up that burst within the Silence period.
+	// refusalLife is how long an ICMP "port unreachable" reply to a probe counts as evidence that the leader has died. The
+	// reply must be remembered, because the next probe may get none: the kernel limits these replies to a burst of six per
+	// host, and then one per second. QUIC's retransmissions can use up that burst before the Silence timeout expires.
 	refusalLife = time.Second
-	// inFlight is how long a buffered append may still arrive after the TCP connection to the
-	// leader has closed. A later append proves that the leader is alive.
+	// inFlight is a grace period after the TCP connection to the leader closes. An AppendEntries request that arrives
+	// within it may have been sent before the leader died. One that arrives later proves that the leader is alive.
 	inFlight = 10 * time.Millisecond
 )
 
@@ -69,7 +70,7 @@ func (p Position) better(q Position, node, other fsm.NodeID) bool {
 // Sight is the result of probing the leader's port from one socket.
 type Sight struct {
 	Echoed  time.Time         // send time of the newest probe that the leader answered
-	EchoOf  fsm.IncarnationID // the leader process that answered the probe sent at Echoed
+	EchoOf  fsm.IncarnationID // the incarnation of the leader that sent the latest probe reply
 	Refused time.Time         // send time of the newest refused probe; cleared when a later probe is answered
 
 	Closed   time.Time         // when the leader closed the TCP connection; cleared when a later probe is answered
@@ -95,7 +96,8 @@ func (s Standing) about() Case {
 // Testimony is a voter's answer to whether it also believes that the leader has died, together with its own log position.
 type Testimony struct {
 	Case Case `cbor:"1,keyasint"`
-	// Gone is true if this voter also believes that the leader is dead: its probe was refused too, and no append has arrived since.
+	// Gone is true if the answering voter also considers the leader dead. That means that the leader's
+	// port refused the voter's probe, and the leader has sent no Raft append since.
 	Gone     bool     `cbor:"2,keyasint"`
 	Position Position `cbor:"3,keyasint"`
 }
@@ -103,7 +105,7 @@ type Testimony struct {
 // Finding is the result of checking whether the leader has died and whether this node should start an early election.
 type Finding string
 
-// These are the possible results, in the order in which their conditions are checked.
+// These are the possible outcomes of deciding whether to start an early election. They are listed in the order in which they are checked.
 const (
 	NotFollowing Finding = "this node follows no leader"
 	NoVote       Finding = "this node has no vote"
@@ -119,8 +121,8 @@ const (
 
 // assess decides from this node's own observations whether the leader has died.
 func assess(self fsm.NodeID, s Standing, sight Sight, rest Rested, now time.Time) Finding {
-	// There is no need to wait for the silence timeout if the TCP connection to the leader has closed, and
-	// the leader's port has since refused a probe.
+	// Normally the leader must be silent for a while before it counts as dead. Skip that wait if its TCP
+	// connection has closed and its port has refused a probe since then.
 	closed := sight.closedFor(s) && sight.Refused.After(sight.Closed) && sight.Refused.After(s.Appended)
 	switch {
 	case !s.Follows || s.Leader.IsZero() || s.Leader == self:
@@ -167,10 +169,10 @@ func decide(self fsm.NodeID, s Standing, sight Sight, votes map[fsm.NodeID]Testi
 	return Campaign
 }
 
-// Rested records the last early election in which this node campaigned or voted.
+// Rested records when this node last took part in an early election, either as a candidate or by confirming the leader's death to another voter.
 type Rested struct {
-	Campaigned time.Time // when this node campaigned
-	Testified  time.Time // when this node first reported to another voter that the leader in Case had died
+	Campaigned time.Time // when this node last stood as a candidate in an early election
+	Testified  time.Time // Testified is when this node first told another voter that the leader had died. The field Case identifies that leader.
 	Case       Case
 }
 
@@ -178,9 +180,9 @@ func (r Rested) campaigned(now time.Time) bool {
 	return !r.Campaigned.IsZero() && now.Sub(r.Campaigned) < Rest
 }
 
-// forbids reports whether it is too soon to suspect that the leader in c has died. After this node takes
-// part in an early election, it must wait for the duration Rest before suspecting a different leader.
-// The wait does not apply to the same leader, because other voters may not have noticed its death yet.
+// forbids reports whether it is too soon for another early election against the leader that c identifies. After
+// taking part in an early election, a node must wait for the duration Rest before it suspects a different leader.
+// It may suspect the same leader again at once, because the other voters may not have noticed its death yet.
 func (r Rested) forbids(c Case, now time.Time) bool {
 	return c != r.Case && (r.campaigned(now) || !r.Testified.IsZero() && now.Sub(r.Testified) < Rest)
 }

@@ -228,7 +228,8 @@ func TestExactlyOneVoterCampaigns(t *testing.T) {
 	})
 }
 
-// A probe reply counts only for the socket that received it, because another socket may reach the same leader by a different route.
+// Opening a new socket to the leader discards the probe replies that the old socket received, because
+// the two sockets may use different network routes.
 func TestNewSocketDiscardsEarlierProbeReplies(t *testing.T) {
 	w := New(node(1), nil, Outside{Dial: func(string) (net.Conn, error) { return nil, errors.New("no way") }}, slog.New(slog.DiscardHandler), time.Now)
 	w.sight = Sight{Echoed: zero, EchoOf: process(3), Refused: zero}

@@ -1,4 +1,5 @@
-// This file maintains the lifeline, an idle TCP connection to the leader. The Watch polls rarely while it is open, and is woken when it closes.
+// This file maintains the lifeline, an idle TCP connection from a follower to the leader. While the lifeline
+// is open, Watch seldom checks whether the leader is alive. When the lifeline closes, Watch checks at once.
 
 package early
 
@@ -11,7 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/transport/echo"
 )
 
-// These limit the backoff between connection attempts. A firewall or an older leader may never accept the connection.
+// These are the bounds of the backoff between attempts to open a TCP connection to the leader. The
+// attempts may fail forever, if a firewall blocks them or the leader runs an older Forgeyard version.
 const (
 	redialMin = time.Second
 	redialMax = 30 * time.Second
@@ -79,8 +81,8 @@ func (w *Watch) lifeline(s Standing) (held bool, closed time.Time) {
 	return !w.held.IsZero() && w.held == s.Incarnation, closed
 }
 
-// hurry runs right after the TCP connection to the leader has closed. It checks whether the leader has died, and returns the delay until
-// the next check. If only a minority agrees, the delay is short, because the other voters notice a dead leader at about the same time.
+// hurry checks whether the leader has died, right after its TCP connection has closed. It returns the delay until the next
+// check. The delay is short if too few voters agree so far, because the rest will notice a dead leader within moments.
 func (w *Watch) hurry(ctx context.Context, s Standing, closed time.Time) time.Duration {
 	begun := w.now()
 	pace := max(hurryPause, begun.Sub(closed)/4) // Back off, to leave the CPU to the election.
@@ -88,11 +90,11 @@ func (w *Watch) hurry(ctx context.Context, s Standing, closed time.Time) time.Du
 	refused := w.sight.Refused
 	w.mu.Unlock()
 	if !refused.After(closed) || !refused.After(s.Appended) {
-		// Use a short timeout: the kernel may close the dead leader's TCP connection before the UDP port, and a probe in between gets no answer.
+		// Use a short timeout, because this probe may get no answer. When the leader dies, its kernel may close
+		// the TCP connection before the UDP port. A probe that arrives in between is neither answered nor refused.
 		w.probePort(min(echoWait, max(pace, 2*w.roundTrip)))
 	}
-	// Record the result only if it is Campaign. Any other result may still change, so it must not be
-	// logged yet as the reason for not holding an early election.
+	// Record only a decision to campaign. A decision not to campaign may still change, so its reason must not be logged yet.
 	if w.judge(ctx) == Campaign {
 		w.doubt = doubt{s.about(), Campaign}
 	}

@@ -1,5 +1,5 @@
-// This file checks early elections after the TCP connection to the leader has closed. The voter then need not wait for the leader's appends to stop, but all
-// other conditions still apply.
+// This file tests early elections after a follower's TCP connection to the leader has closed. The follower then
+// skips the usual wait for the leader to fall silent. All other conditions for an early election still apply.
 
 package early
 

@@ -24,32 +24,32 @@ type Engine interface {
 	Campaign(ctx context.Context, s Standing) error
 }
 
-// Outside is the network access that early election needs.
+// Outside holds the network functions that a Watch uses to check whether the leader is alive.
 type Outside struct {
 	Dial    echo.Dial
 	Resolve func(fsm.NodeID) (addr string, known bool)
-	// Lifeline opens a TCP connection to the leader's port number, whose closing reveals the leader's
-	// death. If it is nil, the leader is suspected only when its appends stop.
+	// Lifeline opens a TCP connection to the leader's port. The connection closes when the leader dies, which
+	// alerts this node. If Lifeline is nil, this node suspects a failure only when the leader's appends stop.
 	Lifeline echo.DialLifeline
 }
 
-// These are the intervals and timeouts of a Watch. One probe a second satisfies EchoAge even if one
-// reply is lost. Probes are frequent only while the leader is suspected.
+// These are the intervals and timeouts with which Watch probes the leader. At one probe a second, the latest reply stays
+// younger than EchoAge even if one reply is lost. Probes are more frequent only while the leader is suspected to be dead.
 const (
-	idlePause  = 500 * time.Millisecond // used when there is no leader to watch, and while the TCP connection to it is open
+	idlePause  = 500 * time.Millisecond // idlePause is the polling interval while there is no leader, or while the TCP connection to the leader is open.
 	echoEvery  = time.Second
 	echoAgain  = 200 * time.Millisecond // the delay before repeating an unanswered probe
 	echoWait   = 30 * time.Millisecond
 	doubtPause = 15 * time.Millisecond
-	// hurryPause is the shorter pause between checks that applies just after the TCP connection to the
-	// leader closes. Once [Silence] has elapsed, doubtPause applies again.
+	// hurryPause is the pause between checks for a dead leader just after its TCP connection has closed.
+	// After [Silence], the longer doubtPause applies again.
 	hurryPause = 2 * time.Millisecond
 	askWait    = 40 * time.Millisecond // the timeout for asking the other voters whether the leader has died
 	orderWait  = 10 * time.Millisecond // the timeout for the Raft node to accept the request to start an election
 	orderTries = 3
 )
 
-// Watch watches whichever leader the engine follows. Its Run method may be called only once.
+// Watch monitors the current Raft leader, to detect its death before the election timeout. Its Run method may be called only once.
 type Watch struct {
 	self   fsm.NodeID
 	engine Engine
@@ -74,7 +74,8 @@ type Watch struct {
 	release   func()        // closes the TCP connection to the current leader; nil if there is none
 }
 
-// doubt holds the result of the latest check of a leader that has stopped sending appends. It is zero if no leader is suspected.
+// doubt records the latest check of whether the leader is alive. Such a check is made when the leader
+// stops sending Raft appends. The zero value means that the leader is not suspected.
 type doubt struct {
 	of      Case
 	finding Finding
@@ -141,8 +142,8 @@ func (w *Watch) check(ctx context.Context) time.Duration {
 	return time.Millisecond
 }
 
-// conclude stops suspecting the leader once it sends appends again or is replaced. If it was replaced without this
-// node starting an early election, conclude logs the last Finding. That shows an operator why the failover was slow.
+// conclude stops suspecting the leader once it sends AppendEntries again or has been replaced. If the leader was replaced
+// and this node started no early election, conclude logs the reason. That tells an operator why the failover was slow.
 func (w *Watch) conclude(s Standing) {
 	was := w.doubt
 	switch {
@@ -169,7 +170,7 @@ func (w *Watch) connectToLeader(leader fsm.NodeID) bool {
 	return w.socket != nil
 }
 
-// switchTarget connects to a new target and discards the probe results, because a probe reply counts only for the socket that received it.
+// switchTarget starts probing a different node, on a new socket. It discards the earlier probe results, which apply only to the old socket.
 func (w *Watch) switchTarget(to target) {
 	if w.socket != nil {
 		_ = w.socket.Close()
@@ -261,8 +262,8 @@ func (w *Watch) requestCampaign(ctx context.Context, s Standing) (err error) {
 	return err
 }
 
-// finding decides from this node's own observations whether the leader has died. After it declares one
-// leader dead, it suspects no other leader until the cooldown (Rest) has passed.
+// finding reports whether the leader appears to be dead, using only this node's observations.
+// Declaring a leader dead starts a cooldown (Rest), during which no later leader is declared dead.
 func (w *Watch) finding(s Standing) (Finding, Position) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/echo"
 )
 
-// lone is a fake Raft node that receives appends from its leader until fallSilent is called. No other voter answers it.
+// lone is a fake Raft follower that gets no replies from the other voters. It stays in contact with its leader until fallSilent is called.
 type lone struct{ silent atomic.Pointer[time.Time] }
 
 func (l *lone) fallSilent() {
@@ -77,7 +77,8 @@ func watch(t *testing.T, change ...func(*Outside)) (sim *netsim.Network, w *Watc
 	}
 }
 
-// One lost probe reply must not prevent an early election. Refused probes must still count, no matter when the leader dies afterwards.
+// One lost probe reply must not prevent an early election. However soon after the loss the leader
+// dies, a refused probe must still count as evidence of its death.
 func TestDeadLeaderIsDetectedDespiteOneLostProbeReply(t *testing.T) {
 	for later := 100 * time.Millisecond; later < 2*time.Second; later += 100 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
@@ -95,8 +96,8 @@ func TestDeadLeaderIsDetectedDespiteOneLostProbeReply(t *testing.T) {
 	}
 }
 
-// The kernel sends only a few ICMP "port unreachable" errors in a burst, and other senders use them up too.
-// The Watch must receive one before they run out, and must not need a second one.
+// The Watch detects a dead leader by an ICMP "port unreachable" error. The kernel rate-limits those errors, and other traffic
+// to the dead port uses up the allowance. So the Watch must probe early enough to get one error, and that one must suffice.
 func TestDeadLeaderIsDetectedDespiteICMPRateLimiting(t *testing.T) {
 	for alive := time.Second; alive < 2*time.Second; alive += 70 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
@@ -133,7 +134,7 @@ func TestLeaderIsNoLongerSuspectedOnceItAnswersAProbeAgain(t *testing.T) {
 	})
 }
 
-// If a dead leader was replaced by the ordinary timers, the log must say why there was no early election.
+// If a dead leader is replaced only after Raft's normal election timeout, the log must explain why the election did not start sooner.
 func TestLogExplainsWhyThereWasNoEarlyElection(t *testing.T) {
 	var text strings.Builder
 	w := New(node(1), &lone{}, Outside{}, slog.New(slog.NewTextHandler(&text, nil)), time.Now)

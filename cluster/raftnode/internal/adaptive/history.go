@@ -13,7 +13,7 @@ const (
 	// longestLapse is the longest loss of contact with the quorum that counts as a pause, including the election
 	// that it causes. Anything longer is an outage, which longer timers would not prevent.
 	longestLapse = 5 * time.Second
-	// electionMemory is how long a Raft term must have had a leader before earlier failed elections stop counting.
+	// electionMemory is how long the cluster must keep one leader before earlier failed elections no longer lengthen the timers.
 	electionMemory = time.Minute
 )
 
@@ -23,7 +23,7 @@ type Observation struct {
 	Term        uint64
 	AppliedTerm uint64    // the term of the newest applied entry
 	Confirmed   time.Time // when a quorum last confirmed that the view is current
-	Overdue     bool      // whether the view's last confirmation by a quorum is too old under the configured timers
+	Overdue     bool      // Overdue is true if Confirmed is too old, judged by the configured timers and not by lengthened ones.
 	OwnsRole    bool
 }
 
@@ -32,11 +32,11 @@ type History struct {
 	started   bool
 	term      uint64
 	termBegan time.Time
-	electing  bool      // whether this term is not yet known to have had a leader
+	electing  bool      // true until a leader is seen in the current term
 	elected   time.Time // when the last election ended
 	failed    int       // the number of earlier terms that ended without a leader
 
-	lapseBegan time.Time // when the view was last confirmed before the current loss of contact; zero while in contact
+	lapseBegan time.Time // lapseBegan is the time of the last contact with the quorum. It is set only while that contact is lost.
 	lapses     []time.Time
 }
 
@@ -46,8 +46,8 @@ func (h *History) Observe(o Observation) {
 	h.observeLapse(o)
 }
 
-// observeTerm counts elections by new Raft terms, and not by timeouts. A term begins only after a majority has answered a
-// pre-vote. So a partitioned node does not lengthen its election timeout, which would make it slow to campaign when it reconnects.
+// observeTerm counts an election whenever a new Raft term begins. A term begins only after a majority has answered a pre-vote, so a partitioned
+// node counts none. If timeouts counted instead, that node would lengthen its election timeout, and be slow to campaign after reconnecting.
 func (h *History) observeTerm(o Observation) {
 	hadLeader := o.AppliedTerm >= h.term || o.Confirmed.After(h.termBegan)
 	if h.electing && hadLeader {
@@ -82,8 +82,8 @@ func (h *History) observeLapse(o Observation) {
 	}
 }
 
-// FailedElections returns the number of recent terms without a leader. An election still in progress
-// counts too, because the Raft library reads the next election's timeout before it increments the term.
+// FailedElections returns the number of recent Raft terms without a leader. An election in progress is already counted
+// as failed. That is because the Raft library chooses the next election's timeout before it starts the next term.
 func (h *History) FailedElections() int {
 	if h.electing {
 		return h.failed + 1
@@ -91,6 +91,6 @@ func (h *History) FailedElections() int {
 	return h.failed
 }
 
-// Lapses returns the number of lapses within the last LapseMemory. A lapse is a brief loss of contact with the quorum while this process owns a
-// role, so a crash is not one. Lapses count even when longer timeouts made them harmless, which keeps the timeouts long until the lapses stop.
+// Lapses returns how often this process has briefly lost contact with the quorum while owning a role, during the last LapseMemory. A crash
+// does not count. A lapse that did no harm thanks to lengthened timeouts does count, so that the timeouts stay long until the lapses stop.
 func (h *History) Lapses() int { return len(h.lapses) }

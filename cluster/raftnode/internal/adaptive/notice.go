@@ -4,15 +4,17 @@ package adaptive
 
 import "time"
 
-// noticeTime is how long the followers need to learn that they must lengthen their timers. It covers two intervals of their pings.
+// noticeTime is how long the leader allows for its Raft followers to learn that the cluster has become
+// patient. It equals two of their ping intervals.
 const noticeTime = 500 * time.Millisecond
 
-// Notice keeps a leader from lengthening its timeouts until the followers know about the change. Otherwise a partitioned leader
-// could still be running its roles while the followers, with shorter timeouts, elect a successor. The zero value is ready to use.
+// Notice delays lengthening the Raft leader's timeouts until the followers have learned that they must lengthen theirs. If only the leader had
+// long timeouts, it could keep running its roles during a partition while the followers elect a new leader. The zero value is ready to use.
 type Notice struct{ since time.Time }
 
-// Lapses returns the count of brief quorum losses that this node should use to set its timers.
-// `confirmed` is the time of its last contact with a majority.
+// Lapses returns the number of brief quorum losses on which this node should base its Raft timeouts. That
+// is normally `fleet`, the fleet-wide count. But once the count reaches troubleLimit, a leader stays just
+// below the limit for at least noticeTime. `confirmed` is when the node last reached a majority.
 func (n *Notice) Lapses(fleet int, leads bool, now, confirmed time.Time) int {
 	if fleet < troubleLimit {
 		n.since = time.Time{}

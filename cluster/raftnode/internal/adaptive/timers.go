@@ -10,11 +10,11 @@ import (
 )
 
 const (
-	// syncsPerElection is an upper bound on the synced writes of one election, which are six on the candidate and then
-	// six on a voter.
+	// syncsPerElection is an upper bound on the number of sequential fsyncs in one Raft election. The
+	// candidate makes six, and then a voter makes six.
 	syncsPerElection = 16
-	// syncsPerCommit is an upper bound on the number of fsyncs by which a follower can lag behind a
-	// commit. It covers writing the committed entry and the next one.
+	// syncsPerCommit is the maximum number of fsyncs that a Raft follower needs to catch up with a commit.
+	// It allows for writing the committed entry and the one after it.
 	syncsPerCommit = 6
 	// syncStep is the granularity to which a disk's fsync latency is rounded. A latency below it does not lengthen any timeout.
 	syncStep = 25 * time.Millisecond
@@ -24,7 +24,7 @@ const (
 	// patientTimeout is the minimum heartbeat timeout and leader lease of a node that has lengthened its timers.
 	patientTimeout = 2 * time.Second
 
-	// These limit the growth of the timers. Timers that are configured to be longer are not shortened.
+	// These are the upper limits for timeouts that are lengthened automatically. A timeout that is configured to be longer keeps its value.
 	maxElection  = 16 * time.Second
 	maxDiskGrace = 4 * time.Second
 )
@@ -32,20 +32,22 @@ const (
 // Timers are the Raft timeouts that are lengthened when disks are slow or processes pause.
 type Timers struct {
 	Heartbeat time.Duration // how long a follower waits for the leader before it campaigns
-	Election  time.Duration // how long a campaign, and each of its votes, may take
+	Election  time.Duration // the timeout of an election, and of each vote request
 	Lease     time.Duration // how long a leader waits for a majority before it steps down
-	// Confirmation is how long a node's roles may keep running after a quorum last confirmed that the node's view is current.
+	// Confirmation limits how long a node keeps running its roles without contact with a quorum. The time
+	// counts from when a quorum last confirmed the node's view.
 	Confirmation time.Duration
 }
 
-// Trouble is the evidence that the configured timers are too short.
+// Trouble holds the measurements that show whether the configured Raft timeouts are too short.
 type Trouble struct {
 	Sync            time.Duration // the latency of an fsync on this node
-	FailedElections int           // the number of recent terms in which no leader confirmed this node's view
+	FailedElections int           // FailedElections counts the recent Raft terms in which this node saw no working leader.
 	Lapses          int           // the number of brief losses of quorum in the whole fleet; see History.Lapses
 }
 
-// Patient reports whether the node must lengthen its timers, because it has too often lost contact with a leader that was still alive.
+// Patient reports whether the node must lengthen its Raft timeouts. It must if too many elections have
+// failed, or if it has too often lost contact with a leader that was still alive.
 func (t Trouble) Patient() bool { return max(t.Lapses, t.FailedElections) >= troubleLimit }
 
 // Adapt returns a node's timers, lengthened according to the measurements in Trouble.

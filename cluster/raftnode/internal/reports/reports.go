@@ -1,4 +1,5 @@
-// Package reports holds what the followers tell the leader with their pings, and what the leader concludes from it.
+// Package reports stores the health reports that Raft followers send with their pings to the leader,
+// and the conclusions that the leader draws from them.
 package reports
 
 import (
@@ -13,7 +14,7 @@ import (
 const (
 	// AssessmentLife is how long the leader's assessment of the members' health stays valid. It is longer than an election takes.
 	AssessmentLife = 10 * time.Second
-	// reportLife is how long after a daemon's last report the leader still includes it when comparing the daemons' speed.
+	// reportLife is the maximum age of a health report that the leader uses when it compares the daemons' speed.
 	reportLife = 2 * time.Second
 )
 
@@ -23,7 +24,7 @@ type Measurements struct {
 	Lapses int           `cbor:"2,keyasint,omitempty"`
 }
 
-// Assessment is what the leader concludes from all measurements, and adds to its replies.
+// Assessment is the leader's evaluation of all daemons' health measurements. The leader includes it in its replies to their reports.
 type Assessment struct {
 	Sick   vitals.Diagnosis `cbor:"1,keyasint,omitzero"`
 	Lapses int              `cbor:"2,keyasint,omitempty"`
@@ -51,7 +52,8 @@ func (r *Store) Put(x Report) {
 	r.byID[x.Node] = x
 }
 
-// Heard updates the receive time of a process's health report when any other message arrives from that process.
+// Heard records that a message arrived from the given incarnation of a node. It advances the Received
+// time of that incarnation's last health report, so that the report still counts as recent.
 func (r *Store) Heard(node fsm.NodeID, inc fsm.IncarnationID, at time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -79,7 +81,8 @@ func (r *Store) List() []Report {
 	return out
 }
 
-// Assess adds up how often the running processes have briefly lost the quorum, and looks for a voter that is much slower than the others.
+// Assess summarizes the members' recent health reports. It sums their brief losses of quorum, and
+// looks for a voter that is much slower than the others.
 func Assess(view fsm.View, reports []Report, now time.Time) (a Assessment) {
 	var voters []vitals.Daemon
 	for _, r := range reports {

@@ -41,9 +41,9 @@ type boltMeta struct {
 	txid     uint64
 }
 
-// checkBoltFile reports damage that bolt would panic on or hide. It only reads. Both meta pages must be intact, or
-// bolt could fall back to the older one and lose the last transaction. A power cut cannot tear them: they are written
-// one at a time, each within one disk sector.
+// checkBoltFile checks a Bolt file, without modifying it, for damage that Bolt would panic on or silently ignore.
+// Both meta pages must be intact, or Bolt could fall back to the older one and lose the last transaction. A power
+// cut does not trigger this check, because each meta page is written separately and fits in one disk sector.
 func checkBoltFile(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
@@ -69,8 +69,8 @@ func checkBoltFile(path string) error {
 	if second.pageSize != first.pageSize {
 		return fmt.Errorf("the two meta pages have different page sizes, %d and %d bytes", first.pageSize, second.pageSize)
 	}
-	// Bolt trusts a stored freelist and overwrites the pages in it. This node never stores one (see OpenBolt), so that
-	// bolt finds the free pages by walking the tree.
+	// Reject a file with a stored freelist, because Bolt would overwrite the listed pages without checking
+	// them. Forgeyard never stores one (see OpenBolt), so that Bolt finds the free pages by walking its tree.
 	if newest.freelist != boltNoFreelist {
 		return errors.New("the bolt file has a stored list of free pages, but Forgeyard never writes such a list")
 	}

@@ -42,7 +42,7 @@ func (w *boltWalk) tree(id uint64, low, high []byte, depth int) error {
 	return w.page(page, fmt.Sprintf("page %d", id), low, high, depth)
 }
 
-// read returns a page with its overflow, after checking that it has the expected id and is referenced only once.
+// read returns a Bolt page together with its overflow pages. It checks that the page has the expected id and is referenced only once.
 func (w *boltWalk) read(id uint64, depth int) ([]byte, error) {
 	if id < 2 || id >= w.pages || depth > boltMaxDepth {
 		return nil, fmt.Errorf("%w: invalid reference to page %d at depth %d", errBoltPage, id, depth)
@@ -119,8 +119,8 @@ func (w *boltWalk) bucket(value []byte, name string, depth int) error {
 	return w.page(inline, name, nil, nil, depth+1)
 }
 
-// elements returns a page's keys and their children: the page number for a branch, the value for a bucket, and nil for
-// a plain key. Bolt writes keys and values without gaps, so every offset follows from the sizes.
+// elements parses a page of a Bolt file, and returns its keys and one child for each key. The child is a page number on a branch page, the bucket's
+// value for a nested bucket, and nil otherwise. Bolt stores keys and values without gaps, so each offset can be derived from the preceding sizes.
 func elements(page []byte, flags uint16, count int) (keys, children [][]byte, err error) {
 	data := boltPageHeader + count*boltElement
 	for i := range count {

@@ -17,8 +17,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// Small files record the Raft store's owner, applied index and last index. A corrupt one must cause an error, and
-// must never make the node look new. Half of the fuzz inputs get a valid checksum, so that they reach the decoder.
+// FuzzGuardFiles fuzzes the small files that record the Raft store's owner, applied index and last index. A corrupt file must cause
+// an error, and must never make the node appear to be new. Some inputs are given a valid checksum, so that they reach the decoder.
 func FuzzGuardFiles(f *testing.F) {
 	for name, s := range map[string]string{
 		"marker": `{"cluster_id":"00000000000000000000000001","node_id":"00000000000000000000000002","created":"2026-11-29T00:00:00Z"}`,

@@ -11,13 +11,15 @@ import (
 
 // neededFile is a file without which Open would refuse the store.
 type neededFile struct {
-	path   string
-	opened fs.FileInfo // identifies the file that was opened; nil if only a deletion, and not a replacement, is to be detected
+	path string
+	// opened identifies the file as it was when the store was opened, so that a replacement is detected. If it is nil, only a deletion is detected.
+	opened fs.FileInfo
 }
 
 func neededFiles(cfg Options) []neededFile {
 	log := filepath.Join(cfg.Dir, LogFile)
-	opened, _ := os.Stat(log) // The error is ignored: without the file's identity a replacement goes unnoticed, but a deletion is still detected.
+	// The error is ignored. If Stat fails, the store can still detect that the log file was deleted, though not that it was replaced.
+	opened, _ := os.Stat(log)
 	files := []neededFile{{log, opened}}
 	for _, name := range []string{MarkerFile, MarkFile, TailFile} {
 		files = append(files, neededFile{path: filepath.Join(cfg.IdentityDir, name)})

@@ -1,5 +1,5 @@
-// This file stores the identity marker and the high-water mark. They are outside the Raft directory, in order to detect
-// a log store that was emptied or replaced by an older copy.
+// This file stores two records: the node's identity (the marker), and the Raft position that it has reached (the high-water
+// mark). Both are kept outside the Raft directory, so they reveal if that directory was emptied or replaced by an older copy.
 
 package storage
 
@@ -37,7 +37,7 @@ type Mark struct {
 	Applied uint64 `json:"applied_index"`
 }
 
-// readMarker returns false when this node has no marker yet.
+// readMarker reads the file that records which node owns the Raft store. It returns false if that file does not exist yet.
 func readMarker(dir string) (marker, bool, error) {
 	var m marker
 	ok, err := ReadSealed(filepath.Join(dir, MarkerFile), &m)
@@ -48,9 +48,8 @@ func writeMarker(dir string, self cluster.Identity, now time.Time) error {
 	return WriteSealed(filepath.Join(dir, MarkerFile), marker{Cluster: self.Cluster, Node: self.Node, Created: now.UTC()})
 }
 
-// HighWater stores the highest term and applied index (the mark) on disk. A new term is written at
-// once, because it guards against voting twice. The applied index is kept in memory until Flush. mu is
-// never held during a write, so an apply never waits for the disk.
+// HighWater keeps the node's highest Raft term and applied index in a file. A new term is written at once, so that the node cannot vote twice in one
+// term. The applied index is written only by Flush. The mutex mu is never held during a disk write, so applying a log entry never waits for the disk.
 type HighWater struct {
 	path    string
 	existed bool // whether the file existed when it was opened
@@ -105,7 +104,7 @@ func (h *HighWater) RaiseApplied(index uint64) {
 	h.current.Applied = max(h.current.Applied, index)
 }
 
-// Flush waits for earlier writes, then writes the current mark.
+// Flush saves the current high-water mark to disk, after any write in progress has finished.
 func (h *HighWater) Flush() error {
 	h.turn <- struct{}{}
 	defer func() { <-h.turn }()

@@ -64,7 +64,8 @@ func (s sealedLog) GetLog(index uint64, entry *raft.Log) error {
 	return unsealEntry(index, entry)
 }
 
-// DeleteRange lowers the recorded last index (the tail mark) before it deletes the newest entries, so that the mark never exceeds the log.
+// DeleteRange deletes the log entries from low to high. If that includes the newest entry, it first lowers
+// the separately recorded last index (the tail mark), which must never point past the end of the log.
 func (s sealedLog) DeleteRange(low, high uint64) error {
 	if last := s.tail.load(); low <= last && last <= high {
 		first, err := s.FirstIndex()
@@ -112,25 +113,25 @@ func entrySum(entry *raft.Log) uint32 {
 	return crc32.Update(crc32.Update(sum, castagnoli, entry.Data), castagnoli, entry.Extensions)
 }
 
-// keyStable is the one key under which sealedStable keeps everything.
+// keyStable is the single database key under which the type sealedStable stores all of its values.
 const keyStable = "stable"
 
-// keyOwner is the stable store's key for the node that cast the stored votes. It detects a Raft store copied from another node,
-// which may pass the term and log checks. Such a store lacks this node's vote, so this node could vote twice in one term.
+// keyOwner is the key under which Raft's stable store records the node that it belongs to. This detects a store copied from another
+// node, which the term and log checks may miss. Such a store lacks this node's vote, so this node could vote twice in one term.
 const keyOwner = "Owner"
 
 func ownerOf(self cluster.Identity) string {
 	return fmt.Sprintf("node %s of cluster %s", self.Node, self.Cluster)
 }
 
-// sealedStable keeps term and vote as one record with a checksum. With separate keys, a lost vote would look like a
-// vote that was never cast.
+// sealedStable is a Raft stable store that saves the term and the vote together in one checksummed
+// record. If they had separate keys, a vote lost to corruption would look as if it had never been cast.
 type sealedStable struct {
 	bolt *raftboltdb.BoltStore
 
 	mu     sync.Mutex
 	values map[string][]byte
-	// voteTerm holds the term of a half-written vote, until Raft also sets the vote's candidate. Otherwise it is nil.
+	// voteTerm buffers a vote's term until its candidate is known, because the Raft library sets the two in separate calls. It is nil at other times.
 	voteTerm []byte
 }
 

@@ -42,7 +42,7 @@ const (
 
 var (
 	errSnapshotTooLarge = errors.New("the snapshot exceeds the size limit")
-	crcTable            = crc64.MakeTable(crc64.ECMA) // the same table that the file store uses
+	crcTable            = crc64.MakeTable(crc64.ECMA) // the CRC table that the Raft library's file snapshot store uses
 )
 
 // Snapshots wraps the Raft library's file snapshot store to protect the metadata. The library
@@ -68,11 +68,11 @@ func OpenSnapshots(dir string, logger *slog.Logger) (*Snapshots, error) {
 	}, nil
 }
 
-// foundSnapshot is a snapshot on disk: intact, damaged, or unreadable because of an I/O error. An unreadable one may
-// be intact, so no older snapshot may replace it.
+// foundSnapshot describes a Raft snapshot on disk. It may be intact, damaged, or unreadable because of
+// an I/O error. An unreadable snapshot might be intact, so the node must not fall back to an older one.
 type foundSnapshot struct {
 	Meta *raft.SnapshotMeta // has only the ID, term and index if Err is set
-	Err  error              // nil if it is intact
+	Err  error              // why the snapshot is damaged; nil if it is intact
 }
 
 // All checks every snapshot, newest first. The file store's own List silently omits any that it cannot read.
@@ -86,7 +86,7 @@ func (s *Snapshots) All() (list []foundSnapshot, err error) {
 			list = append(list, s.examine(e.Name()))
 		}
 	}
-	slices.SortFunc(list, func(a, b foundSnapshot) int { // Sort them in the same order as the file store.
+	slices.SortFunc(list, func(a, b foundSnapshot) int { // Sort newest first, as the Raft library's snapshot store does.
 		return cmp.Or(cmp.Compare(b.Meta.Term, a.Meta.Term), cmp.Compare(b.Meta.Index, a.Meta.Index), cmp.Compare(b.Meta.ID, a.Meta.ID))
 	})
 	return list, nil
@@ -108,8 +108,8 @@ func (s *Snapshots) examine(id string) foundSnapshot {
 	if err == nil {
 		state, err = s.checkSeal(&stored.SnapshotMeta)
 	}
-	// Also verify the checksum that Raft's file snapshot store recorded. This package's checksum does not
-	// cover it, and the store will not open the snapshot if it is wrong.
+	// Also verify the CRC that the Raft library stored with the snapshot. The library refuses to open a
+	// snapshot with a wrong CRC, and this package's own checksum does not cover that field.
 	if err == nil && !bytes.Equal(stored.CRC, binary.BigEndian.AppendUint64(nil, crc64.Checksum(state, crcTable))) {
 		err = errUnsealed
 	}
@@ -117,7 +117,7 @@ func (s *Snapshots) examine(id string) foundSnapshot {
 		return foundSnapshot{Meta: &stored.SnapshotMeta}
 	}
 	named := &raft.SnapshotMeta{ID: id}
-	// The file store names snapshots in this way. Any other name sorts last.
+	// Parse the term and index from the name, which Raft's file snapshot store begins with "TERM-INDEX-". A name that does not parse sorts last.
 	_, _ = fmt.Sscanf(id, "%d-%d-", &named.Term, &named.Index)
 	return foundSnapshot{Meta: named, Err: fmt.Errorf("snapshot %s: %w", id, err)}
 }
@@ -180,7 +180,7 @@ func (s *Snapshots) checkSeal(meta *raft.SnapshotMeta) (state []byte, err error)
 	return state, nil
 }
 
-// snapshotSeal returns a checksum of a snapshot's state, and of the metadata that the library reads.
+// snapshotSeal returns a checksum over a Raft snapshot's state and the metadata that the Raft library uses.
 func snapshotSeal(meta raft.SnapshotMeta, state []byte) (string, error) {
 	b, err := json.Marshal(struct {
 		Version       raft.SnapshotVersion
@@ -200,8 +200,8 @@ func (s *Snapshots) Create(
 ) (raft.SnapshotSink, error) {
 	sink, err := s.FileSnapshotStore.Create(version, index, term, conf, confIndex, t)
 	if err != nil {
-		// The file store leaves a partial directory after each attempt on a full disk. If another snapshot is being
-		// written, removing these directories makes that one fail too, and it is retried.
+		// Remove the partial directories that the Raft library leaves behind when the disk is full. This also
+		// breaks any other snapshot that is being written, but that one will be retried.
 		return nil, errors.Join(err, s.removeUnfinished())
 	}
 	return &snapshotSink{SnapshotSink: sink, store: s, sum: sha256.New(), meta: raft.SnapshotMeta{
@@ -235,8 +235,8 @@ func (s *snapshotSink) Write(b []byte) (int, error) {
 	return s.SnapshotSink.Write(b)
 }
 
-// Close completes the snapshot. It first writes the checksum file and syncs the directory, because the file store renames the directory
-// without syncing its contents. Both the state machine and the library call Close; the second call does nothing.
+// Close completes the Raft snapshot. It first writes the checksum file and syncs the directory, because the Raft library renames
+// the directory without syncing its contents. Both the state machine and the library call Close; the second call does nothing.
 func (s *snapshotSink) Close() error {
 	if s.done {
 		return nil
@@ -260,7 +260,7 @@ func (s *snapshotSink) Close() error {
 	return nil
 }
 
-// Cancel discards the snapshot. The file store alone would leave it behind after a disk error.
+// Cancel discards the snapshot. It also deletes the unfinished files, which the Raft library would leave behind after a disk error.
 func (s *snapshotSink) Cancel() error {
 	s.done = true
 	return errors.Join(s.SnapshotSink.Cancel(), s.discard(filepath.Join(s.store.dir, s.meta.ID+UnfinishedSnapshot)))

@@ -12,7 +12,8 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// Paths lists the store's directory and the files outside it that record its owner and position, whether or not they exist.
+// Paths returns the paths of a node's Raft storage, whether or not they exist. They are the storage
+// directory, and the files in identityDir that record the owning node and its log position.
 func Paths(dir, identityDir string) []string {
 	return []string{dir, filepath.Join(identityDir, MarkerFile), filepath.Join(identityDir, MarkFile), tailPath(identityDir)}
 }

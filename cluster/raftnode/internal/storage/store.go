@@ -53,7 +53,8 @@ type contents struct {
 	Term        uint64
 	First, Last uint64
 	Snapshot    *raft.SnapshotMeta // the newest intact snapshot, or nil
-	// overtaken is true if an installed snapshot has replaced the log, but the installation was interrupted before the log was deleted.
+	// overtaken is true if the log is obsolete. That happens if the installation of a Raft snapshot was
+	// interrupted after storing the snapshot, but before deleting the log.
 	overtaken bool
 	State     *fsm.State // the state after replaying the log up to the recorded applied index (the high-water mark)
 
@@ -101,7 +102,7 @@ func Open(cfg Options) (*Store, error) {
 	}
 	high, err := openHighWater(cfg.IdentityDir)
 	if err == nil && marked && !high.existed {
-		err = fs.ErrNotExist // The high-water mark file is written before the identity marker. The marker exists, so the file must exist too.
+		err = fs.ErrNotExist // The high-water mark file has been lost. It is always written before the identity marker, which exists.
 	}
 	if err != nil {
 		return nil, Classify(cluster.ErrStoreCorrupt, err, "the file that records the Raft term and applied index in %s cannot be read", cfg.IdentityDir)
@@ -134,7 +135,7 @@ func Open(cfg Options) (*Store, error) {
 		return nil, ErrStoreUnmarked.Because("%s holds Raft state, but %s has no file that identifies its node", path, cfg.IdentityDir)
 	case cfg.Bootstrap && !found.empty():
 		return nil, ErrBootstrapTwice.Because("%s already holds Raft state (term %d)", cfg.Dir, found.Term)
-	case found.Held() < tail: // Count the snapshot too, because the log may be empty after one was installed.
+	case found.Held() < tail: // Held includes the entries in the Raft snapshot, because installing a snapshot can leave the log empty.
 		return nil, ErrStoreBackwards.Because("%s ends at entry %d, but had earlier reached entry %d", path, found.Last, tail)
 	}
 	if !exists {
@@ -152,7 +153,7 @@ func Open(cfg Options) (*Store, error) {
 	return openForWriting(cfg, path, &Store{Snapshots: snapshots, High: high, Found: found, needed: neededFiles(cfg)})
 }
 
-// writeIdentity writes the files outside the Raft directory, the marker last.
+// writeIdentity creates the node's identity files, which are kept outside the Raft directory. It writes the identity marker file last.
 func writeIdentity(cfg Options) error {
 	for _, dir := range []string{filepath.Dir(cfg.Dir), filepath.Dir(cfg.IdentityDir), cfg.Dir} {
 		if err := atomicfile.SyncDir(dir); err != nil {
@@ -195,9 +196,9 @@ func openForWriting(cfg Options, path string, st *Store) (_ *Store, err error) {
 	return st, nil
 }
 
-// finishInstallation deletes a log that an installed snapshot has replaced. The library normally does that (see
-// installedLog), but a crash or a disk error can interrupt it. The old log may hold uncommitted entries. It would also
-// have a gap after the next append, and then look damaged.
+// finishInstallation completes the installation of a Raft snapshot by deleting the log entries that it replaces. The
+// Raft library normally does that (see installedLog), but a crash or a disk error can interrupt it. The old entries must
+// go because some may be uncommitted. The next append would also leave a gap after them, which looks like corruption.
 func (s *Store) finishInstallation() error {
 	return Guarded(LogFile, func() error { return s.Log.DeleteRange(s.Found.First, s.Found.Last) })
 }
@@ -266,8 +267,8 @@ func inspect(path string, exists bool, snapshots *Snapshots, high Mark, self clu
 	return c, nil
 }
 
-// newestSnapshot finds the newest intact snapshot by restoring it. Each is checked separately, because damage to one
-// says nothing about the next.
+// newestSnapshot returns the state from the newest intact Raft snapshot. It tries to restore each
+// snapshot in turn, because an older one may be intact even if the newest is damaged.
 func newestSnapshot(snapshots *Snapshots, c *contents) (*fsm.State, error) {
 	all, err := snapshots.All()
 	if err != nil {
@@ -332,7 +333,7 @@ func readLog(bolt *raftboltdb.BoltStore, state *fsm.State, applied uint64, self 
 		}
 		if c.Snapshot != nil && i == c.Snapshot.Index && entry.Term != c.Snapshot.Term {
 			c.overtaken = true
-			return nil // The log conflicts with the snapshot here, so no later entry was committed.
+			return nil // This entry's term conflicts with the Raft snapshot, so the rest of the log was never committed.
 		}
 		if i < from || i > applied {
 			continue
@@ -343,7 +344,7 @@ func readLog(bolt *raftboltdb.BoltStore, state *fsm.State, applied uint64, self 
 		case raft.LogCommand:
 			p, err := fsm.DecodeProposal(entry.Data)
 			if err != nil {
-				applied = 0 // Stop replaying. The state machine will reach the same entry and report it.
+				applied = 0 // Stop replaying the log here. The state machine reports the undecodable entry when it reaches it.
 				continue
 			}
 			_, _ = state.Apply(entry.Index, entry.Term, p) // Ignore a rejection, because it is deterministic and changes nothing.
@@ -384,7 +385,8 @@ func Guarded(path string, f func() error) (err error) {
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return cluster.ErrStoreInUse.Because("%s is in use by another process", filepath.Dir(path))
 	case strings.HasPrefix(err.Error(), "file sync error: "), strings.HasPrefix(err.Error(), "file resize error: "):
-		return cluster.ErrStoreFailed.Wrap(err, "%s", path) // When bolt cannot grow the file, it reports the errno only as text.
+		// This is an I/O failure, not corruption. It is matched by text, because bolt does not wrap the errno when it cannot grow the file.
+		return cluster.ErrStoreFailed.Wrap(err, "%s", path)
 	}
 	return Classify(cluster.ErrStoreCorrupt, err, "%s", path)
 }
@@ -403,8 +405,8 @@ func Classify(otherwise *cluster.Error, err error, format string, args ...any) e
 	return otherwise.Wrap(err, format, args...)
 }
 
-// refusedByKernel reports whether err is a system call error other than a missing file. The error should concern one
-// file, because only the first of several joined errors is examined.
+// refusedByKernel reports whether err is a system call error other than "file does not exist". Do not
+// pass the joined errors of several files, because only the first would be examined.
 func refusedByKernel(err error) bool {
 	var errno syscall.Errno
 	return errors.As(err, &errno) && !errors.Is(err, fs.ErrNotExist)

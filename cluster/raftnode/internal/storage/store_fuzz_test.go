@@ -21,8 +21,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-// A record that passes its check must be readable, changeable and readable again. Half of the inputs get a valid
-// checksum, so that they reach the decoder.
+// Any stored Raft record that passes validation must support a read, an update and another read. Half
+// of the fuzz inputs get a valid checksum, so that they reach the decoder.
 func FuzzSealedStable(f *testing.F) {
 	voted := map[string][]byte{
 		keyOwner: []byte("node a of cluster b"), KeyCurrentTerm: {0, 0, 0, 0, 0, 0, 0, 7}, "LastVoteTerm": {0, 0, 0, 0, 0, 0, 0, 7}, "LastVoteCand": []byte("candidate"),
@@ -70,8 +70,8 @@ func FuzzSealedStable(f *testing.F) {
 	})
 }
 
-// A snapshot that is listed as intact must open, and must have the state, index, term and voters that its checksum was computed for. If reseal is set, the
-// checksum is recomputed to match the fuzzed metadata.
+// If the store lists a Raft snapshot as intact, the snapshot must open. Its state, index, term and voters must be
+// the ones that were checksummed. The fuzz input "reseal" recomputes the checksum to match the fuzzed metadata.
 func FuzzSnapshotMeta(f *testing.F) {
 	const id = "2-9-1796000000000"
 	dir := f.TempDir()

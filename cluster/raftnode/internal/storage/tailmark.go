@@ -20,9 +20,8 @@ const (
 	tailFormat = "%020d %08x\n" // a record is shorter than a disk sector, so it is written completely or not at all
 )
 
-// tailMark holds an index that never exceeds the log's last index. It is raised after the entries are durable, and
-// lowered durably before the newest entry is deleted. Raising it needs no sync, because a power cut only leaves an
-// older mark.
+// tailMark is a file that records a lower bound on the Raft log's last index. It is raised only after new entries are durable. It is lowered
+// and synced before the last entry is deleted. Raising it needs no sync, because the old value is still a valid bound after a power cut.
 type tailMark struct {
 	file *os.File
 
@@ -45,7 +44,7 @@ func tailText(last uint64) []byte {
 	return fmt.Appendf(nil, tailFormat, last, crc32.Checksum([]byte(digits), castagnoli))
 }
 
-// readTail returns the log's last index as recorded in the tail mark file.
+// readTail returns the Raft log's last index, which is stored separately from the log in TailFile.
 func readTail(dir string) (last uint64, err error) {
 	b, err := os.ReadFile(tailPath(dir))
 	if err != nil {
@@ -77,14 +76,14 @@ func (t *tailMark) load() uint64 {
 	return t.last
 }
 
-// follow raises the recorded last index of the log. The entry at that index must already be durable.
+// follow records that the Raft log now extends to the given index. The entry at that index must already be durable.
 func (t *tailMark) follow(last uint64) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.writeLocked(last)
 }
 
-// lower durably lowers the recorded last index of the log, before the entries after that index are deleted.
+// lower records a smaller last index for the Raft log, and syncs that record. Call it before deleting the entries after that index.
 func (t *tailMark) lower(last uint64) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -35,11 +35,11 @@ type DiskHealth struct {
 	State DiskState
 	// Cause is the error of the last probe. It is set only for DiskFailed.
 	Cause error
-	// File is set only for DiskLostFile.
+	// File names the file that was lost. It is set only in the state DiskLostFile.
 	File string
 }
 
-// Faulty reports whether the daemon could not store a vote now.
+// Faulty reports whether the disk is currently unhealthy, so that the daemon could not persist a Raft vote.
 func (h DiskHealth) Faulty() bool { return h.State != DiskHealthy }
 
 // Next returns the disk's updated health, given the last probe's result and how long the current probe has been

@@ -14,8 +14,8 @@ type Permille uint16
 // leadership and roles. The value is documented in docs/reference/elections.md.
 const lossy Permille = 50
 
-// Loss is the share of packets that a daemon has lost on its best link to another voter. If even that link is bad, the
-// cause lies with this daemon.
+// Loss is a daemon's packet loss rate to the voter that it reaches best. A high rate even to that
+// voter shows that the problem is with this daemon's own network.
 type Loss struct {
 	Least  Permille `cbor:"1,keyasint,omitempty"` // the lowest loss rate during the last Period; 0 until a whole Period has been measured
 	Median Permille `cbor:"2,keyasint,omitempty"` // the median loss rate; at least 1, or 0 if nothing has been measured
@@ -40,7 +40,7 @@ func (s *LossSeries) Add(share float64, known bool) {
 	s.samples = appendLimited(s.samples, max(1, Permille(share*1000)), samplesPerPeriod)
 }
 
-// Loss summarizes the series.
+// Loss returns the median of the samples, and also their minimum if they cover a full period.
 func (s *LossSeries) Loss() (l Loss) {
 	sorted := slices.Sorted(slices.Values(s.samples))
 	if len(sorted) > 0 {

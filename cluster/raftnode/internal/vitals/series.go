@@ -23,12 +23,12 @@ const (
 type Range struct {
 	Best  time.Duration `cbor:"1,keyasint"` // 0 until a whole Period has been measured
 	Worst time.Duration `cbor:"2,keyasint"` // 0 if nothing has been measured
-	// Median is 0 if nothing has been measured, and in reports before feature version 9.
+	// Median is 0 if nothing has been measured. It is also 0 in health reports sent before feature version 9.
 	Median time.Duration `cbor:"3,keyasint,omitempty"`
 }
 
-// usual returns this daemon's normal latency, against which the other daemons are compared. It avoids the
-// worst value, because a busy daemon has short peaks far above its normal latency.
+// usual returns the median latency, or the worst if no median is known. It is the baseline for judging
+// other daemons. The median is preferred because a busy daemon has brief latency spikes.
 func (r Range) usual() time.Duration { return cmp.Or(r.Median, r.Worst) }
 
 // Series holds the samples of one Period. The zero value is empty.

@@ -36,7 +36,7 @@ func (v Vitals) ForFeature(f fsm.FeatureVersion) Vitals {
 	return v
 }
 
-// Daemon is a voter that has reported recently.
+// Daemon holds the health measurements of a Raft voter that has sent a report recently.
 type Daemon struct {
 	Node    fsm.NodeID
 	Vitals  Vitals
@@ -63,8 +63,8 @@ func measures() []measure {
 	}
 }
 
-// Diagnose returns the one daemon that has been slow for a whole Period, and much slower than every other daemon that
-// can work. If several daemons are slow, or no other daemon can work, none is sick.
+// Diagnose returns the sick daemon, if any. A daemon is sick if it has been slow for a whole Period, and is much slower
+// than every other working daemon. No daemon is sick if several are slow, or if no other daemon could do its work.
 func Diagnose(daemons []Daemon) Diagnosis {
 	var sick []Diagnosis
 	for _, d := range daemons {
