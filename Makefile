@@ -129,12 +129,12 @@ check: testbuild postgres git ## tests and lint of what differs from BASE (defau
 lint: ## gofmt, vet, staticcheck, the mutants' patches, and the exported API against the released commits
 	@$(LINT) .ci/lint ./...
 	$(LINT) go vet ./fsm # the only package with a file that the tag chaos excludes
-	$(LINT) go test -count=1 -run '^TestPatchesApply$$' ./testkit/mutants
+	$(LINT) go test -count=1 -run '^TestEveryMutationPatchAppliesToTheCurrentCode$$' ./testkit/mutants
 	cd testkit/peers && $(LINT) go vet ./...
 	$(LINT) .ci/apidiff
 
 reference: ## rewrite docs/reference from the code: commands, settings, error codes, metrics and schemas
-	UPDATE_GOLDEN=1 go test -count=1 -run "TestReferenceIsCurrent|TestSchemasAreCurrent" ./testkit/suites/manual
+	UPDATE_GOLDEN=1 go test -count=1 -run "TestGeneratedReferencePagesAreUpToDate|TestGeneratedJSONSchemasAreUpToDate" ./testkit/suites/manual
 
 bench: build postgres programs labtools ## the benchmarks, ending in one table (never asserted); ROWS="short-jobs idle" runs only those
 	@.ci/bench --check $(ROWS)

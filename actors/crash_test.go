@@ -39,7 +39,7 @@ func TestCrashedRoleRestartsWithANewGuard(t *testing.T) {
 }
 
 // Once the restart budget is exhausted, the role must be released with the reason. A later grant must work again.
-func TestRoleIsReleasedWhenItsRestartBudgetIsExhausted(t *testing.T) {
+func TestNodeGivesUpARoleWhenItsRestartBudgetIsExhausted(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
 		for range 4 {

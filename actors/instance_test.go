@@ -177,7 +177,7 @@ func TestRoleStartupRetriesATransientError(t *testing.T) {
 	}, &probe{role: role, raise: blip})
 }
 
-func TestRoleIsReleasedWhenItCannotBecomeActive(t *testing.T) {
+func TestNodeGivesUpARoleThatCannotBecomeActive(t *testing.T) {
 	outage := &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-TEST-002", Message: "no connection"}
 	foreign := &cluster.Error{Kind: cluster.Fenced, Code: "FY-TEST-003", Message: "a second fleet on this database"}
 	type hook = func(context.Context, cluster.RoleGuard) error
@@ -251,7 +251,7 @@ func TestFailedLoopIsRestartedWithoutANewEpoch(t *testing.T) {
 	}, p)
 }
 
-func TestRoleIsReleasedWhenALoopRestartsTooOften(t *testing.T) {
+func TestNodeGivesUpARoleWhenItsLoopRestartsTooOften(t *testing.T) {
 	p := &probe{role: role, loop: func(context.Context, cluster.RoleGuard) error { return errTest }}
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
@@ -265,7 +265,7 @@ func TestRoleIsReleasedWhenALoopRestartsTooOften(t *testing.T) {
 }
 
 // A loop can give up its role by returning Stuck, even if it fails too rarely to exhaust its restart budget.
-func TestStuckLoopReleasesTheRole(t *testing.T) {
+func TestLoopThatReturnsStuckGivesUpItsRole(t *testing.T) {
 	p := &probe{role: role, loop: func(ctx context.Context, _ cluster.RoleGuard) error {
 		select {
 		case <-ctx.Done():
@@ -302,7 +302,7 @@ func TestLosingOneRoleDoesNotAffectOthers(t *testing.T) {
 }
 
 // A stopping node immediately commits the release of its roles.
-func TestStopReleasesRoles(t *testing.T) {
+func TestStoppingNodeGivesUpItsRoles(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.backend.assign(role, 1)
 		epoch := h.active(role)

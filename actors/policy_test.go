@@ -71,7 +71,7 @@ func TestWatcherIgnoresDuplicateAndOutdatedViews(t *testing.T) {
 }
 
 // In every order of requests and stops, a role has one instance at a time and at most one per epoch.
-func TestSupervisorRunsOneInstanceAtATime(t *testing.T) {
+func TestSupervisorRunsOneInstanceOfARoleAtATime(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var o supervisorInput
 		var order []fsm.Epoch

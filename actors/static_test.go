@@ -100,7 +100,7 @@ func TestMessageHandlersNeverBlock(t *testing.T) {
 }
 
 // This test checks the analyser itself: waits() must find the blocking operations in a sample message handler.
-func TestBlockingAnalysisFindsViolations(t *testing.T) {
+func TestStaticCheckFindsBlockingCallsInAMessageHandler(t *testing.T) {
 	set := token.NewFileSet()
 	f, err := parser.ParseFile(set, "bad.go", `package bad
 func (a *actor) Receive(c context) { a.step(c) }

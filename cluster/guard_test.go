@@ -36,7 +36,7 @@ func TestZeroGuardFailsEveryCheck(t *testing.T) {
 	g.Lost(cluster.ErrFenced) // This must not panic, although there is no Service to tell.
 }
 
-func TestGuardPassesMoreChecksAsItsRoleStartsUp(t *testing.T) {
+func TestGuardPermitsMoreOperationsAtEachStageOfRoleStartup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		r.trees.stop()

@@ -241,7 +241,7 @@ func TestRoleRenewalIsNotRepeatedWhileTheLocalViewLags(t *testing.T) {
 
 // A grant that a previous leader made cannot be renewed. If the new leader does not reassign the role,
 // the owner must give it up. Otherwise the role would stay with an owner that cannot run it.
-func TestRoleIsReleasedWhenItsRenewalIsRefused(t *testing.T) {
+func TestNodeGivesUpARoleWhenItsRenewalIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		refuse := func(n int, next func() (cluster.Commit, error)) (cluster.Commit, error) {
@@ -295,7 +295,7 @@ func TestServicePollsForRoleChangesWhenNotificationsAreLost(t *testing.T) {
 }
 
 // A process that is granted a role it cannot run must give the role up immediately. Otherwise the leader would have to wait for a timeout.
-func TestProcessReleasesARoleThatItCannotRun(t *testing.T) {
+func TestDaemonGivesUpARoleThatItIsNotConfiguredToRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, func(_ *engine, cfg *cluster.ServiceConfig) { cfg.Roles = []fsm.Role{scheduler} })
 		r.active(scheduler)

@@ -76,7 +76,7 @@ func TestRoleGetsANewEpochWhenItsInstanceDies(t *testing.T) {
 	})
 }
 
-func TestServiceDoesNotWaitForARoleInstanceThatNeverStarted(t *testing.T) {
+func TestRoleReassignmentDoesNotWaitForAnInstanceThatNeverStarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		r.trees.stop() // Nothing calls Desired from now on.

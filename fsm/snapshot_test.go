@@ -215,7 +215,7 @@ func TestUninitialisedStateSurvivesASnapshotRoundTrip(t *testing.T) {
 }
 
 // A snapshot that an earlier Forgeyard version wrote with this schema must still decode to the same state.
-func TestSnapshotFromAnEarlierBuildStillDecodes(t *testing.T) {
+func TestSnapshotFromAnEarlierForgeyardVersionStillDecodes(t *testing.T) {
 	l := fleet(t)
 	l.assign(SchedulerLeader, 2)
 	snap, err := l.s.EncodeSnapshot()

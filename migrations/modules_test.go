@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
-func TestOlderBuildAcceptsADatabaseWithNewerAdditiveMigrations(t *testing.T) {
+func TestOlderBinaryAcceptsADatabaseWithNewerAdditiveMigrations(t *testing.T) {
 	db := pgtest.New(t)
 	cfg, super := migrations.Config{Owner: db.Owner, Direct: db.Direct}, session(t, db.Super)
 	older := fstest.MapFS{"0001_a.sql": {Data: []byte("-- +goose Up\nCREATE TABLE forge.extra (a int);")}}

@@ -132,7 +132,7 @@ func TestColumnsRejectUpdatesFromAnyoneButTheirOwner(t *testing.T) {
 
 // The database must accept the scheduler's state transitions only in a fenced transaction. Completing
 // a job needs no fence, because any daemon may do it.
-func TestDatabaseRejectsStateTransitionsByTheWrongWriter(t *testing.T) {
+func TestDatabaseRejectsLeaderOnlyStateChangesOutsideAFencedTransaction(t *testing.T) {
 	columns, moves := design(t)
 	db := filled(t)
 	super, app := session(t, db.Super), session(t, db.App)

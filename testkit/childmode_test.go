@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestInitFunctionsMustUseChildmodeToTakeOverAProcess(t *testing.T) {
+func TestInitFunctionsMayOnlyEnterAChildProcessMode(t *testing.T) {
 	root, entered := moduleRoot(t), 0
 	walkModule(t, root, func(path string) {
 		product := !within(path, "testkit") && !within(path, "cmd/forgeyard/examples") && !strings.Contains(path, "/testdata/")

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/mod/zip"
 )
 
-func TestModuleCanBeInstalled(t *testing.T) {
+func TestModuleMeetsTheRequirementsOfGoInstall(t *testing.T) {
 	files, err := zip.CheckDir("..")
 	require.NoError(t, err)
 	require.Contains(t, files.Valid, "../cmd/forgeyard/main.go")

@@ -24,7 +24,7 @@ func TestLossMeterCountsOnlyRecentPackets(t *testing.T) {
 	require.Zero(t, m.recent(now.Add(lossSampleLife+time.Second)))
 }
 
-func TestProbeRepliesFromAnOlderBuildCarryNoPacketCounts(t *testing.T) {
+func TestProbeRepliesFromAnOlderForgeyardVersionCarryNoPacketCounts(t *testing.T) {
 	probe := make([]byte, pathProbeSize)
 	_, found := countsIn(probe, diallingEnd)
 	require.False(t, found, "its own probes are empty")

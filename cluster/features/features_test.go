@@ -23,7 +23,7 @@ func TestCompatibilityMatrixMatchesTheManual(t *testing.T) {
 	require.Contains(t, string(script), "commit="+PreviousRelease, "the upgrade test must start from the declared release")
 }
 
-func TestMakefileAndManualNameTheCurrentReleaseNumbers(t *testing.T) {
+func TestMakefileAndManualNameTheCurrentForgeyardVersion(t *testing.T) {
 	latest := fsm.LatestFeature()
 	makefile, err := os.ReadFile("../../Makefile")
 	require.NoError(t, err)

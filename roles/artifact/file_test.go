@@ -94,7 +94,7 @@ func TestPausedDeleteKeepsABlobThatWasStoredAgain(t *testing.T) {
 }
 
 // If a Delete crashes after moving a blob to the trash, the blob must stay readable, and must later return to its place.
-func TestCrashedDeleteLosesNothing(t *testing.T) {
+func TestBlobStaysReadableIfDeleteCrashesHalfway(t *testing.T) {
 	r := newFileRig(t)
 	b := []byte("content")
 	d := put(t, r, b)

@@ -122,7 +122,7 @@ func TestPackIncludesOnlyTheNamedPaths(t *testing.T) {
 	require.Equal(t, 1, p.Entries, "a link is packed as a link")
 }
 
-func TestPackKeepsToItsLimits(t *testing.T) {
+func TestPackRefusesATreeThatExceedsAnyLimit(t *testing.T) {
 	root := t.TempDir()
 	tree(t, root, map[string]string{"a": "12345", "b": "12345", "c/d/e": ""})
 	for _, l := range []Limits{{Entries: 4}, {Bytes: 9}, {File: 4}, {Depth: 2}, {PathLen: 4}} {

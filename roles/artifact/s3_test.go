@@ -28,7 +28,7 @@ func answer(w http.ResponseWriter, status int, code string) bool {
 }
 
 // A deletion is sent before the blob is stored again, but arrives afterwards. It must not remove the new copy.
-func TestLateDeletionDoesNotRemoveANewCopy(t *testing.T) {
+func TestDelayedS3DeleteKeepsABlobThatWasStoredAgain(t *testing.T) {
 	r := newS3Rig(t)
 	b := []byte("content")
 	d := put(t, r, b)
@@ -91,7 +91,7 @@ func TestListReturnsAllBlobsAcrossS3Pages(t *testing.T) {
 	require.Len(t, all(t, r), 1050)
 }
 
-func TestShortFailuresAreRetried(t *testing.T) {
+func TestTransientS3FailuresAreRetried(t *testing.T) {
 	r := newS3Rig(t)
 	for i, b := range [][]byte{[]byte("small"), content(1, spoolAbove+1)} {
 		var failures atomic.Int32

@@ -77,7 +77,7 @@ func TestNotifierReconnectsAfterLosingItsSessions(t *testing.T) {
 	p.wait(woken[1], "work on a")
 }
 
-func TestEventSubscribersWakeOnWorkOrdersAndCancelsButNotLogs(t *testing.T) {
+func TestEventSubscribersWakeForJobActivityButNotForLogOutput(t *testing.T) {
 	b := events.NewBus()
 	n := 0
 	b.Subscribe(events.Happens, func() { n++ })

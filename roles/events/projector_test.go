@@ -86,7 +86,7 @@ func TestEachClusterFactBecomesExactlyOneEvent(t *testing.T) {
 
 // The database stores a last-seen time for facts such as role grants. A new leader sets one new time on
 // all facts that are still true, so that retention never deletes them. It leaves other facts unchanged.
-func TestProjectorMarksCurrentFactsAsSeen(t *testing.T) {
+func TestNewLeaderRefreshesTheLastSeenTimeOfFactsThatAreStillTrue(t *testing.T) {
 	p := newPlane(t)
 	node := cluster.NewNodeID()
 	shown := cluster.View{View: fsm.View{

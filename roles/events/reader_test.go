@@ -30,7 +30,7 @@ func numbers(t require.TestingT, page events.Page) []int {
 }
 
 // A transaction may take its event's sequence number early and commit late. A reader that follows only those numbers would miss the event.
-func TestLateCommitIsNotMissed(t *testing.T) {
+func TestReaderDoesNotMissAnEventThatCommitsOutOfOrder(t *testing.T) {
 	p := newPlane(t)
 	at, err := events.Head(t.Context(), p.store)
 	require.NoError(t, err)
@@ -62,7 +62,7 @@ func (p *plane) reads(after events.Cursor, run string, want ...int) (page events
 }
 
 // Readers that page at any moment see every event once and in one order.
-func TestConcurrentWritersLoseNothing(t *testing.T) {
+func TestReaderSeesEveryEventOnceDespiteConcurrentWriters(t *testing.T) {
 	p := newPlane(t)
 	at, err := events.Head(t.Context(), p.store)
 	require.NoError(t, err)
@@ -163,7 +163,7 @@ func TestPrunedEventsAreReportedAsAGap(t *testing.T) {
 
 // Readers cannot advance past an open transaction, but pruning can delete events beyond it. A reader must then be told of the gap
 // exactly once. If it resumed at Head, it would be told repeatedly. If it resumed at Floor, it would miss the open transaction's events.
-func TestPruningDuringAnOpenTransactionYieldsOneGap(t *testing.T) {
+func TestReaderReportsOneGapIfEventsArePrunedDuringAnOpenTransaction(t *testing.T) {
 	p := newPlane(t)
 	start, err := events.Head(t.Context(), p.store)
 	require.NoError(t, err)
@@ -248,7 +248,7 @@ func FuzzParseCursor(f *testing.F) {
 }
 
 // An unavailable database causes an error, and is not mistaken for the end of the outbox.
-func TestDatabaseErrorIsNotTheEndOfTheOutbox(t *testing.T) {
+func TestDatabaseErrorIsNotMistakenForTheEndOfTheEvents(t *testing.T) {
 	p := newPlane(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

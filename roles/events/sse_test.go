@@ -101,7 +101,7 @@ func TestEventStreamReplaysAndFollowsASingleRun(t *testing.T) {
 
 // With follow=false, a stream must send all committed events before it finishes. That includes events
 // that are not readable yet because an older transaction is still open.
-func TestFiniteStreamWaitsForDelayedEvents(t *testing.T) {
+func TestStreamWithoutFollowWaitsForEventsDelayedByAnOpenTransaction(t *testing.T) {
 	p := newPlane(t)
 	d := p.daemon()
 	start, err := events.Head(t.Context(), p.store)
@@ -160,7 +160,7 @@ func TestClientGetsAResyncEventIfItsEventsWerePruned(t *testing.T) {
 
 // The event hub starts a database read for one client, which then disconnects. A new client connects before the read returns.
 // The hub has reset its ring buffer in between, and must not conclude from the stale read that the buffer has no gaps.
-func TestNewClientMissesNoEventDuringAStaleHubRead(t *testing.T) {
+func TestNewClientMissesNoEventWhileAReadForAnEarlierClientIsPending(t *testing.T) {
 	p := newPlane(t)
 	reading, read := make(chan struct{}), make(chan struct{})
 	var readings atomic.Int32 // the hub's reads

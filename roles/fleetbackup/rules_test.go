@@ -47,7 +47,7 @@ func (s *scripted) Forget(_ context.Context, snapshots []restic.Snapshot) error 
 	return s.forget
 }
 
-func TestSnapshotsAreDeletedOnlyIfTheNewBackupIsTrusted(t *testing.T) {
+func TestOldBackupsAreKeptIfDataWasLostOrTheRepositoryCheckFails(t *testing.T) {
 	weekOld := results{CheckedAt: noon.Add(-checkInterval)}
 	for name, c := range map[string]struct {
 		was     results
@@ -239,7 +239,7 @@ func TestRestoreIncludesTablesMigratedByAnotherDatabaseUser(t *testing.T) {
 	require.Equal(t, []string{own, grant}, []string{string(objects), string(grants)})
 }
 
-func TestSuccessorLookupFindsTheRestoredFleetsNewestSnapshot(t *testing.T) {
+func TestOldServerFindsTheNewestBackupTakenAfterItsFleetWasRestored(t *testing.T) {
 	at := func(id, fleet string, generation uint64, minute int64) restic.Snapshot {
 		return restic.Snapshot{ID: id, Time: time.Unix(minute*60, 0), Origin: restic.Origin{Fleet: fleet, Generation: generation, Number: uint64(minute)}}
 	}

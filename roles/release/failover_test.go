@@ -355,7 +355,7 @@ func TestPublisherTimeoutIsRecordedAsAnUnknownOutcome(t *testing.T) {
 
 // After a failover, the new coordinator marks a promotion as failed. The old coordinator must not be able to publish it when it
 // resumes. To prevent that, the new coordinator writes its epoch into the channel's pointer file, although it has nothing to publish.
-func TestFailedPromotionIsNotPublishedLate(t *testing.T) {
+func TestFormerCoordinatorCannotPublishAPromotionThatHasSinceFailed(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		owner, _, others := f.settled()
 		f.published(owner, f.promote(owner))

@@ -149,7 +149,7 @@ func TestCompletionUpdatesDependentJobsOnce(t *testing.T) {
 }
 
 // A failed job is retried with a growing backoff. Its dependents are unaffected until its retries are exhausted.
-func TestFailedAttemptsAreRepeated(t *testing.T) {
+func TestFailedJobIsRetriedWithGrowingBackoff(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	p.daemon("d1")

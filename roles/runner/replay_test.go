@@ -53,7 +53,7 @@ func (d runsClient) submit(caller, key, spec string) (status int, run string, an
 
 // When the queue is full, repeating an accepted submission must still return its original response. A new
 // submission is refused. So is a changed one that reuses the idempotency key, but with a different error.
-func TestRepeatedSubmissionSucceedsAtAFullQueue(t *testing.T) {
+func TestIdempotentResubmissionSucceedsEvenIfTheQueueIsFull(t *testing.T) {
 	t.Parallel()
 	d := newRunsClient(newPlane(t), runner.APIConfig{Limits: runner.QueueLimits{Queue: 2}})
 	const spec = `{"name":"r","jobs":[{"name":"a","argv":["x"]},{"name":"b","argv":["x"]}]}`

@@ -17,7 +17,7 @@ import (
 // The scheduler must give up its role if PostgreSQL stays unreachable. A failed connection attempt writes
 // nothing, so by itself it does not revoke the scheduler's epoch. If PostgreSQL is reachable but rejects
 // a statement, the scheduler must keep its role, because any other node would get the same error.
-func TestRoleIsReleasedWhenPostgresIsUnreachable(t *testing.T) {
+func TestSchedulerGivesUpItsRoleIfPostgresStaysUnreachable(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault func(*plane)
 		stuck bool

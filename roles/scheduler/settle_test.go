@@ -203,7 +203,7 @@ func TestAgentThatKeepsIgnoringItsLeasesIsQuarantined(t *testing.T) {
 
 // One outage of an agent counts as one failure towards its quarantine, even if several offered leases expire at different
 // times. It does not count at all while the agent stays silent, even if the database still lists it as connected.
-func TestAgentOutageCountsOnceTowardsQuarantine(t *testing.T) {
+func TestLeasesLostInOneAgentOutageCountAsOneFailureTowardsQuarantine(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
 	p.agent("a", 4)

@@ -22,7 +22,7 @@ const ended = `
 	INSERT INTO forge.dispatch (lease_id, agent_id, epoch, generation, state, delivered_at) SELECT id, agent_id, epoch, generation, 'delivered', now() FROM forge.leases;
 	ANALYZE`
 
-func TestHighestStoredEpochsAreFound(t *testing.T) {
+func TestHighestEpochsReturnsEachRolesHighestEpochInTheDatabase(t *testing.T) {
 	db := pgtest.New(t)
 	s := open(t, db)
 	stored := func() map[fsm.Role]Stored {

@@ -64,7 +64,7 @@ func TestMultiHostConnectWaitsForASlowPrimary(t *testing.T) {
 	}, 5*beginTimeout, pollEvery)
 }
 
-func TestNewSessionsDoNotWaitForADeadFirstHost(t *testing.T) {
+func TestNewSessionsDoNotWaitForADeadFirstServerInTheDSN(t *testing.T) {
 	t.Parallel()
 	type counter struct{}
 	db := newDatabase(t)

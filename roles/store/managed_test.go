@@ -39,7 +39,7 @@ func TestFenceCanBeRaisedWithoutAccessToWALFunctions(t *testing.T) {
 	require.Zero(t, one[int32](t, db, "SELECT timeline FROM coordination.fence"))
 }
 
-func TestStoreDetectsEarlyThatItCannotTerminateSessions(t *testing.T) {
+func TestStoreRefusesQueriesUntilTheOwnerRoleCanTerminateAppSessions(t *testing.T) {
 	db := newDatabase(t)
 	super, user := session(t, db.Super), "app_"+db.Name
 	_, err := super.Exec(t.Context(), "CREATE ROLE "+user+" LOGIN IN ROLE forgeyard_app")

@@ -58,7 +58,7 @@ func TestProbeTracksHowLongPostgresIsWritable(t *testing.T) {
 }
 
 // The database probe runs once per ProbeInterval. It can also be triggered on demand, but never runs more than ten times per interval.
-func TestProbeIsRateLimited(t *testing.T) {
+func TestDatabaseProbeIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var probes atomic.Int32
 		p := newProber(Config{ProbeInterval: time.Second, Logger: slog.New(slog.DiscardHandler), Now: time.Now}, func(context.Context) error {
@@ -119,7 +119,7 @@ func TestProbeLogsEachFailureReasonOnce(t *testing.T) {
 }
 
 // Each commit triggers a write probe, and even idle roles commit once a second. The periodic probe is redundant in that case, and must be skipped.
-func TestTriggeredProbeReplacesTheScheduledOne(t *testing.T) {
+func TestScheduledDatabaseProbeIsSkippedAfterATriggeredProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var probes atomic.Int32
 		p := newProber(Config{ProbeInterval: time.Second, Logger: slog.New(slog.DiscardHandler), Now: time.Now}, func(context.Context) error {

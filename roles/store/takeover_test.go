@@ -183,7 +183,7 @@ func TestRaiseFenceFailsWhenTheDatabaseHasAHigherEpochThanRaft(t *testing.T) {
 }
 
 // If RaiseFence times out, it returns the server's last error, and not the cancellation of its final attempt.
-func TestRaiseFenceTimeoutReturnsTheServersError(t *testing.T) {
+func TestRaiseFenceReturnsTheLastPostgresErrorWhenItTimesOut(t *testing.T) {
 	sample.Long(t)
 	db := newDatabase(t)
 	s := open(t, db)

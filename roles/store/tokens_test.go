@@ -47,7 +47,7 @@ func TestJoinTokensAreStoredAndRedeemed(t *testing.T) {
 }
 
 // If many nodes redeem the same join token concurrently, exactly one must succeed.
-func TestTokenIsSingleUse(t *testing.T) {
+func TestJoinTokenIsSingleUse(t *testing.T) {
 	s := open(t, pgtest.New(t))
 	h, node := sha256.Sum256([]byte("x")), cluster.NewNodeID()
 	require.NoError(t, s.Tokens().CreateToken(t.Context(), h, s.cfg.Cluster, node, time.Minute, "admin"))

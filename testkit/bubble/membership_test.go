@@ -200,7 +200,7 @@ func TestDrainedNodeNeverReportsReadyAfterARestart(t *testing.T) {
 	})
 }
 
-func TestObserverServesTheAPIWithoutALog(t *testing.T) {
+func TestObserverServesTheAPIWithoutARaftLog(t *testing.T) {
 	sample.Costly(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		observer := f.start(true)

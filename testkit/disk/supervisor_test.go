@@ -188,7 +188,7 @@ func TestInjectedDiskFaultsReachTheProgram(t *testing.T) {
 }
 
 // Disk faults can be injected into an unmodified program. Its writes succeed until the test calls Inject.
-func TestDiskFaultBeginsOnRequest(t *testing.T) {
+func TestInjectedDiskFaultFailsTheNextWriteOfARunningProgram(t *testing.T) {
 	dir := t.TempDir()
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "/bin/sh", "-c", `echo 1 > "$0/file"; read go; echo 2 >> "$0/file"`, dir)
 	stdin, err := cmd.StdinPipe()

@@ -240,7 +240,7 @@ func TestEveryInvariantDetectsItsPlantedViolation(t *testing.T) {
 	}
 }
 
-func TestHTTPStatusMapsToAnOutcome(t *testing.T) {
+func TestHTTPStatusIsClassifiedAsAcknowledgedRejectedOrUnknown(t *testing.T) {
 	for status, want := range map[int]Outcome{0: Unknown, 200: Acknowledged, 201: Acknowledged, 302: Unknown, 400: Rejected, 408: Unknown, 409: Rejected, 429: Unknown, 503: Unknown} {
 		require.Equal(t, want, Answered(status), "%d", status)
 	}

@@ -101,7 +101,7 @@ func TestRoleHistoriesAreCheckedForLinearizability(t *testing.T) {
 
 // In the model, removing a member must apply to every incarnation of that node. For that, the removal
 // and the incarnations must be recorded under the same node name.
-func TestRemovalAppliesToEveryProcessOfANode(t *testing.T) {
+func TestModelTreatsEveryProcessOfARemovedNodeAsGone(t *testing.T) {
 	n := cluster.NewNodeID()
 	ops := operations(fsm.RemoveMember{Node: n}, 1)
 	require.Len(t, ops, len(fsm.BuiltinRoles()))
@@ -125,7 +125,7 @@ func judge(t *testing.T, err error, good bool) {
 	t.Log(err)
 }
 
-func TestErrorNamesTheConflictingOperation(t *testing.T) {
+func TestLinearizabilityErrorNamesTheConflictingOperation(t *testing.T) {
 	err := Grants([]Grant{on(1, 2, assign(0, 3, "a")), on(3, 4, observe(9, "b"))})
 	require.ErrorContains(t, err, `1 of 2 operations fit, the last is assign SchedulerLeader at 0: epoch 3`)
 	require.ErrorContains(t, err, `observe SchedulerLeader: epoch 9 of generation 1, owner "b", done [3, 4]`)
@@ -133,7 +133,7 @@ func TestErrorNamesTheConflictingOperation(t *testing.T) {
 }
 
 // Operations that conflict on one role are valid on two different roles.
-func TestRolesAreCheckedIndependently(t *testing.T) {
+func TestLinearizabilityIsCheckedSeparatelyForEachRole(t *testing.T) {
 	other := on(3, 4, assign(0, 4, "b"))
 	require.Error(t, Grants([]Grant{on(1, 2, assign(0, 3, "a")), other}))
 	other.Role = fsm.ReleaseCoordinator

@@ -23,7 +23,7 @@ func (p process) Self() cluster.Identity { return p.self }
 
 // When a node restarts, the coordination engine revokes the roles of the node's previous process. The
 // recorder sees no call for this, so it must allow the revocation at any time.
-func TestRecorderAcceptsRoleRevocationByARestart(t *testing.T) {
+func TestRecorderModelsANodeRestartAsVacatingItsRoles(t *testing.T) {
 	var rec linear.Recorder
 	node, first, second := fsm.NodeID{15: 1}, fsm.IncarnationID{15: 1}, fsm.IncarnationID{15: 2}
 	for _, inc := range []fsm.IncarnationID{first, first, second} {
@@ -54,7 +54,7 @@ func (a answers) Propose(context.Context, fsm.Proposal) (cluster.Commit, error) 
 
 // A request is recorded as Done if any of its attempts succeeds. It is recorded as Refused only if it
 // had a single attempt, because the refusal of a retry says nothing about earlier attempts.
-func TestLastAttemptDecidesTheRecordedOutcomeOfARequest(t *testing.T) {
+func TestRetriedProposalIsRecordedAsUnknownUnlessAnAttemptSucceeded(t *testing.T) {
 	for name, c := range map[string]struct {
 		errs []error
 		want linear.Outcome

@@ -120,15 +120,15 @@ func Catalog() []Case {
 		},
 		{
 			mutant.CommittedTokenExpires, "a node serves the old modules while the deployment may have gone live",
-			Test{"roles/deploy/internal/participant", "^TestNodeResolvesAnExpiredDeploymentFromTheDatabase$"},
+			Test{"roles/deploy/internal/participant", "^TestNodeReadsTheOutcomeOfAnExpiredDeploymentFromTheDatabase$"},
 		},
 		{
 			mutant.CursorBySeq, "an event of a transaction that commits late is never read",
-			Test{"roles/events", "^TestLateCommitIsNotMissed$"},
+			Test{"roles/events", "^TestReaderDoesNotMissAnEventThatCommitsOutOfOrder$"},
 		},
 		{
 			mutant.PointerNotFenced, "a paused coordinator publishes a promotion that its successor has failed",
-			Test{"roles/release", "^TestFailedPromotionIsNotPublishedLate$"},
+			Test{"roles/release", "^TestFormerCoordinatorCannotPublishAPromotionThatHasSinceFailed$"},
 		},
 		{
 			mutant.ContractUngated, "a column is dropped under a member that runs an older build",

@@ -29,7 +29,7 @@ func TestMutantCatalogIsComplete(t *testing.T) {
 }
 
 // make lint runs this test too.
-func TestPatchesApply(t *testing.T) {
+func TestEveryMutationPatchAppliesToTheCurrentCode(t *testing.T) {
 	for _, c := range Catalog() {
 		_, err := c.writeOverlay("../..", t.TempDir())
 		assert.NoError(t, err)

@@ -39,7 +39,7 @@ func TestDatabasesAreSeparateAndMigrated(t *testing.T) {
 	require.Zero(t, n)
 }
 
-func TestDatabaseIsDroppedWithOpenSessions(t *testing.T) {
+func TestDatabaseIsDroppedEvenIfSessionsAreStillOpen(t *testing.T) {
 	var d *pgtest.Database
 	t.Run("inner", func(t *testing.T) {
 		d = pgtest.New(t)

@@ -76,7 +76,7 @@ func TestFailedChaosRunIsNotRecorded(t *testing.T) {
 }
 
 // A failure that a cleanup detects also keeps the run from being recorded.
-func TestFailedCleanupPreventsRecording(t *testing.T) {
+func TestChaosRunIsNotRecordedIfItsCleanupFails(t *testing.T) {
 	all := recorded(t)
 	r := &run{TB: t}
 	s := Begin(r, "s")
@@ -119,7 +119,7 @@ func TestFailedSubtestFailsItsSuite(t *testing.T) {
 }
 
 // A subtest cannot see its siblings' failures, so it may not call Begin.
-func TestBeginRejectsASubtest(t *testing.T) {
+func TestChaosRecordingCannotBeginInASubtest(t *testing.T) {
 	all := recorded(t)
 	t.Run("sub", func(t *testing.T) {
 		r := &run{TB: t}

@@ -18,7 +18,7 @@ import (
 )
 
 // A suite records how often it injected each fault, together with the required count for that fault, if there is one.
-func TestSuiteRecordsActualAndTargetFaultCounts(t *testing.T) {
+func TestChaosSuiteRecordsInjectedAndRequiredFaultCounts(t *testing.T) {
 	all := recorded(t)
 	r := &run{TB: t}
 	s := Begin(r, "agents")
@@ -31,7 +31,7 @@ func TestSuiteRecordsActualAndTargetFaultCounts(t *testing.T) {
 
 // A fault's target count says how often the test suites should inject it. To catch targets for faults that no suite injects,
 // this test looks for each fault's name in the Go source. The name may be one string literal or two concatenated ones.
-func TestTargetCountsExistOnlyForInjectedFaults(t *testing.T) {
+func TestEveryRequiredChaosFaultIsNamedInTheGoCode(t *testing.T) {
 	literals := map[string]bool{}
 	require.NoError(t, filepath.WalkDir("../..", func(path string, e fs.DirEntry, err error) error {
 		if err == nil && e.IsDir() && path == filepath.Join("..", "..", "testkit", "record") {

@@ -121,7 +121,7 @@ func TestChaosTestsCallRecordBeginBeforeAnythingElse(t *testing.T) {
 
 // Time counts towards the one-hour target only if the fleet's rows, journals and traces are checked against all
 // invariants.
-func TestChaosTimeIsRecordedOnlyByTestsThatCheckAllInvariants(t *testing.T) {
+func TestOnlyChaosTestsThatCheckAllInvariantsRecordTheirDuration(t *testing.T) {
 	suites := 0
 	for dir, folder := range testFunctions(t) {
 		if dir == filepath.Join("..", "..", "testkit", "record") {

@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/trace"
 )
 
-func TestReplicaStatesAreComparedByIndex(t *testing.T) {
+func TestReplicaCheckDetectsDifferentStatesAtTheSameLogIndex(t *testing.T) {
 	after := func(index uint64, hash string) trace.Event {
 		return trace.Event{Kind: trace.Applied, Index: index, Hash: hash}
 	}

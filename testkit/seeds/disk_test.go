@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestDiskFaultsApplyToEveryStore(t *testing.T) {
+func TestSimulatedDiskFaultsAffectTheRaftLogVotesAndSnapshots(t *testing.T) {
 	d := newDisk(1, 0)
 	below, kept := d.below(), raft.NewInmemStore()
 	log, stable, snapshots := below.Log(kept), below.Stable(kept), below.Snapshots(raft.NewInmemSnapshotStore())

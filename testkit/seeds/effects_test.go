@@ -35,7 +35,7 @@ func TestSimulatorCountsFaultEffectsInDaemonLogs(t *testing.T) {
 
 // The history records a node's restart as a Vacate operation with the outcome Unknown. That is not a
 // real proposal, so it must not be counted as an unanswered one.
-func TestRestartDoesNotCountAsAnUnknownOutcome(t *testing.T) {
+func TestRestartIsNotCountedAsAnUnansweredProposal(t *testing.T) {
 	vacated := linear.Grant{Kind: linear.Vacate, Role: fsm.SchedulerLeader, Outcome: linear.Unknown}
 	lost := linear.Grant{Kind: linear.Renew, Role: fsm.SchedulerLeader, Outcome: linear.Unknown}
 	done := linear.Grant{Kind: linear.Assign, Role: fsm.SchedulerLeader, Outcome: linear.Done}

@@ -24,9 +24,9 @@ const (
 // fixed lists seeds that together cover every kind of fault.
 var fixed = [...]uint64{5425, 868, 2025, 1273, 2660}
 
-// TestFixedSeedsProduceTheirFaultsAndEffects runs the simulation with a fixed list of random seeds. Every fault
+// TestFixedRandomSeedsExerciseEveryKindOfFault runs the simulation with a fixed list of random seeds. Every fault
 // in a seed's schedule must actually occur. Each expected effect of the faults must occur with at least one seed.
-func TestFixedSeedsProduceTheirFaultsAndEffects(t *testing.T) {
+func TestFixedRandomSeedsExerciseEveryKindOfFault(t *testing.T) {
 	sample.Long(t)
 	total := NewTally()
 	for _, seed := range sample.Of(fixed[:]...) {

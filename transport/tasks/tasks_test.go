@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestGroupWaitsForTasksAndRefusesNewOnes(t *testing.T) {
+func TestClosingTaskGroupRefusesNewTasksAndWaitsForRunningOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var g tasks.Group
 		release := make(chan struct{})

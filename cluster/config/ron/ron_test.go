@@ -194,7 +194,7 @@ func TestDecodeTextParsesPlainValuesAndNamesTheSettingInErrors(t *testing.T) {
 }
 
 // For any input, the location in an error must lie within the document.
-func TestErrorsPointIntoTheDocument(t *testing.T) {
+func TestErrorLineAndColumnAlwaysLieWithinTheDocument(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		src := strings.Join(rapid.SliceOf(rapid.SampledFrom([]string{
 			"(", ")", "[", "]", "{", "}", ",", ":", "cluster", "mode", "Some", "None", "1", "-1e9", "\"s\"", "r#\"r\"#", "'c'",

@@ -49,7 +49,7 @@ func gone() scene {
 	}
 }
 
-func TestEarlyElectionNeedsEveryCondition(t *testing.T) {
+func TestEarlyElectionDoesNotStartIfAnyConditionIsUnmet(t *testing.T) {
 	require.Equal(t, Campaign, gone().decide())
 	for name, change := range map[string]func(*scene){
 		"leads or campaigns":             func(c *scene) { c.s.Follows, c.wants = false, NotFollowing },
@@ -100,7 +100,7 @@ func TestEarlyElectionNeedsEveryCondition(t *testing.T) {
 	}
 }
 
-func TestEarlyElectionStartsInBorderlineCases(t *testing.T) {
+func TestEarlyElectionStartsWhenItsConditionsAreBarelyMet(t *testing.T) {
 	for name, change := range map[string]func(*scene){
 		"the same case was spoken of":     func(c *scene) { c.rest = Rested{Testified: c.now.Add(-time.Second), Case: c.s.about()} },
 		"a campaign ten seconds ago":      func(c *scene) { c.rest = Rested{Campaigned: c.now.Add(-Rest), Testified: c.now.Add(-Rest)} },
@@ -170,7 +170,7 @@ func draw(t *rapid.T) scene {
 }
 
 // This test compares the decision to campaign with an independent implementation of its specification.
-func TestVoterCampaignsExactlyWhenAllConditionsHold(t *testing.T) {
+func TestVoterStartsAnEarlyElectionExactlyWhenAllConditionsHold(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := draw(t)
 		agree, first := 1, true
@@ -195,7 +195,7 @@ func TestVoterCampaignsExactlyWhenAllConditionsHold(t *testing.T) {
 }
 
 // If all voters have the same evidence, exactly one of them must campaign.
-func TestExactlyOneVoterCampaigns(t *testing.T) {
+func TestExactlyOneVoterStartsAnEarlyElection(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := gone()
 		c.s.Voters = nil

@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-func TestMissingFilesErrorSaysHowToCreateThem(t *testing.T) {
+func TestMissingAgentCertificateErrorSaysHowToIssueOne(t *testing.T) {
 	dir := t.TempDir()
 	cmd := Command("test")
 	cmd.SilenceErrors, cmd.SilenceUsage = true, true

@@ -14,7 +14,7 @@ import (
 )
 
 // A permission error must not suggest creating another file, which would be just as unreadable.
-func TestPermissionErrorDoesNotSuggestANewFile(t *testing.T) {
+func TestPermissionErrorAdvisesMakingTheFileReadable(t *testing.T) {
 	_, missing := os.Open(t.TempDir() + "/ca.crt")
 	require.Error(t, missing)
 	require.Equal(t, "make one", shell.Readable(missing, "make one"))

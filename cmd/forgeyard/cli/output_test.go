@@ -73,7 +73,7 @@ func TestTablesFitTheTerminal(t *testing.T) {
 	}
 }
 
-func TestColourFollowsTerminalAndSettings(t *testing.T) {
+func TestOutputIsColouredOnlyOnATerminalUnlessOverridden(t *testing.T) {
 	endpoint := everything().serve(t)
 	status := func(env string, tty bool, args ...string) string {
 		return invoke(t, []string{endpoint}, func(s *screen) {

@@ -110,7 +110,7 @@ func TestActorsCommandNamesTheDaemonThatRunsARole(t *testing.T) {
 	}
 }
 
-func TestTablesMeasureWidthInColumns(t *testing.T) {
+func TestTablesAlignWideAndCombiningCharacters(t *testing.T) {
 	var out strings.Builder
 	var rows [][]render.Cell
 	for _, title := range []string{"修正版", "🚀 up", "cafe\u0301"} {

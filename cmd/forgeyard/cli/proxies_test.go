@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
-func TestClientIgnoresOtherCAsIfItsCAFileHasAClusterCA(t *testing.T) {
+func TestClientRefusesACAFileThatIsMalformedMixedOrForAnotherServer(t *testing.T) {
 	front := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "{}") }))
 	defer front.Close()
 	ordinary := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: front.Certificate().Raw}))

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestBuildVersionComesFromTheModuleTagOrTheCommit(t *testing.T) {
+func TestForgeyardVersionComesFromTheModuleTagOrTheCommit(t *testing.T) {
 	const pseudo = "v0.0.0-20261225120000-0123456789ab"
 	for _, c := range []struct{ linked, module, version, commit string }{
 		{"", pseudo, "0.10.0+0123456789ab", "0123456789ab"},

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestDockerGetsTheImageOfItsArchitecture(t *testing.T) {
+func TestDockerArchiveContainsOnlyTheImageForTheLocalArchitecture(t *testing.T) {
 	dir, layout := t.TempDir(), fstest.MapFS{}
 	for name, text := range map[string]string{
 		"index.json":     `{"manifests":[{"digest":"sha256:i"}]}`,

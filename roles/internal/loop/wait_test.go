@@ -32,7 +32,7 @@ func TestWakeUpEndsAWaitOnlyAfterTheMinimumPause(t *testing.T) {
 	}
 }
 
-func TestOnlyABurstOfWakeUpsSkipsTheMinimumPause(t *testing.T) {
+func TestOnlyTheFirstFewWakeUpsInARowSkipTheMinimumPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const rest = 100 * time.Millisecond
 		c := Config{Wake: NewWake(), Rest: rest, Burst: 2}

@@ -176,7 +176,7 @@ func TestGateOpensOnlyAfterTheWatchHasPassed(t *testing.T) {
 	}
 }
 
-func TestGateIsOpenIfUnsetButWaitsForADeletedEnvironment(t *testing.T) {
+func TestGateIsOpenIfUnsetButStaysClosedIfItsEnvironmentWasDeleted(t *testing.T) {
 	require.Equal(t, Verdict{State: Open}, (*Gate)(nil).Decide())
 	v := (&Gate{After: "shop/staging", Version: "2"}).Decide()
 	require.Equal(t, Waiting, v.State)

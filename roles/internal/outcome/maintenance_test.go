@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestGateStaysClosedIfTheWatchRanDuringMaintenance(t *testing.T) {
+func TestPromotionGateRequiresAWatchPeriodWithoutMaintenance(t *testing.T) {
 	at := func(seconds int) time.Time { return time.Unix(int64(1e9+seconds), 0) }
 	for name, c := range map[string]struct {
 		periods []Period

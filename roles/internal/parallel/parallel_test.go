@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestEachRespectsItsConcurrencyLimit(t *testing.T) {
+func TestParallelEachRespectsItsConcurrencyLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		require.NoError(t, Each(t.Context(), 10, 95, func(context.Context, int) error { <-time.After(time.Second); return nil }))
@@ -21,7 +21,7 @@ func TestEachRespectsItsConcurrencyLimit(t *testing.T) {
 	})
 }
 
-func TestFirstFailureCancelsTheRest(t *testing.T) {
+func TestFirstFailureCancelsTheRemainingCalls(t *testing.T) {
 	failure := errors.New("refused")
 	var started atomic.Int32
 	err := Each(t.Context(), 4, 100, func(ctx context.Context, i int) error {

@@ -167,7 +167,7 @@ func TestResticVersionIsReadFromTheProgram(t *testing.T) {
 	}
 }
 
-func TestBackupStopsRetryingOnlyIfTheRepositoryRejectsIt(t *testing.T) {
+func TestBackupRetriesOutagesButNotAMissingBucketOrBadCredentials(t *testing.T) {
 	for cause, want := range map[string]string{
 		"The specified bucket does not exist":                           "there is no repository",
 		"The Access Key Id you provided does not exist in our records.": "refuses the credentials",

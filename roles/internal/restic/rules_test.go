@@ -84,7 +84,7 @@ func (r *listed) Forget(_ context.Context, snapshots []Snapshot) error {
 	return r.refusal
 }
 
-func TestBackupDeletesNoSnapshotWhenInDoubt(t *testing.T) {
+func TestOldBackupsAreKeptIfTheNewOneShrankOrCannotBeVerified(t *testing.T) {
 	type change = func(r *listed, taken *Snapshot, policy *Retention)
 	for name, c := range map[string]struct {
 		change       change

@@ -42,7 +42,7 @@ func (d *daemon) catchUpWith(i wire.Instance) {
 	d.live = wire.Decision{ID: "missed", Number: d.live.Number + 1, Instance: &i}
 }
 
-func TestHostConvergesAfterOneFailedFetch(t *testing.T) {
+func TestHostReachesItsDesiredStateDespiteOneFailedDownload(t *testing.T) {
 	// Each case prepares the next order. It returns the digest of the download that will fail, and the page that a visitor then gets.
 	for thing, prepare := range map[string]func(simulation) (digest, page string){
 		"a release": func(s simulation) (string, string) {

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestHostReportsARefusedClientForTenMinutes(t *testing.T) {
+func TestHostWarningAboutARefusedClientExpiresAfterTenMinutes(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		s.rules = "office"
 		offer(s.daemon, wire.FetchRules(shop), wire.Rules{Digest: s.rules, Access: &wire.Access{Addresses: []string{"203.0.113.7"}}})

@@ -243,7 +243,7 @@ func TestRolloutFailsIfItsBeforeHookFailsOrTimesOut(t *testing.T) {
 	})
 }
 
-func TestEnvironmentSwitchesBetweenHTTPServiceWorkerAndFiles(t *testing.T) {
+func TestEnvironmentCanChangeBetweenWebWorkerAndFileOnlyServices(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		worker := s.instance("2", "", model.Service{Run: []string{"serve"}}, nil)
 		files := s.instance("3", "", model.Service{Activate: []string{"true"}, Check: []string{"true"}}, nil)

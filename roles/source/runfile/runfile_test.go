@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
-func TestEveryFormatGivesTheSameRun(t *testing.T) {
+func TestEveryFileFormatParsesToTheSameRunSpecification(t *testing.T) {
 	want := runner.RunSpec{Name: "ci", Jobs: []runner.JobSpec{
 		{Name: "a", Argv: []string{"sleep", "1"}, Env: map[string]string{"PORT": "8080", "GO": "1.20", "CI": "true"}, Timeout: runner.Duration(24 * time.Hour), Retries: 2},
 		{Name: "b", Needs: []string{"a"}, Steps: []runner.Step{{Run: "make\nmake test\n"}}, Outputs: []runner.Output{{Name: "o", Path: "dist", When: runner.Always}}},

@@ -24,7 +24,7 @@ func TestJobsGetTheRightSourceFilesAcross200Commits(t *testing.T) { seededTrees(
 
 func TestIncrementalMakeStaysCorrectOver50Pushes(t *testing.T) { makeWithACache(t, 50) }
 
-func TestAgentOfAnOlderReleaseGetsTheWholeSource(t *testing.T) {
+func TestAgentOfAnOlderForgeyardVersionGetsTheFullSourceArchive(t *testing.T) {
 	t.Parallel()
 	binary := filepath.Join(t.TempDir(), "forgeyard")
 	require.NoError(t, os.Symlink(scenario.Binary(t), binary))

@@ -61,7 +61,7 @@ func (w *world) point(ref, commit string, state model.State) model.Build {
 	return w.reaches(commit, state)
 }
 
-func TestBuildCacheNeverGivesMakeStaleFiles(t *testing.T) {
+func TestCachedMakefileBuildNeverUsesStaleFiles(t *testing.T) {
 	sample.Costly(t)
 	makeWithACache(t, 12)
 }

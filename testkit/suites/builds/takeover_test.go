@@ -125,7 +125,7 @@ func (w *world) bringForward() {
 }
 
 // The submission of a build's run can be delayed until after a newer push has superseded the build. That late run must be cancelled.
-func TestLateRunOfASupersededBuildIsCancelled(t *testing.T) {
+func TestRunSubmittedAfterItsBuildWasSupersededIsCancelled(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		trap := &trap{step: "packed", resume: make(chan struct{})}

@@ -40,7 +40,7 @@ func TestDaemonWorksAndExitsWhileItsLogIsBlocked(t *testing.T) {
 	require.Zero(t, d.ExitCode())
 }
 
-func TestAgentExitsWhileItsLogIsBlocked(t *testing.T) {
+func TestAgentExitsOnSIGTERMEvenIfItsLogOutputIsBlocked(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, product(t))
 	out, dir := filepath.Join(s.dir, "out"), filepath.Join(s.dir, "agent")

@@ -84,7 +84,7 @@ func TestEmbeddingGuideExampleWorks(t *testing.T) {
 	}
 }
 
-func TestEmbeddedRoleFailsOver(t *testing.T) {
+func TestCustomRoleOfAnEmbeddingProgramFailsOver(t *testing.T) {
 	t.Parallel()
 	source := t.TempDir()
 	require.NoError(t, os.CopyFS(source, os.DirFS("../../../cmd/forgeyard/examples/embedding")))

@@ -90,7 +90,7 @@ func newFieldsAvoidReleasedBuilds(o installation, upgraded *fleet.Node) {
 }
 
 // This test does not run in parallel, because its load generator does not slow down when the machine is busy.
-func TestFleetUpgradesFromThePreviousRelease(t *testing.T) {
+func TestFleetUpgradesFromThePreviousForgeyardVersion(t *testing.T) {
 	o := startReleased(t, released.Binary(t), fleet.Options{Env: []string{fleet.CheapJobs}, Downloads: true, Git: true, Hosts: 2})
 	oldCLI, nodes := o.oldCLI(), o.leaderLast()
 	shop := openShop(oldCLI)
@@ -155,7 +155,7 @@ func TestFleetUpgradesFromThePreviousRelease(t *testing.T) {
 	o.requireEveryJobRanOnce()
 }
 
-func TestUpgradeCanSkipARelease(t *testing.T) {
+func TestUpgradeCanSkipForgeyardVersions(t *testing.T) {
 	t.Parallel()
 	o := startReleased(t, released.BinaryOf(t, released.Second), fleet.Options{Env: []string{fleet.CheapJobs}, Downloads: true})
 	oldCLI, nodes := o.oldCLI(), o.leaderLast()

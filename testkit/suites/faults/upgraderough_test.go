@@ -21,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/slowdisk"
 )
 
-func TestMixedFleetSurvivesPausesAndSlowDisks(t *testing.T) {
+func TestMixedVersionFleetSurvivesPausesAndSlowDisks(t *testing.T) {
 	t.Parallel()
 	o := startReleased(t, released.Binary(t), fleet.Options{Agents: 1, Env: []string{fleet.CheapJobs}})
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)

@@ -73,7 +73,7 @@ forgeyard run exec -- sudo true || true
 // patientPolicy configures the example policy module with the longest allowed deadline, because it starts slowly under ARM emulation.
 const patientPolicy = `(repository: "example", modules: [(name: "admission.policy", source: "policy.wasm", deadline: "5s")])`
 
-func TestARM64(t *testing.T) {
+func TestARM64BinaryRunsOnDebiansKernel(t *testing.T) {
 	t.Parallel()
 	l := newBareLab(t, operator)
 	l.startPostgres()

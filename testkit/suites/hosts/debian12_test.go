@@ -19,7 +19,7 @@ import (
 const debian12Packages = "postgresql restic podman crun uidmap slirp4netns dbus-user-session netavark aardvark-dns fuse-overlayfs catatonit " +
 	"containernetworking-plugins iptables nftables"
 
-func TestDebian12(t *testing.T) {
+func TestDebian12SupportsTheOneServerGuide(t *testing.T) {
 	t.Parallel()
 	s := newOneServer(newBareLab(t, operator, serverPackages))
 	s.powerOff(operator)

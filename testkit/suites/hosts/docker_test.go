@@ -18,7 +18,7 @@ systemctl stop docker.socket docker; systemctl reset-failed; systemctl start doc
 ` + packTree + `
 docker import -c 'ENV PATH=/bin' /srv/tree.tar localhost/box`
 
-func TestDockerUnderTheUnits(t *testing.T) {
+func TestDockerWorksUnderTheInstalledSystemdUnits(t *testing.T) {
 	l := newLab(t, dockerPackages)
 	const dockerAgent = 22
 	l.boot(11, 12, 13, agent, dockerAgent, web)

@@ -82,7 +82,7 @@ const signalsInJob = `jobs:
       echo "the service's setuid program runs as $(wget -qO- $WEB_HOST:$WEB_PORT/id)"
       grep NoNewPrivs /proc/self/status`
 
-func TestDebianKernel(t *testing.T) {
+func TestDebianKernelRunsContainersUnderAppArmor(t *testing.T) {
 	l := newLab(t)
 	l.boot(11)
 	l.pack(debian(t, serverPackages), packPostgres, "tree.tar")

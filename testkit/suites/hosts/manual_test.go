@@ -20,7 +20,7 @@ const (
 	healthy    = `forgeyard cluster status --strict -o json | grep -q '"voters_healthy": 3'`
 )
 
-func TestLifeOfAFleet(t *testing.T) {
+func TestManualWorksFromInstallToUninstall(t *testing.T) {
 	l := newLab(t)
 	l.boot(11, 12, 13, agent, web)
 	l.root(12, "useradd --system taken-1; useradd --system taken-2")

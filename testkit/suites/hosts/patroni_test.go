@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/neighbours"
 )
 
-func TestPatroniRecipe(t *testing.T) {
+func TestPatroniRecipeSurvivesALateAddressAndLongAbsences(t *testing.T) {
 	t.Parallel()
 	l := newBareLab(t, operator, patroniPackages)
 	guide := l.availabilityGuide

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
-func TestFleetOfTheFourthRelease(t *testing.T) {
+func TestFleetOfTheFourthReleaseCanBeUpgraded(t *testing.T) {
 	l := newLab(t)
 	l.boot(11, 12, 13, agent, web)
 	l.run("mkdir new; cp /usr/local/bin/forgeyard new")
@@ -48,7 +48,7 @@ func TestFleetOfTheFourthRelease(t *testing.T) {
 
 // The second published version of Forgeyard required the user forgeyard to own the shared folder. That
 // works here because the machines are identical, so the user gets the same ID on each.
-func TestFleetOfTheSecondRelease(t *testing.T) {
+func TestFleetOfTheSecondReleaseCanBeUpgraded(t *testing.T) {
 	l := newLab(t)
 	l.boot(11, 12, 13, agent)
 	l.copy(released.BinaryOf(t, released.Second), "/home/installer/old/forgeyard")

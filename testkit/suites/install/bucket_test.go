@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
 
-func TestStoreMovesIntoABucketWithoutConditionalWrites(t *testing.T) {
+func TestArtifactStoreCanMoveToABucketThatLacksConditionalWrites(t *testing.T) {
 	t.Parallel()
 	s := newBackupSite(t, debianRestic(t))
 	address, err := url.Parse(s.bucket.URL)

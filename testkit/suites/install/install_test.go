@@ -77,7 +77,7 @@ func TestInstalledFleetRunsAJob(t *testing.T) {
 	s.run("test -e fleet/hosts/10.0.0.21/agent/agent.crt")
 }
 
-func TestStandaloneGrowsIntoAFleet(t *testing.T) {
+func TestStandaloneDaemonKeepsItsDataWhenConvertedToAFleet(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.env = append(s.env, "FORGEYARD_HTTP_LISTEN="+s.subnet+"1:7480", "FORGEYARD_AGENTS_LISTEN="+s.subnet+"1:7444", "FORGEYARD_ENDPOINTS=http://"+s.subnet+"1:7480")

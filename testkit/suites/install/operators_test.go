@@ -94,7 +94,7 @@ func TestRestoreAcceptsASnapshotFromThePreviousForgeyardVersion(t *testing.T) {
 
 // Backups taken by Forgeyard's seventh version do not record which earlier backup they descend from.
 // After restoring one, the operator must confirm the new backup history once, with --accept.
-func TestRestoredLegacySnapshotNeedsItsHistoryConfirmed(t *testing.T) {
+func TestOperatorMustAcceptTheBackupHistoryAfterRestoringALegacyBackup(t *testing.T) {
 	t.Parallel()
 	s := restoreReleased(t, released.BinaryOf(t, released.Seventh))
 	require.Contains(t, s.run("forgeyard fleet backup"), "another copy")

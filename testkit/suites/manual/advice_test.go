@@ -68,7 +68,7 @@ func textsOfFindings(t *testing.T) (texts []string) {
 	return texts
 }
 
-func TestFindingsSuggestOnlyValidCommands(t *testing.T) {
+func TestDoctorFindingsSuggestOnlyValidCommands(t *testing.T) {
 	tree, checked := commandTree(), 0
 	for _, text := range textsOfFindings(t) {
 		for _, part := range diagnosis.SplitAdvice(text) {

@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/host"
 )
 
-func TestReferenceIsCurrent(t *testing.T) {
+func TestGeneratedReferencePagesAreUpToDate(t *testing.T) {
 	for name, write := range map[string]func(*testing.T, *page){
 		"commands.md": writeCommands, "settings.md": writeSettings, "errors.md": writeErrors, "metrics.md": writeMetrics,
 	} {

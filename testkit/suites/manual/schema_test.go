@@ -217,7 +217,7 @@ func schemaPath(name string) string {
 	return filepath.Join(root, "docs/reference/schemas", name+".json")
 }
 
-func TestSchemasAreCurrent(t *testing.T) {
+func TestGeneratedJSONSchemasAreUpToDate(t *testing.T) {
 	for name, generate := range map[string]func(*testing.T) schema{"build": buildSchema, "service": serviceSchema, "environment": environmentSchema} {
 		text, err := json.MarshalIndent(generate(t), "", " ")
 		require.NoError(t, err)

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestManualHasOnlyOneTableOfReleaseCommits(t *testing.T) {
+func TestManualNamesEachForgeyardVersionsCommitOnlyInTheUpgradeTable(t *testing.T) {
 	upgrades, err := os.ReadFile(filepath.Join(root, "docs/upgrades.md"))
 	require.NoError(t, err)
 	rows := regexp.MustCompile("(?m)^\\| 0\\.\\d+\\.0 \\| `([0-9a-f]+)` \\| \\d+ \\|").FindAllStringSubmatch(string(upgrades), -1)

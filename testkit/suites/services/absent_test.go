@@ -126,7 +126,7 @@ func TestFleetContinuesWithoutAHostThatDies(t *testing.T) {
 	})
 }
 
-func TestRolloutDoesNotReplaceAnUnresponsiveCanaryHost(t *testing.T) {
+func TestRolloutFailsInsteadOfPickingAnotherCanaryIfItsCanaryIsAbsent(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, canary := w.deploy(), w.Hosts[0]

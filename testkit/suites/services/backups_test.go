@@ -64,7 +64,7 @@ func TestBackupAndRestoreWorkWithDebiansRestic(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, _ *runtimes.Runtime) { checkBackups(t) }, runtimes.Podman)
 }
 
-func TestBackupAndRestoreWorkWithTheNewerRestic(t *testing.T) {
+func TestBackupAndRestoreWorkWithARecentResticVersion(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, _ *runtimes.Runtime) {
 		t.Setenv("PATH", newerRestic(t)+":"+os.Getenv("PATH"))
 		checkBackups(t)

@@ -134,7 +134,7 @@ func (m *bucketTeam) requireConcurrent(what string, few, many farbucket.Counts) 
 	require.Less(m.t, many.Sequential, many.Requests/4, "%s: the requests wait for each other", what)
 }
 
-func TestConcurrentRequestsKeepAHighLatencyBucketUsable(t *testing.T) {
+func TestReleaseFilesAreTransferredConcurrentlyToAndFromASlowBucket(t *testing.T) {
 	limits := farbucket.Behavior{Delay: 25 * time.Millisecond, NoConditions: true, WriteInterval: time.Second}
 	m := newBucketTeam(t, fleet.Options{Nodes: 3, Hosts: 1}, limits)
 	limits.Delay = 250 * time.Millisecond

@@ -132,7 +132,7 @@ func TestEnvironmentLifecycleCommandsReachAllHosts(t *testing.T) {
 	})
 }
 
-func TestWorkerAndFileServicesGoLiveOrRevert(t *testing.T) {
+func TestRolloutsOfServicesWithoutAPortGoLiveOrAreReverted(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.set(func(s *model.Settings) { s.Listen = "" })
 		worker := w.try("run: [serve]", model.Live).Version

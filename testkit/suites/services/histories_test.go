@@ -73,7 +73,7 @@ func TestBackupsStayIntactWhenAReplacedServerComesBack(t *testing.T) {
 	})
 }
 
-func TestBackupWorksOnAHostThatIsAheadOfARestoredDatabase(t *testing.T) {
+func TestBackupWorksIfTheHostRunsAVersionThatTheRestoredDatabaseLacks(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)

@@ -98,7 +98,7 @@ func (m *team) requireServed(version string) {
 	}
 }
 
-func TestRealProcessesLoseNoRequest(t *testing.T) {
+func TestRolloutsWithRealProcessesLoseNoRequestUnderFaults(t *testing.T) {
 	m, ctx := newTeam(t, fleet.Options{Fsync: true}, "rollout: {watch: 1s}"), t.Context()
 	const service = "health: {http: /up, steady: 500ms}"
 	live := m.release("", service)

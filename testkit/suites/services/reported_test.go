@@ -28,7 +28,7 @@ func TestFailedCheckOfSecretKeysAppearsInTheActorStatus(t *testing.T) {
 	})
 }
 
-func TestActorStatusShowsAFailedQueryForDeletedEnvironments(t *testing.T) {
+func TestActorStatusReportsAFailingGatewayQueryUntilItSucceeds(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const path = "services/host-links"

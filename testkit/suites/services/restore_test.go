@@ -124,7 +124,7 @@ func TestRestoreWorksAfterLosingBothAHostAndTheFleetDatabase(t *testing.T) {
 	}
 }
 
-func TestFirstRestoreIntoANewEnvironmentUsesTheSourcesVersion(t *testing.T) {
+func TestFirstRestoreNeedsAVersionOnlyIfTheBackupIsFromAnotherProject(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)

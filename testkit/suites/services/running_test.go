@@ -34,7 +34,7 @@ func (w *world) hears(kinds ...release.News) map[release.News]release.Notificati
 	return newest
 }
 
-func TestFailuresAfterTheWatchAreAnnouncedOnce(t *testing.T) {
+func TestEachFailureAfterTheWatchPeriodSendsOneNotification(t *testing.T) {
 	sample.Costly(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()

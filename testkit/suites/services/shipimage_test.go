@@ -216,7 +216,7 @@ func (s *shipShop) checkJobsOfTheGuide() {
 	}
 }
 
-func TestShipWorksWithTheCLIOfThePreviousRelease(t *testing.T) {
+func TestShipWorksWithTheCLIOfThePreviousForgeyardVersion(t *testing.T) {
 	// Inside the test's namespaces, this call only reads the cache. The previous Forgeyard version was compiled before entering them.
 	previous := released.Binary(t)
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {

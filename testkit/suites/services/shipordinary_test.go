@@ -26,7 +26,7 @@ func (m *team) fails(line string) string {
 	return string(out)
 }
 
-func TestOrdinaryImageShipsSafely(t *testing.T) {
+func TestShipHandlesAnImageThatDeclaresAHealthcheckAndAVolume(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		const ship = "forgeyard ship " + production + " --commit none "
 		s := newShipShop(t, rt, fleet.Options{}, "")
@@ -139,7 +139,7 @@ finally: f(45)`},
 		func f(n int) { if key, _ := syscall.Getenv("KEY"); n == 0 { panic("no " + "database at " + key) }; f(n - 1) }; func main() { f(45) }`},
 }
 
-func TestShipShowsTheErrorsOfRealPrograms(t *testing.T) {
+func TestShipShowsTheErrorOutputOfACrashingApplication(t *testing.T) {
 	const secret, ship = "correct-horse-battery", "forgeyard ship " + production + " --commit none"
 	m := newTeam(t, fleet.Options{Nodes: 1, Hosts: 1}, "rollout: {watch: 0s}")
 	m.sh(fmt.Sprintf("umask 077; mkdir -p %s/%s; printf %s >%[1]s/%[2]s/KEY", m.Hosts()[0].SecretsDir(), production, secret))

@@ -55,7 +55,7 @@ func TestShipCreatesAndChangesEnvironmentsOnlyAsAsked(t *testing.T) {
 	})
 }
 
-func TestBackupKeepsThePasswordThatOpensItsSnapshots(t *testing.T) {
+func TestSecretsFileCannotReplaceTheResticPasswordOnceABackupExists(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)

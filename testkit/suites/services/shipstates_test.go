@@ -40,7 +40,7 @@ func TestShipAndEnvVarRequireTheAbsentFlagWhileAHostIsDown(t *testing.T) {
 	})
 }
 
-func TestRestoreBlocksShipAndVariableChangesUntilARedeploy(t *testing.T) {
+func TestOutdatedDatabaseBlocksKeepImageAndVariableChangesUntilARedeploy(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		admin := w.piping("")

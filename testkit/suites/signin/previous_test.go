@@ -23,7 +23,7 @@ import (
 
 const lastWithoutScopes = "aa5b62f"
 
-func TestPreviousReleaseDoesNotWidenATokensScope(t *testing.T) {
+func TestOlderDaemonDoesNotTreatAScopedTokenAsUnrestricted(t *testing.T) {
 	dir, err := os.MkdirTemp("", "fys") // Use a short name, because the paths of Unix sockets below it have a length limit.
 	require.NoError(t, err)
 	defer os.RemoveAll(dir)

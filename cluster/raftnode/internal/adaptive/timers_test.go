@@ -58,7 +58,7 @@ func (o *observed) pass(d time.Duration, confirmed bool) {
 	}
 }
 
-func TestFailedElectionsAreCountedAndForgotten(t *testing.T) {
+func TestFailedElectionCountResetsOnceALeaderIsStable(t *testing.T) {
 	o := newObserved(false)
 	o.pass(time.Hour, false)
 	require.Zero(t, o.FailedElections(), "a node that is cut off sees no election")

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
-func TestReadDatabaseFindsAbsentAndOutdatedModules(t *testing.T) {
+func TestDoctorFindsMissingAndOutdatedSchemaMigrations(t *testing.T) {
 	pg := pgtest.New(t)
 	db, err := store.Open(t.Context(), store.Config{Owner: pg.Owner, App: pg.App, Cluster: cluster.NewClusterID(), Name: "test"})
 	require.NoError(t, err)

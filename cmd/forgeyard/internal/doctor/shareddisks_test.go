@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 )
 
-func TestSharedDiskHasOneAlarm(t *testing.T) {
+func TestFullDiskSharedBySeveralComponentsRaisesOnlyOneAlarm(t *testing.T) {
 	const size, both = 40 << 30, codeDisk + codeStoreSpace
 	for name, c := range map[string]struct {
 		storeID string

@@ -74,7 +74,7 @@ func TestDoctorWarnsIfAllAgentsShareAMachine(t *testing.T) {
 	require.Empty(t, singlePoints(in))
 }
 
-func TestDoctorFindsTheStoresFileServerInTheMountTable(t *testing.T) {
+func TestDoctorFindsWhichServerHoldsTheArtifactStore(t *testing.T) {
 	const mounts = `/dev/vda1 / ext4 rw 0 0
 systemd-1 /srv/store autofs rw 0 0
 10.0.0.1:/export /srv/store nfs4 rw 0 0

@@ -84,7 +84,7 @@ func TestResumedRestoreMentionsThatANewerSnapshotExists(t *testing.T) {
 	})
 }
 
-func TestReplacingBackupKeysWarnsIfTheDaemonsShareThem(t *testing.T) {
+func TestChangingBackupS3KeysWarnsIfTheArtifactStoreStillUsesTheOldKeys(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		keys := func(id string) (r setup.Recovery) {
 			r.Secrets = map[string]string{"AWS_ACCESS_KEY_ID": id, "AWS_SECRET_ACCESS_KEY": id + "-secret"}

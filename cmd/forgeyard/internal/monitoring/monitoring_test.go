@@ -39,7 +39,7 @@ func TestPromtoolAcceptsTheDocumentedScrapeConfiguration(t *testing.T) {
 	require.NoError(t, err, "make e2e installs promtool\n%s", out)
 }
 
-func TestEveryAlertFires(t *testing.T) {
+func TestEveryPrometheusAlertHasAPassingRuleTest(t *testing.T) {
 	out, err := exec.Command(findPromtool(t), "test", "rules", "rules_test.yaml").CombinedOutput()
 	require.NoError(t, err, "make e2e installs promtool\n%s", out)
 

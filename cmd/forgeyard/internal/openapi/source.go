@@ -9,7 +9,7 @@ import (
 	"sync"
 )
 
-//go:generate go test -run TestGeneratedSourceJSONMatchesTheGoTypes . -update
+//go:generate go test -run TestGeneratedTypeDescriptionsMatchTheGoTypes . -update
 //go:embed source.json
 var sourceFile []byte
 

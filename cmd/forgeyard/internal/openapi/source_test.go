@@ -28,7 +28,7 @@ var documentPackages = []string{
 // openSets lists the string types that can have other values than their declared constants.
 var openSets = []string{"cluster/access.Permission", "roles/source/model.RefPattern"}
 
-func TestGeneratedSourceJSONMatchesTheGoTypes(t *testing.T) {
+func TestGeneratedTypeDescriptionsMatchTheGoTypes(t *testing.T) {
 	const root = "../../../../"
 	all := map[string]source{}
 	for _, pattern := range documentPackages {

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAdviceOnConnectionsFitsThePostgresLimit(t *testing.T) {
+func TestConnectionShortageAdviceSaysWhichLimitToChange(t *testing.T) {
 	for budget, want := range map[Budget]string{
 		{Available: 97, Daemons: 3, PerDaemon: 25}: "",
 		{Available: 22, Daemons: 1, PerDaemon: 22}: "",

@@ -101,7 +101,7 @@ func TestCIJobSuggestsARunnerOnAnArchitectureMismatch(t *testing.T) {
 	}
 }
 
-func TestCIJobNeedsOnlyATokenViaTheConsoleHostname(t *testing.T) {
+func TestCIJobNeedsNoCACertificateIfItConnectsThroughTheConsoleDomain(t *testing.T) {
 	for _, system := range []CISystem{GitHub, GitLab} {
 		c := plainJob(system)
 		c.Console = "console.example.org"

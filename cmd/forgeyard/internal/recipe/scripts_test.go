@@ -113,7 +113,7 @@ func TestPatroniRecipeChecksAllMachinesBeforeChangingAny(t *testing.T) {
 
 func TestPatroniRecipeRefusesUnsupportedSystemsAndVersions(t *testing.T) {
 	const debian13 = "PRETTY_NAME=\"Debian GNU/Linux 13 (trixie)\"\nID=debian\nVERSION_ID=\"13\"\n"
-	// Only Debian has apt-cache and dpkg. TestDebian12 and TestPatroniRecipe of testkit/suites/hosts use the real ones.
+	// Only Debian has apt-cache and dpkg. TestDebian12SupportsTheOneServerGuide and TestPatroniRecipeSurvivesALateAddressAndLongAbsences of testkit/suites/hosts use the real ones.
 	const check = `apt-cache() { if [ "$2" = patroni ]; then cat ../policy; else echo '  Candidate: 17.6-1'; fi; }
 dpkg() { printf '%s\n' "$4" "$2" | sort -CV; }
 bash machine/check.sh 10.0.0.11 new ../os-release`

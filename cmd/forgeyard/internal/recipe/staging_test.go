@@ -139,7 +139,7 @@ func TestStagingRecipeRefusesBadInput(t *testing.T) {
 	}
 }
 
-func TestStagingRefillRefusesFilesThatReferToProduction(t *testing.T) {
+func TestStagingScriptRefusesSettingsThatPointAtProduction(t *testing.T) {
 	// This fake forgeyard simulates a fleet with the three original environments, and records every command that would change something.
 	const fleet = `forgeyard() { case "$1 $2" in
 	"env list") printf 'environment/%s/production\n' shop db redis ;;

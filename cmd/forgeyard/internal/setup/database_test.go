@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestDatabaseRolesKeepTheSuffixThatAPoolerNeeds(t *testing.T) {
+func TestDatabaseLoginsKeepTheTenantSuffixForAConnectionPooler(t *testing.T) {
 	for role, want := range map[string]string{"postgres": ".project", "postgres.project": "", "": ""} {
 		require.Equal(t, want, tenantOf(&pgconn.Config{Host: "db", User: "postgres.project"}, role))
 	}

@@ -66,7 +66,7 @@ func FuzzRecovery(f *testing.F) {
 	})
 }
 
-func TestArchiveOpensOnlyWithItsKey(t *testing.T) {
+func TestFleetFolderArchiveDecryptsOnlyWithItsRecoveryKey(t *testing.T) {
 	f, r, elsewhere, out := Fleet{Dir: t.TempDir()}, someRecovery(t), t.TempDir(), t.TempDir()
 	require.NoError(t, os.Symlink(elsewhere, pkiDir(f.Dir)))
 	kept := map[string]bool{"pki/ca.key": true, "hosts/a/daemon/node.key": true, "fleet.yaml": true, "hosts/a/forgeyard": false, "data/raft": false}

@@ -69,7 +69,7 @@ func (n *flakyNotes) RemoveNote(ctx context.Context, name string) error {
 	return n.WriteNote(ctx, name, nil)
 }
 
-func TestFollowerConfirmsBucketUseDespiteAFailedRead(t *testing.T) {
+func TestRaftFollowerAnswersTheBucketInUseCheckDespiteAFailedRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		notes := &flakyNotes{notes: map[string][]byte{}}
 		follower := &Keeper{

@@ -190,7 +190,7 @@ func TestOnlyTheStoresOwnerCollectsGarbage(t *testing.T) {
 
 // The previous Forgeyard version did not record which cluster owns an artifact store, and its daemons
 // cannot be asked. A recovered copy of the cluster must still not delete from such a store.
-func TestRecoveredClusterCannotDeleteFromALegacyStore(t *testing.T) {
+func TestRecoveredClusterCannotDeleteFromAnArtifactStoreWithoutAnOwner(t *testing.T) {
 	t.Parallel()
 	ctx, id, dir := t.Context(), cluster.NewClusterID(), t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "cluster"), []byte(id.String()+"\n"), 0o600))
@@ -201,7 +201,7 @@ func TestRecoveredClusterCannotDeleteFromALegacyStore(t *testing.T) {
 	require.NoError(t, newSite(t, id, "file://"+dir, false).open().Owns(ctx), "the upgraded site names itself")
 }
 
-func TestDatabaseTakesOwnershipOfAnEmptyArtifactStoreOnlyOnce(t *testing.T) {
+func TestUnexpectedlyEmptyArtifactStoreIsRefusedUntilRecoveryIsConfirmed(t *testing.T) {
 	for name, history := range map[string]string{
 		"this release":         "UPDATE coordination.content_store SET had_store = true",
 		"the previous release": `INSERT INTO forge.releases (project, version, files, created_by) VALUES ('app', '1', '[{}]', 'test')`,

@@ -61,7 +61,7 @@ func TestOrdinaryTokenUseIsNeverRateLimited(t *testing.T) {
 	}
 }
 
-func TestGuessesInProgressCountTowardsTheRateLimit(t *testing.T) {
+func TestTokenChecksInProgressCountTowardsTheRateLimit(t *testing.T) {
 	var g Guesses
 	now := time.Now()
 	for i := range Burst + 1 {

@@ -191,7 +191,7 @@ func TestNodeRefusesALatePrepareAfterARollback(t *testing.T) {
 	require.True(t, r.Report().Ready)
 }
 
-func TestNodeResolvesAnExpiredDeploymentFromTheDatabase(t *testing.T) {
+func TestNodeReadsTheOutcomeOfAnExpiredDeploymentFromTheDatabase(t *testing.T) {
 	committed := []Method{Apply, Verify, Commit}
 	for name, c := range map[string]struct {
 		calls            []Method

@@ -22,7 +22,7 @@ func one(code []byte, deadline time.Duration) []loader.Module {
 	return []loader.Module{{Name: "hook.x", Code: code, Memory: 1 << 20, Deadline: deadline}}
 }
 
-func TestClosingABundleKeepsSharedModulesUsable(t *testing.T) {
+func TestModuleSharedByTwoBundlesStaysUsableWhenOneIsClosed(t *testing.T) {
 	host, code := wasmhost.New(wasmhost.Config{}), deploytest.Answering(`{"a":1}`)
 	first, err := host.Load(t.Context(), one(code, time.Minute))
 	require.NoError(t, err)
@@ -44,7 +44,7 @@ func TestClosingABundleKeepsSharedModulesUsable(t *testing.T) {
 	require.ErrorContains(t, err, "could not allocate 1048576 bytes")
 }
 
-func TestFailedCallsNameTheirCauseEveryTime(t *testing.T) {
+func TestEveryFailedModuleCallReportsItsTrapOrTimeout(t *testing.T) {
 	for cause, modules := range map[string][]loader.Module{
 		"it trapped: wasm error: unreachable": one(deploytest.Trapping(), time.Minute),
 		"ran past its deadline of 11ms":       one(deploytest.Recursing(), 11*time.Millisecond),

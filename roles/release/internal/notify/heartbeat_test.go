@@ -27,7 +27,7 @@ func TestHeartbeatFailsIfTheMonitorDoesNotKnowItsURL(t *testing.T) {
 	}
 }
 
-func TestOnlyALongFullMaintenanceStopsTheHeartbeat(t *testing.T) {
+func TestMonitoringHeartbeatStopsOnlyAfterAnHourOfFullMaintenance(t *testing.T) {
 	v := fsm.View{Maintenance: fsm.FullMaintenance, MaintenanceNote: fsm.MaintenanceNote{Since: fsm.UnixMilli(start.UnixMilli())}}
 	require.False(t, silencedTooLong(v, start.Add(59*time.Minute)))
 	require.True(t, silencedTooLong(v, start.Add(61*time.Minute)))

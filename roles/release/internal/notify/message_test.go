@@ -38,7 +38,7 @@ func TestMarkupInTitlesIsEscaped(t *testing.T) {
 	require.Less(t, utf8.RuneCountInString(text), 2000)
 }
 
-func TestEscapedCommandsInMessagesKeepTheirShellArguments(t *testing.T) {
+func TestEscapingACommandForChatDoesNotChangeItsShellArguments(t *testing.T) {
 	arguments := func(command string) string {
 		out, err := exec.Command("sh", "-fc", `printf '[%s]' `+command).Output()
 		require.NoError(t, err)

@@ -11,7 +11,7 @@ import (
 
 // The environment must have no duplicate names, because shells and Go programs resolve them differently. A job must also
 // not override the variable by which the agent finds its processes.
-func TestEnvironmentHasNoDuplicateNames(t *testing.T) {
+func TestJobEnvironmentVariablesHaveNoDuplicateNames(t *testing.T) {
 	env := Environment(Task{
 		Lease: "the-lease", Dir: "/job", Home: "/job/home",
 		Env: map[string]string{"HOME": "/root", "PATH": "/bin", "FORGEYARD_LEASE": "another", "OWN": "a=b"},

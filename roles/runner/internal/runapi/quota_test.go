@@ -75,7 +75,7 @@ func TestQueueLimitCheckRespectsTheCallersDeadline(t *testing.T) {
 	})
 }
 
-func TestQueueLimitCheckDoesNotCacheACallersCancellation(t *testing.T) {
+func TestCancellingOneQueueLimitCheckDoesNotFailAConcurrentOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := &counting{}
 		db.hangs.Store(true)

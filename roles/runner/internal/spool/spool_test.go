@@ -32,7 +32,7 @@ func TestLoggingResumesAfterAFullDisk(t *testing.T) {
 }
 
 // If the disk has no room even for the notice about dropped output, the notice is written later: before the next output, or at the end of the log.
-func TestFullDiskOnlyDelaysTheDroppedOutputNotice(t *testing.T) {
+func TestNoticeOfDroppedOutputIsWrittenOnceTheDiskHasSpaceAgain(t *testing.T) {
 	space := NewSpace(t.TempDir(), wire.MaxLog, 0)
 	s := New(space.dir, "l1", 0, space)
 	require.NoError(t, s.Create())

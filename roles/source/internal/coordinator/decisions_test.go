@@ -40,7 +40,7 @@ func TestChangedRefsAreDetected(t *testing.T) {
 	}
 }
 
-func TestBuildResultFollowsItsJobs(t *testing.T) {
+func TestBuildResultIsComputedFromTheStatesOfItsJobs(t *testing.T) {
 	passed, failed := job{Name: "lint", State: runner.JobSucceeded}, job{Name: "test", State: runner.JobFailed}
 	cancelled := job{Name: "image", State: runner.JobCancelled, Reason: "by operator"}
 	for name, c := range map[string]struct {

@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/secret/model"
 )
 
-func TestUnusedSecretHintSkipsBackupAndSitePasswords(t *testing.T) {
+func TestHintNeverSuggestsPassingBackupOrSitePasswordsToTheService(t *testing.T) {
 	for name, passes := range map[string]bool{
 		"API_KEY": true, "DB_PASSWORD": true, "SITE_URL": true, "STAGING_DB_PASSWORD": true,
 		"SITE_PASSWORD": false, "SITE_PW": false, "SHOP_SITE_PASSWORD": false, "BASIC_AUTH_PASS": false, "staging_password": false,

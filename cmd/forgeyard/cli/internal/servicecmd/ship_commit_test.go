@@ -98,7 +98,7 @@ func TestShipInACIJobRecordsTheCheckedOutCommit(t *testing.T) {
 	expect(newest, "the workspace has another repository")
 }
 
-func TestShipRefusesOnlyAnOlderPipelineOfAnotherCommit(t *testing.T) {
+func TestShipRefusesAnOlderCIPipelineUnlessItHasTheLiveCommit(t *testing.T) {
 	plan := release.ShipmentPlan{Current: []release.CommittedVersion{{Commit: release.Commit{ID: "live", Pipeline: 10, Repository: "shop"}}}}
 	for commit, refused := range map[release.Commit]bool{
 		{ID: "old", Pipeline: 9, Repository: "shop"}:  true,

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPollingBacksOffAfterSlowReadsOnlyInALongWait(t *testing.T) {
+func TestPollingSlowsDownAfterTheFirstSecondOfWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const read = 100 * time.Millisecond
 		p := NewQuickPace()

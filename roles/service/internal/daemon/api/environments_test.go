@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestNumericParametersAcceptTheSameValuesAsEarlierReleases(t *testing.T) {
+func TestNumericQueryParametersStayBackwardCompatible(t *testing.T) {
 	read := func(text string) (int, error) {
 		return number(httptest.NewRequest(http.MethodGet, "/?limit="+url.QueryEscape(text), nil), "limit", 50, 100)
 	}

@@ -23,7 +23,7 @@ type releasedRequest struct {
 	Query             *model.LogQuery     `cbor:",omitempty"`
 }
 
-func TestRequestsToHostsAreEncodedAsInEarlierReleases(t *testing.T) {
+func TestEncodingOfRequestsToHostsStaysBackwardCompatible(t *testing.T) {
 	query, stream := &model.LogQuery{Grep: "x"}, wire.StreamRequest{Command: "c", After: 3}
 	for _, c := range []struct {
 		request  wire.Request

@@ -191,7 +191,7 @@ func TestDoctorReportsAHostAsASinglePointOfFailure(t *testing.T) {
 	}
 }
 
-func TestWhatIfAccountsForSameHostDependencies(t *testing.T) {
+func TestHostLossPredictionAccountsForDependenciesOnTheSameHost(t *testing.T) {
 	used, user := healthy(), healthy()
 	used.Name, used.Live.Selector = "api/live", []string{"api"}
 	user.Live.Revision.Uses, user.Live.Progress.Addresses = map[string]string{"api": used.Name}, map[string]string{"api": wire.OwnCopyAddress("7000")}

@@ -87,7 +87,7 @@ func TestUnresponsiveCanaryDelaysTheRolloutAndThenRevertsIt(t *testing.T) {
 	}
 }
 
-func TestStoppingCanaryIsReplacedWithoutASecondMigration(t *testing.T) {
+func TestRolloutReplacesAStoppingCanaryHostWithoutRerunningTheBeforeHook(t *testing.T) {
 	p := newTestPlanner()
 	r := p.startIn(model.Soak)
 	r.Progress.Applying, r.Policy, r.Revision.Service.Before = 1, model.Policy{Absent: 1, Canary: 1, Soak: model.Duration(time.Minute)}, []string{"./migrate"}

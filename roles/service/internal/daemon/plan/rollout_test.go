@@ -121,7 +121,7 @@ func TestRolloutRunsThePhasesThatItsPolicyRequires(t *testing.T) {
 	}
 }
 
-func TestSingleHostRolloutRequestsItsChecksOnePhaseEarly(t *testing.T) {
+func TestSingleHostRolloutAppliesAndVerifiesInOneOrderUnlessItSoaks(t *testing.T) {
 	for name, c := range map[string]struct {
 		change         func(*record.Rollout)
 		orders, stored string

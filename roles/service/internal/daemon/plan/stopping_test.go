@@ -18,7 +18,7 @@ func (p *planner) beginStop(i int) {
 	p.hosts[h.Name] = *h
 }
 
-func TestRolloutSkipsAStoppingHostOnlyIfItCanSpareIt(t *testing.T) {
+func TestRolloutSkipsAStoppingHostOnlyIfItsPolicyAllowsAbsentHosts(t *testing.T) {
 	for name, c := range map[string]struct {
 		phase, wantPhase model.Phase
 		host, allowed    int

@@ -104,7 +104,7 @@ func TestBackupWaitsForAMigrationAndRecordsTheNewVersion(t *testing.T) {
 	})
 }
 
-func TestBackupReportsLongDowntimeAndYieldsToARollout(t *testing.T) {
+func TestBackupThatStopsTheServiceWarnsIfSlowAndIsCancelledByARollout(t *testing.T) {
 	withHome(t, model.BackupSteps{Stop: true}, func(t *testing.T, f *fixture) {
 		var problem string
 		f.onBackup = func(c restic.Contents) error {
@@ -121,7 +121,7 @@ func TestBackupReportsLongDowntimeAndYieldsToARollout(t *testing.T) {
 	})
 }
 
-func TestBackupSizeWarningPersistsEvenIfTheFleetCannotStoreIt(t *testing.T) {
+func TestHostKeepsReportingAShrunkenBackupWithoutHelpFromTheDaemons(t *testing.T) {
 	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
 		f.backUp()
 		f.write("rows/table", "")
@@ -135,7 +135,7 @@ func TestBackupSizeWarningPersistsEvenIfTheFleetCannotStoreIt(t *testing.T) {
 	})
 }
 
-func TestAcceptFlagResolvesAnUnreportedBackupHistoryFork(t *testing.T) {
+func TestAcceptFlagClearsTheWarningAboutBackupsFromAnotherFleetCopy(t *testing.T) {
 	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
 		// Simulate a backup taken by a copy of the fleet that was restored for testing.
 		f.settings.Origin = restic.Origin{Fleet: "ours", Generation: 2, Number: 1}

@@ -38,7 +38,7 @@ func TestHomeHostStartsNothingIfOneVolumeIsMissing(t *testing.T) {
 	})
 }
 
-func TestMoveRereadsAllFilesAndDetectsAnUncleanStop(t *testing.T) {
+func TestMovingVolumesRereadsAllFilesAndFailsIfTheServiceWasKilled(t *testing.T) {
 	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
 		step := func(h wire.Handover) *wire.HandoverReport {
 			f.Follow(&wire.Order{Handover: &h}, "")
@@ -118,7 +118,7 @@ func TestRestoreOfAnUnsuitableSnapshotIsRefused(t *testing.T) {
 	}
 }
 
-func TestVolumeIsLostOnlyIfEmptiedWhileItsServiceIsStopped(t *testing.T) {
+func TestEmptyVolumeBlocksStartupOnlyIfEmptiedWhileTheServiceWasStopped(t *testing.T) {
 	for stopped, want := range map[bool]home.Runs{false: home.Service, true: home.Nothing} {
 		withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
 			if stopped {

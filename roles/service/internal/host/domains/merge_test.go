@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestHostKeepsANewerCertificate(t *testing.T) {
+func TestHostKeepsItsCertificateIfARestoredDatabaseOffersAnOlderOne(t *testing.T) {
 	now := time.Now()
 	day := func(n int) time.Time { return now.AddDate(0, 0, n) }
 	// stored returns a domain with a 90-day certificate that was issued and stored on the given day.

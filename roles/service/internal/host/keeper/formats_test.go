@@ -28,7 +28,7 @@ func requireSameBytes[T any](t *testing.T, name string) {
 	require.Equal(t, string(released), string(written)+"\n")
 }
 
-func TestReleasedJSONFormatsRoundTripUnchanged(t *testing.T) {
+func TestJSONFromEarlierForgeyardVersionsRoundTripsUnchanged(t *testing.T) {
 	requireSameBytes[state](t, "state.json")
 	requireSameBytes[home.Record](t, "home.json")
 	requireSameBytes[wire.Order](t, "order.json")

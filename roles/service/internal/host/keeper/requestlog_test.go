@@ -17,7 +17,7 @@ type fixedSecrets map[string]string
 
 func (s fixedSecrets) Values(model.Revision) (map[string]string, error) { return s, nil }
 
-func TestSecretsInPathsAreMasked(t *testing.T) {
+func TestRequestLogMasksSecretsInURLPaths(t *testing.T) {
 	r := recorder{masks: &process.Runner{Secrets: fixedSecrets{"TOKEN": "c2Vj/cmV0+==", "QUOTED": `say"when`}}}
 	r.masks.LearnSecrets(wire.Instance{})
 	for path, want := range map[string]string{

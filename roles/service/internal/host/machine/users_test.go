@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 )
 
-func TestServiceRunsAsTheDataOwnerUnlessAContainerChangedIt(t *testing.T) {
+func TestServiceUserFollowsAChownByTheOperatorButNotByAContainer(t *testing.T) {
 	own, account := owner{firstUser, firstUser}, owner{1000, 1000}
 	for name, c := range map[string]struct {
 		record      userRecord

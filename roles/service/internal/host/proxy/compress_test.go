@@ -66,7 +66,7 @@ func decodedText(t *testing.T, res *http.Response) string {
 	return string(text)
 }
 
-func TestCompressionKeepsValidatorsAndRangesCorrect(t *testing.T) {
+func TestCompressionKeepsETagsAndRangeRequestsCorrect(t *testing.T) {
 	ask := compressing(t, func(w http.ResponseWriter, req *http.Request) {
 		w.Header().Set("ETag", `"v1"`)
 		http.ServeContent(w, req, "page.html", time.Time{}, strings.NewReader(longText))
@@ -108,7 +108,7 @@ func TestCompressionKeepsValidatorsAndRangesCorrect(t *testing.T) {
 	}
 }
 
-func TestUnsuitableResponsesAreNotCompressed(t *testing.T) {
+func TestResponseIsNotCompressedIfItsTypeSizeOrHeadersRuleItOut(t *testing.T) {
 	cases := []http.Header{
 		{"Content-Type": {"image/png"}}, {"Content-Type": {"application/grpc+json"}}, {"Content-Type": nil}, {"Content-Encoding": {"br"}},
 		{"Cache-Control": {"no-cache, No-Transform"}}, {"X-Accel-Buffering": {"no"}}, {"Content-Digest": {"sha-256=:x:"}}, {"Content-Length": {"900"}},

@@ -94,7 +94,7 @@ func TestRequestReachesOnlyItsOwnSite(t *testing.T) {
 	}
 }
 
-func TestStaticFilesHaveValidatorsAndRanges(t *testing.T) {
+func TestStaticFilesSupportETagsAndRangeRequests(t *testing.T) {
 	router := twoSites(t).environment("shop/production")
 	ask := func(name, value string) *httptest.ResponseRecorder {
 		req, w := httptest.NewRequest(http.MethodGet, "/assets/new.js", nil), httptest.NewRecorder()

@@ -192,7 +192,7 @@ func TestAccessRulesTrustOnlyConfiguredBalancers(t *testing.T) {
 	require.Equal(t, http.StatusForbidden, visitFrom(r, stranger, "/", "X-Forwarded-For", office).Code)
 }
 
-func TestMaintenancePageIsBehindTheAccessRule(t *testing.T) {
+func TestMaintenancePageIsShownOnlyToVisitorsWhoPassTheAccessRule(t *testing.T) {
 	maintenance := &wire.Maintenance{Addresses: []string{stranger}, RetryAfter: 2 * time.Minute, Page: "<p>Back soon"}
 	_, r := guarded(t, wire.Rules{Access: &wire.Access{Addresses: []string{office}}, Maintenance: maintenance})
 	require.Equal(t, http.StatusForbidden, visitFrom(r, stranger, "/").Code)

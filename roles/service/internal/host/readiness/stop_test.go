@@ -22,7 +22,7 @@ type rarelyChecked struct {
 
 func (p *rarelyChecked) Visits() routes.Visits { return routes.Visits{Checks: p.checks} }
 
-func TestConfiguredShutdownWaitAppliesWithoutARecentBalancerCheck(t *testing.T) {
+func TestStoppingHostHonoursBalancerWaitEvenWithoutARecentHealthCheck(t *testing.T) {
 	const wait = 150 * time.Second
 	for name, c := range map[string]struct {
 		state            wire.CopyState

@@ -124,7 +124,7 @@ func TestDaemonReceivesOnlyTheVerifiedClientAddress(t *testing.T) {
 	}
 }
 
-func TestRequestSkipsDaemonsThatCannotServe(t *testing.T) {
+func TestConsoleProxySkipsDeadFrozenAndImpostorDaemons(t *testing.T) {
 	s, other := newSite(t, model.Balancers{}), newSite(t, model.Balancers{})
 	leak := func(http.ResponseWriter, *http.Request) { t.Error("an impostor has received a request") }
 	stranger, renamed := other.daemon("", leak), s.daemon("", leak)
