@@ -127,8 +127,8 @@ func TestFinalBackupRequiresHostsToConfirmTheStop(t *testing.T) {
 	shop.Data.Backup = &service.BackupStatus{Fork: "a rehearsal"}
 	require.ErrorContains(t, CheckOneHistory([]service.Environment{shop}, ""), "another copy of the fleet")
 	require.NoError(t, CheckStillStopped([]service.Environment{shop, {Name: "new"}}, map[string]string{"shop": "stop"}))
-	require.ErrorContains(t, CheckStillStopped([]service.Environment{shop}, map[string]string{"shop": "an earlier stop"}), "started shop meanwhile")
-	require.ErrorContains(t, CheckStillStopped([]service.Environment{shop, at("blog", "")}, map[string]string{"shop": "stop"}), "started blog meanwhile")
+	require.ErrorContains(t, CheckStillStopped([]service.Environment{shop}, map[string]string{"shop": "an earlier stop"}), "started shop again")
+	require.ErrorContains(t, CheckStillStopped([]service.Environment{shop, at("blog", "")}, map[string]string{"shop": "stop"}), "started blog again")
 }
 
 func TestOldServerIsUninstalledOnlyAfterItHasBeenReplaced(t *testing.T) {
