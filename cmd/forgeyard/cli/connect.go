@@ -53,7 +53,7 @@ func (a *app) connect(ctx context.Context, given string) (err error) {
 		return err
 	}
 	if replaced != "" {
-		a.Note("forgeyard commands now connect to this fleet instead of the fleet of %s", replaced)
+		a.Note("your commands now connect to this fleet instead of the fleet of %s", replaced)
 	}
 	if names := a.Overrides(); names != nil {
 		a.Note("warning: this shell's variables take precedence until you run: unset %s", strings.Join(names, " "))

@@ -56,7 +56,7 @@ func (f *fleetApp) noteOtherCommand(image []byte) {
 		return
 	}
 	if command, err := os.ReadFile(path); err == nil && !bytes.Equal(command, image) {
-		f.Note("note: the forgeyard command in your PATH, %s, differs from the fleet's binary; replace it unless it is the same Forgeyard version", path)
+		f.Note("note: the Forgeyard binary in your PATH, %s, differs from the fleet's binary; replace it unless it is the same Forgeyard version", path)
 	}
 }
 

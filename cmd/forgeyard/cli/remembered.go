@@ -22,7 +22,7 @@ func (a *app) rememberFleet(dir string) {
 	case err != nil:
 		a.Note("warning: the fleet could not be saved as the default for later commands, so in each shell run \". %s/env\": %v", render.Path(dir), err)
 	case before != "" && before != dir:
-		a.Note("forgeyard commands now connect to this fleet instead of the fleet of %s; to change that, edit %s", before, file)
+		a.Note("your commands now connect to this fleet instead of the fleet of %s; to change that, edit %s", before, file)
 	case before == "" && os.Geteuid() == 0 && a.IO.Getenv("SUDO_USER") != "":
 		a.Note("the connection to the fleet was saved for the user root, so run the next commands as root too")
 	}

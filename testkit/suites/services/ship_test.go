@@ -314,7 +314,7 @@ func TestConcurrentShipsSucceedOnlyIfTheirVersionStaysLive(t *testing.T) {
 				w.serve(versions[winner], w.Hosts...)
 				require.Zero(t, codes[winner])
 				require.Equal(t, 1, codes[1-winner])
-				require.Regexp(t, "was replaced before its watch period was over|ended as superseded|the channel has moved on", outs[1-winner])
+				require.Regexp(t, "was replaced before its watch period was over|state (is )?superseded|the channel has moved on", outs[1-winner])
 			}
 		}
 	})

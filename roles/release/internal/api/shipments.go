@@ -49,7 +49,7 @@ func sendProgram(w http.ResponseWriter, r *http.Request) error {
 	asked := r.URL.Query().Get("arch")
 	if cmp.Or(map[string]string{"x86_64": "amd64", "aarch64": "arm64"}[asked], asked, runtime.GOARCH) != runtime.GOARCH {
 		return access.ErrNotFound.Because("this daemon has a Forgeyard binary only for %s, and not for %.40q", runtime.GOARCH, asked).
-			Hinted("use a CI runner with the daemon's architecture, or install forgeyard on the runner")
+			Hinted("use a CI runner with the daemon's architecture, or install Forgeyard on the runner")
 	}
 	program, err := os.Open("/proc/self/exe") // Open the running binary itself, which works even after an upgrade has replaced its file.
 	if err != nil {

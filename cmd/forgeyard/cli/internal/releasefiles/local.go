@@ -112,7 +112,7 @@ func (s *Shipment) readLocal(ctx context.Context, a *shell.App, name string, pro
 			return files, err
 		}
 		if !a.Structured() {
-			a.Note("reading the whole image with %s save, because pushing the image directly to forgeyard failed: %v", image.program, err)
+			a.Note("reading the whole image with %s save, because pushing the image directly to Forgeyard failed: %v", image.program, err)
 		}
 	}
 	return s.spool.save(ctx, image)
