@@ -117,12 +117,12 @@ func (f *fleetApp) resumeAfterLastBackup(ctx context.Context, yes bool) error {
 	return f.done(in.Folder.Hosts, text)
 }
 
-func (f *fleetApp) removeHere(ctx context.Context, yes bool) error {
+func (f *fleetApp) removeHere(ctx context.Context, yes, force bool) error {
 	_, move, err := f.openMove()
 	if err != nil {
 		return err
 	}
-	retirement, err := move.PlanRetirement(ctx)
+	retirement, err := move.PlanRetirement(ctx, force)
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 func (f *fleetApp) removeCommand() *cobra.Command {
-	var lost, all, here, yes bool
+	var lost, all, here, force, yes bool
 	c := &cobra.Command{
 		Use: "remove MACHINE | remove --all | remove --here", Short: "Take a machine out of the fleet, and uninstall it", Args: shell.Args(0, 1, "MACHINE"),
 		Long: "Take a machine out of the cluster, revoke its certificates, and delete Forgeyard's units, users, keys and data there. " +
@@ -24,7 +24,10 @@ func (f *fleetApp) removeCommand() *cobra.Command {
 				return shell.Usagef("leave one of them out", "--here means this machine, and takes no MACHINE")
 			}
 			if here {
-				return f.removeHere(c.Context(), yes)
+				return f.removeHere(c.Context(), yes, force)
+			}
+			if force {
+				return shell.Usagef("leave it out", "--force applies only to --here")
 			}
 			if all == (len(named) == 1) || all && lost {
 				return shell.Usagef("usage: forgeyard fleet remove MACHINE [--lost], or forgeyard fleet remove --all", "name one MACHINE, or give --all")
@@ -70,6 +73,7 @@ func (f *fleetApp) removeCommand() *cobra.Command {
 	c.Flags().BoolVar(&lost, "lost", false, "the machine is permanently gone; do not contact it")
 	c.Flags().BoolVar(&all, "all", false, "uninstall every machine, which ends the fleet")
 	c.Flags().BoolVar(&here, "here", false, "uninstall only this machine, whose fleet has moved to another server")
+	c.Flags().BoolVar(&force, "force", false, "with --here: uninstall even if the backups cannot confirm the restore on the new server")
 	c.Flags().BoolVar(&yes, "yes", false, "do not ask")
 	c.MarkFlagsMutuallyExclusive("here", "all")
 	c.MarkFlagsMutuallyExclusive("here", "lost")

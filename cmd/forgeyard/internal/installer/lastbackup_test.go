@@ -242,7 +242,7 @@ func TestFailedDatabaseRestoreBlocksOnlyDependentEnvironments(t *testing.T) {
 func TestLocalUninstallRequiresACompletedRestoreElsewhere(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		w.machines[machine.Here] = w.machines["a"]
-		refusal := func() error { _, err := w.move(dir).PlanRetirement(t.Context()); return err }
+		refusal := func() error { _, err := w.move(dir).PlanRetirement(t.Context(), false); return err }
 		require.ErrorContains(t, refusal(), "this machine is still a")
 		delete(w.machines, machine.Here)
 		require.NoError(t, w.takeLastBackup(t.Context(), dir))
@@ -265,10 +265,25 @@ func TestLocalUninstallRequiresACompletedRestoreElsewhere(t *testing.T) {
 
 		w.broken["db/live"] = false
 		require.NoError(t, restore())
-		retirement, err := w.move(dir).PlanRetirement(t.Context())
+		retirement, err := w.move(dir).PlanRetirement(t.Context(), false)
 		require.NoError(t, err)
 		require.NoError(t, w.move(dir).Retire(t.Context(), retirement))
 		require.Equal(t, []string{"uninstall " + machine.Here}, w.changes)
+	})
+}
+
+func TestLocalUninstallNeedsForceIfTheBackupsCannotBeRead(t *testing.T) {
+	withApps(t, func(t *testing.T, w *memory, dir string) {
+		require.NoError(t, w.takeLastBackup(t.Context(), dir))
+		w.machines[machine.Here] = w.machines["a"]
+		move := w.move(dir)
+		require.NoError(t, os.Remove(move.in.Folder.Backup().RecoveryFile()))
+
+		_, err := move.PlanRetirement(t.Context(), false)
+		require.ErrorContains(t, err, "the backup repository cannot be read")
+		retirement, err := move.PlanRetirement(t.Context(), true)
+		require.NoError(t, err)
+		require.Contains(t, retirement.Lines[1], "the restore on the new server was not checked")
 	})
 }
 

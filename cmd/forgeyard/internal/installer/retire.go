@@ -21,7 +21,8 @@ type Retirement struct {
 }
 
 // PlanRetirement inspects this machine before Forgeyard is uninstalled from it. It returns an error if the fleet may still depend on the machine.
-func (m *Move) PlanRetirement(ctx context.Context) (r Retirement, err error) {
+// If force is set, it accepts a restore that the backups cannot confirm, but never one that they show to be missing or unfinished.
+func (m *Move) PlanRetirement(ctx context.Context, force bool) (r Retirement, err error) {
 	state, err := m.in.Machines.Inspect(ctx, machine.Here, nil)
 	if err != nil {
 		return r, errHost.Because("this machine cannot be inspected: %v", err).Hinted("run the command as root, or as a user who may use sudo")
@@ -33,8 +34,10 @@ func (m *Move) PlanRetirement(ctx context.Context) (r Retirement, err error) {
 			Hinted("run the command on the old server, with its folder")
 	}
 	r.Host = machines[i]
-	facts := plan.RetirementFacts{Host: r.Host, Moved: m.Snapshot() != "", DaemonRuns: state.Runs(setup.DaemonUnit), Only: len(machines) == 1}
-	if facts.Successor, facts.NoRepository = m.Successor(ctx); facts.Successor == nil {
+	facts := plan.RetirementFacts{Host: r.Host, Moved: m.Snapshot() != "", DaemonRuns: state.Runs(setup.DaemonUnit), Only: len(machines) == 1, Forced: force}
+	if facts.Moved {
+		facts.Successor, facts.NoRepository = m.Successor(ctx)
+	} else {
 		// The error is ignored, because a name that does not resolve is no evidence that the server was replaced.
 		addresses, _ := m.in.LookupHost(ctx, r.Host)
 		facts.NameLeadsAway = len(addresses) > 0 && !m.in.IsThisMachine(ctx, r.Host)

@@ -174,6 +174,7 @@ type RetirementFacts struct {
 	NoRepository error      // NoRepository is the error from reading the backup repository. If it is set, Successor is unknown.
 
 	NameLeadsAway bool // NameLeadsAway is set if this machine's DNS name resolves only to other machines.
+	Forced        bool // Forced is set by --force, with which the user vouches for a restore that the backups cannot confirm.
 }
 
 // Retire checks that it is safe to uninstall this machine, because a new server has replaced it. It returns the evidence for that, or an error.
@@ -183,14 +184,13 @@ func Retire(f RetirementFacts) (evidence string, _ error) {
 	case f.Moved && f.DaemonRuns:
 		return "", ErrBlocked.Because("the daemon on this machine still runs, although its fleet has taken its final backup; nothing was changed").
 			Hinted("finish the move first: forgeyard fleet backup --last")
-	case f.Moved && f.NoRepository != nil && f.NameLeadsAway:
-		return fmt.Sprintf("that name now leads to another machine, but the backups cannot be read to check that its restore has finished: %v; "+
-			"continue only if the sites on the new server show your data", f.NoRepository), nil
+	case f.Moved && f.NoRepository != nil && f.Forced:
+		return fmt.Sprintf("the restore on the new server was not checked, because the backups cannot be read: %v", f.NoRepository), nil
 	case f.Moved && f.NoRepository != nil:
 		return "", ErrBlocked.Because("cannot check whether another server has restored this fleet, because the backup repository cannot be read; "+
 			"nothing was changed: %v",
 			f.NoRepository).
-			Hinted("repeat the command when the repository answers, or when %s resolves to the new server", f.Host)
+			Hinted("repeat the command when the repository answers; or check that the sites on the new server show your data, and add --force")
 	case f.Moved && f.Successor == nil:
 		return "", ErrBlocked.Because("no other server has restored this fleet's final backup yet; nothing was changed").
 			Hinted("run forgeyard fleet restore on the new server first; to give up the move: forgeyard fleet backup --resume")
@@ -200,8 +200,13 @@ func Retire(f RetirementFacts) (evidence string, _ error) {
 			f.Successor).Hinted("finish the restore on the new server; once its sites work, run forgeyard fleet backup there, and repeat this command")
 	case f.Moved:
 		return f.Successor.String(), nil
-	case f.NameLeadsAway:
+	case f.NameLeadsAway && f.Forced:
 		return "that name now leads to another machine, but this one has taken no final backup, and may still serve visitors", nil
+	case f.NameLeadsAway:
+		return "", ErrBlocked.Because("%s leads to another machine, but this one has taken no final backup, so it may have data that exists nowhere else; "+
+			"nothing was changed", f.Host).
+			Hinted("if this machine was lost and has been replaced, check that the sites on the new server show your data, and add --force; " +
+				"for a move, see: forgeyard fleet backup --help")
 	}
 	refusal := ErrBlocked.Because("this machine is still %s, and its fleet has not moved to another server; nothing was changed", f.Host)
 	if f.Only {

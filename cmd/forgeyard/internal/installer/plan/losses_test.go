@@ -142,8 +142,14 @@ func TestOldServerIsUninstalledOnlyAfterItHasBeenReplaced(t *testing.T) {
 		{RetirementFacts{Moved: true, Successor: &Successor{Finished: true}}, ""},
 		{RetirementFacts{Moved: true, Successor: &Successor{}, NameLeadsAway: true}, "the restore had not finished"},
 		{RetirementFacts{Moved: true, NoRepository: errors.New("the keys are revoked")}, "cannot be read"},
-		{RetirementFacts{Moved: true, NoRepository: errors.New("the keys are revoked"), NameLeadsAway: true}, ""},
-		{RetirementFacts{DaemonRuns: true, NameLeadsAway: true}, ""},
+		{RetirementFacts{Moved: true, NoRepository: errors.New("the keys are revoked"), NameLeadsAway: true}, "cannot be read"},
+		{RetirementFacts{DaemonRuns: true, NameLeadsAway: true}, "may have data that exists nowhere else"},
+		{RetirementFacts{Forced: true, Moved: true, NoRepository: errors.New("the keys are revoked")}, ""},
+		{RetirementFacts{Forced: true, DaemonRuns: true, NameLeadsAway: true}, ""},
+		{RetirementFacts{Forced: true, DaemonRuns: true}, "its fleet has not moved"},
+		{RetirementFacts{Forced: true, Moved: true, DaemonRuns: true, NoRepository: errors.New("the keys are revoked")}, "still runs"},
+		{RetirementFacts{Forced: true, Moved: true}, "no other server has restored"},
+		{RetirementFacts{Forced: true, Moved: true, Successor: &Successor{}}, "the restore had not finished"},
 	} {
 		if evidence, err := Retire(c.facts); c.want == "" {
 			require.NoError(t, err)
@@ -152,10 +158,4 @@ func TestOldServerIsUninstalledOnlyAfterItHasBeenReplaced(t *testing.T) {
 			require.ErrorContains(t, err, c.want)
 		}
 	}
-}
-
-func TestRetirementWarnsIfTheRestoreCannotBeChecked(t *testing.T) {
-	evidence, err := Retire(RetirementFacts{Moved: true, NoRepository: errors.New("the keys are revoked"), NameLeadsAway: true})
-	require.NoError(t, err)
-	require.Contains(t, evidence, "cannot be read to check that its restore has finished: the keys are revoked")
 }
