@@ -49,6 +49,7 @@ type messages struct {
 	labels     int    // the number of extended attributes that could not be set, because only the machine's root may set them
 	unreadable string // the first snapshot that restic has skipped
 	undeleted  string // the first file that restic failed to delete from the backup repository
+	retried    string // the latest error after which restic tried again to open the repository
 	rejections int    // how often opening the repository failed: wrong keys or no bucket
 	locked     bool
 	full       bool
@@ -62,10 +63,8 @@ var (
 
 func (m *messages) add(line string) {
 	m.last = line
-	if retry := openRetried.FindStringSubmatch(line); retry != nil && isRejection(retry[1]) {
-		if m.rejections++; m.rejected() {
-			m.fatal = retry[1]
-		}
+	if retry := openRetried.FindStringSubmatch(line); retry != nil {
+		m.addRetry(retry[1])
 	}
 	m.full = m.full || strings.Contains(line, "no space left on device") || strings.Contains(line, "disk quota exceeded")
 	switch reading, writing := strings.HasPrefix(line, "error: "), strings.HasPrefix(line, "ignoring error"); {
@@ -85,6 +84,16 @@ func (m *messages) add(line string) {
 		m.fatal = cmp.Or(m.fatal, strings.TrimPrefix(line, "Fatal: "))
 	case strings.HasPrefix(line, `{"message_type":"exit_error"`): // restic 0.18 and later report a fatal error in this form when they run with --json.
 		m.fatal = cmp.Or(m.fatal, messageOf(line))
+	}
+}
+
+// addRetry records a failed attempt to open the repository.
+func (m *messages) addRetry(cause string) {
+	m.retried = cause
+	if isRejection(cause) {
+		if m.rejections++; m.rejected() {
+			m.fatal = cause
+		}
 	}
 }
 
@@ -142,6 +151,9 @@ func (c Client) explain(ctx context.Context, m messages, err error) error {
 		return nil
 	case m.rejected():
 		return errors.New(c.describeRejection(m.fatal))
+	case ctx.Err() != nil && m.retried != "" && strings.HasPrefix(m.fatal, "unable to open config file"):
+		// restic was interrupted between two attempts, so its fatal error says only "context canceled".
+		return fmt.Errorf("%w; the repository %s cannot be reached: %s", context.Cause(ctx), c.Address, m.retried)
 	case ctx.Err() != nil && said != "":
 		return fmt.Errorf("%w; restic said: %s", context.Cause(ctx), said)
 	case ctx.Err() != nil:

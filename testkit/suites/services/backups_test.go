@@ -132,7 +132,7 @@ func checkBackups(t *testing.T) {
 	m.requireFailure("RESTIC_PASSWORD does not open")
 	m.run("secret", "import", filepath.Join(m.dir, "backup.env"), "--env", production)
 	m.setBackup("s3:http://127.0.0.1:1/nobody", "timeout: 8s,")
-	m.requireFailure("(cannot be reached|has exceeded backup.timeout).*")
+	m.requireFailure("cannot be reached.*connection refused")
 	m.setBackup(m.repository, "")
 
 	t.Log("none of them has deleted the good snapshot, or taken its place")
