@@ -97,12 +97,18 @@ func (m *team) write(name, text string) string {
 
 func (m *team) try(args ...string) (code int, out string) {
 	var text bytes.Buffer
+	code = m.invoke(&text, &text, args...)
+	return code, text.String()
+}
+
+// invoke runs a command of the CLI against the team's fleet, and returns its exit code.
+func (m *team) invoke(stdout, stderr *bytes.Buffer, args ...string) int {
 	var endpoints []string
 	for _, n := range m.Nodes() {
 		endpoints = append(endpoints, n.Endpoint())
 	}
-	io := cli.IO{In: strings.NewReader(""), Out: &text, Err: &text, Environ: []string{"FORGEYARD_ENDPOINTS=" + strings.Join(endpoints, ",")}}
-	return cli.Run(m.t.Context(), io, cli.Deps{}, append([]string{"--timeout", patience.String()}, args...)), text.String()
+	io := cli.IO{In: strings.NewReader(""), Out: stdout, Err: stderr, Environ: []string{"FORGEYARD_ENDPOINTS=" + strings.Join(endpoints, ",")}}
+	return cli.Run(m.t.Context(), io, cli.Deps{}, append([]string{"--timeout", patience.String()}, args...))
 }
 
 func (m *team) run(args ...string) string {
@@ -115,8 +121,10 @@ func (m *team) run(args ...string) string {
 // rollout runs an env command that prints a rollout.
 func (m *team) rollout(verb string, args ...string) (r model.Rollout) {
 	m.t.Helper()
-	out := m.run(append([]string{"env", verb, production, "-o", "json"}, args...)...)
-	require.NoError(m.t, json.NewDecoder(strings.NewReader(out)).Decode(&r), out) // Decode only the first JSON value, because a warning may follow it.
+	var stdout, stderr bytes.Buffer
+	args = append([]string{"env", verb, production, "-o", "json"}, args...)
+	require.Zero(m.t, m.invoke(&stdout, &stderr, args...), "forgeyard %s\n%s%s", strings.Join(args, " "), &stdout, &stderr)
+	require.NoError(m.t, json.NewDecoder(&stdout).Decode(&r), "%s", &stderr)
 	return r
 }
 
