@@ -88,8 +88,9 @@ func activationWaitsForEveryBuild(t *testing.T, o installation) {
 	o.requireHeldBack(nodes[0], nodes[2], released.First)
 
 	// These commands need an administration socket, and Forgeyard's first release does not have them.
+	socket := "unix://" + filepath.Join(nodes[0].DataDir(), "admin.sock")
 	admin := func(words ...string) []string {
-		return append([]string{"cluster"}, append(words, "--yes", "--endpoint", "unix://"+filepath.Join(nodes[0].DataDir(), "admin.sock"))...)
+		return append([]string{"cluster"}, append(words, "--yes", "--endpoint", socket)...)
 	}
 	timed := admin("maintenance", "read-only", "--reason", "upgrade", "--for", "1h")
 	o.expect(cli.ExitRefused, heldBack, admin("activate")...)
@@ -107,7 +108,7 @@ func activationWaitsForEveryBuild(t *testing.T, o installation) {
 
 	switchTo(o.current, nodes[1])
 	switchTo(o.current, nodes[2])
-	o.expect(cli.ExitRefused, "run: forgeyard cluster activate", timed...)
+	o.expect(cli.ExitRefused, "run: forgeyard --endpoint '"+socket+"' cluster activate", timed...)
 	o.expect(0, fmt.Sprintf("feature version: 0 -> %d", fsm.LatestFeature()), admin("activate")...)
 	o.expect(0, "until", timed...)
 }
