@@ -94,12 +94,31 @@ func (l laptop) status(path string, header http.Header) int {
 	return resp.StatusCode
 }
 
+// newNamedWithConsole starts a fleet with three hosts, whose console has a public domain. The fleet orders
+// that certificate as soon as its first host has joined, but the test's DNS already names all three.
+// So the certificate authority delays the order until every host answers challenges.
+func newNamedWithConsole(t *testing.T) named {
+	a := startAuthority(t)
+	a.options.Console = fmt.Sprintf("(name: %q)", publicConsole)
+	resume := make(chan struct{})
+	defer close(resume)
+	a.with(func() { a.held, a.resume = map[string]bool{stepOrder: true}, resume })
+	m := newNamedWith(t, a)
+	challenge := fmt.Sprintf("http://%s:%d/.well-known/acme-challenge/token", publicConsole, a.options.HTTPPort)
+	for _, h := range m.Hosts() {
+		client := &http.Client{Transport: m.transport(h, false), Timeout: patience}
+		m.await(h.Name+" answers challenges", func() bool {
+			answer, err := get(client, challenge)
+			return err == nil && strings.HasPrefix(answer, "token.")
+		})
+	}
+	return m
+}
+
 // In this test the API has no TLS and trusts all loopback connections, which is the riskiest setup for
 // a publicly reachable console. An API with TLS is covered in testkit/suites/hosts.
 func TestRemoteUserReachesTheAPIThroughTheConsolesPublicDomain(t *testing.T) {
-	a := startAuthority(t)
-	a.options.Console = fmt.Sprintf("(name: %q)", publicConsole)
-	m := newNamedWith(t, a)
+	m := newNamedWithConsole(t)
 	m.setDomains(production, "shop.test")
 	const service = "health: {http: /up, steady: 0s}"
 	m.rollout("deploy", m.release("", service), "--wait")
