@@ -30,8 +30,8 @@ type figure struct {
 func memory() figure      { return figure{"anonymous MiB", Flat{Share: 0.10, Least: 8}} } // measured for each agent, and for all daemons together
 func goroutines() figure  { return figure{"goroutines", Flat{Least: 10}} }                // measured for all daemons together
 func threads() figure     { return figure{"threads", Flat{Share: 0.10, Least: 3}} }
-func descriptors() figure { return figure{"file descriptors", Flat{Share: 0.05, Least: 6}} }
-func connections() figure { return figure{"database connections", Flat{Least: 3}} } // measured for all daemons together
+func descriptors() figure { return figure{"file descriptors", Flat{Share: 0.05, Least: 6}} } // measured for each agent, and for all daemons together
+func connections() figure { return figure{"database connections", Flat{Least: 3}} }          // measured for all daemons together
 
 // part returns a figure (a measured quantity) for one component of the preceding total. It has no
 // growth limit, because it only serves to show which component grew.
@@ -68,23 +68,18 @@ func newMeasures(t *testing.T, w *scenario.World) *measures {
 func (m *measures) take(t *testing.T) {
 	t.Helper()
 	// A daemon uses more of these resources while it leads, owns a role or serves agents. Faults move that work between daemons, so only the sum is checked.
-	var allocated, running, sessions float64
-	byNode, byPool := map[string]float64{}, map[string]float64{}
+	var running, sessions float64
+	byPool := map[string]float64{}
 	for _, n := range m.w.Nodes() {
 		require.Equal(t, m.pids[n.Name], n.PID(), "%s was replaced; see %s", n.Name, n.LogFile())
-		m.add(n.Name, descriptors(), openFiles(t, n.PID()))
-		byNode[n.Name] = anonymousMiB(t, n.PID())
-		allocated += byNode[n.Name]
 		running += metric(t, n.Endpoint()+"/metrics", "go_goroutines")
 		for _, pool := range m.sessions(t, n.Name) {
 			sessions++
 			byPool[pool]++
 		}
 	}
-	m.add("daemons", memory(), allocated)
-	for _, n := range m.w.Nodes() {
-		m.add("daemons", part(n.Name), byNode[n.Name])
-	}
+	m.addDaemonTotal(t, descriptors(), openFiles)
+	m.addDaemonTotal(t, memory(), anonymousMiB)
 	m.add("daemons", goroutines(), running)
 	m.add("daemons", connections(), sessions)
 	for _, pool := range []string{"app", "fenced", "leases", "reserved"} {
@@ -96,6 +91,18 @@ func (m *measures) take(t *testing.T) {
 		m.add(a.Name, descriptors(), openFiles(t, a.PID()))
 		m.add(a.Name, threads(), status(t, a.PID(), "Threads"))
 	}
+}
+
+// addDaemonTotal records the sum of a resource over all daemons. It also records each daemon's share, which has no limit.
+func (m *measures) addDaemonTotal(t *testing.T, f figure, measure func(t *testing.T, pid int) float64) {
+	t.Helper()
+	var total float64
+	for _, n := range m.w.Nodes() {
+		value := measure(t, n.PID())
+		m.add(n.Name, figure{f.name, Flat{Least: math.Inf(1)}}, value)
+		total += value
+	}
+	m.add("daemons", f, total)
 }
 
 // sessions returns the pool name of each of a daemon's PostgreSQL sessions.

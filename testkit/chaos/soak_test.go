@@ -77,7 +77,7 @@ func dropped(t *testing.T, w *scenario.World) uint64 {
 }
 
 // TestSoak injects one fault a minute for FORGEYARD_SOAK_MINUTES (default 60). After the first quarter of that time, resource use must stay
-// flat. That covers each process's file descriptors, each agent's memory and threads, and the daemons' total memory, goroutines and database
+// flat. That covers each agent's file descriptors, memory and threads, and the daemons' total file descriptors, memory, goroutines and database
 // connections. Enough jobs must finish, and no process may be replaced. The fleet's history is checked as in the other chaos tests.
 func TestSoak(t *testing.T) {
 	counts := record.Begin(t, "soak")
