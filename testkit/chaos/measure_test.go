@@ -28,10 +28,13 @@ type figure struct {
 
 // These functions define the measured resources, and how much each may grow over the measured time.
 func memory() figure      { return figure{"anonymous MiB", Flat{Share: 0.10, Least: 8}} } // measured for each agent, and for all daemons together
-func goroutines() figure  { return figure{"goroutines", Flat{Least: 10}} }                // measured for all daemons together
 func threads() figure     { return figure{"threads", Flat{Share: 0.10, Least: 3}} }
 func descriptors() figure { return figure{"file descriptors", Flat{Share: 0.05, Least: 6}} } // measured for each agent, and for all daemons together
 func connections() figure { return figure{"database connections", Flat{Least: 3}} }          // measured for all daemons together
+
+// goroutines is measured for all daemons together. Its limit leaves room for the QUIC connections and streams that
+// come and go after faults. Each connection between daemons needs about ten goroutines, and the total varies by about 35.
+func goroutines() figure { return figure{"goroutines", Flat{Least: 35}} }
 
 // part returns a figure (a measured quantity) for one component of the preceding total. It has no
 // growth limit, because it only serves to show which component grew.
@@ -68,18 +71,23 @@ func newMeasures(t *testing.T, w *scenario.World) *measures {
 func (m *measures) take(t *testing.T) {
 	t.Helper()
 	// A daemon uses more of these resources while it leads, owns a role or serves agents. Faults move that work between daemons, so only the sum is checked.
-	var running, sessions float64
+	var allocated, files, running, sessions float64
 	byPool := map[string]float64{}
 	for _, n := range m.w.Nodes() {
 		require.Equal(t, m.pids[n.Name], n.PID(), "%s was replaced; see %s", n.Name, n.LogFile())
-		running += metric(t, n.Endpoint()+"/metrics", "go_goroutines")
-		for _, pool := range m.sessions(t, n.Name) {
+		open := m.sessions(t, n.Name)
+		counted := withoutRetained(open)
+		for _, pool := range counted {
 			sessions++
 			byPool[pool]++
 		}
+		retained := float64(len(open) - len(counted))
+		files += m.addShare(n.Name, descriptors(), openFiles(t, n.PID())-retained)
+		allocated += m.addShare(n.Name, memory(), anonymousMiB(t, n.PID()))
+		running += m.addShare(n.Name, goroutines(), metric(t, n.Endpoint()+"/metrics", "go_goroutines"))
 	}
-	m.addDaemonTotal(t, descriptors(), openFiles)
-	m.addDaemonTotal(t, memory(), anonymousMiB)
+	m.add("daemons", descriptors(), files)
+	m.add("daemons", memory(), allocated)
 	m.add("daemons", goroutines(), running)
 	m.add("daemons", connections(), sessions)
 	for _, pool := range []string{"app", "fenced", "leases", "reserved"} {
@@ -93,16 +101,25 @@ func (m *measures) take(t *testing.T) {
 	}
 }
 
-// addDaemonTotal records the sum of a resource over all daemons. It also records each daemon's share, which has no limit.
-func (m *measures) addDaemonTotal(t *testing.T, f figure, measure func(t *testing.T, pid int) float64) {
-	t.Helper()
-	var total float64
-	for _, n := range m.w.Nodes() {
-		value := measure(t, n.PID())
-		m.add(n.Name, figure{f.name, Flat{Least: math.Inf(1)}}, value)
-		total += value
+// addShare records one daemon's share of a total, without a limit, and returns it.
+func (m *measures) addShare(node string, f figure, value float64) float64 {
+	m.add(node, figure{f.name, Flat{Least: math.Inf(1)}}, value)
+	return value
+}
+
+// withoutRetained takes the pool names of a daemon's sessions, and omits those that fit into the fenced, leases and reserved pools.
+// These pools fill when roles or agents move to the daemon, and retain idle sessions for ten minutes. In a short soak
+// that looks like steady growth, so only sessions beyond their default sizes count as a leak.
+func withoutRetained(pools []string) (counted []string) {
+	room := map[string]int{"fenced": 6, "leases": 3, "reserved": 5}
+	for _, pool := range pools {
+		if room[pool] > 0 {
+			room[pool]--
+			continue
+		}
+		counted = append(counted, pool)
 	}
-	m.add("daemons", f, total)
+	return counted
 }
 
 // sessions returns the pool name of each of a daemon's PostgreSQL sessions.
