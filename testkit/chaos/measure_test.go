@@ -32,7 +32,7 @@ func threads() figure     { return figure{"threads", Flat{Share: 0.10, Least: 3}
 func descriptors() figure { return figure{"file descriptors", Flat{Share: 0.05, Least: 6}} } // measured for each agent, and for all daemons together
 func connections() figure { return figure{"database connections", Flat{Least: 3}} }          // measured for all daemons together
 
-// goroutines is measured for all daemons together. Its limit leaves room for the QUIC connections and streams that
+// goroutines returns the figure for the goroutines of all daemons. Its limit leaves room for the QUIC connections and streams that
 // come and go after faults. Each connection between daemons needs about ten goroutines, and the total varies by about 35.
 func goroutines() figure { return figure{"goroutines", Flat{Least: 35}} }
 
@@ -109,7 +109,7 @@ func (m *measures) addShare(node string, f figure, value float64) float64 {
 
 // withoutRetained takes the pool names of a daemon's sessions, and omits those that fit into the fenced, leases and reserved pools.
 // These pools fill when roles or agents move to the daemon, and retain idle sessions for ten minutes. In a short soak
-// that looks like steady growth, so only sessions beyond their default sizes count as a leak.
+// that looks like steady growth, so only sessions beyond the pools' sizes count. The sizes are the defaults of roles/store.
 func withoutRetained(pools []string) (counted []string) {
 	room := map[string]int{"fenced": 6, "leases": 3, "reserved": 5}
 	for _, pool := range pools {
