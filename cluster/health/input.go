@@ -63,7 +63,7 @@ type ReportFact struct {
 type PeerFact struct {
 	Node       fsm.NodeID `json:"node"`
 	MatchIndex uint64     `json:"match_index"`
-	ContactMS  int64      `json:"contact_ms"` // -1 if it has never responded
+	ContactMS  int64      `json:"contact_ms"` // the milliseconds since the member's last response, or -1 if it has never responded
 }
 
 // BackoffFact names a node that is temporarily excluded from a role.

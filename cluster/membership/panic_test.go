@@ -101,7 +101,7 @@ func TestSeedQueryPropagatesAPanic(t *testing.T) {
 	require.PanicsWithError(t, "panic: test panic", func() { _ = j.CheckNoCluster(t.Context()) })
 }
 
-func TestLeaderCallPropagatesAPanicFromItsWatcher(t *testing.T) {
+func TestCallToTheLeaderPropagatesAPanicFromItsBackgroundGoroutine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		call := NewLeaderCall[int, int](&brokenFollower{}, silentControl{}, "test", nil)
 		require.PanicsWithError(t, "panic: test panic", func() { _, _ = call.Do(t.Context(), 0) })

@@ -144,8 +144,9 @@ func (m *membership) awaitSettled(ctx context.Context) {
 	}
 }
 
-// settled implements Node.Settled. For a removal, the parameter "leaving" is the node to remove. That node and any other voter in the state Leaving are
-// ignored. Otherwise a dead voter would block its own removal, and two dead voters would block each other's.
+// settled returns nil if every voter has stored the previous membership change. Before a removal, leaving is the
+// node to remove. That node and all voters in the state Leaving are then exempt. Otherwise a dead voter would block
+// its own removal, and two dead voters would block each other's.
 func (m *membership) settled(leaving fsm.NodeID) error {
 	previous := m.replica.machine.configuredAt()
 	if previous == 0 {

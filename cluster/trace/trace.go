@@ -7,9 +7,11 @@ import "github.com/forgeyard/forgeyard/fsm"
 // Kind names a traced step.
 type Kind string
 
-// These are the kinds of traced event. cluster.Service writes the kinds from Grant to Release, and Exit. The actor system writes those from
-// Poison (a role instance is asked to stop) to LoopEnd. Each writer's lines are in order, but the two may interleave out of order. For example,
-// a loop exits as soon as it is cancelled, so LoopEnd may be written before Inactive, Cancel and Invalidate. Event.Mono gives the true order.
+// These are the kinds of traced event.
+//
+// Sort events by Event.Mono to get their true order, because the lines of two writers may interleave out of order.
+// The actor system writes Poison, Stop, Terminated, LoopStart and LoopEnd. cluster.Service writes the events of
+// guards and epochs, and Exit. For example, a loop exits as soon as it is cancelled, so LoopEnd may be written before Cancel.
 const (
 	Grant        Kind = "grant"         // a guard was created
 	Fenced       Kind = "fenced"        // the role's epoch is recorded in the database's fence row, so it may write
@@ -21,7 +23,7 @@ const (
 	Spent        Kind = "spent"         // a guard was revoked although the view still assigns its epoch to this process
 	Bump         Kind = "bump"          // a BumpEpoch was committed to replace a revoked epoch with a new one
 	Release      Kind = "release"       // a ReleaseRole command was committed after the guard was revoked
-	Poison       Kind = "poison"
+	Poison       Kind = "poison"        // a role instance was asked to stop
 	Stop         Kind = "stop"
 	Terminated   Kind = "terminated"
 	LoopStart    Kind = "loop_start"

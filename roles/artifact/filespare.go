@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	spareSize  = 4096 // the size of a spare file, in bytes
+	spareSize  = 4096 // the bytes preallocated for each file that must stay writable on a full disk
 	spareClock = "clock"
 )
 

@@ -1,7 +1,8 @@
 //go:build e2e
 
-// These tests run rolling deployments with real processes and both providers. Each daemon binary that they deploy is this test binary, with some bytes
-// appended (a trailer) that select its behaviour.
+// These tests run rolling deployments with real processes. They cover both ways to restart a daemon: an external
+// program, and a supervisor on a Unix socket. Each daemon binary that they deploy is this test binary, with some
+// bytes appended (a trailer) that select its behaviour.
 
 package deploy_test
 

@@ -7,7 +7,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner/internal/journal"
 )
 
-// Types that the packages agent and journal define and document.
+// These types are aliases. They are documented in internal/agent and internal/journal.
 type (
 	Agent       = agent.Agent
 	AgentConfig = agent.AgentConfig

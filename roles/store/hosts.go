@@ -21,7 +21,7 @@ import (
 // hung server, but never reaches a slow one, which may be the only writable server. The two cases look the same. So an attempt
 // uses the short connectTimeout after a success, and the long beginTimeout after a failure. At most one attempt is wasted.
 type adaptiveTimeout struct {
-	unsuccessful atomic.Bool // whether no session has been established since the last attempt began
+	unsuccessful atomic.Bool // set when a connection attempt begins, and cleared when one succeeds
 }
 
 // install makes a pool use this adaptive connect timeout. The pool's ValidateConnect must already be set.

@@ -119,7 +119,7 @@ func (t Tickets) Write(ctx context.Context) (waiting []string, err error) {
 // Admission says whether a daemon with an empty data directory joins the cluster, creates it, or is refused.
 type Admission int
 
-// These are the values of Admission.
+// A daemon with an empty data directory is refused, joins the existing cluster, or founds a new one.
 const (
 	Refused Admission = iota // The daemon is a former member that lost its data. It may not rejoin, because it could vote twice in one term.
 	Joins

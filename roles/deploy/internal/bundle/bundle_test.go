@@ -136,7 +136,7 @@ func TestDeploymentStrategyDependsOnWhatTheBundleChanges(t *testing.T) {
 	require.NoError(t, CheckDirect(live, newer, testABI))
 }
 
-func TestAllowlistNamesEveryRefusedModule(t *testing.T) {
+func TestAllowlistErrorNamesEveryRefusedModule(t *testing.T) {
 	allow := Allowlist{"hook.", "admission.a"}
 	require.NoError(t, allow.Check([]string{"hook.push", "admission.a"}))
 	require.ErrorContains(t, allow.Check([]string{"admission.ab", "hook.push", "hooks.x"}), ": admission.ab, hooks.x")

@@ -44,7 +44,7 @@ func (p *Prestarted) Run(ctx context.Context, t Task, output io.Writer) Exit {
 	if s.ready && !p.keep(s) {
 		s.discard()
 	}
-	// A spare supervisor is normally started when the task's first step begins. Refill here too, in case this supervisor exited before that step.
+	// The pool of idle supervisors is normally refilled when the job's first step begins. Refill it here too, in case no step began.
 	p.refill()
 	if declined {
 		return p.process.Run(ctx, t, output)

@@ -1,7 +1,8 @@
 // This file manages the XDG_RUNTIME_DIR of a job that may run Podman without root.
 //
-// Without that variable and without /run/user/ID, Podman keeps its network namespaces below the job's TMPDIR. AppArmor
-// lets pasta open a namespace only below /run/user or /tmp, and it resolves links.
+// Without that variable and without /run/user/ID, Podman keeps its network namespaces below the job's TMPDIR.
+// Networking then fails, because AppArmor lets Podman's network helper (pasta) open a namespace only below
+// /run/user or /tmp. A symlink does not help, because AppArmor checks the resolved path.
 
 package layers
 

@@ -167,7 +167,7 @@ func TestRegistryRefusesAManifestWhoseBlobsAreMissing(t *testing.T) {
 	require.ElementsMatch(t, []digest.Digest{digest.FromString(index), digest.FromString(image), digest.FromString("config"), digest.FromString("layer")}, blobs)
 }
 
-func TestRegistryRequiresANewPushAfterAFailedLayerDownload(t *testing.T) {
+func TestLayerMissingFromTheArtifactStoreMustBePushedAgain(t *testing.T) {
 	j, d := newJob(t), digest.FromString("layer")
 	j.store.blobs.Store(d, []byte("layer"))
 	j.expect("201", "PUT", "/v2/a/manifests/tag", `{"schemaVersion": 2, "config": `+describe("layer")+`}`)

@@ -99,7 +99,8 @@ func (o *observer) step(ctx context.Context, g cluster.RoleGuard) (time.Duration
 	}
 	if o.clock.Observe(now) {
 		if err := o.rewind(ctx, g); err != nil {
-			o.clock = loop.Clock{} // Reset o.clock, so that the next iteration retries the rewind.
+			// A new Clock reports a possible jump in time, so the next iteration tries again to correct the due times.
+			o.clock = loop.Clock{}
 			return 0, err
 		}
 	}

@@ -42,7 +42,7 @@ func TestRolloutFailureOutputOmitsColourCodes(t *testing.T) {
 	require.Equal(t, "\nthe candidate's last lines:\n  ERROR\tno database\n  bye", got)
 }
 
-func TestExecStopsWritingOutputWhenAnAcknowledgementIsDue(t *testing.T) {
+func TestExecInterruptsSlowOutputToAcknowledgeWhatItHasPrinted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		written := 0
 		write := untilConfirmationIsDue(func(model.Chunk) error { written++; <-time.After(4 * time.Second); return nil })

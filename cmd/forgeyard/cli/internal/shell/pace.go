@@ -39,8 +39,8 @@ func NewHeldPace() *Pace {
 	return p
 }
 
-// pauseAfter returns how long to wait before polling again, given how long the last successful poll
-// took. Time that the daemon spent holding a long poll adds nothing to the wait.
+// pauseAfter returns how long to wait before polling again. The longer the last successful poll took, the longer
+// the pause. Time that the daemon deliberately spent holding a long poll does not count.
 func (p *Pace) pauseAfter(took time.Duration) time.Duration {
 	if p.Hold > 0 && took >= p.Hold {
 		return took - p.Hold

@@ -1,7 +1,8 @@
-// This file gives an environment the new address of an environment that it depends on through `uses`.
+// This file updates an environment when one of its dependencies (`uses`) moves to a new address.
 //
-// A restart rollout does that without an outage, but would cut short the watch period that follows a deployment. During that period the new address is
-// therefore sent directly to the hosts, which restart the watched processes in place. The restart rollout follows once the period is over.
+// Normally a new rollout restarts the service with that address, without an outage. But a new rollout would cut short
+// the watch period of the previous one. During a watch, the address is therefore sent directly to the hosts, which
+// restart the processes in place. The new rollout follows once the watch is over.
 
 package plan
 

@@ -161,18 +161,18 @@ func confinedRestic(program string, a resticAccess, call restic.Call, user accou
 		Mounts: []confine.Mount{{Source: a.Folder.Restic("cache"), Target: insideCache, Writable: true}},
 	}
 	spec.Users, spec.Groups = resticIDs(user, a.Image != nil)
-	root := owner{uint32(spec.Users[0].Outside), uint32(spec.Groups[0].Outside)}
+	resticUser := owner{uint32(spec.Users[0].Outside), uint32(spec.Groups[0].Outside)}
 	for _, path := range call.Read {
 		spec.Mounts = append(spec.Mounts, confine.Mount{Source: filepath.Join(string(a.Folder), path), Target: "/" + path})
 	}
 	err := os.MkdirAll(spec.Scratch, 0o700)
-	if found, _ := ownerOf(a.Folder.Restic("cache")); found != root { // the cache is new, or the environment's user has changed
-		err = errors.Join(err, giveData(a.Folder.Restic("cache"), root))
+	if found, _ := ownerOf(a.Folder.Restic("cache")); found != resticUser { // the cache is new, or the environment's user has changed
+		err = errors.Join(err, giveData(a.Folder.Restic("cache"), resticUser))
 	}
 	if call.Target != "" {
 		spec.Mounts = append(spec.Mounts, confine.Mount{Source: call.Target, Target: insideTarget, Writable: true})
 		spec.Args = slices.Concat(spec.Args, []string{"--target", insideTarget})
-		err = errors.Join(err, os.Chown(call.Target, int(root.UID), int(root.GID)))
+		err = errors.Join(err, os.Chown(call.Target, int(resticUser.UID), int(resticUser.GID)))
 	}
 	return spec.Command(), err
 }
