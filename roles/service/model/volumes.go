@@ -53,7 +53,8 @@ func (s Service) checkVolumes() error {
 		case s.Image != "" && !validInImage(s.Volumes[name]):
 			return fmt.Errorf("volumes.%s: %.80q is not a folder of the image; write an absolute path like /app/storage", name, s.Volumes[name])
 		case s.Image == "" && (at == "." || !fs.ValidPath(at) || len(at) > 1024 || strings.ContainsAny(at, "\x00*")):
-			return fmt.Errorf("volumes.%s: %.80q is not a folder inside the release's folder; without an image, write it like storage", name, s.Volumes[name])
+			return fmt.Errorf("volumes.%s: %.80q is not a folder inside the release's folder; without an image, use a relative path such as data/uploads",
+				name, s.Volumes[name])
 		case s.WritesTo(at):
 			return fmt.Errorf("volumes.%s: %s overlaps a folder listed under `writable`; a volume is writable already, so remove that entry", name, at)
 		}

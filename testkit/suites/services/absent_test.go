@@ -29,7 +29,7 @@ func TestFrozenProcessIsReportedAndRestarted(t *testing.T) {
 		go func() { defer close(visited); frozen.Request(production) }()
 		<-time.After(15 * time.Second)
 		require.False(t, w.environment().Hosts[1].Healthy)
-		require.Contains(t, w.hears(release.ServiceFailing)[release.ServiceFailing].Cause, "web2: 1.0.1: it has answered neither 2 probes nor any visitor")
+		require.Contains(t, w.hears(release.ServiceFailing)[release.ServiceFailing].Cause, "web2: 1.0.1: the process has missed 2 health checks and answered no visitor")
 		<-visited
 		w.serve(version, frozen)
 	})

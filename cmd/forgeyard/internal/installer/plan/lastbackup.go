@@ -143,7 +143,8 @@ func SwitchDaemons(f Facts, kind Kind) (p Plan) {
 		p.add(kind, m.Host, setup.Daemon)
 	}
 	if elsewhere != nil {
-		p.refuse(ErrBlocked.Because("%s", strings.Join(elsewhere, "; ")).Hinted("each name must lead to the old machine; then repeat the command"))
+		p.refuse(ErrBlocked.Because("%s", strings.Join(elsewhere, "; ")).
+			Hinted("make sure that each of these host names resolves to the old machine, and that the machine is reachable; then repeat the command"))
 	}
 	return p
 }

@@ -53,7 +53,7 @@ func (s *silence) observe(err error) (excused bool) {
 	} else if timedOut || noRoute {
 		if s.unanswered++; s.unanswered == unresponsiveAfter {
 			s.unresponsive = time.Now()
-			s.observer.Unresponsive(fmt.Errorf("it has answered neither %d probes nor any visitor: %w", s.unanswered, err))
+			s.observer.Unresponsive(fmt.Errorf("the process has missed %d health checks and answered no visitor: %w", s.unanswered, err))
 		}
 	}
 	// Treat a failed check of the container's port forwarding like a timeout, since overload can cause both.
