@@ -7,11 +7,11 @@ import "github.com/forgeyard/forgeyard/fsm"
 // Kind names a traced step.
 type Kind string
 
-// These are the kinds of traced event.
+// These are the kinds of traced event. The actor system writes Poison, Stop, Terminated, LoopStart and LoopEnd.
+// cluster.Service writes the events of guards and epochs. Both write Exit.
 //
-// Sort events by Event.Mono to get their true order, because the lines of two writers may interleave out of order.
-// The actor system writes Poison, Stop, Terminated, LoopStart and LoopEnd. cluster.Service writes the events of
-// guards and epochs, and Exit. For example, a loop exits as soon as it is cancelled, so LoopEnd may be written before Cancel.
+// Each writer's lines are in order, but the two may interleave out of order. For example, a loop exits as soon as
+// it is cancelled, so LoopEnd may be written before Cancel. Sort events by Event.Mono to get their true order.
 const (
 	Grant        Kind = "grant"         // a guard was created
 	Fenced       Kind = "fenced"        // the role's epoch is recorded in the database's fence row, so it may write

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// A stopping host fails at least leastChecks health checks and waits at least leastWait, so that the load balancer
-	// can remove it. Balancers typically need three checks, 5 s apart. Counting checks is not enough, because a balancer
-	// may check from several nodes, or once for each port.
+	// A load balancer is assumed to need leastChecks failed health checks, and the time leastWait, to remove a host.
+	// Three checks, 5 s apart, are typical. Counting checks is not enough, because a balancer may check from several
+	// nodes, or once for each port.
 	leastChecks, leastWait = 3, 17 * time.Second
 	// quietPeriod is the time without visitor requests after which the host assumes that the load balancer has removed it.
 	quietPeriod = 3 * time.Second
