@@ -110,7 +110,10 @@ func (w *watched) text(n *bubble.Node, path string) string {
 func (w *watched) shows(code string) health.Finding {
 	w.t.Helper()
 	is := func(f health.Finding) bool { return f.Code == code && f.Severity != health.SeverityNote }
-	s := w.Nodes[1].Await(code, func(s health.ClusterStatus) bool { return slices.ContainsFunc(s.Findings, is) })
+	s := w.Nodes[1].Await(code, func(s health.ClusterStatus) bool {
+		// During an election the headline is UNKNOWN, whatever the findings are.
+		return s.Headline != health.Unknown && slices.ContainsFunc(s.Findings, is)
+	})
 	require.Equal(w.t, health.Degraded, s.Headline)
 	require.True(w.t, slices.ContainsFunc(get[diagnosis.Report](w.t, w.Nodes[1], "/v1/cluster/doctor").Findings(), is))
 	page := w.text(w.Nodes[1], "/console/fleet")
