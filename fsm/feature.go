@@ -40,8 +40,12 @@ const Feature9 FeatureVersion = 9
 // or misread.
 const Feature10 FeatureVersion = 10
 
+// Feature11 adds nothing to Raft. It enables messages and stored formats that daemons of feature version 10 would reject
+// or misread.
+const Feature11 FeatureVersion = 11
+
 // LatestFeature returns the highest feature version that this binary supports.
-func LatestFeature() FeatureVersion { return Feature10 }
+func LatestFeature() FeatureVersion { return Feature11 }
 
 // These are the kinds of command that feature version 2 added.
 const (

@@ -36,8 +36,11 @@ const Seventh = "78c83016"
 // Eighth is the commit of the eighth release, which supports feature version 8.
 const Eighth = "f2cda4c4"
 
+// Ninth is the commit of the ninth release, which supports feature version 9.
+const Ninth = "7a1f4f1a"
+
 // Feature is the newest feature version that the last released version of Forgeyard supports.
-const Feature = 9
+const Feature = 10
 
 // Binary returns the path of the binary of the last released Forgeyard version.
 func Binary(t testing.TB) string {
