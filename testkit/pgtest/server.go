@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
@@ -20,7 +21,8 @@ const Env = "FORGEYARD_TEST_PG"
 // shared returns the PostgreSQL server of this test run. If this process started the server, a watcher process removes it and
 // its directory when this process exits. That needs no goroutine, so leak checks are unaffected.
 var shared = sync.OnceValues(func() (server, error) {
-	if v := os.Getenv(Env); v != "" {
+	// The server's directory differs in each run. Unlike os.Getenv, syscall.Getenv keeps it out of the key under which go test caches results.
+	if v, _ := syscall.Getenv(Env); v != "" {
 		return parse(v)
 	}
 	dir, err := os.MkdirTemp("/tmp", "fypgtest")

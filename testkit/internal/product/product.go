@@ -13,6 +13,10 @@ import (
 func Binary(t testing.TB) string {
 	t.Helper()
 	if b := os.Getenv("FORGEYARD_BIN"); b != "" {
+		// This also makes go test discard a cached result when the binary changes, even if only a shell runs it.
+		if _, err := os.Stat(b); err != nil {
+			t.Fatalf("FORGEYARD_BIN: %v", err)
+		}
 		return b
 	}
 	return Build(t, "cmd/forgeyard")
