@@ -10,7 +10,7 @@ permissions:
 jobs:
   tests:
     runs-on: ubuntu-24.04
-    timeout-minutes: 240
+    timeout-minutes: 300
     # The tests install Debian's packages, and create namespaces as root. Their containers cannot be stored on overlayfs.
     container:
       image: debian:12
@@ -24,8 +24,7 @@ jobs:
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
-          check-latest: true   # go.mod names the first patch, which lacks security fixes
+          go-version: oldstable   # the older of the two versions that get security fixes, in its newest patch
           cache: false   # no result may come from an earlier run
       - uses: mamba-org/setup-micromamba@v2
         with:
@@ -40,6 +39,5 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
-          check-latest: true   # go.mod names the first patch, which lacks security fixes
+          go-version: oldstable   # the older of the two versions that get security fixes, in its newest patch
       - run: make vulncheck

@@ -20,8 +20,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
-          check-latest: true   # go.mod names the first patch, which lacks security fixes
+          go-version: oldstable   # the older of the two versions that get security fixes, in its newest patch
           cache: false   # a release is built from the sources alone
       - run: make dist VERSION="${GITHUB_REF_NAME#v}"
       - env:

@@ -1,4 +1,4 @@
-# Runs the quick tests and the linters. nightly.yml runs the other tests.
+# Runs the quick tests, the linters and the race detector. nightly.yml runs the other tests.
 name: test
 on:
   push:
@@ -11,7 +11,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test, lint]
+        target: [test, lint, race]
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     steps:
@@ -21,6 +21,5 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
-          check-latest: true   # go.mod names the first patch, which lacks security fixes
+          go-version: oldstable   # the older of the two versions that get security fixes, in its newest patch
       - run: make ${{ matrix.target }}
