@@ -22,10 +22,16 @@ packages = $(if $(findstring -run,$(TESTFLAGS)),./...,$$(.ci/packages $(1)))
 LINT := $(NO_INLINING) GOGC=400 GOMEMLIMIT=4GiB
 WITHPG := GOGC=400 FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg --
 WITHPG_AND_TEST_BIN := $(NO_INLINING) GOGC=400 FORGEYARD_BIN=$(CURDIR)/$(TEST_BIN) go run ./testkit/withpg --
-BUILD = GOGC=400 go build -p $(PACKAGES_AT_ONCE) -ldflags "-w -X main.version=$(VERSION)"
+# go build touches its output even if nothing has changed, which would discard the cached results of the tests that run it.
+built = $(dir $(1)).built
+build = GOGC=400 go build -p $(PACKAGES_AT_ONCE) -ldflags "-w -X main.version=$(VERSION)" -o $(built) ./cmd/forgeyard && \
+	{ cmp -s $(built) $(1) || install $(built) $(1); }
+# In Go 1.26 the detector itself crashes when two threads fire timers of one virtual clock (go.dev/issue/78156), hence
+# -cpu 1. It finds races by their missing synchronisation, so it needs no second thread.
+RACE := -short -vet=off -race -cpu 1 -p $(PACKAGES_AT_ONCE) -timeout 80m
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo dogfood test race racebuild e2e core costly area ci nightly vulncheck hosttest check lint reference bench fuzz chaos soak mutants precommit build testbuild dist postgres git tutorial programs nightlytools labtools
+.PHONY: help run demo dogfood test long race racecore raceall racebuild e2e core costly area ci nightly vulncheck hosttest check lint reference bench fuzz chaos soak mutants precommit build testbuild dist postgres git tutorial programs nightlytools labtools
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9]+:.*##' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-10s %s\n", $$1, $$2}'
@@ -33,17 +39,17 @@ help: ## list the targets
 run: build postgres git ## start a three-daemon fleet, push an example service to it and follow it until it is live (Ctrl-C stops it)
 	@exec $(BIN) dev --example
 
-demo: build postgres git ## kill -9 the leader amid jobs, pushes, a promotion, a deployment and a rollout; the exit code is the verdict
-	@$(BIN) demo
+demo: testbuild postgres git ## kill -9 the leader amid jobs, pushes, a promotion, a deployment and a rollout; the exit code is the verdict
+	@$(TEST_BIN) demo
 
 dogfood: build postgres git ## a fleet builds a push of this repository, releases and promotes the binary, and upgrades itself to it under load
 	@go run ./testkit/dogfood $(BIN)
 
 build: ## compile bin/forgeyard
-	@$(BUILD) -o $(BIN) ./cmd/forgeyard
+	@$(call build,$(BIN))
 
 testbuild:
-	@$(NO_INLINING) $(BUILD) -o $(TEST_BIN) ./cmd/forgeyard
+	@$(NO_INLINING) $(call build,$(TEST_BIN))
 
 dist: ## archives for Linux and macOS, .deb and .rpm, in bin/dist; TARGETS=linux/amd64 builds one platform, BINARY=FILE packages that binary
 	@.ci/dist $(VERSION)
@@ -87,23 +93,34 @@ labtools:
 test: testbuild postgres git tutorial ## the quicker tests that run in one process, and the tutorial; needs neither root nor Git history
 	FORGEYARD_TEST_TIER=test $(WITHPG_AND_TEST_BIN) go test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) $(call packages,test)
 
-# In Go 1.26 the detector itself crashes when two threads fire timers of one virtual clock (go.dev/issue/78156), hence
-# -cpu 1. It finds races by their missing synchronisation, so it needs no second thread.
-race: build postgres git ## the tests that run in one process, except the costly ones, under the race detector
-	FORGEYARD_TEST_TIER=race $(WITHPG) go test -short -vet=off -race -cpu 1 -p $(PACKAGES_AT_ONCE) -timeout 45m $(TESTFLAGS) $(call packages,race)
+long: testbuild postgres git ## the tests in one process that test leaves out, with a sample of their cases
+	$(WITHPG_AND_TEST_BIN) .ci/selected long -short -p $(PACKAGES_AT_ONCE) $(TESTFLAGS)
 
-# racebuild fills the build cache for race.
+# 0.10.0 had this name for a part of long.
+costly: long
+
+race: testbuild postgres git ## the race detector on the concurrent packages and the quick fleets; needs no root
+	FORGEYARD_TEST_TIER=test $(WITHPG_AND_TEST_BIN) go test $(RACE) $(TESTFLAGS) $(call packages,race)
+
+# ci runs the detector on actors, cluster and transport, and nightly on all tests in one process.
+racecore raceall: testbuild postgres git
+	$(WITHPG_AND_TEST_BIN) .ci/selected $@ $(RACE) $(TESTFLAGS)
+
+# racebuild fills the build cache for racecore.
 racebuild:
-	@GOGC=400 go list -race -export -test -deps $$(.ci/packages race) >/dev/null
+	@$(NO_INLINING) GOGC=400 go list -race -export -test -deps $$(.ci/packages racecore) >/dev/null
 
+# The jobs of real processes have a low priority, and time out on a busy machine. So those tests run only two packages at a time.
 e2e: build postgres programs nightlytools ## real processes, servers, a browser, released builds, and all cases of all tests; installs programs, which needs root or sudo
-	$(NO_INLINING) PACKAGES_AT_ONCE=$(PACKAGES_AT_ONCE) $(WITHPG) .ci/e2e $(TESTFLAGS)
+ifeq ($(findstring -run,$(TESTFLAGS)),)
+	$(NO_INLINING) $(WITHPG) .ci/selected tagged -tags e2e -p 2 $(TESTFLAGS); tagged=$$?; \
+		$(NO_INLINING) $(WITHPG) .ci/selected untagged -tags e2e -p $(PACKAGES_AT_ONCE) $(TESTFLAGS) && exit $$tagged
+else
+	$(NO_INLINING) $(WITHPG) go test -vet=off -tags e2e -p 2 -timeout 80m $(TESTFLAGS) ./...
+endif
 
-core: build postgres programs ## the part of e2e with real processes that ci runs (.ci/core-tests)
-	FORGEYARD_TEST_TIER=core $(NO_INLINING) $(WITHPG) .ci/selected core -tags e2e -p 2 $(TESTFLAGS)
-
-costly: testbuild postgres git ## the tests in one process that test and race leave out, with a sample of their cases
-	$(WITHPG_AND_TEST_BIN) .ci/selected costly -short -p $(PACKAGES_AT_ONCE) $(TESTFLAGS)
+core: testbuild postgres programs ## the part of e2e with real processes that ci runs (.ci/core-tests)
+	FORGEYARD_TEST_TIER=core $(WITHPG_AND_TEST_BIN) .ci/selected core -tags e2e -p 2 $(TESTFLAGS)
 
 area: ## all tests of an area, such as AREA=services or AREA="recovery cli", including the nightly ones; installs what e2e does
 	@.ci/packages area $(AREA) >/dev/null
@@ -111,11 +128,11 @@ area: ## all tests of an area, such as AREA=services or AREA="recovery cli", inc
 	$(NO_INLINING) $(WITHPG) .ci/selected "area $(AREA)" -tags e2e -p 2 $(TESTFLAGS)
 
 # Tests with real processes often wait, so work without deadlines runs beside them, at the lowest priority.
-ci: ## what continuous integration runs: test, core, lint, race, demo and costly
-	@RELEASES=last .ci/tiers test core+lint+racebuild race demo costly
+ci: ## what continuous integration runs, up to the first failure: lint, test, long, core, demo, and the race detector on the core packages
+	@RELEASES=last .ci/tiers lint test long core+racebuild demo racecore
 
-nightly: ## every test except those of hosttest and chaos: test, e2e, lint, race, demo and a soak of 20 minutes
-	@SOAK_MINUTES=20 .ci/tiers test e2e+lint+racebuild race demo soak
+nightly: ## every test except those of hosttest and chaos, with no cached result: test, e2e, lint, the race detector, demo and a soak of 20 minutes
+	@SOAK_MINUTES=20 TESTFLAGS=-count=1 .ci/tiers --keep-going test e2e+lint raceall demo soak
 
 vulncheck: ## known vulnerabilities that the binary can reach, in Go and in its modules; needs the internet
 	go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(VULNFLAGS) ./cmd/forgeyard
@@ -123,8 +140,8 @@ vulncheck: ## known vulnerabilities that the binary can reach, in Go and in its 
 hosttest: build postgres labtools ## follow the manual on hosts with Debian 13, one of them under QEMU (alone: TESTFLAGS='-run Kernel'); needs root
 	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -p 1 -timeout 150m -v $(TESTFLAGS) $$(.ci/packages hosts)
 
-check: testbuild postgres git ## tests and lint of what differs from BASE (default: HEAD, or the last commit), and of what imports it
-	@$(WITHPG_AND_TEST_BIN) .ci/check $(BASE)
+check: testbuild postgres git ## tests and lint of what differs from BASE (default: HEAD, or the last commit), and of what imports it; the former also under the race detector
+	@RACE="$(RACE)" $(WITHPG_AND_TEST_BIN) .ci/check $(BASE)
 
 lint: ## gofmt, vet, staticcheck, the mutants' patches, and the exported API against the released commits
 	@$(LINT) .ci/lint ./...

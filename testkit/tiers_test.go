@@ -22,10 +22,10 @@ import (
 
 // declaredTest is a test, an example or a fuzz target.
 type declaredTest struct {
-	name   string
-	dir    string // relative to the root of the module
-	file   string
-	costly bool
+	name string
+	dir  string // relative to the root of the module
+	file string
+	long bool
 }
 
 // compiledWith reports whether the test's file is part of a build with these tags.
@@ -51,7 +51,7 @@ func declaredTests(t *testing.T) (tests []declaredTest) {
 		for _, declaration := range syntax.Decls {
 			function := string(source[declaration.Pos()-syntax.FileStart : declaration.End()-syntax.FileStart])
 			if match := signature.FindStringSubmatch(function); match != nil && match[1] != "TestMain" {
-				tests = append(tests, declaredTest{match[1], filepath.Dir(path), file, strings.Contains(function, "\tsample.Costly(")})
+				tests = append(tests, declaredTest{match[1], filepath.Dir(path), file, strings.Contains(function, "\tsample.Long(")})
 			}
 		}
 	}
@@ -87,23 +87,30 @@ func selectedBy(t *testing.T, selection ...string) func(declaredTest) bool {
 	if pattern, ok := strings.CutPrefix(args[0], "-run="); ok {
 		args, names = args[1:], regexp.MustCompile(pattern)
 	}
+	skipped := regexp.MustCompile("^$")
+	if pattern, ok := strings.CutPrefix(args[0], "-skip="); ok {
+		args, skipped = args[1:], regexp.MustCompile(pattern)
+	}
 	dirs := outputLines(t, "go", append([]string{"list", "-find", "-tags", "e2e,hosts", "-f", "{{.Dir}}"}, args...)...)
 	return func(d declaredTest) bool {
-		return slices.Contains(dirs, filepath.Dir(d.file)) && names.MatchString(d.name)
+		return slices.Contains(dirs, filepath.Dir(d.file)) && names.MatchString(d.name) && !skipped.MatchString(d.name)
 	}
 }
 
 func TestEveryTestBelongsToATier(t *testing.T) {
-	inRace, inRest, inTagged, inHosts := selectedBy(t, "race"), selectedBy(t, "rest"), selectedBy(t, "tagged"), selectedBy(t, "hosts")
+	inTest, inLong := selectedBy(t, "test"), selectedBy(t, "long")
+	inUntagged, inTagged, inHosts := selectedBy(t, "untagged"), selectedBy(t, "tagged"), selectedBy(t, "hosts")
 	tests, suites := declaredTests(t), rowsOf(t, "chaos-tests")
 	for _, d := range tests {
-		race := d.compiledWith(t, "race") && inRace(d) && !d.costly
-		e2e := d.compiledWith(t, "e2e") && (inTagged(d) || inRest(d))
+		if d.compiledWith(t) {
+			assert.True(t, inTest(d) && !d.long || inLong(d), "make ci does not run %s of %s", d.name, d.dir)
+		}
+		e2e := d.compiledWith(t, "e2e") && (inTagged(d) || inUntagged(d))
 		hosts := d.compiledWith(t, "hosts") && inHosts(d)
 		chaos := d.compiledWith(t, "chaos") && slices.ContainsFunc(suites, func(row []string) bool {
 			return row[1] == d.dir && regexp.MustCompile(row[2]).MatchString(d.name)
 		})
-		assert.True(t, race || e2e || hosts || chaos, "no tier runs %s of %s", d.name, d.dir)
+		assert.True(t, e2e || hosts || chaos, "no tier runs %s of %s", d.name, d.dir)
 	}
 	scripts := strings.Join(outputLines(t, "cat", ".ci/chaos", ".ci/soak"), "\n")
 	for _, row := range suites {

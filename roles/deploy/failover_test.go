@@ -70,7 +70,7 @@ func TestDeploymentIsAtomicWhenAnyParticipantCallFails(t *testing.T) {
 }
 
 func TestDeploymentRecoversFromLosingItsCoordinatorInAnyPhase(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inFleet(t, func(t *testing.T, f *fleet) {
 		for _, how := range sample.Of("killed", "cut off") {
 			for _, phase := range phases {
@@ -104,7 +104,7 @@ func TestDeploymentRecoversFromLosingItsCoordinatorInAnyPhase(t *testing.T) {
 
 // These cases share one fleet. They are plain functions because synctest does not allow subtests. To see which case failed, read the stack trace.
 func TestDeploymentsSurviveDatabaseQuorumAndActorFaults(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inFleetStaging(t, 2*time.Minute, func(t *testing.T, f *fleet) {
 		stageOutlastsACall(t, f)
 		recoveredDatabaseEndsALostTransaction(t, f)

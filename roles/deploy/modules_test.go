@@ -42,7 +42,7 @@ func withVector(t *testing.T, code []byte) []byte {
 }
 
 func TestPolicyModulesCanDenyOrModifyRuns(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	s := newStandalone(t, "")
 	artifact := answering(
 		"admission.a", `{"queue":"first","jobs":{"j":{"priority":7,"labels":["gpu"],"timeout":"5m"}}}`, "admission.b", `{"queue":"second"}`)

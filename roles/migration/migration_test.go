@@ -133,7 +133,7 @@ func TestBackfillResumesAfterKills(t *testing.T) {
 }
 
 func TestDestructiveMigrationWaitsForOlderMembers(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inFleet(t, []migration.Step{contract}, func(t *testing.T, f *fleet) {
 		const oldColumn = "count(*) FROM pg_attribute WHERE attrelid = 'forge.widgets'::regclass AND attname = 'old'"
 		waits := func() {

@@ -52,7 +52,7 @@ func (s *standalone) collect() (left []string) {
 }
 
 func TestDeleteKeepsReleasesThatAChannelNeeds(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	s := newStandalone(t, "")
 	s.create("1", "2", "3", "4", "5", "6", "7")
 	s.ok("channel set app/stable --publish downloads,bucket")
@@ -125,7 +125,7 @@ func TestPublishedFilesAreKeptWhileAChannelPointsToThem(t *testing.T) {
 }
 
 func TestPruneKeepsReleasesThatChannelsNeed(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	s := newStandalone(t, "")
 	s.create("1", "2", "3", "4", "5", "6", "7")
 	s.ok("create other 1 --file " + s.write("build/app", "content of 1"))
@@ -150,7 +150,7 @@ func TestPruneKeepsReleasesThatChannelsNeed(t *testing.T) {
 }
 
 func TestPruneWorksInBatches(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	s := newStandalone(t, "")
 	s.create("first")
 	s.ok("channel set app/stable")

@@ -338,7 +338,7 @@ func TestPromotionsWaitUntilMaintenanceEnds(t *testing.T) {
 // If a publisher call times out, the publication must be recorded as Unknown instead of Failed. If
 // that call's write arrives later, it must be rejected.
 func TestPublisherTimeoutIsRecordedAsAnUnknownOutcome(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inFleet(t, func(t *testing.T, f *fleet) {
 		owner, epoch, _ := f.settled()
 		trap := f.site.set("before swap")

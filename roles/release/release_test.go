@@ -22,7 +22,7 @@ import (
 )
 
 func TestReleaseCanBePromotedApprovedAndRolledBack(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	s := newStandalone(t, "")
 	require.NoError(t, os.Chmod(s.write("dist/bin/app", "binary"), 0o755))
 	s.write("dist/empty", "")

@@ -27,7 +27,7 @@ func (s *standalone) notification(p model.Promotion, wanted func(model.Publicati
 func closed(x model.Publication) bool { return !x.Open }
 
 func TestFailedWebhookIsRetriedUntilItSucceedsOrIsGivenUp(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	s := newStandalone(t, "")
 	s.create("1", "2", "3", "4", "5")
 	s.ok("channel set app/stable --publish notify")

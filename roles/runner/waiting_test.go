@@ -21,7 +21,7 @@ import (
 // timeout. The job therefore survives a long outage without a second attempt. After an hour of waiting,
 // the agent gives up the lease or reports an error. Steps that hang are still killed at the timeout.
 func TestTransfersDoNotCountAgainstTheJobTimeout(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	t.Parallel()
 	const limit = 10 * time.Second
 	for name, c := range map[string]struct {

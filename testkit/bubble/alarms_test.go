@@ -48,7 +48,7 @@ func (p *pager) take() (pages []string) {
 }
 
 func TestFleetReportsEachFailureOnce(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	db, p := pgtest.New(t), &pager{}
 	t.Setenv("PAGER_SECRET", "the secret of the pager's webhook")
 	synctest.Test(t, func(t *testing.T) {

@@ -78,7 +78,7 @@ func (o *commandLine) run(line string) string {
 }
 
 func TestCommandsSkipEndpointsThatHang(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	withCommandLine(t, func(t *testing.T, o *commandLine) {
 		o.hangs = func(r *http.Request) bool { return r.URL.Host != o.Nodes[2].Name }
 		for _, line := range []string{
@@ -132,7 +132,7 @@ func TestCommandsSkipAPartitionedDaemon(t *testing.T) {
 }
 
 func TestCommandsShowFailingBackgroundWorkUntilItRecovers(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	var repaired atomic.Bool
 	attempt := func(failure string) error {
 		if repaired.Load() {

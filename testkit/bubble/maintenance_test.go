@@ -61,7 +61,7 @@ func TestEachMaintenanceStateSuspendsTheRightWork(t *testing.T) {
 }
 
 func TestMaintenanceOutlivesRestartsAndExpires(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		state := func(n *Node) (m admin.Maintenance) {
 			n.Call(http.MethodGet, "/v1/cluster/maintenance", nil, &m)
@@ -89,7 +89,7 @@ func TestMaintenanceOutlivesRestartsAndExpires(t *testing.T) {
 }
 
 func TestLeaderWithARevokedCertificateIsDisconnected(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		old, epoch := f.ActiveAbove(fsm.SchedulerLeader, 0, f.Nodes...)
 		others := f.except(old)
@@ -111,7 +111,7 @@ func TestLeaderWithARevokedCertificateIsDisconnected(t *testing.T) {
 // Only the leader knows that its certificate is revoked. Its connections therefore stay up and no
 // election starts, so it must transfer leadership itself.
 func TestLeaderWithAnInvalidCertificateTransfersLeadership(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		old, epoch := f.ActiveAbove(fsm.SchedulerLeader, 0, f.Nodes...)
 		f.Await("another node leads", func() bool {

@@ -24,7 +24,7 @@ import (
 
 // TestClusterGrowsAndShrinksDespiteLeaderFaults goes from 1 to 3 to 5 to 3 voters. The leader is killed or partitioned at a seeded moment of every change.
 func TestClusterGrowsAndShrinksDespiteLeaderFaults(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			operate(t, 1, seed, func(t *testing.T, f *Fleet) {
@@ -73,7 +73,7 @@ func TestClusterGrowsAndShrinksDespiteLeaderFaults(t *testing.T) {
 }
 
 func TestRemovedNodeIsRefusedAndCannotStartAnElection(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		leader := f.Leader()
 		lost, other := f.except(leader)[0], f.except(leader)[1]
@@ -103,7 +103,7 @@ func TestRemovedNodeIsRefusedAndCannotStartAnElection(t *testing.T) {
 
 // Two voters die, one of them the leader. The new leader has never had contact with either, so each dead voter could block the removal of the other.
 func TestTwoLostVotersCanBeRemoved(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	operate(t, 5, 1, func(t *testing.T, f *Fleet) {
 		first := f.Leader()
 		second := f.except(first)[0]
@@ -148,7 +148,7 @@ func TestMembershipChangeFailsIfItsPlanIsOutdated(t *testing.T) {
 }
 
 func TestDrainLastsThroughRestartsAndElections(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		drained := f.Leader()
 		_, epoch := f.ActiveAbove(fsm.SchedulerLeader, 0, drained)
@@ -182,7 +182,7 @@ func TestDrainLastsThroughRestartsAndElections(t *testing.T) {
 }
 
 func TestDrainedNodeNeverReportsReadyAfterARestart(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		drained := f.except(f.Leader())[0]
 		drained.Stop()
@@ -201,7 +201,7 @@ func TestDrainedNodeNeverReportsReadyAfterARestart(t *testing.T) {
 }
 
 func TestObserverServesTheAPIWithoutARaftLog(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		observer := f.start(true)
 		f.awaitMember(observer)
@@ -227,7 +227,7 @@ func TestObserverServesTheAPIWithoutARaftLog(t *testing.T) {
 
 // A learner is offline while the only voter that it knows is replaced.
 func TestTrustCommandLetsALearnerFollowAnUnknownLeader(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	operate(t, 1, 1, func(t *testing.T, f *Fleet) {
 		founder, sleeper := f.Nodes[0], f.start(false)
 		f.awaitMember(sleeper)
@@ -248,7 +248,7 @@ func TestTrustCommandLetsALearnerFollowAnUnknownLeader(t *testing.T) {
 }
 
 func TestDrainWaitsForRequestsInFlight(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		busy := f.except(f.Leader())[0]
 		body, upload := io.Pipe()

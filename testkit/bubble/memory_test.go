@@ -24,7 +24,7 @@ import (
 // A voter that restarts on an empty disk has lost its votes and the entries that it acknowledged. It must exit with an
 // explanation, while the other members continue.
 func TestVoterWithAnEmptyDiskExitsInsteadOfRejoining(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := New(t, db, 3, 21)

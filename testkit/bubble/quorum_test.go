@@ -21,7 +21,7 @@ import (
 // TestWithoutAQuorumOnlyRunningJobsContinue partitions all daemons from each other. Nothing is granted, running jobs complete, and every daemon
 // reports the reason. Work resumes when the partition heals.
 func TestWithoutAQuorumOnlyRunningJobsContinue(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := New(t, db, 3, 2)

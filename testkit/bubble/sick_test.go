@@ -18,7 +18,7 @@ import (
 )
 
 func TestDeadLeaderIsReplacedOnSlowDisks(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	type scenario struct {
 		name   string
 		fsync  time.Duration
@@ -49,7 +49,7 @@ func TestDeadLeaderIsReplacedOnSlowDisks(t *testing.T) {
 }
 
 func TestVoterWithAHungDiskDoesNotCountAsHealthy(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		leader := f.Leader()
 		hung := f.except(leader)[0]
@@ -75,7 +75,7 @@ func TestVoterWithAHungDiskDoesNotCountAsHealthy(t *testing.T) {
 }
 
 func TestIdleLeaderWithAHungDiskIsReplaced(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		old, epoch := f.Leader(), f.epoch()
 		hung := time.Now()
@@ -87,7 +87,7 @@ func TestIdleLeaderWithAHungDiskIsReplaced(t *testing.T) {
 }
 
 func TestLeaderWithAHungDiskStaysIfNoSuccessorCanBeElected(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		leader, epoch := f.Leader(), f.epoch()
 		f.except(leader)[0].Kill()
@@ -100,7 +100,7 @@ func TestLeaderWithAHungDiskStaysIfNoSuccessorCanBeElected(t *testing.T) {
 }
 
 func TestShortPausesOfTheLeaderCauseNoFailover(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		leader, epoch := f.Leader(), f.epoch()
 		for range 10 {
@@ -114,7 +114,7 @@ func TestShortPausesOfTheLeaderCauseNoFailover(t *testing.T) {
 }
 
 func TestTimeoutsGrowWhileLeadersKeepPausing(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		pause := func(times int) {
 			for range times {
@@ -203,7 +203,7 @@ func TestSlowDaemonIsDetectedDespiteLatencySpikesOnOthers(t *testing.T) {
 }
 
 func TestWorkMovesOffTheDaemonThatLosesPackets(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		sick := f.Leader()
 		f.Net.LossAt(sick.Address(), 0.15)
@@ -223,7 +223,7 @@ func TestWorkMovesOffTheDaemonThatLosesPackets(t *testing.T) {
 }
 
 func TestNoRoleIsReassignedIfAllDaemonsAreEquallySlow(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	rough(t, func(t *testing.T, f *roughFleet) {
 		epoch := f.epoch()
 		f.slowDisks(400 * time.Millisecond)

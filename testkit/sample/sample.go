@@ -1,5 +1,4 @@
-// Package sample lets `make test` and `make race` run only some cases of expensive tests. `make e2e` runs all of their cases.
-// It selects the tests that call Costly, Of, Count or Reaching, directly or through a test helper in the same package.
+// Package sample lets the quicker tiers skip long tests, and run only some cases of expensive ones. `make e2e` runs all of them.
 package sample
 
 import (
@@ -10,35 +9,25 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/tier"
 )
 
-// currentTier returns the test tier, which decides which tests are skipped. It returns "" if the -run
-// flag is set, so that explicitly selected tests always run.
-func currentTier() tier.Tier {
-	if flag.Lookup("test.run").Value.String() != "" {
-		return ""
-	}
-	return tier.Current()
-}
-
-// Long marks a test that takes seconds. make test skips it, in order to finish within ten minutes on a fresh machine.
+// Long marks a test that takes seconds. `make test` and `make race` skip it unless the flag -run selects it, and `make long` runs it.
+// Call it in the test function itself, because `make long` does not look into helpers.
 func Long(t *testing.T) {
-	if currentTier() == tier.Test {
-		t.Skip("a long test; make race runs it")
+	selected := flag.Lookup("test.run").Value.String() != ""
+	if tier.Current() == tier.Test && !selected {
+		t.Skip("a long test; make long runs it")
 	}
 }
 
-// Costly marks a long test that `make race` also skips, because the race detector triples its cost. Use it
-// if other tests already run the same goroutines under the detector, or if the test has only one goroutine.
-func Costly(t *testing.T) {
-	if current := currentTier(); current == tier.Test || current == tier.Race {
-		t.Skip("a costly test; make costly runs it")
-	}
-}
+// Costly is the same as [Long].
+//
+// Deprecated: Use [Long].
+func Costly(t *testing.T) { Long(t) }
 
-// Unavailable ends a test that needs root or a program which this machine lacks. The test is skipped, except under
-// CI=true, where it fails, so that continuous integration cannot pass without it.
+// Unavailable ends a test that needs root or a program which this machine lacks. The test is skipped, except under CI=true, where it fails, so
+// that continuous integration cannot pass without it. `make test` and `make race` need no root, so they always skip it.
 func Unavailable(t testing.TB, why string) {
 	t.Helper()
-	if os.Getenv("CI") == "true" {
+	if os.Getenv("CI") == "true" && tier.Current() != tier.Test {
 		t.Fatal(why)
 	}
 	t.Skip(why)

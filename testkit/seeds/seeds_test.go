@@ -49,7 +49,7 @@ func TestFixedRandomSeedsExerciseEveryKindOfFault(t *testing.T) {
 // The simulator must restart a daemon that it stopped while writes to the daemon's log were hanging.
 // Here the restart and the end of the hang are due at the same instant.
 func TestSimulatorRestartsAStoppedDaemonDespiteAHungLog(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	Run(t, Schedule{Seed: 1, Length: 20 * time.Second, Steps: []Step{
 		{At: time.Second, Kind: HungLog, Who: 1, Lasts: 15 * time.Second},
 		{At: 2 * time.Second, Kind: Stop, Who: 1, Lasts: 14 * time.Second},
@@ -73,7 +73,7 @@ func drawRough(seed uint64) Schedule {
 
 // One seed is enough here, because `make chaos` also simulates degraded machines, on every fourth seed.
 func TestJobsStartOnDegradedMachines(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	Run(t, drawRough(3), NewTally())
 }
 

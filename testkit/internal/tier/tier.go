@@ -8,8 +8,7 @@ type Tier string
 
 // These are the test tiers. A test run outside these tiers skips nothing.
 const (
-	Test Tier = "test"
-	Race Tier = "race"
+	Test Tier = "test" // make test and make race
 	Core Tier = "core"
 )
 

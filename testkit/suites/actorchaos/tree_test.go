@@ -226,7 +226,7 @@ var (
 )
 
 func TestEveryGoroutineHasAnActor(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	withBusyDaemon(t, func(d busyDaemon) {
 		labelled, strays := map[string]bool{}, map[string]string{}
 		for range 50 {

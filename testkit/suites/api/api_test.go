@@ -58,7 +58,7 @@ type world struct {
 }
 
 func TestEveryRouteAnswersAsDocumented(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	db, dir := pgtest.New(t), t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		clock, err := dbclock.Start(context.Background(), db.Super)

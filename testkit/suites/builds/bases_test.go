@@ -289,7 +289,7 @@ func seededTrees(t *testing.T, commits int) {
 }
 
 func TestEachJobGetsTheFilesOfItsCommit(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	seededTrees(t, 12)
 }
 
@@ -300,7 +300,7 @@ func (g *grove) asSuperuser(sql string) {
 }
 
 func TestBaseSourceArchivesSurviveRetentionAndFailover(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, options{size: 3}, func(t *testing.T, w *world) {
 		g := newGrove(w)
 		g.agent("agent")

@@ -39,7 +39,7 @@ func TestBuildScheduleSurvivesABackwardClockCorrection(t *testing.T) {
 }
 
 func TestNotificationRetrySurvivesABackwardClockCorrection(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inStagedWorld(t, 1, func(t *testing.T, s *staged) {
 		s.receivers.answerWith(func(*http.Request) (*http.Response, error) { return response(http.StatusInternalServerError, nil), nil })
 		s.ship("run: [serve]\nbefore: [\"false\"]")

@@ -17,7 +17,7 @@ import (
 )
 
 func TestEveryBuildEndsWithAReason(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		require.Equal(t, model.CauseNoRef, w.why("main").Cause)
 		for _, c := range []struct {
@@ -81,7 +81,7 @@ func TestPathFilterComparesWithTheLastSuccessfulBuild(t *testing.T) {
 }
 
 func TestPromotionNeverReplacesANewerCommitWithAnOlderOne(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.grantReleases("branch:main", "tag:v*")
@@ -119,7 +119,7 @@ func TestPromotionNeverReplacesANewerCommitWithAnOlderOne(t *testing.T) {
 }
 
 func TestEachScheduledTimeStartsOneBuild(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		commit := w.push(trunk, pushes.Files{buildFile: "on:\n  schedule: [{name: nightly, cron: '30 2 * * *', zone: Europe/Berlin}]\n" + oneJob})

@@ -26,7 +26,7 @@ import (
 const oneJob = "jobs: {test: {argv: [test]}}"
 
 func TestMissedOrRepeatedWebhooksNeitherLoseNorRepeatBuilds(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		require.Len(t, w.forge.hooks, 1)
@@ -58,7 +58,7 @@ func TestMissedOrRepeatedWebhooksNeitherLoseNorRepeatBuilds(t *testing.T) {
 }
 
 func TestForgeOutageIsReportedAndBuildsResumeAfterIt(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.reaches(w.push(trunk, pushes.Files{buildFile: oneJob}), model.Succeeded)
@@ -93,7 +93,7 @@ func TestForgeOutageIsReportedAndBuildsResumeAfterIt(t *testing.T) {
 }
 
 func TestCommitStatusIsResentIfAStaleOneOverwritesIt(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.forge.with(func() { w.forge.delay = 36 * time.Second }) // This delay exceeds the timeout of the daemon's request.
@@ -119,7 +119,7 @@ func TestForgeRateLimitIsRespected(t *testing.T) {
 }
 
 func TestGitHubAppBuildsPullRequestsFromAPaginatedList(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	require.NoError(t, err)
 	file := filepath.Join(t.TempDir(), "app.pem")

@@ -46,7 +46,7 @@ func TestRevokingARightAppliesToAlreadyPlannedBuilds(t *testing.T) {
 }
 
 func TestRecreatedRepositoryInheritsNoRights(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.grantReleases("branch:main")
@@ -66,7 +66,7 @@ func TestRecreatedRepositoryInheritsNoRights(t *testing.T) {
 }
 
 func TestTriggersBehaveAsInOtherCISystems(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.grantReleases("branch:**")

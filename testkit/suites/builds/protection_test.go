@@ -42,7 +42,7 @@ func (w secretWorld) requireExposed(b model.Build, why string) {
 }
 
 func TestReleaseIsBuiltOnTheTrustedAgent(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inSecretWorld(t, func(t *testing.T, w secretWorld) {
 		w.agent("plain", func(cfg *runner.AgentConfig) { cfg.Labels = []string{"gpu"} })
 		w.grantReleases("branch:main", "tag:v*")

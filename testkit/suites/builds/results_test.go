@@ -182,7 +182,7 @@ func (s *staged) hearsNothingMore() {
 }
 
 func TestProductionWaitsForStaging(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inStagedWorld(t, 1, func(t *testing.T, s *staged) {
 		t.Log("ten pushes whose migration fails make one message")
 		for range 10 {
@@ -283,7 +283,7 @@ func TestRollbackOnStagingBlocksPromotionToProduction(t *testing.T) {
 }
 
 func TestResultNotificationsSurviveFailoverAndReceiverOutages(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inStagedWorld(t, 3, func(t *testing.T, s *staged) {
 		killOwner := func(role fsm.Role) {
 			for _, n := range s.Nodes {

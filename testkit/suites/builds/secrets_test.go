@@ -220,7 +220,7 @@ WITH copied AS (UPDATE forge.secret_versions v SET ciphertext = o.ciphertext FRO
 }
 
 func TestMissingSecretKeysAreReportedAndKeysCanBeRotated(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inSecretWorld(t, func(t *testing.T, w secretWorld) {
 		_, err := w.set(shop, map[string]string{"TOKEN": token})
 		require.ErrorContains(t, err, "has no key")

@@ -62,7 +62,7 @@ func (w *world) point(ref, commit string, state model.State) model.Build {
 }
 
 func TestCachedMakefileBuildNeverUsesStaleFiles(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	makeWithACache(t, 12)
 }
 
@@ -122,7 +122,7 @@ func makeWithACache(t *testing.T, pushCount int) {
 }
 
 func TestPathFilterComparesWithTheLastBuiltCommitOfTheRef(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	const file = "on: {push: {paths: [api]}}\n" + oneJob
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
@@ -150,7 +150,7 @@ func TestPathFilterComparesWithTheLastBuiltCommitOfTheRef(t *testing.T) {
 }
 
 func TestTagsAreBuiltAndReleasedOnce(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		w.grantReleases("tag:*")
@@ -193,7 +193,7 @@ func TestTagsAreBuiltAndReleasedOnce(t *testing.T) {
 }
 
 func TestUnprivilegedRefCannotBlockOrCancelBuildsOfOtherRefs(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		w.agent("agent", nil)
 		const holds, cancels = "concurrency: deploy\n" + oneJob, "concurrency: {group: deploy, cancel: true}\n" + oneJob

@@ -27,7 +27,7 @@ import (
 )
 
 func TestPanickingBuildWorkerBacksOffAndIsReported(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	var poisoned atomic.Bool
 	o := options{outside: func(out *daemon.Outside) {
 		out.Source.At = func(step source.Step) {
@@ -81,7 +81,7 @@ func TestPanickingBuildWorkerBacksOffAndIsReported(t *testing.T) {
 }
 
 func TestCommitStatusIsSentLaterIfItsReporterPanics(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	var panicked atomic.Bool
 	o := options{outside: func(out *daemon.Outside) {
 		out.Source.At = func(step source.Step) {

@@ -126,7 +126,7 @@ func (w *world) bringForward() {
 
 // The submission of a build's run can be delayed until after a newer push has superseded the build. That late run must be cancelled.
 func TestRunSubmittedAfterItsBuildWasSupersededIsCancelled(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		trap := &trap{step: "packed", resume: make(chan struct{})}
 		w.trap.Store(trap)

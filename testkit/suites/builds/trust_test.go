@@ -27,7 +27,7 @@ release: {project: shop, files: build/app, promote: staging}
 `
 
 func TestBuildsNeedRightsForSecretsReleasesAndTrustedAgents(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, options{}, func(t *testing.T, w *world) {
 		secrets := filepath.Dir(w.secret("secrets/TOKEN", "the secret value").Name)
 		w.agent("trusted", func(cfg *runner.AgentConfig) { cfg.SecretsDir = secrets })

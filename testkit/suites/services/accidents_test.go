@@ -52,7 +52,7 @@ func (w *world) recoverDatabase(restore func()) {
 }
 
 func TestDatabaseRestoreDoesNotLetAStaleRolloutDowngradeHosts(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
 		waiting, resume := w.holdAt(model.Stage, w.release(good))
@@ -67,7 +67,7 @@ func TestDatabaseRestoreDoesNotLetAStaleRolloutDowngradeHosts(t *testing.T) {
 }
 
 func TestDeployWithoutAVersionIsRefusedDuringARollout(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
 		r, resume := w.holdAt(model.Apply, w.release(good))
@@ -94,7 +94,7 @@ func TestPromotionDoesNotSupersedeAStop(t *testing.T) {
 }
 
 func TestDoctorReportsARemovedHostThatReturns(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, away := w.deploy(), w.Hosts[2]
 		away.KillLink()

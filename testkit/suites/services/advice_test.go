@@ -41,7 +41,7 @@ func appendTo(t *testing.T, file, line string) string {
 }
 
 func TestFollowingRecipeAdviceNeverRedeploysAnOldImage(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
 		admin, dir := &pipeline{w: w, admin: true}, t.TempDir()
@@ -80,7 +80,7 @@ func TestFollowingRecipeAdviceNeverRedeploysAnOldImage(t *testing.T) {
 }
 
 func TestMajorUpgradeOfThePostgresRecipeLosesNoRow(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const application = "shop/web"
 		operator, dir := &pipeline{w: w, admin: true, typed: "y\n"}, t.TempDir()
@@ -107,7 +107,7 @@ func TestMajorUpgradeOfThePostgresRecipeLosesNoRow(t *testing.T) {
 }
 
 func TestFailedShipSuggestsAWorkingFix(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
 		admin := &pipeline{w: w, admin: true}

@@ -66,7 +66,7 @@ func (w *world) undoAsAdvised(admin *pipeline, output string) {
 }
 
 func TestPrintedCommandUndoesAMigration(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		admin, database := w.startStorefront(production), w.Hosts[0]
 		require.Zero(t, w.backupsIn(model.CommandSucceeded), "a release without a migration needs no backup")
@@ -103,7 +103,7 @@ func TestPrintedCommandUndoesAMigration(t *testing.T) {
 }
 
 func TestMigrationDoesNotRunIfItsBackupFails(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		admin := w.startStorefront(production)
 		var reason string
@@ -146,7 +146,7 @@ func TestMigrationDoesNotRunIfItsBackupFails(t *testing.T) {
 }
 
 func TestMigrationWaitsForItsBackupThroughAFailover(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		w.startStorefront(production)
 		// The coordinator is killed at three points: before it stores the backup phase, while the backup runs, and before it stores the backup's result.
@@ -170,7 +170,7 @@ func TestMigrationWaitsForItsBackupThroughAFailover(t *testing.T) {
 }
 
 func TestEnvironmentCanBackUpItsOwnVolumesBeforeAMigration(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		backUpFirst := func(s *model.Settings) { s.Rollout.BackupFirst = &[]string{production} }
 		w.set(backUpFirst)
@@ -182,7 +182,7 @@ func TestEnvironmentCanBackUpItsOwnVolumesBeforeAMigration(t *testing.T) {
 }
 
 func TestPreRolloutBackupRequiresPermissionOnTheDatabase(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		file := t.TempDir() + "/production.yaml"
 		set := func(p *pipeline, rollout string, code int, want string, flags ...string) {

@@ -31,7 +31,7 @@ type dataDay struct {
 }
 
 func TestDatabaseServiceLosesNoRowUnderRandomFaults(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	t.Parallel()
 	for seed := range uint64(max(*badDays, sample.Count(1, 3))) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

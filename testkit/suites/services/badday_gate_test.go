@@ -37,7 +37,7 @@ type gatedDay struct {
 }
 
 func TestPromotionGateBlocksBadVersionsUnderRandomFaults(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	t.Parallel()
 	for seed := uint64(firstSeed); seed < firstSeed+uint64(*badDays); seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

@@ -19,7 +19,7 @@ import (
 )
 
 func TestRolloutOfABrokenVersionLosesNoRequest(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old := w.deploy()
 		stop := w.visit()
@@ -89,7 +89,7 @@ func TestCanaryWithAHighErrorRateRevertsTheRollout(t *testing.T) {
 }
 
 func TestEnvironmentLifecycleCommandsReachAllHosts(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		require.Contains(t, w.refusal(envPath+"/rollback", model.RolloutRequest{}), "no earlier revision")
 		first, second, third := w.deploy(), w.deploy(), w.deploy()
@@ -176,7 +176,7 @@ func TestNewerDeploymentSupersedesAConcurrentOne(t *testing.T) {
 }
 
 func TestEnvironmentDeploysEachChannelPromotionOnce(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.via.Call(http.MethodPost, "/v1/channels/shop/stable", release.ChannelRequest{}, nil)
 		w.set(func(s *model.Settings) { s.Follow = "shop/stable" })

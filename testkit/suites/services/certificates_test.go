@@ -101,7 +101,7 @@ func haveCertificate(text string, hosts ...*hosttest.Host) bool {
 }
 
 func TestRestoreDoesNotReinstateAnOldCertificate(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
 		w.storeCertificate(20 * time.Second)

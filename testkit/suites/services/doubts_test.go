@@ -20,7 +20,7 @@ import (
 )
 
 func TestBackupSizeDropBlocksPruningUntilAnOperatorAcceptsIt(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		withBackup := w.withBackup()
@@ -51,7 +51,7 @@ func TestBackupSizeDropBlocksPruningUntilAnOperatorAcceptsIt(t *testing.T) {
 }
 
 func TestBackupSizeWarningSurvivesAFleetRestore(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		w.withBackup()
@@ -78,7 +78,7 @@ func TestBackupSizeWarningSurvivesAFleetRestore(t *testing.T) {
 }
 
 func TestMoveRevertsIfTheServiceDoesNotStopCleanly(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(strings.Replace(dumping, "[serve]", "[serve, ignore-sigterm]", 1))
 		w.withBackup()

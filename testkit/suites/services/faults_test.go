@@ -24,7 +24,7 @@ import (
 var phases = []model.Phase{model.Stage, model.Prepare, model.Before, model.Canary, model.Apply, model.Verify, model.Commit, receipt}
 
 func TestRolloutGoesLiveDespiteAFaultInAnyPhase(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	t.Parallel()
 	faults := map[string]func(w *world, r model.Rollout, resume func()){
 		"coordinator killed":  func(w *world, r model.Rollout, resume func()) { w.loseCoordinator("killed", r, resume) },
@@ -124,7 +124,7 @@ func (w *world) loseCoordinator(fault string, r model.Rollout, resume func()) {
 
 // A partitioned host reverts the rollout when its own timer expires. The rollout must therefore fail, instead of going live on the other hosts.
 func TestRolloutFailsIfAHostIsPartitionedBeforeItCommits(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, lost := w.deploy(), w.Hosts[2]
 		stop := w.visit()
@@ -141,7 +141,7 @@ func TestRolloutFailsIfAHostIsPartitionedBeforeItCommits(t *testing.T) {
 }
 
 func TestRolloutGoesLiveIfAHostIsPartitionedAfterItCommits(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, lost := w.deploy(), w.Hosts[2]
 		r, resume := w.holdAt(receipt, w.release(good))

@@ -72,7 +72,7 @@ func TestPromotionGateWaitsForAPartitionedHost(t *testing.T) {
 }
 
 func TestGateBlocksAPromotionThatAnOlderDaemonHasApproved(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.gate()
 		p := w.pushToGate(good)
@@ -86,7 +86,7 @@ func TestGateBlocksAPromotionThatAnOlderDaemonHasApproved(t *testing.T) {
 }
 
 func TestGateBlocksPromotionIfAFirstDeploymentCrashes(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.gate()
 		p := w.pushToGate("run: [serve, die-after=10s]" + probed)

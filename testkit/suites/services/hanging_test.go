@@ -14,7 +14,7 @@ import (
 )
 
 func TestShipFailsForAVersionThatHangs(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	for name, c := range map[string]struct {
 		visitedBefore bool
 		answerAfter   string

@@ -33,7 +33,7 @@ func (w *world) takeSnapshot() string {
 }
 
 func TestBackupsStayIntactWhenAReplacedServerComesBack(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		repository, home := w.onRequestOnly(1), w.Hosts[0]
@@ -74,7 +74,7 @@ func TestBackupsStayIntactWhenAReplacedServerComesBack(t *testing.T) {
 }
 
 func TestBackupWorksIfTheHostRunsAVersionThatTheRestoredDatabaseLacks(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		w.onRequestOnly(1)
@@ -94,7 +94,7 @@ func TestBackupWorksIfTheHostRunsAVersionThatTheRestoredDatabaseLacks(t *testing
 }
 
 func TestBackupSizeWarningClearsWhenTheDataGrowsBack(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		w.onRequestOnly(1)

@@ -19,7 +19,7 @@ import (
 )
 
 func TestChangingHostLabelsDoesNotMoveADatabase(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		first, second := w.Hosts[0], w.Hosts[1]
 		w.startDatabase(tcpWithVolumes)
@@ -59,7 +59,7 @@ func TestChangingHostLabelsDoesNotMoveADatabase(t *testing.T) {
 }
 
 func TestFleetDatabaseRestoreStartsNoServiceOnStaleVolumes(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		first, second := w.Hosts[0], w.Hosts[1]
 		w.startDatabase(tcpWithVolumes)
@@ -83,7 +83,7 @@ func TestFleetDatabaseRestoreStartsNoServiceOnStaleVolumes(t *testing.T) {
 }
 
 func TestServiceDoesNotStartOnEmptyVolumesAfterDiskLoss(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		home := w.Hosts[0]
 		w.startDatabase(dumping)
@@ -118,7 +118,7 @@ func TestServiceDoesNotStartOnEmptyVolumesAfterDiskLoss(t *testing.T) {
 }
 
 func TestDatabaseRestoreDoesNotReactivateAFormerHomeHost(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		from, to := w.Hosts[0], w.Hosts[1]
 		w.startDatabase(dumping)

@@ -16,7 +16,7 @@ import (
 )
 
 func TestRebootedHostServesWhileAllDaemonsAreDown(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		version := w.deploy()
 		w.Nodes[0].Stop()
@@ -61,7 +61,7 @@ func TestHostsCatchUpOnJoiningAndStopWhenUnlabelled(t *testing.T) {
 }
 
 func TestShipSkipsAHostThatStopsResponding(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
 		w.set(func(s *model.Settings) {
@@ -93,7 +93,7 @@ func TestShipSkipsAHostThatStopsResponding(t *testing.T) {
 // A daemon might read an order before a failover and send it long afterwards. The test simulates that
 // by writing an order with an old epoch into the database.
 func TestHostRefusesAnOrderWithAStaleEpoch(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		version := w.deploy()
 		_, epoch := w.ActiveAbove(role, 0, w.Nodes...)
@@ -115,7 +115,7 @@ func TestHostRefusesAnOrderWithAStaleEpoch(t *testing.T) {
 }
 
 func TestHostsKeepTheirRevisionAfterARestoreOfAnOlderDatabase(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		first := w.deploy()
 		restore := w.backUp()

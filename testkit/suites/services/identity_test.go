@@ -24,7 +24,7 @@ func (w *world) decide(action model.Action, version string) model.Rollout {
 }
 
 func TestStoppingOrReusingAVersionNameDoesNotBypassTheGate(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.set(unwatched)
 		w.via.Call(http.MethodPost, "/v1/channels/shop/gated", release.ChannelRequest{After: new(production)}, nil)

@@ -67,7 +67,7 @@ func (w *world) refuseWrites(events, table, condition string) (allow func()) {
 }
 
 func TestFailingEnvironmentDoesNotBlockOthers(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const panics, refused, sound, idle = "shop/panics", "shop/refused", "shop/sound", "shop/idle"
 		for i, name := range []string{panics, refused, sound, idle} {
@@ -136,7 +136,7 @@ func TestFailingEnvironmentDoesNotBlockOthers(t *testing.T) {
 }
 
 func TestUndecodableRowFailsOnlyItsEnvironment(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const settings, rollout = "shop/bad-settings", "shop/bad-rollout"
 		const order, live, domain = "shop/bad-order", "shop/bad-live", "shop/bad-domain"

@@ -58,7 +58,7 @@ func TestHostsKeepNewerAccessRulesAfterADatabaseRestore(t *testing.T) {
 }
 
 func TestRestoreDoesNotReinstateAnOldSitePassword(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
 		w.deploy()

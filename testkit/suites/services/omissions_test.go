@@ -74,7 +74,7 @@ func TestShipRemovesAnAccessRuleOnlyExplicitlyAndAfterTheWatch(t *testing.T) {
 }
 
 func TestEnvSetAsksBeforeItRemovesBackupAndFollowSettings(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		w.follow(w.withBackup())
@@ -95,7 +95,7 @@ func TestEnvSetAsksBeforeItRemovesBackupAndFollowSettings(t *testing.T) {
 }
 
 func TestAccessChangeFailsIfAnAbsentHostCannotConfirmIt(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
 		certificate := w.fileWith(w.storeCertificate(90 * 24 * time.Hour))
@@ -162,7 +162,7 @@ func TestOmittedFlagsAndEmptyValuesDoNotEraseSettings(t *testing.T) {
 }
 
 func TestEnvHomeCommandWaitsUntilTheNewHostServes(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(tcpWithVolumes)
 		w.giveLabel(w.Hosts[1])

@@ -61,7 +61,7 @@ func TestDoctorFailsForOutagesAndFullDisks(t *testing.T) {
 }
 
 func TestOutageNotificationSuggestsAWorkingRestoreCommand(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		w.withBackup()

@@ -91,7 +91,7 @@ func TestEachHostStartsItsLocalDependencyBeforeTheApplication(t *testing.T) {
 }
 
 func TestApplicationWaitsOnlyAMinuteForALocalDependency(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		operator, broken := &pipeline{w: w}, w.Hosts[2]
 		for _, h := range w.Hosts {

@@ -38,7 +38,7 @@ func (w *world) runs(h *hosttest.Host, version string, names ...string) {
 }
 
 func TestProcessesOfAServiceDeployAndRollBackTogether(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		first, second := w.Hosts[0], w.Hosts[1]
 		require.Contains(t, w.try(application("a", "a"), model.Refused).Reason, "the process worker needs a host with role=worker")
@@ -95,7 +95,7 @@ func TestProcessesOfAServiceDeployAndRollBackTogether(t *testing.T) {
 }
 
 func TestOldKeeperCannotBeGivenUnsupportedServiceFeatures(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
 		w.Await("the hosts' reports of the decision are stored", func() bool {
@@ -173,7 +173,7 @@ func (w *world) requireEachDueTimeOnce() {
 }
 
 func TestScheduledTaskNeverOverlapsDespiteRolloutsRebootsAndFailovers(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		defer w.watchTasks()()
 		task := func(take string) string {
@@ -229,7 +229,7 @@ func TestScheduledTaskNeverOverlapsDespiteRolloutsRebootsAndFailovers(t *testing
 }
 
 func TestDaemonRecordsMissedTasksAfterDowntime(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.try(good+"\ntasks: {bill: {run: [false], cron: '* * * * *'}}", model.Live)
 		w.Await("the task is scheduled", func() bool { return w.count(`SELECT count(*) FROM forge.task_schedules`) == 1 })

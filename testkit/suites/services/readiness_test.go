@@ -83,7 +83,7 @@ func TestBrokenHostsLeaveTheBalancerButNeverAllOfThem(t *testing.T) {
 }
 
 func TestHostWithAnOutdatedVersionLeavesTheBalancer(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, behind := w.deployWithADomain(), w.Hosts[2]
 		behind.KillLink()
@@ -105,7 +105,7 @@ func TestHostWithAnOutdatedVersionLeavesTheBalancer(t *testing.T) {
 }
 
 func TestHostWithAFrozenProcessLeavesTheBalancer(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deployWithADomain()
 		frozen := w.Hosts[1]

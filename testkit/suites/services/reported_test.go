@@ -29,7 +29,7 @@ func TestFailedCheckOfSecretKeysAppearsInTheActorStatus(t *testing.T) {
 }
 
 func TestActorStatusReportsAFailingGatewayQueryUntilItSucceeds(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const path = "services/host-links"
 		w.deploy() // the deployment causes request counts, which make the gateway look for deleted environments

@@ -71,7 +71,7 @@ func TestBackupRestoresALostHostsDataOnAnotherHost(t *testing.T) {
 // The fleet's database is backed up while a host is in the middle of some work. The host finishes that work,
 // and is then lost. Recovery must succeed although the restored database lists the work as unfinished.
 func TestRestoreWorksAfterLosingBothAHostAndTheFleetDatabase(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	slowDump := strings.Replace(dumping, "dump: [true,", "dump: [true, take=20s,", 1)
 	for name, backUpFleet := range map[string]func(*world) (restore func()){
 		"saved during a backup": func(w *world) func() {
@@ -125,7 +125,7 @@ func TestRestoreWorksAfterLosingBothAHostAndTheFleetDatabase(t *testing.T) {
 }
 
 func TestFirstRestoreNeedsAVersionOnlyIfTheBackupIsFromAnotherProject(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		w.withBackup()
@@ -142,7 +142,7 @@ func TestFirstRestoreNeedsAVersionOnlyIfTheBackupIsFromAnotherProject(t *testing
 }
 
 func TestFailedBackupsAndRestoresChangeNothing(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		home := w.Hosts[0]
 		w.startDatabase(tcpWithVolumes)
@@ -248,7 +248,7 @@ func (w *world) strikeIn(phase model.Phase, f fault, from, to *hosttest.Host, re
 var restorePhases = []model.Phase{model.Stage, model.Copy, model.Handover, model.Fetch, model.Apply, model.Commit, receipt}
 
 func TestMoveLosesNoWriteWhateverFails(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	t.Parallel()
 	for _, f := range sample.Of(restoreFaults...) {
 		t.Run(f.name, func(t *testing.T) {
@@ -272,7 +272,7 @@ func TestMoveLosesNoWriteWhateverFails(t *testing.T) {
 }
 
 func TestRestoreIsAtomicUnderFaults(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	t.Parallel()
 	for _, sameHost := range []bool{true, false} {
 		for _, f := range sample.Of(restoreFaults...) {

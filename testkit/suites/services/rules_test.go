@@ -43,7 +43,7 @@ func behind(r model.Rollout) (hosts []string) {
 }
 
 func TestRollbackIsNotBlockedByOtherRolloutsOrHungHosts(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.follow(func(s *model.Settings) { s.Rollout.Watch = new(model.Duration(time.Minute)) })
 		first, second := w.deploy(), w.deploy()
@@ -81,7 +81,7 @@ func TestRollbackIsNotBlockedByOtherRolloutsOrHungHosts(t *testing.T) {
 }
 
 func TestBeforeHookNeverRunsConcurrentlyWithItself(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		defer w.watchBefores()()
 		old, runner := w.deploy(), w.Hosts[0]
@@ -121,7 +121,7 @@ func TestBeforeHookNeverRunsConcurrentlyWithItself(t *testing.T) {
 }
 
 func TestEnvironmentConvergesOnItsChannelsVersion(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.set(func(s *model.Settings) { s.Follow = "shop/stabel" })
 		require.Contains(t, w.environment().Behind, "shop/stabel does not exist")

@@ -35,7 +35,7 @@ func (w *world) hears(kinds ...release.News) map[release.News]release.Notificati
 }
 
 func TestEachFailureAfterTheWatchPeriodSendsOneNotification(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
 		var today time.Time // the database's clock is years ahead of the test's
@@ -93,7 +93,7 @@ func TestLosingAHostDuringItsFirstRolloutSendsANotification(t *testing.T) {
 }
 
 func TestAllDaemonsShowTheSameStatisticsForTheLastHour(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		w.set(func(s *model.Settings) { s.Rollout.Watch = new(model.Duration(0)) })
 		w.label("web1", model.LabelRequest{Add: []string{"role=worker"}})

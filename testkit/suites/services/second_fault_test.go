@@ -52,7 +52,7 @@ func TestRollbackSkipsASecretValueThatFailedARestart(t *testing.T) {
 }
 
 func TestRollbackSkipsASecretValueThatIsBeingReverted(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
 		w.store("working")
@@ -74,7 +74,7 @@ func TestRollbackSkipsASecretValueThatIsBeingReverted(t *testing.T) {
 }
 
 func TestRollbackWorksOnAKeeperThatIsTooOldForStoredSecrets(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
 		for _, h := range w.Hosts {
@@ -98,7 +98,7 @@ func TestRollbackWorksOnAKeeperThatIsTooOldForStoredSecrets(t *testing.T) {
 }
 
 func TestDatabaseRestoreDoesNotRerunAPartitionedHostsTask(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		defer w.watchTasks()()
 		w.try(good+"\ntasks: {bill: {run: [true, take=100s], timeout: 110s}}", model.Live)
@@ -120,7 +120,7 @@ func TestDatabaseRestoreDoesNotRerunAPartitionedHostsTask(t *testing.T) {
 }
 
 func TestHostFetchesSecretsFromADaemonThatHasTheKey(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	keyless, daemons := filepath.Join(t.TempDir(), "absent"), 0
 	inWorldWith(t, 3, func(cfg *config.Config) {
 		if daemons++; daemons > 1 {
@@ -142,7 +142,7 @@ func TestHostFetchesSecretsFromADaemonThatHasTheKey(t *testing.T) {
 }
 
 func TestMetricsOfADeletedEnvironmentAreRemoved(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		counted := func() bool {
 			answer, err := w.via.Client().Get("http://localhost/metrics")

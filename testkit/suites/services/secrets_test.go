@@ -46,7 +46,7 @@ func secretFiles(h *hosttest.Host) []string {
 }
 
 func TestServiceInstancesKeepTheSecretValuesThatTheyStartedWith(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		require.NoError(t, os.WriteFile(w.SecretKeyFile(), []byte(secret.NewKey()), 0o600))
 		web, stranger := w.Hosts[:3:3], w.StartHost("stranger")

@@ -169,7 +169,7 @@ func TestShipExitsWithZeroOnlyAfterTheWatch(t *testing.T) {
 }
 
 func TestShipTokenCannotBypassItsEnvironmentOrPromotionGate(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const staging = "shop/staging"
 		w.set(func(s *model.Settings) { s.Name, s.Listen = staging, ":8081" })
@@ -250,7 +250,7 @@ func (w *world) at(s step, fault func()) (p *pipeline, struck func() bool) {
 }
 
 func TestRetryingAKilledShipCreatesNoSecondRollout(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		for i, s := range shipSteps {
 			ctx, kill := context.WithCancel(t.Context())
@@ -267,7 +267,7 @@ func TestRetryingAKilledShipCreatesNoSecondRollout(t *testing.T) {
 }
 
 func TestShipSurvivesLosingTheLeader(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		for i, s := range append(slices.Clone(shipSteps), step{http.MethodPost, "/promote", 1, false}) {
 			if s.path == "/promote" {
@@ -286,7 +286,7 @@ func TestShipSurvivesLosingTheLeader(t *testing.T) {
 }
 
 func TestConcurrentShipsSucceedOnlyIfTheirVersionStaysLive(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		together := func(delay time.Duration, jobs ...[]string) (codes [2]int, outs [2]string) {
 			var running sync.WaitGroup
@@ -321,7 +321,7 @@ func TestConcurrentShipsSucceedOnlyIfTheirVersionStaysLive(t *testing.T) {
 }
 
 func TestLongPollOfARolloutReturnsWhenTheRolloutFinishes(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		read := func(r model.Rollout) (now model.Rollout, took time.Duration) {
 			began := time.Now()

@@ -26,7 +26,6 @@ func (p *pipeline) inGitLab(number int, commit string) *pipeline {
 
 // directlyAndByChannel runs a test with an environment that follows no channel, and with one that does.
 func directlyAndByChannel(t *testing.T, test func(t *testing.T, w *world, ci *pipeline)) {
-	sample.Long(t)
 	for _, way := range []string{"directly", "by channel"} {
 		t.Run(way, func(t *testing.T) {
 			inWorld(t, 1, func(t *testing.T, w *world) {
@@ -42,6 +41,7 @@ func directlyAndByChannel(t *testing.T, test func(t *testing.T, w *world, ci *pi
 }
 
 func TestShipRefusesARebuildOfARolledBackCommit(t *testing.T) {
+	sample.Long(t)
 	directlyAndByChannel(t, func(t *testing.T, w *world, ci *pipeline) {
 		admin := &pipeline{w: w, admin: true}
 		ci.inGitLab(1, commitA).exits(0, passed, w.shipping(good, "--version", "first")...)
@@ -70,6 +70,7 @@ func TestShipRefusesARebuildOfARolledBackCommit(t *testing.T) {
 }
 
 func TestShipRefusesASupersededCIRun(t *testing.T) {
+	sample.Long(t)
 	directlyAndByChannel(t, func(t *testing.T, w *world, ci *pipeline) {
 		ci.inGitLab(10, commitB).exits(0, passed, w.shipping(good)...)
 		ci.inGitLab(9, commitA).exits(1, "is older than pipeline 10", w.shipping(good)...)

@@ -69,7 +69,7 @@ func TestReleaseDownloadsAreLimitedToHostsThatUseThem(t *testing.T) {
 
 // The host behaves like a keeper of the first Forgeyard release: it reports no capability, and reports every environment that it has ever had.
 func TestDaemonIgnoresAnOldKeepersReportsOnOtherEnvironments(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.deploy()
 		live := w.try("switch: stop-first\n"+good, model.Live)

@@ -101,7 +101,7 @@ func TestVariableChangeThatBreaksTheServiceIsNotStored(t *testing.T) {
 }
 
 func TestAutomaticAndManualRollbacksRestoreVariables(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
 		admin := w.piping("working")
@@ -134,7 +134,7 @@ func TestAutomaticAndManualRollbacksRestoreVariables(t *testing.T) {
 }
 
 func TestSettingAVariableDeploysNoOtherPendingChange(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
 		w.store("working")
@@ -152,7 +152,7 @@ func TestSettingAVariableDeploysNoOtherPendingChange(t *testing.T) {
 }
 
 func TestVariableChangesSurviveRacesAndAbsentHosts(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.try(choosy, model.Live)
 		var commands sync.WaitGroup
@@ -186,7 +186,7 @@ func TestVariableChangesSurviveRacesAndAbsentHosts(t *testing.T) {
 }
 
 func TestOnlyNamedSecretsReachTheService(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
 		admin := w.piping("API_KEY=the-api-key\nAWS_SECRET_ACCESS_KEY=the-bucket-key\nRESTIC_PASSWORD=the-backup-key\nSITE=the-site-password\n")
@@ -236,7 +236,7 @@ func TestOnlyNamedSecretsReachTheService(t *testing.T) {
 }
 
 func TestVariablesCanBeSetBeforeTheirEnvironmentExists(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		admin := w.piping("")
 		admin.exits(1, "no environment shop/prodution", "env", "var", "set", "shop/prodution", "A=1")
@@ -265,7 +265,7 @@ func TestDeployPermissionDoesNotAllowChangingVariables(t *testing.T) {
 }
 
 func TestSecretImportNeverAdvisesPassingBackupCredentialsToTheService(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
 		admin := w.piping("API_KEY=the-api-key\nAWS_SECRET_ACCESS_KEY=the-bucket-key\nB2_ACCOUNT_KEY=the-other-key\nRESTIC_PASSWORD=the-backup-key\n")

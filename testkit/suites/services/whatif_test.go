@@ -20,7 +20,7 @@ import (
 
 // Each daemon's machine is also a host. The first machine runs the database. The application runs on the second machine, and on a host that has no daemon.
 func TestWhatIfPredictsTheEffectOfLosingEachMachine(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	const application = "shop/web"
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		var machines []*hosttest.Host

@@ -88,7 +88,7 @@ func TestDoctorFindsTheFaultsInjectedIntoAFleet(t *testing.T) {
 }
 
 func TestPredictedEffectOfLosingNodesMatchesRaft(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	db := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := bubble.NewWith(t, db, bubble.Options{Size: 4, Seed: 2, Log: io.Discard})

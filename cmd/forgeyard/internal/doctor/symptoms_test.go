@@ -181,7 +181,7 @@ func TestDoctorReportsThatAgentsRejectTheScheduler(t *testing.T) {
 }
 
 func TestUnreadyVoterAndWrongChannelPointerAreReported(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	watch(t, func(t *testing.T, w *watched) {
 		w.unready.Store(true)
 		require.Equal(t, "node-c", w.shows(doctor.CodeUnready).Subject)

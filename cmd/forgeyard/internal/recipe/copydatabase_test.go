@@ -33,7 +33,6 @@ type copyFixture struct {
 }
 
 func newCopyFixture(t *testing.T) *copyFixture {
-	sample.Long(t)
 	f := &copyFixture{t: t, dir: t.TempDir(), source: pgtest.NewEmpty(t), target: pgtest.NewEmpty(t)}
 	write(t, f.dir, CopyDatabase{})
 	for name, script := range map[string]string{"forgeyard": fakeForgeyard, "psql": recordingTool, "pg_dump": recordingTool, "pg_restore": recordingTool} {
@@ -88,6 +87,7 @@ func (f *copyFixture) copies(input string, args ...string) {
 }
 
 func TestDatabaseCopyKeepsThePasswordOutOfProcessArguments(t *testing.T) {
+	sample.Long(t)
 	f := newCopyFixture(t)
 	f.refuses("standard input must be", "")
 	f.refuses("write @ as %40", f.url("se@cret"))
@@ -101,6 +101,7 @@ func TestDatabaseCopyKeepsThePasswordOutOfProcessArguments(t *testing.T) {
 }
 
 func TestFailedDatabaseCopyLeavesTheTargetUnchanged(t *testing.T) {
+	sample.Long(t)
 	f := newCopyFixture(t)
 	require.NoError(t, f.exec(f.source, "CREATE TABLE public.taken ()"))
 	require.NoError(t, f.exec(f.target, "CREATE TABLE public.taken ()"))
@@ -109,6 +110,7 @@ func TestFailedDatabaseCopyLeavesTheTargetUnchanged(t *testing.T) {
 }
 
 func TestDatabaseCopyRefusesAnOlderTargetServer(t *testing.T) {
+	sample.Long(t)
 	f := newCopyFixture(t)
 	// The tests have only one PostgreSQL server. Make the target database report version 14 by shadowing current_setting.
 	require.NoError(t, f.exec(f.target, `CREATE FUNCTION public.current_setting(text) RETURNS text LANGUAGE sql RETURN '140000';
@@ -118,6 +120,7 @@ func TestDatabaseCopyRefusesAnOlderTargetServer(t *testing.T) {
 }
 
 func TestDatabaseCopyRefusesATargetWithADifferentCollation(t *testing.T) {
+	sample.Long(t)
 	f := newCopyFixture(t)
 	require.NoError(t, f.exec(f.source, "DROP DATABASE "+f.target.Name))
 	require.NoError(t, f.exec(f.source, "CREATE DATABASE "+f.target.Name+" TEMPLATE template0 LOCALE 'C.UTF-8'"))
@@ -126,6 +129,7 @@ func TestDatabaseCopyRefusesATargetWithADifferentCollation(t *testing.T) {
 }
 
 func TestDatabaseCopyPassesTheCACertificateIntoTheContainer(t *testing.T) {
+	sample.Long(t)
 	f := newCopyFixture(t)
 	file := filepath.Join(t.TempDir(), "the db.crt")
 	url := f.url("secret") + "&sslrootcert=" + strings.ReplaceAll(file, " ", "%20")

@@ -338,7 +338,7 @@ func servedByA() world {
 }
 
 func TestRestoresAndMovesStaySafeUnderEveryFaultSequence(t *testing.T) {
-	sample.Costly(t)
+	sample.Long(t)
 	for _, b := range sample.Of(bounds{faults: 1}, bounds{faults: 1, dumpsAtAnyStep: true}, bounds{faults: 2}) {
 		t.Run(fmt.Sprintf("%+v", b), func(t *testing.T) { exploreRequests(t, b) })
 	}
