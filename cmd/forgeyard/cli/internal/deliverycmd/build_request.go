@@ -12,6 +12,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/source/model"
@@ -67,7 +68,7 @@ func (a *app) awaitBuild(c *cobra.Command, b model.Build, awaited func(model.Bui
 		defer cancel()
 	}
 	said := ""
-	for pace := shell.NewPace(); awaited(b) != ""; {
+	for pace := envops.NewPace(); awaited(b) != ""; {
 		if now := fmt.Sprintf("build %s is %s", buildName(b), awaited(b)); now != said && !a.Structured() {
 			a.Note("%s", now)
 			said = now

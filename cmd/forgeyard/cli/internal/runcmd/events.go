@@ -17,6 +17,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
@@ -102,7 +103,7 @@ func (a *app) followEvents(ctx context.Context, c *client.Client, path, after, r
 		}
 		return nil
 	}
-	live := &client.Events{Path: path, After: after, Patience: shell.PollPatience, Opened: goOn, Each: func(e client.Event) error {
+	live := &client.Events{Path: path, After: after, Patience: envops.PollPatience, Opened: goOn, Each: func(e client.Event) error {
 		if err := a.event(e); err != nil {
 			return err
 		}
@@ -114,7 +115,7 @@ func (a *app) followEvents(ctx context.Context, c *client.Client, path, after, r
 	if err := c.Events(ctx, live); !errors.Is(err, errRunEnded) {
 		return err
 	}
-	return c.Events(ctx, &client.Events{Path: path, After: live.After, Past: true, Patience: shell.PollPatience, Each: a.event})
+	return c.Events(ctx, &client.Events{Path: path, After: live.After, Past: true, Patience: envops.PollPatience, Each: a.event})
 }
 
 // pastEvents prints the past events. It fails if the next one does not arrive within the timeout.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
@@ -62,7 +63,7 @@ func (a *app) waitsFor(ctx context.Context, run string) string {
 
 // wait waits for a run to finish without showing its logs, and then prints it. Ctrl-C leaves the run running.
 func (a *app) wait(ctx context.Context, d runner.RunDocument) error {
-	tell, p := &progress{app: a}, shell.NewQuickPace()
+	tell, p := &progress{app: a}, envops.NewQuickPace()
 	for d.State == runner.RunRunning || d.State == "" {
 		tell.tell(ctx, d)
 		t := time.NewTimer(p.Next)

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
@@ -68,7 +68,7 @@ func (f *follower) toEnd(ctx context.Context, d runner.RunDocument) (runner.RunD
 			<-f.ended
 		}
 	}()
-	pace := shell.NewQuickPace()
+	pace := envops.NewQuickPace()
 	for {
 		f.advance(ctx, d)
 		if f.watch != nil {
@@ -88,7 +88,7 @@ func (f *follower) toEnd(ctx context.Context, d runner.RunDocument) (runner.RunD
 }
 
 // await waits until one of the followed logs ends, or until the run has been polled again.
-func (f *follower) await(ctx context.Context, p *shell.Pace) (*runner.RunDocument, error) {
+func (f *follower) await(ctx context.Context, p *envops.Pace) (*runner.RunDocument, error) {
 	t := time.NewTimer(p.Next)
 	defer t.Stop()
 	select {

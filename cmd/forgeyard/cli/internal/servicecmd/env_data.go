@@ -20,7 +20,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 	secret "github.com/forgeyard/forgeyard/roles/secret/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
-	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
@@ -265,7 +264,7 @@ func (a *app) envHomeCommand() *cobra.Command {
 				return shell.Call2(ctx, a.App, (*client.Client).SetHome, name, in)
 			})
 			if err == nil {
-				e, err = a.awaitHome(ctx, e, in.Host)
+				err = a.awaitHome(ctx, name, in.Host)
 			}
 			if err == nil {
 				e, err = a.awaitServing(ctx, name, in.Host)
@@ -280,26 +279,19 @@ func (a *app) envHomeCommand() *cobra.Command {
 	return c
 }
 
-// awaitHome waits until the coordinator has recorded the new home, the host that holds the data, and returns the environment.
-func (a *app) awaitHome(ctx context.Context, e model.Environment, host string) (model.Environment, error) {
+// awaitHome waits until the coordinator has recorded the new home, the host that holds the data.
+func (a *app) awaitHome(ctx context.Context, name, host string) error {
 	const patience = 30 * time.Second // This is longer than a failover takes.
-	for began, name := time.Now(), e.Name; e.Data == nil || e.Data.Home != host; {
-		if time.Since(began) > patience {
-			return e, model.ErrState.Because("%s has not become the environment's data host (home) within %s", host, patience).
+	began := time.Now()
+	return a.poll(ctx, name, func() (bool, string, error) {
+		e, err := shell.Call1(ctx, a.App, (*client.Client).Environment, name)
+		recorded := e.Data != nil && e.Data.Home == host
+		if err == nil && !recorded && time.Since(began) > patience {
+			err = model.ErrState.Because("%s has not become the environment's data host (home) within %s", host, patience).
 				Hinted("see: forgeyard env status %s", name)
 		}
-		err := retry(ctx, func() (_ bool, err error) {
-			e, err = shell.Call1(ctx, a.App, (*client.Client).Environment, name)
-			return err == nil, err
-		})
-		if err == nil {
-			err = backoff.Sleep(ctx, 50*time.Millisecond)
-		}
-		if err != nil {
-			return e, err
-		}
-	}
-	return e, nil
+		return recorded, "", err
+	})
 }
 
 // awaitServing waits until the new home host runs the live version, if there is one, and returns the environment.

@@ -20,9 +20,9 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
-	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 var errCommand = &access.Fault{Status: http.StatusConflict, Code: "FY-SVC-012", Message: "the command did not succeed"}
@@ -160,26 +160,12 @@ func verdict(a *app, c model.Command) error {
 	return shell.Verdict{Code: *c.ExitCode}
 }
 
-// retry repeats a call until it reports that it is done. It keeps retrying through a failover.
-func retry(ctx context.Context, call func() (done bool, err error)) error {
-	for pace, done := shell.NewPace(), false; !done; {
-		ok, err := pace.Look(ctx, func() (err error) { done, err = call(); return err })
-		if err == nil && !ok {
-			err = backoff.Sleep(ctx, 300*time.Millisecond)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 func (s session) copyOutput(ctx context.Context) (model.Command, error) {
 	var out model.CommandOutput
 	var dropped bool
 	var fast transfers
 	untried := s.api.Others()
-	err := retry(ctx, func() (bool, error) {
+	err := envops.Repeat(ctx, func() (bool, error) {
 		next, err := s.api.CommandOutput(ctx, s.Environment, s.ID, out.Next)
 		if err != nil {
 			return false, err
@@ -215,7 +201,7 @@ func (s session) copyOutput(ctx context.Context) (model.Command, error) {
 }
 
 func (s session) send(ctx context.Context, in model.CommandInput) error {
-	return retry(ctx, func() (bool, error) {
+	return envops.Repeat(ctx, func() (bool, error) {
 		result, err := s.api.SendCommandInput(ctx, s.Environment, s.ID, in)
 		return result.Taken, err
 	})

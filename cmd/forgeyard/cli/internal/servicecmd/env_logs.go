@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
@@ -237,7 +238,7 @@ func (p *logPrinter) follow(
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	var followed []string
-	err := retry(ctx, func() (_ bool, err error) {
+	err := envops.Repeat(ctx, func() (_ bool, err error) {
 		for _, r := range readers {
 			if slices.Contains(followed, r.Host) {
 				continue

@@ -14,6 +14,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -237,10 +238,10 @@ func hostsBehind(r model.Rollout) (names []string) {
 // awaitRollout polls until the rollout has ended and its hosts have switched. It keeps polling through a failover, and
 // only an explicit --timeout ends it early.
 func (a *app) awaitRollout(c *cobra.Command, r model.Rollout) (model.Rollout, error) {
-	return a.awaitRolloutAt(c, r, shell.NewPace())
+	return a.awaitRolloutAt(c, r, envops.NewPace())
 }
 
-func (a *app) awaitRolloutAt(c *cobra.Command, r model.Rollout, pace *shell.Pace) (model.Rollout, error) {
+func (a *app) awaitRolloutAt(c *cobra.Command, r model.Rollout, pace *envops.Pace) (model.Rollout, error) {
 	ctx := c.Context()
 	if c.Flags().Changed("timeout") {
 		var cancel context.CancelFunc
@@ -251,42 +252,38 @@ func (a *app) awaitRolloutAt(c *cobra.Command, r model.Rollout, pace *shell.Pace
 	defer view.erase()
 	migration := migrationLog{view: &view}
 	undecided := time.Now()
-	for {
+	finished := func() bool {
 		migration.show(ctx, r)
 		if !r.State.Final() {
 			undecided = time.Now()
 		} else if r.Undone || !mayYetSwitch(r, time.Since(undecided)) {
-			return r, nil
+			return true
 		}
 		view.show(r)
-		select {
-		case <-time.After(pace.Next):
-		case <-ctx.Done():
-		}
-		var now model.Rollout
-		read := func() (err error) {
-			now, err = shell.Call2(ctx, a.App, (*client.Client).AwaitRollout, r.ID, pace.Hold)
-			return err
-		}
-		switch ok, err := pace.Look(ctx, read); {
-		case ok:
-			r = now
-		case ctx.Err() != nil && c.Context().Err() == nil && remaining(r) != "":
-			return r, nil // The caller reports which processes remain.
-		case ctx.Err() != nil && c.Context().Err() == nil:
-			return r, &client.Error{Problem: access.Problem{
-				Code: client.CodeLost, Kind: "TransportFailure", OutcomeUnknown: true,
-				Message: fmt.Sprintf("rollout %s is still %s after %s", r.ID, r.State,
-					a.Timeout), Hint: "it is still in progress; see: forgeyard env status " + r.Environment,
-			}}
-		case c.Context().Err() != nil:
-			view.erase()
-			a.Note("the rollout continues; to abort it: forgeyard env abort %s", r.Environment)
-			return r, err
-		case err != nil:
-			return r, err
-		}
+		return false
 	}
+	err := pace.Follow(ctx, finished, func() error {
+		now, err := shell.Call2(ctx, a.App, (*client.Client).AwaitRollout, r.ID, pace.Hold)
+		if err == nil {
+			r = now
+		}
+		return err
+	})
+	switch {
+	case err == nil || ctx.Err() == nil:
+		return r, err
+	case c.Context().Err() != nil:
+		view.erase()
+		a.Note("the rollout continues; to abort it: forgeyard env abort %s", r.Environment)
+		return r, err
+	case remaining(r) != "":
+		return r, nil // The caller reports which processes remain.
+	}
+	return r, &client.Error{Problem: access.Problem{
+		Code: client.CodeLost, Kind: "TransportFailure", OutcomeUnknown: true,
+		Message: fmt.Sprintf("rollout %s is still %s after %s", r.ID, r.State, a.Timeout),
+		Hint:    "it is still in progress; see: forgeyard env status " + r.Environment,
+	}}
 }
 
 // rolloutView shows progress: on a terminal a grid of hosts by steps that is redrawn in place, else a line for each change.

@@ -8,15 +8,14 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/deliverycmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
-	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 func (a *app) envTasksCommand() *cobra.Command {
@@ -215,16 +214,12 @@ func (a *app) cancelCommand(ctx context.Context, name, which string) error {
 
 // awaitCommand returns a command once it has ended.
 func (a *app) awaitCommand(ctx context.Context, c model.Command) (model.Command, error) {
-	began := time.Now()
-	err := retry(ctx, func() (bool, error) {
-		if err := backoff.Sleep(ctx, min(10*time.Millisecond+time.Since(began)/200, 2*time.Second)); err != nil {
-			return false, err
-		}
+	err := envops.NewQuickPace().Poll(ctx, nil, func() (bool, string, error) {
 		now, err := shell.Call2(ctx, a.App, (*client.Client).Command, c.Environment, c.ID)
 		if err == nil {
 			c = now
 		}
-		return c.State.Final(), err
+		return c.State.Final(), "", err
 	})
 	return c, err
 }

@@ -14,9 +14,9 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
-	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // SecretReader reads the value of a secret from a prompt or from standard input.
@@ -158,21 +158,14 @@ func (v *variableChanger) change(c *cobra.Command, name string) error {
 
 // request asks the API to change an environment's variables. It retries while another change is in progress. An explicit --timeout limits that wait.
 func (v *variableChanger) request(c *cobra.Command, name string) (model.VariableChange, error) {
-	key, began, shown := rand.Text(), time.Now(), ""
-	for pause := (backoff.Pause{First: 250 * time.Millisecond, Limit: 3 * time.Second}); ; {
-		change, err := shell.Call3(c.Context(), v.App, (*client.Client).ChangeVariables, key, name, v.in)
-		refusal, refused := errors.AsType[*client.Error](err)
-		if !refused || refusal.Problem.Code != model.ErrBusy.Code || c.Flags().Changed("timeout") && time.Since(began) > v.Timeout {
-			return change, err
-		}
-		if reason := refusal.Problem.Message; reason != shown {
-			v.progress("waiting: %s", reason)
-			shown = reason
-		}
-		if err := pause.Sleep(c.Context()); err != nil {
-			return change, err
-		}
+	var limit time.Duration
+	if c.Flags().Changed("timeout") {
+		limit = v.Timeout
 	}
+	key := rand.Text()
+	return envops.WhileBusy(c.Context(), v.progress, limit, func() (model.VariableChange, error) {
+		return shell.Call3(c.Context(), v.App, (*client.Client).ChangeVariables, key, name, v.in)
+	})
 }
 
 func (v *variableChanger) follow(c *cobra.Command, r model.Rollout) (err error) {

@@ -17,9 +17,9 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
-	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 var errWatch = &access.Fault{Code: "FY-SVC-013", Message: "the version has not passed the watch period that follows its rollout"}
@@ -56,24 +56,11 @@ func unknownOutcome(code, environment, message string) error {
 
 // poll calls the function look until it reports done, and keeps polling through a failover. The status that look returns is printed whenever it changes.
 func (a *app) poll(ctx context.Context, environment string, look func() (done bool, status string, err error)) error {
-	shown := ""
-	for pace := shell.NewQuickPace(); ; {
-		var done bool
-		var status string
-		ok, err := pace.Look(ctx, func() (err error) { done, status, err = look(); return err })
-		switch {
-		case shell.WorthWaiting(err):
-			return unknownOutcome(client.CodeLost, environment, fmt.Sprintf("requests to the daemons have failed for %s: %v", shell.PollPatience, err))
-		case err != nil || ok && done:
-			return err
-		case ok && status != "" && status != shown:
-			a.progress("%s", status)
-			shown = status
-		}
-		if err := backoff.Sleep(ctx, pace.Next); err != nil {
-			return err
-		}
+	err := envops.NewQuickPace().Poll(ctx, a.progress, look)
+	if envops.WorthWaiting(err) {
+		return unknownOutcome(client.CodeLost, environment, fmt.Sprintf("requests to the daemons have failed for %s: %v", envops.PollPatience, err))
 	}
+	return err
 }
 
 // progress prints a progress message, unless the output format is machine-readable.
@@ -99,8 +86,8 @@ func (a *app) noteWatch(ctx context.Context, name string) {
 // printWatched waits for the end of a rollout and of its watch period, and prints the rollout. It returns an error unless the version went live and
 // passed its watch. If the function confirm is not nil, it is called after a successful watch, and can still fail the command.
 func (a *app) printWatched(c *cobra.Command, r model.Rollout, confirm func() error) error {
-	r, err := a.awaitRolloutAt(c, r, shell.NewHeldPace())
-	if shell.WorthWaiting(err) {
+	r, err := a.awaitRolloutAt(c, r, envops.NewHeldPace())
+	if envops.WorthWaiting(err) {
 		return unknownOutcome(client.CodeLost, r.Environment, fmt.Sprintf("rollout %s cannot be read: %v", r.ID, err))
 	} else if err != nil {
 		return err

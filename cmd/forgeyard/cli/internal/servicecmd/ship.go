@@ -16,11 +16,11 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/releasefiles"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/service/servicefile"
-	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 // shipper deploys one version to one environment. It saves no progress. Instead, each step first reads
@@ -206,7 +206,7 @@ func (s *shipper) ship(c *cobra.Command, sources releasefiles.Sources) error {
 // findEnvironment reads the environment. If it does not exist and this command may create it, it returns nil without an error.
 func (s *shipper) findEnvironment(ctx context.Context) (*model.Environment, error) {
 	e, err := s.readEnvironment(ctx)
-	if shell.WorthWaiting(err) { // Retry, because daemons need a few seconds to detect and report that PostgreSQL has stopped responding.
+	if envops.WorthWaiting(err) { // Retry, because daemons need a few seconds to detect and report that PostgreSQL has stopped responding.
 		e, err = s.readEnvironment(ctx)
 	}
 	// If the endpoint does not answer at all, the address is probably wrong, so do not keep retrying.
@@ -234,19 +234,14 @@ func followedChannel(e model.Environment) string {
 // persist retries an idempotent step while the daemons are unavailable, for longer than a failover takes.
 func (s *shipper) persist(ctx context.Context, step func() error) error {
 	err := step()
-	if !shell.WorthWaiting(err) {
+	if !envops.WorthWaiting(err) {
 		return err
 	}
 	s.progress("trying again after: %v", err)
-	for pace := shell.NewPace(); ; {
-		if err := backoff.Sleep(ctx, pace.Next); err != nil {
-			return err
-		}
+	return envops.Retry(ctx, func() error {
 		_, _ = s.readEnvironment(ctx) // Send a read so that the client fails over if its daemon hangs. A write without an idempotency key never fails over.
-		if ok, err := pace.Look(ctx, step); ok || err != nil {
-			return err
-		}
-	}
+		return step()
+	})
 }
 
 // requestKey derives an idempotency key from the environment, the version, and the preceding rollout

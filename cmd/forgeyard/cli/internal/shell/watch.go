@@ -118,3 +118,6 @@ func stripTimes(v any) any {
 	}
 	return v
 }
+
+// SilentFor is how long a run may make no progress before the user is told why.
+const SilentFor = 2 * time.Second

@@ -1,6 +1,6 @@
 // This file decides how often a waiting command polls.
 
-package shell
+package envops
 
 import (
 	"context"
@@ -15,8 +15,6 @@ const (
 	firstPause   = 10 * time.Millisecond
 	// PollPatience is how long a command keeps polling while no daemon answers. It is longer than a failover.
 	PollPatience = time.Minute
-	// SilentFor is how long a run may make no progress before the user is told why.
-	SilentFor = 2 * time.Second
 )
 
 // Pace controls the polling interval. It slows down when responses are slow, and keeps polling through a failover.
@@ -27,6 +25,7 @@ type Pace struct {
 	began    time.Time // when polling began; set only if polling starts with short intervals
 }
 
+// NewPace returns a Pace with a steady interval.
 func NewPace() *Pace { return &Pace{Next: pollInterval, answered: time.Now()} }
 
 // NewQuickPace returns a Pace that starts with short intervals, so that polling adds little delay to a wait of about a second.

@@ -1,6 +1,6 @@
 // This file tests the pauses between polls, in virtual time.
 
-package shell
+package envops
 
 import (
 	"testing"
