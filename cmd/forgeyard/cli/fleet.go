@@ -17,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/apply"
 	fleetplan "github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
@@ -69,21 +70,32 @@ func (a *app) fleetCommand() *cobra.Command {
 	return c
 }
 
-// installer returns an installer that has not read its folder yet.
-func (f *fleetApp) installer() (in installer.Installer, err error) {
-	in = installer.Installer{Outside: installer.Real(), Overwrite: f.overwrite, Note: f.Note, JobWait: f.jobWait, Show: func(text string) {
+// installer returns the access to a fleet whose folder has not been read yet.
+func (f *fleetApp) installer() (in installer.Fleet, err error) {
+	in = installer.Real()
+	in.Note = f.Note
+	in.Show = func(text string) {
 		for line := range strings.Lines(text) {
 			fmt.Fprintln(f.IO.Err, "  | "+shell.Clean(strings.TrimRight(line, "\r\n")))
 		}
-	}}
+	}
 	in.UseThisFolder = f.useThisFolder
 	in.LeftOut = func(host string) { f.leftOut = append(f.leftOut, host) }
 	in.Folder.Dir, err = filepath.Abs(userinput.Path(f.dir))
 	return in, err
 }
 
+func (f *fleetApp) applyOptions() apply.Options {
+	return apply.Options{Overwrite: f.overwrite, JobWait: f.jobWait}
+}
+
+// changing returns the command that changes a fleet's machines.
+func (f *fleetApp) changing(in installer.Fleet) apply.Command {
+	return apply.Command{Fleet: in, Database: apply.Postgres{}, Options: f.applyOptions()}
+}
+
 // open reads the fleet's folder, and checks the machine names that the user gave. No names means all machines.
-func (f *fleetApp) open(named []string) (in installer.Installer, hosts []string, err error) {
+func (f *fleetApp) open(named []string) (in installer.Fleet, hosts []string, err error) {
 	if in, err = f.installer(); err != nil {
 		return in, nil, err
 	}
@@ -168,7 +180,7 @@ func (f *fleetApp) planCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			plan, err := in.Plan(c.Context(), hosts)
+			plan, err := f.changing(in).Plan(c.Context(), hosts)
 			if err != nil {
 				return err
 			}
@@ -255,9 +267,9 @@ func (f *fleetApp) apply(ctx context.Context, named []string, more setup.Fleet, 
 		return err
 	}
 	if len(named) > 0 {
-		err = in.Apply(ctx, hosts)
+		err = f.changing(in).Apply(ctx, hosts)
 	} else {
-		hosts, err = in.ApplyAll(ctx, more)
+		hosts, err = f.changing(in).ApplyAll(ctx, more)
 	}
 	if err == nil && len(labels) > 0 {
 		var notes []string
@@ -338,7 +350,7 @@ func (f *fleetApp) renewCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := in.Renew(c.Context(), hosts, len(named) == 0); err != nil {
+			if err := f.changing(in).Renew(c.Context(), hosts, len(named) == 0); err != nil {
 				return err
 			}
 			return f.done(hosts, "renewed the certificates of "+strings.Join(f.reached(hosts), ", ")+

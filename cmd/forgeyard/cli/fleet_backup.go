@@ -60,7 +60,7 @@ func (f *fleetApp) backupCommand() *cobra.Command {
 				return err
 			}
 			var state model.FleetBackup
-			backups := installer.Backups{Installer: in, Overwrite: f.overwrite || f.useThisFolder}
+			backups := installer.Backups{Fleet: in, Overwrite: f.overwrite || f.useThisFolder}
 			switch {
 			case list:
 				return f.listBackups(c.Context(), backups)
@@ -133,7 +133,7 @@ var generatedPassword = regexp.MustCompile(`^[A-Z2-7]{26,}$`)
 
 // setUpBackup sets up the fleet's backup. If no repository is given, it only changes the access keys.
 func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s backupSetup) (state model.FleetBackup, err error) {
-	files, file := backups.Installer.Folder.Backup(), userinput.Path(s.recoveryFile)
+	files, file := backups.Fleet.Folder.Backup(), userinput.Path(s.recoveryFile)
 	r, err := files.NewRecovery()
 	if err != nil {
 		return state, err
@@ -293,7 +293,7 @@ func (f *fleetApp) backUpFolder(ctx context.Context, succeeded, callsFleet bool)
 	}
 	in, _, err := f.open(nil)
 	if err == nil {
-		err = installer.Backups{Installer: in, Overwrite: f.useThisFolder}.StoreFolder(ctx)
+		err = installer.Backups{Fleet: in, Overwrite: f.useThisFolder}.StoreFolder(ctx)
 	}
 	// Warn that the folder was not backed up only if the command itself succeeded. Otherwise the user will run the command again anyway.
 	if err == nil || !succeeded {

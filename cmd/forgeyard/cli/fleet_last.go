@@ -5,11 +5,11 @@ package cli
 import (
 	"context"
 	"net"
-	"slices"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/relocate"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
@@ -19,14 +19,14 @@ type lastBackupDocument struct {
 	Snapshot   string `json:"snapshot"`
 }
 
-func (f *fleetApp) openMove() (in installer.Installer, move *installer.Move, err error) {
+func (f *fleetApp) openMove() (in installer.Fleet, move *relocate.Move, err error) {
 	if in, err = f.installer(); err != nil {
 		return in, nil, err
 	}
 	if in.Folder, err = setup.OpenDuringMove(in.Folder.Dir); err != nil {
 		return in, nil, err
 	}
-	move, err = installer.NewMove(in)
+	move, err = relocate.Open(in)
 	return in, move, err
 }
 
@@ -35,12 +35,7 @@ func (f *fleetApp) takeLastBackup(ctx context.Context, yes bool) error {
 	if err != nil {
 		return err
 	}
-	if move.Snapshot() != "" {
-		err = move.SwitchOff(ctx)
-	} else {
-		err = f.confirmAndDepart(ctx, in, move, yes)
-	}
-	if err != nil {
+	if err := move.Depart(ctx, f.asking(ctx, yes, "Stop the sites, and take the final backup?")); err != nil {
 		return err
 	}
 	doc := lastBackupDocument{shell.APIVersion, "FleetLastBackup", move.Snapshot()}
@@ -67,19 +62,10 @@ func restoreCommandOf(folder setup.Fleet) string {
 	return command
 }
 
-func (f *fleetApp) confirmAndDepart(ctx context.Context, in installer.Installer, move *installer.Move, yes bool) error {
-	departure, err := move.Plan(ctx)
-	if err != nil {
-		return err
+func (f *fleetApp) asking(ctx context.Context, yes bool, question string) relocate.Confirm {
+	return func(consequences []string) error {
+		return f.confirm(ctx, yes, strings.Join(consequences, "\n"), question)
 	}
-	lines := slices.Concat([]string{"this stops every site until a new server has restored the fleet:"}, in.Describe(ctx, in.Folder.Machines()))
-	for _, loss := range departure.Losses {
-		lines = append(lines, "warning: "+loss)
-	}
-	if err := f.confirm(ctx, yes, strings.Join(lines, "\n"), "Stop the sites, and take the final backup?"); err != nil {
-		return err
-	}
-	return move.Run(ctx, departure)
 }
 
 func (f *fleetApp) resumeAfterLastBackup(ctx context.Context, yes bool) error {
@@ -87,30 +73,12 @@ func (f *fleetApp) resumeAfterLastBackup(ctx context.Context, yes bool) error {
 	if err != nil {
 		return err
 	}
-	if err := move.CheckBegun(); err != nil {
-		return err
-	}
-	// Ask for confirmation even if the backups show no sign that another server has restored this fleet. A
-	// restore may be in progress there, and not have taken its first backup yet.
-	successor, err := move.Successor(ctx)
+	hasSuccessor, err := move.Resume(ctx, f.asking(ctx, yes, "Is the new server, if there is one, switched off, and may its writes be lost?"))
 	if err != nil {
-		f.Note("warning: the backup repository cannot be read to check whether another server has restored this fleet: %v", err)
-	}
-	if move.Snapshot() != "" {
-		danger := "a new server may be restoring this fleet"
-		if successor != nil {
-			danger = successor.String()
-		}
-		danger += "; whatever is written there is missing here, and both servers would run the workers and the backups"
-		if err := f.confirm(ctx, yes, danger, "Is the new server, if there is one, switched off, and may its writes be lost?"); err != nil {
-			return err
-		}
-	}
-	if err := move.Resume(ctx); err != nil {
 		return err
 	}
 	text := "the sites run here again, and the backups go on"
-	if successor != nil {
+	if hasSuccessor {
 		text += "; so that a restore takes this server's snapshots, run forgeyard fleet backup --accept, and for each environment with a backup: " +
 			f.onThisFleet("forgeyard env backup ENV --accept")
 	}
@@ -122,18 +90,11 @@ func (f *fleetApp) removeHere(ctx context.Context, yes, force bool) error {
 	if err != nil {
 		return err
 	}
-	retirement, err := move.PlanRetirement(ctx, force)
+	host, err := move.Retire(ctx, force, f.asking(ctx, yes, "Uninstall this machine?"))
 	if err != nil {
 		return err
 	}
-	lines := append([]string{"this deletes the units and keys of Forgeyard on this machine only:"}, retirement.Lines...)
-	if err := f.confirm(ctx, yes, strings.Join(lines, "\n"), "Uninstall this machine?"); err != nil {
-		return err
-	}
-	if err := move.Retire(ctx, retirement); err != nil {
-		return err
-	}
-	return f.done([]string{retirement.Host},
+	return f.done([]string{host},
 		"this machine is uninstalled. Its database, its artifact store and this folder remain, "+
 			"and have the fleet's keys, so erase its disk before you give it back")
 }

@@ -41,7 +41,7 @@ func (f *fleetApp) moveCommand() *cobra.Command {
 					f.Note("warning: the file %s still mentions %s; if that refers to the moved machine, correct the file, and repeat the command", file, old)
 				}
 			}
-			if err := in.Move(c.Context(), addresses); err != nil {
+			if err := f.changing(in).Move(c.Context(), addresses); err != nil {
 				return err
 			}
 			return f.done(moved, fmt.Sprintf("moved to %s; update your DNS records and CI jobs, and run: . %s/env",

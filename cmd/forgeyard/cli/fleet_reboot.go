@@ -9,12 +9,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/reboot"
 )
 
 func (f *fleetApp) rebootCommand() *cobra.Command {
 	var yes bool
-	var options installer.RebootOptions
+	var options reboot.Options
 	c := &cobra.Command{
 		Use: "reboot [MACHINE…]", Short: "Reboot one machine at a time, when the fleet can do without it", Args: shell.Args(0, -1, "[MACHINE…]"),
 		Long: "Reboot the machines one at a time. It first makes the check of cluster whatif, and asks if an environment, PostgreSQL or the artifact " +
@@ -34,7 +34,8 @@ func (f *fleetApp) rebootCommand() *cobra.Command {
 				options.Settle = max(options.Settle, in.Folder.BalancerWait)
 			}
 			options.Confirm = func(outages string) error { return f.confirm(c.Context(), yes, outages, "Reboot?") }
-			result, err := in.Reboot(c.Context(), hosts, options)
+			options.JobWait = f.jobWait
+			result, err := reboot.Run(c.Context(), in, hosts, options)
 			if err != nil {
 				return err
 			}

@@ -53,12 +53,12 @@ func (f *fleetApp) removeCommand() *cobra.Command {
 				return err
 			}
 			if all {
-				if err := in.RemoveAll(c.Context()); err != nil {
+				if err := f.changing(in).RemoveAll(c.Context()); err != nil {
 					return err
 				}
 				return f.done(hosts, "the fleet is uninstalled; the database, the artifact store and this folder remain")
 			}
-			if err := in.Remove(c.Context(), hosts[0], lost); err != nil {
+			if err := f.changing(in).Remove(c.Context(), hosts[0], lost); err != nil {
 				return err
 			}
 			text := "removed " + hosts[0]

@@ -19,11 +19,12 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/restore"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
 type restoreFlags struct {
-	installer.RestoreOptions
+	restore.Options
 	replace                      []string
 	repository, secrets, confirm string
 	dryRun, folderOnly           bool
@@ -32,13 +33,13 @@ type restoreFlags struct {
 type restorePlanDocument struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
-	installer.RestorePlan
+	restore.Summary
 }
 
 type restoredDocument struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
-	installer.Restored
+	restore.Outcome
 }
 
 func (f *fleetApp) restoreCommand() *cobra.Command {
@@ -61,9 +62,10 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 				return err
 			}
 			o.OnThisServer = o.Database.Admin == setup.LocalPostgres && !o.dryRun && !o.folderOnly
+			o.Apply = f.applyOptions()
 			daemonsRun := false
 			err = f.withAdmin(c.Context(), &o.Database, func() error {
-				r, err := installer.NewRestore(in, o.RestoreOptions)
+				r, err := restore.New(in, restore.Postgres{}, restore.Repository{}, o.Options)
 				if err != nil {
 					return err
 				}
@@ -149,7 +151,7 @@ func parseReplacements(pairs []string) (map[string]string, error) {
 	return replaced, setup.CheckHosts(all)
 }
 
-func (f *fleetApp) restore(ctx context.Context, r *installer.Restore, o restoreFlags) error {
+func (f *fleetApp) restore(ctx context.Context, r *restore.Restore, o restoreFlags) error {
 	if o.dryRun || o.folderOnly {
 		read, headline := r.Drill, "the whole snapshot is read and verified; nothing was changed"
 		if o.folderOnly {
@@ -161,12 +163,8 @@ func (f *fleetApp) restore(ctx context.Context, r *installer.Restore, o restoreF
 		}
 		return f.printRestorePlan(plan, headline)
 	}
-	if !r.Continues() {
-		if err := f.confirmRestore(ctx, r, o.confirm); err != nil {
-			return err
-		}
-	}
-	return r.Run(ctx, func(done installer.Restored) error {
+	confirm := func(plan restore.Summary) error { return f.confirmRestore(ctx, plan, o.confirm) }
+	return r.Run(ctx, confirm, func(done restore.Outcome) error {
 		if o.secrets+o.repository != "" {
 			done.Notes = append(done.Notes, "replace the recovery file in your password manager with "+setup.Fleet{Dir: f.dir}.Backup().RecoveryFile())
 		}
@@ -174,10 +172,9 @@ func (f *fleetApp) restore(ctx context.Context, r *installer.Restore, o restoreF
 	})
 }
 
-func (f *fleetApp) confirmRestore(ctx context.Context, r *installer.Restore, name string) error {
-	plan, err := r.Plan(ctx)
+func (f *fleetApp) confirmRestore(ctx context.Context, plan restore.Summary, name string) (err error) {
 	// Do not print the plan if --confirm is combined with structured output, because scripts expect a single document.
-	if err == nil && (name == "" || !f.Structured()) {
+	if name == "" || !f.Structured() {
 		err = f.printRestorePlan(plan, "plan: restore the fleet "+plan.Name)
 	}
 	if err == nil && name == "" {
@@ -193,7 +190,7 @@ func takenText(s model.FleetSnapshot) string {
 	return fmt.Sprintf("%s (%s)", shell.Stamp(s.Time), shell.Ago(max(0, time.Since(s.Time).Milliseconds())))
 }
 
-func (f *fleetApp) printRestorePlan(plan installer.RestorePlan, headline string) error {
+func (f *fleetApp) printRestorePlan(plan restore.Summary, headline string) error {
 	s, doc := plan.Snapshot, restorePlanDocument{shell.APIVersion, "FleetRestorePlan", plan}
 	return f.Print(shell.Result{Doc: doc, Names: []string{"snapshot/" + s.ID}, Draw: func(p *shell.Painter) {
 		row := func(name, format string, args ...any) { p.Hanging(12, "  %-9s %s", name, fmt.Sprintf(format, args...)) }
@@ -212,7 +209,7 @@ func (f *fleetApp) printRestorePlan(plan installer.RestorePlan, headline string)
 	}})
 }
 
-func (f *fleetApp) printRestored(done installer.Restored) error {
+func (f *fleetApp) printRestored(done restore.Outcome) error {
 	doc := restoredDocument{shell.APIVersion, "FleetRestore", done}
 	return f.Print(shell.Result{Doc: doc, Names: []string{"snapshot/" + done.Snapshot.ID}, Draw: func(p *shell.Painter) {
 		if done.Finished {

@@ -28,7 +28,7 @@ func (f *fleetApp) rotateSecretKey(ctx context.Context, named []string) error {
 	if err != nil {
 		return err
 	}
-	keys, err := in.RotateSecretKey(ctx)
+	keys, err := f.changing(in).RotateSecretKey(ctx)
 	if err != nil {
 		return err
 	}

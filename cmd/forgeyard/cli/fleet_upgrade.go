@@ -34,8 +34,9 @@ func (f *fleetApp) upgradeCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			in.RestartKeepers = restartKeepers
-			if err := in.Upgrade(c.Context(), hosts, image); err != nil {
+			upgrade := f.changing(in)
+			upgrade.RestartKeepers = restartKeepers
+			if err := upgrade.Upgrade(c.Context(), hosts, image); err != nil {
 				return err
 			}
 			f.noteOtherCommand(image)

@@ -83,7 +83,7 @@ func (a *app) initServer(ctx context.Context, f setup.Init, name string) error {
 		return err
 	}
 	a.rememberFleet(f.Dir)
-	if _, err := in.ApplyAll(ctx, setup.Fleet{}); err != nil {
+	if _, err := fleet.changing(in).ApplyAll(ctx, setup.Fleet{}); err != nil {
 		return err
 	}
 	if err := installer.RetainPrograms(ctx, in); err != nil {

@@ -10,27 +10,28 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
-	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
-var errBackup = &cluster.Error{
+// ErrBackup means that the fleet's backup has failed.
+var ErrBackup = &cluster.Error{
 	Kind: cluster.StorageFailure, Code: "FY-FLEET-010", Message: "the fleet's backup has failed", Hint: "fix the cause, and run: forgeyard fleet backup",
 }
 
-// Backups manages the backup of an installer's fleet.
+// Backups manages the backup of a fleet.
 type Backups struct {
-	Installer Installer
+	Fleet     Fleet
 	Overwrite bool // The daemons store a copy of the fleet folder. Overwrite allows replacing that copy even if it came from a different folder.
 }
 
-func (b Backups) files() setup.Backup { return b.Installer.Folder.Backup() }
+func (b Backups) files() setup.Backup { return b.Fleet.Folder.Backup() }
 
 // State returns the state of the backup.
 func (b Backups) State(ctx context.Context) (model.FleetBackup, error) {
-	state, err := call(ctx, b.Installer, b.Installer.Folder.Hosts, API.FleetBackup)
-	if isMissing(err) {
+	state, err := Call(ctx, b.Fleet, b.Fleet.Folder.Hosts, API.FleetBackup)
+	if IsMissing(err) {
 		err = plan.ErrBlocked.Because("the daemons are too old to back the fleet up").
 			Hinted("run forgeyard fleet upgrade, and then forgeyard cluster activate")
 	}
@@ -42,14 +43,14 @@ func (b Backups) State(ctx context.Context) (model.FleetBackup, error) {
 func (b Backups) archive(r setup.Recovery, state model.FleetBackup) (model.FolderArchive, error) {
 	if state.Repository != "" && !b.Overwrite && !b.files().Descends(state.FolderDigest) {
 		return model.FolderArchive{}, plan.ErrBlocked.Because("the backup holds another copy of the fleet folder, so %s may be outdated",
-			b.Installer.Folder.Dir).
+			b.Fleet.Folder.Dir).
 			Hinted("work with the other copy; if this one is right, add --overwrite to forgeyard fleet backup")
 	}
 	return b.files().Archive(r)
 }
 
 func (b Backups) errNoKey() error {
-	return plan.ErrBlocked.Because("%s is a copy of the fleet folder from before the backup was set up", b.Installer.Folder.Dir).
+	return plan.ErrBlocked.Because("%s is a copy of the fleet folder from before the backup was set up", b.Fleet.Folder.Dir).
 		Hinted("work with the newer copy, or save the recovery file as %s", b.files().RecoveryFile())
 }
 
@@ -72,9 +73,9 @@ func (b Backups) SetUp(ctx context.Context, r setup.Recovery, keepAll bool) (mod
 	if err != nil {
 		return state, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*readyWithin)
+	ctx, cancel := context.WithTimeout(ctx, 2*ReadyWithin)
 	defer cancel()
-	state, err = callWithoutTimeout(ctx, b.Installer, b.Installer.Folder.Hosts, func(c API, ctx context.Context) (model.FleetBackup, error) {
+	state, err = CallWithoutTimeout(ctx, b.Fleet, b.Fleet.Folder.Hosts, func(c API, ctx context.Context) (model.FleetBackup, error) {
 		return c.SetUpFleetBackup(ctx, model.FleetBackupSettings{Repository: r.Address, Secrets: r.Secrets, KeepAll: keepAll, Folder: folder})
 	})
 	if err != nil {
@@ -88,7 +89,7 @@ func (b Backups) CheckFolder(ctx context.Context) error {
 	if b.Overwrite {
 		return nil
 	}
-	facts, err := observer{b.Installer}.facts(ctx, nil)
+	facts, err := b.Fleet.Observe(ctx, nil)
 	if err != nil {
 		return err
 	}
@@ -97,8 +98,8 @@ func (b Backups) CheckFolder(ctx context.Context) error {
 
 // SwitchOff ends the fleet's backups. The snapshots and the folder's recovery file stay.
 func (b Backups) SwitchOff(ctx context.Context) (model.FleetBackup, error) {
-	state, err := call(ctx, b.Installer, b.Installer.Folder.Hosts, API.SwitchFleetBackupOff)
-	if isMissing(err) {
+	state, err := Call(ctx, b.Fleet, b.Fleet.Folder.Hosts, API.SwitchFleetBackupOff)
+	if IsMissing(err) {
 		err = plan.ErrBlocked.Because("the daemons are too old to switch their backup off").
 			Hinted("run forgeyard fleet upgrade, and then forgeyard cluster activate")
 	}
@@ -122,7 +123,7 @@ func (b Backups) StoreFolder(ctx context.Context) error {
 	}
 	folder, err := b.archive(r, state)
 	if err == nil && folder.Digest != state.FolderDigest {
-		_, err = call1(ctx, b.Installer, API.StoreFolder, folder)
+		_, err = Call1(ctx, b.Fleet, API.StoreFolder, folder)
 	}
 	return err
 }
@@ -132,34 +133,43 @@ func (b Backups) Request(ctx context.Context, request model.FleetBackupRequest) 
 	if err := b.StoreFolder(ctx); err != nil {
 		return model.FleetBackup{}, err
 	}
-	return call1(ctx, b.Installer, API.RequestFleetBackup, request)
+	return Call1(ctx, b.Fleet, API.RequestFleetBackup, request)
+}
+
+// Take requests a backup, and waits for it.
+func (b Backups) Take(ctx context.Context) (model.FleetBackup, error) {
+	state, err := b.Request(ctx, model.FleetBackupRequest{})
+	if err != nil {
+		return state, err
+	}
+	return b.Await(ctx, state)
 }
 
 // Await waits for the fleet backup numbered state.Requested, and returns an error unless it succeeds.
 func (b Backups) Await(ctx context.Context, state model.FleetBackup) (model.FleetBackup, error) {
-	return callWithoutTimeout(ctx, b.Installer, b.Installer.Folder.Hosts, func(c API, ctx context.Context) (model.FleetBackup, error) {
-		began, seen, runner := time.Now(), time.Now(), ""
-		for request := state.Requested; state.Served < request; {
-			if err := backoff.Sleep(ctx, min(50*time.Millisecond+time.Since(began)/100, time.Second)); err != nil {
-				return state, err
-			}
+	return CallWithoutTimeout(ctx, b.Fleet, b.Fleet.Folder.Hosts, func(c API, ctx context.Context) (model.FleetBackup, error) {
+		request, seen := state.Requested, time.Now()
+		err := envops.NewQuickPace().Poll(ctx, b.Fleet.Note, func() (done bool, status string, err error) {
 			asking, cancel := context.WithTimeout(ctx, callTimeout)
-			next, err := c.FleetBackup(asking)
-			cancel()
-			if state = next; state.RunningOn != "" {
-				if seen = time.Now(); runner != state.RunningOn {
-					runner = state.RunningOn
-					b.Installer.Note("%s: taking a backup", runner)
-				}
-			} else if state.Served < request && time.Since(seen) > readyWithin {
-				if err == nil {
-					err = errors.New("no daemon is taking the requested backup")
-				}
-				return state, errBackup.Wrap(err, "").Hinted("see: forgeyard cluster doctor")
+			defer cancel()
+			switch state, err = c.FleetBackup(asking); {
+			case err == nil && state.Served >= request:
+				return true, "", nil
+			case state.RunningOn != "":
+				seen = time.Now()
+				return false, state.RunningOn + ": taking a backup", nil
+			case time.Since(seen) <= ReadyWithin:
+				return false, "", nil
+			case err == nil:
+				err = errors.New("no daemon is taking the requested backup")
 			}
+			return false, "", ErrBackup.Because("%s: %v", ErrBackup.Message, err).Hinted("see: forgeyard cluster doctor")
+		})
+		if err != nil {
+			return state, err
 		}
 		if state.Problem != "" || len(state.Snapshots) == 0 {
-			return state, errBackup.Because("the fleet's backup has failed: %s", cmp.Or(state.Problem, "its repository was changed meanwhile"))
+			return state, ErrBackup.Because("the fleet's backup has failed: %s", cmp.Or(state.Problem, "its repository was changed meanwhile"))
 		}
 		return state, nil
 	})

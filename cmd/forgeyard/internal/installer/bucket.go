@@ -20,29 +20,30 @@ import (
 // trialTimeout is the timeout for testing access to a bucket. A failed test causes only a warning.
 const trialTimeout = 30 * time.Second
 
-// bucketAccess holds an artifact store's URL, and the AWS environment variables with which to access it.
-type bucketAccess struct {
+// BucketAccess holds an artifact store's URL, and the AWS environment variables with which to access it.
+type BucketAccess struct {
 	url    string
 	getenv func(string) string
 }
 
-// daemonsAccess returns the S3 keys and region that the daemons use. Testing the bucket with these
+// DaemonsAccess returns the S3 keys and region that the daemons use. Testing the bucket with these
 // reveals the access errors that the daemons would get.
-func daemonsAccess(folder setup.Fleet) bucketAccess {
+func DaemonsAccess(folder setup.Fleet) BucketAccess {
 	variables := setup.DaemonVariables(folder)
-	return bucketAccess{setup.StoreURL(folder), func(name string) string { return variables[name] }}
+	return BucketAccess{setup.StoreURL(folder), func(name string) string { return variables[name] }}
 }
 
-func (b bucketAccess) isBucket() bool { return strings.HasPrefix(b.url, "s3:") }
+// IsBucket reports whether the store is a bucket.
+func (b BucketAccess) IsBucket() bool { return strings.HasPrefix(b.url, "s3:") }
 
-// hasKeys reports whether S3 access keys are configured. There are none if the daemons use an IAM
+// HasKeys reports whether S3 access keys are configured. There are none if the daemons use an IAM
 // role, which is not available on the operator's machine.
-func (b bucketAccess) hasKeys() bool { return b.getenv("AWS_ACCESS_KEY_ID") != "" }
+func (b BucketAccess) HasKeys() bool { return b.getenv("AWS_ACCESS_KEY_ID") != "" }
 
-// resolve returns the URL and the options for opening the bucket with package artifact.
-func (b bucketAccess) resolve() (string, artifact.Options) {
+// Resolve returns the URL and the options for opening the bucket with package artifact.
+func (b BucketAccess) Resolve() (string, artifact.Options) {
 	var options artifact.Options
-	if b.hasKeys() {
+	if b.HasKeys() {
 		keys := artifact.Credentials{
 			AccessKey: b.getenv("AWS_ACCESS_KEY_ID"), SecretKey: b.getenv("AWS_SECRET_ACCESS_KEY"), SessionToken: b.getenv("AWS_SESSION_TOKEN"),
 		}
@@ -59,32 +60,33 @@ func (b bucketAccess) resolve() (string, artifact.Options) {
 	return address.String(), options
 }
 
-func (b bucketAccess) try(ctx context.Context) error {
-	address, options := b.resolve()
+// Try checks that the keys may use the bucket.
+func (b BucketAccess) Try(ctx context.Context) error {
+	address, options := b.Resolve()
 	return artifact.TryBucket(ctx, address, options)
 }
 
-// warnings tests the artifact store's bucket, if credentials for it are available. A failure is only a
+// Warnings tests the artifact store's bucket, if credentials for it are available. A failure is only a
 // warning, because the bucket may accept requests only from the daemons' network.
-func (b bucketAccess) warnings(ctx context.Context) []string {
-	if !b.isBucket() || !b.hasKeys() {
+func (b BucketAccess) Warnings(ctx context.Context) []string {
+	if !b.IsBucket() || !b.HasKeys() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
 	defer cancel()
-	if err := b.try(ctx); err != nil {
-		return []string{"the artifact store's bucket cannot be used from this machine: " + withHint(err)}
+	if err := b.Try(ctx); err != nil {
+		return []string{"the artifact store's bucket cannot be used from this machine: " + WithHint(err)}
 	}
 	return nil
 }
 
 // BucketWarnings tests the store at a URL and returns warnings. It does so only if the store is a bucket, and getenv provides AWS keys.
 func BucketWarnings(ctx context.Context, storeURL string, getenv func(string) string) []string {
-	return bucketAccess{storeURL, getenv}.warnings(ctx)
+	return BucketAccess{storeURL, getenv}.Warnings(ctx)
 }
 
-// withHint returns the text of a store's error, followed by what to do about it.
-func withHint(err error) string {
+// WithHint returns the text of a store's error, followed by what to do about it.
+func WithHint(err error) string {
 	if failure, ok := errors.AsType[*cluster.Error](err); ok && failure.Hint != "" && failure.Hint != artifact.ErrUnavailable.Hint {
 		return fmt.Sprintf("%v; %s", err, failure.Hint)
 	}
@@ -94,14 +96,14 @@ func withHint(err error) string {
 // StaleKeysWarning is called after the backup's access keys have changed. It returns a warning if the
 // daemons still use the old keys for the artifact store, and "" otherwise.
 func (b Backups) StaleKeysWarning(old, current setup.Recovery) string {
-	daemons := daemonsAccess(b.Installer.Folder)
+	daemons := DaemonsAccess(b.Fleet.Folder)
 	shares := func(r setup.Recovery) bool {
 		return daemons.getenv("AWS_ACCESS_KEY_ID") == r.Secrets["AWS_ACCESS_KEY_ID"] &&
 			daemons.getenv("AWS_SECRET_ACCESS_KEY") == r.Secrets["AWS_SECRET_ACCESS_KEY"]
 	}
-	if !daemons.isBucket() || !daemons.hasKeys() || !shares(old) || shares(current) {
+	if !daemons.IsBucket() || !daemons.HasKeys() || !shares(old) || shares(current) {
 		return ""
 	}
 	return fmt.Sprintf("the daemons still use the old keys for the artifact store; before those stop working, replace them in %s, "+
-		"and run: forgeyard fleet apply", filepath.Join(b.Installer.Folder.Dir, "files", "daemon", "environment"))
+		"and run: forgeyard fleet apply", filepath.Join(b.Fleet.Folder.Dir, "files", "daemon", "environment"))
 }

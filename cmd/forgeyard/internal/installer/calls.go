@@ -8,23 +8,38 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// call sends an API request to the daemons on the given hosts, one after another, with the admin certificate from the fleet's folder.
-func call[T any](ctx context.Context, in Installer, hosts []string, method func(API, context.Context) (T, error)) (T, error) {
+const (
+	// ReadyWithin is how long a restarted process may take to be back in service.
+	ReadyWithin = 2 * time.Minute
+	// SpareWithin is the timeout for waiting until the cluster can tolerate stopping a daemon. The wait is
+	// needed because the previously restarted daemon may still be catching up.
+	SpareWithin = 20 * time.Second
+	// PollEvery is the pause between two checks of such a wait.
+	PollEvery = 250 * time.Millisecond
+
+	callTimeout = 10 * time.Second
+)
+
+// Call sends an API request to the daemons on the given hosts, one after another, with the admin certificate from the fleet's folder.
+func Call[T any](ctx context.Context, fleet Fleet, hosts []string, method func(API, context.Context) (T, error)) (T, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return callWithoutTimeout(ctx, in, hosts, method)
+	return CallWithoutTimeout(ctx, fleet, hosts, method)
 }
 
-// callWithoutTimeout is like call, but has no time limit.
-func callWithoutTimeout[T any](ctx context.Context, in Installer, hosts []string, method func(API, context.Context) (T, error)) (answer T, err error) {
-	c, err := in.Dial(in.Folder, hosts)
+// CallWithoutTimeout is like Call, but has no time limit.
+func CallWithoutTimeout[T any](ctx context.Context, fleet Fleet, hosts []string, method func(API, context.Context) (T, error)) (answer T, err error) {
+	c, err := fleet.Dial(fleet.Folder, hosts)
 	if err != nil {
 		return answer, err
 	}
@@ -32,38 +47,25 @@ func callWithoutTimeout[T any](ctx context.Context, in Installer, hosts []string
 	return method(c, ctx)
 }
 
-// call1 calls an API method that takes one argument, on whichever daemon responds.
-func call1[A, T any](ctx context.Context, in Installer, method func(API, context.Context, A) (T, error), arg A) (T, error) {
-	return call(ctx, in, in.Folder.Hosts, func(c API, ctx context.Context) (T, error) { return method(c, ctx, arg) })
+// Call1 calls an API method that takes one argument, on whichever daemon responds.
+func Call1[A, T any](ctx context.Context, fleet Fleet, method func(API, context.Context, A) (T, error), arg A) (T, error) {
+	return Call(ctx, fleet, fleet.Folder.Hosts, func(c API, ctx context.Context) (T, error) { return method(c, ctx, arg) })
 }
 
-func isMissing(err error) bool {
+// IsMissing reports whether the daemons have answered that they know no such object or route.
+func IsMissing(err error) bool {
 	var refused *client.Error
 	return errors.As(err, &refused) && refused.Problem.Code == "FY-API-002"
 }
 
-// poll calls the function try until it succeeds or reports a final error, or until limit has passed. It returns the last error.
-func poll(ctx context.Context, limit time.Duration, try func() (final bool, err error)) error {
-	for deadline := time.Now().Add(limit); ; {
-		if final, err := try(); err == nil || final || time.Now().After(deadline) {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(pollEvery):
-		}
-	}
-}
-
-// member fetches the member list from the given daemons, and returns the row of the daemon on one
+// Member fetches the member list from the given daemons, and returns the row of the daemon on one
 // machine. The row's Node is zero if that daemon is not a member.
-func (in Installer) member(ctx context.Context, host string, asked []string) (row health.MemberRow, all []health.MemberRow, err error) {
-	subject, err := in.Folder.Certificates().Subject(host, setup.Daemon)
+func (fleet Fleet) Member(ctx context.Context, host string, asked []string) (row health.MemberRow, all []health.MemberRow, err error) {
+	subject, err := fleet.Folder.Certificates().Subject(host, setup.Daemon)
 	if err != nil {
 		return row, nil, err
 	}
-	list, err := call(ctx, in, asked, API.Members)
+	list, err := Call(ctx, fleet, asked, API.Members)
 	all = slices.DeleteFunc(list.Members, func(m health.MemberRow) bool { return m.State == fsm.Removed })
 	if i := slices.IndexFunc(all, func(m health.MemberRow) bool { return m.Node.String() == subject.ID }); i >= 0 {
 		row = all[i]
@@ -71,18 +73,51 @@ func (in Installer) member(ctx context.Context, host string, asked []string) (ro
 	return row, all, err
 }
 
-func countVoters(members []health.MemberRow) int {
+// CountVoters returns the number of voters among members.
+func CountVoters(members []health.MemberRow) int {
 	return len(slices.DeleteFunc(slices.Clone(members), func(m health.MemberRow) bool { return m.Role != fsm.Voter }))
 }
 
-// label returns the name under which the daemons know a host.
-func (in Installer) label(host string) string { return setup.Label(in.Folder.NameOf(host)) }
+// HostName returns the name under which the daemons know a host.
+func (fleet Fleet) HostName(host string) string { return setup.Label(fleet.Folder.NameOf(host)) }
 
-// link returns the daemons' record of a deploy host, or the zero Host if it has never connected.
-func (in Installer) link(ctx context.Context, label string) (service.Host, error) {
-	list, err := call(ctx, in, in.Folder.Hosts, API.Hosts)
+// Link returns the daemons' record of a deploy host, or the zero Host if it has never connected.
+func (fleet Fleet) Link(ctx context.Context, label string) (service.Host, error) {
+	list, err := Call(ctx, fleet, fleet.Folder.Hosts, API.Hosts)
 	if i := slices.IndexFunc(list.Hosts, func(h service.Host) bool { return h.Name == label }); i >= 0 {
 		return list.Hosts[i], nil
 	}
 	return service.Host{}, err
+}
+
+// Session is a connection to the daemons, for the steps that change environments.
+type Session struct {
+	envops.Fleet
+	API API
+}
+
+// WithSession connects to the daemons for as long as use runs.
+func (fleet Fleet) WithSession(use func(Session) error) error {
+	api, err := fleet.Dial(fleet.Folder, fleet.Folder.Hosts)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	return use(Session{envops.New(api, fleet.Note), api})
+}
+
+// SetClusterMaintenance changes the maintenance state of the whole cluster.
+func (s Session) SetClusterMaintenance(ctx context.Context, request model.MaintenanceRequest) error {
+	_, err := envops.Ask(ctx, func(ctx context.Context) (model.MaintenanceChange, error) { return s.API.SetMaintenance(ctx, request) })
+	return err
+}
+
+// SecretsActive returns nil if the fleet can store secrets, and cluster.ErrFeature if its feature version is too low.
+func (fleet Fleet) SecretsActive(ctx context.Context) error {
+	versions, err := Call(ctx, fleet, fleet.Folder.Hosts, API.Versions)
+	if err == nil && versions.Active < fsm.Feature4 {
+		err = cluster.ErrFeature.Because("stored secrets need feature version %d, but only version %d is active", fsm.Feature4, versions.Active).
+			Hinted("run forgeyard fleet upgrade, and then forgeyard cluster activate")
+	}
+	return err
 }

@@ -14,15 +14,15 @@ import (
 )
 
 // Describe returns a line for each machine, with its addresses and the sites that it serves. It also works if the fleet is down.
-func (in Installer) Describe(ctx context.Context, hosts []string) (lines []string) {
-	isHost := func(host string) bool { return slices.Contains(in.Folder.Installed(host), setup.DeployHost) }
+func (fleet Fleet) Describe(ctx context.Context, hosts []string) (lines []string) {
+	isHost := func(host string) bool { return slices.Contains(fleet.Folder.Installed(host), setup.DeployHost) }
 	var list service.EnvironmentList
 	var err error
 	if slices.ContainsFunc(hosts, isHost) {
-		list, err = call(ctx, in, in.Folder.Hosts, API.Environments)
+		list, err = Call(ctx, fleet, fleet.Folder.Hosts, API.Environments)
 	}
 	for _, host := range hosts {
-		switch name, sites := in.withAddresses(ctx, host), sitesOn(list.Environments, in.label(host)); {
+		switch name, sites := fleet.withAddresses(ctx, host), sitesOn(list.Environments, fleet.HostName(host)); {
 		case err != nil && isHost(host):
 			lines = append(lines, name+" may be serving sites; the daemons cannot say which")
 		case sites == nil:
@@ -36,19 +36,19 @@ func (in Installer) Describe(ctx context.Context, hosts []string) (lines []strin
 
 // withAddresses formats a host name with its current IP addresses, for a message. The addresses help
 // the user tell an old server from its replacement, which often has the same name.
-func (in Installer) withAddresses(ctx context.Context, host string) string {
+func (fleet Fleet) withAddresses(ctx context.Context, host string) string {
 	if net.ParseIP(host) != nil {
 		return host
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	addresses, _ := in.LookupHost(ctx, host) // A failed lookup is ignored, because the name may exist only in ssh's configuration.
+	addresses, _ := fleet.LookupHost(ctx, host) // A failed lookup is ignored, because the name may exist only in ssh's configuration.
 	return withDetails(host, addresses)
 }
 
 func sitesOn(environments []service.Environment, host string) (sites []string) {
 	for _, e := range environments {
-		if status, listed := hostStatus(e, host); listed && (e.HealthState() != "" || status.Version != "") {
+		if status, listed := HostStatus(e, host); listed && (e.HealthState() != "" || status.Version != "") {
 			sites = append(sites, withDetails(e.Name, e.Settings.Domains))
 		}
 	}
@@ -60,4 +60,12 @@ func withDetails(name string, details []string) string {
 		return name
 	}
 	return name + " (" + strings.Join(details, ", ") + ")"
+}
+
+// HostStatus returns what the named host reports about an environment.
+func HostStatus(e service.Environment, name string) (status service.HostStatus, found bool) {
+	if i := slices.IndexFunc(e.Hosts, func(h service.HostStatus) bool { return h.Name == name }); i >= 0 {
+		return e.Hosts[i], true
+	}
+	return status, false
 }

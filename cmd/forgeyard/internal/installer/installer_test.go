@@ -1,6 +1,6 @@
 // These tests run whole commands on an in-memory fleet. They cover interrupted commands, refused ones, and two copies of the fleet's folder.
 
-package installer
+package installer_test
 
 import (
 	"context"
@@ -19,6 +19,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/apply"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/restore"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/units"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -42,11 +46,11 @@ func (w *memory) apply(ctx context.Context, dir string) error {
 
 func (w *memory) backUp(dir string) {
 	in := w.open(dir)
-	r, err := in.Folder.Backup().NewRecovery()
+	r, err := in.Fleet.Folder.Backup().NewRecovery()
 	require.NoError(w.t, err)
 	r.Address = "s3:https://s3.example.org/fleet"
 	w.recovery = r.WithPassword("the fleet's")
-	_, err = Backups{Installer: in}.SetUp(w.t.Context(), w.recovery, false)
+	_, err = installer.Backups{Fleet: in.Fleet}.SetUp(w.t.Context(), w.recovery, false)
 	require.NoError(w.t, err)
 }
 
@@ -58,29 +62,32 @@ func (w *memory) lose() {
 	w.hasData = false
 }
 
-func (w *memory) newRestore(dir string, replace map[string]string) *Restore {
-	r, err := NewRestore(w.installer(dir), RestoreOptions{
-		Recovery: w.recovery, OtherPassword: "an application's", Replace: replace, Database: setup.Database{Admin: "postgres://db"},
-	})
+func (w *memory) newRestore(dir string, o restore.Options) *restore.Restore {
+	o.Recovery, o.OtherPassword, o.Database = w.recovery, "an application's", setup.Database{Admin: "postgres://db"}
+	r, err := restore.New(w.fleet(dir), w, w, o)
 	require.NoError(w.t, err)
 	return r
 }
 
-func (w *memory) restore(ctx context.Context, dir string, replace map[string]string) (outcome Restored, err error) {
-	r := w.newRestore(dir, replace)
+func (w *memory) restoreWith(ctx context.Context, dir string, o restore.Options) (outcome restore.Outcome, err error) {
+	r := w.newRestore(dir, o)
 	defer r.Close()
-	if !r.Continues() {
-		if _, err := r.Plan(ctx); err != nil {
-			return outcome, err
-		}
-	}
-	err = r.Run(ctx, func(done Restored) error { outcome = done; return nil })
+	err = r.Run(ctx, func(s restore.Summary) error { return w.agree(s.Notes) }, func(done restore.Outcome) error { outcome = done; return nil })
 	return outcome, err
+}
+
+func (w *memory) restore(ctx context.Context, dir string, replace map[string]string) (restore.Outcome, error) {
+	return w.restoreWith(ctx, dir, restore.Options{Replace: replace})
+}
+
+func (w *memory) agree(consequences []string) error {
+	w.said += strings.Join(consequences, "\n") + "\n"
+	return nil
 }
 
 func (w *memory) requireCurrent(dir string) {
 	in := w.open(dir)
-	p, err := in.Plan(w.t.Context(), in.Folder.Machines())
+	p, err := in.Plan(w.t.Context(), in.Fleet.Folder.Machines())
 	require.NoError(w.t, err)
 	require.Empty(w.t, p.Problems)
 	for _, h := range p.Hosts {
@@ -158,7 +165,7 @@ func TestInterruptedRestoreFinishesWhenItIsRepeated(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		w.backUp(dir)
 		delete(w.machines, "h")
-		var outcome Restored
+		var outcome restore.Outcome
 		changes := w.interruptEverywhere(func() {
 			w.lose()
 			w.wipe("spare")
@@ -184,15 +191,15 @@ func TestRefusedCommandsChangeNothing(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		w.backUp(dir)
 		ctx, in := t.Context(), w.open(dir)
-		restore := func() error { _, err := w.restore(ctx, dir, nil); return err }
+		attempt := func() error { _, err := w.restore(ctx, dir, nil); return err }
 		w.refuses(dir, "no route", func() error { _, err := in.ApplyAll(ctx, setup.Fleet{Agents: []string{"typo"}}); return err })
 		w.refuses(dir, "is not h of cluster", func() error { return in.Move(ctx, map[string]string{"h": "spare"}) })
 		w.refuses(dir, "lists both", func() error { return in.Move(ctx, map[string]string{"h": "b"}) })
 		w.refuses(dir, "no machine", func() error { return in.Remove(ctx, "typo", false) })
-		w.refuses(dir, "feature version 8 is active", func() error { return in.Upgrade(ctx, in.Folder.Hosts, []byte(`{"version": "0.7.0"}`)) })
-		w.refuses(dir, "the fleet is alive", restore)
+		w.refuses(dir, "feature version 8 is active", func() error { return in.Upgrade(ctx, in.Fleet.Folder.Hosts, []byte(`{"version": "0.7.0"}`)) })
+		w.refuses(dir, "the fleet is alive", attempt)
 		w.refuses(dir, "does not load into PostgreSQL 16", func() error { // A successful restore drill must not change anything either.
-			r := w.newRestore(dir, nil)
+			r := w.newRestore(dir, restore.Options{})
 			defer r.Close()
 			p, err := r.Drill(ctx)
 			require.NoError(t, err)
@@ -204,9 +211,9 @@ func TestRefusedCommandsChangeNothing(t *testing.T) {
 		w.refuses(dir, "has lost its data", func() error { return w.apply(ctx, dir) })
 		w.lose()
 		w.hasData = true
-		w.refuses(dir, "is not empty", restore)
+		w.refuses(dir, "is not empty", attempt)
 		delete(w.machines, "a")
-		w.refuses(dir, "no route", restore)
+		w.refuses(dir, "no route", attempt)
 	})
 }
 
@@ -218,25 +225,25 @@ func TestOutdatedCopyOfTheFleetFolderIsRefused(t *testing.T) {
 		require.NoError(t, w.apply(ctx, dir), "an apply without a change outdates no copy")
 
 		stale := w.open(other)
-		for _, host := range stale.Folder.Hosts[1:] { // Stop the other daemons, so that there is neither a quorum nor a backup.
+		for _, host := range stale.Fleet.Folder.Hosts[1:] { // Stop the other daemons, so that there is neither a quorum nor a backup.
 			clear(w.machines[host].Units)
 		}
 		for _, command := range []func() error{
 			func() error { return w.apply(ctx, other) },
 			func() error { return stale.Apply(ctx, []string{"h"}) },
 			func() error { _, err := stale.ApplyAll(ctx, setup.Fleet{Agents: []string{"spare"}}); return err },
-			func() error { return stale.Upgrade(ctx, stale.Folder.Hosts, []byte("new")) },
+			func() error { return stale.Upgrade(ctx, stale.Fleet.Folder.Hosts, []byte("new")) },
 			func() error { return stale.Renew(ctx, []string{"h"}, true) },
 			func() error { _, err := stale.RotateSecretKey(ctx); return err },
 			func() error { return stale.Remove(ctx, "h", true) },
 			func() error { return stale.RemoveAll(ctx) },
-			func() error { return Backups{Installer: stale}.CheckFolder(ctx) },
+			func() error { return installer.Backups{Fleet: stale.Fleet}.CheckFolder(ctx) },
 		} {
 			w.refuses(other, "got from another copy", command)
 		}
 
-		stale.UseThisFolder = true
-		require.NoError(t, stale.Apply(ctx, stale.Folder.Hosts))
+		stale.Fleet.UseThisFolder = true
+		require.NoError(t, stale.Apply(ctx, stale.Fleet.Folder.Hosts))
 		w.requireCurrent(other) // The once outdated folder now counts as the current one, although host "h" still has the other copy's version recorded.
 		w.refuses(dir, "got from another copy", func() error { return w.apply(ctx, dir) })
 	})
@@ -252,7 +259,7 @@ func TestRestoreInvalidatesOlderFleetFolders(t *testing.T) {
 		require.NoError(t, err)
 		require.Empty(t, outcome.Commands, "the home's disk has survived")
 		stale := w.open(dir)
-		stale.UseThisFolder = true
+		stale.Fleet.UseThisFolder = true
 		w.refuses(dir, "was restored or replaced", func() error { return stale.Apply(t.Context(), []string{"h"}) })
 	})
 }
@@ -286,9 +293,9 @@ func TestInterruptedRestartReportsWhichAgentIsStillDrained(t *testing.T) {
 		w.undrainErr = errNoRoute
 		var notes []string
 		in := w.open(dir)
-		in.Note = func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
+		in.Fleet.Note = func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
 
-		require.ErrorIs(t, units{in}.restart(ctx, "a", setup.Agent), context.Canceled)
+		require.ErrorIs(t, units.Control{Fleet: in.Fleet}.Restart(ctx, "a", setup.Agent), context.Canceled)
 		require.Equal(t, []string{"drain a"}, w.changes)
 		require.Contains(t, notes, "a: the agent may still be drained; to let it take jobs again: forgeyard agents undrain a")
 	})
@@ -296,16 +303,16 @@ func TestInterruptedRestartReportsWhichAgentIsStillDrained(t *testing.T) {
 
 func TestMachineThatMissedACARotationGetsANewCertificate(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
-		for name, command := range map[string]func(Installer) error{
-			"renew": func(in Installer) error { return in.Renew(t.Context(), []string{"h"}, false) },
-			"apply": func(in Installer) error { return in.Apply(t.Context(), []string{"h"}) },
+		for name, command := range map[string]func(apply.Command) error{
+			"renew": func(in apply.Command) error { return in.Renew(t.Context(), []string{"h"}, false) },
+			"apply": func(in apply.Command) error { return in.Apply(t.Context(), []string{"h"}) },
 		} {
 			rotation, err := pki.StartRotation(filepath.Join(dir, "pki"), pki.Validity{})
 			require.NoError(t, err)
 			require.NoError(t, errors.Join(rotation.Switch(), rotation.Finish()))
 			in := w.open(dir)
 			require.NoError(t, command(in), name)
-			file := in.Folder.Certificates().File("h", setup.DeployHost)
+			file := in.Fleet.Folder.Certificates().File("h", setup.DeployHost)
 			cert, err := pki.ReadCertificate(file)
 			require.NoError(t, err)
 			require.NoError(t, cert.CheckSignatureFrom(rotation.To), name)

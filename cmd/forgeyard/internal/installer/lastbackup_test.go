@@ -1,6 +1,6 @@
 // This file tests a planned move of the fleet to another server, and how environments are started again after a restore.
 
-package installer
+package installer_test
 
 import (
 	"context"
@@ -13,7 +13,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/relocate"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/restore"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/fleetbackup"
@@ -28,26 +32,41 @@ func withApps(t *testing.T, test func(t *testing.T, w *memory, dir string)) {
 	})
 }
 
-func (w *memory) move(dir string) *Move {
-	in := w.installer(dir)
+func (w *memory) move(dir string) *relocate.Move {
+	fleet := w.fleet(dir)
 	folder, err := setup.OpenDuringMove(dir)
 	require.NoError(w.t, err)
-	in.Folder = folder
-	m, err := NewMove(in)
+	fleet.Folder = folder
+	m, err := relocate.Open(fleet)
 	require.NoError(w.t, err)
+	m.FindSuccessor = w.findSuccessor
+	m.IsThisMachine = func(_ context.Context, host string) bool { return w.machines[host] == w.machines[machine.Here] }
 	return m
 }
 
 func (w *memory) takeLastBackup(ctx context.Context, dir string) error {
-	m := w.move(dir)
-	if m.Snapshot() != "" {
-		return m.SwitchOff(ctx)
-	}
-	departure, err := m.Plan(ctx)
-	if err != nil {
-		return err
-	}
-	return m.Run(ctx, departure)
+	return w.move(dir).Depart(ctx, w.agree)
+}
+
+func (w *memory) resume(ctx context.Context, dir string) error {
+	_, err := w.move(dir).Resume(ctx, w.agree)
+	return err
+}
+
+func (w *memory) retire(dir string, force bool) error {
+	_, err := w.move(dir).Retire(w.t.Context(), force, w.agree)
+	return err
+}
+
+// before returns a context that interrupts a command ahead of the named step.
+func (w *memory) before(step operation.Name) context.Context {
+	ctx, cancel := context.WithCancel(w.t.Context())
+	w.t.Cleanup(cancel)
+	return operation.WithTrace(ctx, func(s operation.Step) {
+		if s.Name == step {
+			cancel()
+		}
+	})
 }
 
 // replaceServers simulates new servers: it empties the machines, and keeps only the newest backup snapshots.
@@ -57,23 +76,15 @@ func (w *memory) replaceServers(apps map[string]memoryApp, cluster model.Mainten
 	w.apps, w.cluster, w.writes = maps.Clone(apps), cluster, map[string]int{}
 }
 
-func (w *memory) restoreWithData(ctx context.Context, dir string) (outcome Restored, err error) {
-	r := w.newRestore(dir, nil)
-	defer r.Close()
-	if r.opts.Data = true; !r.Continues() {
-		if _, err := r.Plan(ctx); err != nil {
-			return outcome, err
-		}
-	}
-	err = r.Run(ctx, func(done Restored) error { outcome = done; return nil })
-	return outcome, err
+func (w *memory) restoreWithData(ctx context.Context, dir string) (restore.Outcome, error) {
+	return w.restoreWith(ctx, dir, restore.Options{Data: true})
 }
 
 func (w *memory) requireServing(names ...string) {
 	w.t.Helper()
 	require.Equal(w.t, fsm.Normal, w.cluster.State)
 	for _, name := range names {
-		require.True(w.t, isHealthy(w.describe(name)) && !w.apps[name].maintenance, "%s after %v", name, w.changes)
+		require.True(w.t, envops.IsHealthy(w.describe(name)) && !w.apps[name].maintenance, "%s after %v", name, w.changes)
 	}
 }
 
@@ -91,7 +102,7 @@ func TestRepeatingAnInterruptedFinalBackupLosesNoWrite(t *testing.T) {
 		first := true
 		changes := w.interruptEverywhere(func() {
 			if !first {
-				require.NoError(t, w.move(dir).Resume(t.Context()))
+				require.NoError(t, w.resume(t.Context(), dir))
 				w.requireServing("shop/live", "blog/live")
 			}
 			first = false
@@ -117,8 +128,8 @@ func TestCancelledServerMoveRestartsOnlyWhatWasRunning(t *testing.T) {
 		_, err := w.RequestRollout(t.Context(), "earlier", "blog/live", service.Stop, service.RolloutRequest{})
 		require.NoError(t, err)
 		resume := func(ctx context.Context) error {
-			if m := w.move(dir); m.CheckBegun() == nil {
-				return m.Resume(ctx)
+			if last, _ := setup.ReadLastBackup(dir); last != nil {
+				return w.resume(ctx, dir)
 			}
 			return nil
 		}
@@ -133,11 +144,9 @@ func TestCancelledServerMoveRestartsOnlyWhatWasRunning(t *testing.T) {
 
 func TestServerMoveAbortsBeforeStoppingSitesIfABackupFails(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
-		departure, err := w.move(dir).Plan(t.Context())
-		require.NoError(t, err)
-		require.Equal(t, []string{"cache/live has files and no backup, so it starts without them on the new server"}, departure.Losses)
 		w.broken["db/live"] = true
 		require.ErrorContains(t, w.takeLastBackup(t.Context(), dir), "db/live: its backup has failed: the bucket does not answer")
+		require.Contains(t, w.said, "cache/live has files and no backup, so it starts without them on the new server")
 		w.requireServing("shop/live", "blog/live")
 		w.requireCurrent(dir)
 	})
@@ -146,9 +155,8 @@ func TestServerMoveAbortsBeforeStoppingSitesIfABackupFails(t *testing.T) {
 func TestServerMoveWarnsOfCredentialsThatNoBackupContains(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		w.credentials = "Welcome\ncredentials /var/lib/forgeyard-host/secrets\n"
-		departure, err := w.move(dir).Plan(t.Context())
-		require.NoError(t, err)
-		require.Contains(t, departure.Losses[len(departure.Losses)-1], "h has credentials in /var/lib/forgeyard-host/secrets, which no backup contains")
+		require.NoError(t, w.takeLastBackup(t.Context(), dir))
+		require.Contains(t, w.said, "h has credentials in /var/lib/forgeyard-host/secrets, which no backup contains")
 	})
 }
 
@@ -168,7 +176,7 @@ func TestOldFleetFolderCannotChangeTheNewServerAfterAMove(t *testing.T) {
 		require.NoError(t, err)
 		w.changes = nil
 		require.ErrorContains(t, w.takeLastBackup(t.Context(), dir), "was restored or replaced")
-		require.ErrorContains(t, w.move(dir).Resume(t.Context()), "was restored or replaced")
+		require.ErrorContains(t, w.resume(t.Context(), dir), "was restored or replaced")
 		require.Empty(t, w.changes)
 	})
 }
@@ -180,12 +188,10 @@ func TestRepeatingAnInterruptedRestoreOverwritesNoNewerData(t *testing.T) {
 				if planned {
 					require.NoError(t, w.takeLastBackup(t.Context(), dir))
 				} else {
-					departure, err := w.move(dir).Plan(t.Context())
-					require.NoError(t, err)
-					require.NoError(t, w.move(dir).rehearse(t.Context(), departure))
+					require.ErrorIs(t, w.takeLastBackup(w.before("record-move"), dir), context.Canceled)
 				}
 				snapshot, apps, cluster := w.snapshot, w.savedApps, w.savedCluster
-				var outcome Restored
+				var outcome restore.Outcome
 				w.countFrom = "revoke node a" // TestInterruptedRestoreFinishesWhenItIsRepeated covers the earlier steps.
 				changes := w.interruptEverywhere(func() {
 					w.replaceServers(apps, cluster)
@@ -242,7 +248,7 @@ func TestFailedDatabaseRestoreBlocksOnlyDependentEnvironments(t *testing.T) {
 func TestLocalUninstallRequiresACompletedRestoreElsewhere(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		w.machines[machine.Here] = w.machines["a"]
-		refusal := func() error { _, err := w.move(dir).PlanRetirement(t.Context(), false); return err }
+		refusal := func() error { return w.retire(dir, false) }
 		require.ErrorContains(t, refusal(), "this machine is still a")
 		delete(w.machines, machine.Here)
 		require.NoError(t, w.takeLastBackup(t.Context(), dir))
@@ -252,7 +258,7 @@ func TestLocalUninstallRequiresACompletedRestoreElsewhere(t *testing.T) {
 		require.ErrorContains(t, refusal(), "no other server has restored")
 
 		old, newDir := *w.machines["a"], filepath.Join(t.TempDir(), "fleet")
-		restore := func() error {
+		attempt := func() error {
 			delete(w.machines, machine.Here)
 			_, err := w.restoreWithData(t.Context(), newDir)
 			w.machines[machine.Here], w.successor, w.changes = &old, &fleetbackup.Successor{Folder: w.snapshot}, nil
@@ -260,14 +266,12 @@ func TestLocalUninstallRequiresACompletedRestoreElsewhere(t *testing.T) {
 		}
 		w.replaceServers(w.savedApps, w.savedCluster)
 		w.broken["db/live"] = true
-		require.ErrorContains(t, restore(), "not all environments are running again")
+		require.ErrorContains(t, attempt(), "not all environments are running again")
 		require.ErrorContains(t, refusal(), "the restore had not finished")
 
 		w.broken["db/live"] = false
-		require.NoError(t, restore())
-		retirement, err := w.move(dir).PlanRetirement(t.Context(), false)
-		require.NoError(t, err)
-		require.NoError(t, w.move(dir).Retire(t.Context(), retirement))
+		require.NoError(t, attempt())
+		require.NoError(t, w.retire(dir, false))
 		require.Equal(t, []string{"uninstall " + machine.Here}, w.changes)
 	})
 }
@@ -276,14 +280,11 @@ func TestLocalUninstallNeedsForceIfTheBackupsCannotBeRead(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		require.NoError(t, w.takeLastBackup(t.Context(), dir))
 		w.machines[machine.Here] = w.machines["a"]
-		move := w.move(dir)
-		require.NoError(t, os.Remove(move.in.Folder.Backup().RecoveryFile()))
+		require.NoError(t, os.Remove(setup.Fleet{Dir: dir}.Backup().RecoveryFile()))
 
-		_, err := move.PlanRetirement(t.Context(), false)
-		require.ErrorContains(t, err, "the backup repository cannot be read")
-		retirement, err := move.PlanRetirement(t.Context(), true)
-		require.NoError(t, err)
-		require.Contains(t, retirement.Lines[1], "the restore on the new server was not checked")
+		require.ErrorContains(t, w.retire(dir, false), "the backup repository cannot be read")
+		require.NoError(t, w.retire(dir, true))
+		require.Contains(t, w.said, "the restore on the new server was not checked")
 	})
 }
 
@@ -323,16 +324,7 @@ func TestCancellingAServerMoveNeedsOnlyAMajorityOfTheDaemons(t *testing.T) {
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		require.NoError(t, w.takeLastBackup(t.Context(), dir))
 		delete(w.machines, "c")
-		require.NoError(t, w.move(dir).Resume(t.Context()))
+		require.NoError(t, w.resume(t.Context(), dir))
 		w.requireServing("shop/live", "blog/live")
 	})
-}
-
-func TestAbsentHostLeavesAnEnvironmentServingButUnhealthy(t *testing.T) {
-	serving, absent := service.HostStatus{Present: true, Current: true, Healthy: true}, service.HostStatus{Current: true, Healthy: true}
-	e := service.Environment{Live: &service.Rollout{}, Hosts: []service.HostStatus{serving, absent}}
-	require.True(t, isServed(e))
-	require.False(t, isHealthy(e))
-	e.Hosts = []service.HostStatus{absent}
-	require.False(t, isServed(e), "the last report of an absent host proves nothing")
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 )
 
-// lock takes a lock on each reachable machine that runs a daemon. This also excludes a command that is run elsewhere from
+// Lock takes a lock on each reachable machine that runs a daemon. This also excludes a command that is run elsewhere from
 // a copy of the fleet's folder. A lock is released when its connection closes, so a killed command leaves none behind.
-func (in Installer) lock(ctx context.Context) (unlock func(), err error) {
+func (fleet Fleet) Lock(ctx context.Context) (unlock func(), err error) {
 	var held []func()
 	unlock = func() {
 		for _, release := range held {
@@ -22,8 +22,8 @@ func (in Installer) lock(ctx context.Context) (unlock func(), err error) {
 		}
 	}
 	// Always lock in the same order, so that one of two concurrent commands gets all the locks.
-	for _, host := range slices.Sorted(slices.Values(in.Folder.Hosts)) {
-		switch release, err := in.Machines.Lock(ctx, host); {
+	for _, host := range slices.Sorted(slices.Values(fleet.Folder.Hosts)) {
+		switch release, err := fleet.Machines.Lock(ctx, host); {
 		case err == nil:
 			held = append(held, release)
 		case errors.Is(err, machine.ErrBusy):

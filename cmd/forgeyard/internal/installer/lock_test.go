@@ -1,6 +1,6 @@
 // This file tests the locking between two `forgeyard fleet` commands that run at once. Directories simulate the machines.
 
-package installer
+package installer_test
 
 import (
 	"os"
@@ -9,7 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/apply"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -20,12 +21,13 @@ func TestConcurrentFleetCommandIsRefused(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(site, name), []byte("#!/bin/sh\n"+script), 0o700))
 	}
 	t.Setenv("PATH", site+":"+os.Getenv("PATH"))
-	first, second := Installer{Outside: Real(), Folder: setup.Fleet{Hosts: []string{"away", "b", "c"}}}, Installer{Outside: Real(), Folder: setup.Fleet{Hosts: []string{"c", "a"}}}
-	unlock, err := first.lock(t.Context())
+	first, second := installer.Real(), installer.Real()
+	first.Folder.Hosts, second.Folder.Hosts = []string{"away", "b", "c"}, []string{"c", "a"}
+	unlock, err := first.Lock(t.Context())
 	require.NoError(t, err)
-	require.ErrorContains(t, second.Upgrade(t.Context(), nil, nil), "another command")
+	require.ErrorContains(t, apply.Command{Fleet: second}.Upgrade(t.Context(), nil, nil), "another command")
 	unlock()
-	unlock, err = second.lock(t.Context())
+	unlock, err = second.Lock(t.Context())
 	require.NoError(t, err)
 	unlock()
 }

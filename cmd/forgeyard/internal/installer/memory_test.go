@@ -1,7 +1,7 @@
 // This file simulates a fleet in memory, with machines, daemons, a database and a repository. Only the folder is real.
 // testkit/suites/install runs the real ones.
 
-package installer
+package installer_test
 
 import (
 	"archive/tar"
@@ -22,6 +22,8 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/apply"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
@@ -42,10 +44,10 @@ type memoryMachine struct {
 
 func (m *memoryMachine) name() string { return strings.Split(m.Owner, " ")[0] }
 
-// memory is a simulated fleet that implements all interfaces of Outside.
+// memory is a simulated fleet that implements all that the installer needs from outside.
 type memory struct {
-	API // The embedded API is nil, and only satisfies the interface for the methods that no test calls.
-	t   *testing.T
+	installer.API // The embedded API is nil, and only satisfies the interface for the methods that no test calls.
+	t             *testing.T
 
 	mu       sync.Mutex
 	machines map[string]*memoryMachine
@@ -66,6 +68,9 @@ type memory struct {
 	undrainErr error // the answer to every request to undrain an agent
 
 	memoryApps
+
+	said  string         // said has the notes and questions of all commands.
+	above fsm.Generation // above is the generation that the last restore had to exceed.
 
 	changes     []string
 	interruptAt int    // the number of the change after which the command is interrupted
@@ -95,21 +100,26 @@ func (w *memory) wipe(hosts ...string) {
 	}
 }
 
-func (w *memory) installer(dir string) Installer {
-	outside := Outside{Machines: w, Dial: w.dial, Database: w, Snapshots: w}
-	outside.LookupHost = func(_ context.Context, host string) ([]string, error) {
-		return []string{fmt.Sprint("192.0.2.", host[0])}, nil
+func (w *memory) fleet(dir string) installer.Fleet {
+	return installer.Fleet{
+		Folder: setup.Fleet{Dir: dir}, Machines: w, Dial: w.dial, Show: func(string) {},
+		LookupHost: func(_ context.Context, host string) ([]string, error) {
+			return []string{fmt.Sprint("192.0.2.", host[0])}, nil
+		},
+		Note: func(format string, args ...any) {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.said += fmt.Sprintf(format+"\n", args...)
+		},
 	}
-	outside.IsThisMachine = func(_ context.Context, host string) bool { return w.machines[host] == w.machines[machine.Here] }
-	return Installer{Folder: setup.Fleet{Dir: dir}, Outside: outside, Note: func(string, ...any) {}, Show: func(string) {}}
 }
 
-func (w *memory) open(dir string) (in Installer) {
-	in = w.installer(dir)
+func (w *memory) open(dir string) apply.Command {
+	fleet := w.fleet(dir)
 	folder, err := setup.Open(dir)
 	require.NoError(w.t, err)
-	in.Folder = folder
-	return in
+	fleet.Folder = folder
+	return apply.Command{Fleet: fleet, Database: w}
 }
 
 // change applies one change to the simulated fleet, unless ctx is cancelled. If the test interrupts
@@ -211,7 +221,7 @@ func (w *memory) install(host string, folder io.Reader) {
 	}
 }
 
-func (w *memory) dial(_ setup.Fleet, hosts []string) (API, error) {
+func (w *memory) dial(_ setup.Fleet, hosts []string) (installer.API, error) {
 	if !slices.ContainsFunc(hosts, func(host string) bool { return w.machines[host] != nil && w.machines[host].Runs(setup.DaemonUnit) }) {
 		return nil, errNoRoute
 	}
@@ -323,6 +333,9 @@ func (w *memory) Admissions(context.Context, setup.Tickets) (map[string]setup.Ad
 func (w *memory) ConnectionNotes(context.Context, setup.Fleet) []string { return nil }
 
 func (w *memory) WriteTickets(ctx context.Context, t setup.Tickets) error {
+	if t.Restoring != nil {
+		w.above = t.Restoring.Above
+	}
 	return w.change(ctx, "tickets", func() { w.hasData = w.hasData || t.Restoring == nil })
 }
 

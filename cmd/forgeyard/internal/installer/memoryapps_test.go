@@ -1,6 +1,6 @@
 // This file adds environments with volumes to the simulated fleet. They run on the host "h", and write new data after every change to the fleet.
 
-package installer
+package installer_test
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/forgeyard/forgeyard/cluster/model"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/revive"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -84,7 +84,7 @@ func (m *memoryApps) describe(name string) service.Environment {
 	}
 	e := service.Environment{Name: name, Settings: app.settings, Live: &app.live, Hosts: []service.HostStatus{status}, Data: &service.Data{Home: "h"}}
 	if app.maintenance {
-		e.Maintenance = &service.Maintenance{Reason: plan.MoveReason}
+		e.Maintenance = &service.Maintenance{Reason: revive.MoveReason}
 	}
 	return e
 }
@@ -194,6 +194,6 @@ func (w *memory) RequestFleetBackup(ctx context.Context, _ model.FleetBackupRequ
 	return w.backup, err
 }
 
-func (w *memory) Successor(context.Context, setup.Recovery, string, string) (*fleetbackup.Successor, error) {
+func (w *memory) findSuccessor(setup.Recovery, context.Context, string, string) (*fleetbackup.Successor, error) {
 	return w.successor, nil
 }

@@ -1,6 +1,6 @@
 // This file tests `forgeyard fleet reboot`. It also tests how other commands behave while one machine is powered off.
 
-package installer
+package installer_test
 
 import (
 	"context"
@@ -14,7 +14,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/apply"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/reboot"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -126,10 +128,10 @@ func (w *memory) site() []service.Environment {
 var errDeclined = errors.New("declined")
 
 // rebootAll runs `fleet reboot`, and answers no if it is asked to confirm an outage.
-func (w *memory) rebootAll(ctx context.Context, dir string) (Rebooted, error) {
+func (w *memory) rebootAll(ctx context.Context, dir string) (reboot.Result, error) {
 	in := w.open(dir)
 	decline := func(outages string) error { return fmt.Errorf("%w: %s", errDeclined, outages) }
-	return in.Reboot(ctx, in.Folder.Machines(), RebootOptions{Wait: 15 * time.Minute, Settle: 30 * time.Second, Confirm: decline})
+	return reboot.Run(ctx, in.Fleet, in.Fleet.Folder.Machines(), reboot.Options{Wait: 15 * time.Minute, Settle: 30 * time.Second, Confirm: decline})
 }
 
 func (w *memory) rebootCounts() (counts []int) {
@@ -175,8 +177,8 @@ func TestRebootTimeoutIncludesTheLoadBalancerDelay(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		w.machines["h"].readyTime = 5 * time.Minute
 		in := w.open(dir)
-		in.Folder.BalancerWait = 4 * time.Minute
-		_, err := in.Reboot(t.Context(), []string{"h"}, RebootOptions{Wait: 2 * time.Minute})
+		in.Fleet.Folder.BalancerWait = 4 * time.Minute
+		_, err := reboot.Run(t.Context(), in.Fleet, []string{"h"}, reboot.Options{Wait: 2 * time.Minute})
 		require.NoError(t, err)
 		require.Equal(t, []int{0, 0, 0, 1}, w.rebootCounts())
 	})
@@ -195,10 +197,10 @@ func TestRollingRebootStopsIfAMachineStaysDown(t *testing.T) {
 		require.ErrorContains(t, err, "1 of 2 standbys of PostgreSQL are streaming")
 
 		w.machines["c"].lostStandby = false
-		time.Sleep(continueWithin)
+		time.Sleep(24 * time.Hour)
 		result, err := w.rebootAll(t.Context(), dir)
 		require.NoError(t, err)
-		require.Equal(t, Rebooted{Hosts: []string{"h", "c", "a", "b"}}, result)
+		require.Equal(t, reboot.Result{Hosts: []string{"h", "c", "a", "b"}}, result)
 		require.Equal(t, []int{1, 1, 2, 2}, w.rebootCounts(), "a run of yesterday is not continued")
 	})
 }
@@ -208,7 +210,7 @@ func TestLocalMachineIsRebootedLastWithoutWaitingForIt(t *testing.T) {
 		w.machines["h"].local = true
 		result, err := w.rebootAll(t.Context(), dir)
 		require.NoError(t, err)
-		require.Equal(t, Rebooted{Hosts: []string{"c", "a", "b", "h"}, Local: "h"}, result)
+		require.Equal(t, reboot.Result{Hosts: []string{"c", "a", "b", "h"}, Local: "h"}, result)
 		require.True(t, w.machines["h"].stopping())
 		require.NoFileExists(t, filepath.Join(dir, "reboot.json"))
 	})
@@ -217,32 +219,32 @@ func TestLocalMachineIsRebootedLastWithoutWaitingForIt(t *testing.T) {
 func TestDisruptiveRebootIsRefusedOrNeedsConfirmation(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		ctx := t.Context()
-		reboot := func() error { _, err := w.rebootAll(ctx, dir); return err }
+		rebootAll := func() error { _, err := w.rebootAll(ctx, dir); return err }
 		w.machines["c"].lostStandby = true
-		w.refuses(dir, "b cannot be rebooted now: PostgreSQL would be down", reboot)
+		w.refuses(dir, "b cannot be rebooted now: PostgreSQL would be down", rebootAll)
 		w.machines["c"].power = power{reboots: 1, staysDown: true}
-		w.refuses(dir, "a cannot be rebooted now: the quorum needs 2", reboot)
+		w.refuses(dir, "a cannot be rebooted now: the quorum needs 2", rebootAll)
 		w.machines["c"].power = power{}
 		w.machines["c"].LostLog = true
-		w.refuses(dir, "the daemon on c could not start again", reboot)
+		w.refuses(dir, "the daemon on c could not start again", rebootAll)
 		w.machines["c"].LostLog = false
 		owner := w.machines["h"].Owner
 		w.machines["h"].Owner = "h of another fleet"
-		w.refuses(dir, "installed already", reboot)
+		w.refuses(dir, "installed already", rebootAll)
 		w.machines["h"].Owner = owner
 
 		w.oneServer = true
-		w.refuses(dir, "the reboot of a stops site/live (it has one host)", reboot)
-		w.refuses(dir, "\nh (192.0.2.104) serves site/live (example.org)\nc (192.0.2.99) serves no site\n", reboot)
-		accept := RebootOptions{Wait: time.Hour, Settle: time.Minute, Confirm: func(string) error { return nil }}
-		_, err := w.open(dir).Reboot(ctx, []string{"a"}, accept)
+		w.refuses(dir, "the reboot of a stops site/live (it has one host)", rebootAll)
+		w.refuses(dir, "\nh (192.0.2.104) serves site/live (example.org)\nc (192.0.2.99) serves no site\n", rebootAll)
+		accept := reboot.Options{Wait: time.Hour, Settle: time.Minute, Confirm: func(string) error { return nil }}
+		_, err := reboot.Run(ctx, w.open(dir).Fleet, []string{"a"}, accept)
 		require.NoError(t, err)
 
 		// The operator confirms only the outages that are predicted at the start. If a new one is predicted later, the reboot must not go ahead.
 		w.oneServer, w.machines["c"].aptUntil = false, time.Now().Add(time.Minute)
 		in := w.open(dir)
-		in.Note = func(string, ...any) { w.oneServer = true }
-		_, err = in.Reboot(ctx, []string{"c"}, accept)
+		in.Fleet.Note = func(string, ...any) { w.oneServer = true }
+		_, err = reboot.Run(ctx, in.Fleet, []string{"c"}, accept)
 		require.ErrorContains(t, err, "c cannot be rebooted now: the reboot would stop the daemon")
 		require.Equal(t, []int{1, 0, 0, 0}, w.rebootCounts())
 	})
@@ -252,9 +254,9 @@ func TestFleetCommandsSkipAnOfflineMachine(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		ctx, h := t.Context(), w.machines["h"]
 		var leftOut []string
-		open := func() Installer {
+		open := func() apply.Command {
 			in := w.open(dir)
-			in.LeftOut = func(host string) { leftOut = append(leftOut, host) }
+			in.Fleet.LeftOut = func(host string) { leftOut = append(leftOut, host) }
 			return in
 		}
 		delete(w.machines, "h")
@@ -269,8 +271,8 @@ func TestFleetCommandsSkipAnOfflineMachine(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, w.machines["spare"].Runs(setup.KeeperUnit))
 		in := open()
-		require.NoError(t, in.Apply(ctx, in.Folder.Machines()))
-		require.NoError(t, in.Renew(ctx, in.Folder.Machines(), true))
+		require.NoError(t, in.Apply(ctx, in.Fleet.Folder.Machines()))
+		require.NoError(t, in.Renew(ctx, in.Fleet.Folder.Machines(), true))
 		require.Equal(t, []string{"h", "h", "h"}, leftOut)
 
 		w.machines["h"], w.off = h, nil
@@ -282,6 +284,6 @@ func TestFleetCommandsSkipAnOfflineMachine(t *testing.T) {
 func TestPromptWarnsThatAHostMayBeServingIfDaemonsAreDown(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		w.lose()
-		require.Equal(t, []string{"h (192.0.2.104) may be serving sites; the daemons cannot say which"}, w.open(dir).Describe(t.Context(), []string{"h"}))
+		require.Equal(t, []string{"h (192.0.2.104) may be serving sites; the daemons cannot say which"}, w.open(dir).Fleet.Describe(t.Context(), []string{"h"}))
 	})
 }

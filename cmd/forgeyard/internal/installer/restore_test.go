@@ -1,10 +1,9 @@
 // This file tests how a restore uses information that is more recent than the backup being restored.
 
-package installer
+package installer_test
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,6 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/restore"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -22,22 +23,25 @@ func TestRestorePicksAHigherGenerationThanAnySurvivingMachine(t *testing.T) {
 		w.backUp(dir)
 		w.lose()
 		w.machines["h"].Generation = 7
-		r := w.newRestore(dir, nil)
-		defer r.Close()
-		_, err := r.Plan(t.Context())
+		_, err := w.restore(t.Context(), dir, nil)
 		require.NoError(t, err)
-		require.EqualValues(t, 7, r.progress.Ticket.Above)
+		require.EqualValues(t, 7, w.above)
 	})
 }
 
 func TestRestoreWarnsIfTheSnapshotHasARetiredCA(t *testing.T) {
 	withFleet(t, func(t *testing.T, w *memory, dir string) {
 		notes := func(dir string) string {
-			r := w.newRestore(dir, nil)
+			r := w.newRestore(dir, restore.Options{})
 			defer r.Close()
 			p, err := r.Drill(t.Context())
 			require.NoError(t, err)
 			return strings.Join(p.Notes, "\n")
+		}
+		trustedBy := func(dir string) []byte {
+			bundle, err := os.ReadFile(filepath.Join(dir, "pki", pki.CAFile))
+			require.NoError(t, err)
+			return bundle
 		}
 		w.backUp(dir)
 		before, old := w.snapshot, trustedBy(dir)
@@ -45,7 +49,11 @@ func TestRestoreWarnsIfTheSnapshotHasARetiredCA(t *testing.T) {
 		rotation, err := pki.StartRotation(filepath.Join(dir, "pki"), pki.Validity{})
 		require.NoError(t, err)
 		require.NotContains(t, notes(dir), "retired", "the rotation has only begun")
-		require.False(t, hasRetired(trustedBy(dir), old), "a machine that has missed the rotation proves nothing")
+		during, err := setup.Fleet{Dir: dir}.Backup().Archive(w.recovery)
+		require.NoError(t, err)
+		w.snapshot, w.machines["h"].Authorities = during.Content, [][]byte{old}
+		require.NotContains(t, notes(dir), "retired", "a machine that has missed the rotation proves nothing")
+		w.snapshot = before
 		require.NoError(t, rotation.Switch())
 		require.NoError(t, rotation.Finish())
 		require.Contains(t, notes(dir), "retired certificate authority, which the folder")
@@ -74,13 +82,9 @@ func TestResumedRestoreMentionsThatANewerSnapshotExists(t *testing.T) {
 		require.ErrorIs(t, err, context.Canceled)
 
 		w.newerSnapshot = w.snapshot
-		r := w.newRestore(dir, nil)
-		defer r.Close()
-		var said string
-		r.in.Note = func(format string, args ...any) { said += fmt.Sprintf(format, args...) }
-		require.True(t, r.Continues())
-		require.NoError(t, r.resume(t.Context()))
-		require.Contains(t, said, "the newer snapshot "+newerID+" exists")
+		_, err = w.restore(t.Context(), dir, nil)
+		require.NoError(t, err)
+		require.Contains(t, w.said, "the newer snapshot "+newerID+" exists")
 	})
 }
 
@@ -92,9 +96,9 @@ func TestChangingBackupS3KeysWarnsIfTheArtifactStoreStillUsesTheOldKeys(t *testi
 		}
 		file := filepath.Join(dir, "files/daemon/environment")
 		require.NoError(t, os.WriteFile(file, []byte("AWS_ACCESS_KEY_ID=old\nAWS_SECRET_ACCESS_KEY='old-secret'\n"), 0o600))
-		require.Empty(t, Backups{Installer: w.open(dir)}.StaleKeysWarning(keys("old"), keys("new")), "the store is a directory")
+		require.Empty(t, installer.Backups{Fleet: w.open(dir).Fleet}.StaleKeysWarning(keys("old"), keys("new")), "the store is a directory")
 		edit(t, dir, "settings.ron", "file:///store", "s3://store?endpoint=127.0.0.1:1")
-		backups := Backups{Installer: w.open(dir)}
+		backups := installer.Backups{Fleet: w.open(dir).Fleet}
 		require.Contains(t, backups.StaleKeysWarning(keys("old"), keys("new")), file)
 		require.Empty(t, backups.StaleKeysWarning(keys("old"), keys("old")))
 		require.Empty(t, backups.StaleKeysWarning(keys("other"), keys("new")), "the daemons have keys of their own")

@@ -36,7 +36,7 @@ func CheckServer(ctx context.Context, dir, name string, note func(format string,
 	if _, err := translatedAddress(name, setup.AddressesOf(ctx, name), setup.ReadOwnAddresses()); err != nil {
 		return err
 	}
-	owner := installedAs()
+	owner := InstalledAs()
 	if err := setup.CheckServerFolder(dir, name, owner); err != nil {
 		return err
 	}
@@ -48,25 +48,25 @@ func CheckServer(ctx context.Context, dir, name string, note func(format string,
 				Hinted("move that program to other ports, or turn it off with sudo systemctl disable --now UNIT; then repeat the command")
 		}
 	}
-	return claimName(ctx, name, note)
+	return ClaimName(ctx, name, note)
 }
 
-// installedAs returns the marker that says which fleet and host name this machine was installed as, or "" if nothing is installed. See setup.HostFiles.Owner.
-func installedAs() string {
+// InstalledAs returns the marker that says which fleet and host name this machine was installed as, or "" if nothing is installed. See setup.HostFiles.Owner.
+func InstalledAs() string {
 	owner, _ := os.ReadFile("/opt/forgeyard/owner") // The error is ignored, because a new machine has no such file.
 	return strings.TrimSpace(string(owner))
 }
 
-// claimName checks that a DNS name points to this machine, and returns an error if it points to another one.
+// ClaimName checks that a DNS name points to this machine, and returns an error if it points to another one.
 // If the name leads here through NAT, claimName records that, so that setup.IsThisMachine accepts the name.
-func claimName(ctx context.Context, name string, note func(format string, args ...any)) error {
+func ClaimName(ctx context.Context, name string, note func(format string, args ...any)) error {
 	address, err := translatedAddress(name, setup.AddressesOf(ctx, name), setup.ReadOwnAddresses())
 	if err != nil || !address.IsValid() {
 		return err
 	}
 	// If Forgeyard is already installed here, do not assume that the DNS name refers to this machine. It
 	// may now point to a new server, or belong to another fleet.
-	if installedAs() != "" {
+	if InstalledAs() != "" {
 		return errServer.Because("%s resolves to %s, an address that this machine has not had before", name, address).Hinted("%s", foreignHint(address))
 	}
 	// This server is not installed yet, so it does not listen on these ports. If the address responds on one, it belongs to another machine.
@@ -97,17 +97,18 @@ func translatedAddress(name string, addresses []netip.Addr, own setup.OwnAddress
 	case own.MayBeTranslated(foreign):
 		return foreign[0], nil
 	default:
-		return address, errServer.Because("%s must resolve only to this machine, but it resolves to %s", name, joinAddresses(foreign, " and ")).
+		return address, errServer.Because("%s must resolve only to this machine, but it resolves to %s", name, JoinAddresses(foreign, " and ")).
 			Hinted("%s", foreignHint(foreign...))
 	}
 }
 
 func foreignHint(foreign ...netip.Addr) string {
 	return fmt.Sprintf("correct its A and AAAA records, and run the command on the server. If they are right, and your provider translates "+
-		"the public address (NAT), first run: echo %s | sudo install -D -m 644 /dev/stdin %s", joinAddresses(foreign, " "), setup.PublicAddressFile)
+		"the public address (NAT), first run: echo %s | sudo install -D -m 644 /dev/stdin %s", JoinAddresses(foreign, " "), setup.PublicAddressFile)
 }
 
-func joinAddresses(addresses []netip.Addr, separator string) string {
+// JoinAddresses formats addresses for a message.
+func JoinAddresses(addresses []netip.Addr, separator string) string {
 	var texts []string
 	for _, address := range addresses {
 		texts = append(texts, address.String())
@@ -133,8 +134,8 @@ func answersAt(ctx context.Context, address netip.Addr, ports ...uint16) bool {
 
 // RetainPrograms makes the programs that a fleet needs start at boot. It also keeps the package manager
 // from removing them as unused dependencies. It does nothing unless this machine runs one of the daemons.
-func RetainPrograms(ctx context.Context, in Installer) error {
-	folder, err := setup.Open(in.Folder.Dir) // Reload the fleet folder, because a restore may have just written its files.
+func RetainPrograms(ctx context.Context, fleet Fleet) error {
+	folder, err := setup.Open(fleet.Folder.Dir) // Reload the fleet folder, because a restore may have just written its files.
 	if err != nil {
 		return err
 	}
@@ -146,9 +147,9 @@ func RetainPrograms(ctx context.Context, in Installer) error {
 		if !setup.IsThisMachine(ctx, host) {
 			continue
 		}
-		changes, err := in.change(ctx, host, machine.Retain, nil, args...)
+		changes, err := fleet.Change(ctx, host, machine.Retain, nil, args...)
 		for change := range strings.Lines(changes) {
-			in.Note("%s", strings.TrimSpace(change))
+			fleet.Note("%s", strings.TrimSpace(change))
 		}
 		return err
 	}
@@ -178,10 +179,10 @@ func takenPorts(sockets string) (taken []string) {
 }
 
 // LabelIfBare sets a host's labels only if it has none, so that repeating the command does not overwrite the user's labels.
-func LabelIfBare(ctx context.Context, in Installer, host string, labels []string) error {
-	link, err := in.link(ctx, in.label(host))
+func LabelIfBare(ctx context.Context, fleet Fleet, host string, labels []string) error {
+	link, err := fleet.Link(ctx, fleet.HostName(host))
 	if err == nil && len(link.Labels) == 0 {
-		_, err = Label(ctx, in, []string{host}, labels)
+		_, err = Label(ctx, fleet, []string{host}, labels)
 	}
 	return err
 }

@@ -31,6 +31,30 @@ type LastBackup struct {
 	Restored bool `json:"restored,omitempty"`
 }
 
+// MovePhase is how far a planned move has come, as one folder knows it.
+type MovePhase int
+
+// These are the phases of a move, in order.
+const (
+	Serving  MovePhase = iota // No move is in progress.
+	Closing                   // The sites may be closed, and the final snapshot has not been taken.
+	Departed                  // The final snapshot has been taken from this folder.
+	Arriving                  // This folder is on the new server, where not all environments run yet.
+)
+
+// Phase returns the phase that l records. l may be nil.
+func (l *LastBackup) Phase() MovePhase {
+	switch {
+	case l == nil:
+		return Serving
+	case l.Restored:
+		return Arriving
+	case l.Snapshot != "":
+		return Departed
+	}
+	return Closing
+}
+
 // ReadLastBackup reads the record of `fleet backup --last` from a fleet's folder. It returns nil if there is none.
 func ReadLastBackup(dir string) (*LastBackup, error) {
 	file, last := filepath.Join(dir, lastBackupName), new(LastBackup)
@@ -73,10 +97,10 @@ func (b Backup) ForgetLast() error { return os.RemoveAll(filepath.Join(b.fleet.D
 // could otherwise restart the old daemons. They could also change the new server by mistake, because the machines' DNS names may already point to it.
 func refuseAfterLastBackup(dir string) error {
 	last, err := ReadLastBackup(dir)
-	switch {
-	case last == nil, last.Restored:
+	switch last.Phase() {
+	case Serving, Arriving:
 		return err
-	case last.Snapshot == "":
+	case Closing:
 		return errFolder.Because("the final backup of the fleet in %s has not finished", dir).
 			Hinted("finish it: forgeyard fleet backup --last; or start the sites again: forgeyard fleet backup --resume")
 	}

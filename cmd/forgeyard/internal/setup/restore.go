@@ -20,6 +20,7 @@ const progressName = "restore.json"
 
 // Progress is the saved state that lets an interrupted restore continue.
 type Progress struct {
+	Phase    Phase               `json:"phase"`
 	Snapshot model.FleetSnapshot `json:"snapshot"`
 	// Replaced maps old machine names to new ones, or to "" if the machine has left the fleet.
 	Replaced    map[string]string     `json:"replaced,omitempty"`
@@ -28,7 +29,7 @@ type Progress struct {
 	// Ticket lets the first daemon bootstrap the restored cluster. It is kept until the daemons are running.
 	Ticket   *firststart.Restoring `json:"ticket,omitempty"`
 	Database string                `json:"database"` // Database identifies the database that was found empty.
-	Loaded   bool                  `json:"loaded"`   // Loaded is set once the dump has been loaded.
+	Loaded   bool                  `json:"loaded"`   // Loaded is set from the phase DataLoaded on. Only 0.10.0 and older need it.
 
 	Names map[string]string `json:"names,omitempty"` // Names holds Fleet.NameOf for each replaced machine.
 	// Volumes maps each reachable host to the environments that had files on it before the restore.
@@ -42,7 +43,7 @@ type Progress struct {
 // Phase is how far a restore has come.
 type Phase int
 
-// These are the phases, in order.
+// These are the phases, in order. Their numbers are stored.
 const (
 	NotBegun   Phase = iota
 	Confirmed        // The restored fleet folder has been put in place.
@@ -50,8 +51,16 @@ const (
 	DaemonsRun
 )
 
-// Phase returns the phase that the restore had reached when p was saved.
-func (p Progress) Phase() Phase {
+// Reach advances p to a phase.
+func (p *Progress) Reach(phase Phase) {
+	p.Phase, p.Loaded = phase, phase >= DataLoaded
+	if phase == DaemonsRun {
+		p.Ticket = nil
+	}
+}
+
+// inferPhase returns the phase of a restore that 0.10.0 or an older release has saved. They did not record it.
+func (p Progress) inferPhase() Phase {
 	switch {
 	case p.Snapshot.ID == "":
 		return NotBegun
@@ -74,6 +83,9 @@ func ReadProgress(dir string) (p Progress, err error) {
 	}
 	if err := json.Unmarshal(text, &p); err != nil {
 		return p, errFolder.Wrap(err, "%s cannot be read", filepath.Join(dir, progressName))
+	}
+	if p.Phase == NotBegun {
+		p.Phase = p.inferPhase()
 	}
 	return p, nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/fsm"
 )
@@ -31,14 +32,14 @@ func Apply(f Facts, overwrite bool) Plan {
 	if slices.ContainsFunc(f.Machines, Machine.NeedsTicket) {
 		p.add(WriteTickets, "", "")
 	}
-	if p.Image != "" && slices.ContainsFunc(f.Machines, Machine.isEmpty) {
+	if p.Image != "" && slices.ContainsFunc(f.Machines, Machine.IsEmpty) {
 		source := slices.IndexFunc(f.Daemons, func(m Machine) bool { return m.State.Image == p.Image })
 		p.add(FetchImage, f.Daemons[source].Host, "")
 	}
 	p.startDaemons(f.Admissions)
 	// Mark agents as trusted before they start, so that they never run an untrusted job. This can fail if the operator
 	// is running `fleet apply` to repair an unreachable fleet, so ignore a failure and retry at the end of the plan.
-	p.trustAgents(Ignore)
+	p.trustAgents(operation.Ignore)
 	for _, r := range setup.Roles() {
 		for _, h := range p.inOrder(r) {
 			p.install(h)
@@ -55,7 +56,7 @@ func Apply(f Facts, overwrite bool) Plan {
 		}
 		p.add(CompleteVoters, daemons[0].Host, "")
 	}
-	p.trustAgents(Stop)
+	p.trustAgents(operation.Stop)
 	return p
 }
 
@@ -105,7 +106,7 @@ func (p *Plan) startDaemons(admissions map[string]setup.Admission) {
 	}
 }
 
-func (p *Plan) trustAgents(onFailure OnFailure) {
+func (p *Plan) trustAgents(onFailure operation.OnFailure) {
 	for _, h := range p.inOrder(setup.TrustedAgent) {
 		p.Steps = append(p.Steps, Step{Kind: Trust, Host: h.Host, OnFailure: onFailure})
 	}
@@ -150,7 +151,7 @@ func (f Facts) freeUID() int {
 func Move(f Facts, moved []string, overwrite bool) Plan {
 	var present []Machine
 	for _, m := range f.Machines {
-		if m.reached() || slices.Contains(moved, m.Host) {
+		if m.Reached() || slices.Contains(moved, m.Host) {
 			present = append(present, m)
 		} else {
 			f.LeftOut = append(f.LeftOut, m.LeaveOut("forgeyard fleet apply"))
@@ -158,14 +159,14 @@ func Move(f Facts, moved []string, overwrite bool) Plan {
 	}
 	f.Machines = present
 	p := Apply(f, overwrite)
-	stays := func(m Machine) bool { return m.reached() && !slices.Contains(moved, m.Host) }
+	stays := func(m Machine) bool { return m.Reached() && !slices.Contains(moved, m.Host) }
 	if len(f.Daemons) > 1 && !slices.ContainsFunc(f.Daemons, stays) {
 		p.Remarks = append(p.Remarks, noDaemonStays)
 	}
 	for _, host := range moved {
 		h := p.Host(host)
-		neverInstalled := h.machine.isEmpty() && f.Admissions[host] != setup.Refused
-		if h.machine.reached() && !h.machine.isOurs() && !neverInstalled {
+		neverInstalled := h.machine.IsEmpty() && f.Admissions[host] != setup.Refused
+		if h.machine.Reached() && !h.machine.IsOurs() && !neverInstalled {
 			p.Refusal = ErrBlocked.Because("the machine at %s is not %s; nothing was changed", host, h.machine.Owner).
 				Hinted("a move only changes the address of an existing machine; for a new machine, see forgeyard fleet add and forgeyard fleet restore")
 		}
@@ -216,7 +217,7 @@ func Upgrade(f Facts, request UpgradeRequest) Plan {
 			Hinted("an activation cannot be undone; use Forgeyard %s or later", features.Release(request.Active)))
 	}
 	for _, h := range p.Hosts {
-		if h.New || !h.machine.isOurs() {
+		if h.New || !h.machine.IsOurs() {
 			p.refuse(ErrBlocked.Because("nothing was installed on %s from this fleet folder; no machine was changed", h.Host).
 				Hinted("install it first: forgeyard fleet apply"))
 		}
@@ -242,7 +243,7 @@ func Upgrade(f Facts, request UpgradeRequest) Plan {
 	}
 	for _, m := range f.Machines {
 		if m.State.CommandIsCopy {
-			p.Steps = append(p.Steps, Step{Kind: LinkCommand, Host: m.Host, OnFailure: Warn})
+			p.Steps = append(p.Steps, Step{Kind: LinkCommand, Host: m.Host, OnFailure: operation.Warn})
 		}
 	}
 	if len(p.inOrder(setup.Daemon)) > 0 {

@@ -70,7 +70,7 @@ func compare(f Facts, overwrite bool) Plan {
 	for _, host := range f.Dropped {
 		p.Problems = append(p.Problems, fmt.Sprintf("%s has lost a role in fleet.yaml; put it back, or run: forgeyard fleet remove %[1]s", host))
 	}
-	if len(f.Machines) > 0 && !slices.ContainsFunc(f.Machines, Machine.reached) && f.HasBackup {
+	if len(f.Machines) > 0 && !slices.ContainsFunc(f.Machines, Machine.Reached) && f.HasBackup {
 		p.Problems = append(p.Problems, RecoveryAdvice)
 	}
 	for _, m := range f.Machines {
@@ -102,13 +102,13 @@ func liveImage(daemons []Machine) (live string) {
 	return live
 }
 
-// obstacle returns why no command can work on the machine, and advice on how to resolve that. Both are "" if nothing is in the way.
-func (m Machine) obstacle() (cause, advice string) {
+// Obstacle returns why no command can work on the machine, and advice on how to resolve that. Both are "" if nothing is in the way.
+func (m Machine) Obstacle() (cause, advice string) {
 	switch {
-	case !m.reached():
+	case !m.Reached():
 		return "cannot be inspected: " + m.Unreachable + "; it needs ssh, as root or with sudo without a password",
 			"Name the other machines to continue without it; if it has a new address, see: forgeyard fleet move --help"
-	case m.State.Owner != "" && !m.isOurs():
+	case m.State.Owner != "" && !m.IsOurs():
 		return "this machine is installed already, as " + m.State.Owner + "; give a machine one name in one fleet",
 			fmt.Sprintf("If it has a new address, run: forgeyard fleet move OLD=%s. "+
 				"To drop this name and leave the machine unchanged: forgeyard fleet remove %[1]s", m.Host)
@@ -133,10 +133,10 @@ func (f Facts) keepKeys() error {
 
 func (f Facts) compareMachine(m Machine, overwrite bool) HostPlan {
 	h := HostPlan{
-		Host: m.Host, New: m.isEmpty(), Image: m.State.Image, machine: m,
+		Host: m.Host, New: m.IsEmpty(), Image: m.State.Image, machine: m,
 		Changes: []Change{}, Start: []setup.Unit{}, Restart: []setup.Unit{}, Notes: append([]string{}, m.Notes...),
 	}
-	if cause, advice := m.obstacle(); cause != "" {
+	if cause, advice := m.Obstacle(); cause != "" {
 		h.Problem = cause + ". " + advice
 		return h
 	}
@@ -153,7 +153,7 @@ func (f Facts) compareMachine(m Machine, overwrite bool) HostPlan {
 		h.planUnits(r.Units(), changed)
 	}
 	if f.HasBackup {
-		h.Notes = append(h.Notes, m.backupNotes()...)
+		h.Notes = append(h.Notes, m.BackupNotes()...)
 	}
 	h.planRenewals()
 	return h
@@ -178,7 +178,7 @@ func (h *HostPlan) planFiles(overwrite bool) map[setup.Unit]bool {
 		changed[file.Unit] = changed[file.Unit] || change.Action != Keep
 	}
 	for _, path := range slices.Sorted(maps.Keys(m.State.Recorded)) {
-		if m.wanted(path) == "" {
+		if m.Wanted(path) == "" {
 			h.Changes = append(h.Changes, Change{Path: path, Action: Delete})
 			// Restart a daemon after deleting one of its configuration files. If the file turns out to be needed,
 			// the first daemon fails to restart while the other daemons still have the file.
@@ -188,8 +188,8 @@ func (h *HostPlan) planFiles(overwrite bool) map[setup.Unit]bool {
 	return changed
 }
 
-// backupNotes says what a daemon's machine lacks in order to take the fleet's backup.
-func (m Machine) backupNotes() (notes []string) {
+// BackupNotes says what a daemon's machine lacks in order to take the fleet's backup.
+func (m Machine) BackupNotes() (notes []string) {
 	const unable = "it cannot take the fleet's backup: "
 	switch {
 	case !m.Has(setup.Daemon):
@@ -206,7 +206,7 @@ func (m Machine) backupNotes() (notes []string) {
 // actionFor returns what happens to a file, or "" if it is already current on the host. install.sh decides in the same
 // way.
 func (m Machine) actionFor(path string, overwrite bool) Action {
-	want, released := m.wanted(path), m.Released[path]
+	want, released := m.Wanted(path), m.Released[path]
 	installed, recorded := m.State.Recorded[path]
 	if !recorded {
 		installed = released

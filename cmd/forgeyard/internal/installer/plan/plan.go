@@ -1,5 +1,5 @@
-// Package plan decides what a `forgeyard fleet` command will do. Its functions are pure. They take the fleet folder's desired state, the
-// machines' observed state and the request, and return a list of steps or an error. A command is therefore rejected before it changes anything.
+// Package plan holds the facts about machines that all fleet commands share, and plans the steps that change those machines.
+// Its functions are pure, so a command is refused before it changes anything.
 package plan
 
 import (
@@ -11,6 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
@@ -101,22 +102,24 @@ func (m Machine) Has(r setup.Role) bool { return slices.Contains(m.Roles, r) }
 
 // NeedsTicket reports whether the machine's daemon needs a ticket for its first start in order to join
 // the cluster. It does if the machine is reachable and should run a daemon, but has no Raft data yet.
-func (m Machine) NeedsTicket() bool { return m.Has(setup.Daemon) && m.reached() && !m.State.Member }
+func (m Machine) NeedsTicket() bool { return m.Has(setup.Daemon) && m.Reached() && !m.State.Member }
 
-func (m Machine) reached() bool { return m.Unreachable == "" }
+// Reached reports whether the machine could be inspected.
+func (m Machine) Reached() bool { return m.Unreachable == "" }
 
-func (m Machine) isEmpty() bool { return m.reached() && m.State.Image == "" }
+// IsEmpty reports whether the machine answers, and has nothing installed.
+func (m Machine) IsEmpty() bool { return m.Reached() && m.State.Image == "" }
 
-// isOurs reports whether the machine was installed from this fleet folder, under its current host name.
-func (m Machine) isOurs() bool {
+// IsOurs reports whether the machine was installed from this fleet folder, under its current host name.
+func (m Machine) IsOurs() bool {
 	if m.State.Owner == "" {
-		return m.reached() && len(m.Released) > 0
+		return m.Reached() && len(m.Released) > 0
 	}
 	return m.State.Owner == m.Owner
 }
 
-// wanted returns the digest that a file on the machine should have, according to the fleet's folder.
-func (m Machine) wanted(path string) string {
+// Wanted returns the digest that a file on the machine should have, according to the fleet's folder.
+func (m Machine) Wanted(path string) string {
 	if i := slices.IndexFunc(m.Files, func(f File) bool { return f.Path == path }); i >= 0 {
 		return setup.Digest(m.Files[i].Content)
 	}
@@ -169,23 +172,12 @@ const (
 	EncryptSecrets Kind = "encrypt-secrets"
 )
 
-// OnFailure says what to do when a step fails.
-type OnFailure int
-
-// These are the values of OnFailure.
-const (
-	Stop     OnFailure = iota
-	Continue           // run the remaining steps, and then fail the command
-	Warn
-	Ignore // ignore the failure, because a later step tries again
-)
-
 // Step is one action in the plan that a `forgeyard fleet` command carries out.
 type Step struct {
 	Kind         Kind
 	Host         string
 	Role         setup.Role
-	OnFailure    OnFailure
+	OnFailure    operation.OnFailure
 	Certificates []setup.Certificate // Certificates is set only for RenewCertificates.
 	Round        int                 // Round is set only for NewVersion.
 }
@@ -221,7 +213,7 @@ func (p Plan) Host(host string) HostPlan {
 // add appends a step. It refuses the plan if the step would stop a daemon that cannot start again.
 func (p *Plan) add(kind Kind, host string, r setup.Role) {
 	if r == setup.Daemon && (kind == Restart || kind == SwitchImage) {
-		p.refuse(p.Host(host).machine.checkRestart())
+		p.refuse(p.Host(host).machine.CheckRestart())
 	}
 	p.Steps = append(p.Steps, Step{Kind: kind, Host: host, Role: r})
 }
@@ -246,4 +238,14 @@ func (p Plan) inOrder(r setup.Role) []HostPlan {
 		slices.SortStableFunc(hosts, func(a, b HostPlan) int { return cmp.Compare(a.machine.Standing, b.machine.Standing) })
 	}
 	return hosts
+}
+
+// CheckRestart returns an error if the machine's daemon is running although its Raft log file was
+// deleted. Once stopped, such a daemon could not start again.
+func (m Machine) CheckRestart() error {
+	if m.State.LostLog && m.State.Runs(setup.DaemonUnit) {
+		return ErrBlocked.Because("the daemon on %s could not start again, because its raft.db was deleted; no machine was changed", m.Host).
+			Hinted("leave it running, and see: forgeyard explain FY-CHECK-073")
+	}
+	return nil
 }

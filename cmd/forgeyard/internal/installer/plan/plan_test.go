@@ -4,7 +4,6 @@ package plan
 
 import (
 	"errors"
-	"fmt"
 	"maps"
 	"strings"
 	"testing"
@@ -12,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/model"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/firststart"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -156,60 +154,4 @@ func TestPlanListsTheStepsAndProblemsOfEachFleetState(t *testing.T) {
 		require.Regexp(t, c.want, strings.Join(append(said, p.Remarks...), ", "), name)
 		require.Equal(t, p.Refusal != nil, len(p.Steps) == 0, name)
 	}
-}
-
-func TestRestoreAndDrillPlansRefuseUnsafeStates(t *testing.T) {
-	for name, c := range map[string]struct {
-		change         func(*fleet, *RestoreFacts)
-		restore, drill string // the expected errors from planning a restore and a drill
-	}{
-		"a lost fleet":            {func(*fleet, *RestoreFacts) {}, "<nil>", "<nil>"},
-		"a daemon answers":        {func(_ *fleet, r *RestoreFacts) { r.Answering, r.Database.Tables = []string{"old"}, 1 }, "is alive", "<nil>"},
-		"a daemon runs":           {func(f *fleet, _ *RestoreFacts) { f.b.State.Units[setup.DaemonUnit] = machine.Process{} }, "is alive", "<nil>"},
-		"a silent daemon":         {func(f *fleet, _ *RestoreFacts) { f.b.cutOff() }, "no route", "<nil>"},
-		"a silent host":           {func(f *fleet, _ *RestoreFacts) { f.h.cutOff() }, "<nil>", "<nil>"},
-		"a silent successor":      {func(f *fleet, r *RestoreFacts) { f.h.cutOff(); r.Replaced = map[string]string{"old": "h"} }, "no route", "no route"},
-		"another platform":        {func(_ *fleet, r *RestoreFacts) { r.Platform = "linux/arm64" }, "cannot run", "cannot run"},
-		"a database with data":    {func(_ *fleet, r *RestoreFacts) { r.Database.Tables = 1 }, "not empty", "not empty"},
-		"another role's database": {func(_ *fleet, r *RestoreFacts) { r.Database.Foreign = true }, "another PostgreSQL role", "another PostgreSQL role"},
-		"an old server":           {func(_ *fleet, r *RestoreFacts) { r.NoDatabase = errors.New("too old") }, "too old", "too old"},
-	} {
-		f := newFleet()
-		f.a.wipe()
-		clear(f.b.State.Units)
-		facts := RestoreFacts{Facts: f.Facts}
-		c.change(f, &facts)
-		decided, err := Restore(facts)
-		require.Contains(t, fmt.Sprint(err), c.restore, name)
-		if err == nil {
-			require.Equal(t, map[string][]setup.Role{"a": f.a.Roles, "b": {setup.Daemon}}, decided.Retire, name)
-		}
-		facts.Drill = true
-		_, err = Restore(facts)
-		require.Contains(t, fmt.Sprint(err), c.drill, name)
-	}
-	require.ErrorContains(t, CheckReplacements([]string{"a", "b"}, map[string]string{"a": "b"}), "a new name")
-}
-
-func TestRepeatedRestorePlansOnlyTheRemainingSteps(t *testing.T) {
-	require.Equal(t, "[read-store place-folder restore-data]", fmt.Sprint(RestoreSteps(setup.NotBegun, nil, nil, false)[:3]))
-	require.Equal(t, "[allow-changes revoke-lost connect h connect agent succeed old resume-backups revive list-losses]",
-		fmt.Sprint(RestoreSteps(setup.DaemonsRun, []string{"agent", "h"}, map[string]string{"old": "h"}, true)))
-
-	f := newFleet()
-	f.b.State.Files[NodeKeyPath] = "of the lost fleet"
-	_, err := OldNodes(f.Facts, nil)
-	require.ErrorContains(t, err, "on b is running")
-	clear(f.b.State.Units)
-	old, err := OldNodes(f.Facts, nil)
-	require.NoError(t, err)
-	require.Equal(t, []string{"b"}, old)
-
-	first := setup.Target{Name: "first", Tables: 1}
-	p := setup.Progress{Snapshot: model.FleetSnapshot{ID: "x"}, Ticket: &firststart.Restoring{}, Database: first.String()}
-	require.NoError(t, CheckDatabaseAgain(p, first, ""))
-	require.NoError(t, CheckDatabaseAgain(p, setup.Target{}, ""))
-	require.ErrorContains(t, CheckDatabaseAgain(p, setup.Target{Tables: 1}, ""), "not empty")
-	p.Loaded = true
-	require.ErrorContains(t, CheckDatabaseAgain(p, setup.Target{}, ""), "already loaded")
 }

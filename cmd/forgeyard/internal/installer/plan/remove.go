@@ -5,6 +5,7 @@ package plan
 import (
 	"slices"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 )
 
@@ -24,7 +25,7 @@ func Remove(f Facts, removal Removal) (p Plan) {
 	case len(f.Daemons) == 0:
 		p.refuse(ErrBlocked.Because("%s is the last daemon, so it cannot be removed", m.Host).
 			Hinted("%s. To uninstall the fleet: forgeyard fleet remove --all", RecoveryAdvice))
-	case !m.reached():
+	case !m.Reached():
 		p.refuse(ErrBlocked.Because("%s does not answer: %s", m.Host, m.Unreachable).Hinted("if it is permanently lost, add --lost"))
 	case len(removal.Serves) > 0:
 		p.refuse(ErrBlocked.Because("%s still serves %v", m.Host, removal.Serves).
@@ -45,17 +46,17 @@ func Remove(f Facts, removal Removal) (p Plan) {
 		}
 	}
 	// By default, abort the removal if the machine's certificates cannot be revoked. If the machine is lost, somebody else may have its private keys.
-	unrevoked := Stop
+	unrevoked := operation.Stop
 	if !lost {
-		p.uninstall(m, Stop)
-		unrevoked = Warn
+		p.uninstall(m, operation.Stop)
+		unrevoked = operation.Warn
 	}
 	for _, r := range m.Issued {
 		p.Steps = append(p.Steps, Step{Kind: Revoke, Host: m.Host, Role: r, OnFailure: unrevoked})
 		if r == setup.TrustedAgent {
-			p.Steps = append(p.Steps, Step{Kind: Distrust, Host: m.Host, OnFailure: Warn})
+			p.Steps = append(p.Steps, Step{Kind: Distrust, Host: m.Host, OnFailure: operation.Warn})
 		}
-		p.Steps = append(p.Steps, Step{Kind: Unlist, Host: m.Host, Role: r, OnFailure: Warn})
+		p.Steps = append(p.Steps, Step{Kind: Unlist, Host: m.Host, Role: r, OnFailure: operation.Warn})
 	}
 	p.add(Forget, m.Host, "")
 	return p
@@ -65,8 +66,8 @@ func Remove(f Facts, removal Removal) (p Plan) {
 // returns the unreachable machines, each with its error.
 func RemoveAll(f Facts) (p Plan, unreachable []string) {
 	for _, m := range slices.Backward(f.Machines) {
-		if m.reached() {
-			p.uninstall(m, Continue)
+		if m.Reached() {
+			p.uninstall(m, operation.Continue)
 		} else {
 			unreachable = append(unreachable, m.Host+": "+m.Unreachable)
 		}
@@ -74,8 +75,8 @@ func RemoveAll(f Facts) (p Plan, unreachable []string) {
 	return p, unreachable
 }
 
-func (p *Plan) uninstall(m Machine, onFailure OnFailure) {
-	if m.isOurs() {
+func (p *Plan) uninstall(m Machine, onFailure operation.OnFailure) {
+	if m.IsOurs() {
 		p.Steps = append(p.Steps, Step{Kind: Uninstall, Host: m.Host, OnFailure: onFailure})
 	} else {
 		p.Remarks = append(p.Remarks, m.Host+": nothing there was installed from this folder under this name, so the machine stays as it is")

@@ -76,7 +76,7 @@ func (p *Plan) renewDue() {
 // installed from that folder, a second step installs the new certificates there.
 func (p *Plan) renewOn(m Machine, certificates ...setup.Certificate) {
 	p.Steps = append(p.Steps, Step{Kind: RenewCertificates, Host: m.Host, Certificates: certificates})
-	if !m.isEmpty() && m.isOurs() {
+	if !m.IsEmpty() && m.IsOurs() {
 		p.add(InstallCertificates, m.Host, "")
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/fsm"
 )
@@ -32,7 +33,7 @@ func (f Facts) observed() []Machine {
 // Outdated returns an error if this copy of the fleet's folder lacks a change that was applied to the machines from another copy.
 func (f Facts) Outdated() error {
 	for _, m := range f.observed() {
-		if m.isOurs() && !f.Versions.Include(m.State.Version) {
+		if m.IsOurs() && !f.Versions.Include(m.State.Version) {
 			return ErrOutdated.Because("this folder lacks a change that %s got from another copy of the fleet folder (%s); nothing was changed",
 				m.Host, m.State.Version.Made)
 		}
@@ -51,7 +52,7 @@ var errOlderProgram = &cluster.Error{Kind: cluster.MembershipConflict, Code: "FY
 // binary would generate only the files that it knows, and delete those that the newer version added.
 func (f Facts) refuseOlderProgram() error {
 	for _, m := range f.observed() {
-		if m.isOurs() && m.State.Feature > fsm.LatestFeature() {
+		if m.IsOurs() && m.State.Feature > fsm.LatestFeature() {
 			return errOlderProgram.Because("%s runs Forgeyard %s, but this program would install the systemd units of %s; nothing was changed",
 				m.Host, features.Release(m.State.Feature), features.Release(fsm.LatestFeature())).
 				Hinted("repeat the command with the newer program, which is /opt/forgeyard/current on %s", m.Host)
@@ -76,7 +77,7 @@ func (f Facts) NextRound() int {
 func (f Facts) keepIdentities() error {
 	for _, m := range f.Daemons {
 		i := slices.IndexFunc(m.Files, func(file File) bool { return file.Path == nodeCertificatePath })
-		fromAFolder := m.isOurs() && m.State.Member && m.actionFor(nodeCertificatePath, false) == Update
+		fromAFolder := m.IsOurs() && m.State.Member && m.actionFor(nodeCertificatePath, false) == Update
 		if fromAFolder && i >= 0 && m.State.Node != machine.NodeOf(m.Files[i].Content) {
 			return ErrOutdated.Because("the daemon on %s was restored or replaced since this copy of the fleet folder was made; nothing was changed", m.Host).
 				Hinted(getCurrentCopy)
@@ -110,7 +111,7 @@ func Versioned(f Facts, p Plan) Plan {
 	isNew := first != nil
 	for _, m := range f.observed() {
 		behind := isNew || m.State.Version.ID != f.Versions.Current().ID
-		if behind && (m.isOurs() || p.has(Install, m.Host)) {
+		if behind && (m.IsOurs() || p.has(Install, m.Host)) {
 			first = append(first, Step{Kind: RecordVersion, Host: m.Host, OnFailure: p.onUnrecorded(m)})
 		}
 	}
@@ -120,11 +121,11 @@ func Versioned(f Facts, p Plan) Plan {
 
 // onUnrecorded returns how to handle a failure to record the fleet folder's version on machine m, as
 // when its disk is full. It returns Stop if the plan installs anything on m, and Warn otherwise.
-func (p Plan) onUnrecorded(m Machine) OnFailure {
+func (p Plan) onUnrecorded(m Machine) operation.OnFailure {
 	if p.has(Install, m.Host) || p.has(InstallCertificates, m.Host) || p.has(InstallKeys, m.Host) {
-		return Stop
+		return operation.Stop
 	}
-	return Warn
+	return operation.Warn
 }
 
 // outdatesCopies reports whether step s makes every other copy of the fleet folder outdated. It does
