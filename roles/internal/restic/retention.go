@@ -81,9 +81,15 @@ func compareSize(ctx context.Context, r Repository, taken Snapshot, earlier []Sn
 	return taken.ShrunkFrom(before)
 }
 
-// ShrunkFrom returns a warning if the snapshot has less than half the given earlier size, and "" otherwise.
+// smallSnapshot is the size below which a snapshot may shrink without a warning. A few finished jobs or deleted files halve such a snapshot.
+const smallSnapshot = 1 << 20
+
+// HasShrunk reports whether a snapshot's size has fallen so far that data may have been lost.
+func HasShrunk(before, now int64) bool { return before >= smallSnapshot && 2*now < before }
+
+// ShrunkFrom returns a warning if the snapshot has less than half the given earlier size, unless that was small too.
 func (s Snapshot) ShrunkFrom(before int64) string {
-	if 2*s.Bytes >= before {
+	if !HasShrunk(before, s.Bytes) {
 		return ""
 	}
 	return fmt.Sprintf("the snapshot %s has %s, which is less than half of the %s before it",

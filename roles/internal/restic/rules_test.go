@@ -22,7 +22,7 @@ var (
 // at returns a test snapshot of 100 bytes that was taken "hours" hours after noon. "number" is its
 // sequence number among the backups of the given fleet.
 func at(id, fleet string, number uint64, hours time.Duration) Snapshot {
-	s := Snapshot{ID: id, Time: noon.Add(hours * time.Hour), Bytes: 100}
+	s := Snapshot{ID: id, Time: noon.Add(hours * time.Hour), Bytes: 100 << 20}
 	if fleet != "" {
 		s.Origin = Origin{Fleet: fleet, Generation: 2, Number: number}
 	}
@@ -75,7 +75,7 @@ type listed struct {
 }
 
 func (r *listed) List(context.Context) (Listing, error)       { return r.Listing, nil }
-func (r *listed) Size(context.Context, string) (int64, error) { return 1000, nil }
+func (r *listed) Size(context.Context, string) (int64, error) { return 1000 << 20, nil }
 
 func (r *listed) Forget(_ context.Context, snapshots []Snapshot) error {
 	for _, s := range snapshots {
@@ -93,9 +93,10 @@ func TestOldBackupsAreKeptIfTheNewOneShrankOrCannotBeVerified(t *testing.T) {
 	}{
 		"nothing is in doubt":        {func(*listed, *Snapshot, *Retention) {}, "bap", "", 2},
 		"the clock was set back":     {func(_ *listed, s *Snapshot, _ *Retention) { s.Time = time.Time{} }, "bap", "", 2},
-		"half as large":              {func(_ *listed, s *Snapshot, _ *Retention) { s.Bytes = 50 }, "bap", "", 2},
-		"less than half":             {func(_ *listed, s *Snapshot, _ *Retention) { s.Bytes = 49 }, "", "less than half", 4},
-		"a second small one":         {func(_ *listed, _ *Snapshot, p *Retention) { p.Baseline = new(int64(1000)) }, "", "less than half", 4},
+		"half as large":              {func(_ *listed, s *Snapshot, _ *Retention) { s.Bytes = 50 << 20 }, "bap", "", 2},
+		"less than half":             {func(_ *listed, s *Snapshot, _ *Retention) { s.Bytes = 49 << 20 }, "", "less than half", 4},
+		"a second small one":         {func(_ *listed, _ *Snapshot, p *Retention) { p.Baseline = new(int64(1000 << 20)) }, "", "less than half", 4},
+		"an emptied small queue":     {func(r *listed, s *Snapshot, _ *Retention) { r.Complete[1].Bytes, s.Bytes = 1<<20-1, 189 }, "bap", "", 2},
 		"restic lists no sizes":      {func(r *listed, _ *Snapshot, _ *Retention) { r.Complete[1].Bytes = 0 }, "", "less than half", 4},
 		"an earlier doubt":           {func(_ *listed, _ *Snapshot, p *Retention) { p.Wait = true }, "", "", 4},
 		"a restored copy of a fleet": {func(_ *listed, s *Snapshot, _ *Retention) { s.Origin.Generation++ }, "a", "", 3},

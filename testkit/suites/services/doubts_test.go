@@ -27,7 +27,7 @@ func TestBackupSizeDropBlocksPruningUntilAnOperatorAcceptsIt(t *testing.T) {
 		w.set(func(s *model.Settings) { withBackup(s); s.Backup.Keep.Last, s.Backup.Cron = 1, "0 0 29 2 *" })
 		person, ci := w.withToken("person", "--permission", "env.read:shop,env.deploy:shop,env.exec:shop"), w.withToken("ci", "--ship", production)
 		table := environmentDir(w.Hosts[0], "volumes/rows/table")
-		require.NoError(t, os.WriteFile(table, make([]byte, 1000), 0o600))
+		require.NoError(t, os.WriteFile(table, make([]byte, 1<<20), 0o600))
 		w.runTask(model.BackupTask, model.CommandSucceeded)
 		good, list := w.environment().Data.Backup.Last.ID, []string{"env", "backup", production, "--list"}
 		ci.exits(0, "", "env", "backup", production)
@@ -56,7 +56,7 @@ func TestBackupSizeWarningSurvivesAFleetRestore(t *testing.T) {
 		w.startDatabase(dumping)
 		w.withBackup()
 		table := environmentDir(w.Hosts[0], "volumes/rows/table")
-		require.NoError(t, os.WriteFile(table, make([]byte, 1000), 0o600))
+		require.NoError(t, os.WriteFile(table, make([]byte, 1<<20), 0o600))
 		w.runTask(model.BackupTask, model.CommandSucceeded)
 		good, restoreFleet := w.environment().Data.Backup.Last.ID, w.backUp()
 		require.NoError(t, os.Truncate(table, 10))

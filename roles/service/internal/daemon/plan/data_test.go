@@ -119,7 +119,7 @@ func TestBackupWarningsPersistUntilTheyAreAccepted(t *testing.T) {
 		p.Reports["web1"] = wire.Report{Commands: []wire.CommandReport{{ID: "start", State: model.CommandFailed, Backup: &result}}}
 		return p.CommandChanges().Backup.Doubts
 	}
-	good, small := model.Snapshot{ID: "good", Bytes: 100}, model.Snapshot{ID: "small", Bytes: 1}
+	good, small := model.Snapshot{ID: "good", Bytes: 1 << 20}, model.Snapshot{ID: "small", Bytes: 1}
 	require.Equal(t, wire.Doubts{Sound: good}, after(wire.BackupResult{Taken: good}))
 	require.Equal(t, wire.Doubts{Sound: good}, after(wire.BackupResult{Taken: model.Snapshot{ID: "all"}, Oversized: true}))
 	require.Equal(t, wire.Doubts{Sound: good, Damage: "errors"}, after(wire.BackupResult{Checked: true, Damage: "errors"}))
@@ -129,6 +129,9 @@ func TestBackupWarningsPersistUntilTheyAreAccepted(t *testing.T) {
 	p.Commands = nil
 	p.addStart(model.CommandWaiting).Task = model.BackupAcceptTask
 	require.Equal(t, wire.Doubts{Sound: small}, p.CommandChanges().Backup.Doubts)
+	empty := model.Snapshot{ID: "empty"}
+	after(wire.BackupResult{Taken: empty, Shrunk: "as 0.10.0 warns of a small snapshot"})
+	require.Equal(t, wire.Doubts{Sound: empty}, after(wire.BackupResult{Taken: empty}))
 }
 
 func TestHungBackupBecomesOverdueDespiteHostClockSkew(t *testing.T) {

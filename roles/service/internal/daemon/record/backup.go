@@ -52,7 +52,8 @@ func (b LastBackup) After(r wire.BackupResult, generation uint64, requested time
 	b.At = requested
 	b.Origin, b.Fork = r.Origin, r.Fork
 	b.Overrule = false
-	plausible := 2*r.Taken.Bytes >= b.Sound.Bytes // Compare the sizes here, because a keeper before 0.7.0 does not check whether a snapshot has shrunk.
+	// Compare the sizes here, because a keeper before 0.7.0 does not check whether a snapshot has shrunk.
+	plausible := !restic.HasShrunk(b.Sound.Bytes, r.Taken.Bytes)
 	switch {
 	case r.Shrunk != "":
 		b.Shrunk = r.Shrunk

@@ -121,8 +121,20 @@ func TestBackupThatStopsTheServiceWarnsIfSlowAndIsCancelledByARollout(t *testing
 	})
 }
 
+func TestEmptiedQueueIsBackedUpAndRestored(t *testing.T) {
+	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
+		f.write("rows/table", strings.Repeat("job\n", 200))
+		f.settings.Sound = f.backUp().Taken
+		f.write("rows/table", "")
+		require.Empty(t, f.backUp().Shrunk)
+		f.settings.Shrunk = "recorded by 0.10.0"
+		require.NoError(t, checkNotShrunk(t.Context(), nil, &restic.Snapshot{}, f.settings))
+	})
+}
+
 func TestHostKeepsReportingAShrunkenBackupWithoutHelpFromTheDaemons(t *testing.T) {
 	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
+		f.write("rows/table", strings.Repeat("row\n", 1<<18))
 		f.backUp()
 		f.write("rows/table", "")
 		for i, fleet := range []string{"", "", "activated"} {

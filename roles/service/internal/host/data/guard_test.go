@@ -94,7 +94,7 @@ func TestRestoreOfAnUnsuitableSnapshotIsRefused(t *testing.T) {
 		"is not a complete snapshot":     func(_ *fixture, o *wire.Rollout) { o.Restore.Snapshot = "0000aaaa" },
 		"is missing from the repository": func(f *fixture, _ *wire.Rollout) { f.settings.Last.ID = "0000aaaa" },
 		"such as 0000aaaa": func(f *fixture, _ *wire.Rollout) {
-			f.settings.Shrunk, f.settings.Sound.ID = "it has shrunk", "0000aaaa"
+			f.settings.Shrunk, f.settings.Sound = "it has shrunk", model.Snapshot{ID: "0000aaaa", Bytes: 1 << 20}
 		},
 		"no complete snapshot of db/new": func(f *fixture, _ *wire.Rollout) { f.settings.Of = "db/new" },
 		"has no volume index":            func(_ *fixture, o *wire.Rollout) { o.Candidate.Revision.Service.Volumes["index"] = "index" },

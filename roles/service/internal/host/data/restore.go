@@ -89,6 +89,9 @@ func howToList(settings wire.Repository) string {
 // checkNotShrunk returns an error if the newest backup is suspiciously small. Normally the daemon has already determined that, and passes it
 // in settings.Shrunk. After a restore of the fleet's database, the daemon may not know the newest backup, so the sizes are compared here.
 func checkNotShrunk(ctx context.Context, repository restic.Repository, newest *restic.Snapshot, settings wire.Repository) (err error) {
+	if settings.Sound.ID != "" && !restic.HasShrunk(settings.Sound.Bytes, 0) {
+		return nil // The earlier snapshot is small. 0.10.0 recorded a warning even then.
+	}
 	shrunk := settings.Shrunk
 	if forgotten := settings.Restored && !newest.Is(settings.Last.ID); forgotten && settings.Sound.ID != "" && newest.Dump == settings.Sound.Dump {
 		if newest.Bytes == 0 {
