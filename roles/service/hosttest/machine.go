@@ -112,6 +112,9 @@ func (m *machine) Run(ctx context.Context, c hostprocess.Command) error {
 	if c.Image != nil {
 		c.Env["IMAGE_DIGEST"] = c.Image.Digest
 	}
+	if name := p.program["blocked"]; c.Env[strings.ToUpper(name)+"_HOST"] != "" && c.Blocked != nil {
+		c.Blocked(wire.Blocked+" of "+name, true)
+	}
 	if folder := p.program["declares"]; folder != "" && c.Warn != nil {
 		wire.WarnOfUnkeptVolumes(c.Service, map[string]struct{}{folder: {}}, c.Warn)
 	}

@@ -287,6 +287,8 @@ type Environment struct {
 	AwaitingRules []string `json:"awaiting_rules,omitempty"`
 	// AwaitingDomains lists the hosts that serve the environment, and have not confirmed its present domains and certificates.
 	AwaitingDomains []string `json:"awaiting_domains,omitempty"`
+	// Warnings lists what the hosts warn of, with codes. Daemons before 0.11.0 give only the texts, in Hosts.
+	Warnings []HostWarning `json:"warnings,omitempty"`
 	// KeptRules lists access and maintenance rules that a database restore has lost, but that hosts still
 	// enforce. They override Settings.Access and Maintenance.
 	KeptRules []KeptRule `json:"kept_rules,omitempty"`

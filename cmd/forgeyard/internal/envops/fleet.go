@@ -7,7 +7,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -162,10 +161,8 @@ func (f Fleet) BackUp(ctx context.Context, name string) error {
 		return err
 	}
 	ended, err := f.RunTask(ctx, name, service.BackupTask)
-	for line := range strings.Lines(ended.Log) { // Look through the backup's log, because one of its lines may say that the service had to be killed.
-		if warning, found := strings.CutPrefix(strings.TrimSpace(line), "== warning: "); found {
-			f.Note("warning: %s: %s", name, warning)
-		}
+	for _, warning := range ended.Warnings() {
+		f.Note("warning: %s: %s", name, warning)
 	}
 	if err == nil && ended.State != service.CommandSucceeded {
 		return fmt.Errorf("its backup has failed: %s", ended.Reason)

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -79,6 +80,19 @@ func IsServed(e service.Environment) bool {
 
 // IsStopped reports whether an environment's last rollout was a stop.
 func IsStopped(e service.Environment) bool { return e.Live != nil && e.Live.Action == service.Stop }
+
+// BlockedUse returns a host's warning that an environment cannot connect to one that it uses. The warning names the firewall's rule.
+func BlockedUse(e service.Environment) (warning string, blocked bool) {
+	if i := slices.IndexFunc(e.Warnings, func(w service.HostWarning) bool { return w.Uses }); i >= 0 {
+		return e.Warnings[i].Text, true
+	}
+	for _, h := range e.Hosts { // Daemons and keepers of 0.10.0 report only this text.
+		if strings.Contains(h.Warning, "a firewall may be in the way: uses.") {
+			return h.Warning, true
+		}
+	}
+	return "", false
+}
 
 // NotLiveError reports a rollout that has finished without going live.
 type NotLiveError struct{ Rollout service.Rollout }

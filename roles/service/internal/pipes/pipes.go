@@ -19,7 +19,7 @@ const advice = "write to a file instead of a pipe"
 // withPipefail is a script that runs the shell $0 with `-o pipefail`. It falls back to bash if the shell lacks that option, as Debian 12's sh does.
 const withPipefail = `if (set -o pipefail) 2>/dev/null; then exec "$0" -o pipefail "$@"; fi
 if command -v bash >/dev/null; then exec bash --posix -O xpg_echo -o pipefail "$@"; fi
-echo '== warning: the shell has no pipefail, so a failure inside a pipe goes unnoticed; add bash, or ` + advice + `' >&2
+echo '` + model.LogWarning + `the shell has no pipefail, so a failure inside a pipe goes unnoticed; add bash, or ` + advice + `' >&2
 exec "$0" "$@"`
 
 var (

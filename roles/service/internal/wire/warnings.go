@@ -13,6 +13,8 @@ import (
 type Warning struct {
 	Code WarningCode `json:"code"`
 	Text string      `json:"text"`
+	// Uses is set with WarnBlocked if a used environment cannot be reached. Keepers before 0.11.0 never set it.
+	Uses bool `json:"uses,omitempty"`
 }
 
 // WarningCode identifies a kind of warning. The codes are stored, so they never change.
@@ -64,12 +66,15 @@ func (w Warning) Repeats(earlier Warning) bool {
 }
 
 // Warn adds a warning to the report.
-func (r *Report) Warn(code WarningCode, text string) {
+func (r *Report) Warn(code WarningCode, text string) { r.Add(Warning{Code: code, Text: text}) }
+
+// Add is like Warn, for a warning with further details.
+func (r *Report) Add(w Warning) {
 	if len(r.Warnings) > 0 {
 		r.Warning += "; "
 	}
-	r.Warning += text
-	r.Warnings = append(r.Warnings, Warning{code, text})
+	r.Warning += w.Text
+	r.Warnings = append(r.Warnings, w)
 }
 
 // WarningOf returns the text of the report's warning with one of the given codes. Earlier codes take precedence.

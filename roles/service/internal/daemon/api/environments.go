@@ -68,6 +68,11 @@ func (p place) document() model.Environment {
 	doc := model.Environment{Name: p.Name, Settings: p.Settings, SetBy: p.SetBy, SetAt: p.SetAt, Hosts: p.hostStatuses(latest)}
 	doc.Tasks, doc.Domains, doc.Data = p.taskStatuses(), p.judged().DomainStates(), p.data()
 	doc.Maintenance = p.Maintenance
+	for _, h := range doc.Hosts {
+		for _, w := range p.Reports[h.Name].Warnings {
+			doc.Warnings = append(doc.Warnings, model.HostWarning{Host: h.Name, Code: string(w.Code), Text: w.Text, Uses: w.Uses})
+		}
+	}
 	doc.PasswordMissing = p.Settings.Access != nil && p.Settings.Access.PasswordSecret != "" && p.PasswordVersion == 0
 	domains := record.DigestOf(p.Domains)
 	for _, h := range p.Hosts {

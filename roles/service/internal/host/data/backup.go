@@ -77,7 +77,7 @@ func (b *Backups) Run(ctx context.Context, job tasks.BackupJob) (result *wire.Ba
 	if job.Task == model.BackupCheckTask && (sound || errors.Is(err, restic.ErrDamaged)) {
 		b.damage, b.checkedAt = "", time.Now()
 		if appendOnly := errors.Is(err, restic.ErrAppendOnly) && job.Repository.Keep == (model.Keep{}); sound && appendOnly {
-			_, err = fmt.Fprintln(job.Log, "== warning: the repository is sound, but refuses to delete files, so free its unused space on its server")
+			_, err = fmt.Fprintln(job.Log, model.LogWarning+"the repository is sound, but refuses to delete files, so free its unused space on its server")
 		} else if !sound {
 			b.damage = err.Error()
 		}
@@ -125,7 +125,7 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 		result.Origin, result.Fork = settings.Origin, outcome.Fork
 	}
 	if advice := wire.ForkAdvice(result.Fork, settings.Of); advice != "" {
-		_, _ = fmt.Fprintf(job.Log, "== warning: %s\n", advice)
+		_, _ = fmt.Fprintf(job.Log, model.LogWarning+"%s\n", advice)
 	}
 	settings.Shrunk = cmp.Or(settings.Shrunk, outcome.Shrunk)
 	b.shrunk = ""
@@ -161,7 +161,7 @@ func (b *Backups) take(ctx context.Context, repository restic.Repository, job ta
 	case job.Stopped: // the stopped service cannot produce a dump, but its files do not change and can be copied as they are
 		contents.Paths, contents.Dump, contents.Reread = allPaths(b.Folder), false, true
 		if killed := b.Runner.KilledSince(time.Time{}); killed != "" {
-			_, _ = fmt.Fprintf(job.Log, "== warning: the files may lack the last writes: %s\n", killed)
+			_, _ = fmt.Fprintf(job.Log, model.LogWarning+"the files may lack the last writes: %s\n", killed)
 		}
 		t, err = b.whilePaused(ctx, job, func(ctx context.Context) (restic.Snapshot, error) { return repository.Backup(ctx, contents) })
 	case s.Backup.Stop:
@@ -203,7 +203,7 @@ func (b *Backups) copyWithStop(ctx context.Context, repository restic.Repository
 func (b *Backups) dump(ctx context.Context, job tasks.BackupJob, paths []string) error {
 	steps := job.Revision.Service.Backup
 	for _, warning := range pipes.Warnings(steps) {
-		_, _ = fmt.Fprintf(job.Log, "== warning: %s\n", warning)
+		_, _ = fmt.Fprintf(job.Log, model.LogWarning+"%s\n", warning)
 	}
 	before := volumes.TakeInventory(b.Folder, paths)
 	dump := process.Command{Purpose: process.Task, Name: job.Task, Argv: pipes.Strict(steps.Dump), Until: job.Until, Started: func() {}, Copy: job.Log}
@@ -213,7 +213,7 @@ func (b *Backups) dump(ctx context.Context, job tasks.BackupJob, paths []string)
 	switch after := volumes.TakeInventory(b.Folder, paths); {
 	case after.HasNewContent(before):
 	case after.Incomplete:
-		_, _ = fmt.Fprintln(job.Log, "== warning: the keeper may not look into the volumes, so it cannot tell whether the dump has written anything")
+		_, _ = fmt.Fprintln(job.Log, model.LogWarning+"the keeper may not look into the volumes, so it cannot tell whether the dump has written anything")
 	default:
 		return fmt.Errorf("the dump has written nothing new into %s, so nothing was uploaded; make backup.dump write to a file there, not to standard output",
 			strings.Join(paths, " or "))

@@ -63,7 +63,7 @@ func (r *networkReport) set(field *string, problem string) {
 	*field = problem
 	if r.command.Blocked != nil && !r.closed {
 		others := slices.DeleteFunc([]string{r.wayOut, r.uses}, func(text string) bool { return text == "" })
-		r.command.Blocked(cmp.Or(r.rules, strings.Join(others, "; ")))
+		r.command.Blocked(cmp.Or(r.rules, strings.Join(others, "; ")), r.uses != "")
 	}
 }
 

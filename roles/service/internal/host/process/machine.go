@@ -72,7 +72,7 @@ type Command struct {
 	// addresses from the command's network while the command runs. It calls Blocked with each result: a
 	// description of what blocks the connection, or "" if nothing does. Blocked is never called after Run returns.
 	Uses    map[string]string
-	Blocked func(problem string)
+	Blocked func(problem string, uses bool) // uses is false if only other destinations are blocked.
 
 	// UsedEnvironments lists the environments that the revision depends on. They must be stopped only after this command has stopped.
 	UsedEnvironments []string

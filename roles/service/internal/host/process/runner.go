@@ -64,7 +64,7 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 	lines.Omit = c.Omit
 	if c.Purpose != Check { // Do not log the warnings about secrets for a health check, because checks repeat and would fill the log.
 		for _, warning := range masking.Warnings(values) {
-			_, _ = fmt.Fprintf(lines, "== warning: %s\n", warning)
+			_, _ = fmt.Fprintf(lines, model.LogWarning+"%s\n", warning)
 		}
 	}
 	var masked io.Writer = lines
@@ -102,7 +102,7 @@ func (r *Runner) RunToEnd(ctx context.Context, rev model.Revision, purpose Purpo
 	// Check that the `before` command can reach the used environments. It is usually a migration, and so
 	// the first part of a rollout to connect to the database.
 	if purpose == Before {
-		c.Blocked = func(problem string) {
+		c.Blocked = func(problem string, _ bool) {
 			if problem != "" && problem != blocked { // Report the blocked connection at once, because the command may hang for minutes before it gives up.
 				r.Output.Note(output.Source(rev.Version, ""), problem)
 			}

@@ -196,7 +196,7 @@ func (s *Set) ReportWorkers(r *wire.Report, serving *Unit, target *wire.Instance
 		}
 	}
 	countRestarts(serving)
-	blocked := serving.status.Blocked
+	blocked, cutOff := serving.status.Blocked, serving.status.CutOff
 	for _, name := range slices.Sorted(maps.Keys(s.workers)) {
 		w := s.workers[name]
 		if process, _, _ := strings.Cut(name, "."); w.Status().Healthy {
@@ -207,10 +207,11 @@ func (s *Set) ReportWorkers(r *wire.Report, serving *Unit, target *wire.Instance
 			r.Restarts += w.Restarts()
 			r.Problem = cmp.Or(r.Problem, w.Problem())
 			blocked = cmp.Or(blocked, w.status.Blocked)
+			cutOff = cutOff || w.status.CutOff
 		}
 	}
 	if blocked != "" {
-		r.Warn(wire.WarnBlocked, blocked)
+		r.Add(wire.Warning{Code: wire.WarnBlocked, Text: blocked, Uses: cutOff})
 	}
 	if target.ID == serving.ID {
 		r.Healthy = r.Healthy && s.WorkersAre(target, IsHealthy)

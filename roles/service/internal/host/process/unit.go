@@ -52,6 +52,7 @@ type Status struct {
 	Unresponsive string
 	// Blocked says that the process cannot connect to an environment that it uses, and which firewall rule it needs.
 	Blocked   string
+	CutOff    bool           // whether Blocked includes a used environment
 	Backend   *front.Backend // set from the time an HTTP process first becomes healthy until it exits
 	Faults    int            // the number of failed starts, exits and losses of health, including those of the instance's workers
 	Exits     int            // the number of Faults that were exits or failed starts
@@ -363,8 +364,9 @@ func (o observer) Unresponsive(why error) {
 }
 
 // Blocked records and logs why the process cannot connect to an environment that it uses. An empty problem means that it can connect again.
-func (o observer) Blocked(problem string) {
+func (o observer) Blocked(problem string, uses bool) {
 	o.cfg.Loop.Post(func() {
+		o.status.CutOff = uses
 		if o.status.Blocked != problem {
 			o.status.Blocked = problem
 			o.cfg.Runner.Output.Note(output.Source(o.Revision.Version, o.processName()), cmp.Or(problem, "the used environments are reachable again"))
