@@ -21,7 +21,12 @@ func (c *Client) Environment(ctx context.Context, name string) (service.Environm
 	return get[service.Environment](ctx, c, below("environments", name), nil)
 }
 
-// SetEnvironment creates an environment, or changes its settings.
+// ChangeEnvironment creates an environment, or changes its settings and keeps the protections that they omit. A daemon before 0.11.0 answers 404.
+func (c *Client) ChangeEnvironment(ctx context.Context, in service.SettingsChange) (service.Environment, error) {
+	return post[service.Environment](ctx, c, below("environments", in.Settings.Name)+"/settings", "", in)
+}
+
+// SetEnvironment creates an environment, or replaces all its settings, including the protections. Prefer [Client.ChangeEnvironment].
 func (c *Client) SetEnvironment(ctx context.Context, in service.Settings) (service.Environment, error) {
 	return post[service.Environment](ctx, c, v1("environments")+"?replace_backup_first=true", "", in)
 }

@@ -294,6 +294,10 @@ type Environment struct {
 	KeptRules []KeptRule `json:"kept_rules,omitempty"`
 	// PasswordMissing is true if the access rule names a secret that is not stored, so that no password is accepted.
 	PasswordMissing bool `json:"password_missing,omitempty"`
+	// SettingsDigest identifies Settings, for SettingsChange.Expect. Daemons before 0.11.0 do not set it.
+	SettingsDigest string `json:"settings_digest,omitempty"`
+	// MissingBackupSources lists the environments in rollout.backup_first that do not exist. It appears only in the response to a change of settings.
+	MissingBackupSources []string `json:"missing_backup_sources,omitempty"`
 }
 
 // EnvironmentList is the response of GET /v1/environments.

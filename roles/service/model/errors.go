@@ -31,6 +31,7 @@ var (
 		Status: http.StatusConflict, Code: "FY-SVC-054", Message: "the host that held the data (the old home) may still run the service",
 		Hint: "switch it off, and confirm that with old_home_is_off",
 	}
+	ErrSettingsChanged = &access.Fault{Status: http.StatusConflict, Code: "FY-SVC-060", Message: "somebody else has changed the settings meanwhile"}
 
 	ErrNoEnvironment = access.ErrNotFound.Hinted("list them with: forgeyard env list")
 	ErrNoHost        = access.ErrNotFound.Hinted("list them with: forgeyard host list")

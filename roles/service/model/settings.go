@@ -43,6 +43,18 @@ type Settings struct {
 	Background *bool `json:"background,omitempty"`
 }
 
+// SettingsChange is a request to create an environment, or to replace its settings. A protection that Settings omits is kept. The
+// protections are access, backup, follow, rollout.backup_first, copy_of, and background if it is false.
+type SettingsChange struct {
+	Settings Settings `json:"settings"`
+	Remove   []string `json:"remove,omitempty"` // the omitted protections that are to be removed
+	// Expect is the Environment.SettingsDigest on which the change is based, or "" if the environment must not exist. If it is set and the
+	// settings have changed since, the request is refused.
+	Expect *string `json:"expect,omitempty"`
+	// ReplaceAccess also replaces an access rule that the hosts have kept after a restore of the database.
+	ReplaceAccess bool `json:"replace_access,omitempty"`
+}
+
 // DefaultServiceFile is the default name of the release's file that describes its service.
 const DefaultServiceFile = "service.yaml"
 

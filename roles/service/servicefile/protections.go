@@ -4,6 +4,7 @@ package servicefile
 
 import (
 	"io"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -20,6 +21,13 @@ type Protection struct {
 	IsSet func(model.Settings) bool
 	// Copy copies this protection's setting from one Settings value to another. If it is unset in `from`, it becomes unset in `to`.
 	Copy func(to *model.Settings, from model.Settings)
+}
+
+// IsLost reports whether the protection is set in stored, and next does not mention it.
+func (p Protection) IsLost(stored, next model.Settings) bool {
+	var mentioned model.Settings
+	p.Copy(&mentioned, next)
+	return p.IsSet(stored) && reflect.ValueOf(mentioned).IsZero()
 }
 
 // Protections lists the environment settings that are dangerous to remove, such as `access` and `backup`.
@@ -44,6 +52,10 @@ func Protections() []Protection {
 		Field: "copy_of", Loss: "its workers and scheduled tasks run, unless it has background: false",
 		IsSet: func(s model.Settings) bool { return s.CopyOf != "" },
 		Copy:  func(to *model.Settings, from model.Settings) { to.CopyOf = from.CopyOf },
+	}, {
+		Field: "background", Loss: "its workers and scheduled tasks run, unless it has copy_of",
+		IsSet: func(s model.Settings) bool { return s.Background != nil && !*s.Background },
+		Copy:  func(to *model.Settings, from model.Settings) { to.Background = from.Background },
 	}}
 }
 

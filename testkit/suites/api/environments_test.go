@@ -73,7 +73,7 @@ func askEnvironments(w *world) {
 	backup := &model.Backup{Repository: "rest:" + w.t.TempDir(), Secrets: []string{"RESTIC_PASSWORD"}}
 	host.SetSecret(name, "RESTIC_PASSWORD", "the password")
 	spare.SetSecret(name, "RESTIC_PASSWORD", "the password")
-	w.ok(c.SetEnvironment(ctx, model.Settings{Name: name, Hosts: []string{"web"}, Listen: ":8080", Backup: backup}))
+	w.ok(c.ChangeEnvironment(ctx, model.SettingsChange{Settings: model.Settings{Name: name, Hosts: []string{"web"}, Listen: ":8080", Backup: backup}}))
 	w.ok(daemon.Release(ctx, "shop", "3", "run: [serve]\nhealth: {steady: 500ms}\nvolumes: {uploads: uploads}"))
 	conclude(request(model.Deploy, "3"))
 	for _, task := range []string{model.BackupInitTask, model.BackupTask} {

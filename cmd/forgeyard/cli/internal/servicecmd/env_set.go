@@ -61,7 +61,7 @@ func (a *app) envSetCommand() *cobra.Command {
 }
 
 func (s *settingsSetter) set(ctx context.Context, file servicefile.EnvironmentFile) error {
-	before, err := s.readBefore(ctx, file.Settings.Name)
+	before, known, err := s.readBefore(ctx, file.Settings.Name)
 	if err != nil {
 		return err
 	}
@@ -88,12 +88,14 @@ func (s *settingsSetter) set(ctx context.Context, file servicefile.EnvironmentFi
 			return err
 		}
 	}
-	store := (*client.Client).SetEnvironment
 	replacesKept := hostsKeepAccess(before) && (!s.keep || statesAccess(file))
-	if replacesKept {
-		store = (*client.Client).ReplaceEnvironment
+	var e model.Environment
+	if known {
+		change := model.SettingsChange{Settings: file.Settings, Remove: fieldList(slices.Concat(omitted, removed)), ReplaceAccess: replacesKept}
+		e, err = s.changeSettings(ctx, before, change, settings)
+	} else {
+		e, err = s.replaceSettings(ctx, settings, false)
 	}
-	e, err := shell.Call1(ctx, s.App, store, settings)
 	if err != nil {
 		return err
 	}
@@ -103,18 +105,18 @@ func (s *settingsSetter) set(ctx context.Context, file servicefile.EnvironmentFi
 	return s.Print(environmentResult(e))
 }
 
-// readBefore returns the environment before the change, or the zero value if it is new. It also returns the zero value if the caller may not
-// read the environment or its database row is damaged, so that `env set` can repair it. If s.keep is set, those two cases are errors instead.
-func (s *settingsSetter) readBefore(ctx context.Context, name string) (model.Environment, error) {
-	e, err := shell.Call1(ctx, s.App, (*client.Client).Environment, name)
+// readBefore returns the environment before the change, or the zero value if it is new. The environment is not known if the caller may not
+// read the environment or its database row is damaged, which `env set` can repair. If s.keep is set, those two cases are errors instead.
+func (s *settingsSetter) readBefore(ctx context.Context, name string) (e model.Environment, known bool, err error) {
+	e, err = shell.Call1(ctx, s.App, (*client.Client).Environment, name)
 	switch {
 	case refusedAs(err, model.ErrNoEnvironment):
-		return model.Environment{}, nil
+		return model.Environment{}, true, nil
 	case !s.keep && (refusedAs(err, access.ErrDenied) || refusedAs(err, model.ErrState)):
 		s.Note("warning: the present settings cannot be read, so any protection that the file omits is removed")
-		return model.Environment{}, nil
+		return model.Environment{}, false, nil
 	}
-	return e, err
+	return e, true, err
 }
 
 // readSettings reads an environment's file, or standard input for "-".

@@ -21,7 +21,7 @@ func missingProtections(file servicefile.EnvironmentFile, e model.Environment) (
 	}
 	for _, p := range servicefile.Protections() {
 		switch {
-		case !p.IsSet(e.Settings) || p.IsSet(file.Settings):
+		case !p.IsLost(e.Settings, file.Settings):
 		case slices.Contains(file.Removes, p.Field):
 			removed = append(removed, p)
 		default:
@@ -32,7 +32,7 @@ func missingProtections(file servicefile.EnvironmentFile, e model.Environment) (
 }
 
 // withProtections returns `settings`, as read from an environment's file, with the protections listed
-// in `kept` copied over from `stored`. It returns an error if the combination is invalid.
+// in `kept` copied over from `stored`, as the daemon will store them. It returns an error if the combination is invalid.
 func withProtections(settings, stored model.Settings, kept []servicefile.Protection) (model.Settings, error) {
 	for _, p := range kept {
 		p.Copy(&settings, stored)
@@ -53,11 +53,14 @@ func (a *app) noteKept(omitted []servicefile.Protection) {
 }
 
 func fieldsOf(protections []servicefile.Protection) string {
-	var fields []string
+	return strings.Join(fieldList(protections), ", ")
+}
+
+func fieldList(protections []servicefile.Protection) (fields []string) {
 	for _, p := range protections {
 		fields = append(fields, p.Field)
 	}
-	return strings.Join(fields, ", ")
+	return fields
 }
 
 func removesAccess(file servicefile.EnvironmentFile) bool {

@@ -7,8 +7,6 @@ import (
 	"context"
 	"slices"
 
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -63,11 +61,8 @@ func (s *shipper) removeProtections(ctx context.Context) error {
 		for _, p := range removed {
 			p.Copy(&e.Settings, model.Settings{})
 		}
-		store := (*client.Client).SetEnvironment
-		if removesAccess(*s.fromFile) {
-			store = (*client.Client).ReplaceEnvironment
-		}
-		if err := s.persist(ctx, func() error { _, err := shell.Call1(ctx, s.App, store, e.Settings); return err }); err != nil {
+		change := model.SettingsChange{Settings: e.Settings, Remove: fieldList(removed), ReplaceAccess: removesAccess(*s.fromFile)}
+		if err := s.persist(ctx, func() error { _, err := s.changeSettings(ctx, e, change, e.Settings); return err }); err != nil {
 			return err
 		}
 		for _, p := range removed {

@@ -4,6 +4,7 @@ package servicecmd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -150,7 +151,7 @@ func (s *shipper) applySettings(ctx context.Context, t target) error {
 	if err := s.recheckCommit(ctx); err != nil {
 		return err
 	}
-	err = s.persist(ctx, func() error { return s.store(ctx, t) })
+	err = s.persist(ctx, func() error { return s.store(ctx, *cmp.Or(existing, &model.Environment{}), t) })
 	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Problem.Code == access.ErrDenied.Code {
 		refusal.Problem.Message = "nothing was deployed, because the settings of " + s.environment + " must change first: " + refusal.Problem.Message
 		if s.fromFile != nil {
@@ -166,13 +167,17 @@ func (s *shipper) applySettings(ctx context.Context, t target) error {
 	return err
 }
 
-func (s *shipper) store(ctx context.Context, t target) error {
+func (s *shipper) store(ctx context.Context, before model.Environment, t target) error {
 	for _, host := range t.unlabelled {
 		if _, err := shell.Call2(ctx, s.App, (*client.Client).LabelHost, host, model.LabelRequest{Add: t.Hosts}); err != nil {
 			return err
 		}
 	}
-	_, err := shell.Call1(ctx, s.App, (*client.Client).SetEnvironment, t.Settings)
+	change := model.SettingsChange{Settings: t.Settings}
+	if s.fromFile != nil {
+		change.Settings = s.fromFile.Settings
+	}
+	_, err := s.changeSettings(ctx, before, change, t.Settings)
 	return err
 }
 

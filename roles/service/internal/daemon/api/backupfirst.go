@@ -18,22 +18,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-const storedBackupFirstSQL = `SELECT (SELECT settings->'rollout'->'backup_first' FROM forge.environments WHERE name = $1 AND NOT deleted)`
-
-// completeBackupFirst copies the stored rollout.backup_first into settings if the client may be too old to send it, such as
-// the CLI of Forgeyard 0.9.0. It also checks that the caller has permission to run any backup that it adds to the setting.
-func (a API) completeBackupFirst(ctx context.Context, settings *model.Settings, replace bool) error {
-	backups := settings.Rollout.Backups()
+// checkBackupFirst checks that the caller has permission to run each backup that it adds to rollout.backup_first.
+func (a API) checkBackupFirst(ctx context.Context, next, stored model.Policy) error {
+	backups := next.Backups()
 	if err := cluster.RequireFeature(a.View().View, fsm.Feature10, "rollout.backup_first"); err != nil && backups != nil {
 		return err
-	}
-	var stored model.Policy
-	err := a.Store.Batch(ctx, func(b *pgx.Batch) { query.Row(b, &stored.BackupFirst, storedBackupFirstSQL, settings.Name) })
-	if err != nil {
-		return err
-	}
-	if backups == nil && !replace {
-		settings.Rollout.BackupFirst = stored.BackupFirst
 	}
 	for _, b := range backups {
 		if !slices.Contains(stored.Backups(), b) && !access.CallerOf(ctx).MayOn(access.EnvDeploy, b.Environment) {
@@ -41,6 +30,23 @@ func (a API) completeBackupFirst(ctx context.Context, settings *model.Settings, 
 		}
 	}
 	return nil
+}
+
+// missingBackupSources returns the environments in rollout.backup_first that do not exist. It leaves out those that the caller may not back up.
+func (a API) missingBackupSources(ctx context.Context, policy model.Policy) (missing []string, err error) {
+	var names []string
+	for _, b := range policy.Backups() {
+		if access.CallerOf(ctx).MayOn(access.EnvDeploy, b.Environment) {
+			names = append(names, b.Environment)
+		}
+	}
+	if names == nil {
+		return nil, nil
+	}
+	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Column(b, &missing, `SELECT unnest($1::text[]) EXCEPT SELECT name FROM forge.environments WHERE NOT deleted ORDER BY 1`, names)
+	})
+	return missing, err
 }
 
 // planBackups checks the backups that would be taken before a revision's migration. It returns a

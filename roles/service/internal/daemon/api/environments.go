@@ -1,4 +1,4 @@
-// This file serves the settings and the state of environments.
+// This file describes, lists and deletes environments.
 
 package api
 
@@ -15,9 +15,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
@@ -67,7 +65,7 @@ func (p place) document() model.Environment {
 	}
 	doc := model.Environment{Name: p.Name, Settings: p.Settings, SetBy: p.SetBy, SetAt: p.SetAt, Hosts: p.hostStatuses(latest)}
 	doc.Tasks, doc.Domains, doc.Data = p.taskStatuses(), p.judged().DomainStates(), p.data()
-	doc.Maintenance = p.Maintenance
+	doc.Maintenance, doc.SettingsDigest = p.Maintenance, digestOf(p.Settings)
 	for _, h := range doc.Hosts {
 		for _, w := range p.Reports[h.Name].Warnings {
 			doc.Warnings = append(doc.Warnings, model.HostWarning{Host: h.Name, Code: string(w.Code), Text: w.Text, Uses: w.Uses})
@@ -153,65 +151,6 @@ func (a API) environment(ctx context.Context, name string) (int, model.Environme
 
 func (a API) showEnvironment(_ http.ResponseWriter, r *http.Request) (int, model.Environment, error) {
 	return a.environment(r.Context(), nameOf(r))
-}
-
-const setSQL = `
-INSERT INTO forge.environments AS e (name, settings, set_by) VALUES ($1, $2, $3)
-ON CONFLICT (name) DO UPDATE SET settings = $2, set_by = $3, set_at = coordination.clock(), deleted = false WHERE e.deleted OR e.settings <> $2`
-
-func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment, error) {
-	var settings model.Settings
-	if err := access.ReadJSON(w, r, &settings); err != nil {
-		return 0, model.Environment{}, err
-	}
-	if err := settings.Validate(); err != nil {
-		return 0, model.Environment{}, model.ErrInvalid.Because("%v", err)
-	}
-	if err := a.available(); err != nil {
-		return 0, model.Environment{}, err
-	}
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature4, "count"); err != nil && len(settings.Count) > 0 {
-		return 0, model.Environment{}, err
-	}
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature5, "limits or redirect_to"); err != nil && len(settings.Limits)+len(settings.RedirectTo) > 0 {
-		return 0, model.Environment{}, err
-	}
-	needsFeature10 := settings.CopyOf != "" || settings.Background != nil
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature10, "copy_of or background"); err != nil && needsFeature10 {
-		return 0, model.Environment{}, err
-	}
-	access.Describe(r.Context(), "environment/"+settings.Name, "")
-	if err := a.maySet(r.Context(), settings); err != nil {
-		return 0, model.Environment{}, err
-	}
-	if err := a.checkDomains(r.Context(), settings); err != nil {
-		return 0, model.Environment{}, err
-	}
-	if settings.Access != nil {
-		need, what := wire.CanRules, "an access rule"
-		if len(settings.Access.Origins) > 0 {
-			need, what = wire.CanPreflight, "access.origins"
-		}
-		if err := a.checkEnforceable(r.Context(), settings, need, what); err != nil {
-			return 0, model.Environment{}, err
-		}
-	}
-	if err := a.checkDataSettings(r.Context(), settings); err != nil {
-		return 0, model.Environment{}, err
-	}
-	if err := a.completeBackupFirst(r.Context(), &settings, r.URL.Query().Get("replace_backup_first") == "true"); err != nil {
-		return 0, model.Environment{}, err
-	}
-	if _, err := a.Store.Exec(r.Context(), setSQL, settings.Name, settings, caller(r)); query.State(err) == uniqueViolation {
-		return 0, model.Environment{}, model.ErrDomain.Because("another environment has just taken one of the domains").Hinted("see: forgeyard domain list")
-	} else if err != nil {
-		return 0, model.Environment{}, err
-	}
-	if r.URL.Query().Get("replace_access") == "true" {
-		return a.replaceKept(r.Context(), settings.Name, model.AccessRule)
-	}
-	a.Bus.Notify(events.Rollouts)
-	return a.environment(r.Context(), settings.Name)
 }
 
 // A rollout request may commit just after this deletion. That is harmless, because the coordinator then refuses the request.

@@ -1,0 +1,217 @@
+// This file stores an environment's settings. A request is checked against the stored settings, and is written only if those are still the same.
+
+package api
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/service/servicefile"
+)
+
+// maxAttempts limits how often a request is checked again because another one was stored between its checks and its write.
+const maxAttempts = 5
+
+// storedSettings holds an environment's settings as they were read.
+type storedSettings struct {
+	model.Settings
+	text    *string // the column's value, or nil if the environment does not exist
+	damaged bool    // text cannot be decoded
+}
+
+func (s storedSettings) digest() string {
+	if s.text == nil {
+		return ""
+	}
+	return digestOf(s.Settings)
+}
+
+func digestOf(s model.Settings) string {
+	text, _ := json.Marshal(s) // The error is ignored, because settings can always be encoded.
+	return fmt.Sprintf("%.16x", sha256.Sum256(text))
+}
+
+func (a API) readSettings(ctx context.Context, name string) (s storedSettings, err error) {
+	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Row(b, &s.text, `SELECT (SELECT settings::text FROM forge.environments WHERE name = $1 AND NOT deleted)`, name)
+	})
+	s.damaged = err == nil && s.text != nil && json.Unmarshal([]byte(*s.text), &s.Settings) != nil
+	return s, err
+}
+
+// set replaces all settings, including the protections. Clients up to 0.10.0 rely on that.
+func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment, error) {
+	var in model.Settings
+	if err := access.ReadJSON(w, r, &in); err != nil {
+		return 0, model.Environment{}, err
+	}
+	if err := in.Validate(); err != nil {
+		return 0, model.Environment{}, model.ErrInvalid.Because("%v", err)
+	}
+	q := r.URL.Query()
+	return a.storeSettings(r, in.Name, q.Get("replace_access") == "true", func(stored storedSettings) (model.Settings, error) {
+		next := in
+		if in.Rollout.BackupFirst == nil && q.Get("replace_backup_first") != "true" { // The CLI of 0.9.0 does not know this field.
+			next.Rollout.BackupFirst = stored.Rollout.BackupFirst
+		}
+		return next, nil
+	})
+}
+
+// changeSettings replaces the settings, except for the protections that the request omits.
+func (a API) changeSettings(w http.ResponseWriter, r *http.Request) (int, model.Environment, error) {
+	var in model.SettingsChange
+	if err := access.ReadJSON(w, r, &in); err != nil {
+		return 0, model.Environment{}, err
+	}
+	if err := checkChange(in, nameOf(r)); err != nil {
+		return 0, model.Environment{}, model.ErrInvalid.Because("%v", err)
+	}
+	return a.storeSettings(r, nameOf(r), in.ReplaceAccess, func(stored storedSettings) (model.Settings, error) { return applyChange(in, stored) })
+}
+
+func checkChange(in model.SettingsChange, environment string) error {
+	if in.Settings.Name != environment {
+		return fmt.Errorf("name: the settings describe %.140q, but the request is for %.140q", in.Settings.Name, environment)
+	}
+	for _, field := range in.Remove {
+		if !slices.ContainsFunc(servicefile.Protections(), func(p servicefile.Protection) bool { return p.Field == field }) {
+			return fmt.Errorf("remove: %.80q is not a protection, like access or backup", field)
+		}
+	}
+	return in.Settings.Validate()
+}
+
+// applyChange returns the settings that result from a change.
+func applyChange(in model.SettingsChange, stored storedSettings) (model.Settings, error) {
+	next := in.Settings
+	if stored.damaged {
+		return next, model.ErrState.Because("the stored settings of %s cannot be read, so their protections cannot be kept", next.Name).
+			Hinted("replace them all with forgeyard env set")
+	}
+	for _, p := range servicefile.Protections() {
+		if p.IsLost(stored.Settings, in.Settings) && !slices.Contains(in.Remove, p.Field) {
+			p.Copy(&next, stored.Settings)
+		}
+	}
+	// A request whose answer was lost finds its own result when it is repeated.
+	if now := stored.digest(); in.Expect != nil && *in.Expect != now && digestOf(next) != now {
+		return next, errSettingsChanged(next.Name)
+	}
+	if err := next.Validate(); err != nil {
+		return next, model.ErrInvalid.Because("the settings do not fit the protections that %s has: %v", next.Name, err).
+			Hinted("compare them with the stored settings: forgeyard env settings %s", next.Name)
+	}
+	return next, nil
+}
+
+func errSettingsChanged(environment string) error {
+	return model.ErrSettingsChanged.Because("somebody else has changed the settings of %s meanwhile, so yours were not stored", environment).
+		Hinted("take their change into your file before you try again; see: forgeyard env settings %s", environment)
+}
+
+// setSQL stores the settings $2 if the environment still has the settings $4, or still does not exist if that is NULL.
+const setSQL = `
+INSERT INTO forge.environments AS e (name, settings, set_by) VALUES ($1, $2, $3)
+ON CONFLICT (name) DO UPDATE SET settings = $2, set_by = $3, set_at = coordination.clock(), deleted = false
+ WHERE CASE WHEN e.deleted THEN $4::text IS NULL ELSE e.settings = $4::text::jsonb AND e.settings <> $2 END`
+
+// storeSettings stores the settings that derive computes from the stored ones, and describes the environment.
+func (a API) storeSettings(r *http.Request, name string, replaceAccess bool, derive derivation) (int, model.Environment, error) {
+	ctx := r.Context()
+	if err := a.swapSettings(ctx, name, caller(r), derive); err != nil {
+		return 0, model.Environment{}, err
+	}
+	a.Bus.Notify(events.Rollouts)
+	if replaceAccess {
+		if _, _, err := a.replaceKept(ctx, name, model.AccessRule); err != nil {
+			return 0, model.Environment{}, err
+		}
+	}
+	status, doc, err := a.environment(ctx, name)
+	if err == nil {
+		doc.MissingBackupSources, err = a.missingBackupSources(ctx, doc.Settings.Rollout)
+	}
+	return status, doc, err
+}
+
+// A derivation computes an environment's next settings. It may be called several times.
+type derivation func(storedSettings) (model.Settings, error)
+
+func (a API) swapSettings(ctx context.Context, name, by string, derive derivation) error {
+	access.Describe(ctx, "environment/"+name, "")
+	for range maxAttempts {
+		stored, err := a.readSettings(ctx, name)
+		if err != nil {
+			return err
+		}
+		next, err := derive(stored)
+		if err != nil {
+			return err
+		}
+		if err := a.checkSettings(ctx, next, stored.Settings); err != nil {
+			return err
+		}
+		var done bool
+		err = a.Store.Batch(ctx, func(b *pgx.Batch) {
+			b.Queue(setSQL, name, next, by, stored.text)
+			query.Row(b, &done, `SELECT settings = $2 AND NOT deleted FROM forge.environments WHERE name = $1`, name, next)
+		})
+		if query.State(err) == uniqueViolation {
+			return model.ErrDomain.Because("another environment has just taken one of the domains").Hinted("see: forgeyard domain list")
+		}
+		if err != nil || done {
+			return err
+		}
+	}
+	return errSettingsChanged(name)
+}
+
+// checkSettings returns an error unless the fleet supports the settings, and the caller may store them.
+func (a API) checkSettings(ctx context.Context, settings, stored model.Settings) error {
+	if err := a.available(); err != nil {
+		return err
+	}
+	if err := cluster.RequireFeature(a.View().View, fsm.Feature4, "count"); err != nil && len(settings.Count) > 0 {
+		return err
+	}
+	if err := cluster.RequireFeature(a.View().View, fsm.Feature5, "limits or redirect_to"); err != nil && len(settings.Limits)+len(settings.RedirectTo) > 0 {
+		return err
+	}
+	needsFeature10 := settings.CopyOf != "" || settings.Background != nil
+	if err := cluster.RequireFeature(a.View().View, fsm.Feature10, "copy_of or background"); err != nil && needsFeature10 {
+		return err
+	}
+	if err := a.maySet(ctx, settings); err != nil {
+		return err
+	}
+	if err := a.checkDomains(ctx, settings); err != nil {
+		return err
+	}
+	if settings.Access != nil {
+		need, what := wire.CanRules, "an access rule"
+		if len(settings.Access.Origins) > 0 {
+			need, what = wire.CanPreflight, "access.origins"
+		}
+		if err := a.checkEnforceable(ctx, settings, need, what); err != nil {
+			return err
+		}
+	}
+	if err := a.checkDataSettings(ctx, settings); err != nil {
+		return err
+	}
+	return a.checkBackupFirst(ctx, settings.Rollout, stored.Rollout)
+}
