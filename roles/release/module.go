@@ -18,7 +18,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/module"
 	"github.com/forgeyard/forgeyard/roles/release/internal/notify"
+	"github.com/forgeyard/forgeyard/roles/release/internal/shipment"
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // ModuleConfig holds the module's settings and the dependencies that the daemon does not provide.
@@ -35,6 +37,13 @@ type ModuleConfig struct {
 
 	Doctor    diagnosis.AlarmSource // if nil, the fleet's own failures are not reported
 	Heartbeat config.SecretRef      // the URL that is called each minute; may be zero
+}
+
+// ShipmentCheck returns the function with which the module of services checks a shipment that goes through no channel.
+func ShipmentCheck(host module.Host) func(ctx context.Context, s service.Shipment, version string) error {
+	return func(ctx context.Context, s service.Shipment, version string) error {
+		return shipment.Check(ctx, host.Store, s, "", version)
+	}
 }
 
 // Module opens the publishers, and creates the role and its routes.

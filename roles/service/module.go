@@ -47,6 +47,8 @@ type ModuleConfig struct {
 	Console   Console
 	// ReadService parses service.yaml. It defaults to servicefile.ReadService.
 	ReadService func(name string, r io.Reader, check func(model.Service) error) (model.Service, error)
+	// CheckShipment returns an error if a request of forgeyard ship must not deploy the version. If it is nil, only the client checks that.
+	CheckShipment func(ctx context.Context, s model.Shipment, version string) error
 }
 
 // Coordinated holds this package's loops that must run only on the daemon that owns the DeploymentCoordinator role.
@@ -120,7 +122,8 @@ func New(host module.Host, cfg ModuleConfig) (m module.Module, coordinated Coord
 	coordinated = Coordinated{loops: append(rollouts.Loops(), certificates.Loop()), reconcile: rollouts.Reconcile}
 	routes := api.API{
 		Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Runnable: cfg.Runnable, Logger: host.Logger,
-		ReadLog: links.Logs, CheckSecrets: links.CheckSecrets, Stream: links.Stream, Transfer: links.Transfer,
+		CheckShipment: cfg.CheckShipment,
+		ReadLog:       links.Logs, CheckSecrets: links.CheckSecrets, Stream: links.Stream, Transfer: links.Transfer,
 		Node: host.Self.Node.String(), Reports: &cluster.Hints{}, Console: cfg.Console.Name,
 	}
 	host.Bus.Subscribe(events.Rollouts, routes.Reports.Notify)

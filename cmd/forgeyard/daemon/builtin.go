@@ -181,7 +181,7 @@ func (b *moduleBuilder) addRoles(
 
 	m, rollouts, err := service.New(host, service.ModuleConfig{
 		Options: b.out.Service, Vault: secrets.Vault, ACME: b.cfg.ACME, Retention: b.cfg.Retention.Runs, Runnable: runnable(fsm.DeploymentCoordinator),
-		Console: b.consoleTarget(b.auth.access),
+		Console: b.consoleTarget(b.auth.access), CheckShipment: release.ShipmentCheck(host),
 	})
 	if err != nil {
 		return nil, err

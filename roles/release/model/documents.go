@@ -240,6 +240,8 @@ type PromoteRequest struct {
 	// Overwrite is for the case that a publisher's channel pointer refers to a promotion that the database
 	// lacks. Setting it to that promotion's id allows the pointer to be replaced.
 	Overwrite string `json:"overwrite,omitempty"`
+	// Shipment makes the promotion conditional. It needs the permission release.read.
+	Shipment *service.Shipment `json:"shipment,omitempty"`
 }
 
 // RejectRequest is the body of POST /v1/promotions/{id}/reject.

@@ -3,11 +3,14 @@
 package model
 
 import (
+	"cmp"
+	"net/http"
 	"regexp"
 	"strings"
 	"time"
 	"unicode"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -74,8 +77,33 @@ type ShipmentPlan struct {
 
 	// ImageHealth reports whether every daemon is new enough to accept the settings health.command and health.front_page.
 	ImageHealth bool `json:"image_health,omitempty"`
+	// Checked reports whether every daemon accepts the field shipment in a request to deploy or promote.
+	Checked bool `json:"checked,omitempty"`
 	// Live is nil if the environment has never served, or if the caller lacks env.read.
 	Live *LiveService `json:"live,omitempty"`
+}
+
+var errOutdated = &access.Fault{Status: http.StatusConflict, Code: "FY-REL-016", Message: "the commit was rolled back, or a newer pipeline has already deployed"}
+
+// CheckCommit returns an error if this commit must not be deployed, because it was rolled back or a newer CI pipeline has superseded it.
+func (p ShipmentPlan) CheckCommit(c *Commit, environment string) error {
+	if c == nil {
+		return nil
+	}
+	if bad := p.RolledBack; bad != nil {
+		return errOutdated.Because("commit %.7s was rolled back in %s, as version %s: %s", c.ID, environment, bad.Version, bad.Reason).
+			Hinted("push a fix; to try that version again: forgeyard env deploy %s %s --wait-for-watch", environment, bad.Version)
+	}
+	for _, current := range p.Current {
+		other := current.Commit
+		ordered := c.Pipeline > 0 && other.Repository == c.Repository
+		if ordered && other.Pipeline > c.Pipeline && other.ID != c.ID {
+			return errOutdated.Because("pipeline %d of %s is older than pipeline %d, which has shipped commit %.7s to %s as version %s",
+				c.Pipeline, cmp.Or(c.Repository, "this repository"), other.Pipeline, other.ID, environment, current.Version).
+				Hinted("nothing was deployed; to go back on purpose: forgeyard env rollback %s", environment)
+		}
+	}
+	return nil
 }
 
 // LiveService describes the service that is live in an environment, or that was live until the environment was stopped.

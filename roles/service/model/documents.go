@@ -126,6 +126,8 @@ type RolloutRequest struct {
 	Absent  *int   `json:"absent,omitempty"` // how many disconnected hosts may be left out; overrides the environment's policy
 	// SkipBackup lets a rollout run its migration without first taking the backups that Policy.BackupFirst lists.
 	SkipBackup bool `json:"skip_backup,omitempty"`
+	// Shipment makes a deployment conditional. Without it, the caller has chosen the version on purpose.
+	Shipment *Shipment `json:"shipment,omitempty"`
 }
 
 // Rollout is one attempt to change what an environment runs.

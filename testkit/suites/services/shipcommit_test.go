@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -34,7 +35,7 @@ func directlyAndByChannel(t *testing.T, test func(t *testing.T, w *world, ci *pi
 				}
 				test(t, w, w.withToken("ci", "--ship", production))
 				require.NotZero(t, w.count(`SELECT count(*) FROM coordination.audit WHERE action = 'release.create'`))
-				require.Zero(t, w.count(`SELECT count(*) FROM coordination.audit WHERE outcome = 'refused'`))
+				require.Zero(t, w.count(`SELECT count(*) FROM coordination.audit WHERE outcome = 'refused' AND detail LIKE '%FY-AUTH%'`))
 			})
 		})
 	}
@@ -98,5 +99,48 @@ func TestShipCreatesAReleaseWithoutDeployingIt(t *testing.T) {
 		require.Zero(t, w.rolloutCount())
 		(&pipeline{w: w}).exits(0, "exists already", job...)
 		require.Zero(t, w.count(`SELECT count(*) FROM coordination.audit WHERE outcome = 'refused'`))
+	})
+}
+
+func TestKeptImageNeitherAdmitsAnOlderPipelineNorReplacesANewerImage(t *testing.T) {
+	sample.Long(t)
+	directlyAndByChannel(t, func(t *testing.T, w *world, ci *pipeline) {
+		ci.inGitLab(10, commitB).exits(0, passed, w.shipping(good, "--image", "127.0.0.1:5000/shop:10")...)
+		ci.exits(0, passed, w.shipping(good, "--keep-image")...)
+		ci.inGitLab(9, commitA).exits(1, "FY-REL-016", w.shipping(good, "--image", "127.0.0.1:5000/shop:9")...)
+
+		t.Log("a pipeline ships after the command's own check")
+		admin := &pipeline{w: w, admin: true, answered: func(r *http.Request) error {
+			if r.URL.Path == "/v1/releases" {
+				ci.inGitLab(11, commitC).exits(0, passed, w.shipping(good, "--image", "127.0.0.1:5000/shop:11", "--version", "newest")...)
+			}
+			return nil
+		}}
+		admin.exits(1, "version newest is replacing", w.shipping(good, "--keep-image")...)
+		w.serve("newest", w.Hosts...)
+	})
+}
+
+func TestNewerOfTwoSimultaneousPipelinesWins(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		for round := range 6 {
+			var ready, finished sync.WaitGroup
+			ready.Add(2)
+			for number := 2*round + 1; number <= 2*round+2; number++ {
+				ci := (&pipeline{w: w}).inGitLab(number, fmt.Sprintf("%040d", number))
+				meet := sync.OnceFunc(func() { ready.Done(); ready.Wait() })
+				ci.answered = func(r *http.Request) error {
+					if r.URL.Path == envPath+"/rollouts" { // The request for the rollout comes next.
+						meet()
+					}
+					return nil
+				}
+				job := w.shipping(good, "--version", fmt.Sprint("p", number))
+				finished.Go(func() { ci.try(t.Context(), job...) })
+			}
+			finished.Wait()
+			require.Equal(t, fmt.Sprint("p", 2*round+2), w.environment().Live.Version)
+		}
 	})
 }

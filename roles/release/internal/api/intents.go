@@ -10,12 +10,14 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/oklog/ulid/v2"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/release/internal/shipment"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
@@ -52,8 +54,21 @@ func (a api) promote(w http.ResponseWriter, r *http.Request) (int, any, error) {
 		if in.Expect != nil && *in.Expect != c.Version {
 			return "", moved(c, *in.Expect)
 		}
-		return in.Version, nil
+		return in.Version, a.checkShipment(r.Context(), in, c)
 	}})
+}
+
+// checkShipment checks the conditions of a promotion. They still hold when it is stored, because that fails if another promotion has begun since c was read.
+func (a api) checkShipment(ctx context.Context, in model.PromoteRequest, c model.Channel) error {
+	switch {
+	case in.Shipment == nil:
+		return nil
+	case !strings.HasPrefix(in.Shipment.Environment, c.Project+"/"):
+		return access.ErrBadRequest.Because("shipment.environment must be an environment of the project %s", c.Project)
+	case !access.CallerOf(ctx).MayOn(access.ReleaseRead, access.Project(c.Project)):
+		return access.ErrDenied.Because("the field `shipment` needs the permission %s for %s", access.ReleaseRead, c.Project)
+	}
+	return shipment.Check(ctx, a.DB, *in.Shipment, c.Name, in.Version)
 }
 
 // retry repeats a promotion that did not reach all its publishers, unless the channel has moved on since.

@@ -17,8 +17,8 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/internal/outcome"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/release/internal/shipment"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -68,25 +68,6 @@ func sendProgram(w http.ResponseWriter, r *http.Request) error {
 	}
 	return nil
 }
-
-// lastOfCommitSQL selects the last rollout of commit $2 that went live in environment $1.
-const lastOfCommitSQL = `
-SELECT r.version, forge.version_facts(e.name, r.version),
-       EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state IN ('waiting', 'running', 'live'))
-  FROM forge.environments e, LATERAL (
-         SELECT id, version FROM forge.rollouts
-          WHERE environment = e.name AND commit = $2 AND state = 'live' AND ordinal > e.since ORDER BY number DESC LIMIT 1) r
- WHERE e.name = $1 AND NOT e.deleted`
-
-// currentSQL selects the release that environment $1 served last, and any release about to be deployed
-// to it. The latter come from unfinished rollouts, or from channel $3 of project $2.
-const currentSQL = `
-SELECT version, commit FROM forge.releases WHERE project = $2 AND commit IS NOT NULL AND version IN (
-  SELECT version FROM forge.rollouts WHERE id = forge.last_served($1)
-  UNION ALL SELECT version FROM forge.rollouts WHERE environment = $1 AND state IN ('waiting', 'running') AND aborted_by IS NULL
-  UNION ALL SELECT version FROM forge.promotions WHERE project = $2 AND channel = $3 AND state IN ('Pending', 'Approved', 'Promoting')
-  UNION ALL SELECT version FROM forge.channels WHERE project = $2 AND name = $3)
- ORDER BY ordinal DESC`
 
 // imagesSQL selects the images that have been live in environment $1.
 const imagesSQL = `
@@ -149,25 +130,13 @@ func (a api) readShipmentPlan(r *http.Request) (int, any, error) {
 		err = a.DB.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &plan.Images, imagesSQL, environment) })
 	}
 	plan.ImageHealth = view.Feature >= fsm.Feature10
+	plan.Checked = view.Feature >= fsm.Feature11
 	if err == nil && access.CallerOf(ctx).MayOn(access.EnvRead, environment) {
 		plan.Live, err = a.liveService(ctx, project, environment, r.URL.Query().Get("file") == "true")
 	}
 	if err != nil || commit == "" {
 		return http.StatusOK, plan, err
 	}
-	var last []struct {
-		Version string
-		Facts   outcome.Facts
-		Undone  bool
-	}
-	err = a.DB.Batch(ctx, func(b *pgx.Batch) {
-		query.Structs(b, &last, lastOfCommitSQL, environment, commit)
-		query.Structs(b, &plan.Current, currentSQL, environment, project, channel)
-	})
-	for _, rollout := range last {
-		if o := rollout.Facts.Outcome(); rollout.Undone || o.Fate == service.FateRolledBack {
-			plan.RolledBack = &model.RolledBackVersion{Version: rollout.Version, Reason: cmp.Or(o.Reason, "a rollback was requested")}
-		}
-	}
+	err = shipment.ReadCommits(ctx, a.DB, environment, channel, commit, &plan)
 	return http.StatusOK, plan, err
 }

@@ -32,6 +32,8 @@ type shipper struct {
 	givenVersion     string // the value of --version
 	version          string
 	commit           *release.Commit // nil if it is not known
+	keptVersion      string          // the version whose image --keep-image takes
+	daemonChecks     bool            // whether the fleet accepts a model.Shipment
 	noDeploy         bool
 	keepImage, yes   bool
 	absent           *int
@@ -275,7 +277,8 @@ func (s *shipper) deploy(ctx context.Context, created release.Release) (r model.
 		})
 		return r, err
 	}
-	if err := s.recheckCommit(ctx); err != nil {
+	in := model.RolloutRequest{Version: s.version, Absent: s.absent}
+	if in.Shipment, err = s.shipment(ctx); err != nil {
 		return r, err
 	}
 	key := s.requestKey("")
@@ -284,7 +287,7 @@ func (s *shipper) deploy(ctx context.Context, created release.Release) (r model.
 	}
 	err = s.persist(ctx, func() (err error) {
 		r, err = shell.Call(ctx, s.App, func(c *client.Client, ctx context.Context) (model.Rollout, error) {
-			return c.RequestRollout(ctx, key, s.environment, model.Deploy, model.RolloutRequest{Version: s.version, Absent: s.absent})
+			return c.RequestRollout(ctx, key, s.environment, model.Deploy, in)
 		})
 		return err
 	})

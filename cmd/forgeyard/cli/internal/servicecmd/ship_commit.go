@@ -1,4 +1,4 @@
-// This file finds the commit for forgeyard ship in a CI job, and refuses one that was rolled back or that a newer pipeline has superseded.
+// This file finds the commit for forgeyard ship in a CI job, and states it in the request.
 
 package servicecmd
 
@@ -13,12 +13,10 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
-
-var errOutdated = &access.Fault{Code: "FY-REL-016", Message: "the commit was rolled back, or a newer pipeline has already deployed"}
 
 // noCommit is the --commit value that records no commit, even if the CI system's environment variables name one.
 const noCommit = "none"
@@ -144,28 +142,17 @@ func oneLine(text string) string {
 	return fmt.Sprintf("%.200s", strings.Join(strings.FieldsFunc(strings.ToValidUTF8(text, "?"), unicode.IsControl), " "))
 }
 
-// checkCommit returns an error if this commit must not be deployed, because it was rolled back or a newer CI pipeline has superseded it.
-func checkCommit(c *release.Commit, environment string, plan release.ShipmentPlan) error {
-	if c == nil {
-		return nil
+// shipment returns the conditions that the daemon checks when it stores the request. A fleet that may have daemons of 0.10.0 accepts
+// none, so there it checks the commit itself, and returns nil.
+func (s *shipper) shipment(ctx context.Context) (*model.Shipment, error) {
+	if !s.daemonChecks {
+		return nil, s.recheckCommit(ctx)
 	}
-	if bad := plan.RolledBack; bad != nil {
-		return errOutdated.Because("commit %.7s was rolled back in %s, as version %s: %s", c.ID, environment, bad.Version, bad.Reason).
-			Hinted("push a fix; to try that version again: forgeyard env deploy %s %s --wait-for-watch", environment, bad.Version)
-	}
-	for _, current := range plan.Current {
-		other := current.Commit
-		ordered := c.Pipeline > 0 && other.Repository == c.Repository
-		if ordered && other.Pipeline > c.Pipeline && other.ID != c.ID {
-			return errOutdated.Because("pipeline %d of %s is older than pipeline %d, which has shipped commit %.7s to %s as version %s",
-				c.Pipeline, cmp.Or(c.Repository, "this repository"), other.Pipeline, other.ID, environment, current.Version).
-				Hinted("nothing was deployed; to go back on purpose: forgeyard env rollback %s", environment)
-		}
-	}
-	return nil
+	c := cmp.Or(s.commit, &release.Commit{})
+	return &model.Shipment{Environment: s.environment, Commit: c.ID, Pipeline: c.Pipeline, Repository: c.Repository, KeepsImageOf: s.keptVersion}, nil
 }
 
-// recheckCommit checks again that the commit may be shipped (see checkCommit). A rollback or a newer
+// recheckCommit checks again that the commit may be shipped. A rollback or a newer
 // CI pipeline may have intervened while this command was uploading or waiting for a channel.
 func (s *shipper) recheckCommit(ctx context.Context) (err error) {
 	if s.commit != nil {

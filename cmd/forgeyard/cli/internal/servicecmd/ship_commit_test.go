@@ -107,6 +107,6 @@ func TestShipRefusesAnOlderCIPipelineUnlessItHasTheLiveCommit(t *testing.T) {
 		{ID: "old", Pipeline: 9, Repository: "moved"}: false,
 		{ID: "old", Repository: "shop"}:               false,
 	} {
-		require.Equal(t, refused, checkCommit(&commit, "shop/production", plan) != nil, "%+v", commit)
+		require.Equal(t, refused, plan.CheckCommit(&commit, "shop/production") != nil, "%+v", commit)
 	}
 }

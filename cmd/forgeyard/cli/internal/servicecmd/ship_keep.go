@@ -32,6 +32,7 @@ func (s *shipper) liveImage(ctx context.Context, live *release.LiveService) (*re
 	if live.Image == "" {
 		return nil, shell.Usagef("name its files with --file instead", "--keep-image: version %s of %s has no image", live.Version, s.environment)
 	}
+	s.keptVersion = live.Version
 	kept := &releasefiles.KeptImage{Image: live.Image, Pulled: live.Pulled}
 	return kept, s.persist(ctx, func() (err error) {
 		if kept.Release, err = shell.Call2(ctx, s.App, (*client.Client).Release, s.project, live.Version); err != nil || !live.Pulled {
@@ -47,6 +48,7 @@ func (s *shipper) liveImage(ctx context.Context, live *release.LiveService) (*re
 
 // checkStillLive guards --keep-image, which reuses the image of the version `kept`. It fails if another version is replacing that one, because
 // shipping would then bring the old image back. It also checks the hosts' reports, because a restored database may have lost the newer version.
+// It runs before anything is changed. Daemons after 0.10.0 check again when they store the request.
 func (s *shipper) checkStillLive(ctx context.Context, kept string) error {
 	var e model.Environment
 	if err := s.persist(ctx, func() (err error) { e, err = s.readEnvironment(ctx); return err }); err != nil {
@@ -60,12 +62,10 @@ func (s *shipper) checkStillLive(ctx context.Context, kept string) error {
 	if e.Latest != nil && !e.Latest.State.Final() {
 		next = e.Latest
 	}
-	if next == nil || next.Version == "" || next.Version == kept || next.Version == s.version {
+	if next == nil {
 		return nil
 	}
-	return model.ErrState.Because("version %s is replacing %s, so --keep-image would reuse the image of the replaced version; nothing was changed",
-		next.Version, kept).
-		Hinted("repeat the command when that rollout has finished; see: forgeyard env status %s", s.environment)
+	return model.Shipment{Environment: s.environment, KeepsImageOf: kept}.CheckKeptImage(next.Version, s.version)
 }
 
 func (a *app) envServiceCommand() *cobra.Command {

@@ -84,7 +84,8 @@ func (s *shipper) requestPromotion(ctx context.Context) (p release.Promotion, er
 		case inFlight != "" && inFlight == refusedBehind:
 			return false, fmt.Sprintf("the channel %s/%s must first finish the promotion %s", s.project, s.channel, inFlight), nil
 		}
-		if err := s.recheckCommit(ctx); err != nil {
+		shipment, err := s.shipment(ctx)
+		if err != nil {
 			return false, "", err
 		}
 		key := s.requestKey("")
@@ -92,7 +93,7 @@ func (s *shipper) requestPromotion(ctx context.Context) (p release.Promotion, er
 			key = s.requestKey(h.Promotions[0].ID)
 		}
 		p, err = shell.Call(ctx, s.App, func(c *client.Client, ctx context.Context) (release.Promotion, error) {
-			return c.Promote(ctx, key, s.project, s.channel, release.PromoteRequest{Version: s.version})
+			return c.Promote(ctx, key, s.project, s.channel, release.PromoteRequest{Version: s.version, Shipment: shipment})
 		})
 		if refusedAs(err, release.ErrInFlight) {
 			refusedBehind = inFlight

@@ -33,7 +33,8 @@ func (s *shipper) readPlan(ctx context.Context) (plan release.ShipmentPlan, err 
 	if err != nil {
 		return plan, err
 	}
-	return plan, checkCommit(s.commit, s.environment, plan)
+	s.daemonChecks = plan.Checked
+	return plan, plan.CheckCommit(s.commit, s.environment)
 }
 
 // release returns the release for the given files, and creates it if it does not exist. It also sets the shipper's version.

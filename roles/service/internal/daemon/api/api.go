@@ -40,6 +40,8 @@ type API struct {
 	Console  string       // the console's public name in this daemon's configuration, or ""
 	ReadLog  func(ctx context.Context, host model.Host, environment string, query *model.LogQuery, lines int, after string) model.HostLog
 	Stream   func(ctx context.Context, host model.Host, environment string, r wire.StreamRequest) (wire.StreamAnswer, error)
+	// CheckShipment returns an error if a shipment must not deploy the version. It may be nil.
+	CheckShipment func(ctx context.Context, s model.Shipment, version string) error
 	// Transfer connects to the host's keeper, and passes the connection to the callback.
 	Transfer func(ctx context.Context, host model.Host, t wire.Transfer, use func(keeper io.ReadWriter) error) error
 	// CheckSecrets returns a line for each secret that the host cannot give to the environment.

@@ -5,6 +5,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -34,6 +35,9 @@ func (a API) request(action model.Action, build builder) http.Handler {
 		}
 		if in.Absent != nil && *in.Absent < 0 {
 			return 0, model.Rollout{}, model.ErrInvalid.Because("the field `absent` must be 0 or more")
+		}
+		if in.Shipment != nil && (action != model.Deploy || in.Shipment.Environment != nameOf(r)) {
+			return 0, model.Rollout{}, model.ErrInvalid.Because("shipment: only a deployment to the shipment's environment accepts it")
 		}
 		return a.requestOnce(r, fmt.Sprintf("%s %s %s", action, nameOf(r), in.Version), in, build)
 	})
@@ -70,7 +74,30 @@ func (a API) requestOnce(r *http.Request, summary string, in model.RolloutReques
 	return http.StatusCreated, doc, err
 }
 
+// store stores a request. It checks a shipment again if another rollout was requested between the checks and the write.
 func (a API) store(r *http.Request, build builder, in model.RolloutRequest, key, summary string) (id string, err error) {
+	for range maxAttempts {
+		if id, err = a.tryToStore(r, build, in, key, summary); !errors.Is(err, errOvertaken) {
+			return id, err
+		}
+	}
+	return "", model.ErrState.Because("%s keeps getting other requests, so nothing was deployed", nameOf(r)).Hinted("repeat the command")
+}
+
+var errOvertaken = errors.New("the environment has changed since it was read")
+
+func (a API) checkShipment(ctx context.Context, p place, s model.Shipment, version string) error {
+	// After a restore of the database, only the hosts know that the kept image has been replaced.
+	if host := p.Holder(); host != "" && s.CheckKeptImage(p.Reports[host].Version, version) != nil {
+		return p.refuseHold()
+	}
+	if a.CheckShipment == nil {
+		return nil
+	}
+	return a.CheckShipment(ctx, s, version)
+}
+
+func (a API) tryToStore(r *http.Request, build builder, in model.RolloutRequest, key, summary string) (id string, err error) {
 	p, err := a.find(r.Context(), nameOf(r))
 	if err != nil {
 		return "", err
@@ -84,7 +111,20 @@ func (a API) store(r *http.Request, build builder, in model.RolloutRequest, key,
 	if in.SkipBackup {
 		request.Policy.BackupFirst = nil
 	}
-	err = a.Store.Batch(r.Context(), request.Queue)
+	if in.Shipment != nil {
+		if err := a.checkShipment(r.Context(), p, *in.Shipment, request.Revision.Version); err != nil {
+			return "", err
+		}
+		request.Unless = new(p.LastOrdinal())
+	}
+	var stored bool
+	err = a.Store.Batch(r.Context(), func(b *pgx.Batch) {
+		request.Queue(b)
+		query.Row(b, &stored, `SELECT EXISTS (SELECT FROM forge.rollouts WHERE id = $1)`, request.ID)
+	})
+	if err == nil && !stored {
+		return "", errOvertaken
+	}
 	if query.State(err) == record.ReleaseDeleted {
 		err = model.ErrState.Because("the release of that revision has been deleted").
 			Hinted("deploy another one; see: forgeyard release list %s", p.Settings.Project())

@@ -105,10 +105,9 @@ type Request struct {
 	By, Key, Summary string
 	Refusal          string // if set, the request is stored as refused for this reason; only the coordinator may set it
 	Version          string // Version is the requested release version. It is set only if the request was refused and Revision is nil.
-	// The coordinator sets these for the requests that it makes itself.
-	Channel string // Channel identifies which promotion of the followed channel this request deploys. If it is empty, the latest one is meant.
+	Channel          string // Channel identifies which promotion of the followed channel this request deploys. If it is empty, the latest one is meant.
 	// Unless makes the request conditional: it is dropped if a rollout with a higher ordinal exists. The
-	// coordinator sets it to the ordinal of the newest rollout that it has seen.
+	// caller sets it to the ordinal of the newest rollout that it has seen.
 	Unless *int64
 }
 
