@@ -126,6 +126,9 @@ type RolloutRequest struct {
 	Absent  *int   `json:"absent,omitempty"` // how many disconnected hosts may be left out; overrides the environment's policy
 	// SkipBackup lets a rollout run its migration without first taking the backups that Policy.BackupFirst lists.
 	SkipBackup bool `json:"skip_backup,omitempty"`
+	// DropVolumes names the volumes that a deployment may stop using although they have files. The files stay on the hosts.
+	// It is a pointer so that a RolloutRequest stays comparable.
+	DropVolumes *[]string `json:"drop_volumes,omitempty"`
 	// Shipment makes a deployment conditional. Without it, the caller has chosen the version on purpose.
 	Shipment *Shipment `json:"shipment,omitempty"`
 }
@@ -153,6 +156,8 @@ type Rollout struct {
 	// SkippedSecrets lists the secrets for which a rollback did not use the newest value, because that value made a
 	// restart fail.
 	SkippedSecrets []string `json:"skipped_secrets,omitempty"`
+	// DroppedVolumes names the volumes of the previous version that this rollout stops using on purpose. Their files stay on the hosts.
+	DroppedVolumes []string `json:"dropped_volumes,omitempty"`
 	// Variables names the variables that a restart changes.
 	Variables []string `json:"variables,omitempty"`
 	// To is the target host of a restore or a move, and Snapshot is the snapshot that was restored there.

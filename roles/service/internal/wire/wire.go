@@ -253,6 +253,9 @@ type Report struct {
 	Image   string     `json:"image,omitempty"`   // the registry digest of the candidate's image; set once it is Staged
 	// CandidateWarning is the host's warning about the candidate, if any. It is set from the step Staged on.
 	CandidateWarning string `json:"candidate_warning,omitempty"`
+	// FilledVolumes lists the environment's volumes that have files, separated by spaces. It is set at the steps Staged and
+	// Prepared, except by keepers of 0.10.0 and older.
+	FilledVolumes *string `json:"filled_volumes,omitempty"`
 	// Snapshot describes the backup snapshot that a restore has downloaded. It is set from the step Ready on.
 	Snapshot string `json:"snapshot,omitempty"`
 	// Refusal says why the host may not use its volumes. An operator must resolve it.

@@ -175,6 +175,9 @@ func rolloutResult(r model.Rollout) shell.Result {
 			facts = append(facts, [2]string{"secrets", "the newest value of " + strings.Join(r.SkippedSecrets, ", ") +
 				" was skipped, because it has made a restart fail; see: forgeyard secret revert --help"})
 		}
+		for _, name := range r.DroppedVolumes {
+			facts = append(facts, [2]string{"volume", "this version lacks " + name + ", whose files stay on the hosts but are neither served nor backed up"})
+		}
 		facts = append(facts, backupFacts(r)...)
 		receipt := r.Receipt
 		if receipt == nil {

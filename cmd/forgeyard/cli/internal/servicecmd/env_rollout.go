@@ -86,6 +86,7 @@ func (a *app) envDeployCommand() *cobra.Command {
 		Example: "  forgeyard env deploy shop/production 1.4.0 --wait",
 	}, &in)
 	c.Flags().BoolVar(&in.SkipBackup, "skip-backup", false, "migrate without the backups of rollout.backup_first; the audit log records that")
+	dropVolumeFlag(c, &in.DropVolumes)
 	return c
 }
 

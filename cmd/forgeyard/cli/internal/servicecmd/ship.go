@@ -37,6 +37,7 @@ type shipper struct {
 	noDeploy         bool
 	keepImage, yes   bool
 	absent           *int
+	dropVolumes      *[]string
 	domains          []string                     // the values of --domain
 	fromFile         *servicefile.EnvironmentFile // nil without --settings
 	applied          model.Settings               // the settings that result from applying the settings file to an existing environment
@@ -134,6 +135,7 @@ func (a *app) shipCommand() *cobra.Command {
 	f.BoolVar(&s.noDeploy, "no-deploy", false, "only create the release, for example before env restore")
 	f.IntVar(&absent, "absent", 0, absentUsage)
 	f.BoolVarP(&s.yes, "yes", "y", false, discardUsage)
+	dropVolumeFlag(c, &s.dropVolumes)
 	shell.CompleteFlag(c, "from", origins)
 	return c
 }
@@ -151,6 +153,10 @@ func (s *shipper) ship(c *cobra.Command, sources releasefiles.Sources) error {
 	s.project, s.channel = wanted.Project(), followedChannel(model.Environment{Settings: wanted.Settings})
 	if s.channel != "" && s.absent != nil && (s.fromFile == nil || !statesAccess(*s.fromFile)) {
 		return shell.Usagef("set rollout.absent in the environment's file", "--absent has no effect, because %s follows a channel", s.environment)
+	}
+	if s.dropVolumes != nil && (s.channel != "" || s.noDeploy) {
+		return shell.Usagef("ship without the flag, and then give it to forgeyard env deploy",
+			"--drop-volume has no effect with --no-deploy, or on an environment that follows a channel")
 	}
 	if sources.Generate, err = s.mayGenerateService(ctx, sources, wanted.Settings, existing); err != nil {
 		return s.explainDenial(err)
@@ -277,7 +283,7 @@ func (s *shipper) deploy(ctx context.Context, created release.Release) (r model.
 		})
 		return r, err
 	}
-	in := model.RolloutRequest{Version: s.version, Absent: s.absent}
+	in := model.RolloutRequest{Version: s.version, Absent: s.absent, DropVolumes: s.dropVolumes}
 	if in.Shipment, err = s.shipment(ctx); err != nil {
 		return r, err
 	}

@@ -103,6 +103,13 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 				fmt.Sprintf("the channel %s has never published %s, so this bypasses its gate and approvals", p.Settings.Follow, plan.Version))
 		}
 	}
+	for _, name := range p.VolumesMissingFrom(revision) {
+		note := fmt.Sprintf("this version lacks the volume %s, whose files stay on the hosts but are neither served nor backed up", name)
+		if back == nil {
+			note += "; if it has any, the deployment needs --drop-volume " + name
+		}
+		plan.Notes = append(plan.Notes, note)
+	}
 	if !p.Serves() {
 		plan.Changes = append(plan.Changes, "the service starts")
 		return http.StatusOK, plan, err

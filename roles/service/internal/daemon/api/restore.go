@@ -163,6 +163,7 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 		revision, err = a.Releases.Revision(ctx, p.Settings, version)
 		revision, request.Overlay = p.Complete(revision)
 		request.Revision, request.Selector = &revision, p.Settings.Hosts
+		request.DroppedVolumes = p.VolumesMissingFrom(revision)
 	case p.Served == nil:
 		err = model.ErrState.Because("%s has never run, so you must name the version to start", p.Name).
 			Hinted("add --version; see: forgeyard release list %s", p.Settings.Project())

@@ -39,6 +39,9 @@ func (a API) request(action model.Action, build builder) http.Handler {
 		if in.Shipment != nil && (action != model.Deploy || in.Shipment.Environment != nameOf(r)) {
 			return 0, model.Rollout{}, model.ErrInvalid.Because("shipment: only a deployment to the shipment's environment accepts it")
 		}
+		if in.DropVolumes != nil && action != model.Deploy {
+			return 0, model.Rollout{}, model.ErrInvalid.Because("drop_volumes: only a deployment accepts it")
+		}
 		return a.requestOnce(r, fmt.Sprintf("%s %s %s", action, nameOf(r), in.Version), in, build)
 	})
 }
@@ -69,6 +72,9 @@ func (a API) requestOnce(r *http.Request, summary string, in model.RolloutReques
 	detail := fmt.Sprintf("rollout %s %s", id, doc.Version)
 	if in.SkipBackup {
 		detail += ", without a backup before its migration"
+	}
+	if len(doc.DroppedVolumes) > 0 {
+		detail += ", without the volumes " + record.Names(doc.DroppedVolumes)
 	}
 	access.Describe(ctx, "environment/"+nameOf(r), detail)
 	return http.StatusCreated, doc, err
@@ -110,6 +116,10 @@ func (a API) tryToStore(r *http.Request, build builder, in model.RolloutRequest,
 	request.Policy.Absent = *cmp.Or(in.Absent, &request.Policy.Absent)
 	if in.SkipBackup {
 		request.Policy.BackupFirst = nil
+	}
+	if in.DropVolumes != nil { // Other names are ignored, so that the request can be repeated once the volume is gone.
+		unnamed := func(name string) bool { return !slices.Contains(*in.DropVolumes, name) }
+		request.DroppedVolumes = slices.DeleteFunc(p.VolumesMissingFrom(*request.Revision), unnamed)
 	}
 	if in.Shipment != nil {
 		if err := a.checkShipment(r.Context(), p, *in.Shipment, request.Revision.Version); err != nil {

@@ -310,6 +310,9 @@ func storable(r wire.Report) wire.Report {
 	for _, text := range texts {
 		*text = store.Text(*text, maxText)
 	}
+	if v := r.FilledVolumes; v != nil && store.Text(*v, maxText) != *v { // A truncated list would call a volume empty.
+		r.FilledVolumes = nil
+	}
 	r.NewerCertificates = store.Text(r.NewerCertificates, 32<<10) // 32 KiB is enough for a hundred domain names.
 	// Cap the rollout sequence number that the host reports. The next live rollout gets a higher number, which must still fit in the database column.
 	r.Number = min(r.Number, 1<<53)

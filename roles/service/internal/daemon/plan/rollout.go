@@ -91,6 +91,8 @@ func (p *rolloutPlanner) forward(r *record.Rollout) {
 		f = failure{reason: fmt.Sprintf("%s did not finish the phase %s within %s", record.Names(behind), r.Progress.Phase, limit), blameless: true}
 	case behind != nil, r.Progress.Phase == model.Soak && waited < time.Duration(r.Policy.Soak):
 		return
+	case len(p.abandonedVolumes(r)) > 0:
+		f = p.volumeFailure(r)
 	case r.Progress.Phase == model.BackUp && p.awaitBackups(r):
 		return
 	case r.Progress.Phase == model.Fetch && r.Action == model.Restore && p.snapshot.AwaitsUsedRestore(r):

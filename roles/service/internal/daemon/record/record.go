@@ -45,6 +45,7 @@ type Rollout struct {
 	Restore      *Restore // set for a restore or a move
 	Commit       string
 
+	DroppedVolumes []string
 	Overlay        Overlay
 	VariableChange *VariableChange // set for a restart that changes variables
 }
@@ -128,7 +129,8 @@ SELECT r.id, r.ordinal, r.environment, coalesce(r.restore->>'action', r.action),
        r.selector, r.policy, r.requested_by, r.requested_at, coalesce(r.aborted_by, ''), r.state, r.progress, coalesce(r.number, 0), r.finished_at,
        coalesce(r.undoes, ''), EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state IN ('waiting', 'running', 'live')),
        EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.requested_by = 'watch' AND u.state IN ('refused', 'aborted')),
-       coalesce(r.revision->'skipped_secrets', 'null'), r.restore, coalesce(r.commit, ''), coalesce(r.revision->'overlay', '{}'), r.variable_change
+       coalesce(r.revision->'skipped_secrets', 'null'), r.restore, coalesce(r.commit, ''),
+       coalesce(r.revision->'dropped_volumes', 'null'), coalesce(r.revision->'overlay', '{}'), r.variable_change
   FROM forge.rollouts r `
 
 // Document returns the rollout as the API lists it.
@@ -137,7 +139,7 @@ func (r Rollout) Document() model.Rollout {
 		ID: r.ID, Environment: r.Environment, Action: r.Action, Version: r.Revision.Version, Revision: r.Revision.ID, State: r.State, Phases: r.Progress.Phases,
 		Reason: r.Progress.Reason, Absent: r.Progress.Absent, RequestedBy: r.RequestedBy, RequestedAt: r.RequestedAt,
 		AbortedBy: r.AbortedBy, FinishedAt: r.FinishedAt, Undone: r.Undone,
-		SkippedSecrets: r.Skipped, Commit: r.Commit, Backups: r.Progress.BackupsTaken(),
+		SkippedSecrets: r.Skipped, Commit: r.Commit, Backups: r.Progress.BackupsTaken(), DroppedVolumes: r.DroppedVolumes,
 	}
 	if r.VariableChange != nil {
 		doc.Variables = r.VariableChange.Names

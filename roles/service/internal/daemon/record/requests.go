@@ -101,6 +101,7 @@ type Request struct {
 	Selector         []string
 	Policy           model.Policy
 	Undoes           string
+	DroppedVolumes   []string
 	Restore          *Restore
 	By, Key, Summary string
 	Refusal          string // if set, the request is stored as refused for this reason; only the coordinator may set it
@@ -122,7 +123,8 @@ const insertSQL = `
 INSERT INTO forge.rollouts (id, environment, action, project, version, instance, revision, selector, policy,
   undoes, requested_by, idempotency_key, request, state, progress, channel, restore, variable_change)
 SELECT $1, e.name, $3, split_part(e.name, '/', 1), x.revision->>'version', CASE WHEN x.revision IS NOT NULL THEN $6 END,
-  x.revision, $7, $8, nullif($9, ''), $10, nullif($11, ''), $12,
+  x.revision - 'dropped_volumes' || jsonb_strip_nulls(jsonb_build_object('dropped_volumes', nullif($18::text[], '{}'))),
+  $7, $8, nullif($9, ''), $10, nullif($11, ''), $12,
        CASE WHEN $13 = '' THEN 'waiting' ELSE 'refused' END, jsonb_strip_nulls(jsonb_build_object('reason', nullif($13, ''))), nullif($14, ''), $16, $17
   FROM forge.environments e, (SELECT coalesce($4, (SELECT ` + RevisionSQL + ` - 'addresses' FROM forge.rollouts r WHERE id = $5)) AS revision) x
  WHERE e.name = $2 AND NOT e.deleted AND NOT EXISTS (SELECT FROM forge.rollouts WHERE environment = $2 AND ordinal > $15::bigint)`
@@ -138,7 +140,7 @@ func (r Request) Queue(b *pgx.Batch) {
 	}
 	b.Queue(`SELECT FROM forge.environments WHERE name = $1 FOR NO KEY UPDATE`, r.Environment)
 	b.Queue(insertSQL, r.ID, r.Environment, r.Action, revision, r.From, cmp.Or(r.Instance, r.ID), r.Selector,
-		r.Policy, r.Undoes, r.By, r.Key, r.Summary, store.Text(r.Refusal, 2000), r.Channel, r.Unless, r.Restore, r.VariableChange)
+		r.Policy, r.Undoes, r.By, r.Key, r.Summary, store.Text(r.Refusal, 2000), r.Channel, r.Unless, r.Restore, r.VariableChange, r.DroppedVolumes)
 }
 
 // Complete takes a revision that was built only from service.yaml and the environment's file.
@@ -177,12 +179,20 @@ func (e *Environment) DeployRequest(revision model.Revision) Request {
 	return r
 }
 
+// VolumesMissingFrom returns the volumes of the revision that was served last which another revision lacks.
+func (e *Environment) VolumesMissingFrom(next model.Revision) []string {
+	if e.Served == nil {
+		return nil
+	}
+	return slices.DeleteFunc(e.Served.Revision.Service.VolumeNames(), func(name string) bool { return next.Service.Volumes[name] != "" })
+}
+
 // RollbackRequest returns a request to roll back to an earlier rollout. The rollback changes all
 // currently serving hosts at once. It has no watch period, so it cannot be undone automatically.
 func (e *Environment) RollbackRequest(to Rollout) Request {
 	r := Request{
 		Environment: e.Name, Action: model.Rollback, From: to.ID, Instance: to.Instance, Selector: e.Live.Selector,
-		Policy: model.Policy{Watch: new(model.Duration)},
+		Policy: model.Policy{Watch: new(model.Duration)}, DroppedVolumes: e.VolumesMissingFrom(to.Revision),
 	}
 	if e.Served != nil && e.Served.Revision.ID != to.Revision.ID {
 		r.Undoes = e.Served.ID

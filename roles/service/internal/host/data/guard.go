@@ -14,6 +14,8 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
@@ -287,5 +289,9 @@ func (g *Guard) Report(r *wire.Report, cluster string, base *wire.Instance) {
 	r.VolumesSince, r.SetAside, r.Handover = g.host.Record.VolumesSince, g.aside.sizes(), g.handover.report()
 	r.Refusal = cmp.Or(g.host.Doubt(), g.host.Loss())
 	r.Problem = cmp.Or(g.host.Doubt(), r.Problem, g.swapProblem, g.host.Loss())
+	if r.Step == model.Staged || r.Step == model.Prepared {
+		empty := func(name string) bool { return !g.cfg.Folder.HasFiles(name) }
+		r.FilledVolumes = new(strings.Join(slices.DeleteFunc(volumes.Names(g.cfg.Folder), empty), " "))
+	}
 	g.Backups.report(r, base)
 }
