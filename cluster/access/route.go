@@ -4,9 +4,10 @@ package access
 
 import (
 	"net/http"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // Permission is what a caller must hold to use a route. No permission implies another.
@@ -73,7 +74,7 @@ func Permissions() []Permission {
 // Known reports whether p is one of Forgeyard's built-in permissions.
 func (p Permission) Known() bool { return slices.Contains(Permissions(), p) }
 
-var customPermission = regexp.MustCompile(`^[a-z][a-z0-9_]{0,31}\.[a-z][a-z0-9_]{0,31}$`)
+var customPermission = lazyregexp.New(`^[a-z][a-z0-9_]{0,31}\.[a-z][a-z0-9_]{0,31}$`)
 
 // Custom reports whether p is a valid name for a permission defined by a program that embeds Forgeyard. It must have the form AREA.VERB,
 // with an AREA that Forgeyard does not use. The area "secret" is allowed for compatibility, because Forgeyard did not always use it.

@@ -7,9 +7,10 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // ErrDenied (FY-AUTH-006) means that the caller is authenticated but lacks the permission.
@@ -39,7 +40,7 @@ func (p Permission) Limitable() bool {
 	return p.Known() && (p.ofProjects() || p == RepoManage || p.ofSecrets() || strings.HasPrefix(string(p), "build."))
 }
 
-var scopeForm = regexp.MustCompile(`^[A-Za-z0-9_.][A-Za-z0-9_./+~@-]{0,128}\*?$`)
+var scopeForm = lazyregexp.New(`^[A-Za-z0-9_.][A-Za-z0-9_./+~@-]{0,128}\*?$`)
 
 // Check returns an error if p cannot be granted. custom lists the permissions of an embedder's modules.
 func (p Permission) Check(custom []Permission) error {

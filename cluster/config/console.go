@@ -4,10 +4,10 @@ package config
 
 import (
 	"net/netip"
-	"regexp"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // Console makes the hosts serve the console and the API at https://Name, with an automatic certificate. It is off while Name is
@@ -38,7 +38,7 @@ func (c Console) Ranges() (ranges []netip.Prefix, err error) {
 }
 
 // consoleName matches the DNS names for which a certificate authority issues certificates. Their last label begins with a letter.
-var consoleName = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
+var consoleName = lazyregexp.New(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
 func (c *checker) console() {
 	console := c.l.Console

@@ -10,6 +10,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // Release configures the destinations to which promotions may publish. An API caller can
@@ -61,7 +62,7 @@ func (p *Publisher) UnmarshalRON(v ron.Value) error {
 	return nil
 }
 
-var publisherName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
+var publisherName = lazyregexp.New(`^[a-z0-9][a-z0-9._-]{0,63}$`)
 
 // problem says what is wrong with the publisher; "" if nothing is.
 func (p Publisher) problem() string {

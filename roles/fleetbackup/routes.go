@@ -6,12 +6,12 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
-	"regexp"
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 const apiVersion = "forgeyard.dev/v1"
@@ -135,7 +135,7 @@ func checkFolder(f model.FolderArchive) error {
 	return nil
 }
 
-var identifier = regexp.MustCompile(`^[0-9a-f]{16,64}$`)
+var identifier = lazyregexp.New(`^[0-9a-f]{16,64}$`)
 
 func (s *service) storeFolder(ctx context.Context, in model.FolderArchive) (row, error) {
 	if err := checkFolder(in); err != nil {

@@ -16,9 +16,10 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"sync"
+
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // Names of the files of the authority that signs API certificates. It is separate
@@ -88,7 +89,7 @@ func (a *apiCertificate) reload() error {
 	return nil
 }
 
-var hostName = regexp.MustCompile(`^(?i)[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?(\.[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)*$`)
+var hostName = lazyregexp.New(`^(?i)[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?(\.[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)*$`)
 
 // CheckHost returns an error unless host is a DNS name or an IP address.
 func CheckHost(host string) error {

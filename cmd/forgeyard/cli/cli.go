@@ -60,7 +60,11 @@ func Run(ctx context.Context, io shell.IO, deps Deps, args []string) int {
 }
 
 // New returns the command tree, for documentation and for tests that walk it.
-func New(deps Deps) *cobra.Command { return (&app{&shell.App{IO: shell.System()}}).tree(deps) }
+func New(deps Deps) *cobra.Command {
+	root := (&app{&shell.App{IO: shell.System()}}).tree(deps)
+	foldTexts(root, helpWidth)
+	return root
+}
 
 func (a *app) tree(deps Deps) *cobra.Command {
 	root := &cobra.Command{

@@ -26,7 +26,13 @@ func fitHelp(root *cobra.Command, columns int) {
 	if columns > 0 {
 		width = min(width, columns)
 	}
-	foldTexts(root, width)
+	show := root.HelpFunc()
+	root.SetHelpFunc(func(c *cobra.Command, args []string) {
+		if !isCompletion(c) {
+			c.Long = fold(c.Long, width)
+		}
+		show(c, args)
+	})
 	t := root.UsageTemplate()
 	from := strings.Index(t, "{{if .HasAvailableInheritedFlags}}")
 	to := strings.Index(t, "{{if .HasHelpSubCommands}}")
@@ -37,6 +43,11 @@ func fitHelp(root *cobra.Command, columns int) {
 	// Shorten this line, so that it fits the width even for a nested command.
 	t = strings.Replace(t, "for more information about a command.", "for more about a command.", 1)
 	root.SetUsageTemplate(strings.ReplaceAll(t, ".LocalFlags.FlagUsages", fmt.Sprintf(".LocalFlags.FlagUsagesWrapped %d", width)))
+}
+
+// isCompletion reports whether c is one of cobra's commands for shell completion, whose help has preformatted lines.
+func isCompletion(c *cobra.Command) bool {
+	return strings.HasPrefix(c.CommandPath(), c.Root().Name()+" completion")
 }
 
 // foldTexts wraps the long descriptions of a command and its subcommands.

@@ -11,7 +11,6 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -22,6 +21,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/container/client"
 	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // Image is the result of `image inspect` in Podman and in Docker. Keepers store it as JSON.
@@ -200,7 +200,7 @@ func repository(name string) string {
 	return strings.TrimPrefix(strings.TrimPrefix(name, "docker.io/"), "library/")
 }
 
-var imageID = regexp.MustCompile(`^(sha256:)?[0-9a-f]{64}$`)
+var imageID = lazyregexp.New(`^(sha256:)?[0-9a-f]{64}$`)
 
 // Qualified prefixes an image name that has no registry with docker.io, because Debian's Podman has no default registry.
 func Qualified(image string) string {

@@ -4,11 +4,12 @@ package model
 
 import (
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // Limits of a release.
@@ -22,8 +23,8 @@ const (
 const Checksums = "SHA256SUMS"
 
 var (
-	namePattern    = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
-	versionPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._+-]{0,127}$`)
+	namePattern    = lazyregexp.New(`^[a-z0-9][a-z0-9._-]{0,63}$`)
+	versionPattern = lazyregexp.New(`^[A-Za-z0-9][A-Za-z0-9._+-]{0,127}$`)
 )
 
 // CheckName checks the name of a project, channel or publisher. The parameter "what" says which of these it is, for the error message.

@@ -5,7 +5,6 @@ package model
 import (
 	"cmp"
 	"net/http"
-	"regexp"
 	"strings"
 	"time"
 	"unicode"
@@ -13,6 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // Commit is the Git commit from which a release was made, as stated by whoever created the release.
@@ -25,7 +25,7 @@ type Commit struct {
 	Repository string `json:"repository,omitempty"`
 }
 
-var commitID = regexp.MustCompile(`^([0-9a-f]{40}|[0-9a-f]{64})$`)
+var commitID = lazyregexp.New(`^([0-9a-f]{40}|[0-9a-f]{64})$`)
 
 // Check returns ErrName if a field is not valid. A nil Commit is valid.
 func (c *Commit) Check() error {

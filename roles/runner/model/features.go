@@ -10,9 +10,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // The labels by which agents advertise features.
@@ -148,7 +149,7 @@ func SplitFeatures(labels []string) (own, features []string) {
 	return own, features
 }
 
-var secretName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]{0,127}$`)
+var secretName = lazyregexp.New(`^[A-Za-z_][A-Za-z0-9_]{0,127}$`)
 
 // ValidSecretName reports whether s is a valid name for a secret. The name is used both for an environment variable and for a file.
 func ValidSecretName(s string) bool { return secretName.MatchString(s) }

@@ -4,9 +4,10 @@ package model
 
 import (
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // These reserved labels store a job's Confinement. No user, agent or policy module can set a label that contains "@".
@@ -18,7 +19,7 @@ const (
 // PoolNameRule describes the names that ValidPool takes.
 const PoolNameRule = "use 1 to 48 lower-case letters, digits, '.', '_' and '-', starting with a letter or digit"
 
-var poolName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,47}$`)
+var poolName = lazyregexp.New(`^[a-z0-9][a-z0-9._-]{0,47}$`)
 
 // ValidPool reports whether s may name a pool.
 func ValidPool(s string) bool { return poolName.MatchString(s) }

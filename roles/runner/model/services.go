@@ -5,9 +5,10 @@ package model
 import (
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // MaxServices limits the services of one job.
@@ -27,7 +28,7 @@ func ServiceVariables(service string) (host, port string) {
 	return prefix + "_HOST", prefix + "_PORT"
 }
 
-var serviceName = regexp.MustCompile(`^[a-z][a-z0-9_-]{0,31}$`)
+var serviceName = lazyregexp.New(`^[a-z][a-z0-9_-]{0,31}$`)
 
 func (j JobSpec) validateServices() error {
 	if len(j.Services) > MaxServices {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"regexp"
 	"strings"
 	"time"
 	"unicode"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // Access restricts who may visit an environment. If it has both a password and addresses, either is enough.
@@ -41,7 +41,7 @@ func (a Access) String() string {
 	return "only " + strings.Join(ways, ", or ")
 }
 
-var originPattern = regexp.MustCompile(`(?i)^https?://([a-z0-9.-]{1,253}|\[[0-9a-f:]+\])(:\d{1,5})?/?$`)
+var originPattern = lazyregexp.New(`(?i)^https?://([a-z0-9.-]{1,253}|\[[0-9a-f:]+\])(:\d{1,5})?/?$`)
 
 func (s Settings) checkAccess() error {
 	a := s.Access

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // Backup says where and when an environment is backed up. It is not part of a revision, so a change takes effect
@@ -99,7 +101,7 @@ var (
 	resticVariables = regexp.MustCompile(`^(RESTIC_(PASSWORD|REST_USERNAME|REST_PASSWORD)|` +
 		`AWS_(ACCESS_KEY_ID|SECRET_ACCESS_KEY|SESSION_TOKEN|(DEFAULT_)?REGION)|` +
 		`B2_ACCOUNT_(ID|KEY)|AZURE_(ACCOUNT_(NAME|KEY|SAS)|ENDPOINT_SUFFIX)|(OS|ST)_[A-Z_]{1,40})$`)
-	repositoryPattern = regexp.MustCompile(`^(s3|rest|b2|azure|swift):[[:graph:]]{1,500}$`)
+	repositoryPattern = lazyregexp.New(`^(s3|rest|b2|azure|swift):[[:graph:]]{1,500}$`)
 	// loginInAddress matches credentials in a repository's address. It also finds a password that contains a slash,
 	// which a URL parser would treat as a path.
 	loginInAddress = regexp.MustCompile(`^((?:s3|rest):(?:https?:)?(?://)?)(?:[^/@]*:[^/].*|[^/@]*:/[^/].*|[^/]*)@`)

@@ -4,8 +4,9 @@ package model
 
 import (
 	"fmt"
-	"regexp"
 	"time"
+
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // CommandState is the state of a Command.
@@ -78,7 +79,7 @@ type ExecRequest struct {
 	Term     string   `json:"term,omitempty"` // the value of TERM if there is a terminal; defaults to xterm
 }
 
-var terminalName = regexp.MustCompile(`^[A-Za-z0-9._+-]{0,64}$`)
+var terminalName = lazyregexp.New(`^[A-Za-z0-9._+-]{0,64}$`)
 
 // Validate returns an error if the request is invalid. The error begins with the field's path.
 func (r ExecRequest) Validate() error {

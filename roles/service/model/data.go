@@ -5,8 +5,9 @@ package model
 
 import (
 	"fmt"
-	"regexp"
 	"time"
+
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // Data says where an environment's files are stored, and how they are backed up.
@@ -62,7 +63,7 @@ type RestoreRequest struct {
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
 }
 
-var snapshotID = regexp.MustCompile(`^([0-9a-f]{8,64}|latest)?$`)
+var snapshotID = lazyregexp.New(`^([0-9a-f]{8,64}|latest)?$`)
 
 // Validate returns an error if the request is invalid.
 func (r RestoreRequest) Validate() error {

@@ -11,12 +11,12 @@ import (
 	"maps"
 	"net/http"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // These errors are returned by the routes for domains.
@@ -123,7 +123,7 @@ const (
 	maxStatic  = 32
 )
 
-var domainName = regexp.MustCompile(`^(\*\.)?([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
+var domainName = lazyregexp.New(`^(\*\.)?([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
 // CheckDomain returns an error unless name is a valid domain or a wildcard such as *.example.org.
 func CheckDomain(name string) error {

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
-	"regexp"
 	"strings"
 
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 func (s Service) hasLayout(files []File) bool {
@@ -38,7 +38,7 @@ func (s Service) HasContainerSettings() bool {
 	return s.ShmSize != "" || s.Hostname != "" || s.Init != nil
 }
 
-var validHostname = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.-]{0,61}[A-Za-z0-9])?$`)
+var validHostname = lazyregexp.New(`^[A-Za-z0-9]([A-Za-z0-9.-]{0,61}[A-Za-z0-9])?$`)
 
 func (s Service) checkContainerSettings() error {
 	const needsImage = "%s: it is a setting of containers, and the service has no image"

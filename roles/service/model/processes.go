@@ -7,13 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/crontab"
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // Web is the name of the process that receives the requests.
@@ -65,7 +65,7 @@ const (
 	maxCopies = 64
 )
 
-var processName = regexp.MustCompile(`^[a-z][a-z0-9_-]{0,31}$`)
+var processName = lazyregexp.New(`^[a-z][a-z0-9_-]{0,31}$`)
 
 // HasProcess reports whether the service has a process for its hosts to run, as opposed to consisting only of files.
 func (s Service) HasProcess() bool { return len(s.Run) > 0 || s.Image != "" || len(s.Processes) > 0 }

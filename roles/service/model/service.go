@@ -9,13 +9,13 @@ import (
 	"io/fs"
 	"net/url"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
 
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // These are the defaults of a Service.
@@ -169,7 +169,7 @@ func (s Service) ValidateAlone() error {
 	return within("drain", s.Drain, time.Hour)
 }
 
-var hostHeader = regexp.MustCompile(`^([A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(:[0-9]{1,5})?$`)
+var hostHeader = lazyregexp.New(`^([A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(:[0-9]{1,5})?$`)
 
 // checkHealth checks the health settings of one of the service's processes.
 func (s Service) checkHealth(h Health) error {

@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // Settings says where and how a project's service runs. A change takes effect with the next rollout, except that a
@@ -118,8 +119,8 @@ func (a Amount) parse() (n float64, percent, ok bool) {
 }
 
 var (
-	environmentName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}/[a-z0-9][a-z0-9._-]{0,63}$`)
-	hostName        = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
+	environmentName = lazyregexp.New(`^[a-z0-9][a-z0-9._-]{0,63}/[a-z0-9][a-z0-9._-]{0,63}$`)
+	hostName        = lazyregexp.New(`^[A-Za-z0-9._-]{1,64}$`)
 )
 
 // CheckName returns an error unless name is a valid name for an environment.

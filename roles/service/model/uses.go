@@ -6,8 +6,9 @@ package model
 import (
 	"fmt"
 	"net"
-	"regexp"
 	"strings"
+
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // PrivateAddress stands for each host's own private address in `listen`, as in private:5432.
@@ -22,7 +23,7 @@ const LocalAddress = "198.18.0.1"
 func ListensPrivately(listen string) bool { return strings.HasPrefix(listen, PrivateAddress+":") }
 
 // usedName matches a name that is valid as a host name and, in upper case, as the prefix of a variable.
-var usedName = regexp.MustCompile(`^[a-z]([a-z0-9-]{0,30}[a-z0-9])?$`)
+var usedName = lazyregexp.New(`^[a-z]([a-z0-9-]{0,30}[a-z0-9])?$`)
 
 func usedVariables(name string) (host, port string) {
 	prefix := strings.ToUpper(strings.ReplaceAll(name, "-", "_"))

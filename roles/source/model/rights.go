@@ -10,6 +10,7 @@ import (
 	"github.com/bmatcuk/doublestar/v4"
 
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // Rights defines which agents, secrets and submodules a repository's builds may use, and which releases they may create.
@@ -127,7 +128,7 @@ func (r Rights) MayRelease(ref Ref, defaultBranch, project, channel string) bool
 
 var (
 	repositoryName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]*(/[A-Za-z0-9_.][A-Za-z0-9._-]*)*$`)
-	channelName    = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`) // also used for project names
+	channelName    = lazyregexp.New(`^[a-z0-9][a-z0-9._-]{0,63}$`) // also used for project names
 )
 
 // CheckRepositoryName checks a name that becomes part of a URL or a path at the forge.

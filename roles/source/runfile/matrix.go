@@ -11,6 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
 	"github.com/forgeyard/forgeyard/roles/internal/yamlfile"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // maxCombinations bounds one matrix, as GitHub Actions does.
@@ -287,7 +288,7 @@ func entriesOf(given []ron.Field) (entries [][]setting, err error) {
 	return entries, nil
 }
 
-var matrixKey = regexp.MustCompile(`^[\w-]{1,64}$`)
+var matrixKey = lazyregexp.New(`^[\w-]{1,64}$`)
 
 func settingOf(f ron.Field) (setting, error) {
 	yamlfile.AsText(&f.Value)

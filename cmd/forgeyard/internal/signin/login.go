@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"regexp"
 	"strings"
 
 	"golang.org/x/oauth2"
@@ -18,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/access/token"
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // terminal identifies the `forgeyard login` process that started a sign-in. It is zero if the sign-in started in the browser.
@@ -26,7 +26,7 @@ type terminal struct {
 	Port      int    `json:"port,omitempty"` // Port is a loopback port on the browser's machine, or 0 if the user pastes the code.
 }
 
-var challengeForm = regexp.MustCompile(`^[A-Za-z0-9_-]{43}$`)
+var challengeForm = lazyregexp.New(`^[A-Za-z0-9_-]{43}$`)
 
 func terminalOf(q url.Values) (t terminal, err error) {
 	t.Challenge = q.Get("challenge")

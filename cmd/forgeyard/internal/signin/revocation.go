@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/credentials"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -140,7 +141,7 @@ func (s *Sessions) revocation(id, name string) model.SessionRevocation {
 	return model.SessionRevocation{APIVersion: apiVersion, Kind: "SessionRevocation", ID: id, Name: name, At: s.cfg.Now().UTC()}
 }
 
-var sessionIDForm = regexp.MustCompile(`^[A-Z2-7]{26}$`)
+var sessionIDForm = lazyregexp.New(`^[A-Z2-7]{26}$`)
 
 func (s *Sessions) revoke(w http.ResponseWriter, r *http.Request) (_ int, doc model.SessionRevocation, err error) {
 	var in model.SessionRevokeRequest

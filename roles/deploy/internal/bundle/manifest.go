@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // These constants are the limits of a bundle. Sizes are in bytes.
@@ -110,9 +112,9 @@ func (m Manifest) Names() []string {
 
 var (
 	namePattern   = regexp.MustCompile(`^[a-z][a-z0-9_-]*(\.[a-z0-9][a-z0-9_-]*)+$`)
-	digestPattern = regexp.MustCompile(`^sha256:[0-9a-f]{64}$`)
-	sourcePattern = regexp.MustCompile(`^([0-9a-f]{40}|[0-9a-f]{64})$`)
-	labelPattern  = regexp.MustCompile(`^[ -~]{1,256}$`)
+	digestPattern = lazyregexp.New(`^sha256:[0-9a-f]{64}$`)
+	sourcePattern = lazyregexp.New(`^([0-9a-f]{40}|[0-9a-f]{64})$`)
+	labelPattern  = lazyregexp.New(`^[ -~]{1,256}$`)
 )
 
 // CheckName returns an error if name is not a valid module name.

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -16,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/outcome"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 const promotionSQL = `
@@ -69,7 +69,7 @@ func (a api) waiting(p model.Promotion, global bool) string {
 	return ""
 }
 
-var idPrefix = regexp.MustCompile(`^[0-9A-Z]{1,26}$`)
+var idPrefix = lazyregexp.New(`^[0-9A-Z]{1,26}$`)
 
 // promotion reads the promotion whose id starts with the given prefix.
 func (a api) promotion(ctx context.Context, given string) (model.Promotion, error) {

@@ -13,13 +13,13 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
@@ -50,7 +50,7 @@ const (
 	maxRefName  = 1024 // in bytes; a ref with a longer name is not built, because the name does not fit into a database index
 )
 
-var objectID = regexp.MustCompile(`^[0-9a-f]{40}$`)
+var objectID = lazyregexp.New(`^[0-9a-f]{40}$`)
 
 // IsCommitID reports whether text has the form of a commit's id.
 func IsCommitID(text string) bool { return objectID.MatchString(text) }

@@ -9,16 +9,16 @@ package plan
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
-var imageDigest = regexp.MustCompile(`^sha(256|512):[0-9a-f]{64,128}$`)
+var imageDigest = lazyregexp.New(`^sha(256|512):[0-9a-f]{64,128}$`)
 
 // rolloutPlanner advances one environment's rollouts in memory, and collects the changes that must be written to the database.
 type rolloutPlanner struct {

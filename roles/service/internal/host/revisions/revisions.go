@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"regexp"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
@@ -17,9 +16,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/staging"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
-var revisionID = regexp.MustCompile(`^[0-9a-f]{64}$`)
+var revisionID = lazyregexp.New(`^[0-9a-f]{64}$`)
 
 // Machine is a host's disk and container runtime. Its methods are called concurrently.
 type Machine interface {

@@ -11,7 +11,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"time"
 
@@ -23,9 +22,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
-var instanceID = regexp.MustCompile(`^[0-9A-Z]{26}$`)
+var instanceID = lazyregexp.New(`^[0-9A-Z]{26}$`)
 
 // Files is the folder in which an operator writes secrets by hand, as PROJECT/NAME/SECRET.
 type Files string

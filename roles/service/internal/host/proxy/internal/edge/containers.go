@@ -6,13 +6,14 @@ package edge
 import (
 	"net"
 	"net/netip"
-	"regexp"
 	"sync"
 	"time"
+
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // bridgeName matches the interfaces that Podman and Docker create for their networks.
-var bridgeName = regexp.MustCompile(`^((cni-)?podman\d+|docker\d+|br-[0-9a-f]{12})$`)
+var bridgeName = lazyregexp.New(`^((cni-)?podman\d+|docker\d+|br-[0-9a-f]{12})$`)
 
 // bridges caches the address ranges of the container bridge interfaces.
 type bridges struct {

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"regexp"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -15,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // Sites handles requests on the host's HTTP and HTTPS ports, which all domains share.
@@ -85,7 +85,7 @@ func (ss *Sites) tlsConfig() *tls.Config {
 
 const challengePath = "/.well-known/acme-challenge/"
 
-var challengeToken = regexp.MustCompile(`^[A-Za-z0-9_-]{1,256}$`)
+var challengeToken = lazyregexp.New(`^[A-Za-z0-9_-]{1,256}$`)
 
 func (ss *Sites) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	if req.URL.Path == model.ReadyPath {
