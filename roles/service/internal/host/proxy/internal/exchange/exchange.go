@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -144,6 +145,10 @@ func (x *Exchange) WriteHeader(status int) {
 	} else {
 		delete(h, "Connection") // HTTP/2 forbids this header, and net/http removes it only from the final response
 	}
+	if status == http.StatusContinue && x.upload != nil {
+		x.upload.invited.Do(func() { x.ResponseWriter.WriteHeader(status) })
+		return
+	}
 	x.ResponseWriter.WriteHeader(status)
 }
 
@@ -177,6 +182,9 @@ type upload struct {
 	body    io.Reader
 	ended   atomic.Bool
 	endedAt time.Time // valid once ended is set
+	// invited ensures that the client gets one 100 Continue. net/http sends its own when the body is first read,
+	// which can happen before the service's is passed on.
+	invited sync.Once
 }
 
 func (u *upload) Read(p []byte) (int, error) {
@@ -184,6 +192,7 @@ func (u *upload) Read(p []byte) (int, error) {
 	if u.ended.Load() {
 		return 0, io.EOF
 	}
+	u.invited.Do(func() {})
 	n, err := u.body.Read(p)
 	if err == io.EOF {
 		u.endedAt = time.Now()
