@@ -62,6 +62,7 @@ var moduleFolders = []string{
 	"maintenance",
 	"variables",
 	"console",
+	"digests",
 }
 
 // Modules lists this binary's migration modules, in the order in which they are applied.

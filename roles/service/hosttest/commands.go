@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 
 	hostprocess "github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -33,9 +34,27 @@ func (h *Host) RunsTasks(environment string) int {
 // same map counts its `before` commands under another key.
 func tasksOf(environment string) string { return "tasks of " + environment }
 
-// LoadImage resolves an image name to a different digest on each host, as if the tag had moved between the pulls.
+// MoveTag sets the digest to which the host resolves an image's name. An empty digest deletes the tag.
+func (h *Host) MoveTag(image, digest string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.tags[image] = digest
+}
+
+// LoadImage resolves a tag that MoveTag has not set to a different digest on each host, as if it had moved between the pulls.
 func (m *machine) LoadImage(_ context.Context, i hostprocess.Image) (string, error) {
-	if i.Name != "" && i.Digest == "" {
+	m.host.mu.Lock()
+	tagged, moved := m.host.tags[i.Name]
+	m.host.mu.Unlock()
+	switch _, named, pinned := strings.Cut(i.Name, "@"); {
+	case i.Name == "" || i.Digest != "":
+	case pinned:
+		i.Digest = named
+	case moved && tagged == "":
+		return "", fmt.Errorf("image: %s: manifest unknown", i.Name)
+	case moved:
+		i.Digest = tagged
+	default:
 		i.Digest = fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(m.host.Name+i.Name)))
 	}
 	return i.Digest, os.MkdirAll(i.Records, 0o700)

@@ -11,6 +11,7 @@
 //
 //	exit-at-start    exits with 1 before it listens
 //	never-healthy    answers 503 to health probes
+//	host=NAME        answers 400 unless the Host header begins with that name
 //	answer-500       answers 500 to all other requests
 //	answer-after=D   takes so long to answer all other requests
 //	die-after=2s     exits with 1 after that time
@@ -80,12 +81,13 @@ type Host struct {
 	machine  *machine // the machine of the current boot
 	ran      []string
 	diskFull bool
-	befores  map[string]int // the number of running `before` commands, by environment
+	tags     map[string]string // the digests that MoveTag has set, by the image's name
+	befores  map[string]int    // the number of running `before` commands, by environment
 }
 
 // Start starts a host's keeper and link. The caller must Stop it before the bubble ends.
 func Start(t testing.TB, cfg Config) *Host {
-	h := &Host{Name: cfg.Identity.Subject().ID, t: t, cfg: cfg, befores: map[string]int{}}
+	h := &Host{Name: cfg.Identity.Subject().ID, t: t, cfg: cfg, befores: map[string]int{}, tags: map[string]string{}}
 	h.StartKeeper()
 	h.StartLink()
 	return h

@@ -248,6 +248,8 @@ func (m *machine) RoundTrip(req *http.Request) (*http.Response, error) {
 		case <-p.gone:
 			return nil, syscall.ECONNRESET
 		}
+	case !strings.HasPrefix(req.Host, p.program["host"]):
+		w.WriteHeader(http.StatusBadRequest)
 	case isProbe && p.has("never-healthy"):
 		w.WriteHeader(http.StatusServiceUnavailable)
 	case !isProbe && p.has("answer-after"):

@@ -63,6 +63,7 @@ func askEnvironments(w *world) {
 	conclude(must(c.AbortRollout(ctx, request(model.Restart, "")))(w).ID)
 	conclude(must(c.ChangeVariables(ctx, "", name, model.VariableRequest{Set: map[string]string{"LOG_LEVEL": "debug"}, EndWatch: true}))(w).Rollout.ID)
 	w.ok(c.Variables(ctx, name))
+	w.ok(c.LookUpImage(ctx, name, model.ImageLookupRequest{ID: "1", Image: "registry.test/shop:1"}))
 	w.ok(c.Environments(ctx))
 	w.ok(c.BeginEnvironmentMaintenance(ctx, name, model.MaintenanceRequest{Page: "<p>Back soon", Allow: []string{"203.0.113.7"}, Reason: "a move"}))
 	w.ok(c.EndEnvironmentMaintenance(ctx, name))

@@ -61,7 +61,7 @@ func (w *world) scoped(c *checker, next http.RoundTripper) scoped {
 	return scoped{c, next,
 		// These scopes are prefixes of the insider token's, and must not match them.
 		bearer{w.token("outsider", limitedTo("acme/sho", "ap", "shop/prod")...), next},
-		bearer{w.token("insider", limitedTo("acme/shop", "app/*", "shop/production")...), next},
+		bearer{w.token("insider", append(limitedTo("acme/shop", "app/*", "shop/production"), access.ReleaseCreate+":shop/*")...), next},
 	}
 }
 

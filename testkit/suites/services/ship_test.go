@@ -147,7 +147,6 @@ func TestShipExitsWithZeroOnlyAfterTheWatch(t *testing.T) {
 
 		ci.exits(1, "exit-at-start: started", w.shipping("run: [serve, exit-at-start]"+probed)...)
 		ci.exits(1, "exists with other files", w.shipping(good, "--version", live.Live.Version)...)
-		ci.exits(cli.ExitUsage, "no version can be derived", w.shipping(good, "--image", "127.0.0.1:5000/shop:latest")...)
 
 		t.Log("env deploy")
 		ci.exits(0, "the watch continues", "env", "deploy", production, w.release(good), "--wait")

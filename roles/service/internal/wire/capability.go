@@ -58,6 +58,9 @@ const (
 	CanImageHealth  Capability = "image-health"   // the keeper supports health.command and health.front_page
 	CanCacheControl Capability = "cache-control"
 	CanConsole      Capability = "console" // the keeper can serve the console's public domain name (ConsoleSite)
+
+	CanLookUp Capability = "image-lookup"   // the keeper answers an ImageLookup
+	CanVisit  Capability = "visitor-probes" // the keeper obeys Revision.Visitor
 )
 
 // feature4 lists the capabilities that feature version 4 (0.4.0) added.
@@ -80,9 +83,12 @@ var feature9 = []Capability{CanOwnCopy, CanCompress, CanRules}
 // feature10 lists the capabilities that feature version 10 (0.10.0) added.
 var feature10 = []Capability{CanPreflight, CanImageHealth, CanCacheControl, CanConsole}
 
+// feature11 lists the capabilities that feature version 11 added.
+var feature11 = []Capability{CanLookUp, CanVisit}
+
 // Capabilities lists the features that the keeper in this binary supports.
 func Capabilities() []Capability {
-	return slices.Concat(feature4, feature5, feature6, feature7, feature9, feature10)
+	return slices.Concat(feature4, feature5, feature6, feature7, feature9, feature10, feature11)
 }
 
 // Feature returns the minimum feature version for using this capability. Below that version, some
@@ -101,6 +107,8 @@ func (c Capability) Feature() fsm.FeatureVersion {
 		return fsm.Feature9
 	case slices.Contains(feature10, c):
 		return fsm.Feature10
+	case slices.Contains(feature11, c):
+		return fsm.Feature11
 	}
 	return fsm.LatestFeature()
 }

@@ -5,7 +5,7 @@ package wire
 
 import "github.com/forgeyard/forgeyard/roles/service/model"
 
-// Request is a LogRequest, a SecretCheck or a StreamRequest.
+// Request is a LogRequest, a SecretCheck, an ImageLookup or a StreamRequest.
 type Request interface {
 	// Encode returns the request in its wire format, addressed to the given environment.
 	Encode(environment string) EncodedRequest
@@ -41,6 +41,18 @@ func (r StreamRequest) Encode(environment string) EncodedRequest {
 	return EncodedRequest{Environment: environment, Stream: &r}
 }
 
+// ImageLookup asks a host to pull an image. A pull can take minutes, so the daemon repeats the request with the same ID while the answer has More set.
+// The last answer has the digest in Text, or the pull's failure in Note.
+type ImageLookup struct {
+	ID    string `json:"id"`
+	Image string `json:"image"`
+}
+
+// Encode implements Request.
+func (r ImageLookup) Encode(environment string) EncodedRequest {
+	return EncodedRequest{Environment: environment, Lookup: &r}
+}
+
 // EncodedRequest is the wire format of a Request, which released versions of Forgeyard depend on: JSON for a host, and CBOR between daemons.
 type EncodedRequest struct {
 	Environment string          `json:"environment" cbor:"Environment"`
@@ -49,6 +61,7 @@ type EncodedRequest struct {
 	After       string          `json:"after,omitempty" cbor:"After,omitempty"`
 	Query       *model.LogQuery `json:"query,omitempty" cbor:"Query,omitempty"`
 	Stream      *StreamRequest  `json:"stream,omitempty" cbor:"Stream,omitempty"`
+	Lookup      *ImageLookup    `json:"lookup,omitempty" cbor:"Lookup,omitempty"`
 }
 
 // Decode returns the request that was encoded.
@@ -56,6 +69,8 @@ func (e EncodedRequest) Decode() Request {
 	switch {
 	case e.Stream != nil:
 		return *e.Stream
+	case e.Lookup != nil:
+		return *e.Lookup
 	case len(e.Secrets) > 0:
 		return SecretCheck{Names: e.Secrets}
 	}

@@ -207,6 +207,9 @@ type Report struct {
 	Warning  string `json:"warning,omitempty"` // the texts of Warnings, joined
 	Before   string `json:"before,omitempty"`  // the rollout whose `before` command is running
 
+	// ServingImage is the name and digest of the serving instance's image, if that comes from a registry.
+	ServingImage string `json:"serving_image,omitempty"`
+
 	// Warnings lists problems of the running service that are not severe enough to make it unhealthy. Use
 	// Warn and WarningOf instead of accessing it directly, to stay compatible with Forgeyard 0.9.0 and older.
 	Warnings []Warning `json:"warnings,omitempty"`

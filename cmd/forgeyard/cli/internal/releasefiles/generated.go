@@ -60,7 +60,7 @@ func (s *Shipment) complete(text []byte, described service.Service, from Sources
 				offered.Within = live.Health.Within
 			}
 		}
-		if described.Init != nil && !*described.Init {
+		if from.NoHealthcheck || described.Init != nil && !*described.Init {
 			offered.Command = nil
 		}
 		added.Health = s.chooseHealth(offered, web.Protocol != service.ProtocolTCP && (len(settings.Domains) > 0 || live.Health.ChecksFrontPage()))
@@ -79,6 +79,7 @@ func (s *Shipment) chooseHealth(offered service.Health, hasPages bool) service.H
 		s.note("warning: any answer counts as healthy until the fleet has feature version 10; see: forgeyard cluster versions")
 	case offered.Command != nil:
 		s.note("it is healthy once its HEALTHCHECK succeeds (health.command): %.200s", strings.Join(*offered.Command, " "))
+		s.UsesHealthcheck = true
 		return offered
 	default:
 		s.note("it is healthy once / answers with a status below 500 (health.front_page)")
@@ -132,8 +133,9 @@ func listPorts(ports []int) string {
 type healthcheck struct {
 	Shell       []string
 	Healthcheck struct {
-		Test                 []string
-		Timeout, StartPeriod time.Duration
+		Test                           []string
+		Interval, Timeout, StartPeriod time.Duration
+		Retries                        int
 	}
 }
 
@@ -160,11 +162,29 @@ func (c healthcheck) health() (h service.Health) {
 	default:
 		h.Command = &[]string{"/bin/sh", "-c", strings.Join(check.Test[1:], " ")}
 	}
-	if check.StartPeriod > 0 {
-		h.Within = service.Duration(min(check.StartPeriod, time.Hour-service.DefaultWithin) + service.DefaultWithin)
+	if within := c.startTime(); within > service.DefaultWithin {
+		h.Within = service.Duration(within)
 	}
-	if check.Timeout > 30*time.Second {
+	if check.Timeout > dockerTimeout {
 		h.Timeout = service.Duration(min(check.Timeout, time.Hour))
 	}
 	return h
+}
+
+// These are Docker's defaults for a HEALTHCHECK.
+const dockerInterval, dockerTimeout, dockerRetries = 30 * time.Second, 30 * time.Second, 3
+
+// startTime returns how long a container may take to pass its HEALTHCHECK, up to the limit of health.within. Docker gives up
+// when all retries after the start period have failed, and each may take its interval and its timeout.
+func (c healthcheck) startTime() time.Duration {
+	const limit, maxRetries = time.Hour, 1 << 20 // The product of these cannot overflow.
+	bounded := func(d, otherwise time.Duration) time.Duration { return cmp.Or(min(max(d, 0), limit), otherwise) }
+	check := c.Healthcheck
+	start, timeout := bounded(check.StartPeriod, 0), bounded(check.Timeout, dockerTimeout)
+	retries := cmp.Or(min(max(check.Retries, 0), maxRetries), dockerRetries)
+	retrying := time.Duration(retries) * (bounded(check.Interval, dockerInterval) + timeout)
+	if start > 0 { // A run that begins within the start period does not count either.
+		retrying += timeout
+	}
+	return min(start+max(retrying, service.DefaultWithin), limit)
 }

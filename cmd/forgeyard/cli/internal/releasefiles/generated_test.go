@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -33,8 +34,8 @@ func TestPortAndHealthAreAddedOnlyIfTheServiceFileOmitsThem(t *testing.T) {
 		want         string
 	}{
 		"no file":               {"", "", nil, "port: 3000\n" + frontPage},
-		"HEALTHCHECK":           {"", check, nil, "port: 3000\nhealth: {command: [/bin/sh, -c, \"test $A > 'b'\"], within: 90s}"},
-		"HEALTHCHECK as a list": {"", `"Healthcheck": {"Test": ["CMD", "/app", "true"]}`, nil, "port: 3000\nhealth: {command: [/app, 'true']}"},
+		"HEALTHCHECK":           {"", check, nil, "port: 3000\nhealth: {command: [/bin/sh, -c, \"test $A > 'b'\"], within: 4m}"},
+		"HEALTHCHECK as a list": {"", `"Healthcheck": {"Test": ["CMD", "/app", "true"]}`, nil, "port: 3000\nhealth: {command: [/app, 'true'], within: 3m}"},
 		"HEALTHCHECK NONE":      {"", `"Healthcheck": {"Test": ["NONE"]}`, generated, "port: 80\n" + frontPage},
 		"always a file":         {"drain: 1s", check, nil, "drain: 1s\nport: 3000"},
 		"live on $PORT":         {"drain: 1s", "", &model.LiveService{Image: "image"}, "drain: 1s"},
@@ -79,4 +80,36 @@ func TestImageArchiveIsReadWithoutATemporaryCopy(t *testing.T) {
 	_, name, _ := strings.Cut(blobName("layer"), "/")
 	source, _, _ := s.Files[s.index("image/"+name)].content.(*io.SectionReader).Outer()
 	require.Same(t, s.spool.archive, source)
+}
+
+func TestHealthcheckGetsAtLeastTheTimeThatDockerGivesIt(t *testing.T) {
+	for fields, want := range map[string]time.Duration{
+		``:                                       3 * time.Minute,
+		`"Interval": 10000000000, "Retries": 12`: 8 * time.Minute,
+		`"Interval": 300000000000, "Timeout": 3000000000`:                                        909 * time.Second,
+		`"Interval": 1000000000, "Timeout": 1000000000`:                                          time.Minute,
+		`"StartPeriod": 600000000000, "Retries": 1`:                                              690 * time.Second,
+		`"Interval": -1, "Retries": -1, "StartPeriod": -1`:                                       3 * time.Minute,
+		`"Interval": 9223372036854775807, "Timeout": 9223372036854775807, "Retries": 2147483647`: time.Hour,
+	} {
+		check, err := readHealthcheck(inMemory("", []byte(`{"config": {"Healthcheck": {`+fields+`}}}`)))
+		require.NoError(t, err)
+		require.Equal(t, want, check.startTime(), fields)
+	}
+}
+
+func TestPinChangesOnlyTheImageOfAServiceFile(t *testing.T) {
+	digest := "sha256:" + strings.Repeat("a", 64)
+	for _, text := range []string{
+		"image: shop:1\nport: 80", "\ufeff---\r\nimage: 'shop:1' # old\r\nport: 80\r\n...\r\n", `{"image": "shop:1", "port": 80}`,
+		"image: &i shop:1\nx-copy: *i\nport: 80", "x-i: &i shop:1\nimage: *i\nport: 80", "x-a: &a {image: 'shop:1', port: 80}\n<<: *a",
+	} {
+		s := Shipment{Pulled: "shop:1", serviceFile: "service.yaml", Files: []File{inMemory("service.yaml", []byte(text))}}
+		require.NoError(t, s.Pin(digest), text)
+		pinned, err := s.Files[0].read()
+		require.NoError(t, err)
+		got, err := servicefile.ReadService("service.yaml", strings.NewReader(string(pinned)), service.Service.ValidateAlone)
+		require.NoError(t, err, text)
+		require.Equal(t, service.Service{Image: "shop:1@" + digest, Port: 80}, got, text)
+	}
 }

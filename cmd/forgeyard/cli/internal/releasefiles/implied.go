@@ -49,11 +49,12 @@ func writtenAt(path string) time.Time {
 // position in deployed. If i is not listed, for example because its release was pruned, its file's modification time is used instead.
 func (i ImpliedImage) ReplacedBy(deployed []model.DeployedImage) string {
 	live := slices.IndexFunc(deployed, func(d model.DeployedImage) bool { return d.Live })
-	// With --keep-image, the ID is the image's registry name followed by "@" and its digest.
-	if live < 0 || strings.HasPrefix(deployed[live].ID, i.id+"@") {
+	// A tag stands for each digest that it has had.
+	same := func(d model.DeployedImage) bool { return d.ID == i.id || strings.HasPrefix(d.ID, i.id+"@") }
+	if live < 0 || same(deployed[live]) {
 		return ""
 	}
-	own := slices.IndexFunc(deployed, func(d model.DeployedImage) bool { return d.ID == i.id })
+	own := slices.IndexFunc(deployed, same)
 	if own > live || own < 0 && !i.written.IsZero() && i.written.Before(deployed[live].Since) {
 		return deployed[live].Version
 	}

@@ -82,13 +82,18 @@ func findLocal(ctx context.Context, name string, programs []Origin) (image local
 
 // pull pulls an image from a registry with the user's credentials, and returns which of Docker and Podman
 // succeeded. They keep separate credentials, so pull tries each in turn unless the user has chosen one.
-func pull(ctx context.Context, name string, chosen Origin) (Origin, error) {
+func pull(ctx context.Context, name, platform string, chosen Origin) (Origin, error) {
+	args := []string{"pull", "--quiet"}
+	if platform != "" {
+		args = append(args, "--platform", platform)
+	}
+	args = append(args, "--", name)
 	var refusals []string
 	for _, program := range []Origin{Docker, Podman} {
 		if chosen != "" && chosen != program {
 			continue
 		}
-		_, err := run(ctx, program, "pull", "--quiet", "--", name)
+		_, err := run(ctx, program, args...)
 		if err == nil {
 			return program, nil
 		}

@@ -53,8 +53,11 @@ type Sources struct {
 	Generate bool // the service's file is generated from the image
 	Port     int  // the port for a generated service file; 0 means the live service's port, or else the image's exposed port
 
-	Pull bool       // whether to pull the image from its registry to this machine, and upload it from here
-	Keep *KeptImage // an earlier release's image to reuse instead of Image; may be nil
+	NoHealthcheck bool // whether to ignore the image's HEALTHCHECK
+
+	Pull     bool       // whether to pull the image from its registry to this machine, and upload it from here
+	Platform string     // the platform that Pull fetches, such as linux/arm64; "" means this machine's
+	Keep     *KeptImage // an earlier release's image to reuse instead of Image; may be nil
 }
 
 // Shipment collects the content of a new release. To use it, set the field To, call the methods Gather
@@ -70,7 +73,10 @@ type Shipment struct {
 	Notes []string
 	// Implied describes the image if it comes from the service file and not from --image. Otherwise it is nil.
 	Implied *ImpliedImage
+	// UsesHealthcheck is true if health.command was not in the service file, and comes from an image's HEALTHCHECK.
+	UsesHealthcheck bool
 
+	serviceFile string // the name of the service file in the release
 	exposed     []int
 	healthcheck healthcheck
 	imageID     *artifact.Digest       // the image's ID; nil if the fleet records no ID for this image
@@ -121,6 +127,7 @@ func (s *Shipment) besideImage(files []model.File) []model.File {
 // Gather reads the files for the release, and checks that an environment with the given settings could run it.
 func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, settings service.Settings) (err error) {
 	name := cmp.Or(settings.Service, service.DefaultServiceFile)
+	s.serviceFile = name
 	from.Service = cmp.Or(from.Service, name)
 	text := []byte("image: " + imageFolder + "\n")
 	if !from.Generate {
@@ -187,7 +194,7 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 		return err
 	}
 	if from.Pull {
-		if from.From, err = pull(ctx, source, from.From); ctx.Err() != nil {
+		if from.From, err = pull(ctx, source, from.Platform, from.From); ctx.Err() != nil {
 			return ctx.Err()
 		} else if err != nil {
 			return err
@@ -212,6 +219,19 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 	}
 	s.Implied = s.impliedImage(from, source)
 	_, err = read(service.Service.ValidateAlone)
+	return err
+}
+
+// Pin adds a digest to the name of the image that the hosts pull. That changes the result of Version.
+func (s *Shipment) Pin(digest string) error {
+	file := &s.Files[s.index(s.serviceFile)]
+	text, err := file.read()
+	if err == nil {
+		text, err = withImage(text, s.Pulled+"@"+digest)
+	}
+	if err == nil {
+		*file = inMemory(s.serviceFile, text)
+	}
 	return err
 }
 
@@ -242,6 +262,9 @@ func (s *Shipment) locateImage(from Sources, written string) (field, source stri
 	isFolder := fs.ValidPath(folder) && folder != "." && !strings.ContainsAny(folder, ":@")
 	beside := filepath.Join(filepath.Dir(from.Service), folder)
 	switch {
+	case from.Keep != nil && from.Keep.Pulled && strings.HasPrefix(from.Keep.Image, written+"@"): // The caller adds the digest with Pin.
+		s.Pulled = written
+		return written, "", nil
 	case from.Keep != nil:
 		return from.Keep.Image, "", nil
 	case source != "":
@@ -338,6 +361,7 @@ func withImage(text []byte, image string) ([]byte, error) {
 	top, value := doc.Content[0], &yaml.Node{Kind: yaml.ScalarNode, Style: yaml.DoubleQuotedStyle, Value: image}
 	for i := 0; i+1 < len(top.Content); i += 2 {
 		if top.Content[i].Value == "image" {
+			value.Anchor = top.Content[i+1].Anchor
 			top.Content[i+1] = value
 			return yaml.Marshal(&doc)
 		}

@@ -35,6 +35,7 @@ type shipper struct {
 	keptVersion      string          // the version whose image --keep-image takes
 	daemonChecks     bool            // whether the fleet accepts a model.Shipment
 	noDeploy         bool
+	usesHealthcheck  bool // whether the release's health.command comes from the image
 	keepImage, yes   bool
 	absent           *int
 	dropVolumes      *[]string
@@ -125,6 +126,7 @@ func (a *app) shipCommand() *cobra.Command {
 	f.StringVar((*string)(&sources.From), "from", "", "where to find the image, if its name is ambiguous: "+strings.Join(origins, "|"))
 	f.BoolVar(&sources.Pull, "pull", false, "fetch a registry's image with this machine's Docker or Podman and its login, and upload it")
 	f.BoolVar(&s.keepImage, "keep-image", false, "release a changed service.yaml with the image that is live")
+	f.BoolVar(&sources.NoHealthcheck, noHealthcheckFlag, false, "ignore the image's HEALTHCHECK; with a domain, the front page is checked instead")
 	f.StringArrayVar(&sources.Files, "file", nil, "add a file or a directory's contents: PATH[=NAME]; repeat it for more")
 	f.StringVar(&sources.Service, "service", "", "the service's `file` (default: service.yaml, or what the environment names)")
 	f.StringSliceVar(&s.domains, "domain", nil, "create the environment with this `name` unless it exists, and wait for HTTPS; repeat it for more")
@@ -164,7 +166,7 @@ func (s *shipper) ship(c *cobra.Command, sources releasefiles.Sources) error {
 	if sources.Port != 0 && !sources.Generate {
 		return shell.Usagef("set port in service.yaml instead", "--port is only for an --image that has always been shipped without a service.yaml")
 	}
-	created, err := s.release(ctx, sources, wanted.Settings)
+	created, err := s.release(ctx, sources, wanted)
 	if err == nil && existing != nil {
 		err = s.confirmLoss(ctx, *existing, wanted.Settings)
 	}
@@ -190,7 +192,7 @@ func (s *shipper) ship(c *cobra.Command, sources releasefiles.Sources) error {
 		return s.explainDenial(err)
 	}
 	if err := s.printWatched(c, r, func() error { return s.confirm(ctx) }); err != nil {
-		return err
+		return s.explainHealthcheck(err)
 	}
 	if s.fromFile != nil && len(s.fromFile.Removes) > 0 {
 		if err := s.removeProtections(ctx); err != nil {

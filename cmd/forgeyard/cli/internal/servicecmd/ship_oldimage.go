@@ -53,6 +53,9 @@ func (s *shipper) commandLine(from releasefiles.Sources) string {
 			words = append(words, "--"+name, s.flagValue(name))
 		}
 	}
+	if from.NoHealthcheck {
+		words = append(words, "--"+noHealthcheckFlag)
+	}
 	for _, file := range from.Files {
 		words = append(words, "--file", render.Path(file))
 	}

@@ -5,8 +5,6 @@ package servicecmd
 import (
 	"cmp"
 	"context"
-	"path"
-	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
@@ -14,7 +12,6 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
-	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // readPlan asks the fleet which of the release's files it already has. It fails if the commit must not be deployed.
@@ -38,7 +35,7 @@ func (s *shipper) readPlan(ctx context.Context) (plan release.ShipmentPlan, err 
 }
 
 // release returns the release for the given files, and creates it if it does not exist. It also sets the shipper's version.
-func (s *shipper) release(ctx context.Context, sources releasefiles.Sources, settings model.Settings) (release.Release, error) {
+func (s *shipper) release(ctx context.Context, sources releasefiles.Sources, settings target) (release.Release, error) {
 	plan, err := s.readPlan(ctx)
 	if err != nil {
 		return release.Release{}, err
@@ -48,6 +45,11 @@ func (s *shipper) release(ctx context.Context, sources releasefiles.Sources, set
 	}
 	if s.keepImage {
 		if sources.Keep, err = s.liveImage(ctx, plan.Live); err != nil {
+			return release.Release{}, err
+		}
+	}
+	if sources.Pull {
+		if sources.Platform, err = s.hostPlatform(ctx, settings); err != nil {
 			return release.Release{}, err
 		}
 	}
@@ -62,7 +64,7 @@ func (s *shipper) release(ctx context.Context, sources releasefiles.Sources, set
 	return r, err
 }
 
-func (s *shipper) releaseWith(ctx context.Context, plan release.ShipmentPlan, from releasefiles.Sources, to model.Settings) (r release.Release, err error) {
+func (s *shipper) releaseWith(ctx context.Context, plan release.ShipmentPlan, from releasefiles.Sources, to target) (r release.Release, err error) {
 	shipment := releasefiles.Shipment{To: &releasefiles.Uploader{Plan: plan, Meter: &releasefiles.Meter{App: s.App}}}
 	defer shipment.Close()
 	// This error matters only if the release must be uploaded. If it already exists, the command just waits for its rollout.
@@ -70,7 +72,7 @@ func (s *shipper) releaseWith(ctx context.Context, plan release.ShipmentPlan, fr
 	if obstacle == nil {
 		shipment.To.Client, obstacle = s.Client(ctx)
 	}
-	if err := shipment.Gather(ctx, s.App, from, to); err != nil {
+	if err := shipment.Gather(ctx, s.App, from, to.Settings); err != nil {
 		return r, err
 	}
 	if err := s.checkImplied(shipment.Implied, plan.Images, from); err != nil {
@@ -82,9 +84,11 @@ func (s *shipper) releaseWith(ctx context.Context, plan release.ShipmentPlan, fr
 	for _, note := range shipment.Notes {
 		s.progress("%s", note)
 	}
-	if s.givenVersion == "" && strings.HasSuffix(path.Base(shipment.Pulled), ":latest") {
-		return r, shell.Usagef("use a tag for each build or a digest, or give each build a --version",
-			"the name %s does not change with its image, so no version can be derived from it", shipment.Pulled)
+	s.usesHealthcheck = shipment.UsesHealthcheck
+	if err := s.pinTag(ctx, &shipment, from.Keep, to); refusedAs(err, access.ErrDenied) && obstacle != nil {
+		return r, obstacle // It names all the permissions that are missing.
+	} else if err != nil {
+		return r, err
 	}
 	s.version = cmp.Or(s.givenVersion, shipment.Version())
 	if from.Keep != nil && !s.noDeploy {
@@ -127,6 +131,12 @@ func (s *shipper) existingRelease(ctx context.Context, shipment *releasefiles.Sh
 	if err != nil {
 		return r, err
 	}
+	if !shipment.Matches(r) && isTag(shipment.Pulled) && !s.keepImage {
+		return r, release.ErrExists.Because("release %s %s exists with other files, or the tag of %s has moved since", s.project, s.version, shipment.Pulled).
+			Hinted("a release never changes; choose a new --version, or leave the flag out. "+
+				"To deploy the existing release:\n  forgeyard env deploy %s %s --wait-for-watch",
+				s.environment, s.version)
+	}
 	if !shipment.Matches(r) {
 		return r, release.ErrExists.Because("release %s %s exists with other files", s.project, s.version).
 			Hinted("a release never changes; choose a new --version, or leave the flag out")
@@ -139,9 +149,6 @@ func (s *shipper) existingRelease(ctx context.Context, shipment *releasefiles.Sh
 		}
 	}
 	s.progress("release %s %s exists already", s.project, s.version)
-	if shipment.Pulled != "" && !s.keepImage {
-		s.progress("if the tag of %s has moved since, ship it with another --version", shipment.Pulled)
-	}
 	return r, nil
 }
 

@@ -46,6 +46,7 @@ type API struct {
 	Transfer func(ctx context.Context, host model.Host, t wire.Transfer, use func(keeper io.ReadWriter) error) error
 	// CheckSecrets returns a line for each secret that the host cannot give to the environment.
 	CheckSecrets func(ctx context.Context, host model.Host, environment string, names []string) model.HostLog
+	LookUpImage  func(ctx context.Context, host model.Host, environment string, r wire.ImageLookup) model.HostLog
 }
 
 // Routes returns the routes of environments, rollouts and hosts.
@@ -120,6 +121,7 @@ func (a API) Routes() []access.Route {
 		routes[i].Scope = a.scopeOf(r.Method, r.Pattern)
 	}
 	routes = append(routes, a.domainRoutes()...)
+	routes = append(routes, a.imageLookupRoute(environment))
 	return routes
 }
 

@@ -124,6 +124,9 @@ ON CONFLICT (host, environment) DO UPDATE
 const requestBackupSQL = `
 INSERT INTO forge.commands (id, environment, task, request, requested_by) VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING`
 
+// boundMeanwhile is the SQLSTATE with which a plan.Binding is refused.
+const boundMeanwhile = "FY620"
+
 // storeStep stores the result of one planning step for an environment, together with the resulting orders for its hosts.
 func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step) error {
 	e := step.After
@@ -145,6 +148,9 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step
 		}
 		if step.Variables != nil {
 			step.Variables.Queue(b, e.Name)
+		}
+		if x := step.Binding; x != nil {
+			b.Queue(`SELECT forge.bind_digest($1, $2)`, x.Rollout, x.Digest)
 		}
 		if step.HomeChanged {
 			b.Queue(`UPDATE forge.environments SET home = $2 WHERE name = $1`, e.Name, e.Home)
@@ -173,6 +179,9 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step
 			b.Queue(forgetSQL, e.Name, step.Done)
 		}
 	})
+	if query.State(err) == boundMeanwhile { // The next step sees the other digest.
+		return nil
+	}
 	if err != nil {
 		return fmt.Errorf("store a step of the rollout: %w", err)
 	}

@@ -287,7 +287,7 @@ func storable(r wire.Report) wire.Report {
 	r.Log = r.Log[max(0, len(r.Log)-maxLogLines):]
 	texts := []*string{
 		&r.Decision, &r.Serving, &r.Revision, &r.Version, &r.Problem, &r.Rejected, &r.Rollout, (*string)(&r.Step),
-		&r.Failure, &r.Files, &r.Warning, &r.Before, &r.Processes, &r.Image,
+		&r.Failure, &r.Files, &r.Warning, &r.Before, &r.Processes, &r.Image, &r.ServingImage,
 	}
 	texts = append(texts, &r.Domains, &r.DomainProblem, &r.WatchFailure, &r.CandidateWarning)
 	r.Commands = storableCommands(r.Commands)

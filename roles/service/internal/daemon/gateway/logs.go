@@ -1,4 +1,4 @@
-// This file sends requests to a host: to read logs, to check secrets, or to access a command's input
+// This file sends requests to a host: to read logs, to check secrets, to look up an image, or to access a command's input
 // and output. Each request goes through the daemon to which the host is connected.
 
 package gateway
@@ -51,6 +51,11 @@ func (g *Gateway) Stream(ctx context.Context, host model.Host, environment strin
 // one line for each secret that is unavailable. The host must have the capability wire.CanCheck.
 func (g *Gateway) CheckSecrets(ctx context.Context, host model.Host, environment string, names []string) model.HostLog {
 	return g.route(ctx, host, environment, wire.SecretCheck{Names: names}).HostLog
+}
+
+// LookUpImage begins or continues a lookup on a host, which must have the capability wire.CanLookUp.
+func (g *Gateway) LookUpImage(ctx context.Context, host model.Host, environment string, r wire.ImageLookup) model.HostLog {
+	return g.route(ctx, host, environment, r).HostLog
 }
 
 // route sends a request to a host through the daemon that the host is connected to, and returns the reply.

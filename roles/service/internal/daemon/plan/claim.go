@@ -161,6 +161,8 @@ func (p admission) claim(r *record.Rollout) {
 			r.Progress.OldHome = old.Name
 		}
 	}
+	p.adoptKnownDigest(r)
+	r.Progress.Visitor = p.visitor(r)
 	if r.RequestedBy == record.ByWatch {
 		r.Progress.Reason, r.Progress.Log = p.rejection()
 		r.Progress.Reason += p.snapshot.UsedOutages(p.Live)

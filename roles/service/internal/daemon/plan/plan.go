@@ -62,6 +62,7 @@ type Step struct {
 	Rollouts    []record.Rollout // the rows that change, in order
 	Receipt     *model.Receipt
 	HomeChanged bool
+	Binding     *Binding
 	Variables   *record.VariableUpdate // set only together with the receipt of a live rollout
 	// Narrowed is set if the watch period has just stopped waiting for some hosts. It is the live rollout with its Progress updated.
 	Narrowed *record.Rollout
@@ -103,6 +104,7 @@ func (p *Planner) Step() Step {
 	homes.chooseFirst() // Choose the first home now, so that it is stored in the same transaction as the first rollout.
 	step := Step{After: next.Environment, Rollouts: next.changed, Receipt: next.receipt, HomeChanged: !reflect.DeepEqual(next.Home, p.Home)}
 	step.Narrowed, step.Variables, step.Backups = narrowed, next.variables, next.backups
+	step.Binding = next.binding
 	step.Orders, step.Done = orderPlanner{next.Planner}.orders()
 	return step
 }

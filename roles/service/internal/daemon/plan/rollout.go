@@ -25,6 +25,7 @@ type rolloutPlanner struct {
 	*Planner
 	changed   []record.Rollout
 	receipt   *model.Receipt
+	binding   *Binding
 	variables *record.VariableUpdate
 	backups   []model.MigrationBackup
 }
@@ -190,9 +191,7 @@ func (p *rolloutPlanner) next(r *record.Rollout) {
 	progress.BeforeUntil = time.Time{}
 	switch next, found := nextPhase(r); {
 	case progress.Phase == model.Stage && r.Revision.Unresolved():
-		progress.ImageDigest = p.Reports[progress.Hosts[0]].Image
-		r.Revision.ImageDigest = progress.ImageDigest
-		p.enter(r, model.Stage)
+		p.adoptResolved(r)
 	case progress.Phase == model.Commit:
 		p.decide(r)
 	case !found:

@@ -1,4 +1,4 @@
-// This file builds the complete order that is sent to a host. The order in the database holds only the ids of its rollouts.
+// This file defines a host's stored order, which holds only the ids of its rollouts, and builds the complete order that is sent to the host.
 
 package record
 
@@ -7,10 +7,57 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
+
+// Wanted is the stored form of an order, which is the desired state of an environment on one host. It holds rollout IDs instead of whole revisions.
+type Wanted struct {
+	Live    string     `json:"live,omitempty"` // the id of the rollout that went live last
+	Number  uint64     `json:"number,omitempty"`
+	Runs    bool       `json:"runs,omitempty"` // whether the host should run the live rollout's instance
+	Leave   bool       `json:"leave,omitempty"`
+	Rollout string     `json:"rollout,omitempty"` // the rollout in progress
+	Step    model.Step `json:"step,omitempty"`
+	Before  bool       `json:"before,omitempty"`
+	Traffic bool       `json:"traffic,omitempty"`
+	Lease   string     `json:"lease,omitempty"`   // the rollout whose `before` command is allowed to keep running until it finishes
+	Domains string     `json:"domains,omitempty"` // a hash of the domains that the host should serve
+	// These lists are strings with spaces between the entries, so that two orders can be compared with ==.
+	Commands string `json:"commands,omitempty"`
+	Labels   string `json:"labels,omitempty"` // the host's labels, if they decide which processes it runs
+
+	// Dormant is set only while the environment is stopped. It is the ID of the rollout whose revision and secrets are used for one-off commands.
+	Dormant  string        `json:"dormant,omitempty"`
+	Home     wire.Home     `json:"home,omitzero"`
+	Handover wire.Handover `json:"handover,omitzero"`
+	Snapshot string        `json:"snapshot,omitempty"` // the backup that the old home host took for a move
+
+	// The following are set from feature version 7 on.
+	TrackVolumes bool   `json:"track_volumes,omitempty"`
+	Addresses    string `json:"addresses,omitempty"` // NAME=ADDRESS pairs that override the addresses stored in the live instance
+
+	// LeftOut is true if the host is excluded from the live rollout's watch period. It is set from feature version 9 on.
+	LeftOut bool `json:"left_out,omitempty"`
+	// Rules is the digest of the environment's access and maintenance rules. Those rules need feature version 9.
+	Rules string `json:"rules,omitempty"`
+	// Editions holds the version numbers of the access and maintenance rules. It and HasEditions are set only from feature version 10 on.
+	HasEditions bool          `json:"has_editions,omitempty"`
+	Editions    wire.Editions `json:"editions,omitzero"`
+}
+
+// Order is a row of forge.host_orders, which holds the desired state of one environment on one host.
+type Order struct {
+	Environment, Host string
+	Wanted            Wanted
+	wire.Stamp
+	StampedAt time.Time
+}
+
+// OrdersSQL selects the columns of Order.
+const OrdersSQL = `SELECT environment, host, wanted, generation, epoch, seq, stamped_at FROM forge.host_orders `
 
 // OrderedRollout is the part of a rollout's row that never changes, once the rollout has begun and its image is resolved.
 type OrderedRollout struct {

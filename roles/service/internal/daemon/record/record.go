@@ -48,6 +48,11 @@ type Rollout struct {
 	DroppedVolumes []string
 	Overlay        Overlay
 	VariableChange *VariableChange // set for a restart that changes variables
+
+	// BoundDigest is the digest to which the release's tag is bound, or "". It is read only for an unfinished rollout that has no digest yet.
+	BoundDigest string
+	// PlainProbes is true if the release has been live without a model.Visitor. It is read only for a waiting rollout.
+	PlainProbes bool
 }
 
 // ByFollow and ByWatch are the requesters that are recorded for automatic rollouts.
@@ -83,8 +88,10 @@ type Progress struct {
 	// Replaces describes the revision that was live when this rollout began. It is saved here because a
 	// rollback may change the live revision in the meantime.
 	Replaces *Replaced `json:"replaces,omitempty"`
-	// ImageDigest is the digest to which the first host resolved the image's name in its registry. RevisionSQL adds it to the revision.
+	// ImageDigest is the digest to which the release is bound, or to which the first host resolved the tag. RevisionSQL adds it to the revision.
 	ImageDigest string `json:"image_digest,omitempty"`
+	// Visitor is the visitor that the probes imitate. RevisionSQL adds it to the revision. It is set from feature version 11 on.
+	Visitor *model.Visitor `json:"visitor,omitempty"`
 	// Addresses holds the addresses of the environments that the setting `uses` lists, as of the start of
 	// the rollout. RevisionSQL adds them to the revision.
 	Addresses map[string]string `json:"addresses,omitempty"`
@@ -120,7 +127,8 @@ type Replaced struct {
 const SameReleaseSQL = `forge.same_release(r.project, r.version, r.release_ordinal, r.revision)`
 
 // RevisionSQL is an SQL expression for a rollout's revision. The query must give forge.rollouts the alias r.
-const RevisionSQL = `(r.revision || jsonb_strip_nulls(jsonb_build_object('image_digest', r.progress->>'image_digest', 'addresses', r.progress->'addresses')))`
+const RevisionSQL = `(r.revision || jsonb_strip_nulls(jsonb_build_object(
+  'image_digest', r.progress->>'image_digest', 'visitor', r.progress->'visitor', 'addresses', r.progress->'addresses')))`
 
 // RolloutsSQL selects the columns of Rollout from forge.rollouts r.
 const RolloutsSQL = `
@@ -130,7 +138,10 @@ SELECT r.id, r.ordinal, r.environment, coalesce(r.restore->>'action', r.action),
        coalesce(r.undoes, ''), EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state IN ('waiting', 'running', 'live')),
        EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.requested_by = 'watch' AND u.state IN ('refused', 'aborted')),
        coalesce(r.revision->'skipped_secrets', 'null'), r.restore, coalesce(r.commit, ''),
-       coalesce(r.revision->'dropped_volumes', 'null'), coalesce(r.revision->'overlay', '{}'), r.variable_change
+       coalesce(r.revision->'dropped_volumes', 'null'), coalesce(r.revision->'overlay', '{}'), r.variable_change,
+       coalesce(CASE WHEN r.finished_at IS NULL AND r.revision ? 'pull' AND NOT r.progress ? 'image_digest'
+                     THEN forge.bound_digest(r.environment, r.release_ordinal, r.revision->'service'->>'image') END, ''),
+       CASE WHEN r.state = 'waiting' THEN forge.had_plain_probes(r.release_ordinal) ELSE false END
   FROM forge.rollouts r `
 
 // Document returns the rollout as the API lists it.
@@ -156,52 +167,6 @@ func (r Rollout) Document() model.Rollout {
 	}
 	return doc
 }
-
-// Wanted is the stored form of an order, which is the desired state of an environment on one host. It holds rollout IDs instead of whole revisions.
-type Wanted struct {
-	Live    string     `json:"live,omitempty"` // the id of the rollout that went live last
-	Number  uint64     `json:"number,omitempty"`
-	Runs    bool       `json:"runs,omitempty"` // whether the host should run the live rollout's instance
-	Leave   bool       `json:"leave,omitempty"`
-	Rollout string     `json:"rollout,omitempty"` // the rollout in progress
-	Step    model.Step `json:"step,omitempty"`
-	Before  bool       `json:"before,omitempty"`
-	Traffic bool       `json:"traffic,omitempty"`
-	Lease   string     `json:"lease,omitempty"`   // the rollout whose `before` command is allowed to keep running until it finishes
-	Domains string     `json:"domains,omitempty"` // a hash of the domains that the host should serve
-	// These lists are strings with spaces between the entries, so that two orders can be compared with ==.
-	Commands string `json:"commands,omitempty"`
-	Labels   string `json:"labels,omitempty"` // the host's labels, if they decide which processes it runs
-
-	// Dormant is set only while the environment is stopped. It is the ID of the rollout whose revision and secrets are used for one-off commands.
-	Dormant  string        `json:"dormant,omitempty"`
-	Home     wire.Home     `json:"home,omitzero"`
-	Handover wire.Handover `json:"handover,omitzero"`
-	Snapshot string        `json:"snapshot,omitempty"` // the backup that the old home host took for a move
-
-	// The following are set from feature version 7 on.
-	TrackVolumes bool   `json:"track_volumes,omitempty"`
-	Addresses    string `json:"addresses,omitempty"` // NAME=ADDRESS pairs that override the addresses stored in the live instance
-
-	// LeftOut is true if the host is excluded from the live rollout's watch period. It is set from feature version 9 on.
-	LeftOut bool `json:"left_out,omitempty"`
-	// Rules is the digest of the environment's access and maintenance rules. Those rules need feature version 9.
-	Rules string `json:"rules,omitempty"`
-	// Editions holds the version numbers of the access and maintenance rules. It and HasEditions are set only from feature version 10 on.
-	HasEditions bool          `json:"has_editions,omitempty"`
-	Editions    wire.Editions `json:"editions,omitzero"`
-}
-
-// Order is a row of forge.host_orders, which holds the desired state of one environment on one host.
-type Order struct {
-	Environment, Host string
-	Wanted            Wanted
-	wire.Stamp
-	StampedAt time.Time
-}
-
-// OrdersSQL selects the columns of Order.
-const OrdersSQL = `SELECT environment, host, wanted, generation, epoch, seq, stamped_at FROM forge.host_orders `
 
 // Environment holds an environment's settings and current state, as loaded from the database.
 type Environment struct {

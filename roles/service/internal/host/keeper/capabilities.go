@@ -4,12 +4,14 @@ package keeper
 
 import (
 	"context"
+	"runtime"
 	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // lookForResticEvery is how often the keeper checks whether restic has been installed, so that it can report the new capability.
@@ -17,6 +19,7 @@ const lookForResticEvery = 5 * time.Second
 
 func (h *host) capabilities() []wire.Capability {
 	all := append(wire.Capabilities(), h.Ports.Capabilities()...)
+	all = append(all, wire.Capability(model.PlatformPrefix+"linux/"+runtime.GOARCH))
 	if private := h.ports.Private(); len(private) > 0 {
 		all = append(all, wire.PrivateAddress(private[0]))
 	}

@@ -80,6 +80,7 @@ type host struct {
 	addresses *addresses
 	listeners *domains.Listeners
 	readiness *readiness.Monitor
+	lookups   *revisions.Lookups
 	inherited *process.Inherited // inherited holds the processes that kept running while the keeper replaced its binary. It is nil after a normal start.
 
 	dependencies dependencies

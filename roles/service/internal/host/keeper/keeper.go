@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/readiness"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/revisions"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/transport/backoff"
@@ -38,6 +40,8 @@ func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 	}
 	h.addresses = newAddresses(h)
 	ctx, cancel := context.WithCancel(ctx)
+	h.lookups = revisions.StartLookups(ctx, filepath.Join(cfg.Dir, "lookups"), cfg.Machine, cfg.Logger)
+	defer h.lookups.Wait()
 	all := &environments{life: ctx, host: h, byName: map[string]*environment{}}
 	var work sync.WaitGroup
 	defer all.loops.Wait()

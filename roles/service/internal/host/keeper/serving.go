@@ -217,6 +217,7 @@ func (s *serving) report(r *wire.Report, in intent) {
 		return
 	}
 	r.Serving, r.Revision, r.Version = u.ID, u.Revision.ID, u.Revision.Version
+	r.ServingImage = u.Revision.PinnedImage()
 	r.Healthy, r.Restarts = u.Status().Healthy, u.Restarts()
 	if r.Problem == "" {
 		r.Problem = u.Problem()

@@ -99,7 +99,7 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 	}
 }
 
-// answer handles a request from a daemon. Streams and searches run in their own goroutines, tracked by
+// answer handles a request from a daemon. Streams, lookups and searches run in their own goroutines, tracked by
 // the given WaitGroup. That way they delay neither updates of the desired state nor the link's pings.
 func (s server) answer(ctx context.Context, session *uplink.Session, q wire.Question, work *sync.WaitGroup, searching chan struct{}) {
 	send := func(a wire.Answer) {
@@ -109,6 +109,8 @@ func (s server) answer(ctx context.Context, session *uplink.Session, q wire.Ques
 	switch r := q.Decode().(type) {
 	case wire.StreamRequest:
 		work.Go(func() { send(s.stream(ctx, q.Environment, r)) })
+	case wire.ImageLookup:
+		work.Go(func() { send(s.lookups.Answer(ctx, r)) })
 	case wire.SecretCheck:
 		send(s.checkSecrets(q.Environment, r))
 	case wire.LogRequest:

@@ -60,9 +60,10 @@ type Target struct {
 	Health      model.Health
 	Protocol    model.Protocol
 	InContainer bool
-	Busy        func() bool  // reports whether the process has open requests; it may be nil
-	Answers     func() int64 // counts the answers that visitors have got; it may be nil
-	Lines       *Lines       // Lines, if not nil, is notified of each HTTP probe, so that the line that the service logs for the probe can be filtered out.
+	Visitor     model.Visitor // the visitor that HTTP probes imitate; it has no effect without a domain
+	Busy        func() bool   // reports whether the process has open requests; it may be nil
+	Answers     func() int64  // counts the answers that visitors have got; it may be nil
+	Lines       *Lines        // Lines, if not nil, is notified of each HTTP probe, so that the line that the service logs for the probe can be filtered out.
 }
 
 func (t Target) visitorAnswers() int64 {
@@ -126,7 +127,7 @@ func (p *portProbe) probe(outer context.Context) error {
 		err = p.run(ctx)
 	// A successful connect proves nothing here, because the container runtime accepts connections before the process listens.
 	case p.InContainer && p.Protocol != model.ProtocolTCP:
-		_, _, err = p.get(ctx, false)
+		_, _, err = p.get(ctx, p.Visitor.HTTPS)
 	default:
 		err = p.connect(ctx)
 	}
@@ -190,9 +191,9 @@ type httpProbe struct {
 
 func (p *httpProbe) run(ctx context.Context) error {
 	path := cmp.Or(p.Health.HTTP, "/")
-	status, to, err := p.get(ctx, false)
+	status, to, err := p.get(ctx, p.Visitor.HTTPS)
 	// Retry as HTTPS, because the service's framework redirects plain HTTP before the request reaches the health path.
-	if err == nil && strings.HasPrefix(to, "https://") {
+	if err == nil && !p.Visitor.HTTPS && strings.HasPrefix(to.location, "https://") {
 		status, to, err = p.get(ctx, true)
 	}
 	switch {
@@ -201,13 +202,18 @@ func (p *httpProbe) run(ctx context.Context) error {
 		return fmt.Errorf("GET %s: %v; a gRPC server may refuse every GET, so remove health.http", path, err)
 	case err != nil:
 		return fmt.Errorf("GET %s: %w", path, err)
+	case p.Visitor.HTTPS && to.location == "https://"+p.Visitor.Domain+path && !to.setsCookie:
+		return fmt.Errorf("GET %s redirects to itself, so visitors would get no page; "+
+			"let the application trust the header X-Forwarded-Proto, in Django with SECURE_PROXY_SSL_HEADER", to.location)
 	// Without health.http, accept any status below 500, because a front page may be missing or require a login.
 	case p.Health.HTTP == "" && status < http.StatusInternalServerError:
+	case status/100 == 4 && p.Visitor.Domain != "":
+		return fmt.Errorf("GET %s answered %d for the domain %s; if only another name may ask for that path, set health.host", path, status, p.Visitor.Domain)
 	case status == http.StatusBadRequest && p.Health.Host == "":
 		return fmt.Errorf("GET %s answered %d; if the service answers only to its own name, set health.host", path, status)
 	case status < 200 || status >= 400:
 		return fmt.Errorf("GET %s answered %d", path, status)
-	case to != "" && !p.warned:
+	case to.location != "" && !p.warned:
 		p.warned = true
 		p.observer.Warn(wire.WarnRedirect, fmt.Sprintf(
 			"GET %s answers with a redirect (%d), which counts as healthy but proves little; choose a path that answers 200",
@@ -230,29 +236,42 @@ func (p *httpProbe) request(ctx context.Context) (*http.Request, error) {
 	return req, err
 }
 
+// redirect is the target of a redirect, or the zero value for another response.
+type redirect struct {
+	location   string
+	setsCookie bool // With the cookie, a second request for the same address may get a page.
+}
+
 // get sends one probe request, and returns the HTTP status and the target of any redirect. If secure
 // is true, the request imitates a load balancer that terminates TLS.
-func (p *httpProbe) get(ctx context.Context, secure bool) (status int, to string, err error) {
+func (p *httpProbe) get(ctx context.Context, secure bool) (status int, to redirect, err error) {
 	health := p.Health
 	req, err := p.request(ctx)
 	if err != nil {
-		return 0, "", err
+		return 0, to, err
 	}
 	req.Host = cmp.Or(health.Host, req.Host)
 	req.Close = true // Close the connection, because an idle one would block a server that has only one thread.
 	req.Header.Set("User-Agent", userAgent)
+	if domain := p.Visitor.Domain; domain != "" { // Send what the proxy adds to a visitor's request.
+		req.Host = domain
+		req.Header.Set("Accept", "*/*")
+		req.Header.Set("X-Forwarded-For", "127.0.0.1")
+		req.Header.Set("X-Forwarded-Host", domain)
+		req.Header.Set("X-Forwarded-Proto", "http")
+	}
 	if secure {
 		req.Header.Set("X-Forwarded-Proto", "https")
 	}
 	p.Lines.expect()
 	res, err := p.transport.RoundTrip(req)
 	if err != nil {
-		return 0, "", noAnswer{err}
+		return 0, to, noAnswer{err}
 	}
 	defer res.Body.Close()
 	_, _ = io.CopyN(io.Discard, res.Body, 64<<10) // Read the body, so that the service does not get a broken pipe.
 	if res.StatusCode/100 == 3 {
-		to = res.Header.Get("Location")
+		to = redirect{location: res.Header.Get("Location"), setsCookie: res.Header.Get("Set-Cookie") != ""}
 	}
 	return res.StatusCode, to, nil
 }

@@ -297,6 +297,9 @@ func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 		backend = front.NewBackend(target.Address, target.Protocol)
 		target.Busy = func() bool { return u.cfg.Proxy.Busy(backend) }
 		target.Answers = backend.Answers
+		if rev.Visitor != nil && target.Health.Host == "" {
+			target.Visitor = *rev.Visitor
+		}
 		defer func() {
 			limit, cancel := context.WithTimeout(context.Background(), time.Duration(rev.Service.Drain))
 			defer cancel()

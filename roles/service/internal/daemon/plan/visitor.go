@@ -1,0 +1,51 @@
+// This file chooses the visitor that a rollout's health probes imitate.
+
+package plan
+
+import (
+	"slices"
+
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// visitor returns the visitor for a rollout that begins, or nil if its probes name the process's address.
+//
+// Probes change only in a rollout that tests them and can be reverted. A release that has been live without a visitor never gets one.
+// So no upgrade of a daemon or a keeper makes a release unhealthy.
+func (p *Planner) visitor(r *record.Rollout) *model.Visitor {
+	inherited := r.Revision.Visitor
+	supported := p.term.Feature >= fsm.Feature11 &&
+		p.snapshot.Incapable(slices.Concat(r.Progress.Hosts, r.Progress.Absent), []wire.Capability{wire.CanVisit}) == ""
+	switch {
+	case p.Serves() && r.Instance == p.Live.Instance: // The live processes keep running.
+		return p.Live.Revision.Visitor
+	case r.Wins(), r.PlainProbes, !supported:
+		return inherited
+	case inherited != nil && (r.Restore != nil || r.RequestedBy == record.ByAddress): // A recovery must not depend on a new probe.
+		return inherited
+	case inherited != nil && slices.Contains(p.Settings.Domains, inherited.Domain):
+		// A restart keeps the old settings, so the application may not know a domain that was added since.
+		return &model.Visitor{Domain: inherited.Domain, HTTPS: p.Settings.TLS != model.TLSNone}
+	}
+	return new(visitorOf(p.Settings))
+}
+
+// visitorOf returns a visitor of the environment's main domain, or the zero value if it has none.
+func visitorOf(s model.Settings) model.Visitor {
+	if len(s.Domains) == 0 {
+		return model.Visitor{}
+	}
+	v := model.Visitor{HTTPS: s.TLS != model.TLSNone}
+	switch i := slices.IndexFunc(s.Domains, func(name string) bool { return name[0] != '*' }); {
+	case s.RedirectTo != "": // No request for another domain reaches the application.
+		v.Domain = s.RedirectTo
+	case i >= 0:
+		v.Domain = s.Domains[i]
+	default:
+		v.Domain = "www" + s.Domains[0][1:]
+	}
+	return v
+}

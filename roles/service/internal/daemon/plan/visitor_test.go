@@ -1,0 +1,46 @@
+// This file tests which visitor a rollout's probes imitate.
+
+package plan
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func TestProbesChangeOnlyInARolloutThatTestsThem(t *testing.T) {
+	at := func(domain string) *model.Visitor { return &model.Visitor{Domain: domain, HTTPS: true} }
+	var p *planner
+	var r *record.Rollout
+	for name, c := range map[string]struct {
+		change func()
+		want   *model.Visitor
+	}{
+		"a new release":        {func() {}, at("a.test")},
+		"redirect_to":          {func() { p.Settings.RedirectTo = "b.test" }, at("b.test")},
+		"only a wildcard":      {func() { p.Settings.Domains = []string{"*.a.test"} }, at("www.a.test")},
+		"no TLS":               {func() { p.Settings.TLS = model.TLSNone }, &model.Visitor{Domain: "a.test"}},
+		"no domain":            {func() { p.Settings.Domains = nil }, &model.Visitor{}},
+		"an older release":     {func() { r.PlainProbes = true }, nil},
+		"an older fleet":       {func() { p.term.Feature = fsm.Feature10 }, nil},
+		"an absent old keeper": {func() { r.Progress.Absent = []string{"web2"} }, nil},
+		"the live processes":   {func() { r.Instance = p.Live.Instance }, nil},
+		"a rollback":           {func() { r.Action, r.Revision.Visitor = model.Rollback, at("gone.test") }, at("gone.test")},
+		"a restore":            {func() { r.Restore, r.Revision.Visitor = &record.Restore{}, at("gone.test") }, at("gone.test")},
+		"an added domain":      {func() { r.Revision.Visitor = at("b.test") }, at("b.test")},
+		"a removed domain":     {func() { r.Revision.Visitor = at("gone.test") }, at("a.test")},
+	} {
+		p = newTestPlanner()
+		p.Settings.Domains = []string{"*.a.test", "a.test", "b.test"}
+		p.snapshot.Hosts[0].Capabilities = []string{string(wire.CanVisit)}
+		r = p.request("new", model.Deploy)
+		r.Progress.Hosts = []string{"web1"}
+		c.change()
+		assert.Equal(t, c.want, p.visitor(r), name)
+	}
+}
