@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -84,7 +85,7 @@ func (w *memory) requireServing(names ...string) {
 	w.t.Helper()
 	require.Equal(w.t, fsm.Normal, w.cluster.State)
 	for _, name := range names {
-		require.True(w.t, envops.IsHealthy(w.describe(name)) && !w.apps[name].maintenance, "%s after %v", name, w.changes)
+		require.True(w.t, envops.IsHealthy(w.describe(name)) && w.apps[name].maintenance == nil, "%s after %v", name, w.changes)
 	}
 }
 
@@ -228,7 +229,7 @@ func TestFailedDatabaseRestoreBlocksOnlyDependentEnvironments(t *testing.T) {
 		require.ErrorContains(t, err, "db/live: the restore rollout did not go live; its final state is reverted: the bucket does not answer; "+
 			"shop/live: skipped, because it depends on db/live")
 		w.requireServing("blog/live")
-		require.True(t, w.apps["shop/live"].maintenance)
+		require.NotNil(t, w.apps["shop/live"].maintenance)
 		require.Equal(t, []string{
 			"forgeyard env restore db/live", "forgeyard env restore shop/live", "forgeyard env maintenance off shop/live", "forgeyard fleet backup",
 		}, outcome.Commands)
@@ -326,5 +327,15 @@ func TestCancellingAServerMoveNeedsOnlyAMajorityOfTheDaemons(t *testing.T) {
 		delete(w.machines, "c")
 		require.NoError(t, w.resume(t.Context(), dir))
 		w.requireServing("shop/live", "blog/live")
+	})
+}
+
+func TestMoveEndsOnlyTheMaintenanceThatItHasBegun(t *testing.T) {
+	withApps(t, func(t *testing.T, w *memory, dir string) {
+		require.ErrorIs(t, w.takeLastBackup(w.before("refuse-changes"), dir), context.Canceled)
+		w.apps["shop/live"].maintenance.Since = time.Now().Add(time.Hour) // A person has begun another one with the same reason.
+		require.NoError(t, w.resume(t.Context(), dir))
+		w.requireServing("blog/live")
+		require.NotNil(t, w.apps["shop/live"].maintenance)
 	})
 }

@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/model"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/revive"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -21,7 +21,7 @@ import (
 type memoryApp struct {
 	settings    service.Settings
 	live        service.Rollout
-	maintenance bool
+	maintenance *service.Maintenance
 }
 
 // memoryApps holds the simulated environments. It is the zero value unless a test has called addApps.
@@ -83,9 +83,7 @@ func (m *memoryApps) describe(name string) service.Environment {
 		status.Healthy = status.Healthy && m.runs(used)
 	}
 	e := service.Environment{Name: name, Settings: app.settings, Live: &app.live, Hosts: []service.HostStatus{status}, Data: &service.Data{Home: "h"}}
-	if app.maintenance {
-		e.Maintenance = &service.Maintenance{Reason: revive.MoveReason}
-	}
+	e.Maintenance = app.maintenance
 	return e
 }
 
@@ -143,12 +141,14 @@ func (w *memory) SetHome(ctx context.Context, name string, _ service.HomeRequest
 	return service.Environment{}, w.changeApp(ctx, "empty", name, func(*memoryApp) { w.writes[name] = max(w.writes[name], 1) })
 }
 
-func (w *memory) BeginEnvironmentMaintenance(ctx context.Context, name string, _ service.MaintenanceRequest) (service.Environment, error) {
-	return service.Environment{}, w.changeApp(ctx, "close", name, func(app *memoryApp) { app.maintenance = true })
+func (w *memory) BeginEnvironmentMaintenance(ctx context.Context, name string, in service.MaintenanceRequest) (service.Environment, error) {
+	return service.Environment{}, w.changeApp(ctx, "close", name, func(app *memoryApp) {
+		app.maintenance = &service.Maintenance{Since: time.Now(), Reason: in.Reason}
+	})
 }
 
 func (w *memory) EndEnvironmentMaintenance(ctx context.Context, name string) (service.Environment, error) {
-	return service.Environment{}, w.changeApp(ctx, "open", name, func(app *memoryApp) { app.maintenance = false })
+	return service.Environment{}, w.changeApp(ctx, "open", name, func(app *memoryApp) { app.maintenance = nil })
 }
 
 func (w *memory) RunTask(ctx context.Context, _, name, _ string) (service.Command, error) {
@@ -176,7 +176,7 @@ func (w *memory) Maintenance(context.Context) (model.Maintenance, error) {
 }
 
 func (w *memory) SetMaintenance(ctx context.Context, in model.MaintenanceRequest) (model.MaintenanceChange, error) {
-	return model.MaintenanceChange{}, w.change(ctx, fmt.Sprint("cluster ", in.State), func() { w.cluster = model.Maintenance{State: in.State, Reason: in.Reason} })
+	return model.MaintenanceChange{}, w.change(ctx, fmt.Sprint("cluster ", in.State), func() { w.cluster = model.Maintenance{State: in.State, Since: time.Now(), Reason: in.Reason} })
 }
 
 func (w *memory) StoreFolder(ctx context.Context, in model.FolderArchive) (model.FleetBackup, error) {

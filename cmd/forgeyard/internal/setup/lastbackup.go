@@ -9,6 +9,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"time"
 )
 
 // lastBackupName is the file that stores a LastBackup. `forgeyard fleet backup --last` creates it at the
@@ -29,6 +31,27 @@ type LastBackup struct {
 	// Restored is true once this record has been restored onto the new server, where it blocks no command. The record is kept
 	// until the environments run again. That way, backups taken in the meantime still say which environments were running.
 	Restored bool `json:"restored,omitempty"`
+	// Began records each maintenance that the command has begun, by the environment's name or WholeCluster.
+	Began map[string]Maintenance `json:"began,omitzero"`
+}
+
+// WholeCluster is the key of the cluster's own maintenance in LastBackup.Began. No environment can have this name.
+const WholeCluster = "*"
+
+// Maintenance identifies one period of maintenance, as the daemons have reported it.
+type Maintenance struct {
+	Since  time.Time `json:"since,omitzero"` // Since is zero until the daemons have answered the request.
+	Reason string    `json:"reason"`
+}
+
+// Owns reports whether the present maintenance of an environment or of WholeCluster is the one that the move has begun,
+// and nobody has changed it since.
+func (l LastBackup) Owns(name string, now Maintenance) bool {
+	began, found := l.Began[name]
+	if l.Began == nil { // 0.10.0 recorded only the names, and always gave this reason.
+		began, found = Maintenance{Reason: "forgeyard fleet backup --last"}, name == WholeCluster || slices.Contains(l.Closed, name)
+	}
+	return found && began.Reason == now.Reason && (began.Since.IsZero() || began.Since.Equal(now.Since))
 }
 
 // MovePhase is how far a planned move has come, as one folder knows it.

@@ -29,7 +29,8 @@ func (ro roster) leave(ctx context.Context, host string, lost bool) error {
 		row, _, err := ro.fleet.Member(ctx, host, ro.fleet.Folder.Hosts)
 		if err == nil && !row.Node.IsZero() {
 			id := row.Node.String()
-			_, err = installer.Call1(ctx, ro.fleet, installer.API.RemoveMember, model.MemberRequest{Node: id, Confirm: id, Force: lost, Reason: "forgeyard fleet remove"})
+			removal := model.MemberRequest{Node: id, Confirm: id, Force: lost, Reason: "forgeyard fleet remove"}
+			_, err = installer.Call1(ctx, ro.fleet, installer.API.RemoveMember, removal)
 		}
 		return false, err
 	})

@@ -62,7 +62,8 @@ func (e *executor) rotate(ctx context.Context, s plan.Step) (err error) {
 	case plan.InstallKeys:
 		return e.installKeys(ctx, s.Host)
 	}
-	err = envops.Until(ctx, installer.ReadyWithin, installer.PollEvery, func() (final bool, err error) { // Retry after a timeout, because each call re-encrypts some more of the secrets.
+	// Retry after a timeout, because each call re-encrypts some more of the secrets.
+	err = envops.Until(ctx, installer.ReadyWithin, installer.PollEvery, func() (final bool, err error) {
 		e.rotation.result, err = installer.Call1(ctx, e.Fleet, installer.API.EncryptSecrets, e.rotation.key)
 		var refused *client.Error
 		return errors.As(err, &refused) && refused.Status/100 == 4, err

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/model"
@@ -24,6 +25,9 @@ import (
 )
 
 const finishOrResume = "fix the cause, and repeat forgeyard fleet backup --last; or start the sites again: forgeyard fleet backup --resume"
+
+// moveReason tells operators why a maintenance has begun. A restore by 0.10.0 needs exactly this text.
+const moveReason = "forgeyard fleet backup --last"
 
 // Depart stops and backs up the environments, takes a final backup of the fleet, and switches the daemons off.
 func (m *Move) Depart(ctx context.Context, confirm Confirm) error {
@@ -125,7 +129,7 @@ func (m *departing) steps() (steps []operation.Step) {
 	}
 	return append(steps,
 		operation.Step{Name: "record-move", Do: func(context.Context) error { return m.save(m.Record) }},
-		m.step("allow-changes", revive.AllowChanges),
+		m.step("allow-changes", func(ctx context.Context, s installer.Session) error { return revive.AllowChanges(ctx, s, *m.last) }),
 		m.step("await-tasks", m.awaitTasks),
 		m.step("stop-environments", m.stopEnvironments),
 		m.step("back-up-environments", m.backUpEnvironments),
@@ -168,8 +172,7 @@ func (m *departing) stopEnvironments(ctx context.Context, s installer.Session) e
 	return envops.InTurns(ctx, m.Order, func(i int) error {
 		name := m.Order[i].Environment
 		if slices.Contains(m.Record.Closed, name) {
-			s.Note("%s: showing the maintenance page", name)
-			if err := s.SetMaintenance(ctx, name, revive.MoveReason); err != nil {
+			if err := m.closeSite(ctx, s, name); err != nil {
 				return err
 			}
 		}
@@ -184,6 +187,38 @@ func (m *departing) stopEnvironments(ctx context.Context, s installer.Session) e
 	})
 }
 
+func (m *departing) closeSite(ctx context.Context, s installer.Session, name string) error {
+	s.Note("%s: showing the maintenance page", name)
+	return m.begin(name, func() (since time.Time, _ error) {
+		if err := s.SetMaintenance(ctx, name, moveReason); err != nil {
+			return since, err
+		}
+		e, err := s.Read(ctx, name)
+		if e.Maintenance != nil {
+			since = e.Maintenance.Since
+		}
+		return since, err
+	})
+}
+
+// begin requests a maintenance and records it. It also records it before the request, whose answer may be lost.
+func (m *departing) begin(name string, request func() (since time.Time, _ error)) error {
+	record := func(since time.Time) error {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.last.Began[name] = setup.Maintenance{Since: since, Reason: moveReason}
+		return m.save(*m.last)
+	}
+	if err := record(time.Time{}); err != nil {
+		return err
+	}
+	since, err := request()
+	if err != nil {
+		return err
+	}
+	return record(since)
+}
+
 func (m *departing) backUpEnvironments(ctx context.Context, s installer.Session) error {
 	changed := slices.DeleteFunc(slices.Clone(m.BackUp), func(name string) bool { return m.stops[name] == "" })
 	return envops.InTurns(ctx, envops.Independent(changed), func(i int) error {
@@ -194,7 +229,14 @@ func (m *departing) backUpEnvironments(ctx context.Context, s installer.Session)
 
 // refuseChanges makes the cluster read-only, and checks that nobody has started an environment before that.
 func (m *departing) refuseChanges(ctx context.Context, s installer.Session) error {
-	if err := s.SetClusterMaintenance(ctx, model.MaintenanceRequest{State: fsm.ReadOnly, Reason: revive.MoveReason}); err != nil {
+	err := m.begin(setup.WholeCluster, func() (time.Time, error) {
+		if err := s.SetClusterMaintenance(ctx, model.MaintenanceRequest{State: fsm.ReadOnly, Reason: moveReason}); err != nil {
+			return time.Time{}, err
+		}
+		now, err := envops.Ask(ctx, s.API.Maintenance)
+		return now.Since, err
+	})
+	if err != nil {
 		return err
 	}
 	list, err := s.List(ctx)

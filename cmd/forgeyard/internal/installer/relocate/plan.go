@@ -40,9 +40,13 @@ func depart(f facts) (d departure, _ error) {
 		return d, plan.ErrBlocked.Because("moving to another server needs a backup of the fleet itself, and none is set up").
 			Hinted("set it up; see: forgeyard fleet backup --help")
 	}
-	if f.Maintenance.State != fsm.Normal && f.Maintenance.Reason != revive.MoveReason {
+	if f.Maintenance.State != fsm.Normal && !revive.IsFrozenBy(f.Earlier, f.Maintenance) {
 		return d, plan.ErrBlocked.Because("the cluster is in maintenance (%s); nothing was changed", f.Maintenance.State).
 			Hinted("when the maintenance is done, run: forgeyard cluster maintenance normal")
+	}
+	d.Record.Began = map[string]setup.Maintenance{}
+	if f.Maintenance.State != fsm.Normal {
+		d.Record.Began[setup.WholeCluster] = setup.Maintenance{Since: f.Maintenance.Since, Reason: f.Maintenance.Reason}
 	}
 	var running []service.Environment
 	for _, e := range envops.UsedFirst(f.Environments) {
@@ -63,6 +67,9 @@ func depart(f facts) (d departure, _ error) {
 		}
 		if ran && len(e.Settings.Domains) > 0 && (e.Maintenance == nil || revive.IsClosedBy(f.Earlier, e)) {
 			d.Record.Closed = append(d.Record.Closed, e.Name)
+		}
+		if revive.IsClosedBy(f.Earlier, e) {
+			d.Record.Began[e.Name] = setup.Maintenance{Since: e.Maintenance.Since, Reason: e.Maintenance.Reason}
 		}
 		if e.Changed || slices.Contains(f.Earlier.Changed, e.Name) {
 			d.Record.Changed = append(d.Record.Changed, e.Name)

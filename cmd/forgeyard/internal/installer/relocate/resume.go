@@ -79,7 +79,7 @@ func (m *Move) startEnvironments(ctx context.Context) error {
 	var failure error
 	var left revive.Recovery
 	err := m.fleet.WithSession(func(s installer.Session) error {
-		if err := revive.AllowChanges(ctx, s); err != nil {
+		if err := revive.AllowChanges(ctx, s, *m.last); err != nil {
 			return err
 		}
 		list, err := s.Settle(ctx)

@@ -129,8 +129,8 @@ func retire(f retirementFacts) (evidence string, _ error) {
 	case f.NameLeadsAway && f.Forced:
 		return "that name now leads to another machine, but this one has taken no final backup, and may still serve visitors", nil
 	case f.NameLeadsAway:
-		return "", plan.ErrBlocked.Because("%s leads to another machine, but this one has taken no final backup, so it may have data that exists nowhere else; "+
-			"nothing was changed", f.Host).
+		return "", plan.ErrBlocked.Because("%s leads to another machine, but this one has taken no final backup, "+
+			"so it may have data that exists nowhere else; nothing was changed", f.Host).
 			Hinted("if this machine was lost and has been replaced, check that the sites on the new server show your data, and add --force; " +
 				"for a move, see: forgeyard fleet backup --help")
 	}

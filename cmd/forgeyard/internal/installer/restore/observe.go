@@ -85,7 +85,7 @@ func (r *Restore) observe(ctx context.Context) (f facts, _ error) {
 		State: s.Raft, Above: s.Generation, Detail: fmt.Sprintf("from the snapshot %s of %s", s.ID, s.Time.Format(time.RFC3339)),
 	}}
 	if r.progress.Move = r.last; r.last != nil {
-		own := setup.LastBackup{Stopped: r.last.Stopped, Closed: r.last.Closed, Changed: r.last.Changed, Restored: true}
+		own := setup.LastBackup{Stopped: r.last.Stopped, Closed: r.last.Closed, Changed: r.last.Changed, Began: r.last.Began, Restored: true}
 		if err := r.fleet.Folder.Backup().SaveLast(own); err != nil {
 			return f, err
 		}

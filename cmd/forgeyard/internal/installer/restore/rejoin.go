@@ -24,7 +24,7 @@ type running struct {
 }
 
 func (r *running) allowChanges(ctx context.Context) error {
-	return r.fleet.WithSession(func(s installer.Session) error { return revive.AllowChanges(ctx, s) })
+	return r.fleet.WithSession(func(s installer.Session) error { return revive.AllowChanges(ctx, s, *r.progress.Move) })
 }
 
 // revokeLost revokes the certificates of the lost machines.
@@ -85,7 +85,8 @@ func (r *running) resumeBackups(ctx context.Context) error {
 		_, err = backups.SetUp(ctx, r.recovery, state.KeepAll)
 	}
 	if err != nil {
-		return installer.ErrBackup.Because("the fleet runs, but does not back itself up yet: %v", err).Hinted("fix the cause, and repeat forgeyard fleet restore")
+		return installer.ErrBackup.Because("the fleet runs, but does not back itself up yet: %v", err).
+			Hinted("fix the cause, and repeat forgeyard fleet restore")
 	}
 	return nil
 }

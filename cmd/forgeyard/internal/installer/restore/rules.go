@@ -51,7 +51,8 @@ func ruleNotes(environments []service.Environment, last *setup.LastBackup) (note
 			state, fix := k.Explain(e.Name)
 			notes, kept[k.Rule] = append(notes, fmt.Sprintf("%s: %s; %s", e.Name, state, fix)), true
 		}
-		if e.Maintenance != nil && !kept[service.MaintenanceRule] && e.Maintenance.Reason != revive.MoveReason {
+		closedByMove := last != nil && revive.IsClosedBy(*last, e)
+		if e.Maintenance != nil && !kept[service.MaintenanceRule] && !closedByMove {
 			notes = append(notes, fmt.Sprintf("%s is in maintenance, as it was at the snapshot; to end that: forgeyard env maintenance off %[1]s", e.Name))
 		}
 		switch s := e.Settings; {

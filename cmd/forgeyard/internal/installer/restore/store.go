@@ -132,7 +132,8 @@ func (s *store) checkLiveReleases(ctx context.Context) (notes []string, err erro
 		return []string{unchecked + err.Error()}, ctx.Err()
 	case len(incomplete) > 0:
 		return nil, errRestore.Because("the snapshot %s can be restored, but the bucket lacks files of these live releases: %.1000s",
-			s.source.snapshot.ID, strings.Join(incomplete, ", ")).Hinted("ship them again, or bring the files back from a copy or an earlier version of the bucket")
+			s.source.snapshot.ID, strings.Join(incomplete, ", ")).
+			Hinted("ship them again, or bring the files back from a copy or an earlier version of the bucket")
 	}
 	return []string{fmt.Sprintf("the bucket has all files of the live releases (%d)", checked)}, nil
 }

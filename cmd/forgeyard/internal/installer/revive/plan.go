@@ -8,8 +8,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/fsm"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -236,12 +238,14 @@ func (h Hosts) allEmptied(environments []service.Environment) (emptied bool) {
 	return emptied
 }
 
-// MoveReason is the reason that `fleet backup --last` records when it puts an environment into maintenance.
-const MoveReason = "forgeyard fleet backup --last"
-
 // IsClosedBy reports whether an environment is still in the maintenance mode that `fleet backup --last` turned on.
 func IsClosedBy(last setup.LastBackup, e service.Environment) bool {
-	return e.Maintenance != nil && e.Maintenance.Reason == MoveReason && slices.Contains(last.Closed, e.Name)
+	return e.Maintenance != nil && last.Owns(e.Name, setup.Maintenance{Since: e.Maintenance.Since, Reason: e.Maintenance.Reason})
+}
+
+// IsFrozenBy is like IsClosedBy for the maintenance of the whole cluster.
+func IsFrozenBy(last setup.LastBackup, now model.Maintenance) bool {
+	return now.State != fsm.Normal && last.Owns(setup.WholeCluster, setup.Maintenance{Since: now.Since, Reason: now.Reason})
 }
 
 // Resume plans how to restart the environments that `fleet backup --last` has stopped, with their existing volumes.

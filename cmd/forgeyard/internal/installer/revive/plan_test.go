@@ -36,7 +36,7 @@ func withoutVolumes(e service.Environment) service.Environment {
 }
 
 func stopped(e service.Environment) service.Environment {
-	e.Live, e.Maintenance = &service.Rollout{ID: "stop", Action: service.Stop}, &service.Maintenance{Reason: MoveReason}
+	e.Live, e.Maintenance = &service.Rollout{ID: "stop", Action: service.Stop}, &service.Maintenance{Reason: "forgeyard fleet backup --last"}
 	return e
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/fsm"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -118,9 +119,9 @@ func take(ctx context.Context, s installer.Session, r Revival, action RevivalAct
 }
 
 // AllowChanges ends the cluster's maintenance mode, if the final backup of a move has turned it on.
-func AllowChanges(ctx context.Context, s installer.Session) error {
+func AllowChanges(ctx context.Context, s installer.Session, last setup.LastBackup) error {
 	now, err := envops.Ask(ctx, s.API.Maintenance)
-	if err != nil || now.State == fsm.Normal || now.Reason != MoveReason {
+	if err != nil || !IsFrozenBy(last, now) {
 		return err
 	}
 	return s.SetClusterMaintenance(ctx, model.MaintenanceRequest{State: fsm.Normal})
