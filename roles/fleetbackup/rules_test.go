@@ -254,3 +254,33 @@ func TestOldServerFindsTheNewestBackupTakenAfterItsFleetWasRestored(t *testing.T
 	_, err = successorOf(listing, "deleted")
 	require.ErrorContains(t, err, "no longer has")
 }
+
+func TestFirstAttemptAtAMoveIsNeitherSourceNorSuccessorOfTheSecond(t *testing.T) {
+	ofOld := func(id string, number uint64) restic.Snapshot {
+		return restic.Snapshot{ID: id, Origin: restic.Origin{Fleet: "ours", Generation: 1, Number: number}}
+	}
+	restoredFrom := func(s restic.Snapshot, id string, generation uint64) restic.Snapshot {
+		origin := restic.Origin{Fleet: "ours", Generation: generation, Number: 99}.Continue(restic.Past{Recorded: s.Origin})
+		return restic.Snapshot{ID: id, Time: time.Unix(1000, 0), Origin: origin}
+	}
+	first, second := ofOld("final001", 5), ofOld("final002", 9)
+	l := restic.Listing{Complete: []restic.Snapshot{first, restoredFrom(first, "attempt1", 2)}}
+	later, err := laterThan(l, "ours", first.ID, Position{})
+	require.NoError(t, err)
+	require.Nil(t, later)
+
+	l.Complete = append(l.Complete[1:], second, ofOld("resumed1", 6)) // The old server has run again, and has deleted the first snapshot.
+	later, err = laterThan(l, "ours", first.ID, positionOf(first))
+	require.NoError(t, err)
+	require.Equal(t, second.ID, later.ID)
+	_, err = laterThan(l, "ours", first.ID, Position{})
+	require.ErrorContains(t, err, first.ID)
+
+	successor, err := successorOf(l, second.ID)
+	require.NoError(t, err)
+	require.Nil(t, successor)
+	l.Complete = append(l.Complete, restoredFrom(second, "attempt2", 3))
+	successor, err = successorOf(l, second.ID)
+	require.NoError(t, err)
+	require.Equal(t, "attempt2", successor.ID)
+}

@@ -31,6 +31,7 @@ type Snapshot struct {
 	Generation fsm.Generation // the highest generation in any snapshot of this fleet
 	Others     string         // Others describes the most recent backups other than this one.
 	Newer      string         // the id of the fleet's newest snapshot, or "" if this snapshot is the newest
+	Position   Position
 
 	Raft, Folder, SecretKeys []byte
 	Binary                   string // Binary is the path of the fetched binary.
@@ -80,55 +81,9 @@ func (s *Snapshot) choose(l restic.Listing, fleet, id string) error {
 	if err == nil && len(l.Complete) > 0 && l.Complete[0].ID != chosen.ID {
 		s.Newer = l.Complete[0].ShortID()
 	}
+	s.Position = positionOf(chosen)
 	s.ID, s.Build, s.Others = chosen.ShortID(), chosen.Version, strings.Join(others, ", ")
 	return err
-}
-
-// Successor describes a copy of this fleet that was restored on other machines, based on that copy's newest backup.
-type Successor struct {
-	Time   time.Time
-	Folder []byte // Folder is the encrypted archive of the restored fleet's folder.
-}
-
-// Successor looks for a copy of the fleet that was restored after the snapshot with the given id was taken. It returns nil if there is none.
-// It keeps its scratch files in dir.
-func (r Repository) Successor(ctx context.Context, id, dir string) (*Successor, error) {
-	client, err := r.client(new(restic.Program), dir)
-	if err != nil {
-		return nil, err
-	}
-	listing, err := client.List(ctx)
-	if err != nil {
-		return nil, err
-	}
-	newest, err := successorOf(listing, id)
-	if newest == nil {
-		return nil, err
-	}
-	if err := client.RestoreFolder(ctx, newest.ID, "/"+stateDir+"/"+folderFile, "."); err != nil {
-		return nil, err
-	}
-	folder, err := os.ReadFile(filepath.Join(client.Dir, stateDir, folderFile))
-	if err != nil {
-		return nil, err
-	}
-	return &Successor{Time: newest.Time, Folder: folder}, nil
-}
-
-func successorOf(l restic.Listing, id string) (newest *restic.Snapshot, _ error) {
-	last, found := l.Find(id)
-	if !found {
-		return nil, fmt.Errorf("the backup repository no longer has the snapshot %s", id)
-	}
-	for _, s := range l.Complete {
-		// A higher generation alone does not make a snapshot newer, so compare the times too. An earlier test
-		// restore also produces a higher generation.
-		later := s.Origin.Fleet == last.Origin.Fleet && s.Origin.Generation > last.Origin.Generation && s.Time.After(last.Time)
-		if later && (newest == nil || newestFirst(s, *newest) < 0) {
-			newest = &s
-		}
-	}
-	return newest, nil
 }
 
 // newestFirst orders the snapshots of a fleet without relying on any machine's clock.

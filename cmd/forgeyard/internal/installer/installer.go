@@ -75,9 +75,9 @@ func (fleet Fleet) Change(ctx context.Context, host string, script machine.Scrip
 }
 
 // Uninstall connects to the machine at address, and uninstalls everything that the fleet's folder lists as installed for host.
-func (fleet Fleet) Uninstall(ctx context.Context, address, host string) error {
+func (fleet Fleet) Uninstall(ctx context.Context, address, host string, flags ...string) error {
 	fleet.Note("%s: uninstalling", address)
-	args := []string{fleet.Folder.Store()}
+	args := append(flags, fleet.Folder.Store())
 	for _, r := range fleet.Folder.Installed(host) {
 		args = append(args, string(r))
 	}

@@ -59,7 +59,8 @@ type memory struct {
 	snapshot []byte // the archive of the fleet's folder
 	recovery setup.Recovery
 
-	newerSnapshot []byte // newerSnapshot is the fleet folder's archive in a later backup. It is returned only if that backup is requested by id.
+	later         *model.FleetSnapshot // later is what the old fleet has taken after the first snapshot.
+	newerSnapshot []byte               // newerSnapshot is the fleet folder's archive in a later backup. It is returned only if that backup is requested by id.
 
 	off       map[string]*memoryMachine // the machines that are powered off, but still known to the daemons
 	oneServer bool                      // oneServer makes `cluster whatif` answer as for a fleet with one voter and no PostgreSQL standby.
@@ -186,6 +187,13 @@ func (w *memory) Run(ctx context.Context, host string, script machine.Script, in
 			delete(m.Units, setup.DaemonUnit)
 			if m.Standby = args[0] == "on"; !m.Standby {
 				m.Units[setup.DaemonUnit] = machine.Process{}
+			}
+		case machine.Uninstall:
+			if args[0] == "--again" {
+				w.wipe(host)
+			}
+			if args[0] == "--again" && host == "h" {
+				clear(w.writes)
 			}
 		case machine.Reboot:
 			w.reboot(m)
@@ -350,6 +358,13 @@ func (w *memory) Load(ctx context.Context, _ setup.Database, _ string, _ fleetba
 	return w.change(ctx, "load", func() { w.hasData = true })
 }
 
+func (w *memory) Rename(ctx context.Context, _ setup.Database, _, to string) error {
+	return w.change(ctx, "rename to "+to, func() {
+		w.hasData, w.apps, w.cluster = false, maps.Clone(w.savedApps), w.savedCluster
+		clear(w.members)
+	})
+}
+
 func (*memory) Rehearse(context.Context, setup.Database, string, fleetbackup.Snapshot) error {
 	return nil
 }
@@ -368,6 +383,13 @@ func (w *memory) Fetch(_ context.Context, r setup.Recovery, id, _ string) (s fle
 	}
 	s.Raft, err = fsm.NewState().EncodeSnapshot()
 	return s, err
+}
+
+func (w *memory) Later(_ context.Context, _ setup.Recovery, p setup.Progress, _ string) (*model.FleetSnapshot, error) {
+	if p.Snapshot.ID == newerID {
+		return nil, nil
+	}
+	return w.later, nil
 }
 
 func (*memory) FetchStore(context.Context, fleetbackup.Snapshot, bool) (string, error) {

@@ -22,6 +22,10 @@ const progressName = "restore.json"
 type Progress struct {
 	Phase    Phase               `json:"phase"`
 	Snapshot model.FleetSnapshot `json:"snapshot"`
+	// Position is the place of Snapshot among its fleet's backups. 0.10.0 did not record it.
+	Position fleetbackup.Position `json:"position,omitzero"`
+	// StartedOver is set if this restore replaces an earlier attempt, which may have taken backups of its own.
+	StartedOver bool `json:"started_over,omitempty"`
 	// Replaced maps old machine names to new ones, or to "" if the machine has left the fleet.
 	Replaced    map[string]string     `json:"replaced,omitempty"`
 	Empty       []string              `json:"empty,omitempty"` // the machines on which nothing was installed
@@ -48,7 +52,9 @@ const (
 	NotBegun   Phase = iota
 	Confirmed        // The restored fleet folder has been put in place.
 	DataLoaded       // The dump has been loaded into the database.
-	DaemonsRun
+	DaemonsRun       // The daemons have started.
+	AwaitsData       // Every step has succeeded, but not all environments of a planned move run again.
+	Abandoned        // The operator has chosen to start over, and the machines may be partly uninstalled.
 )
 
 // Reach advances p to a phase.
@@ -109,7 +115,7 @@ func (b Backup) EndRestore() error {
 // create a new cluster in the database that is being restored.
 func refuseHalfRestored(dir string) error {
 	p, err := ReadProgress(dir)
-	if p.Ticket != nil {
+	if p.Ticket != nil || p.Phase == Abandoned {
 		return errFolder.Because("the restore into %s has not finished", dir).
 			Hinted("repeat forgeyard fleet restore; to abandon the restore, delete this folder, and go back to %s.before-* if there is one", dir)
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/forgeyard/forgeyard/migrations"
@@ -131,6 +132,20 @@ func (d Database) Load(ctx context.Context, dir string, s fleetbackup.Snapshot) 
 	if err != nil {
 		return errDatabase.Wrap(err, "the daemons' PostgreSQL role cannot use the restored database").
 			Hinted("it must be %s, or a member of that role", migrations.AppRole)
+	}
+	return nil
+}
+
+// Rename gives a database another name, so that a restore can start over under the old one. It needs d.Admin.
+func (d Database) Rename(ctx context.Context, from, to string) error {
+	admin, err := connect(ctx, d.Admin)
+	if err == nil {
+		defer admin.Close(context.WithoutCancel(ctx))
+		_, err = admin.Exec(ctx, "ALTER DATABASE "+pgx.Identifier{from}.Sanitize()+" RENAME TO "+pgx.Identifier{to}.Sanitize())
+	}
+	if err != nil {
+		return errDatabase.Wrap(err, "the database %s was not renamed", from).
+			Hinted("close its sessions and repeat the command, or name a new database with --database")
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -70,4 +71,19 @@ func TestUpgradeReplacesOnlyAnOldBinaryInPATHWithASymlink(t *testing.T) {
 		require.Equal(t, content == want.content, state.CommandIsCopy)
 		require.EqualValues(t, 42, state.Feature)
 	}
+}
+
+func TestUninstallForAnotherRestoreSetsDataAsideAndKeepsTheName(t *testing.T) {
+	const rows, secret = "/db/live/volumes/data/rows", "/var/lib/forgeyard-host/secrets/KEY"
+	root := writeFiles(t, map[string]string{
+		"/bin/systemctl": "#!/bin/sh", "/var/lib/forgeyard-host/environments" + rows: "monday", secret: "value",
+		"/opt/forgeyard/own-name": "server.example.org", "/opt/forgeyard/owner": "server.example.org of cluster 1",
+	})
+	t.Setenv("PATH", root+"/bin:"+os.Getenv("PATH"))
+	said := strings.Fields(runIn(t, root, Uninstall, "--again", "", "deploy_hosts"))
+	require.FileExists(t, said[len(said)-1]+rows)
+	require.Empty(t, runIn(t, root, Volumes))
+	require.FileExists(t, root+secret)
+	require.FileExists(t, root+"/opt/forgeyard/own-name")
+	require.NoFileExists(t, root+"/opt/forgeyard/owner")
 }

@@ -119,7 +119,8 @@ func retire(f retirementFacts) (evidence string, _ error) {
 			Hinted("repeat the command when the repository answers; or check that the sites on the new server show your data, and add --force")
 	case f.Moved && f.Successor == nil:
 		return "", plan.ErrBlocked.Because("no other server has restored this fleet's final backup yet; nothing was changed").
-			Hinted("run forgeyard fleet restore on the new server first; to give up the move: forgeyard fleet backup --resume")
+			Hinted("run forgeyard fleet restore on the new server first, with --start-over if it has an earlier attempt. " +
+				"To give up the move:\n  forgeyard fleet backup --resume")
 	case f.Moved && !f.Successor.Finished:
 		return "", plan.ErrBlocked.Because("%s, but the restore had not finished at the time of that backup. This machine may have the only usable "+
 			"data; nothing was changed",

@@ -31,12 +31,13 @@ type Outcome struct {
 	// Domains lists the domain names of all sites. For a single-server fleet, it includes the server's own name.
 	Domains []string `json:"domains,omitempty"`
 
-	listed bool // listed is set by the last step. Until then there is nothing to report.
+	listed   bool // listed is set by the last step. Until then there is nothing to report.
+	outdated bool // outdated is set if the old fleet may have run after the snapshot.
 }
 
 func (r *running) listLosses(ctx context.Context) error {
 	outcome := r.outcome
-	outcome.listed, outcome.Snapshot, outcome.Moved = true, r.progress.Snapshot, r.progress.Move != nil && r.progress.Move.Complete
+	outcome.listed, outcome.Snapshot, outcome.Moved = true, r.progress.Snapshot, r.progress.Move != nil && r.progress.Move.Complete && !outcome.outdated
 	switch lost, err := installer.CallWithoutTimeout(ctx, r.fleet, r.fleet.Folder.Hosts, installer.API.LostReleases); {
 	case err != nil:
 		outcome.Notes = append(outcome.Notes, fmt.Sprintf("cannot check whether the releases' files exist (%v); see: forgeyard cluster doctor", err))
@@ -84,7 +85,11 @@ func (r *running) planRecovery(ctx context.Context, list []service.Environment) 
 			hosts.Successors[former] = now
 		}
 	}
-	return revive.Recover(list, hosts, *cmp.Or(r.progress.Move, new(setup.LastBackup)), r.progress.Revived)
+	recovery := revive.Recover(list, hosts, *cmp.Or(r.progress.Move, new(setup.LastBackup)), r.progress.Revived)
+	if r.progress.StartedOver && r.progress.Move != nil && r.progress.Move.Complete {
+		recovery.PinSnapshots(list)
+	}
+	return recovery
 }
 
 // revive restores and starts the environments.

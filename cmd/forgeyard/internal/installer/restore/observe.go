@@ -25,7 +25,7 @@ const firstIncompatibleDump = 17
 
 // unpack fetches the fleet's backup, without the artifact store, and opens the copy of the fleet's folder that it contains.
 func (r *Restore) unpack(ctx context.Context) (p Summary, err error) {
-	if err := r.source.fetch(ctx, r.opts.Snapshot); err != nil {
+	if err := r.source.fetch(ctx, r.wanted); err != nil {
 		return p, err
 	}
 	s := r.source.snapshot
@@ -51,8 +51,14 @@ func (r *Restore) unpack(ctx context.Context) (p Summary, err error) {
 	if r.last, err = setup.ReadLastBackup(r.fleet.Folder.Dir); err != nil {
 		return p, err
 	}
+	r.outcome.outdated = false
 	if r.last != nil && r.last.Complete {
-		p.Notes = append(p.Notes, "this is the final backup before a planned move, so it lacks no write")
+		note := "this is the final backup before a planned move, so it lacks no write"
+		// An unreadable listing is ignored, because Fetch has just refused one, unless the operator has named the snapshot.
+		if later, _ := r.source.later(ctx, setup.Progress{Snapshot: s.FleetSnapshot}); later != nil {
+			note, r.outcome.outdated = outdatedWarning(s.FleetSnapshot, *later), true
+		}
+		p.Notes = append(p.Notes, note)
 	} else if m := state.View().Maintenance; m != fsm.Normal && r.last == nil {
 		p.Notes = append(p.Notes, fmt.Sprintf("the fleet was in maintenance (%s), and stays so after a restore", m))
 	}
@@ -81,9 +87,11 @@ func (r *Restore) observe(ctx context.Context) (f facts, _ error) {
 		return f, err
 	}
 	s := r.source.snapshot
+	startsOver := r.progress.Phase == setup.Abandoned
 	r.progress = setup.Progress{Snapshot: s.FleetSnapshot, Replaced: r.opts.Replace, Names: map[string]string{}, Ticket: &firststart.Restoring{
 		State: s.Raft, Above: s.Generation, Detail: fmt.Sprintf("from the snapshot %s of %s", s.ID, s.Time.Format(time.RFC3339)),
 	}}
+	r.progress.Position, r.progress.StartedOver = s.Position, startsOver
 	if r.progress.Move = r.last; r.last != nil {
 		own := setup.LastBackup{Stopped: r.last.Stopped, Closed: r.last.Closed, Changed: r.last.Changed, Began: r.last.Began, Restored: true}
 		if err := r.fleet.Folder.Backup().SaveLast(own); err != nil {
@@ -147,13 +155,7 @@ func (r *Restore) inspect(ctx context.Context, p *Summary) (f facts, err error) 
 	if r.opts.Database.Admin+r.opts.Database.Owner == "" { // Only a restore drill may be run without a database URL.
 		return f, nil
 	}
-	f.NoDatabase = r.database.Redirect(ctx, r.opts.Database, r.fleet.Folder.Dir, func(db setup.Target) error {
-		f.Database = db
-		if err := r.source.snapshots.CheckServer(r.source.snapshot, db.Version); err != nil {
-			return errRestore.Because("%v", err)
-		}
-		return nil
-	})
+	f.Database, f.NoDatabase = r.redirectDraft(ctx)
 	p.Database = f.Database.String()
 	r.progress.Database = p.Database
 	if daemons := r.fleet.Folder.Hosts; f.Database.Local && (len(daemons) > 1 || !setup.IsThisMachine(ctx, daemons[0])) {
@@ -162,11 +164,26 @@ func (r *Restore) inspect(ctx context.Context, p *Summary) (f facts, err error) 
 	return f, nil
 }
 
+// redirectDraft points the draft of the folder at the new database, and checks that the dump can be loaded there.
+func (r *Restore) redirectDraft(ctx context.Context) (target setup.Target, err error) {
+	err = r.database.Redirect(ctx, r.opts.Database, r.fleet.Folder.Dir, func(db setup.Target) error {
+		target = db
+		if err := r.source.snapshots.CheckServer(r.source.snapshot, db.Version); err != nil {
+			return errRestore.Because("%v", err)
+		}
+		return nil
+	})
+	return target, err
+}
+
 // claimServerName records that the host name of the fleet's only daemon now means this machine. Local
 // commands need that when the fleet moves to a new server, because DNS still points to the old one.
 func (r *Restore) claimServerName(ctx context.Context, p *Summary) error {
 	name := r.fleet.Folder.Hosts[0]
 	moves := r.last != nil && r.last.Complete && len(r.opts.Replace) == 0
+	if r.progress.StartedOver && setup.IsThisMachine(ctx, name) { // The first attempt has claimed the name.
+		return nil
+	}
 	if !moves || net.ParseIP(name) != nil || installer.InstalledAs() != "" || setup.IsThisMachine(ctx, name) {
 		return installer.ClaimName(ctx, name, r.fleet.Note)
 	}

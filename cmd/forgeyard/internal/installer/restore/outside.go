@@ -5,6 +5,7 @@ package restore
 import (
 	"context"
 
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/apply"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/roles/fleetbackup"
@@ -15,6 +16,7 @@ type Database interface {
 	apply.Database
 	Redirect(ctx context.Context, d setup.Database, dir string, accept func(setup.Target) error) error
 	Load(ctx context.Context, d setup.Database, dir string, s fleetbackup.Snapshot) error
+	Rename(ctx context.Context, d setup.Database, from, to string) error
 	Rehearse(ctx context.Context, d setup.Database, dir string, s fleetbackup.Snapshot) error
 }
 
@@ -31,6 +33,11 @@ func (Postgres) Load(ctx context.Context, d setup.Database, dir string, s fleetb
 	return d.Load(ctx, dir, s)
 }
 
+// Rename implements Database.
+func (Postgres) Rename(ctx context.Context, d setup.Database, from, to string) error {
+	return d.Rename(ctx, from, to)
+}
+
 // Rehearse implements Database.
 func (Postgres) Rehearse(ctx context.Context, d setup.Database, dir string, s fleetbackup.Snapshot) error {
 	return d.Rehearse(ctx, dir, s)
@@ -40,6 +47,7 @@ func (Postgres) Rehearse(ctx context.Context, d setup.Database, dir string, s fl
 type Snapshots interface {
 	Fetch(ctx context.Context, r setup.Recovery, id, dir string) (fleetbackup.Snapshot, error)
 	FetchStore(ctx context.Context, s fleetbackup.Snapshot, rehash bool) (dir string, err error)
+	Later(ctx context.Context, r setup.Recovery, p setup.Progress, dir string) (*model.FleetSnapshot, error)
 	CheckServer(s fleetbackup.Snapshot, version int) error
 }
 
@@ -54,6 +62,11 @@ func (Repository) Fetch(ctx context.Context, r setup.Recovery, id, dir string) (
 // FetchStore implements Snapshots.
 func (Repository) FetchStore(ctx context.Context, s fleetbackup.Snapshot, rehash bool) (string, error) {
 	return s.FetchStore(ctx, rehash)
+}
+
+// Later implements Snapshots.
+func (Repository) Later(ctx context.Context, r setup.Recovery, p setup.Progress, dir string) (*model.FleetSnapshot, error) {
+	return r.Later(ctx, r.Cluster, p.Snapshot.ID, p.Position, dir)
 }
 
 // CheckServer implements Snapshots.

@@ -82,3 +82,42 @@ func TestRepeatedRestoreRefusesTheOldFleetAndAnotherDatabase(t *testing.T) {
 	p.Reach(setup.DataLoaded)
 	require.ErrorContains(t, checkDatabaseAgain(p, setup.Target{}, ""), "already loaded")
 }
+
+func TestRestoreDoesNotContinueIfTheRepositoryCannotTell(t *testing.T) {
+	a := attempt{SameFleet: true, NoLater: errors.New("the bucket does not answer"), Options: Options{StartOver: true}}
+	a.Progress.Snapshot.ID = "0123abcd"
+	_, startsOver := a.startsOver()
+	require.False(t, startsOver)
+	_, err := mayContinue(a)
+	require.ErrorIs(t, err, errRestore)
+	a.Options.Snapshot = "0123"
+	_, err = mayContinue(a)
+	require.NoError(t, err)
+}
+
+func TestStartingOverSparesWhatTheRestoreHasNotMade(t *testing.T) {
+	first := setup.Target{Name: "shop", Tables: 1}
+	for want, change := range map[string]func(*fleet, *leftovers){
+		"stop [] uninstall [h] rename shop": func(*fleet, *leftovers) {},
+		"stop [b]":                          func(f *fleet, _ *leftovers) { f.b.State.Units[setup.DaemonUnit] = machine.Process{} },
+		"uninstall []":                      func(_ *fleet, l *leftovers) { l.HadFiles = []string{"h"} },
+		"surviving files": func(_ *fleet, l *leftovers) {
+			l.HadFiles, l.Written = []string{"h"}, map[string][]string{"h": {"db/live"}}
+		},
+		"has not installed":         func(f *fleet, _ *leftovers) { f.h.State.Standby = true },
+		"no route":                  func(f *fleet, _ *leftovers) { cutOff(f.h) },
+		"is alive":                  func(_ *fleet, l *leftovers) { l.Answering = []string{"old"} },
+		"is not empty":              func(_ *fleet, l *leftovers) { l.Database.Name = "another" },
+		"data of the first attempt": func(_ *fleet, l *leftovers) { l.Options.Database.Admin = "" },
+	} {
+		f := newFleet()
+		l := leftovers{Facts: f.Facts, Database: first}
+		l.Progress, l.Options.Database.Admin = setup.Progress{Empty: []string{"a", "h"}, Database: first.String()}, "postgres://db"
+		change(f, &l)
+		if p, err := abandon(l); err != nil {
+			require.ErrorContains(t, err, want)
+		} else {
+			require.Contains(t, fmt.Sprint("stop ", p.Stop, " uninstall ", p.Uninstall, " rename ", p.Rename), want)
+		}
+	}
+}

@@ -27,7 +27,9 @@ type Options struct {
 	// OnThisServer means that the fleet's daemon should run on this machine, because the database does.
 	OnThisServer bool
 	Data         bool // Data is set to restore the environments as well.
-	Apply        apply.Options
+	// StartOver gives up an unfinished restore if there is a newer snapshot, or if Snapshot names another one.
+	StartOver bool
+	Apply     apply.Options
 }
 
 // Summary describes a backup of the fleet, and what restoring it would do.
@@ -51,6 +53,7 @@ type Restore struct {
 	store    *store
 	scratch  *os.File // scratch is the open, locked scratch folder.
 
+	wanted   string            // wanted is the id of the snapshot to read, or "" for the newest.
 	last     *setup.LastBackup // last is the record of a planned move that was found in the backed-up fleet folder, or nil.
 	progress setup.Progress
 	outcome  Outcome
@@ -61,7 +64,7 @@ type Restore struct {
 // New returns a Restore, and creates its temporary folder next to the fleet's folder. The fleet's folder need not exist.
 func New(fleet installer.Fleet, database Database, snapshots Snapshots, opts Options) (r *Restore, err error) {
 	fleet.UseThisFolder = true // Use the fleet's folder from the backup, even if surviving machines have newer changes.
-	r = &Restore{opts: opts, dir: fleet.Folder.Dir, fleet: fleet, database: database, outcome: Outcome{Commands: []string{}}}
+	r = &Restore{opts: opts, wanted: opts.Snapshot, dir: fleet.Folder.Dir, fleet: fleet, database: database, outcome: Outcome{Commands: []string{}}}
 	scratch := fleet.Folder.Dir + ".restoring"
 	if err = os.MkdirAll(scratch, 0o700); err == nil {
 		r.scratch, err = os.Open(scratch)
@@ -90,17 +93,13 @@ func (r *Restore) Close() (err error) {
 
 // DaemonsRun reports whether the restore has progressed far enough for the daemons to be running.
 func (r *Restore) DaemonsRun() bool {
-	return r.fleet.Folder.Dir == r.dir && r.progress.Phase == setup.DaemonsRun
+	return r.fleet.Folder.Dir == r.dir && (r.progress.Phase == setup.DaemonsRun || r.progress.Phase == setup.AwaitsData)
 }
 
 // Run restores the fleet once confirm has accepted the plan, or continues a restore that was confirmed earlier.
 // It passes the outcome to report, and only then deletes the saved progress.
 func (r *Restore) Run(ctx context.Context, confirm func(Summary) error, report func(Outcome) error) error {
-	run := r.continuing().Run
-	if r.progress.Phase == setup.NotBegun {
-		run = r.beginning(confirm).Run
-	}
-	failure := run(ctx)
+	failure := r.run(ctx, confirm)
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
@@ -115,6 +114,34 @@ func (r *Restore) Run(ctx context.Context, confirm func(Summary) error, report f
 		return failure
 	}
 	return errors.Join(r.fleet.Folder.Backup().ForgetLast(), r.fleet.Folder.Backup().EndRestore())
+}
+
+// run chooses the operations from the recorded progress.
+func (r *Restore) run(ctx context.Context, confirm func(Summary) error) error {
+	if r.progress.Phase == setup.NotBegun {
+		return r.beginning(confirm).Run(ctx)
+	}
+	a, err := r.observeAttempt(ctx)
+	if err != nil {
+		return err
+	}
+	snapshot, startsOver := a.startsOver()
+	if !startsOver {
+		return r.continuing(a).Run(ctx)
+	}
+	r.wanted = snapshot
+	if len(r.opts.Replace) == 0 {
+		r.opts.Replace = r.progress.Replaced
+	}
+	if err := r.abandoning(a, confirm).Run(ctx); err != nil {
+		return err
+	}
+	return r.beginning(func(s Summary) error { // The operator has just confirmed this snapshot.
+		for _, note := range s.Notes {
+			r.fleet.Note("note: %s", note)
+		}
+		return nil
+	}).Run(ctx)
 }
 
 // beginning returns the operation of a new restore. Its lock is that of the scratch folder, which New has taken.

@@ -5,9 +5,12 @@ package restore
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
+	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/roles/fleetbackup"
@@ -73,4 +76,13 @@ func (src *source) trustedBySnapshot(ctx context.Context, id string) []byte {
 		return nil
 	}
 	return trustedBy(folder.Dir)
+}
+
+// later returns the newest snapshot that the old fleet has taken after the one that p restores, or nil.
+func (src *source) later(ctx context.Context, p setup.Progress) (*model.FleetSnapshot, error) {
+	return src.snapshots.Later(ctx, src.recovery, p, src.dir)
+}
+
+func taken(s model.FleetSnapshot) string {
+	return fmt.Sprintf("%s of %s UTC", s.ID, s.Time.UTC().Format(time.DateTime))
 }

@@ -49,6 +49,7 @@ type Revival struct {
 	envops.Turn
 	Actions  []RevivalAction
 	Host     string // Host is the host that will hold the data after RestoreVolumes or EmptyVolumes, or "" if the operator must choose one.
+	Snapshot string // Snapshot is what RestoreVolumes restores. It defaults to the newest one.
 	NewHome  bool   // NewHome is set if Host differs from the present home.
 	Obstacle string // Obstacle, if set, explains why the environment cannot be started without the operator's decision.
 }
@@ -65,10 +66,11 @@ func (r Revival) command(action RevivalAction) string {
 	host := cmp.Or(r.Host, "HOST")
 	switch action {
 	case RestoreVolumes:
+		restore := strings.TrimSpace("forgeyard env restore " + r.Environment + " " + r.Snapshot)
 		if r.NewHome {
-			return "forgeyard env restore " + r.Environment + " --to " + host
+			return restore + " --to " + host
 		}
-		return "forgeyard env restore " + r.Environment
+		return restore
 	case EmptyVolumes:
 		return "forgeyard env home " + r.Environment + " " + host
 	case Start:
@@ -95,6 +97,16 @@ func (r Recovery) Commands() []string {
 		commands = append(commands, revival.Commands()...)
 	}
 	return commands
+}
+
+// PinSnapshots makes each restore take the last backup that the fleet has recorded, even if another copy has taken a later one.
+func (r Recovery) PinSnapshots(environments []service.Environment) {
+	for _, e := range environments {
+		i := slices.IndexFunc(r.Revivals, func(r Revival) bool { return r.Environment == e.Name })
+		if i >= 0 && e.Data != nil && e.Data.Backup != nil && e.Data.Backup.Last != nil {
+			r.Revivals[i].Snapshot = e.Data.Backup.Last.ID
+		}
+	}
 }
 
 // Recover plans how to start the environments that should run after a fleet restore. It skips those listed in "done". The

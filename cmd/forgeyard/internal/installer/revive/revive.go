@@ -59,7 +59,7 @@ func beginRestores(ctx context.Context, s installer.Session, revivals []Revival)
 
 func requestRestore(ctx context.Context, s installer.Session, r Revival) (service.Rollout, error) {
 	s.Note("%s: restoring its newest backup", r.Environment)
-	return s.RequestRestore(ctx, r.Environment, service.RestoreRequest{To: r.Host, OldHomeIsOff: r.NewHome})
+	return s.RequestRestore(ctx, r.Environment, service.RestoreRequest{Snapshot: r.Snapshot, To: r.Host, OldHomeIsOff: r.NewHome})
 }
 
 // reviveOne runs the actions in r to bring one environment back up. If a restore of its data has

@@ -1,4 +1,7 @@
-# uninstall STORE ROLE...: removes the roles' units, keys, data and users, and the binaries. The artifact store stays, and so do the data and secrets of services.
+# uninstall [--again] STORE ROLE...: removes the roles' units, keys, data and users, and the binaries. The artifact store stays, and so do the data and secrets of services.
+# --again prepares another restore: it sets the services' data aside, and keeps the users and what the machine knows of its name.
+again=
+[ "$1" != --again ] || { again=yes; shift; }
 root=${DESTDIR:-} store=$(realpath -m "${DESTDIR:-}${1:-/none}") units= users=
 shift
 for role; do
@@ -35,10 +38,16 @@ for user in $users; do # its user manager, which served Podman, would keep the u
 	fi
 done
 systemctl daemon-reload
+if [ -n "$again" ] && [ -e "$root/var/lib/forgeyard-host/environments" ]; then
+	aside=$(mktemp -d "$root/var/lib/forgeyard-host/set-aside-$(date -u +%Y%m%dT%H%M%SZ)-XXXXXX")
+	find -H "$root/var/lib/forgeyard-host/environments" -mindepth 1 -maxdepth 1 -exec mv -t "$aside" {} +
+	echo "moved the services' files to $aside"
+fi
 # empty DIRECTORY: removes it, except for the store and for mounts.
 empty() {
 	[ ! -L "$1" ] || { echo "kept $1, which is a link, and all that it leads to"; return; }
 	for path in "$1"/* "$1"/.[!.]* "$1"/..?*; do
+		case $again$path in "yes$home/own-name" | "yes$home/public-address") continue ;; esac
 		real=$(realpath -m "$path")
 		case $store/ in "$real"/*) continue ;; esac
 		case $real/ in "$store"/*) continue ;; esac
@@ -49,7 +58,7 @@ empty() {
 for user in $users; do
 	empty "$root/etc/$user"
 	[ $user = forgeyard-host ] || empty "$root/var/lib/$user"
-	[ -n "$root" ] || ! id $user >/dev/null 2>&1 || userdel $user
+	[ -n "$root$again" ] || ! id $user >/dev/null 2>&1 || userdel $user
 done
 # This comes last, because a repeated removal looks for the owner there. A unit that was set up by hand keeps its binary.
 if grep -qs /opt/forgeyard/ "$root"/etc/systemd/system/forgeyard*.service; then
@@ -58,6 +67,7 @@ else
 	[ "$(readlink "$root/usr/local/bin/forgeyard")" != "$home/current" ] || rm "$root/usr/local/bin/forgeyard"
 	empty "$home"
 fi
+[ -z "$again" ] || exit 0
 case $units in *forgeyard-keeper.service*) ;; *) exit 0 ;; esac
 # kept WHAT COMMAND: the operator may be on a host that still serves, so the command does nothing on any other machine.
 # Machines from one disk image may share their id, so it also does nothing where Forgeyard is installed.

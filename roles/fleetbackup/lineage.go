@@ -1,0 +1,108 @@
+// This file finds what has followed a snapshot: later ones of the same fleet, and those of a fleet that was restored from it.
+
+package fleetbackup
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+)
+
+// Position is a snapshot's place among the backups of its fleet. It stays meaningful after the snapshot has been deleted.
+type Position struct {
+	Generation uint64 `json:"generation"`
+	History    uint32 `json:"history,omitempty"`
+	Number     uint64 `json:"number"`
+}
+
+func positionOf(s restic.Snapshot) Position {
+	return Position{Generation: s.Origin.Generation, History: s.Origin.History, Number: s.Origin.Number}
+}
+
+// Later returns the newest snapshot that the source of the snapshot id has taken after it, or nil. Snapshots of restored copies
+// do not count. If at is zero, the repository must still have the snapshot id. Later keeps its scratch files in dir.
+func (r Repository) Later(ctx context.Context, fleet fsm.ClusterID, id string, at Position, dir string) (*model.FleetSnapshot, error) {
+	client, err := r.client(new(restic.Program), dir)
+	if err != nil {
+		return nil, err
+	}
+	listing, err := client.List(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return laterThan(listing, fleet.String(), id, at)
+}
+
+func laterThan(l restic.Listing, fleet, id string, at Position) (later *model.FleetSnapshot, _ error) {
+	if s, found := l.Find(id); found {
+		at = positionOf(s)
+	}
+	switch {
+	case at == Position{}:
+		return nil, fmt.Errorf("the backup repository no longer has the snapshot %s", id)
+	case l.Unreadable != "":
+		return nil, fmt.Errorf("a snapshot cannot be read, and it may be the newest (%s)", l.Unreadable)
+	}
+	for _, s := range l.Complete {
+		if p := positionOf(s); s.Origin.Fleet == fleet && p.Generation == at.Generation && p.History == at.History && p.Number > at.Number {
+			at, later = p, &model.FleetSnapshot{ID: s.ShortID(), Time: s.Time, Build: s.Version}
+		}
+	}
+	return later, nil
+}
+
+// Successor describes a copy of this fleet that was restored on other machines, based on that copy's newest backup.
+type Successor struct {
+	Time   time.Time
+	Folder []byte // Folder is the encrypted archive of the restored fleet's folder.
+}
+
+// Successor looks for a copy of the fleet that was restored from the snapshot with the given id. It returns nil if there is none.
+// It keeps its scratch files in dir.
+func (r Repository) Successor(ctx context.Context, id, dir string) (*Successor, error) {
+	client, err := r.client(new(restic.Program), dir)
+	if err != nil {
+		return nil, err
+	}
+	listing, err := client.List(ctx)
+	if err != nil {
+		return nil, err
+	}
+	newest, err := successorOf(listing, id)
+	if newest == nil {
+		return nil, err
+	}
+	if err := client.RestoreFolder(ctx, newest.ID, "/"+stateDir+"/"+folderFile, "."); err != nil {
+		return nil, err
+	}
+	folder, err := os.ReadFile(filepath.Join(client.Dir, stateDir, folderFile))
+	if err != nil {
+		return nil, err
+	}
+	return &Successor{Time: newest.Time, Folder: folder}, nil
+}
+
+func successorOf(l restic.Listing, id string) (newest *restic.Snapshot, _ error) {
+	last, found := l.Find(id)
+	if !found {
+		return nil, fmt.Errorf("the backup repository no longer has the snapshot %s", id)
+	}
+	for _, s := range l.Complete {
+		restored := s.Origin.Fleet == last.Origin.Fleet && s.Origin.Generation > last.Origin.Generation
+		// A copy that was restored from an earlier snapshot may still take backups, but it lacks the last writes.
+		descends := s.Origin.Owns(last)
+		if s.Origin.History == 0 { // 0.7.0 recorded no ancestry.
+			descends = s.Time.After(last.Time)
+		}
+		if restored && descends && (newest == nil || newestFirst(s, *newest) < 0) {
+			newest = &s
+		}
+	}
+	return newest, nil
+}
