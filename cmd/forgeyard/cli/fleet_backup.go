@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/secretcmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/restore"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	services "github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -69,7 +70,7 @@ func (f *fleetApp) backupCommand() *cobra.Command {
 			case settings.recoveryFile != "":
 				state, err = f.setUpBackup(c.Context(), backups, settings)
 			default:
-				state, err = backups.Request(c.Context(), request)
+				state, err = f.requestBackup(c.Context(), backups, request)
 			}
 			if err != nil {
 				return err
@@ -94,6 +95,19 @@ func (f *fleetApp) backupCommand() *cobra.Command {
 	c.MarkFlagsMutuallyExclusive("init", "list", "check", "accept", "off", "last", "resume")
 	c.MarkFlagsMutuallyExclusive("secrets", "list", "check", "accept", "off", "last", "resume")
 	return c
+}
+
+// requestBackup asks for a backup. It first completes a move whose environments the operator has restored by hand.
+func (f *fleetApp) requestBackup(ctx context.Context, backups installer.Backups, request model.FleetBackupRequest) (model.FleetBackup, error) {
+	missing, err := restore.Arrive(ctx, backups.Fleet, request.Accept)
+	if err != nil {
+		return model.FleetBackup{}, err
+	}
+	if missing != nil {
+		f.Note("warning: keep the old server, because these environments do not run here yet: %s. Repeat forgeyard fleet restore with --data. "+
+			"To complete the move without one, remove it, or if it has no backup, add --accept to this command", strings.Join(missing, ", "))
+	}
+	return backups.Request(ctx, request)
 }
 
 // changeRepository updates the backup repository's address and access keys in r, if new ones are given. It keeps

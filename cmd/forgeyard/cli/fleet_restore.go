@@ -221,6 +221,9 @@ func (f *fleetApp) printRestored(done restore.Outcome) error {
 		if len(done.Revived) > 0 {
 			p.Prose("healthy: %s", strings.Join(done.Revived, ", "))
 		}
+		if len(done.Missing) > 0 {
+			p.Prose("not running yet: %s", strings.Join(done.Missing, ", "))
+		}
 		if !done.Moved {
 			p.Prose("lost: every change since %s. If you have revoked a token or a certificate since then, revoke it again.", takenText(done.Snapshot))
 		}

@@ -10,7 +10,11 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/restore"
+	"github.com/forgeyard/forgeyard/roles/fleetbackup"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // failFirstMove restores the final backup on new machines, except for the shop. It returns the folder on the new server.
@@ -85,4 +89,48 @@ func TestOutdatedRestoreContinuesOnlyByNameAndAdmitsItsLoss(t *testing.T) {
 		require.False(t, outcome.Moved)
 		require.Contains(t, w.said, newerID)
 	})
+}
+
+func TestAdviceLeadsFromARestoreWithoutDataToTheOldServersRemoval(t *testing.T) {
+	for name, c := range map[string]struct{ failed, byHand bool }{
+		"failed, then by hand": {true, true}, "without data, then by hand": {false, true}, "without data, then with it": {false, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withApps(t, func(t *testing.T, w *memory, dir string) {
+				ctx, newDir := t.Context(), filepath.Join(t.TempDir(), "fleet")
+				require.NoError(t, w.takeLastBackup(ctx, dir))
+				old := w.machines["a"]
+				backUpAndRetire := func(accept bool) error {
+					fleet := w.open(newDir).Fleet
+					_, err := restore.Arrive(ctx, fleet, accept)
+					require.NoError(t, err)
+					_, err = installer.Backups{Fleet: fleet}.Take(ctx)
+					require.NoError(t, err)
+					w.machines[machine.Here], w.successor = old, &fleetbackup.Successor{Folder: w.snapshot}
+					defer delete(w.machines, machine.Here)
+					return w.retire(dir, true)
+				}
+				if c.failed {
+					newDir = w.failFirstMove()
+				} else {
+					w.replaceServers(w.savedApps, w.savedCluster)
+					outcome, err := w.restore(ctx, newDir, nil)
+					require.NoError(t, err)
+					require.Contains(t, outcome.Missing, "db/live")
+				}
+				requireAdvice(t, backUpAndRetire(true), "FY-FLEET-002", "forgeyard fleet backup")
+
+				if c.byHand {
+					for name, app := range w.apps {
+						app.live.Action = service.Restore
+						w.apps[name], w.writes[name] = app, 1
+					}
+				} else {
+					_, err := w.restoreWithData(ctx, newDir)
+					require.NoError(t, err)
+				}
+				require.NoError(t, backUpAndRetire(false))
+			})
+		})
+	}
 }

@@ -124,7 +124,9 @@ func retire(f retirementFacts) (evidence string, _ error) {
 	case f.Moved && !f.Successor.Finished:
 		return "", plan.ErrBlocked.Because("%s, but the restore had not finished at the time of that backup. This machine may have the only usable "+
 			"data; nothing was changed",
-			f.Successor).Hinted("finish the restore on the new server; once its sites work, run forgeyard fleet backup there, and repeat this command")
+			f.Successor).
+			Hinted("on the new server, repeat forgeyard fleet restore with --data, and then repeat this command. " +
+				"If you have restored the environments by hand, run this there instead:\n  forgeyard fleet backup")
 	case f.Moved:
 		return f.Successor.String(), nil
 	case f.NameLeadsAway && f.Forced:

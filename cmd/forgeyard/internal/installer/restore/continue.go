@@ -120,7 +120,7 @@ func (r *Restore) reconnect(ctx context.Context) error {
 		if _, err := installer.Call(ctx, r.fleet, r.fleet.Folder.Hosts, installer.API.Versions); err != nil {
 			return errRestore.Wrap(err, "the daemons of the unfinished restore do not answer").Hinted("start them; " + beginAgain)
 		}
-		return nil
+		return r.reach(setup.DaemonsRun) // The later steps run again, so they no longer count as done.
 	}
 	if _, err := r.oldNodes(ctx, slices.Collect(maps.Keys(r.progress.Replaced))); err != nil {
 		return err

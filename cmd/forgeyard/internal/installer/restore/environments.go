@@ -28,6 +28,8 @@ type Outcome struct {
 
 	Moved   bool     `json:"moved,omitempty"`   // Moved is set if the snapshot is the last backup before a planned move.
 	Revived []string `json:"revived,omitempty"` // Revived lists the environments that the restore has brought back.
+	// Missing lists the environments that a planned move has stopped, and that do not run again yet.
+	Missing []string `json:"missing,omitempty"`
 	// Domains lists the domain names of all sites. For a single-server fleet, it includes the server's own name.
 	Domains []string `json:"domains,omitempty"`
 
@@ -128,17 +130,7 @@ func (r *running) revive(ctx context.Context) error {
 			Hinted("fix the cause, and repeat the command; it skips the environments that already run. To finish by hand, repeat it without --data")
 	}
 	r.fleet.Note("the environments are running again after %s", time.Since(began).Round(100*time.Millisecond))
-	if r.progress.Move == nil {
-		return nil
-	}
-	// Take another fleet backup now. The first backup after a planned move was taken while all environments were still stopped.
-	if err := r.fleet.Folder.Backup().ForgetLast(); err != nil {
-		return err
-	}
-	if _, err := (installer.Backups{Fleet: r.fleet, Overwrite: true}).Request(ctx, model.FleetBackupRequest{}); err != nil && ctx.Err() == nil {
-		r.fleet.Note("the fleet has not begun its next backup: %v", err) // This is only a note, because the hourly backup follows anyway.
-	}
-	return ctx.Err()
+	return nil
 }
 
 // formerName takes a replacement machine, and returns the name of the machine that it replaces. For any other machine it returns its argument.

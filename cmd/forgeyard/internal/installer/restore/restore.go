@@ -113,7 +113,10 @@ func (r *Restore) Run(ctx context.Context, confirm func(Summary) error, report f
 	if failure != nil {
 		return failure
 	}
-	return errors.Join(r.fleet.Folder.Backup().ForgetLast(), r.fleet.Folder.Backup().EndRestore())
+	if r.outcome.Missing != nil { // Keep the progress, so that the command can still be repeated with --data.
+		return r.reach(setup.AwaitsData)
+	}
+	return r.fleet.Folder.Backup().EndRestore()
 }
 
 // run chooses the operations from the recorded progress.

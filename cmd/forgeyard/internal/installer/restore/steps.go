@@ -66,7 +66,9 @@ func (r *Restore) laterSteps() (steps []operation.Step) {
 	if r.opts.Data {
 		add("revive", "", (*running).revive)
 	}
-	if !moves { // Resume backups last, because they would compete with the restores for CPU time.
+	if moves {
+		add("arrive", "", (*running).arrive)
+	} else { // Resume backups last, because they would compete with the restores for CPU time.
 		add("resume-backups", "", (*running).resumeBackups)
 	}
 	add("list-losses", "", (*running).listLosses)
