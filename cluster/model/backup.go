@@ -2,7 +2,9 @@
 
 package model
 
-import "time"
+import (
+	"time"
+)
 
 // FleetBackup is the state of the fleet's own backup.
 type FleetBackup struct {
@@ -20,6 +22,8 @@ type FleetBackup struct {
 	// a backup, take Requested from the response to your request, and poll until Served reaches that value.
 	Requested int64 `json:"requested"`
 	Served    int64 `json:"served"`
+	// PostgreSQL is the major version of the answering daemon's pg_dump. A new server with that version or a later one can restore the backup.
+	PostgreSQL int `json:"postgresql,omitempty"`
 	// FolderKey and FolderDigest identify the daemons' encrypted copy of the folder that "forgeyard init" created.
 	FolderKey    string `json:"folder_key,omitempty"`
 	FolderDigest string `json:"folder_digest,omitempty"`

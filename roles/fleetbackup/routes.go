@@ -93,6 +93,9 @@ func (s *service) answer(r row, err error) (int, model.FleetBackup, error) {
 	if r.Repository != "" {
 		doc.Unable = s.unable(r)
 	}
+	if tools, err := s.tools.find(r.Server, r.Server); err == nil {
+		doc.PostgreSQL = tools.major
+	}
 	if r.Results.Fork != "" {
 		doc.Fork = r.Results.Fork + "; " + forkAdvice
 	}

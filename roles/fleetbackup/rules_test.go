@@ -284,3 +284,7 @@ func TestFirstAttemptAtAMoveIsNeitherSourceNorSuccessorOfTheSecond(t *testing.T)
 	require.NoError(t, err)
 	require.Equal(t, "attempt2", successor.ID)
 }
+
+func TestOlderServerIsNamedBeforeAMissingClient(t *testing.T) {
+	require.ErrorContains(t, Snapshot{PostgreSQL: 99}.CheckServer(16), "needs PostgreSQL 99 or later")
+}

@@ -208,6 +208,9 @@ func (s Snapshot) CheckServer(server int) error {
 }
 
 func (s Snapshot) loader(server int) (clientTools, error) {
+	if s.PostgreSQL >= transactionTimeouts && server < transactionTimeouts { // Say this first, because no newer client would help.
+		return clientTools{}, fmt.Errorf("the snapshot needs PostgreSQL %d or later, but the server has version %d", s.PostgreSQL, server)
+	}
 	tools, err := new(toolFinder).find(s.PostgreSQL, server)
 	if err == nil && tools.major >= transactionTimeouts && server < transactionTimeouts {
 		err = fmt.Errorf("pg_restore %d cannot load into PostgreSQL %d; use a server and a pg_restore of version %d", tools.major, server, s.PostgreSQL)

@@ -200,6 +200,7 @@ func (f *fleetApp) setUpBackup(ctx context.Context, backups installer.Backups, s
 	if warning := backups.StaleKeysWarning(saved, r); warning != "" {
 		f.Note("warning: %s", warning)
 	}
+	r.PostgreSQL = state.PostgreSQL
 	if err := r.Write(file); err != nil {
 		return state, shell.Usagef("copy "+files.RecoveryFile()+" instead", "the backup is set up, but its recovery file was not written: %s", err.Error())
 	}

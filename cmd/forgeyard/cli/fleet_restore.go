@@ -234,8 +234,14 @@ func (f *fleetApp) printRestored(done restore.Outcome) error {
 		for _, command := range append([]string{". " + render.Path(userinput.Path(f.dir)) + "/env"}, done.Commands...) {
 			p.Line("  %s", command)
 		}
+		switch names := strings.Join(done.Domains, ", "); {
+		case names == "" || !done.Finished:
+		case done.Moved:
+			p.Prose("then point these names at the new server: %s", names)
+		default:
+			p.Prose("if an address has changed, point these names at the new one: %s", names)
+		}
 		if done.Moved && done.Finished {
-			p.Prose("then point these names at the new server: %s", strings.Join(done.Domains, ", "))
 			p.Prose("later, on the old server: forgeyard fleet remove --here")
 		}
 	}})

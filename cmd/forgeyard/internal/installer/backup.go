@@ -60,6 +60,7 @@ func (b Backups) SetUp(ctx context.Context, r setup.Recovery, keepAll bool) (mod
 	if err != nil {
 		return state, err
 	}
+	r.PostgreSQL = state.PostgreSQL
 	if !b.files().HasRecoveryFile() && state.Repository == r.Address {
 		return state, b.errNoKey()
 	}

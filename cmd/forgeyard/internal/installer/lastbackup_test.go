@@ -4,6 +4,7 @@ package installer_test
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -337,5 +338,23 @@ func TestMoveEndsOnlyTheMaintenanceThatItHasBegun(t *testing.T) {
 		require.NoError(t, w.resume(t.Context(), dir))
 		w.requireServing("blog/live")
 		require.NotNil(t, w.apps["shop/live"].maintenance)
+	})
+}
+
+func TestMoveNamesThePostgreSQLBeforeItAndTheConsoleAfterIt(t *testing.T) {
+	withApps(t, func(t *testing.T, w *memory, dir string) {
+		text, err := os.ReadFile(setup.Fleet{Dir: dir}.Backup().RecoveryFile())
+		require.NoError(t, err)
+		require.Contains(t, string(text), "PostgreSQL 17")
+		w.refuses(dir, "PostgreSQL 17", func() error {
+			return w.move(dir).Depart(t.Context(), func(lines []string) error { return fmt.Errorf("%w: %s", errDeclined, lines) })
+		})
+
+		edit(t, dir, "settings.ron", "\n    log: ", "\n    console: (name: \"console.localhost\"),\n    log: ")
+		require.NoError(t, w.takeLastBackup(t.Context(), dir))
+		w.replaceServers(w.savedApps, w.savedCluster)
+		outcome, err := w.restoreWithData(t.Context(), filepath.Join(t.TempDir(), "fleet"))
+		require.NoError(t, err)
+		require.Equal(t, []string{"blog.example.org", "shop.example.org", "console.localhost"}, outcome.Domains)
 	})
 }

@@ -321,7 +321,11 @@ func (*memory) LostReleases(context.Context) (model.LostReleases, error) {
 	return model.LostReleases{}, nil
 }
 
-func (w *memory) FleetBackup(context.Context) (model.FleetBackup, error) { return w.backup, nil }
+func (w *memory) FleetBackup(context.Context) (model.FleetBackup, error) {
+	state := w.backup
+	state.PostgreSQL = 17
+	return state, nil
+}
 
 func (w *memory) SetUpFleetBackup(ctx context.Context, in model.FleetBackupSettings) (model.FleetBackup, error) {
 	return w.backup, w.change(ctx, "back up", func() {

@@ -41,6 +41,8 @@ type Recovery struct {
 	// Key is the private key, in the format of the tool age, that decrypts the backup of the fleet folder.
 	// The public key is also kept secret, so that a daemon cannot forge such a backup.
 	Key string `json:"folder_key"`
+	// PostgreSQL is the oldest major version that a new server needed when the file was written, or 0 if that is unknown.
+	PostgreSQL int `json:"postgresql,omitempty"`
 }
 
 // PasswordVariable is the key in Recovery.Secrets that holds the password of the restic repository.
@@ -65,7 +67,11 @@ func (r Recovery) keyID() string { return Digest([]byte("folder key " + r.Key))[
 func (r Recovery) text() []byte {
 	payload, _ := json.MarshalIndent(r, "", " ") // Encoding strings cannot fail.
 	text := fmt.Appendf(nil, "This file opens all data and keys of the Forgeyard fleet that is backed up in\n%s\n"+
-		"Keep it secret, and away from the fleet's machines. To use it:\nforgeyard fleet restore FILE\n\nBEGIN FORGEYARD RECOVERY:\n", r.Address)
+		"Keep it secret, and away from the fleet's machines. To use it:\nforgeyard fleet restore FILE\n", r.Address)
+	if r.PostgreSQL > 0 {
+		text = fmt.Appendf(text, "A new server needs PostgreSQL %d or later, or the fleet's version if that was upgraded since.\n", r.PostgreSQL)
+	}
+	text = append(text, "\nBEGIN FORGEYARD RECOVERY:\n"...)
 	for line := range slices.Chunk(base64.StdEncoding.AppendEncode(nil, payload), 64) {
 		text = fmt.Appendf(text, "%s\n", line)
 	}

@@ -44,7 +44,7 @@ func (m *Move) Depart(ctx context.Context, confirm Confirm) error {
 			for _, loss := range d.Losses {
 				lines = append(lines, "warning: "+loss)
 			}
-			err := confirm(lines)
+			err := confirm(append(lines, d.Needs))
 			confirmed = err == nil
 			return err
 		},

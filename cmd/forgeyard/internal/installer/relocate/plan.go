@@ -20,6 +20,7 @@ import (
 type departure struct {
 	Record setup.LastBackup
 	Order  []envops.Turn // Order is the order in which the environments stop.
+	Needs  string        // Needs says which PostgreSQL the new server must have.
 	Losses []string      // Losses describes the data that will not reach the new server.
 	BackUp []string      // BackUp lists the environments to back up: all that have backups configured, even if they were stopped long ago.
 }
@@ -43,6 +44,10 @@ func depart(f facts) (d departure, _ error) {
 	if f.Maintenance.State != fsm.Normal && !revive.IsFrozenBy(f.Earlier, f.Maintenance) {
 		return d, plan.ErrBlocked.Because("the cluster is in maintenance (%s); nothing was changed", f.Maintenance.State).
 			Hinted("when the maintenance is done, run: forgeyard cluster maintenance normal")
+	}
+	d.Needs = fmt.Sprintf("the new server needs PostgreSQL %d or later", f.Backup.PostgreSQL)
+	if f.Backup.PostgreSQL == 0 { // A daemon of 0.10.0 does not report the version.
+		d.Needs = "the new server needs at least this fleet's version of PostgreSQL"
 	}
 	d.Record.Began = map[string]setup.Maintenance{}
 	if f.Maintenance.State != fsm.Normal {

@@ -30,7 +30,7 @@ type Outcome struct {
 	Revived []string `json:"revived,omitempty"` // Revived lists the environments that the restore has brought back.
 	// Missing lists the environments that a planned move has stopped, and that do not run again yet.
 	Missing []string `json:"missing,omitempty"`
-	// Domains lists the domain names of all sites. For a single-server fleet, it includes the server's own name.
+	// Domains lists the domain names of all sites and of the console. For a single-server fleet, it includes the server's own name.
 	Domains []string `json:"domains,omitempty"`
 
 	listed   bool // listed is set by the last step. Until then there is nothing to report.
@@ -66,10 +66,17 @@ func (r *running) listLosses(ctx context.Context) error {
 	for _, e := range list {
 		outcome.Domains = append(outcome.Domains, e.Settings.Domains...)
 	}
-	if name := r.fleet.Folder.Hosts[0]; r.onThisServer && net.ParseIP(name) == nil && !slices.Contains(outcome.Domains, name) {
-		outcome.Domains = append(outcome.Domains, name)
+	settings, err := setup.Settings(r.fleet.Folder)
+	names := []string{settings.Console.Name}
+	if r.onThisServer {
+		names = append(names, r.fleet.Folder.Hosts[0])
 	}
-	return nil
+	for _, name := range names {
+		if name != "" && net.ParseIP(name) == nil && !slices.Contains(outcome.Domains, name) {
+			outcome.Domains = append(outcome.Domains, name)
+		}
+	}
+	return err
 }
 
 // planRecovery plans how to start the listed environments after a fleet restore. It inspects the hosts'
