@@ -42,6 +42,8 @@ type Fleet struct {
 	Endpoints []string // empty for a folder that cannot be read
 	// ByName is true if the CLI has saved this fleet as an API address, and not as a fleet folder. The address may be the console's public domain.
 	ByName bool
+	// Moved is true if the final backup of a move was taken from the folder. Its endpoints may lead to the new server by now.
+	Moved bool
 }
 
 // String describes the fleet by its endpoints and its folder.
@@ -51,6 +53,11 @@ func (f Fleet) String() string {
 		return endpoints + f.Dir
 	}
 	return fmt.Sprintf("%s (%s)", endpoints, f.Dir)
+}
+
+// MovedWarning explains what Moved means for a command.
+func (f Fleet) MovedWarning() string {
+	return fmt.Sprintf("the fleet of %s has stopped for a move, so only the new server can answer at %s", f.Dir, strings.Join(f.Endpoints, ", "))
 }
 
 // Same reports whether f and other are known to be the same fleet. Equal cluster ids do not prove
@@ -131,6 +138,11 @@ func chooseAPI(changes bool, s Sources) (Choice, error) {
 	choice := Choice{Fleet: s.of(EndpointFlag, Variables, ThisMachine, Remembered).first()}
 	if !changes || choice.Source == EndpointFlag || choice.Cluster == "" {
 		return choice, nil
+	}
+	if choice.Moved {
+		return Choice{}, ErrAmbiguous.Because("%s; nothing was changed", choice.MovedWarning()).
+			Hinted("run the command on the new server, or with its folder. To give up the move:\n  forgeyard fleet backup --resume --dir %s",
+				render.Path(choice.Dir))
 	}
 	for _, other := range s.of(ThisMachine, Remembered, WorkingDirectory) {
 		switch {

@@ -119,3 +119,17 @@ func TestChosenFleetNeverContradictsAFlagOrTheShellVariables(t *testing.T) {
 		}
 	}
 }
+
+func TestOldServersFolderChangesTheNewServerOnlyByFlag(t *testing.T) {
+	for source, want := range map[Source]error{Remembered: ErrAmbiguous, Variables: ErrAmbiguous, EndpointFlag: nil} {
+		old := fleets["A"]
+		old.Source, old.Moved = source, true
+		_, err := Choose(Command{Changes: true}, Sources{old})
+		require.ErrorIs(t, err, want, source)
+		for _, c := range []Command{{}, {NeedsFolder: true, Changes: true}} {
+			choice, err := Choose(c, Sources{old})
+			require.NoError(t, err)
+			require.True(t, choice.Moved)
+		}
+	}
+}

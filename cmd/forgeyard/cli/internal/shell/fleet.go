@@ -49,6 +49,8 @@ func folderFleet(source fleetchoice.Source, dir string) fleetchoice.Fleet {
 	f := fleetchoice.Fleet{Source: source}
 	f.Dir, _ = filepath.Abs(dir)
 	f.Endpoints, _ = endpointsOf(dir)
+	last, _ := setup.ReadLastBackup(dir)
+	f.Moved = last.Phase() == setup.Departed
 	text, _ := os.ReadFile(filepath.Join(dir, "admin", pki.CAFile))
 	if authorities, err := pki.ParseAuthorities(text); err == nil {
 		f.Cluster = authorities.Cluster().String()
@@ -68,7 +70,7 @@ func endpointsFleet(source fleetchoice.Source, endpoints []string, authorityFile
 		folder := folderFleet(source, dir)
 		folder.Endpoints = append(folder.Endpoints, formerEndpoints(dir)...)
 		if f.Same(folder) {
-			f.Dir, f.Cluster = folder.Dir, folder.Cluster
+			f.Dir, f.Cluster, f.Moved = folder.Dir, folder.Cluster, folder.Moved
 		}
 	}
 	return f
@@ -143,6 +145,9 @@ func (a *App) calledFleet() fleetchoice.Fleet {
 // checkCalledFleet refuses a modifying command if it is ambiguous which fleet the user means.
 func (a *App) checkCalledFleet() error {
 	choice, err := fleetchoice.Choose(fleetchoice.Command{Changes: a.changes}, a.sources())
+	if choice.Moved && !a.Structured() {
+		a.Note("note: %s", choice.MovedWarning())
+	}
 	if other := choice.Overruled; other.Source != "" && !a.Structured() {
 		a.Note("note: this command calls the fleet %s (selected by %s), not %s", choice.Fleet, choice.Source, other)
 	}
