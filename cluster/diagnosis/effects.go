@@ -52,6 +52,8 @@ type Replication struct {
 // Placement is where the services run at one moment.
 type Placement struct {
 	Hosts map[string]string // the private address of each host by its name; "" if it has none
+	// Present lists the hosts that are connected.
+	Present []string
 	// Without returns the environments that the loss of the named hosts affects.
 	Without func(hosts []string) []EnvironmentEffect
 	// Disks lists the hosts' disks for which the fleet sends a notification when space runs low.

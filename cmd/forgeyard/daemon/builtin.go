@@ -189,7 +189,7 @@ func (b *moduleBuilder) addRoles(
 	examiner.Services = rollouts.Placement
 	aboutServices := m.Findings
 	m.Findings = func(ctx context.Context) []health.Finding {
-		return slices.Concat(aboutServices(ctx), b.consensus.endpoints.revokedHosts.findings(), b.consensus.lostFiles())
+		return slices.Concat(aboutServices(ctx), b.consensus.endpoints.revokedHosts.findings(ctx, rollouts.Placement), b.consensus.lostFiles())
 	}
 	b.set.add(m)
 

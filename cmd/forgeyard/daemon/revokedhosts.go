@@ -3,11 +3,13 @@
 package daemon
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 )
 
@@ -34,18 +36,33 @@ func (r *revokedHosts) refused(host string) {
 	r.refusedAt[host] = time.Now()
 }
 
-func (r *revokedHosts) findings() (found []health.Finding) {
+func (r *revokedHosts) recent() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	maps.DeleteFunc(r.refusedAt, func(_ string, at time.Time) bool { return time.Since(at) > revokedHostMemory })
-	for _, host := range slices.Sorted(maps.Keys(r.refusedAt)) {
-		found = append(found, health.Finding{
+	return slices.Sorted(maps.Keys(r.refusedAt))
+}
+
+func (r *revokedHosts) findings(ctx context.Context, placement func(context.Context) (diagnosis.Placement, error)) (found []health.Finding) {
+	hosts := r.recent()
+	if len(hosts) == 0 {
+		return nil
+	}
+	now, _ := placement(ctx) // The error is ignored, because the refusal is worth reporting without the database too.
+	for _, host := range hosts {
+		f := health.Finding{
 			Code: codeRevokedHost, Severity: health.SeverityWarning, Subject: "host/" + host,
 			Summary:  "the host " + host + " is locked out, and may still run services",
 			Evidence: host + " tries to connect with a certificate that was revoked, or whose authority was retired",
 			Fix: "if it has missed a rotation, its data is intact, so run: forgeyard fleet renew; " +
 				"if it was removed, switch it off, or run there: systemctl disable --now forgeyard-host forgeyard-keeper",
-		})
+		}
+		if slices.Contains(now.Present, host) { // The host itself is connected, so the refused machine is the one whose name it has taken over.
+			f.Summary = "the old machine that " + host + " has replaced is still switched on"
+			f.Evidence = host + " is connected, and another machine tries to connect under its name with a revoked certificate"
+			f.Fix = "when no visitor arrives at the old machine any more, switch it off, or run there: forgeyard fleet remove --here"
+		}
+		found = append(found, f)
 	}
 	return found
 }

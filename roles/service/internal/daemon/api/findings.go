@@ -96,6 +96,9 @@ func (a API) Placement(ctx context.Context) (diagnosis.Placement, error) {
 	p := diagnosis.Placement{Hosts: map[string]string{}, Without: func(lost []string) []diagnosis.EnvironmentEffect { return judge.Without(s, lost) }}
 	for _, h := range s.Hosts {
 		p.Hosts[h.Name] = ""
+		if h.Present {
+			p.Present = append(p.Present, h.Name)
+		}
 		for _, d := range h.Disks {
 			// Omit the disks if there are no environments. The coordinator is then idle, and sends no notifications about them.
 			if len(s.Environments) > 0 {
