@@ -157,6 +157,8 @@ func (w *memory) Run(ctx context.Context, host string, script machine.Script, in
 	switch {
 	case m == nil || !m.answers():
 		return nil, errNoRoute
+	case script == machine.Keeper:
+		return []byte("current"), nil
 	case script == machine.Watch:
 		return nil, nil
 	case script == machine.Ready && m.since(m.readyTime):
@@ -188,6 +190,8 @@ func (w *memory) Run(ctx context.Context, host string, script machine.Script, in
 			if m.Standby = args[0] == "on"; !m.Standby {
 				m.Units[setup.DaemonUnit] = machine.Process{}
 			}
+		case machine.Switch:
+			m.Image = args[0]
 		case machine.Uninstall:
 			if args[0] == "--again" {
 				w.wipe(host)

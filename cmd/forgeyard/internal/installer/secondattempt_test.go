@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/restore"
 	"github.com/forgeyard/forgeyard/roles/fleetbackup"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // failFirstMove restores the final backup on new machines, except for the shop. It returns the folder on the new server.
@@ -83,6 +84,7 @@ func TestSecondMoveRestoresTheWritesSinceTheFirst(t *testing.T) {
 }
 
 func TestOutdatedRestoreContinuesOnlyByNameAndAdmitsItsLoss(t *testing.T) {
+	sample.Long(t)
 	withApps(t, func(t *testing.T, w *memory, dir string) {
 		outcome, err := w.restoreWith(t.Context(), w.moveTwice(dir), restore.Options{Data: true, Snapshot: "0123abcd"})
 		require.NoError(t, err)
@@ -92,6 +94,7 @@ func TestOutdatedRestoreContinuesOnlyByNameAndAdmitsItsLoss(t *testing.T) {
 }
 
 func TestAdviceLeadsFromARestoreWithoutDataToTheOldServersRemoval(t *testing.T) {
+	sample.Long(t)
 	for name, c := range map[string]struct{ failed, byHand bool }{
 		"failed, then by hand": {true, true}, "without data, then by hand": {false, true}, "without data, then with it": {false, false},
 	} {
