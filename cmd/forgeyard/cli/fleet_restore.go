@@ -15,7 +15,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
-	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
@@ -187,8 +186,8 @@ func (f *fleetApp) confirmRestore(ctx context.Context, plan restore.Summary, nam
 	return err
 }
 
-func takenText(s model.FleetSnapshot) string {
-	return fmt.Sprintf("%s (%s)", shell.Stamp(s.Time), shell.Ago(max(0, time.Since(s.Time).Milliseconds())))
+func takenText(at time.Time) string {
+	return fmt.Sprintf("%s (%s)", shell.Stamp(at), shell.Ago(max(0, time.Since(at).Milliseconds())))
 }
 
 func (f *fleetApp) printRestorePlan(plan restore.Summary, headline string) error {
@@ -196,7 +195,7 @@ func (f *fleetApp) printRestorePlan(plan restore.Summary, headline string) error
 	return f.Print(shell.Result{Doc: doc, Names: []string{"snapshot/" + s.ID}, Draw: func(p *shell.Painter) {
 		row := func(name, format string, args ...any) { p.Hanging(12, "  %-9s %s", name, fmt.Sprintf(format, args...)) }
 		p.Prose("%s", f.Advice(headline))
-		row("snapshot", "%s of %s, %s", s.ID, takenText(s), shell.BytesText(s.Bytes))
+		row("snapshot", "%s of %s, %s", s.ID, takenText(s.Time), shell.BytesText(s.Bytes))
 		row("versions", "Forgeyard %s for %s, PostgreSQL %d", s.Build, plan.Platform, plan.PostgreSQL)
 		if plan.Database != "" {
 			row("database", "%s", plan.Database)
@@ -224,8 +223,16 @@ func (f *fleetApp) printRestored(done restore.Outcome) error {
 		if len(done.Missing) > 0 {
 			p.Prose("not running yet: %s", strings.Join(done.Missing, ", "))
 		}
+		for _, name := range slices.Sorted(maps.Keys(done.Data)) {
+			data, when := done.Data[name], "an unknown time"
+			if !data.Time.IsZero() {
+				when = takenText(data.Time)
+			}
+			p.Prose("data: %s has its snapshot %s of %s", name, data.Snapshot, when)
+		}
 		if !done.Moved {
-			p.Prose("lost: every change since %s. If you have revoked a token or a certificate since then, revoke it again.", takenText(done.Snapshot))
+			p.Prose("lost: every change to the fleet since %s, and what a restored environment wrote after its own snapshot. "+
+				"If you have revoked a token or a certificate since then, revoke it again.", takenText(done.Snapshot.Time))
 		}
 		for _, note := range done.Notes {
 			p.Prose("note: %s", f.Advice(note))

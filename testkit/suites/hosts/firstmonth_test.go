@@ -130,7 +130,7 @@ func (m *month) makeStaging() {
 	m.run(commands[0])
 	m.runPastFirewall(commands[1])
 	m.run("forgeyard env logs shop/staging --grep '== a firewall' | grep 5433") // This line was logged while the firewall blocked the migration.
-	m.followWarning("shop/staging", "uses.redis")
+	m.awaitNoWarning("shop/staging")                                            // The advice has named the rule for Redis too.
 	m.requireOrders("staging", saved)
 
 	const ask = "curl -s -o /dev/null -w '%{http_code}' --cacert /srv/share/visitors.crt https://staging.example.org/"

@@ -97,9 +97,6 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.requireWatched()
 
 	t.Log("the restored fleet backs itself up, and comes back on a server of another name")
-	// Take the backups that would normally run hourly. Without them, the next restore could not tell this
-	// fleet from a copy that was restored only as a drill.
-	s.run("forgeyard env backup db/production; forgeyard env backup shop/production")
 	s.run("forgeyard fleet backup; forgeyard fleet backup --list; forgeyard cluster status")
 	s.destroyUnderWrites()
 	s.replaceServer(4, "new.example.org")
@@ -110,6 +107,7 @@ func TestOneServerByTheGuide(t *testing.T) {
 	require.Len(t, printed, 2)
 	s.requireHomesWait()
 	s.run(strings.Join(printed, " --yes\n") + " --yes")
+	s.admitToDatabase("shop/production")
 	s.requireApplication("third", certificate)
 	s.renameConsole(restored)
 	s.requireWatched()
@@ -324,7 +322,7 @@ func (s *oneServer) restoreDespiteKills(command string) {
 until grep -qF '%s' log; do kill -0 $! || { cat log; exit 1; }; sleep .05; done; sleep .2; kill -9 $!; cat log`, strings.TrimSpace(command), step))
 	}
 	s.run(psql + "'INSERT INTO orders VALUES (3)'")
-	require.Contains(s.t, s.run(command), "healthy: db/production, shop/production")
+	require.Contains(s.t, s.runPastFirewall(command), "healthy: db/production, shop/production")
 	require.Equal(s.t, "3\n", s.run(psql+"'SELECT id FROM orders WHERE id = 3' 2>/dev/null"))
 	s.refuses(command, "the fleet is alive")
 }
@@ -342,7 +340,6 @@ func (s *oneServer) requireHomesWait() {
 // requireApplication checks the test shop's version, its TLS certificate, and its list of customer
 // orders. That list works only if the database rows, the uploaded files and the secret are intact.
 func (s *oneServer) requireApplication(version, certificate string) {
-	s.admitToDatabase("shop/production")
 	require.Equal(s.t, version+"\n", s.outside.run(visit+"/up"))
 	require.Equal(s.t, certificate, s.outside.run(servedCertificate))
 	require.Subset(s.t, strings.Fields(s.outside.run(visit+"/cgi-bin/orders")), s.saved)

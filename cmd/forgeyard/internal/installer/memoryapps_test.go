@@ -35,7 +35,8 @@ type memoryApps struct {
 	folder    []byte
 	successor *fleetbackup.Successor
 
-	credentials string // credentials is the output of credentials.sh.
+	blocked, crashing string // These name an environment that cannot reach one that it uses, and one whose worker keeps crashing.
+	credentials       string // credentials is the output of credentials.sh.
 
 	savedApps    map[string]memoryApp // savedApps and savedCluster are the contents of the simulated fleet's newest backup.
 	savedCluster model.Maintenance
@@ -84,6 +85,12 @@ func (m *memoryApps) describe(name string) service.Environment {
 	}
 	e := service.Environment{Name: name, Settings: app.settings, Live: &app.live, Hosts: []service.HostStatus{status}, Data: &service.Data{Home: "h"}}
 	e.Maintenance = app.maintenance
+	if name == m.blocked {
+		e.Warnings = []service.HostWarning{{Uses: true, Text: "sudo ufw allow 6379"}}
+	}
+	if name == m.crashing {
+		e.Hosts[0].Restarts = int(time.Now().Unix())
+	}
 	return e
 }
 
@@ -118,7 +125,7 @@ func (w *memory) RequestRollout(ctx context.Context, key, name string, action se
 }
 
 func (w *memory) RestoreEnvironment(ctx context.Context, key, name string, _ service.RestoreRequest) (service.Rollout, error) {
-	r := service.Rollout{ID: key, Action: service.Restore}
+	r := service.Rollout{ID: key, Action: service.Restore, Snapshot: monday.ID}
 	if w.broken[name] {
 		return service.Rollout{ID: "broken"}, nil
 	}
@@ -128,6 +135,12 @@ func (w *memory) RestoreEnvironment(ctx context.Context, key, name string, _ ser
 		}
 		app.live, w.writes[name] = r, w.backedUp[name]
 	})
+}
+
+var monday = service.Snapshot{ID: "89abcdef", Time: time.Date(1999, time.December, 27, 3, 0, 0, 0, time.UTC)}
+
+func (*memory) BackupSnapshots(context.Context, string) (service.SnapshotList, error) {
+	return service.SnapshotList{Snapshots: []service.Snapshot{monday}}, nil
 }
 
 func (*memory) Rollout(_ context.Context, id string) (service.Rollout, error) {

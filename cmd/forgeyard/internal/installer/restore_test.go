@@ -104,3 +104,21 @@ func TestChangingBackupS3KeysWarnsIfTheArtifactStoreStillUsesTheOldKeys(t *testi
 		require.Empty(t, backups.StaleKeysWarning(keys("other"), keys("new")), "the daemons have keys of their own")
 	})
 }
+
+func TestRecoverySucceedsOnlyWhenAllWorksAndNamesTheAgeOfItsData(t *testing.T) {
+	withApps(t, func(t *testing.T, w *memory, dir string) {
+		require.ErrorIs(t, w.takeLastBackup(w.before("record-move"), dir), context.Canceled) // This only takes every backup.
+		w.replaceServers(w.savedApps, w.savedCluster)
+		w.blocked, w.crashing = "shop/live", "blog/live"
+		outcome, err := w.restoreWithData(t.Context(), dir)
+		require.ErrorContains(t, err, "sudo ufw allow 6379")
+		require.ErrorContains(t, err, "forgeyard env status blog/live")
+		require.Equal(t, []string{"cache/live", "db/live"}, outcome.Revived)
+
+		w.blocked, w.crashing, w.changes = "", "", nil
+		outcome, err = w.restoreWithData(t.Context(), dir)
+		require.NoError(t, err)
+		require.Equal(t, setup.RestoredData{Snapshot: monday.ID, Time: monday.Time}, outcome.Data["db/live"])
+		require.Subset(t, w.changes, []string{"back up db/live", "back up shop/live", "back up blog/live"})
+	})
+}

@@ -46,6 +46,9 @@ func Arrive(ctx context.Context, fleet installer.Fleet, accept bool) (missing []
 
 // arrive completes the move, and takes the backup that says so. The first backup was taken while all environments were still stopped.
 func (r *running) arrive(ctx context.Context) (err error) {
+	if r.outcome.failed {
+		return nil
+	}
 	if r.outcome.Missing, err = Arrive(ctx, r.fleet, false); err != nil || r.outcome.Missing != nil {
 		return err
 	}

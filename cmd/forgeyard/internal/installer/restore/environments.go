@@ -28,17 +28,21 @@ type Outcome struct {
 
 	Moved   bool     `json:"moved,omitempty"`   // Moved is set if the snapshot is the last backup before a planned move.
 	Revived []string `json:"revived,omitempty"` // Revived lists the environments that the restore has brought back.
+	// Data says, by environment, which snapshot has been restored.
+	Data map[string]setup.RestoredData `json:"data,omitempty"`
 	// Missing lists the environments that a planned move has stopped, and that do not run again yet.
 	Missing []string `json:"missing,omitempty"`
 	// Domains lists the domain names of all sites and of the console. For a single-server fleet, it includes the server's own name.
 	Domains []string `json:"domains,omitempty"`
 
 	listed   bool // listed is set by the last step. Until then there is nothing to report.
+	failed   bool // failed is set once a step has failed.
 	outdated bool // outdated is set if the old fleet may have run after the snapshot.
 }
 
 func (r *running) listLosses(ctx context.Context) error {
 	outcome := r.outcome
+	outcome.Data = r.progress.Data
 	outcome.listed, outcome.Snapshot, outcome.Moved = true, r.progress.Snapshot, r.progress.Move != nil && r.progress.Move.Complete && !outcome.outdated
 	switch lost, err := installer.CallWithoutTimeout(ctx, r.fleet, r.fleet.Folder.Hosts, installer.API.LostReleases); {
 	case err != nil:

@@ -23,8 +23,15 @@ type running struct {
 	onThisServer bool
 }
 
-func (r *running) allowChanges(ctx context.Context) error {
-	return r.fleet.WithSession(func(s installer.Session) error { return revive.AllowChanges(ctx, s, *r.progress.Move) })
+// inSession gives a step a connection to the daemons.
+func inSession(do func(*running, context.Context, installer.Session) error) func(*running, context.Context) error {
+	return func(r *running, ctx context.Context) error {
+		return r.fleet.WithSession(func(s installer.Session) error { return do(r, ctx, s) })
+	}
+}
+
+func (r *running) allowChanges(ctx context.Context, s installer.Session) error {
+	return revive.AllowChanges(ctx, s, *r.progress.Move)
 }
 
 // revokeLost revokes the certificates of the lost machines.

@@ -45,12 +45,14 @@ func (r *Restore) remainingSteps() (steps []operation.Step) {
 func (r *Restore) laterSteps() (steps []operation.Step) {
 	add := func(name operation.Name, host string, do func(*running, context.Context) error) {
 		steps = append(steps, operation.Step{Name: name, Target: host, OnFailure: operation.Continue, Do: func(ctx context.Context) error {
-			return do(&running{r.fleet, r.machines(), r.source.recovery, &r.progress, &r.outcome, r.opts.OnThisServer}, ctx)
+			err := do(&running{r.fleet, r.machines(), r.source.recovery, &r.progress, &r.outcome, r.opts.OnThisServer}, ctx)
+			r.outcome.failed = r.outcome.failed || err != nil
+			return err
 		}})
 	}
 	moves := r.progress.Move != nil
 	if moves {
-		add("allow-changes", "", (*running).allowChanges)
+		add("allow-changes", "", inSession((*running).allowChanges))
 	}
 	add("revoke-lost", "", (*running).revokeLost)
 	// Iterate in reverse, so that the machines that run services are connected first.
@@ -65,6 +67,8 @@ func (r *Restore) laterSteps() (steps []operation.Step) {
 	}
 	if r.opts.Data {
 		add("revive", "", (*running).revive)
+		add("verify", "", inSession((*running).verify))
+		add("back-up-data", "", inSession((*running).backUpData))
 	}
 	if moves {
 		add("arrive", "", (*running).arrive)

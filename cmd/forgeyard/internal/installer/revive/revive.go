@@ -29,7 +29,7 @@ func Run(ctx context.Context, s installer.Session, revivals []Revival, done func
 		if err := reviveOne(ctx, s, r, begun[r.Environment]); err != nil {
 			return s.WithWarning(ctx, r.Environment, err)
 		}
-		s.Note("%s: healthy", r.Environment)
+		s.Note("%s: started", r.Environment)
 		mu.Lock()
 		defer mu.Unlock()
 		return done(r.Environment)

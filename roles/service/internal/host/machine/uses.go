@@ -12,12 +12,14 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/wayout"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 const (
@@ -73,39 +75,42 @@ func checkUses(ctx context.Context, uses map[string]string, pid int, report func
 	}
 }
 
-// findBlocked tests the connection to each address in `uses`. It describes the problem with the first
+// findBlocked tests the connections to all addresses in `uses` at once. It describes the problem with each
 // blocked address, or returns "". `pid` identifies a process in the service's container, or is 0.
 func findBlocked(ctx context.Context, uses map[string]string, pid int) string {
-	for _, name := range slices.Sorted(maps.Keys(uses)) {
-		address, err := netip.ParseAddrPort(uses[name])
-		if err != nil {
-			continue
-		}
-		a := attempt{name: name, address: address}
-		if pid != 0 {
-			var source netip.Addr
-			// Only root can enter the container's network namespace. A rootless container does not need this
-			// check, because its connections come from the host's network.
-			a.inContainer = wayout.InNetworkOf(pid, func() { a.fromInside, source = tryConnect(ctx, address), wayout.SourceFor(address.Addr()) }) == nil
-			bridge, _ := wayout.InterfaceOf(source)
-			a.bridge = cmp.Or(bridge, "BRIDGE")
-		}
-		if a.inContainer && a.fromInside == nil {
-			continue
-		}
-		a.fromHost = tryConnect(ctx, address)
-		_, own := wayout.InterfaceOf(address.Addr())
-		a.local = own.Addr() == address.Addr()
-		// The host could connect, so retry from the container. The port may have opened just after the container's first attempt.
-		if a.inContainer && a.fromHost == nil {
-			// The error is ignored, because ctx is cancelled too if the container has exited.
-			_ = wayout.InNetworkOf(pid, func() { a.fromInside = tryConnect(ctx, address) })
-		}
-		if problem := a.problem(); problem != "" {
-			return problem
+	problems := make([]string, len(uses))
+	var attempts tasks.Children
+	for i, name := range slices.Sorted(maps.Keys(uses)) {
+		if address, err := netip.ParseAddrPort(uses[name]); err == nil {
+			attempts.Go(func() { problems[i] = tryUse(ctx, name, address, pid).problem() })
 		}
 	}
-	return ""
+	attempts.Wait()
+	return strings.Join(slices.DeleteFunc(problems, func(problem string) bool { return problem == "" }), "; ")
+}
+
+func tryUse(ctx context.Context, name string, address netip.AddrPort, pid int) attempt {
+	a := attempt{name: name, address: address}
+	if pid != 0 {
+		var source netip.Addr
+		// Only root can enter the container's network namespace. A rootless container does not need this
+		// check, because its connections come from the host's network.
+		a.inContainer = wayout.InNetworkOf(pid, func() { a.fromInside, source = tryConnect(ctx, address), wayout.SourceFor(address.Addr()) }) == nil
+		bridge, _ := wayout.InterfaceOf(source)
+		a.bridge = cmp.Or(bridge, "BRIDGE")
+	}
+	if a.inContainer && a.fromInside == nil {
+		return a
+	}
+	a.fromHost = tryConnect(ctx, address)
+	_, own := wayout.InterfaceOf(address.Addr())
+	a.local = own.Addr() == address.Addr()
+	// The host could connect, so retry from the container. The port may have opened just after the container's first attempt.
+	if a.inContainer && a.fromHost == nil {
+		// The error is ignored, because ctx is cancelled too if the container has exited.
+		_ = wayout.InNetworkOf(pid, func() { a.fromInside = tryConnect(ctx, address) })
+	}
+	return a
 }
 
 // tryConnect tries to connect to an address.

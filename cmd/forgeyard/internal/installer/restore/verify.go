@@ -1,0 +1,125 @@
+// This file checks the environments that a restore has started, names the age of their data, and backs them up.
+
+package restore
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// probation is how long the started environments are watched. A host needs up to nine seconds to notice that a
+// firewall blocks a connection, or no longer does, and it reports nothing about one that works.
+const probation = 12 * time.Second
+
+// verify fails if an environment that has started cannot work.
+func (r *running) verify(ctx context.Context, s installer.Session) error {
+	before, err := s.List(ctx)
+	if err != nil {
+		return err
+	}
+	mayFailLater := func(e service.Environment) bool {
+		return len(e.Settings.Uses) > 0 || slices.ContainsFunc(e.Hosts, func(h service.HostStatus) bool { return h.Processes != "" })
+	}
+	if !slices.ContainsFunc(before, mayFailLater) {
+		return nil
+	}
+	if err := backoff.Sleep(ctx, probation); err != nil {
+		return err
+	}
+	after, err := s.List(ctx)
+	if err != nil {
+		return err
+	}
+	var faults []string
+	for _, e := range after {
+		if fault, found := faultOf(e, before); found && slices.Contains(r.outcome.Revived, e.Name) {
+			faults = append(faults, e.Name+": "+fault)
+			r.outcome.Revived = slices.DeleteFunc(r.outcome.Revived, func(name string) bool { return name == e.Name })
+		}
+	}
+	if faults != nil {
+		return errRestore.Because("not all environments are healthy: %s", strings.Join(faults, "; ")).
+			Hinted("fix the cause, and repeat the command; it keeps the data that is restored")
+	}
+	return nil
+}
+
+// faultOf says why an environment is not healthy. Crashes count only if they are missing from the earlier list.
+func faultOf(e service.Environment, earlier []service.Environment) (fault string, found bool) {
+	restarts := func(e service.Environment) (n int) {
+		for _, h := range e.Hosts {
+			n += h.Restarts
+		}
+		return n
+	}
+	crashed := slices.ContainsFunc(earlier, func(was service.Environment) bool { return was.Name == e.Name && restarts(was) < restarts(e) })
+	switch warning, blocked := envops.BlockedUse(e); {
+	case envops.IsStopped(e): // The operator has stopped it since an earlier attempt.
+	case blocked:
+		return warning, true
+	case crashed || !envops.IsHealthy(e):
+		return "a process fails; see: forgeyard env status " + e.Name, true
+	}
+	return "", false
+}
+
+// noteSnapshots records which snapshot each environment was restored from, with its time if the fleet knows that.
+func (r *running) noteSnapshots(ctx context.Context, s installer.Session) error {
+	list, err := s.List(ctx)
+	if err != nil {
+		return err
+	}
+	if r.progress.Data == nil {
+		r.progress.Data = map[string]setup.RestoredData{}
+	}
+	for _, e := range list {
+		data, known := r.progress.Data[e.Name]
+		restored := e.Live != nil && e.Live.Action == service.Restore && !e.Live.RequestedAt.Before(r.progress.Snapshot.Time)
+		if restored && (!known || data.Snapshot != e.Live.Snapshot) {
+			data, known = setup.RestoredData{Snapshot: e.Live.Snapshot}, true
+		}
+		if !known || !data.Time.IsZero() {
+			continue
+		}
+		// The error is ignored, because the snapshot is worth naming without its time.
+		all, _ := envops.Ask(ctx, func(ctx context.Context) (service.SnapshotList, error) { return s.API.BackupSnapshots(ctx, e.Name) })
+		if i := slices.IndexFunc(all.Snapshots, func(s service.Snapshot) bool { return s.ID == data.Snapshot }); i >= 0 {
+			data.Time = all.Snapshots[i].Time
+		}
+		r.progress.Data[e.Name] = data
+	}
+	return r.fleet.Folder.Backup().SaveProgress(*r.progress)
+}
+
+// backUpData takes a backup of each restored environment, which shows that the new server can, and begins its history.
+func (r *running) backUpData(ctx context.Context, s installer.Session) error {
+	if err := r.noteSnapshots(ctx, s); err != nil || r.outcome.failed {
+		return err
+	}
+	names := slices.Sorted(maps.Keys(r.progress.Data))
+	failure := envops.InTurns(ctx, envops.Independent(names), func(i int) error {
+		if e, err := s.Read(ctx, names[i]); err != nil || envops.IsStopped(e) || e.Settings.Backup == nil {
+			return err
+		}
+		s.Note("%s: taking a new backup", names[i])
+		if err := s.BackUp(ctx, names[i]); err != nil {
+			return err
+		}
+		_, err := s.AwaitHosts(ctx, names[i], envops.StartLimit, envops.IsHealthy) // A backup may stop the service.
+		return err
+	})
+	if failure != nil {
+		return errRestore.Because("the environments run, but not all have a new backup: %v", failure).
+			Hinted("fix the cause, and repeat the command. To finish without that backup, repeat it without --data")
+	}
+	return r.noteSnapshots(ctx, s) // A backup also lists the snapshots that are newer than the restored database.
+}
