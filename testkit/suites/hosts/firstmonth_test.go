@@ -123,7 +123,7 @@ func (m *month) makeStaging() {
 		m.root(host, "sed -i 's/ shop.example.org/& staging.example.org/' /etc/hosts")
 	}
 	saved := acknowledged(m.visitors.awaitMore())
-	m.run("forgeyard env backup db/production; forgeyard env backup shop/production") // These backups stand in for the hourly ones.
+	m.run(m.blockAfter("first-month", "Those backups can be", "sh"))
 	const snapshots = "for name in db shop redis; do forgeyard env backup $name/production --list -o name; done"
 	backups := m.run(snapshots)
 	commands := commandsOf(m.commands("Make a staging copy"))
@@ -235,7 +235,8 @@ func (m *month) move(successor int) {
 		closed[len(closed)-1].ended.Sub(closed[0].began).Seconds(), on.Sub(off).Seconds())
 	m.run(m.redis("production", "get stat:processed") + " | grep '^[1-9][0-9]'")
 	m.outside.run(likeABrowser + "forgeyard env status shop/production")
-	m.run("forgeyard env backup db/production; forgeyard env backup shop/production; staging/refill.sh; staging/remove.sh")
+	m.step("Make a staging copy")
+	m.requireOrders("staging", acknowledged(orders[:first]))
 	m.requireWatched()
 	m.root(successor, "grep -x value "+secrets+"/shop/production/MAIL_KEY")
 
