@@ -19,11 +19,10 @@ import (
 const (
 	lastBackup   = "forgeyard fleet backup --last --yes"
 	restoreOnNew = restore + " --data --dir new --database moved --cas file:///mnt/shared/moved --replace 10.0.0.11=10.0.0.12"
-	removeOld    = "DESTDIR=$PWD/10.0.0.11 forgeyard fleet remove --here --yes"
 )
 
 // newMovingSite installs and backs up one daemon with the given program. A release stands for the fleet's data.
-// It has no deploy host, which would need root, so package hosts shows what happens to volumes.
+// It has no deploy host, which would need root, so package hosts shows what happens to volumes, and removes the old server.
 func newMovingSite(t *testing.T, program string) backupSite {
 	s := newBackupSite(t, debianRestic(t))
 	s.run("forgeyard() { command " + program + ` "$@"; }
@@ -56,7 +55,7 @@ func TestMoveAndRestoreOfThePreviousReleaseAreFinished(t *testing.T) {
 	s.killAt("ssh", "*'# install '*", asPrevious(restoreOnNew))
 	require.Contains(t, s.run(restoreOnNew), "continuing the restore")
 	s.run(". new/env; forgeyard release show shop 1; forgeyard release create shop 2 --file file")
-	s.run(removeOld)
+	s.run("test ! -e new/restore.json -a ! -e new/last-backup.json")
 }
 
 func TestSecondMoveStartsOverFromTheNewerSnapshot(t *testing.T) {
@@ -67,11 +66,10 @@ func TestSecondMoveStartsOverFromTheNewerSnapshot(t *testing.T) {
 	s.killAt("restic", "init*", restoreOnNew)
 
 	s.run(asAdmin + "forgeyard fleet backup --resume --yes; echo tuesday >file; forgeyard release create shop 2 --file file")
-	s.refuses(restoreOnNew+" --start-over", "forgeyard fleet backup --last")
+	s.refuses(restoreOnNew+" --start-over", "fleet backup --last")
 	s.run(lastBackup)
 	s.refuses(restoreOnNew, "--start-over")
-	s.refuses(removeOld+" --force", "--start-over")
 
 	s.run(restoreOnNew + " --start-over; . new/env; forgeyard release show shop 2")
-	s.run(removeOld)
+	s.run("test ! -e new/restore.json -a ! -e new/last-backup.json")
 }

@@ -66,7 +66,7 @@ func TestSecondMoveRestoresTheWritesSinceTheFirst(t *testing.T) {
 
 		final := w.newerSnapshot
 		w.newerSnapshot = serving
-		refuses(startOver, "forgeyard fleet backup --last")
+		refuses(startOver, "fleet backup --last")
 		w.newerSnapshot = final
 
 		w.machines["a"].Version.Round-- // The name leads to the old server.
@@ -121,7 +121,7 @@ func TestAdviceLeadsFromARestoreWithoutDataToTheOldServersRemoval(t *testing.T) 
 					require.NoError(t, err)
 					require.Contains(t, outcome.Missing, "db/live")
 				}
-				requireAdvice(t, backUpAndRetire(true), "FY-FLEET-002", "forgeyard fleet backup")
+				requireAdvice(t, backUpAndRetire(true), "FY-FLEET-002", "fleet backup")
 
 				if c.byHand {
 					for name, app := range w.apps {

@@ -162,7 +162,11 @@ func (a *App) Report(err error) int {
 		fmt.Fprintln(&b, CleanKeepingTabs(l))
 	}
 	if p.Hint != "" {
-		prose("  now: " + Clean(p.Hint))
+		advice := strings.Split(p.Hint, "\n")
+		prose("  now: " + Clean(advice[0]))
+		for _, command := range advice[1:] { // A command on a line of its own is never wrapped.
+			fmt.Fprintln(&b, "     "+Clean(command))
+		}
 	}
 	if p.OutcomeUnknown {
 		fmt.Fprintln(&b, "  the outcome is unknown: it may have been done")

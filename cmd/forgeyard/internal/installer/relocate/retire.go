@@ -106,6 +106,7 @@ type retirementFacts struct {
 // retire checks that it is safe to uninstall this machine, because a new server has replaced it. It returns the evidence for that, or an error.
 // An operator could easily run the command on the new server by mistake, since both have the same name and nearly the same fleet folder.
 func retire(f retirementFacts) (evidence string, _ error) {
+	// Advice for the new server omits the program's name, or the CLI would add this folder to the command.
 	switch {
 	case f.Moved && f.DaemonRuns:
 		return "", plan.ErrBlocked.Because("the daemon on this machine still runs, although its fleet has taken its final backup; nothing was changed").
@@ -119,14 +120,14 @@ func retire(f retirementFacts) (evidence string, _ error) {
 			Hinted("repeat the command when the repository answers; or check that the sites on the new server show your data, and add --force")
 	case f.Moved && f.Successor == nil:
 		return "", plan.ErrBlocked.Because("no other server has restored this fleet's final backup yet; nothing was changed").
-			Hinted("run forgeyard fleet restore on the new server first, with --start-over if it has an earlier attempt. " +
+			Hinted("run `fleet restore` on the new server first, with --start-over if it has an earlier attempt. " +
 				"To give up the move:\n  forgeyard fleet backup --resume")
 	case f.Moved && !f.Successor.Finished:
 		return "", plan.ErrBlocked.Because("%s, but the restore had not finished at the time of that backup. This machine may have the only usable "+
 			"data; nothing was changed",
 			f.Successor).
-			Hinted("on the new server, repeat forgeyard fleet restore with --data, and then repeat this command. " +
-				"If you have restored the environments by hand, run this there instead:\n  forgeyard fleet backup")
+			Hinted("on the new server, repeat `fleet restore` with --data, and then repeat this command. " +
+				"If you have restored the environments by hand, run `fleet backup` there instead")
 	case f.Moved:
 		return f.Successor.String(), nil
 	case f.NameLeadsAway && f.Forced:

@@ -104,8 +104,9 @@ func abandon(l leftovers) (abandonment, error) {
 	moves := l.Progress.Move != nil && l.Progress.Move.Complete
 	switch {
 	case moves && !l.NextIsFinal && l.Options.Snapshot == "":
+		// The advice omits the program's name, or the CLI would add this folder to a command that is for the other server.
 		return p, errRestore.Because("the old server has run again, and has not taken another final backup; nothing was changed").
-			Hinted("if it is lost, add --snapshot %s. Otherwise repeat the command after you have run this there:\n  forgeyard fleet backup --last",
+			Hinted("repeat `fleet backup --last` on the old server, and then this command. Only if that server is lost, add --snapshot %s",
 				l.Next.Snapshot.ID)
 	case len(l.Answering) > 0:
 		return p, errFleetRunning(l.Answering[0])
