@@ -25,14 +25,36 @@ func positionOf(s restic.Snapshot) Position {
 	return Position{Generation: s.Origin.Generation, History: s.Origin.History, Number: s.Origin.Number}
 }
 
+func (r Repository) list(ctx context.Context, dir string) (client restic.Client, l restic.Listing, err error) {
+	if client, err = r.client(new(restic.Program), dir); err == nil {
+		l, err = client.List(ctx)
+	}
+	return client, l, err
+}
+
+// Locate returns the position of the snapshot id, or zero if the repository does not have it. It keeps its scratch files in dir.
+func (r Repository) Locate(ctx context.Context, id, dir string) (Position, error) {
+	_, listing, err := r.list(ctx, dir)
+	s, _ := listing.Find(id)
+	return positionOf(s), err
+}
+
+// find returns the snapshot id. If that has been deleted, it returns one that has only its position.
+func find(l restic.Listing, fleet, id string, at Position) (restic.Snapshot, error) {
+	s, found := l.Find(id)
+	switch {
+	case found:
+		return s, nil
+	case at == Position{}:
+		return s, fmt.Errorf("the backup repository no longer has the snapshot %s", id)
+	}
+	return restic.Snapshot{Origin: restic.Origin{Fleet: fleet, Generation: at.Generation, History: at.History, Number: at.Number}}, nil
+}
+
 // Later returns the newest snapshot that the source of the snapshot id has taken after it, or nil. Snapshots of restored copies
 // do not count. If at is zero, the repository must still have the snapshot id. Later keeps its scratch files in dir.
 func (r Repository) Later(ctx context.Context, fleet fsm.ClusterID, id string, at Position, dir string) (*model.FleetSnapshot, error) {
-	client, err := r.client(new(restic.Program), dir)
-	if err != nil {
-		return nil, err
-	}
-	listing, err := client.List(ctx)
+	_, listing, err := r.list(ctx, dir)
 	if err != nil {
 		return nil, err
 	}
@@ -40,12 +62,10 @@ func (r Repository) Later(ctx context.Context, fleet fsm.ClusterID, id string, a
 }
 
 func laterThan(l restic.Listing, fleet, id string, at Position) (later *model.FleetSnapshot, _ error) {
-	if s, found := l.Find(id); found {
-		at = positionOf(s)
-	}
-	switch {
-	case at == Position{}:
-		return nil, fmt.Errorf("the backup repository no longer has the snapshot %s", id)
+	own, err := find(l, fleet, id, at)
+	switch at = positionOf(own); {
+	case err != nil:
+		return nil, err
 	case l.Unreadable != "":
 		return nil, fmt.Errorf("a snapshot cannot be read, and it may be the newest (%s)", l.Unreadable)
 	}
@@ -66,15 +86,16 @@ type Successor struct {
 // Successor looks for a copy of the fleet that was restored from the snapshot with the given id. It returns nil if there is none.
 // It keeps its scratch files in dir.
 func (r Repository) Successor(ctx context.Context, id, dir string) (*Successor, error) {
-	client, err := r.client(new(restic.Program), dir)
+	return r.SuccessorAt(ctx, fsm.ClusterID{}, id, Position{}, dir)
+}
+
+// SuccessorAt is like Successor, but also works once the successor has deleted the snapshot, unless at is zero.
+func (r Repository) SuccessorAt(ctx context.Context, fleet fsm.ClusterID, id string, at Position, dir string) (*Successor, error) {
+	client, listing, err := r.list(ctx, dir)
 	if err != nil {
 		return nil, err
 	}
-	listing, err := client.List(ctx)
-	if err != nil {
-		return nil, err
-	}
-	newest, err := successorOf(listing, id)
+	newest, err := successorOf(listing, fleet.String(), id, at)
 	if newest == nil {
 		return nil, err
 	}
@@ -88,17 +109,17 @@ func (r Repository) Successor(ctx context.Context, id, dir string) (*Successor, 
 	return &Successor{Time: newest.Time, Folder: folder}, nil
 }
 
-func successorOf(l restic.Listing, id string) (newest *restic.Snapshot, _ error) {
-	last, found := l.Find(id)
-	if !found {
-		return nil, fmt.Errorf("the backup repository no longer has the snapshot %s", id)
+func successorOf(l restic.Listing, fleet, id string, at Position) (newest *restic.Snapshot, _ error) {
+	last, err := find(l, fleet, id, at)
+	if err != nil {
+		return nil, err
 	}
 	for _, s := range l.Complete {
 		restored := s.Origin.Fleet == last.Origin.Fleet && s.Origin.Generation > last.Origin.Generation
 		// A copy that was restored from an earlier snapshot may still take backups, but it lacks the last writes.
 		descends := s.Origin.Owns(last)
 		if s.Origin.History == 0 { // 0.7.0 recorded no ancestry.
-			descends = s.Time.After(last.Time)
+			descends = !last.Time.IsZero() && s.Time.After(last.Time)
 		}
 		if restored && descends && (newest == nil || newestFirst(s, *newest) < 0) {
 			newest = &s

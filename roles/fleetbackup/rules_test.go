@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -244,14 +245,14 @@ func TestOldServerFindsTheNewestBackupTakenAfterItsFleetWasRestored(t *testing.T
 		return restic.Snapshot{ID: id, Time: time.Unix(minute*60, 0), Origin: restic.Origin{Fleet: fleet, Generation: generation, Number: uint64(minute)}}
 	}
 	listing := restic.Listing{Complete: []restic.Snapshot{at("rehearsal", "ours", 2, 1), at("last", "ours", 1, 2), at("stranger", "theirs", 5, 3)}}
-	successor, err := successorOf(listing, "last")
+	successor, err := successorOf(listing, "ours", "last", Position{})
 	require.NoError(t, err)
 	require.Nil(t, successor)
 	listing.Complete = append(listing.Complete, at("first", "ours", 4, 4), at("second", "ours", 4, 9), at("abandoned", "ours", 3, 12))
-	successor, err = successorOf(listing, "last")
+	successor, err = successorOf(listing, "ours", "last", Position{})
 	require.NoError(t, err)
 	require.Equal(t, "second", successor.ID)
-	_, err = successorOf(listing, "deleted")
+	_, err = successorOf(listing, "ours", "deleted", Position{})
 	require.ErrorContains(t, err, "no longer has")
 }
 
@@ -276,11 +277,16 @@ func TestFirstAttemptAtAMoveIsNeitherSourceNorSuccessorOfTheSecond(t *testing.T)
 	_, err = laterThan(l, "ours", first.ID, Position{})
 	require.ErrorContains(t, err, first.ID)
 
-	successor, err := successorOf(l, second.ID)
+	successor, err := successorOf(l, "ours", second.ID, Position{})
 	require.NoError(t, err)
 	require.Nil(t, successor)
 	l.Complete = append(l.Complete, restoredFrom(second, "attempt2", 3))
-	successor, err = successorOf(l, second.ID)
+	successor, err = successorOf(l, "ours", second.ID, Position{})
+	require.NoError(t, err)
+	require.Equal(t, "attempt2", successor.ID)
+
+	l.Complete = slices.DeleteFunc(l.Complete, func(s restic.Snapshot) bool { return s.ID == second.ID }) // A day has passed.
+	successor, err = successorOf(l, "ours", second.ID, positionOf(second))
 	require.NoError(t, err)
 	require.Equal(t, "attempt2", successor.ID)
 }

@@ -41,7 +41,7 @@ func (w *memory) move(dir string) *relocate.Move {
 	fleet.Folder = folder
 	m, err := relocate.Open(fleet)
 	require.NoError(w.t, err)
-	m.FindSuccessor = w.findSuccessor
+	m.Repository = func(setup.Recovery) relocate.Repository { return w }
 	m.IsThisMachine = func(_ context.Context, host string) bool { return w.machines[host] == w.machines[machine.Here] }
 	return m
 }

@@ -9,8 +9,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/forgeyard/forgeyard/cluster/model"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/fleetbackup"
@@ -207,6 +208,11 @@ func (w *memory) RequestFleetBackup(ctx context.Context, _ model.FleetBackupRequ
 	return w.backup, err
 }
 
-func (w *memory) findSuccessor(setup.Recovery, context.Context, string, string) (*fleetbackup.Successor, error) {
+func (*memory) Locate(context.Context, string, string) (fleetbackup.Position, error) {
+	return fleetbackup.Position{Generation: 1, Number: 1}, nil
+}
+
+func (w *memory) SuccessorAt(_ context.Context, _ fsm.ClusterID, _ string, at fleetbackup.Position, _ string) (*fleetbackup.Successor, error) {
+	require.NotZero(w.t, at, "the new server may have deleted the final snapshot")
 	return w.successor, nil
 }

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"github.com/forgeyard/forgeyard/roles/fleetbackup"
 )
 
 // lastBackupName is the file that stores a LastBackup. `forgeyard fleet backup --last` creates it at the
@@ -28,6 +30,8 @@ type LastBackup struct {
 	Complete bool `json:"complete"`
 	// Snapshot is the restic snapshot ID of the fleet's final backup. It is empty in the copy of this record that is stored inside that backup.
 	Snapshot string `json:"snapshot,omitempty"`
+	// Position is the place of Snapshot among the backups, if it could be read. The new server soon deletes the snapshot itself.
+	Position fleetbackup.Position `json:"position,omitzero"`
 	// Restored is true once this record has been restored onto the new server, where it blocks no command. The record is kept
 	// until the environments run again. That way, backups taken in the meantime still say which environments were running.
 	Restored bool `json:"restored,omitempty"`

@@ -257,5 +257,12 @@ func (m *departing) takeSnapshot(ctx context.Context) error {
 		return err
 	}
 	last.Snapshot = state.Snapshots[0].ID
+	// The sites are closed, so give up quickly. The error is ignored, because this machine need not have restic or reach the repository.
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	defer cancel()
+	_ = m.withRecovery(func(r setup.Recovery, scratch string) (err error) {
+		last.Position, err = m.Repository(r).Locate(ctx, last.Snapshot, scratch)
+		return err
+	})
 	return m.save(last)
 }
