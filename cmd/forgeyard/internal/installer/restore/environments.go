@@ -67,8 +67,14 @@ func (r *running) listLosses(ctx context.Context) error {
 		}
 	}
 	outcome.Notes = append(outcome.Notes, ruleNotes(list, r.progress.Move)...)
+	outcome.Domains, err = r.domains(list)
+	return err
+}
+
+// domains returns the DNS names that must lead to the restored fleet.
+func (r *running) domains(list []service.Environment) (domains []string, _ error) {
 	for _, e := range list {
-		outcome.Domains = append(outcome.Domains, e.Settings.Domains...)
+		domains = append(domains, e.Settings.Domains...)
 	}
 	settings, err := setup.Settings(r.fleet.Folder)
 	names := []string{settings.Console.Name}
@@ -76,11 +82,11 @@ func (r *running) listLosses(ctx context.Context) error {
 		names = append(names, r.fleet.Folder.Hosts[0])
 	}
 	for _, name := range names {
-		if name != "" && net.ParseIP(name) == nil && !slices.Contains(outcome.Domains, name) {
-			outcome.Domains = append(outcome.Domains, name)
+		if name != "" && net.ParseIP(name) == nil && !slices.Contains(domains, name) {
+			domains = append(domains, name)
 		}
 	}
-	return err
+	return domains, err
 }
 
 // planRecovery plans how to start the listed environments after a fleet restore. It inspects the hosts'

@@ -105,6 +105,11 @@ func (r *running) backUpData(ctx context.Context, s installer.Session) error {
 	if err := r.noteSnapshots(ctx, s); err != nil || r.outcome.failed {
 		return err
 	}
+	// The backups can take long, and visitors need not wait for them. The errors are ignored, because the last step lists the names again.
+	list, _ := s.List(ctx)
+	if domains, _ := r.domains(list); len(domains) > 0 && len(r.progress.Data) > 0 {
+		s.Note("the sites are ready, so their names may lead here from now on: %s", strings.Join(domains, ", "))
+	}
 	names := slices.Sorted(maps.Keys(r.progress.Data))
 	failure := envops.InTurns(ctx, envops.Independent(names), func(i int) error {
 		if e, err := s.Read(ctx, names[i]); err != nil || envops.IsStopped(e) || e.Settings.Backup == nil {
