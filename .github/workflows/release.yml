@@ -1,4 +1,4 @@
-# Publishes the archives and packages of make dist for a tag such as v0.10.0, once make nightly and make vulncheck have passed on it.
+# Publishes the archives and packages of make dist for a tag such as v0.10.0, once nightly.yml and server.yml have passed on it.
 name: release
 on:
   push:
@@ -8,8 +8,10 @@ permissions:
 jobs:
   nightly:
     uses: ./.github/workflows/nightly.yml
+  server:
+    uses: ./.github/workflows/server.yml
   publish:
-    needs: nightly
+    needs: [nightly, server]
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     permissions:
