@@ -63,6 +63,7 @@ var moduleFolders = []string{
 	"variables",
 	"console",
 	"digests",
+	"undo",
 }
 
 // Modules lists this binary's migration modules, in the order in which they are applied.

@@ -72,6 +72,16 @@ func (c *Client) PlanRollback(ctx context.Context, environment, version string) 
 	return get[service.Plan](ctx, c, below("environments", environment)+"/plan", query("version", version, "rollback", "true"))
 }
 
+// PlanUndo says what undoing an environment's newest migration would do, or all that have followed the version to, if that is not "".
+func (c *Client) PlanUndo(ctx context.Context, environment, to string) (service.UndoPlan, error) {
+	return get[service.UndoPlan](ctx, c, below("environments", environment)+"/undo", query("to", to))
+}
+
+// Undo takes one step of an undo. It may be repeated.
+func (c *Client) Undo(ctx context.Context, environment string, in service.UndoRequest) (service.UndoPlan, error) {
+	return post[service.UndoPlan](ctx, c, below("environments", environment)+"/undo", "", in)
+}
+
 // RequestRollout asks to deploy, roll back, restart or stop.
 func (c *Client) RequestRollout(ctx context.Context, key, environment string, action service.Action, in service.RolloutRequest) (service.Rollout, error) {
 	return post[service.Rollout](ctx, c, below("environments", environment+"/"+string(action)), key, in)

@@ -16,6 +16,7 @@
 //	sequence=G.N       its place among that cluster's snapshots (from feature version 7)
 //	move=BYTES         a move took it, and its first copy had this size (from feature version 7)
 //	extra              a caller who may not delete snapshots asked for it (from feature version 7)
+//	migration=MARK     the newest migration of one application that the data contains (from feature version 11)
 //	history=H          tells apart two recoveries with the same generation (from feature version 8)
 //	after=G.N@H        the snapshot continues that history up to that place (from feature version 8)
 //	overrules=G.N@H    a person has preferred the snapshot's history to that one (from feature version 8)
@@ -74,4 +75,6 @@ type Contents struct {
 	// Urgent is set if the service is down while the backup runs. To limit the downtime, the backup does
 	// not wait for a repository lock, and fails after a minute without progress.
 	Urgent bool
+	// Migrations names the migrations that the data contains. Each word becomes a tag.
+	Migrations string
 }

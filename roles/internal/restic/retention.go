@@ -24,7 +24,8 @@ type Retention struct {
 	// Baseline is the reference size for detecting a backup that has shrunk suspiciously. It is the size
 	// of the last snapshot that looked normal. If it is nil, the previous snapshot's size is used.
 	Baseline *int64
-	Wait     bool // Wait suspends the deletion of old snapshots. It is set while there is an unresolved warning about the backups.
+	Pinned   []string // Pinned lists snapshots that stay whatever Keep says.
+	Wait     bool     // Wait suspends the deletion of old snapshots. It is set while there is an unresolved warning about the backups.
 }
 
 // Outcome is the state of a fleet's snapshots after a backup.
@@ -52,7 +53,10 @@ func Conclude(ctx context.Context, r Repository, taken Snapshot, policy Retentio
 		err = fmt.Errorf("a snapshot cannot be read (%s)", listing.Unreadable)
 	}
 	if deletes := policy.Keep != (Keep{}) && !taken.Extra && !policy.Wait; deletes && err == nil && outcome.Shrunk == "" {
-		kept, expired := policy.Keep.split(outcome.Snapshots, outcome.mayBeNeededElsewhere)
+		protected := func(s Snapshot) bool {
+			return slices.ContainsFunc(policy.Pinned, s.Is) || outcome.mayBeNeededElsewhere(s)
+		}
+		kept, expired := policy.Keep.split(outcome.Snapshots, protected)
 		if err = r.Forget(ctx, append(expired, taken.Origin.own(listing.Partial)...)); err == nil {
 			outcome.Snapshots = kept
 		}

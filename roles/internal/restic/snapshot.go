@@ -19,6 +19,7 @@ const (
 	partialTag   = "forgeyard-partial"
 	dumpTag      = "dump"
 	extraTag     = "extra"
+	migrationTag = "migration"
 	moveTag      = "move"
 	versionTag   = "version"
 	fleetTag     = "fleet"
@@ -45,6 +46,8 @@ type Snapshot struct {
 	// Move is positive only for a snapshot that was taken to move data to another host. It is then the
 	// size of the first snapshot of that move. The fleet does not record such snapshots as backups.
 	Move int64
+	// Migrations holds the values of the migration tags, separated by spaces.
+	Migrations string
 }
 
 // ShortID returns the id as restic prints it.
@@ -114,6 +117,9 @@ func (c Contents) tags(o Origin) string {
 			tags = append(tags, extraTag)
 		}
 	}
+	for mark := range strings.FieldsSeq(c.Migrations) {
+		tags = append(tags, migrationTag+"="+mark)
+	}
 	return strings.Join(tags, ",")
 }
 
@@ -157,6 +163,8 @@ func (s *Snapshot) readTags(tags []string) {
 		case moveTag:
 			// The error is ignored. With a malformed tag, a restore just asks the operator to choose the backup snapshot.
 			s.Move, _ = strconv.ParseInt(value, 10, 64)
+		case migrationTag:
+			s.Migrations = strings.TrimSpace(s.Migrations + " " + value)
 		case versionTag:
 			s.Version = value
 		case fleetTag:

@@ -74,6 +74,8 @@ type ShipmentPlan struct {
 
 	// Images lists the container images of the environment's stored rollouts. They are sorted by the time at which each first went live, newest first.
 	Images []DeployedImage `json:"images,omitempty"`
+	// Withdrawn lists the recent images that were rolled back or undone. A client ships one again only if the user has named it.
+	Withdrawn []DeployedImage `json:"withdrawn,omitempty"`
 
 	// ImageHealth reports whether every daemon is new enough to accept the settings health.command and health.front_page.
 	ImageHealth bool `json:"image_health,omitempty"`

@@ -37,6 +37,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -74,6 +75,7 @@ type Host struct {
 	t          testing.TB
 	cfg        Config
 	stopLink   func()
+	migrate    atomic.Pointer[func(environment, version string)]
 	stopKeeper func(planned bool)
 	hidden     string // a capability that the keeper pretends to lack
 
@@ -119,6 +121,9 @@ func (h *Host) FillDisk(full bool) {
 // HangKeeper stops the keeper from reading and writing its socket, as SIGSTOP does, or lets it continue. What the link
 // sends meanwhile waits in the socket. The keeper's timers and its services continue.
 func (h *Host) HangKeeper(hung bool) { h.booted().socket.hang(hung) }
+
+// OnBefore makes each `before` command call a function when it starts, which stands for what a migration does to a database.
+func (h *Host) OnBefore(migrate func(environment, version string)) { h.migrate.Store(&migrate) }
 
 // RunsBefore reports whether the environment's `before` command is running.
 func (h *Host) RunsBefore(environment string) bool {

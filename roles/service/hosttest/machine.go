@@ -138,6 +138,9 @@ func (m *machine) Run(ctx context.Context, c hostprocess.Command) error {
 	if c.Purpose == hostprocess.Before {
 		m.host.countBefore(p.environment, 1)
 		defer m.host.countBefore(p.environment, -1)
+		if migrate := m.host.migrate.Load(); migrate != nil {
+			(*migrate)(p.environment, p.version)
+		}
 	}
 	if c.Purpose == hostprocess.Task {
 		m.host.countBefore(tasksOf(p.environment), 1)

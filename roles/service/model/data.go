@@ -44,6 +44,8 @@ type Snapshot struct {
 	Dump    bool      `json:"dump,omitempty"`    // the snapshot holds a dump, which a restore loads
 	Version string    `json:"version,omitempty"` // the version that was live when the snapshot was taken
 	Bytes   int64     `json:"bytes,omitempty"`   // the total size of its files; 0 if unknown
+	// Migrations names the newest migration of each application that the data contains, separated by spaces. Only a restore reports it.
+	Migrations string `json:"migrations,omitempty"`
 }
 
 // SnapshotList lists the snapshots that the repository held after an environment's last backup, newest first.

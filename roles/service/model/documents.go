@@ -110,6 +110,7 @@ const (
 	Copy     Phase = "copy"     // the host that holds the data backs up its volumes while it keeps serving
 	Handover Phase = "handover" // In Handover the old host stops the service. For a move, it then backs up the changes made since the Copy phase.
 	Fetch    Phase = "fetch"    // the new host downloads the snapshot into a folder next to its volumes
+	Hold     Phase = "hold"     // the restore of an undo waits for the application to stop
 )
 
 // PhaseStart records when a phase began.
@@ -172,6 +173,8 @@ type Rollout struct {
 	// EarlierBackups is set if other rollouts have failed since the last successful one. It lists the backups taken
 	// before the first failed rollout ran its migration. Those in Backups may already contain that migration's changes.
 	EarlierBackups []MigrationBackup `json:"earlier_backups,omitempty"`
+	// Undo is the way back, if this is the newest rollout and it has left the data with a migration that followed the live version.
+	Undo *UndoPlan `json:"undo,omitempty"`
 	// UndoneBy is the id of the rollback that undid this rollout.
 	UndoneBy string `json:"undone_by,omitempty"`
 	// WatchFailure says on which host, and why, the revision failed during the watch period after its rollout.
@@ -301,6 +304,12 @@ type Environment struct {
 	KeptRules []KeptRule `json:"kept_rules,omitempty"`
 	// PasswordMissing is true if the access rule names a secret that is not stored, so that no password is accepted.
 	PasswordMissing bool `json:"password_missing,omitempty"`
+	// Undoing is the version to which an unfinished undo returns.
+	Undoing string `json:"undoing,omitempty"`
+	// Mismatch is set if restored data may not fit the version. It is omitted in lists.
+	Mismatch *Mismatch `json:"mismatch,omitempty"`
+	// Unprotected lists the databases that rollout.backup_first could name, if the environment migrates without that setting. It is omitted in lists.
+	Unprotected []string `json:"unprotected,omitempty"`
 	// SettingsDigest identifies Settings, for SettingsChange.Expect. Daemons before 0.11.0 do not set it.
 	SettingsDigest string `json:"settings_digest,omitempty"`
 	// MissingBackupSources lists the environments in rollout.backup_first that do not exist. It appears only in the response to a change of settings.
@@ -330,6 +339,8 @@ type Plan struct {
 	Policy      Policy   `json:"policy,omitzero"`
 	Problems    []string `json:"problems"` // empty if the rollout could start
 	Notes       []string `json:"notes,omitempty"`
+	// Undo is set for a rollback if the data has a migration that followed Version, which the rollback does not take back.
+	Undo *UndoPlan `json:"undo,omitempty"`
 }
 
 // Logs holds the last lines of an environment's output.

@@ -85,6 +85,8 @@ func askEnvironments(w *world) {
 	w.ok(c.LabelHost(ctx, spare.Name, model.LabelRequest{Add: []string{"web"}}))
 	conclude(must(c.RestoreEnvironment(ctx, "", name, model.RestoreRequest{}))(w).ID)
 	conclude(must(c.MoveEnvironment(ctx, "", name, model.MoveRequest{To: spare.Name}))(w).ID)
+	require.NotEmpty(w.t, must(c.PlanUndo(ctx, name, ""))(w).Obstacle)
+	w.ok(c.Undo(ctx, name, model.UndoRequest{Step: model.UndoCancel}))
 	w.ok(c.SetHome(ctx, name, model.HomeRequest{Host: host.Name}))
 	conclude(request(model.Stop, ""))
 	w.ok(c.DeleteEnvironment(ctx, name))

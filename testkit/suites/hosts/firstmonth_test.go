@@ -173,12 +173,20 @@ func (m *month) migrateAndUndo() {
 	m.step("Run a long migration")
 	saved := acknowledged(m.visitors.orders())
 	require.Empty(m.t, m.sql("production", "SELECT 1 FROM information_schema.columns WHERE table_name = 'issues' AND column_name = 'description'"))
-	restore := regexp.MustCompile(`forgeyard env restore db/production [0-9a-f]+`).FindString(m.step("Undo the migration"))
-	require.NotEmpty(m.t, restore)
-	m.run(answering(restore, "y"))
-	m.run(m.blockAfter("first-month", "The rollback changes no data", "sh"))
+	m.sql("production", "INSERT INTO orders VALUES (4)") // The harmed application can store no issue, so this stands for a later write.
+	first := len(m.visitors.orders())
+	said := m.run(answering(m.commands("Undo the migration"), "y"))
 	m.requireOrders("production", saved)
-	m.visitors.awaitMore()
+	during := m.visitors.awaitMore()[first:]
+	closing := slices.IndexFunc(during, func(o order) bool { return o.closed })
+	require.GreaterOrEqual(m.t, closing, 0, "no visitor has seen the maintenance page")
+	require.Empty(m.t, slices.DeleteFunc(during[closing:], func(o order) bool { return o.stored || o.closed }), m.errors())
+
+	m.t.Log("the discarded row can be read in the staging copy, as bad-day.md says")
+	const discarded = "SELECT id FROM orders WHERE id = 4"
+	require.Empty(m.t, m.sql("production", discarded))
+	m.run("forgeyard env restore db/staging --from db/production --yes " + regexp.MustCompile(`in its snapshot (\w+)`).FindStringSubmatch(said)[1])
+	require.Equal(m.t, []string{"4"}, m.sql("staging", discarded))
 }
 
 func (m *month) move(successor int) {

@@ -54,15 +54,15 @@ func (w *world) backupsIn(state model.CommandState) int {
 }
 
 // undoAsAdvised deletes the application's rows, as a bad migration might. It then runs the first
-// `forgeyard env restore` command that the given CLI output suggests.
+// `forgeyard env undo` command that the given CLI output suggests.
 func (w *world) undoAsAdvised(admin *pipeline, output string) {
 	w.t.Helper()
-	advice := regexp.MustCompile(`discards every write to shop/production since \S+: forgeyard (env restore \S+ \w+)`).FindStringSubmatch(output)
+	advice := regexp.MustCompile(`discards every write to shop/production since .*:\s+forgeyard (env undo .*)`).FindStringSubmatch(output)
 	require.NotNil(w.t, advice, output)
 	for _, row := range rowsOn(w.Hosts[0]) {
 		require.NoError(w.t, os.Remove(environmentDir(w.Hosts[0], "volumes/rows", row)))
 	}
-	admin.exits(0, "live", append(strings.Fields(advice[1]), "--yes")...)
+	admin.exits(0, "on the data from before", append(strings.Fields(advice[1]), "--yes")...)
 }
 
 func TestPrintedCommandUndoesAMigration(t *testing.T) {
@@ -79,7 +79,7 @@ func TestPrintedCommandUndoesAMigration(t *testing.T) {
 		failed := admin.exits(1, "is not undone", "env", "deploy", storefront, w.release("before: [false]\n"+good), "--wait")
 		require.Equal(t, 2, w.backupsIn(model.CommandSucceeded))
 		require.Equal(t, 1, w.count(`SELECT count(*) FROM forge.commands WHERE request ? 'extra'`))
-		require.NotContains(t, failed, "an earlier attempt")
+		require.NotContains(t, failed, "earlier migration")
 		w.undoAsAdvised(admin, failed)
 		require.Equal(t, []string{"first"}, rowsOn(database))
 
@@ -91,14 +91,8 @@ func TestPrintedCommandUndoesAMigration(t *testing.T) {
 		w.writeRow(database, "discarded")
 		admin.exits(0, "live", "env", "restart", storefront, "--wait")
 		rolledBack := admin.exits(0, "the migration of "+version+" is not undone", "env", "rollback", storefront, "--wait")
-		require.Equal(t, 3, w.backupsIn(model.CommandSucceeded))
 		w.undoAsAdvised(admin, rolledBack)
 		require.Equal(t, []string{"first", "second"}, rowsOn(database))
-
-		t.Log("it also names the backup from before the failed attempt")
-		_, earlier, _ := strings.Cut(rolledBack, "an earlier attempt")
-		w.undoAsAdvised(admin, earlier)
-		require.Equal(t, []string{"first"}, rowsOn(database))
 	})
 }
 

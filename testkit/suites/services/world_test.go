@@ -65,6 +65,11 @@ func inWorld(t *testing.T, daemons int, test func(*testing.T, *world)) {
 // inWorldWith is inWorld with a change to the configuration of each daemon.
 func inWorldWith(t *testing.T, daemons int, configure func(*config.Config), test func(*testing.T, *world)) {
 	t.Parallel()
+	runWorld(t, daemons, configure, test)
+}
+
+// runWorld is like inWorldWith, but returns only when the test has run.
+func runWorld(t *testing.T, daemons int, configure func(*config.Config), test func(*testing.T, *world)) {
 	db, dir := pgtest.New(t), t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t}

@@ -135,6 +135,8 @@ var coverage = map[string]struct {
 	"FY-SVC-050":     {failure, model.HostLost, "HomeLost", ""},
 	"FY-SVC-051":     {warning, "", "", advice},
 	"FY-SVC-052":     {warning, model.TaskFailed, "BackupFailing", ""},
+	"FY-SVC-062":     {warning, "", "", advice},
+	"FY-SVC-063":     {note, "", "", advice},
 	"FY-SVC-055":     {warning, model.FleetWarning, otherFinding, ""},
 }
 

@@ -107,6 +107,24 @@ func (f Fleet) Stop(ctx context.Context, name string) (service.Environment, erro
 	})
 }
 
+// CatchUp runs the migration of an environment's live version if restored data lacks it. It warns of data that has a later migration.
+func (f Fleet) CatchUp(ctx context.Context, name string) error {
+	e, err := f.Read(ctx, name)
+	if err != nil || e.Mismatch == nil {
+		return err
+	}
+	if m := e.Mismatch; m.Behind && !IsStopped(e) {
+		f.Note("%s: running the migration of %s, which the data of %s lacks", name, m.Version, m.Data)
+		return f.Act(ctx, name, service.Deploy, service.RolloutRequest{})
+	}
+	problem, ways := e.Mismatch.Explain(name)
+	f.Note("warning: %s", problem)
+	for _, way := range ways {
+		f.Note("%s", way)
+	}
+	return nil
+}
+
 // RequestRestore begins a restore. AwaitLive waits for its result.
 func (f Fleet) RequestRestore(ctx context.Context, name string, in service.RestoreRequest) (service.Rollout, error) {
 	key := rand.Text()

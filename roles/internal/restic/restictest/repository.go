@@ -49,7 +49,7 @@ func (r Repository) Init(context.Context) error {
 func (r Repository) Backup(ctx context.Context, c restic.Contents) (restic.Snapshot, error) {
 	now := time.Now().UTC()
 	s := restic.Snapshot{ID: fmt.Sprintf("%08x", uint32(now.UnixMilli())), Time: now, Origin: r.Origin, Dump: c.Dump, Extra: c.Extra, Version: c.Version}
-	s.Move = c.Move
+	s.Move, s.Migrations = c.Move, c.Migrations
 	var err error
 	for _, path := range c.Paths {
 		err = errors.Join(err, os.CopyFS(r.path(r.Of, s.ID, path), os.DirFS(filepath.Join(r.Source, path))))

@@ -79,6 +79,17 @@ SELECT image, (array_agg(version ORDER BY number DESC))[1], min(since), bool_or(
    ORDER BY r.number DESC LIMIT 1000) live
  WHERE image IS NOT NULL GROUP BY image ORDER BY min(number) DESC`
 
+// withdrawnSQL selects the images of environment $1 whose last rollout was rolled back or undone, among its recent rollouts.
+const withdrawnSQL = `
+SELECT image, version, requested_at, false FROM (
+  SELECT DISTINCT ON (image) * FROM (
+    SELECT r.ordinal, r.version, r.requested_at, coalesce(x.image->>'id', CASE WHEN r.revision ? 'pull' THEN r.revision->'service'->>'image' END) AS image
+      FROM forge.environments e JOIN forge.rollouts r ON r.environment = e.name AND r.ordinal > e.since
+      LEFT JOIN forge.releases x ON (x.project, x.version, x.ordinal) = (r.project, r.version, r.release_ordinal)
+     WHERE e.name = $1 AND NOT e.deleted AND (r.state = 'live' OR e.undone ? r.version) ORDER BY r.ordinal DESC LIMIT 50) recent
+   WHERE image IS NOT NULL ORDER BY image, ordinal DESC) last
+ WHERE forge.is_undone($1, version) OR forge.was_rolled_back($1, version)`
+
 // planShipment tells `forgeyard ship` what it must upload. It responds only once PostgreSQL's synchronous
 // standby has all the data behind the response. This matters for a repeated CI job, which finds its release
 // already there and writes nothing. Without the wait, it could report a release that a failover later loses.
@@ -127,7 +138,10 @@ func (a api) readShipmentPlan(r *http.Request) (int, any, error) {
 	recent, err := a.recentFiles(ctx, project)
 	plan.Files, plan.Layers = slices.Collect(maps.Keys(recent.holders)), recent.layers
 	if err == nil {
-		err = a.DB.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &plan.Images, imagesSQL, environment) })
+		err = a.DB.Batch(ctx, func(b *pgx.Batch) {
+			query.Structs(b, &plan.Images, imagesSQL, environment)
+			query.Structs(b, &plan.Withdrawn, withdrawnSQL, environment)
+		})
 	}
 	plan.ImageHealth = view.Feature >= fsm.Feature10
 	plan.Checked = view.Feature >= fsm.Feature11

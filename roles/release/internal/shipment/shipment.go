@@ -19,13 +19,14 @@ type Database interface {
 	Batch(ctx context.Context, fill func(*pgx.Batch)) error
 }
 
-// lastOfCommitSQL selects the last rollout of commit $2 that went live in environment $1.
+// lastOfCommitSQL selects the last rollout of commit $2 that went live in environment $1, or whose migration was undone.
 const lastOfCommitSQL = `
 SELECT r.version, forge.version_facts(e.name, r.version),
-       EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state IN ('waiting', 'running', 'live'))
+       EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.state IN ('waiting', 'running', 'live')) OR forge.is_undone(e.name, r.version)
   FROM forge.environments e, LATERAL (
          SELECT id, version FROM forge.rollouts
-          WHERE environment = e.name AND commit = $2 AND state = 'live' AND ordinal > e.since ORDER BY number DESC LIMIT 1) r
+          WHERE environment = e.name AND commit = $2 AND (state = 'live' OR forge.is_undone(e.name, version)) AND ordinal > e.since
+          ORDER BY ordinal + 0 DESC LIMIT 1) r
  WHERE e.name = $1 AND NOT e.deleted`
 
 // currentSQL selects the release that environment $1 served last, and any release about to be deployed
@@ -76,14 +77,21 @@ func Check(ctx context.Context, db Database, s service.Shipment, channel, versio
 	if err := service.CheckName(s.Environment); err != nil {
 		return err
 	}
-	if s.KeepsImageOf != "" {
-		var next string
-		if err := db.Batch(ctx, func(b *pgx.Batch) { query.Row(b, &next, nextSQL, s.Environment) }); err != nil {
-			return err
-		}
-		if err := s.CheckKeptImage(next, version); err != nil {
-			return err
-		}
+	var next string
+	var undone bool
+	err := db.Batch(ctx, func(b *pgx.Batch) {
+		query.Row(b, &next, nextSQL, s.Environment)
+		query.Row(b, &undone, `SELECT forge.is_undone($1, $2)`, s.Environment, version)
+	})
+	if err != nil {
+		return err
+	}
+	if undone {
+		return service.ErrState.Because("the migration of %s was undone in %s, so nothing was deployed", version, s.Environment).
+			Hinted("ship a fix; to run that migration again: forgeyard env deploy %s %s --wait-for-watch", s.Environment, version)
+	}
+	if err := s.CheckKeptImage(next, version); err != nil {
+		return err
 	}
 	if s.Commit == "" {
 		return nil

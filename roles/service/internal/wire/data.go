@@ -83,6 +83,10 @@ type Repository struct {
 	// Overrule is true if an operator has accepted this fleet's backup history since the backup in Last was
 	// taken. The accepted history takes precedence over all conflicting ones, including those not detected yet.
 	Overrule bool `json:"overrule,omitempty"`
+
+	// The following are set for a backup from feature version 11 on.
+	Migrations string   `json:"migrations,omitempty"` // the marks that the snapshot gets; see model.Snapshot
+	Pinned     []string `json:"pinned,omitempty"`     // the snapshots that an undo may need
 }
 
 // Doubts holds the warnings about a backup repository, such as a failed check or a much smaller

@@ -261,6 +261,8 @@ type Report struct {
 	FilledVolumes *string `json:"filled_volumes,omitempty"`
 	// Snapshot describes the backup snapshot that a restore has downloaded. It is set from the step Ready on.
 	Snapshot string `json:"snapshot,omitempty"`
+	// Restored has the facts of that snapshot. Keepers of 0.10.0 and older do not set it.
+	Restored model.Snapshot `json:"restored,omitzero"`
 	// Refusal says why the host may not use its volumes. An operator must resolve it.
 	Refusal string `json:"refusal,omitempty"`
 	// Blameless says that Failure was caused by the host and not by the candidate.

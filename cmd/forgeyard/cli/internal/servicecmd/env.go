@@ -25,7 +25,7 @@ func (a *app) envCommand(read VariablesReader, readSecret SecretReader) *cobra.C
 	})
 	shell.Add(c, "Describe:", a.envSetCommand(), a.envSettingsCommand(), a.envDeleteCommand())
 	shell.Add(c, "Change what runs:", a.envPlanCommand(), a.envDeployCommand(), a.envAbortCommand(),
-		a.envRollbackCommand(), a.envRestartCommand(), a.envVarCommand(readSecret), a.envStopCommand(), a.envMaintenanceCommand())
+		a.envRollbackCommand(), a.envUndoCommand(), a.envRestartCommand(), a.envVarCommand(readSecret), a.envStopCommand(), a.envMaintenanceCommand())
 	shell.Add(c, "Run a command:", a.envExecCommand(), a.envTasksCommand())
 	shell.Add(c, "Protect its data:", a.envBackupCommand(read), a.envRestoreCommand(), a.envMoveCommand(), a.envHomeCommand())
 	shell.Add(c, "Look:", a.envListCommand(), a.envStatusCommand(), a.envHistoryCommand(), a.envReceiptCommand(), a.envServiceCommand(), a.envLogsCommand())
@@ -160,7 +160,7 @@ func environmentResult(e model.Environment) shell.Result {
 		if outage != nil {
 			facts = append([][2]string{{"cause", outage.Detail}, {"fix", outage.Fix}}, facts...)
 		}
-		facts = slices.Concat(maintenanceFacts(e), facts, accessFacts(e))
+		facts = slices.Concat(mismatchFacts(e), maintenanceFacts(e), facts, accessFacts(e))
 		if r := e.Live; r != nil && r.Action != model.Stop {
 			facts = append(facts, [2]string{
 				"live", fmt.Sprintf("%s, revision %.12s, %s by %s", r.Version, r.Revision, deliverycmd.Since(*r.FinishedAt), r.RequestedBy),

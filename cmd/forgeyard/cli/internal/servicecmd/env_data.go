@@ -196,11 +196,10 @@ func (a *app) envRestoreCommand() *cobra.Command {
 			if err := in.Validate(); err != nil {
 				return err
 			}
-			which := "the newest snapshot"
-			if in.Snapshot != "" {
-				which = "the snapshot " + in.Snapshot
+			warning := a.restoreLoss(c.Context(), name, in) + "; the present volumes are set aside"
+			if yes {
+				a.progress("%s", warning)
 			}
-			warning := fmt.Sprintf("the data goes back to %s of %s; the present volumes are set aside", which, cmp.Or(in.From, name))
 			if err := a.confirmFor(c.Context(), name, yes, warning, "Restore "+name+"?"); err != nil {
 				return err
 			}
@@ -211,7 +210,10 @@ func (a *app) envRestoreCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.printRollout(c, r, !flags.detach, model.Live)
+			if err = a.printRollout(c, r, !flags.detach, model.Live); err == nil && !flags.detach {
+				a.warnOfMismatches(c.Context(), name)
+			}
+			return err
 		}),
 	}
 	c.Flags().StringVar(&in.To, "to", "", "restore on this `host`, which then holds the data (default: the host that holds it now)")

@@ -31,7 +31,13 @@ func (a *app) envMaintenanceCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.printOnceEnforced(c.Context(), e, absent)
+			if err := a.printOnceEnforced(c.Context(), e, absent); err != nil {
+				return err
+			}
+			if absent == 0 { // Every host has confirmed by now, so a 503 is the application's own.
+				e.AwaitingRules = nil
+			}
+			return a.checkReopened(c.Context(), e)
 		}),
 	}, &absent))
 	return c

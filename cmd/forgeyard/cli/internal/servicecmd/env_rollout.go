@@ -63,6 +63,9 @@ func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.Ro
 		if err = a.printRollout(c, r, wait, model.Live); err == nil && wait && action == model.Deploy {
 			a.noteWatch(c.Context(), name)
 		}
+		if err == nil && wait && action == model.Rollback && r.Undo == nil {
+			a.warnOfMismatch(c.Context(), name)
+		}
 		return err
 	})
 	c.Flags().BoolVar(&wait, "wait", false, "wait until every host has switched, and exit with 1 if not; --timeout limits the wait")
@@ -94,7 +97,8 @@ func (a *app) envRollbackCommand() *cobra.Command {
 	var in model.RolloutRequest
 	c := a.rolloutCommand(model.Rollback, &cobra.Command{
 		Use: "rollback ENV", Short: "Go back to the previous revision, with its variables", Args: shell.Args(1, 1, "ENV"),
-		Long: "Go back to the revision before the live one. It replaces any rollout in progress, never runs the before command, and waits for no host.",
+		Long: "Go back to the revision before the live one. It replaces any rollout in progress, never runs the before command, and waits for no host. " +
+			"It changes no data; forgeyard env undo does.",
 	}, &in)
 	c.Flags().StringVar(&in.Version, "to", "", "go back to this version, which has been live before")
 	return c

@@ -37,6 +37,13 @@ func undoHints(r model.Rollout) (hints string) {
 }
 
 func undoAdvice(r model.Rollout) (advice []string) {
+	if r.Undo != nil {
+		return []string{planAdvice(*r.Undo)}
+	}
+	if r.Action == model.Restore {
+		return nil
+	}
+	// An older rollout has no plan, and neither has any in a fleet of 0.10.0.
 	for _, b := range r.Backups {
 		advice = append(advice, fmt.Sprintf("the migration of %s is not undone. %s", b.Version, wayBack(b)))
 	}

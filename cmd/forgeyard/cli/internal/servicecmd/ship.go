@@ -199,11 +199,7 @@ func (s *shipper) ship(c *cobra.Command, sources releasefiles.Sources) error {
 			return err
 		}
 	}
-	if s.fromFile != nil && s.channel != "" {
-		if e, err := s.readEnvironment(ctx); err == nil && e.Changed {
-			s.Note("warning: the version was already live, so the new settings do not apply until you run: forgeyard env deploy %s", s.environment)
-		}
-	}
+	s.noteCaveats(ctx)
 	if sources.Generate {
 		s.progress("to write the service.yaml of this version: forgeyard env service %s --write", s.environment)
 	}
@@ -313,7 +309,7 @@ func rolloutToJoin(e model.Environment, history []model.Rollout, of release.Rele
 		return &history[inFlight]
 	case wentLive >= 0 && history[wentLive].Undone:
 		return &history[wentLive]
-	case inFlight < 0 && e.Live != nil && ofRelease(*e.Live) && !e.Changed:
+	case inFlight < 0 && e.Live != nil && ofRelease(*e.Live) && !e.Changed && (e.Mismatch == nil || !e.Mismatch.Behind):
 		return e.Live
 	}
 	return nil

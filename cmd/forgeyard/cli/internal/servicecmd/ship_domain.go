@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -73,11 +72,7 @@ func (s *shipper) awaitDomains(ctx context.Context) error {
 		return err
 	}
 	for _, d := range domains {
-		scheme := "https"
-		if d.TLS == model.TLSNone {
-			scheme = "http"
-		}
-		if err := s.reportSite(ctx, url.URL{Scheme: scheme, Host: d.Name}, inMaintenance); err != nil {
+		if err := s.reportSite(ctx, s.environment, siteOf(d), inMaintenance); err != nil {
 			return err
 		}
 	}

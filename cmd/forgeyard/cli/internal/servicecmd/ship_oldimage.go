@@ -15,14 +15,19 @@ import (
 
 var errOldImage = &access.Fault{Code: "FY-REL-017", Message: "the image named in service.yaml is older than the live one"}
 
-// checkImplied refuses the image named in service.yaml if it is older than the image that is live. The
+// checkImplied refuses the image named in service.yaml if it is older than the image that is live, or was taken back. The
 // error suggests commands that the user may have meant.
-func (s *shipper) checkImplied(image *releasefiles.ImpliedImage, deployed []release.DeployedImage, from releasefiles.Sources) error {
+func (s *shipper) checkImplied(image *releasefiles.ImpliedImage, plan release.ShipmentPlan, from releasefiles.Sources) error {
 	if image == nil || s.noDeploy {
 		return nil
 	}
-	live := image.ReplacedBy(deployed)
-	if live == "" {
+	var fault string
+	switch live, withdrawn := image.ReplacedBy(plan.Images), image.WithdrawnAs(plan); {
+	case live != "":
+		fault = "is older than the image of version " + live
+	case withdrawn != "":
+		fault = "was taken back as version " + withdrawn
+	default:
 		return nil
 	}
 	ship := s.commandLine(from)
@@ -41,8 +46,8 @@ func (s *shipper) checkImplied(image *releasefiles.ImpliedImage, deployed []rele
 	if image.Pulled && from.From == "" { // Add --from to the suggested command, because --image alone would treat a short name as a local image.
 		back += " --from " + string(releasefiles.Registry)
 	}
-	return errOldImage.Because("the service's file names %s, which is older than the image of version %s in %s; nothing was changed\n"+
-		"  %s\n  to go back to the old image: %s", image.Source, live, s.environment, forward, back).Hinted("run one of the commands above")
+	return errOldImage.Because("the service's file names %s, which %s in %s; nothing was changed\n"+
+		"  %s\n  to go back to the old image: %s", image.Source, fault, s.environment, forward, back).Hinted("run one of the commands above")
 }
 
 // commandLine rebuilds the current command line for a hint, with only the flags that decide what is shipped.

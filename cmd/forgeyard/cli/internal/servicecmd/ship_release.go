@@ -75,7 +75,7 @@ func (s *shipper) releaseWith(ctx context.Context, plan release.ShipmentPlan, fr
 	if err := shipment.Gather(ctx, s.App, from, to.Settings); err != nil {
 		return r, err
 	}
-	if err := s.checkImplied(shipment.Implied, plan.Images, from); err != nil {
+	if err := s.checkImplied(shipment.Implied, plan, from); err != nil {
 		return r, err
 	}
 	if from.Generate {

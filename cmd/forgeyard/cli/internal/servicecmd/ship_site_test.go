@@ -33,7 +33,7 @@ func TestShipReportsTheHTTPStatusOfTheDeployedWebsite(t *testing.T) {
 		var out strings.Builder
 		s := shipper{app: &app{&shell.App{IO: shell.IO{Err: &out}, Format: shell.FormatTable}}}
 		site := url.URL{Scheme: "https", Host: strings.Replace(server.Listener.Addr().String(), "127.0.0.1", "shop.localhost", 1)}
-		if err := s.reportSite(t.Context(), site, c.maintenance); c.failure != "" {
+		if err := s.reportSite(t.Context(), s.environment, site, c.maintenance); c.failure != "" {
 			require.ErrorContains(t, err, c.failure)
 		} else {
 			require.NoError(t, err)

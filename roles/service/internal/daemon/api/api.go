@@ -115,6 +115,7 @@ func (a API) Routes() []access.Route {
 	}
 	routes = append(routes, a.commandRoutes(environment)...)
 	routes = append(routes, a.dataRoutes(environment)...)
+	routes = append(routes, a.undoRoutes(environment)...)
 	routes = append(routes, a.maintenanceRoutes(environment)...)
 	routes = append(routes, a.variableRoutes(environment)...)
 	for i, r := range routes {

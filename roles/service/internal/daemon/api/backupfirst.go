@@ -101,6 +101,9 @@ SELECT (SELECT d.progress->'backups' FROM forge.rollouts u JOIN forge.rollouts d
 // addBackups adds to doc the backups that other rollouts took before a migration that concerns r. If r
 // is a rollback, that is the migration of the rollout being undone.
 func (a API) addBackups(ctx context.Context, doc *model.Rollout, r record.Rollout) error {
+	if r.Restore != nil {
+		return nil
+	}
 	migratedBy := r.ID
 	if r.Undoes != "" {
 		var found []struct {

@@ -71,6 +71,9 @@ func (p place) document() model.Environment {
 			doc.Warnings = append(doc.Warnings, model.HostWarning{Host: h.Name, Code: string(w.Code), Text: w.Text, Uses: w.Uses})
 		}
 	}
+	if p.Undo != nil {
+		doc.Undoing = p.Undo.Version
+	}
 	doc.PasswordMissing = p.Settings.Access != nil && p.Settings.Access.PasswordSecret != "" && p.PasswordVersion == 0
 	domains := record.DigestOf(p.Domains)
 	for _, h := range p.Hosts {
@@ -145,6 +148,9 @@ func (a API) environment(ctx context.Context, name string) (int, model.Environme
 	}
 	doc.Health = p.judged().Judge(counts).Document()
 	doc.LastHour = record.LastHour(counts, p.Now)
+	if err := a.addMigrationFacts(ctx, &doc, p); err != nil {
+		return 0, doc, err
+	}
 	doc.NewerSecrets, err = a.newerSecrets(ctx, p)
 	return http.StatusOK, doc, err
 }
@@ -155,7 +161,7 @@ func (a API) showEnvironment(_ http.ResponseWriter, r *http.Request) (int, model
 
 // A rollout request may commit just after this deletion. That is harmless, because the coordinator then refuses the request.
 const deleteSQL = `
-UPDATE forge.environments e SET deleted = true, maintenance = NULL, maintenance_page = NULL WHERE name = $1 AND NOT EXISTS (
+UPDATE forge.environments e SET deleted = true, maintenance = NULL, maintenance_page = NULL, undo = NULL WHERE name = $1 AND NOT EXISTS (
   SELECT FROM forge.rollouts r WHERE r.environment = e.name AND (r.finished_at IS NULL OR r.id = e.live AND r.action <> 'stop'))`
 
 func (a API) delete(_ http.ResponseWriter, r *http.Request) (int, model.Environment, error) {

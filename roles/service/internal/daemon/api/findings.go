@@ -84,7 +84,7 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 	if len(a.View().Members) >= 3 {
 		found = append(found, judge.SinglePoints(s)...)
 	}
-	return slices.Concat(found, problems.Findings(), a.dockerFindings(ctx))
+	return slices.Concat(found, problems.Findings(), judge.Migrations(s), a.dockerFindings(ctx))
 }
 
 // Placement reads where the services run.

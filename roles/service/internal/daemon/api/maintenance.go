@@ -141,6 +141,9 @@ func (a API) endMaintenance(_ http.ResponseWriter, r *http.Request) (int, model.
 		return 0, model.Environment{}, err
 	}
 	access.Describe(r.Context(), "environment/"+p.Name, "")
+	if p.Undo != nil && p.Undo.Progress.Closed {
+		return 0, model.Environment{}, p.refuseDuringUndo()
+	}
 	if _, err := a.Store.Exec(r.Context(), endMaintenanceSQL, p.Name, "maintenance.ended", "ended by "+caller(r)); err != nil {
 		return 0, model.Environment{}, err
 	}

@@ -41,6 +41,9 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 		if err != nil {
 			return 0, plan, err
 		}
+		if plan.Undo, err = a.undoAfter(r.Context(), p, to.Revision.Version); err != nil {
+			return 0, plan, err
+		}
 		request := p.RollbackRequest(to)
 		back, plan.Version, plan.Policy, selector = &to.Revision, to.Revision.Version, request.Policy, request.Selector
 	} else {

@@ -112,6 +112,9 @@ func (a API) tryToStore(r *http.Request, build builder, in model.RolloutRequest,
 	if err != nil {
 		return "", err
 	}
+	if err := p.refuseDuringUndo(); err != nil && request.Action != model.Stop {
+		return "", err
+	}
 	request.ID, request.By, request.Key, request.Summary = ulid.Make().String(), caller(r), key, summary
 	request.Policy.Absent = *cmp.Or(in.Absent, &request.Policy.Absent)
 	if in.SkipBackup {
@@ -215,7 +218,11 @@ func (a API) deploy(ctx context.Context, p place, given string) (record.Request,
 	if err == nil {
 		err = record.RequireFeature(a.View(), wire.Needs(revision))
 	}
-	return p.DeployRequest(revision), err
+	request := p.DeployRequest(revision)
+	if err == nil {
+		err = a.catchUp(ctx, p, &request, given != "")
+	}
+	return request, err
 }
 
 const (
@@ -251,6 +258,8 @@ func (a API) rollbackTarget(ctx context.Context, p place, version string) (recor
 	case to[0].Revision.ID == p.Live.Revision.ID && len(p.Open()) == 0:
 		return record.Rollout{}, model.ErrState.Because("%s is live in the environment %s already", version, p.Name).
 			Hinted("see: forgeyard env history %s", p.Name)
+	case version == "":
+		return to[0], a.refuseUndone(ctx, p.Name, to[0].Revision.Version)
 	}
 	return to[0], nil
 }
@@ -330,7 +339,8 @@ func (a API) rollout(ctx context.Context, id string) (model.Rollout, error) {
 			return !slices.Contains(r.Progress.Hosts, h.Name) && !(r.Wins() && leftOut)
 		})
 	}
-	return doc, nil
+	err = a.addUndo(ctx, &doc, r, p)
+	return doc, err
 }
 
 // fromReceipt describes a rollout from its receipt, after retention has deleted the rollout's own row.

@@ -31,15 +31,18 @@ DELETE FROM forge.host_reports WHERE (host, environment) IN (
 
 // pruneSQL deletes old rollouts. It always keeps the last rollout that went live in each environment,
 // even a deleted environment. That row ensures that the environment's rollout numbers keep rising.
+// It also keeps the last restore, which says what the data contains.
 const pruneSQL = `
 WITH old AS (
   SELECT r.id FROM forge.environments e, LATERAL (
-         SELECT id, state, finished_at, row_number() OVER (ORDER BY ordinal DESC) AS place, count(number) OVER (ORDER BY ordinal DESC) AS decisions
-           FROM forge.rollouts WHERE environment = e.name) r
+         SELECT id, state, finished_at, row_number() OVER (ORDER BY ordinal DESC) AS place, count(number) OVER (ORDER BY ordinal DESC) AS decisions,
+                restored, count(*) FILTER (WHERE restored) OVER (ORDER BY ordinal DESC) AS restores
+           FROM forge.rollouts, LATERAL (SELECT (state = 'live' AND restore->>'action' = 'restore') IS TRUE AS restored) kind WHERE environment = e.name) r
    WHERE e.name = ANY (ARRAY(SELECT DISTINCT environment FROM forge.rollouts WHERE finished_at < (SELECT coordination.clock()) - $1::interval))
      AND r.finished_at < coordination.clock() - $1::interval AND r.id IS DISTINCT FROM e.live
      AND (e.deleted OR r.place > $2 AND (r.state <> 'live' OR r.decisions > $3))
      AND (e.deleted OR r.state <> 'live' OR r.id <> ALL (forge.return_targets(e.name)))
+     AND (e.deleted OR NOT r.restored OR r.restores > 1)
      AND NOT EXISTS (SELECT FROM forge.host_orders o WHERE o.environment = e.name AND r.id IN (o.wanted->>'live', o.wanted->>'rollout'))
    LIMIT $4),
 gone AS (DELETE FROM forge.rollouts WHERE id IN (TABLE old) RETURNING 1)

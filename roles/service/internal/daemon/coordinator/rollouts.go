@@ -119,11 +119,6 @@ INSERT INTO forge.host_orders (environment, host, wanted) SELECT $1, o.host, o.w
 ON CONFLICT (host, environment) DO UPDATE
    SET (wanted, generation, epoch, seq, stamped_at) = (excluded.wanted, excluded.generation, excluded.epoch, excluded.seq, excluded.stamped_at)`
 
-// requestBackupSQL requests a run of a backup task. It inserts nothing if another run of that task has
-// started meanwhile. In that case the coordinator retries later.
-const requestBackupSQL = `
-INSERT INTO forge.commands (id, environment, task, request, requested_by) VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING`
-
 // boundMeanwhile is the SQLSTATE with which a plan.Binding is refused.
 const boundMeanwhile = "FY620"
 
@@ -169,7 +164,7 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step
 		}
 		// Mark a rollout's backups as Extra. Retention counts those separately, so that frequent rollouts cannot displace the scheduled backups.
 		for _, x := range step.Backups {
-			b.Queue(requestBackupSQL, x.Command, x.Environment, x.Task, record.CommandRequest{Extra: x.Task == model.BackupTask}, e.Running.RequestedBy)
+			b.Queue(record.RequestBackupSQL, x.Command, x.Environment, x.Task, record.CommandRequest{Extra: x.Task == model.BackupTask}, e.Running.RequestedBy)
 		}
 		if step.Orders != nil {
 			b.Queue(stampSQL, e.Name, step.Orders)

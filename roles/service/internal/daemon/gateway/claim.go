@@ -62,6 +62,9 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 		if claimed.Repository, err = g.repository(ctx, environment, *o.Backup); err != nil {
 			return nil, err
 		}
+		if err := g.addMigrations(ctx, o.Task, claimed.Repository); err != nil {
+			return nil, err
+		}
 		claimed.Repository.Extra = o.Request.Extra
 		if o.Request.Extra || claimed.Repository.Problem(environment) != "" {
 			// Old backups must not be deleted after an extra (unscheduled) backup, or if the backup repository has

@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/lineage"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -81,6 +82,19 @@ func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 	return nil
 }
 
+// addMigrations tells a backup which migrations its data contains, and which snapshots an undo may need.
+func (g *Gateway) addMigrations(ctx context.Context, task string, r *wire.Repository) (err error) {
+	if task != model.BackupTask || g.View().Feature < fsm.Feature11 {
+		return nil
+	}
+	batch := func(fill func(*pgx.Batch)) error { return g.Store.Batch(ctx, fill) }
+	if r.Migrations, err = lineage.ReadMarks(batch, r.Of); err != nil { // A damaged row of an application must not prevent the backup.
+		g.Logger.Warn("cannot read which migrations a backup contains, so its time will decide that", "environment", r.Of, "err", err)
+	}
+	r.Pinned, err = lineage.ReadPinned(batch, r.Of)
+	return err
+}
+
 // storableData prepares a host's report for the database by truncating the fields about the environment's
 // data. It returns pointers to the strings in those fields, which the caller must sanitize.
 func storableData(r *wire.Report) (texts []*string) {
@@ -97,14 +111,15 @@ func storableData(r *wire.Report) (texts []*string) {
 	for _, c := range r.Commands {
 		if b := c.Backup; b != nil {
 			b.Snapshots = b.Snapshots[:min(len(b.Snapshots), wire.MaxSnapshots)]
-			texts = append(texts, &b.Repository, &b.Taken.ID, &b.Taken.Version, &b.Shrunk, &b.Damage, &b.Origin.Fleet, &b.Fork.Description)
+			texts = append(texts, &b.Repository, &b.Taken.ID, &b.Taken.Version, &b.Taken.Migrations, &b.Shrunk, &b.Damage)
+			texts = append(texts, &b.Origin.Fleet, &b.Fork.Description)
 			for _, points := range []*restic.Points{&b.Origin.After, &b.Origin.Overrules, &b.Fork.Heads} {
 				*points = (*points)[:min(len(*points), restic.MaxPoints)]
 			}
 			for i := range b.Snapshots {
-				texts = append(texts, &b.Snapshots[i].ID, &b.Snapshots[i].Version)
+				texts = append(texts, &b.Snapshots[i].ID, &b.Snapshots[i].Version, &b.Snapshots[i].Migrations)
 			}
 		}
 	}
-	return append(texts, &r.Snapshot, &r.Refusal)
+	return append(texts, &r.Snapshot, &r.Refusal, &r.Restored.ID, &r.Restored.Version, &r.Restored.Migrations)
 }

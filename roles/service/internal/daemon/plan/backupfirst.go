@@ -18,6 +18,9 @@ import (
 
 // chooseBackups returns the backups that a rollout must take, each with a new command id.
 func (p *Planner) chooseBackups(r *record.Rollout) []model.MigrationBackup {
+	if r.PartOfUndo() && !r.Restore.Undo.SkipBackup {
+		return []model.MigrationBackup{{Environment: p.Name, Task: model.BackupTask, Version: r.Revision.Version, Command: ulid.Make().String()}}
+	}
 	if !runsBefore(r) {
 		return nil
 	}
@@ -36,7 +39,11 @@ func (p *Planner) backupFailure(r *record.Rollout) string {
 		return ""
 	}
 	for _, b := range r.Progress.Backups {
-		if cause := p.whyNoBackup(b); cause != "" {
+		switch cause := p.whyNoBackup(b); {
+		case cause == "", r.PartOfUndo() && p.isStored(b):
+		case r.PartOfUndo():
+			return "the present data was not replaced, because it was not backed up: " + cause + "; --skip-backup goes on without that"
+		default:
 			return fmt.Sprintf("nothing was migrated, because %s was not backed up: %s; fix that and deploy again, "+
 				"or go on without a backup: forgeyard env deploy %s %s --skip-backup", b.Environment, cause, p.Name, r.Revision.Version)
 		}

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -51,6 +52,8 @@ var restorePhases = []phase{
 	{name: model.Stage, step: model.Staged, slow: true},
 	{name: model.Prepare, step: model.Prepared},
 	{name: model.Fetch, step: model.Ready, slow: true, begin: noteChosenSnapshot},
+	{name: model.Hold, step: model.Ready, needed: (*record.Rollout).PartOfUndo},
+	{name: model.BackUp, step: model.Ready, needed: backsUpFirst},
 	{name: model.Handover, step: model.Prepared, oldHome: wire.Stopped, slow: true, needed: leavesHost},
 	{name: model.Apply, step: model.Applied, slow: true, begin: startNewHome},
 	{name: model.Verify, step: model.Verified},
@@ -88,6 +91,9 @@ func startBatch(_ *Planner, r *record.Rollout) {
 
 func noteChosenSnapshot(p *Planner, r *record.Rollout) {
 	r.Progress.Snapshot = p.Reports[r.Restore.To].Snapshot
+	if p.term.Feature >= fsm.Feature11 {
+		r.Progress.Restored = p.Reports[r.Restore.To].Restored
+	}
 }
 
 func noteFinalSnapshot(p *Planner, r *record.Rollout) {

@@ -112,7 +112,7 @@ func (p *Planner) Step() Step {
 // WantsToFollow reports whether it is time to request a rollout of the release that the environment's channel points to.
 func (p *Planner) WantsToFollow() bool {
 	due, _ := p.Course(p.now())
-	return due && !p.term.Gated
+	return due && !p.term.Gated && p.Undo == nil
 }
 
 // leases reports whether every daemon supports the lease (time limit) on the `before` command, which Forgeyard 0.4.0 introduced.

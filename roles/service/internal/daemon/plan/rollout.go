@@ -92,6 +92,8 @@ func (p *rolloutPlanner) forward(r *record.Rollout) {
 		f = failure{reason: fmt.Sprintf("%s did not finish the phase %s within %s", record.Names(behind), r.Progress.Phase, limit), blameless: true}
 	case behind != nil, r.Progress.Phase == model.Soak && waited < time.Duration(r.Policy.Soak):
 		return
+	case p.awaitsApplication(r):
+		return
 	case len(p.abandonedVolumes(r)) > 0:
 		f = p.volumeFailure(r)
 	case r.Progress.Phase == model.BackUp && p.awaitBackups(r):
@@ -155,7 +157,7 @@ func (p *rolloutPlanner) failure(r *record.Rollout) failure {
 			ofFleet.reason = fmt.Sprintf("%s has been absent for %s", h, record.TokenTTL)
 		}
 	}
-	ofFleet.reason = cmp.Or(ofFleet.reason, p.backupFailure(r))
+	ofFleet.reason = cmp.Or(ofFleet.reason, p.undoFailure(r), p.backupFailure(r))
 	if ofFleet.reason == "" && p.yieldsToDeployment(r) {
 		ofFleet.reason = "a deployment was requested meanwhile, and goes first; repeat the change of variables"
 	}

@@ -17,6 +17,11 @@ type BackupSource struct {
 	Run         *Command     // the backup command; nil until it has been requested
 }
 
+// RequestBackupSQL requests a run of a backup task. It inserts nothing if another run of that task has
+// started meanwhile. In that case the coordinator retries later.
+const RequestBackupSQL = `
+INSERT INTO forge.commands (id, environment, task, request, requested_by) VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING`
+
 // readBackupSources loads the state of the backups that rollouts wait for. It runs no query unless a rollout is in its backup phase.
 func (s *Snapshot) readBackupSources(batch func(func(*pgx.Batch)) error) error {
 	s.BackupSources = map[string]BackupSource{}

@@ -102,7 +102,11 @@ func (e *Environment) Tasks() map[string]model.Task {
 }
 
 // Restoring reports whether a restore or a move is running. No command starts meanwhile.
-func (e *Environment) Restoring() bool { return e.Running != nil && e.Running.Restore != nil }
+// The exception is the restore of an undo, while it waits for the application or for the backup of the present data.
+func (e *Environment) Restoring() bool {
+	r := e.Running
+	return r != nil && r.Restore != nil && r.Progress.Phase != model.Hold && r.Progress.Phase != model.BackUp
+}
 
 // CommandNeeds lists the capabilities that a keeper needs to run a task. If task is "", it lists those for a command of `env exec`.
 func (e *Environment) CommandNeeds(task string) []wire.Capability {

@@ -31,6 +31,8 @@ type Restore struct {
 	Snapshot string       `json:"snapshot,omitempty"`
 	// OldHomeIsOff is true if the operator has declared the old home host powered off, so the rollout does not wait for it while it is disconnected.
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
+	// Undo is set if the restore is part of an undo. It then waits for the application to stop, and backs up the present data first.
+	Undo *UndoPart `json:"undo,omitempty"`
 	// The following fields record the environment's state when the restore was requested. The request becomes invalid if that state changes.
 	Live       string `json:"live,omitempty"`
 	Home       uint64 `json:"home,omitempty"`

@@ -106,6 +106,7 @@ type Progress struct {
 	OldHome     string            `json:"old_home,omitempty"`
 	OldHomeStep wire.HandoverStep `json:"old_home_step,omitempty"` // the step that OldHome must reach
 	Snapshot    string            `json:"snapshot,omitempty"`
+	Restored    model.Snapshot    `json:"restored,omitzero"` // the facts of that snapshot, from feature version 11 on
 }
 
 // BackupsTaken returns the backups that the rollout took before its migration. It returns nil until all of them have succeeded.
@@ -192,6 +193,7 @@ type Environment struct {
 	// Call RuleEditions instead of reading it directly.
 	StoredEditions wire.Editions
 	Variables      Variables // the variables set by `env var`; never nil in a row that was read
+	Undo           *Undo     // nil unless an undo has begun and has not finished
 
 	Live *Rollout `db:"-"`
 	// Served is the rollout that the environment serves or last served. It equals Live, unless Live stopped the service,
@@ -282,9 +284,10 @@ type Snapshot struct {
 	// Generation is the current generation. Read does not set it, so the caller must.
 	Generation uint64
 
-	Used          []UsedEnvironment       // the environments named under `uses`, and those that could be confused with them
-	UsedStates    map[string]*Environment // the environments that a failing rollout depends on, by name
-	BackupSources map[string]BackupSource // keyed by the id of the command that takes the backup
+	Used          []UsedEnvironment             // the environments named under `uses`, and those that could be confused with them
+	UsedStates    map[string]*Environment       // the environments that a failing rollout depends on, by name
+	BackupSources map[string]BackupSource       // keyed by the id of the command that takes the backup
+	Undos         map[string]model.UndoProgress // the undos that running restores belong to, by id
 }
 
 // CertificateExpired begins the KeeperError text of a disconnected host whose certificate has expired, so that it cannot reconnect.
@@ -306,7 +309,7 @@ SELECT e.name AS environment, e.settings, e.set_by, e.set_at, e.deleted, coalesc
        coalesce(c.name || ':' || c.seq, ''), coalesce(c.version, ''),
        e.since, ` + publicationSQL + `, coalesce(e.home, '{}'), coalesce(e.home_request, '{}'), coalesce(e.last_backup, '{}'),
        e.maintenance, ` + PasswordVersionSQL + `, jsonb_build_object('access', e.access_edition, 'maintenance', e.maintenance_edition),
-       coalesce((SELECT v.variables FROM forge.variables v WHERE v.environment = e.name), '{}')
+       coalesce((SELECT v.variables FROM forge.variables v WHERE v.environment = e.name), '{}'), ` + UndoSQL + `
   FROM forge.environments e
   LEFT JOIN forge.channels c ON (c.project, c.name) = (split_part(e.settings->>'follow', '/', 1), split_part(e.settings->>'follow', '/', 2))
  WHERE $1 IN ('', e.name) AND ($1 <> '' OR NOT e.deleted OR e.name IN (
@@ -339,6 +342,9 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (Snapshot, error) {
 	}
 	if err == nil {
 		err = s.readBackupSources(batch)
+	}
+	if err == nil {
+		err = s.readUndos(batch)
 	}
 	return s, err
 }

@@ -103,7 +103,7 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 		settings.Shrunk = ""
 	}
 	settings.Shrunk = cmp.Or(settings.Shrunk, b.shrunk)
-	policy := restic.Retention{Keep: restic.Keep(settings.Keep), Wait: settings.Problem(settings.Of) != "" || c.killed != ""}
+	policy := restic.Retention{Keep: restic.Keep(settings.Keep), Pinned: settings.Pinned, Wait: settings.Problem(settings.Of) != "" || c.killed != ""}
 	if settings.Sound.ID != "" {
 		policy.Baseline = &settings.Sound.Bytes
 	} else if settings.Last.ID != "" && settings.Last.Dump == c.snapshot.Dump {
@@ -153,6 +153,7 @@ func (b *Backups) take(ctx context.Context, repository restic.Repository, job ta
 	s := job.Revision.Service
 	contents := restic.Contents{
 		Version: job.Revision.Version, Paths: append(volumePaths(s.VolumeNames()), folder.DataName), Extra: job.Repository.Extra, Reread: reread,
+		Migrations: job.Repository.Migrations,
 	}
 	if len(s.Backup.Volumes) > 0 {
 		contents.Paths, contents.Dump = volumePaths(s.Backup.Volumes), len(s.Backup.Load) > 0

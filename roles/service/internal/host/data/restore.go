@@ -58,7 +58,9 @@ func (r Restores) Prepare(ctx context.Context, o wire.Rollout) (model.Snapshot, 
 		}
 		return r.checkSpace(ctx, repository, chosen)
 	})
-	return describe(chosen), err
+	described := describe(chosen)
+	described.Migrations = chosen.Migrations
+	return described, err
 }
 
 // chooseSnapshot returns the snapshot with the given id, or the newest snapshot if id is "".

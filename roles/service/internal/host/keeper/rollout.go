@@ -310,6 +310,7 @@ func (r *rollout) report(to *wire.Report) {
 	to.Rollout, to.Step, to.Failure, to.Files, to.Image, to.Blameless = p.ID, p.Step, p.Failure, p.Files, p.Image, p.Blameless
 	to.CandidateWarning, to.BeforeFailed = p.Warning, p.BeforeFailed
 	if !p.Snapshot.Time.IsZero() {
+		to.Restored = p.Snapshot
 		to.Snapshot = p.Snapshot.Summary() + ", version " + cmp.Or(p.Snapshot.Version, "unknown")
 	} else {
 		to.Snapshot = p.Snapshot.ID

@@ -1,0 +1,120 @@
+// This file tells the user when code and data may not fit each other, and how to bring them together again.
+
+package servicecmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func undoCommand(environment, to string) string {
+	if to != "" {
+		environment += " --to " + to
+	}
+	return "forgeyard env undo " + environment
+}
+
+func effectFacts(plan model.UndoPlan) (facts [][2]string) {
+	for _, effect := range plan.Effects() {
+		facts = append(facts, [2]string{"undo", effect})
+	}
+	return facts
+}
+
+// planAdvice describes a migration that the data still contains, and ends with the way back.
+func planAdvice(plan model.UndoPlan) string {
+	state := fmt.Sprintf("the migration of %s is not undone, so the data may not fit the live version", strings.Join(plan.Undoes, " and "))
+	if plan.Obstacle != "" {
+		return fmt.Sprintf("%s, and %s. If it has harmed the data, %s", state, plan.Obstacle, plan.Advice)
+	}
+	return fmt.Sprintf("%s. If it has harmed the data, this %s: %s", state, strings.Join(plan.Effects(), "; it "), undoCommand(plan.Environment, plan.To))
+}
+
+// mismatchFacts returns the lines of the status about an unfinished undo, or about data that may not fit the live version.
+func mismatchFacts(e model.Environment) (facts [][2]string) {
+	if e.Undoing != "" {
+		return [][2]string{{"undo", "going back to " + e.Undoing + " has not finished; to continue: " + undoCommand(e.Name, "")}}
+	}
+	if e.Mismatch == nil {
+		return nil
+	}
+	problem, ways := e.Mismatch.Explain(e.Name)
+	for _, line := range append([]string{problem}, ways...) {
+		facts = append(facts, [2]string{"data", line})
+	}
+	return facts
+}
+
+// restoreLoss says what a restore discards. After a recovery, the repository may have snapshots that the fleet has not recorded.
+func (a *app) restoreLoss(ctx context.Context, name string, in model.RestoreRequest) string {
+	source, named := cmp.Or(in.From, name), in.Snapshot != "" && in.Snapshot != "latest"
+	which := "the newest snapshot"
+	if named {
+		which = "the snapshot " + in.Snapshot
+	}
+	loss := fmt.Sprintf("the data goes back to %s of %s", which, source)
+	list, _ := shell.Call1(ctx, a.App, (*client.Client).BackupSnapshots, source) // Without the list, the time is not known.
+	switch i := slices.IndexFunc(list.Snapshots, func(s model.Snapshot) bool { return !named || strings.HasPrefix(in.Snapshot, s.ID) }); {
+	case source != name:
+		return loss + ", which discards all data of " + name
+	case i >= 0:
+		return fmt.Sprintf("%s, which discards every write to %s since %s", loss, name, shell.Stamp(list.Snapshots[i].Time))
+	}
+	return loss + ", whose time this fleet has not recorded"
+}
+
+// warnOfMismatch warns if an environment's restored data may not fit its version. The caller may lack the permission to see that.
+func (a *app) warnOfMismatch(ctx context.Context, name string) {
+	if e, err := shell.Call1(ctx, a.App, (*client.Client).Environment, name); err == nil {
+		a.noteMismatch(e)
+	}
+}
+
+func (a *app) noteMismatch(e model.Environment) {
+	if e.Mismatch != nil {
+		problem, ways := e.Mismatch.Explain(e.Name)
+		a.Note("warning: %s", problem)
+		for _, way := range ways {
+			a.Note("%s", way)
+		}
+	}
+}
+
+// warnOfMismatches calls warnOfMismatch for an environment that was restored, and for those that use its data.
+func (a *app) warnOfMismatches(ctx context.Context, data string) {
+	list, err := shell.Call(ctx, a.App, (*client.Client).Environments)
+	if err != nil {
+		a.Note("warning: cannot tell whether the data fits the applications that use it: %v", err)
+	}
+	for _, e := range list.Environments {
+		backsUp := slices.ContainsFunc(e.Settings.Rollout.Backups(), func(b model.MigrationBackup) bool { return b.Environment == data })
+		if e.Name == data || backsUp || envops.Uses(e, data) {
+			a.warnOfMismatch(ctx, e.Name)
+		}
+	}
+}
+
+// confirmFurtherBack asks before a rollback leaves the version that an undo would return to. That version is live because the newest migration's
+// rollout was reverted. A failure to read the plan must not hold up the rollback.
+func (a *app) confirmFurtherBack(ctx context.Context, environment string) error {
+	reading, cancel := context.WithTimeout(ctx, rollbackReadTimeout)
+	defer cancel()
+	plan, err := shell.Call2(reading, a.App, (*client.Client).PlanRollback, environment, "")
+	if err != nil || plan.Undo == nil || plan.Undo.Version != plan.LiveVersion || plan.Version == plan.LiveVersion {
+		return nil
+	}
+	warning := fmt.Sprintf("%s is no longer live, so this leaves %s for the older %s", strings.Join(plan.Undo.Undoes, " and "), plan.LiveVersion, plan.Version)
+	if a.IO.InTTY && a.IO.OutTTY && !a.NoInput {
+		return a.Confirm(ctx, false, warning+"\n"+planAdvice(*plan.Undo), "Go back to "+plan.Version+" anyway?")
+	}
+	a.Note("warning: %s", warning)
+	return nil
+}

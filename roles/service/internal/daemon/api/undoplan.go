@@ -1,0 +1,215 @@
+// This file computes the plan of an undo, and says whether restored data fits the live version.
+
+package api
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/lineage"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func (a API) batch(ctx context.Context) lineage.Batch {
+	return func(fill func(*pgx.Batch)) error { return a.Store.Batch(ctx, fill) }
+}
+
+func (a API) mismatch(ctx context.Context, p place) (*model.Mismatch, error) {
+	if p.Served == nil {
+		return nil, nil
+	}
+	var fitted time.Time
+	if r := p.Served; r.Action == model.Deploy && r.Instance == r.ID && len(r.Revision.Service.Before) > 0 && p.Serves() {
+		fitted = r.RequestedAt
+	}
+	return lineage.ReadMismatch(a.batch(ctx), p.Settings, fitted)
+}
+
+func (a API) addMigrationFacts(ctx context.Context, doc *model.Environment, p place) (err error) {
+	if doc.Mismatch, err = a.mismatch(ctx, p); err != nil || !judge.MigratesUnprotected(p.Environment) {
+		return err
+	}
+	each, err := record.ReadEach(a.batch(ctx), slices.Compact(slices.Sorted(maps.Values(p.Settings.Uses))))
+	for _, used := range each {
+		doc.Unprotected = append(doc.Unprotected, judge.UnprotectedDatabases(used, p.Environment)...)
+	}
+	return err
+}
+
+// catchUp makes a deployment of the live version run its migration again if the data lacks that.
+func (a API) catchUp(ctx context.Context, p place, request *record.Request, named bool) error {
+	if p.Served == nil || p.Served.Revision.Version != request.Revision.Version {
+		return nil
+	}
+	m, err := a.mismatch(ctx, p)
+	if err != nil || m == nil || !m.Behind {
+		return err
+	}
+	if request.Instance = ""; named {
+		return nil
+	}
+	return a.refuseUndone(ctx, p.Name, m.Version)
+}
+
+func (a API) showUndo(_ http.ResponseWriter, r *http.Request) (int, model.UndoPlan, error) {
+	p, err := a.find(r.Context(), nameOf(r))
+	if err != nil {
+		return 0, model.UndoPlan{}, err
+	}
+	plan, err := a.planUndo(r.Context(), p, r.URL.Query().Get("to"))
+	return http.StatusOK, plan, err
+}
+
+// planUndo returns the plan of the unfinished undo, or else a new one.
+func (a API) planUndo(ctx context.Context, p place, to string) (model.UndoPlan, error) {
+	if err := cluster.RequireFeature(a.View().View, fsm.Feature11, "undoing a migration"); err != nil {
+		return model.UndoPlan{}, err
+	}
+	if p.Undo != nil {
+		if to != "" && to != p.Undo.Version {
+			return model.UndoPlan{}, p.refuseDuringUndo()
+		}
+		return a.completeUndo(ctx, p, p.Undo.UndoPlan)
+	}
+	h, err := lineage.Read(a.batch(ctx), p.Settings)
+	if err != nil {
+		return model.UndoPlan{}, err
+	}
+	return a.completeUndo(ctx, p, h.PlanUndo(to))
+}
+
+// completeUndo adds what the history does not say: who else uses the data, whether the snapshots and the release still exist, and the caller's permissions.
+func (a API) completeUndo(ctx context.Context, p place, plan model.UndoPlan) (model.UndoPlan, error) {
+	plan.Meta, plan.Others, plan.Lacks = meta("UndoPlan"), nil, nil
+	if plan.Done && !p.Serves() {
+		plan.Done, plan.Obstacle = false, "the data has no migration to take back, but "+p.Name+" is stopped"
+		plan.Advice = "to start it: forgeyard env deploy " + p.Name + " --wait"
+	}
+	if plan.Done || plan.Obstacle != "" {
+		return plan, nil
+	}
+	all, err := a.read(ctx, "")
+	if err != nil {
+		return plan, err
+	}
+	need := func(permission access.Permission, environment string) {
+		if !access.CallerOf(ctx).MayOn(permission, environment) {
+			plan.Lacks = append(plan.Lacks, fmt.Sprintf("%s:%s", permission, environment))
+		}
+	}
+	need(access.EnvDeploy, p.Name)
+	for _, b := range plan.Backups {
+		need(access.EnvRead, b.Environment)
+		need(access.EnvExec, b.Environment)
+		for _, e := range all.Environments {
+			if e.Name != p.Name && !e.Deleted && slices.Contains(slices.Collect(maps.Values(e.Settings.Uses)), b.Environment) {
+				plan.Others = append(plan.Others, nameFor(ctx, e.Name))
+			}
+		}
+	}
+	slices.Sort(plan.Others)
+	plan.Others = slices.Compact(plan.Others)
+	if plan.Progress == nil {
+		plan.Obstacle, plan.Advice, err = a.undoObstacle(ctx, p, plan)
+	}
+	return plan, err
+}
+
+// snapshotListedSQL reports whether the repository of environment $1 had the snapshot $2 after its last backup. A shortened list proves nothing.
+const snapshotListedSQL = `
+SELECT EXISTS (SELECT FROM forge.environments WHERE name = $1 AND NOT deleted AND settings ? 'backup'
+                  AND (last_backup ? 'older' OR snapshots @> jsonb_build_array(jsonb_build_object('id', $2::text))))`
+
+func (a API) undoObstacle(ctx context.Context, p place, plan model.UndoPlan) (obstacle, advice string, err error) {
+	listed := make([]bool, len(plan.Backups))
+	var released bool
+	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
+		for i, backup := range plan.Backups {
+			query.Row(b, &listed[i], snapshotListedSQL, backup.Environment, backup.Snapshot)
+		}
+		query.Row(b, &released, `SELECT EXISTS (SELECT FROM forge.releases WHERE (project, version) = ($1, $2) AND deleted_at IS NULL)`,
+			p.Settings.Project(), plan.Version)
+	})
+	switch gone := slices.Index(listed, false); {
+	case err != nil:
+	case p.Holder() != "":
+		obstacle = p.Holder() + " runs a version which the database lacks, so a later migration may have run"
+		advice = "see: forgeyard env status " + p.Name
+	case gone >= 0:
+		b := plan.Backups[gone]
+		obstacle = fmt.Sprintf("%s no longer has the snapshot %s from before the migration of %s", b.Environment, b.Snapshot, b.Version)
+		advice = fmt.Sprintf("restore one from before %s with env restore; see: forgeyard env backup %s --list", b.At.UTC().Format(time.RFC3339), b.Environment)
+	case !released:
+		obstacle, advice = "the release "+plan.Version+" has been deleted", "see: forgeyard release list "+p.Settings.Project()
+	}
+	return obstacle, advice, err
+}
+
+// undoAfter returns the plan that takes back the newest migration, if the data has one that followed a version. Otherwise it returns nil.
+func (a API) undoAfter(ctx context.Context, p place, version string) (*model.UndoPlan, error) {
+	if a.View().Feature < fsm.Feature11 || p.Undo != nil {
+		return nil, nil
+	}
+	h, err := lineage.Read(a.batch(ctx), p.Settings)
+	if err != nil || !h.HasMigratedSince(version) {
+		return nil, err
+	}
+	plan := h.PlanUndo("")
+	if plan.Migration == "" { // The newest migration has been undone, but an earlier one remains.
+		plan = h.PlanUndo(version)
+	}
+	plan, err = a.completeUndo(ctx, p, plan)
+	return &plan, err
+}
+
+// addUndo adds the plan of an undo to the newest rollout, if that has left code live which is older than the data.
+func (a API) addUndo(ctx context.Context, doc *model.Rollout, r record.Rollout, p place) (err error) {
+	newest := p.Newest != nil && (p.Newest.ID == r.ID || p.Newest.Undoes == r.ID)
+	migrated := slices.ContainsFunc(r.Progress.Phases, func(s model.PhaseStart) bool { return s.Phase == model.Before })
+	switch {
+	case !newest || p.Served == nil || a.View().Feature < fsm.Feature11:
+	case r.Action == model.Rollback:
+		doc.Backups, doc.EarlierBackups = nil, nil
+		if doc.Undo, err = a.undoAfter(ctx, p, r.Revision.Version); doc.Undo != nil {
+			doc.Backups = doc.Undo.Backups
+			err = a.Store.Batch(ctx, func(b *pgx.Batch) { query.Row(b, &doc.EarlierBackups, firstAttemptSQL, doc.Undo.Migration) })
+		}
+	case migrated && r.Undone:
+		doc.Undo, err = a.undoAfter(ctx, p, p.Newest.Revision.Version)
+	case migrated && r.State.Final() && r.State != model.Live:
+		doc.Undo, err = a.undoAfter(ctx, p, p.Served.Revision.Version)
+	}
+	return err
+}
+
+// refuseDuringUndo returns an error if the environment has an unfinished undo, during which no other version may start.
+func (p place) refuseDuringUndo() error {
+	if p.Undo == nil {
+		return nil
+	}
+	return model.ErrUndoing.Because("%s has begun to take %s back to %s, and has not finished", p.Undo.Progress.By, p.Name, p.Undo.Version).
+		Hinted("finish that first, or add --cancel to give it up: forgeyard env undo %s", p.Name)
+}
+
+// refuseUndone returns an error if an undo has taken a version back. It is for requests in which the user has not named that version.
+func (a API) refuseUndone(ctx context.Context, environment, version string) error {
+	var undone bool
+	err := a.Store.Batch(ctx, func(b *pgx.Batch) { query.Row(b, &undone, `SELECT forge.is_undone($1, $2)`, environment, version) })
+	if err != nil || !undone {
+		return err
+	}
+	return model.ErrState.Because("this would bring back %s, whose migration was undone", version).
+		Hinted("name the version that you want; see: forgeyard env history %s", environment)
+}

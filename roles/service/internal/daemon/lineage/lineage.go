@@ -1,0 +1,226 @@
+// Package lineage works out which migrations an environment's data contains. It replays the application's rollouts and the
+// restores of its data, so it needs no record of its own, and also covers the rollouts of older releases.
+//
+// A migration is the first run of a version's `before` on that data. Another run of the same version, as after a stop or a
+// change of settings, is not a new one. Each snapshot has a mark that names its newest migration, because the fleet's
+// database may be older than the data after a recovery.
+//
+// This file replays the history.
+package lineage
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Run is a rollout of the application.
+type Run struct {
+	ID, Version string
+	Live        bool // whether it went live
+	HasBefore   bool
+	Phases      []model.PhaseStart
+	Backups     []model.MigrationBackup
+}
+
+func (r Run) reached(phase model.Phase) (at time.Time, found bool) {
+	if i := slices.IndexFunc(r.Phases, func(p model.PhaseStart) bool { return p.Phase == phase }); i >= 0 {
+		return r.Phases[i].At, true
+	}
+	return at, false
+}
+
+// Restore is a restore that went live.
+type Restore struct {
+	Data, From string // the environment whose data was replaced, and the one that took the snapshot
+	At         time.Time
+	Snapshot   model.Snapshot // 0.10.0 recorded only the id, and only if the user had named it
+}
+
+// History holds what has happened to an application and its data, oldest first.
+type History struct {
+	Settings model.Settings
+	Runs     []Run
+	Restores []Restore
+}
+
+// DataOf returns the environments whose data an application's migration is taken to change.
+func DataOf(s model.Settings) (names []string) {
+	for _, b := range s.Rollout.Backups() {
+		if b.Task == model.BackupTask {
+			names = append(names, b.Environment)
+		}
+	}
+	if len(names) > 0 {
+		return names
+	}
+	for _, used := range s.Uses {
+		names = append(names, used)
+	}
+	if len(names) == 0 {
+		return []string{s.Name}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// migration is one entry of a ledger.
+type migration struct {
+	id, version string
+	finished    bool
+	run         int // its index in History.Runs, or unrecorded
+}
+
+// unrecorded is the index of a migration that is known only from a snapshot.
+const unrecorded = -1
+
+// ledger lists the migrations that one environment's data contains.
+type ledger struct {
+	applied  []migration // oldest first
+	newest   migration   // the migration that began last, whether the data still contains it or not
+	restored bool        // whether the data comes from a snapshot
+	asLoaded bool        // whether no migration has begun since that restore
+	unknown  bool        // whether the snapshot's contents are not known
+}
+
+func (l ledger) top() migration {
+	if len(l.applied) == 0 {
+		return migration{run: unrecorded}
+	}
+	return l.applied[len(l.applied)-1]
+}
+
+func (l ledger) index(id string) int {
+	return slices.IndexFunc(l.applied, func(m migration) bool { return m.id == id })
+}
+
+func (l ledger) hasFinished(version string) bool {
+	return slices.ContainsFunc(l.applied, func(m migration) bool { return m.version == version && m.finished })
+}
+
+// lacks reports whether a restore has left the data without the migration that a run needs.
+func (l ledger) lacks(r Run) bool {
+	return r.HasBefore && l.restored && !l.unknown && !l.hasFinished(r.Version)
+}
+
+// withTop returns the migrations with the last one marked as finished or not. Slices of migrations are shared, so none is changed in place.
+func withTop(applied []migration, finished bool) []migration {
+	applied = slices.Clone(applied)
+	applied[len(applied)-1].finished = finished
+	return applied
+}
+
+// moment is the state of the data from some time on.
+type moment struct {
+	since   time.Time
+	applied []migration
+}
+
+// replay computes the ledger of one environment's data.
+type replay struct {
+	History
+	ledger
+	data       string
+	moments    []moment
+	after      map[string][]migration // by the id of a migration
+	inSnapshot map[string][]migration // by the id of a snapshot that preceded a migration
+}
+
+func (h History) ledgerOf(data string) ledger {
+	p := replay{History: h, data: data, after: map[string][]migration{}, inSnapshot: map[string][]migration{}}
+	restores := slices.DeleteFunc(slices.Clone(h.Restores), func(r Restore) bool { return r.Data != data })
+	for i, r := range h.Runs {
+		began, migrates := r.reached(model.Before)
+		if !migrates {
+			continue
+		}
+		for ; len(restores) > 0 && !restores[0].At.After(began); restores = restores[1:] {
+			p.restore(restores[0])
+		}
+		p.migrate(i)
+		p.moments = append(p.moments, moment{began, p.applied})
+	}
+	for _, r := range restores {
+		p.restore(r)
+	}
+	return p.ledger
+}
+
+func (p *replay) migrate(i int) {
+	r := p.Runs[i]
+	for _, b := range r.Backups {
+		if b.Environment == p.data && b.Snapshot != "" {
+			p.inSnapshot[b.Snapshot] = p.applied
+		}
+	}
+	switch _, finished := r.reached(model.Canary); {
+	case p.hasFinished(r.Version):
+	case p.top().version == r.Version: // A second attempt belongs to the first, whose snapshot has no part of the migration.
+		p.applied, p.newest = withTop(p.applied, finished), p.top()
+	default:
+		p.newest = migration{id: r.ID, version: r.Version, finished: finished, run: i}
+		p.applied, p.asLoaded = append(slices.Clip(p.applied), p.newest), false
+		p.after[r.ID] = p.applied
+	}
+}
+
+func (p *replay) restore(r Restore) {
+	p.applied, p.unknown = p.contentsOf(r)
+	p.restored, p.asLoaded = true, true
+	p.moments = append(p.moments, moment{r.At, p.applied})
+}
+
+func (p *replay) contentsOf(r Restore) (applied []migration, unknown bool) {
+	if r.From != r.Data {
+		if m, marked := readMark(r.Snapshot.Migrations, p.Settings.CopyOf); marked {
+			return []migration{m}, false
+		}
+		return nil, r.Snapshot.Time.IsZero()
+	}
+	if m, marked := readMark(r.Snapshot.Migrations, p.Settings.Name); marked {
+		switch {
+		case p.after[m.id] != nil:
+			return withTop(p.after[m.id], m.finished), false
+		case m.id > p.newest.id: // Ids sort by time, so a restore of the fleet's database has lost this rollout.
+			p.newest, p.after[m.id] = m, append(slices.Clip(p.applied), m)
+			return p.after[m.id], false
+		}
+		return []migration{m}, false
+	}
+	// The snapshot precedes the first migration, or is from 0.10.0, which wrote no marks.
+	if applied, found := p.inSnapshot[fmt.Sprintf("%.8s", r.Snapshot.ID)]; found {
+		return applied, false
+	}
+	for _, m := range p.moments {
+		if m.since.Before(r.Snapshot.Time) {
+			applied = m.applied
+		}
+	}
+	return applied, r.Snapshot.Time.IsZero()
+}
+
+// Mark returns the word that a snapshot of the data records about this application, or "" if it has never migrated that data.
+// The word is a stored format: ENVIRONMENT:ROLLOUT:VERSION, followed by ":unfinished" unless the migration has succeeded.
+func (h History) Mark(data string) string {
+	m := h.ledgerOf(data).top()
+	if m.id == "" {
+		return ""
+	}
+	mark := h.Settings.Name + ":" + m.id + ":" + m.version
+	if !m.finished {
+		mark += ":unfinished"
+	}
+	return mark
+}
+
+func readMark(marks, environment string) (migration, bool) {
+	for mark := range strings.FieldsSeq(marks) {
+		if f := strings.Split(mark, ":"); len(f) >= 3 && f[0] == environment {
+			return migration{id: f[1], version: f[2], finished: len(f) == 3, run: unrecorded}, true
+		}
+	}
+	return migration{}, false
+}

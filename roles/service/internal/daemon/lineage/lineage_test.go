@@ -1,0 +1,119 @@
+// This file tests what an undo takes back after short histories, and when restored data does not fit.
+
+package lineage
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+const application, database = "shop/production", "db/production"
+
+// tell builds a history from words of the form EVENT:NAME. The snapshot before a version's first migration has the version's name.
+func tell(story string, marked bool) History {
+	h := History{Settings: model.Settings{Name: application, Uses: map[string]string{"db": database}}}
+	snapshots := map[string]model.Snapshot{}
+	for i, word := range strings.Fields(story) {
+		event, name, _ := strings.Cut(word, ":")
+		now := time.Unix(int64(100*i+100), 0)
+		backUp := func() (id string) {
+			for id = name; snapshots[id].ID != ""; {
+				id += "'"
+			}
+			s := model.Snapshot{ID: id, Time: now}
+			if marked {
+				s.Migrations = "other/production:01:x " + h.Mark(database)
+			}
+			snapshots[id] = s
+			return id
+		}
+		r := Run{ID: fmt.Sprintf("%02d", i), Version: name, Live: event != "break" && event != "revert", HasBefore: event != "plain"}
+		switch event {
+		case "backup":
+			backUp()
+			continue
+		case "restore":
+			h.Restores = append(h.Restores, Restore{Data: database, From: database, At: now, Snapshot: snapshots[name]})
+			continue
+		case "forget": // The fleet's database is restored from before this version.
+			h.Runs = slices.DeleteFunc(h.Runs, func(r Run) bool { return r.Version == name })
+			continue
+		case "ship", "break", "revert":
+			r.Backups = []model.MigrationBackup{{Environment: database, Snapshot: backUp(), At: now}}
+			r.Phases = []model.PhaseStart{{Phase: model.Before, At: now.Add(time.Second)}, {Phase: model.Canary}}
+		}
+		if event == "break" {
+			r.Phases = r.Phases[:1]
+		}
+		h.Runs = append(h.Runs, r)
+	}
+	return h
+}
+
+func TestUndoTakesTheSnapshotBeforeTheRightMigration(t *testing.T) {
+	for _, c := range []struct{ story, to, want string }{
+		{"ship:a ship:b ship:c", "", "b on c"},
+		{"ship:a ship:b revert:c", "", "b on c"},
+		{"ship:a ship:b break:c break:c", "", "b on c"},
+		{"ship:a ship:b ship:c ship:c run:c", "", "b on c"},
+		{"ship:a ship:b break:c ship:b", "", "b on c"},
+		{"ship:a ship:b break:c run:a", "", "b on c"},
+		{"ship:a ship:b ship:c ship:b", "", "b on c"},
+		{"ship:a plain:b ship:c plain:d", "", "b on c"},
+		{"ship:a break:b ship:c", "", "a on c, keeping [b]"},
+		{"ship:a break:b ship:c run:a", "a", "a on b"},
+		{"plain:a plain:b ship:c ship:d", "a", "a on c"},
+		{"ship:a ship:b ship:c restore:c run:b", "", "done"},
+		{"ship:a ship:b ship:c restore:c run:b", "a", "a on b"},
+		{"ship:a ship:b restore:b run:a ship:c", "a", "a on c"},
+		{"ship:a ship:b restore:b run:a ship:b", "", "a on b'"},
+		{"ship:a ship:b backup:saved restore:b run:a restore:saved", "", "a on b"},
+		{"ship:a ship:b restore:b run:a ship:c", "b", "refused"},
+		{"ship:a ship:b restore:b", "", "refused"},
+		{"ship:a ship:b restore:unrecorded", "a", "refused"},
+		{"ship:a ship:b", "typo", "refused"},
+		{"ship:a", "", "refused"},
+		{"plain:a plain:b", "", "refused"},
+	} {
+		for _, marked := range []bool{true, false} {
+			plan, got := tell(c.story, marked).PlanUndo(c.to), "done"
+			switch {
+			case plan.Obstacle != "":
+				got = "refused"
+			case !plan.Done:
+				got = strings.TrimSuffix(fmt.Sprintf("%s on %s, keeping %v", plan.Version, plan.Backups[0].Snapshot, plan.Remains), ", keeping []")
+			}
+			require.Equal(t, c.want, got, "%s, to %q, marked: %t", c.story, c.to, marked)
+		}
+	}
+}
+
+func TestRestoredDataIsComparedWithTheLiveVersion(t *testing.T) {
+	for story, want := range map[string]*model.Mismatch{
+		"ship:a ship:b backup:s restore:s":          nil,
+		"ship:a ship:b restore:b ship:b":            nil,
+		"ship:a ship:b restore:unrecorded":          nil,
+		"ship:a ship:b restore:b":                   {Data: database, Version: "b", Behind: true, Migration: "a", Fits: "a"},
+		"ship:a break:b backup:s ship:b restore:s":  {Data: database, Version: "b", Behind: true, Migration: "b"},
+		"ship:a ship:b backup:s run:a restore:s":    {Data: database, Version: "a", Migration: "b", Fits: "b"},
+		"ship:a ship:b backup:s forget:b restore:s": {Data: database, Version: "a", Migration: "b"},
+	} {
+		require.Equal(t, want, tell(story, true).Mismatch(), story)
+	}
+}
+
+func TestCopyReadsTheMarkOfItsOriginal(t *testing.T) {
+	h := tell("run:b", true)
+	h.Settings = model.Settings{Name: "shop/staging", CopyOf: application, Uses: map[string]string{"db": "db/staging"}}
+	for story, behind := range map[string]bool{"ship:a": true, "ship:a ship:b": false} {
+		h.Restores = []Restore{{Data: "db/staging", From: database, Snapshot: model.Snapshot{Migrations: tell(story, true).Mark(database)}}}
+		require.Equal(t, behind, h.Mismatch() != nil, story)
+	}
+}

@@ -1,0 +1,96 @@
+// This file reads histories from the database.
+
+package lineage
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Batch runs statements in one transaction.
+type Batch func(fill func(*pgx.Batch)) error
+
+const runsSQL = `
+SELECT id, version, state = 'live', coalesce(revision->'service' ? 'before', false),
+       coalesce(progress->'phases', 'null'), coalesce(progress->'backups', 'null')
+  FROM forge.rollouts
+ WHERE environment = $1 AND ordinal > (SELECT since FROM forge.environments WHERE name = $1)
+   AND version IS NOT NULL AND state IN ('running', 'live', 'reverted', 'failed')
+ ORDER BY ordinal DESC LIMIT 500`
+
+const restoresSQL = `
+SELECT environment, restore->>'of', finished_at, coalesce(progress->'restored', jsonb_build_object('id', restore->>'snapshot'))
+  FROM forge.rollouts WHERE environment = ANY ($1) AND state = 'live' AND restore->>'action' = 'restore' AND finished_at >= $2 ORDER BY finished_at`
+
+// Read reads the history of an application.
+func Read(batch Batch, settings model.Settings) (History, error) {
+	h := History{Settings: settings}
+	err := batch(func(b *pgx.Batch) {
+		query.Structs(b, &h.Runs, runsSQL, settings.Name)
+		query.Structs(b, &h.Restores, restoresSQL, DataOf(settings), time.Time{})
+	})
+	slices.Reverse(h.Runs)
+	return h, err
+}
+
+// ReadMismatch returns the result of [History.Mismatch]. It is cheap unless the data was restored since the given time, at which it was known to fit.
+func ReadMismatch(batch Batch, settings model.Settings, fitted time.Time) (*model.Mismatch, error) {
+	var recent []Restore
+	if err := batch(func(b *pgx.Batch) { query.Structs(b, &recent, restoresSQL, DataOf(settings), fitted) }); err != nil || len(recent) == 0 {
+		return nil, err
+	}
+	h, err := Read(batch, settings)
+	return h.Mismatch(), err
+}
+
+// usersSQL selects the environments whose settings mention $1. It takes only the fields that this package needs.
+const usersSQL = `
+SELECT jsonb_build_object('name', name, 'uses', settings->'uses', 'copy_of', settings->'copy_of',
+                          'rollout', jsonb_build_object('backup_first', settings->'rollout'->'backup_first'))
+  FROM forge.environments WHERE NOT deleted AND strpos(settings::text, '"' || $1 || '"') > 0 ORDER BY name`
+
+const (
+	// maxMarks limits the applications about which one snapshot has a mark. For the others, the snapshot's time decides.
+	maxMarks = 16
+	// A snapshot that precedes a migration or an undo is kept for pinnedFor, unless the environment has maxPinned newer ones of that kind.
+	pinnedFor, maxPinned = 7 * 24 * time.Hour, 200
+)
+
+const pinnedSQL = `
+SELECT b->>'snapshot' FROM forge.rollouts r, jsonb_array_elements(r.progress->'backups') b
+ WHERE (r.finished_at IS NULL OR r.finished_at > (SELECT coordination.clock()) - $2::interval) AND b->>'environment' = $1 AND b ? 'snapshot'
+ ORDER BY r.ordinal DESC LIMIT $3`
+
+// ReadPinned returns the snapshots of an environment that its retention must not delete.
+func ReadPinned(batch Batch, data string) (snapshots []string, err error) {
+	err = batch(func(b *pgx.Batch) { query.Column(b, &snapshots, pinnedSQL, data, pinnedFor, maxPinned) })
+	return snapshots, err
+}
+
+// ReadMarks returns the marks for a snapshot that is about to be taken, separated by spaces.
+func ReadMarks(batch Batch, data string) (string, error) {
+	var users []model.Settings
+	if err := batch(func(b *pgx.Batch) { query.Column(b, &users, usersSQL, data) }); err != nil {
+		return "", err
+	}
+	var marks []string
+	for _, settings := range users {
+		if !slices.Contains(DataOf(settings), data) || len(marks) == maxMarks {
+			continue
+		}
+		h, err := Read(batch, settings)
+		if err != nil {
+			return "", err
+		}
+		if mark := h.Mark(data); mark != "" {
+			marks = append(marks, mark)
+		}
+	}
+	return strings.Join(marks, " "), nil
+}

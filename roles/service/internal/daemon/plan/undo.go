@@ -1,0 +1,40 @@
+// This file holds the restore of an undo back until the application has stopped.
+
+package plan
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// holdTime limits how long a restore waits for an interrupted undo, because no other rollout of its environment can begin meanwhile.
+const holdTime = 2 * time.Hour
+
+func (p *Planner) awaitsApplication(r *record.Rollout) bool {
+	return r.Progress.Phase == model.Hold && !p.snapshot.Undos[r.Restore.Undo.ID].Stopped
+}
+
+// undoFailure returns why the restore of an undo must revert, or "".
+func (p *Planner) undoFailure(r *record.Rollout) string {
+	if !r.PartOfUndo() || r.Progress.Applying > 0 {
+		return ""
+	}
+	part := r.Restore.Undo
+	if _, unfinished := p.snapshot.Undos[part.ID]; !unfinished {
+		return "the undo of " + part.Environment + " was given up"
+	}
+	if p.awaitsApplication(r) && p.age(r.Progress.Since) > holdTime {
+		return fmt.Sprintf("%s was not stopped within %s; to continue: forgeyard env undo %[1]s", part.Environment, holdTime)
+	}
+	return ""
+}
+
+// isStored reports whether a backup has stored its snapshot. Its task still fails if that has shrunk, as it does after a migration has dropped a table.
+func (p *Planner) isStored(b model.MigrationBackup) bool {
+	source := p.snapshot.BackupSources[b.Command]
+	e, run := source.Environment, source.Run
+	return e != nil && run != nil && e.NewestBackup() != nil && !e.LastBackup.At.Before(run.RequestedAt)
+}

@@ -1,0 +1,205 @@
+// This file simulates a shop whose migrations change its database, and a visitor who keeps ordering.
+
+package services
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/hosttest"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// versionKind says how a version of the shop behaves. It begins the version's name.
+type versionKind string
+
+const (
+	sound       versionKind = "sound"
+	harmful     versionKind = "harmful"  // it goes live, and only its team knows that the migration was wrong
+	notStarting versionKind = "crashing" // it migrates, and is reverted
+	failsWatch  versionKind = "dying"    // it migrates, goes live, and is rolled back
+	breaksOff   versionKind = "halfway"  // its migration fails after it has changed the schema
+)
+
+const (
+	shopPath   = "/v1/environments/" + storefront
+	shopVolume = "volumes: {uploads: /uploads}\n"
+)
+
+// shop runs in storefront on the second host. Its database is the first host's volume rows, with a file for each order and each applied migration.
+// The file "schema" names the one version that fits.
+type shop struct {
+	*world
+	admin         *pipeline
+	database, web *hosttest.Host
+	shipped       map[string]time.Time // when each version was first shipped
+	leave         func()               // stops the visitor
+
+	mu       sync.Mutex
+	orders   map[string]time.Time // when each order was acknowledged
+	statuses map[int]int          // how often the visitor has got each status
+	migrated []string             // the versions whose `before` has run, in order
+}
+
+func (w *world) openShop() *shop {
+	s := &shop{
+		world: w, admin: &pipeline{w: w, admin: true}, database: w.Hosts[0], web: w.Hosts[1],
+		shipped: map[string]time.Time{}, orders: map[string]time.Time{}, statuses: map[int]int{},
+	}
+	w.startDatabase(dumping)
+	withBackup := w.withBackup()
+	w.set(func(settings *model.Settings) { withBackup(settings); settings.Backup.Keep = model.Keep{Daily: 30} })
+	w.Hosts[2].Stop()
+	w.label(s.web.Name, model.LabelRequest{Add: []string{"web"}})
+	s.web.OnBefore(s.migrate)
+	_, job := s.version(sound)
+	s.admin.exits(0, passed, append(job, "--settings", s.settings(", backup_first: ["+production+"]"))...)
+
+	ctx, cancel := context.WithCancel(w.t.Context())
+	var visiting sync.WaitGroup
+	visiting.Go(func() {
+		for n := 0; backoff.Sleep(ctx, time.Second) == nil; n++ {
+			s.order(fmt.Sprint("order-", n))
+		}
+	})
+	s.leave = func() { cancel(); visiting.Wait() }
+	w.t.Cleanup(s.leave)
+	return s
+}
+
+func (s *shop) settings(rollout string) string {
+	return s.fileWith("{name: " + storefront + ", hosts: web, domains: [shop.localhost], tls: none, rollout: {watch: 3s" + rollout + "}}")
+}
+
+// serviceFile returns the service.yaml of a version, which names its image.
+func serviceFile(kind versionKind, version string) string {
+	run := map[versionKind]string{notStarting: ", exit-at-start", failsWatch: ", die-after=3s"}[kind]
+	return fmt.Sprintf("image: 127.0.0.1:5000/shop:%s\n%sbefore: [%t]\nrun: [serve%s]%s\n", version, shopVolume, kind != breaksOff, run, probed)
+}
+
+// version returns the name of a new version, and the command that ships it.
+func (s *shop) version(kind versionKind) (name string, job []string) {
+	name = fmt.Sprint(kind, len(s.shipped)+1)
+	return name, s.job(name, serviceFile(kind, name))
+}
+
+func (s *shop) job(version, service string) []string {
+	s.shipped[version] = time.Now()
+	return []string{"ship", storefront, "--service", s.fileWith(service), "--version", version}
+}
+
+// ship ships a new version, and returns its name and the output.
+func (s *shop) ship(kind versionKind) (version, out string) {
+	<-time.After(3 * time.Second) // The visitor orders between any two versions.
+	version, job := s.version(kind)
+	code, out := s.admin.try(s.t.Context(), job...)
+	require.Equal(s.t, kind == sound || kind == harmful, code == 0, out)
+	return version, out
+}
+
+func (s *shop) row(name string) string { return environmentDir(s.database, "volumes/rows", name) }
+
+func (s *shop) migrate(_, version string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.migrated = append(s.migrated, version)
+	switch _, err := os.Stat(s.row("applied-" + version)); {
+	case err == nil:
+	case strings.HasPrefix(version, string(breaksOff)):
+		assert.NoError(s.t, os.WriteFile(s.row("schema"), []byte(version), 0o600))
+	default:
+		assert.NoError(s.t, errors.Join(os.WriteFile(s.row("schema"), []byte(version), 0o600), os.WriteFile(s.row("applied-"+version), nil, 0o600)))
+	}
+}
+
+func (s *shop) migrations() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.migrated)
+}
+
+func (s *shop) schema() string {
+	text, _ := os.ReadFile(s.row("schema")) // Data from before the first migration has none.
+	return string(text)
+}
+
+func (s *shop) front() (status int, version string) { return s.web.Visit("http://shop.localhost/") }
+
+func (s *shop) order(name string) {
+	status, _ := s.front()
+	stored := status == http.StatusOK && s.database.Serves(production) && os.WriteFile(s.row(name), nil, 0o600) == nil
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.statuses[status]++; stored {
+		s.orders[name] = time.Now()
+	}
+}
+
+// lostBefore returns the orders that were acknowledged before a time and are missing. It forgets all missing orders.
+func (s *shop) lostBefore(limit time.Time) (lost []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	present := rowsOn(s.database)
+	for name, at := range s.orders {
+		if !slices.Contains(present, name) {
+			if delete(s.orders, name); at.Before(limit) {
+				lost = append(lost, name)
+			}
+		}
+	}
+	return lost
+}
+
+func (s *shop) status() (e model.Environment) {
+	s.via.Call(http.MethodGet, shopPath, nil, &e)
+	return e
+}
+
+// requireBackAt checks that a version serves on its own schema, with every order from before another version was shipped.
+func (s *shop) requireBackAt(version, undone string) {
+	s.t.Helper()
+	status, serving := s.front()
+	require.Equal(s.t, http.StatusOK, status)
+	require.Equal(s.t, []string{version, version}, []string{serving, s.schema()})
+	require.Empty(s.t, s.lostBefore(s.shipped[undone]))
+}
+
+// backUpDatabase takes a backup as the schedule does, after any that is running.
+func (s *shop) backUpDatabase() (snapshot string) {
+	s.Await("no backup runs", func() bool { return s.count(`SELECT count(*) FROM forge.commands WHERE finished_at IS NULL`) == 0 })
+	s.runTask(model.BackupTask, model.CommandSucceeded)
+	return s.environment().Data.Backup.Last.ID
+}
+
+// killedAfter runs a command, and kills it when the daemon has answered its n-th request that changes something.
+func (s *shop) killedAfter(n int, args ...string) (code int, out string, killed bool) {
+	ctx, kill := context.WithCancel(s.t.Context())
+	defer kill()
+	var mu sync.Mutex
+	code, out = (&pipeline{w: s.world, admin: true, answered: func(r *http.Request) error {
+		mu.Lock()
+		defer mu.Unlock()
+		if r.Method == http.MethodPost {
+			if n--; n == 0 {
+				kill()
+			}
+		}
+		return ctx.Err()
+	}}).try(ctx, args...)
+	return code, out, ctx.Err() != nil
+}
+
+func undo(flags ...string) []string {
+	return append([]string{"env", "undo", storefront, "--yes"}, flags...)
+}

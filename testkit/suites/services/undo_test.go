@@ -1,0 +1,202 @@
+// This file tests forgeyard env undo, and what other commands say when code and data do not fit.
+
+package services
+
+import (
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
+)
+
+const undone = "on the data from before the migration of "
+
+var savedSnapshot = regexp.MustCompile(`is in its snapshot (\w+)`)
+
+func TestUndoTakesBackAMigrationWithItsData(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		bad, _ := s.ship(harmful)
+		s.admin.exits(0, "live", "env", "var", "set", storefront, "MODE=new", "--wait-for-watch")
+		s.admin.exits(cli.ExitRefused, "discards every write to "+production, "env", "undo", storefront)
+		w.withToken("ci", "--ship", storefront).exits(cli.ExitDenied, "env.exec:"+production, undo()...)
+		before := rowsOn(s.database)
+
+		out := s.admin.exits(0, undone+bad, undo()...)
+		s.requireBackAt("sound1", bad)
+		s.leave()
+		require.Equal(t, []int{http.StatusOK, http.StatusServiceUnavailable}, slices.Sorted(maps.Keys(s.statuses)))
+		require.Equal(t, []string{"new"}, s.web.Variables(storefront, "MODE"))
+
+		t.Log("nothing brings the version back unasked, and a repeat discards nothing")
+		s.admin.exits(0, "nothing was changed", undo()...)
+		s.admin.exits(1, "FY-REL-017", s.job("edited", serviceFile(harmful, bad)+"timeout: 1h")...)
+		s.admin.exits(1, "was undone", "env", "rollback", storefront)
+		require.Equal(t, []string{"sound1", bad}, s.migrations())
+
+		t.Log("the undo can be taken back")
+		s.admin.exits(0, "env rollback "+storefront+" --to "+bad, "env", "restore", production, savedSnapshot.FindStringSubmatch(out)[1], "--yes")
+		require.Subset(t, rowsOn(s.database), before)
+	})
+}
+
+func TestUndoFindsTheMigrationOfAFailedRollout(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		working, _ := s.ship(sound)
+		for _, kind := range []versionKind{breaksOff, notStarting, failsWatch} {
+			bad, out := s.ship(kind)
+			require.Contains(t, out, "forgeyard env undo "+storefront)
+			(&pipeline{w: w, admin: true, typed: "n\n"}).exits(cli.ExitRefused, "forgeyard env undo "+storefront, "env", "rollback", storefront)
+			s.admin.exits(0, undone+bad, undo()...)
+			s.requireBackAt(working, bad)
+			s.admin.exits(1, "env deploy "+storefront+" "+bad, append(s.job(bad, serviceFile(kind, bad)), "--image", "127.0.0.1:5000/shop:"+bad)...)
+		}
+
+		t.Log("a fix and a scheduled backup do not delete the snapshot from before the harm")
+		bad, _ := s.ship(breaksOff)
+		s.ship(sound)
+		s.backUpDatabase()
+		s.admin.exits(0, "keeps the earlier migration of "+bad, undo("--dry-run")...)
+		s.admin.exits(0, undone+bad, undo("--to", working)...)
+		s.requireBackAt(working, bad)
+	})
+}
+
+func TestUndoIsKilledAtEachStepAndRepeated(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		working, _ := s.ship(sound)
+		const steps = 6
+		for step := 1; step <= steps; step++ {
+			bad, _ := s.ship(harmful)
+			_, _, killed := s.killedAfter(step, undo()...)
+			require.True(t, killed)
+			<-time.After(15 * time.Second)
+			if status, _ := s.front(); step > 1 && step < steps {
+				require.Equal(t, http.StatusServiceUnavailable, status)
+				s.admin.exits(1, model.ErrUndoing.Code, "env", "maintenance", "off", storefront)
+				s.admin.exits(1, model.ErrUndoing.Code, "env", "deploy", storefront, bad)
+			} else {
+				require.Equal(t, http.StatusOK, status)
+			}
+			s.admin.exits(0, working, undo()...)
+			s.requireBackAt(working, bad)
+			require.Equal(t, step, w.count(`SELECT count(*) FROM forge.rollouts WHERE restore IS NOT NULL`))
+		}
+	})
+}
+
+func TestUndoSurvivesTheLeadersDeath(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 3, func(t *testing.T, w *world) {
+		s := w.openShop()
+		operator := w.withToken("operator", "--permission", "env.read:shop,env.deploy:shop,env.exec:shop")
+		for _, phase := range sample.Of(model.Apply, model.Hold, model.BackUp, receipt) {
+			bad, _ := s.ship(harmful)
+			held, code := &trap{phase: phase, resume: make(chan struct{})}, make(chan int, 1)
+			w.trap.Store(held)
+			go func() { got, _ := operator.try(t.Context(), undo()...); code <- got }()
+			w.Await("the moment has come", held.reached.Load)
+			w.loseCoordinator("killed", *w.environment().Latest, func() { close(held.resume) })
+			require.Zero(t, <-code)
+			s.requireBackAt("sound1", bad)
+		}
+	})
+}
+
+func TestFailedUndoLeadsBackToAWorkingSite(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		require.NoError(t, os.WriteFile(s.row("table"), make([]byte, 2<<20), 0o600))
+		bad, _ := s.ship(harmful)
+		require.NoError(t, os.Remove(s.row("table")))
+
+		t.Log("a snapshot that cannot be read is found before the site closes")
+		repository := strings.TrimPrefix(w.environment().Settings.Backup.Repository, "rest:")
+		snapshot := filepath.Join(repository, production, s.status().Live.Backups[0].Snapshot)
+		require.NoError(t, os.Rename(snapshot, snapshot+".away"))
+		s.admin.exits(1, "nothing was changed", undo()...)
+		require.Empty(t, s.status().Undoing)
+		require.Zero(t, w.count(`SELECT count(*) FROM forge.notifications WHERE message->>'kind' = 'maintenance.began'`))
+		require.NoError(t, os.Rename(snapshot+".away", snapshot))
+
+		t.Log("an undo that is given up after the stop loses nothing")
+		s.killedAfter(3, undo()...)
+		w.finds(model.ErrUndoing.Code)
+		for _, advice := range advisedCommands(s.admin.exits(0, "given up", "env", "undo", storefront, "--cancel")) {
+			s.admin.exits(0, storefront, advice...)
+		}
+		require.Empty(t, s.lostBefore(time.Now()))
+		s.requireBackAt(bad, bad)
+
+		t.Log("the backup of the shrunken data is no obstacle, and a person's maintenance stays on")
+		s.admin.exits(0, storefront, "env", "maintenance", "on", storefront)
+		require.Regexp(t, savedSnapshot, s.admin.exits(0, "env maintenance off", undo()...))
+		require.FileExists(t, s.row("table"))
+		require.NotNil(t, s.status().Maintenance)
+		_, out := s.ship(sound)
+		require.Contains(t, out, "has proved nothing")
+
+		t.Log("without a snapshot, it says what remains to do")
+		s.admin.exits(0, "live", "env", "deploy", storefront, w.release(serviceFile(sound, "last")), "--skip-backup", "--wait")
+		s.admin.exits(1, "env rollback "+storefront+" --to sound3", undo()...)
+	})
+}
+
+func TestUndoRestoresAnApplicationsOwnVolumes(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		const service = good + "\nbefore: [true]\nvolumes: {rows: rows}"
+		first, withBackup := w.startDatabase(service).Version, w.withBackup()
+		w.set(func(s *model.Settings) { withBackup(s); s.Rollout.BackupFirst = &[]string{production} })
+		w.writeRow(w.Hosts[0], "kept")
+		w.try(service+"\n# second", model.Live)
+		w.writeRow(w.Hosts[0], "discarded")
+		require.Regexp(t, savedSnapshot, (&pipeline{w: w, admin: true}).exits(0, undone, "env", "undo", production, "--yes"))
+		require.Equal(t, []string{"kept"}, rowsOn(w.Hosts[0]))
+		w.serve(first, w.Hosts[0])
+	})
+}
+
+func TestShipRunsTheMigrationThatRestoredDataLacks(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		version, job := s.version(sound)
+		s.admin.exits(0, passed, job...)
+		out := s.admin.exits(0, "lacks the migration of "+version, "env", "restore", production, "--yes")
+		require.Equal(t, [][]string{{"env", "deploy", storefront, version, "--wait"}, {"env", "rollback", storefront, "--to", "sound1", "--wait"}},
+			advisedCommands(out))
+		s.admin.exits(0, passed, job...)
+		s.requireBackAt(version, version)
+		require.Nil(t, s.status().Mismatch)
+	})
+}
+
+func TestMigrationWithoutBackupFirstGetsANote(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.startDatabase(dumping)
+		w.withBackup()
+		w.label(w.Hosts[1].Name, model.LabelRequest{Add: []string{"web"}})
+		settings := w.fileWith("{name: shop/web, hosts: web, listen: 8081, uses: {db: shop/production}, rollout: {watch: 0s}}")
+		const advice = "backup_first: [" + production + "]"
+		(&pipeline{w: w, admin: true}).exits(0, advice, "ship", storefront, "--settings", settings, "--service", w.fileWith("before: [true]\n"+good))
+		require.Contains(t, w.finds("FY-SVC-063").Fix, advice)
+	})
+}
