@@ -224,11 +224,7 @@ func (f *fleetApp) printRestored(done restore.Outcome) error {
 			p.Prose("not running yet: %s", strings.Join(done.Missing, ", "))
 		}
 		for _, name := range slices.Sorted(maps.Keys(done.Data)) {
-			data, when := done.Data[name], "an unknown time"
-			if !data.Time.IsZero() {
-				when = takenText(data.Time)
-			}
-			p.Prose("data: %s has its snapshot %s of %s", name, data.Snapshot, when)
+			p.Prose("data: %s has its snapshot %s", name, done.Data[name])
 		}
 		if !done.Moved {
 			p.Prose("lost: every change to the fleet since %s, and what a restored environment wrote after its own snapshot. "+

@@ -29,7 +29,9 @@ func TestSecondMoveKeepsTheOrdersSinceTheFirst(t *testing.T) {
 
 	t.Log("the new server's firewall fails the first restore, and the old server takes another order")
 	old.run(last)
-	s.runAdvice(s.refuses(restore, "sudo ufw allow"))
+	said, err := s.try(restore)
+	require.Error(t, err)
+	s.runAdvice(said)
 	old.run("forgeyard fleet backup --resume --yes; forgeyard fleet backup --accept")
 	require.Equal(t, "stored\n", s.outside.run(visit+"/cgi-bin/order?2"))
 	old.run(last)

@@ -54,7 +54,7 @@ type agentAPI interface {
 }
 
 type serviceAPI interface {
-	BackupSnapshots(ctx context.Context, environment string) (service.SnapshotList, error)
+	Rollouts(ctx context.Context, environment string, page client.Page) (service.RolloutList, error)
 	Hosts(context.Context) (service.HostList, error)
 	LabelHost(context.Context, string, service.LabelRequest) (service.Host, error)
 	RemoveHost(context.Context, string) (service.Host, error)

@@ -126,7 +126,7 @@ func (w *memory) RequestRollout(ctx context.Context, key, name string, action se
 }
 
 func (w *memory) RestoreEnvironment(ctx context.Context, key, name string, _ service.RestoreRequest) (service.Rollout, error) {
-	r := service.Rollout{ID: key, Action: service.Restore, Snapshot: monday.ID}
+	r := service.Rollout{ID: key, Action: service.Restore, State: service.Live, Snapshot: monday}
 	if w.broken[name] {
 		return service.Rollout{ID: "broken"}, nil
 	}
@@ -138,10 +138,10 @@ func (w *memory) RestoreEnvironment(ctx context.Context, key, name string, _ ser
 	})
 }
 
-var monday = service.Snapshot{ID: "89abcdef", Time: time.Date(1999, time.December, 27, 3, 0, 0, 0, time.UTC)}
+const monday = "89abcdef of 1999-12-27 03:00:00 UTC, version 1"
 
-func (*memory) BackupSnapshots(context.Context, string) (service.SnapshotList, error) {
-	return service.SnapshotList{Snapshots: []service.Snapshot{monday}}, nil
+func (w *memory) Rollouts(_ context.Context, name string, _ client.Page) (service.RolloutList, error) {
+	return service.RolloutList{Rollouts: []service.Rollout{w.apps[name].live}}, nil
 }
 
 func (*memory) Rollout(_ context.Context, id string) (service.Rollout, error) {

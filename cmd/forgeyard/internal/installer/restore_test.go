@@ -118,7 +118,7 @@ func TestRecoverySucceedsOnlyWhenAllWorksAndNamesTheAgeOfItsData(t *testing.T) {
 		w.blocked, w.crashing, w.changes = "", "", nil
 		outcome, err = w.restoreWithData(t.Context(), dir)
 		require.NoError(t, err)
-		require.Equal(t, setup.RestoredData{Snapshot: monday.ID, Time: monday.Time}, outcome.Data["db/live"])
+		require.Equal(t, monday, outcome.Data["db/live"])
 		require.Subset(t, w.changes, []string{"back up db/live", "back up shop/live", "back up blog/live"})
 	})
 }

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/firststart"
@@ -43,14 +42,6 @@ type Progress struct {
 	Move *LastBackup `json:"move,omitempty"` // Move is set if the snapshot is the last backup before a planned move.
 	// Revived lists the environments that this restore has already started again. A repeated command skips them.
 	Revived []string `json:"revived,omitempty"`
-	// Data says, by environment, which snapshot has been restored.
-	Data map[string]RestoredData `json:"data,omitempty"`
-}
-
-// RestoredData names the snapshot from which an environment was restored.
-type RestoredData struct {
-	Snapshot string    `json:"snapshot"`
-	Time     time.Time `json:"time,omitzero"` // Time is zero if the fleet's database does not know the snapshot.
 }
 
 // Phase is how far a restore has come.

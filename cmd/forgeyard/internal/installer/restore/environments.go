@@ -28,8 +28,8 @@ type Outcome struct {
 
 	Moved   bool     `json:"moved,omitempty"`   // Moved is set if the snapshot is the last backup before a planned move.
 	Revived []string `json:"revived,omitempty"` // Revived lists the environments that the restore has brought back.
-	// Data says, by environment, which snapshot has been restored.
-	Data map[string]setup.RestoredData `json:"data,omitempty"`
+	// Data describes, by environment, the snapshot that has been restored: its id, time and version.
+	Data map[string]string `json:"data,omitempty"`
 	// Missing lists the environments that a planned move has stopped, and that do not run again yet.
 	Missing []string `json:"missing,omitempty"`
 	// Domains lists the domain names of all sites and of the console. For a single-server fleet, it includes the server's own name.
@@ -42,7 +42,6 @@ type Outcome struct {
 
 func (r *running) listLosses(ctx context.Context) error {
 	outcome := r.outcome
-	outcome.Data = r.progress.Data
 	outcome.listed, outcome.Snapshot, outcome.Moved = true, r.progress.Snapshot, r.progress.Move != nil && r.progress.Move.Complete && !outcome.outdated
 	switch lost, err := installer.CallWithoutTimeout(ctx, r.fleet, r.fleet.Folder.Hosts, installer.API.LostReleases); {
 	case err != nil:

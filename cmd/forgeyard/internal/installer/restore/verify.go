@@ -11,7 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/roles/client"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
@@ -47,7 +47,7 @@ func (r *running) verify(ctx context.Context, s installer.Session) error {
 		}
 	}
 	if faults != nil {
-		return errRestore.Because("not all environments are healthy: %s", strings.Join(faults, "; ")).
+		return errRestore.Because("not all environments are healthy:\n  %s", strings.Join(faults, "\n  ")).
 			Hinted("fix the cause, and repeat the command; it keeps the data that is restored")
 	}
 	return nil
@@ -72,32 +72,22 @@ func faultOf(e service.Environment, earlier []service.Environment) (fault string
 	return "", false
 }
 
-// noteSnapshots records which snapshot each environment was restored from, with its time if the fleet knows that.
+// noteSnapshots finds out from which snapshot each environment has been restored since the fleet's own snapshot.
 func (r *running) noteSnapshots(ctx context.Context, s installer.Session) error {
-	list, err := s.List(ctx)
-	if err != nil {
-		return err
-	}
-	if r.progress.Data == nil {
-		r.progress.Data = map[string]setup.RestoredData{}
-	}
-	for _, e := range list {
-		data, known := r.progress.Data[e.Name]
-		restored := e.Live != nil && e.Live.Action == service.Restore && !e.Live.RequestedAt.Before(r.progress.Snapshot.Time)
-		if restored && (!known || data.Snapshot != e.Live.Snapshot) {
-			data, known = setup.RestoredData{Snapshot: e.Live.Snapshot}, true
+	r.outcome.Data = map[string]string{}
+	for _, name := range r.progress.Revived {
+		list, err := envops.Ask(ctx, func(ctx context.Context) (service.RolloutList, error) {
+			return s.API.Rollouts(ctx, name, client.Page{})
+		})
+		if err != nil && !installer.IsMissing(err) {
+			return err
 		}
-		if !known || !data.Time.IsZero() {
-			continue
+		i := slices.IndexFunc(list.Rollouts, func(r service.Rollout) bool { return r.Action == service.Restore && r.State == service.Live })
+		if i >= 0 && !list.Rollouts[i].RequestedAt.Before(r.progress.Snapshot.Time) {
+			r.outcome.Data[name] = list.Rollouts[i].Snapshot
 		}
-		// The error is ignored, because the snapshot is worth naming without its time.
-		all, _ := envops.Ask(ctx, func(ctx context.Context) (service.SnapshotList, error) { return s.API.BackupSnapshots(ctx, e.Name) })
-		if i := slices.IndexFunc(all.Snapshots, func(s service.Snapshot) bool { return s.ID == data.Snapshot }); i >= 0 {
-			data.Time = all.Snapshots[i].Time
-		}
-		r.progress.Data[e.Name] = data
 	}
-	return r.fleet.Folder.Backup().SaveProgress(*r.progress)
+	return nil
 }
 
 // backUpData takes a backup of each restored environment, which shows that the new server can, and begins its history.
@@ -107,10 +97,10 @@ func (r *running) backUpData(ctx context.Context, s installer.Session) error {
 	}
 	// The backups can take long, and visitors need not wait for them. The errors are ignored, because the last step lists the names again.
 	list, _ := s.List(ctx)
-	if domains, _ := r.domains(list); len(domains) > 0 && len(r.progress.Data) > 0 {
+	if domains, _ := r.domains(list); len(domains) > 0 && len(r.outcome.Data) > 0 {
 		s.Note("the sites are ready, so their names may lead here from now on: %s", strings.Join(domains, ", "))
 	}
-	names := slices.Sorted(maps.Keys(r.progress.Data))
+	names := slices.Sorted(maps.Keys(r.outcome.Data))
 	failure := envops.InTurns(ctx, envops.Independent(names), func(i int) error {
 		if e, err := s.Read(ctx, names[i]); err != nil || envops.IsStopped(e) || e.Settings.Backup == nil {
 			return err
@@ -126,5 +116,5 @@ func (r *running) backUpData(ctx context.Context, s installer.Session) error {
 		return errRestore.Because("the environments run, but not all have a new backup: %v", failure).
 			Hinted("fix the cause, and repeat the command. To finish without that backup, repeat it without --data")
 	}
-	return r.noteSnapshots(ctx, s) // A backup also lists the snapshots that are newer than the restored database.
+	return nil
 }
