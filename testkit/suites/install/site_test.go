@@ -43,6 +43,7 @@ var standIns = map[string]string{
 	"systemctl": `for unit; do :; done; case $1 in
 		enable) echo "$DESTDIR $unit" >"$SITE/units"; touch "$DESTDIR/$unit.running" ;;
 		restart) echo "$DESTDIR $unit restart" >"$SITE/units" ;;
+		disable) echo "$DESTDIR $unit stop" >"$SITE/units"; while [ -e "$DESTDIR/$unit.running" ]; do sleep 0.05; done ;;
 		show) case $3 in SubState*) [ ! -e "$DESTDIR/$unit.running" ] || echo SubState=running ;; esac ;;
 		esac`,
 }
@@ -203,6 +204,11 @@ func (s *site) serveUnits() {
 	served.Go(func() {
 		for lines := bufio.NewScanner(requests); lines.Scan(); {
 			root, unit, _ := strings.Cut(lines.Text(), " ")
+			if unit, stop := strings.CutSuffix(unit, " stop"); stop {
+				s.stopUnit(root, unit)
+				_ = os.Remove(filepath.Join(root, unit+".running")) // The unit may not have been running.
+				continue
+			}
 			unit, restart := strings.CutSuffix(unit, " restart")
 			if restart {
 				s.stopUnit(root, unit)
