@@ -36,8 +36,8 @@ const withGunicorn = `python=$(realpath /usr/bin/python3); library=/usr/lib/${py
 	cp -L --parents /usr/bin/python3 /usr/bin/gunicorn $(ldd "$python" "$library"/lib-dynload/_ssl* "$library"/lib-dynload/_ctypes.* | grep -o '/lib[^ ]*\.so[^ :]* ') .
 	cp -a --parents "$library" "$packages"/gunicorn* "$packages/pkg_resources" .; rm -rf ".$library"/config-* ".$library/test"; chmod -R a+rX .; mkdir -m 1777 tmp`
 
-// shop is a small WSGI application that stands in for the example in the manual. It runs as a non-root user.
-var shop = pushes.Files{
+// wsgiShop is a small WSGI application that stands in for the example in the manual. It runs as a non-root user.
+var wsgiShop = pushes.Files{
 	"Dockerfile": "FROM " + baseImage + "\nCOPY --chmod=755 manage.py index.html /app/\nCOPY wsgi.py /app/shop/\nWORKDIR /app\nUSER 1234\n" +
 		"CMD gunicorn shop.wsgi --bind 0.0.0.0:$PORT\n",
 	"wsgi.py": `def application(environ, start_response):
@@ -121,7 +121,7 @@ func TestApplicationGuideWorksAsWritten(t *testing.T) {
 	repo, head := pushes.NewRepo(t, filepath.Join(m.GitDir(), "shop.git")), ""
 	push := func(page string) {
 		tree := pushes.Files{"index.html": page, "service.yaml": strings.Replace(files["service.yaml"], "count: 2", "count: 1", 1), ".forgeyard.yaml": files[".forgeyard.yaml"] + "env:\n"}
-		for name, text := range shop {
+		for name, text := range wsgiShop {
 			tree[name] = text
 		}
 		for _, variable := range builder {
