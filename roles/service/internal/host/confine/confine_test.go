@@ -43,3 +43,19 @@ func TestSymlinksCannotReachFilesOfTheHost(t *testing.T) {
 		require.Contains(t, out, "No such file")
 	}
 }
+
+func TestKilledProgramIsReportedWithItsSignal(t *testing.T) {
+	shell, err := exec.LookPath("sh")
+	require.NoError(t, err)
+	if os.Geteuid() != 0 {
+		sample.Unavailable(t, "only root can confine a program")
+	}
+	ids := []Range{{Size: 1 << 16}}
+	// The kernel kills a process at its limit of CPU time, as it does for lack of memory.
+	argv := Spec{Program: shell, Args: []string{"-c", "ulimit -t 1; while :; do :; done"}, Hostname: "test", Scratch: t.TempDir(), Users: ids, Groups: ids}.Command()
+	cmd := exec.Command(argv[0], argv[1:]...)
+	out, _ := cmd.CombinedOutput()
+	require.Equal(t, 137, cmd.ProcessState.ExitCode(), string(out))
+	require.Contains(t, string(out), "signal (killed)")
+	require.NotContains(t, string(out), "confined")
+}

@@ -53,10 +53,22 @@ func (s Spec) run() (status int, err error) {
 			_ = cmd.Process.Signal(syscall.SIGINT) // Send SIGINT, because restic 0.14 removes its repository lock only on that signal.
 		}
 	}()
-	if err := cmd.Wait(); cmd.ProcessState == nil || !cmd.ProcessState.Exited() {
+	if err := cmd.Wait(); cmd.ProcessState == nil {
 		return 1, err
 	}
+	// The program was confined, so its death is not an error of this function. Report it as a shell does.
+	if status := cmd.ProcessState.Sys().(syscall.WaitStatus); status.Signaled() {
+		fmt.Fprintf(os.Stderr, "Fatal: %s was ended by a signal (%s)%s\n", cmd.Args[0], status.Signal(), likelyCause(status.Signal()))
+		return 128 + int(status.Signal()), nil
+	}
 	return cmd.ProcessState.ExitCode(), nil
+}
+
+func likelyCause(signal syscall.Signal) string {
+	if signal == syscall.SIGKILL {
+		return ", perhaps for lack of memory"
+	}
+	return ""
 }
 
 func mappings(ranges []Range) (all []syscall.SysProcIDMap) {
