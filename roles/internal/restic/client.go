@@ -230,6 +230,11 @@ func (c Client) Check(ctx context.Context, readAll bool) error {
 	return nil
 }
 
+// ReadFile implements Repository.
+func (c Client) ReadFile(ctx context.Context, id, path string) ([]byte, error) {
+	return c.ask(ctx, "dump", id, "/"+path)
+}
+
 // Restore implements Repository. It takes no lock, so the lock of a machine that has died cannot delay it.
 func (c Client) Restore(ctx context.Context, id, dir string) error {
 	return c.RestoreFolder(ctx, id, "", dir)

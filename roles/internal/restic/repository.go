@@ -48,6 +48,8 @@ type Repository interface {
 	Check(ctx context.Context, readAll bool) error
 	// Restore writes a snapshot's folders into dir.
 	Restore(ctx context.Context, id, dir string) error
+	// ReadFile returns a small file of a snapshot. The path is like those of Contents.Paths.
+	ReadFile(ctx context.Context, id, path string) ([]byte, error)
 }
 
 // These errors identify the restic failures that callers handle specially.

@@ -53,7 +53,44 @@ type BackupSteps struct {
 	Volumes []string `json:"volumes,omitempty"`
 	// Stop stops the service while the backup copies its files.
 	Stop bool `json:"stop,omitempty"`
+
+	// Kind selects Forgeyard's own commands for a database, in place of Dump, Load and Volumes. `backup: postgres` is short for
+	// `backup: {kind: postgres}`. Hosts at feature version 10 do not support this field or those below it.
+	Kind BackupKind `json:"kind,omitempty"`
+	// SizeVaries accepts a snapshot that is much smaller than the one before it, as that of a queue may be.
+	SizeVaries bool `json:"size_varies,omitempty"`
+	// Check is a command that a drill runs on the restored data, after Load. The drill fails unless it exits with 0.
+	Check []string `json:"check,omitempty"`
 }
+
+// BackupKind names a database whose dump, load and check commands are part of Forgeyard.
+type BackupKind string
+
+// These are the kinds of backup.
+const (
+	BackupPostgres BackupKind = "postgres"
+	BackupRedis    BackupKind = "redis"
+)
+
+// DumpsVolume is the volume that holds the dump of a BackupKind. RedisVolume is the one in which Redis has its socket, redis.sock.
+const DumpsVolume, RedisVolume = "dumps", "data"
+
+// Dumps reports whether a backup runs a dump command.
+func (b BackupSteps) Dumps() bool { return b.Kind != "" || len(b.Dump) > 0 }
+
+// Loads reports whether a restore runs a load command.
+func (b BackupSteps) Loads() bool { return b.Kind != "" || len(b.Load) > 0 }
+
+// Copies returns the volumes that a backup copies, or nil if it copies all of them and the data folder.
+func (b BackupSteps) Copies() []string {
+	if b.Kind != "" {
+		return []string{DumpsVolume}
+	}
+	return b.Volumes
+}
+
+// MayShrink reports whether a snapshot may be much smaller than the one before it.
+func (b BackupSteps) MayShrink() bool { return b.SizeVaries || b.Kind == BackupRedis }
 
 // These are the defaults of a Backup.
 const (
@@ -176,6 +213,9 @@ func (s Settings) checkBackup() error {
 
 func (s Service) checkBackupSteps() error {
 	b := s.Backup
+	if b.Kind != "" {
+		return s.checkBackupKind()
+	}
 	for i, name := range b.Volumes {
 		if _, known := s.Volumes[name]; !known {
 			return fmt.Errorf("backup.volumes[%d]: the service has no volume %.40q; give a name listed under `volumes`, not a path", i, name)
@@ -193,6 +233,23 @@ func (s Service) checkBackupSteps() error {
 			"or list all volumes if the server reads the dump when it starts")
 	case b.Stop && !s.HasProcess():
 		return errors.New("backup.stop: the service has no process to stop")
+	}
+	return nil
+}
+
+func (s Service) checkBackupKind() error {
+	switch b := s.Backup; {
+	case b.Kind != BackupPostgres && b.Kind != BackupRedis:
+		return fmt.Errorf("backup.kind: %.40q is neither postgres nor redis; for another server, write backup: {dump: COMMAND, load: COMMAND, volumes: [NAME]}",
+			b.Kind)
+	case len(b.Dump)+len(b.Load)+len(b.Volumes) > 0 || b.Stop:
+		return fmt.Errorf("backup.kind: %s stands for dump, load and volumes, and needs the running server; remove either kind, or those fields and stop", b.Kind)
+	case s.Volumes[DumpsVolume] == "":
+		return fmt.Errorf("backup.kind: the dump of %s needs a volume of its own; add dumps: /dumps to volumes", b.Kind)
+	case b.Kind == BackupRedis && s.Volumes[RedisVolume] == "":
+		return errors.New("backup.kind: the dump reaches Redis through the socket redis.sock in the volume data; add data: /data to volumes")
+	case b.Kind == BackupPostgres && len(s.Volumes) < 2:
+		return errors.New("backup.kind: the dump reaches PostgreSQL through its socket; add socket: /var/run/postgresql to volumes, and a volume for its data")
 	}
 	return nil
 }
@@ -225,13 +282,15 @@ func (s Service) CheckSecretsApart(settings Settings) error {
 // CheckCopyIsSafe returns an error for a tcp service that sets neither backup.dump nor backup.stop.
 // The files of such a service cannot be backed up safely while it runs.
 func (s Service) CheckCopyIsSafe() error {
-	if protocol, _ := s.web(); protocol == ProtocolTCP && len(s.Backup.Dump) == 0 && !s.Backup.Stop {
+	if protocol, _ := s.web(); protocol == ProtocolTCP && !s.Backup.Dumps() && !s.Backup.Stop {
 		return errors.New("protocol: copying the files of a running tcp service does not give a consistent backup; " +
-			"add backup: {dump: COMMAND, load: COMMAND, volumes: [NAME]} " +
+			"add backup: postgres, backup: redis, backup: {dump: COMMAND, load: COMMAND, volumes: [NAME]} " +
 			"or backup: {stop: true} to service.yaml")
 	}
 	return nil
 }
 
 // IsZero reports whether no backup step is configured. A zero BackupSteps does not affect the revision's id, because it is omitted from the hash.
-func (b BackupSteps) IsZero() bool { return len(b.Dump)+len(b.Load)+len(b.Volumes) == 0 && !b.Stop }
+func (b BackupSteps) IsZero() bool {
+	return len(b.Dump)+len(b.Load)+len(b.Volumes)+len(b.Check) == 0 && !b.Stop && b.Kind == "" && !b.SizeVaries
+}

@@ -240,7 +240,7 @@ func (s Service) eachCommand(check func(field string, argv []string) error) (err
 		argv  []string
 	}{
 		{"run", s.Run}, {"before", s.Before}, {"activate", s.Activate}, {"deactivate", s.Deactivate}, {"check", s.Check},
-		{"backup.dump", s.Backup.Dump}, {"backup.load", s.Backup.Load},
+		{"backup.dump", s.Backup.Dump}, {"backup.load", s.Backup.Load}, {"backup.check", s.Backup.Check},
 	} {
 		if err == nil && len(c.argv) > 0 {
 			err = check(c.field, c.argv)

@@ -45,7 +45,12 @@ func TestBackupStepsAreParsedAndValidated(t *testing.T) {
 	settings := model.Settings{Name: "db/production", Listen: ":5432", Backup: &model.Backup{Secrets: []string{"RESTIC_PASSWORD"}}}
 	for text, problem := range map[string]string{
 		"backup: {dump: pg_dump >dumps/db, load: [pg_restore], volumes: dumps}": "",
-		"backup: {stop: true}":    "",
+		"backup: {stop: true}":                         "",
+		"backup: postgres":                             "",
+		"backup: {kind: redis, check: redis-cli ping}": "",
+		"backup: {stop: true, size_varies: true}":      "",
+		"backup: postgresql":                           "neither postgres nor redis",
+		"backup: {kind: postgres, dump: pg_dump}":      "remove either kind",
 		"":                        "does not give a consistent backup",
 		"backup: {dump: pg_dump}": "name the volume that the dump writes to",
 		"backup: {dump: pg_dump, volumes: [/dumps]}":       "not a path",

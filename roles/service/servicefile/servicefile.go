@@ -20,11 +20,21 @@ func ReadService(path string, r io.Reader, check func(model.Service) error) (mod
 	var ignored []string
 	kind := yamlfile.Document{Noun: "service", Needs: "a service needs run, or activate if it consists only of files"}
 	s, err := readDocument(path, r, kind, func(v *ron.Value) (err error) {
+		expandBackupKind(v)
 		ignored, err = readCompose(v)
 		return err
 	}, check)
 	s.Ignored = ignored
 	return s, err
+}
+
+// expandBackupKind expands the shorthand `backup: postgres` of a service.
+func expandBackupKind(service *ron.Value) {
+	for i, f := range service.Fields {
+		if v := &service.Fields[i].Value; yamlfile.Key(f) == "backup" && v.Kind == ron.String {
+			v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("kind", f.Value)}
+		}
+	}
 }
 
 // ReadEnvironment reads and checks an environment's settings; path is "-" for standard input.
@@ -152,7 +162,7 @@ func loosenService(name string, v *ron.Value) error {
 		if text { // This is the shorthand `health: /up`.
 			v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("http", *v)}
 		}
-	case "keep_alive", "single_page", "front_page", "request_log", "compress", "init", "home", "stop", "background":
+	case "keep_alive", "single_page", "front_page", "request_log", "compress", "init", "home", "stop", "background", "size_varies":
 		yamlfile.AsBool(v)
 	case "listen":
 		if yamlfile.WholeNumber.MatchString(v.Text) {

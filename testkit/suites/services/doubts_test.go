@@ -129,3 +129,25 @@ func TestStagingVariableCannotPointAtAProductionPort(t *testing.T) {
 		require.Equal(t, 2, strings.Count(warnings(map[string]string{"db": "shop/staging", "old": "shop/staging"}, nil), "check the port"))
 	})
 }
+
+func TestQueueWhoseSizeVariesIsBackedUpAndRestoredAfterItHasShrunk(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.startDatabase(dumping)
+		w.withBackup()
+		queue := environmentDir(w.Hosts[0], "volumes/rows/queue")
+		workOff := func(outcome model.CommandState) {
+			require.NoError(t, os.WriteFile(queue, make([]byte, 2<<20), 0o600))
+			w.runTask(model.BackupTask, model.CommandSucceeded)
+			require.NoError(t, os.Truncate(queue, 10))
+			w.runTask(model.BackupTask, outcome)
+		}
+		workOff(model.CommandFailed)
+		w.try(strings.Replace(dumping, "volumes: dumps", "volumes: dumps, size_varies: true", 1), model.Live)
+		w.ends(w.restore(model.RestoreRequest{}), model.Live)
+		w.runTask(model.BackupTask, model.CommandSucceeded)
+		require.Empty(t, w.dataNotes(), "the earlier doubt has ended")
+		workOff(model.CommandSucceeded)
+		w.ends(w.restore(model.RestoreRequest{}), model.Live)
+	})
+}

@@ -117,3 +117,8 @@ func (r Repository) Check(ctx context.Context, _ bool) error {
 func (r Repository) Restore(ctx context.Context, id, dir string) error {
 	return errors.Join(os.CopyFS(dir, os.DirFS(r.path(r.Of, id))), r.open(ctx))
 }
+
+// ReadFile reads a file of a snapshot.
+func (r Repository) ReadFile(_ context.Context, id, path string) ([]byte, error) {
+	return os.ReadFile(r.path(r.Of, id, path))
+}

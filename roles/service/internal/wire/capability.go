@@ -61,6 +61,8 @@ const (
 
 	CanLookUp Capability = "image-lookup"   // the keeper answers an ImageLookup
 	CanVisit  Capability = "visitor-probes" // the keeper obeys Revision.Visitor
+
+	CanBackupKinds Capability = "backup-kinds" // the keeper supports backup.kind, backup.size_varies and backup.check
 )
 
 // feature4 lists the capabilities that feature version 4 (0.4.0) added.
@@ -84,7 +86,7 @@ var feature9 = []Capability{CanOwnCopy, CanCompress, CanRules}
 var feature10 = []Capability{CanPreflight, CanImageHealth, CanCacheControl, CanConsole}
 
 // feature11 lists the capabilities that feature version 11 added.
-var feature11 = []Capability{CanLookUp, CanVisit}
+var feature11 = []Capability{CanLookUp, CanVisit, CanBackupKinds}
 
 // Capabilities lists the features that the keeper in this binary supports.
 func Capabilities() []Capability {
@@ -143,6 +145,7 @@ func Needs(r model.Revision) (needs []Capability) {
 	need(CanArgs, s.HasArgs())
 	need(CanContainerSettings, s.HasContainerSettings())
 	need(CanBackups, !s.Backup.IsZero())
+	need(CanBackupKinds, s.Backup.Kind != "" || s.Backup.SizeVaries || len(s.Backup.Check) > 0)
 	need(CanAddresses, len(r.Uses) > 0 || model.ListensPrivately(r.Listen))
 	need(CanOwnCopy, slices.ContainsFunc(slices.Collect(maps.Values(r.Addresses)), IsOwnCopy))
 	return needs

@@ -40,6 +40,7 @@ var fieldsOf = map[Capability]string{
 	CanCompress:          "proxy.compress",
 	CanContainerSettings: "shm_size hostname init",
 	CanBackups:           "backup.dump backup.load backup.volumes backup.stop",
+	CanBackupKinds:       "backup.kind backup.size_varies backup.check",
 }
 
 // examples returns one JSON document for each field of type t, including nested fields. Each document sets only that field.

@@ -146,6 +146,8 @@ type BackupResult struct {
 	// Oversized is true if this backup snapshot includes volumes that are normally excluded. Such a
 	// snapshot is not used as the baseline for the Shrunk warning.
 	Oversized bool `json:"oversized,omitempty"`
+	// MayShrink is true if the service says that its size varies. The snapshot then counts as sound, whatever its size.
+	MayShrink bool `json:"may_shrink,omitempty"`
 	// The following fields are set only if Repository.Histories is set.
 	Origin restic.Origin `json:"origin,omitzero"`
 	Fork   restic.Fork   `json:"fork,omitzero"`

@@ -55,6 +55,8 @@ func (b LastBackup) After(r wire.BackupResult, generation uint64, requested time
 	// Compare the sizes here, because a keeper before 0.7.0 does not check whether a snapshot has shrunk.
 	plausible := !restic.HasShrunk(b.Sound.Bytes, r.Taken.Bytes)
 	switch {
+	case r.MayShrink:
+		b.Sound, b.Shrunk = r.Taken, ""
 	case r.Shrunk != "":
 		b.Shrunk = r.Shrunk
 	case r.Oversized || !plausible:

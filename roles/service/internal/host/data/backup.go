@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
@@ -102,9 +103,15 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 	if settings.Sound.ID != "" && !job.Stopped { // Clear the warning that the backup has shrunk. It is set again if the new snapshot is also too small.
 		settings.Shrunk = ""
 	}
+	mayShrink := job.Revision.Service.Backup.MayShrink()
+	if mayShrink {
+		settings.Shrunk, b.shrunk = "", ""
+	}
 	settings.Shrunk = cmp.Or(settings.Shrunk, b.shrunk)
 	policy := restic.Retention{Keep: restic.Keep(settings.Keep), Pinned: settings.Pinned, Wait: settings.Problem(settings.Of) != "" || c.killed != ""}
-	if settings.Sound.ID != "" {
+	if mayShrink {
+		policy.Baseline = new(int64)
+	} else if settings.Sound.ID != "" {
 		policy.Baseline = &settings.Sound.Bytes
 	} else if settings.Last.ID != "" && settings.Last.Dump == c.snapshot.Dump {
 		// Forgeyard before 0.7.0 did not record a known good backup for the size check, so compare with the size of the last backup.
@@ -116,7 +123,7 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 	}
 	result := &wire.BackupResult{
 		Repository: settings.Repository, Taken: describe(c.snapshot), Older: max(0, len(outcome.Snapshots)-wire.MaxSnapshots), Took: time.Since(began),
-		Shrunk: cmp.Or(b.shrunk, outcome.Shrunk), Oversized: job.Stopped,
+		Shrunk: cmp.Or(b.shrunk, outcome.Shrunk), Oversized: job.Stopped, MayShrink: mayShrink,
 	}
 	for _, s := range outcome.Snapshots[:len(outcome.Snapshots)-result.Older] {
 		result.Snapshots = append(result.Snapshots, describe(s))
@@ -155,8 +162,8 @@ func (b *Backups) take(ctx context.Context, repository restic.Repository, job ta
 		Version: job.Revision.Version, Paths: append(volumePaths(s.VolumeNames()), folder.DataName), Extra: job.Repository.Extra, Reread: reread,
 		Migrations: job.Repository.Migrations,
 	}
-	if len(s.Backup.Volumes) > 0 {
-		contents.Paths, contents.Dump = volumePaths(s.Backup.Volumes), len(s.Backup.Load) > 0
+	if copied := s.Backup.Copies(); len(copied) > 0 {
+		contents.Paths, contents.Dump = volumePaths(copied), s.Backup.Loads()
 	}
 	switch {
 	case job.Stopped: // the stopped service cannot produce a dump, but its files do not change and can be copied as they are
@@ -168,7 +175,7 @@ func (b *Backups) take(ctx context.Context, repository restic.Repository, job ta
 	case s.Backup.Stop:
 		t, err = b.copyWithStop(ctx, repository, job, contents)
 	default:
-		if err = s.CheckCopyIsSafe(); err == nil && len(s.Backup.Dump) > 0 {
+		if err = s.CheckCopyIsSafe(); err == nil && s.Backup.Dumps() {
 			err = b.dump(ctx, job, contents.Paths)
 		}
 		if err == nil {
@@ -202,12 +209,12 @@ func (b *Backups) copyWithStop(ctx context.Context, repository restic.Repository
 
 // dump runs the service's `dump` command. It returns an error if the command writes nothing into the folders that are backed up.
 func (b *Backups) dump(ctx context.Context, job tasks.BackupJob, paths []string) error {
-	steps := job.Revision.Service.Backup
-	for _, warning := range pipes.Warnings(steps) {
+	s := job.Revision.Service
+	for _, warning := range pipes.Warnings(s.Backup) {
 		_, _ = fmt.Fprintf(job.Log, model.LogWarning+"%s\n", warning)
 	}
 	before := volumes.TakeInventory(b.Folder, paths)
-	dump := process.Command{Purpose: process.Task, Name: job.Task, Argv: pipes.Strict(steps.Dump), Until: job.Until, Started: func() {}, Copy: job.Log}
+	dump := process.Command{Purpose: process.Task, Name: job.Task, Argv: dumps.Dump(s), Until: job.Until, Started: func() {}, Copy: job.Log}
 	if err := b.Runner.Run(ctx, job.Revision, dump, new(output.Tail)); err != nil {
 		return fmt.Errorf("the dump has failed, so nothing was uploaded: %w", err)
 	}

@@ -51,7 +51,7 @@ func (r Restores) Prepare(ctx context.Context, o wire.Rollout) (model.Snapshot, 
 		if chosen.Is(settings.Last.ID) { // restic 0.14 lists no sizes, so use the recorded size instead of running restic again
 			chosen.Bytes = cmp.Or(chosen.Bytes, settings.Last.Bytes)
 		}
-		if o.Restore.Snapshot == "" {
+		if o.Restore.Snapshot == "" && !o.Candidate.Revision.Service.Backup.MayShrink() {
 			if err := checkNotShrunk(ctx, repository, &chosen, settings); err != nil {
 				return err
 			}
@@ -110,7 +110,7 @@ func checkNotShrunk(ctx context.Context, repository restic.Repository, newest *r
 
 // checkFits returns an error if rev may be unable to read the backup snapshot s. `named` is true if the operator chose the snapshot explicitly.
 func checkFits(s model.Snapshot, rev model.Revision, named bool) error {
-	switch loads, otherFiles := len(rev.Service.Backup.Load) > 0, !s.Dump && s.Version != rev.Version; {
+	switch loads, otherFiles := rev.Service.Backup.Loads(), !s.Dump && s.Version != rev.Version; {
 	case s.Dump && !loads:
 		return fmt.Errorf("the snapshot %s is a dump, and this version's service.yaml has no backup.load; restore it with --version %s", s.ID, s.Version)
 	case otherFiles && loads && !named:
@@ -139,11 +139,11 @@ func (r Restores) checkSpace(ctx context.Context, repository restic.Repository, 
 // Fetch downloads a backup snapshot into a folder beside the current volumes, and returns the snapshot. Pass it the snapshot that Prepare returned.
 func (r Restores) Fetch(ctx context.Context, o wire.Rollout, chosen model.Snapshot) (model.Snapshot, error) {
 	rev, dir := o.Candidate.Revision, r.Folder.Restoring(o.ID)
-	needed := rev.Service.Backup.Volumes
+	needed := rev.Service.Backup.Copies()
 	if o.Restore.Move {
 		chosen = model.Snapshot{ID: o.Restore.Snapshot, Version: rev.Version}
 	}
-	if replacesDump := !chosen.Dump && len(rev.Service.Backup.Load) > 0; o.Restore.Move || replacesDump || len(needed) == 0 {
+	if replacesDump := !chosen.Dump && rev.Service.Backup.Loads(); o.Restore.Move || replacesDump || len(needed) == 0 {
 		needed = rev.Service.VolumeNames()
 	}
 	err := r.ofRollout(ctx, o.ID, rev, func(ctx context.Context, repository restic.Repository, settings wire.Repository) error {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/home"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
@@ -41,6 +42,7 @@ type attempt struct {
 	expires time.Time // when the host reverts the rollout by itself, unless a newer order extends this deadline
 	// suspended is set if the host rebooted after committing to the rollout. The candidate is then restarted only if the rollout goes live.
 	suspended bool
+	passwords data.Passwords // the passwords that a restore must keep
 }
 
 // beforeRun is one run of the `before` command.
@@ -229,9 +231,13 @@ func (r *rollout) advance(live adopted, permit home.Permit) {
 			r.before = &beforeRun{rollout: o.ID, job: r.attempt.job}
 		}
 	case step == model.Ready && o.Restore != nil:
-		r.reachBy(step, r.steps.fetch(*o, r.progress.Snapshot))
-	case step == model.Applied && r.progress.Snapshot.Dump:
-		r.reachBy(step, r.steps.load(rev))
+		var running *model.Revision
+		if live.Base != nil && permit.Runs == home.Service {
+			running = &live.Base.Revision
+		}
+		r.reachBy(step, r.steps.fetch(*o, r.progress.Snapshot, running))
+	case step == model.Applied && data.NeedsLoad(r.progress.Snapshot, r.attempt.passwords):
+		r.reachBy(step, r.steps.load(rev, r.progress.Snapshot, r.attempt.passwords))
 	// The coordinator has asked directly for the Verified step, so go there without saving and reporting Applied.
 	case step == model.Applied && o.Step == model.Verified && !o.Traffic:
 		r.reachBy(model.Verified, r.steps.verify(rev))
@@ -291,6 +297,7 @@ func (r *rollout) reachBy(step model.Step, w work) {
 	case j.Done:
 		r.attempt.job, r.progress.Files, r.progress.Image = nil, j.Result.files, cmp.Or(j.Result.image, r.progress.Image)
 		r.progress.Warning, r.progress.Snapshot = cmp.Or(j.Result.warning, r.progress.Warning), cmp.Or(j.Result.snapshot, r.progress.Snapshot)
+		r.attempt.passwords = j.Result.passwords
 		r.reach(step)
 	}
 }

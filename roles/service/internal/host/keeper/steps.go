@@ -12,7 +12,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/revisions"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/staging"
-	"github.com/forgeyard/forgeyard/roles/service/internal/pipes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -25,6 +24,7 @@ type result struct {
 	image     string // the image's digest in its registry
 	warning   string
 	snapshot  model.Snapshot
+	passwords data.Passwords
 	blameless bool // true if err was caused by the host, and not by the candidate
 }
 
@@ -76,20 +76,24 @@ func (s *steps) stageCandidate(o wire.Rollout, base *wire.Instance, wasLive bool
 	}
 }
 
-func (s *steps) fetch(o wire.Rollout, chosen model.Snapshot) work {
+// fetch returns a function that downloads a snapshot. `running` is the revision that runs on the present volumes, or nil.
+func (s *steps) fetch(o wire.Rollout, chosen model.Snapshot, running *model.Revision) work {
 	return func(ctx context.Context) result {
-		fetched, err := s.restores.Fetch(ctx, o, chosen)
-		return result{err: err, snapshot: fetched, blameless: true}
+		r := result{blameless: true}
+		if r.snapshot, r.err = s.restores.Fetch(ctx, o, chosen); r.err == nil {
+			r.passwords, r.err = s.restores.Passwords(ctx, o, chosen, running)
+		}
+		return r
 	}
 }
 
 // load returns a function that imports a backup's database dump into the new instance, before that
 // instance's port is opened. The effective timeout is enforced by the coordinator.
-func (s *steps) load(rev model.Revision) work {
+func (s *steps) load(rev model.Revision, snapshot model.Snapshot, passwords data.Passwords) work {
 	return func(ctx context.Context) result {
 		var last output.Tail
-		err := s.runner.RunToEnd(ctx, rev, process.Load, pipes.Strict(rev.Service.Backup.Load), 24*time.Hour, &last)
-		return result{err: err, log: last.Lines(), blameless: true}
+		warning, err := s.restores.Load(ctx, rev, snapshot, passwords, &last)
+		return result{err: err, warning: warning, log: last.Lines(), blameless: true}
 	}
 }
 

@@ -19,9 +19,5 @@ secrets: [POSTGRES_PASSWORD]
 # The time for a clean shutdown.
 drain: 90s
 
-# A backup holds a dump of the one database that the image creates, and a restore loads it into a new server.
-# -Z0 leaves the compression to restic, which then uploads only what has changed.
-backup:
-  dump: pg_dump -U "${POSTGRES_USER:=postgres}" -d "${POSTGRES_DB:-$POSTGRES_USER}" -Fc -Z0 -f /dumps/db.dump
-  load: pg_restore -U "${POSTGRES_USER:=postgres}" -d "${POSTGRES_DB:-$POSTGRES_USER}" --single-transaction /dumps/db.dump
-  volumes: [dumps]
+# A backup holds a dump of every database and of the roles, and a restore loads it into a new server.
+backup: postgres

@@ -28,8 +28,5 @@ run: |
   repl-diskless-sync-delay 0
   END
 
-# If environment.yaml has a backup, restic copies a dump, which Redis writes while it serves. load waits until Redis has read it.
-backup:
-  dump: redis-cli -s /data/redis.sock --rdb /dumps/dump.rdb
-  load: until [ "$(redis-cli -s /data/redis.sock ping)" = PONG ]; do sleep 1; done
-  volumes: [dumps]
+# If environment.yaml has a backup, restic copies a dump, which Redis writes while it serves. Its size may vary, as a queue's does.
+backup: redis

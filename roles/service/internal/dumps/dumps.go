@@ -1,0 +1,107 @@
+// Package dumps returns the commands that dump, load and check a service's data. They are the service's own, or those that
+// a word such as `backup: postgres` stands for.
+//
+// A word is expanded when its command runs, and not when its file is read. So an upgrade of the keeper changes the
+// commands of existing revisions, and every later script must load what an earlier one has dumped.
+package dumps
+
+import (
+	"embed"
+	"path"
+	"runtime"
+	"strconv"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/pipes"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+//go:embed scripts
+var scripts embed.FS
+
+// PasswordsFile is the file of a PostgreSQL dump that lists the passwords, in the format of [ListPasswords].
+const PasswordsFile = "passwords"
+
+// command returns a command that runs one of the scripts of a service's kind. Its first argument is the folder of the dump.
+func command(s model.Service, name string, args ...string) []string {
+	kind := string(s.Backup.Kind)
+	// The kind has been validated, and each kind has these files.
+	shared, _ := scripts.ReadFile("scripts/" + kind + ".sh")
+	script, _ := scripts.ReadFile("scripts/" + kind + "-" + name + ".sh")
+	return append([]string{"/bin/sh", "-ec", string(shared) + string(script), name, path.Clean(s.Volumes[model.DumpsVolume])}, args...)
+}
+
+func redisSocket(s model.Service) string {
+	return path.Join(s.Volumes[model.RedisVolume], "redis.sock")
+}
+
+// Dump returns the command that writes a service's dump, or nil.
+func Dump(s model.Service) []string {
+	switch s.Backup.Kind {
+	case model.BackupPostgres:
+		return command(s, "dump")
+	case model.BackupRedis:
+		return command(s, "dump", redisSocket(s))
+	}
+	return pipes.Strict(s.Backup.Dump)
+}
+
+// Load returns the command that loads the dump of a snapshot into a new server of a revision, or nil.
+func Load(rev model.Revision, snapshot model.Snapshot) []string {
+	s, otherVersion := rev.Service, ""
+	if snapshot.Version != rev.Version { // That version may have had a dump command of its own.
+		otherVersion = snapshot.Version
+	}
+	switch s.Backup.Kind {
+	case model.BackupPostgres:
+		return command(s, "load", otherVersion, strconv.Itoa(jobs(s)))
+	case model.BackupRedis:
+		return command(s, "load", redisSocket(s), otherVersion)
+	}
+	return pipes.Strict(s.Backup.Load)
+}
+
+// jobs returns how many connections load a dump at once. Each may take 64 MB of the server's memory for an index.
+func jobs(s model.Service) int {
+	const most, memoryForEach = 4, 256 << 20
+	n := min(runtime.NumCPU(), most)
+	if limit := s.AllLimits().Memory.Bytes(); limit > 0 {
+		n = min(n, max(1, int(limit/memoryForEach)))
+	}
+	return n
+}
+
+// Checks returns the commands that verify restored data: that of the service's kind, and then the service's own.
+func Checks(s model.Service, snapshot model.Snapshot) (commands [][]string) {
+	switch {
+	case s.Backup.Kind == model.BackupPostgres:
+		commands = append(commands, command(s, "check", strconv.FormatBool(snapshot.Dump)))
+	case s.Backup.Kind == model.BackupRedis:
+		commands = append(commands, command(s, "check", redisSocket(s)))
+	}
+	if len(s.Backup.Check) > 0 {
+		commands = append(commands, pipes.Strict(s.Backup.Check))
+	}
+	return commands
+}
+
+// HasPasswords reports whether a service's data holds its passwords, so that a restore would bring back old ones.
+func HasPasswords(s model.Service) bool { return s.Backup.Kind == model.BackupPostgres }
+
+// ListPasswords returns a command that prints the hashes of a running server's passwords. HasPasswords must be true for s.
+func ListPasswords(s model.Service) []string { return command(s, "list") }
+
+// Source says where the passwords of a restored server come from.
+type Source string
+
+// These are the sources of passwords.
+const (
+	FromServer   Source = "server"   // the server that the restore replaces
+	FromSnapshot Source = "snapshot" // the newest dump, because no server could be asked
+	FromSecret   Source = "secret"   // only the environment's secret, because the data is another environment's
+)
+
+// SetPasswords returns a command that sets the passwords of a restored server. It reads the source's list from its standard
+// input, which is empty if the restored snapshot is the newest. It prints warnings on its standard output.
+func SetPasswords(s model.Service, from Source, snapshot model.Snapshot) []string {
+	return command(s, "passwords", string(from), strconv.FormatBool(snapshot.Dump))
+}

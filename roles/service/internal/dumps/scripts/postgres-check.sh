@@ -1,0 +1,15 @@
+# This script compares a restored server's databases and tables with the lists of its dump. $2 is false if the snapshot holds the server's files.
+await_server
+if [ "$2" = false ] || ! has_contents; then
+	sql -c "SELECT 'the snapshot has no list of tables; the database ' || current_database() || ' has ' || count(*) FROM ($tables) found"
+	exit
+fi
+while IFS= read -r line; do
+	file=${line%% *} name=${line#* }
+	found=$(in_database "$name" sql -c "$tables" </dev/null) || fail "the database $name is missing"
+	recorded=$(cat "$dir/$file.tables")
+	# Each restored table is listed twice, so a line that occurs once is a missing table.
+	missing=$(printf '%s\n' "$recorded" "$found" "$found" | LC_ALL=C sort | LC_ALL=C uniq -u | head -n 10 | tr '\n' ' ')
+	[ -z "${missing% }" ] || fail "the database $name lacks these tables: $missing"
+	printf 'the database %s has all its tables: %s\n' "$name" "$(grep -c . "$dir/$file.tables" || :)"
+done <"$dir/contents"

@@ -1,0 +1,2 @@
+# This script prints the passwords of the running server.
+list_passwords
