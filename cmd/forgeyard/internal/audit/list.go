@@ -140,5 +140,30 @@ func (l *Log) serve(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), listTimeout)
 	defer cancel()
-	access.WriteJSON(w, http.StatusOK, l.List(ctx, q))
+	list := l.List(ctx, q)
+	for i, e := range list.Entries {
+		list.Entries[i].Detail = detailFor(access.CallerOf(ctx), e)
+	}
+	access.WriteJSON(w, http.StatusOK, list)
+}
+
+// detailFor returns the detail of an entry as a caller may see it. A detail about an environment may have a command line with a password,
+// so it needs the permission that shows the environment's commands.
+func detailFor(caller access.Caller, e model.AuditEntry) string {
+	environment, ok := environmentOf(e.Target)
+	if !ok || e.Detail == "" || caller.MayOn(access.EnvRead, environment) {
+		return e.Detail
+	}
+	return fmt.Sprintf("hidden without the permission %s:%s", access.EnvRead, environment)
+}
+
+// environmentOf returns the environment that an entry's target names. The target of a request that was refused early is its path.
+func environmentOf(target string) (string, bool) {
+	for _, prefix := range []string{"environment/", "/v1/environments/"} {
+		if rest, ok := strings.CutPrefix(target, prefix); ok {
+			parts := strings.SplitN(rest, "/", 3)
+			return strings.Join(parts[:min(len(parts), 2)], "/"), true
+		}
+	}
+	return "", false
 }

@@ -1,4 +1,4 @@
-// This file tests that the filters of the audit log find the same records, whichever index they use.
+// This file tests that the filters of the audit log find the same records, whichever index they use, and who sees their details.
 
 package audit
 
@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
@@ -40,5 +41,15 @@ func TestAuditLogFiltersMatchSubstringsAcrossPages(t *testing.T) {
 		}
 		require.NotEmpty(t, got)
 		require.Equal(t, slices.DeleteFunc(slices.Clone(all), func(e model.AuditEntry) bool { return !q.matches(e) }), got, "%+v", q)
+	}
+}
+
+func TestDetailAboutAnEnvironmentNeedsThePermissionToReadIt(t *testing.T) {
+	developer := access.NewCaller(access.ByServiceToken, "alice", "", access.ClusterRead, access.EnvRead+":shop", access.EnvRead+":blog/staging")
+	for target, shown := range map[string]bool{
+		"environment/shop/production": true, "environment/blog/staging": true, "/v1/environments/blog/staging/exec": true, "host/web1": true,
+		"environment/blog/production": false, "environment/shop2/production": false, "/v1/environments/blog/production/exec": false,
+	} {
+		require.Equal(t, shown, detailFor(developer, model.AuditEntry{Target: target, Detail: "psql secret"}) == "psql secret", target)
 	}
 }
