@@ -46,6 +46,10 @@ type Release struct {
 	Channels  []string  `json:"channels"`         // the channels whose current release this is
 	Commit    *Commit   `json:"commit,omitempty"` // set for a release that "forgeyard ship" created
 	Image     *Image    `json:"image,omitempty"`  // set for a release that "forgeyard ship" created; left out in lists
+	// Title is the subject of the commit that the release was shipped or built from, if that is known.
+	Title string `json:"title,omitempty"`
+	// ImageName is the name and tag under which its image was shipped, if that is known.
+	ImageName string `json:"image_name,omitempty"`
 
 	Promotions []Promotion       `json:"promotions,omitempty"` // the latest promotion to each channel; left out in lists
 	Outcomes   []service.Outcome `json:"outcomes,omitempty"`   // the outcome in each environment of the project; left out in lists
@@ -183,6 +187,8 @@ type CreateRequest struct {
 	Artifacts []Selection `json:"artifacts,omitempty"` // the run's outputs to include; empty means all
 	Commit    *Commit     `json:"commit,omitempty"`    // needs feature version 7
 	Image     string      `json:"image,omitempty"`     // the folder of an OCI layout to verify and describe; needs feature version 7
+	// ImageName is the name and tag of the release's image, which is only shown to people. It needs feature version 11.
+	ImageName string `json:"image_name,omitempty"`
 }
 
 // Selection specifies which outputs of a run go into a release.

@@ -42,6 +42,15 @@ func (c *Commit) Check() error {
 	return nil
 }
 
+// CheckImageName returns ErrName unless name is empty, or could be the name of an image.
+func CheckImageName(name string) error {
+	const maxName = 512
+	if len(name) > maxName || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		return ErrName.Because("%.80q is not the name of an image", name).Hinted("write it like shop:1.4, or leave it out")
+	}
+	return nil
+}
+
 // Image describes the OCI layout of a release. A daemon has verified it against the stored bytes.
 type Image struct {
 	Folder string          `json:"folder"`

@@ -42,6 +42,14 @@ func (a api) store(ctx context.Context, in model.CreateRequest) (int, any, error
 	if err := in.Commit.Check(); err != nil {
 		return 0, nil, err
 	}
+	if err := model.CheckImageName(in.ImageName); err != nil {
+		return 0, nil, err
+	}
+	if in.ImageName != "" {
+		if err := cluster.RequireFeature(a.View().View, fsm.Feature11, "the name of a release's image"); err != nil {
+			return 0, nil, err
+		}
+	}
 	if in.Commit != nil || in.Image != "" {
 		if err := cluster.RequireFeature(a.View().View, fsm.Feature7, "the commit or the image of a release"); err != nil {
 			return 0, nil, err
@@ -94,8 +102,8 @@ func (a api) insertRelease(ctx context.Context, in model.CreateRequest, recent r
 		// Lock the run against deletion. Until the release is inserted, the run is the only reference that
 		// keeps its image layers from being garbage-collected.
 		query.Rows(b, &runs, pgx.RowTo[string], `SELECT id FROM forge.runs WHERE id = $1 FOR KEY SHARE`, in.Run)
-		b.Queue(insertReleaseSQL, in.Project, in.Version, files, in.Run, access.CallerOf(ctx).String(), in.Commit, image, recent.holdersOf(in.Files)).
-			QueryRow(func(row pgx.Row) error { return row.Scan(&held, &created) })
+		b.Queue(insertReleaseSQL, in.Project, in.Version, files, in.Run, access.CallerOf(ctx).String(), in.Commit, image, recent.holdersOf(in.Files),
+			in.ImageName).QueryRow(func(row pgx.Row) error { return row.Scan(&held, &created) })
 	})
 	switch {
 	case err != nil:
@@ -110,8 +118,8 @@ func (a api) insertRelease(ctx context.Context, in model.CreateRequest, recent r
 const insertReleaseSQL = `
 WITH holders AS MATERIALIZED (SELECT forge.hold_releases($8) AS held),
 inserted AS (
-  INSERT INTO forge.releases (project, version, files, run_id, created_by, commit, image)
-  SELECT $1, $2, $3, nullif($4, ''), $5, $6, $7 FROM holders WHERE held AND ($4 = '' OR EXISTS (SELECT FROM forge.runs WHERE id = $4))
+  INSERT INTO forge.releases (project, version, files, run_id, created_by, commit, image, image_name)
+  SELECT $1, $2, $3, nullif($4, ''), $5, $6, $7, nullif($9, '') FROM holders WHERE held AND ($4 = '' OR EXISTS (SELECT FROM forge.runs WHERE id = $4))
   ON CONFLICT DO NOTHING RETURNING 1)
 SELECT held, EXISTS (TABLE inserted) FROM holders`
 
@@ -171,13 +179,14 @@ func difference(stored, given []model.File) string {
 
 const releaseSQL = `
 SELECT r.ordinal, r.project, r.version, jsonb_array_length(r.files), (SELECT sum((f->>'size')::bigint) FROM jsonb_array_elements(r.files) f)::bigint,
-       coalesce(r.run_id, ''), r.created_by, r.created_at, r.commit,
+       coalesce(r.run_id, ''), r.created_by, r.created_at, r.commit, coalesce(r.image_name, ''),
+       coalesce(r.commit->>'title', (SELECT b.title FROM forge.builds b WHERE b.run_id = r.run_id LIMIT 1), ''),
        ARRAY(SELECT c.name FROM forge.channels c WHERE (c.project, c.version) = (r.project, r.version) ORDER BY c.name)
   FROM forge.releases r `
 
 func scanRelease(row pgx.CollectableRow) (n numbered[model.Release], err error) {
 	r := &n.item
-	err = row.Scan(&n.ordinal, &r.Project, &r.Version, &r.FileCount, &r.Size, &r.Run, &r.CreatedBy, &r.CreatedAt, &r.Commit, &r.Channels)
+	err = row.Scan(&n.ordinal, &r.Project, &r.Version, &r.FileCount, &r.Size, &r.Run, &r.CreatedBy, &r.CreatedAt, &r.Commit, &r.ImageName, &r.Title, &r.Channels)
 	return n, err
 }
 

@@ -69,6 +69,8 @@ type Shipment struct {
 	Pulled string
 	// ImageFolder is the folder in the release that holds the image's OCI layout, or "" if no image was read.
 	ImageFolder string
+	// ImageName is the name and tag of the image, or "" if it has none.
+	ImageName string
 	// Notes tell the user what was added to the service's file.
 	Notes []string
 	// Implied describes the image if it comes from the service file and not from --image. Otherwise it is nil.
@@ -217,7 +219,7 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 	if from.Generate {
 		s.markGenerated()
 	}
-	s.Implied = s.impliedImage(from, source)
+	s.Implied, s.ImageName = s.impliedImage(from, source), s.imageName(from, source)
 	_, err = read(service.Service.ValidateAlone)
 	return err
 }

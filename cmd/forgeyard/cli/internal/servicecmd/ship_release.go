@@ -164,6 +164,9 @@ func (s *shipper) create(ctx context.Context, shipment *releasefiles.Shipment) (
 		describeCommit(ctx, s.commit)
 		in.Commit, in.Image = s.commit, shipment.ImageFolder
 	}
+	if shipment.To.Plan.Checked { // Daemons of 0.10.0 refuse the field.
+		in.ImageName = shipment.ImageName
+	}
 	var size int64
 	for _, f := range in.Files {
 		size += f.Size
