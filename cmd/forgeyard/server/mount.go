@@ -78,6 +78,9 @@ func (s *Server) guard(route access.Route, web bool, next http.Handler) http.Han
 	}
 	known := s.authorize(route, next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if form, ok := route.Handler.(tokenForm); ok {
+			r = withBearer(r, form.Token(w, r))
+		}
 		caller, err := s.limitedCallerOf(w, r, route, web)
 		if err != nil {
 			s.deny(w, r, route, err)
@@ -97,6 +100,19 @@ func (s *Server) authorize(route access.Route, next http.Handler) http.Handler {
 		}
 		handler.ServeHTTP(w, r)
 	})
+}
+
+// tokenForm is implemented by a handler whose callers type their token into a form. The server treats
+// that token like one in the Authorization header, so the same checks and limits apply.
+type tokenForm interface {
+	Token(w http.ResponseWriter, r *http.Request) string
+}
+
+// withBearer returns a copy of r whose only bearer token is text. Even an empty one keeps the connection's certificate from counting.
+func withBearer(r *http.Request, text string) *http.Request {
+	r = r.Clone(r.Context())
+	r.Header.Set("Authorization", "Bearer "+text)
+	return r
 }
 
 // refuser is implemented by handlers that serve browsers. Its method renders the error for a refused request as a web page.

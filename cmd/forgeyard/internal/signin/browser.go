@@ -61,10 +61,10 @@ func (s *Sessions) Routes() []access.Route {
 			Summary: "Make a sign-in link for the console", Request: access.JSONOf[model.ConsoleLinkRequest](), Response: access.JSONOf[model.ConsoleLink](),
 		},
 	}
-	return append(s.routes(), page(signInPath, s.signIn), page(startPath, s.start), page(callbackPath, s.callback), links)
+	return append(s.routes(), page(signInPath, s.signIn), page(startPath, s.start), page(callbackPath, s.callback), links, s.formRoute())
 }
 
-// signIn exchanges a sign-in link for a session. Without a link, it shows how to get one.
+// signIn exchanges a sign-in link for a session. Without a link, it shows the form for a token.
 func (s *Sessions) signIn(w http.ResponseWriter, r *http.Request) {
 	link := r.URL.Query().Get("token")
 	if link == "" {

@@ -1,4 +1,4 @@
-// Package signin signs users in, by a link or at an OpenID Connect provider. It keeps their sessions and revokes them.
+// Package signin signs users in: with a token, by a link, or at an OpenID Connect provider. It keeps their sessions and revokes them.
 //
 // Sessions, and the links and codes that lead to one, are JWTs that a node signs with its own key and that carry its certificate. Any daemon can check
 // one against the cluster's CA, so a sign-in needs no shared secret, no quorum and no PostgreSQL. Raft holds only revocations.
@@ -51,7 +51,7 @@ const (
 
 var errSession = &access.Fault{
 	Status: http.StatusUnauthorized, Code: "FY-AUTH-030", Message: "the sign-in link or session is not valid any more",
-	Hint: "sign in again, or get a new link: forgeyard console",
+	Hint: "sign in again with your token, or get a new link: forgeyard console",
 }
 
 type claims struct {
@@ -73,7 +73,7 @@ type Config struct {
 	Identity *pki.Identity // Identity signs sessions. If it is nil, they are valid only in this process.
 	Now      func() time.Time
 
-	OIDC      config.OIDC            // If OIDC is zero, users can sign in only by link.
+	OIDC      config.OIDC            // If OIDC is zero, users can sign in only with a token or by link.
 	Committer *credentials.Committer // revokes sessions
 	PublicURL string
 	// TrustsKey reports whether a token-signing key is still trusted. Sessions signed with an untrusted
@@ -164,6 +164,17 @@ func (s *Sessions) begin(subject string) claims {
 	}
 }
 
+// beginFor returns the claims for a new session of a request's caller. The session ends with the caller's credential.
+func (s *Sessions) beginFor(r *http.Request, readOnly bool) (claims, error) {
+	caller := access.CallerOf(r.Context())
+	c := s.begin(caller.String())
+	err := s.inherit(&c, r, caller)
+	c.ReadOnly = readOnly
+	// Also remove the write permissions from the list, because a daemon before 0.4.0 ignores ReadOnly.
+	c.Permissions = slices.DeleteFunc(c.Permissions, func(p access.Permission) bool { return p.Check(nil) != nil || readOnly && !reads(p) })
+	return c, err
+}
+
 // permissions returns the permissions stored in a session, plus those that this daemon's configuration grants to the user's groups.
 func (s *Sessions) permissions(c claims) []access.Permission {
 	all := append([]access.Permission{}, c.Permissions...)
@@ -207,18 +218,15 @@ func (s *Sessions) routes() []access.Route {
 func (s *Sessions) serveLink(w http.ResponseWriter, r *http.Request) {
 	var req model.ConsoleLinkRequest
 	caller := access.CallerOf(r.Context())
-	c := s.begin(caller.String())
 	if err := access.ReadJSON(w, r, &req); err != nil {
 		access.WriteError(w, err)
 		return
 	}
-	if err := s.inherit(&c, r, caller); err != nil {
+	c, err := s.beginFor(r, req.ReadOnly)
+	if err != nil {
 		access.WriteError(w, err)
 		return
 	}
-	c.ReadOnly = req.ReadOnly
-	// Also remove the write permissions from the list, because a daemon before 0.4.0 ignores ReadOnly.
-	c.Permissions = slices.DeleteFunc(c.Permissions, func(p access.Permission) bool { return p.Check(nil) != nil || req.ReadOnly && !reads(p) })
 	link := model.ConsoleLink{
 		APIVersion: apiVersion, Kind: "ConsoleLink", Expires: s.cfg.Now().Add(linkLife).UTC(), SessionEnds: c.Until.UTC(), Permissions: s.permissions(c),
 	}

@@ -3,5 +3,7 @@
 {
   const link = document.getElementById("signin");
   if (link) link.href += encodeURIComponent(location.hash);
+  const next = document.querySelector("#token [name=next]");
+  if (next?.value) next.value += location.hash;
   document.getElementById("code")?.select();
 }
