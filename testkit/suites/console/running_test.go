@@ -29,6 +29,7 @@ func TestConsoleShowsARunningService(t *testing.T) {
 		m.cli(m.api, "release", "create", "shop", version, "--file", m.file("service.yaml", service))
 	}
 	setSecret := func(value string) {
+		b.open(page + "?tab=variables")
 		b.follow("#secrets p a")
 		b.eval(fmt.Sprintf(`document.querySelector("#set-secret [name=value]").value = %q`, value))
 		b.submit("#set-secret [name=name]", "API_KEY")
@@ -39,7 +40,6 @@ func TestConsoleShowsARunningService(t *testing.T) {
 	settings := fmt.Sprintf("name: shop/staging\nhosts: env=test\nlisten: %s\nrollout: {watch: 5m}\nenv: {GREETING: %q, REGION: north}", m.port, markup)
 	m.cli(m.api, "env", "set", m.file("env.yaml", []byte(settings)))
 	m.cli(m.api, "env", "set", m.file("env.yaml", []byte("name: shop/production\nhosts: env=test")))
-	b.open(page)
 	setSecret("the-first-value")
 	release("1", "seq -f 'order %g' 400; echo key=$API_KEY; exec "+exe+" service", "secrets: [API_KEY]\ntasks: {report: {run: sleep 600}}")
 	m.cli(m.api, "env", "deploy", "shop/staging", "1", "--wait")
@@ -49,7 +49,7 @@ func TestConsoleShowsARunningService(t *testing.T) {
 	}
 
 	t.Log("a new secret leads to a restart")
-	b.open(page)
+	b.open(page + "?tab=variables")
 	b.await("#variables", markup)
 	b.await("#secrets", "API_KEY")
 	b.noMarkup()
@@ -64,6 +64,7 @@ func TestConsoleShowsARunningService(t *testing.T) {
 	b.until(`!document.getElementById("newer-secrets")`)
 
 	t.Log("a task can be cancelled")
+	b.follow("#tab-tasks")
 	b.act("run-task", "report")
 	b.act("cancel-task", "Cancel the task report")
 	b.await("#commands", "cancelled by")
@@ -76,6 +77,7 @@ func TestConsoleShowsARunningService(t *testing.T) {
 	b.picture("running-maintenance")
 	b.act("end-maintenance", "End site maintenance of shop/staging?")
 	m.serves("1")
+	b.open(page + "?tab=variables")
 	b.click(`#variable-GREETING button`)
 	b.await("form.card", "GREETING is")
 	require.Equal(t, markup, b.eval(`document.querySelector("[name=value]").value`))
@@ -85,7 +87,8 @@ func TestConsoleShowsARunningService(t *testing.T) {
 	t.Log("a deployment that crashes says why on its own page")
 	release("2", fmt.Sprintf("%s service & until [ -e %s ]; do sleep 0.1; done; echo out of coupons; exit 7", exe, crash), "")
 	m.cli(m.api, "env", "deploy", "shop/staging", "2", "--wait")
-	b.open(page)
+	b.open(page + "?tab=history")
+	b.inspect("running-history")
 	b.follow("#history a")
 	require.NoError(t, os.WriteFile(crash, nil, 0o600))
 	b.await("#undone", "exit status 7")
@@ -97,7 +100,7 @@ func TestConsoleShowsARunningService(t *testing.T) {
 	require.Regexp(t, `last hour +\d+ requests, \d+ errors`, m.cli(m.api, "env", "status", "shop/staging"))
 	b.open(m.home + "environments/shop/production")
 	require.Equal(t, "1", b.eval(`document.querySelector("[name=version]").value`))
-	require.Equal(t, "2 (rolled back in shop/staging)", b.eval(`document.getElementById("version-2").text`))
+	require.Regexp(t, `^2 \(rolled back in shop/staging\) · \d{4}-`, b.eval(`document.getElementById("version-2").text`))
 
 	t.Log("the log of all hosts opens at its end, and can be searched")
 	b.open(page)

@@ -42,8 +42,8 @@ func script(name, text string, needs ...string) runner.JobSpec {
 
 func (m *team) releaseByHand(b *browser) {
 	environment := m.home + "environments/shop/production"
-	b.open(environment)
-	b.follow(`#work a[href*="/log?host="]`)
+	b.open(environment + "?tab=hosts")
+	b.follow(`#hosts a[href*="/log?host="]`)
 	b.await("#log", "listening "+markup)
 	b.noMarkup()
 	b.open(environment)
@@ -53,6 +53,7 @@ func (m *team) releaseByHand(b *browser) {
 	b.inspect("confirm-rollback")
 	b.confirm()
 	b.await("#live", "main.1-")
+	b.await("#summary", "Open the shop")
 	b.await("#rollout .title", "live")
 	m.serves("main.1-")
 

@@ -17,7 +17,10 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-const consolePage = "/console/environments/" + production
+const (
+	consolePage   = "/console/environments/" + production
+	variablesPage = consolePage + "?tab=variables"
+)
 
 // consoleForm is a confirmation page of the console.
 type consoleForm struct {
@@ -103,7 +106,8 @@ func TestConsoleChangesVariables(t *testing.T) {
 		w.haveVariable("API_KEY", key)
 		w.haveVariable("TEXT", awkward)
 		w.awaitPage("It has changed API_KEY")
-		require.NotContains(t, w.browse(consolePage, nil)+w.press("set-variable", "name", "API_KEY").page+w.browse("/console/audit", nil), key)
+		require.NotContains(t, w.browse(consolePage, nil)+w.browse(variablesPage, nil), key)
+		require.NotContains(t, w.press("set-variable", "name", "API_KEY").page+w.browse("/console/audit", nil), key)
 
 		t.Log("neither an old tab nor a new variable overwrites a value that the user has not seen")
 		stale := w.press("set-variable", "name", "MODE")
@@ -119,7 +123,7 @@ func TestConsoleChangesVariables(t *testing.T) {
 		w.haveVariable("MODE", "second")
 		w.press("unset-variable", "name", "TEXT").confirm("end-watch", "on")
 		w.awaitPage("It has changed TEXT")
-		require.NotContains(t, w.browse(consolePage, nil), "variable-TEXT")
+		require.NotContains(t, w.browse(variablesPage, nil), "variable-TEXT")
 
 		t.Log("an absent host is left out only on request")
 		w.Net.Isolate(w.Hosts[0].Address())
@@ -128,7 +132,7 @@ func TestConsoleChangesVariables(t *testing.T) {
 		require.Contains(t, form.page, `name="leave-out" required`)
 		form.confirm("name", "MODE", "value", "third", "end-watch", "on", "leave-out", "on")
 		w.awaitPage("It has changed MODE")
-		require.Contains(t, w.browse(consolePage, nil), `id="variable-MODE"><span class="badge warn">pending`)
+		require.Contains(t, w.browse(variablesPage, nil), `id="variable-MODE"><span class="badge warn">pending`)
 	})
 }
 

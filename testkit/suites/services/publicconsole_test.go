@@ -82,11 +82,12 @@ func (b tab) look(page string) {
 	}
 }
 
-func TestBrowserUserCanEndMaintenanceFromAChatLink(t *testing.T) {
+// newNamedWithChat starts a fleet of one server with a public console. The channel gets the link of each chat message that contains text.
+func newNamedWithChat(t *testing.T, text string) (named, chan string) {
 	links := make(chan string, 16)
 	chat := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body) // A read error is ignored, because a truncated body then simply contains no link.
-		if link := regexp.MustCompile(`database upgrade.*(https://[^"\\]+)`).FindSubmatch(body); link != nil {
+		if link := regexp.MustCompile(text + `.*(https://[^"\\]+)`).FindSubmatch(body); link != nil {
 			links <- string(link[1])
 		}
 	}))
@@ -95,7 +96,11 @@ func TestBrowserUserCanEndMaintenanceFromAChatLink(t *testing.T) {
 	a.with(func() { a.options.Nodes, a.options.Hosts = 1, 1 })
 	a.options.Console = fmt.Sprintf("(name: %q)", publicConsole)
 	a.options.Receivers = []string{fmt.Sprintf(`Slack(name: "team", url: %q)`, chat.URL)}
-	m := newNamedWith(t, a)
+	return newNamedWith(t, a), links
+}
+
+func TestBrowserUserCanEndMaintenanceFromAChatLink(t *testing.T) {
+	m, links := newNamedWithChat(t, "database upgrade")
 	m.setDomains(production, "shop.test")
 	m.rollout("deploy", m.release("", "health: {http: /up, steady: 0s}"), "--wait")
 	m.awaitReady(publicConsole, "shop.test")
@@ -133,13 +138,16 @@ func TestBrowserUserCanEndMaintenanceFromAChatLink(t *testing.T) {
 	require.Equal(t, http.StatusOK, site())
 
 	t.Log("and sets a variable")
+	b.open("https://" + publicConsole + variablesPage)
 	b.click(`form[action$="/set-variable"] button`)
 	b.when("form.card", `e.elements.name.value = "PRICE", e.elements.value.value = "$5\nor less"`)
 	b.look("set-variable")
 	b.click("button[name=confirmed]")
+	b.shows("#rollout", "It has changed PRICE")
+	b.click("#tab-variables")
 	b.shows("#variable-PRICE .badge", "live")
 	require.Contains(t, m.run("env", "var", "list", production), `"$5\nor less"`)
-	b.look("environment")
+	b.look("variables")
 
 	t.Log("a phone's first screen has the environments")
 	b.open("https://" + publicConsole)

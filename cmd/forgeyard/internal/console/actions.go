@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/signin"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 var errCSRF = &access.Fault{
@@ -43,7 +44,8 @@ type question struct {
 	Next    string   // the page to show after the action is confirmed; if empty, the previous page
 	List    []string // List describes what will change.
 	Changes *changes
-	Reason  bool // Reason is set if the user may enter a reason.
+	Undo    *service.UndoPlan // Undo is set if a rollback leaves a migration in the data.
+	Reason  bool              // Reason is set if the user may enter a reason.
 
 	Variable *variableInput // Variable is set if the form has an input for an environment variable.
 	Choices  []choice

@@ -48,7 +48,7 @@ type Config struct {
 	Go       func(func())  // runs background work that the daemon waits for
 	Now      func() time.Time
 
-	OIDC      config.OIDC            // If OIDC is zero, users can sign in only by link.
+	OIDC      config.OIDC            // If OIDC is zero, users can sign in only with a token or by link.
 	Committer *credentials.Committer // revokes sessions
 	PublicURL string
 	// TrustsKey reports whether a token-signing key, and thus its sessions, is still trusted. If it is nil, all keys

@@ -5,6 +5,7 @@ package console
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"strings"
 
@@ -70,19 +71,86 @@ func hostState(h model.HostStatus) string {
 	return "healthy"
 }
 
+// environmentTab is a part of an environment's page. Its value is that of the URL's parameter "tab".
+type environmentTab string
+
+const (
+	overviewTab  environmentTab = "overview"
+	historyTab   environmentTab = "history"
+	variablesTab environmentTab = "variables"
+	tasksTab     environmentTab = "tasks"
+	hostsTab     environmentTab = "hosts"
+)
+
+// tab returns the tab that the URL selects. The links of notifications name a command or a rollout, and no tab.
+func (v *visit) tab() environmentTab {
+	switch tab := environmentTab(v.query("tab")); {
+	case slices.Contains(environmentPage{}.Tabs(), tab):
+		return tab
+	case v.query("command") != "" || v.query("task") != "":
+		return tasksTab
+	case v.query("after") != "":
+		return historyTab
+	}
+	return overviewTab
+}
+
+func tabPath(environment string, tab environmentTab) string {
+	return pagePath("environments", environment) + "?tab=" + string(tab)
+}
+
+// environmentPage holds an environment, and the data of one tab.
 type environmentPage struct {
 	model.Environment
-	Rollout     *model.Rollout // the rollout that the URL selects, or else the latest one
+	Tab      environmentTab
+	Versions map[string]string // the descriptions of the versions that the tab shows
+
+	Stores      []model.Environment // those that hold its data: itself, and the environments that it uses
+	Rollout     *model.Rollout      // the rollout that the URL selects, or else the latest one
 	Steps       []model.Step
 	Rows        []hostRow
-	History     model.RolloutList
 	Rollback    *model.Rollout // Rollback is the rollout that undid Rollout.
 	Choices     []versionChoice
 	Preselected string // Preselected is empty if the visitor must choose a version.
 	Chart       *trafficChart
-	SecretRows  []secretRow
+
+	History    model.RolloutList
+	SecretRows []secretRow
 	commandsPart
 	variablesPart
+}
+
+// Tabs returns all tabs, in order.
+func (environmentPage) Tabs() []environmentTab {
+	return []environmentTab{overviewTab, historyTab, variablesTab, tasksTab, hostsTab}
+}
+
+// Site returns the URL of the environment's first domain that is no wildcard, or "".
+func (p environmentPage) Site() string {
+	for _, name := range p.Settings.Domains {
+		switch {
+		case strings.HasPrefix(name, "*"):
+		case p.Settings.TLS == model.TLSNone:
+			return "http://" + name
+		default:
+			return "https://" + name
+		}
+	}
+	return ""
+}
+
+// WentWell reports whether the shown rollout is live and has not failed since, so that its steps can be folded.
+func (p environmentPage) WentWell() bool {
+	return p.Rollout.State == model.Live && !p.Rollout.Undone && p.Rollout.WatchFailure == ""
+}
+
+// MismatchAdvice says why restored data may not fit the version, followed by the ways out.
+func (p environmentPage) MismatchAdvice() []string {
+	if p.Mismatch == nil {
+		return nil
+	}
+	problem, ways := p.Mismatch.Explain(p.Name)
+	return append([]string{problem}, ways...)
 }
 
 // StateOf returns a rollout's state for display. It differs from the stored state, which stays "live" even after a later rollout has replaced this one.
@@ -115,37 +183,77 @@ type hostRow struct {
 func (v *visit) environment() any {
 	api := v.console.api
 	v.title = v.request.PathValue("project") + "/" + v.request.PathValue("name")
-	page := environmentPage{Environment: readWith(v, api.Environment, v.title)}
+	page := environmentPage{Environment: readWith(v, api.Environment, v.title), Tab: v.tab(), Versions: map[string]string{}}
 	if page.Name == "" {
 		return page
 	}
-	page.History = read(v, func(ctx context.Context) (model.RolloutList, error) { return api.Rollouts(ctx, page.Name, v.page()) })
-	if access.CallerOf(v.request.Context()).MayOn(access.EnvDeploy, page.Name) {
-		page.Choices, page.Preselected = v.versionChoices(page.Settings.Project())
-	}
-	newest := page.History
-	if v.page().After != "" && page.LastHour != nil {
-		newest = read(v, func(ctx context.Context) (model.RolloutList, error) {
-			return api.Rollouts(ctx, page.Name, client.Page{Limit: 30})
-		})
-	}
-	page.Chart = newTrafficChart(page.LastHour, newest.Rollouts)
-	page.SecretRows = secretRows(page.Environment, readAllowed(v, with(api.Secrets, secret.Scope{Environment: page.Name})).Secrets)
-	if id := cmp.Or(v.query("rollout"), cmp.Or(page.Latest, page.Live, &model.Rollout{}).ID); id != "" {
-		if r := readWith(v, api.Rollout, id); r.Environment == page.Name {
-			page.Rollout = &r
-			if r.Action != model.Rollback && r.Action != model.Stop { // Rollbacks and stops have no steps.
-				page.Steps = model.Steps()[1:]
-			}
-			page.Rows = hostRows(r, page.Steps)
-			if r.UndoneBy != "" {
-				page.Rollback = new(readWith(v, api.Rollout, r.UndoneBy))
-			}
-			page.markUndone(r)
+	switch page.Tab {
+	case overviewTab:
+		page.loadOverview(v)
+	case historyTab:
+		page.History = v.rollouts(page.Name, v.page())
+		for _, r := range page.History.Rollouts {
+			page.describe(v, r.Version)
 		}
+	case variablesTab:
+		page.SecretRows = secretRows(page.Environment, readAllowed(v, with(api.Secrets, secret.Scope{Environment: page.Name})).Secrets)
+		page.variablesPart = v.variables(page.Environment)
+	case tasksTab:
+		page.commandsPart = v.commands(page.Name)
 	}
-	page.commandsPart, page.variablesPart = v.commands(page.Name), v.variables(page.Environment)
 	return page
+}
+
+func (v *visit) rollouts(environment string, page client.Page) model.RolloutList {
+	return read(v, func(ctx context.Context) (model.RolloutList, error) {
+		return v.console.api.Rollouts(ctx, environment, page)
+	})
+}
+
+func (p *environmentPage) describe(v *visit, version string) {
+	if _, known := p.Versions[version]; !known {
+		p.Versions[version] = v.describeVersion(p.Name, version)
+	}
+}
+
+func (p *environmentPage) loadOverview(v *visit) {
+	api := v.console.api
+	if p.Live != nil {
+		p.describe(v, p.Live.Version)
+	}
+	if access.CallerOf(v.request.Context()).MayOn(access.EnvDeploy, p.Name) {
+		p.Choices, p.Preselected = v.versionChoices(p.Settings.Project())
+	}
+	p.Stores = []model.Environment{p.Environment}
+	for _, name := range slices.Compact(slices.Sorted(maps.Values(p.Settings.Uses))) {
+		p.Stores = append(p.Stores, readAllowed(v, with(api.Environment, name)))
+	}
+	p.Stores = slices.DeleteFunc(p.Stores, func(e model.Environment) bool {
+		return e.Data == nil || e.Data.Backup == nil && len(e.Data.Volumes) == 0
+	})
+	if p.LastHour != nil {
+		p.Chart = newTrafficChart(p.LastHour, v.rollouts(p.Name, client.Page{Limit: 30}).Rollouts)
+	}
+	if id := cmp.Or(v.query("rollout"), cmp.Or(p.Latest, p.Live, &model.Rollout{}).ID); id != "" {
+		p.loadRollout(v, id)
+	}
+}
+
+func (p *environmentPage) loadRollout(v *visit, id string) {
+	r := readWith(v, v.console.api.Rollout, id)
+	if r.Environment != p.Name {
+		return
+	}
+	p.Rollout = &r
+	p.describe(v, r.Version)
+	if r.Action != model.Rollback && r.Action != model.Stop { // Rollbacks and stops have no steps.
+		p.Steps = model.Steps()[1:]
+	}
+	p.Rows = hostRows(r, p.Steps)
+	if r.UndoneBy != "" {
+		p.Rollback = new(readWith(v, v.console.api.Rollout, r.UndoneBy))
+	}
+	p.markUndone(r)
 }
 
 // markUndone adds a failed step to the rows of a rollout that went live but later failed or was rolled back, so that it does not look like a success.
@@ -167,18 +275,15 @@ func (p *environmentPage) markUndone(r model.Rollout) {
 }
 
 // versionChoice is a release that can be deployed.
-type versionChoice struct{ Version, Trouble string }
+type versionChoice struct{ Version, Description, Trouble string }
 
 // judgedReleases is how many of the newest releases are checked for failed rollouts when the console preselects a version.
 const judgedReleases = 5
 
 // versionChoices lists a project's recent releases for the user to choose from. It preselects the newest one that has not failed in any environment.
 func (v *visit) versionChoices(project string) (choices []versionChoice, preselected string) {
-	releases := readAllowed(v, func(ctx context.Context) (release.ReleaseList, error) {
-		return v.console.api.Releases(ctx, project, client.Page{Limit: 30})
-	}).Releases
-	for i, r := range releases {
-		choice := versionChoice{Version: r.Version}
+	for i, r := range v.recentReleases(project) {
+		choice := versionChoice{Version: r.Version, Description: describeRelease(r)}
 		if preselected == "" && i < judgedReleases {
 			if failures, known := v.failuresOf(project, r.Version); len(failures) > 0 {
 				choice.Trouble = outcomeText(failures[0].Fate) + " in " + failures[0].Environment

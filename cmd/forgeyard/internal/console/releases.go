@@ -93,6 +93,7 @@ func (v *visit) followers(project, channel string) []service.Environment {
 // changes is the difference between two releases of a project.
 type changes struct {
 	Project, From, To string // From is "" for the first release
+	Old, New          string // the descriptions of From and To
 	Run               string
 	Build             *source.Build
 	Commits           source.Changes
@@ -117,6 +118,7 @@ func (v *visit) changes(project, from, to string) *changes {
 		return nil
 	}
 	c := &changes{Project: project, From: from, To: to, Run: next.Run, Build: v.buildOf(next.Run), NoCommits: "There is no earlier release to compare with."}
+	c.New = describeRelease(next)
 	if from == "" {
 		c.compare(nil, next.Files)
 		return c
@@ -127,6 +129,7 @@ func (v *visit) changes(project, from, to string) *changes {
 		c.NoCommits = c.NoFiles
 		return c
 	}
+	c.Old = describeRelease(prior)
 	c.compare(prior.Files, next.Files)
 	if earlier := v.buildOf(prior.Run); earlier == nil || c.Build == nil {
 		c.NoCommits = "Commits are known only between releases of builds that are still stored, with the permission " + string(access.BuildRead) + "."

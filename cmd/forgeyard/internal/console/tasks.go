@@ -35,7 +35,7 @@ func (v *visit) commands(environment string) (part commandsPart) {
 
 func runTask(v *visit, q *question, confirmed bool) *access.Problem {
 	name, task := q.Fields.Get("environment"), q.Fields.Get("task")
-	q.Back, q.Title = pagePath("environments", name), fmt.Sprintf("Run the task %s of the environment %s now?", task, name)
+	q.Back, q.Title = tabPath(name, tasksTab), fmt.Sprintf("Run the task %s of the environment %s now?", task, name)
 	q.Lines = []string{"It runs once, on one host, with the live version. Its schedule stays as it is."}
 	if task == model.BackupTask {
 		q.Title = fmt.Sprintf("Back up the environment %s now?", name)
@@ -56,7 +56,7 @@ func runTask(v *visit, q *question, confirmed bool) *access.Problem {
 // since finished, so that the user cannot cancel a later execution by mistake.
 func cancelTask(v *visit, q *question, confirmed bool) *access.Problem {
 	name, task := q.Fields.Get("environment"), q.Fields.Get("task")
-	q.Back, q.Title = pagePath("environments", name), fmt.Sprintf("Cancel the task %s of the environment %s?", task, name)
+	q.Back, q.Title = tabPath(name, tasksTab), fmt.Sprintf("Cancel the task %s of the environment %s?", task, name)
 	e, err := v.console.api.Environment(v.request.Context(), name)
 	if err != nil {
 		return problemOf(err)

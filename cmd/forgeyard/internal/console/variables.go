@@ -90,7 +90,7 @@ func changeVariable(remove bool) action {
 	return func(v *visit, q *question, confirmed bool) *access.Problem {
 		f := readVariableForm(q, remove)
 		ctx, name := v.request.Context(), q.Fields.Get("environment")
-		q.Back, q.Once = pagePath("environments", name), true
+		q.Back, q.Once = tabPath(name, variablesTab), true
 		list, err := v.console.api.Variables(ctx, name)
 		if err == nil {
 			f.environment, err = v.console.api.Environment(ctx, name)
@@ -217,7 +217,7 @@ func (f variableForm) report(change model.VariableChange) {
 	f.Warning = change.Warnings
 	switch change.Outcome {
 	case model.VariablesRollingOut:
-		f.Next = f.Back + "?rollout=" + change.Rollout.ID
+		f.Next = pagePath("environments", f.environment.Name) + "?rollout=" + change.Rollout.ID + "#rollout"
 		if len(f.Warning) > 0 {
 			f.Result = "The restart is requested. The change is stored only if it goes live."
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/signin"
 	"github.com/forgeyard/forgeyard/roles/client"
+	release "github.com/forgeyard/forgeyard/roles/release/model"
 )
 
 // templates are parsed when the first page is asked for, so that a daemon's start does not pay for them.
@@ -30,10 +31,12 @@ type visit struct {
 	problems []access.Problem // problems holds the failed reads. The page shows them with the data that it did get.
 	title    string           // title overrides the section's title.
 	still    bool             // the page must not refresh itself
+
+	recent map[string][]release.Release // the result of recentReleases, by project
 }
 
 func (c *Console) visit(r *http.Request) *visit {
-	v := &visit{console: c, request: r}
+	v := &visit{console: c, request: r, recent: map[string][]release.Release{}}
 	v.status = read(v, c.api.ClusterStatus)
 	c.lag.add(v.status)
 	return v

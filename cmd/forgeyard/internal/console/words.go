@@ -26,6 +26,7 @@ func functions() template.FuncMap {
 		"assetVersion": assetVersion, "duration": duration, "size": units.Bytes, "count": count, "page": pagePath,
 		"canEndMaintenance": canEndMaintenance, "keptRule": keptRule, "buildName": buildName, "attemptState": attemptState,
 		"environmentState": environmentState, "outcomeText": outcomeText, "hostState": hostState, "plain": joblog.Plain, "commit": source.ShortCommit,
+		"releaseTitle": releaseTitle, "describeRelease": describeRelease,
 		"waited": func(d runner.Duration) string { return duration(time.Duration(d)) },
 		"words":  func(s string) []string { return strings.Fields(s) },
 		"lower":  func(s fmt.Stringer) string { return strings.ToLower(s.String()) },

@@ -271,12 +271,20 @@ func rollOut(what service.Action) action {
 			_, err := api.RequestRollout(ctx, q.key(), name, what, in)
 			return problemOf(err)
 		}
-		q.Lines, q.List = []string{fmt.Sprintf("On %s: %s.", count(len(plan.Hosts), "host"), clip(strings.Join(plan.Hosts, ", "), 300))}, plan.Changes
+		if description := v.describeVersion(name, plan.Version); description != "" {
+			q.Lines = []string{description}
+		}
+		q.Lines = append(q.Lines, fmt.Sprintf("On %s: %s.", count(len(plan.Hosts), "host"), clip(strings.Join(plan.Hosts, ", "), 300)))
+		q.List, q.Undo = plan.Changes, plan.Undo
 		if plan.Policy.Canary > 0 {
 			q.Lines = append(q.Lines, "The canary has "+count(plan.Policy.Canary, "host")+".")
 		}
 		if len(plan.Absent) > 0 {
 			q.Warning = []string{"Left out, because they are away: " + strings.Join(plan.Absent, ", ")}
+		}
+		if undo := plan.Undo; undo != nil && undo.Version == plan.LiveVersion && plan.Version != plan.LiveVersion {
+			q.Warning = append(q.Warning, fmt.Sprintf("%s is no longer live, so this leaves %s for the older %s.",
+				strings.Join(undo.Undoes, " and "), plan.LiveVersion, plan.Version))
 		}
 		if e := readAllowed(v, with(api.Environment, name)); e.Live != nil && e.Live.Revision != plan.Revision {
 			q.warnOfUnkept(e)

@@ -1,0 +1,121 @@
+//go:build e2e
+
+// This file follows a person who has only a phone, from an alarm in the chat to a rollback.
+
+package services
+
+import (
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
+)
+
+func TestPhoneUserSignsInWithATokenAndRollsBack(t *testing.T) {
+	const subject = "Split the customers' names into given names and family names, and drop the old column"
+	m, links := newNamedWithChat(t, "The task")
+	bucket := m.newBucket()
+	m.run("env", "set", m.write("named.yaml", fmt.Sprintf(`{name: %s, hosts: %s, domains: [shop.test], rollout: {watch: 0s, backup_first: [%[1]s]},
+  backup: {repository: 's3:%[3]s/shop', %s, secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]}}`, production, rollouts.Label, bucket, distantCron())))
+	m.run("secret", "import", filepath.Join(m.dir, "backup.env"), "--env", production)
+	exe, err := os.Executable()
+	require.NoError(t, err)
+	live := func() string {
+		var e model.Environment
+		require.NoError(t, json.Unmarshal([]byte(m.run("env", "status", production, "-o", "json")), &e))
+		return e.Live.Version
+	}
+	ship := func(commit, title, more string) string {
+		m.write("service.yaml", fmt.Sprintf("run: [%q, service]\nhealth: {http: /up, steady: 0s}\nvolumes: {rows: rows}\n%s", exe, more))
+		m.sh(fmt.Sprintf("CI_COMMIT_SHA=%s CI_COMMIT_TITLE=%q forgeyard ship %s", strings.Repeat(commit, 40), title, production))
+		return live()
+	}
+	good := ship("a", "Open the shop", "")
+	m.run("env", "exec", production, "--", "sh", "-c", "echo order >rows/1")
+	m.run("env", "backup", production, "--init")
+	bad := ship("b", subject, "before: ['true']\ntasks: {invoices: {run: ['false']}}")
+	m.awaitReady(publicConsole, "shop.test")
+	m.run("--endpoint", m.Nodes()[0].Socket(), "token", "create", "colleague", "--developer", "shop", "--out", m.dir+"/colleague.token")
+	text, err := os.ReadFile(m.dir + "/colleague.token")
+	require.NoError(t, err)
+	token, b := strings.TrimSpace(string(text)), newTab(m)
+	look := func(page string) {
+		t.Helper()
+		b.look("phone-" + page)
+		require.NotContains(t, inTab(b, chromedp.Evaluate[string]("location.href + document.cookie + document.documentElement.outerHTML")), token)
+		t.Logf("%s is %d pixels long", page, inTab(b, chromedp.Evaluate[int]("document.documentElement.scrollHeight")))
+	}
+	signIn := func(text string) {
+		b.when("#token", fmt.Sprintf("e.elements.password.value = %q", text))
+		b.click("#token button")
+	}
+
+	t.Log("the chat's link asks for a token, and then leads to the linked page")
+	code, out := m.try("env", "tasks", production, "--run", "invoices")
+	m.await(fmt.Sprint("the chat has a link after exit status ", code, ": ", out), func() bool { return len(links) > 0 })
+	link := <-links
+	b.open(link)
+	look("signin")
+	signIn(token[:len(token)-1])
+	b.shows("[role=alert].bad:not(#lost)", "FY-AUTH")
+	look("refused")
+	signIn(token)
+	b.when("#command", fmt.Sprintf("location.href == %q", link))
+	look("alarm")
+	for tab, want := range map[string]string{"history": subject[:60], "variables": "Stored secrets", "hosts": "Repository"} {
+		b.click("#tab-" + tab)
+		b.shows("main", want)
+		look(tab)
+	}
+
+	t.Log("the first screen says what runs, and has the buttons")
+	b.click("#tab-overview")
+	b.shows("#summary", subject[:60])
+	b.shows("#summary .backup", " ")
+	b.when("#site", `e.href == "https://shop.test/"`)
+	look("overview")
+	for _, button := range []string{"deploy", "rollback"} {
+		b.when(`form[action$="/`+button+`"] button`, "(r => r.bottom <= innerHeight && r.right <= innerWidth)(e.getBoundingClientRect())")
+	}
+
+	t.Log("the rollback's confirmation shows the migration and the plan of its undo")
+	b.click(`form[action$="/rollback"] button`)
+	for _, fact := range []string{"Open the shop", "migration of " + bad, "discards every write", "forgeyard env undo " + production} {
+		b.shows("form.card", fact)
+	}
+	look("rollback")
+	b.click("button[name=confirmed]")
+	b.shows("#live", good)
+	b.shows("#undo", "forgeyard env undo "+production)
+	look("rolled-back")
+	require.Equal(t, good, live())
+	for _, page := range []string{"", "environments", "releases", "releases/shop/" + bad, "secrets", "audit", "fleet", "environments/" + production + "/log"} {
+		b.open("https://" + publicConsole + "/console/" + page)
+		look("page-" + strings.ReplaceAll(page, "/", "-"))
+	}
+
+	t.Log("no log has the token, and revoking it ends the session")
+	require.NotContains(t, m.run("audit", "list", "-o", "json"), token[:len(token)-1])
+	var logs int
+	require.NoError(t, filepath.WalkDir(m.dir, func(path string, _ fs.DirEntry, err error) error {
+		if err == nil && strings.HasSuffix(path, ".log") { // Other files may vanish during the walk.
+			text, err := os.ReadFile(path)
+			require.NoError(t, err)
+			logs++
+			require.NotContains(t, string(text), token[:len(token)-1], path)
+		}
+		return nil
+	}))
+	require.Greater(t, logs, 2)
+	m.run("--endpoint", m.Nodes()[0].Socket(), "token", "revoke", "colleague")
+	b.shows("#token", "Personal token")
+}
