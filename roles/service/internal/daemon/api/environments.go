@@ -77,7 +77,8 @@ func (p place) document() model.Environment {
 	doc.PasswordMissing = p.Settings.Access != nil && p.Settings.Access.PasswordSecret != "" && p.PasswordVersion == 0
 	domains := record.DigestOf(p.Domains)
 	for _, h := range p.Hosts {
-		if r := p.Reports[h.Name]; p.Member(h) && r.Serving != "" && r.Domains != domains {
+		// A host that has committed serves visitors before it reports so, and may be cut off in between.
+		if r := p.Reports[h.Name]; p.Member(h) && (r.Serving != "" || r.Step == model.Committed) && r.Domains != domains {
 			doc.AwaitingDomains = append(doc.AwaitingDomains, h.Name)
 		}
 		doc.KeptRules = append(doc.KeptRules, p.KeptRules(h.Name)...)
