@@ -102,6 +102,8 @@ type Mismatch struct {
 	Behind    bool   `json:"behind,omitempty"`
 	Migration string `json:"migration,omitempty"` // the version of the newest migration in the data, if that is known
 	Fits      string `json:"fits,omitempty"`      // a version that has been live and fits the data, if there is one
+	// TakenBack is true if the snapshot lacks the migration although it was taken after it. Somebody had then undone that migration.
+	TakenBack bool `json:"taken_back,omitempty"`
 }
 
 // Explain describes the mismatch of an environment. Each way out is a sentence that ends in a command.
@@ -113,10 +115,13 @@ func (m Mismatch) Explain(environment string) (problem string, ways []string) {
 		problem = fmt.Sprintf("the data of %s has the migration of %s, so it may not fit %s in %s", m.Data, m.Migration, m.Version, environment)
 	}
 	if m.Fits != "" {
-		return problem, append(ways, fmt.Sprintf("to run the version that fits the data: forgeyard env rollback %s --to %s --wait", environment, m.Fits))
-	}
-	if !m.Behind {
+		ways = append(ways, fmt.Sprintf("to run the version that fits the data: forgeyard env rollback %s --to %s --wait", environment, m.Fits))
+	} else if !m.Behind {
 		ways = append(ways, "ship that version or its fix, or restore an older snapshot; see: forgeyard env backup "+m.Data+" --list")
+	}
+	if m.TakenBack {
+		problem += "; that migration had been taken back"
+		slices.Reverse(ways)
 	}
 	return problem, ways
 }

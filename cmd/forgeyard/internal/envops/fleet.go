@@ -5,8 +5,10 @@ package envops
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -108,16 +110,20 @@ func (f Fleet) Stop(ctx context.Context, name string) (service.Environment, erro
 }
 
 // CatchUp runs the migration of an environment's live version if restored data lacks it. It warns of data that has a later migration.
+// It fails if somebody had taken the migration back, because only the user knows whether it may run again.
 func (f Fleet) CatchUp(ctx context.Context, name string) error {
 	e, err := f.Read(ctx, name)
 	if err != nil || e.Mismatch == nil {
 		return err
 	}
-	if m := e.Mismatch; m.Behind && !IsStopped(e) {
+	problem, ways := e.Mismatch.Explain(name)
+	switch m := e.Mismatch; {
+	case m.TakenBack:
+		return errors.New(problem + "; " + strings.Join(ways, "; "))
+	case m.Behind && !IsStopped(e):
 		f.Note("%s: running the migration of %s, which the data of %s lacks", name, m.Version, m.Data)
 		return f.Act(ctx, name, service.Deploy, service.RolloutRequest{})
 	}
-	problem, ways := e.Mismatch.Explain(name)
 	f.Note("warning: %s", problem)
 	for _, way := range ways {
 		f.Note("%s", way)

@@ -51,6 +51,7 @@ type Revival struct {
 	Host     string // Host is the host that will hold the data after RestoreVolumes or EmptyVolumes, or "" if the operator must choose one.
 	Snapshot string // Snapshot is what RestoreVolumes restores. It defaults to the newest one.
 	NewHome  bool   // NewHome is set if Host differs from the present home.
+	CatchUp  bool   // CatchUp is set if the environment may meet restored data that lacks its migration.
 	Obstacle string // Obstacle, if set, explains why the environment cannot be started without the operator's decision.
 }
 
@@ -142,7 +143,7 @@ func (r *Recovery) add(e service.Environment, earlier []service.Environment, hos
 		return
 	}
 	used := slices.DeleteFunc(slices.Clone(earlier), func(other service.Environment) bool { return !envops.Uses(e, other.Name) })
-	revival.Turn = r.turnOf(e)
+	revival.Turn, revival.CatchUp = r.turnOf(e), true
 	isDown := e.HealthState() != service.Healthy
 	switch {
 	case revival.Obstacle != "", slices.Contains(revival.Actions, RestoreVolumes):

@@ -50,16 +50,39 @@ func beginRestores(ctx context.Context, s installer.Session, revivals []Revival)
 			continue
 		}
 		// Ignore an error, because this is only an early start. The restore is requested again when this environment's turn comes.
-		if rollout, err := requestRestore(ctx, s, r); err == nil {
+		if rollout, err := requestRestore(ctx, s, r, ""); err == nil {
 			begun[r.Environment] = rollout.ID
 		}
 	}
 	return begun
 }
 
-func requestRestore(ctx context.Context, s installer.Session, r Revival) (service.Rollout, error) {
+// requestRestore begins a restore that starts the given version, or else the live one.
+func requestRestore(ctx context.Context, s installer.Session, r Revival, version string) (service.Rollout, error) {
 	s.Note("%s: restoring its newest backup", r.Environment)
-	return s.RequestRestore(ctx, r.Environment, service.RestoreRequest{Snapshot: r.Snapshot, To: r.Host, OldHomeIsOff: r.NewHome})
+	return s.RequestRestore(ctx, r.Environment, service.RestoreRequest{Snapshot: r.Snapshot, To: r.Host, OldHomeIsOff: r.NewHome, Version: version})
+}
+
+// restoreThroughOlderVersion restores an application whose live version cannot start, because its database lacks the migration.
+// A migration needs the application's volumes, so the version that fits the database gets them first.
+func restoreThroughOlderVersion(ctx context.Context, s installer.Session, r Revival, failure error) error {
+	e, err := s.Read(ctx, r.Environment)
+	m := e.Mismatch
+	if err != nil || m == nil || !m.Behind || m.Fits == "" {
+		return failure
+	}
+	s.Note("%s: %s does not start on the data of %s, so %s starts instead", r.Environment, m.Version, m.Data, m.Fits)
+	if !m.TakenBack {
+		s.Note("%s: %s follows with its migration; if this command is interrupted, run: forgeyard env deploy %[1]s %[2]s --wait", r.Environment, m.Version)
+	}
+	rollout, err := requestRestore(ctx, s, r, m.Fits)
+	if err == nil {
+		err = s.AwaitLive(ctx, rollout.ID)
+	}
+	if err != nil || m.TakenBack {
+		return err
+	}
+	return s.Act(ctx, r.Environment, service.Deploy, service.RolloutRequest{Version: m.Version})
 }
 
 // reviveOne runs the actions in r to bring one environment back up. If a restore of its data has
@@ -70,6 +93,11 @@ func reviveOne(ctx context.Context, s installer.Session, r Revival, restore stri
 	}
 	for _, action := range r.Actions {
 		if err := take(ctx, s, r, action, restore); err != nil {
+			return err
+		}
+	}
+	if r.CatchUp {
+		if err := s.CatchUp(ctx, r.Environment); err != nil {
 			return err
 		}
 	}
@@ -93,10 +121,13 @@ func take(ctx context.Context, s installer.Session, r Revival, action RevivalAct
 	case RestoreVolumes:
 		rollout := service.Rollout{ID: restore}
 		if restore == "" {
-			rollout, err = requestRestore(ctx, s, r)
+			rollout, err = requestRestore(ctx, s, r, "")
 		}
 		if err == nil {
 			err = s.AwaitLive(ctx, rollout.ID)
+		}
+		if _, reverted := errors.AsType[*envops.NotLiveError](err); reverted {
+			err = restoreThroughOlderVersion(ctx, s, r, err)
 		}
 	case EmptyVolumes:
 		s.Note("%s: taking empty volumes", name)
@@ -110,7 +141,8 @@ func take(ctx context.Context, s installer.Session, r Revival, action RevivalAct
 	case Retry:
 		var e service.Environment
 		// Restart an unhealthy service now, because its host might wait minutes before it tries again.
-		if e, err = s.Read(ctx, name); err == nil && !envops.IsServed(e) {
+		// If the data lacks its migration, the restart might fail, and a deployment follows anyway.
+		if e, err = s.Read(ctx, name); err == nil && !envops.IsServed(e) && (e.Mismatch == nil || !e.Mismatch.Behind) {
 			s.Note("%s: restarting", name)
 			err = s.Act(ctx, name, service.Restart, service.RolloutRequest{})
 		}

@@ -5,6 +5,7 @@ package lineage
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -51,6 +52,7 @@ func (h History) Mismatch() *model.Mismatch {
 			continue
 		}
 		m := &model.Mismatch{Data: data, Version: served.Version, Behind: l.lacks(served), Migration: l.top().version}
+		m.TakenBack = m.Behind && h.hadMigratedBy(served.Version, l.taken)
 		fits := func(r Run) bool { return !l.lacks(r) && len(h.later(l, r.Version)) == 0 && !h.followsLost(l, r) }
 		if i := h.lastLive(len(h.Runs), fits); i >= 0 {
 			m.Fits = h.Runs[i].Version
@@ -58,6 +60,19 @@ func (h History) Mismatch() *model.Mismatch {
 		return m
 	}
 	return nil
+}
+
+// hadMigratedBy reports whether the last migration of a version had finished well before a snapshot was taken. The margin
+// covers the hosts' clocks, and the time between reading a snapshot's marks and starting it.
+func (h History) hadMigratedBy(version string, taken time.Time) bool {
+	const margin = 30 * time.Second
+	for _, r := range slices.Backward(h.Runs) {
+		_, migrated := r.reached(model.Before)
+		if finished, ok := r.reached(model.Canary); migrated && ok && r.Version == version {
+			return taken.Sub(finished) > margin
+		}
+	}
+	return false
 }
 
 // followsLost reports whether a version without a migration of its own first went live after one whose migration the data lacks.
@@ -141,6 +156,9 @@ func (h History) withoutRestore(plan model.UndoPlan) model.UndoPlan {
 	case m != nil && m.Behind:
 		problem, ways := m.Explain(plan.Environment)
 		plan.Obstacle, plan.Advice = problem, ways[len(ways)-1]
+		if m.TakenBack {
+			plan.Advice = ways[0]
+		}
 	default:
 		plan.Done, plan.Version, plan.Remains = true, served, versionsOf(h.later(h.current(), served))
 	}

@@ -84,6 +84,7 @@ type ledger struct {
 	restored bool        // whether the data comes from a snapshot
 	asLoaded bool        // whether no migration has begun since that restore
 	unknown  bool        // whether the snapshot's contents are not known
+	taken    time.Time   // when that snapshot was taken, unless it is another environment's
 }
 
 func (l ledger) top() migration {
@@ -169,7 +170,10 @@ func (p *replay) migrate(i int) {
 
 func (p *replay) restore(r Restore) {
 	p.applied, p.unknown = p.contentsOf(r)
-	p.restored, p.asLoaded = true, true
+	p.restored, p.asLoaded, p.taken = true, true, time.Time{}
+	if r.From == r.Data {
+		p.taken = r.Snapshot.Time
+	}
 	p.moments = append(p.moments, moment{r.At, p.applied})
 }
 

@@ -47,7 +47,7 @@ func tell(story string, marked bool) History {
 			continue
 		case "ship", "break", "revert":
 			r.Backups = []model.MigrationBackup{{Environment: database, Snapshot: backUp(), At: now}}
-			r.Phases = []model.PhaseStart{{Phase: model.Before, At: now.Add(time.Second)}, {Phase: model.Canary}}
+			r.Phases = []model.PhaseStart{{Phase: model.Before, At: now.Add(time.Second)}, {Phase: model.Canary, At: now.Add(2 * time.Second)}}
 		}
 		if event == "break" {
 			r.Phases = r.Phases[:1]
@@ -97,13 +97,15 @@ func TestUndoTakesTheSnapshotBeforeTheRightMigration(t *testing.T) {
 
 func TestRestoredDataIsComparedWithTheLiveVersion(t *testing.T) {
 	for story, want := range map[string]*model.Mismatch{
-		"ship:a ship:b backup:s restore:s":          nil,
-		"ship:a ship:b restore:b ship:b":            nil,
-		"ship:a ship:b restore:unrecorded":          nil,
-		"ship:a ship:b restore:b":                   {Data: database, Version: "b", Behind: true, Migration: "a", Fits: "a"},
-		"ship:a break:b backup:s ship:b restore:s":  {Data: database, Version: "b", Behind: true, Migration: "b"},
-		"ship:a ship:b backup:s run:a restore:s":    {Data: database, Version: "a", Migration: "b", Fits: "b"},
-		"ship:a ship:b backup:s forget:b restore:s": {Data: database, Version: "a", Migration: "b"},
+		"ship:a ship:b backup:s restore:s":                  nil,
+		"ship:a ship:b restore:b ship:b":                    nil,
+		"ship:a ship:b restore:unrecorded":                  nil,
+		"ship:a ship:b restore:b":                           {Data: database, Version: "b", Behind: true, Migration: "a", Fits: "a"},
+		"ship:a break:b backup:s ship:b restore:s":          {Data: database, Version: "b", Behind: true, Migration: "b"},
+		"ship:a ship:b restore:b backup:s restore:s":        {Data: database, Version: "b", Behind: true, Migration: "a", Fits: "a", TakenBack: true},
+		"ship:a ship:b restore:b backup:s ship:b restore:s": {Data: database, Version: "b", Behind: true, Migration: "a", Fits: "a"},
+		"ship:a ship:b backup:s run:a restore:s":            {Data: database, Version: "a", Migration: "b", Fits: "b"},
+		"ship:a ship:b backup:s forget:b restore:s":         {Data: database, Version: "a", Migration: "b"},
 	} {
 		require.Equal(t, want, tell(story, true).Mismatch(), story)
 	}
