@@ -68,6 +68,9 @@ func (r *Restore) laterSteps() (steps []operation.Step) {
 	if r.opts.Data {
 		add("revive", "", (*running).revive)
 		add("verify", "", inSession((*running).verify))
+	}
+	add("note-snapshots", "", inSession((*running).noteSnapshots))
+	if r.opts.Data {
 		add("back-up-data", "", inSession((*running).backUpData))
 	}
 	if moves {

@@ -72,10 +72,19 @@ func faultOf(e service.Environment, earlier []service.Environment) (fault string
 	return "", false
 }
 
-// noteSnapshots finds out from which snapshot each environment has been restored since the fleet's own snapshot.
+// noteSnapshots finds out from which snapshot each environment has been restored since the fleet's own snapshot, also by an
+// earlier attempt or by hand.
 func (r *running) noteSnapshots(ctx context.Context, s installer.Session) error {
+	environments, err := s.List(ctx)
+	if err != nil {
+		return err
+	}
 	r.outcome.Data = map[string]string{}
-	for _, name := range r.progress.Revived {
+	for _, e := range environments {
+		if e.Settings.Backup == nil {
+			continue
+		}
+		name := e.Name
 		list, err := envops.Ask(ctx, func(ctx context.Context) (service.RolloutList, error) {
 			return s.API.Rollouts(ctx, name, client.Page{})
 		})
@@ -92,8 +101,8 @@ func (r *running) noteSnapshots(ctx context.Context, s installer.Session) error 
 
 // backUpData takes a backup of each restored environment, which shows that the new server can, and begins its history.
 func (r *running) backUpData(ctx context.Context, s installer.Session) error {
-	if err := r.noteSnapshots(ctx, s); err != nil || r.outcome.failed {
-		return err
+	if r.outcome.failed {
+		return nil
 	}
 	// The backups can take long, and visitors need not wait for them. The errors are ignored, because the last step lists the names again.
 	list, _ := s.List(ctx)
