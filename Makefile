@@ -11,6 +11,7 @@ VERSION ?= 0.11.0$(addprefix +,$(shell git rev-parse --short=12 HEAD 2>/dev/null
 CHAOS_MINUTES ?= 50
 SOAK_MINUTES ?= 60
 SEED ?=
+HISTORIES ?= 2000
 ROWS ?=
 FUZZ_TIME ?= 60s
 TESTFLAGS ?=
@@ -31,7 +32,7 @@ build = GOGC=400 go build -p $(PACKAGES_AT_ONCE) -ldflags "-w -X main.version=$(
 RACE := -short -vet=off -race -cpu 1 -p $(PACKAGES_AT_ONCE) -timeout 80m
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo dogfood test long race racecore raceall racebuild e2e core costly area ci nightly vulncheck hosttest check lint reference bench fuzz chaos soak mutants precommit build testbuild dist postgres git tutorial programs nightlytools labtools
+.PHONY: help run demo dogfood test long race racecore raceall racebuild e2e core costly area ci nightly histories vulncheck hosttest check lint reference bench fuzz chaos soak mutants precommit build testbuild dist postgres git tutorial programs nightlytools labtools
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9]+:.*##' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-10s %s\n", $$1, $$2}'
@@ -131,8 +132,14 @@ area: ## all tests of an area, such as AREA=services or AREA="recovery cli", inc
 ci: ## what continuous integration runs, up to the first failure: lint, test, long, core, demo, and the race detector on the core packages
 	@RELEASES=last .ci/tiers lint test long core+racebuild demo racecore
 
-nightly: ## every test except those of hosttest and chaos, with no cached result: test, e2e, lint, the race detector, demo and a soak of 20 minutes
-	@SOAK_MINUTES=20 TESTFLAGS=-count=1 .ci/tiers --keep-going test e2e+lint raceall demo soak
+nightly: ## every test except those of hosttest and chaos, with no cached result: test, e2e, lint, the race detector, demo, histories, and a soak of 20 minutes
+	@SOAK_MINUTES=20 TESTFLAGS=-count=1 .ci/tiers --keep-going test e2e+lint raceall demo histories soak
+
+histories: postgres ## HISTORIES random histories of servers, and a fifth as many of an environment; SEED=n repeats those of a run
+	$(WITHPG_AND_TEST_BIN) go test -vet=off -count 1 -timeout 3h -run '^TestRandomHistories' ./cmd/forgeyard/internal/installer \
+		-rapid.checks $(HISTORIES) -rapid.seed $(or $(SEED),0)
+	$(WITHPG_AND_TEST_BIN) go test -vet=off -count 1 -timeout 3h -run '^TestRandomHistories' ./testkit/suites/services \
+		-rapid.checks $$(($(HISTORIES) / 5)) -rapid.seed $(or $(SEED),0)
 
 vulncheck: ## known vulnerabilities that the binary can reach, in Go and in its modules; needs the internet
 	go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(VULNFLAGS) ./cmd/forgeyard

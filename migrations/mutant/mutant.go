@@ -53,6 +53,12 @@ const (
 
 	TimersNeverGrow Name = "timers-never-grow" // election timeouts are never lengthened for slow disks
 	HungVoterCounts Name = "hung-voter-counts" // a voter whose disk hangs counts as available
+
+	RestoreContinuesOlderSnapshot Name = "restore-continues-older-snapshot" // a continued restore ignores that the old fleet has run again
+	RecoverySkipsMigration        Name = "recovery-skips-migration"         // a recovery does not run the migration that the restored data lacks
+	UndoTakesPreviousSnapshot     Name = "undo-takes-previous-snapshot"     // an undo after a reverted rollout goes one deployment too far
+	UndoneImageShipsAgain         Name = "undone-image-ships-again"         // an edited service.yaml ships the image that was undone
+	VolumeDroppedByOmission       Name = "volume-dropped-by-omission"       // a service.yaml without a volume's line removes that volume
 )
 
 // Names lists all the bugs that tests can inject on purpose.
@@ -68,5 +74,6 @@ func Names() []Name {
 		MoveIgnoresStop, EmptiedHomeStarts, StopEndsWithDatabase,
 		ErrorSwallowed, GuardMissing,
 		TimersNeverGrow, HungVoterCounts,
+		RestoreContinuesOlderSnapshot, RecoverySkipsMigration, UndoTakesPreviousSnapshot, UndoneImageShipsAgain, VolumeDroppedByOmission,
 	}
 }

@@ -21,6 +21,9 @@ type Test struct {
 
 // Catalog lists each deliberately injected bug (a mutant), together with the test that must detect it.
 func Catalog() []Case {
+	// These tests draw their histories, so none is written for a mutant.
+	serverHistories := Test{"cmd/forgeyard/internal/installer", "^TestRandomHistoriesOfServersLoseNothing$"}
+	environmentHistories := Test{"testkit/suites/services", "^TestRandomHistoriesOfAnEnvironmentLoseNothing$"}
 	return []Case{
 		{
 			mutant.PlainReadFence, "the fence row is read without a lock: a takeover does not wait for the writers before it",
@@ -134,6 +137,11 @@ func Catalog() []Case {
 			mutant.ContractUngated, "a column is dropped under a member that runs an older build",
 			Test{"roles/migration", "^TestDestructiveMigrationWaitsForOlderMembers$"},
 		},
+		{mutant.RestoreContinuesOlderSnapshot, "a second move loses the writes since the first", serverHistories},
+		{mutant.RecoverySkipsMigration, "a recovery succeeds although the code does not fit the data", serverHistories},
+		{mutant.UndoTakesPreviousSnapshot, "an undo discards the orders of a sound version", environmentHistories},
+		{mutant.UndoneImageShipsAgain, "a harmful migration runs again unasked", environmentHistories},
+		{mutant.VolumeDroppedByOmission, "an older branch takes the uploads off the site", environmentHistories},
 	}
 }
 

@@ -3,7 +3,6 @@
 package services
 
 import (
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -76,16 +75,9 @@ func drawHistory(t *rapid.T) (events []event) {
 	return events
 }
 
-// Under -short the histories are always the same. The flags -rapid.checks and -rapid.seed choose others.
 func TestRandomHistoriesOfAnEnvironmentLoseNothing(t *testing.T) {
 	sample.Long(t)
-	defaults := map[string]int{"rapid.checks": sample.Count(20, 25), "rapid.seed": sample.Count(1, 0)} // -short runs a fifth of the checks.
-	flag.Visit(func(f *flag.Flag) { delete(defaults, f.Name) })
-	for name, value := range defaults {
-		f := flag.Lookup(name)
-		require.NoError(t, f.Value.Set(fmt.Sprint(value)))
-		t.Cleanup(func() { require.NoError(t, f.Value.Set(f.DefValue)) })
-	}
+	sample.Seeded(t, 4, 40)
 	histories := 0
 	rapid.Check(t, func(drawn *rapid.T) {
 		events, violation := drawHistory(drawn), "the simulation has failed"

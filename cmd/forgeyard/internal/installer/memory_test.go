@@ -77,6 +77,7 @@ type memory struct {
 	interruptAt int    // the number of the change after which the command is interrupted
 	countFrom   string // if set, the name of the change that interruptAt counts as number 1
 	interrupt   context.CancelFunc
+	changed     func(what string) // changed, if set, is called after each change, with mu held.
 }
 
 // newMemory returns empty in-memory machines and a fleet folder. The folder lists the daemons "a", "b" and "c", an agent on "a", and the host "h".
@@ -130,7 +131,9 @@ func (w *memory) change(ctx context.Context, what string, do func()) error {
 	defer w.mu.Unlock()
 	if ctx.Err() == nil {
 		do()
-		w.write()
+		if w.write(); w.changed != nil {
+			w.changed(what)
+		}
 		w.changes = append(w.changes, what)
 		if first := slices.Index(w.changes, w.countFrom); w.interruptAt > 0 && len(w.changes)-max(first, 0) == w.interruptAt && (first >= 0 || w.countFrom == "") {
 			w.interrupt()
