@@ -40,10 +40,10 @@ func (f *fleetApp) takeLastBackup(ctx context.Context, yes bool) error {
 	}
 	doc := lastBackupDocument{shell.APIVersion, "FleetLastBackup", move.Snapshot()}
 	return f.Print(shell.Result{Doc: doc, Names: []string{"snapshot/" + doc.Snapshot}, Draw: func(p *shell.Painter) {
+		p.Prose("next, on the new server: %s", restoreCommandOf(in.Folder))
+		p.Prose("to give up the move: %s", f.Advice("forgeyard fleet backup --resume"))
 		p.Prose("%s: the last snapshot is %s. Visitors get the maintenance page, and nothing is written here any more, even after a reboot.",
 			p.Good("stopped"), doc.Snapshot)
-		p.Line("next, on the new server: %s", restoreCommandOf(in.Folder))
-		p.Line("to give up the move:     %s", f.Advice("forgeyard fleet backup --resume"))
 	}})
 }
 
@@ -77,12 +77,20 @@ func (f *fleetApp) resumeAfterLastBackup(ctx context.Context, yes bool) error {
 	if err != nil {
 		return err
 	}
-	text := "the sites run here again, and the backups go on"
 	if hasSuccessor {
-		text += "; so that a restore takes this server's snapshots, run forgeyard fleet backup --accept, and for each environment with a backup: " +
-			f.onThisFleet("forgeyard env backup ENV --accept")
+		list, err := installer.Call(ctx, in, in.Folder.Hosts, installer.API.Environments)
+		if err != nil {
+			return err
+		}
+		accept := []string{"forgeyard fleet backup --accept"}
+		for _, e := range list.Environments {
+			if e.Settings.Backup != nil {
+				accept = append(accept, f.onThisFleet("forgeyard env backup "+e.Name+" --accept"))
+			}
+		}
+		f.Note("so that a restore takes this server's snapshots, run: %s", strings.Join(accept, "; "))
 	}
-	return f.done(in.Folder.Hosts, text)
+	return f.done(in.Folder.Hosts, "the sites run here again, and the backups go on")
 }
 
 func (f *fleetApp) removeHere(ctx context.Context, yes, force bool) error {

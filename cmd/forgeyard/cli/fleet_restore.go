@@ -212,11 +212,6 @@ func (f *fleetApp) printRestorePlan(plan restore.Summary, headline string) error
 func (f *fleetApp) printRestored(done restore.Outcome) error {
 	doc := restoredDocument{shell.APIVersion, "FleetRestore", done}
 	return f.Print(shell.Result{Doc: doc, Names: []string{"snapshot/" + done.Snapshot.ID}, Draw: func(p *shell.Painter) {
-		if done.Finished {
-			p.Prose("%s: the fleet runs again from the snapshot %s, and has begun its next backup", p.Good("restored"), done.Snapshot.ID)
-		} else {
-			p.Prose("%s: the daemons run again from the snapshot %s, but a later step has failed", p.Warn("unfinished"), done.Snapshot.ID)
-		}
 		if len(done.Revived) > 0 {
 			p.Prose("healthy: %s", strings.Join(done.Revived, ", "))
 		}
@@ -246,6 +241,11 @@ func (f *fleetApp) printRestored(done restore.Outcome) error {
 		}
 		if done.Moved && done.Finished {
 			p.Prose("later, on the old server: forgeyard fleet remove --here")
+		}
+		if done.Finished {
+			p.Prose("%s: the fleet runs again from the snapshot %s, and has begun its next backup", p.Good("restored"), done.Snapshot.ID)
+		} else {
+			p.Prose("%s: the daemons run again from the snapshot %s, but a later step has failed", p.Warn("unfinished"), done.Snapshot.ID)
 		}
 	}})
 }

@@ -102,7 +102,7 @@ func TestRolloutsWithRealProcessesLoseNoRequestUnderFaults(t *testing.T) {
 	m, ctx := newTeam(t, fleet.Options{Fsync: true}, "rollout: {watch: 1s}"), t.Context()
 	const service = "health: {http: /up, steady: 500ms}"
 	live := m.release("", service)
-	require.Contains(t, m.run("env", "deploy", production, live, "--wait"), "host-3  committed")
+	require.Contains(t, m.run("env", "deploy", production, live, "--wait", "-o", "wide"), "host-3  committed")
 	stop := m.visit()
 	for _, c := range []struct {
 		name  string

@@ -72,15 +72,12 @@ func splitByPresence(e model.Environment, hosts []string) (connected, absent []s
 
 func awaitingRules(e model.Environment) []string { return e.AwaitingRules }
 
-// printOnceEnforced waits until the hosts enforce the changed access rules, and then prints the environment. So a script
-// can rely on the change once the command has succeeded.
-func (a *app) printOnceEnforced(ctx context.Context, e model.Environment, absent uint) (err error) {
-	if len(e.AwaitingRules) > 0 {
-		if e, err = a.awaitConfirmation(ctx, e.Name, "the change", absent, awaitingRules); err != nil {
-			return err
-		}
+// awaitEnforced waits until the hosts enforce the changed access rules. So a script can rely on the change once the command has succeeded.
+func (a *app) awaitEnforced(ctx context.Context, e model.Environment, absent uint) (model.Environment, error) {
+	if len(e.AwaitingRules) == 0 {
+		return e, nil
 	}
-	return a.Print(environmentResult(e))
+	return a.awaitConfirmation(ctx, e.Name, "the change", absent, awaitingRules)
 }
 
 // AwaitPassword waits until an environment's hosts enforce the site password that is currently stored.

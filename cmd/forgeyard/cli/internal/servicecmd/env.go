@@ -94,7 +94,7 @@ func (a *app) envListCommand() *cobra.Command {
 
 func drawEnvironments(p *shell.Painter, all []model.Environment) {
 	if len(all) == 0 {
-		p.Line("no environments; create one with: forgeyard env set FILE")
+		p.Prose("no environments; create one with: forgeyard env set FILE")
 		return
 	}
 	var rows [][]shell.Cell
@@ -179,18 +179,7 @@ func environmentResult(e model.Environment) shell.Result {
 			})
 		}
 		facts = append(facts, dataFacts(e.Data)...)
-		switch {
-		case outage != nil: // During an outage, suggest its fix as the next step.
-		case len(e.Hosts) == 0 && (e.Data == nil || e.Data.Home == ""):
-			facts = append(facts, [2]string{
-				"next", "no host has these labels; give them with: forgeyard host label HOST " + strings.Join(e.Settings.Hosts, " "),
-			})
-		case e.Changed:
-			facts = append(facts, [2]string{"next", "the settings have changed; apply them with: forgeyard env deploy " + e.Name})
-		case e.Live == nil && e.Latest == nil && e.Settings.Follow == "":
-			facts = append(facts, [2]string{"next", "forgeyard ship " + e.Name + ", or for a release: forgeyard env deploy " + e.Name + " VERSION --wait"})
-		}
-		p.Labelled(facts)
+		p.Labelled(append(facts, [2]string{"next", nextStep(e)}))
 		drawHostStatuses(p, e.Hosts, e.Latest != nil && e.Latest.State == model.Running)
 		if len(e.Domains) > 0 {
 			p.Line("")
@@ -203,8 +192,23 @@ func environmentResult(e model.Environment) shell.Result {
 	}}
 }
 
+// nextStep returns what an environment waits for, or "".
+func nextStep(e model.Environment) string {
+	switch {
+	case e.Outage() != nil: // The outage's own fix comes first.
+	case len(e.Hosts) == 0 && (e.Data == nil || e.Data.Home == ""):
+		return "no host has these labels; give them with: forgeyard host label HOST " + strings.Join(e.Settings.Hosts, " ")
+	case e.Changed:
+		return "the settings have changed; apply them with: forgeyard env deploy " + e.Name
+	case e.Live == nil && e.Latest == nil && e.Settings.Follow == "":
+		return "forgeyard ship " + e.Name + ", or for a release: forgeyard env deploy " + e.Name + " VERSION --wait"
+	}
+	return ""
+}
+
 func drawHostStatuses(p *shell.Painter, hosts []model.HostStatus, steps bool) {
 	var rows [][]shell.Cell
+	var details [][2]string
 	for _, h := range hosts {
 		state := p.Good("healthy")
 		switch {
@@ -225,6 +229,10 @@ func drawHostStatuses(p *shell.Painter, hosts []model.HostStatus, steps bool) {
 		}
 		restarts := cmp.Or(h.ProcessRestarts, strconv.Itoa(h.Restarts))
 		detail := cmp.Or(h.Rejected, h.Problem, h.Failure, diskTrouble(h.Disk), h.Warning, h.Processes)
+		// A terminal would hide a long detail with its column, and that may hold the only advice.
+		if p.Width > 0 && !p.Wide && detail != "" && detail != h.Processes {
+			details, detail = append(details, [2]string{h.Name, detail}), "see below"
+		}
 		row := append([]shell.Cell{shell.Plain(h.Name), state}, shell.Cells(h.Version, restarts)...)
 		row = append(row, freeCell(p, h.Disk), shell.Plain(detail))
 		if steps {
@@ -240,6 +248,7 @@ func drawHostStatuses(p *shell.Painter, hosts []model.HostStatus, steps bool) {
 		p.Line("")
 		p.Table([]shell.Column{{Head: "HOST"}, {Head: "STATE"}, {Head: "SERVES"}, fourth, {Head: "FREE", Drop: 3}, {Head: "DETAIL", Drop: 1}}, rows)
 	}
+	drawFacts(p, details)
 	var usage usageTable
 	for _, h := range hosts {
 		usage.add(h.Name, h.Usage)

@@ -210,10 +210,7 @@ func (a *app) envRestoreCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err = a.printRollout(c, r, !flags.detach, model.Live); err == nil && !flags.detach {
-				a.warnOfMismatches(c.Context(), name)
-			}
-			return err
+			return a.printRollout(c, r, !flags.detach, model.Live)
 		}),
 	}
 	c.Flags().StringVar(&in.To, "to", "", "restore on this `host`, which then holds the data (default: the host that holds it now)")
@@ -274,7 +271,7 @@ func (a *app) envHomeCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Print(environmentResult(e))
+			return a.Print(environmentOutcome(e, in.Host+" is the home of "+name))
 		}),
 	}
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask; this also confirms that a disconnected host with the old data is switched off")

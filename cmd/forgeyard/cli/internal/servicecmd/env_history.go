@@ -164,21 +164,14 @@ func (a *app) envReceiptCommand() *cobra.Command {
 
 func rolloutResult(r model.Rollout) shell.Result {
 	return shell.Result{Doc: r, Names: []string{"rollout/" + r.ID}, Draw: func(p *shell.Painter) {
-		p.Line("%s  %s  %s %s", rolloutStateCell(p, r), r.Environment, string(r.Action), r.Version)
+		drawRolloutHeadline(p, r)
 		facts := [][2]string{{"reason", r.Reason}, {"rollout", r.ID}, {"revision", fmt.Sprintf("%.12s", r.Revision)}, {"phase", string(r.Phase)},
 			{"commit", r.Commit}, {"to", r.To}, {"snapshot", r.Snapshot},
 			{"requested", shell.Stamp(r.RequestedAt) + " by " + r.RequestedBy}, {"took", rolloutTook(r)}}
 		if len(r.Variables) > 0 {
 			facts = append(facts, [2]string{"variables", strings.Join(r.Variables, ", ")})
 		}
-		if len(r.SkippedSecrets) > 0 {
-			facts = append(facts, [2]string{"secrets", "the newest value of " + strings.Join(r.SkippedSecrets, ", ") +
-				" was skipped, because it has made a restart fail; see: forgeyard secret revert --help"})
-		}
-		for _, name := range r.DroppedVolumes {
-			facts = append(facts, [2]string{"volume", "this version lacks " + name + ", whose files stay on the hosts but are neither served nor backed up"})
-		}
-		facts = append(facts, backupFacts(r)...)
+		facts = append(facts, effectsOf(r)...)
 		receipt := r.Receipt
 		if receipt == nil {
 			if !r.State.Final() {
@@ -197,10 +190,32 @@ func rolloutResult(r model.Rollout) shell.Result {
 		p.Table([]shell.Column{{Head: "HOST"}, {Head: "OUTCOME"}, {Head: "DETAIL", Drop: 1}}, rows)
 		if len(receipt.Log) > 0 {
 			p.Line("")
-			p.Line("the candidate's last lines:")
 		}
-		for _, line := range receipt.Log {
-			p.LogLine("  ", line)
-		}
+		drawLastLines(p, receipt.Log)
 	}}
+}
+
+func drawRolloutHeadline(p *shell.Painter, r model.Rollout) {
+	p.Line("%s  %s  %s", rolloutStateCell(p, r), r.Environment, strings.TrimSpace(string(r.Action)+" "+r.Version))
+}
+
+func drawLastLines(p *shell.Painter, lines []string) {
+	if len(lines) > 0 {
+		p.Line("the candidate's last lines:")
+	}
+	for _, line := range lines {
+		p.LogLine("  ", line)
+	}
+}
+
+// effectsOf returns what a rollout has done to secrets, volumes and backups.
+func effectsOf(r model.Rollout) (facts [][2]string) {
+	if len(r.SkippedSecrets) > 0 {
+		facts = append(facts, [2]string{"secrets", "the newest value of " + strings.Join(r.SkippedSecrets, ", ") +
+			" was skipped, because it has made a restart fail; see: forgeyard secret revert --help"})
+	}
+	for _, name := range r.DroppedVolumes {
+		facts = append(facts, [2]string{"volume", "this version lacks " + name + ", whose files stay on the hosts but are neither served nor backed up"})
+	}
+	return append(facts, backupFacts(r)...)
 }

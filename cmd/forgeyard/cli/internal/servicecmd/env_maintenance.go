@@ -28,16 +28,17 @@ func (a *app) envMaintenanceCommand() *cobra.Command {
 		Use: "off ENV", Short: "Let visitors reach the application again", Args: shell.Args(1, 1, "ENV"),
 		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
 			e, err := shell.Call1(c.Context(), a.App, (*client.Client).EndEnvironmentMaintenance, name)
+			if err == nil {
+				e, err = a.awaitEnforced(c.Context(), e, absent)
+			}
 			if err != nil {
 				return err
 			}
-			if err := a.printOnceEnforced(c.Context(), e, absent); err != nil {
+			broken := a.checkReopened(c.Context(), e)
+			if err := a.Print(environmentOutcome(e, "the maintenance of "+name+" has ended")); err != nil {
 				return err
 			}
-			if absent == 0 { // Every host has confirmed by now, so a 503 is the application's own.
-				e.AwaitingRules = nil
-			}
-			return a.checkReopened(c.Context(), e)
+			return broken
 		}),
 	}, &absent))
 	return c
@@ -66,10 +67,19 @@ func (a *app) maintenanceOnCommand() *cobra.Command {
 				}
 			}
 			e, err := shell.Call3(c.Context(), a.App, (*client.Client).AmendEnvironmentMaintenance, name, in, keep)
+			if err == nil {
+				e, err = a.awaitEnforced(c.Context(), e, absent)
+			}
 			if err != nil {
 				return err
 			}
-			return a.printOnceEnforced(c.Context(), e, absent)
+			return a.Print(brief(environmentResult(e), func(p *shell.Painter) {
+				if e.Maintenance != nil {
+					drawFacts(p, [][2]string{{"reason", e.Maintenance.Reason}, {"allowed", strings.Join(e.Maintenance.Allow, ", ")}})
+				}
+				p.Prose("to end it: forgeyard env maintenance off %s", name)
+				p.Prose("%s shows visitors the maintenance page", name)
+			}))
 		}),
 	}
 	c.Flags().StringVar(&page, "page", "", "the HTML `file` that visitors get, with its styles and images inline")

@@ -5,7 +5,6 @@ package servicecmd
 import (
 	"context"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
@@ -60,13 +59,7 @@ func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.Ro
 		if watched {
 			return a.withinTimeout(c, r.Environment, func() error { return a.printWatched(c, r, nil) })
 		}
-		if err = a.printRollout(c, r, wait, model.Live); err == nil && wait && action == model.Deploy {
-			a.noteWatch(c.Context(), name)
-		}
-		if err == nil && wait && action == model.Rollback && r.Undo == nil {
-			a.warnOfMismatch(c.Context(), name)
-		}
-		return err
+		return a.printRollout(c, r, wait, model.Live)
 	})
 	c.Flags().BoolVar(&wait, "wait", false, "wait until every host has switched, and exit with 1 if not; --timeout limits the wait")
 	c.Flags().StringVar(&key, "idempotency-key", "", "repeating the command with this key returns the same rollout")
@@ -157,15 +150,40 @@ func (a *app) envAbortCommand() *cobra.Command {
 // printRollout prints a rollout. If "wait" is true, it first waits for the rollout to finish, and
 // returns an error unless the final state is listed in "wanted".
 func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted ...model.State) (err error) {
-	if wait {
-		r, err = a.awaitRollout(c, r)
+	if !wait {
+		return a.Print(rolloutOutcome(r, false))
 	}
-	if err == nil {
-		err = a.Print(rolloutResult(r))
-	}
-	switch behind := hostsBehind(r); {
-	case err != nil || !wait:
+	if r, err = a.awaitRollout(c, r); err != nil {
 		return err
+	}
+	failure := judgeRollout(r, wanted)
+	if failure == nil {
+		a.noteAfterRollout(c.Context(), r)
+	}
+	if err := a.Print(rolloutOutcome(r, failure != nil && r.State != model.Live)); err != nil {
+		return err
+	}
+	return failure
+}
+
+// noteAfterRollout says what a rollout's success does not prove.
+func (a *app) noteAfterRollout(ctx context.Context, r model.Rollout) {
+	a.noteHostWarning(r)
+	a.noteUnobservedExits(r)
+	switch {
+	case r.State != model.Live:
+	case r.Action == model.Deploy, len(r.Variables) > 0 && r.Action == model.Restart:
+		a.noteWatch(ctx, r.Environment)
+	case r.Action == model.Restore:
+		a.warnOfMismatches(ctx, r.Environment)
+	case r.Action == model.Rollback && r.Undo == nil:
+		a.warnOfMismatch(ctx, r.Environment)
+	}
+}
+
+// judgeRollout returns an error unless a finished rollout has one of the wanted states on all its hosts.
+func judgeRollout(r model.Rollout, wanted []model.State) error {
+	switch behind := hostsBehind(r); {
 	case !slices.Contains(wanted, r.State):
 		return notLive(r)
 	case r.Undone:
@@ -177,8 +195,6 @@ func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted 
 		return errNotSwitched.Because("the rollout is live, but these hosts have not switched to it: %s", strings.Join(behind, ", ")).
 			Hinted("see: forgeyard env status %s", r.Environment)
 	}
-	a.noteHostWarning(r)
-	a.noteUnobservedExits(r)
 	return nil
 }
 
@@ -289,85 +305,4 @@ func (a *app) awaitRolloutAt(c *cobra.Command, r model.Rollout, pace *envops.Pac
 		Message: fmt.Sprintf("rollout %s is still %s after %s", r.ID, r.State, a.Timeout),
 		Hint:    "it is still in progress; see: forgeyard env status " + r.Environment,
 	}}
-}
-
-// rolloutView shows progress: on a terminal a grid of hosts by steps that is redrawn in place, else a line for each change.
-type rolloutView struct {
-	*app
-	said  string
-	drawn int // the number of lines that are currently drawn on the terminal
-}
-
-// maxGridHosts limits the hosts in a rollout's progress table, so that the table fits in a terminal's height.
-const maxGridHosts = 15
-
-// restoreSteps explains the phases of a restore or a move, each of which may take long.
-var restoreSteps = map[model.Phase]string{
-	model.Stage:    ", the new home gets the release and opens the repository",
-	model.Copy:     ", the old home backs up its volumes while it serves",
-	model.Handover: ", the old home stops the service",
-	model.Fetch:    ", the new home downloads the snapshot",
-	model.Apply:    ", the service starts on the new volumes with its port closed",
-}
-
-func (v *rolloutView) show(r model.Rollout) {
-	headline := rolloutSummary(r)
-	if left := remaining(r); left != "" {
-		headline += ", waiting for the exit of " + left
-	} else if r.State == model.Live {
-		headline += ", hosts are switching"
-	} else if r.Action.MovesData() {
-		headline += restoreSteps[r.Phase]
-	}
-	switch {
-	case v.Structured() || v.Format == shell.FormatName:
-	case v.IO.OutTTY && v.IO.Getenv("TERM") != "dumb" && r.State != model.Waiting && r.Action != model.Rollback &&
-		r.Action != model.Stop && !r.Action.MovesData() && len(r.Hosts) <= maxGridHosts:
-		p := v.Painter()
-		p.Line("%s", string(r.Action)+": "+string(r.Phase))
-		drawStepGrid(p, r)
-		if text := p.String(); text != v.said {
-			v.erase()
-			_, _ = io.WriteString(v.IO.Out, text) // The error is ignored, because printing the final result reports a broken terminal.
-			v.said, v.drawn = text, strings.Count(text, "\n")
-		}
-	case headline+r.Reason != v.said:
-		v.erase()
-		v.said = headline + r.Reason
-		v.Note("%s  %s", headline, r.Reason)
-	}
-}
-
-func (v *rolloutView) erase() {
-	if v.drawn > 0 {
-		_, _ = fmt.Fprintf(v.IO.Out, "\x1b[%dA%s", v.drawn, shell.EraseBelow)
-	}
-	v.drawn = 0
-}
-
-func drawStepGrid(p *shell.Painter, r model.Rollout) {
-	steps := []model.Step{model.Staged, model.Prepared, model.Applied, model.Verified, model.Committed}
-	if slices.ContainsFunc(r.Phases, func(s model.PhaseStart) bool { return s.Phase == model.Before }) {
-		steps = slices.Insert(steps, 2, model.Ready)
-	}
-	columns := []shell.Column{{Head: "HOST"}}
-	for _, step := range steps {
-		columns = append(columns, shell.Column{Head: strings.ToUpper(strings.Replace(string(step), string(model.Ready), string(model.Before), 1))})
-	}
-	var rows [][]shell.Cell
-	for _, h := range r.Hosts {
-		row, failed := []shell.Cell{shell.Plain(h.Name)}, h.Failure != ""
-		for _, step := range steps {
-			switch {
-			case r.Reached(h).Reaches(step):
-				row = append(row, p.Good("yes"))
-			case failed:
-				row, failed = append(row, p.Bad("failed")), false
-			default:
-				row = append(row, shell.Plain("."))
-			}
-		}
-		rows = append(rows, append(row, shell.Plain(h.Version)))
-	}
-	p.Table(append(columns, shell.Column{Head: "SERVES", Drop: 1}), rows)
 }

@@ -100,9 +100,11 @@ func (s *settingsSetter) set(ctx context.Context, file servicefile.EnvironmentFi
 		return err
 	}
 	if statesAccess(file) || before.Settings.Access != nil || replacesKept {
-		return s.printOnceEnforced(ctx, e, s.absent)
+		if e, err = s.awaitEnforced(ctx, e, s.absent); err != nil {
+			return err
+		}
 	}
-	return s.Print(environmentResult(e))
+	return s.Print(environmentOutcome(e, "the settings of "+e.Name+" are stored"))
 }
 
 // readBefore returns the environment before the change, or the zero value if it is new. The environment is not known if the caller may not

@@ -131,7 +131,7 @@ func (a *app) listCommands(ctx context.Context, name, task string, page client.P
 				shell.Cells(commandName(c), shell.Stamp(*cmp.Or(c.DueAt, &c.RequestedAt)), commandTook(c), c.Host, c.RequestedBy, commandDetail(c))...))
 		}
 		if rows == nil {
-			p.Line("nothing has been started yet; list the tasks with: forgeyard env tasks %s", name)
+			p.Prose("nothing has been started yet; list the tasks with: forgeyard env tasks %s", name)
 			return
 		}
 		p.Table([]shell.Column{{Head: "COMMAND"}, {Head: "STATE"}, {Head: "WHAT"}, {Head: "DUE", Drop: 4}, {Head: "TOOK", Drop: 3}, {Head: "HOST", Drop: 2},

@@ -171,8 +171,8 @@ func (v *variableChanger) request(c *cobra.Command, name string) (model.Variable
 func (v *variableChanger) follow(c *cobra.Command, r model.Rollout) (err error) {
 	if v.watched {
 		err = v.withinTimeout(c, r.Environment, func() error { return v.printWatched(c, r, nil) })
-	} else if err = v.printRollout(c, r, true, model.Live); err == nil {
-		v.noteWatch(c.Context(), r.Environment)
+	} else {
+		err = v.printRollout(c, r, true, model.Live)
 	}
 	if fault, ok := errors.AsType[*access.Fault](err); ok && fault.Code == errNotLive.Code {
 		return fault.Hinted("the variables keep their previous values; %s", fault.Hint)

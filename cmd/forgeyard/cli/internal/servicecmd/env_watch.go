@@ -84,8 +84,11 @@ func (a *app) noteWatch(ctx context.Context, name string) {
 }
 
 // printWatched waits for the end of a rollout and of its watch period, and prints the rollout. It returns an error unless the version went live and
-// passed its watch. If the function confirm is not nil, it is called after a successful watch, and can still fail the command.
-func (a *app) printWatched(c *cobra.Command, r model.Rollout, confirm func() error) error {
+// passed its watch. The function conclude is called after a successful watch, and can still fail the command. By default it calls notePassed.
+func (a *app) printWatched(c *cobra.Command, r model.Rollout, conclude func(model.Rollout) error) error {
+	if conclude == nil {
+		conclude = func(r model.Rollout) error { a.notePassed(r); return nil }
+	}
 	r, err := a.awaitRolloutAt(c, r, envops.NewHeldPace())
 	if envops.WorthWaiting(err) {
 		return unknownOutcome(client.CodeLost, r.Environment, fmt.Sprintf("rollout %s cannot be read: %v", r.ID, err))
@@ -100,22 +103,23 @@ func (a *app) printWatched(c *cobra.Command, r model.Rollout, confirm func() err
 		failure = w.await(c.Context())
 		r = w.rollout
 	}
-	if failure == nil && confirm != nil {
-		failure = confirm()
+	failed := failure != nil
+	if !failed {
+		a.noteHostWarning(r)
+		failure = conclude(r)
 	}
-	unprinted := a.Print(rolloutResult(r)) // Print the result even after an interruption or a failure.
+	unprinted := a.Print(rolloutOutcome(r, failed)) // Print the result even after an interruption or a failure.
 	if err := c.Context().Err(); err != nil {
 		return err
 	}
 	if unprinted != nil {
 		return unprinted
 	}
-	if failure != nil {
-		return failure
-	}
+	return failure
+}
+
+func (a *app) notePassed(r model.Rollout) {
 	a.progress("%s has passed its watch in %s", r.Version, r.Environment)
-	a.noteHostWarning(r)
-	return nil
 }
 
 // watcher follows a live rollout through its watch period, in which a failure causes a rollback.

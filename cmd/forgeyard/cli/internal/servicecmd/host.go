@@ -40,7 +40,7 @@ func hostsResult(doc any, hosts ...model.Host) shell.Result {
 			rows = append(rows, append(append(row, freeCell(p, disk)), shell.Cells(detail, h.Build, h.Node)...))
 		}
 		if rows == nil {
-			p.Line("no hosts; a host appears once it runs: forgeyard host run")
+			p.Prose("no hosts; a host appears once it runs: forgeyard host run")
 			return
 		}
 		p.Table([]shell.Column{

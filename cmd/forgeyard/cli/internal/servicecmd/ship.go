@@ -191,16 +191,22 @@ func (s *shipper) ship(c *cobra.Command, sources releasefiles.Sources) error {
 	if err != nil {
 		return s.explainDenial(err)
 	}
-	if err := s.printWatched(c, r, func() error { return s.confirm(ctx) }); err != nil {
-		return s.explainHealthcheck(err)
+	return s.explainHealthcheck(s.printWatched(c, r, func(r model.Rollout) error { return s.conclude(ctx, r, sources.Generate) }))
+}
+
+// conclude takes the steps that follow a successful watch. The release's service.yaml may have been generated.
+func (s *shipper) conclude(ctx context.Context, r model.Rollout, generated bool) error {
+	if err := s.confirm(ctx); err != nil {
+		return err
 	}
+	s.notePassed(r)
 	if s.fromFile != nil && len(s.fromFile.Removes) > 0 {
 		if err := s.removeProtections(ctx); err != nil {
 			return err
 		}
 	}
 	s.noteCaveats(ctx)
-	if sources.Generate {
+	if generated {
 		s.progress("to write the service.yaml of this version: forgeyard env service %s --write", s.environment)
 	}
 	if len(s.domains) == 0 {

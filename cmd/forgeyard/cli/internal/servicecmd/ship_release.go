@@ -187,6 +187,6 @@ func (s *shipper) create(ctx context.Context, shipment *releasefiles.Shipment) (
 func (s *shipper) printRelease(r release.Release) error {
 	return s.Print(shell.Result{Doc: r, Names: []string{"release/" + r.Project + "/" + r.Version}, Draw: func(p *shell.Painter) {
 		p.Line("release %s %s is ready; nothing was deployed", r.Project, r.Version)
-		p.Line("next: forgeyard env plan %s %s", s.environment, r.Version)
+		p.Prose("next: forgeyard env plan %s %s", s.environment, r.Version)
 	}})
 }
