@@ -117,7 +117,7 @@ func (c Code) fact() codeFact {
 	case CodeDuplicate:
 		return codeFact{
 			"FY-NET-016", "another process already runs under this node id",
-			"stop the copy; a new node needs its own certificate: forgeyard pki issue node", tf, false,
+			"stop the copy; a new node needs its own certificate: forgeyard pki issue node NAME", tf, false,
 		}
 	case CodeBusy:
 		return codeFact{"FY-NET-020", "the peer has no room for another connection", "", tf, false}

@@ -218,7 +218,7 @@ func (c *checker) api() {
 	switch api := c.l.API; {
 	case api.Cert.IsZero() && api.Key.IsZero():
 	case api.Cert.Source != FromFile || api.Key.Source != FromFile:
-		c.invalid("api.cert", "forgeyard pki issue api --host NAME writes both files", "api.cert and api.key must both be File(\"path\")")
+		c.invalid("api.cert", "to write both files: forgeyard pki issue api --host NAME", "api.cert and api.key must both be File(\"path\")")
 	case !api.TLS:
 		c.invalid("api.cert", "set api.tls to true", "a certificate is set, but the API does not serve TLS")
 	}

@@ -14,7 +14,7 @@ var (
 		Hint: "wait a minute"}
 	// ErrRemoved means that the id was removed and can never join again.
 	ErrRemoved = &cluster.Error{Kind: cluster.JoinRejected, Code: "FY-JOIN-003", Message: "this node id was removed from the cluster",
-		Hint: "issue the machine a new node identity: forgeyard pki issue node"}
+		Hint: "issue the machine a new node identity: forgeyard pki issue node NAME"}
 	// ErrAlreadyMember means that the id belongs to a member that has finished joining.
 	ErrAlreadyMember = &cluster.Error{Kind: cluster.JoinRejected, Code: "FY-JOIN-004", Message: "a node with this id is already a member",
 		Hint: "start it without a token; if its data is lost, remove it and issue a new identity"}

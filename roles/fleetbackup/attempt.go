@@ -158,7 +158,7 @@ func (r *results) conclude(ctx context.Context, repo restic.Repository, claimed 
 	case unchecked != nil:
 		r.Problem = fmt.Sprintf("the snapshot %s is complete, but the check has not finished: %v", taken.ShortID(), unchecked)
 	case errors.Is(err, restic.ErrAppendOnly):
-		r.Problem = "the repository refuses to delete old snapshots; if it is append-only, repeat forgeyard fleet backup --init with --keep-all"
+		r.Problem = "the repository refuses to delete old snapshots; if it is append-only, repeat fleet backup --init with --keep-all"
 	case errors.Is(err, restic.ErrLocked): // A locked repository is not a problem, because the lock of a dead daemon expires before the next backup.
 	case err != nil:
 		r.Problem = err.Error()

@@ -61,9 +61,9 @@ func (a *app) connect(ctx context.Context, given string) (err error) {
 	doc := connectionDocument{APIVersion: shell.APIVersion, Kind: "Connection", Address: c.Address, Cluster: c.Cluster}
 	return a.Print(shell.Result{Doc: doc, Names: []string{c.Address}, Draw: func(p *shell.Painter) {
 		p.Line("connected to %s", c.Address)
-		p.Line("to see the environments:  forgeyard env list")
+		p.Prose("to see the environments: forgeyard env list")
 		if c.Cluster != "" { // Print the console's link only if the token may read the cluster's ID, because the console needs the same permission.
-			p.Line("to open the console:      forgeyard console")
+			p.Prose("to open the console: forgeyard console")
 		}
 	}})
 }

@@ -233,7 +233,7 @@ func (f *fleetApp) awaitBackup(ctx context.Context, backups installer.Backups, r
 		drawFork(p, state)
 		if newRecoveryFile != "" {
 			p.Prose("The fleet now backs itself up every hour. Put %s into your password manager: nothing else opens the backups.", newRecoveryFile)
-			p.Line("try it: forgeyard fleet restore %s --dry-run", render.Path(newRecoveryFile))
+			p.Prose("try it: forgeyard fleet restore %s --dry-run", render.Path(newRecoveryFile))
 		}
 	}})
 }

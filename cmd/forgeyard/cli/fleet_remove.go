@@ -30,7 +30,7 @@ func (f *fleetApp) removeCommand() *cobra.Command {
 				return shell.Usagef("leave it out", "--force applies only to --here")
 			}
 			if all == (len(named) == 1) || all && lost {
-				return shell.Usagef("usage: forgeyard fleet remove MACHINE [--lost], or forgeyard fleet remove --all", "name one MACHINE, or give --all")
+				return shell.Usagef("see: forgeyard fleet remove --help", "name one MACHINE, or give --all")
 			}
 			if err := setup.CheckHosts(named); err != nil {
 				return shell.Usagef("name it as fleet.yaml does", "%s", err.Error())

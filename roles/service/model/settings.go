@@ -134,7 +134,7 @@ func CheckName(name string) error {
 // CheckHostName returns an error unless name is a valid name for a host, which is the id in its certificate.
 func CheckHostName(name string) error {
 	if !hostName.MatchString(name) || strings.Trim(name, ".") == "" {
-		return ErrInvalid.Because("%.80q is not a host's name", name).Hinted("use the name that was given to: forgeyard pki issue host")
+		return ErrInvalid.Because("%.80q is not a host's name", name).Hinted("use the name that was given to pki issue host")
 	}
 	return nil
 }

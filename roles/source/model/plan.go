@@ -54,7 +54,7 @@ func NewPlan(b Build, describe string, f File, s Selection, rights Rights, defau
 	}
 	warnings = f.Warnings()
 	if f.Run.Queue != "" && f.Run.Queue != cmp.Or(rights.Queue, runs.DefaultQueue) {
-		warnings = append(warnings, "the file's queue is ignored; set it with: forgeyard repo set --queue")
+		warnings = append(warnings, "the file's queue is ignored; set it with: forgeyard repo set REPOSITORY --queue QUEUE")
 	}
 	variables, withheld := b.variables(describe), map[string]bool{}
 	if group := f.Run.Concurrency; group != nil {
@@ -115,7 +115,7 @@ func checkGroup(c *runs.Concurrency) (err error) {
 
 // NoRight returns the error message for a ref whose builds are not allowed to create this release.
 func (r ReleaseSpec) NoRight(ref Ref) string {
-	return fmt.Sprintf("%s has no right to release to %s; grant it with: forgeyard repo set --release",
+	return fmt.Sprintf("%s has no right to release to %s; grant it with: forgeyard repo set REPOSITORY --release REFS=%[2]s",
 		ref.Short(), strings.TrimSuffix(r.Project+"/"+r.Promote, "/"))
 }
 

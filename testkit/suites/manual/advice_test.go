@@ -1,14 +1,13 @@
-// This file tests that every command suggested by a doctor finding or a notification is valid CLI syntax.
+// This file tests every command that a message of the product advises: it is valid, and no terminal breaks its line.
 
 package manual
 
 import (
-	"bytes"
 	"go/ast"
 	"go/parser"
 	"go/token"
 	"io/fs"
-	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -16,76 +15,150 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
 )
+
+// unknown stands for each part of a message that is known only at run time.
+const unknown = "1"
 
 var (
-	formatVerb   = regexp.MustCompile(`%(\[\d\])?[.\d]*[a-z]`)
-	adviceFolder = regexp.MustCompile(`(cluster/health|daemon/judge|daemon/record|internal/notify|roles/fleetbackup)$`)
+	formatVerb = regexp.MustCompile(`%(\[\d\])?[.\d]*[a-z]`)
+	// withArguments matches a command that does something else if it is cut off.
+	withArguments = regexp.MustCompile(`\bforgeyard( [a-z-]+){1,3} (--[a-z]+[ =]\S|` + unknown + `\b)|\bsudo [a-z]+ (-|allow)`)
+	// notAdvice matches the audiences of tokens, the labels of keys, templates, and the beginnings of commands that the code completes.
+	notAdvice = regexp.MustCompile(`^forgeyard (console [a-z-]+$|login code|quic )|{{|^\./forgeyard |^forgeyard .* $`)
 )
 
-// textOf evaluates a string expression. It substitutes "1" for each part that is known only at run time.
+// textOf evaluates a string expression.
 func textOf(e ast.Expr) string {
 	switch e := e.(type) {
 	case *ast.BasicLit:
 		text, _ := strconv.Unquote(e.Value) // The error is ignored, so a number literal yields no text.
-		return formatVerb.ReplaceAllString(text, "1")
+		return formatVerb.ReplaceAllString(text, unknown)
 	case *ast.BinaryExpr:
 		return textOf(e.X) + textOf(e.Y)
 	}
-	return "1"
+	return unknown
 }
 
-// textsOfFindings returns the message texts in the Go source files that create doctor's findings or notifications.
-func textsOfFindings(t *testing.T) (texts []string) {
-	require.NoError(t, filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {
-		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
+// message is a string of the product's source.
+type message struct{ place, text string }
+
+// isHelp reports whether a node holds the help of a command or a flag, which describes commands instead of advising them.
+func isHelp(n ast.Node) bool {
+	switch n := n.(type) {
+	case *ast.KeyValueExpr:
+		key, _ := n.Key.(*ast.Ident)
+		return key != nil && slices.Contains([]string{"Use", "Short", "Long", "Example"}, key.Name)
+	case *ast.CallExpr:
+		method, _ := n.Fun.(*ast.SelectorExpr)
+		return method != nil && (strings.Contains(method.Sel.Name, "Var") || method.Sel.Name == "MustCompile")
+	}
+	return false
+}
+
+func productMessages(t *testing.T) (messages []message) {
+	require.NoError(t, filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
+		switch name := entry.Name(); {
+		case err != nil:
 			return err
+		case path != root && entry.IsDir() && (name[0] == '.' || name == "testkit" || name == "bin"):
+			return fs.SkipDir
+		case !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go"):
+			return nil
 		}
-		source, err := os.ReadFile(path)
-		if err != nil || !bytes.Contains(source, []byte("health.Finding{")) && !adviceFolder.MatchString(filepath.Dir(path)) {
-			return err
-		}
-		file, err := parser.ParseFile(token.NewFileSet(), path, source, 0)
+		positions := token.NewFileSet()
+		file, err := parser.ParseFile(positions, path, nil, parser.SkipObjectResolution)
 		require.NoError(t, err)
-		environment := ""
-		if strings.HasSuffix(path, "judge/findings.go") {
-			environment = " shop/live"
-		}
 		ast.Inspect(file, func(n ast.Node) bool {
 			switch n.(type) {
 			case *ast.BasicLit, *ast.BinaryExpr:
-				texts = append(texts, strings.ReplaceAll(textOf(n.(ast.Expr)), "1forgeyard", "forgeyard")+environment)
+				text := strings.ReplaceAll(textOf(n.(ast.Expr)), unknown+"forgeyard", "forgeyard")
+				if strings.HasSuffix(path, "judge/findings.go") { // Its caller appends the environment.
+					text += " shop/live"
+				}
+				if strings.Contains(text, " ") && !strings.Contains(text, "SELECT ") && !notAdvice.MatchString(text) {
+					messages = append(messages, message{positions.Position(n.Pos()).String(), text})
+				}
 				return false
 			}
-			return true
+			return !isHelp(n)
 		})
 		return nil
 	}))
-	return texts
+	return messages
 }
 
-func TestDoctorFindingsSuggestOnlyValidCommands(t *testing.T) {
-	tree, checked := commandTree(), 0
-	for _, text := range textsOfFindings(t) {
-		for _, part := range diagnosis.SplitAdvice(text) {
-			line, isOurs := strings.CutPrefix(part.Text, "forgeyard ")
-			if !part.Command || !isOurs || strings.Contains(text, "SELECT ") {
+func TestEveryAdvisedCommandIsValidAndStaysOnOneLine(t *testing.T) {
+	var script, hints []string
+	tree := commandTree()
+	for _, m := range productMessages(t) {
+		for _, part := range diagnosis.SplitAdvice(m.text) {
+			if !part.Command {
+				// A text of several lines is a file or a screen, which is not wrapped.
+				assert.False(t, !strings.Contains(m.text, "\n") && withArguments.MatchString(part.Text), "%s hides a command in prose: %s", m.place, m.text)
 				continue
 			}
-			checked++
-			command, rest, err := tree.Find(strings.Fields(strings.ReplaceAll(line, "'", "")))
-			require.NoError(t, err, text)
-			command.InitDefaultHelpFlag()
-			if assert.NoError(t, command.ParseFlags(rest), text) && !slices.Contains(rest, "--help") {
-				assert.NoError(t, command.ValidateArgs(command.Flags().Args()), text)
-				takesArguments := !command.HasSubCommands() || strings.Contains(command.Use, " ")
-				assert.True(t, takesArguments || command.Flags().NArg() == 0, "%q names an unknown subcommand", text)
+			script = append(script, part.Text)
+			checkCommand(t, tree, m, part.Text)
+			if !strings.Contains(m.text, "\n") {
+				hints = append(hints, strings.TrimSpace(m.text))
 			}
 		}
 	}
-	require.Greater(t, checked, 80)
+	require.Greater(t, len(script), 500)
+	for _, width := range []int{40, 80, 200} {
+		lines := printedAsHint(t, strings.Join(hints, "\n"), width)
+		for _, hint := range hints {
+			for _, part := range diagnosis.SplitAdvice(hint) {
+				assert.True(t, !part.Command || lines[part.Text], "at %d columns, no line is %q", width, part.Text)
+			}
+		}
+	}
+	shell := exec.CommandContext(t.Context(), "bash", "-n")
+	shell.Stdin = strings.NewReader(strings.Join(script, "\n"))
+	out, err := shell.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+}
+
+// printedAsHint returns the lines that a terminal shows of an error with this hint, without their indentation.
+func printedAsHint(t *testing.T, hint string, width int) map[string]bool {
+	var screen strings.Builder
+	failing := &cobra.Command{Use: "daemon", RunE: func(*cobra.Command, []string) error { return &access.Fault{Hint: hint} }}
+	cli.Run(t.Context(), cli.IO{Out: &screen, Err: &screen, Width: width, ErrWidth: width}, cli.Deps{Daemon: failing}, []string{"daemon"})
+	lines := map[string]bool{}
+	for line := range strings.Lines(screen.String()) {
+		lines[strings.TrimSpace(line)] = true
+	}
+	return lines
+}
+
+var shellOperator = regexp.MustCompile(` (&&|\||>|<<<|#).*`)
+
+// checkCommand checks the subcommand, flags and arguments of a command of forgeyard.
+func checkCommand(t *testing.T, tree *cobra.Command, m message, line string) {
+	words := strings.Fields(strings.NewReplacer("'", "", `"`, "", " PORT", " 1").Replace(shellOperator.ReplaceAllString(line, "")))
+	if words[0] != "forgeyard" {
+		return
+	}
+	command, rest, err := tree.Find(words[1:])
+	if !assert.NoError(t, err, "%s: %s", m.place, line) {
+		return
+	}
+	command.InitDefaultHelpFlag()
+	if !assert.NoError(t, command.ParseFlags(rest), "%s: %s", m.place, line) || slices.Contains(rest, "--help") {
+		return
+	}
+	arguments := command.Flags().Args()
+	if len(arguments) > 0 { // Without any, the message only names the command.
+		assert.NoError(t, command.ValidateArgs(arguments), "%s: %s", m.place, line)
+		takesArguments := !command.HasSubCommands() || strings.Contains(command.Use, " ")
+		assert.True(t, takesArguments || arguments[0] == unknown, "%s names an unknown subcommand: %s", m.place, line)
+	}
 }

@@ -28,7 +28,7 @@ import (
 
 var errRecoveryFile = &cluster.Error{
 	Kind: cluster.StorageFailure, Code: "FY-FLEET-005", Message: "the recovery file cannot be used",
-	Hint: "copy its whole text again; forgeyard fleet backup --init wrote it, and the fleet's folder has it as " + recoveryName,
+	Hint: "copy its whole text again; fleet backup --init wrote it, and the fleet's folder has it as " + recoveryName,
 }
 
 // recoveryName is the name of the recovery file inside the fleet folder.

@@ -44,7 +44,7 @@ func resetResult(r raftrecovery.Reset) shell.Result {
 	return shell.Result{Doc: r, Names: []string{"node/" + r.Node}, Draw: func(p *shell.Painter) {
 		if r.SetAside != "" {
 			p.Line("%s %s; its old files are in %s", p.Good("reset"), r.Node, r.SetAside)
-			p.Prose("Join it under a new identity: forgeyard pki issue node, then forgeyard cluster add")
+			p.Prose("Join it under a new identity: forgeyard pki issue node NAME, then forgeyard cluster add")
 			return
 		}
 		p.Line("%s: %s is reset, and these are set aside", p.Warn("plan"), r.Node)

@@ -244,7 +244,7 @@ func promotionResult(x model.Promotion) shell.Result {
 			p.Line("\nnext: remove the cause, then forgeyard release retry %s", x.ID)
 			if x.Previous != "" && slices.ContainsFunc(x.Publications,
 				func(y model.Publication) bool { return y.State == model.Published || y.State == model.Unknown }) {
-				p.Line("  or: forgeyard release rollback %s/%s publishes %s again", x.Project, x.Channel, x.Previous)
+				p.Prose("  or, to publish %s again: forgeyard release rollback %s/%s", x.Previous, x.Project, x.Channel)
 			}
 		}
 	}}

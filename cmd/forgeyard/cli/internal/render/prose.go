@@ -39,12 +39,6 @@ func Wrap(text string, width, hang int) string {
 // none.
 func Columns(text string) int { return uniseg.StringWidth(SGR.ReplaceAllString(text, "")) }
 
-// label matches a prefix such as "why: ".
-var label = regexp.MustCompile(`^ *[A-Za-z]{2,8}: `)
-
-// Prose wraps a line, and indents its continuation past a leading label such as "why: ".
-func Prose(text string, width int) string { return Wrap(text, width, len(label.FindString(text))) }
-
 // SGR matches an escape sequence that sets a colour or a style.
 var SGR = regexp.MustCompile("\x1b\\[[0-9;:]*m")
 

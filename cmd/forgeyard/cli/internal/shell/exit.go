@@ -159,13 +159,21 @@ func (a *App) Report(err error) int {
 	prose := func(text string) { fmt.Fprintln(&b, render.Prose(text, a.IO.ErrWidth)) }
 	prose("error: " + CleanKeepingTabs(lines[0]))
 	for _, l := range lines[1:] {
-		fmt.Fprintln(&b, CleanKeepingTabs(l))
+		if render.Advises(l) {
+			prose(CleanKeepingTabs(l))
+		} else { // An excerpt of a file or a log keeps its shape.
+			fmt.Fprintln(&b, CleanKeepingTabs(l))
+		}
 	}
 	if p.Hint != "" {
 		advice := strings.Split(p.Hint, "\n")
 		prose("  now: " + Clean(advice[0]))
-		for _, command := range advice[1:] { // A command on a line of its own is never wrapped.
-			fmt.Fprintln(&b, "     "+Clean(command))
+		for _, line := range advice[1:] {
+			if strings.HasPrefix(line, " ") { // An indented line is a command or part of a file, and is never wrapped.
+				fmt.Fprintln(&b, "     "+Clean(line))
+			} else {
+				fmt.Fprintln(&b, render.Row("       "+Clean(line), a.IO.ErrWidth, len("  now: ")))
+			}
 		}
 	}
 	if p.OutcomeUnknown {

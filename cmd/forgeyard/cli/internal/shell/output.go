@@ -118,7 +118,7 @@ func (p *Painter) LogLine(indent, line string) {
 	p.WriteString(indent + render.CleanLog(strings.TrimRight(line, "\r\n"), p.Colour) + "\n")
 }
 
-// Prose is like Line, but wraps the text.
+// Prose is like Line, but wraps the text, and gives each advised command a line of its own.
 func (p *Painter) Prose(format string, args ...any) {
 	text := p.text(format, args...)
 	p.WriteString(render.Prose(text, p.Width) + "\n")
@@ -126,7 +126,7 @@ func (p *Painter) Prose(format string, args ...any) {
 
 // Hanging is like Prose, but indents all lines after the first to the given column.
 func (p *Painter) Hanging(column int, format string, args ...any) {
-	p.WriteString(Wrap(p.text(format, args...), p.Width, column) + "\n")
+	p.WriteString(render.Row(p.text(format, args...), p.Width, column) + "\n")
 }
 
 func (p *Painter) style() render.Style {

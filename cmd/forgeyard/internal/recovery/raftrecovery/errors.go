@@ -31,6 +31,6 @@ var (
 	}
 	errFounder = &cluster.Error{
 		Kind: cluster.MembershipConflict, Code: "FY-RECOVER-007", Message: "this node cannot create the recovered cluster",
-		Hint: "run forgeyard node reset, and give the node a new certificate: forgeyard pki issue node",
+		Hint: "run forgeyard node reset, and give the node a new certificate: forgeyard pki issue node NAME",
 	}
 )

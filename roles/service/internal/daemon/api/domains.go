@@ -63,7 +63,7 @@ func (a API) checkDomains(ctx context.Context, settings model.Settings) error {
 			return model.ErrDomain.Because("%s needs a certificate, and the fleet has no ACME account", settings.Domains[i]).
 				Hinted(
 					`add acme: (email: "you@example.org", directory: "https://acme-v02.api.letsencrypt.org/directory") ` +
-						`to the daemons' settings, or write tls: own or tls: none; on one server, repeat forgeyard init --server with --acme-email`)
+						`to the daemons' settings, or write tls: own or tls: none; on one server, repeat init --server with --acme-email`)
 		}
 		if err := a.haveKey(); err != nil {
 			return err
