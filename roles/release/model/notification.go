@@ -60,6 +60,8 @@ type Notification struct {
 	Summary string `json:"summary,omitempty"`
 	Fix     string `json:"fix,omitempty"`
 	Down    bool   `json:"down,omitempty"` // no host is known to serve the environment
+	// AlarmOpen is set in good news about an environment if another of its alarms is open when the message is delivered.
+	AlarmOpen bool `json:"alarm_open,omitempty"`
 
 	// These fields are set if the notification is about a disk. Daemons of 0.9.0 or older do not set them.
 	Host         string   `json:"host,omitempty"`

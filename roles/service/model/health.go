@@ -22,6 +22,9 @@ type EnvironmentHealth struct {
 	// Problems are sorted with the most urgent first. Even a healthy environment can have some, such as a failed
 	// backup.
 	Problems []Problem `json:"problems,omitempty"`
+	// Alarms lists the topics, such as service, hosts or backup, whose alarm is open or about to be raised. An alarm stays
+	// open until the recovery has lasted for a while, so State may be healthy meanwhile. Daemons before 0.11.0 do not set it.
+	Alarms []string `json:"alarms,omitempty"`
 }
 
 // Problem is one thing that is wrong with an environment.
@@ -44,6 +47,14 @@ func (e Environment) HealthState() HealthState {
 		return Degraded
 	}
 	return Healthy
+}
+
+// Alarms returns the topics of the environment's alarms. While there are any, people must not be told that it is well.
+func (e Environment) Alarms() []string {
+	if e.Health == nil {
+		return nil
+	}
+	return e.Health.Alarms
 }
 
 // Outage returns the reason why the environment is down or failing, or nil.

@@ -55,6 +55,7 @@ type world struct {
 	admin    *http.Client // a client of the administration socket of the daemon that was started last
 	trap     atomic.Pointer[trap]
 	versions int
+	inbox    inbox // what the receivers of notifications have been sent
 }
 
 // inWorld runs a test on a fleet whose three hosts belong to shop/production. Afterwards it checks that the receipts of all rollouts are correct.
@@ -86,7 +87,7 @@ func runWorld(t *testing.T, daemons int, configure func(*config.Config), test fu
 				configure(cfg)
 			},
 			Outside: func(n *bubble.Node, out *daemon.Outside) {
-				out.Service.Before = w.before
+				out.Service.Before, out.Receivers = w.before, &w.inbox
 				out.Admin, w.admin = n.AdminSocket()
 			},
 		})

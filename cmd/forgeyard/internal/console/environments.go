@@ -51,6 +51,8 @@ func environmentState(e model.Environment) string {
 		return "stopped"
 	case e.HealthState() == model.Degraded:
 		return "degraded"
+	case len(e.Alarms()) > 0:
+		return "alarm"
 	case len(e.AwaitingRules) > 0:
 		return "pending"
 	}

@@ -5,6 +5,7 @@ package notify
 
 import (
 	"encoding/json"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -13,9 +14,15 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
+// openAlarmsSQL begins a query for the open alarms of a running environment, which the DeploymentCoordinator records.
+// The rest of the prefix, which is the environment's name and a space, and a closing parenthesis must follow.
+const openAlarmsSQL = `SELECT FROM forge.conditions a WHERE a.trouble <> '' AND a.subject ^@ ('running/'`
+
 // troubledSQL selects the environments that may have recovered: their last notification reported a problem, and a newer rollout has gone live since.
 const troubledSQL = `
-SELECT r.id, r.environment, r.project, r.version, forge.version_facts(e.name, r.version)
+SELECT r.id, r.environment, r.project, r.version, forge.version_facts(e.name, r.version), EXISTS (` + openAlarmsSQL + ` || e.name || ' ')),
+       coalesce((SELECT 4 * sum(n.errors) > sum(n.requests) FROM forge.request_counts n
+                  WHERE n.environment = e.name AND n.minute >= greatest(r.finished_at, coordination.clock() - interval '1 hour')), false)
   FROM (SELECT subject, position FROM forge.conditions WHERE trouble <> '' AND subject ^@ 'environment/') c
   JOIN forge.environments e ON e.name = substr(c.subject, length('environment/') + 1) AND NOT e.deleted
   JOIN forge.rollouts r ON r.id = e.live AND r.ordinal > c.position AND r.action = 'deploy'`
@@ -26,6 +33,12 @@ const recoveredSQL = `
 SELECT forge.report_condition('environment/' || r.environment, r.ordinal, false, forge.commit_facts(forge.release_build(r.project, r.version)) || $2::jsonb)
   FROM forge.rollouts r
  WHERE r.id = $1 AND EXISTS (SELECT FROM forge.conditions l WHERE l.subject = 'environment/' || r.environment FOR UPDATE SKIP LOCKED)`
+
+// forgetTroubleSQL is like recoveredSQL, but stores no notification.
+const forgetTroubleSQL = `
+UPDATE forge.conditions c SET trouble = '', position = r.ordinal FROM forge.rollouts r
+ WHERE r.id = $1 AND c.position < r.ordinal
+   AND c.subject = (SELECT l.subject FROM forge.conditions l WHERE l.subject = 'environment/' || r.environment FOR UPDATE SKIP LOCKED)`
 
 // gateSuffix is appended to a promotion's id to form the id of the notification that the promotion is
 // held at a gate. The promotion's plain id is taken by the notification that asks for approval.
@@ -57,6 +70,13 @@ type message struct {
 type troubledEnvironment struct {
 	Rollout, Name, Project, Version string
 	Facts                           outcome.Facts
+	Alarmed                         bool // whether one of its alarms is open
+	Erring                          bool // whether more than a quarter of its requests have failed since the rollout
+}
+
+// fails reports whether a process or many requests fail, although that may not have raised an alarm yet.
+func (e troubledEnvironment) fails() bool {
+	return e.Erring || slices.ContainsFunc(e.Facts.Hosts, func(h outcome.Host) bool { return h.Present && h.Serving != "" && (!h.Healthy || h.Restarts > 0) })
 }
 
 func (e troubledEnvironment) recovered() message {
@@ -96,7 +116,12 @@ func (c *candidates) news() (queue []func(*pgx.Batch)) {
 	for _, e := range c.troubled {
 		// An environment counts as recovered only once a version has passed its post-deployment watch period. Ten
 		// versions in a row that are rolled back during that period therefore cause only one message.
-		if e.Facts.Outcome().Watched {
+		switch {
+		case !e.Facts.Outcome().Watched:
+		case e.Alarmed:
+			// The end of the alarm will be announced. A condition that stayed open until then would silence the next failed rollout.
+			queue = append(queue, func(b *pgx.Batch) { b.Queue(forgetTroubleSQL, e.Rollout) })
+		case !e.fails():
 			add(recoveredSQL, e.recovered(), e.Rollout)
 		}
 	}

@@ -74,10 +74,27 @@ func headline(n model.Notification) string {
 	return known
 }
 
+// soundsWell reports whether a kind of notification suggests that a whole environment works.
+func soundsWell(kind model.News) bool {
+	return kind == model.EnvironmentMended || kind == model.ServiceMended || kind == model.HostMended || kind == model.MaintenanceEnded
+}
+
+// qualifiedHeadline returns the headline of good news about an environment that still has an open alarm.
+func qualifiedHeadline(n model.Notification) string {
+	news := strings.TrimPrefix(headline(n), "🟢 ")
+	if n.Kind == model.EnvironmentMended || n.Kind == model.ServiceMended {
+		news = fmt.Sprintf("The environment %s runs %s", inert(n.Subject, maxName), inert(n.Version, maxName))
+	}
+	return "🟡 " + news + ", but one of its alarms is still open"
+}
+
 // chatText returns the text of a notification for a chat. The same text goes to Slack, Mattermost and Discord, so its only markup is code spans and a bare
 // link.
 func chatText(n model.Notification) string {
 	lines := []string{headline(n)}
+	if n.AlarmOpen {
+		lines[0] = qualifiedHeadline(n)
+	}
 	if n.Commit != "" && n.Author+n.Title == "" { // A release that a CI job has shipped may have only the commit's hash, without an author or title.
 		lines = append(lines, fmt.Sprintf("Commit %.7s", n.Commit))
 	} else if n.Commit != "" {

@@ -72,3 +72,13 @@ func TestHeadlineReflectsWhetherHostsAreDownOrBack(t *testing.T) {
 	require.Contains(t, headline(model.Notification{Kind: model.HostMended}), "all its hosts")
 	require.NotContains(t, headline(model.Notification{Kind: model.HostMended, Cause: "still absent, or removed: web1"}), "all its hosts")
 }
+
+func TestGoodNewsIsNotGreenWhileAnotherAlarmIsOpen(t *testing.T) {
+	for _, kind := range []model.News{model.EnvironmentMended, model.ServiceMended, model.HostMended, model.MaintenanceEnded} {
+		require.True(t, soundsWell(kind))
+		require.Regexp(t, "^🟢", chatText(model.Notification{Kind: kind, Subject: "a/b"}))
+		text := chatText(model.Notification{Kind: kind, Subject: "a/b", AlarmOpen: true})
+		require.Regexp(t, "^🟡.*`a/b`", text)
+		require.NotRegexp(t, "🟢|fixed|recovered", text)
+	}
+}

@@ -50,11 +50,14 @@ func (n Notifier) Loop() actors.Loop {
 // messageSQL builds the JSON document of the notification with the table alias n.
 const messageSQL = `n.message || jsonb_build_object('id', n.id, 'at', n.at)`
 
-const freshSQL = `SELECT ordinal, ` + messageSQL + ` FROM forge.notifications n WHERE NOT dispatched ORDER BY ordinal LIMIT 100`
+const freshSQL = `
+SELECT ordinal, ` + messageSQL + `, EXISTS (SELECT FROM forge.environments e WHERE e.name = n.message->>'subject' AND e.settings ? 'copy_of')
+  FROM forge.notifications n WHERE NOT dispatched ORDER BY ordinal LIMIT 100`
 
 // dueSQL selects the oldest open delivery of each receiver, if it is due.
 const dueSQL = `
-SELECT d.notification, ` + messageSQL + `, d.receiver, d.attempts, coordination.clock() - n.at
+SELECT d.notification, ` + messageSQL + `, d.receiver, d.attempts, coordination.clock() - n.at,
+       EXISTS (` + openAlarmsSQL + ` || (n.message->>'subject') || ' '))
   FROM (SELECT DISTINCT ON (receiver) * FROM forge.notification_deliveries WHERE state = 'Pending' ORDER BY receiver, notification) d
   JOIN forge.notifications n ON n.ordinal = d.notification WHERE d.retry_at IS NULL OR d.retry_at <= coordination.clock()`
 
@@ -63,15 +66,22 @@ type stored struct {
 	Message model.Notification
 }
 
+// unsent is a notification that has no deliveries yet.
+type unsent struct {
+	stored
+	AboutCopy bool // whether its subject is a staging copy
+}
+
 type delivery struct {
 	stored
 	Receiver string
 	Attempts int
 	Age      time.Duration
+	Alarmed  bool // whether the subject is an environment with an open alarm
 }
 
 func (n Notifier) step(ctx context.Context, g cluster.RoleGuard, pool *loop.Pool[string], clock *retryClock) (time.Duration, error) {
-	var fresh []stored
+	var fresh []unsent
 	var due []delivery
 	var possible candidates
 	err := n.Store.Fenced(ctx, g, func(b *pgx.Batch) {
@@ -104,15 +114,20 @@ func (n Notifier) step(ctx context.Context, g cluster.RoleGuard, pool *loop.Pool
 	return poll, nil
 }
 
-func (n Notifier) queueDeliveries(b *pgx.Batch, fresh []stored) {
+func (n Notifier) queueDeliveries(b *pgx.Batch, fresh []unsent) {
 	for _, s := range fresh {
 		b.Queue(`UPDATE forge.notifications SET dispatched = true WHERE ordinal = $1`, s.Ordinal)
 		for _, r := range n.Receivers {
-			if r.wants(s.Message) {
+			if r.wants(s.Message) && !(s.AboutCopy && r.isChat() && isRoutine(s.Message.Kind)) {
 				b.Queue(`INSERT INTO forge.notification_deliveries (notification, receiver) VALUES ($1, $2) ON CONFLICT DO NOTHING`, s.Ordinal, r.Name)
 			}
 		}
 	}
+}
+
+// isRoutine reports whether a kind of notification announces a planned step, such as those of each refill of a staging copy.
+func isRoutine(kind model.News) bool {
+	return kind == model.MaintenanceBegan || kind == model.MaintenanceEnded || kind == model.EnvironmentRestored
 }
 
 // deliver tries once to send a notification, and records the result. If the coordinator dies before
@@ -123,6 +138,7 @@ func (n Notifier) deliver(ctx context.Context, g cluster.RoleGuard, d delivery) 
 	}
 	failure := errors.New("the daemon that sends notifications has no such receiver in notify.receivers")
 	if i := slices.IndexFunc(n.Receivers, func(r Receiver) bool { return r.Name == d.Receiver }); i >= 0 {
+		d.Message.AlarmOpen = d.Alarmed && soundsWell(d.Message.Kind)
 		failure = n.Receivers[i].send(ctx, d.Message, n.PublicURL)
 	}
 	state, detail, pause := model.Published, "", (*time.Duration)(nil)

@@ -70,6 +70,8 @@ func isPlainDiscord(u *url.URL) bool {
 	return (u.Host == "discord.com" || u.Host == "discordapp.com") && path.Base(u.Path) != "slack"
 }
 
+func (r Receiver) isChat() bool { return r.Kind == config.SlackReceiver }
+
 func (r Receiver) wants(n model.Notification) bool {
 	matches := func(patterns []string, name string) bool {
 		return name != "" && slices.ContainsFunc(patterns, func(pattern string) bool {
@@ -103,7 +105,7 @@ func (r Receiver) send(ctx context.Context, n model.Notification, publicURL stri
 		Timestamp time.Time          `json:"timestamp"`
 		Data      model.Notification `json:"data"`
 	}{n.Kind, n.At.UTC(), n})
-	if r.Kind == config.SlackReceiver {
+	if r.isChat() {
 		body, err = json.Marshal(struct {
 			Text        string `json:"text"`
 			UnfurlLinks bool   `json:"unfurl_links"`

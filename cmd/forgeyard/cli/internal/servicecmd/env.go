@@ -141,6 +141,8 @@ func environmentStateCell(p *shell.Painter, e model.Environment) shell.Cell {
 		return shell.Plain("stopped")
 	case e.HealthState() == model.Degraded:
 		return p.Warn("degraded")
+	case len(e.Alarms()) > 0:
+		return p.Warn("alarm")
 	}
 	return p.Good("live")
 }
@@ -160,7 +162,7 @@ func environmentResult(e model.Environment) shell.Result {
 		if outage != nil {
 			facts = append([][2]string{{"cause", outage.Detail}, {"fix", outage.Fix}}, facts...)
 		}
-		facts = slices.Concat(mismatchFacts(e), maintenanceFacts(e), facts, accessFacts(e))
+		facts = slices.Concat(alarmFacts(e), mismatchFacts(e), maintenanceFacts(e), facts, accessFacts(e))
 		if r := e.Live; r != nil && r.Action != model.Stop {
 			facts = append(facts, [2]string{
 				"live", fmt.Sprintf("%s, revision %.12s, %s by %s", r.Version, r.Revision, deliverycmd.Since(*r.FinishedAt), r.RequestedBy),

@@ -107,7 +107,11 @@ func sameLabels(a, b []string) bool {
 
 func (a API) listEnvironments(_ http.ResponseWriter, r *http.Request) (int, model.EnvironmentList, error) {
 	list := model.EnvironmentList{Meta: meta("EnvironmentList"), Environments: []model.Environment{}}
+	var alarms map[string]string
 	s, counts, err := a.readWithErrors(r.Context())
+	if err == nil && len(s.Environments) > 0 {
+		err = a.Store.Batch(r.Context(), func(b *pgx.Batch) { query.Row(b, &alarms, record.OpenAlarmsSQL) })
+	}
 	if err != nil {
 		return 0, list, err
 	}
@@ -115,7 +119,7 @@ func (a API) listEnvironments(_ http.ResponseWriter, r *http.Request) (int, mode
 	for _, j := range judge.Fleet(s, counts) {
 		if e := j.Environment; e != nil && !e.Deleted && mine.Cover(e.Name) {
 			doc := place{e, s}.document()
-			doc.Health = j.Document()
+			doc.Health = j.Document(alarms)
 			list.Environments = append(list.Environments, doc)
 		}
 	}
@@ -140,14 +144,16 @@ func (a API) environment(ctx context.Context, name string) (int, model.Environme
 		doc.Secrets = p.Live.Revision.Service.Secrets
 	}
 	var counts []record.RequestCount
+	var alarms map[string]string
 	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Row(b, &alarms, record.OpenAlarmsSQL)
 		query.Structs(b, &counts, record.RequestCountsSQL+`AND environment = $1 ORDER BY minute`, p.Name)
 		record.QueueFailure(b, &doc.Failure, a.View(), p.Name)
 	})
 	if err != nil {
 		return 0, doc, err
 	}
-	doc.Health = p.judged().Judge(counts).Document()
+	doc.Health = p.judged().Judge(counts).Document(alarms)
 	doc.LastHour = record.LastHour(counts, p.Now)
 	if err := a.addMigrationFacts(ctx, &doc, p); err != nil {
 		return 0, doc, err

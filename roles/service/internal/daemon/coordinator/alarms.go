@@ -29,8 +29,7 @@ const (
 	// crashNewsAfter is how long a service must be crashed or hung before users are notified. It is
 	// shorter than newsAfter, because the host would restart the process before newsAfter had passed.
 	crashNewsAfter = 30 * time.Second
-	// alarmPrefix is the prefix of an alarm's key (its subject) in the table forge.conditions.
-	alarmPrefix = "running/"
+	alarmPrefix    = record.AlarmPrefix
 )
 
 // alarm tracks a group of related problems, and the notifications sent about them. The group is either
@@ -72,7 +71,7 @@ func alarmsOf(s record.Snapshot, counts []record.RequestCount, told map[string]s
 	all := diskAlarms(s, told)
 	for _, j := range judge.Fleet(s, counts) {
 		add := func(topic judge.Topic, problems ...judge.Problem) {
-			subject := alarmPrefix + j.Name + " " + string(topic)
+			subject := j.AlarmKey(topic)
 			if topic != "" && topic != judge.TopicDisks && (told[subject] != "" || problems != nil) {
 				all[subject] = alarm{Judgement: j, topic: topic, problems: append(all[subject].problems, problems...), told: strings.Fields(told[subject])}
 			}
@@ -195,17 +194,14 @@ func (a *alarms) news(all map[string]alarm, byCause bool, now time.Time) (subjec
 	return slices.Compact(subjects)
 }
 
-const (
-	toldSQL = `SELECT coalesce(jsonb_object_agg(subject, trouble), '{}') FROM forge.conditions WHERE trouble <> '' AND subject ^@ '` + alarmPrefix + `'`
-	tellSQL = `INSERT INTO forge.conditions VALUES ($1, $2, 0) ON CONFLICT (subject) DO UPDATE SET trouble = $2`
-)
+const tellSQL = `INSERT INTO forge.conditions VALUES ($1, $2, 0) ON CONFLICT (subject) DO UPDATE SET trouble = $2`
 
 // raiseAlarms stores the notifications that are due.
 func (r *run) raiseAlarms(ctx context.Context, g cluster.RoleGuard, s record.Snapshot) error {
 	var told map[string]string
 	var counts []record.RequestCount
 	err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) {
-		query.Row(b, &told, toldSQL)
+		query.Row(b, &told, record.OpenAlarmsSQL)
 		query.Structs(b, &counts, record.ErringCountsSQL)
 	})
 	if err != nil {

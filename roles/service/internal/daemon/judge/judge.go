@@ -150,13 +150,25 @@ func hasFailed(t record.Schedule) bool {
 	return t.Last != nil && t.Last.State != model.CommandSucceeded
 }
 
-// Document converts the environment's evaluated health to its API representation.
-func (j Judgement) Document() *model.EnvironmentHealth {
+// AlarmKey returns the key of the environment's alarm about a topic.
+func (j Judgement) AlarmKey(topic Topic) string {
+	return record.AlarmPrefix + j.Name + " " + string(topic)
+}
+
+// Document converts the environment's evaluated health to its API representation. open is the result of record.OpenAlarmsSQL.
+func (j Judgement) Document(open map[string]string) *model.EnvironmentHealth {
 	if j.State == "" {
 		return nil
 	}
 	const most = 20
 	doc := &model.EnvironmentHealth{State: j.State}
+	for _, topic := range j.Topics() {
+		raises := func(p Problem) bool { return p.Topic == topic && !p.Recent }
+		if open[j.AlarmKey(topic)] != "" || slices.ContainsFunc(j.Problems, raises) {
+			doc.Alarms = append(doc.Alarms, string(topic))
+		}
+	}
+	doc.Alarms = slices.Compact(doc.Alarms)
 	for _, p := range j.Problems[:min(len(j.Problems), most)] {
 		if p.Code == CodeTask && p.About == model.BackupTask { // Skip the failed backup task, because a problem with CodeNoBackup already reports it.
 			continue

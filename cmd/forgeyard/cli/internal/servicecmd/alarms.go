@@ -1,0 +1,17 @@
+// This file says in an environment's status which of its alarms are open.
+
+package servicecmd
+
+import (
+	"strings"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// alarmFacts returns the status's line about alarms. An outage has lines of its own.
+func alarmFacts(e model.Environment) [][2]string {
+	if len(e.Alarms()) == 0 || e.Outage() != nil {
+		return nil
+	}
+	return [][2]string{{"alarm", "about its " + strings.Join(e.Alarms(), " and its ") + "; it closes once the recovery has lasted for a while"}}
+}
