@@ -65,3 +65,39 @@ func TestAccessGuideNeverAdvisesPassingTheSitePasswordToTheService(t *testing.T)
 		require.NotContains(t, out, "--stored-secret")
 	})
 }
+
+func TestApplicationsDotenvIsImportedWithOneRestart(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		const session, url = "4f9d2c7be1a04c55", "postgres://shop:the-real-one@db/shop"
+		const file = "NODE_ENV=production\nPORT=3000\nSESSION_SECRET=" + session + "\nDATABASE_URL=postgres://shop:old@localhost/shop\nBACKUP_RESTIC_PASSWORD=word\n"
+		w.writeSecretKey()
+		w.deploy()
+		w.piping(url).exits(0, "live", envVar("set", "--secret", "DATABASE_URL")...)
+		developer := w.withToken("developer", "--developer", "shop")
+		developer.piped = file
+		before := w.rolloutCount()
+		developer.exits(0, "SESSION_SECRET", envVar("import", "-", "--dry-run")...)
+		require.Equal(t, before, w.rolloutCount())
+
+		out := developer.exits(0, "live", envVar("import", "-")...)
+		require.Regexp(t, `(?s)left out BACKUP_RESTIC_PASSWORD.*left out DATABASE_URL.*left out PORT`, out)
+		require.Equal(t, before+1, w.rolloutCount())
+		for name, value := range map[string]string{"NODE_ENV": "production", "SESSION_SECRET": session, "DATABASE_URL": url, "BACKUP_RESTIC_PASSWORD": ""} {
+			w.haveVariable(name, value)
+		}
+		list := developer.exits(0, "production", envVar("list")...)
+		require.NotContains(t, out+list, session)
+		require.NotContains(t, developer.exits(0, "SESSION_SECRET", "secret", "list", "--env", production), "NODE_ENV")
+		developer.exits(0, "nothing was restarted", envVar("import", "-")...)
+
+		t.Log("the import works before a project's first environment exists")
+		w.piping(file).exits(0, "next deployment", "env", "var", "import", "blog/production", "-")
+
+		t.Log("the command that secret import advises works too")
+		admin := w.piping("PORT=3000\nMAIL_KEY=the-mail-key\n")
+		advice := regexp.MustCompile(`env var set .*`).FindString(admin.exits(0, "PORT", "secret", "import", "-", "--env", production))
+		admin.exits(0, "live", strings.Fields(advice)...)
+		w.haveVariable("MAIL_KEY", "the-mail-key")
+	})
+}

@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/secret/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // maxInput is the maximum size of an input file. It equals the daemon's default request size limit.
@@ -79,8 +80,8 @@ func (a *app) importCommand() *cobra.Command {
 	return s.flags(&cobra.Command{
 		Use: "import FILE", Short: "Store every variable of a .env file", Args: shell.Args(1, 1, "FILE"),
 		Long: "Store every variable of a .env file, or none if a line is wrong. Secrets that the file lacks stay. " +
-			"No variable is expanded. - is standard input.",
-		Example: "  forgeyard secret import .env --env shop/production",
+			"No variable is expanded. - is standard input. For an application's own .env, use env var import, which keeps plain values apart.",
+		Example: "  forgeyard secret import backup.env --env shop/production",
 		RunE: func(c *cobra.Command, given []string) error {
 			if err := s.check(); err != nil {
 				return err
@@ -88,6 +89,9 @@ func (a *app) importCommand() *cobra.Command {
 			values, err := ReadVariables(c.Context(), a.App, given[0])
 			if err != nil {
 				return err
+			}
+			if note := noteOnPlain(s.scope.Environment, values); note != "" {
+				a.Note("%s", note)
 			}
 			return a.store(c, s, values)
 		},
@@ -231,7 +235,7 @@ func (a *app) apply(c *cobra.Command, s storing, change model.Change) error {
 		}
 	}})
 	a.warn(change.Warnings)
-	for _, note := range notesOnUnused(s.scope.Environment, change.Secrets) {
+	for _, note := range notesOnUnused(a.settingsFor(c.Context(), s.scope, change), change.Secrets) {
 		a.Note("%s", note)
 	}
 	if err == nil {
@@ -249,6 +253,16 @@ func (a *app) apply(c *cobra.Command, s storing, change model.Change) error {
 		a.Note("nothing was restarted: no running service of %s has an outdated value", s.scope.Environment)
 	}
 	return err
+}
+
+// settingsFor returns the settings on which the advice about unused secrets depends. They have only a name if they cannot be read.
+func (a *app) settingsFor(ctx context.Context, scope model.Scope, change model.Change) service.Settings {
+	if scope.Environment != "" && slices.ContainsFunc(change.Secrets, func(x model.Secret) bool { return len(x.UsedBy) == 0 }) {
+		if e, err := shell.Call1(ctx, a.App, (*client.Client).Environment, scope.Environment); err == nil {
+			return e.Settings
+		}
+	}
+	return service.Settings{Name: scope.Environment}
 }
 
 // awaitPassword waits until the hosts enforce the new value, if one of the changed secrets is the password that protects a website.

@@ -4,11 +4,14 @@ package secretcmd
 
 import (
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/servicecmd"
 	"github.com/forgeyard/forgeyard/roles/secret/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // These patterns recognize backup keys and site passwords by their names, because they are often stored before any setting refers to them.
@@ -20,7 +23,9 @@ var (
 
 // notesOnUnused returns notes about the environment's secrets that no process receives. Obvious backup keys are not reported. The notes
 // suggest a command for passing the secrets to the application, but omit from it any secret that might be a backup key or a site password.
-func notesOnUnused(environment string, secrets []model.Secret) []string {
+// The command also omits the names that the environment's settings reserve.
+func notesOnUnused(settings service.Settings, secrets []model.Secret) []string {
+	environment := settings.Name
 	var unused []string
 	for _, x := range secrets {
 		if len(x.UsedBy) == 0 && !backupKey.MatchString(x.Name) {
@@ -32,6 +37,13 @@ func notesOnUnused(environment string, secrets []model.Secret) []string {
 	}
 	notes := []string{fmt.Sprintf("no process will get %s, unless the next release's service.yaml has the name under secrets", strings.Join(unused, ", "))}
 	pass := "forgeyard env var set " + environment + " --stored-secret "
+	unused = slices.DeleteFunc(unused, func(name string) bool {
+		reason := servicecmd.WhyReserved(settings, name, nil)
+		if reason != "" {
+			notes = append(notes, fmt.Sprintf("%s cannot be passed on: %s", name, reason))
+		}
+		return reason != ""
+	})
 	doubtful := func(name string) bool { return storageKey.MatchString(name) || sitePassword.MatchString(name) }
 	if advised := slices.DeleteFunc(slices.Clone(unused), doubtful); len(advised) > 0 {
 		notes = append(notes, "to pass what is meant for the application: "+pass+strings.Join(advised, ","))
@@ -43,4 +55,15 @@ func notesOnUnused(environment string, secrets []model.Secret) []string {
 		notes = append(notes, fmt.Sprintf("a site's password protects nothing until the environment's file has: access: {password_secret: %s}", unused[i]))
 	}
 	return notes
+}
+
+// noteOnPlain returns a note if a file seems to be an application's .env, whose ordinary values the logs would mask. Otherwise it returns "".
+func noteOnPlain(environment string, values map[string]string) string {
+	plain := slices.DeleteFunc(slices.Sorted(maps.Keys(values)), func(name string) bool {
+		return !servicecmd.IsPlainVariable(name, values[name]) || backupKey.MatchString(name) || storageKey.MatchString(name)
+	})
+	if environment == "" || len(plain) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("note: logs mask the value of each secret that a service gets, also of %s; env var import keeps such values plain", strings.Join(plain, ", "))
 }

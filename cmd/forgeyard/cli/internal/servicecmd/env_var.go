@@ -22,16 +22,16 @@ import (
 // SecretReader reads the value of a secret from a prompt or from standard input.
 type SecretReader func(ctx context.Context, a *shell.App, name string) (string, error)
 
-func (a *app) envVarCommand(readSecret SecretReader) *cobra.Command {
+func (a *app) envVarCommand(read VariablesReader, readSecret SecretReader) *cobra.Command {
 	c := shell.Group(&cobra.Command{
-		Use: "var", Aliases: []string{"vars"}, Short: "Set, unset and list the variables of a service",
+		Use: "var", Aliases: []string{"vars"}, Short: "Set, import, unset and list the variables of a service",
 		Long: "These variables are stored separately from the environment's file, and override its values.",
 	})
-	c.AddCommand(a.varSetCommand(readSecret), a.varUnsetCommand(), a.varListCommand())
+	c.AddCommand(a.varSetCommand(readSecret), a.varImportCommand(read), a.varUnsetCommand(), a.varListCommand())
 	return c
 }
 
-// variableChanger holds the state that `env var set` and `env var unset` share.
+// variableChanger holds the state that `env var set`, `import` and `unset` share.
 type variableChanger struct {
 	*app
 	in      model.VariableRequest
@@ -93,7 +93,7 @@ func parseAssignments(pairs []string) (map[string]string, error) {
 
 func (v *variableChanger) readSecrets(ctx context.Context, names []string, read SecretReader) (err error) {
 	if len(names) > 1 && !v.IO.InTTY {
-		return shell.Usagef("store them with forgeyard secret import, and name them with --stored-secret", "standard input can hold only one secret")
+		return shell.Usagef("write them into a .env file, and give that to env var import", "standard input can hold only one secret")
 	}
 	v.in.Secrets = map[string]string{}
 	for _, name := range names {
