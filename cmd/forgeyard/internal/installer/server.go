@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -103,8 +104,14 @@ func translatedAddress(name string, addresses []netip.Addr, own setup.OwnAddress
 }
 
 func foreignHint(foreign ...netip.Addr) string {
-	return fmt.Sprintf("correct its A and AAAA records, and run the command on the server. If they are right, and your provider translates "+
-		"the public address (NAT), first run: echo %s | sudo install -D -m 644 /dev/stdin %s", JoinAddresses(foreign, " "), setup.PublicAddressFile)
+	return "correct its A and AAAA records, and run the command on the server. If they are right, and your provider translates " +
+		"the public address (NAT), first run: " + writeCommand(setup.PublicAddressFile, JoinAddresses(foreign, " "))
+}
+
+// writeCommand returns a command that writes a file which everybody may read. It avoids install, whose
+// version in Ubuntu 26.04 cannot replace a file with the content of a pipe.
+func writeCommand(file, words string) string {
+	return fmt.Sprintf("sudo sh -c 'umask 022 && mkdir -p %s && echo %s >%s'", path.Dir(file), words, file)
 }
 
 // JoinAddresses formats addresses for a message.
