@@ -206,12 +206,17 @@ func (s *Set) ReportWorkers(r *wire.Report, serving *Unit, target *wire.Instance
 			countRestarts(w)
 			r.Restarts += w.Restarts()
 			r.Problem = cmp.Or(r.Problem, w.Problem())
-			blocked = cmp.Or(blocked, w.status.Blocked)
-			cutOff = cutOff || w.status.CutOff
+			if blocked == "" || w.status.CutOff && !cutOff {
+				blocked, cutOff = w.status.Blocked, w.status.CutOff
+			}
 		}
 	}
 	if blocked != "" {
 		r.Add(wire.Warning{Code: wire.WarnBlocked, Text: blocked, Uses: cutOff})
+		if r.Problem != "" { // A process that crashes at once cannot test its connections, although a blocked one is the likely cause.
+			failure, _, _ := strings.Cut(r.Problem, "; "+wire.Blocked)
+			r.Problem = failure + "; " + blocked
+		}
 	}
 	if target.ID == serving.ID {
 		r.Healthy = r.Healthy && s.WorkersAre(target, IsHealthy)

@@ -124,3 +124,20 @@ func TestWorkerExitCountsAsAnInstanceFault(t *testing.T) {
 		})
 	}
 }
+
+func TestProblemOfACrashingWorkerNamesTheFirewallsRuleOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const wayOut, uses = wire.Blocked + ": the way out", wire.Blocked + ": uses.redis"
+		h, i := newHarness(t, ExitError{Code: 1}), workers("1", "1s", 1)
+		h.Start(*i)
+		h.runFor(time.Minute, i)
+		serving, worker := h.Unit(i.ID), h.workers["jobs.1"]
+		serving.status.Blocked, serving.status.CutOff = wayOut+"; "+uses, true
+		worker.status.Blocked = wayOut // It crashes before its slower test of uses has ended.
+		worker.fault(ExitError{Code: 1})
+		var r wire.Report
+		h.ReportWorkers(&r, serving, i)
+		require.Equal(t, "1: jobs.1: exit status 1; "+wayOut+"; "+uses, r.Problem)
+		require.True(t, r.Warnings[0].Uses)
+	})
+}

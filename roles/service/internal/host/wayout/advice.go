@@ -36,8 +36,8 @@ func (n network) ipv6Advice() string {
 
 // firewall holds the host's firewall rules, as iptables and nft print them. A field is empty if its program is not installed.
 type firewall struct {
-	filter, nat string // These are the output of iptables -S.
-	nftables    string // nftables is the output of nft list ruleset.
+	filter, nat, mangle string // These are the output of iptables -S.
+	nftables            string // nftables is the output of nft list ruleset.
 }
 
 func readFirewall(ctx context.Context) firewall {
@@ -50,19 +50,20 @@ func readFirewall(ctx context.Context) firewall {
 	return firewall{
 		filter:   list("iptables", "-w", "2", "-S"),
 		nat:      list("iptables", "-w", "2", "-t", "nat", "-S"),
+		mangle:   list("iptables", "-w", "2", "-t", "mangle", "-S"),
 		nftables: list("nft", "--terse", "list", "ruleset"),
 	}
 }
 
 // explainDrop reports the first of the host's firewalls that does not accept the container's packets. A packet must be accepted by all of them.
 func (f firewall) explainDrop(n network) Finding {
-	if hasUplinkRule(f.filter+f.nftables, accepts, n) {
+	if hasUplinkRule(forwardRules(iptablesChains(f.filter))+forwardRules(nftChains(f.nftables)), accepts, n) {
 		return Finding{}
 	}
 	advise := func(format string, args ...any) Finding {
 		return Finding{Dropped, cutOff + fmt.Sprintf(format, args...)}
 	}
-	chains := forwardChains(f.nftables)
+	chains := slices.DeleteFunc(nftChains(f.nftables), func(c chain) bool { return !c.forwards })
 	for _, c := range chains {
 		belongsToIPTables := c.family == "ip" && c.name == "FORWARD" && f.filter != ""
 		if c.drops && !belongsToIPTables && c.table != "firewalld" && !c.passes(n.bridge) {
@@ -74,6 +75,9 @@ func (f firewall) explainDrop(n network) Finding {
 	acceptsBridge := regexp.MustCompile(`(?m) -i ` + regexp.QuoteMeta(n.bridge) + `( ! -o \S+)? -j ACCEPT$`).MatchString(f.filter)
 	hasFirewalld := slices.ContainsFunc(chains, func(c chain) bool { return c.table == "firewalld" })
 	switch {
+	case mangleDrops.MatchString(f.mangle) && !strings.Contains(f.mangle, "-i "+n.bridge+" -j ACCEPT"):
+		return advise(", because the table mangle of iptables drops their packets; run: sudo iptables -t mangle -I FORWARD -i %s -j ACCEPT && "+
+			"sudo iptables -t mangle -I FORWARD -o %[1]s -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"+keepRules, n.bridge)
 	case strings.Contains(f.filter, "-j ufw-user-forward") && !acceptsBridge:
 		return advise(", because ufw drops their packets; run: sudo ufw route allow in on %s", n.bridge)
 	case hasFirewalld && !strings.Contains(f.filter, "-P FORWARD DROP"):
@@ -109,6 +113,9 @@ var (
 	inputs     = regexp.MustCompile(`(?:[^!] -i|\siif(?:name)?) ({[^}]*}|\S+)`)
 	sources    = regexp.MustCompile(`(?:[^!] -s|\sip saddr) ([\d./]+)`)
 	onlyKnown  = regexp.MustCompile(`(?i)state (related|established)(,(related|established))?\s`)
+	notTCP     = regexp.MustCompile(`[^!] -p (udp|icmp)\b|\s(udp [sd]port|icmp type|(l4proto|protocol) (udp|icmp))\b`)
+
+	mangleDrops = regexp.MustCompile(`(?m)^-(P FORWARD|A FORWARD -j) DROP$`)
 )
 
 // hasUplinkRule reports whether a firewall rule applies `action` to the container's packets specifically when they leave by the default
@@ -116,7 +123,7 @@ var (
 func hasUplinkRule(rules string, action *regexp.Regexp, n network) bool {
 	for rule := range strings.Lines(rules) {
 		output, input, source := outputs.FindStringSubmatch(rule), inputs.FindStringSubmatch(rule), sources.FindStringSubmatch(rule)
-		if output == nil || !namesInterface(output[1], n.uplink) || !action.MatchString(rule) || onlyKnown.MatchString(rule) {
+		if output == nil || !namesInterface(output[1], n.uplink) || !action.MatchString(rule) || onlyKnown.MatchString(rule) || notTCP.MatchString(rule) {
 			continue
 		}
 		fromBridge := input == nil || namesInterface(input[1], n.bridge)
@@ -139,42 +146,4 @@ func namesInterface(value, name string) bool {
 		prefix := strings.TrimRight(pattern, "+*")
 		return pattern == name || prefix != pattern && strings.HasPrefix(name, prefix)
 	})
-}
-
-// chain is a chain of nftables that sees forwarded IPv4 packets.
-type chain struct {
-	family, table, name string
-	drops               bool // drops is set if the chain drops what no rule has accepted.
-	rules               []string
-}
-
-var (
-	dropsAll     = regexp.MustCompile(`policy drop;|^(counter packets \d+ bytes \d+ )?(log( prefix "[^"]*")? )?(drop|reject)\b`)
-	acceptsKnown = regexp.MustCompile(`ct state .*established.*accept`)
-)
-
-// passes reports whether the nftables chain accepts all packets from the named network interface, and the replies to them.
-func (c chain) passes(name string) bool {
-	return slices.Contains(c.rules, `iifname "`+name+`" accept`) && slices.ContainsFunc(c.rules, acceptsKnown.MatchString)
-}
-
-// forwardChains reads the output of nft list ruleset.
-func forwardChains(ruleset string) (found []chain) {
-	var c chain
-	forwards := false
-	for line := range strings.Lines(ruleset) {
-		line = strings.TrimSpace(line)
-		switch fields := strings.Fields(line); {
-		case len(fields) >= 4 && fields[0] == "table":
-			c = chain{family: fields[1], table: fields[2]}
-		case len(fields) >= 3 && fields[0] == "chain":
-			c = chain{family: c.family, table: c.table, name: fields[1]}
-		case line == "}" && forwards:
-			found, forwards = append(found, c), false
-		default:
-			forwards = forwards || strings.Contains(line, "hook forward") && (c.family == "ip" || c.family == "inet")
-			c.rules, c.drops = append(c.rules, line), c.drops || dropsAll.MatchString(line)
-		}
-	}
-	return found
 }

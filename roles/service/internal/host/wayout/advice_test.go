@@ -4,6 +4,7 @@ package wayout
 
 import (
 	"net/netip"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -52,6 +53,7 @@ func TestAdviceNamesTheFirewallThatDropsContainerTraffic(t *testing.T) {
 		"nftables drops only IPv6":   {podman, firewall{filter: ufwRules, nftables: table("ip6 own", "drop", "")}, ufw},
 		"Podman's own table":         {podman, firewall{filter: ufwRules, nftables: table("inet netavark", "accept", "ct state invalid drop")}, ufw},
 		"firewalld":                  {podman, firewall{nftables: table("inet firewalld", "accept", "reject")}, "--zone=trusted --add-source=10.88.0.0/16"},
+		"the table mangle":           {podman, firewall{filter: ufwRules, mangle: "-P FORWARD ACCEPT\n-A FORWARD -j DROP\n"}, "-t mangle -I FORWARD -i podman0"},
 		"no listing":                 {podman, firewall{}, "let the firewall forward what comes from podman0"},
 	} {
 		found := c.explainDrop(c.network)
@@ -72,10 +74,22 @@ func TestFirewallCheckAcceptsAnOutboundAllowRule(t *testing.T) {
 		"-A FORWARD -i podman0 -o eth0 -j DROP":                                   false,
 		"-A FORWARD -i podman0 -o eth01 -j ACCEPT":                                false,
 		"-A FORWARD -o eth0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT": false,
+		"-A OUTPUT -o eth0 -j ACCEPT":                                             false,
+		"-A OUTPUT -j ufw-user-output\n-A ufw-user-output -o eth0 -j ACCEPT":      false,
+		"-A ufw-user-forward -o eth0 -p udp -m udp --dport 53 -j ACCEPT":          false,
+		"\t\toifname \"eth0\" udp dport 53 accept":                                false,
 		"\t\toifname != \"eth0\" accept":                                          false,
 	} {
-		require.Equal(t, applies, firewall{filter: ufwRules + rule + "\n"}.explainDrop(podman) == Finding{}, rule)
+		f := firewall{filter: ufwRules + rule + "\n"}
+		if !strings.HasPrefix(rule, "-A") {
+			f = firewall{nftables: table("inet own", "drop", rule)}
+		}
+		require.Equal(t, applies, f.explainDrop(podman) == Finding{}, rule)
 	}
+	const outgoing = "table inet own {\n\tchain outgoing {\n\t\toifname \"eth0\" accept\n\t}\n}\n"
+	require.NotZero(t, firewall{nftables: table("inet own", "drop", "") + outgoing}.explainDrop(podman))
+	require.NotZero(t, firewall{nftables: table("inet other", "drop", "jump outgoing") + outgoing}.explainDrop(podman))
+	require.Zero(t, firewall{nftables: table("inet own", "drop", "jump outgoing") + outgoing}.explainDrop(podman))
 }
 
 func TestAdviceForMissingMasqueradingNamesTheRuleToAdd(t *testing.T) {
