@@ -206,6 +206,7 @@ func (f *fleetApp) printRestorePlan(plan restore.Summary, headline string) error
 		for _, note := range plan.Notes {
 			row("note", "%s", note)
 		}
+		drawUfwRules(p, plan.Firewall)
 	}})
 }
 
@@ -228,6 +229,7 @@ func (f *fleetApp) printRestored(done restore.Outcome) error {
 		for _, note := range done.Notes {
 			p.Prose("note: %s", f.Advice(note))
 		}
+		drawUfwRules(p, done.Firewall)
 		p.Line("next:")
 		for _, command := range append([]string{". " + render.Path(userinput.Path(f.dir)) + "/env"}, done.Commands...) {
 			p.Line("  %s", command)

@@ -34,6 +34,8 @@ type serverDocument struct {
 	Missing []gap      `json:"missing"`
 	Ports   []openPort `json:"ports"`
 	Console string     `json:"console,omitempty"` // Console is the URL of the console's public name, if it has one.
+	// Firewall lists the commands that add the rules which ufw lacks.
+	Firewall []string `json:"firewall,omitempty"`
 }
 
 // openPort is a port on which a server listens on all network interfaces.
@@ -114,6 +116,7 @@ func (a *app) initServer(ctx context.Context, f setup.Init, name string) error {
 		initDocument: initDocument{APIVersion: shell.APIVersion, Kind: "Setup", Result: written},
 		Missing:      gaps(name, settings, in.Folder.Backup().HasRecoveryFile(), installed),
 		Ports:        openPorts(settings),
+		Firewall:     in.Folder.MissingUfwRules(ctx),
 	}
 	if settings.Console.Name != "" {
 		doc.Console = "https://" + settings.Console.Name
@@ -225,6 +228,7 @@ func (d serverDocument) draw(p *shell.Painter, name string) {
 	for _, port := range d.Ports {
 		p.Line("  %-12s  %s", port.Port, port.Purpose)
 	}
+	drawUfwRules(p, d.Firewall)
 	p.Line("to deploy an application:")
 	p.Line("  forgeyard ship PROJECT/production --image IMAGE --domain DOMAIN")
 	if d.Console != "" {
@@ -237,5 +241,14 @@ func (d serverDocument) draw(p *shell.Painter, name string) {
 	for _, g := range d.Missing {
 		p.Line("  %s:", g.What)
 		p.Line("    %s", g.Command)
+	}
+}
+
+func drawUfwRules(p *shell.Painter, commands []string) {
+	if len(commands) > 0 {
+		p.Prose("%s ufw blocks the containers; this lets them through, and opens nothing to other machines:", p.Warn("firewall:"))
+	}
+	for _, command := range commands {
+		p.Line("  %s", command)
 	}
 }

@@ -128,9 +128,8 @@ func (m *month) makeStaging() {
 	backups := m.run(snapshots)
 	commands := commandsOf(m.commands("Make a staging copy"))
 	m.run(commands[0])
-	m.runPastFirewall(commands[1])
-	m.run("forgeyard env logs shop/staging --grep '== a firewall' | grep 5433") // This line was logged while the firewall blocked the migration.
-	m.awaitNoWarning("shop/staging")                                            // The advice has named the rule for Redis too.
+	m.run(commands[1]) // The one rule of the firewall covers the ports of the copies too.
+	m.awaitNoWarning("shop/staging")
 	m.requireOrders("staging", saved)
 
 	const ask = "curl -s -o /dev/null -w '%{http_code}' --cacert /srv/share/visitors.crt https://staging.example.org/"

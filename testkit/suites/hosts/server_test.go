@@ -15,6 +15,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/service/model"
+
 	"github.com/forgeyard/forgeyard/testkit/internal/neighbours"
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
@@ -156,7 +158,7 @@ func (s *oneServer) requireDockerStays() {
 // admitToDatabase adds the firewall rule that lets an environment's containers reach the database. Only a
 // simulated rented server needs this. On other test servers, following the guide has already added the rule.
 func (s *oneServer) admitToDatabase(environment string) {
-	if s.foreign != "" {
+	if s.foreign != "" && !strings.Contains(s.run("sudo ufw show added"), " to "+model.LocalAddress) {
 		s.followWarning(environment, "answers this host, but not its containers")
 	}
 }
@@ -267,8 +269,7 @@ func (s *oneServer) drill() {
 		s.refuses(refill, "lacks: MAIL_KEY")
 		s.run("echo MAIL_KEY=for-tests >drill/secrets/shop-drill.env")
 	}
-	s.runPastFirewall(refill)
-	s.admitToDatabase("shop/drill")
+	s.run(refill) // The rule for production's database covers the copy's port too.
 	const visitCopy = `curl -sSf -u "tester:$(cat drill/secrets/shop-drill.password)" 127.0.0.1:8081/cgi-bin/order?2 127.0.0.1:8081/cgi-bin/orders`
 	copied := strings.Fields(s.run(visitCopy))
 	if s.withoutVolume { // Query the database instead, because the application's page omits shop orders whose uploaded file is missing.

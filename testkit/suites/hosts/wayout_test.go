@@ -66,6 +66,7 @@ systemctl disable --now postgresql; systemctl stop postgresql@17-main`)
 	require.Contains(t, said, "systemctl enable postgresql.service")
 	require.Regexp(t, `(?s)open to the world.*80,443/tcp.*7480/tcp.*7443/tcp\+udp.*7444/udp`, said)
 	require.NotContains(t, said, "Docker")
+	require.Contains(t, said, "  sudo ufw allow in on podman0 to 198.18.0.1 proto tcp\n  sudo ufw route allow in on podman0\n")
 	require.Equal(t, hosts, c.root(c.shell, "cat /etc/hosts"))
 
 	t.Log("ship and doctor name the rule without which the application reaches no other machine")

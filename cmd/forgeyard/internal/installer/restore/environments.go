@@ -34,6 +34,8 @@ type Outcome struct {
 	Missing []string `json:"missing,omitempty"`
 	// Domains lists the domain names of all sites and of the console. For a single-server fleet, it includes the server's own name.
 	Domains []string `json:"domains,omitempty"`
+	// Firewall lists the commands that add the rules which this server's ufw still lacks.
+	Firewall []string `json:"firewall,omitempty"`
 
 	listed   bool // listed is set by the last step. Until then there is nothing to report.
 	failed   bool // failed is set once a step has failed.
@@ -43,6 +45,9 @@ type Outcome struct {
 func (r *running) listLosses(ctx context.Context) error {
 	outcome := r.outcome
 	outcome.listed, outcome.Snapshot, outcome.Moved = true, r.progress.Snapshot, r.progress.Move != nil && r.progress.Move.Complete && !outcome.outdated
+	if r.onThisServer {
+		outcome.Firewall = r.fleet.Folder.MissingUfwRules(ctx)
+	}
 	switch lost, err := installer.CallWithoutTimeout(ctx, r.fleet, r.fleet.Folder.Hosts, installer.API.LostReleases); {
 	case err != nil:
 		outcome.Notes = append(outcome.Notes, fmt.Sprintf("cannot check whether the releases' files exist (%v); see: forgeyard cluster doctor", err))

@@ -141,6 +141,7 @@ func (r *Restore) inspect(ctx context.Context, p *Summary) (f facts, err error) 
 		if err := r.claimServerName(ctx, p); err != nil {
 			p.Notes = append(p.Notes, err.Error())
 		}
+		p.Firewall = r.fleet.Folder.MissingUfwRules(ctx)
 	}
 	if f.Facts, err = r.fleet.Observe(ctx, r.fleet.Folder.Machines()); err != nil {
 		return f, err

@@ -41,6 +41,7 @@ type Summary struct {
 	Database   string              `json:"database,omitempty"`
 	Machines   map[string]string   `json:"machines"` // Machines describes what happens to each machine.
 	Notes      []string            `json:"notes,omitempty"`
+	Firewall   []string            `json:"firewall,omitempty"` // Firewall lists the commands that add the rules which this server's ufw lacks.
 }
 
 // Restore restores a fleet from its backup. Call Run, Drill or FolderOnly, and always Close.

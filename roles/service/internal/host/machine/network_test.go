@@ -58,5 +58,9 @@ func TestAdviceForABlockedAddressNamesTheFirewallRule(t *testing.T) {
 		a.name, a.address, a.bridge = "db", netip.MustParseAddrPort("10.0.0.1:5432"), "podman0"
 		require.Regexp(t, `^a firewall may be in the way: uses.db \(10.0.0.1:5432\).*`+want+"$", a.problem())
 	}
+	for _, address := range []string{"198.18.0.1:5432", "198.18.0.1:6379"} {
+		a := attempt{address: netip.MustParseAddrPort(address), bridge: "podman0", inContainer: true, fromInside: timeout, local: true}
+		require.Regexp(t, ": sudo ufw allow in on podman0 to 198.18.0.1 proto tcp$", a.problem(), "one rule covers all private ports")
+	}
 	require.Empty(t, attempt{inContainer: true, fromInside: timeout, fromHost: syscall.ECONNREFUSED}.problem())
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/wayout"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
@@ -53,7 +54,10 @@ func (a attempt) problem() string {
 	case a.fromHost != nil:
 		return fmt.Sprintf("%s does not answer this host; if that machine is running, allow the port there, with ufw: "+
 			"sudo ufw allow from THIS-HOST to any port %d proto tcp", prefix, port)
-	case a.local:
+	case a.local && a.address.Addr().String() == model.LocalAddress:
+		return fmt.Sprintf("%s answers this host, but not its containers; allow them port %d and all other private ports, "+
+			"with ufw: sudo ufw allow in on %s to %s proto tcp", prefix, port, a.bridge, model.LocalAddress)
+	case a.local: // Other servers, such as etcd, may trust whoever reaches this address.
 		return fmt.Sprintf("%s answers this host, but not its containers; allow that, with ufw: sudo ufw allow in on %s to any port %d proto tcp",
 			prefix, a.bridge, port)
 	}
