@@ -85,7 +85,7 @@ func TestRepairThatDoesNotHelpIsNotCalledAFix(t *testing.T) {
 		<-time.After(20 * time.Second)
 		require.Zero(t, w.countNews(release.EnvironmentMended))
 		require.Equal(t, []string{"service"}, w.environment().Alarms())
-		require.Regexp(t, "^alarm ", w.piping("").exits(0, production, "env", "status", production))
+		require.NotContains(t, w.piping("").exits(0, "alarm  "+production, "env", "status", production), "healthy")
 		require.Contains(t, w.browse(consolePage, nil), `id="alarms"`)
 
 		t.Log("no other good news is green either")

@@ -13,5 +13,9 @@ func alarmFacts(e model.Environment) [][2]string {
 	if len(e.Alarms()) == 0 || e.Outage() != nil {
 		return nil
 	}
-	return [][2]string{{"alarm", "about its " + strings.Join(e.Alarms(), " and its ") + "; it closes once the recovery has lasted for a while"}}
+	text := "open about its " + strings.Join(e.Alarms(), " and its ")
+	if len(e.Health.Problems) == 0 {
+		return [][2]string{{"alarm", text + ", until that has worked for a while"}}
+	}
+	return [][2]string{{"alarm", text + ": " + e.Health.Problems[0].Detail}}
 }

@@ -182,7 +182,7 @@ func environmentResult(e model.Environment) shell.Result {
 		}
 		facts = append(facts, dataFacts(e.Data)...)
 		p.Labelled(append(facts, [2]string{"next", nextStep(e)}))
-		drawHostStatuses(p, e.Hosts, e.Latest != nil && e.Latest.State == model.Running)
+		drawHostStatuses(p, e.Hosts, len(e.Alarms()) > 0, e.Latest != nil && e.Latest.State == model.Running)
 		if len(e.Domains) > 0 {
 			p.Line("")
 			drawDomains(p, e.Domains, false)
@@ -208,7 +208,7 @@ func nextStep(e model.Environment) string {
 	return ""
 }
 
-func drawHostStatuses(p *shell.Painter, hosts []model.HostStatus, steps bool) {
+func drawHostStatuses(p *shell.Painter, hosts []model.HostStatus, alarmed, steps bool) {
 	var rows [][]shell.Cell
 	var details [][2]string
 	for _, h := range hosts {
@@ -228,6 +228,8 @@ func drawHostStatuses(p *shell.Painter, hosts []model.HostStatus, steps bool) {
 			state = p.Bad("unhealthy")
 		case !h.Current && !steps:
 			state = p.Warn("behind")
+		case alarmed:
+			state = p.Warn("serving")
 		}
 		restarts := cmp.Or(h.ProcessRestarts, strconv.Itoa(h.Restarts))
 		detail := cmp.Or(h.Rejected, h.Problem, h.Failure, diskTrouble(h.Disk), h.Warning, h.Processes)
