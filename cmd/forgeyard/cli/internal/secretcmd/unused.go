@@ -60,7 +60,7 @@ func notesOnUnused(settings service.Settings, secrets []model.Secret) []string {
 // noteOnPlain returns a note if a file seems to be an application's .env, whose ordinary values the logs would mask. Otherwise it returns "".
 func noteOnPlain(environment string, values map[string]string) string {
 	plain := slices.DeleteFunc(slices.Sorted(maps.Keys(values)), func(name string) bool {
-		return !servicecmd.IsPlainVariable(name, values[name]) || backupKey.MatchString(name) || storageKey.MatchString(name)
+		return !servicecmd.IsPlainVariable(name, values[name]) || servicecmd.WhyReserved(service.Settings{}, name, values) != ""
 	})
 	if environment == "" || len(plain) == 0 {
 		return ""

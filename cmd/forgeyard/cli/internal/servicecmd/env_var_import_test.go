@@ -17,6 +17,7 @@ func TestOnlyOrdinaryValuesArePlain(t *testing.T) {
 	for plain, lines := range map[bool][]string{
 		true: {
 			"NODE_ENV=production", "LOG_LEVEL=error", "WORKERS=4", "TZ=Europe/Berlin", "LANG=en_US.UTF-8", "APP_NAME=Müller's Shop", "APP_NAME=MyShop",
+			"APP_NAME=Mu\u0308ller’s\u00a0Shop ✅",
 			"APP_URL=https://shop.example.org", "MAIL_FROM=Shop <shop@example.org>", "ALLOWED_HOSTS=shop.example.org,*.example.org", "SMTP_PORT=587",
 			"REDIS_URL=redis://redis:6379/0", "AWS_REGION=eu-central-1", "S3_BUCKET=shop-uploads", "TOKEN_TTL=30d", "PASSWORD_LOGIN=false",
 			"MAIL_PASSWORD=null", "NEXTAUTH_URL=https://shop.example.org", "AUTHOR=somebody", "DJANGO_SETTINGS_MODULE=shop.settings.production",

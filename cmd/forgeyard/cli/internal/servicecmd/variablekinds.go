@@ -12,11 +12,11 @@ import (
 )
 
 var (
-	secretName = lazyregexp.New(`(?i)KEY|SECRET|TOKEN|PASS|PWD|CRED|SALT|PEPPER|PRIVATE|SIGN|AUTH(_|$)|AUTHORIZ|HOOK|DSN|LICEN[CS]E|HASH|HMAC|SEED|` +
+	secretName = lazyregexp.New(`(?i)KEY|SECRET|TOKEN|PASS|PWD|CRED|SALT|PEPPER|PRIVATE|SIGN|AUTH$|AUTHORIZ|HOOK|DSN|LICEN[CS]E|HASH|HMAC|SEED|` +
 		`MNEMONIC|PHRASE|COOKIE$|JWT$|(^|_)(AUTH|PW|PSK|PIN|OTP|CODE|SK|PAT)(_|$)`)
 	// settingName matches the name of a setting about a secret, such as TOKEN_TTL.
 	settingName = lazyregexp.New(`(?i)_(TTL|EXPIRES_IN|EXPIRY|LIFETIME|TIMEOUT|LENGTH|ROUNDS|ALGORITHM|DRIVER|PROVIDER|ENABLED|FILE|PATH)$`)
-	plainText   = lazyregexp.New(`^[\pL\pN _.,:/@<>*'()+-]{0,200}$`)
+	plainText   = lazyregexp.New(`^[[:alnum:][:^ascii:] _.,:/@<>*'()+-]{0,200}$`)
 	word        = lazyregexp.New(`[\pL\pN]+`)
 	// ordinaryWord matches words such as production, CamelCase, 5432, 30d and web01, but not random characters.
 	ordinaryWord = lazyregexp.New(`^(\p{Ll}{1,14}|\p{Lu}{1,14}|(\p{Lu}\p{Ll}{1,13}){1,2}|\d{1,9}|\d{1,5}\pL{1,3}|\pL{1,10}\d{1,2}|\pL{1,4}|\p{Lo}+)$`)
