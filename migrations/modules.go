@@ -64,6 +64,7 @@ var moduleFolders = []string{
 	"console",
 	"digests",
 	"undo",
+	"drills",
 }
 
 // Modules lists this binary's migration modules, in the order in which they are applied.

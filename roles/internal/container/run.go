@@ -58,6 +58,8 @@ type Spec struct {
 	Network string
 	// Join names a container whose network this one shares. The operator's options about networks are then left out.
 	Join string
+	// Isolated gives the container no network, whatever the operator's options say, and a small share of a busy processor.
+	Isolated bool
 
 	Interactive bool // standard input stays connected
 	Terminal    bool
@@ -167,7 +169,7 @@ func (r *Runtime) RunCommand(s Spec) []string {
 	}
 	// Docker lets every user of a container listen on any port, but Podman needs a setting for the ports below 1024.
 	lowPort := slices.ContainsFunc(s.Publish, func(p Port) bool { return p.Inside < 1024 })
-	add(lowPort && !r.engine.docker && !r.operatorSharesNetwork(), "--sysctl", "net.ipv4.ip_unprivileged_port_start=0")
+	add((s.Isolated || lowPort && !r.operatorSharesNetwork()) && !r.engine.docker, "--sysctl", "net.ipv4.ip_unprivileged_port_start=0")
 	add(s.Threads != 0 && r.Enforces(Pids), "--pids-limit", strconv.Itoa(s.Threads))
 	add(s.Interactive, "--interactive")
 	add(s.Terminal, "--tty")
@@ -178,6 +180,7 @@ func (r *Runtime) RunCommand(s Spec) []string {
 	// These limits come after the operator's options, and so override them. The operator's limits thus act as defaults for containers without their own.
 	add(s.Memory != 0, "--memory", strconv.FormatInt(s.Memory, 10), "--memory-swap", strconv.FormatInt(s.Memory, 10))
 	add(s.SharedMemory != 0 && !r.operatorSets("--ipc"), "--shm-size", strconv.FormatInt(s.SharedMemory, 10))
+	add(s.Isolated && r.Enforces(CPU), "--cpu-shares", "256")                                            // The default is 1024.
 	add(s.CPUs != 0, "--cpus", strconv.FormatFloat(min(s.CPUs, float64(runtime.NumCPU())), 'f', -1, 64)) // Docker rejects more CPUs than exist.
 	return slices.Concat(r.argv, args, []string{Qualified(s.Image)}, s.Args)
 }
@@ -202,7 +205,7 @@ func (r *Runtime) callerInside() string {
 // operatorArgs returns extra arguments for the container runtime's `run` command: those that the
 // operator has configured, and the one that selects the container's network.
 func (r *Runtime) operatorArgs(s Spec) (args []string) {
-	if s.Join == "" {
+	if s.Join == "" && !s.Isolated {
 		if s.Network != "" && !r.operatorNamesNetwork() {
 			args = []string{"--network", s.Network}
 		}
@@ -215,6 +218,9 @@ func (r *Runtime) operatorArgs(s Spec) (args []string) {
 		} else if !hasValue {
 			i++
 		}
+	}
+	if s.Isolated {
+		return append(args, "--network", "none")
 	}
 	return append(args, "--network", "container:"+s.Join)
 }

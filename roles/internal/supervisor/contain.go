@@ -53,6 +53,8 @@ type Contained struct {
 	Volumes []string `json:"volumes,omitempty"`
 	// Health is an optional health check that runs repeatedly while the container's main command runs. Its result is sent in the ContainedReport.
 	Health *HealthCommand `json:"health,omitempty"`
+	// Background is like Task.Background.
+	Background bool `json:"background,omitempty"`
 }
 
 // contain returns the exit status of the container.
@@ -74,6 +76,9 @@ func contain() (int, error) {
 	for _, variable := range c.Env {
 		name, value, _ := strings.Cut(variable, "=")
 		_ = os.Setenv(name, value) // Setenv cannot fail, because the names have been validated.
+	}
+	if c.Background {
+		yieldToOthers()
 	}
 	reports := startReporting(c.Volumes)
 	if c.Replace {

@@ -56,6 +56,8 @@ type Task struct {
 	// Attached connects the task's only step to the supervisor's three standard streams. If Terminal is set too, they become the step's terminal.
 	Attached bool `json:"attached,omitempty"`
 	Terminal bool `json:"terminal,omitempty"`
+	// Background runs the steps at a low priority, and makes them the first to be killed for lack of memory. It excludes Again.
+	Background bool `json:"background,omitempty"`
 	// Again marks the supervisor as reusable: it may stay alive for another Task after this one. It may also decline this Task; see End.
 	Again bool `json:"again,omitempty"`
 }
@@ -363,6 +365,9 @@ func startStep(argv []string, task Task, input *os.File) (int, error) {
 		attr.Files[2] = os.Stderr.Fd()
 	}
 	pid, err := fork(func() (int, error) {
+		if task.Background {
+			yieldToOthers()
+		}
 		pid, err := syscall.ForkExec(path, argv, attr)
 		if errors.Is(err, syscall.ENOEXEC) { // a script without #! is run by a shell, as shells do
 			return syscall.ForkExec(Shell, append([]string{Shell, path}, argv[1:]...), attr)

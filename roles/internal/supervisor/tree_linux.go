@@ -69,6 +69,16 @@ func fork(start func() (pid int, err error)) (pid int, err error) {
 	return start()
 }
 
+// yieldToOthers gives the children of the calling thread a low priority for the processor and the disks, and makes them the kernel's
+// first choice when memory runs out. The priorities are not the lowest, under which a child could hold a lock of the file system for long.
+func yieldToOthers() {
+	const nice, ofThread, lastBestEffort = 10, 1, 2<<13 | 7 // IOPRIO_WHO_PROCESS, and IOPRIO_CLASS_BE with its level 7
+	// The errors are ignored, because a sandbox may forbid these changes, and the command works without them.
+	_ = unix.Setpriority(unix.PRIO_PROCESS, 0, nice)
+	_, _, _ = unix.Syscall(unix.SYS_IOPRIO_SET, ofThread, 0, lastBestEffort)
+	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0)
+}
+
 // stepAttributes returns the process attributes of a job step. The step gets its own session and process group,
 // which detaches it from the terminal and gives it a separate CPU share. It receives SIGKILL if the supervisor dies.
 func stepAttributes() *syscall.SysProcAttr {

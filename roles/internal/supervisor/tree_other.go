@@ -57,3 +57,5 @@ func DiskFree(dir string) (int64, error) {
 	}
 	return int64(fs.Bavail) * int64(fs.Bsize), nil
 }
+
+func yieldToOthers() {}

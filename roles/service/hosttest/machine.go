@@ -128,7 +128,11 @@ func (m *machine) Run(ctx context.Context, c hostprocess.Command) error {
 	if err := prepareVolumes(c, p.program); err != nil {
 		return err
 	}
-	if c.Purpose == hostprocess.Run {
+	if c.Ready != nil { // A drill's process has no port.
+		if !p.has("never-healthy") {
+			defer time.AfterFunc(take, c.Ready).Stop()
+		}
+	} else if c.Purpose == hostprocess.Run {
 		defer m.add("127.0.0.1:"+c.Env["PORT"], p)()
 	} else {
 		m.host.mu.Lock()

@@ -52,3 +52,5 @@ func (m *machine) RemoveRestored(_ context.Context, dir string) error { return o
 func (m *machine) Repository(a restic.Access, f folder.Folder, _ *hostprocess.Image) (restic.Repository, error) {
 	return restictest.Repository{Access: a, Source: string(f)}, nil
 }
+
+func (m *machine) Memory() hostprocess.Memory { return hostprocess.Memory{Available: 4 << 30} }

@@ -28,6 +28,8 @@ type Backup struct {
 	// Timeout limits the duration of a backup, and of each step of a restore or of a move to another host. It defaults
 	// to DefaultBackupTimeout.
 	Timeout Duration `json:"timeout,omitempty"`
+	// Drill restores the newest snapshot beside the live service each week, if the service has a load command. It needs feature version 11.
+	Drill bool `json:"drill,omitempty"`
 }
 
 // Keep says how many snapshots are kept, like restic's options --keep-last, --keep-hourly and so on. The zero value
@@ -106,6 +108,8 @@ const (
 	// BackupAcceptTask resumes the deletion of old backups. Deletion is suspended when a check fails, or
 	// when a backup is much smaller than the earlier ones. The task runs only on request.
 	BackupAcceptTask = "@backup-accept"
+	// BackupDrillTask restores the newest snapshot beside the live service. It ends as missed if it was skipped. It needs feature version 11.
+	BackupDrillTask = "@backup-drill"
 )
 
 // IsBackupTask reports whether a task is one of those that run restic.
@@ -125,6 +129,7 @@ func (b Backup) Tasks() map[string]Task {
 		BackupCheckTask:  {Cron: checkCron, Zone: b.Zone, Timeout: limit},
 		BackupInitTask:   {Timeout: Duration(initTimeout)},
 		BackupAcceptTask: {},
+		BackupDrillTask:  {Timeout: limit},
 	}
 }
 
@@ -243,7 +248,7 @@ func (s Service) checkBackupKind() error {
 		return fmt.Errorf("backup.kind: %.40q is neither postgres nor redis; for another server, write backup: {dump: COMMAND, load: COMMAND, volumes: [NAME]}",
 			b.Kind)
 	case len(b.Dump)+len(b.Load)+len(b.Volumes) > 0 || b.Stop:
-		return fmt.Errorf("backup.kind: %s stands for dump, load and volumes, and needs the running server; remove either kind, or those fields and stop", b.Kind)
+		return fmt.Errorf("backup.kind: %s stands for dump, load and volumes, and excludes stop; remove either kind or those fields", b.Kind)
 	case s.Volumes[DumpsVolume] == "":
 		return fmt.Errorf("backup.kind: the dump of %s needs a volume of its own; add dumps: /dumps to volumes", b.Kind)
 	case b.Kind == BackupRedis && s.Volumes[RedisVolume] == "":

@@ -19,7 +19,7 @@ const (
 	CommandSucceeded CommandState = "succeeded"
 	CommandFailed    CommandState = "failed"
 	CommandLost      CommandState = "lost"   // its host has not reported the result
-	CommandMissed    CommandState = "missed" // it never started
+	CommandMissed    CommandState = "missed" // it never started, or it is a drill that was skipped
 )
 
 // Final reports whether this is a terminal state of a command.

@@ -35,6 +35,8 @@ type BackupStatus struct {
 	// Fork is set if the backup repository contains a second, diverging history, and describes that
 	// history's snapshots. A restored fleet could not choose between the two histories automatically.
 	Fork string `json:"fork,omitempty"`
+	// Drill is absent if the service has no load command, and no drill was requested.
+	Drill *DrillStatus `json:"drill,omitempty"`
 }
 
 // Snapshot is one complete backup in a repository.

@@ -100,7 +100,7 @@ forgeyard env deploy shop/production 1 --wait; forgeyard env deploy shop/staging
 	l.run("(" + placeOrders + ") >/dev/null 2>&1 &")
 	l.await("test $(wc -l <placed) -ge 10")
 	l.run(guide("backups", "Set up", "sh"))
-	l.run(guide("backups", "Drill", "sh") + "curl -sf 10.0.0.32:8081/uploads/$(head -1 placed)")
+	l.run(guide("backups", "Drill", "sh") + guide("backups", "Restore a copy", "sh") + "curl -sf 10.0.0.32:8081/uploads/$(head -1 placed)")
 	saved := strings.Fields(l.run("cat placed"))
 	l.run(fmt.Sprintf("forgeyard env backup db/production; forgeyard env backup shop/production; test $(wc -l <placed) -gt %d; touch stop", len(saved)))
 

@@ -187,12 +187,14 @@ func orCommand(strict schema) schema {
 
 // serviceGenerator returns the schema generator for service.yaml and for environment files, which share a parser.
 func serviceGenerator(t *testing.T) generator {
+	kinds := schema{Enum: []string{string(services.BackupPostgres), string(services.BackupRedis)}}
 	g := generator{meanings: map[string]string{}, spellings: map[string]spelling{
 		"run": orScalar, "before": orScalar, "activate": orScalar, "deactivate": orScalar, "check": orScalar, "health": orScalar,
 		"secrets": orSingle, "writable": orSingle, "domains": orSingle, "static": orScalar, "env": as(variables),
 		"args": orScalar, "volumes": as(anyOf(scalar, listOf(anyOf(scalar, mapOf(scalar))), mapOf(scalar))), "protocol": as(schema{Enum: []string{"http", "h2c", "tcp"}}),
 		"processes": orCommand, "tasks": orCommand, "dump": orScalar, "load": orScalar,
 		"backup_first": orNone, "Settings.access": orNone, "Settings.backup": orNone,
+		"Service.backup": func(s schema) schema { return anyOf(s, kinds) }, "BackupSteps.kind": as(kinds),
 		"hosts":  as(anyOf(scalar, listOf(scalar), mapOf(scalar))),
 		"signal": as(schema{Enum: []string{"all", "main"}}),
 		"tls":    as(schema{Enum: []string{"auto", "own", "none"}}),

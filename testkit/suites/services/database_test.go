@@ -43,13 +43,13 @@ exec "$@" -c listen_addresses='*' -c shared_buffers=16MB
 `
 
 // postgresImage makes an image of Debian's PostgreSQL, and returns its archive. It adds further programs to the base image.
-func postgresImage(t *testing.T, rt *runtimes.Runtime, programs ...string) string {
+func postgresImage(t testing.TB, rt *runtimes.Runtime, programs ...string) string {
 	servers, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
 	require.NotEmpty(t, servers, "the test needs Debian's package postgresql")
 	bin, script := filepath.Dir(servers[0]), filepath.Join(t.TempDir(), "start")
 	require.NoError(t, os.WriteFile(script, []byte(startPostgres), 0o755))
 	rt.ImportBase(t, fmt.Sprintf(`
-		programs="$(cd %s; realpath postgres initdb psql pg_dump pg_restore ../lib/plpgsql.so ../lib/dict_snowball.so) /usr/bin/flock /usr/bin/setpriv %s"
+		programs="$(cd %s; realpath postgres initdb psql pg_dump pg_restore ../lib/plpgsql.so ../lib/dict_snowball.so ../lib/citext.so) /usr/bin/flock /usr/bin/setpriv %s"
 		cp --parents -rL $programs $(ldd $programs | grep -o '/[^ ]* (' | cut -d' ' -f1 | sort -u) /usr/share/postgresql/[0-9]* /usr/share/zoneinfo/UTC .
 		cp %s start; mkdir -p etc run/postgresql var/lib/postgresql; ln -s /run var/run
 		printf 'root:x:0:0::/:/bin/sh\npostgres:x:999:999::/tmp:/bin/sh\n' >etc/passwd; printf 'root:x:0:\npostgres:x:999:\n' >etc/group`, bin, strings.Join(programs, " "), script))

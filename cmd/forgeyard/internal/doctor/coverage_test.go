@@ -136,6 +136,9 @@ var coverage = map[string]struct {
 	"FY-SVC-051":     {warning, "", "", advice},
 	"FY-SVC-052":     {warning, model.TaskFailed, "BackupFailing", ""},
 	"FY-SVC-062":     {warning, "", "", advice},
+	"FY-SVC-056":     {warning, model.TaskFailed, "DrillFailing", ""},
+	"FY-SVC-057":     {note, "", "", advice},
+	"FY-SVC-058":     {note, "", "", advice},
 	"FY-SVC-063":     {note, "", "", advice},
 	"FY-SVC-055":     {warning, model.FleetWarning, otherFinding, ""},
 }

@@ -260,6 +260,13 @@ groups:
         annotations:
           summary: "An environment's backup has failed, is overdue or is in doubt."
           runbook: forgeyard explain FY-SVC-052
+      - alert: ForgeyardDrillFailing
+        expr: max by (job) (forgeyard_service_problems{code="FY-SVC-056"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A drill could not restore a backup, or has been skipped for three weeks."
+          runbook: forgeyard explain FY-SVC-056
       - alert: ForgeyardTaskFailed
         expr: max by (job) (forgeyard_service_problems{code="FY-SVC-040"}) > 0
         for: 5m

@@ -417,6 +417,16 @@ tests:
             exp_annotations: {summary: "An environment's backup has failed, is overdue or is in doubt.", runbook: forgeyard explain FY-SVC-052}
   - interval: 1m
     input_series:
+      - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-056"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardDrillFailing, eval_time: 8m}
+      - alertname: ForgeyardDrillFailing
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: warning}
+            exp_annotations: {summary: "A drill could not restore a backup, or has been skipped for three weeks.", runbook: forgeyard explain FY-SVC-056}
+  - interval: 1m
+    input_series:
       - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-040"}', values: '0x5 1x60'}
     alert_rule_test:
       - {alertname: ForgeyardTaskFailed, eval_time: 8m}

@@ -63,6 +63,7 @@ const (
 	CanVisit  Capability = "visitor-probes" // the keeper obeys Revision.Visitor
 
 	CanBackupKinds Capability = "backup-kinds" // the keeper supports backup.kind, backup.size_varies and backup.check
+	CanDrill       Capability = "drills"       // the keeper runs model.BackupDrillTask
 )
 
 // feature4 lists the capabilities that feature version 4 (0.4.0) added.
@@ -86,7 +87,7 @@ var feature9 = []Capability{CanOwnCopy, CanCompress, CanRules}
 var feature10 = []Capability{CanPreflight, CanImageHealth, CanCacheControl, CanConsole}
 
 // feature11 lists the capabilities that feature version 11 added.
-var feature11 = []Capability{CanLookUp, CanVisit, CanBackupKinds}
+var feature11 = []Capability{CanLookUp, CanVisit, CanBackupKinds, CanDrill}
 
 // Capabilities lists the features that the keeper in this binary supports.
 func Capabilities() []Capability {

@@ -155,6 +155,9 @@ type BackupResult struct {
 	// The result of a repository check sets only Repository and the following fields.
 	Checked bool   `json:"checked,omitempty"`
 	Damage  string `json:"damage,omitempty"`
+
+	// The result of a drill sets only Repository and, if the drill has passed, this field without its time.
+	Drill *model.Drill `json:"drill,omitempty"`
 }
 
 // HasRestic is the capability of a host on which a supported version of restic is installed. A host

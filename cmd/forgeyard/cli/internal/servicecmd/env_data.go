@@ -23,7 +23,7 @@ import (
 )
 
 func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
-	var create, list, check, accept, detach bool
+	var create, list, check, drill, accept, detach bool
 	var secretsFile string
 	run := func(ctx context.Context, name string) error {
 		if secretsFile != "" {
@@ -36,6 +36,8 @@ func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
 			return a.listSnapshots(ctx, name)
 		case check:
 			return a.runTask(ctx, name, model.BackupCheckTask, !detach)
+		case drill:
+			return a.drill(ctx, name, !detach)
 		case create:
 			if err := a.prepareBackup(ctx, name, model.BackupInitTask, "the repository was not created"); err != nil {
 				return err
@@ -54,19 +56,21 @@ func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
 		Use: "backup ENV", Short: "Back up the volumes now, or list the snapshots", Args: shell.Args(1, 1, "ENV"),
 		Long: "Back up an environment to the repository that its file names under backup, and wait for the result. " +
 			"The backup is the task " + model.BackupTask + ", so forgeyard env tasks shows its history and cancels it.",
-		Example: "  forgeyard env backup db/production --init\n  forgeyard env backup db/production\n  forgeyard env backup db/production --list",
+		Example: "  forgeyard env backup db/production --init\n  forgeyard env backup db/production\n  forgeyard env backup db/production --list\n" +
+			"  forgeyard env backup db/production --drill",
 		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
 			return a.withinTimeout(c, name, func() error { return run(c.Context(), name) })
 		}),
 	}
 	c.Flags().BoolVar(&create, "init", false, "create the repository first, unless it exists")
 	c.Flags().BoolVar(&accept, "accept", false,
-		"first accept a much smaller snapshot or a failed check, or prefer this fleet's snapshots to those of another copy")
+		"first accept a much smaller snapshot, a failed check or drill, or prefer this fleet's snapshots to those of another copy")
 	c.Flags().BoolVar(&list, "list", false, "only list the snapshots")
 	c.Flags().BoolVar(&check, "check", false, "only check the repository and free unused space, as happens once a week")
+	c.Flags().BoolVar(&drill, "drill", false, "only prove the newest snapshot: restore it beside the live service, check it, and delete the copy")
 	c.Flags().BoolVar(&detach, "detach", false, "do not wait for the result")
 	c.Flags().StringVar(&secretsFile, "secrets", "", "first store the backup's secrets from this .env `file`, and none of its other variables")
-	c.MarkFlagsMutuallyExclusive("init", "list", "check", "accept")
+	c.MarkFlagsMutuallyExclusive("init", "list", "check", "drill", "accept")
 	c.MarkFlagsMutuallyExclusive("secrets", "list")
 	return c
 }
@@ -324,6 +328,9 @@ func dataFacts(d *model.Data) (facts [][2]string) {
 		facts = append(facts, [2]string{"backup", fmt.Sprintf("%s, %s, snapshot %s", deliverycmd.Since(b.Last.Time), render.Bytes(b.Last.Bytes), b.Last.ID)})
 	} else if b != nil {
 		facts = append(facts, [2]string{"backup", "none yet in " + b.Repository})
+	}
+	if b := d.Backup; b != nil && b.Drill != nil {
+		facts = append(facts, [2]string{"drill", b.Drill.Summary(deliverycmd.Since)})
 	}
 	for _, aside := range d.SetAside {
 		facts = append(facts, [2]string{"set aside", fmt.Sprintf("%s on %s: %s", render.Bytes(aside.Bytes), aside.Host, aside.Path)})

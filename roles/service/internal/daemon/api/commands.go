@@ -141,6 +141,11 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 			return "", access.ErrNotFound.Because("version %s has no task named %s", p.Served.Revision.Version, task).
 				Hinted("list them with: forgeyard env tasks %s", p.Name)
 		}
+		if task == model.BackupDrillTask {
+			if err := a.refuseDrill(p); err != nil {
+				return "", err
+			}
+		}
 		if err := p.refuseLostHome(); err != nil && task != model.BackupAcceptTask {
 			return "", err
 		}
@@ -385,6 +390,9 @@ func (p place) taskStatuses() (tasks []model.TaskStatus) {
 			if at, err := live[name].Next(p.Now); err == nil { // a task without a cron has no next time
 				t.NextAt = &at
 			}
+		}
+		if name == model.BackupDrillTask {
+			t.NextAt = p.NextDrill(p.Now)
 		}
 		if open := p.OpenStart(name); open != nil {
 			t.Open = &open.Command

@@ -74,6 +74,10 @@ func (p place) data() *model.Data {
 	if b := p.Settings.Backup; b != nil {
 		d.Backup = &model.BackupStatus{Repository: b.ShownRepository(), Last: p.NewestBackup(), Overdue: p.BackupOverdue(p.Now) != ""}
 		d.Backup.Fork = wire.ForkAdvice(p.LastBackup.In(b.Repository).Fork, p.Name)
+		d.Backup.Drill = p.DrillStatus()
+		if b.Drill && p.Served != nil {
+			d.Notes = append(d.Notes, p.Served.Revision.Service.DrillObstacle())
+		}
 		if next, err := b.Tasks()[model.BackupTask].Next(p.Now); err == nil && p.Serves() {
 			d.Backup.NextAt = &next
 		}
@@ -191,6 +195,9 @@ func (a API) checkDataSettings(ctx context.Context, settings model.Settings) err
 		if settings.Backup == nil && settings.Home == nil && len(settings.Uses) == 0 && !model.ListensPrivately(settings.Listen) {
 			return nil
 		}
+		return err
+	}
+	if err := cluster.RequireFeature(a.View().View, fsm.Feature11, "backup.drill"); err != nil && settings.Backup != nil && settings.Backup.Drill {
 		return err
 	}
 	s, err := a.read(ctx, settings.Name)

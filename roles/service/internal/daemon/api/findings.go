@@ -84,7 +84,7 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 	if len(a.View().Members) >= 3 {
 		found = append(found, judge.SinglePoints(s)...)
 	}
-	return slices.Concat(found, problems.Findings(), judge.Migrations(s), a.dockerFindings(ctx))
+	return slices.Concat(found, problems.Findings(), judge.Migrations(s), judge.Unproven(s), a.dockerFindings(ctx))
 }
 
 // Placement reads where the services run.
@@ -132,6 +132,8 @@ func (Gauges) Describe(out chan<- *prometheus.Desc) {
 	out <- expiryMetric
 	out <- diskFreeMetric
 	out <- diskSizeMetric
+	out <- drillTimeMetric
+	out <- drillDurationMetric
 	describeUsage(out)
 }
 
@@ -148,6 +150,7 @@ func (g Gauges) Collect(out chan<- prometheus.Metric) {
 	}
 	collectExpiry(s, out)
 	collectDisks(s, out)
+	collectDrills(s, out)
 	collectUsage(s, out)
 	present := 0
 	for code, cases := range problems.Counts() {

@@ -89,6 +89,9 @@ func (a alarm) message(s record.Snapshot) message {
 	case judge.TopicBackup:
 		raised, ended = taskFailed, taskMended
 		m.Subject = "the backup of " + a.Name
+	case judge.TopicDrill:
+		raised, ended = taskFailed, taskMended
+		m.Subject = "the restore drill of " + a.Name
 	default:
 		raised, ended = certificateExpiring, certificateReplaced
 		m.Subject = strings.TrimPrefix(string(a.topic), string(judge.TopicCertificate))

@@ -113,6 +113,9 @@ func storableData(r *wire.Report) (texts []*string) {
 			b.Snapshots = b.Snapshots[:min(len(b.Snapshots), wire.MaxSnapshots)]
 			texts = append(texts, &b.Repository, &b.Taken.ID, &b.Taken.Version, &b.Taken.Migrations, &b.Shrunk, &b.Damage)
 			texts = append(texts, &b.Origin.Fleet, &b.Fork.Description)
+			if d := b.Drill; d != nil {
+				texts = append(texts, &d.Snapshot.ID, &d.Snapshot.Version, &d.Snapshot.Migrations)
+			}
 			for _, points := range []*restic.Points{&b.Origin.After, &b.Origin.Overrules, &b.Fork.Heads} {
 				*points = (*points)[:min(len(*points), restic.MaxPoints)]
 			}

@@ -30,6 +30,7 @@ const (
 	CodeHomeBlocked   = "FY-SVC-050"
 	CodeHostWaits     = "FY-SVC-051"
 	CodeNoBackup      = "FY-SVC-052"
+	CodeDrill         = "FY-SVC-056"
 )
 
 const (
@@ -51,6 +52,7 @@ var kinds = []health.Finding{
 	{Code: CodeAbsent, Severity: warning, Summary: "absent hosts of a service", Fix: "forgeyard env status"},
 	{Code: CodeDiskLow, Severity: warning, Summary: "disks of hosts that are nearly full"},
 	{Code: CodeNoBackup, Severity: warning, Summary: "backups that have failed, are overdue or are in doubt", Fix: "forgeyard env status"},
+	{Code: CodeDrill, Severity: warning, Summary: "backups whose drill has failed, or has been skipped for three weeks", Fix: "forgeyard env status"},
 	{Code: CodeWaiting, Severity: warning, Summary: "rollouts that cannot begin", Fix: "forgeyard env status"},
 	{Code: CodeBehind, Severity: warning, Summary: "environments that do not run their channel's current release", Fix: "forgeyard env status"},
 	{Code: CodeTroubled, Severity: warning, Summary: "hosts that serve the live revision, but have a problem", Fix: "forgeyard env status"},

@@ -32,6 +32,7 @@ const (
 	TopicHosts       Topic = "hosts"
 	TopicDisks       Topic = "disks"
 	TopicBackup      Topic = "backup"
+	TopicDrill       Topic = "drill"
 	TopicCertificate Topic = "certificate "
 )
 
@@ -100,6 +101,7 @@ func (p Place) Judge(counts []record.RequestCount) Judgement {
 		p.judgeAvailability(&j)
 		p.judgeRequests(&j, counts)
 		p.judgeData(&j)
+		p.judgeDrills(&j)
 		p.judgeDisks(&j)
 		p.judgeCopies(&j)
 	}
@@ -140,7 +142,7 @@ func (p Place) judgeWork(j *Judgement) {
 		j.add(Problem{Code: CodeBehind, Detail: behind})
 	}
 	for _, t := range p.Schedules {
-		if hasFailed(t) {
+		if hasFailed(t) && t.Task != model.BackupDrillTask { // judgeDrills covers that task.
 			j.add(Problem{Code: CodeTask, About: t.Task, Detail: fmt.Sprintf("%s: %s: %s", t.Task, t.Last.State, t.Last.Reason)})
 		}
 	}
@@ -185,7 +187,7 @@ func (j Judgement) Topics() []Topic {
 	}
 	topics := []Topic{TopicService, TopicHosts}
 	if j.Environment.Settings.Backup != nil {
-		topics = append(topics, TopicBackup)
+		topics = append(topics, TopicBackup, TopicDrill)
 	}
 	for _, d := range j.Environment.Domains {
 		if topic := certificateTopic(d); topic != "" {

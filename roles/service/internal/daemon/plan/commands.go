@@ -76,16 +76,22 @@ func (p *Planner) CommandChanges() CommandChanges {
 
 // recordBackup stores the result of a backup, or of a check of the backup repository. Before feature
 // version 7, it stores only which snapshot a backup took.
-func (p *commandPlanner) recordBackup(result wire.BackupResult, requested time.Time) {
+func (p *commandPlanner) recordBackup(result wire.BackupResult, c record.Command) {
 	switch {
 	case p.term.Feature >= fsm.Feature7:
-		p.LastBackup = p.LastBackup.After(result, p.term.Generation, requested)
+		p.LastBackup = p.LastBackup.After(result, p.term.Generation, c.RequestedAt)
 	case !result.Checked:
 		p.LastBackup = record.LastBackup{Repository: result.Repository, Taken: result.Taken}
 	}
 	p.commands.Backup = &p.LastBackup
 	if !result.Checked {
 		p.commands.Snapshots = result.Snapshots
+	}
+	if !result.Checked && p.term.Feature >= fsm.Feature11 {
+		p.LastBackup.Method = ""
+		if p.Served != nil && p.Served.Revision.ID == c.Revision {
+			p.LastBackup.Method = record.BackupMethod(p.Served)
+		}
 	}
 }
 
@@ -95,11 +101,17 @@ func (p *commandPlanner) plan() {
 		if u := (CommandUpdate{Was: c.State, Lease: c.LeaseUntil}); p.judgeCommand(c) {
 			u.Command = *c
 			p.commands.Updated = append(p.commands.Updated, u)
+			if c.Task == model.BackupDrillTask && c.State.Final() {
+				p.recordDrill(*c)
+			}
 		}
 	}
 	tasks := p.Tasks()
 	if !p.Serves() { // the tasks of a stopped environment run only on request
 		tasks = nil
+	}
+	if p.term.Feature < fsm.Feature11 {
+		delete(tasks, model.BackupDrillTask)
 	}
 	for _, s := range p.Schedules {
 		if _, has := tasks[s.Task]; !has {
@@ -109,6 +121,7 @@ func (p *commandPlanner) plan() {
 	for _, name := range slices.Sorted(maps.Keys(tasks)) {
 		p.schedule(name, tasks[name])
 	}
+	p.scheduleDrill()
 }
 
 // restored reports whether the database has been restored from a backup since the task's schedule was
@@ -127,11 +140,13 @@ func (p *commandPlanner) judgeCommand(c *record.Command) bool {
 	}
 	task, live := p.Tasks()[c.Task]
 	running, waited := c.State == model.CommandRunning, p.age(c.RequestedAt)
+	isDrill := c.Task == model.BackupDrillTask
 	switch {
-	case report.State == model.CommandSucceeded, report.State == model.CommandFailed, report.State == model.CommandLost && running:
+	case report.State == model.CommandSucceeded, report.State == model.CommandFailed, report.State == model.CommandLost && running,
+		report.State == model.CommandMissed && isDrill:
 		c.State, c.ExitCode, c.Reason, c.Log = report.State, report.ExitCode, report.Reason, report.Log
-		if report.Backup != nil && model.IsBackupTask(c.Task) {
-			p.recordBackup(*report.Backup, c.RequestedAt)
+		if report.Backup != nil && model.IsBackupTask(c.Task) && !isDrill {
+			p.recordBackup(*report.Backup, *c)
 		}
 	// Mark a running backup as lost if its host is absent and is no longer the environment's home.
 	// Otherwise it would block backups on the new home until its lease expired.

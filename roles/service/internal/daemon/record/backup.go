@@ -30,6 +30,10 @@ type LastBackup struct {
 	Fork   restic.Fork   `json:"fork,omitzero"`
 	// Overrule is true if the backup history has diverged, and an operator has chosen to keep this side. See wire.Repository.
 	Overrule bool `json:"overrule,omitempty"`
+
+	// The following are stored from feature version 11 on.
+	Method string `json:"method,omitempty"` // the BackupMethod of the revision that took the snapshot Taken; "" if unknown
+	Drills Drills `json:"drills,omitzero"`
 }
 
 // In returns b if it describes the given backup repository, and otherwise an empty record for that repository.
@@ -68,12 +72,12 @@ func (b LastBackup) After(r wire.BackupResult, generation uint64, requested time
 }
 
 // Accepted returns the record as it is after an operator has confirmed that the last backup is good. The warnings about
-// its size, about damage and about a diverging history are cleared. The next backup's size is compared with this one's.
+// its size, about damage, a failed drill and a diverging history are cleared. The next backup's size is compared with this one's.
 func (b LastBackup) Accepted() LastBackup {
 	if b.Shrunk != "" {
 		b.Sound = b.Taken
 	}
-	b.Shrunk, b.Damage = "", ""
+	b.Shrunk, b.Damage, b.Drills.Failure = "", "", ""
 	b.Origin.Overrules = b.Origin.Overrules.With(b.Fork.Heads...)
 	b.Fork = restic.Fork{}
 	b.Overrule = b.Origin.Fleet != ""

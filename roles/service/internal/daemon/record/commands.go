@@ -117,6 +117,9 @@ func (e *Environment) CommandNeeds(task string) []wire.Capability {
 	if model.IsBackupTask(task) {
 		needs = append(needs, wire.CanBackups)
 	}
+	if task == model.BackupDrillTask {
+		needs = append(needs, wire.CanDrill)
+	}
 	return needs
 }
 

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
@@ -33,7 +34,8 @@ const (
 // Backups implements tasks.Backups.
 type Backups struct {
 	*repositories
-	pause *pause // only the environment's event loop may access it
+	pause   *pause     // only the environment's event loop may access it
+	scratch sync.Mutex // held while a drill's folder is used or deleted
 
 	// The following fields are guarded by the mutex in the embedded *repositories.
 	rereadAt  time.Time
@@ -46,6 +48,9 @@ type Backups struct {
 
 // Run runs one of the tasks of model.Backup. It is safe for concurrent use.
 func (b *Backups) Run(ctx context.Context, job tasks.BackupJob) (result *wire.BackupResult, err error) {
+	if job.Task == model.BackupDrillTask {
+		return b.drill(ctx, job)
+	}
 	began := time.Now()
 	unlock, err := b.lock(ctx)
 	if err != nil {

@@ -41,6 +41,7 @@ type fixture struct {
 	settings wire.Repository
 
 	free     int64
+	memory   process.Memory
 	killed   string
 	onDump   func() error
 	onBackup func(restic.Contents) error
@@ -51,6 +52,7 @@ type fixture struct {
 func withHome(t *testing.T, steps model.BackupSteps, test func(*testing.T, *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fixture{t: t, dir: folder.Folder(filepath.Join(t.TempDir(), "db/production")), loop: eventloop.New(t.Context()), free: 1 << 40}
+		f.memory.Available = 1 << 40
 		f.onBackup = func(restic.Contents) error { return nil }
 		service := model.Service{Volumes: map[string]string{"rows": "rows", "dumps": "dumps"}, Backup: steps}
 		f.facts.Base = &wire.Instance{ID: "base", Revision: model.Revision{ID: "1", Version: "1", Service: service}}
@@ -64,7 +66,7 @@ func withHome(t *testing.T, steps model.BackupSteps, test func(*testing.T, *fixt
 		t.Cleanup(func() { f.loop.Wait(); log.Close() })
 		f.Guard = New(Config{
 			Folder: f.dir, Loop: f.loop, Machine: f, Daemon: daemon{f}, Runner: f, Files: secrets.Files(t.TempDir()), Output: log,
-			Logger: slog.New(slog.DiscardHandler), Save: func() error { return nil },
+			Logger: slog.New(slog.DiscardHandler), Save: func() error { return nil }, Slot: new(DrillSlot),
 		})
 		f.Load(Stored{}, false)
 		f.Follow(&wire.Order{Home: &wire.Home{Number: 1, Host: "a", Here: true}, TrackVolumes: true}, "")
@@ -135,6 +137,7 @@ func (f *fixture) backUp() *wire.BackupResult {
 func (f *fixture) Run(context.Context, model.Revision, process.Command, *output.Tail) error {
 	return f.onDump()
 }
+func (f *fixture) Memory() process.Memory                             { return f.memory }
 func (f *fixture) KilledSince(time.Time) string                       { return f.killed }
 func (f *fixture) DiskFree(string) (int64, error)                     { return f.free, nil }
 func (f *fixture) RemoveRestored(_ context.Context, dir string) error { return os.RemoveAll(dir) }

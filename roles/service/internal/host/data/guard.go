@@ -40,6 +40,7 @@ type Config struct {
 	Files   secrets.Files
 	Output  *output.Log
 	Logger  *slog.Logger
+	Slot    *DrillSlot
 	Save    func() error // durably writes state.json, where home.Host.Stop is stored
 }
 
@@ -51,6 +52,7 @@ type Machine interface {
 	// RemoveRestored deletes a folder that a restore has written, even if its files belong to a container's users.
 	RemoveRestored(ctx context.Context, dir string) error
 	DiskFree(dir string) (int64, error)
+	Memory() process.Memory
 }
 
 // Daemon fetches the backup repository's settings from a daemon. A host needs them to restore an environment's data, or to move it between hosts.
@@ -118,6 +120,7 @@ type Stored struct {
 // Load reads home.json and swap.json when the keeper starts. `running` is true if the service's processes have survived from the previous keeper.
 func (g *Guard) Load(s Stored, running bool) {
 	g.mark.load()
+	g.Backups.sweepScratch()
 	h := &g.host
 	h.Stop, h.Generation, g.used = s.Stop, s.Generation, running
 	var err error

@@ -98,6 +98,7 @@ func laterPasswords(ctx context.Context, repository restic.Repository, chosen mo
 // Load imports a snapshot's dump into the newly started service, and sets its passwords. The output goes to `last`.
 // It returns what the user must know about the passwords, or "".
 func (r Restores) Load(ctx context.Context, rev model.Revision, s model.Snapshot, p Passwords, last *output.Tail) (warning string, err error) {
+	defer r.Slot.Preempt(ctx, "a restore")()
 	if s.Dump {
 		if err := r.Runner.Run(ctx, rev, loadCommand(rev, dumps.Load(rev, s), loadLimit), last); err != nil {
 			return "", fmt.Errorf("%s: %w", process.Load, err)

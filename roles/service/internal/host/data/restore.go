@@ -36,6 +36,7 @@ func (r Restores) Prepare(ctx context.Context, o wire.Rollout) (model.Snapshot, 
 	if err := volumes.CheckSwap(r.Folder); err != nil {
 		return model.Snapshot{}, err
 	}
+	defer r.Slot.Preempt(ctx, "a restore")()
 	var chosen restic.Snapshot
 	err := r.ofRollout(ctx, o.ID, o.Candidate.Revision, func(ctx context.Context, repository restic.Repository, settings wire.Repository) error {
 		listing, err := repository.List(ctx)
@@ -138,35 +139,46 @@ func (r Restores) checkSpace(ctx context.Context, repository restic.Repository, 
 
 // Fetch downloads a backup snapshot into a folder beside the current volumes, and returns the snapshot. Pass it the snapshot that Prepare returned.
 func (r Restores) Fetch(ctx context.Context, o wire.Rollout, chosen model.Snapshot) (model.Snapshot, error) {
+	defer r.Slot.Preempt(ctx, "a restore")()
 	rev, dir := o.Candidate.Revision, r.Folder.Restoring(o.ID)
-	needed := rev.Service.Backup.Copies()
 	if o.Restore.Move {
 		chosen = model.Snapshot{ID: o.Restore.Snapshot, Version: rev.Version}
 	}
-	if replacesDump := !chosen.Dump && rev.Service.Backup.Loads(); o.Restore.Move || replacesDump || len(needed) == 0 {
-		needed = rev.Service.VolumeNames()
-	}
 	err := r.ofRollout(ctx, o.ID, rev, func(ctx context.Context, repository restic.Repository, settings wire.Repository) error {
-		if err := errors.Join(r.Machine.RemoveRestored(ctx, dir), os.MkdirAll(r.Folder.Restoring(), 0o700)); err != nil {
-			return err
-		}
 		if err := r.recordRestore(ctx, repository, settings, o.ID, chosen.ID); err != nil {
 			return err
 		}
-		ctx, cancel := context.WithCancelCause(ctx)
-		defer cancel(nil)
-		r.Loop.Go(func() { r.watchSpace(ctx, cancel) })
-		return repository.Restore(ctx, chosen.ID, dir)
+		return r.downloadInto(ctx, repository, chosen.ID, dir)
 	})
-	var fetched []string
-	if err == nil {
-		fetched, err = volumes.CheckFetched(dir)
+	if err != nil {
+		return chosen, err
 	}
+	return chosen, checkDownload(dir, chosen, rev.Service, o.Restore.Move)
+}
+
+// downloadInto replaces dir with the files of a snapshot.
+func (r Restores) downloadInto(ctx context.Context, repository restic.Repository, snapshot, dir string) error {
+	if err := errors.Join(r.Machine.RemoveRestored(ctx, dir), os.MkdirAll(r.Folder.Restoring(), 0o700)); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	r.Loop.Go(func() { r.watchSpace(ctx, cancel) })
+	return repository.Restore(ctx, snapshot, dir)
+}
+
+// checkDownload returns an error unless dir has the volumes that a service needs of a snapshot.
+func checkDownload(dir string, snapshot model.Snapshot, s model.Service, move bool) error {
+	needed := s.Backup.Copies()
+	if replacesDump := !snapshot.Dump && s.Backup.Loads(); move || replacesDump || len(needed) == 0 {
+		needed = s.VolumeNames()
+	}
+	fetched, err := volumes.CheckFetched(dir)
 	if i := slices.IndexFunc(needed, func(name string) bool { return !slices.Contains(fetched, name) }); err == nil && i >= 0 {
 		err = fmt.Errorf("the snapshot %s has no volume %s, so the service would start on an empty volume; restore the snapshot with --version %s",
-			chosen.ID, needed[i], cmp.Or(chosen.Version, "VERSION"))
+			snapshot.ID, needed[i], cmp.Or(snapshot.Version, "VERSION"))
 	}
-	return chosen, err
+	return err
 }
 
 // watchSpace cancels a download before it fills the disk that running services use. It is needed because checkSpace knows only a lower bound of the size.

@@ -32,3 +32,16 @@ func (f Folder) SetAside(rollout ...string) string {
 
 // Restic returns the folder for restic's cache and temporary files.
 func (f Folder) Restic(name ...string) string { return f.path("restic", filepath.Join(name...)) }
+
+const scratchName = "drill-scratch"
+
+// ScratchRoot returns the folder that holds all files of a drill, and nothing else.
+func (f Folder) ScratchRoot() string { return f.path(scratchName) }
+
+// Scratch returns the folder that stands in for f during a drill. It has the same Environment.
+func (f Folder) Scratch() Folder { return Folder(f.path(scratchName, f.Environment())) }
+
+// IsScratch reports whether f is a drill's folder. What runs there gets a low priority and, except for restic, no network.
+func (f Folder) IsScratch() bool {
+	return filepath.Base(filepath.Dir(filepath.Dir(string(f)))) == scratchName
+}

@@ -84,4 +84,5 @@ type host struct {
 	inherited *process.Inherited // inherited holds the processes that kept running while the keeper replaced its binary. It is nil after a normal start.
 
 	dependencies dependencies
+	drills       data.DrillSlot
 }

@@ -56,7 +56,7 @@ func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 	replaceable, forbidReplacing := context.WithCancel(ctx)
 	defer forbidReplacing()
 	if cfg.Succession != nil {
-		work.Go(func() { replacer{cfg.Succession, all, cfg.Logger}.run(replaceable, cfg.Replace) })
+		work.Go(func() { replacer{cfg.Succession, all, cfg.Logger, &h.drills}.run(replaceable, cfg.Replace) })
 	}
 	work.Go(func() {
 		select {

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
@@ -21,6 +22,7 @@ type replacer struct {
 	succession   Succession
 	environments *environments
 	log          *slog.Logger
+	drills       *data.DrillSlot
 }
 
 // run re-executes the keeper's binary after each upgrade request, as soon as no work is in progress.
@@ -36,15 +38,24 @@ func (r replacer) run(ctx context.Context, requests <-chan os.Signal) {
 		}
 		r.log.Info("the keeper will replace its binary once no rollout, watch period or command is in progress")
 		err := r.succession.CheckSuccessor(ctx)
-		for err == nil {
-			if err = r.tryToReplace(ctx); errors.Is(err, ErrBusy) {
-				err = backoff.Sleep(ctx, 250*time.Millisecond)
-			}
+		if err == nil {
+			err = r.replaceWhenIdle(ctx)
 		}
 		if ctx.Err() == nil {
 			r.log.Error("the upgrade has failed, and the keeper continues with its current binary", "err", err)
 		}
 	}
+}
+
+// replaceWhenIdle waits for all work except a drill, and replaces the binary. It returns only on failure.
+func (r replacer) replaceWhenIdle(ctx context.Context) (err error) {
+	defer r.drills.Preempt(ctx, "an upgrade of the keeper")()
+	for err == nil {
+		if err = r.tryToReplace(ctx); errors.Is(err, ErrBusy) {
+			err = backoff.Sleep(ctx, 250*time.Millisecond)
+		}
+	}
+	return err
 }
 
 // resume hands the listening ports to the new proxy after a keeper upgrade. It first waits, for at

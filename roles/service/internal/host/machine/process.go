@@ -27,6 +27,9 @@ import (
 
 // Run runs a command until it and all its descendants have ended.
 func (m *Machine) Run(ctx context.Context, c process.Command) error {
+	if c.Folder.IsScratch() && c.Image == nil { // Such a command would follow its revision's links to the live volumes.
+		return errors.New("a drill runs commands only in containers")
+	}
 	inherited, leave := m.running.enter(c.Key)
 	defer leave()
 	if c.Image != nil && inherited == nil {
@@ -37,7 +40,8 @@ func (m *Machine) Run(ctx context.Context, c process.Command) error {
 	// If this environment shares Unix user ids with another, give it new ones. That must wait until all of
 	// the previous keeper's processes are adopted, because unadopted processes hold no lock on their folders.
 	// Health checks skip this step, because they run often and another command has always done it first.
-	if m.users != nil && inherited == nil && c.Purpose != process.Check && !m.Unclaimed() {
+	// A drill's folder shares its environment's ids on purpose.
+	if m.users != nil && inherited == nil && c.Purpose != process.Check && !c.Folder.IsScratch() && !m.Unclaimed() {
 		if err := m.users.separate(ctx, c.Folder); err != nil {
 			return err
 		}
@@ -128,6 +132,7 @@ func (m *Machine) start(ctx context.Context, c process.Command, owner account, c
 	task := supervisor.Task{
 		Steps: []supervisor.Step{{Argv: c.Argv}}, Env: variables(c, owner),
 		Dir: c.Dir, Guard: m.guard(), Deadline: math.MaxInt64, User: owner.credential, SignalMain: c.Service.Signal == model.SignalMain,
+		Background: c.Folder.IsScratch() && c.Image == nil,
 	}
 	if c.Image != nil {
 		finish, failed := m.contain(ctx, c, owner, copying, &task)
@@ -138,6 +143,7 @@ func (m *Machine) start(ctx context.Context, c process.Command, owner account, c
 		defer func() { err = explain(err); finish(err) }()
 	}
 	defer m.watchNetwork(c, containerName(task))()
+	defer m.watchReadiness(c, containerName(task))()
 	task.Env = append(task.Env, m.mark(), mark)
 	if !c.Until.IsZero() {
 		task.Deadline = supervisor.DeadlineIn(time.Until(c.Until))

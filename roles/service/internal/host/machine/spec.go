@@ -75,6 +75,7 @@ func addCommand(spec *container.Spec, c process.Command, image v1.ImageConfig) (
 	}
 	spec.Memory, spec.CPUs = c.Limits.Memory.Bytes(), c.Limits.CPUs.Count()
 	spec.Hosts = c.Hosts
+	spec.Isolated, inside.Background = c.Folder.IsScratch(), c.Folder.IsScratch()
 	spec.Interactive, spec.Terminal = c.Attached != nil, c.Attached != nil && c.Attached.Terminal != nil
 	return inside, nil
 }
@@ -89,7 +90,7 @@ func hostname(c process.Command) string {
 	}
 	name := c.Folder.Environment()
 	// Give each worker its own host name, because workers often use that as their identity.
-	if c.Purpose == process.Run && c.Name != "" && c.Name != model.Web {
+	if c.Purpose == process.Run && c.Name != "" && c.Name != model.Web && !c.Folder.IsScratch() {
 		name += "-" + c.Name
 	}
 	const maxLabel = 63

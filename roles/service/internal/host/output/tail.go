@@ -63,6 +63,19 @@ func (t *Tail) Lines() []string {
 	return slices.Concat(earlier, []string{"== the lines above are earlier errors; the output ends with:"}, end)
 }
 
+// Cause returns the line that most likely explains a failure: the first that looks like an error, or else the last.
+func (t *Tail) Cause() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case len(t.errors) > 0:
+		return strings.TrimSpace(t.errors[0])
+	case len(t.last) > 0:
+		return strings.TrimSpace(t.last[len(t.last)-1])
+	}
+	return ""
+}
+
 // looksLikeError reports whether a line looks like an error message. It uses no regular expression, because it runs on every line of every service.
 func looksLikeError(line string) bool {
 	for _, frame := range []string{"at ", "from ", `File "`, "#", "raise ", "throw ", "== "} {

@@ -47,7 +47,7 @@ type Command struct {
 	Argv    []string
 	Env     map[string]string
 	Dir     string        // the revision's folder
-	Folder  folder.Folder // the environment's folder, in which the machine creates the data folder and the volumes
+	Folder  folder.Folder // where the machine creates the data folder and the volumes: the environment's folder, or its Scratch
 	Service model.Service
 	Output  io.Writer
 	Grace   time.Duration
@@ -57,6 +57,8 @@ type Command struct {
 	Started func()                         // called once the process exists
 	Note    func(string)                   // adds a line to the environment's log; it may be nil
 	Killed  func()                         // called if processes were still running after Grace, and were killed; it may be nil
+	// Ready is called once a drill's container listens on ImagePort, unless that is 0, and passes health.command. It may be nil.
+	Ready func()
 
 	Key       string            // names a long-running process, so that the keeper's next binary can adopt it
 	Name      string            // the name of the process or task, such as worker.2, or ""
@@ -82,6 +84,12 @@ type Command struct {
 	Copy io.Writer // receives a copy of the output, with secrets masked; Runner handles this, not the Machine
 	// Omit, if set, reports whether an output line should be excluded from the log. Runner applies it, so a Machine need not.
 	Omit func(line string) bool
+}
+
+// Memory describes the memory of a machine.
+type Memory struct {
+	Available int64 // how many bytes new processes can use without swapping
+	Kills     int   // how many processes the kernel has killed for lack of memory since it started
 }
 
 // Attachment connects a command to an interactive caller.

@@ -3,6 +3,7 @@
 package process
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -53,10 +54,11 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 		return err
 	}
 	r.remember(values)
+	c.Folder = cmp.Or(c.Folder, r.Folder)
 	env := map[string]string{}
 	for _, part := range []map[string]string{rev.Env, rev.UsedVariables(), values, c.Env, {
 		"FORGEYARD_ENVIRONMENT": r.Environment, "FORGEYARD_VERSION": rev.Version, "FORGEYARD_REVISION": rev.ID,
-		"FORGEYARD_HOST": r.Host, "FORGEYARD_DATA": r.Folder.Data(),
+		"FORGEYARD_HOST": r.Host, "FORGEYARD_DATA": c.Folder.Data(),
 	}} {
 		maps.Copy(env, part)
 	}
@@ -74,7 +76,7 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 	masker := masking.NewMasker(masked, values)
 	defer lines.Flush()
 	defer masker.Flush()
-	c.Env, c.Dir, c.Folder, c.Output, c.Grace = env, r.Folder.Revision(rev.ID), r.Folder, masker, time.Duration(rev.Service.Drain)
+	c.Env, c.Dir, c.Output, c.Grace = env, r.Folder.Revision(rev.ID), masker, time.Duration(rev.Service.Drain)
 	c.Service, c.Image, c.Limits = rev.Service, ImageOf(r.Folder, rev), c.Limits.Or(rev.Service.Limits)
 	c.Hosts, c.Uses, c.UsedEnvironments = rev.UsedHosts(), rev.Addresses, slices.Collect(maps.Values(rev.Uses))
 	if a := c.Attached; a != nil { // Send the output to the attached client, and not to the environment's log.
@@ -84,6 +86,10 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 		a.Output, a.Errors = io.MultiWriter(a.Output, out), io.MultiWriter(a.Errors, errs)
 	}
 	c.Note = func(text string) { r.Output.Note(output.Source(rev.Version, c.Name), text) }
+	if c.Folder.IsScratch() { // A drill's files are discarded, so its processes need no time to stop.
+		c.Hosts, c.Uses, c.UsedEnvironments, c.Grace = nil, nil, nil, 0
+		return r.Machine.Run(ctx, c)
+	}
 	killed := false
 	c.Killed = func() { killed = true }
 	err = r.Machine.Run(ctx, c)

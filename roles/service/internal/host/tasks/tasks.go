@@ -41,10 +41,15 @@ type Runner interface {
 }
 
 // Backups runs an environment's backup tasks (see model.Backup). Run returns a BackupResult only for
-// taking a backup and for checking the restic repository.
+// taking a backup, for checking the restic repository, and for a drill.
 type Backups interface {
 	Run(ctx context.Context, job BackupJob) (*wire.BackupResult, error)
 }
+
+// Skipped is the error of a drill that has shown nothing about the backup. It is the reason.
+type Skipped string
+
+func (s Skipped) Error() string { return string(s) }
 
 // BackupJob is one run of a backup task.
 type BackupJob struct {
@@ -195,10 +200,13 @@ func (s *Set) run(id string, g wire.ClaimedCommand, rev model.Revision, stopped 
 	} else if err != nil {
 		end.ExitCode = nil
 	}
+	skipped := g.Task == model.BackupDrillTask && (errors.As(err, new(Skipped)) || errors.Is(ctx.Err(), context.Canceled))
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(err, cause) {
 		err = cause
 	}
-	if err != nil {
+	if skipped {
+		end.State, end.Reason, end.ExitCode = model.CommandMissed, err.Error(), nil
+	} else if err != nil {
 		end.State, end.Reason = model.CommandFailed, err.Error()
 	}
 	return end

@@ -17,4 +17,5 @@ env: {POSTGRES_INITDB_ARGS: --auth-host=scram-sha-256}
 {{$off}}  repository: {{printf "%q" (or .Repository "s3:https://s3.example.org/backups/db")}}
 {{$off}}  cron: "0 * * * *"
 {{$off}}  keep: {last: 10, hourly: 24, daily: 30}
+{{$off}}  drill: true   # restores the newest snapshot beside the server each week
 {{$off}}  secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]

@@ -14,4 +14,5 @@ listen: private:{{.Port}}
 {{$off}}  repository: {{printf "%q" (or .Repository "s3:https://s3.example.org/backups/redis")}}
 {{$off}}  cron: "20 * * * *"
 {{$off}}  keep: {last: 10, hourly: 24, daily: 30}
+{{$off}}  drill: true   # restores the newest snapshot beside the server each week
 {{$off}}  secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]

@@ -1,0 +1,88 @@
+// This file finds backups that a drill could not restore, and databases whose backups nothing has proved.
+
+package judge
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// These are the codes of doctor's notes about a database's backup.
+const (
+	CodeNeverRestored = "FY-SVC-057"
+	CodeOutdatedDump  = "FY-SVC-058"
+)
+
+// outdatedDumps maps the dump commands that the recipes and guides up to 0.10.0 wrote to the kinds that replace them.
+var outdatedDumps = map[string]model.BackupKind{
+	`pg_dump -U "${POSTGRES_USER:=postgres}" -d "${POSTGRES_DB:-$POSTGRES_USER}" -Fc -Z0 -f /dumps/db.dump`: model.BackupPostgres,
+	`pg_dump -U postgres -Fc -Z0 -f /dumps/db.dump postgres`:                                                model.BackupPostgres,
+	`redis-cli -s /data/redis.sock --rdb /dumps/dump.rdb`:                                                   model.BackupRedis,
+}
+
+// outdatedDump returns a note if an environment is backed up with one of outdatedDumps.
+func outdatedDump(e *record.Environment) (note health.Finding, found bool) {
+	steps := e.Live.Revision.Service.Backup
+	if len(steps.Dump) == 0 {
+		return note, false
+	}
+	kind, found := outdatedDumps[strings.TrimSpace(steps.Dump[len(steps.Dump)-1])]
+	note = health.Finding{
+		Code: CodeOutdatedDump, Severity: health.SeverityNote, Summary: e.Name + " is backed up with the dump command of an older recipe",
+		Evidence: "its dump lacks roles and further databases, and cannot be loaded once another role has a grant",
+		Fix:      fmt.Sprintf("replace the lines of backup in its service.yaml by backup: %s, and repeat the recipe's install.sh", kind),
+	}
+	if kind == model.BackupRedis {
+		note.Evidence = "its backups fail when a large queue has been worked off"
+	}
+	return note, found && (kind == model.BackupPostgres || !steps.SizeVaries)
+}
+
+func drillCommand(environment string) string {
+	return "forgeyard env backup " + environment + " --drill"
+}
+
+// judgeDrills raises one alarm for a drill that has failed, and for one that has been skipped for three weeks.
+func (p Place) judgeDrills(j *Judgement) {
+	problem := Problem{Code: CodeDrill, Topic: TopicDrill, Fix: "fix the cause, take a backup, and try again: " + drillCommand(p.Name)}
+	switch d := p.Drills(); {
+	case d.Failure != "":
+		problem.About, problem.Detail = "failed", "the drill could not restore the backup: "+d.Failure
+	case d.MissedWeeks() && p.DrillsWeekly():
+		problem.About, problem.Detail = "missed", "the drill has been skipped for three weeks: "+d.Skipped
+		problem.Fix = "fix the cause, and try again: " + drillCommand(p.Name)
+	default:
+		return
+	}
+	j.add(problem)
+}
+
+// Unproven returns doctor's notes about the databases whose backups may not restore.
+func Unproven(s record.Snapshot) (found []health.Finding) {
+	for _, e := range s.Environments {
+		if e.Deleted || !e.Serves() || e.NewestBackup() == nil {
+			continue
+		}
+		if note, outdated := outdatedDump(e); outdated {
+			found = append(found, note)
+		}
+		service, d := e.Live.Revision.Service, e.Drills()
+		underWay := slices.ContainsFunc(e.Commands, func(c record.Command) bool { return c.Task == model.BackupDrillTask })
+		if service.Backup.Loads() && service.DrillObstacle() == "" && d.Passed == nil && d.Failure == "" && !underWay {
+			note := health.Finding{
+				Code: CodeNeverRestored, Severity: health.SeverityNote, Summary: "no drill has restored the backup of " + e.Name,
+				Evidence: d.Skipped, Fix: "run one now: " + drillCommand(e.Name),
+			}
+			if !e.DrillsWeekly() {
+				note.Fix = "add drill: true to backup in the environment's file, and " + note.Fix
+			}
+			found = append(found, note)
+		}
+	}
+	return found
+}

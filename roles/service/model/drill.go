@@ -1,0 +1,52 @@
+// This file defines the drill, which proves a backup by restoring its newest snapshot beside the live service.
+
+package model
+
+import (
+	"fmt"
+	"time"
+)
+
+// Drill is a drill that has passed.
+type Drill struct {
+	Snapshot Snapshot  `json:"snapshot"`
+	At       time.Time `json:"at"`   // when it ended
+	Took     Duration  `json:"took"` // from the start of the download to the end of the check
+}
+
+// DrillStatus says what the drills of an environment have shown.
+type DrillStatus struct {
+	Scheduled bool   `json:"scheduled,omitempty"` // drills run weekly
+	Passed    *Drill `json:"passed,omitempty"`    // the last drill that passed
+	Failure   string `json:"failure,omitempty"`   // why a later drill failed
+	Skipped   string `json:"skipped,omitempty"`   // why the last attempt has neither passed nor failed
+}
+
+// Summary describes the status in one line. `since` says how long ago a time was.
+func (s DrillStatus) Summary(since func(time.Time) string) string {
+	text := "never restored"
+	if p := s.Passed; p != nil {
+		text = fmt.Sprintf("snapshot %s was restored %s, in %s", p.Snapshot.ID, since(p.At), time.Duration(p.Took).Round(time.Second))
+	}
+	switch {
+	case s.Failure != "":
+		return "the last drill failed; " + text
+	case s.Skipped != "":
+		return text + "; the last drill was skipped: " + s.Skipped
+	}
+	return text
+}
+
+// DrillStarts reports whether a drill starts the service. It does not start an application on its plain files, because that would need its database.
+func (s Service) DrillStarts() bool {
+	onlyWorkers := len(s.Processes) > 0 && !s.HasWeb()
+	return s.HasProcess() && !onlyWorkers && (s.Backup.Loads() || s.Image != "" && s.IsDatabase())
+}
+
+// DrillObstacle says why the service can have no drill, or returns "".
+func (s Service) DrillObstacle() string {
+	if s.Image == "" && (s.Backup.Loads() || len(s.Backup.Check) > 0) {
+		return "a drill runs load and check only in an image, because only a container keeps them from the live volumes and the network"
+	}
+	return ""
+}

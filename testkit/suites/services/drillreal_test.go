@@ -1,0 +1,223 @@
+//go:build e2e
+
+// This file tests backup: postgres and its drills with a real PostgreSQL, restic and container runtime.
+
+package services
+
+import (
+	"bytes"
+	"encoding/json"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
+	"github.com/forgeyard/forgeyard/testkit/miniotest"
+)
+
+// backupOf010 is what the recipe of 0.10.0 wrote into service.yaml.
+const backupOf010 = `backup:
+  dump: pg_dump -U "${POSTGRES_USER:=postgres}" -d "${POSTGRES_DB:-$POSTGRES_USER}" -Fc -Z0 -f /dumps/db.dump
+  load: pg_restore -U "${POSTGRES_USER:=postgres}" -d "${POSTGRES_DB:-$POSTGRES_USER}" --single-transaction /dumps/db.dump
+  volumes: [dumps]`
+
+// drillTeam has one host, on which shop/production is the PostgreSQL of docs/database.md.
+type drillTeam struct {
+	backupTeam
+	damaged        atomic.Bool // whether the bucket returns its packs with a wrong byte
+	image, service string      // service lacks its backup
+	password       string
+}
+
+func newDrillTeam(t testing.TB, rt *runtimes.Runtime, fsync bool) *drillTeam {
+	m := &drillTeam{password: "first"}
+	bucket := miniotest.New(t, func(r *http.Response) error {
+		if !m.damaged.Load() || r.Request.Method != http.MethodGet || !strings.Contains(r.Request.URL.Path, "/data/") {
+			return nil
+		}
+		defer r.Body.Close()
+		pack, err := io.ReadAll(r.Body)
+		if len(pack) > 20 {
+			pack[20] ^= 1
+		}
+		r.Body = io.NopCloser(bytes.NewReader(pack))
+		return err
+	})
+	m.team = newTeam(t, fleet.Options{Nodes: 1, Hosts: 1, Fsync: fsync, Secrets: true, KeeperFlags: []string{"--users", "--container-runtime", rt.Program()}}, "")
+	m.repository, m.folder = "s3:"+m.useBucket(bucket)+"/db", filepath.Join(m.Hosts()[0].Dir(), "environments", production)
+	m.setBackup(m.repository, "")
+	m.sh(`sed -i 's/last: 1}/last: 20}/' production.yaml
+		printf '\nlisten: 127.0.0.1:5432\nenv: {POSTGRES_INITDB_ARGS: --auth-host=scram-sha-256}' >>production.yaml; forgeyard env set production.yaml
+		{ cat backup.env; echo POSTGRES_PASSWORD=first; } | forgeyard secret import - --env ` + production)
+	files, _ := guide(t, "database.md")
+	m.service, _, _ = strings.Cut(strings.Replace(files["service.yaml"], "postgres:17", "image", 1), "backup:")
+	m.image = postgresImage(t, rt)
+	return m
+}
+
+func (m *drillTeam) deployWith(version, backup string) {
+	m.run("release", "create", "shop", version, "--file", m.image, "--file", m.write("service.yaml", m.service+backup+"\nhealth: {steady: 200ms}"))
+	m.rollout("deploy", version, "--wait")
+}
+
+func (m *drillTeam) url(login, database string) string {
+	return "postgres://" + login + "@127.0.0.1:5432/" + database
+}
+
+func (m *drillTeam) sql(database, statements string) string {
+	m.t.Helper()
+	m.write("statements", statements)
+	return strings.TrimSpace(m.sh("psql -XAtq -v ON_ERROR_STOP=1 -f statements " + m.url("postgres:"+m.password, database)))
+}
+
+func (m *drillTeam) snapshot(flags ...string) string {
+	m.run(append([]string{"env", "backup", production}, flags...)...)
+	var e model.Environment
+	require.NoError(m.t, json.Unmarshal([]byte(m.run("env", "status", production, "-o", "json")), &e))
+	return e.Data.Backup.Last.ID
+}
+
+// drillFails requires that a drill fails with a cause, leaves no file, and has the environment's one alarm open.
+func (m *drillTeam) drillFails(cause string) {
+	m.t.Helper()
+	code, out := m.try("env", "backup", production, "--drill")
+	m.t.Log(out)
+	require.Equal(m.t, 1, code, out)
+	require.Contains(m.t, out, "FY-SVC-056")
+	var e model.Environment
+	require.NoError(m.t, json.Unmarshal([]byte(m.run("env", "status", production, "-o", "json")), &e))
+	require.Len(m.t, e.Health.Problems, 1)
+	require.Equal(m.t, "FY-SVC-056", e.Health.Problems[0].Code)
+	require.Regexp(m.t, cause, e.Health.Problems[0].Detail)
+	require.NoDirExists(m.t, filepath.Join(m.folder, "drill-scratch"))
+}
+
+func TestPostgresRestoreBringsBackEverythingButOldPasswords(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		m := newDrillTeam(t, rt, false)
+		m.deployWith("1", backupOf010)
+		m.sql("postgres", `CREATE TABLE notes AS SELECT 'of 0.10.0' AS note; CREATE ROLE metabase LOGIN PASSWORD 'old'; GRANT SELECT ON notes TO metabase`)
+		of010 := m.snapshot("--init")
+		_, doctor := m.try("cluster", "doctor")
+		require.Contains(t, doctor, "FY-SVC-058")
+		m.drillFails(`load: .*role "metabase" does not exist`)
+
+		m.deployWith("2", "backup: postgres")
+		m.sql("postgres", `UPDATE notes SET note = 'new'; CREATE ROLE shop LOGIN PASSWORD 'of-shop'; CREATE DATABASE shop OWNER shop`)
+		m.sql("shop", `CREATE EXTENSION citext; SET ROLE shop; CREATE TABLE orders AS SELECT 'Tea'::citext AS item; GRANT SELECT ON orders TO metabase`)
+		whole := m.snapshot()
+		_, doctor = m.try("cluster", "doctor")
+		require.NotContains(t, doctor, "FY-SVC-058")
+		t.Log(m.run("env", "backup", production, "--drill"), m.run("env", "tasks", production, "--log", model.BackupDrillTask), m.run("env", "status", production))
+
+		m.sql("postgres", `DROP DATABASE shop; ALTER ROLE metabase PASSWORD 'new'; CREATE ROLE newcomer LOGIN; ALTER ROLE postgres PASSWORD 'second'`)
+		m.password = "second"
+		requireRestored := func() {
+			const query = ` -Atc "SELECT item, tableowner FROM orders, pg_tables WHERE item = 'tea' AND tablename = 'orders'"`
+			require.Equal(t, "Tea|shop\n", m.sh("psql "+m.url("metabase:new", "shop")+query))
+			require.Contains(t, m.fails("psql "+m.url("metabase:new", "shop")+" -c 'DELETE FROM orders'"), "permission denied")
+			for _, replaced := range []string{"metabase:old", "postgres:first"} {
+				require.Contains(t, m.fails("psql "+m.url(replaced, "shop")+query), "password authentication failed")
+			}
+			require.Equal(t, "new", m.sql("postgres", "TABLE notes"))
+		}
+		require.Contains(t, m.run("env", "restore", production, "--yes"), "newcomer")
+		requireRestored()
+		require.NotContains(t, m.run("env", "logs", production), "SCRAM-SHA-256$")
+
+		t.Log("without a running server, the newest dump knows the passwords")
+		m.snapshot()
+		m.run("env", "stop", production, "--yes", "--wait")
+		m.snapshot()
+		m.run("env", "restore", production, whole, "--yes")
+		requireRestored()
+
+		t.Log("a copy of the stopped server's files accepts none of its passwords")
+		m.run("env", "set", m.write("staging.yaml", "{name: shop/staging, hosts: [env=production], listen: '127.0.0.1:5433', rollout: {watch: 0s}}"))
+		m.sh("printf of-staging | forgeyard secret set POSTGRES_PASSWORD --env shop/staging; forgeyard env restore shop/staging --from shop/production --yes")
+		inCopy := func(login string) string {
+			return "psql postgres://" + login + "@127.0.0.1:5433/shop -c 'TABLE orders'"
+		}
+		require.Contains(t, m.sh(inCopy("postgres:of-staging")), "Tea")
+		for _, login := range []string{"postgres:second", "metabase:new", "shop:of-shop"} {
+			require.Contains(t, m.fails(inCopy(login)), "password authentication failed")
+		}
+
+		m.run("env", "restore", production, of010, "--yes")
+		require.Equal(t, "of 0.10.0\n", m.sh("psql -Atc 'TABLE notes' "+m.url("postgres:second", "postgres")))
+	}, runtimes.Podman)
+}
+
+// isolationCheck fails unless its container has no network, a low priority, and not the live volumes.
+const isolationCheck = `backup:
+  kind: postgres
+  check: |
+    [ "$(ls /sys/class/net | grep -vx -e sit0 -e tunl0 -e ip6tnl0 -e bonding_masters)" = lo ]
+    [ "$(wc -l </proc/net/route)" -le 1 ]
+    [ "$(cat /proc/self/oom_score_adj) $(cut -d' ' -f19 /proc/self/stat)" = "1000 10" ]
+    [ ! -e /var/lib/postgresql/data/live ]
+    psql -U postgres -Atc "COPY (SELECT) TO PROGRAM 'test \$(wc -l </proc/net/route) -le 1 -a \$(cat /proc/self/oom_score_adj) = 1000'"
+    [ "$(psql -U postgres -Atc 'DELETE FROM orders WHERE id < 0')" = "DELETE 1000" ] || { echo 'error: orders are missing'; exit 3; }
+    [ ! -e /dumps/slow ] || { echo the check is waiting; sleep 600; }`
+
+func TestDrillIsIsolatedAndCleansUpAfterAKill(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		m := newDrillTeam(t, rt, false)
+		m.deployWith("1", isolationCheck)
+		m.sql("postgres", "CREATE TABLE orders (id bigint)")
+		m.snapshot("--init")
+		m.drillFails("check: exit status 3: error: orders are missing")
+
+		m.sql("postgres", "INSERT INTO orders SELECT generate_series(-1000, -1)")
+		require.NoError(t, os.WriteFile(filepath.Join(m.folder, "volumes/data/live"), nil, 0o644))
+		m.snapshot()
+		writer := writeOrders(t, 0, m.url("postgres:first", "postgres"))
+		m.run("env", "backup", production, "--drill")
+		writer.stop()
+		m.await("the metrics have the drill", func() bool {
+			metrics, _ := get(http.DefaultClient, m.Nodes()[0].Endpoint()+"/metrics")
+			return strings.Contains(metrics, `forgeyard_service_drill_duration_seconds{environment="shop/production"}`)
+		})
+		require.EqualValues(t, len(writer.committed), writer.committed[len(writer.committed)-1], "no insert has failed")
+
+		t.Log("the keeper is killed during the check")
+		slow, h := filepath.Join(m.folder, "volumes/dumps/slow"), m.Hosts()[0]
+		require.NoError(t, os.WriteFile(slow, nil, 0o644))
+		m.snapshot()
+		require.NoError(t, os.Remove(slow))
+		m.run("env", "backup", production, "--drill", "--detach")
+		m.await("the check runs", func() bool { return strings.Contains(m.run("env", "logs", production), "the check is waiting") })
+		require.NoError(t, h.Keeper.Kill())
+		require.DirExists(t, filepath.Join(m.folder, "drill-scratch"))
+		require.NoError(t, h.Keeper.Start())
+		m.await("only the live server is left", func() bool {
+			_, err := os.Stat(filepath.Join(m.folder, "drill-scratch"))
+			return err != nil && strings.Contains(m.run("env", "status", production), "skipped") && len(rt.Containers(t)) == 1
+		})
+		m.await("the server is back", func() bool {
+			code, _ := m.try("env", "exec", production, "--", "psql", "-U", "postgres", "-c", "SELECT")
+			return code == 0
+		})
+		require.Equal(t, "1000", m.sql("postgres", "SELECT count(*) FROM orders WHERE id < 0"))
+	}, runtimes.Podman, runtimes.Docker)
+}
+
+func TestDrillFindsATruncatedDumpAndADamagedPack(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		m := newDrillTeam(t, rt, false)
+		m.deployWith("1", strings.Replace(backupOf010, "-f /dumps/db.dump", "-f /dumps/db.dump; truncate -s 9000 /dumps/db.dump", 1))
+		m.sql("postgres", "CREATE TABLE orders AS SELECT generate_series(1, 10000) AS id")
+		m.snapshot("--init")
+		m.drillFails("load: .*end of file")
+		m.damaged.Store(true)
+		m.drillFails("verification failed")
+	}, runtimes.Podman)
+}
