@@ -260,27 +260,11 @@ echo 'rollout: {watch: 2s}' >>postgres/environment.yaml
 	require.Contains(s.t, s.run(s.guide("Add alarms")), "the chat has accepted a test message")
 }
 
-// drill checks that the staging copy has production's data, and that a write to the staging copy does not reach production.
+// drill checks that the database's backup restores, and that this leaves nothing behind.
 func (s *oneServer) drill() {
-	commands := commandsOf(s.guide("Drill"))
-	s.run(strings.Join(commands[:len(commands)-1], ""))
-	refill := commands[len(commands)-1]
-	if s.withNode {
-		s.refuses(refill, "lacks: MAIL_KEY")
-		s.run("echo MAIL_KEY=for-tests >drill/secrets/shop-drill.env")
-	}
-	s.run(refill) // The rule for production's database covers the copy's port too.
-	const visitCopy = `curl -sSf -u "tester:$(cat drill/secrets/shop-drill.password)" 127.0.0.1:8081/cgi-bin/order?2 127.0.0.1:8081/cgi-bin/orders`
-	copied := strings.Fields(s.run(visitCopy))
-	if s.withoutVolume { // Query the database instead, because the application's page omits shop orders whose uploaded file is missing.
-		copied = strings.Fields(s.run("forgeyard env exec db/drill -- psql -U postgres -Atc 'SELECT id FROM orders'"))
-	}
-	require.Subset(s.t, copied, append([]string{"2"}, s.saved...))
-	require.Equal(s.t, "0\n", s.run("forgeyard env exec db/production -- psql -U postgres -Atc 'SELECT count(*) FROM orders WHERE id = 2' 2>/dev/null"))
-	s.run(s.guide("End the drill"))
-	if s.foreign != "" {
-		require.NotContains(s.t, s.root(s.shell, "docker ps"), "drill")
-	}
+	require.Contains(s.t, s.run(s.guide("Drill")), "the drill of db/production has passed")
+	require.Contains(s.t, s.run("forgeyard env status db/production"), "was restored")
+	require.Empty(s.t, s.root(s.shell, "find /var/lib/forgeyard* -maxdepth 5 -name drill-scratch"))
 }
 
 // backUp takes the backups, and also saves the files that a team keeps in Git and in its password manager.
