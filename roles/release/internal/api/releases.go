@@ -186,7 +186,8 @@ SELECT r.ordinal, r.project, r.version, jsonb_array_length(r.files), (SELECT sum
 
 func scanRelease(row pgx.CollectableRow) (n numbered[model.Release], err error) {
 	r := &n.item
-	err = row.Scan(&n.ordinal, &r.Project, &r.Version, &r.FileCount, &r.Size, &r.Run, &r.CreatedBy, &r.CreatedAt, &r.Commit, &r.ImageName, &r.Title, &r.Channels)
+	err = row.Scan(&n.ordinal, &r.Project, &r.Version, &r.FileCount, &r.Size, &r.Run, &r.CreatedBy, &r.CreatedAt, &r.Commit,
+		&r.ImageName, &r.Title, &r.Channels)
 	return n, err
 }
 

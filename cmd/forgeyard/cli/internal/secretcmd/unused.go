@@ -65,5 +65,6 @@ func noteOnPlain(environment string, values map[string]string) string {
 	if environment == "" || len(plain) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("note: logs mask the value of each secret that a service gets, also of %s; env var import keeps such values plain", strings.Join(plain, ", "))
+	return fmt.Sprintf("note: logs mask the value of each secret that a service gets, also of %s; env var import keeps such values plain",
+		strings.Join(plain, ", "))
 }

@@ -124,7 +124,8 @@ func (a *app) readImportTarget(ctx context.Context, name string) (t importTarget
 
 func planImport(values map[string]string, t importTarget, c importChoices) variableImport {
 	plan := variableImport{
-		APIVersion: shell.APIVersion, Kind: "VariableImport", Environment: t.settings.Name, Plain: []string{}, Secrets: []string{}, LeftOut: map[string]string{},
+		APIVersion: shell.APIVersion, Kind: "VariableImport", Environment: t.settings.Name,
+		Plain: []string{}, Secrets: []string{}, LeftOut: map[string]string{},
 	}
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		looksPlain := IsPlainVariable(name, values[name]) && !slices.Contains(c.secret, name) && !slices.Contains(t.passed, name)
