@@ -22,14 +22,21 @@ type recipeDocument struct {
 
 func (a *app) recipeCommand() *cobra.Command {
 	c := shell.Group(&cobra.Command{
-		Use: "recipe", Short: "Write commented files for a common set-up",
-		Long: "A recipe writes commented files with your names and addresses, and prints the next commands. It contacts no machine. " +
-			"The files then belong to you: a recipe overwrites nothing, and repeating it creates only the files that are missing. " +
+		Use: "recipe", Short: "Write commented files for a common set-up, and carry them out",
+		Long: "A recipe writes commented files with your names and addresses, and prints the next commands. Writing them contacts no machine. " +
+			"The files then belong to you: repeating a recipe creates only the files that are missing, and --update never replaces one that you have edited. " +
 			"Passwords and keys go into the folder secrets, which Git ignores.",
 	})
-	c.AddCommand(a.appRecipeCommand(), a.postgresRecipeCommand(), a.redisRecipeCommand(), a.stagingRecipeCommand(),
+	writers := []*cobra.Command{
+		a.appRecipeCommand(), a.postgresRecipeCommand(), a.redisRecipeCommand(), a.stagingRecipeCommand(),
 		a.ciRecipeCommand(recipe.GitHub, "GitHub Actions", "main"), a.ciRecipeCommand(recipe.GitLab, "GitLab CI", ""),
-		a.patroniRecipeCommand(), a.copyDatabaseRecipeCommand())
+		a.patroniRecipeCommand(), a.copyDatabaseRecipeCommand(),
+	}
+	for _, w := range writers {
+		w.Flags().Bool("update", false, "replace the files of an older release that you have not edited, and show the differences of the others")
+	}
+	shell.Add(c, "Write files:", writers...)
+	shell.Add(c, "Carry them out:", a.recipeInstallCommand(), a.recipePasswordCommand(), a.recipeRefillCommand(), a.recipeRemoveCommand())
 	return c
 }
 
@@ -42,11 +49,11 @@ func (a *app) patroniRecipeCommand() *cobra.Command {
 		Long: "Write the files for Patroni and etcd on machines with Debian 13, for an HAProxy on each host that follows the primary, " +
 			"and for hourly dumps. The application then reaches its database as db:5432.",
 		Example: "  " + strings.Replace(example, " --dumps", " \\\n      --dumps", 1),
-		RunE: func(*cobra.Command, []string) error {
+		RunE: func(c *cobra.Command, _ []string) error {
 			if err := p.Check(); err != nil {
 				return shell.Usagef("for example: "+example, "%s", err.Error())
 			}
-			return a.writeRecipe(dir, p)
+			return a.writeRecipe(c, dir, p)
 		},
 	}
 	flags := c.Flags()
@@ -65,22 +72,31 @@ func (a *app) copyDatabaseRecipeCommand() *cobra.Command {
 		Long: "Write a script that copies the database of a PostgreSQL environment to another server, in one transaction. " +
 			"It refuses a target with an older major version or another collation, and keeps the password out of every process's arguments.",
 		Example: "  forgeyard recipe copy-database",
-		RunE:    func(*cobra.Command, []string) error { return a.writeRecipe(dir, recipe.CopyDatabase{}) },
+		RunE:    func(c *cobra.Command, _ []string) error { return a.writeRecipe(c, dir, recipe.CopyDatabase{}) },
 	}
 	c.Flags().StringVar(&dir, "dir", ".", "`directory` to write")
 	return c
 }
 
-func (a *app) writeRecipe(dir string, r recipe.Recipe) error {
+func isUpdate(c *cobra.Command) bool { return c.Flag("update").Value.String() == "true" }
+
+func (a *app) writeRecipe(c *cobra.Command, dir string, r recipe.Recipe) error {
 	if dir == "" {
 		return shell.Usagef("name a directory, or leave the flag out", "--dir is empty")
 	}
 	dir = filepath.Clean(dir)
-	files, err := recipe.Write(dir, r)
+	write := recipe.Write
+	if isUpdate(c) {
+		write = recipe.Update
+	}
+	files, err := write(dir, r)
 	if err != nil {
 		return err
 	}
 	doc := recipeDocument{APIVersion: shell.APIVersion, Kind: "Recipe", Files: files, Next: r.Next(render.Path(dir))}
+	if isUpdate(c) {
+		doc.Next = recipe.AfterUpdate(render.Path(dir), r, files)
+	}
 	var names []string
 	for _, f := range files {
 		names = append(names, "file/"+f.Path)
@@ -96,15 +112,27 @@ func (d recipeDocument) draw(p *shell.Painter) {
 			p.Line("%-10s %s", string(f.State), f.Path)
 		}
 	}
+	for _, f := range d.Files {
+		if f.Diff != "" {
+			p.WriteString("\n")
+		}
+		for line := range strings.Lines(f.Diff) {
+			p.LogLine("", line)
+		}
+	}
 	for _, step := range d.Next {
 		p.Line("")
-		if len(step.Commands) == 0 {
-			p.Prose("%s.", step.Purpose)
-			continue
-		}
-		p.Prose("%s:", step.Purpose)
-		for _, command := range step.Commands {
-			p.Line("  %s", command)
-		}
+		drawStep(p, step)
+	}
+}
+
+func drawStep(p *shell.Painter, step recipe.Step) {
+	if len(step.Commands) == 0 {
+		p.Prose("%s.", step.Purpose)
+		return
+	}
+	p.Prose("%s:", step.Purpose)
+	for _, command := range step.Commands {
+		p.Line("  %s", command)
 	}
 }

@@ -4,6 +4,7 @@
 package cli
 
 import (
+	"cmp"
 	"os"
 	"path"
 	"path/filepath"
@@ -31,9 +32,37 @@ func (a *app) environmentRecipe(c *cobra.Command, defaultDir string, build func(
 		if err := r.Check(); err != nil {
 			return recipeUsage(c, err)
 		}
-		return a.writeRecipe(*dir, r)
+		return a.writeRecipe(c, *dir, r)
 	}
 	return c
+}
+
+// storeRecipe is like environmentRecipe for a data server. With --update, each flag that is not given keeps the value that the folder has.
+func (a *app) storeRecipe(c *cobra.Command, defaultDir string, s *recipe.Store, build func() checkedRecipe) *cobra.Command {
+	c.PreRunE = func(c *cobra.Command, given []string) error {
+		if s.Environment = given[0]; !isUpdate(c) {
+			return nil
+		}
+		if found := recipe.FolderOf(s.Environment); found != "" && !c.Flags().Changed("dir") {
+			if err := c.Flags().Set("dir", found); err != nil {
+				return err
+			}
+		}
+		old, err := recipe.StoreIn(recipeDir(c), s.Environment)
+		if err != nil {
+			return shell.Usagef("nothing was changed", "%s", err.Error())
+		}
+		old.Application, old.Repository = cmp.Or(s.Application, old.Application), cmp.Or(s.Repository, old.Repository)
+		if c.Flags().Changed("label") {
+			old.Labels = s.Labels
+		}
+		if c.Flags().Changed("port") {
+			old.Port = s.Port
+		}
+		*s = old
+		return nil
+	}
+	return a.environmentRecipe(c, defaultDir, func(string) checkedRecipe { return build() })
 }
 
 // recipeUsage adds the command's example to an error about its flags.
@@ -72,7 +101,7 @@ func (a *app) appRecipeCommand() *cobra.Command {
 }
 
 func (a *app) postgresRecipeCommand() *cobra.Command {
-	var r recipe.Postgres
+	var r recipe.Store
 	c := &cobra.Command{
 		Use: "postgres ENV", Short: "Write the files for PostgreSQL on one server",
 		Long: "Write the files for PostgreSQL in a container on one host, with hourly dumps into a bucket, " +
@@ -84,11 +113,11 @@ func (a *app) postgresRecipeCommand() *cobra.Command {
 	flags.StringVar(&r.Repository, "backups", "", "restic `repository` in an S3 bucket, for the dumps")
 	flags.IntVar(&r.Port, "port", 5432, "its `port` on the host; a second database there needs another")
 	flags.StringSliceVar(&r.Labels, "label", []string{serverLabel}, "`labels` of its host")
-	return a.environmentRecipe(c, "postgres", func(environment string) checkedRecipe { r.Environment = environment; return r })
+	return a.storeRecipe(c, "postgres", &r, func() checkedRecipe { return recipe.Postgres(r) })
 }
 
 func (a *app) redisRecipeCommand() *cobra.Command {
-	var r recipe.Redis
+	var r recipe.Store
 	c := &cobra.Command{
 		Use: "redis ENV", Short: "Write the files for Redis on one server",
 		Long: "Write the files for Redis in a container on one host, with a password and an append-only file, " +
@@ -97,14 +126,10 @@ func (a *app) redisRecipeCommand() *cobra.Command {
 	}
 	flags := c.Flags()
 	flags.StringVar(&r.Application, "app", "", "the `environment` that gets the secret REDIS_URL")
-	flags.StringVar(&r.Repository, "backups", "", "restic `repository` in an S3 bucket, for a nightly backup")
+	flags.StringVar(&r.Repository, "backups", "", "restic `repository` in an S3 bucket, for an hourly backup")
 	flags.IntVar(&r.Port, "port", 6379, "its `port` on the host; a second Redis there needs another")
 	flags.StringSliceVar(&r.Labels, "label", []string{serverLabel}, "`labels` of its host")
-	return a.environmentRecipe(c, "redis", func(environment string) checkedRecipe {
-		r.Environment = environment
-		r.ApplicationFile = recipe.FindNeighbours(".", filepath.Dir(recipeDir(c))).PathOf(r.Application, recipeDir(c))
-		return r
-	})
+	return a.storeRecipe(c, "redis", &r, func() checkedRecipe { return recipe.Redis(r) })
 }
 
 func (a *app) stagingRecipeCommand() *cobra.Command {
@@ -116,16 +141,20 @@ func (a *app) stagingRecipeCommand() *cobra.Command {
 			"and a script that fills them from the originals' backups. Visitors need a password, and no worker or scheduled task runs. " +
 			"The files of the used environments are found beside the application's file, or one folder below it.",
 		Example: "  forgeyard recipe staging shop/staging --from production.yaml \\\n      --domain staging.example.org",
-		RunE: func(c *cobra.Command, given []string) error {
-			in.Environment = given[0]
+		RunE: func(c *cobra.Command, given []string) (err error) {
+			if in.Environment = given[0]; !c.Flags().Changed("dir") {
+				dir = path.Base(in.Environment)
+			}
+			if isUpdate(c) {
+				if in, err = in.CompleteFrom(dir); err != nil {
+					return shell.Usagef("nothing was changed", "%s", err.Error())
+				}
+			}
 			r, err := recipe.NewStaging(in)
 			if err != nil {
 				return recipeUsage(c, err)
 			}
-			if !c.Flags().Changed("dir") {
-				dir = path.Base(in.Environment)
-			}
-			return a.writeRecipe(dir, r)
+			return a.writeRecipe(c, dir, r)
 		},
 	}
 	flags := c.Flags()

@@ -31,3 +31,19 @@ func TestRecipePrintsItsFilesAndTheNextCommands(t *testing.T) {
 	require.Contains(t, s.out.String(), "kept       "+dir+"/env (it differs from the recipe)\n")
 	require.Contains(t, s.out.String(), "unchanged  "+dir+"/install.sh\n")
 }
+
+func TestRecipeUpdateFindsItsFolderAndKeepsItsFlags(t *testing.T) {
+	t.Chdir(t.TempDir())
+	s := invoke(t, nil, nil, "recipe", "postgres", "blog-db/live", "--update")
+	require.Equal(t, shell.ExitUsage, s.code)
+	s = invoke(t, nil, nil, "recipe", "postgres", "blog-db/live", "--app", "blog/live", "--port", "5442", "--label", "data", "--dir", "our db",
+		"--backups", "s3:https://s3.example.org/blog/db")
+	require.Zero(t, s.code, s.err.String())
+	require.NoError(t, os.WriteFile("our db/service.yaml", []byte("image: ours\n"), 0o644))
+
+	s = invoke(t, nil, nil, "recipe", "postgres", "blog-db/live", "--update")
+	require.Zero(t, s.code, s.err.String())
+	for _, line := range []string{"unchanged  our db/environment.yaml", "unchanged  our db/install.sh", "-image: ours", "  'our db'/install.sh"} {
+		require.Contains(t, s.out.String(), "\n"+line+"\n")
+	}
+}

@@ -69,7 +69,7 @@ func TestLostHostComesBackByTheGuide(t *testing.T) {
 podman import -q -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGINT' -c 'CMD ["sh", "-e", "/database"]' /srv/share/tree.tar localhost/all
 podman save -q -o /srv/share/image localhost/all; chmod 644 /srv/share/image; podman rmi localhost/all`)
 	inLab := strings.NewReplacer(
-		"https://s3.example.org", l.startBucket(), "host-1", "10.0.0.31", "postgres:17", "image", "--file service.yaml", "--file service.yaml --file image",
+		"https://s3.example.org", l.startBucket(), "host-1", "10.0.0.31", "postgres:17-trixie", "image", "--file service.yaml", "--file service.yaml --file image",
 		` * * * *"`, distantHour()+`"`,
 	)
 	guide := func(page, heading, language string) string { return inLab.Replace(l.manual(page, heading, language)) }

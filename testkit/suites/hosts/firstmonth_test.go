@@ -191,7 +191,7 @@ func (m *month) migrateAndUndo() {
 func (m *month) move(successor int) {
 	old := *m.oneServer
 	rules := m.run("sudo ufw show added | sed -n 's/^ufw /sudo &/p'")
-	m.run("cp new/*.deb .; tar -c *.yaml staging shop.recovery forgeyard_next.deb | sudo install -m 644 /dev/stdin " + savedFiles)
+	m.run("cp new/*.deb .; tar -c --exclude '*.tar' *.yaml postgres redis staging shop.recovery forgeyard_next.deb | sudo install -m 644 /dev/stdin " + savedFiles)
 	m.lab = m.at(successor)
 	m.rent(successor, dockerServer)
 	m.startForeign()

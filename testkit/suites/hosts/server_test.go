@@ -248,7 +248,7 @@ func (s *oneServer) addDatabaseAndAlarms() {
 	s.writeFiles("server")
 	database := commandsOf(s.guide("Add a database"))
 	s.run(database[0] + `cp /srv/share/shop.tar .; cp /srv/share/postgres.tar postgres
-sed -i 's/^image: postgres:17$/image: postgres.tar/; s/ \* \* \* \*"/` + distantHour() + `"/' postgres/*.yaml
+sed -i 's/^image: postgres:.*/image: postgres.tar/; s/ \* \* \* \*"/` + distantHour() + `"/' postgres/*.yaml
 echo 'rollout: {watch: 2s}' >>postgres/environment.yaml
 ` + database[1] + createTable)
 	s.runAppRecipe()

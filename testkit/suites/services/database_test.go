@@ -102,7 +102,7 @@ func followDatabaseGuide(t *testing.T, rt *runtimes.Runtime) guideDatabase {
 	files, lines := guide(t, "database.md")
 	m := newTeam(t, fleet.Options{Nodes: 1, Hosts: 2, Secrets: true, KeeperFlags: []string{"--users", "--container-runtime", rt.Program()}}, "")
 	image := postgresImage(t, rt)
-	service := strings.Replace(files["service.yaml"], "postgres:17", "image", 1) + "health: {steady: 500ms}\n"
+	service := strings.Replace(files["service.yaml"], "postgres:17-trixie", "image", 1) + "health: {steady: 500ms}\n"
 	m.write("service.yaml", service)
 	_, port, _ := strings.Cut(m.addresses[0], ":")
 	const hourly = `cron: "0 * * * *"`

@@ -40,7 +40,7 @@ func TestBackupFailsIfItsDumpFailsInsideAShellPipeline(t *testing.T) {
 		m.sh("printf '\nlisten: private:5432' >>production.yaml; forgeyard env set production.yaml")
 		m.sh("{ cat backup.env; echo POSTGRES_PASSWORD=only-for-the-shop; } | forgeyard secret import - --env " + production)
 		files, _ := guide(t, "database.md")
-		service, _, _ := strings.Cut(strings.Replace(files["service.yaml"], "postgres:17", "image", 1), "backup:")
+		service, _, _ := strings.Cut(strings.Replace(files["service.yaml"], "postgres:17-trixie", "image", 1), "backup:")
 		m.run("release", "create", "shop", "1", "--file", postgresImage(t, rt), "--file", m.write("service.yaml", service+pipedDump))
 		m.rollout("deploy", "1", "--wait")
 		sql := func(database, statement string) string {

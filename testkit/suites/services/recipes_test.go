@@ -15,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
+	"github.com/forgeyard/forgeyard/testkit/internal/released"
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
@@ -48,20 +49,33 @@ func putBinaryInPath(t *testing.T) {
 	t.Setenv("PATH", filepath.Dir(scenario.Binary(t))+":"+os.Getenv("PATH"))
 }
 
-func newRecipeTeam(t *testing.T, rt *runtimes.Runtime) recipeTeam {
+// redisModule is the source of the smallest module that Redis loads.
+const redisModule = `int RedisModule_OnLoad(void **context) {
+	void (*describe)(void *, const char *, int, int);
+	((int (*)(const char *, void *))context[0])("RedisModule_SetModuleAttribs", &describe);
+	describe(context, "sample", 1, 1);
+	return 0;
+}`
+
+// newRecipeTeam sets up the fleet with the recipes that the program writer has.
+func newRecipeTeam(t *testing.T, rt *runtimes.Runtime, writer string) recipeTeam {
 	putBinaryInPath(t)
 	rt.Sh(t, "ip address add "+model.LocalAddress+"/32 dev lo") // Add the local address, as the keeper's systemd unit does.
 	m := recipeTeam{team: newSoloTeam(t, rt, fleet.Options{Secrets: true, KeeperFlags: []string{"--users", "--private-address", model.LocalAddress}}, "")}
 	m.bucket = "s3:" + m.newBucket()
 	// Add redis-check-rdb to the image, because Debian's redis-server is only a link to it.
 	postgres := postgresImage(t, rt, "/usr/bin/redis-cli", "/usr/bin/redis-check-rdb")
-	tools := rt.Build(t, "localhost/tools", "RUN ln -s /usr/bin/redis-check-rdb /bin/redis-server; ln -s /usr/lib/postgresql/*/bin/psql /bin; "+
+	m.write("module.c", redisModule)
+	module := m.sh("cc -shared -nostdlib -fPIC -s -o module.so module.c; gzip <module.so | base64 -w0")
+	tools := rt.Build(t, "localhost/tools", "RUN mkdir -p /usr/local/lib/redis/modules; cd /usr/local/lib/redis/modules; "+
+		"echo "+module+" | base64 -d | gunzip >sample.so; chmod +x sample.so; touch empty.so\n"+
+		"RUN ln -s /usr/bin/redis-check-rdb /bin/redis-server; ln -s /usr/lib/postgresql/*/bin/psql /bin; "+
 		"echo redis:x:998:998::/:/bin/sh >>/etc/passwd; echo redis:x:998: >>/etc/group\nENV PATH=/usr/bin:/bin")
 	inTest := func(dir, image string) string {
 		return "cp " + image + " " + dir + "/image.tar; sed -i -E \"s/^image: .*/image: image.tar/; s/cron: .*/" + distantCron() + "/\" " + dir + "/*.yaml\n" +
 			"echo 'rollout: {watch: 0s}' >>" + dir + "/environment.yaml; echo 'health: {steady: 200ms}' >>" + dir + "/service.yaml\n"
 	}
-	m.sh("forgeyard recipe postgres db/production --app shop/production --backups " + m.bucket + "/db\n" + inTest("postgres", postgres) +
+	m.sh(writer + " recipe postgres db/production --app shop/production --backups " + m.bucket + "/db\n" + inTest("postgres", postgres) +
 		"postgres/install.sh backup.env\nrm production.yaml; cp " + tools + " shop.tar\n" +
 		"forgeyard recipe app shop/production --domain shop.localhost --database db/production --volume uploads=/uploads --backups " + m.bucket + "/shop\n" +
 		`sed -i -E "s/^domains.*/listen: 8080/; s/^rollout: \{/&watch: 0s, /; s/cron: .*/` + distantCron() + `/" production.yaml
@@ -70,7 +84,7 @@ func newRecipeTeam(t *testing.T, rt *runtimes.Runtime) recipeTeam {
 	m.write("service.yaml", recipeShop)
 	require.Contains(t, m.sh("forgeyard ship shop/production --settings production.yaml --commit none --version 1; forgeyard env receipt shop/production"),
 		"db/production", "the migration has a backup")
-	t.Log(m.sh("forgeyard recipe redis redis/production --app shop/production\n" + inTest("redis", tools) + "redis/install.sh"))
+	t.Log(m.sh(writer + " recipe redis redis/production --app shop/production\n" + inTest("redis", tools) + "redis/install.sh"))
 	return m
 }
 
@@ -114,6 +128,8 @@ func (m recipeTeam) checkRedis() {
 	require.NotContains(t, processes, strings.TrimSpace(m.sh("cat redis/secrets/password")))
 	require.Equal(t, "998", m.in("redis/production", "stat -c %u /data/redis.sock"), "the server does not run as root")
 
+	require.Contains(t, m.redis(production, "module list"), "sample")
+
 	live := m.status(production).Live.ID
 	m.sh("echo another-checkout >redis/secrets/password; redis/install.sh; forgeyard env restart redis/production --wait")
 	require.Equal(t, live, m.status(production).Live.ID, "repeating the script does not restart the application")
@@ -124,7 +140,7 @@ func (m recipeTeam) checkRedis() {
 func TestStagingRecipesCopyProductionWithoutChangingIt(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		const staging, visit = "shop/staging", "curl -s -w %{http_code} 127.0.0.1:8081 "
-		m := newRecipeTeam(t, rt)
+		m := newRecipeTeam(t, rt, "forgeyard")
 		m.checkRedis()
 		m.in(production, `echo photo >/uploads/photo; psql $DATABASE_URL -c "INSERT INTO notes VALUES ('order')"`)
 		m.sh("forgeyard env var set shop/production PAYMENTS=https://live.example.org\n" +
@@ -133,12 +149,13 @@ func TestStagingRecipesCopyProductionWithoutChangingIt(t *testing.T) {
 
 		t.Log(m.sh("forgeyard recipe staging shop/staging --from production.yaml --share SECRET_KEY_BASE"))
 		require.Contains(t, m.fails("staging/refill.sh"), "that shop/staging lacks: MAIL_KEY\n")
-		require.Nil(t, m.status("db/staging").Live, "nothing has started")
+		require.NotContains(t, m.run("env", "list"), "staging", "nothing was changed")
 		said := m.sh("printf 'MAIL_KEY=for-tests\nDATABASE_URL=postgres://postgres:%s@db/postgres\n' $(cat postgres/secrets/password) " +
 			">>staging/secrets/shop-staging.env; staging/refill.sh")
 		t.Log(said)
 		require.Contains(t, said, "lacks these variables of shop/production: PAYMENTS SITE_URL\n")
-		require.Contains(t, said, "runs at http://127.0.0.1:8081. Sign in with any name, and the password in staging/secrets/shop-staging.password")
+		require.Contains(t, said, " http://127.0.0.1:8081")
+		require.True(t, strings.HasSuffix(said, " staging/secrets/shop-staging.password\n"))
 		require.Regexp(t, "401$", m.sh(visit))
 		signedIn := visit + "-u any:$(cat staging/secrets/shop-staging.password)"
 		require.Equal(t, "1\n200", m.sh(signedIn))
@@ -156,7 +173,7 @@ func TestStagingRecipesCopyProductionWithoutChangingIt(t *testing.T) {
 		t.Log("a later version has another worker, and neither a volume nor a backup")
 		m.write("service.yaml", strings.Replace(recipeShop, "volumes: {uploads: /uploads}\n", "", 1)+"  mailer: *worker\n")
 		m.sh(`sed -i '/^backup:/,/secrets:/c backup: none' production.yaml
-			forgeyard ship shop/production --settings production.yaml --keep-image --commit none --version 2`)
+			forgeyard ship shop/production --settings production.yaml --keep-image --commit none --version 2 --drop-volume uploads`)
 		before = m.productionState()
 		t.Log(m.sh("staging/refill.sh"))
 		require.Equal(t, "2\n200", m.sh(signedIn))
@@ -179,9 +196,76 @@ func TestStagingRecipesCopyProductionWithoutChangingIt(t *testing.T) {
 		t.Log("the volumes of the removed copies have been deleted, and Redis has got a backup")
 		m.sh("forgeyard env delete db/staging --yes; rm -r " + m.Hosts()[0].Dir() + "/environments/*/staging/volumes\n" +
 			`sed -i -E 's/^# (backup:|  )/\1/; s|s3:https://s3.example.org/backups|` + m.bucket + `|' redis/environment.yaml
-			redis/install.sh backup.env; staging/refill.sh`)
+			redis/install.sh backup.env; staging/refill.sh --with-redis`)
 		require.Equal(t, "2\n200", m.sh(signedIn))
 		require.Equal(t, "job", m.redis(staging, "lrange queue 0 -1"))
+		m.sh("staging/refill.sh")
+		require.Equal(t, "0", m.redis(staging, "llen queue"))
+	}, runtimes.Podman)
+}
+
+// opens reports whether a database accepts a password from the application's container.
+func (m recipeTeam) opens(port, role, password string) bool {
+	m.t.Helper()
+	answer := m.in(production, "PGPASSWORD='"+password+"' psql -h db -p "+port+" -U "+role+" -d postgres -Atc 'SELECT 7' 2>&1 || true")
+	require.Regexp(m.t, "^7$|password authentication failed", answer)
+	return answer == "7"
+}
+
+func TestRecipesOfTheLastReleaseWorkAndAreUpdated(t *testing.T) {
+	old := filepath.Join(t.TempDir(), "previous") // In a script of the tests, the name forgeyard stands for this build.
+	require.NoError(t, os.Symlink(released.Binary(t), old))
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		const staging = "shop/staging"
+		m := newRecipeTeam(t, rt, old)
+		m.in(production, `psql $DATABASE_URL -c "INSERT INTO notes VALUES ('order')"`)
+		require.Equal(t, "1", m.redis(production, "rpush queue job"))
+		m.sh("forgeyard env backup db/production; forgeyard env backup shop/production --init --secrets backup.env\n" +
+			old + " recipe staging shop/staging --from production.yaml --share SECRET_KEY_BASE\n" +
+			"echo MAIL_KEY=for-tests >>staging/secrets/shop-staging.env; staging/refill.sh")
+		require.Contains(t, m.notes(staging), "order")
+		m.sh("staging/remove.sh")
+		require.NotContains(t, m.run("env", "list"), "staging")
+
+		t.Log("the scripts are replaced, and the files that the test has edited are kept")
+		said := m.sh("forgeyard recipe postgres db/production --update; forgeyard recipe redis redis/production --update; forgeyard recipe staging shop/staging --update")
+		t.Log(said)
+		require.Contains(t, said, "\n-image: image.tar\n")
+		require.Equal(t, "4\n", m.sh("cat postgres/*.sh redis/*.sh staging/*.sh | grep -c '^exec forgeyard.recipe '"))
+		live := m.status(database).Live.ID
+		t.Log(m.sh("postgres/install.sh; redis/install.sh; staging/refill.sh"))
+		require.Equal(t, live, m.status(database).Live.ID)
+		require.Equal(t, "decrypts-the-rows", m.in(staging, "echo $SECRET_KEY_BASE"))
+		require.Contains(t, m.notes(staging), "order")
+	}, runtimes.Podman)
+}
+
+func TestPasswordsChangeOnBothSidesAndNeverOpenACopy(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		const chosen = `a\b"c$d@e`
+		m := newRecipeTeam(t, rt, "forgeyard")
+		first := strings.TrimSpace(m.sh("cat postgres/secrets/password"))
+		m.sh("echo postgres://postgres:" + first + "@db:5432/postgres?application_name=ours | forgeyard secret set DATABASE_URL --env shop/production --restart")
+		require.Equal(t, "1", m.redis(production, "rpush queue job"))
+		m.write("chosen", chosen)
+		t.Log(m.sh("cp chosen postgres/secrets/password.new; cp chosen redis/secrets/password.new\n" +
+			"forgeyard recipe password db/production --yes; forgeyard recipe password redis/production --yes"))
+		require.False(t, m.opens("5432", "postgres", first))
+		require.True(t, m.opens("5432", "postgres", chosen))
+		require.Equal(t, "ours", m.in(production, "psql $DATABASE_URL -Atc 'SHOW application_name'"))
+		require.Equal(t, "job", m.redis(production, "lindex queue 0"))
+
+		t.Log("the backup of a stopped database, which a move takes, has all of its files")
+		m.in(production, `psql $DATABASE_URL -c "CREATE ROLE reports LOGIN PASSWORD 'for-reports'"`)
+		m.sh(`forgeyard env stop db/production --yes --wait; forgeyard env backup db/production; forgeyard env deploy db/production --wait
+			forgeyard env backup shop/production --init --secrets backup.env
+			forgeyard recipe staging shop/staging --from production.yaml --share SECRET_KEY_BASE,MAIL_KEY; staging/refill.sh`)
+		require.False(t, m.status(database).Data.Backup.Last.Dump)
+		require.Contains(t, m.notes("shop/staging"), "migrated shop/production")
+		for role, password := range map[string]string{"postgres": chosen, "reports": "for-reports"} {
+			require.True(t, m.opens("5432", role, password))
+			require.False(t, m.opens("5433", role, password))
+		}
 	}, runtimes.Podman)
 }
 

@@ -17,6 +17,8 @@ import (
 type EnvironmentFile struct {
 	model.Settings
 	Path string
+	// removes lists the protections that the file sets to none.
+	removes []string
 }
 
 func readEnvironment(name string) (EnvironmentFile, error) {
@@ -25,13 +27,17 @@ func readEnvironment(name string) (EnvironmentFile, error) {
 		return EnvironmentFile{}, err
 	}
 	defer f.Close()
-	settings, err := servicefile.ReadEnvironment(name, f)
-	return EnvironmentFile{Settings: settings, Path: name}, err
+	file, err := servicefile.ReadEnvironmentFile(name, f)
+	return EnvironmentFile{Settings: file.Settings, Path: name, removes: file.Removes}, err
 }
 
-// service reads the environment's service file (service.yaml by default), whose path is relative to the environment file's folder.
+// servicePath returns the path of the environment's service file (service.yaml by default), which lies beside its settings.
+func (e EnvironmentFile) servicePath() string {
+	return filepath.Join(filepath.Dir(e.Path), cmp.Or(e.Service, model.DefaultServiceFile))
+}
+
 func (e EnvironmentFile) service() (model.Service, error) {
-	name := filepath.Join(filepath.Dir(e.Path), cmp.Or(e.Service, model.DefaultServiceFile))
+	name := e.servicePath()
 	f, err := os.Open(name)
 	if err != nil {
 		return model.Service{}, err
@@ -82,13 +88,10 @@ func (n Neighbours) named(environment string) Neighbours {
 	return slices.DeleteFunc(slices.Clone(n), func(e EnvironmentFile) bool { return e.Name != environment })
 }
 
-// PathOf returns the path of an environment's file relative to dir, or "" unless exactly one file describes that environment.
-func (n Neighbours) PathOf(environment, dir string) string {
-	files := n.named(environment)
-	if len(files) != 1 {
-		return ""
+// FolderOf returns the folder, in or below the working directory, whose file describes an environment. It returns "" unless there is exactly one.
+func FolderOf(environment string) string {
+	if files := FindNeighbours(".").named(environment); len(files) == 1 {
+		return filepath.Dir(files[0].Path)
 	}
-	// The error is ignored: Rel fails only without a working directory, and the path is then "".
-	path, _ := filepath.Rel(absolute(dir), absolute(files[0].Path))
-	return path
+	return ""
 }

@@ -1,7 +1,8 @@
-// Package recipe writes commented files from templates in the binary. The files then belong to the user, so no file is ever
-// overwritten.
+// Package recipe writes commented files from templates in the binary. The files then belong to the user, so no edited file is ever
+// overwritten. It also has the operations that read those files: Install, Refill, Remove and ChangePassword.
 //
 // To add a recipe, put its templates into a folder below templates, implement Recipe, and add a subcommand to `forgeyard recipe`.
+// After changing a template that has been released, add the fingerprint of its old form to released.txt.
 //
 // This file renders templates and writes their files.
 package recipe
@@ -67,16 +68,25 @@ const (
 	Written   State = "written"
 	Unchanged State = "unchanged" // The file exists with the recipe's content.
 	Kept      State = "kept"      // The file exists with other content.
+	Replaced  State = "replaced"  // The file was an earlier release's, and unedited.
+	Removed   State = "removed"   // The file was an earlier release's, and is no longer needed.
 )
 
 // Outcome is the state of one file after Write.
 type Outcome struct {
 	Path  string `json:"path"`
 	State State  `json:"state"`
+	// Diff leads from a file that Update has kept to the recipe's content.
+	Diff    string `json:"diff,omitempty"`
+	content []byte
 }
 
 // Write creates those files of a recipe that dir lacks. Repeating it completes an interrupted run.
 func Write(dir string, r Recipe) ([]Outcome, error) {
+	return writeFiles(dir, r, func(string) bool { return false })
+}
+
+func writeFiles(dir string, r Recipe, mayReplace func(name string) bool) ([]Outcome, error) {
 	files, err := r.Files(os.DirFS(dir))
 	if err != nil {
 		return nil, err
@@ -84,22 +94,25 @@ func Write(dir string, r Recipe) ([]Outcome, error) {
 	var outcomes []Outcome
 	for _, f := range files {
 		name := filepath.Join(dir, filepath.FromSlash(f.Path))
-		state, err := f.create(name)
+		state, err := f.create(name, mayReplace)
 		if err != nil {
 			return nil, errFolder.Wrap(err, "%s cannot be written", name)
 		}
-		outcomes = append(outcomes, Outcome{Path: name, State: state})
+		outcomes = append(outcomes, Outcome{Path: name, State: state, content: f.Content})
 	}
 	return outcomes, nil
 }
 
-func (f File) create(name string) (State, error) {
+func (f File) create(name string, mayReplace func(string) bool) (State, error) {
+	state := Written
 	// Use Lstat, so that a dangling symlink also counts as an existing file of the user.
 	if _, err := os.Lstat(name); err == nil {
 		if present, err := os.ReadFile(name); err == nil && bytes.Equal(present, f.Content) {
 			return Unchanged, nil
 		}
-		return Kept, nil
+		if state = Replaced; !mayReplace(name) {
+			return Kept, nil
+		}
 	}
 	dirMode, mode := fs.FileMode(0o755), fs.FileMode(0o644)
 	if path.Dir(f.Path) == secretsDir {
@@ -111,7 +124,7 @@ func (f File) create(name string) (State, error) {
 	if err := errors.Join(os.MkdirAll(filepath.Dir(parent), 0o755), os.MkdirAll(parent, dirMode)); err != nil {
 		return "", err
 	}
-	return Written, atomicfile.Write(name, f.Content, mode)
+	return state, atomicfile.Write(name, f.Content, mode)
 }
 
 var functions = template.FuncMap{"join": strings.Join, "replace": strings.ReplaceAll, "list": yamlList, "shell": shellWord, "limits": flowLimits}
@@ -124,6 +137,16 @@ func flowLimits(l model.Limits) (string, error) {
 
 // shellWord quotes text as a single shell word.
 func shellWord(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
+
+// shellPath returns a path as a shell word, which is quoted only if it must be.
+func shellPath(name string) string {
+	if plainPath.MatchString(name) {
+		return name
+	}
+	return shellWord(name)
+}
+
+var plainPath = regexp.MustCompile(`^[\w./:@+=,-]+$`)
 
 // yamlList returns a list on one line. It quotes each item that YAML could misread.
 func yamlList(items []string) string {

@@ -4,15 +4,11 @@ package recipe
 
 import "io/fs"
 
-// Redis holds the parameters of the recipe that adds a Redis server to an application.
-type Redis struct {
-	Store
-	// ApplicationFile is the path of the application's file, relative to the recipe's folder. It is "" if that is unknown.
-	ApplicationFile string
-}
+// Redis describes a Redis server beside an application.
+type Redis Store
 
 // Check returns an error that names the first invalid flag or field.
-func (r Redis) Check() error { return r.check("redis", r) }
+func (r Redis) Check() error { return Store(r).check("redis", r) }
 
 // Files implements Recipe.
 func (r Redis) Files(existing fs.FS) ([]File, error) { return storeFiles("redis", r, existing) }

@@ -3,11 +3,9 @@
 package recipe
 
 import (
-	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -36,43 +34,6 @@ func (f scriptFolder) run(code string) (string, error) {
 	cmd.Dir = f.dir
 	out, err := cmd.CombinedOutput()
 	return string(out), err
-}
-
-// installPostgres is shell code that runs the recipe's script with a fake forgeyard. The fake logs its commands to the
-// file "calls", and stores each secret in a file named after it.
-const installPostgres = `forgeyard() { echo "$*" >>calls; [ "$1 $2" != "secret set" ] || cat >"$3"; }; bash install.sh`
-
-func TestPostgresRecipePutsAUserSuppliedPasswordIntoTheURL(t *testing.T) {
-	const punctuation = ` !"#$%&'()*+,-./:;<=>?@[\]^_` + "`{|}~"
-	for file, want := range map[string]string{
-		"k7@Rw/2#xq9\n":        "k7@Rw/2#xq9",
-		"50%25off":             "50%25off",
-		"-n\n":                 "-n",
-		punctuation + "\n":     punctuation,
-		"\ufeffsecret\r\n\r\n": "secret",
-	} {
-		f := newScriptFolder(t, plainPostgres())
-		f.put("secrets/password", file)
-		out, err := f.run(installPostgres)
-		require.NoError(t, err, out)
-		assert.Equal(t, want+"\n", string(read(t, f.dir, "POSTGRES_PASSWORD")))
-		address, err := url.Parse(strings.TrimSuffix(string(read(t, f.dir, "DATABASE_URL")), "\n"))
-		require.NoError(t, err)
-		password, _ := address.User.Password()
-		assert.Equal(t, want, password)
-		assert.Equal(t, "db:5433", address.Host)
-	}
-}
-
-func TestPostgresRecipeScriptValidatesThePasswordFirst(t *testing.T) {
-	for _, file := range []string{"", "\r\n", "two\nlines\n", "grüße\n", "s\x00e\x00c\x00"} {
-		f := newScriptFolder(t, plainPostgres())
-		f.put("secrets/password", file)
-		out, err := f.run(installPostgres)
-		assert.Error(t, err, "%q", file)
-		assert.Contains(t, out, "must be one line of ASCII")
-		assert.NoFileExists(t, filepath.Join(f.dir, "calls"))
-	}
 }
 
 func TestPatroniRecipeRefusesPasswordsThatNeedEscaping(t *testing.T) {

@@ -35,27 +35,21 @@ func (s Staging) OriginalDomain() string {
 	return ""
 }
 
-// OriginalUses returns the environments that the original application uses, sorted and separated by spaces.
-func (s Staging) OriginalUses() string {
-	return strings.Join(slices.Compact(slices.Sorted(maps.Values(s.Application().Original.Uses))), " ")
-}
+// copyName is the name of a staging environment, from which the names of its files follow.
+type copyName string
 
-func (c *environmentCopy) baseName() string { return strings.Replace(c.Name, "/", "-", 1) }
+func (n copyName) base() string { return strings.Replace(string(n), "/", "-", 1) }
 
-// File returns the name of the staging environment's settings file. The generated scripts compute the
-// same name, so keep them in sync with this method and the next two.
-func (c *environmentCopy) File() string { return c.baseName() + ".yaml" }
+// File returns the name of the copy's settings file.
+func (n copyName) File() string { return n.base() + ".yaml" }
 
-// PasswordFile returns the path of the file that holds the generated password. Depending on the
-// environment, that password protects a database server or the application's website.
-func (c *environmentCopy) PasswordFile() string {
-	return path.Join(secretsDir, c.baseName()+".password")
-}
+// PasswordFile returns the path of the file with the generated password, which protects a data server or the application's site.
+func (n copyName) PasswordFile() string { return path.Join(secretsDir, n.base()+".password") }
 
-func (c *environmentCopy) secretsFile() string { return path.Join(secretsDir, c.baseName()+".env") }
+func (n copyName) secretsFile() string { return path.Join(secretsDir, n.base()+".env") }
 
 // HasPassword reports whether the recipe generates a password for this staging copy.
-func (c *environmentCopy) HasPassword() bool { return c.IsApplication || c.Kind.Secret != "" }
+func (c *environmentCopy) HasPassword() bool { return c.IsApplication || c.Kind.secret != "" }
 
 // settingsFile renders the staging copy's settings file, and validates it with the parser that `env set` uses.
 func (c *environmentCopy) settingsFile() (File, error) {
@@ -72,8 +66,7 @@ func (c *environmentCopy) settingsFile() (File, error) {
 // missingSecrets returns the secrets of the staging copy that need a value from the user.
 func (s Staging) missingSecrets(c *environmentCopy) []string {
 	return slices.DeleteFunc(slices.Clone(c.secrets), func(name string) bool {
-		isURL := slices.ContainsFunc(c.URLs, func(u serverURL) bool { return u.Variable == name })
-		return isURL || name == c.Kind.Secret || c.IsApplication && slices.Contains(s.Shared, name)
+		return slices.Contains(c.urls, name) || name == c.Kind.secret || c.IsApplication && slices.Contains(s.Shared, name)
 	})
 }
 
@@ -126,7 +119,7 @@ func (s Staging) Next(dir string) (steps []Step) {
 	tell(s.notCopied, "The copy does not use NAMES. An environment without volumes is not copied, because it may be a proxy to production's data")
 	for _, c := range s.Copies {
 		file := dir + "/" + c.File()
-		if c.Kind.Secret == "" {
+		if c.Kind.secret == "" {
 			tell(slices.Sorted(maps.Keys(c.Env)), "Check the variables that "+file+" has from "+c.Original.Name+": NAMES")
 		}
 		tell(c.Withheld, "These variables may be addresses or credentials of "+c.Original.Name+", so "+file+" lacks their values: NAMES")

@@ -1,11 +1,9 @@
-// This file tests what the staging recipe copies, and what it and its script refuse.
+// This file tests what the staging recipe copies, and what it refuses.
 
 package recipe
 
 import (
-	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -38,7 +36,7 @@ env:
 `
 
 func plainRedis() Redis {
-	return Redis{Store: Store{Environment: "redis/production", Application: "shop/production", Labels: []string{"env=production"}, Port: 6379}}
+	return Redis{Environment: "redis/production", Application: "shop/production", Labels: []string{"env=production"}, Port: 6379}
 }
 
 // enterProject changes into a folder with the files of an application, its PostgreSQL and its Redis.
@@ -136,70 +134,6 @@ func TestStagingRecipeRefusesBadInput(t *testing.T) {
 		change(enterProject(t), &in)
 		_, err := NewStaging(in)
 		assert.ErrorContains(t, err, want)
-	}
-}
-
-func TestStagingScriptRefusesSettingsThatPointAtProduction(t *testing.T) {
-	// This fake forgeyard simulates a fleet with the three original environments, and records every command that would change something.
-	const fleet = `forgeyard() { case "$1 $2" in
-	"env list") printf 'environment/%s/production\n' shop db redis ;;
-	"env status") printf 'live:\n  action: deploy\n  version: "1"\n' ;;
-	"env settings") cat stored ;;
-	*) echo "$*" >>changes; return 1 ;;
-	esac; }; `
-	const stored = "domains:\n  - shop.example.org\nuses:\n  db: db/production\n  redis: redis/production\n"
-	for edit, want := range map[string]string{
-		"cp production.yaml staging/shop-staging.yaml":                           "needs the lines name: shop/staging",
-		"sed -i 's|^name: .*|name: db/production|' staging/db-staging.yaml":      "needs the lines name: db/staging",
-		"sed -i 's|db: db/staging|db: db/production|' staging/shop-staging.yaml": "names db/production, which a copy must not use",
-		"echo 'rollout: {backup_first: [db/production]}' >>staging/shop-*.yaml":  "names db/production, which a copy must not use",
-		"sed -i 's/^access: .*/access: none/' staging/shop-staging.yaml":         "needs an access rule",
-		"sed -i s/shop.example/other.example/ stored":                            "of this fleet does not serve shop.example.org",
-		"echo '  search: search/production' >>stored":                            "but these files were written for db/production redis/production",
-		"echo 'two words' >staging/secrets/db-staging.password":                  "must be one line of letters",
-		"sed -i 's/$/\\r/' staging/*.yaml staging/secrets/*.password":            "",
-	} {
-		f := enterProject(t)
-		writeCopy(t, StagingRequest{Environment: "shop/staging"})
-		f.put("stored", stored)
-		out, err := f.run(fleet + edit + "; staging/refill.sh")
-		assert.Error(t, err)
-		assert.Contains(t, out, want)
-		_, err = os.Stat("changes")
-		assert.Equal(t, want != "", os.IsNotExist(err), out)
-	}
-}
-
-func TestRedisRecipeEditsTheUsesFieldInAnyYAMLStyle(t *testing.T) {
-	const fleet = `forgeyard() { [ "$1 $2" != "env settings" ] || echo 'name: shop/production'; [ "$3" != - ] || cat >/dev/null; }; bash install.sh`
-	const head = "name: shop/production\nhosts: [web]\n"
-	redis := plainRedis()
-	redis.ApplicationFile = "it's live.yaml"
-	for text, usesAfterwards := range map[string]int{
-		"name: shop/production\nhosts: [web]":                                            1,
-		head + "uses: {}\n":                                                              1,
-		head + "uses: {db: db/production} # note\n":                                      2,
-		head + "uses:\n  # note\n    db: db/production\nenv: {}":                         2,
-		head + "uses: {redis: redis/production}\n":                                       1,
-		head + "# uses: {redis: redis/production}\n":                                     1,
-		"\ufeff" + strings.ReplaceAll(head+"uses:\n  db: db/production\n", "\n", "\r\n"): 2,
-		head + "uses:\nenv:\n  a: b\n":                                                   0,
-		"{name: shop/production, hosts: [web]}":                                          0,
-		"name: shop/other\nhosts: [web]\n":                                               0,
-	} {
-		f := newScriptFolder(t, redis)
-		f.put(redis.ApplicationFile, text)
-		out, err := f.run(fleet)
-		require.NoError(t, err, out)
-		file, err := readEnvironment(filepath.Join(f.dir, redis.ApplicationFile))
-		require.NoError(t, err, text)
-		assert.Len(t, file.Uses, usesAfterwards, text)
-		if usesAfterwards == 0 {
-			assert.Equal(t, text, string(read(t, f.dir, redis.ApplicationFile)))
-			assert.Contains(t, out, "Add redis: redis/production under uses")
-		} else {
-			assert.Equal(t, "redis/production", file.Uses["redis"])
-		}
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"net/url"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -34,34 +33,13 @@ type StagingRequest struct {
 	Labels []string
 }
 
-// serverKind describes a known kind of server, for which the recipe can generate a password and a URL. The zero value stands for any other service.
-type serverKind struct {
-	// Secret is the name of the secret with the server's password. A service that uses this secret is recognized as this kind of server.
-	Secret string
-	// Empty is a command that deletes all data of a running server, or "".
-	Empty string
-	// `variable` names the environment variable in which an application gets the server's URL. `host` is
-	// the DNS name by which applications usually list the server under `uses`.
-	variable, host string
-	// settings names the variables that are always copied, whatever their values are.
-	settings []string
-}
-
-var (
-	postgresKind = serverKind{
-		Secret: "POSTGRES_PASSWORD", variable: "DATABASE_URL", host: "db",
-		settings: []string{"POSTGRES_INITDB_ARGS", "POSTGRES_USER", "POSTGRES_DB", "PGDATA"},
-	}
-	redisKind = serverKind{Secret: "REDISCLI_AUTH", variable: "REDIS_URL", host: "redis", Empty: "redis-cli -e -s /data/redis.sock flushall"}
-)
-
-// serverURL holds the parts of the URL of a backing server, such as a database. The generated script
-// adds the password and the port, and stores the URL as a secret.
-type serverURL struct{ Variable, Of, Prefix, Host, Path string }
+// postgresSettings names the variables of PostgreSQL that are always copied, whatever their values are.
+var postgresSettings = []string{"POSTGRES_INITDB_ARGS", "POSTGRES_USER", "POSTGRES_DB", "PGDATA"}
 
 // environmentCopy holds the values for the settings file of a staging environment that is copied from
 // another environment. A setting is copied only if the file's template includes it.
 type environmentCopy struct {
+	copyName
 	Name           string
 	Original       EnvironmentFile
 	IsApplication  bool
@@ -71,9 +49,8 @@ type environmentCopy struct {
 	Uses, Env      map[string]string
 	// Withheld names the variables of the original environment that were not copied into Env.
 	Withheld []string
-	URLs     []serverURL
-	// secrets lists the secrets that the service file uses.
-	secrets []string
+	// secrets lists the secrets that the service file uses, and urls those that a refill generates from the used servers.
+	secrets, urls []string
 }
 
 type stagingPlanner struct {
@@ -98,7 +75,7 @@ func NewStaging(in StagingRequest) (Staging, error) {
 		return Staging{}, err
 	}
 	// The error is ignored, because the service file is needed only to list the secrets' names in advance.
-	// The generated script gets them from the fleet anyway.
+	// A refill gets them from the fleet anyway.
 	service, _ := p.given[0].service()
 	_, err := p.addCopy(p.given[0], service)
 	return p.result, err
@@ -134,7 +111,11 @@ func (p *stagingPlanner) check() error {
 	case slices.ContainsFunc(original.Domains, isDomain):
 		return fmt.Errorf("--domain: %s belongs to %s; the staging copy needs a domain of its own", p.in.Domain, original.Name)
 	}
-	for _, name := range p.in.Shared {
+	return checkShared(p.in.Shared)
+}
+
+func checkShared(names []string) error {
+	for _, name := range names {
 		if !runs.ValidSecretName(name) { // The error does not quote the name, because the user may have passed a secret's value by mistake.
 			return errors.New("--share: give only the names of secrets, like SECRET_KEY_BASE")
 		}
@@ -145,8 +126,8 @@ func (p *stagingPlanner) check() error {
 	return nil
 }
 
-// copyName returns the name of an environment's staging copy. For example, db/production becomes db/staging, and db/reports becomes db/staging-reports.
-func (p *stagingPlanner) copyName(original string) string {
+// nameOfCopy returns the name of an environment's staging copy. For example, db/production becomes db/staging, and db/reports becomes db/staging-reports.
+func (p *stagingPlanner) nameOfCopy(original string) string {
 	name := path.Dir(original) + "/" + path.Base(p.in.Environment)
 	if path.Base(original) != path.Base(p.given[0].Name) {
 		name += "-" + path.Base(original)
@@ -157,19 +138,17 @@ func (p *stagingPlanner) copyName(original string) string {
 // addCopy plans the staging copy of an environment, after those of the environments that it uses.
 func (p *stagingPlanner) addCopy(original EnvironmentFile, service model.Service) (*environmentCopy, error) {
 	c := &environmentCopy{
-		Name: p.copyName(original.Name), Original: original, IsApplication: original.Name == p.given[0].Name, Labels: original.Hosts,
+		Name: p.nameOfCopy(original.Name), Original: original, IsApplication: original.Name == p.given[0].Name, Labels: original.Hosts,
 		Uses: map[string]string{}, Env: map[string]string{}, secrets: service.Secrets,
 	}
-	p.copyOf[original.Name] = c
+	c.copyName, p.copyOf[original.Name] = copyName(c.Name), c
 	for _, file := range slices.Concat(p.given, p.neighbours).named(c.Name) {
 		if file.CopyOf != original.Name {
 			return nil, fmt.Errorf("ENV: %s describes %s, which is not a copy of %s; give the copy another name", file.Path, c.Name, original.Name)
 		}
 	}
-	for _, kind := range []serverKind{postgresKind, redisKind} {
-		if !c.IsApplication && slices.Contains(service.Secrets, kind.Secret) {
-			c.Kind = kind
-		}
+	if !c.IsApplication {
+		c.Kind = kindOf(service.Secrets)
 	}
 	if len(p.in.Labels) > 0 {
 		c.Labels = p.in.Labels
@@ -196,7 +175,7 @@ func (c *environmentCopy) copyVariables() {
 	for _, name := range slices.Sorted(maps.Keys(c.Original.Env)) {
 		value := c.Original.Env[name]
 		isSwitch := value == "true" || value == "false"
-		if isSwitch || slices.Contains(c.Kind.settings, name) || plainValue.MatchString(value) && !sensitiveName.MatchString(name) {
+		if isSwitch || c.Kind == postgresKind && slices.Contains(postgresSettings, name) || plainValue.MatchString(value) && !sensitiveName.MatchString(name) {
 			c.Env[name] = value
 		} else {
 			c.Withheld = append(c.Withheld, name)
@@ -238,8 +217,7 @@ func (p *stagingPlanner) addUsed(c *environmentCopy) error {
 			return err
 		}
 		if used != nil {
-			c.Uses[host] = used.Name
-			c.addURL(host, used)
+			c.Uses[host], c.urls = used.Name, append(c.urls, used.Kind.variable)
 		}
 	}
 	return nil
@@ -275,25 +253,3 @@ func (p *stagingPlanner) usedCopy(name string) (*environmentCopy, error) {
 	}
 	return p.addCopy(files[0], service)
 }
-
-// addURL gives a staging copy the URL of a database or Redis server. If there are several servers of one kind, it prefers the one with the usual name.
-func (c *environmentCopy) addURL(host string, server *environmentCopy) {
-	u := serverURL{Variable: server.Kind.variable, Of: server.Name, Host: host}
-	switch server.Kind.Secret {
-	case postgresKind.Secret:
-		user := cmp.Or(server.Env["POSTGRES_USER"], "postgres")
-		u.Prefix, u.Path = "postgres://"+escape(user), escape(cmp.Or(server.Env["POSTGRES_DB"], user))
-	case redisKind.Secret:
-		u.Prefix, u.Path = "redis://", "0"
-	default:
-		return
-	}
-	if i := slices.IndexFunc(c.URLs, func(other serverURL) bool { return other.Variable == u.Variable }); i < 0 {
-		c.URLs = append(c.URLs, u)
-	} else if host == server.Kind.host {
-		c.URLs[i] = u
-	}
-}
-
-// escape makes a text safe both in a URL and between a shell's double quotes.
-func escape(text string) string { return strings.ReplaceAll(url.QueryEscape(text), "+", "%20") }

@@ -17,6 +17,8 @@ type Store struct {
 	Port int
 	// Repository is the address of the restic repository for backups, or "".
 	Repository string
+	// present is the repository that the folder already has. Its user may have chosen another kind than S3.
+	present string
 }
 
 func (s Store) check(folder string, r Recipe) error {
@@ -29,6 +31,9 @@ func (s Store) check(folder string, r Recipe) error {
 	if s.Application == s.Environment {
 		return errors.New("--app: the application cannot share the server's environment; " +
 			"the server needs an environment of its own, such as db/production or redis/production")
+	}
+	if s.Repository == s.present {
+		return checkDescription(folder, r, "")
 	}
 	return checkDescription(folder, r, s.Repository)
 }

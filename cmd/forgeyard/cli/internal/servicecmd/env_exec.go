@@ -114,9 +114,11 @@ func (a *app) attach(ctx context.Context, command model.Command, in model.ExecRe
 		go s.sendInput(ctx, leave) // This goroutine runs until the process exits, because a read of standard input cannot be interrupted.
 	}
 	go s.sendSignals(ctx, interrupts, resized, leave) // This goroutine exits when ctx is done.
-	brokenPipe := make(chan os.Signal, 1)             // Catch SIGPIPE, so that a write to a closed pipe returns an error instead of killing this process.
-	signal.Notify(brokenPipe, syscall.SIGPIPE)
-	defer signal.Stop(brokenPipe)
+	if _, isFile := a.IO.Out.(*os.File); isFile {
+		brokenPipe := make(chan os.Signal, 1) // Catch SIGPIPE, so that a write to a closed pipe returns an error instead of killing this process.
+		signal.Notify(brokenPipe, syscall.SIGPIPE)
+		defer signal.Stop(brokenPipe)
+	}
 	ended, err := s.copyOutput(ctx)
 	if errors.Is(err, errReaderGone) {
 		return s.stop(ctx)

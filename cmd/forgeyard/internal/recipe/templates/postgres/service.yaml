@@ -1,11 +1,12 @@
 # How PostgreSQL runs. After a change, repeat install.sh, which restarts the server.
 
+# Keep the distribution in the tag, because another one may sort text differently, which damages indexes.
 # This is the version of Debian 13, so the data can move to Patroni later. Another major version cannot read these files,
 # and from 18 on the volume data belongs at /var/lib/postgresql. To upgrade, change this file, and run these commands in its folder:
 #   forgeyard ship {{.Environment}} --service service.yaml --no-deploy --commit none --version VERSION
 #   forgeyard env stop {{.Application}} --wait && forgeyard env backup {{.Environment}} && forgeyard env restore {{.Environment}} --version VERSION
 #   forgeyard env deploy {{.Application}} --wait
-image: postgres:17
+image: postgres:17-trixie
 protocol: tcp
 port: 5432
 

@@ -1,7 +1,7 @@
 # How Redis runs. After a change, repeat install.sh, which restarts the server. To use its command line:
 #   forgeyard env exec -it {{.Environment}} -- redis-cli -s /data/redis.sock
 
-image: redis:8
+image: redis:8-trixie
 protocol: tcp
 port: 6379
 
@@ -13,13 +13,17 @@ volumes:
 secrets: [REDISCLI_AUTH]
 
 # Redis runs as the user redis, and reads its configuration from standard input, so that ps does not show the password.
+# It loads the image's modules, such as JSON and search.
 # It appends each write to a file, which it syncs every second. It evicts no key, because a key may be a worker's job.
 # A restore brings back only the dump. Redis would ignore that beside its append-only file, so the dump becomes that file.
 run: |
   [ -e /data/appendonlydir ] || [ ! -e /dumps/dump.rdb ] || cp /dumps/dump.rdb /data/appendonly.aof
   chown -R redis /data
+  password=$(printf %s "$REDISCLI_AUTH" | sed 's/[\\"]/\\&/g')
+  modules=$(for file in /usr/local/lib/redis/modules/*.so; do [ -s "$file" ] && [ -x "$file" ] && echo "loadmodule $file"; done; true)
   exec /usr/bin/setpriv --reuid redis --regid redis --clear-groups redis-server - <<END
-  requirepass "$REDISCLI_AUTH"
+  requirepass "$password"
+  $modules
   dir /data
   unixsocket /data/redis.sock
   appendonly yes

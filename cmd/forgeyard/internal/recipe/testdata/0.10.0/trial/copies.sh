@@ -2,21 +2,38 @@
 
 # The copy of the application gets production's values of these secrets. List only those that it needs to read the copied data.
 # After you have removed a name, give the copy another value, because it keeps the one that it has.
-shared_secrets=({{join .Shared " "}})
+shared_secrets=(SECRET_KEY_BASE SALT)
 
 # These are the copies, each after those that it uses, and their originals. The last one is the application.
-copies=({{range $i, $c := .Copies}}{{if $i}} {{end}}{{.Name}}{{end}})
-declare -A original_of=({{range .Copies}}
-	[{{.Name}}]={{.Original.Name}}{{end}}
+copies=(blog-db/trial queue/trial blog/trial)
+declare -A original_of=(
+	[blog-db/trial]=blog-db/live
+	[queue/trial]=queue/live
+	[blog/trial]=blog/live
 )
 
 # The fleet is the right one if the original has this domain. The copies are complete if it uses exactly these environments.
-original_domain={{shell .OriginalDomain}}
-original_uses={{shell .OriginalUses}}
+original_domain='blog.example.org'
+original_uses='blog-db/live queue/live'
 
-{{template "fail"}}
+fail() {
+	echo "${0##*/}: $*" >&2
+	exit 1
+}
 
-{{template "fleet"}}
+# quietly COMMAND... shows the command's output only if it fails.
+quietly() {
+	local output
+	output=$("$@" 2>&1) || fail "$output"
+}
+
+# section KEY prints the lines below a top-level key of the YAML on standard input, without quotes.
+section() { sed -n "/^$1:/,/^[a-z]/s/^  //p" | tr -d "\"'"; }
+
+# live_version ENV prints the version that an environment runs, or nothing.
+live_version() {
+	forgeyard env status "$1" -o yaml | section live | sed -n '/^action: stop$/,$d; s/^version: //p'
+}
 
 exists() { grep -qxF "environment/$1" <<<"$environments"; }
 

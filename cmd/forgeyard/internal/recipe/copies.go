@@ -1,0 +1,154 @@
+// This file reads the folder of a staging copy, and stops or removes the copies that it describes.
+
+package recipe
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
+	secrets "github.com/forgeyard/forgeyard/roles/secret/model"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// copyFiles lists the settings files of a staging folder. Each comes after those that it uses, and the application's is last.
+type copyFiles []EnvironmentFile
+
+// readCopies reads every file in dir that is named after a copy. The files of the application and of what a copy uses must be valid.
+func readCopies(dir, application string) (files copyFiles, err error) {
+	wanted := []string{application}
+	for _, name := range yamlFiles(dir, 0) {
+		if e, err := readEnvironment(name); err == nil && e.CopyOf != "" && filepath.Base(name) == copyName(e.Name).File() {
+			wanted = append(wanted, e.Name)
+		}
+	}
+	byName, unordered := map[string]EnvironmentFile{}, []model.Environment{}
+	for i := 0; i < len(wanted); i++ {
+		name, path := wanted[i], filepath.Join(dir, copyName(wanted[i]).File())
+		if _, err := os.Lstat(path); byName[name].Name != "" || err != nil && name != application {
+			continue
+		}
+		e, err := readEnvironment(path)
+		if err != nil {
+			return nil, errFiles.Because("%v", err).Hinted("nothing was changed; correct that file, or name the copy's folder with --dir")
+		} else if e.Name != name || e.CopyOf == "" {
+			return nil, errFiles.Because("%s needs the lines name: %s and copy_of; nothing was changed", path, name)
+		}
+		byName[name], wanted = e, append(wanted, slices.Sorted(maps.Values(e.Uses))...)
+		unordered = append(unordered, model.Environment{Name: name, Settings: e.Settings})
+	}
+	for _, e := range envops.UsedFirst(unordered[1:]) {
+		files = append(files, byName[e.Name])
+	}
+	return append(files, byName[application]), nil
+}
+
+func (c copyFiles) application() EnvironmentFile { return c[len(c)-1] }
+
+func (c copyFiles) names() (copies, originals []string) {
+	for _, file := range c {
+		copies, originals = append(copies, file.Name), append(originals, file.CopyOf)
+	}
+	return copies, originals
+}
+
+// checkNames refuses if the name of a copy belongs to an environment of the fleet that is no such copy.
+func (c copyFiles) checkNames(fleet map[string]model.Environment) error {
+	for _, file := range c {
+		if e, exists := fleet[file.Name]; exists && e.Settings.CopyOf != file.CopyOf {
+			return errMisfit.Because("%s exists in this fleet, and is not a copy of %s; nothing was changed", file.Name, file.CopyOf).
+				Hinted("give the recipe another name, or check that this is the right fleet:\n  forgeyard env list")
+		}
+	}
+	return nil
+}
+
+// stopSteps stops the copies that may run, beginning with the application.
+func (f Fleet) stopSteps(files copyFiles, fleet map[string]model.Environment) (steps []operation.Step) {
+	for _, file := range slices.Backward(files) {
+		if e := fleet[file.Name]; e.Live != nil || e.Latest != nil && !e.Latest.State.Final() {
+			steps = append(steps, operation.Step{Name: "stop", Target: file.Name, Do: func(ctx context.Context) error { return f.stop(ctx, file.Name) }})
+		}
+	}
+	return steps
+}
+
+func (f Fleet) stop(ctx context.Context, name string) error {
+	e, err := envops.New(f.API, f.Progress).Stop(ctx, name)
+	if err == nil && !envops.IsStopped(e) {
+		err = fmt.Errorf("%s has started it again", e.Live.RequestedBy)
+	}
+	return f.explain(ctx, name, err)
+}
+
+// removal is what Remove has observed, and also its plan.
+type removal struct {
+	files copyFiles
+	fleet map[string]model.Environment
+}
+
+// Remove stops and deletes the copies that a staging folder describes, with their secrets. Their volumes stay on the hosts.
+func Remove(ctx context.Context, f Fleet, dir, application string) (report Report, err error) {
+	err = operation.Operation[removal, removal]{
+		Lock: lockFolder(dir),
+		Observe: func(ctx context.Context) (r removal, err error) {
+			if r.files, err = readCopies(dir, application); err != nil {
+				return r, err
+			}
+			copies, _ := r.files.names()
+			if err = f.settle(ctx, copies...); err == nil {
+				r.fleet, err = f.read(ctx, copies...)
+			}
+			return r, err
+		},
+		Plan: func(r removal) (removal, error) { return r, r.files.checkNames(r.fleet) },
+		Steps: func(r removal) []operation.Step {
+			report = r.report()
+			return slices.Concat(f.stopSteps(r.files, r.fleet), f.deleteSteps(r))
+		},
+	}.Run(ctx)
+	return report, err
+}
+
+func (f Fleet) deleteSteps(r removal) (steps []operation.Step) {
+	for _, file := range slices.Backward(r.files) {
+		if _, exists := r.fleet[file.Name]; exists {
+			steps = append(steps, operation.Step{Name: "delete", Target: file.Name, Do: func(ctx context.Context) error {
+				_, err := envops.Ask(ctx, func(ctx context.Context) (model.Environment, error) { return f.API.DeleteEnvironment(ctx, file.Name) })
+				return err
+			}})
+		}
+		// This step also runs for a copy that is gone, because an interrupted command may have left its secrets.
+		steps = append(steps, operation.Step{Name: "remove-secrets", Target: file.Name, Do: func(ctx context.Context) error {
+			names, err := f.storedSecrets(ctx, file.Name)
+			if err == nil && len(names) > 0 {
+				_, err = envops.Ask(ctx, func(ctx context.Context) (secrets.Change, error) {
+					return f.API.RemoveSecrets(ctx, secrets.RemoveRequest{Scope: secrets.Scope{Environment: file.Name}, Names: names})
+				})
+			}
+			return err
+		}})
+	}
+	return steps
+}
+
+func (r removal) report() Report {
+	copies, _ := r.files.names()
+	report := Report{Environment: r.files.application().Name, Next: []Step{}, Result: "The fleet no longer has " + strings.Join(copies, ", ") + "."}
+	for _, name := range copies {
+		if data := r.fleet[name].Data; data != nil && len(data.Volumes) > 0 {
+			where := "its hosts"
+			if data.Home != "" {
+				where = data.Home
+			}
+			report.tell(fmt.Sprintf("The volumes of %s stay on %s below environments/%[1]s, with the copied data", name, where))
+		}
+	}
+	return report
+}

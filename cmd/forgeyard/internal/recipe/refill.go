@@ -1,0 +1,248 @@
+// This file creates a staging copy, or replaces its data and its version.
+
+package recipe
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
+	secrets "github.com/forgeyard/forgeyard/roles/secret/model"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Refill gives each copy the version that its original runs now, and the original's newest backup. It changes only environments that have copy_of.
+// It records no progress: a repeated refill begins again, because its user wants the newest data.
+func Refill(ctx context.Context, f Fleet, in Refilling) (Report, error) {
+	r := refiller{Fleet: f}
+	err := operation.Operation[refillFacts, refillPlan]{
+		Lock:    lockFolder(in.Dir),
+		Observe: func(ctx context.Context) (refillFacts, error) { return f.observeRefill(ctx, in) },
+		Plan:    planRefill,
+		Show:    func(plan refillPlan) error { plan.show(f.Say); return nil },
+		Steps:   func(plan refillPlan) []operation.Step { r.refillPlan = plan; return r.steps() },
+		Note:    func(format string, args ...any) { f.Say("warning: "+format, args...) },
+	}.Run(ctx)
+	return r.report, err
+}
+
+// refiller runs the steps of a refill.
+type refiller struct {
+	Fleet
+	refillPlan
+	lacking []string // the variables of the application that its copy lacks
+	report  Report
+}
+
+// step returns a step that acts on one copy.
+func (r *refiller) step(name operation.Name, c copyPlan, do func(context.Context, copyPlan) error) operation.Step {
+	return operation.Step{Name: name, Target: c.Name, Do: func(ctx context.Context) error {
+		err := r.explain(ctx, c.Name, do(ctx, c))
+		if fault, ok := errors.AsType[*access.Fault](err); ok && fault.Code == errStopped.Code && c.Name == r.Environment && len(r.lacking) > 0 {
+			return fault.Hinted("%s\nIf the copy needs a variable that it lacks, give it a value of its own:\n  forgeyard env var set %s %s=VALUE",
+				fault.Hint, c.Name, strings.Join(r.lacking, "=VALUE "))
+		}
+		return err
+	}}
+}
+
+func (r *refiller) steps() (steps []operation.Step) {
+	for _, c := range r.copies {
+		steps = append(steps, r.step("store-secrets", c, r.storeCopySecrets), r.step("store-settings", c, func(ctx context.Context, c copyPlan) error {
+			return r.CLI.Run(ctx, "env", "set", "--keep-protections", "--", c.Path)
+		}))
+	}
+	application := r.copies[len(r.copies)-1]
+	steps = append(steps, r.step("compare-variables", application, r.compareVariables))
+	steps = append(steps, r.stopSteps(r.files, r.fleet)...)
+	for _, c := range r.copies {
+		steps = append(steps, r.fillSteps(c)...)
+	}
+	return append(steps, r.step("report", application, r.conclude))
+}
+
+func (r *refiller) fillSteps(c copyPlan) []operation.Step {
+	steps := []operation.Step{r.step("pass-secrets", c, r.passSecrets)}
+	// A restore runs no migration, so the databases that a copy uses are migrated before its own volumes are restored.
+	usesDatabase := len(c.Uses) > 0
+	if c.snapshot == nil || usesDatabase {
+		steps = append(steps, r.step("choose-home", c, r.chooseHome), r.step("deploy", c, r.deploy))
+	}
+	if c.snapshot != nil {
+		steps = append(steps, r.step("restore", c, r.restore))
+	}
+	// The daemon follows the migrations of the used data, so it would not notice that the copy's own volumes are behind.
+	if c.snapshot != nil && usesDatabase && c.snapshot.Version != c.version() {
+		steps = append(steps, r.step("stop", c, func(ctx context.Context, c copyPlan) error { return r.stop(ctx, c.Name) }), r.step("migrate", c, r.deploy))
+	}
+	switch {
+	case c.kind == postgresKind:
+		reset := r.step("reset-passwords", c, r.resetPasswords)
+		if c.snapshot == nil { // The server's files are the copy's own, so it has none of production's passwords.
+			reset.OnFailure = operation.Warn
+		}
+		return append(steps, reset)
+	case c.kind == redisKind && c.snapshot == nil:
+		return append(steps, r.step("empty", c, func(ctx context.Context, c copyPlan) error {
+			_, err := r.CLI.Exec(ctx, c.Name, "", "redis-cli", "-e", "-s", "/data/redis.sock", "flushall")
+			return err
+		}))
+	}
+	return append(steps, r.step("catch-up", c, func(ctx context.Context, c copyPlan) error { return r.ops().CatchUp(ctx, c.Name) }))
+}
+
+// readSecret returns the value that an environment's live revision has for a secret. The image needs sh.
+func (f Fleet) readSecret(ctx context.Context, environment, name string) (string, error) {
+	value, err := f.CLI.Exec(ctx, environment, "", "sh", "-c", fmt.Sprintf(`printf %%s "${%s:?}"`, name))
+	return secrets.Entered(value), err
+}
+
+func (r *refiller) storeCopySecrets(ctx context.Context, c copyPlan) error {
+	values := map[string]string{}
+	for _, name := range r.Shared {
+		if c.Name != r.Environment {
+			break
+		}
+		value, err := r.readSecret(ctx, c.CopyOf, name)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		} else if err != nil {
+			return errStopped.Because("%s was not copied from %s: %s", name, c.CopyOf, cause(err)).
+				Hinted("remove it from --share in %s, and write its value into %s", r.path("refill.sh"), r.path(copyName(c.Name).secretsFile()))
+		}
+		values[name] = value
+	}
+	all := maps.Clone(c.secrets)
+	maps.Copy(all, values)
+	return r.storeSecrets(ctx, c.Name, all)
+}
+
+// compareVariables names the missing variables before anything starts, because an application that fails without one may not name it.
+func (r *refiller) compareVariables(ctx context.Context, c copyPlan) error {
+	wanted, err := r.variables(ctx, c.CopyOf)
+	if err != nil {
+		return err
+	}
+	present, err := r.variables(ctx, c.Name)
+	fromUses := slices.Collect(maps.Keys(model.Revision{Addresses: c.Uses}.UsedVariables()))
+	if r.lacking = without(wanted, slices.Concat(present, fromUses, c.passed)); err == nil && len(r.lacking) > 0 {
+		r.Say("warning: %s lacks these variables of %s: %s", c.Name, c.CopyOf, strings.Join(r.lacking, " "))
+	}
+	return err
+}
+
+func (r *refiller) passSecrets(ctx context.Context, c copyPlan) error {
+	r.Progress("%s: starting version %s", c.Name, c.version())
+	if len(c.passed) == 0 {
+		return nil
+	}
+	key := rand.Text()
+	_, err := envops.WhileBusy(ctx, r.Progress, envops.StartLimit, func() (model.VariableChange, error) {
+		return envops.Ask(ctx, func(ctx context.Context) (model.VariableChange, error) {
+			return r.API.ChangeVariables(ctx, key, c.Name, model.VariableRequest{StoredSecrets: c.passed})
+		})
+	})
+	return err
+}
+
+func (r *refiller) chooseHome(ctx context.Context, c copyPlan) error {
+	e, err := r.ops().Read(ctx, c.Name)
+	if home := homeFor(e, c.original); err == nil && home != "" {
+		return r.ops().SetHome(ctx, c.Name, model.HomeRequest{Host: home, OldHomeIsOff: true})
+	}
+	return err
+}
+
+// deploy starts a stopped copy, which runs its migration. The copy gives up the volumes that its original has given up.
+func (r *refiller) deploy(ctx context.Context, c copyPlan) error {
+	in := model.RolloutRequest{Version: c.version()}
+	if own := r.fleet[c.Name]; hasVolumes(own) {
+		dropped := own.Data.Volumes
+		if hasVolumes(c.original) {
+			dropped = without(dropped, c.original.Data.Volumes)
+		}
+		if len(dropped) > 0 {
+			in.DropVolumes = &dropped
+		}
+	}
+	if err := r.ops().Act(ctx, c.Name, model.Deploy, in); err != nil {
+		return err
+	}
+	return r.awaitServing(ctx, c.Name)
+}
+
+func (r *refiller) restore(ctx context.Context, c copyPlan) error {
+	e, err := r.ops().Read(ctx, c.Name)
+	if err != nil {
+		return err
+	}
+	in := model.RestoreRequest{From: c.CopyOf, To: homeFor(e, c.original), Version: c.version(), OldHomeIsOff: true}
+	rollout, err := r.ops().RequestRestore(ctx, c.Name, in)
+	if err != nil {
+		return err
+	}
+	if err := r.ops().AwaitLive(ctx, rollout.ID); err != nil {
+		return err
+	}
+	return r.awaitServing(ctx, c.Name)
+}
+
+// resetPasswords lets the copy accept only its own password. A snapshot can have production's, such as the one of whole volumes that a move takes.
+func (r *refiller) resetPasswords(ctx context.Context, c copyPlan) error {
+	if c.snapshot == nil {
+		return r.setPostgresPassword(ctx, c.Settings, c.password, "")
+	}
+	return r.setPostgresPassword(ctx, c.Settings, c.password, revokeOthersSQL)
+}
+
+func (r *refiller) conclude(ctx context.Context, c copyPlan) error {
+	if err := r.awaitServing(ctx, c.Name); err != nil {
+		return err
+	}
+	copies, _ := r.files.names()
+	fleet, err := r.read(ctx, copies...)
+	if err != nil {
+		return err
+	}
+	r.report = Report{Environment: c.Name, Version: c.version(), Next: []Step{}}
+	aside := map[string][]string{}
+	for _, name := range copies {
+		if warning, blocked := envops.BlockedUse(fleet[name]); blocked {
+			r.Say("warning: %s: %s", name, warning)
+		}
+		if data := fleet[name].Data; data != nil {
+			for _, folder := range data.SetAside {
+				aside[folder.Host] = append(aside[folder.Host], shellPath(folder.Path))
+			}
+		}
+	}
+	for _, host := range slices.Sorted(maps.Keys(aside)) {
+		r.report.tell("The copies' earlier data is set aside. To delete it, run on "+host, "sudo rm -r "+strings.Join(aside[host], " "))
+	}
+	r.report.Result = r.result(fleet[c.Name].Settings)
+	return nil
+}
+
+func (r *refiller) result(s model.Settings) string {
+	address := fmt.Sprintf("http://127.0.0.1:%d", portOf(s.Listen))
+	if len(s.Domains) > 0 && s.TLS == model.TLSNone {
+		address = "http://" + s.Domains[0]
+	} else if len(s.Domains) > 0 {
+		address = "https://" + s.Domains[0]
+	}
+	result := fmt.Sprintf("%s runs version %s at %s", s.Name, r.report.Version, address)
+	if !s.RunsBackground() {
+		result += ", without workers and scheduled tasks"
+	}
+	if s.Access != nil && s.Access.PasswordSecret == sitePassword {
+		return result + ". Sign in with any name, and the password in " + r.path(copyName(s.Name).PasswordFile())
+	}
+	return result + "."
+}

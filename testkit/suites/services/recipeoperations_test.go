@@ -1,0 +1,321 @@
+// This file runs the recipes' operations on simulated hosts, and kills them after each of their requests.
+
+package services
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
+	"github.com/forgeyard/forgeyard/roles/service/hosttest"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
+)
+
+const blog, blogCopy, blogDatabase, blogQueue = "blog/live", "blog/trial", "db/live", "redis/live"
+
+// kitchen is a folder with the recipes' files of a blog, which runs on one host.
+//
+// Simulated hosts have neither psql nor redis-cli, so those commands are recorded and succeed. What they do to real
+// servers is tested in recipes_test.go.
+type kitchen struct {
+	*pipeline
+	t    *testing.T
+	dir  string
+	host *hosttest.Host
+
+	recording sync.Mutex
+	programs  []string // each as "ENV PROGRAM"
+}
+
+func (w *world) newKitchen() *kitchen {
+	k := &kitchen{pipeline: &pipeline{w: w, admin: true}, t: w.t, dir: w.t.TempDir(), host: w.Hosts[0]}
+	w.writeSecretKey()
+	w.label(k.host.Name, model.LabelRequest{Add: []string{"blog"}})
+	k.put("backup.env", "RESTIC_PASSWORD=restic-password\nAWS_ACCESS_KEY_ID=key-id\nAWS_SECRET_ACCESS_KEY=secret-key\n")
+	k.put("live.yaml", "name: "+blog+"\nhosts: [blog]\nlisten: 8090\nrollout: {watch: 0s}\nuses: {db: "+blogDatabase+"}\n"+k.backup())
+	k.exits(0, "", "env", "set", k.path("live.yaml"))
+	k.host.OnBefore(func(environment, version string) {
+		for _, volume := range []string{k.volume(environment, "uploads"), k.volume("db/"+filepath.Base(environment), "rows")} {
+			assert.NoError(w.t, os.WriteFile(filepath.Join(volume, "schema"), []byte(version), 0o600))
+		}
+	})
+	return k
+}
+
+func (k *kitchen) backup() string {
+	return "backup: {repository: 'rest:" + k.t.TempDir() + "', secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]}\n"
+}
+
+func (k *kitchen) path(name string) string { return filepath.Join(k.dir, name) }
+
+func (k *kitchen) put(name, text string) {
+	require.NoError(k.t, os.WriteFile(k.path(name), []byte(text), 0o600))
+}
+
+func (k *kitchen) text(file string) string {
+	text, err := os.ReadFile(file)
+	require.NoError(k.t, err)
+	return strings.TrimSpace(string(text))
+}
+
+func (k *kitchen) volume(environment, name string) string {
+	return filepath.Join(k.host.Dir(), "environments", environment, "volumes", name)
+}
+
+func (k *kitchen) status(environment string) (e model.Environment) {
+	k.w.via.Call(http.MethodGet, "/v1/environments/"+environment, nil, &e)
+	return e
+}
+
+func (k *kitchen) RoundTrip(r *http.Request) (*http.Response, error) {
+	if environment, isExec := strings.CutSuffix(strings.TrimPrefix(r.URL.Path, "/v1/environments/"), "/exec"); isExec {
+		var in model.ExecRequest
+		assert.NoError(k.t, json.NewDecoder(r.Body).Decode(&in))
+		k.recording.Lock()
+		k.programs = append(k.programs, environment+" "+in.Run[0])
+		k.recording.Unlock()
+		if in.Run[0] != "sh" {
+			in.Run = []string{"true"}
+		}
+		body, _ := json.Marshal(in)
+		r = r.Clone(r.Context())
+		r.Body, r.GetBody, r.ContentLength = io.NopCloser(bytes.NewReader(body)), nil, int64(len(body))
+	}
+	return k.pipeline.RoundTrip(r)
+}
+
+// cook runs forgeyard recipe. If killAfter is above 0, it kills the command when the daemon has answered that many changing requests.
+func (k *kitchen) cook(killAfter int, args ...string) (code int, out string) {
+	ctx, kill := context.WithCancel(k.t.Context())
+	defer kill()
+	k.answered = func(r *http.Request) error {
+		k.recording.Lock()
+		defer k.recording.Unlock()
+		if r.Method == http.MethodPost && !strings.HasSuffix(r.URL.Path, "/input") {
+			if killAfter--; killAfter == 0 {
+				kill()
+			}
+		}
+		return ctx.Err()
+	}
+	defer func() { k.answered = nil }()
+	var text bytes.Buffer
+	args = slices.Concat([]string{"recipe"}, args, []string{"--endpoint", "http://" + k.w.Nodes[0].Name})
+	code = cli.Run(ctx, cli.IO{In: strings.NewReader(""), Out: &text, Err: &text}, cli.Deps{Transport: k}, args)
+	k.t.Logf("forgeyard recipe %s: %d\n%s", args[1], code, &text)
+	return code, text.String()
+}
+
+func (k *kitchen) cooks(want int, args ...string) string {
+	k.t.Helper()
+	code, out := k.cook(0, args...)
+	require.Equal(k.t, want, code, out)
+	return out
+}
+
+// survives kills a command after its n-th changing request, and repeats it. It returns false if the command has finished with fewer requests.
+func (k *kitchen) survives(n int, args ...string) bool {
+	k.t.Helper()
+	code, out := k.cook(n, args...)
+	if code == 0 {
+		require.Greater(k.t, n, 3, "the command was never killed")
+		return false
+	}
+	require.Equal(k.t, cli.ExitInterrupted, code, out)
+	k.cooks(0, args...)
+	return true
+}
+
+// writeServer writes a recipe with a simulated server, and returns the command that installs it.
+func (k *kitchen) writeServer(kind, environment string, port int) []string {
+	dir, secret := strings.Replace(environment, "/", "-", 1), map[string]string{"postgres": "POSTGRES_PASSWORD", "redis": "REDISCLI_AUTH"}[kind]
+	k.cooks(0, kind, environment, "--app", blog, "--label", "blog", "--port", fmt.Sprint(port), "--dir", k.path(dir))
+	k.put(dir+"/service.yaml", "image: registry.test/"+kind+":1\nport: 1\nsecrets: ["+secret+"]\n"+
+		strings.Replace(dumping, "{rows: rows, dumps: dumps}", "{rows: /rows, dumps: /dumps}", 1))
+	appendTo(k.t, k.path(dir+"/environment.yaml"), "rollout: {watch: 0s}\n"+k.backup())
+	return []string{"install", "--dir", k.path(dir), "--app", blog, k.path("backup.env")}
+}
+
+func (k *kitchen) shipBlog(version string) {
+	k.put("service.yaml", "run: [serve, reject=MODE]\nbefore: [true]\nsecrets: [DATABASE_URL]\nvolumes: {uploads: uploads}"+probed+"\n# "+version)
+	k.exits(0, "", "ship", blog, "--service", k.path("service.yaml"), "--version", version)
+}
+
+func (k *kitchen) startBlog() {
+	k.cooks(0, k.writeServer("postgres", blogDatabase, 5432)...)
+	k.shipBlog("1")
+}
+
+// writeCopy starts the whole blog with a row and a waiting job, backs it up, and writes the staging recipe.
+func (k *kitchen) writeCopy() (refill, remove []string) {
+	k.startBlog()
+	k.cooks(0, k.writeServer("redis", blogQueue, 6379)...)
+	for _, name := range []string{blogDatabase, blogQueue} {
+		require.NoError(k.t, os.WriteFile(filepath.Join(k.volume(name, "rows"), "first"), nil, 0o600))
+		k.exits(0, "", "env", "backup", name)
+	}
+	k.exits(0, "", "env", "backup", blog, "--init", "--secrets", k.path("backup.env"))
+	k.cooks(0, "staging", blogCopy, "--from", k.path("live.yaml"), "--dir", k.path("trial"))
+	return []string{"refill", blogCopy, "--dir", k.path("trial")}, []string{"remove", blogCopy, "--dir", k.path("trial")}
+}
+
+// requireCopy checks that the copy serves a version on production's rows, with its migration and its own database.
+func (k *kitchen) requireCopy(version string) {
+	k.t.Helper()
+	require.Equal(k.t, []string{version}, k.host.Running(blogCopy))
+	require.FileExists(k.t, filepath.Join(k.volume("db/trial", "rows"), "first"))
+	require.Equal(k.t, version, k.text(filepath.Join(k.volume("db/trial", "rows"), "schema")))
+	require.Equal(k.t, version, k.text(filepath.Join(k.volume(blogCopy, "uploads"), "schema")))
+	k.requireURL(blogCopy, "DATABASE_URL", "postgres://postgres:%s@db:5433/postgres", "trial/secrets/db-trial.password")
+}
+
+func (k *kitchen) requireURL(environment, variable, format, passwordFile string) {
+	k.t.Helper()
+	require.Equal(k.t, []string{fmt.Sprintf(format, k.text(k.path(passwordFile)))}, k.host.Variables(environment, variable))
+}
+
+func TestRefillMigratesOlderDataAndEmptiesRedis(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		k := w.newKitchen()
+		refill, _ := k.writeCopy()
+		k.shipBlog("2")
+		k.cooks(0, refill...)
+		k.requireCopy("2")
+		require.Subset(t, k.programs, []string{"db/trial psql", "redis/trial redis-cli"})
+		require.NoFileExists(t, filepath.Join(k.volume("redis/trial", "rows"), "first"))
+
+		k.programs = nil
+		out := k.cooks(0, append(refill, "--with-redis")...)
+		require.FileExists(t, filepath.Join(k.volume("redis/trial", "rows"), "first"))
+		require.NotContains(t, k.programs, "redis/trial redis-cli")
+		require.Contains(t, out, k.status(blogDatabase).Data.Backup.Last.Summary())
+		require.LessOrEqual(t, strings.Count(out, "\n"), 8)
+
+		t.Log("a copy that fails names the variables that it lacks")
+		k.exits(0, "", "env", "var", "set", blog, "PUBLIC_URL=https://blog.example.org")
+		appendTo(t, k.path("trial/blog-trial.yaml"), "env: {MODE: wrong}")
+		out = k.cooks(1, refill...)
+		require.Contains(t, out, "reject=MODE")
+		require.Contains(t, out, " "+blogCopy+" PUBLIC_URL=VALUE\n")
+	})
+}
+
+func TestRepeatedInstallBacksUpBeforeItTakesANewImage(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		k := w.newKitchen()
+		k.startBlog()
+		install, first := []string{"install", "--dir", k.path("db-live"), "--app", blog}, k.status(blogDatabase)
+		k.put("db-live/secrets/password", "from-another-checkout")
+		k.cooks(0, install...)
+		require.Equal(t, first.Live.ID, k.status(blogDatabase).Live.ID)
+		require.Equal(t, first.Data.Backup.Last, k.status(blogDatabase).Data.Backup.Last)
+		require.Empty(t, k.status(blog).NewerSecrets)
+
+		moveTag := func(digit string) string {
+			k.host.MoveTag("registry.test/postgres:1", "sha256:"+strings.Repeat(digit, 64))
+			return "sha256:" + strings.Repeat(digit, 64)
+		}
+		digest := moveTag("1")
+		k.cooks(0, install...)
+		require.Equal(t, []string{digest}, k.host.Variables(blogDatabase, "IMAGE_DIGEST"))
+		last := k.status(blogDatabase).Data.Backup.Last
+		require.NotEqual(t, first.Data.Backup.Last.ID, last.ID)
+		require.Equal(t, first.Live.Version, last.Version)
+
+		t.Log("without a backup, the server keeps its image until the user insists")
+		k.exits(0, "", "secret", "set", "RESTIC_PASSWORD", "--env", blogDatabase, "--from-file", w.fileWith("a wrong password"))
+		next := moveTag("2")
+		require.Contains(t, k.cooks(1, install...), "install.sh --skip-backup\n")
+		require.Equal(t, []string{digest}, k.host.Variables(blogDatabase, "IMAGE_DIGEST"))
+		k.cooks(0, append(install, "--skip-backup")...)
+		require.Equal(t, []string{next}, k.host.Variables(blogDatabase, "IMAGE_DIGEST"))
+	})
+}
+
+func TestInstallFinishesAfterAnInterruptionAtAnyStep(t *testing.T) {
+	sample.Long(t)
+	t.Parallel()
+	for n, killed := 1, true; killed && !t.Failed(); n++ {
+		t.Run(fmt.Sprint(n), func(t *testing.T) {
+			runWorld(t, 1, func(*config.Config) {}, func(t *testing.T, w *world) {
+				k := w.newKitchen()
+				k.survives(n, k.writeServer("postgres", blogDatabase, 5432)...)
+				k.shipBlog("1")
+				killed = k.survives(n, k.writeServer("redis", blogQueue, 6379)...) // It sends more requests than PostgreSQL's.
+				k.requireURL(blog, "DATABASE_URL", "postgres://postgres:%s@db:5432/postgres", "db-live/secrets/password")
+				k.requireURL(blog, "REDIS_URL", "redis://:%s@redis:6379/0", "redis-live/secrets/password")
+				k.requireURL(blogDatabase, "POSTGRES_PASSWORD", "%s", "db-live/secrets/password")
+				k.requireURL(blogQueue, "REDISCLI_AUTH", "%s", "redis-live/secrets/password")
+				require.Equal(t, []string{"6379"}, k.host.Variables(blog, "REDIS_PORT"))
+				require.Equal(t, 1, strings.Count(k.text(k.path("live.yaml")), blogQueue))
+				for _, name := range []string{blogDatabase, blogQueue} {
+					require.NotNil(t, k.status(name).Data.Backup.Last, name)
+				}
+			})
+		})
+	}
+}
+
+func TestRefillAndRemoveFinishAfterAnInterruptionAtAnyStep(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		k := w.newKitchen()
+		refill, remove := k.writeCopy()
+		k.shipBlog("2")
+		originals := func() []string {
+			return []string{k.status(blog).Live.ID, k.status(blogDatabase).Live.ID, k.status(blogQueue).Live.ID}
+		}
+		before := originals()
+		// The first refill creates the copies, and the second replaces them, which takes the most requests.
+		for n, killed, removalKilled := 1, true, true; killed; n++ {
+			if removalKilled {
+				k.survives(n, refill...)
+				k.requireCopy("2")
+			}
+			killed = k.survives(n, refill...)
+			k.requireCopy("2")
+			if removalKilled {
+				removalKilled = k.survives(n, remove...)
+				require.NotContains(t, k.exits(0, "", "env", "list")+k.exits(0, "", "secret", "list"), "trial")
+			}
+		}
+		require.Equal(t, before, originals())
+	})
+}
+
+func TestPasswordChangeFinishesAfterAnInterruptionAtAnyStep(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		k := w.newKitchen()
+		k.startBlog()
+		change := []string{"password", blogDatabase, "--dir", k.path("db-live")}
+		require.Contains(t, k.cooks(1, change...), "--replace-url\n", "the simulated application has no sh")
+		k.cooks(cli.ExitRefused, append(change, "--replace-url")...)
+		require.Empty(t, k.status(blog).NewerSecrets)
+		for n, killed := 1, true; killed; n++ {
+			old := k.text(k.path("db-live/secrets/password"))
+			killed = k.survives(n, append(change, "--replace-url", "--yes")...)
+			require.NotEqual(t, old, k.text(k.path("db-live/secrets/password")))
+			require.NoFileExists(t, k.path("db-live/secrets/password.new"))
+			k.requireURL(blog, "DATABASE_URL", "postgres://postgres:%s@db:5432/postgres", "db-live/secrets/password")
+			k.requireURL(blogDatabase, "POSTGRES_PASSWORD", "%s", "db-live/secrets/password")
+		}
+	})
+}
