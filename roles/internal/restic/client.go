@@ -59,6 +59,7 @@ type Client struct {
 
 // Init implements Repository.
 func (c Client) Init(ctx context.Context) error {
+	c.InitCommand = "" // A failure must not advise the command that has just failed.
 	opening, cancel := context.WithTimeoutCause(ctx, openPatience, errSilent)
 	defer cancel()
 	said, err := c.run(opening, Call{Args: []string{"init"}})

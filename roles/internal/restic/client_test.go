@@ -41,7 +41,7 @@ const (
 // gives the answers in order. After the last one it succeeds without output.
 func scripted(t *testing.T, answers ...answer) (_ Client, calls *[]string) {
 	calls = new([]string)
-	return Client{Access: Access{Of: "db/production", Origin: ours, Log: io.Discard}, Dir: t.TempDir(), Run: func(_ context.Context, call Call) error {
+	return Client{Access: Access{Of: "db/production", Origin: ours, InitCommand: "init", Log: io.Discard}, Dir: t.TempDir(), Run: func(_ context.Context, call Call) error {
 		var a answer
 		if len(*calls) < len(answers) {
 			a = answers[len(*calls)]
@@ -93,6 +93,22 @@ func TestResticOutputIsClassified(t *testing.T) {
 	} {
 		client, _ := scripted(t, c.answers...)
 		require.Regexp(t, cmp.Or(c.want, "^<nil>$"), fmt.Sprint(c.do(client)), "case %d", i)
+	}
+}
+
+func TestFailedInitSaysHowToWriteTheAddress(t *testing.T) {
+	for address, want := range map[string]string{
+		"s3:http://backups.s3.example.org:9000/shop": " s3:http://s3.example.org:9000/backups/shop$",
+		"s3:backups.fra1.example.org":                " s3:fra1.example.org/backups$",
+		"s3:https://s3.eu-1.example.org/backups/db":  " s3:https://s3.example.org/backups/shop$",
+		"rest:https://backups.of.example.org/shop":   "correct the address$",
+	} {
+		missing := answer{"", "Fatal: create repository failed: The specified key does not exist.", exit(1)}
+		client, _ := scripted(t, missing, missing)
+		client.Address, client.InitCommand = address, "forgeyard env backup db/production --init"
+		require.Regexp(t, want, client.Init(t.Context()))
+		_, err := client.List(t.Context())
+		require.ErrorContains(t, err, client.InitCommand)
 	}
 }
 

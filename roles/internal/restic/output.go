@@ -177,10 +177,27 @@ func (c Client) explain(ctx context.Context, m messages, err error) error {
 }
 
 func (c Client) describeRejection(cause string) string {
+	if noRepository.MatchString(cause) && c.InitCommand == "" {
+		return fmt.Sprintf("no repository can be created at %s: %s; %s", c.Address, strings.TrimSuffix(cause, "."), addressAdvice(c.Address))
+	}
 	if noRepository.MatchString(cause) {
 		return fmt.Sprintf("there is no repository at %s; correct the address, or create it with: %s", c.Address, c.InitCommand)
 	}
 	return fmt.Sprintf("the repository %s refuses the credentials: %s", c.Address, cause)
+}
+
+// bucketInHost matches an address in the form in which providers print a bucket's endpoint.
+var bucketInHost = regexp.MustCompile(`^(s3:(?:https?://)?)([a-z0-9-]+)\.([a-z][^./]*\.[^./]+\.[^/]+)(/.*)?$`)
+
+// addressAdvice says how to write the address of a repository that could not be created.
+func addressAdvice(address string) string {
+	switch m := bucketInHost.FindStringSubmatch(address); {
+	case m != nil && m[2] != "s3":
+		return fmt.Sprintf("the server's name must not contain the bucket, so if that is %s, write %s%s/%[1]s%[4]s", m[2], m[1], m[3], m[4])
+	case strings.HasPrefix(address, "s3:"):
+		return "write the server, an existing bucket and a folder, like s3:https://s3.example.org/backups/shop"
+	}
+	return "correct the address"
 }
 
 var (
