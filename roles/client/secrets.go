@@ -15,12 +15,21 @@ func (c *Client) Secrets(ctx context.Context, of secret.Scope) (secret.List, err
 
 // SetSecrets stores several secrets atomically. A secret whose value is unchanged keeps its version.
 func (c *Client) SetSecrets(ctx context.Context, in secret.SetRequest) (secret.Change, error) {
+	return c.setSecrets(ctx, v1("secrets"), in)
+}
+
+// SetBackupSecrets is like SetSecrets, but also replaces the secrets with which an environment's backup works, which SetSecrets refuses.
+func (c *Client) SetBackupSecrets(ctx context.Context, in secret.SetRequest) (secret.Change, error) {
+	return c.setSecrets(ctx, v1("secrets")+"?replace_backup_keys=true", in)
+}
+
+func (c *Client) setSecrets(ctx context.Context, path string, in secret.SetRequest) (secret.Change, error) {
 	for name, value := range in.Values { // validate before encoding, because JSON would silently replace bytes that are not UTF-8
 		if err := secret.CheckValue(name, value); err != nil {
 			return secret.Change{}, err
 		}
 	}
-	return post[secret.Change](ctx, c, v1("secrets"), "", in)
+	return post[secret.Change](ctx, c, path, "", in)
 }
 
 // RemoveSecrets removes several secrets atomically.

@@ -45,7 +45,9 @@ func (s *Secrets) routes() []access.Route {
 			Method: http.MethodPost, Pattern: "/v1/secrets", Permission: access.SecretManage,
 			Activity: access.Write, Audit: "secret.set", Handler: access.JSON(s.set),
 			Scope: scopeInBody(func(in model.SetRequest) model.Scope { return in.Scope }),
-			Doc:   &access.Doc{Summary: "Store secrets", Request: access.JSONOf[model.SetRequest](), Response: change},
+			Doc: &access.Doc{Summary: "Store secrets", Request: access.JSONOf[model.SetRequest](), Response: change, Parameters: []access.Parameter{
+				access.Query[bool](replaceBackupKeys, "Also replace the secrets with which the environment's backup works."),
+			}},
 		},
 		{
 			Method: http.MethodPost, Pattern: "/v1/secret-removals", Permission: access.SecretManage,

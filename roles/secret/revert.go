@@ -24,6 +24,9 @@ func (s *Secrets) revert(w http.ResponseWriter, r *http.Request) (_ int, doc mod
 	if err != nil {
 		return 0, doc, err
 	}
+	if err := s.checkRemovalOrRevert(ctx, scope, names); err != nil {
+		return 0, doc, err
+	}
 	if found, err := s.named(ctx, scope, names); err != nil {
 		return 0, doc, err
 	} else if len(found) == 0 {

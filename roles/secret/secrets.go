@@ -155,6 +155,9 @@ func (s *Secrets) set(w http.ResponseWriter, r *http.Request) (_ int, doc model.
 			return 0, doc, err
 		}
 	}
+	if err := s.checkNewValues(ctx, scope, in.Values, names, r.URL.Query().Get(replaceBackupKeys) == "true"); err != nil {
+		return 0, doc, err
+	}
 	changed, err := s.Vault.Put(ctx, scope, in.Values, store.Text(access.CallerOf(ctx).String(), 256))
 	if err != nil {
 		return 0, doc, err
@@ -210,6 +213,9 @@ func (s *Secrets) remove(w http.ResponseWriter, r *http.Request) (_ int, doc mod
 	}
 	scope, err := s.checkRequest(r.Context(), in.Scope, in.Names)
 	if err != nil {
+		return 0, doc, err
+	}
+	if err := s.checkRemovalOrRevert(r.Context(), scope, in.Names); err != nil {
 		return 0, doc, err
 	}
 	doc = model.Change{Meta: meta("SecretChange"), Warnings: []string{}}

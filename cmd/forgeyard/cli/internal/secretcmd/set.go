@@ -29,6 +29,13 @@ type storing struct {
 	scope   model.Scope
 	restart bool
 	absent  uint
+	// backupKeys is only for set and import.
+	backupKeys bool
+}
+
+func (s *storing) valueFlags(c *cobra.Command) *cobra.Command {
+	c.Flags().BoolVar(&s.backupKeys, "backup-keys", false, "also replace the secrets with which the environment's backup works")
+	return s.flags(c)
 }
 
 func (s *storing) flags(c *cobra.Command) *cobra.Command {
@@ -46,7 +53,7 @@ func (s *storing) check() error {
 func (a *app) setCommand() *cobra.Command {
 	var s storing
 	var file string
-	c := s.flags(&cobra.Command{
+	c := s.valueFlags(&cobra.Command{
 		Use: "set NAME", Short: "Store a secret from a prompt, standard input or a file",
 		Long: "Store a secret of at most 64 KiB of text. A value of one line loses its final line break, and one of several lines stays byte for byte. " +
 			"The next job gets it; a service that names it gets it with its next rollout. To store and pass it in one step, use env var set --secret.",
@@ -77,7 +84,7 @@ func (a *app) setCommand() *cobra.Command {
 
 func (a *app) importCommand() *cobra.Command {
 	var s storing
-	return s.flags(&cobra.Command{
+	return s.valueFlags(&cobra.Command{
 		Use: "import FILE", Short: "Store every variable of a .env file", Args: shell.Args(1, 1, "FILE"),
 		Long: "Store every variable of a .env file, or none if a line is wrong. Secrets that the file lacks stay. " +
 			"No variable is expanded. - is standard input. For an application's own .env, use env var import, which keeps plain values apart.",
@@ -214,7 +221,11 @@ func readHidden(in io.Reader) (line []byte, err error) {
 }
 
 func (a *app) store(c *cobra.Command, s storing, values map[string]string) error {
-	change, err := shell.Call1(c.Context(), a.App, (*client.Client).SetSecrets, model.SetRequest{Scope: s.scope, Values: values})
+	set := (*client.Client).SetSecrets
+	if s.backupKeys {
+		set = (*client.Client).SetBackupSecrets
+	}
+	change, err := shell.Call1(c.Context(), a.App, set, model.SetRequest{Scope: s.scope, Values: values})
 	if err != nil {
 		return err
 	}

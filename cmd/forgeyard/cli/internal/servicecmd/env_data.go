@@ -108,7 +108,7 @@ func (a *app) storeBackupSecrets(ctx context.Context, name, file string, read Va
 	if len(request.Values) == 0 {
 		return nil
 	}
-	_, err = shell.Call1(ctx, a.App, (*client.Client).SetSecrets, request)
+	_, err = shell.Call1(ctx, a.App, (*client.Client).SetBackupSecrets, request)
 	return err
 }
 
