@@ -92,7 +92,7 @@ func TestAnyOfThreeMachinesMayFail(t *testing.T) {
 	m.requireRows(m.visitors.stop())
 	m.awaitFor(time.Minute, m.variables+`test $(psql "$direct" -Atc 'SELECT count(*) FROM orders WHERE NOT confirmed') = 0`)
 	m.requireTicksOnce()
-	require.Contains(t, m.run("forgeyard env exec dumps/production -- restic dump latest stdin | pg_restore -f - | cut -f1 | grep -x 1001"), "1001")
+	require.Contains(t, m.run("forgeyard env exec dumps/production -- restic dump --path /stdin latest stdin | pg_restore -f - | cut -f1 | grep -x 1001"), "1001")
 }
 
 // The test's PostgreSQL server imitates a managed database service. Its certificate comes from a

@@ -1,4 +1,4 @@
-// This file runs the script of the recipe copy-database against a real PostgreSQL.
+// This file runs the script of the recipe copy-database, and the dumps of the recipe patroni, against a real PostgreSQL.
 
 package recipe
 
@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -14,6 +15,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 	"github.com/forgeyard/forgeyard/testkit/sample"
@@ -30,10 +33,12 @@ type copyFixture struct {
 	t              *testing.T
 	dir            string
 	source, target *pgtest.Database
+	flags          []string // name the source, because the tests' server has many databases
 }
 
 func newCopyFixture(t *testing.T) *copyFixture {
 	f := &copyFixture{t: t, dir: t.TempDir(), source: pgtest.NewEmpty(t), target: pgtest.NewEmpty(t)}
+	f.flags = []string{"--database", f.source.Name}
 	write(t, f.dir, CopyDatabase{})
 	for name, script := range map[string]string{"forgeyard": fakeForgeyard, "psql": recordingTool, "pg_dump": recordingTool, "pg_restore": recordingTool} {
 		require.NoError(t, os.WriteFile(filepath.Join(f.dir, name), []byte(script), 0o755))
@@ -58,14 +63,19 @@ func (f *copyFixture) url(password string) string {
 	return fmt.Sprintf("postgres://%s:%s@/%s?host=%s&port=%d", postgres.Superuser, password, f.target.Name, f.target.Host, f.target.Port)
 }
 
-func (f *copyFixture) run(input string, args ...string) (string, error) {
+// postgresTools returns the folder with psql and pg_dump.
+func postgresTools(t *testing.T) string {
 	bin, err := postgres.Find()
-	require.NoError(f.t, err)
+	require.NoError(t, err)
 	initdb, err := filepath.EvalSymlinks(bin.Initdb)
-	require.NoError(f.t, err)
-	cmd := exec.Command("bash", append([]string{filepath.Join(f.dir, "copy-database.sh"), "db/production"}, args...)...)
+	require.NoError(t, err)
+	return filepath.Dir(initdb)
+}
+
+func (f *copyFixture) run(input string, args ...string) (string, error) {
+	cmd := exec.Command("bash", slices.Concat([]string{filepath.Join(f.dir, "copy-database.sh"), "db/production"}, f.flags, args)...)
 	cmd.Stdin = strings.NewReader(input)
-	cmd.Env = append(os.Environ(), "PATH="+f.dir+":"+os.Getenv("PATH"), "TOOLS="+filepath.Dir(initdb), "RECORD="+filepath.Join(f.dir, "record"),
+	cmd.Env = append(os.Environ(), "PATH="+f.dir+":"+os.Getenv("PATH"), "TOOLS="+postgresTools(f.t), "RECORD="+filepath.Join(f.dir, "record"),
 		"PGHOST="+f.source.Host, fmt.Sprint("PGPORT=", f.source.Port), "POSTGRES_USER="+postgres.Superuser, "POSTGRES_DB="+f.source.Name)
 	out, err := cmd.CombinedOutput()
 	return string(out), err
@@ -143,4 +153,62 @@ func TestDatabaseCopyPassesTheCACertificateIntoTheContainer(t *testing.T) {
 	require.NoError(t, err, out)
 	assert.Contains(t, out, "first line\nsecond line\n")
 	assert.True(t, f.copied())
+}
+
+func TestDatabaseCopyTakesCareOfOtherDatabasesAndRoles(t *testing.T) {
+	sample.Long(t)
+	f := newCopyFixture(t)
+	reader := `"reader of ` + f.source.Name + `"`
+	require.NoError(t, f.exec(f.source, "CREATE ROLE "+reader+"; GRANT SELECT ON public.orders TO "+reader+
+		"; ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT SELECT ON TABLES TO "+reader))
+	named := f.flags
+	f.flags = nil
+	f.refuses(f.target.Name, f.url("secret"))
+
+	// The tests have only one PostgreSQL server, so hide its roles from the target.
+	f.flags = named
+	require.NoError(t, f.exec(f.target, `CREATE VIEW public.pg_roles AS SELECT 'other'::name AS rolname;
+		ALTER DATABASE `+f.target.Name+` SET search_path = public, pg_catalog`))
+	f.refuses("CREATE ROLE "+reader, f.url("secret"))
+	f.copies(f.url("secret"), "--without-roles")
+	readAll := "SET ROLE " + reader + "; SELECT FROM public.orders"
+	require.ErrorContains(t, f.exec(f.target, readAll), "permission denied")
+
+	require.NoError(t, f.exec(f.target, "DROP VIEW public.pg_roles; DROP TABLE public.orders"))
+	f.copies(f.url("secret"))
+	require.NoError(t, f.exec(f.target, "CREATE TABLE public.later (); "+readAll+", public.later"))
+}
+
+func TestPatroniDumpsTheRolesAndEveryDatabaseOrFails(t *testing.T) {
+	sample.Long(t)
+	f := newCopyFixture(t)
+	role := "dumper_" + f.source.Name
+	// The tests' server has the databases of other tests, so the source lists only these two.
+	require.NoError(t, f.exec(f.source, `CREATE ROLE `+role+` LOGIN; GRANT SELECT ON public.orders TO `+role+`;
+		CREATE VIEW public.pg_database AS SELECT * FROM pg_catalog.pg_database WHERE datname IN (current_database(), '`+f.target.Name+`');
+		GRANT SELECT ON public.pg_database TO PUBLIC; ALTER DATABASE `+f.source.Name+` SET search_path = public, pg_catalog;
+		GRANT CONNECT ON DATABASE `+f.source.Name+`, `+f.target.Name+` TO `+role+`; GRANT USAGE ON SCHEMA public TO `+role))
+	require.NoError(t, f.exec(f.target, "ALTER DATABASE "+f.target.Name+" OWNER TO CURRENT_USER; CREATE TABLE public.reports ()"))
+	folder := newScriptFolder(t, shop())
+	service, err := servicefile.ReadService("service.yaml", strings.NewReader(string(read(t, folder.dir, "dumps/service.yaml"))), model.Service.ValidateAlone)
+	require.NoError(t, err)
+	// This stands in for restic 0.17, which the tests' machine may lack. It stores a command's output only if that succeeds.
+	const restic = "#!/bin/sh\n[ $1 = backup ] || exit 0; name=$5; shift 7; \"$@\" >part && mv part \"$name\"\n"
+	require.NoError(t, os.WriteFile(filepath.Join(folder.dir, "restic"), []byte(restic), 0o755))
+	dump := func(user string) (string, error) {
+		argv := service.Tasks["dump"].Run
+		cmd := exec.Command(argv[0], argv[1:]...)
+		cmd.Dir, cmd.Env = folder.dir, append(os.Environ(), "PATH="+folder.dir+":"+postgresTools(t)+":"+os.Getenv("PATH"),
+			"DB_HOST="+f.source.Host, fmt.Sprint("DB_PORT=", f.source.Port), "PGUSER="+user, "PGDATABASE="+f.source.Name)
+		out, err := cmd.CombinedOutput()
+		return string(out), err
+	}
+	out, err := dump(role)
+	require.Error(t, err)
+	require.Contains(t, out, "not dumped: "+f.target.Name+".dump;")
+	require.Contains(t, string(read(t, folder.dir, "stdin")), "orders")
+	require.Contains(t, string(read(t, folder.dir, "roles.sql")), "CREATE ROLE "+role)
+	out, err = dump(postgres.Superuser)
+	require.NoError(t, err, out)
+	require.Contains(t, string(read(t, folder.dir, f.target.Name+".dump")), "reports")
 }

@@ -48,6 +48,7 @@ type named interface{ names() []string }
 
 func (p Postgres) names() []string { return []string{p.Environment, p.Application} }
 func (r Redis) names() []string    { return []string{r.Environment, r.Application} }
+func (p Patroni) names() []string  { return []string{"--host " + p.Name} }
 func (s Staging) names() []string {
 	return []string{s.Application().Name, s.Application().Original.Name}
 }

@@ -3,7 +3,8 @@
 #
 #   copy-database.sh [OPTION...] ENV <<<"postgres://USER:PASSWORD@HOST/DATABASE"
 #
-#   --database NAME           the database to copy, if it is not the one that the image has created
+#   --database NAME           the database to copy. It is needed if the server has several; copy each into a target of its own
+#   --without-roles           copy although the target lacks roles that have rights in the database, and leave all rights out
 #   --allow-older-server      copy although the target has an older major version
 #   --allow-other-collation   copy although the target has another encoding or sorts text differently
 #
@@ -16,10 +17,11 @@ fail() {
 	exit 2
 }
 
-environment='' database='' allow_older=false allow_collation=false
+environment='' database='' allow_older=false allow_collation=false without_roles=false
 while [ $# -gt 0 ]; do
 	case $1 in
 	--database) database=${2:?needs a name} && shift ;;
+	--without-roles) without_roles=true ;;
 	--allow-older-server) allow_older=true ;;
 	--allow-other-collation) allow_collation=true ;;
 	*://*) fail "give the URL on standard input, where other users cannot see its password" ;;
@@ -52,16 +54,16 @@ fi
 # This part runs in a container of the environment, which has the programs of the source's version.
 IFS= read -r -d '' copy <<'END' || true
 set -eu
-target=$1 allow_older=$3 allow_collation=$4
+target=$1 allow_older=$3 allow_collation=$4 without_roles=$5
 user=${POSTGRES_USER:-postgres}
 database=${2:-${POSTGRES_DB:-$user}}
 IFS= read -r password
 authority=$(cat)
+scratch=$(mktemp -d)
+trap 'rm -r "$scratch"' EXIT
 if [ -n "$authority" ]; then
-	file=$(mktemp)
-	trap 'rm "$file"' EXIT
-	printf '%s\n' "$authority" >"$file"
-	target="$target&sslrootcert=$file" # The last value of an option counts.
+	printf '%s\n' "$authority" >"$scratch/ca.crt"
+	target="$target&sslrootcert=$scratch/ca.crt" # The last value of an option counts.
 fi
 
 ask_source() { psql -XAt -U "$user" -d "$database" -c "$1"; }
@@ -93,10 +95,44 @@ if [ "$(normalize "$from")" != "$(normalize "$to")" ] && ! $allow_collation; the
 		"If the application does not depend on the difference, add --allow-other-collation instead."
 fi
 
+# The database postgres always exists, so it counts only if it has tables.
+tables=$(psql -XAt -U "$user" -d postgres -c 'SELECT count(*) FROM pg_stat_user_tables')
+others=$(ask_source "SELECT string_agg(datname, ', ' ORDER BY datname) FROM pg_database
+	WHERE NOT datistemplate AND datname <> current_database() AND (datname <> 'postgres' OR $tables > 0)")
+if [ -n "$others" ] && [ -z "$2" ]; then
+	refuse "Besides $database, the source has these databases: $others" "Copy each that you need into a target of its own, and name it with --database."
+fi
+
+# These roles have rights or policies in the database. They are given as SQL literals.
+entitled=$(ask_source "SELECT string_agg(DISTINCT quote_literal(rolname), ', ') FROM pg_shdepend d JOIN pg_roles r ON r.oid = d.refobjid
+	WHERE dbid = (SELECT oid FROM pg_database WHERE datname = current_database()) AND deptype IN ('a', 'r') AND rolname <> current_user")
+if [ -n "$entitled" ] && ! $without_roles; then
+	missing=$(ask_target "SELECT format('  CREATE ROLE %I LOGIN;', name) FROM unnest(ARRAY[$entitled]) name WHERE name NOT IN (SELECT rolname FROM pg_roles)")
+	[ -z "$missing" ] || refuse "The target lacks roles that have rights in $database. Create them there as its administrator, and give them passwords:" \
+		"$missing" "If the copy does not need them, add --without-roles instead."
+fi
+
 # If pg_dump fails, pg_restore finds an incomplete archive and rolls back.
 pg_dump -U "$user" -d "$database" -Fc -Z0 |
 	PGPASSWORD=$password pg_restore -w --single-transaction --no-owner --no-privileges --no-comments -d "$target"
+
+# The target's user now owns everything, so it also takes over the rights that apply to future tables.
+copy_rights() {
+	pg_dump -U "$user" -d "$database" -Fc --schema-only -f "$scratch/schema" &&
+		pg_restore -l "$scratch/schema" | grep -E '^[0-9]+; [0-9]+ [0-9]+ (DEFAULT )?ACL ' >"$scratch/rights" || [ -e "$scratch/rights" ] || return
+	pg_restore --no-owner -L "$scratch/rights" -f "$scratch/rights.sql" "$scratch/schema" &&
+		sed -E 's/^(ALTER DEFAULT PRIVILEGES) FOR ROLE ("[^"]*"|[^ ]*)/\1/' "$scratch/rights.sql" |
+		PGPASSWORD=$password psql -Xqw1 -v ON_ERROR_STOP=1 -d "$target" -f - >/dev/null
+}
+if [ -n "$entitled" ] && ! $without_roles && ! copy_rights; then
+	echo "The data of $database has been copied, but not the rights of $entitled. Grant them yourself, and do not copy again." >&2
+	exit 1
+fi
+logins=$(ask_source "SELECT string_agg(rolname, ', ' ORDER BY rolname) FROM pg_roles WHERE rolcanlogin AND rolname <> current_user")
+[ -z "$logins" ] || echo "Passwords and memberships were not copied. Check on the target that these roles can do their work: $logins"
+[ -z "$others" ] || echo "These databases were left out: $others"
 echo "The database $database has been copied."
 END
 
-forgeyard env exec "$environment" -i --limit 24h -- sh -c "$copy" sh "$target" "$database" $allow_older $allow_collation <<<"$password"$'\n'"$authority"
+forgeyard env exec "$environment" -i --limit 24h -- sh -c "$copy" sh "$target" "$database" $allow_older $allow_collation $without_roles \
+	<<<"$password"$'\n'"$authority"
