@@ -208,7 +208,8 @@ func (p refillPlan) planCopy(file EnvironmentFile) (copyPlan, error) {
 		if c.Name == p.Environment {
 			hint += ". If a key must decrypt the copied data, add --share with its name to " + p.path("refill.sh") + " instead"
 		}
-		return c, errFiles.Because("nothing was changed, because %s gets secrets that %s lacks: %s", c.CopyOf, c.Name, strings.Join(missing, " ")).Hinted("%s", hint)
+		return c, errFiles.Because("nothing was changed, because %s gets secrets that %s lacks: %s", c.CopyOf, c.Name, strings.Join(missing, " ")).
+			Hinted("%s", hint)
 	}
 	if c.original.Settings.Backup != nil && (c.kind != redisKind || p.WithRedis) {
 		if c.snapshot = lastBackup(c.original); c.snapshot == nil {
