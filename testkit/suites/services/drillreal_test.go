@@ -107,7 +107,7 @@ func TestPostgresRestoreBringsBackEverythingButOldPasswords(t *testing.T) {
 		m.sql("postgres", `CREATE TABLE notes AS SELECT 'of 0.10.0' AS note; CREATE ROLE metabase LOGIN PASSWORD 'old'; GRANT SELECT ON notes TO metabase`)
 		of010 := m.snapshot("--init")
 		_, doctor := m.try("cluster", "doctor")
-		require.Contains(t, doctor, "FY-SVC-058")
+		require.Contains(t, doctor, "forgeyard recipe postgres shop/production --update")
 		m.drillFails(`load: .*role "metabase" does not exist`)
 
 		m.deployWith("2", "backup: postgres")

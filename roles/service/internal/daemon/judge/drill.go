@@ -35,10 +35,11 @@ func outdatedDump(e *record.Environment) (note health.Finding, found bool) {
 	note = health.Finding{
 		Code: CodeOutdatedDump, Severity: health.SeverityNote, Summary: e.Name + " is backed up with the dump command of an older recipe",
 		Evidence: "its dump lacks roles and further databases, and cannot be loaded once another role has a grant",
-		Fix:      fmt.Sprintf("replace the lines of backup in its service.yaml by backup: %s, and repeat the recipe's install.sh", kind),
+		Fix:      fmt.Sprintf("update the recipe's folder, and then repeat its install.sh: forgeyard recipe postgres %s --update", e.Name),
 	}
 	if kind == model.BackupRedis {
 		note.Evidence = "its backups fail when a large queue has been worked off"
+		note.Fix = fmt.Sprintf("update the recipe's folder, and then repeat its install.sh: forgeyard recipe redis %s --update", e.Name)
 	}
 	return note, found && (kind == model.BackupPostgres || !steps.SizeVaries)
 }
