@@ -223,14 +223,11 @@ func (d serverDocument) draw(p *shell.Painter, name string) {
 	for _, w := range d.Warnings {
 		p.Prose("warning: %s", w)
 	}
-	p.Prose("%s: %s runs Forgeyard. Its keys and settings are in %s; keep that folder private.", p.Good("ready"), name, d.Dir)
 	p.Line("open to the world, unless a firewall closes them:")
 	for _, port := range d.Ports {
 		p.Line("  %-12s  %s", port.Port, port.Purpose)
 	}
 	drawUfwRules(p, d.Firewall)
-	p.Line("to deploy an application:")
-	p.Line("  forgeyard ship PROJECT/production --image IMAGE --domain DOMAIN")
 	if d.Console != "" {
 		p.Line("to let a colleague in at %s:", d.Console)
 		p.Line("  forgeyard token create NAME --developer PROJECT --out NAME.token")
@@ -242,6 +239,9 @@ func (d serverDocument) draw(p *shell.Painter, name string) {
 		p.Line("  %s:", g.What)
 		p.Line("    %s", g.Command)
 	}
+	p.Line("to deploy an application:")
+	p.Line("  forgeyard ship PROJECT/production --image IMAGE --domain DOMAIN")
+	p.Prose("%s: %s runs Forgeyard. Its keys and settings are in %s; keep that folder private.", p.Good("ready"), name, d.Dir)
 }
 
 func drawUfwRules(p *shell.Painter, commands []string) {

@@ -68,7 +68,7 @@ rm shop.tar; podman save -q -o shop.tar localhost/shop:ci; chmod 644 shop.tar`, 
 		since := s.run("date -u +%FT%TZ | tr -d '\n'")
 		s.run(commands[2])
 		require.Equal(t, f.name, s.outside.run(visit))
-		log := s.run("forgeyard env logs shop/production --since " + since + " --grep '(?i)(error|warning|blocked|invalid|GET)' --tail 1000")
+		log := s.run("forgeyard env logs shop/production --since " + since)
 		require.Regexp(t, `GET (/ HTTP/1.1" 200|"/")`, log)
 		if f.name == "django" { // The later log begins with the broken Django's last lines.
 			require.NotRegexp(t, "ERROR|WARNING", log)
