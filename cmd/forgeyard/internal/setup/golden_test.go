@@ -72,5 +72,6 @@ func TestRestoreProgressMatchesGoldenFile(t *testing.T) {
 	requireGolden(t, "restore.json.golden", string(text))
 	read, err := ReadProgress(f.Dir)
 	require.NoError(t, err)
+	progress.Phase = DataLoaded // The file is as 0.10.0 wrote it, so the phase is inferred.
 	require.Equal(t, progress, read)
 }

@@ -20,7 +20,7 @@ const progressName = "restore.json"
 
 // Progress is the saved state that lets an interrupted restore continue.
 type Progress struct {
-	Phase    Phase               `json:"phase"`
+	Phase    Phase               `json:"phase,omitzero"`
 	Snapshot model.FleetSnapshot `json:"snapshot"`
 	// Position is the place of Snapshot among its fleet's backups. 0.10.0 did not record it.
 	Position fleetbackup.Position `json:"position,omitzero"`
