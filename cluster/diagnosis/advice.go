@@ -27,8 +27,9 @@ var (
 	// listLead is all the prose between two commands of a list.
 	listLead = regexp.MustCompile("^`?(;|,? and) `?$")
 
-	ownProgram    = regexp.MustCompile(`^((forgeyard|systemctl|journalctl) -*[a-z]|sudo \w)`)
-	otherProgram  = regexp.MustCompile(`^(\. \S+/env\b|restic -|getent |openssl [a-z]|(podman|docker) (save|network|system) |echo \S+ \| |\S*/\w[\w-]*\.sh( |$|[;,.]))`)
+	ownProgram   = regexp.MustCompile(`^((forgeyard|systemctl|journalctl) -*[a-z]|sudo \w)`)
+	otherProgram = regexp.MustCompile(`^(\. \S+/env\b|restic -|getent |openssl [a-z]|(podman|docker) (save|network|system) |` +
+		`echo \S+ \| |\S*/\w[\w-]*\.sh( |$|[;,.]))`)
 	sudoIsSubject = regexp.MustCompile(`^sudo (without|has)\b`)
 )
 

@@ -94,7 +94,9 @@ type ShipmentPlan struct {
 	Live *LiveService `json:"live,omitempty"`
 }
 
-var errOutdated = &access.Fault{Status: http.StatusConflict, Code: "FY-REL-016", Message: "the commit was rolled back, or a newer pipeline has already deployed"}
+var errOutdated = &access.Fault{
+	Status: http.StatusConflict, Code: "FY-REL-016", Message: "the commit was rolled back, or a newer pipeline has already deployed",
+}
 
 // CheckCommit returns an error if this commit must not be deployed, because it was rolled back or a newer CI pipeline has superseded it.
 func (p ShipmentPlan) CheckCommit(c *Commit, environment string) error {
