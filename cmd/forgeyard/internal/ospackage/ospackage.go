@@ -40,7 +40,7 @@ func (m Manager) Install(p Package) string {
 	case Unknown:
 		return "install " + p.Deb + " with this system's package manager"
 	case Apt:
-		return "sudo apt-get install " + p.Deb
+		return "sudo apt-get update && sudo apt-get install " + p.Deb
 	}
 	return "sudo " + string(m) + " install " + p.RPM
 }

@@ -12,7 +12,7 @@ import (
 
 func TestInstallAdviceUsesThePackageManagerInPath(t *testing.T) {
 	for program, want := range map[string]string{
-		"apt-get": "sudo apt-get install postgresql",
+		"apt-get": "sudo apt-get update && sudo apt-get install postgresql",
 		"dnf":     "sudo dnf install postgresql-server",
 		"zypper":  "sudo zypper install postgresql-server",
 		"pacman":  "install postgresql with this system's package manager",
