@@ -89,9 +89,10 @@ func podmanEngine(text string, ownParent bool) engine {
 	case host.CgroupVersion != "v2":
 		e.why = "Podman without root needs cgroups v2; boot with systemd.unified_cgroup_hierarchy=1"
 	case host.CgroupManager != "systemd" && !ownParent:
-		e.why = "Podman cannot reach systemd's user bus; install dbus-user-session and run loginctl enable-linger for the agent's user, as docs/agents.md says"
+		e.why = "Podman cannot reach systemd's user bus; install dbus-user-session and run loginctl enable-linger for the agent's user, " +
+			"as docs/reference/agents.md says"
 	default:
-		e.why = "systemd does not delegate the cgroup controller to the agent's user; set Delegate= for user@.service, as docs/agents.md says"
+		e.why = "systemd does not delegate the cgroup controller to the agent's user; set Delegate= for user@.service, as docs/reference/agents.md says"
 		e.unenforced = slices.DeleteFunc(e.unenforced, func(c Controller) bool {
 			return host.CgroupControllers == nil || slices.Contains(*host.CgroupControllers, c)
 		})

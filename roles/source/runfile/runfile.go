@@ -49,7 +49,7 @@ func Read(path string, r io.Reader) (File, error) {
 		return f, nil
 	}
 	if system := foreignSystem(text); system != "" {
-		return f, fmt.Errorf("%s: this is a file of %s, and Forgeyard cannot read that format; docs/migrating.md shows how to convert it",
+		return f, fmt.Errorf("%s: this is a file of %s, and Forgeyard cannot read that format; docs/reference/migrating.md shows how to convert it",
 			path, system)
 	}
 	return f, err

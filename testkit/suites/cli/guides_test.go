@@ -57,12 +57,19 @@ func (r reader) run(t require.TestingT, line string) string {
 	return out
 }
 
-// follow works through a page of the manual: it writes the files that the page shows, and runs its commands. The
+// follow works through PAGE or PAGE#HEADING of the manual: it writes the files that the page shows, and runs its commands. The
 // map "instead" overrides commands. Each key is the prefix of a command line, and its value is the replacement.
 func (r reader) follow(page string, instead map[string]string) {
-	text, err := os.ReadFile("../../../docs/" + page + ".md")
+	page, heading, inPart := strings.Cut(page, "#")
+	content, err := os.ReadFile("../../../docs/" + page + ".md")
 	require.NoError(r.t, err)
-	for _, block := range fenced.FindAllStringSubmatch(string(text), -1) {
+	text := string(content)
+	if inPart {
+		_, text, inPart = strings.Cut(text, "## "+heading+"\n")
+		require.True(r.t, inPart, heading)
+		text, _, _ = strings.Cut(text, "\n## ")
+	}
+	for _, block := range fenced.FindAllStringSubmatch(text, -1) {
 		if name := namedFile.FindStringSubmatch(block[2]); block[1] == "yaml" && name != nil {
 			require.NoError(r.t, os.WriteFile(filepath.Join(r.dir, name[1]), []byte(block[2]), 0o644))
 		}
@@ -120,7 +127,7 @@ func TestCommandsOfTheGuidesWork(t *testing.T) {
 	}
 
 	r.follow("services", map[string]string{
-		"forgeyard release create": "LINE --file up",
+		"forgeyard ship": "LINE --file up",
 		"forgeyard env rollback": "forgeyard release create shop next --file shop --file service.yaml --file up && " +
 			"forgeyard env deploy shop/production next --wait && LINE",
 	})
@@ -159,11 +166,11 @@ func TestCommandsOfTheGuidesWork(t *testing.T) {
 		"forgeyard fleet": "true", "forgeyard agents trust": "forgeyard agents trust agent-2",
 		"forgeyard secret revert": "echo mistake | bin/forgeyard secret 'set' DATABASE_URL --env shop/production && LINE",
 	})
-	r.follow("releases", map[string]string{
+	r.follow("builds#Releases", map[string]string{
 		"forgeyard release channel set app/stable --approvals": "forgeyard release create app 1.5.0 --file shop && forgeyard release promote app 1.5.0 --to stable --wait && LINE",
 		"forgeyard release approve":                            "true",
 	})
-	r.follow("runs", map[string]string{
+	r.follow("reference/run-files", map[string]string{
 		"forgeyard run rerun RUN --failed": "rm -r Makefile reports; forgeyard run submit ci.yaml --source . --gitignore --follow; forgeyard run rerun RUN --failed --follow; [ $? = 1 ]",
 		"forgeyard run rerun RUN --job":    "forgeyard run rerun RUN --job test --follow; [ $? = 1 ]",
 		"forgeyard build rerun":            "forgeyard build rerun acme/shop#1",

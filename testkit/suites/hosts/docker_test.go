@@ -30,7 +30,7 @@ func TestDockerWorksUnderTheInstalledSystemdUnits(t *testing.T) {
 
 	t.Log("the listed agents get access, and the plan says what that access means")
 	l.run("forgeyard fleet add agent 10.0.0.22; sed -i '/^agent_flags:/,$d; /^docker_access:/d' fleet/fleet.yaml")
-	out := l.run("cat >>fleet/fleet.yaml <<'E'\n" + l.manual("agents", "Docker", "yaml") + "E\nforgeyard fleet plan")
+	out := l.run("cat >>fleet/fleet.yaml <<'E'\n" + l.manual("reference/agents", "Docker", "yaml") + "E\nforgeyard fleet plan")
 	require.Contains(t, out, "its jobs can become root on this machine")
 	require.NotContains(t, out, "warning")
 	l.run("forgeyard fleet apply")

@@ -113,7 +113,7 @@ func (m *month) sql(environment, query string) []string {
 }
 
 func (m *month) letColleagueIn() {
-	connect := regexp.MustCompile(`forgeyard connect .*`).FindString(m.step("Let a colleague in"))
+	connect := regexp.MustCompile(`forgeyard connect .*`).FindString(m.run(strings.ReplaceAll(m.teamGuide("A token for each person"), "colleague", "developer")))
 	m.run("sudo install -m 644 developer.token /srv/share")
 	m.outside.run(likeABrowser + "cp /srv/share/developer.token .\n" + connect + "\nforgeyard env var list shop/production | grep LOG_LEVEL")
 }

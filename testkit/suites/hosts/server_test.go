@@ -77,7 +77,7 @@ func TestOneServerByTheGuide(t *testing.T) {
 	s.run(s.manual("ci", "A token for the job", "sh") + "sudo install -m 644 shop-ci.token service.yaml /srv/share")
 	s.workAsColleague()
 	s.runJob("second", s.gitlabJob())
-	s.run(s.guide("When the colleague leaves"))
+	s.run(s.teamGuide("When a colleague leaves"))
 	refusal := s.outside.refuses(colleagueAsks, "FY-AUTH")
 	s.outside.await("grep '^10.0.0.2 ' /srv/ping")
 	certificate := s.outside.run(servedCertificate)

@@ -18,9 +18,13 @@ const (
 	colleagueAsks = likeABrowser + "forgeyard env status shop/production"
 )
 
+func (s *oneServer) teamGuide(heading string) string {
+	return s.inLab.Replace(s.manual("team", heading, "sh"))
+}
+
 // nameConsole gives the console a public domain name, and checks that the firewall still blocks the daemon's port 7480.
 func (s *oneServer) nameConsole() {
-	command := s.guide("Work from laptops and CI")
+	command := s.teamGuide("Give the console a name")
 	require.Contains(s.t, s.run(command), "https://"+serverName)
 	s.requireHarmless(command)
 	s.outside.run("if curl -sk -m 2 https://" + serverName + ":7480/livez; then exit 1; fi")
@@ -36,8 +40,8 @@ func (s *oneServer) renameConsole(restoreOutput string) {
 // workAsColleague plays a colleague who signs in from another machine, ships a new version and rolls
 // it back. The version "first" is live again when it returns.
 func (s *oneServer) workAsColleague() {
-	steps := s.guide("On the colleague's machine")
-	advice := s.run(s.guide("Let a colleague in") + "sudo install -m 644 colleague.token /srv/share")
+	steps := s.teamGuide("On a laptop")
+	advice := s.run(s.teamGuide("A token for each person") + "sudo install -m 644 colleague.token /srv/share")
 	require.Contains(s.t, advice, commandsOf(steps)[0])
 	does := func(script string) string { return s.outside.run(likeABrowser + script) }
 	link := regexp.MustCompile(`https://\S+/console/signin\S+`).FindString(does("cp /srv/share/colleague.token /srv/share/service.yaml .\n" + steps))

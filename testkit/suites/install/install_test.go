@@ -81,14 +81,14 @@ func TestStandaloneDaemonKeepsItsDataWhenConvertedToAFleet(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.env = append(s.env, "FORGEYARD_HTTP_LISTEN="+s.subnet+"1:7480", "FORGEYARD_AGENTS_LISTEN="+s.subnet+"1:7444", "FORGEYARD_ENDPOINTS=http://"+s.subnet+"1:7480")
-	standalone := s.start(s.command(t.Context(), "exec "+manual(t, "One machine")))
+	standalone := s.start(s.command(t.Context(), "exec "+standaloneManual(t, "One machine")))
 	s.await("curl -sf $FORGEYARD_ENDPOINTS/readyz")
 	require.Contains(t, s.run("forgeyard run exec -- echo from one machine"), "from one machine")
 	run := strings.TrimPrefix(strings.TrimSpace(s.run("forgeyard run list -o name")), "run/")
 	s.await("forgeyard agents list | grep '^local-trusted .* yes '")
 	s.run("echo the password | forgeyard secret set PASSWORD --env shop/production")
 
-	page := manual(t, "From one machine to a fleet")
+	page := standaloneManual(t, "From one machine to a fleet")
 	s.refuses("forgeyard init --adopt --out ~/.local/share/forgeyard --host 10.0.0.11", "still connected")
 	require.Zero(t, standalone.stop())
 	s.refuses("forgeyard init --out ~/.local/share/forgeyard --host 10.0.0.11", "--adopt")
@@ -121,7 +121,7 @@ func TestLogStreamingWorksBehindNginx(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.env = append(s.env, "FORGEYARD_HTTP_LISTEN="+s.subnet+"1:7480", "FORGEYARD_AGENTS_LISTEN="+s.subnet+"1:7444", "FORGEYARD_ENDPOINTS=http://"+s.subnet+"2:7480")
-	s.start(s.command(t.Context(), "exec "+manual(t, "One machine")))
+	s.start(s.command(t.Context(), "exec "+standaloneManual(t, "One machine")))
 	conf := fmt.Sprintf(`daemon off; master_process off; pid nginx.pid; events {}
 		http { access_log off; client_body_temp_path t; proxy_temp_path t; fastcgi_temp_path t; uwsgi_temp_path t; scgi_temp_path t;
 		server { listen %[1]s2:7480; location / { proxy_pass http://%[1]s1:7480; } } }`, s.subnet)

@@ -148,6 +148,10 @@ func (s *site) await(script string) {
 // manual returns the commands under a heading of the install page.
 func manual(t testing.TB, heading string) string { return manualPage(t, "install", heading) }
 
+func standaloneManual(t testing.TB, heading string) string {
+	return manualPage(t, "reference/standalone", heading)
+}
+
 func manualPage(t testing.TB, name, heading string) string {
 	page, err := os.ReadFile("../../../docs/" + name + ".md")
 	require.NoError(t, err)

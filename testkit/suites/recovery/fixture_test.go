@@ -129,10 +129,10 @@ func (s *site) commands(page, heading string) (lines []string) {
 	return lines
 }
 
-// follow runs the commands under a heading of docs/recovery.md.
+// follow runs the commands under a heading of docs/reference/quorum.md.
 func (s *site) follow(heading string) (out string) {
 	s.t.Helper()
-	for _, line := range s.commands("recovery.md", heading) {
+	for _, line := range s.commands("reference/quorum.md", heading) {
 		out += s.run(line)
 	}
 	s.t.Log(out)
@@ -142,7 +142,7 @@ func (s *site) follow(heading string) (out string) {
 // replaceSteps runs part of the manual's procedure for replacing a node. "first" and "last" are inclusive step numbers, starting at 1.
 func (s *site) replaceSteps(first, last int) {
 	s.t.Helper()
-	for _, line := range s.commands("operations.md", "The same steps by hand")[first-1 : last] {
+	for _, line := range s.commands("reference/by-hand.md", "Replace a node")[first-1 : last] {
 		s.t.Log(s.run(line))
 	}
 }

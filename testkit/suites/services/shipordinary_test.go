@@ -104,13 +104,13 @@ func TestShipPullsImagesWithTheUsersRegistryLogin(t *testing.T) {
 	}, runtimes.Podman, runtimes.Docker)
 }
 
-// keepDataByTheGuide follows docs/variables.md to move a file from the container's non-persistent
+// keepDataByTheGuide follows docs/reference/variables.md to move a file from the container's non-persistent
 // /data into a real volume. The writeService argument is the command that `forgeyard ship` suggested.
 func (s *shipShop) keepDataByTheGuide(writeService string) {
 	t := s.t
 	s.host.Sh(t, "$RUNTIME exec $($RUNTIME ps -qf label=forgeyard.process=run) sh -c 'echo precious >/data/file'")
 	refusal := s.fails("forgeyard env var set " + production + " MODE=new")
-	_, lines := guide(t, "variables.md")
+	_, lines := guide(t, "reference/variables.md")
 	lines = lines[slices.IndexFunc(lines, func(line string) bool { return strings.Contains(line, "podman cp") }):]
 	require.Contains(t, strings.ReplaceAll(refusal, "FOLDER", "/data"), lines[0])
 	require.Contains(t, lines[1], strings.TrimSpace(writeService))

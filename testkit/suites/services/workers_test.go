@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file runs the commands of docs/workers.md, word for word.
+// This file runs the commands of docs/reference/workers.md, word for word.
 
 package services
 
@@ -18,7 +18,7 @@ func TestWorkersAndTasksGuideWorksAsWritten(t *testing.T) {
 	for _, h := range m.Hosts() {
 		m.run("host", "label", h.Name, "env=dev")
 	}
-	files, lines := guide(t, "workers.md")
+	files, lines := guide(t, "reference/workers.md")
 	for name, text := range files {
 		m.write(name, text)
 	}
