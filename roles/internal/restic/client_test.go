@@ -191,7 +191,7 @@ func TestBackupRetriesOutagesButNotAMissingBucketOrBadCredentials(t *testing.T) 
 		"dial tcp 127.0.0.1:403: connect: connection refused":           "still retrying",
 		"503 Service Unavailable":                                       "still retrying",
 	} {
-		c := Client{Access: Access{Log: io.Discard}, Dir: t.TempDir(), Run: func(ctx context.Context, call Call) error {
+		c := Client{Access: Access{InitCommand: "init", Log: io.Discard}, Dir: t.TempDir(), Run: func(ctx context.Context, call Call) error {
 			for range 3 {
 				fmt.Fprintln(call.Errors, "Stat(<config/>) returned error, retrying after 1.403s: Stat:", cause)
 			}

@@ -42,7 +42,7 @@ func TestServerNameMustResolveToThisMachine(t *testing.T) {
 		"NAT, as recorded":     {leadsTo: "203.0.113.7", interfaces: "192.0.2.7", recorded: "203.0.113.7"},
 		"NAT, a new address":   {leadsTo: "203.0.113.8", interfaces: "10.0.0.7", recorded: "203.0.113.7", translated: "203.0.113.8"},
 		"no record":            {hint: "create an A record"},
-		"another public one":   {leadsTo: "203.0.113.7", interfaces: "192.0.2.7", hint: "echo 203.0.113.7 | sudo install"},
+		"another public one":   {leadsTo: "203.0.113.7", interfaces: "192.0.2.7", hint: "&& echo 203.0.113.7 >"},
 		"another private one":  {leadsTo: "10.0.0.8", interfaces: "10.0.0.7", hint: "correct its A and AAAA records"},
 		"two machines":         {leadsTo: "203.0.113.7 203.0.113.8", interfaces: "10.0.0.7", hint: "correct its A and AAAA records"},
 		"an old AAAA record":   {leadsTo: "10.0.0.7 2001:db8::8", interfaces: "10.0.0.7", hint: "correct its A and AAAA records"},
