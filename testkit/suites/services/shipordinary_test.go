@@ -55,7 +55,7 @@ func TestShipHandlesAnImageThatDeclaresAHealthcheckAndAVolume(t *testing.T) {
 		t.Log("a file without a port and a check keeps both, so a broken image does not go live")
 		s.write("service.yaml", "health: {within: 20s}")
 		build("shop", "broken")
-		require.Regexp(t, `(?s)health.command: exit status 1.*health.command: broken`, s.fails(ship+"--image shop"))
+		require.Regexp(t, `(?s)health.command: broken.*health.command: exit status 1`, s.fails(ship+"--image shop"))
 		s.write("service.yaml", "health: {within: 20s, command: sleep 60, timeout: 1s}")
 		require.Contains(t, s.fails(ship+"--keep-image"), "health.command did not end within health.timeout")
 		s.write("service.yaml", "health: {within: 20s}\nport: 8000")

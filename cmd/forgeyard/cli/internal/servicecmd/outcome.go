@@ -30,12 +30,13 @@ func drawFacts(p *shell.Painter, facts [][2]string) {
 	}
 }
 
-// rolloutOutcome is the result of a command that has requested a rollout. If an error follows, it leaves the cause to that.
+// rolloutOutcome is the result of a command that has requested a rollout. If an error follows, that gives the cause and comes last.
 func rolloutOutcome(r model.Rollout, errorFollows bool) shell.Result {
 	return brief(rolloutResult(r), func(p *shell.Painter) {
 		facts := effectsOf(r)
 		if errorFollows {
 			facts = nil
+			drawRolloutHeadline(p, r)
 		} else {
 			facts = append(facts, [2]string{"reason", r.Reason}, [2]string{"snapshot", r.Snapshot},
 				[2]string{"variables", strings.Join(r.Variables, ", ")})
@@ -55,7 +56,9 @@ func rolloutOutcome(r model.Rollout, errorFollows bool) shell.Result {
 			drawLastLines(p, receipt.Log)
 		}
 		drawFacts(p, facts)
-		drawRolloutHeadline(p, r)
+		if !errorFollows {
+			drawRolloutHeadline(p, r)
+		}
 	})
 }
 
