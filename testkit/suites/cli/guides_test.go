@@ -29,7 +29,7 @@ git remote add origin "$FORGEYARD_DEV/git/acme/shop.git"
 git config user.name You && git config user.email you@example.org && git config push.autoSetupRemote true
 printf '#!/bin/sh\nexec python3 -m http.server -b 127.0.0.1 $PORT\n' > shop && chmod +x shop && touch up
 printf 'dist:\n\tmkdir -p dist && cp shop dist/ && echo "run: ./shop" > dist/service.yaml\nlint:\ntest:\n\techo ok > junit-1.xml\n' > Makefile
-echo GREETING=hello > .env
+echo RESTIC_PASSWORD=only-for-tests > backup.env
 forgeyard repo add local acme/shop
 `
 
