@@ -19,6 +19,7 @@ var pathFlags = []string{"binary", "bundle", "ca", "cert", "cert-key", "config",
 func acceptUsualForms(c *cobra.Command) {
 	adapt := func(f *pflag.Flag) {
 		isPath := slices.Contains(pathFlags, f.Name) || strings.HasSuffix(f.Name, "-file") || strings.HasSuffix(f.Name, "-dir")
+		list, isList := f.Value.(pflag.SliceValue)
 		switch kind := f.Value.Type(); {
 		case kind == "duration":
 			f.Value = durationFlag{f.Value}
@@ -36,11 +37,20 @@ func acceptUsualForms(c *cobra.Command) {
 				f.DefValue = ""
 			}
 		}
+		if isList {
+			f.Value = repeatableFlag{f.Value, list}
+		}
 	}
 	c.LocalFlags().VisitAll(adapt)
 	for _, child := range c.Commands() {
 		acceptUsualForms(child)
 	}
+}
+
+// repeatableFlag keeps the single values of a wrapped flag accessible, so that advice can repeat a command line.
+type repeatableFlag struct {
+	pflag.Value
+	pflag.SliceValue
 }
 
 // listFlag reads every line of a value, as in --allow "$(cat FILE)". By itself, pflag drops all lines but the first.
