@@ -49,7 +49,7 @@ func (a *app) recipePasswordCommand() *cobra.Command {
 	var in recipe.PasswordChange
 	var yes bool
 	c := &cobra.Command{
-		Use: "password ENV", Short: "Give PostgreSQL or Redis a new password, and its applications too", Args: shell.Args(1, 1, "ENV"),
+		Use: "password ENV", Short: "Give PostgreSQL or Redis, and its applications, a new password", Args: shell.Args(1, 1, "ENV"),
 		Long: "Generate a password, give it to the server, put it into the URL of each environment that has the server under uses, and restart them. " +
 			"To choose the password, first write it into secrets/password.new in the recipe's folder. Repeat an interrupted command to finish it.",
 		Example: "  forgeyard recipe password db/production",
@@ -86,7 +86,7 @@ func (a *app) onCopy(c *cobra.Command, do func(ctx context.Context, f recipe.Fle
 func (a *app) recipeRefillCommand() *cobra.Command {
 	var in recipe.Refilling
 	c := &cobra.Command{
-		Use: "refill ENV", Short: "Create a staging copy, or give it production's version and backups",
+		Use: "refill ENV", Short: "Create a staging copy, or give it production's version and data",
 		Long: "Give each copy in a folder the version that its original runs, and the original's newest backup. Its earlier data is set aside. " +
 			"Only environments with copy_of are changed. The folder's refill.sh runs this command.",
 		Example: "  forgeyard recipe refill shop/staging",
