@@ -21,13 +21,15 @@ CREATE SEQUENCE public.harness_clock MINVALUE 0;
 SELECT setval('public.harness_clock', 0);
 GRANT SELECT ON public.harness_clock TO forgeyard_app, forgeyard_owner;`
 
+// zero is what the database's clock shows when it starts. It is decades after virtual time.
+var zero = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+
 // OffsetSQL returns the statement that makes the database's clock run ahead of virtual time by the given duration.
 func OffsetSQL(ahead time.Duration) string {
-	zero := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).Add(ahead)
 	return fmt.Sprintf(`
 CREATE OR REPLACE FUNCTION coordination.clock() RETURNS timestamptz LANGUAGE sql VOLATILE PARALLEL SAFE
 AS 'SELECT pg_catalog.timestamptz ''%s'' + pg_catalog.pg_sequence_last_value(''public.harness_clock'') * interval ''1 microsecond'''`,
-		zero.Format(time.RFC3339))
+		zero.Add(ahead).Format(time.RFC3339))
 }
 
 // Clock keeps the database's clock in step with virtual time.
@@ -51,6 +53,14 @@ func Start(ctx context.Context, dsn string) (*Clock, error) {
 	c := &Clock{begun: time.Now(), conn: conn, stop: cancel, done: make(chan error, 1)}
 	go func() { c.done <- c.run(ctx) }() // exits on Close
 	return c, nil
+}
+
+// Virtual converts a reading of the database's clock to virtual time. It leaves a virtual time unchanged.
+func (c *Clock) Virtual(t time.Time) time.Time {
+	if t.Before(zero) {
+		return t
+	}
+	return c.begun.Add(t.Sub(zero))
 }
 
 func (c *Clock) run(ctx context.Context) error {

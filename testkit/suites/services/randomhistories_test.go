@@ -19,6 +19,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/internal/dbclock"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -229,10 +230,11 @@ func (c *chronicle) checkOrders(args []string, out, schema string, resumes bool)
 	if m := announcedLoss.FindStringSubmatch(out); m != nil && (args[1] == "undo" || args[1] == "restore") {
 		since, err := time.Parse(time.RFC3339, m[1])
 		require.NoError(c.t, err)
+		since = c.dbClock.Virtual(since) // An undo's time comes from the database, and a restore's from the host.
 		if c.mayLoseSince.IsZero() || since.Before(c.mayLoseSince) {
 			c.mayLoseSince = since
 		}
-		if slices.Equal(args, undo()) && !resumes && since.Add(time.Second).Before(c.shipped[schema]) {
+		if slices.Equal(args, undo()) && !resumes && since.Add(time.Second+dbclock.Step).Before(c.shipped[schema]) {
 			c.violates("the undo of %s goes back to before that version was shipped", schema)
 		}
 	}

@@ -55,6 +55,7 @@ type world struct {
 	admin    *http.Client // a client of the administration socket of the daemon that was started last
 	trap     atomic.Pointer[trap]
 	versions int
+	dbClock  *dbclock.Clock
 	inbox    inbox // what the receivers of notifications have been sent
 }
 
@@ -76,6 +77,7 @@ func runWorld(t *testing.T, daemons int, configure func(*config.Config), test fu
 		w := &world{t: t}
 		clock, err := dbclock.Start(context.Background(), db.Super)
 		require.NoError(t, err)
+		w.dbClock = clock
 		t.Cleanup(func() { require.NoError(t, clock.Close()) })
 		w.sql, err = pgx.Connect(t.Context(), db.Super)
 		require.NoError(t, err)
