@@ -27,6 +27,18 @@ func (h History) served() Run {
 	return Run{}
 }
 
+// firstLive returns the index of the run in which a version first went live, or -1.
+func (h History) firstLive(version string) int {
+	return slices.IndexFunc(h.Runs, func(r Run) bool { return r.Live && r.Version == version })
+}
+
+// wasRolledBack reports whether an older version took the place of a live run before end.
+func (h History) wasRolledBack(r Run, end int) bool {
+	following := h.Runs[slices.IndexFunc(h.Runs, func(other Run) bool { return other.ID == r.ID }):end]
+	next := slices.IndexFunc(following, func(other Run) bool { return other.Live && other.Version != r.Version })
+	return next >= 0 && h.firstLive(following[next].Version) < h.firstLive(r.Version)
+}
+
 // later returns the migrations in the data that have followed a version.
 func (h History) later(l ledger, version string) []migration {
 	for i, m := range slices.Backward(l.applied) {
@@ -34,7 +46,7 @@ func (h History) later(l ledger, version string) []migration {
 			return l.applied[i+1:]
 		}
 	}
-	first := slices.IndexFunc(h.Runs, func(r Run) bool { return r.Live && r.Version == version })
+	first := h.firstLive(version)
 	for i, m := range l.applied {
 		if first >= 0 && m.id > h.Runs[first].ID {
 			return l.applied[i:]
@@ -77,8 +89,7 @@ func (h History) hadMigratedBy(version string, taken time.Time) bool {
 
 // followsLost reports whether a version without a migration of its own first went live after one whose migration the data lacks.
 func (h History) followsLost(l ledger, r Run) bool {
-	first := slices.IndexFunc(h.Runs, func(other Run) bool { return other.Live && other.Version == r.Version })
-	base := h.lastLive(first, func(other Run) bool { return other.HasBefore })
+	base := h.lastLive(h.firstLive(r.Version), func(other Run) bool { return other.HasBefore })
 	return !r.HasBefore && base >= 0 && l.lacks(h.Runs[base])
 }
 
@@ -131,7 +142,12 @@ func (h History) PlanUndo(to string) model.UndoPlan {
 	}
 	l.applied = l.applied[:l.index(first.id)]
 	if to == "" {
-		prior := h.lastLive(first.run, func(r Run) bool { return r.Version != first.version && !l.lacks(r) })
+		prior := h.lastLive(first.run, func(r Run) bool { return r.Version != first.version && !l.lacks(r) && !h.wasRolledBack(r, first.run) })
+		if served := h.served(); prior < 0 && h.current().lacks(served) {
+			plan.Obstacle = "no stored version fits the data from before the migration of " + first.version
+			plan.Advice = fmt.Sprintf("to run the migration of %s on the present data: forgeyard env deploy %s %[1]s --wait", served.Version, name)
+			return plan
+		}
 		if prior < 0 {
 			return refuse("no stored version was live before the migration of " + first.version)
 		}
