@@ -69,6 +69,9 @@ func (s *Secrets) checkNewValues(ctx context.Context, scope vault.Scope, values 
 	if err != nil || len(keys.Names) == 0 {
 		return err
 	}
+	// No application has such a name, so whoever sets one, and nothing but the backup's keys, means the backup.
+	isOnlyForBackups := func(name string) bool { return strings.HasPrefix(name, "RESTIC_") || strings.HasPrefix(name, "BACKUP_") }
+	meant = meant || len(keys.Names) == len(names) && slices.ContainsFunc(names, isOnlyForBackups)
 	write, err := s.Vault.Prepare(ctx, scope, values, "")
 	if err != nil {
 		return err
@@ -78,8 +81,6 @@ func (s *Secrets) checkNewValues(ctx context.Context, scope vault.Scope, values 
 	if err := keys.checkMayChange(ctx, scope.Name); err != nil {
 		return err
 	}
-	// No application has such a name, so whoever sets nothing else means the backup.
-	meant = meant || len(names) == 1 && (strings.HasPrefix(names[0], "RESTIC_") || strings.HasPrefix(names[0], "BACKUP_"))
 	if meant || len(keys.Working) == 0 {
 		return nil
 	}
