@@ -36,7 +36,7 @@ func (m named) visitPrivateSite(browse func(url string) string) {
 	m.run("env", "set", m.write("private.yaml", fmt.Sprintf(
 		"name: %s\nhosts: %s\nrollout: {watch: 0s}\ndomains: [blog.test, draft.test]\naccess: {password_secret: SITE_PASSWORD}\n", blog, rollouts.Label)))
 	status := m.run("env", "maintenance", "on", blog, "--page", m.write("soon.html", "<h1>Back at noon</h1>"), "--reason", "a new design")
-	require.Regexp(t, `^\W*maintenance +blog/production\n *maintenance +begun .*a new design`, status)
+	require.Regexp(t, `(?s)reason: a new design\n.*blog/production shows visitors the maintenance page\n$`, status)
 	m.run("release", "create", "blog", "3", "--file", dir)
 	m.run("env", "deploy", blog, "3", "--wait")
 	m.awaitReady("draft.test")
