@@ -70,7 +70,9 @@ func (s *Secrets) checkNewValues(ctx context.Context, scope vault.Scope, values 
 		return err
 	}
 	// No application has such a name, so whoever sets one, and nothing but the backup's keys, means the backup.
-	isOnlyForBackups := func(name string) bool { return strings.HasPrefix(name, "RESTIC_") || strings.HasPrefix(name, "BACKUP_") }
+	isOnlyForBackups := func(name string) bool {
+		return strings.HasPrefix(name, "RESTIC_") || strings.HasPrefix(name, "BACKUP_")
+	}
 	meant = meant || len(keys.Names) == len(names) && slices.ContainsFunc(names, isOnlyForBackups)
 	write, err := s.Vault.Prepare(ctx, scope, values, "")
 	if err != nil {
