@@ -17,7 +17,7 @@ import (
 )
 
 // drilled is a database in an image. Its drill downloads for 4 s, and then starts, loads and checks for 2 s each.
-const drilled = `image: registry.example.org/db:1
+const drilled = `image: 127.0.0.1:5000/db:1
 run: [serve, take=2s]
 protocol: tcp
 volumes: {rows: /rows, dumps: /dumps}
