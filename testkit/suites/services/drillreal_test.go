@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -58,7 +59,7 @@ func newDrillTeam(t testing.TB, rt *runtimes.Runtime, fsync bool) *drillTeam {
 		printf '\nlisten: 127.0.0.1:5432\nenv: {POSTGRES_INITDB_ARGS: --auth-host=scram-sha-256}' >>production.yaml; forgeyard env set production.yaml
 		{ cat backup.env; echo POSTGRES_PASSWORD=first; } | forgeyard secret import - --env ` + production)
 	files, _ := guide(t, "database.md")
-	m.service, _, _ = strings.Cut(strings.Replace(files["service.yaml"], "postgres:17", "image", 1), "backup:")
+	m.service, _, _ = strings.Cut(regexp.MustCompile(`postgres:17\S*`).ReplaceAllString(files["service.yaml"], "image"), "backup:")
 	m.image = postgresImage(t, rt)
 	return m
 }
