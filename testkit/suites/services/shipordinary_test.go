@@ -8,6 +8,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -74,6 +75,25 @@ func TestShipHandlesAnImageThatDeclaresAHealthcheckAndAVolume(t *testing.T) {
 		require.Regexp(t, `uploaded [\d.]+ [KM]iB`, out)
 		require.Contains(t, s.fails(ship+"--pull --image "+pushed+"0"), "cannot be pulled")
 	}, runtimes.Podman, runtimes.Docker)
+}
+
+func TestShipPrintsTheCommandThatLeavesOutAnInheritedHealthcheck(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		s := newShipShop(t, rt, fleet.Options{}, "")
+		s.write("context/index.html", "first")
+		s.write("context/Dockerfile", "FROM "+s.base+`
+			ENTRYPOINT [""]
+			HEALTHCHECK --interval=1s --timeout=1s --retries=1 CMD wget -qO- http://127.0.0.1:2019/metrics
+			CMD ["httpd", "-f", "-p", "3000", "-h", "/www"]
+			COPY index.html /www/`)
+		rt.Sh(t, "BUILDAH_FORMAT=docker $RUNTIME build --quiet -t shop "+s.dir+"/context")
+		out := s.fails("rm service.yaml; forgeyard ship " + production + " --commit none --image shop --port 3000 --version 1")
+		require.Contains(t, out, "The check is the image's HEALTHCHECK")
+		advice := regexp.MustCompile(`(?m)^ *forgeyard ship .*--no-healthcheck$`).FindString(out)
+		require.NotEmpty(t, advice, out)
+		s.sh(advice)
+		s.requireServed("first")
+	}, runtimes.Podman)
 }
 
 func TestShipPullsImagesWithTheUsersRegistryLogin(t *testing.T) {
