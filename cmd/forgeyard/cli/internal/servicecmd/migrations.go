@@ -33,7 +33,7 @@ func effectFacts(plan model.UndoPlan) (facts [][2]string) {
 func planAdvice(plan model.UndoPlan) string {
 	state := fmt.Sprintf("the migration of %s is not undone, so the data may not fit the live version", strings.Join(plan.Undoes, " and "))
 	if plan.Obstacle != "" {
-		return fmt.Sprintf("%s, and %s. If it has harmed the data, %s", state, plan.Obstacle, plan.Advice)
+		return fmt.Sprintf("%s, and %s; %s", state, plan.Obstacle, plan.Advice)
 	}
 	return fmt.Sprintf("%s. If it has harmed the data, this %s: %s", state, strings.Join(plan.Effects(), "; it "), undoCommand(plan.Environment, plan.To))
 }

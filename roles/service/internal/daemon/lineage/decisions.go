@@ -155,7 +155,7 @@ func (h History) PlanUndo(to string) model.UndoPlan {
 	}
 	plan.Remains, plan.Backups = versionsOf(h.later(l, plan.Version)), h.Runs[first.run].Backups
 	if plan.Obstacle = withoutSnapshot(plan); plan.Obstacle != "" {
-		plan.Advice = "close the site with env maintenance, and restore that data yourself"
+		plan.Advice = "if the migration has harmed the data, close the site with env maintenance, and restore that data yourself"
 		if plan.Version != h.served().Version {
 			plan.Advice += fmt.Sprintf("; then bring the old code back: forgeyard env rollback %s --to %s --wait", name, plan.Version)
 		}
