@@ -348,8 +348,10 @@ func (s *oneServer) addSecondHost() {
 	s.run(s.availabilityGuide("Open the ports") + "sudo ufw allow from 10.0.0.12 to any port 5432 proto tcp")
 	keeper, _ := s.process(s.shell, "forgeyard-keeper")
 	visitors := s.startVisitors(100_000)
-	said := s.run(fmt.Sprintf("sed -i -E 's/(%s): local/\\1: 10.0.0.%d/' fleet/fleet.yaml\n", s.name, s.shell) +
-		"forgeyard fleet add deploy-host second.example.org --label env=copy; forgeyard fleet plan")
+	const add = "forgeyard fleet add deploy-host second.example.org --label env=copy; forgeyard fleet plan"
+	s.run(fmt.Sprintf("sed -i -E 's/(%s): local/\\1: 10.0.0.%d/' fleet/fleet.yaml", s.name, s.shell))
+	s.run(regexp.MustCompile(`sudo ufw allow .* proto tcp`).FindString(s.refuses(add, "ufw admits its containers only to")))
+	said := s.run(add)
 	require.Contains(s.t, said, "the keeper has the private address")
 	require.NotContains(s.t, said, "next start")
 	s.await(fmt.Sprintf("forgeyard env exec shop/production -- grep -w 10.0.0.%d /etc/hosts | grep -w db", s.shell))

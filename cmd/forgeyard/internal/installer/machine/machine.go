@@ -93,6 +93,10 @@ type State struct {
 	Lacks     []string // Lacks lists the missing programs that the fleet's backup needs.
 	TakenUIDs []int
 	Addresses []netip.Addr // Addresses lists the IP addresses of the machine's interfaces. A machine without the program ip reports none.
+
+	// These are set only if the keeper runs and ufw is active.
+	UfwRules    []string         // the user's rules for incoming connections, as iptables -S prints them
+	KeeperPorts []netip.AddrPort // the TCP ports on which the keeper listens
 }
 
 // Process describes the running process of a systemd unit.
@@ -175,6 +179,12 @@ func parseState(out []byte) State {
 		case "address":
 			if address, err := netip.ParseAddr(value); err == nil {
 				s.Addresses = append(s.Addresses, address)
+			}
+		case "ufw":
+			s.UfwRules = append(s.UfwRules, rest)
+		case "port":
+			if port, err := netip.ParseAddrPort(value); err == nil {
+				s.KeeperPorts = append(s.KeeperPorts, port)
 			}
 		case "taken":
 			uid, _ := strconv.Atoi(value) // An invalid value gives 0, which is harmless because that user ID is never chosen.

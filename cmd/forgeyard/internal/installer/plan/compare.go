@@ -3,6 +3,7 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -149,6 +150,7 @@ func (f Facts) compareMachine(m Machine, overwrite bool) HostPlan {
 		return h
 	}
 	changed := h.planFiles(overwrite)
+	h.Problem = cmp.Or(h.Problem, h.firewallProblem())
 	for _, r := range m.Roles {
 		h.planUnits(r.Units(), changed)
 	}
@@ -229,21 +231,30 @@ const keeperWaits = "the keeper's change takes effect at its next start; that re
 
 const keeperReaddressed = "the keeper takes its new private address without a restart"
 
+// addressVariable begins the line of the keeper's unit that has the host's private address.
+const addressVariable = "Environment=FORGEYARD_PRIVATE_ADDRESS="
+
+// keeperChange returns the planned change of the keeper's systemd unit, which has no lines if there is none.
+func (h *HostPlan) keeperChange() Change {
+	if i := slices.IndexFunc(h.Changes, func(c Change) bool { return strings.HasSuffix(c.Path, "/"+string(setup.KeeperUnit)) }); i >= 0 {
+		return h.Changes[i]
+	}
+	return Change{}
+}
+
 // onlyReaddresses reports whether the host's private address is all that changes in the keeper's systemd
 // unit. Such a change needs no restart, because install.sh can pass the address to the running keeper.
 func (h *HostPlan) onlyReaddresses() bool {
-	i := slices.IndexFunc(h.Changes, func(c Change) bool { return strings.HasSuffix(c.Path, "/"+string(setup.KeeperUnit)) })
-	if i < 0 || h.machine.State.Units[setup.KeeperUnit].Outdated {
+	if h.machine.State.Units[setup.KeeperUnit].Outdated {
 		return false
 	}
-	const variable = "Environment=FORGEYARD_PRIVATE_ADDRESS="
 	getsAddress := false
-	for _, line := range h.Changes[i].Lines {
+	for _, line := range h.keeperChange().Lines {
 		dropsLocalAddress := strings.HasPrefix(line, "- ") && strings.HasSuffix(line, " dev lo scope host")
 		switch {
-		case strings.HasPrefix(line, "+ "+variable):
+		case strings.HasPrefix(line, "+ "+addressVariable):
 			getsAddress = true
-		case strings.HasPrefix(line, "- "+variable), strings.HasPrefix(line, "+ #"), dropsLocalAddress:
+		case strings.HasPrefix(line, "- "+addressVariable), strings.HasPrefix(line, "+ #"), dropsLocalAddress:
 		default:
 			return false
 		}

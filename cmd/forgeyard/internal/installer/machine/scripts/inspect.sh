@@ -41,4 +41,9 @@ for unit in forgeyard.service forgeyard-agent.service forgeyard-trusted.service 
 	echo "running $unit"
 	[ -z "$(value InvocationID)" ] || [ ! -e "$home/outdated/$unit" ] || [ "$(cat "$home/outdated/$unit")" != "$(value InvocationID)" ] || echo "outdated $unit"
 	[ "/proc/$(value MainPID)/exe" -ef "$home/current" ] || echo "other-image $unit"
+	# A disabled ufw leaves its rules behind, but not the jump to them.
+	if [ $unit = forgeyard-keeper.service ] && iptables -w 5 -S ufw-before-input 2>/dev/null | grep -q ufw-user-input; then
+		iptables -w 5 -S ufw-user-input | sed 's/^/ufw /'
+		ss -Hltnp 2>/dev/null | awk -v keeper="pid=$(value MainPID)," 'index($0, keeper) { print "port " $4 }'
+	fi
 done
