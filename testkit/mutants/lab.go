@@ -20,8 +20,8 @@ import (
 // Tags holds the build tags that mutation builds once used. They no longer select anything, but the constant stays because it is part of the released API.
 const Tags = "hashicorpmetrics,mutants"
 
-// testTimeout ends a test that hangs; a mutant that only makes a test hang has not been caught.
-const testTimeout = 5 * time.Minute
+// testTimeout ends a test that hangs; a mutant that only makes a test hang has not been caught. Random histories take minutes.
+const testTimeout = 15 * time.Minute
 
 // Lab caches compiled test binaries, and their results without a planted fault. It is not safe for concurrent use.
 type Lab struct {
@@ -101,12 +101,13 @@ func (l *Lab) Try(ctx context.Context, c Case) (t Trial, err error) {
 func (l *Lab) run(ctx context.Context, binary string, c Case, dir string, buildFlags ...string) (Run, error) {
 	cmd := exec.CommandContext(ctx, binary, "-test.run="+c.Test.Run, "-test.v", "-test.count=1", "-test.timeout="+testTimeout.String())
 	cmd.Dir = filepath.Join(l.root, c.Test.Package)
+	cmd.Env = append(os.Environ(), "RAPID_SHRINKTIME=0s") // The fault is known, so its history needs no shrinking.
 	if c.Mutant == mutant.OrderNotResumed {
 		product := filepath.Join(dir, "forgeyard")
 		if err := l.goCommand(ctx, slices.Concat([]string{"build", "-o", product}, buildFlags, []string{"./cmd/forgeyard"})...); err != nil {
 			return Run{}, err
 		}
-		cmd.Env = append(os.Environ(), "FORGEYARD_BIN="+product)
+		cmd.Env = append(cmd.Env, "FORGEYARD_BIN="+product)
 	}
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
