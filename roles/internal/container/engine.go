@@ -80,10 +80,18 @@ func podmanEngine(text string, ownParent bool) engine {
 			IDMappings                   struct{ UIDMap []struct{} }
 		}
 	}
-	if json.Unmarshal([]byte(text), &info) != nil || !info.Host.Security.Rootless {
-		return engine{stacksProfiles: info.Host.Security.AppArmorEnabled && isCrun(info.Host.OCIRuntime.Name)}
+	if json.Unmarshal([]byte(text), &info) != nil {
+		return engine{}
 	}
 	host := info.Host
+	if !host.Security.Rootless {
+		e := engine{stacksProfiles: host.Security.AppArmorEnabled && isCrun(host.OCIRuntime.Name)}
+		// Some virtual servers are containers themselves. There a drill's lower share of the CPU would keep it from starting.
+		if host.CgroupVersion == "v2" && host.CgroupControllers != nil && !slices.Contains(*host.CgroupControllers, CPU) {
+			e.unenforced, e.why = []Controller{CPU}, "this machine has no cgroup controller for the CPU"
+		}
+		return e
+	}
 	e := engine{rootless: true, oneUser: len(host.IDMappings.UIDMap) < 2, unenforced: []Controller{Memory, CPU, CPUSet, Pids}}
 	switch {
 	case host.CgroupVersion != "v2":

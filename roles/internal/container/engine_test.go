@@ -61,6 +61,15 @@ func TestContainerRuntimeReportsLimitsThatItCannotEnforce(t *testing.T) {
 	}
 }
 
+func TestIsolatedContainerAsksForNoCPUShareThatTheMachineLacks(t *testing.T) {
+	command := func(controllers string) []string {
+		r := Runtime{engine: podmanEngine(`{"host": {"cgroupVersion": "v2", "cgroupControllers": [`+controllers+`]}}`, false)}
+		return r.RunCommand(Spec{Image: "localhost/db", Isolated: true})
+	}
+	require.Contains(t, command(`"cpu", "pids"`), "--cpu-shares")
+	require.NotContains(t, command(`"pids"`), "--cpu-shares")
+}
+
 func TestOnlyCrunUnderAppArmorNeedsALauncher(t *testing.T) {
 	podman := func(apparmor bool, ociRuntime string) engine {
 		return podmanEngine(fmt.Sprintf(`{"host": {"security": {"apparmorEnabled": %t}, "ociRuntime": {"name": %q}}}`, apparmor, ociRuntime), false)
