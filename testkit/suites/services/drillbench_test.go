@@ -62,7 +62,9 @@ func BenchmarkDrill(b *testing.B) {
 		m.snapshot("--init")
 		home, err := os.MkdirTemp("", "hand")
 		require.NoError(b, err)
-		hand, err := postgres.Start(b.Context(), postgres.Options{Dir: home, Fsync: true, Remove: true})
+		// These are PostgreSQL's defaults, which the drill's server has too. With those of the tests, the load would write no WAL.
+		defaults := []string{"wal_level=replica", "shared_buffers=128MB"}
+		hand, err := postgres.Start(b.Context(), postgres.Options{Dir: home, Fsync: true, Remove: true, Extra: defaults})
 		require.NoError(b, err)
 		b.Cleanup(func() { require.NoError(b, hand.Stop(context.Background())) })
 		onHand := fmt.Sprintf(" -h %s -p %d -U postgres ", hand.Host(), hand.Port())
