@@ -1,7 +1,8 @@
 # This script loads a dump into a new server. $2 is the snapshot's version if that is not the server's, and $3 the number of connections.
 # It needs no transaction, because a restore that fails discards the server. A tablespace would lie outside of the volumes.
 other_version=$2 jobs=$3
-PGOPTIONS="$PGOPTIONS -c synchronous_commit=off"
+# A new server would write each file of its WAL twice, first with zeros. Pages that reach the disk in bursts stall the commits of other servers.
+PGOPTIONS="$PGOPTIONS -c synchronous_commit=off -c wal_init_zero=off -c backend_flush_after=1MB"
 restore() { pg_restore -w --exit-on-error --no-tablespaces --jobs "$jobs" "$@" </dev/null; }
 
 # create_missing_roles finds the roles that an old dump names but lacks, by loading its schema into a database of its own.
