@@ -211,6 +211,10 @@ func (r *rollout) advance(live adopted, permit home.Permit) {
 		candidate = u.Status()
 	}
 	rev := o.Candidate.Revision
+	// Our load for PostgreSQL waits for its server by itself, so it may begin at once. Its result is taken only when the server is steady.
+	if r.attempt.job == nil && r.progress.Snapshot.Dump && rev.Service.Backup.Kind == model.BackupPostgres {
+		candidate.Steady = candidate.Healthy
+	}
 	switch step := nextStep(r.progress.Step, o.Step, candidate, r.processes.WorkersAre(&o.Candidate, process.IsSteady)); {
 	case step == model.Staged:
 		r.reachBy(step, r.steps.stageCandidate(*o, live.Base, o.Restore != nil || slices.Contains(live.Recent, rev.ID)))
