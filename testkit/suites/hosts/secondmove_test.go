@@ -44,6 +44,7 @@ func TestSecondMoveKeepsTheOrdersSinceTheFirst(t *testing.T) {
 	require.Subset(t, strings.Fields(s.outside.run(visit+"/cgi-bin/orders")), []string{"1", "2"})
 
 	old.refuses("forgeyard env restart shop/production", "FY-CLI-008")
+	s.run("sudo ufw allow 7444/udp") // Without a firewall, the old server's keeper reaches the new daemon.
 	s.awaitFor(2*time.Minute, "forgeyard cluster doctor -o json | grep 'fleet remove --here'")
 	old.run("forgeyard fleet remove --here --yes")
 	s.outside.run(visit + "/up")
