@@ -239,6 +239,22 @@ func TestPostgresLoadsTheDumpsOfEarlierRecipes(t *testing.T) {
 	require.True(t, s.admits("postgres", "second"))
 }
 
+func TestPostgresRestoreLocksOutNoRoleThatWorks(t *testing.T) {
+	sample.Long(t)
+	old := newServer(t, "first")
+	old.sql("postgres", `CREATE ROLE shop LOGIN PASSWORD 'old' VALID UNTIL '2001-01-01'; CREATE TABLE orders (); ALTER TABLE orders OWNER TO shop`)
+	of010 := old.dump([]string{"/bin/sh", "-ec", dumpOf010})
+	expired := old.dump(Dump(old.rev.Service))
+	old.sql("postgres", `ALTER ROLE shop PASSWORD 'new' VALID UNTIL '2099-01-01'`)
+	later := old.run("", ListPasswords(old.rev.Service)...)
+	for _, snapshot := range []string{of010, expired} {
+		s := newServer(t, "first")
+		require.Empty(t, s.restore(snapshot, FromServer, later))
+		require.True(t, s.admits("shop", "new"))
+	}
+	require.Contains(t, newServer(t, "first").restore(of010, FromSnapshot, ""), "cannot log in: shop")
+}
+
 func TestPostgresRefusesWhatItCannotLoad(t *testing.T) {
 	sample.Long(t)
 	old := newServer(t, "first")

@@ -17,7 +17,7 @@ $read_secret
 BEGIN;
 $(table latest "$latest")
 $(table recorded "$recorded")
-CREATE TEMP VIEW roles AS SELECT oid, rolname::text AS name, rolpassword AS hash FROM pg_authid WHERE rolname !~ '^pg_';
+CREATE TEMP VIEW roles AS SELECT oid, rolname::text AS name, rolpassword AS hash, rolvaliduntil AS expiry FROM pg_authid WHERE rolname !~ '^pg_';
 SELECT :'source' = 'secret' AS is_copy, EXISTS (SELECT FROM latest) AS has_latest,
 	coalesce((SELECT hash <> encode(sha256(convert_to(name || :'secret', 'UTF8')), 'hex')
 		FROM (SELECT 1 AS place, * FROM latest UNION ALL SELECT 2, * FROM recorded) lists WHERE kind = 'secret' ORDER BY place LIMIT 1), true)
@@ -31,14 +31,21 @@ SELECT :'source' = 'secret' AS is_copy, EXISTS (SELECT FROM latest) AS has_lates
 	SELECT format('ALTER ROLE %I PASSWORD NULL', name) FROM roles WHERE name <> current_user OR NOT :'loaded'::boolean \\gexec
 \\else
 	SELECT format('ALTER ROLE %I PASSWORD %L', name, recorded.hash) FROM roles JOIN recorded USING (name) WHERE kind = 'role' AND :'loaded'::boolean \\gexec
-	SELECT format('ALTER ROLE %I PASSWORD %L%s', name, latest.hash, CASE WHEN NOT login THEN ' NOLOGIN' END)
+	SELECT format('ALTER ROLE %I PASSWORD %L%s', name, latest.hash, CASE WHEN login THEN ' LOGIN' ELSE ' NOLOGIN' END)
 		FROM roles JOIN latest USING (name) WHERE kind = 'role' \\gexec
+	SELECT format('ALTER ROLE %I VALID UNTIL %L', name, coalesce(until, 'infinity'))
+		FROM roles JOIN latest USING (name) LEFT JOIN (SELECT name, hash AS until FROM latest WHERE kind = 'expiry') expiries USING (name)
+		WHERE kind = 'role' AND (until IS NOT NULL OR expiry IS NOT NULL) \\gexec
+	SELECT 'this dump has no roles, so these own data and cannot log in: ' || string_agg(name, ', ' ORDER BY name) FROM roles
+		WHERE :'loaded'::boolean AND NOT EXISTS (SELECT FROM recorded) AND hash IS NULL AND name <> current_user AND name NOT IN (SELECT name FROM latest)
+		AND EXISTS (SELECT FROM pg_shdepend WHERE (refclassid, refobjid, deptype) = ('pg_authid'::regclass, roles.oid, 'o')) HAVING count(*) > 0;
 	-- A dropped role stays locked out. One that owns something may be the application's, and dropping it the mistake that is being undone.
 	CREATE TEMP TABLE dropped AS
 		SELECT name, EXISTS (SELECT FROM pg_shdepend WHERE (refclassid, refobjid, deptype) = ('pg_authid'::regclass, roles.oid, 'o')) AS owns FROM roles
 		WHERE :'has_latest'::boolean AND hash IS NOT NULL AND name <> current_user AND NOT EXISTS (SELECT FROM latest WHERE kind = 'new' OR latest.name = roles.name);
 	SELECT format('ALTER ROLE %I PASSWORD NULL', name) FROM dropped WHERE NOT owns \\gexec
-	SELECT format('these roles had been dropped, and are back %s: %s', CASE WHEN owns THEN 'with their passwords, because they own data' ELSE 'without passwords' END,
+	SELECT format('these roles were gone, and are back %s: %s', CASE WHEN owns THEN 'with their passwords, because they own data'
+		ELSE 'without passwords, so they cannot log in until ALTER ROLE sets one' END,
 		string_agg(name, ', ' ORDER BY name)) FROM dropped GROUP BY owns;
 	SELECT 'these roles are newer than the snapshot, so they are gone: ' || string_agg(name, ', ' ORDER BY name) FROM latest
 		WHERE kind = 'role' AND login AND name NOT IN (SELECT name FROM roles) HAVING count(*) > 0;

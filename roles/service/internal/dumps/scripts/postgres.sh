@@ -43,13 +43,15 @@ tables="SELECT format('%I.%I', nspname, relname) FROM pg_class c JOIN pg_namespa
 
 read_secret='\set secret `printf %s "${POSTGRES_PASSWORD:-}"`'
 
-# list_passwords prints a row for each role. The row "secret" lets a restore tell whether POSTGRES_PASSWORD has changed since.
+# list_passwords prints a row for each role, and one for each expiry date.
+# The row "secret" lets a restore tell whether POSTGRES_PASSWORD has changed since.
 # The row "new" marks a server that has never had data, so that the roles which it lacks have not been dropped.
 list_passwords() {
 	sql <<END
 $read_secret
 COPY (
 	SELECT 'role', rolname::text, rolpassword, rolcanlogin FROM pg_authid WHERE rolname !~ '^pg_'
+	UNION ALL SELECT 'expiry', rolname::text, to_json(rolvaliduntil) #>> '{}', NULL FROM pg_authid WHERE rolvaliduntil IS NOT NULL
 	UNION ALL SELECT 'secret', salt, encode(sha256(convert_to(salt || :'secret', 'UTF8')), 'hex'), NULL FROM md5(random()::text) salt
 	UNION ALL SELECT 'new', '', NULL, NULL WHERE NOT EXISTS ($tables)
 		AND NOT EXISTS (SELECT FROM pg_database WHERE datname NOT IN ('template0', 'template1', 'postgres', current_database()))
