@@ -17,7 +17,7 @@ secrets: [REDISCLI_AUTH]
 # It appends each write to a file, which it syncs every second. It evicts no key, because a key may be a worker's job.
 # A restore brings back only the dump. Redis would ignore that beside its append-only file, so the dump becomes that file.
 run: |
-  [ -e /data/appendonlydir ] || [ ! -e /dumps/dump.rdb ] || cp /dumps/dump.rdb /data/appendonly.aof
+  [ -e /data/appendonlydir ] || [ -e /data/appendonly.aof ] || [ ! -e /dumps/dump.rdb ] || cp /dumps/dump.rdb /data/appendonly.aof
   chown -R redis /data
   password=$(printf %s "$REDISCLI_AUTH" | sed 's/[\\"]/\\&/g')
   modules=$(for file in /usr/local/lib/redis/modules/*.so; do [ -s "$file" ] && [ -x "$file" ] && echo "loadmodule $file"; done; true)
