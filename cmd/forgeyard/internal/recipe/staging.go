@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"maps"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -70,8 +71,15 @@ func (s Staging) missingSecrets(c *environmentCopy) []string {
 	})
 }
 
+var environmentName = regexp.MustCompile(`[\w-][\w.-]*/[\w.-]*[\w-]`)
+
 // Files implements Recipe.
 func (s Staging) Files(existing fs.FS) ([]File, error) {
+	// The scripts act on every copy in their folder, so two applications must not share one.
+	name := s.Application().Name
+	if script, err := fs.ReadFile(existing, "refill.sh"); err == nil && !slices.Contains(environmentName.FindAllString(string(script), -1), name) {
+		return nil, errFiles.Because("the folder has a refill.sh that is not for %s; nothing was written", name).Hinted("name a folder of its own with --dir")
+	}
 	files := []File{ignoreSecrets()}
 	for _, c := range s.Copies {
 		own, err := s.filesOf(c, existing)

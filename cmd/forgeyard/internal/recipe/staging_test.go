@@ -114,6 +114,20 @@ func TestStagingRecipeDoesNotCopyADatabaseProxyEnvironment(t *testing.T) {
 	assert.Contains(t, told, "for: DATABASE_URL, SECRET_KEY_BASE, MAIL_KEY")
 }
 
+func TestStagingRecipeRefusesTheFolderOfAnotherCopy(t *testing.T) {
+	enterProject(t)
+	writeInto := func(environment string) error {
+		r, err := NewStaging(StagingRequest{Environment: environment, From: []string{"production.yaml"}})
+		require.NoError(t, err)
+		_, err = Write("staging", r)
+		return err
+	}
+	require.NoError(t, writeInto("shop/staging2"))
+	require.NoError(t, writeInto("shop/staging2"))
+	require.ErrorContains(t, writeInto("shop/staging"), "not for shop/staging;")
+	require.NoFileExists(t, "staging/shop-staging.yaml")
+}
+
 func TestStagingRecipeRefusesBadInput(t *testing.T) {
 	for want, change := range map[string]func(scriptFolder, *StagingRequest){
 		"--from: name the":                         func(_ scriptFolder, in *StagingRequest) { in.From = nil },
