@@ -249,6 +249,22 @@ func TestRepeatedInstallBacksUpBeforeItTakesANewImage(t *testing.T) {
 	})
 }
 
+func TestInstallRefusesToCutAnApplicationOffFromItsServer(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		k := w.newKitchen()
+		k.startBlog()
+		before := k.status(blogDatabase).Settings
+		k.exits(0, "", "env", "set", w.fileWith("{name: wiki/live, hosts: [blog], listen: ':8090'}"))
+		require.Contains(t, k.cooks(1, "install", "--dir", k.path("db-live"), "--app", "wiki/live"), "is installed already")
+
+		const file = "db-live/environment.yaml"
+		k.put(file, strings.Replace(k.text(k.path(file)), "private:5432", "private:5433", 1))
+		require.Contains(t, k.cooks(1, "install", "--dir", k.path("db-live"), "--app", blog), "another port than 5432")
+		require.Equal(t, before, k.status(blogDatabase).Settings)
+	})
+}
+
 func TestInstallFinishesAfterAnInterruptionAtAnyStep(t *testing.T) {
 	sample.Long(t)
 	t.Parallel()

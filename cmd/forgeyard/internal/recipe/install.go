@@ -99,6 +99,8 @@ func (p installFacts) script() string { return shellPath(filepath.Join(p.Dir, "i
 
 func (p installFacts) hasPassword() bool { return slices.Contains(p.serverSecrets, p.kind.secret) }
 
+func (p installFacts) hasURL() bool { return slices.Contains(p.applicationSecrets, p.kind.variable) }
+
 // backup returns the backup that the server will have. One that the file omits is kept.
 func (p installFacts) backup() *model.Backup {
 	if slices.Contains(p.removes, "backup") {
@@ -116,6 +118,15 @@ func (p installFacts) check() error {
 			Hinted("create it first, with forgeyard ship or forgeyard env set; see:\n  forgeyard env list")
 	case p.kind == redisKind && used != "" && used != p.Name:
 		return errMisfit.Because("%s already uses %s under the name redis; nothing was changed", p.Application, used)
+	case p.hasPassword() && !p.hasURL() && !envops.Uses(p.application, p.Name):
+		return errMisfit.Because("%s is installed already, and %s has neither its %s nor an entry under uses; nothing was changed",
+			p.Name, p.Application, p.kind.variable).
+			Hinted("give that application a server of its own: write the recipe into another --dir, with another name and --port")
+	case p.server.Live != nil && p.hasURL() && portOf(p.Listen) != portOf(p.server.Settings.Listen):
+		return errMisfit.Because("%s has another port than %d, which the %s of %s names; nothing was changed",
+			p.Path, portOf(p.server.Settings.Listen), p.kind.variable, p.Application).
+			Hinted("put the port back. To change it, store the new URL in that secret, run the following, repeat the command, and restart the application:\n"+
+				"  forgeyard env set %s --keep-protections", shellPath(p.Path))
 	case !p.hasPassword() && p.password == "":
 		return errFiles.Because("%s is missing; nothing was changed", p.passwordFile).
 			Hinted("write a new one:\n  %s", fmt.Sprintf(p.kind.update, p.Name, shellPath(p.Dir)))
@@ -136,7 +147,7 @@ func (p installFacts) check() error {
 }
 
 func (p installFacts) show(say envops.Note) {
-	if !p.hasPassword() && slices.Contains(p.applicationSecrets, p.kind.variable) {
+	if !p.hasPassword() && p.hasURL() {
 		say("replacing the secret %s of %s by the URL of %s", p.kind.variable, p.Application, p.Name)
 	}
 }
@@ -279,6 +290,9 @@ func (i *installer) conclude(ctx context.Context) error {
 		backup = "has the snapshot " + last.Summary()
 	}
 	i.report.Version = e.Live.Version
-	i.report.Result = fmt.Sprintf("%s runs version %s, and %s. Its URL is the secret %s of %s.", i.Name, e.Live.Version, backup, i.kind.variable, i.Application)
+	i.report.Result = fmt.Sprintf("%s runs version %s, and %s.", i.Name, e.Live.Version, backup)
+	if i.hasURL() || !i.hasPassword() { // Only the first installation stores it.
+		i.report.Result += fmt.Sprintf(" Its URL is the secret %s of %s.", i.kind.variable, i.Application)
+	}
 	return nil
 }
