@@ -3,7 +3,9 @@
 package lineage
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -154,7 +156,7 @@ func (h History) PlanUndo(to string) model.UndoPlan {
 		plan.Version = h.Runs[prior].Version
 	}
 	plan.Remains, plan.Backups = versionsOf(h.later(l, plan.Version)), h.Runs[first.run].Backups
-	if plan.Obstacle = withoutSnapshot(plan); plan.Obstacle != "" {
+	if plan.Obstacle = cmp.Or(withoutSnapshot(plan), h.movedAway(plan)); plan.Obstacle != "" {
 		plan.Advice = "if the migration has harmed the data, close the site with env maintenance, and restore that data yourself"
 		if plan.Version != h.served().Version {
 			plan.Advice += fmt.Sprintf("; then bring the old code back: forgeyard env rollback %s --to %s --wait", name, plan.Version)
@@ -190,6 +192,17 @@ func withoutSnapshot(plan model.UndoPlan) string {
 		if b.Snapshot == "" {
 			return fmt.Sprintf("the backup before the migration of %s was made by the task %s of %s at %s, so only you can restore it",
 				plan.Undoes[0], b.Task, b.Environment, b.At.UTC().Format("2006-01-02 15:04:05 UTC"))
+		}
+	}
+	return ""
+}
+
+// movedAway explains that a plan would restore a database which the application has left since, or returns "".
+func (h History) movedAway(plan model.UndoPlan) string {
+	present := slices.AppendSeq(append(DataOf(h.Settings), h.Settings.Name), maps.Values(h.Settings.Uses))
+	for _, b := range plan.Backups {
+		if !slices.Contains(present, b.Environment) {
+			return fmt.Sprintf("the backup before the migration of %s is of %s, which is no longer under uses or rollout.backup_first", plan.Undoes[0], b.Environment)
 		}
 	}
 	return ""

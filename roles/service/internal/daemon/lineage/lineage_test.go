@@ -98,6 +98,12 @@ func TestUndoTakesTheSnapshotBeforeTheRightMigration(t *testing.T) {
 	}
 }
 
+func TestUndoRefusesToRestoreADatabaseThatTheApplicationHasLeft(t *testing.T) {
+	h := tell("ship:a ship:b", true)
+	h.Settings.Uses = nil
+	require.Contains(t, h.PlanUndo("").Obstacle, database+", which is no longer under uses")
+}
+
 func TestRestoredDataIsComparedWithTheLiveVersion(t *testing.T) {
 	for story, want := range map[string]*model.Mismatch{
 		"ship:a ship:b backup:s restore:s":                  nil,
