@@ -84,6 +84,9 @@ func (u *undoer) run(ctx context.Context) (err error) {
 	case err != nil:
 		return u.explain(ctx, err)
 	}
+	for _, other := range u.plan.Others { // Their own later migrations are gone too.
+		u.warnOfMismatch(ctx, other)
+	}
 	return u.print(u.drawResult)
 }
 
