@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
+	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
@@ -48,6 +49,55 @@ func TestUndoTakesBackAMigrationWithItsData(t *testing.T) {
 		t.Log("the undo can be taken back")
 		s.admin.exits(0, "env rollback "+storefront+" --to "+bad, "env", "restore", production, savedSnapshot.FindStringSubmatch(out)[1], "--yes")
 		require.Subset(t, rowsOn(s.database), before)
+	})
+}
+
+func TestUndoneImageDoesNotReturnUnderTheTagOfTheLiveOne(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		job := func(version string) []string {
+			return s.job(version, strings.Replace(serviceFile(sound, "main"), "127.0.0.1:5000/shop:main", movingTag, 1)+"# "+version)
+		}
+		for _, version := range []string{"monday", "tuesday"} {
+			w.moveTag(version)
+			s.admin.exits(0, passed, job(version)...)
+		}
+		s.admin.exits(0, undone+"tuesday", undo()...)
+		s.admin.exits(1, "taken back as version tuesday", job("edited")...)
+		w.moveTag("wednesday")
+		s.admin.exits(0, passed, job("wednesday")...)
+		require.Equal(t, []string{"sound1", "monday", "tuesday", "wednesday"}, s.migrations())
+	})
+}
+
+func TestUndoneVersionDoesNotReturnByARollbackOfItsChannel(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		const channel = "/v1/channels/shop/stable"
+		w.via.Call(http.MethodPost, channel, release.ChannelRequest{}, nil)
+		settings := s.status().Settings
+		settings.Follow = "shop/stable"
+		w.via.Call(http.MethodPost, "/v1/environments", settings, nil)
+		promote := func(kind versionKind) string {
+			version, job := s.version(kind)
+			s.admin.exits(0, version, append(job, "--no-deploy")...)
+			w.via.Call(http.MethodPost, channel+"/promote", release.PromoteRequest{Version: version}, nil)
+			w.Await(version+" is live", func() bool { return s.status().Live.Version == version })
+			<-time.After(10 * time.Second)
+			return version
+		}
+		bad := promote(harmful)
+		s.admin.exits(0, undone+bad, undo()...)
+		fix := promote(sound)
+		w.via.Call(http.MethodPost, channel+"/rollback", struct{}{}, nil)
+		w.Await("the rollback is handled", func() bool {
+			e := s.status()
+			return e.Live.Version != fix || e.Latest != nil && e.Latest.Version == bad && e.Latest.State.Final()
+		})
+		require.Equal(t, fix, s.status().Live.Version)
+		require.Contains(t, s.status().Latest.Reason, "was undone")
 	})
 }
 

@@ -17,6 +17,7 @@ type ImpliedImage struct {
 	Source  string    // the value that --image would need in order to select this image
 	Pulled  bool      // whether the hosts pull it from a registry
 	id      string    // the image's id, in the form of model.DeployedImage
+	digest  string    // what the registry's tag means now, once that is known
 	written time.Time // the modification time of the image's archive or layout, or else of the file that names the image; zero if unknown
 }
 

@@ -226,6 +226,9 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 
 // Pin adds a digest to the name of the image that the hosts pull. That changes the result of Version.
 func (s *Shipment) Pin(digest string) error {
+	if s.Implied != nil {
+		s.Implied.digest = digest
+	}
 	file := &s.Files[s.index(s.serviceFile)]
 	text, err := file.read()
 	if err == nil {

@@ -102,6 +102,10 @@ func (s *shipper) releaseWith(ctx context.Context, plan release.ShipmentPlan, fr
 	if obstacle != nil {
 		return r, obstacle
 	}
+	// The live image may have the same tag as one that was taken back. Only the digest tells them apart.
+	if err := s.checkImplied(shipment.Implied, plan, from); err != nil {
+		return r, err
+	}
 	// If the version already exists, check whether it can be reused. A concurrent CI job may have uploaded the same image with different compression.
 	if r, err = s.create(ctx, &shipment); refusedAs(err, release.ErrExists) {
 		return s.existingRelease(ctx, &shipment)

@@ -82,15 +82,17 @@ func (r *run) follow(ctx context.Context, g cluster.RoleGuard, e record.Environm
 
 func (r *run) followRequest(ctx context.Context, g cluster.RoleGuard, e *record.Environment) (record.Request, error) {
 	var bad string
+	var undone bool
 	var wasLive []record.Rollout
 	err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		query.Row(b, &bad, badSQL, e.Name, e.Published, e.Since)
 		query.Structs(b, &wasLive, wasLiveSQL, e.Name, e.Published, e.Since)
+		query.Row(b, &undone, `SELECT forge.is_undone($1, $2)`, e.Name, e.Published)
 	})
 	if err != nil {
 		return record.Request{}, err
 	}
-	if e.Publication.Rollback && len(wasLive) > 0 && e.Serves() {
+	if e.Publication.Rollback && !undone && len(wasLive) > 0 && e.Serves() {
 		return e.RollbackRequest(wasLive[0]), nil
 	}
 	revision, err := r.Releases.Revision(ctx, e.Settings, e.Published)
@@ -102,6 +104,8 @@ func (r *run) followRequest(ctx context.Context, g cluster.RoleGuard, e *record.
 		request.Revision, request.Instance, request.Version, request.Refusal = nil, "", e.Published, fault.Message
 	case err != nil:
 		return request, err
+	case e.Publication.Rollback && undone:
+		request.Refusal = fmt.Sprintf("the migration of %s was undone; %s", e.Published, again)
 	case e.Publication.RolledBack:
 		request.Refusal = fmt.Sprintf("%s was rolled back before; %s", e.Published, e.AfterRollback())
 	case early != nil:
