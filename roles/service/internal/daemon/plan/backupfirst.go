@@ -45,7 +45,7 @@ func (p *Planner) backupFailure(r *record.Rollout) string {
 			return "the present data was not replaced, because it was not backed up: " + cause + "; --skip-backup goes on without that"
 		default:
 			return fmt.Sprintf("nothing was migrated, because %s was not backed up: %s; fix that and deploy again, "+
-				"or go on without a backup: forgeyard env deploy %s %s --skip-backup", b.Environment, cause, p.Name, r.Revision.Version)
+				"or go on without a backup: forgeyard env deploy %s %s%s --skip-backup", b.Environment, cause, p.Name, r.Revision.Version, consentFlags(r, nil))
 		}
 	}
 	return ""

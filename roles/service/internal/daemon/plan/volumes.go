@@ -36,11 +36,18 @@ func (p *Planner) volumeFailure(r *record.Rollout) failure {
 	for _, name := range abandoned {
 		entries = append(entries, name+": "+p.Served.Revision.Service.Volumes[name])
 	}
-	command := fmt.Sprintf("forgeyard env deploy %s %s --wait-for-watch --drop-volume %s",
-		p.Name, r.Revision.Version, strings.Join(slices.Concat(r.DroppedVolumes, abandoned), ","))
-	if absent := len(r.Progress.Absent); absent > 0 {
-		command += fmt.Sprint(" --absent ", absent)
-	}
+	command := fmt.Sprintf("forgeyard env deploy %s %s --wait-for-watch%s", p.Name, r.Revision.Version, consentFlags(r, abandoned))
 	return failure{reason: fmt.Sprintf("nothing was started, because this version's service.yaml lacks volumes: {%s}, so the service would lose "+
 		"the files there; add that and ship again, or to go on without those files: %s", strings.Join(entries, ", "), command)}
+}
+
+// consentFlags returns the flags that repeat what a rollout was allowed, and that also drop the given volumes. Without them, advice would lead in a circle.
+func consentFlags(r *record.Rollout, drop []string) (flags string) {
+	if volumes := slices.Concat(r.DroppedVolumes, drop); len(volumes) > 0 {
+		flags = " --drop-volume " + strings.Join(volumes, ",")
+	}
+	if absent := len(r.Progress.Absent); absent > 0 {
+		flags += fmt.Sprint(" --absent ", absent)
+	}
+	return flags
 }
