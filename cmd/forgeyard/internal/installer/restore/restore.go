@@ -123,6 +123,9 @@ func (r *Restore) Run(ctx context.Context, confirm func(Summary) error, report f
 // run chooses the operations from the recorded progress.
 func (r *Restore) run(ctx context.Context, confirm func(Summary) error) error {
 	if r.progress.Phase == setup.NotBegun {
+		if r.opts.StartOver {
+			r.fleet.Note("note: no restore is unfinished here, so --start-over has no effect; if one has finished, reinstall that machine's system first")
+		}
 		return r.beginning(confirm).Run(ctx)
 	}
 	a, err := r.observeAttempt(ctx)
