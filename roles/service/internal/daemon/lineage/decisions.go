@@ -202,7 +202,8 @@ func (h History) movedAway(plan model.UndoPlan) string {
 	present := slices.AppendSeq(append(DataOf(h.Settings), h.Settings.Name), maps.Values(h.Settings.Uses))
 	for _, b := range plan.Backups {
 		if !slices.Contains(present, b.Environment) {
-			return fmt.Sprintf("the backup before the migration of %s is of %s, which is no longer under uses or rollout.backup_first", plan.Undoes[0], b.Environment)
+			return fmt.Sprintf("the backup before the migration of %s is of %s, which is no longer under uses or rollout.backup_first",
+				plan.Undoes[0], b.Environment)
 		}
 	}
 	return ""
