@@ -36,7 +36,7 @@ func (p *Planner) volumeFailure(r *record.Rollout) failure {
 	for _, name := range abandoned {
 		entries = append(entries, name+": "+p.Served.Revision.Service.Volumes[name])
 	}
-	command := fmt.Sprintf("forgeyard env deploy %s %s --wait-for-watch%s", p.Name, r.Revision.Version, consentFlags(r, abandoned))
+	command := fmt.Sprintf("forgeyard env deploy %s %s%s --wait-for-watch", p.Name, r.Revision.Version, consentFlags(r, abandoned))
 	return failure{reason: fmt.Sprintf("nothing was started, because this version's service.yaml lacks volumes: {%s}, so the service would lose "+
 		"the files there; add that and ship again, or to go on without those files: %s", strings.Join(entries, ", "), command)}
 }
