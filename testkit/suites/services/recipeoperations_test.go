@@ -262,6 +262,12 @@ func TestInstallRefusesToCutAnApplicationOffFromItsServer(t *testing.T) {
 		k.put(file, strings.Replace(k.text(k.path(file)), "private:5432", "private:5433", 1))
 		require.Contains(t, k.cooks(1, "install", "--dir", k.path("db-live"), "--app", blog), "another port than 5432")
 		require.Equal(t, before, k.status(blogDatabase).Settings)
+
+		t.Log("the advice leads past the refusal")
+		k.exits(0, "", "secret", "set", "DATABASE_URL", "--env", blog, "--from-file", w.fileWith("postgres://postgres:password@db:5433/postgres"))
+		k.exits(0, "", "env", "set", k.path(file), "--keep-protections")
+		k.cooks(0, "install", "--dir", k.path("db-live"), "--app", blog)
+		require.Equal(t, "private:5433", k.status(blogDatabase).Settings.Listen)
 	})
 }
 
