@@ -124,7 +124,8 @@ func (r *Restore) Run(ctx context.Context, confirm func(Summary) error, report f
 func (r *Restore) run(ctx context.Context, confirm func(Summary) error) error {
 	if r.progress.Phase == setup.NotBegun {
 		if r.opts.StartOver {
-			r.fleet.Note("note: no restore is unfinished here, so --start-over has no effect; after one that has finished, the next needs another, empty machine")
+			r.fleet.Note("note: no restore is unfinished here, so --start-over has no effect; " +
+				"after one that has finished, the next needs another, empty machine")
 		}
 		return r.beginning(confirm).Run(ctx)
 	}
