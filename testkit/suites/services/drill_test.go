@@ -82,6 +82,38 @@ func TestDrillProvesABackupAndRaisesOneAlarm(t *testing.T) {
 	})
 }
 
+func TestLastProvenSnapshotOutlivesItsRetention(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.startDrilled()
+		backup := *w.environment().Settings.Backup
+		backup.Keep, backup.Drill = model.Keep{Last: 1}, true
+		w.set(func(s *model.Settings) { *s = w.environment().Settings; s.Backup = &backup })
+		w.Await("the first drill passes", func() bool { return w.drillStatus().Passed != nil })
+		proven, person := w.drillStatus().Passed.Snapshot.ID, &pipeline{w: w, admin: true}
+		keptAfterBackup := func() (ids []string) {
+			w.runTask(model.BackupTask, model.CommandSucceeded)
+			var list model.SnapshotList
+			w.via.Call(http.MethodGet, envPath+"/snapshots", nil, &list)
+			for _, s := range list.Snapshots {
+				ids = append(ids, s.ID)
+			}
+			return ids
+		}
+
+		w.try(strings.Replace(drilled, "check: [true,", "check: [false,", 1), model.Live)
+		unproven := keptAfterBackup()[0]
+		w.Await("the drill fails", func() bool { return w.drillStatus().Failure != "" })
+		kept := keptAfterBackup()
+		require.NotContains(t, kept, unproven)
+		require.Contains(t, kept, proven)
+
+		w.try(drilled, model.Live)
+		person.exits(0, "has passed", "env", "backup", production, "--drill")
+		require.NotContains(t, keptAfterBackup(), proven, "a newer one is proven")
+	})
+}
+
 func TestDrillLeavesNothingBehindWhateverStrikesIt(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

@@ -86,7 +86,7 @@ type Repository struct {
 
 	// The following are set for a backup from feature version 11 on.
 	Migrations string   `json:"migrations,omitempty"` // the marks that the snapshot gets; see model.Snapshot
-	Pinned     []string `json:"pinned,omitempty"`     // the snapshots that an undo may need
+	Pinned     []string `json:"pinned,omitempty"`     // the snapshots that an undo may need, and the last one that a drill has restored
 }
 
 // Doubts holds the warnings about a backup repository, such as a failed check or a much smaller

@@ -79,6 +79,9 @@ func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 	r.Recorded = last.Origin
 	// An operator's acceptance of the restic repository's backup history no longer applies after the fleet has been restored from a backup.
 	r.Overrule = last.Overrule && !r.Restored
+	if proven := last.Drills.Passed; proven != nil && r.Drill { // It may turn out to be the last one that loads.
+		r.Pinned = []string{proven.Snapshot.ID}
+	}
 	return nil
 }
 
@@ -91,7 +94,8 @@ func (g *Gateway) addMigrations(ctx context.Context, task string, r *wire.Reposi
 	if r.Migrations, err = lineage.ReadMarks(batch, r.Of); err != nil { // A damaged row of an application must not prevent the backup.
 		g.Logger.Warn("cannot read which migrations a backup contains, so its time will decide that", "environment", r.Of, "err", err)
 	}
-	r.Pinned, err = lineage.ReadPinned(batch, r.Of)
+	forUndo, err := lineage.ReadPinned(batch, r.Of)
+	r.Pinned = append(r.Pinned, forUndo...)
 	return err
 }
 
