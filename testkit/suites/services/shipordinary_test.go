@@ -48,6 +48,7 @@ func TestShipHandlesAnImageThatDeclaresAHealthcheckAndAVolume(t *testing.T) {
 
 		t.Log("the advised commands add a volume without the image")
 		_, advice, _ := strings.Cut(out, "of this version: ")
+		advice, _, _ = strings.Cut(advice, "\n")
 		s.keepDataByTheGuide(advice)
 		require.Contains(t, s.fails(advice), "was not written")
 		s.sh("grep 'port: 3000' service.yaml")
