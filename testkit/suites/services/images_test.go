@@ -91,7 +91,7 @@ func TestContainerServicesFollowDockerSemantics(t *testing.T) {
 		t.Log("limits")
 		m.run("release", "create", "shop", "4", "--file", archive, "--file", m.write("service.yaml",
 			"image: image\nrun: [sh, -c, 'x=x; while :; do x=$x$x; done']\nlimits: {memory: 48MiB, cpus: 0.5}"))
-		code, out := m.try("env", "deploy", production, "4", "--wait", "-o", "json")
+		code, out := m.try("env", "deploy", production, "4", "--drop-volume", "storage", "--wait", "-o", "json")
 		require.Equal(t, 1, code, out)
 		if rt.Kind == runtimes.RootlessPodman { // Rootless Podman cannot enforce the limits here, because the test has no systemd.
 			require.Contains(t, out, "would ignore them")

@@ -55,13 +55,14 @@ func TestShipHandlesAnImageThatDeclaresAHealthcheckAndAVolume(t *testing.T) {
 		require.Contains(t, s.sh(ship+"--keep-image"), "exists already")
 
 		t.Log("a file without a port and a check keeps both, so a broken image does not go live")
+		const withoutData = ship + "--drop-volume data " // These files lack the volume, which has files by now.
 		s.write("service.yaml", "health: {within: 20s}")
 		build("shop", "broken")
-		require.Regexp(t, `(?s)health.command: broken.*health.command: exit status 1`, s.fails(ship+"--image shop"))
+		require.Regexp(t, `(?s)health.command: broken.*health.command: exit status 1`, s.fails(withoutData+"--image shop"))
 		s.write("service.yaml", "health: {within: 20s, command: sleep 60, timeout: 1s}")
-		require.Contains(t, s.fails(ship+"--keep-image"), "health.command did not end within health.timeout")
+		require.Contains(t, s.fails(withoutData+"--keep-image"), "health.command did not end within health.timeout")
 		s.write("service.yaml", "health: {within: 20s}\nport: 8000")
-		require.Regexp(t, `it listens on \S+:3000`, s.fails(ship+"--keep-image"))
+		require.Regexp(t, `it listens on \S+:3000`, s.fails(withoutData+"--keep-image"))
 		s.requireServed("first")
 
 		t.Log("a registry's image is kept although its tag has moved, and --pull uploads the new one")
