@@ -58,9 +58,8 @@ func TestLintianReportsNoError(t *testing.T) {
 	require.NoError(t, err, "%s", report)
 }
 
+// The alias oldstable names the newest patch of a version of Go that still gets security fixes.
 func TestWorkflowsUseTheNewestPatchOfGo(t *testing.T) {
-	minimum := outputLines(t, "go", "list", "-m", "-f", "{{.GoVersion}}")[0]
-	series := minimum[:strings.LastIndex(minimum, ".")]
 	workflows, err := filepath.Glob(filepath.Join(moduleRoot(t), ".github", "workflows", "*.yml"))
 	require.NoError(t, err)
 	require.NotEmpty(t, workflows)
@@ -68,7 +67,7 @@ func TestWorkflowsUseTheNewestPatchOfGo(t *testing.T) {
 		text, err := os.ReadFile(workflow)
 		require.NoError(t, err)
 		for _, step := range strings.Split(string(text), "actions/setup-go@")[1:] {
-			require.Regexp(t, `^v\d+\s+with:\s+go-version: "`+series+`"\s+check-latest: true`, step, workflow)
+			require.Regexp(t, `^v\d+\s+with:\s+go-version: oldstable\s`, step, workflow)
 		}
 	}
 }
