@@ -58,7 +58,9 @@ func TestShipHandlesAnImageThatDeclaresAHealthcheckAndAVolume(t *testing.T) {
 		const withoutData = ship + "--drop-volume data " // These files lack the volume, which has files by now.
 		s.write("service.yaml", "health: {within: 20s}")
 		build("shop", "broken")
-		require.Regexp(t, `(?s)health.command: broken.*health.command: exit status 1`, s.fails(withoutData+"--image shop"))
+		out = s.fails(withoutData + "--image shop")
+		require.Regexp(t, `(?s)health.command: broken.*health.command: exit status 1`, out)
+		require.Regexp(t, `--drop-volume data .*--no-healthcheck`, out)
 		s.write("service.yaml", "health: {within: 20s, command: sleep 60, timeout: 1s}")
 		require.Contains(t, s.fails(withoutData+"--keep-image"), "health.command did not end within health.timeout")
 		s.write("service.yaml", "health: {within: 20s}\nport: 8000")

@@ -36,6 +36,8 @@ func (s *shipper) withoutHealthcheck() string {
 			}
 		case f.Name == "version": // The failed release has taken that version.
 			words = append(words, "--version", s.givenVersion+"-2")
+		case f.Name == "drop-volume": // The flag does not keep its value.
+			words = append(words, "--drop-volume", render.Path(strings.Join(*s.dropVolumes, ",")))
 		case f.NoOptDefVal == "":
 			words = append(words, "--"+f.Name, s.flagValue(f.Name))
 		case f.Value.String() == f.NoOptDefVal:
