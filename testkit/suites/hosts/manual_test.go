@@ -52,12 +52,17 @@ func install(l *lab) {
 }
 
 func deployService(l *lab) {
+	deployServiceWith(l, strings.NewReplacer("host-1", "10.0.0.31", "host-2", "10.0.0.31").Replace(l.manual("services", "A first deployment", "sh")))
+}
+
+// deployServiceWith adds a host, writes the files of the manual's first service, and runs the commands that deploy it.
+func deployServiceWith(l *lab, commands string) {
 	l.run(l.manual("hosts", "Set up a host", "sh"))
 	l.run(`printf '#!/bin/sh\necho up >$HOME/up; exec busybox httpd -f -p 127.0.0.1:$PORT -h $HOME\n' >shop; chmod +x shop
 cat >service.yaml <<'E'
 ` + l.manual("services", "A first deployment", "yaml") + `E
 printf 'name: shop/production\nhosts: [env=production]\nlisten: ":8080"\n' >production.yaml
-` + strings.NewReplacer("host-1", "10.0.0.31", "host-2", "10.0.0.31").Replace(l.manual("services", "A first deployment", "sh")))
+` + commands)
 	require.Equal(l.t, "up\n", l.run("curl -sf 10.0.0.31:8080/up"))
 }
 

@@ -14,13 +14,19 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
 
+// deployWithoutShip deploys the manual's first service with the commands of the fourth release, which has no ship.
+const deployWithoutShip = `forgeyard host label 10.0.0.31 env=production
+forgeyard env set production.yaml
+forgeyard release create shop 1.4.0 --file shop --file service.yaml
+forgeyard env deploy shop/production 1.4.0 --wait`
+
 func TestFleetOfTheFourthReleaseCanBeUpgraded(t *testing.T) {
 	l := newLab(t)
 	l.boot(11, 12, 13, agent, web)
 	l.run("mkdir new; cp /usr/local/bin/forgeyard new")
 	l.copy(released.BinaryOf(t, released.Fourth), "/usr/local/bin/forgeyard")
 	l.run(strings.Replace(l.manual("install", "A fleet", "sh"), "--daemon", "--host", 1)) // In that Forgeyard version, the flag --daemon was called --host.
-	deployService(l)
+	deployServiceWith(l, deployWithoutShip)
 	addDomain(l)
 	service := l.root(web, "pgrep -x busybox")
 	const hidden = "systemctl show --value -p ProtectProc forgeyard-keeper; grep -c hidepid=invisible /proc/$(pgrep -x busybox)/mounts || true"
