@@ -11,12 +11,17 @@ jobs:
   tests:
     runs-on: ubuntu-24.04
     timeout-minutes: 300
-    # The tests install Debian's packages, and create namespaces as root. Their containers cannot be stored on overlayfs.
+    # The tests install Debian's packages, and create namespaces as root. Their containers cannot be stored on overlayfs,
+    # and get no limits below a cgroup that has processes, as the root of a private cgroup namespace does.
     container:
       image: debian:12
-      options: --privileged --init --shm-size 2g --volume /tmp --volume /var/tmp --volume /var/lib/containers
+      options: --privileged --cgroupns host --init --shm-size 2g --volume /tmp --volume /var/tmp --volume /var/lib/containers
     steps:
-      - run: apt-get update && apt-get install -y --no-install-recommends build-essential bzip2 ca-certificates curl git npm procps sudo
+      - run: apt-get update && apt-get install -y --no-install-recommends build-essential bzip2 ca-certificates curl git npm procps rsyslog sudo
+      # The runner's AppArmor applies in a privileged container too. It confines rsyslogd by its path, and rootless containers by a setting.
+      - run: |
+          mv /usr/sbin/rsyslogd /usr/local/sbin && ln -s /usr/local/sbin/rsyslogd /usr/sbin
+          sysctl -e -w kernel.apparmor_restrict_unprivileged_userns=0
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0   # the tests of upgrades build the released commits
@@ -29,7 +34,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: make nightly
+      - run: env -u GITHUB_SHA make nightly   # ship would record that commit in the tests' releases
   vulnerabilities:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
