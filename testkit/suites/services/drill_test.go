@@ -107,6 +107,9 @@ func TestLastProvenSnapshotOutlivesItsRetention(t *testing.T) {
 		kept := keptAfterBackup()
 		require.NotContains(t, kept, unproven)
 		require.Contains(t, kept, proven)
+		backup.Drill = false
+		w.set(func(s *model.Settings) { *s = w.environment().Settings; s.Backup = &backup })
+		require.Contains(t, keptAfterBackup(), proven, "an older file lacks the field drill")
 
 		w.try(drilled, model.Live)
 		person.exits(0, "has passed", "env", "backup", production, "--drill")
