@@ -29,8 +29,12 @@ type Backup struct {
 	// to DefaultBackupTimeout.
 	Timeout Duration `json:"timeout,omitempty"`
 	// Drill restores the newest snapshot beside the live service each week, if the service has a load command. It needs feature version 11.
-	Drill bool `json:"drill,omitempty"`
+	// It is nil if the settings do not mention it, which is different from false only in a [SettingsChange].
+	Drill *bool `json:"drill,omitempty"`
 }
+
+// Drills reports whether drills by schedule are turned on. The Backup may be nil.
+func (b *Backup) Drills() bool { return b != nil && b.Drill != nil && *b.Drill }
 
 // Keep says how many snapshots are kept, like restic's options --keep-last, --keep-hourly and so on. The zero value
 // keeps all of them.

@@ -45,7 +45,7 @@ type Settings struct {
 }
 
 // SettingsChange is a request to create an environment, or to replace its settings. A protection that Settings omits is kept. The
-// protections are access, backup, follow, rollout.backup_first, copy_of, and background if it is false.
+// protections are access, backup, backup.drill, follow, rollout.backup_first, copy_of, and background if it is false.
 type SettingsChange struct {
 	Settings Settings `json:"settings"`
 	Remove   []string `json:"remove,omitempty"` // the omitted protections that are to be removed

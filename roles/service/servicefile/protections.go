@@ -21,10 +21,15 @@ type Protection struct {
 	IsSet func(model.Settings) bool
 	// Copy copies this protection's setting from one Settings value to another. If it is unset in `from`, it becomes unset in `to`.
 	Copy func(to *model.Settings, from model.Settings)
+	// omits reports whether the settings fail to mention the protection. It is needed only for a field within another protection.
+	omits func(model.Settings) bool
 }
 
 // IsLost reports whether the protection is set in stored, and next does not mention it.
 func (p Protection) IsLost(stored, next model.Settings) bool {
+	if p.omits != nil {
+		return p.IsSet(stored) && p.omits(next)
+	}
 	var mentioned model.Settings
 	p.Copy(&mentioned, next)
 	return p.IsSet(stored) && reflect.ValueOf(mentioned).IsZero()
@@ -40,6 +45,11 @@ func Protections() []Protection {
 		Field: "backup", Loss: "its data is no longer backed up",
 		IsSet: func(s model.Settings) bool { return s.Backup != nil },
 		Copy:  func(to *model.Settings, from model.Settings) { to.Backup = from.Backup },
+	}, {
+		Field: "backup.drill", Loss: "no weekly restore proves its backups",
+		IsSet: func(s model.Settings) bool { return s.Backup.Drills() },
+		Copy:  copyDrill,
+		omits: func(s model.Settings) bool { return s.Backup != nil && s.Backup.Drill == nil },
 	}, {
 		Field: "follow", Loss: "versions no longer come through the channel, with its gate and approvals",
 		IsSet: func(s model.Settings) bool { return s.Follow != "" },
@@ -57,6 +67,18 @@ func Protections() []Protection {
 		IsSet: func(s model.Settings) bool { return s.Background != nil && !*s.Background },
 		Copy:  func(to *model.Settings, from model.Settings) { to.Background = from.Background },
 	}}
+}
+
+// copyDrill replaces the Backup of `to`, because other settings may share it.
+func copyDrill(to *model.Settings, from model.Settings) {
+	if to.Backup == nil {
+		return
+	}
+	to.Backup = new(*to.Backup)
+	to.Backup.Drill = nil
+	if from.Backup != nil {
+		to.Backup.Drill = from.Backup.Drill
+	}
 }
 
 // EnvironmentFile is the content of an environment's file.

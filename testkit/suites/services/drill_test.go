@@ -38,7 +38,7 @@ func (w *world) startDrilled() (turnOn func()) {
 	w.set(func(s *model.Settings) { withBackup(s); s.Backup.Cron = "0 0 29 2 *" })
 	w.writeRow(w.Hosts[0], "saved")
 	w.runTask(model.BackupTask, model.CommandSucceeded)
-	return func() { w.set(func(s *model.Settings) { withBackup(s); s.Backup.Drill = true }) }
+	return func() { w.set(func(s *model.Settings) { withBackup(s); s.Backup.Drill = new(true) }) }
 }
 
 func TestDrillProvesABackupAndRaisesOneAlarm(t *testing.T) {
@@ -82,12 +82,48 @@ func TestDrillProvesABackupAndRaisesOneAlarm(t *testing.T) {
 	})
 }
 
+func TestOlderFileDoesNotTurnDrillsOff(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		turnOn, admin := w.startDrilled(), &pipeline{w: w, admin: true}
+		stored := func() string { return admin.exits(0, "", "env", "settings", production) }
+		older := w.fileWith(stored())
+		turnOn()
+		drilling := stored()
+		withDrill := func(value string) string {
+			return w.fileWith(strings.Replace(drilling, "drill: true", "drill: "+value, 1))
+		}
+
+		admin.exits(0, "keeping backup.drill, which the file omits", w.shipping(drilled, "--settings", older)...)
+		require.True(t, w.drillStatus().Scheduled)
+		admin.exits(0, "keeping backup.drill", "env", "set", older, "--keep-protections")
+		(&pipeline{w: w, typed: "n\n"}).exits(5, "Remove backup.drill?", "env", "set", older)
+		require.True(t, w.drillStatus().Scheduled)
+
+		for _, off := range []struct {
+			says string
+			args []string
+		}{
+			{"no weekly restore", []string{"env", "set", older}},
+			{"are stored", []string{"env", "set", withDrill("false"), "--keep-protections"}},
+			{"removed backup.drill", w.shipping(drilled, "--settings", withDrill("none"))},
+		} {
+			admin.exits(0, off.says, off.args...)
+			require.False(t, w.drillStatus().Scheduled, off.args)
+			admin.exits(0, "are stored", "env", "set", withDrill("true"))
+			require.True(t, w.drillStatus().Scheduled)
+		}
+		require.NotContains(t, admin.exits(0, "keeping backup,", "env", "set", w.settingsFile(), "--keep-protections"), "backup.drill")
+		require.True(t, w.drillStatus().Scheduled)
+	})
+}
+
 func TestLastProvenSnapshotOutlivesItsRetention(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDrilled()
 		backup := *w.environment().Settings.Backup
-		backup.Keep, backup.Drill = model.Keep{Last: 1}, true
+		backup.Keep, backup.Drill = model.Keep{Last: 1}, new(true)
 		w.set(func(s *model.Settings) { *s = w.environment().Settings; s.Backup = &backup })
 		w.Await("the first drill passes", func() bool { return w.drillStatus().Passed != nil })
 		proven, person := w.drillStatus().Passed.Snapshot.ID, &pipeline{w: w, admin: true}
@@ -107,9 +143,9 @@ func TestLastProvenSnapshotOutlivesItsRetention(t *testing.T) {
 		kept := keptAfterBackup()
 		require.NotContains(t, kept, unproven)
 		require.Contains(t, kept, proven)
-		backup.Drill = false
+		backup.Drill = new(false)
 		w.set(func(s *model.Settings) { *s = w.environment().Settings; s.Backup = &backup })
-		require.Contains(t, keptAfterBackup(), proven, "an older file lacks the field drill")
+		require.Contains(t, keptAfterBackup(), proven, "the alarm is still open")
 
 		w.try(drilled, model.Live)
 		person.exits(0, "has passed", "env", "backup", production, "--drill")

@@ -75,7 +75,7 @@ func (p place) data() *model.Data {
 		d.Backup = &model.BackupStatus{Repository: b.ShownRepository(), Last: p.NewestBackup(), Overdue: p.BackupOverdue(p.Now) != ""}
 		d.Backup.Fork = wire.ForkAdvice(p.LastBackup.In(b.Repository).Fork, p.Name)
 		d.Backup.Drill = p.DrillStatus()
-		if b.Drill && p.Served != nil {
+		if b.Drills() && p.Served != nil {
 			d.Notes = append(d.Notes, p.Served.Revision.Service.DrillObstacle())
 		}
 		if next, err := b.Tasks()[model.BackupTask].Next(p.Now); err == nil && p.Serves() {
@@ -197,7 +197,7 @@ func (a API) checkDataSettings(ctx context.Context, settings model.Settings) err
 		}
 		return err
 	}
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature11, "backup.drill"); err != nil && settings.Backup != nil && settings.Backup.Drill {
+	if err := cluster.RequireFeature(a.View().View, fsm.Feature11, "backup.drill"); err != nil && settings.Backup != nil && settings.Backup.Drill != nil {
 		return err
 	}
 	s, err := a.read(ctx, settings.Name)

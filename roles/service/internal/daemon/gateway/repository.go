@@ -80,7 +80,7 @@ func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 	// An operator's acceptance of the restic repository's backup history no longer applies after the fleet has been restored from a backup.
 	r.Overrule = last.Overrule && !r.Restored
 	// The snapshot that a drill has last restored may be the only one that loads.
-	if proven := last.Drills.Passed; proven != nil && (r.Drill || last.Drills.Failure != "") {
+	if proven := last.Drills.Passed; proven != nil && (r.Drills() || last.Drills.Failure != "") {
 		r.Pinned = []string{proven.Snapshot.ID}
 	}
 	return nil

@@ -28,7 +28,7 @@ func newDrillYear(cron string) *drillYear {
 	p := newTestPlanner()
 	p.term.Feature, p.Served = fsm.Feature11, p.Live
 	p.Live.FinishedAt = new(noon)
-	p.Settings.Backup = &model.Backup{Repository: "rest:backups", Cron: cron, Drill: true}
+	p.Settings.Backup = &model.Backup{Repository: "rest:backups", Cron: cron, Drill: new(true)}
 	p.Live.Revision.Pull, p.Live.Revision.Service.Image, p.Live.Revision.Service.Backup.Kind = true, "postgres:17", model.BackupPostgres
 	return &drillYear{planner: p, outcome: model.CommandSucceeded}
 }
@@ -116,7 +116,7 @@ func TestDrillFollowsTheFirstBackupAfterAChange(t *testing.T) {
 
 func TestNoDrillIsScheduledUnlessItIsTurnedOn(t *testing.T) {
 	off, old := newDrillYear(hourly), newDrillYear(hourly)
-	off.Settings.Backup.Drill, old.term.Feature = false, fsm.Feature10
+	off.Settings.Backup.Drill, old.term.Feature = new(false), fsm.Feature10
 	require.Zero(t, off.pass(15)+old.pass(15))
 }
 

@@ -71,7 +71,7 @@ func (e *Environment) Drills() Drills {
 
 // DrillsWeekly reports whether the environment has drills by schedule.
 func (e *Environment) DrillsWeekly() bool {
-	if e.Settings.Backup == nil || !e.Settings.Backup.Drill || e.Deleted || !e.Serves() {
+	if !e.Settings.Backup.Drills() || e.Deleted || !e.Serves() {
 		return false
 	}
 	s := e.Live.Revision.Service
