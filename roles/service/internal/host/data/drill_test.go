@@ -24,13 +24,13 @@ func TestDrillWithoutRoomIsSkippedWithTheReason(t *testing.T) {
 		}
 		f.free = drillSpare + 1 // The snapshot is larger than one byte.
 		skipped("disk space")
-		f.free, f.memory.Available = 1<<40, 200<<20
+		f.changeRoom(func() { f.free, f.memory.Available = 1<<40, 200<<20 })
 		skipped("memory")
 
-		f.memory.Available = 1 << 30
+		f.changeRoom(func() { f.memory.Available = 1 << 30 })
 		s := &f.facts.Base.Revision.Service
 		s.Image, s.Backup.Check = "db", []string{"check"}
-		f.onDump = func() error { f.memory.Kills++; return context.Canceled }
+		f.onDump = func() error { f.changeRoom(func() { f.memory.Kills++ }); return context.Canceled }
 		skipped("out of memory")
 		s.Limits.Memory = "64MiB"
 		_, err := f.task(model.BackupDrillTask, false)

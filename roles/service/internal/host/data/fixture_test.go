@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -40,8 +41,10 @@ type fixture struct {
 	effects  Effects
 	settings wire.Repository
 
-	free     int64
-	memory   process.Memory
+	room   sync.Mutex // guards free and memory, which a drill watches from its own goroutine
+	free   int64
+	memory process.Memory
+
 	killed   string
 	onDump   func() error
 	onBackup func(restic.Contents) error
@@ -137,9 +140,27 @@ func (f *fixture) backUp() *wire.BackupResult {
 func (f *fixture) Run(context.Context, model.Revision, process.Command, *output.Tail) error {
 	return f.onDump()
 }
-func (f *fixture) Memory() process.Memory                             { return f.memory }
+
+// changeRoom calls a function that changes the free disk space or the memory.
+func (f *fixture) changeRoom(change func()) {
+	f.room.Lock()
+	defer f.room.Unlock()
+	change()
+}
+
+func (f *fixture) Memory() process.Memory {
+	f.room.Lock()
+	defer f.room.Unlock()
+	return f.memory
+}
+
+func (f *fixture) DiskFree(string) (int64, error) {
+	f.room.Lock()
+	defer f.room.Unlock()
+	return f.free, nil
+}
+
 func (f *fixture) KilledSince(time.Time) string                       { return f.killed }
-func (f *fixture) DiskFree(string) (int64, error)                     { return f.free, nil }
 func (f *fixture) RemoveRestored(_ context.Context, dir string) error { return os.RemoveAll(dir) }
 
 func (f *fixture) Repository(a restic.Access, dir folder.Folder, _ *process.Image) (restic.Repository, error) {
