@@ -98,6 +98,8 @@ func TestOlderFileDoesNotTurnDrillsOff(t *testing.T) {
 		require.True(t, w.drillStatus().Scheduled)
 		admin.exits(0, "keeping backup.drill", "env", "set", older, "--keep-protections")
 		(&pipeline{w: w, typed: "n\n"}).exits(5, "Remove backup.drill?", "env", "set", older)
+		// The CLI of 0.10.0 drops the field when it sends back the settings that it has read.
+		w.set(func(s *model.Settings) { *s = w.environment().Settings; s.Backup.Drill = nil })
 		require.True(t, w.drillStatus().Scheduled)
 
 		for _, off := range []struct {

@@ -79,6 +79,7 @@ func (a API) Routes() []access.Route {
 			Parameters: []access.Parameter{
 				access.Query[bool]("replace_access", "Replace the access rule that hosts kept after a database restore, even if the stored rule is unchanged."),
 				access.Query[bool]("replace_backup_first", "Remove rollout.backup_first if the settings lack it. By default it is kept."),
+				access.Query[bool]("replace_drill", "Remove backup.drill if the settings have a backup without it. By default it is kept."),
 			},
 		}),
 		manage(environment+"/settings", "env.set", access.JSON(a.changeSettings), access.Doc{

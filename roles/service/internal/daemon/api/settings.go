@@ -67,6 +67,11 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 		if in.Rollout.BackupFirst == nil && q.Get("replace_backup_first") != "true" { // The CLI of 0.9.0 does not know this field.
 			next.Rollout.BackupFirst = stored.Rollout.BackupFirst
 		}
+		// The CLI of 0.10.0 does not know backup.drill.
+		if in.Backup != nil && in.Backup.Drill == nil && stored.Backup.Drills() && q.Get("replace_drill") != "true" {
+			next.Backup = new(*in.Backup)
+			next.Backup.Drill = stored.Backup.Drill
+		}
 		return next, nil
 	})
 }
