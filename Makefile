@@ -139,7 +139,7 @@ histories: postgres ## HISTORIES random histories of servers, and a fifth as man
 	$(WITHPG_AND_TEST_BIN) go test -vet=off -count 1 -timeout 3h -run '^TestRandomHistories' ./cmd/forgeyard/internal/installer \
 		-rapid.checks $(HISTORIES) -rapid.seed $(or $(SEED),0)
 	$(WITHPG_AND_TEST_BIN) go test -vet=off -count 1 -timeout 3h -run '^TestRandomHistories' ./testkit/suites/services \
-		-rapid.checks $$(($(HISTORIES) / 5)) -rapid.seed $(or $(SEED),0)
+		-rapid.checks $$(($(HISTORIES) / 5)) -rapid.shrinktime 10m -rapid.seed $(or $(SEED),0)
 
 vulncheck: ## known vulnerabilities that the binary can reach, in Go and in its modules; needs the internet
 	go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(VULNFLAGS) ./cmd/forgeyard

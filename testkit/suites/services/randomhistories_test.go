@@ -79,15 +79,33 @@ func drawHistory(t *rapid.T) (events []event) {
 func TestRandomHistoriesOfAnEnvironmentLoseNothing(t *testing.T) {
 	sample.Long(t)
 	sample.Seeded(t, 4, 40)
-	histories := 0
+	// Shrinking tries hundreds of numbers for each event, and a history takes seconds. So it runs only those that
+	// omit events of the last failure, and each of them once.
+	var failed []event
+	violations := map[string]string{}
 	rapid.Check(t, func(drawn *rapid.T) {
-		events, violation := drawHistory(drawn), "the simulation has failed"
-		histories++
-		t.Run(fmt.Sprint(histories), func(t *testing.T) {
-			runWorld(t, 1, func(*config.Config) {}, func(_ *testing.T, w *world) { violation = live(w, events) })
-		})
-		require.Empty(drawn, violation, "%v", events)
+		events := drawHistory(drawn)
+		history := fmt.Sprint(events)
+		if _, known := violations[history]; !known && (failed == nil || isSubsequence(events, failed)) {
+			violations[history] = "the simulation has failed"
+			t.Run(fmt.Sprint(len(violations)), func(t *testing.T) {
+				runWorld(t, 1, func(*config.Config) {}, func(_ *testing.T, w *world) { violations[history] = live(w, events) })
+			})
+			if violations[history] != "" {
+				failed = events
+			}
+		}
+		require.Empty(drawn, violations[history], history)
 	})
+}
+
+func isSubsequence(part, whole []event) bool {
+	for _, e := range whole {
+		if len(part) > 0 && part[0] == e {
+			part = part[1:]
+		}
+	}
+	return len(part) == 0
 }
 
 // chronicle runs a history, and remembers what the commands have said.
