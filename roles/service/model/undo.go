@@ -102,6 +102,8 @@ type Mismatch struct {
 	Behind    bool   `json:"behind,omitempty"`
 	Migration string `json:"migration,omitempty"` // the version of the newest migration in the data, if that is known
 	Fits      string `json:"fits,omitempty"`      // a version that has been live and fits the data, if there is one
+	// FailedWatch is true if Fits has failed its watch period, so that it is not advised.
+	FailedWatch bool `json:"failed_watch,omitempty"`
 	// TakenBack is true if the snapshot lacks the migration although it was taken after it. Somebody had then undone that migration.
 	TakenBack bool `json:"taken_back,omitempty"`
 }
@@ -114,7 +116,7 @@ func (m Mismatch) Explain(environment string) (problem string, ways []string) {
 	} else {
 		problem = fmt.Sprintf("the data of %s has the migration of %s, so it may not fit %s in %s", m.Data, m.Migration, m.Version, environment)
 	}
-	if m.Fits != "" {
+	if m.Fits != "" && !m.FailedWatch {
 		ways = append(ways, fmt.Sprintf("to run the version that fits the data: forgeyard env rollback %s --to %s --wait", environment, m.Fits))
 	} else if !m.Behind {
 		ways = append(ways, "ship that version or its fix, or restore an older snapshot; see: forgeyard env backup "+m.Data+" --list")
@@ -122,6 +124,9 @@ func (m Mismatch) Explain(environment string) (problem string, ways []string) {
 	if m.TakenBack {
 		problem += "; that migration had been taken back"
 		slices.Reverse(ways)
+	}
+	if m.FailedWatch {
+		problem += "; " + m.Fits + " fits that data, but has failed its watch"
 	}
 	return problem, ways
 }

@@ -238,6 +238,22 @@ func TestShipRunsTheMigrationThatRestoredDataLacks(t *testing.T) {
 	})
 }
 
+func TestAdviceAfterARestoreOmitsAVersionThatFailedItsWatch(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		dying, _ := s.ship(failsWatch)
+		fix, _ := s.ship(sound)
+		out := s.admin.exits(0, "lacks the migration of "+fix, "env", "restore", production, "--yes")
+		require.Equal(t, dying, s.schema())
+		deploy := []string{"env", "deploy", storefront, fix, "--wait"}
+		require.Equal(t, [][]string{deploy}, advisedCommands(out))
+		require.Contains(t, out, dying+" fits that data, but has failed its watch")
+		s.admin.exits(0, "live", deploy...)
+		s.requireBackAt(fix, fix)
+	})
+}
+
 func TestMigrationWithoutBackupFirstGetsANote(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

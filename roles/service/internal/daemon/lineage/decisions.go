@@ -68,8 +68,10 @@ func (h History) Mismatch() *model.Mismatch {
 		m := &model.Mismatch{Data: data, Version: served.Version, Behind: l.lacks(served), Migration: l.top().version}
 		m.TakenBack = m.Behind && h.hadMigratedBy(served.Version, l.taken)
 		fits := func(r Run) bool { return !l.lacks(r) && len(h.later(l, r.Version)) == 0 && !h.followsLost(l, r) }
-		if i := h.lastLive(len(h.Runs), fits); i >= 0 {
+		if i := h.lastLive(len(h.Runs), func(r Run) bool { return !r.FailedWatch && fits(r) }); i >= 0 {
 			m.Fits = h.Runs[i].Version
+		} else if i := h.lastLive(len(h.Runs), fits); i >= 0 {
+			m.Fits, m.FailedWatch = h.Runs[i].Version, true
 		}
 		return m
 	}

@@ -34,7 +34,8 @@ func tell(story string, marked bool) History {
 			snapshots[id] = s
 			return id
 		}
-		r := Run{ID: fmt.Sprintf("%02d", i), Version: name, Live: event != "break" && event != "revert", HasBefore: event != "plain"}
+		event, dies := strings.CutSuffix(event, "-dying")
+		r := Run{ID: fmt.Sprintf("%02d", i), Version: name, Live: event != "break" && event != "revert", FailedWatch: dies, HasBefore: event != "plain"}
 		switch event {
 		case "backup":
 			backUp()
@@ -115,6 +116,9 @@ func TestRestoredDataIsComparedWithTheLiveVersion(t *testing.T) {
 		"ship:a ship:b restore:b backup:s ship:b restore:s": {Data: database, Version: "b", Behind: true, Migration: "a", Fits: "a"},
 		"ship:a ship:b backup:s run:a restore:s":            {Data: database, Version: "a", Migration: "b", Fits: "b"},
 		"ship:a ship:b backup:s forget:b restore:s":         {Data: database, Version: "a", Migration: "b"},
+		"ship:a ship-dying:b run:a ship:c restore:c":        {Data: database, Version: "c", Behind: true, Migration: "b", Fits: "b", FailedWatch: true},
+		"ship:a plain-dying:b ship:c restore:c":             {Data: database, Version: "c", Behind: true, Migration: "a", Fits: "a"},
+		"ship:a ship-dying:b ship:b ship:c restore:c":       {Data: database, Version: "c", Behind: true, Migration: "b", Fits: "b"},
 	} {
 		require.Equal(t, want, tell(story, true).Mismatch(), story)
 	}

@@ -17,9 +17,9 @@ import (
 type Batch func(fill func(*pgx.Batch)) error
 
 const runsSQL = `
-SELECT id, version, state = 'live', coalesce(revision->'service' ? 'before', false),
-       coalesce(progress->'phases', 'null'), coalesce(progress->'backups', 'null')
-  FROM forge.rollouts
+SELECT id, version, state = 'live', EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.requested_by = 'watch'),
+       coalesce(revision->'service' ? 'before', false), coalesce(progress->'phases', 'null'), coalesce(progress->'backups', 'null')
+  FROM forge.rollouts r
  WHERE environment = $1 AND ordinal > (SELECT since FROM forge.environments WHERE name = $1)
    AND version IS NOT NULL AND state IN ('running', 'live', 'reverted', 'failed')
  ORDER BY ordinal DESC LIMIT 500`
