@@ -254,6 +254,17 @@ func TestAdviceAfterARestoreOmitsAVersionThatFailedItsWatch(t *testing.T) {
 	})
 }
 
+func TestEndOfMaintenanceWarnsOfDataThatMayNotFit(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		version, _ := s.ship(sound)
+		s.admin.exits(0, storefront, "env", "maintenance", "on", storefront)
+		s.admin.exits(0, "live", "env", "restore", production, "--yes")
+		s.admin.exits(0, "warning: the data of "+production+" lacks the migration of "+version, "env", "maintenance", "off", storefront)
+	})
+}
+
 func TestMigrationWithoutBackupFirstGetsANote(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

@@ -35,6 +35,9 @@ func (a *app) envMaintenanceCommand() *cobra.Command {
 				return err
 			}
 			broken := a.checkReopened(c.Context(), e)
+			if broken == nil { // Otherwise the error has the same warning.
+				a.noteMismatch(e)
+			}
 			if err := a.Print(environmentOutcome(e, "the maintenance of "+name+" has ended")); err != nil {
 				return err
 			}
