@@ -119,7 +119,11 @@ func (m Mismatch) Explain(environment string) (problem string, ways []string) {
 	if m.Fits != "" && !m.FailedWatch {
 		ways = append(ways, fmt.Sprintf("to run the version that fits the data: forgeyard env rollback %s --to %s --wait", environment, m.Fits))
 	} else if !m.Behind {
-		ways = append(ways, "ship that version or its fix, or restore an older snapshot; see: forgeyard env backup "+m.Data+" --list")
+		ship := "ship that version or its fix"
+		if m.FailedWatch {
+			ship = "ship a fix of " + m.Fits
+		}
+		ways = append(ways, ship+", or restore an older snapshot; see: forgeyard env backup "+m.Data+" --list")
 	}
 	if m.TakenBack {
 		problem += "; that migration had been taken back"

@@ -21,7 +21,7 @@ import (
 type Run struct {
 	ID, Version string
 	Live        bool // whether it went live
-	FailedWatch bool // whether it was then rolled back automatically
+	FailedWatch bool // whether its watch then requested a rollback
 	HasBefore   bool
 	Phases      []model.PhaseStart
 	Backups     []model.MigrationBackup

@@ -124,6 +124,11 @@ func TestRestoredDataIsComparedWithTheLiveVersion(t *testing.T) {
 	}
 }
 
+func TestDataWithTheMigrationOfAFailedVersionNeedsAFix(t *testing.T) {
+	_, ways := tell("ship:a ship-dying:b run:a backup:s restore:s", true).Mismatch().Explain(application)
+	require.Equal(t, []string{"ship a fix of b, or restore an older snapshot; see: forgeyard env backup " + database + " --list"}, ways)
+}
+
 func TestCopyReadsTheMarkOfItsOriginal(t *testing.T) {
 	h := tell("run:b", true)
 	h.Settings = model.Settings{Name: "shop/staging", CopyOf: application, Uses: map[string]string{"db": "db/staging"}}
