@@ -15,7 +15,7 @@ import (
 func TestConsoleShowsTheUndoPlanAroundARollback(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
-		const page, command = "/console/environments/" + storefront, "forgeyard env undo " + storefront + "<"
+		const page, command = "/console/environments/" + storefront, "forgeyard env undo " + storefront + " --to "
 		s := w.openShop()
 		rollback := func() consoleForm { return consoleForm{w: w, action: "rollback"}.send("environment", storefront) }
 		working, _ := s.ship(sound)
@@ -26,7 +26,7 @@ func TestConsoleShowsTheUndoPlanAroundARollback(t *testing.T) {
 
 		form := rollback()
 		snapshot := s.status().Live.Backups[0].Snapshot
-		for _, fact := range []string{"migration of " + bad, "discards every write to " + production, snapshot, command, "shop:" + working} {
+		for _, fact := range []string{"migration of " + bad, "discards every write to " + production, snapshot, command + working + "<", "shop:" + working} {
 			require.Contains(t, form.page, fact)
 		}
 		require.Contains(t, form.confirm().page, "rollback "+working)

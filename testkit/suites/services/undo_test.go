@@ -115,12 +115,13 @@ func TestUndoFindsTheMigrationOfAFailedRollout(t *testing.T) {
 			s.admin.exits(1, "env deploy "+storefront+" "+bad, append(s.job(bad, serviceFile(kind, bad)), "--image", "127.0.0.1:5000/shop:"+bad)...)
 		}
 
-		t.Log("a fix and a scheduled backup do not delete the snapshot from before the harm")
-		bad, _ := s.ship(breaksOff)
+		t.Log("the printed undo still takes back the harm after a fix and a scheduled backup")
+		bad, out := s.ship(breaksOff)
+		printed := advisedCommands(out)
 		s.ship(sound)
 		s.backUpDatabase()
 		s.admin.exits(0, "keeps the earlier migration of "+bad, undo("--dry-run")...)
-		s.admin.exits(0, undone+bad, undo("--to", working)...)
+		s.admin.exits(0, undone+bad, append(printed[len(printed)-1], "--yes")...)
 		s.requireBackAt(working, bad)
 	})
 }

@@ -166,11 +166,7 @@ func (a API) undoAfter(ctx context.Context, p place, version string) (*model.Und
 	if err != nil || !h.HasMigratedSince(version) {
 		return nil, err
 	}
-	plan := h.PlanUndo("")
-	if plan.Migration == "" { // The newest migration has been undone, but an earlier one remains.
-		plan = h.PlanUndo(version)
-	}
-	plan, err = a.completeUndo(ctx, p, plan)
+	plan, err := a.completeUndo(ctx, p, h.AdviseUndo(version))
 	return &plan, err
 }
 

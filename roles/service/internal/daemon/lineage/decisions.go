@@ -167,6 +167,19 @@ func (h History) PlanUndo(to string) model.UndoPlan {
 	return plan
 }
 
+// AdviseUndo plans to take back the newest migration, or else those that have followed a version. The plan names the version that it returns to,
+// unless that would take back more, so that a printed command still takes back this migration after a later one.
+func (h History) AdviseUndo(version string) model.UndoPlan {
+	plan := h.PlanUndo("")
+	if plan.Migration == "" { // The newest migration has been undone, but an earlier one remains.
+		return h.PlanUndo(version)
+	}
+	if named := h.PlanUndo(plan.Version); named.Migration == plan.Migration {
+		return named
+	}
+	return plan
+}
+
 // withoutRestore completes a plan for data that has no migration to take back.
 func (h History) withoutRestore(plan model.UndoPlan) model.UndoPlan {
 	switch m, served := h.Mismatch(), h.served().Version; {

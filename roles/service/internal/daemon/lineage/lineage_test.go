@@ -99,6 +99,21 @@ func TestUndoTakesTheSnapshotBeforeTheRightMigration(t *testing.T) {
 	}
 }
 
+func TestAdvisedUndoKeepsItsSnapshotAfterLaterMigrations(t *testing.T) {
+	for _, story := range []string{"ship:a ship:b break:c", "ship:a ship:b revert:c", "ship:a ship:b ship:c run:b", "ship:a plain:b break:c break:c"} {
+		advised := tell(story, true).AdviseUndo("b")
+		require.Equal(t, "c", advised.Backups[0].Snapshot, story)
+		for _, since := range []string{"", " ship:fix", " break:d ship:fix plain:e"} {
+			require.Equal(t, advised.Backups, tell(story+since, true).PlanUndo(advised.To).Backups, story+since)
+		}
+	}
+}
+
+func TestAdvisedUndoTakesBackNoMoreThanTheNewestMigration(t *testing.T) {
+	h := tell("ship:a break:b break:c", true)
+	require.Equal(t, h.PlanUndo(""), h.AdviseUndo("a"))
+}
+
 func TestUndoRefusesToRestoreADatabaseThatTheApplicationHasLeft(t *testing.T) {
 	h := tell("ship:a ship:b", true)
 	h.Settings.Uses = nil
