@@ -99,6 +99,26 @@ func TestHistoriesThatOnceFailedLoseNothing(t *testing.T) {
 	}
 }
 
+func TestServerThatIsLostDuringAMoveIsRestoredWithOpenSites(t *testing.T) {
+	sample.Long(t)
+	for killAt, killed := 1, true; killed; killAt++ {
+		killed = false
+		t.Run(fmt.Sprint(killAt), func(t *testing.T) {
+			withApps(t, func(t *testing.T, w *memory, dir string) {
+				team := newTeam(w, dir, true)
+				killed = team.run(event{deed: depart, killAt: killAt})
+				for _, d := range []deed{hourlyBackup, loseOld, restoreAll} {
+					team.take(event{deed: d})
+				}
+				transcript := strings.Join(team.transcript, "\n")
+				require.Empty(t, team.violation, transcript)
+				require.True(t, team.visited.serves(), transcript)
+				require.Equal(t, fsm.Normal, team.visited.cluster.State, transcript)
+			})
+		})
+	}
+}
+
 // team runs a history, and remembers what the commands have said.
 type team struct {
 	old, next *server

@@ -130,6 +130,7 @@ func (m *departing) steps() (steps []operation.Step) {
 	return append(steps,
 		operation.Step{Name: "record-move", Do: func(context.Context) error { return m.save(m.Record) }},
 		m.step("allow-changes", func(ctx context.Context, s installer.Session) error { return revive.AllowChanges(ctx, s, *m.last) }),
+		operation.Step{Name: "back-up-record", Do: m.backUpRecord},
 		m.step("await-tasks", m.awaitTasks),
 		m.step("stop-environments", m.stopEnvironments),
 		m.step("back-up-environments", m.backUpEnvironments),
@@ -163,6 +164,19 @@ func (m *departing) rehearse(ctx context.Context) error {
 	return checkOneHistory(list, state.Fork)
 }
 
+// backUpRecord records the maintenances before they are requested, because the answers may be lost, and backs the record up.
+// Every later snapshot contains it, so if the server is lost during the move, a restore knows what to start and to open.
+func (m *departing) backUpRecord(ctx context.Context) error {
+	for _, name := range append([]string{setup.WholeCluster}, m.last.Closed...) {
+		m.last.Began[name] = setup.Maintenance{Reason: moveReason}
+	}
+	if err := m.save(*m.last); err != nil {
+		return err
+	}
+	_, err := installer.Backups{Fleet: m.fleet}.Take(ctx)
+	return err
+}
+
 // awaitTasks waits for running tasks while the websites are still open, so that a long task does not lengthen the downtime.
 func (m *departing) awaitTasks(ctx context.Context, s installer.Session) error {
 	return envops.InTurns(ctx, envops.Independent(m.Record.Stopped), func(i int) error { return s.AwaitCommands(ctx, m.Record.Stopped[i]) })
@@ -189,34 +203,22 @@ func (m *departing) stopEnvironments(ctx context.Context, s installer.Session) e
 
 func (m *departing) closeSite(ctx context.Context, s installer.Session, name string) error {
 	s.Note("%s: showing the maintenance page", name)
-	return m.begin(name, func() (since time.Time, _ error) {
-		if err := s.SetMaintenance(ctx, name, moveReason); err != nil {
-			return since, err
-		}
-		e, err := s.Read(ctx, name)
-		if e.Maintenance != nil {
-			since = e.Maintenance.Since
-		}
-		return since, err
-	})
+	if err := s.SetMaintenance(ctx, name, moveReason); err != nil {
+		return err
+	}
+	e, err := s.Read(ctx, name)
+	if err != nil || e.Maintenance == nil {
+		return err
+	}
+	return m.recordBegin(name, e.Maintenance.Since)
 }
 
-// begin requests a maintenance and records it. It also records it before the request, whose answer may be lost.
-func (m *departing) begin(name string, request func() (since time.Time, _ error)) error {
-	record := func(since time.Time) error {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		m.last.Began[name] = setup.Maintenance{Since: since, Reason: moveReason}
-		return m.save(*m.last)
-	}
-	if err := record(time.Time{}); err != nil {
-		return err
-	}
-	since, err := request()
-	if err != nil {
-		return err
-	}
-	return record(since)
+// recordBegin records when a maintenance has begun, which tells it from a later one.
+func (m *departing) recordBegin(name string, since time.Time) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.last.Began[name] = setup.Maintenance{Since: since, Reason: moveReason}
+	return m.save(*m.last)
 }
 
 func (m *departing) backUpEnvironments(ctx context.Context, s installer.Session) error {
@@ -229,14 +231,14 @@ func (m *departing) backUpEnvironments(ctx context.Context, s installer.Session)
 
 // refuseChanges makes the cluster read-only, and checks that nobody has started an environment before that.
 func (m *departing) refuseChanges(ctx context.Context, s installer.Session) error {
-	err := m.begin(setup.WholeCluster, func() (time.Time, error) {
-		if err := s.SetClusterMaintenance(ctx, model.MaintenanceRequest{State: fsm.ReadOnly, Reason: moveReason}); err != nil {
-			return time.Time{}, err
-		}
-		now, err := envops.Ask(ctx, s.API.Maintenance)
-		return now.Since, err
-	})
+	if err := s.SetClusterMaintenance(ctx, model.MaintenanceRequest{State: fsm.ReadOnly, Reason: moveReason}); err != nil {
+		return err
+	}
+	now, err := envops.Ask(ctx, s.API.Maintenance)
 	if err != nil {
+		return err
+	}
+	if err := m.recordBegin(setup.WholeCluster, now.Since); err != nil {
 		return err
 	}
 	list, err := s.List(ctx)
