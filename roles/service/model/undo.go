@@ -22,7 +22,7 @@ var (
 type UndoPlan struct {
 	Meta
 	Environment string   `json:"environment"`
-	To          string   `json:"to,omitempty"`        // the version to name in order to get this plan; absent for the plan without one
+	To          string   `json:"to,omitempty"`        // the version to name in order to get this plan, if one is to be named
 	Migration   string   `json:"migration,omitempty"` // the rollout that ran the oldest migration that is taken back
 	Undoes      []string `json:"undoes,omitempty"`    // the versions whose migrations are taken back, oldest first
 	Version     string   `json:"version,omitempty"`   // the version that runs afterwards

@@ -164,8 +164,8 @@ func (m *departing) rehearse(ctx context.Context) error {
 	return checkOneHistory(list, state.Fork)
 }
 
-// backUpRecord records the maintenances before they are requested, because the answers may be lost, and backs the record up.
-// Every later snapshot contains it, so if the server is lost during the move, a restore knows what to start and to open.
+// backUpRecord puts the move's record into the fleet's snapshots. If the server is lost during the move, a restore then knows what
+// to start and to open. Each maintenance is recorded before it is requested, because the answer may be lost.
 func (m *departing) backUpRecord(ctx context.Context) error {
 	for _, name := range append([]string{setup.WholeCluster}, m.last.Closed...) {
 		m.last.Began[name] = setup.Maintenance{Reason: moveReason}
@@ -213,7 +213,7 @@ func (m *departing) closeSite(ctx context.Context, s installer.Session, name str
 	return m.recordBegin(name, e.Maintenance.Since)
 }
 
-// recordBegin records when a maintenance has begun, which tells it from a later one.
+// recordBegin records when a maintenance has begun, so that a later one is not mistaken for it.
 func (m *departing) recordBegin(name string, since time.Time) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

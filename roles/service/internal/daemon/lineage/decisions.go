@@ -167,8 +167,8 @@ func (h History) PlanUndo(to string) model.UndoPlan {
 	return plan
 }
 
-// AdviseUndo plans to take back the newest migration, or else those that have followed a version. The plan names the version that it returns to,
-// unless that would take back more, so that a printed command still takes back this migration after a later one.
+// AdviseUndo plans to take back the newest migration. If that is already undone, it plans to take back those that have followed version.
+// It sets To, so that the printed command restores the same snapshot after later migrations. To stays empty if it would take back an earlier one too.
 func (h History) AdviseUndo(version string) model.UndoPlan {
 	plan := h.PlanUndo("")
 	if plan.Migration == "" { // The newest migration has been undone, but an earlier one remains.
