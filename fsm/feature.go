@@ -44,8 +44,12 @@ const Feature10 FeatureVersion = 10
 // or misread.
 const Feature11 FeatureVersion = 11
 
+// Feature12 adds nothing to Raft. It enables messages and stored formats that daemons of feature version 11 would
+// reject or misread.
+const Feature12 FeatureVersion = 12
+
 // LatestFeature returns the highest feature version that this binary supports.
-func LatestFeature() FeatureVersion { return Feature11 }
+func LatestFeature() FeatureVersion { return Feature12 }
 
 // These are the kinds of command that feature version 2 added.
 const (

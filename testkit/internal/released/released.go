@@ -39,8 +39,11 @@ const Eighth = "f2cda4c4"
 // Ninth is the commit of the ninth release, which supports feature version 9.
 const Ninth = "7a1f4f1a"
 
+// Tenth is the commit of the tenth release, which supports feature version 10.
+const Tenth = "d67b32de"
+
 // Feature is the newest feature version that the last released version of Forgeyard supports.
-const Feature = 10
+const Feature = 11
 
 // Binary returns the path of the binary of the last released Forgeyard version.
 func Binary(t testing.TB) string {

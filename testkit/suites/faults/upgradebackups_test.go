@@ -29,6 +29,7 @@ func TestUpgradeKeepsVolumesAndTheirBackups(t *testing.T) {
 		"seventh release": {commit: released.Seventh, recorded: `"files"`},
 		"eighth release":  {commit: released.Eighth, recorded: `"files"`, hasHistory: true},
 		"ninth release":   {commit: released.Ninth, recorded: `"files"`, hasHistory: true},
+		"tenth release":   {commit: released.Tenth, recorded: `"files"`, hasHistory: true},
 		"last release":    {commit: features.PreviousRelease, recorded: `"files"`, hasHistory: true},
 	} {
 		if !released.InTier(from.commit) {

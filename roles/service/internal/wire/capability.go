@@ -89,9 +89,12 @@ var feature10 = []Capability{CanPreflight, CanImageHealth, CanCacheControl, CanC
 // feature11 lists the capabilities that feature version 11 added.
 var feature11 = []Capability{CanLookUp, CanVisit, CanBackupKinds, CanDrill}
 
+// feature12 lists the capabilities that feature version 12 added.
+var feature12 = []Capability{}
+
 // Capabilities lists the features that the keeper in this binary supports.
 func Capabilities() []Capability {
-	return slices.Concat(feature4, feature5, feature6, feature7, feature9, feature10, feature11)
+	return slices.Concat(feature4, feature5, feature6, feature7, feature9, feature10, feature11, feature12)
 }
 
 // Feature returns the minimum feature version for using this capability. Below that version, some
