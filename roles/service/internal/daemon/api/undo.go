@@ -302,7 +302,7 @@ func (u *undoStep) start(ctx context.Context) error {
 	}
 	gaveUp := slices.ContainsFunc(p.hostStatuses(nil), func(h model.HostStatus) bool { return h.GaveUp })
 	starting := slices.ContainsFunc(p.Open(), func(r record.Rollout) bool { return r.ID == progress.Start })
-	if starting || u.runsOldVersion() && !gaveUp {
+	if starting || u.runsOldVersion() && !gaveUp && !p.Live.LostVisitor() {
 		return nil
 	}
 	request, err := u.startRequest(ctx)

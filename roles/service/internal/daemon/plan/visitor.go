@@ -22,15 +22,26 @@ func (p *Planner) visitor(r *record.Rollout) *model.Visitor {
 	switch {
 	case p.Serves() && r.Instance == p.Live.Instance: // The live processes keep running.
 		return p.Live.Revision.Visitor
+	case inherited == nil && r.LastVisitor != nil && (r.Wins() || r.Restore != nil):
+		// An undo or a restore starts a version that has been live, but with the present settings and variables.
+		return p.visitorLike(*r.LastVisitor)
 	case r.Wins(), r.PlainProbes, !supported:
 		return inherited
 	case inherited != nil && (r.Restore != nil || r.RequestedBy == record.ByAddress): // A recovery must not depend on a new probe.
 		return inherited
-	case inherited != nil && slices.Contains(p.Settings.Domains, inherited.Domain):
+	case inherited != nil:
 		// A restart keeps the old settings, so the application may not know a domain that was added since.
-		return &model.Visitor{Domain: inherited.Domain, HTTPS: p.Settings.TLS != model.TLSNone}
+		return p.visitorLike(*inherited)
 	}
 	return new(visitorOf(p.Settings))
+}
+
+// visitorLike returns a visitor of an earlier visitor's domain, or of the main domain if that one has been removed.
+func (p *Planner) visitorLike(earlier model.Visitor) *model.Visitor {
+	if !slices.Contains(p.Settings.Domains, earlier.Domain) {
+		return new(visitorOf(p.Settings))
+	}
+	return &model.Visitor{Domain: earlier.Domain, HTTPS: p.Settings.TLS != model.TLSNone}
 }
 
 // visitorOf returns a visitor of the environment's main domain, or the zero value if it has none.

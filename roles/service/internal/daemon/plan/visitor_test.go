@@ -32,6 +32,9 @@ func TestProbesChangeOnlyInARolloutThatTestsThem(t *testing.T) {
 		"the live processes":   {func() { r.Instance = p.Live.Instance }, nil},
 		"a rollback":           {func() { r.Action, r.Revision.Visitor = model.Rollback, at("gone.test") }, at("gone.test")},
 		"a restore":            {func() { r.Restore, r.Revision.Visitor = &record.Restore{}, at("gone.test") }, at("gone.test")},
+		"an undo":              {func() { r.Action, r.LastVisitor = model.Rollback, at("b.test") }, at("b.test")},
+		"an undo after a move": {func() { r.Action, r.LastVisitor = model.Rollback, at("gone.test") }, at("a.test")},
+		"an undo of volumes":   {func() { r.Restore, r.LastVisitor = &record.Restore{}, at("b.test") }, at("b.test")},
 		"an added domain":      {func() { r.Revision.Visitor = at("b.test") }, at("b.test")},
 		"a removed domain":     {func() { r.Revision.Visitor = at("gone.test") }, at("a.test")},
 	} {

@@ -51,9 +51,16 @@ type Rollout struct {
 
 	// BoundDigest is the digest to which the release's tag is bound, or "". It is read only for an unfinished rollout that has no digest yet.
 	BoundDigest string
-	// PlainProbes is true if the release has been live without a model.Visitor. It is read only for a waiting rollout.
+	// PlainProbes is true if the release first went live without a model.Visitor. It is read only for a waiting rollout.
 	PlainProbes bool
+	// LastVisitor is the visitor with which the release was last live in this environment, or nil.
+	// It is read only for a waiting rollout, and for a live rollback that has no visitor.
+	LastVisitor *model.Visitor
 }
+
+// LostVisitor reports whether a live rollout lacks the visitor that its release has had before, so that its probes
+// may never pass. Only an undo of Forgeyard 0.11.0 has started such rollouts.
+func (r Rollout) LostVisitor() bool { return r.Revision.Visitor == nil && r.LastVisitor != nil }
 
 // ByFollow and ByWatch are the requesters that are recorded for automatic rollouts.
 const (
@@ -142,7 +149,9 @@ SELECT r.id, r.ordinal, r.environment, coalesce(r.restore->>'action', r.action),
        coalesce(r.revision->'dropped_volumes', 'null'), coalesce(r.revision->'overlay', '{}'), r.variable_change,
        coalesce(CASE WHEN r.finished_at IS NULL AND r.revision ? 'pull' AND NOT r.progress ? 'image_digest'
                      THEN forge.bound_digest(r.environment, r.release_ordinal, r.revision->'service'->>'image') END, ''),
-       CASE WHEN r.state = 'waiting' THEN forge.had_plain_probes(r.release_ordinal) ELSE false END
+       CASE WHEN r.state = 'waiting' THEN forge.had_plain_probes(r.release_ordinal) ELSE false END,
+       CASE WHEN r.state = 'waiting' OR (r.state, r.action) = ('live', 'rollback') AND NOT r.progress ? 'visitor'
+            THEN forge.last_visitor(r.environment, r.release_ordinal) END
   FROM forge.rollouts r `
 
 // Document returns the rollout as the API lists it.

@@ -175,6 +175,9 @@ func (e *Environment) DeployRequest(revision model.Revision) Request {
 	if e.Served != nil && e.Served.Revision.ID == revision.ID {
 		// e.Live.Instance is empty if the live rollout stopped the environment.
 		r.Instance, revision.ImageDigest = e.Live.Instance, e.Served.Revision.ImageDigest
+		if e.Live.LostVisitor() {
+			r.Instance = ""
+		}
 	}
 	return r
 }
