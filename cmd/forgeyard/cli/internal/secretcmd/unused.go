@@ -65,6 +65,7 @@ func noteOnPlain(environment string, values map[string]string) string {
 	if environment == "" || len(plain) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("note: logs mask the value of each secret that a service gets, also of %s; env var import keeps such values plain",
+	return fmt.Sprintf("note: logs mask the value of each secret that a service gets, also of %s; "+
+		"to keep such values plain, remove these secrets, and use env var import",
 		strings.Join(plain, ", "))
 }

@@ -25,6 +25,8 @@ type importTarget struct {
 	settings model.Settings
 	passed   []string // the secrets that the service gets
 	stored   []string // all its secrets
+	// fromSettings holds the values that the service gets from the environment's file.
+	fromSettings map[string]string
 }
 
 // variableImport says what an import does with each variable of a file. It has no values.
@@ -46,7 +48,8 @@ func (a *app) varImportCommand(read VariablesReader) *cobra.Command {
 	c := v.flags(&cobra.Command{
 		Use: "import ENV FILE", Short: "Set the variables of an application's .env file", Args: shell.Args(2, 2, "ENV FILE"),
 		Long: "Set the variables of a .env file with one restart, as env var set does. Ordinary values stay plain, and all others become secrets. " +
-			"It leaves out the names that the host sets, the backup's keys, and secrets that have a value already. " +
+			"It leaves out the names that the host sets, the backup's keys, the names of stored secrets, " +
+			"and those to which the environment's file gives another value. " +
 			"Variables that the file lacks stay. - is standard input.",
 		Example: "  forgeyard env var import shop/production .env --dry-run\n  forgeyard env var import shop/production .env --secret INVITE_WORD",
 		RunE: withEnv(func(c *cobra.Command, name string, files []string) error {
@@ -78,7 +81,8 @@ func (a *app) varImportCommand(read VariablesReader) *cobra.Command {
 	})
 	c.Flags().StringSliceVar(&choices.plain, "plain", nil, "keep the variables with these `names` plain")
 	c.Flags().StringSliceVar(&choices.secret, "secret", nil, "make the variables with these `names` secrets")
-	c.Flags().StringSliceVar(&choices.replace, "replace", nil, "overwrite the stored secrets with these `names`")
+	c.Flags().StringSliceVar(&choices.replace, "replace", nil,
+		"overwrite the stored secrets, or override the values of the environment's file, with these `names`")
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "only show which names are plain, secret or left out")
 	return c
 }
@@ -110,9 +114,12 @@ func (a *app) readImportTarget(ctx context.Context, name string) (t importTarget
 	if err != nil && !refusedAs(err, access.ErrNotFound) {
 		return t, err
 	}
+	t.fromSettings = map[string]string{}
 	for _, v := range variables.Variables {
 		if v.Secret {
 			t.passed = append(t.passed, v.Name)
+		} else if v.Source == model.FromSettings && !v.Removed {
+			t.fromSettings[v.Name] = v.Value
 		}
 	}
 	list, err := shell.Call1(ctx, a.App, (*client.Client).Secrets, secret.Scope{Environment: name})
@@ -128,15 +135,11 @@ func planImport(values map[string]string, t importTarget, c importChoices) varia
 		Plain: []string{}, Secrets: []string{}, LeftOut: map[string]string{},
 	}
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		looksPlain := IsPlainVariable(name, values[name]) && !slices.Contains(c.secret, name) && !slices.Contains(t.passed, name)
-		switch reason := WhyReserved(t.settings, name, values); {
+		switch reason := t.whyLeftOut(name, values, slices.Contains(c.replace, name)); {
 		case reason != "":
 			plan.LeftOut[name] = reason
-		case looksPlain || slices.Contains(c.plain, name):
+		case c.keepsPlain(t, name, values[name]):
 			plan.Plain = append(plan.Plain, name)
-		case slices.Contains(t.stored, name) && !slices.Contains(c.replace, name):
-			// The file is often older than the secret, which may be the only copy of a database's password.
-			plan.LeftOut[name] = "a secret of that name is stored already; to overwrite it, add --replace " + name
 		default:
 			plan.Secrets = append(plan.Secrets, name)
 		}
@@ -145,6 +148,30 @@ func planImport(values map[string]string, t importTarget, c importChoices) varia
 		}
 	}
 	return plan
+}
+
+// whyLeftOut says why an import skips the named variable of a file, or returns "". The file often comes from
+// development, so it replaces no value that was meant for this environment unless the user asks for that.
+func (t importTarget) whyLeftOut(name string, file map[string]string, replace bool) string {
+	if reason := WhyReserved(t.settings, name, file); reason != "" || replace {
+		return reason
+	}
+	if slices.Contains(t.stored, name) {
+		return "a secret of that name is stored already; to overwrite it, add --replace " + name
+	}
+	if value, isSet := t.fromSettings[name]; isSet && value != file[name] {
+		return "the environment's file gives it another value; to override that, add --replace " + name
+	}
+	return ""
+}
+
+// keepsPlain reports whether a variable is imported as a plain value. A secret stays a secret, whatever its new value.
+func (c importChoices) keepsPlain(t importTarget, name, value string) bool {
+	if slices.Contains(c.plain, name) {
+		return true
+	}
+	isSecret := slices.Contains(slices.Concat(c.secret, t.passed, t.stored), name)
+	return !isSecret && IsPlainVariable(name, value)
 }
 
 func (i variableImport) describe(say func(format string, args ...any)) {

@@ -53,13 +53,14 @@ func TestImportLeavesOutWhatItMustNotOverwrite(t *testing.T) {
 		values[name] = "word"
 	}
 	plan := planImport(values, target, importChoices{})
-	require.ElementsMatch(t, append(reserved, "DATABASE_URL", "MODE"), slices.Collect(maps.Keys(plan.LeftOut)))
-	require.Equal(t, []string{"BACKUP_ENABLED", "NODE_ENV"}, plan.Plain)
+	leftOut := func() []string { return slices.Collect(maps.Keys(plan.LeftOut)) }
+	require.ElementsMatch(t, append(reserved, "DATABASE_URL", "MODE", "NODE_ENV"), leftOut())
+	require.Equal(t, []string{"BACKUP_ENABLED"}, plan.Plain)
 	require.Equal(t, []string{"AWS_SESSION_TOKEN"}, plan.Secrets)
 	require.Empty(t, plan.Local)
 
 	plan = planImport(values, target, importChoices{plain: reserved, secret: []string{"BACKUP_ENABLED"}, replace: append(reserved, "DATABASE_URL")})
-	require.ElementsMatch(t, append(reserved, "MODE"), slices.Collect(maps.Keys(plan.LeftOut)), "no flag passes a reserved name")
+	require.ElementsMatch(t, append(reserved, "MODE", "NODE_ENV"), leftOut(), "no flag passes a reserved name")
 	require.Equal(t, []string{"AWS_SESSION_TOKEN", "BACKUP_ENABLED", "DATABASE_URL"}, plan.Secrets)
 	require.Equal(t, []string{"DATABASE_URL"}, plan.Local)
 
@@ -69,4 +70,21 @@ func TestImportLeavesOutWhatItMustNotOverwrite(t *testing.T) {
 	for _, wrong := range []importChoices{{secret: []string{"MOOD"}}, {secret: []string{"MODE=new"}}, {plain: []string{"MODE"}, secret: []string{"MODE"}}} {
 		require.Error(t, wrong.check(values))
 	}
+}
+
+func TestImportReplacesNoValueThatWasMeantForTheEnvironment(t *testing.T) {
+	target := importTarget{
+		stored:       []string{"DATABASE_URL"},
+		fromSettings: map[string]string{"DB_NAME": "shop", "TZ": "UTC"},
+	}
+	values := map[string]string{"DATABASE_URL": "sqlite:///db.sqlite3", "DB_NAME": "development", "TZ": "UTC"}
+	for _, choices := range []importChoices{{}, {plain: []string{"DATABASE_URL"}}, {secret: []string{"DB_NAME"}}} {
+		plan := planImport(values, target, choices)
+		require.Equal(t, []string{"DATABASE_URL", "DB_NAME"}, slices.Sorted(maps.Keys(plan.LeftOut)))
+		require.Equal(t, []string{"TZ"}, plan.Plain)
+	}
+
+	plan := planImport(values, target, importChoices{replace: []string{"DATABASE_URL", "DB_NAME"}})
+	require.Equal(t, []string{"DB_NAME", "TZ"}, plan.Plain)
+	require.Equal(t, []string{"DATABASE_URL"}, plan.Secrets, "the new value goes where the release looks for it")
 }

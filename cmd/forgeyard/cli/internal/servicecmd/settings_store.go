@@ -4,6 +4,7 @@ package servicecmd
 
 import (
 	"context"
+	"maps"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
@@ -22,7 +23,27 @@ func (a *app) changeSettings(ctx context.Context, before model.Environment, chan
 		return a.replaceSettings(ctx, whole, change.ReplaceAccess)
 	}
 	a.warnOfMissingBackupSources(e)
+	if err == nil {
+		a.warnOfOverriddenValues(ctx, before.Settings, e.Settings)
+	}
 	return e, err
+}
+
+// warnOfOverriddenValues warns if a new value of the environment's file has no effect, because env var overrides it.
+func (a *app) warnOfOverriddenValues(ctx context.Context, before, after model.Settings) {
+	if maps.Equal(before.Env, after.Env) {
+		return
+	}
+	// The error is ignored, because the settings are stored, with or without the warning.
+	list, _ := shell.Call1(ctx, a.App, (*client.Client).Variables, after.Name)
+	for _, v := range list.Variables {
+		value := after.Env[v.Name]
+		overridden := v.Source == model.FromCommand && v.Overrides == model.FromSettings && !v.Removed
+		if overridden && value != before.Env[v.Name] && value != v.Value {
+			a.Note("warning: env var overrides the file's %s; to use that value: forgeyard env var unset %s %[1]s",
+				v.Name, after.Name)
+		}
+	}
 }
 
 // replaceSettings replaces all settings, whatever is stored.

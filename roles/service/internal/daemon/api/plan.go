@@ -86,6 +86,12 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 		if advice := overlay.RemovedSecretsAdvice(p.Name, revision.Stored); advice != "" && len(missing) > 0 {
 			missing = append(missing, advice)
 		}
+		if refusal := p.CheckHiddenSecrets(overlay); refusal != nil {
+			missing = append(missing, refusal.Message+"; "+refusal.Hint)
+		} else if hidden := overlay.HiddenSecrets(); hidden != nil {
+			plan.Notes = append(plan.Notes, fmt.Sprintf("a plain value of env var hides the secret %s; %s",
+				strings.Join(hidden, ", "), record.HiddenSecretsAdvice(p.Name, hidden)))
+		}
 		misfits, err = a.misfits(r.Context(), p, revision, present)
 		plan.Problems = append(append(plan.Problems, misfits...), missing...)
 		plan.Notes = append(plan.Notes, notesOn(revision, a.Releases.ImageVolumes(r.Context(), revision), len(present)+len(absent))...)

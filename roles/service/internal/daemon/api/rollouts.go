@@ -115,6 +115,9 @@ func (a API) tryToStore(r *http.Request, build builder, in model.RolloutRequest,
 	if err := p.refuseDuringUndo(); err != nil && request.Action != model.Stop {
 		return "", err
 	}
+	if refusal := p.CheckHiddenSecrets(request.Overlay); refusal != nil {
+		return "", refusal
+	}
 	request.ID, request.By, request.Key, request.Summary = ulid.Make().String(), caller(r), key, summary
 	request.Policy.Absent = *cmp.Or(in.Absent, &request.Policy.Absent)
 	if in.SkipBackup {

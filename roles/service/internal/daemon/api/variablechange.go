@@ -104,6 +104,9 @@ func (e *variableEdit) check(ctx context.Context, name string) (err error) {
 	if e.warnings, err = e.place.checkVariables(e.in); err != nil {
 		return err
 	}
+	if err := e.refuseHidingSecrets(ctx); err != nil {
+		return err
+	}
 	if e.place.Deleted {
 		e.warnings = append(e.warnings, fmt.Sprintf("the fleet has no environment %s yet; check its spelling", name))
 	}
@@ -111,6 +114,27 @@ func (e *variableEdit) check(ctx context.Context, name string) (err error) {
 		return err
 	}
 	return e.place.refuseBusy(e.in.EndWatch)
+}
+
+// refuseHidingSecrets refuses a new plain variable that has the name of a stored secret. No release may name the secret
+// yet, but the one that does would not get it.
+func (e *variableEdit) refuseHidingSecrets(ctx context.Context) error {
+	var names []string
+	for name := range e.in.Set {
+		_, exists := e.place.Variables[name]
+		if !exists && !e.place.keepsFromService(name) {
+			names = append(names, name)
+		}
+	}
+	stored, err := e.api.newestSecrets(ctx, e.place.Name, model.Revision{Service: model.Service{Secrets: names}})
+	if err != nil || len(stored) == 0 {
+		return err
+	}
+	hidden := slices.Sorted(maps.Keys(stored))
+	return model.ErrInvalid.
+		Because("%s is stored as a secret, which a plain value would hide", strings.Join(hidden, ", ")).
+		Hinted("%s; if nothing needs the secret: forgeyard secret remove %s --env %s",
+			record.HiddenSecretsAdvice(e.place.Name, hidden), strings.Join(hidden, " "), e.place.Name)
 }
 
 // prepareSecrets encrypts the new values, and finds the version of each secret that the request names.

@@ -51,6 +51,15 @@ func (p place) checkSecretVariables(who access.Caller, in model.VariableRequest)
 	return nil
 }
 
+// keepsFromService reports whether the named secret belongs to the backup or to the access rule. The service does not
+// get such a secret, so it may have a plain variable of the same name, such as AWS_REGION.
+func (p place) keepsFromService(secret string) bool {
+	backup, rule := p.Settings.Backup, p.Settings.Access
+	ofBackup := backup != nil && slices.Contains(backup.Secrets, secret)
+	ofAccess := rule != nil && rule.PasswordSecret == secret
+	return ofBackup || ofAccess
+}
+
 // checkVariables validates a requested change against the environment's existing variables, and returns any warnings.
 func (p place) checkVariables(in model.VariableRequest) (warnings []string, err error) {
 	existing := map[string]model.Variable{}

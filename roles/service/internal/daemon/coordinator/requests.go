@@ -98,6 +98,7 @@ func (r *run) followRequest(ctx context.Context, g cluster.RoleGuard, e *record.
 	revision, err := r.Releases.Revision(ctx, e.Settings, e.Published)
 	request := e.DeployRequest(revision)
 	again := fmt.Sprintf("to try it again: forgeyard env deploy %s %s", e.Name, e.Published)
+	hidden := e.CheckHiddenSecrets(request.Overlay)
 	var fault *access.Fault
 	switch early := record.RequireFeature(r.View(), wire.Needs(revision)); {
 	case errors.As(err, &fault) && fault.Status < http.StatusInternalServerError:
@@ -108,6 +109,8 @@ func (r *run) followRequest(ctx context.Context, g cluster.RoleGuard, e *record.
 		request.Refusal = fmt.Sprintf("the migration of %s was undone; %s", e.Published, again)
 	case e.Publication.RolledBack:
 		request.Refusal = fmt.Sprintf("%s was rolled back before; %s", e.Published, e.AfterRollback())
+	case hidden != nil:
+		request.Refusal = fmt.Sprintf("%s; %s; %s", hidden.Message, hidden.Hint, again)
 	case early != nil:
 		request.Refusal = fmt.Sprintf("%v; %s", early, again)
 	case bad == e.Published:

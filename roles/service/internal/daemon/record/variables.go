@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -110,6 +111,44 @@ func (o Overlay) RemovedSecretsAdvice(environment string, stored model.StoredSec
 	}
 	return fmt.Sprintf("env var set still passes the removed secret %s; if the service no longer needs that, run: forgeyard env var unset %s %s",
 		strings.Join(removed, ", "), environment, strings.Join(removed, " "))
+}
+
+// HiddenSecrets returns the secrets of service.yaml in whose place the service gets a plain value of `env var`.
+func (o Overlay) HiddenSecrets() []string {
+	var hidden []string
+	for _, name := range o.FileSecrets {
+		if v, isSet := o.Variables[name]; isSet && !v.Secret {
+			hidden = append(hidden, name)
+		}
+	}
+	return hidden
+}
+
+// HiddenSecretsAdvice says how a service gets the named secrets in place of the plain values that hide them.
+func HiddenSecretsAdvice(environment string, names []string) string {
+	return fmt.Sprintf("to pass the stored values instead: forgeyard env var set %s --stored-secret %s; "+
+		"to store a new value: forgeyard env var set %[1]s --secret %[3]s",
+		environment, strings.Join(names, ","), names[0])
+}
+
+// CheckHiddenSecrets refuses a new revision in which a plain value would hide a secret of its service.yaml. The value
+// is often a leftover from development, such as the URL of SQLite, and would send the data to the wrong database.
+//
+// Up to 0.11.0 such revisions went live. A secret that is hidden already is no obstacle, so that these environments
+// can still be deployed.
+func (e *Environment) CheckHiddenSecrets(next Overlay) *access.Fault {
+	hidden := next.HiddenSecrets()
+	if e.Served != nil {
+		already := e.Served.Overlay.HiddenSecrets()
+		hidden = slices.DeleteFunc(hidden, func(name string) bool { return slices.Contains(already, name) })
+	}
+	if len(hidden) == 0 {
+		return nil
+	}
+	return model.ErrState.
+		Because("service.yaml lists %s under secrets, but the service would get a plain value of env var instead",
+			strings.Join(hidden, ", ")).
+		Hinted("%s", HiddenSecretsAdvice(e.Name, hidden))
 }
 
 // VariablesPending reports whether the next rollout would change the environment's variables. e.Live must not be nil.
