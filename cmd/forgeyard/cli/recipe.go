@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"cmp"
 	"path/filepath"
 	"strings"
 
@@ -50,6 +51,14 @@ func (a *app) patroniRecipeCommand() *cobra.Command {
 			"and for hourly dumps. The application then reaches its database as db:5432.",
 		Example: "  " + strings.Replace(example, " --dumps", " \\\n      --dumps", 1),
 		RunE: func(c *cobra.Command, _ []string) error {
+			if isUpdate(c) {
+				old, err := recipe.PatroniIn(dir)
+				if err == nil {
+					p = overridePatroni(c, old, p)
+				} else if p.Name == "" {
+					return shell.Usagef("nothing was changed", "%s", err.Error())
+				}
+			}
 			if err := p.Check(); err != nil {
 				return shell.Usagef("for example: "+example, "%s", err.Error())
 			}
@@ -63,6 +72,18 @@ func (a *app) patroniRecipeCommand() *cobra.Command {
 	flags.StringVar(&p.Repository, "dumps", "", "restic `repository` in an S3 bucket, for the dumps")
 	flags.StringVar(&dir, "dir", "patroni", "`directory` to write")
 	return c
+}
+
+// overridePatroni returns a folder's parameters, except for those that the command's flags give.
+func overridePatroni(c *cobra.Command, old, given recipe.Patroni) recipe.Patroni {
+	old.Name, old.Repository = cmp.Or(given.Name, old.Name), cmp.Or(given.Repository, old.Repository)
+	if c.Flags().Changed("address") {
+		old.Addresses = given.Addresses
+	}
+	if c.Flags().Changed("label") {
+		old.Labels = given.Labels
+	}
+	return old
 }
 
 func (a *app) copyDatabaseRecipeCommand() *cobra.Command {

@@ -45,6 +45,9 @@ type Patroni struct {
 	Labels []string
 	// Repository is the address of the restic repository that stores the database dumps.
 	Repository string
+
+	// withoutSecrets is set for the update of a folder that has no secrets, such as a checkout of Git.
+	withoutSecrets bool
 }
 
 // Check returns an error that names the flag of the first invalid field.
@@ -86,6 +89,9 @@ func (p Patroni) Servers(prefix, suffix string) string {
 // Files implements Recipe. If only a server certificate is missing from the existing files, it issues
 // a new one. Users therefore renew a certificate by deleting its file.
 func (p Patroni) Files(existing fs.FS) ([]File, error) {
+	if p.withoutSecrets {
+		return render("patroni", p)
+	}
 	// The CA certificate is written last, so its presence shows that the recipe has already completed once.
 	// Secrets must then not be generated again, because they would differ from those on the machines.
 	_, err := fs.Stat(existing, authorityCertificatePath)

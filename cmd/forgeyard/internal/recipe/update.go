@@ -106,11 +106,24 @@ func AfterUpdate(dir string, r Recipe, outcomes []Outcome) []Step {
 			report.tell("Apply the files. If the server changes, it is backed up and restarted", dir+"/install.sh")
 		}
 	case Patroni:
-		if has(Replaced) {
-			report.tell("Apply the task of the dumps", "forgeyard ship dumps/production --service "+dir+"/dumps/service.yaml")
-		}
+		// The step is always listed, because an earlier update may have replaced the file without anybody shipping it.
+		ship := fmt.Sprintf("forgeyard ship %s --service %s/dumps/service.yaml", dumpsEnvironment(outcomes), dir)
+		report.tell("Apply the task of the dumps", ship)
 	}
 	return append([]Step{}, report.Next...)
+}
+
+// dumpsEnvironment returns the environment that runs the dumps of a Patroni folder. Its user may have renamed it.
+func dumpsEnvironment(outcomes []Outcome) string {
+	for _, o := range outcomes {
+		if !strings.HasSuffix(filepath.ToSlash(o.Path), "dumps/"+settingsTemplate) {
+			continue
+		}
+		if e, err := readEnvironment(o.Path); err == nil {
+			return e.Name
+		}
+	}
+	return "dumps/production"
 }
 
 func exists(name string) bool {
@@ -147,6 +160,26 @@ func StoreIn(dir, environment string) (Store, error) {
 		s.Repository, s.present = e.Backup.Repository, e.Backup.Repository
 	}
 	return s, nil
+}
+
+// patroniInScript matches the command that a Patroni folder's install.sh quotes.
+var patroniInScript = regexp.MustCompile(`recipe patroni --name (\S+) --address (\S+) --label (\S+) --dumps (\S+)`)
+
+// PatroniIn returns the parameters with which a Patroni folder was written.
+func PatroniIn(dir string) (Patroni, error) {
+	script := filepath.Join(dir, "install.sh")
+	text, err := os.ReadFile(script)
+	if err != nil {
+		return Patroni{}, fmt.Errorf("--update needs the recipe's folder; name it with --dir: %w", err)
+	}
+	match := patroniInScript.FindStringSubmatch(string(text))
+	if match == nil {
+		return Patroni{}, fmt.Errorf("%s does not quote the command that wrote it; repeat that command's flags", script)
+	}
+	return Patroni{
+		Name: match[1], Addresses: strings.Split(match[2], ","), Labels: strings.Split(match[3], ","),
+		Repository: match[4], withoutSecrets: !exists(filepath.Join(dir, secretsDir, "passwords.env")),
+	}, nil
 }
 
 // CompleteFrom fills in the parameters that the request lacks from an existing staging folder.

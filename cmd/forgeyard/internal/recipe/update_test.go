@@ -1,4 +1,4 @@
-// This file tests updates of the files that release 0.10.0 has written, which are in testdata.
+// This file tests updates of the files that earlier releases have written, which are in testdata.
 
 package recipe
 
@@ -87,5 +87,31 @@ func TestUpdateKeepsEditedFilesAndShowsTheDifferences(t *testing.T) {
 			assert.Regexp(t, `(?m)^-[^-](?s:.*)^\+[^+]`, outcomes[want[0]].Diff)
 			assert.Equal(t, filepath.Dir(want[0]) == "trial", exists("trial/copies.sh"), edit)
 		})
+	}
+}
+
+func TestUpdateOfPatroniNeedsNeitherFlagsNorSecrets(t *testing.T) {
+	for _, hasSecrets := range []bool{true, false} {
+		dir, p := t.TempDir(), shop()
+		p.Labels = []string{"env=production", "eu"}
+		write(t, dir, p)
+		want := read(t, dir, "dumps/service.yaml")
+		old := read(t, "testdata/0.11.0/patroni", "dumps/service.yaml")
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "dumps/service.yaml"), old, 0o644))
+		if !hasSecrets {
+			require.NoError(t, os.RemoveAll(filepath.Join(dir, secretsDir)))
+		}
+
+		found, err := PatroniIn(dir)
+		require.NoError(t, err)
+		outcomes, err := Update(dir, found)
+		require.NoError(t, err)
+		assert.Equal(t, string(want), string(read(t, dir, "dumps/service.yaml")))
+		for _, o := range outcomes {
+			assert.Contains(t, []State{Replaced, Unchanged}, o.State, o.Path)
+		}
+		assert.Equal(t, hasSecrets, exists(filepath.Join(dir, secretsDir)))
+		assert.Equal(t, []string{"forgeyard ship dumps/production --service patroni/dumps/service.yaml"},
+			AfterUpdate("patroni", found, outcomes)[0].Commands)
 	}
 }

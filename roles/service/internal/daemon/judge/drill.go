@@ -44,6 +44,20 @@ func outdatedDump(e *record.Environment) (note health.Finding, found bool) {
 	return note, found && (kind == model.BackupPostgres || !steps.SizeVaries)
 }
 
+// forgetfulDump returns a note if an environment has the dump task of the Patroni recipe of 0.10.0 or 0.11.0.
+// That task keeps one dump for each hour, so a second deployment deletes the dump from before a migration.
+func forgetfulDump(e *record.Environment) (note health.Finding, found bool) {
+	script := strings.Join(e.Live.Revision.Service.Tasks["dump"].Run, " ")
+	isOfRecipe := strings.Contains(script, "pg_dump") && strings.Contains(script, "restic forget --keep-hourly")
+	keepsRecent := strings.Contains(script, "--keep-within ")
+	return health.Finding{
+		Code: CodeOutdatedDump, Severity: health.SeverityNote,
+		Summary:  e.Name + " has the dump task of an older Patroni recipe",
+		Evidence: "the next dump in the same hour deletes the one from before a migration",
+		Fix:      "update the folder patroni, and ship the task as that command says: forgeyard recipe patroni --update",
+	}, isOfRecipe && !keepsRecent
+}
+
 func drillCommand(environment string) string {
 	return "forgeyard env backup " + environment + " --drill"
 }
@@ -66,7 +80,13 @@ func (p Place) judgeDrills(j *Judgement) {
 // Unproven returns doctor's notes about the databases whose backups may not restore.
 func Unproven(s record.Snapshot) (found []health.Finding) {
 	for _, e := range s.Environments {
-		if e.Deleted || !e.Serves() || e.NewestBackup() == nil {
+		if e.Deleted || !e.Serves() {
+			continue
+		}
+		if note, forgetful := forgetfulDump(e); forgetful {
+			found = append(found, note)
+		}
+		if e.NewestBackup() == nil {
 			continue
 		}
 		if note, outdated := outdatedDump(e); outdated {

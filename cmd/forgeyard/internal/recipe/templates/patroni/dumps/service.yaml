@@ -24,5 +24,6 @@ tasks:
       $others
       END
       store stdin 'pg_dump -Fc -Z0'
-      restic forget --keep-hourly 24 --keep-daily 30 --prune || exit
+      # Every dump stays for a week, because it may be the last one from before a harmful migration.
+      restic forget --host {{.Name}} --keep-within 7d --keep-last 10 --keep-daily 30 --prune || exit
       [ -z "$failed" ] || { echo "not dumped:$failed; if $PGUSER may not read it, set PGUSER and PGPASSWORD to a role that may" >&2; exit 1; }
