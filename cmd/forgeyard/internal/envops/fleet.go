@@ -104,9 +104,7 @@ func (f Fleet) Stop(ctx context.Context, name string) (service.Environment, erro
 	if err != nil {
 		return e, err
 	}
-	return f.AwaitHosts(ctx, name, 0, func(e service.Environment) bool {
-		return !IsStopped(e) || AllHosts(e, func(h service.HostStatus) bool { return h.Current })
-	})
+	return f.AwaitStop(ctx, name)
 }
 
 // CatchUp runs the migration of an environment's live version if restored data lacks it. It warns of data that has a later migration.
@@ -146,11 +144,10 @@ func (f Fleet) SetHome(ctx context.Context, name string, in service.HomeRequest)
 		return err
 	}
 	// Until the host has learned that it may start with empty volumes, it reports the lost data as a problem.
-	_, err = f.AwaitHosts(ctx, name, StartLimit, func(e service.Environment) bool {
-		accepted := func(h service.HostStatus) bool {
-			return h.Name == in.Host && h.Present && (e.Live == nil || h.Version != "" || h.Current && h.Problem == "")
-		}
-		return e.Data != nil && e.Data.Home == in.Host && slices.ContainsFunc(e.Hosts, accepted)
+	_, err = f.AwaitStart(ctx, name, func(e service.Environment) bool {
+		h := Host(e, in.Host)
+		accepted := e.Live == nil || h.Version != "" || h.Current && h.Problem == ""
+		return e.Data != nil && e.Data.Home == in.Host && IsAvailable(h) && accepted
 	})
 	return err
 }
@@ -163,8 +160,12 @@ func (f Fleet) SetMaintenance(ctx context.Context, name, reason string) error {
 		}
 		return f.api.BeginEnvironmentMaintenance(ctx, name, service.MaintenanceRequest{Reason: reason})
 	})
-	if err == nil {
-		_, err = f.AwaitHosts(ctx, name, rulesLimit, func(e service.Environment) bool { return len(e.AwaitingRules) == 0 })
+	if err != nil {
+		return err
+	}
+	e, err := f.AwaitRules(ctx, name)
+	if err == nil && reason != "" && !ShowsMaintenancePage(e) {
+		return errors.New("somebody has ended its maintenance meanwhile")
 	}
 	return err
 }

@@ -5,7 +5,6 @@ package envops
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -20,25 +19,55 @@ const (
 	StartLimit = 20 * time.Minute
 	// troubleLimit is how long a host may be absent, or report a problem, before a wait for it fails.
 	troubleLimit = time.Minute
-	// rulesLimit is how long a host may take to show or remove the maintenance page.
-	rulesLimit = 2 * time.Minute
+	// RulesLimit is how long an available host may take to confirm a change that needs no rollout, such as a
+	// maintenance, an access rule or a certificate.
+	RulesLimit = 2 * time.Minute
+	// noLimit is the limit of the wait for a stop. The hosts bound that wait themselves, because they kill each process
+	// after its drain period.
+	noLimit time.Duration = 0
 )
 
-// AwaitHosts polls an environment until the function reached returns true. It fails if a host stays absent or reports a problem
-// for a minute. It also fails after the time limit, unless that is 0.
-func (f Fleet) AwaitHosts(ctx context.Context, name string, limit time.Duration, reached func(service.Environment) bool) (service.Environment, error) {
+// UnconfirmedError reports that the hosts of an environment have not confirmed a change.
+type UnconfirmedError struct{ Reason string }
+
+func (e *UnconfirmedError) Error() string { return e.Reason }
+
+// Condition is a predicate of an environment, such as IsServed.
+type Condition func(service.Environment) bool
+
+// AwaitStart waits until an environment that is starting meets a condition: IsServed, IsServedByAll or IsHealthy.
+func (f Fleet) AwaitStart(ctx context.Context, name string, reached Condition) (service.Environment, error) {
+	return f.awaitHosts(ctx, name, StartLimit, reached)
+}
+
+// AwaitStop waits until an environment has stopped. If someone starts it again meanwhile, it returns at once.
+func (f Fleet) AwaitStop(ctx context.Context, name string) (service.Environment, error) {
+	return f.awaitHosts(ctx, name, noLimit, func(e service.Environment) bool { return HasStopped(e) || !IsStopped(e) })
+}
+
+// AwaitRules waits until the hosts enforce an environment's access rule and its state of maintenance.
+func (f Fleet) AwaitRules(ctx context.Context, name string) (service.Environment, error) {
+	return f.awaitHosts(ctx, name, RulesLimit, EnforcesRules)
+}
+
+// awaitHosts polls an environment until it meets a condition. It fails with an *UnconfirmedError after the time limit,
+// or if a host stays unavailable or reports a problem for troubleLimit.
+func (f Fleet) awaitHosts(
+	ctx context.Context, name string, limit time.Duration, reached Condition,
+) (service.Environment, error) {
 	began, lastSound := time.Now(), time.Now()
 	return Await(ctx, f.Note, f.reader(name), func(e service.Environment) (bool, string, error) {
 		trouble := troubleOf(e)
 		switch {
 		case reached(e):
 			return true, "", nil
-		case limit > 0 && time.Since(began) > limit:
-			return false, "", errors.New(cmp.Or(trouble, fmt.Sprintf("its hosts have not confirmed the change within %s", limit)))
+		case limit != noLimit && time.Since(began) > limit:
+			late := fmt.Sprintf("its hosts have not confirmed the change within %s", limit)
+			return false, "", &UnconfirmedError{cmp.Or(trouble, late)}
 		case trouble == "":
 			lastSound = time.Now()
 		case time.Since(lastSound) > troubleLimit:
-			return false, "", errors.New(trouble)
+			return false, "", &UnconfirmedError{trouble}
 		}
 		if i := slices.IndexFunc(e.Hosts, func(h service.HostStatus) bool { return h.Remains != "" }); i >= 0 && time.Since(began) > 3*time.Second {
 			return false, name + ": waiting for the exit of " + e.Hosts[i].Remains, nil
@@ -55,31 +84,14 @@ func troubleOf(e service.Environment) string {
 		switch {
 		case !h.Present:
 			return h.Name + " is absent"
+		case h.Stopping:
+			return h.Name + " is shutting down"
 		case h.Problem != "" && h.Remains == "":
 			return h.Name + ": " + h.Problem
 		}
 	}
 	return ""
 }
-
-// AllHosts reports whether every host is present and passes the test.
-func AllHosts(e service.Environment, test func(service.HostStatus) bool) bool {
-	return !slices.ContainsFunc(e.Hosts, func(h service.HostStatus) bool { return !h.Present || !test(h) })
-}
-
-// IsHealthy reports whether all hosts serve an environment.
-func IsHealthy(e service.Environment) bool {
-	return e.HealthState() == service.Healthy && len(e.Hosts) > 0
-}
-
-// IsServed reports whether at least one present host serves an environment.
-func IsServed(e service.Environment) bool {
-	serves := func(h service.HostStatus) bool { return h.Present && h.Healthy && (h.Current || h.Holds) }
-	return IsHealthy(e) || e.HealthState() == service.Degraded && slices.ContainsFunc(e.Hosts, serves)
-}
-
-// IsStopped reports whether an environment's last rollout was a stop.
-func IsStopped(e service.Environment) bool { return e.Live != nil && e.Live.Action == service.Stop }
 
 // BlockedUse returns a host's warning that an environment cannot connect to one that it uses. The warning names the firewall's rule.
 func BlockedUse(e service.Environment) (warning string, blocked bool) {

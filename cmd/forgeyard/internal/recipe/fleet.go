@@ -128,10 +128,9 @@ func (f Fleet) settle(ctx context.Context, names ...string) error {
 
 // awaitServing waits until an environment is served, and no present host runs another revision than the live one.
 func (f Fleet) awaitServing(ctx context.Context, name string) error {
-	_, err := f.ops().AwaitHosts(ctx, name, envops.StartLimit, func(e model.Environment) bool {
-		hasSwitched := func(h model.HostStatus) bool { return h.Present && h.Current && h.Healthy }
+	_, err := f.ops().AwaitStart(ctx, name, func(e model.Environment) bool {
 		isBehind := func(h model.HostStatus) bool { return h.Present && h.Version != "" && !h.Current }
-		return slices.ContainsFunc(e.Hosts, hasSwitched) && !slices.ContainsFunc(e.Hosts, isBehind)
+		return slices.ContainsFunc(e.Hosts, envops.Serves) && !slices.ContainsFunc(e.Hosts, isBehind)
 	})
 	return err
 }
@@ -159,8 +158,6 @@ func cause(err error) string {
 	}
 	return envops.Explain(err)
 }
-
-func serves(e model.Environment) bool { return e.Live != nil && !envops.IsStopped(e) }
 
 // lastBackup returns the newest snapshot of an environment, or nil.
 func lastBackup(e model.Environment) *model.Snapshot {

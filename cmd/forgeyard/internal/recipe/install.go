@@ -254,7 +254,7 @@ func (i *installer) addUse(ctx context.Context) error {
 // resolveName deploys the application's new settings. The name redis must resolve before a process gets the URL.
 func (i *installer) resolveName(ctx context.Context) error {
 	variables, err := i.variables(ctx, i.Application)
-	if err != nil || !serves(i.application) || slices.Contains(variables, "REDIS_HOST") {
+	if err != nil || !envops.IsStarted(i.application) || slices.Contains(variables, "REDIS_HOST") {
 		return err
 	}
 	i.Progress("%s: deploying with the name redis", i.Application)

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -114,7 +115,7 @@ func (f Fleet) observePassword(ctx context.Context, in PasswordChange, fresh str
 
 func planPassword(facts passwordFacts) (passwordPlan, error) {
 	p := passwordPlan{passwordFacts: facts, urls: map[string]string{}}
-	if !serves(p.server) {
+	if !envops.IsStarted(p.server) {
 		return p, errMisfit.Because("%s does not run; nothing was changed", p.Name).Hinted("start it:\n  forgeyard env deploy %s --wait", p.Name)
 	}
 	for _, u := range p.users {
@@ -186,7 +187,7 @@ func (f Fleet) passwordSteps(p passwordPlan) (steps []operation.Step) {
 // restartFor restarts an environment if it runs with an older value of a secret.
 func (f Fleet) restartFor(ctx context.Context, name, secret string) error {
 	e, err := f.ops().Read(ctx, name)
-	if err != nil || !serves(e) {
+	if err != nil || !envops.IsStarted(e) {
 		return err
 	}
 	if slices.Contains(e.NewerSecrets, secret) {

@@ -154,7 +154,7 @@ func (f refillFacts) checkOriginals() error {
 		switch {
 		case !exists:
 			return errMisfit.Because("this fleet has no %s; nothing was changed", name).Hinted("check that it is the right fleet:\n  forgeyard env list")
-		case !serves(e):
+		case !envops.IsStarted(e):
 			return errMisfit.Because("%s runs no version that could be copied; nothing was changed", name).Hinted("see:\n  forgeyard env status %s", name)
 		}
 		for _, used := range without(slices.Sorted(maps.Values(e.Settings.Uses)), originals) {

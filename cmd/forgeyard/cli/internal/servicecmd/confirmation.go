@@ -13,12 +13,10 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
-
-// confirmationPatience is how long a connected host may take to confirm a change.
-const confirmationPatience = 30 * time.Second
 
 var errUnconfirmed = &access.Fault{Code: "FY-SVC-015", Message: "the change is stored, but a host has not confirmed it"}
 
@@ -38,7 +36,7 @@ func (a *app) awaitConfirmation(
 		if e, err = shell.Call1(ctx, a.App, (*client.Client).Environment, name); err != nil {
 			return false, "", err
 		}
-		connected, absent := splitByPresence(e, pending(e))
+		connected, absent := envops.SplitByAvailability(e, pending(e))
 		switch waited := time.Since(began); {
 		case len(connected) == 0 && uint(len(absent)) <= allowed:
 			a.NoteNames("warning: these absent hosts may serve visitors as before until they connect again: %s", absent)
@@ -47,7 +45,7 @@ func (a *app) awaitConfirmation(
 			return false, "", errUnconfirmed.Because("%s is stored, but these hosts are absent or stopping, and may serve visitors as before: %s",
 				change, strings.Join(absent, ", ")).
 				Hinted("they get the change when they connect again; if no visitor reaches them, repeat the command with --absent %d", len(absent))
-		case waited > confirmationPatience:
+		case waited > envops.RulesLimit:
 			return false, "", errUnconfirmed.Because("%s is stored, but it has not been confirmed by %s", change, strings.Join(pending(e), ", ")).
 				Hinted("see: forgeyard env status %s", name)
 		case len(connected) == 0:
@@ -58,23 +56,11 @@ func (a *app) awaitConfirmation(
 	return e, err
 }
 
-// splitByPresence splits hosts into connected and disconnected ones. A host that is shutting down counts as disconnected.
-func splitByPresence(e model.Environment, hosts []string) (connected, absent []string) {
-	for _, name := range hosts {
-		if slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return h.Name == name && h.Present && !h.Stopping }) {
-			connected = append(connected, name)
-		} else {
-			absent = append(absent, name)
-		}
-	}
-	return connected, absent
-}
-
 func awaitingRules(e model.Environment) []string { return e.AwaitingRules }
 
 // awaitEnforced waits until the hosts enforce the changed access rules. So a script can rely on the change once the command has succeeded.
 func (a *app) awaitEnforced(ctx context.Context, e model.Environment, absent uint) (model.Environment, error) {
-	if len(e.AwaitingRules) == 0 {
+	if envops.EnforcesRules(e) {
 		return e, nil
 	}
 	return a.awaitConfirmation(ctx, e.Name, "the change", absent, awaitingRules)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/deliverycmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -116,7 +117,7 @@ func drawEnvironments(p *shell.Painter, all []model.Environment) {
 
 func hostsServing(e model.Environment) (n int) {
 	for _, h := range e.Hosts {
-		if h.Present && h.Current && h.Healthy {
+		if envops.Serves(h) {
 			n++
 		}
 	}

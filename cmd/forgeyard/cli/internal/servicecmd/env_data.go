@@ -17,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/deliverycmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	secret "github.com/forgeyard/forgeyard/roles/secret/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -301,14 +302,11 @@ func (a *app) awaitHome(ctx context.Context, name, host string) error {
 func (a *app) awaitServing(ctx context.Context, name, home string) (e model.Environment, err error) {
 	began := time.Now()
 	err = a.poll(ctx, name, func() (done bool, status string, err error) {
-		if e, err = shell.Call1(ctx, a.App, (*client.Client).Environment, name); err != nil || e.Live == nil || e.Live.Action == model.Stop {
+		if e, err = shell.Call1(ctx, a.App, (*client.Client).Environment, name); err != nil || !envops.IsStarted(e) {
 			return true, "", err
 		}
-		var h model.HostStatus
-		if i := slices.IndexFunc(e.Hosts, func(h model.HostStatus) bool { return h.Name == home }); i >= 0 {
-			h = e.Hosts[i]
-		}
-		h.Current = h.Present && h.Healthy && (h.Current || h.Holds)
+		h := envops.Host(e, home)
+		h.Current = envops.Serves(h)
 		if h.Current || mayYetSwitch(model.Rollout{State: model.Live, Hosts: []model.HostStatus{h}}, time.Since(began)) {
 			return h.Current, "waiting for " + home + " to start the service", nil
 		}

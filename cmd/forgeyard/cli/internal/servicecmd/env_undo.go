@@ -175,7 +175,7 @@ func (u *undoer) awaitDownloads(ctx context.Context) error {
 }
 
 func (u *undoer) awaitRules(ctx context.Context) (err error) {
-	u.result, err = u.fleet.AwaitHosts(ctx, u.environment, envops.StartLimit, func(e model.Environment) bool { return len(e.AwaitingRules) == 0 })
+	u.result, err = u.fleet.AwaitRules(ctx, u.environment)
 	return err
 }
 
@@ -207,9 +207,7 @@ func (u *undoer) awaitLive(ctx context.Context, id string) error {
 	case r.Action == model.Restore:
 		u.saved = append(u.saved, r.Backups...)
 	}
-	_, err = u.fleet.AwaitHosts(ctx, r.Environment, envops.StartLimit, func(e model.Environment) bool {
-		return envops.AllHosts(e, func(h model.HostStatus) bool { return h.Current && h.Healthy })
-	})
+	_, err = u.fleet.AwaitStart(ctx, r.Environment, envops.IsServedByAll)
 	return err
 }
 

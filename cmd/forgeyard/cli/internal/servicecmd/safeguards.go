@@ -12,6 +12,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -68,7 +69,9 @@ func (a *app) confirmReplacedLabels(ctx context.Context, host string, in model.L
 	}
 	var losses []string
 	for _, e := range list.Environments {
-		serving := slices.DeleteFunc(slices.Clone(e.Hosts), func(h model.HostStatus) bool { return h.Name != host && !(h.Present && h.Current) })
+		serving := slices.DeleteFunc(slices.Clone(e.Hosts), func(h model.HostStatus) bool {
+			return h.Name != host && !envops.HasSwitched(h)
+		})
 		if label := replacedLabel(e.Settings.Hosts, in); label != "" && len(serving) == 1 && serving[0].Name == host && serving[0].Version != "" {
 			losses = append(losses, fmt.Sprintf("%s would lose the label %s, and no host would run %s%s", host, label, e.Name, whereItRuns(e)))
 		}

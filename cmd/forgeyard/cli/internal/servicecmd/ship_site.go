@@ -16,6 +16,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -50,7 +51,7 @@ func (a *app) checkReopened(ctx context.Context, e model.Environment) error {
 	if i < 0 || e.Live == nil || e.Live.Action == model.Stop {
 		return nil
 	}
-	err := a.reportSite(ctx, e.Name, siteOf(e.Domains[i]), len(e.AwaitingRules) > 0)
+	err := a.reportSite(ctx, e.Name, siteOf(e.Domains[i]), !envops.EnforcesRules(e))
 	broken, failed := errors.AsType[*access.Fault](err)
 	if !failed {
 		return err

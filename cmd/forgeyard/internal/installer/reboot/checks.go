@@ -222,7 +222,7 @@ func (r *rebooter) checkEnvironments(ctx context.Context, before setup.Rebooting
 		h, runsHere := installer.HostStatus(e, r.fleet.HostName(before.Host))
 		expected := runsHere && e.HealthState() != "" && slices.Contains(before.Environments, e.Name)
 		catchingUp := !h.Current && !h.GaveUp && !h.Holds && h.Rejected == ""
-		if expected && (!h.Present || !h.Healthy || catchingUp) {
+		if expected && (!envops.IsHealthyOn(h) || catchingUp) {
 			return fmt.Errorf("%s is not healthy on the rebooted machine: %s; see: forgeyard env status %[1]s", e.Name, cmp.Or(h.Problem, "it is starting"))
 		}
 	}

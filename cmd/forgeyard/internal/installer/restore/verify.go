@@ -118,7 +118,7 @@ func (r *running) backUpData(ctx context.Context, s installer.Session) error {
 		if err := s.BackUp(ctx, names[i]); err != nil {
 			return err
 		}
-		_, err := s.AwaitHosts(ctx, names[i], envops.StartLimit, envops.IsHealthy) // A backup may stop the service.
+		_, err := s.AwaitStart(ctx, names[i], envops.IsHealthy) // A backup may stop the service.
 		return err
 	})
 	if failure != nil {

@@ -102,7 +102,7 @@ func reviveOne(ctx context.Context, s installer.Session, r Revival, restore stri
 		}
 	}
 	// End maintenance as soon as one host serves the environment, but report success only when all hosts do.
-	if _, err := s.AwaitHosts(ctx, r.Environment, envops.StartLimit, envops.IsServed); err != nil {
+	if _, err := s.AwaitStart(ctx, r.Environment, envops.IsServed); err != nil {
 		return err
 	}
 	if slices.Contains(r.Actions, Open) {
@@ -110,7 +110,7 @@ func reviveOne(ctx context.Context, s installer.Session, r Revival, restore stri
 			return err
 		}
 	}
-	_, err := s.AwaitHosts(ctx, r.Environment, envops.StartLimit, envops.IsHealthy)
+	_, err := s.AwaitStart(ctx, r.Environment, envops.IsHealthy)
 	return err
 }
 

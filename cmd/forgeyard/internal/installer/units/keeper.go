@@ -90,7 +90,7 @@ func (u Control) healthyOn(ctx context.Context, host string) (map[string]bool, e
 	healthy := map[string]bool{}
 	for _, e := range list.Environments {
 		for _, h := range e.Hosts {
-			if h.Name == u.Fleet.HostName(host) && h.Present && h.Healthy {
+			if h.Name == u.Fleet.HostName(host) && envops.IsHealthyOn(h) {
 				healthy[e.Name] = true
 			}
 		}
