@@ -27,6 +27,9 @@ type NodeFacts struct {
 	// CannotReach has the last error for each member that this node's own probes do not reach.
 	CannotReach map[string]string `json:"cannot_reach,omitempty"`
 
+	// Addresses lists the IP addresses of the node's machine. A daemon of 0.11.0 or older omits it.
+	Addresses []string `json:"addresses,omitempty"`
+
 	Machine        MachineFacts  `json:"machine"`
 	SnapshotEvery  uint64        `json:"snapshot_every"` // the number of log entries between snapshots
 	ConfigWarnings []string      `json:"config_warnings,omitempty"`

@@ -40,6 +40,9 @@ type Effects struct {
 	Unexamined   string              `json:"unexamined,omitempty"`   // why the environments could not be examined
 	// Replication is absent if PostgreSQL does not answer, or if the daemon is older than Forgeyard 0.9.0.
 	Replication *Replication `json:"replication,omitempty"`
+	// Unplaced lists the IP addresses of PostgreSQL and the artifact store that no daemon or host has reported as its
+	// own. They are outside the fleet, or on a machine whose addresses the daemons do not know.
+	Unplaced []string `json:"unplaced,omitempty"`
 }
 
 // Replication describes the current PostgreSQL primary and standbys. It is used to predict what losing some machines would do.

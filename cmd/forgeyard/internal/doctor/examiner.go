@@ -51,7 +51,7 @@ func (e *Examiner) History(ctx context.Context) diagnosis.History {
 func (e *Examiner) Gather(ctx context.Context) Input {
 	ask, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
-	in := Input{Silent: map[string]string{}, Settings: e.cfg.Settings}
+	in := Input{Silent: map[string]string{}, Settings: e.cfg.Settings, Resolve: resolver(ctx)}
 	var wg tasks.Children
 	var mu sync.Mutex
 	note := func(name string, facts diagnosis.NodeFacts, err error) {
@@ -89,7 +89,7 @@ func (e *Examiner) Gather(ctx context.Context) Input {
 	observed := e.parts().Observer.Observe(ctx)
 	observed.Found, observed.LastBackup = found, e.parts().LastBackup()
 	in.Status, in.View = health.Build(observed), observed.View.View
-	in.Locations = e.locate(in.Database, in.Replication)
+	in.Locations = e.locate(in.Database, in.Replication, in.addresses())
 	in.Disputes, in.Now = reconcile.Compare(in.View, stored), e.host.Now()
 	slices.SortFunc(in.Nodes, func(a, b diagnosis.NodeFacts) int { return strings.Compare(a.Name, b.Name) })
 	return in
@@ -111,6 +111,7 @@ func (e *Examiner) describe(ctx context.Context) diagnosis.NodeFacts {
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
 	n := e.viewFacts()
+	n.Addresses = ownAddresses()
 	var wg tasks.Children
 	wg.Go(func() { n.Machine = e.machine(ctx) })
 	wg.Go(func() {

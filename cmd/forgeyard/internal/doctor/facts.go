@@ -27,6 +27,8 @@ type Input struct {
 	Locations   Locations
 	HostDisks   []diagnosis.HostDisk // HostDisks is read only while a node or the artifact store is short of space.
 	Now         time.Time
+	// Resolve returns the IP addresses of a host name. If it is nil, machines are compared without DNS.
+	Resolve func(name string) []string
 }
 
 // DatabaseFacts describes the PostgreSQL server. If Error is set, the other fields are empty.

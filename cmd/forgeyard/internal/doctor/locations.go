@@ -50,8 +50,14 @@ func (l *Locations) setReplication(r store.Replication, machine func(host string
 
 // hasServer reports whether PostgreSQL or the artifact store runs at the given address.
 func (l Locations) hasServer(address string) bool {
-	return address != "" && (address == l.Primary || address == l.Store || slices.Contains(l.PostgresHosts, address))
+	return address != "" && slices.Contains(l.servers(), address)
 }
+
+// postgresServers lists the locations of all PostgreSQL servers.
+func (l Locations) postgresServers() []string { return append([]string{l.Primary}, l.PostgresHosts...) }
+
+// servers lists the locations of PostgreSQL and the artifact store.
+func (l Locations) servers() []string { return append(l.postgresServers(), l.Store) }
 
 // amazonS3 is the location of a bucket without an endpoint.
 const amazonS3 = "Amazon S3"
@@ -62,10 +68,23 @@ func addressOf(m fsm.Member) string {
 }
 
 func isLoopback(host string) bool {
-	return strings.HasPrefix(host, "/") || slices.Contains([]string{"localhost", "127.0.0.1", "::1"}, host)
+	return strings.HasPrefix(host, "/") || host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
-func (e *Examiner) locate(db DatabaseFacts, replication store.Replication) Locations {
+// primaryAddress returns the address that the primary reports, or "" if the connection string locates it better.
+func primaryAddress(reported string, replication store.Replication, addresses Addresses) string {
+	// PostgreSQL reports a loopback address if it is reached through a pooler on its own machine.
+	if isLoopback(reported) {
+		return ""
+	}
+	// In a container, it reports an address that no machine has.
+	if addresses.owners(reported) != 1 && len(serversIn(replication, store.ServerPrimary)) == 1 {
+		return ""
+	}
+	return reported
+}
+
+func (e *Examiner) locate(db DatabaseFacts, replication store.Replication, addresses Addresses) Locations {
 	v := e.host.Coordination.View()
 	self, _ := v.Member(e.host.Self.Node)
 	alone := len(v.Members) == 1
@@ -83,10 +102,7 @@ func (e *Examiner) locate(db DatabaseFacts, replication store.Replication) Locat
 	for _, host := range e.host.Store.Hosts() {
 		l.PostgresHosts = append(l.PostgresHosts, machine(host))
 	}
-	// PostgreSQL reports a loopback address if it is reached through a pooler on its own machine. That address does not identify the primary.
-	if !isLoopback(db.Address) {
-		l.Primary = db.Address
-	}
+	l.Primary = primaryAddress(db.Address, replication, addresses)
 	l.setReplication(replication, machine)
 	if dir := e.cfg.Settings.StoreDir; dir == "" {
 		l.Store = machine(bucketServer(e.cfg.StoreURL))

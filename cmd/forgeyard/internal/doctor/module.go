@@ -74,6 +74,8 @@ func Module(host module.Host, cfg Config) (module.Module, *Examiner) {
 			}
 			return json.Marshal(e.describe(ctx))
 		})
+		addresses := func(context.Context, transport.Peer, []byte) (any, error) { return ownAddresses(), nil }
+		host.Endpoint.Handle(transport.FamilyControl, methodAddresses, addresses)
 	}
 	return module.Module{
 		Name: "doctor", Routes: append(Routes(e), health.Routes(e)...), Collectors: []prometheus.Collector{e}, ServeAgents: e.agents.Store,

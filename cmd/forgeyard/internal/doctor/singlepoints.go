@@ -8,7 +8,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
-	"github.com/forgeyard/forgeyard/cluster/membership"
 )
 
 const codeSinglePoint = "FY-CHECK-070"
@@ -29,16 +28,28 @@ func singlePoints(in Input) (found []health.Finding) {
 	if in.Settings.StoreDir != "" && in.Locations.Store != "" {
 		store = "it is a directory on " + in.Locations.Store
 	}
+	var doubt string
+	survey := Survey{Locations: in.Locations, Addresses: in.addresses(), Resolve: in.Resolve}
 	for _, m := range in.View.Members {
-		isLost := func(location string) bool {
-			return location != "" && (location == membership.Name(m) || location == addressOf(m))
+		onPostgres, onStore := survey.effectsOf([]machine{survey.daemonMachine(m)}, in.View)
+		switch onPostgres.Impact {
+		case diagnosis.ImpactDown:
+			postgres = onPostgres.Reason
+		case diagnosis.ImpactUnknown:
+			doubt = onPostgres.Reason
 		}
-		if e := in.Locations.postgresWithout(isLost); e.Impact == diagnosis.ImpactDown {
-			postgres = e.Reason
+		if onStore.Impact == diagnosis.ImpactDown {
+			store = onStore.Reason
 		}
-		if e := in.Locations.storeWithout(isLost); e.Impact == diagnosis.ImpactDown {
-			store = e.Reason
-		}
+	}
+	// A silent daemon and a failed database have findings of their own.
+	allAnswer := len(in.Silent) == 0 && in.Database.Error == ""
+	if postgres == "" && doubt != "" && allAnswer {
+		found = append(found, health.Finding{
+			Code: codeSinglePoint, Severity: note, Subject: "postgresql", Evidence: doubt,
+			Summary: "PostgreSQL may be a single point of failure",
+			Fix:     "name its servers in the connection strings, each by an address that only its machine has",
+		})
 	}
 	if postgres != "" && len(in.Locations.Standbys.Missing) == 0 { // A missing standby has a finding of its own.
 		add("postgresql", "PostgreSQL", postgres, "use a server with failover, and name all its hosts in the connection strings")

@@ -24,6 +24,7 @@ const noPostgres = "PostgreSQL does not answer"
 // Survey records on which machines the fleet's services, PostgreSQL and the artifact store run.
 type Survey struct {
 	Locations
+	Addresses  Addresses
 	Services   diagnosis.Placement
 	Unexamined string // the reason why the Services field is empty or incomplete
 	// Resolve returns the IP addresses of a host name, or nothing.
@@ -34,7 +35,8 @@ type Survey struct {
 func (e *Examiner) Survey(ctx context.Context) Survey {
 	s := Survey{Resolve: resolver(ctx)}
 	if writable, _ := e.host.Store.Writable(); !writable {
-		s.Locations = e.locate(DatabaseFacts{}, store.Replication{})
+		s.Addresses = e.askAddresses(ctx)
+		s.Locations = e.locate(DatabaseFacts{}, store.Replication{}, s.Addresses)
 		s.Unexamined = noPostgres
 		return s
 	}
@@ -44,13 +46,14 @@ func (e *Examiner) Survey(ctx context.Context) Survey {
 	var replication store.Replication
 	var asking tasks.Children
 	asking.Go(func() { replication = e.host.Store.Replication(ask) })
+	asking.Go(func() { s.Addresses = e.askAddresses(ask) })
 	database, _ := ReadDatabase(ask, e.host.Store, e.host.Now)
 	var err error
 	if s.Services, err = e.Services(ask); err != nil {
 		s.Unexamined = err.Error()
 	}
 	asking.Wait()
-	s.Locations = e.locate(database, replication)
+	s.Locations = e.locate(database, replication, s.Addresses)
 	return s
 }
 
@@ -69,86 +72,101 @@ func resolver(ctx context.Context) func(string) []string {
 	}
 }
 
-// machines has the names and the addresses of some machines.
-type machines struct{ names, addresses []string }
-
-func (m *machines) add(name, address string) {
-	m.names = append(m.names, name)
-	if address != "" && !isLoopback(address) {
-		m.addresses = append(m.addresses, address)
-	}
-}
-
-func (m machines) has(name, address string) bool {
-	return slices.Contains(m.names, name) || slices.Contains(m.addresses, address)
-}
-
-// Lose predicts what would happen if the named machines stopped now. A daemon and a host count as one machine if they share a name or an address.
+// Lose predicts what would happen if the named machines stopped now. A daemon and a host count as one machine if they
+// share a name or an address.
 func (s Survey) Lose(status health.ClusterStatus, v fsm.View, refs []string) (diagnosis.WhatIf, error) {
-	var lost machines
-	var daemons, hosts, servers []string
+	var lost loss
 	for _, ref := range refs {
-		if address, isHost := s.Services.Hosts[ref]; isHost {
-			lost.add(ref, address)
-			continue
-		}
-		m, err := membership.Resolve(v, ref)
-		if err != nil && s.hasServer(ref) {
-			lost.add(ref, ref)
-			servers = append(servers, ref)
-			continue
-		}
-		if err != nil {
+		if err := s.addTo(&lost, ref, v); err != nil {
 			return diagnosis.WhatIf{}, err
 		}
-		lost.add(membership.Name(m), addressOf(m))
-		daemons = append(daemons, ref)
 	}
-	for _, name := range slices.Sorted(maps.Keys(s.Services.Hosts)) {
-		if address := s.Services.Hosts[name]; lost.has(name, address) {
-			lost.add(name, address)
-			hosts = append(hosts, name)
-		}
-	}
-	for _, m := range v.Members {
-		runsHere := func(host string) bool {
-			return host == membership.Name(m) || lost.has("", addressOf(m)) && s.Services.Hosts[host] == addressOf(m)
-		}
-		if slices.ContainsFunc(hosts, runsHere) || slices.Contains(servers, addressOf(m)) {
-			lost.add(membership.Name(m), addressOf(m))
-			daemons = append(daemons, m.Node.String())
-		}
-	}
-	w, err := Lose(status, v, daemons)
+	w, err := Lose(status, v, lost.daemons)
 	if err != nil {
 		return w, err
 	}
-	for _, name := range slices.Concat(hosts, servers) {
+	slices.Sort(lost.hosts)
+	lost.hosts = slices.Compact(lost.hosts)
+	for _, name := range slices.Concat(lost.hosts, lost.servers) {
 		if !slices.Contains(w.Lose, name) {
 			w.Lose = append(w.Lose, name)
 		}
 	}
-	isLost := func(location string) bool { return s.isOn(lost, location, v) }
-	w.Effects = &diagnosis.Effects{PostgreSQL: s.postgresWithout(isLost), Store: s.storeWithout(isLost), Unexamined: s.Unexamined}
+	w.Effects = &diagnosis.Effects{Unexamined: s.Unexamined, Unplaced: s.unplaced(v)}
+	w.Effects.PostgreSQL, w.Effects.Store = s.effectsOf(lost.machines, v)
 	if s.Unexamined != noPostgres {
-		w.Effects.Replication = &diagnosis.Replication{Streaming: s.Standbys.Count, Missing: s.Standbys.Missing, LosesPrimary: isLost(s.Primary)}
+		w.Effects.Replication = &diagnosis.Replication{
+			Streaming: s.Standbys.Count, Missing: s.Standbys.Missing, LosesPrimary: s.isOn(lost.machines, s.Primary, v),
+		}
 	}
-	if hosts != nil {
-		w.Effects.Environments = s.Services.Without(hosts)
+	if lost.hosts != nil {
+		w.Effects.Environments = s.Services.Without(lost.hosts)
 	}
 	return w, nil
 }
 
-// isOn reports whether location refers to one of the machines in m. It compares names first, and uses DNS only if that is inconclusive.
-func (s Survey) isOn(m machines, location string, v fsm.View) bool {
-	if m.has(location, location) {
-		return true
+// loss lists the lost machines, and the names of what runs on them.
+type loss struct {
+	machines                []machine
+	daemons, hosts, servers []string
+}
+
+// addTo adds the machine that ref names to a loss, with its daemon and its hosts.
+func (s Survey) addTo(lost *loss, ref string, v fsm.View) error {
+	var m machine
+	address, isHost := s.Services.Hosts[ref]
+	member, err := membership.Resolve(v, ref)
+	switch {
+	case isHost:
+		m = newMachine(ref, address)
+	case err == nil:
+		m = s.daemonMachine(member)
+		lost.daemons = append(lost.daemons, ref)
+	case s.hasServer(ref) || slices.Contains(s.unplaced(v), ref) || s.Addresses.owners(ref) == 1:
+		m = newMachine(ref, ref)
+		lost.servers = append(lost.servers, ref)
+	default:
+		return err
 	}
-	isOtherDaemon := slices.ContainsFunc(v.Members, func(d fsm.Member) bool { return membership.Name(d) == location })
-	if location == "" || location == amazonS3 || isOtherDaemon {
-		return false
+	namesDaemon := !isHost && err == nil
+	if !namesDaemon {
+		s.addDaemons(lost, &m, v)
 	}
-	return slices.ContainsFunc(m.addresses, func(address string) bool {
-		return slices.ContainsFunc(s.Resolve(address), func(ip string) bool { return slices.Contains(s.Resolve(location), ip) })
-	})
+	hasHost := false
+	for _, name := range slices.Sorted(maps.Keys(s.Services.Hosts)) {
+		if host := newMachine(name, s.Services.Hosts[name]); s.same(m, host) {
+			m.absorb(host)
+			lost.hosts = append(lost.hosts, name)
+			hasHost = true
+		}
+	}
+	// Two daemons that share only an address are lost separately, as in a fleet that is tried out on one machine.
+	if hasHost {
+		s.addDaemons(lost, &m, v)
+	}
+	lost.machines = append(lost.machines, m)
+	return nil
+}
+
+// addDaemons adds the daemons that run on the machine m to a loss, and their addresses to m.
+func (s Survey) addDaemons(lost *loss, m *machine, v fsm.View) {
+	for _, member := range v.Members {
+		if daemon := s.daemonMachine(member); s.same(*m, daemon) {
+			m.absorb(daemon)
+			lost.daemons = append(lost.daemons, member.Node.String())
+		}
+	}
+}
+
+// effectsOf predicts how the loss of machines affects PostgreSQL and the artifact store.
+func (s Survey) effectsOf(lost []machine, v fsm.View) (postgres, artifacts diagnosis.Effect) {
+	isLost := func(location string) bool { return s.isOn(lost, location, v) }
+	doubt := func(predicted diagnosis.Effect, locations ...string) diagnosis.Effect {
+		i := slices.IndexFunc(locations, func(location string) bool { return s.mayBeOn(lost, location, v) })
+		if i < 0 || predicted.Impact == diagnosis.ImpactDown {
+			return predicted
+		}
+		return effect(diagnosis.ImpactUnknown, "the daemons cannot tell which machine has its address "+locations[i])
+	}
+	return doubt(s.postgresWithout(isLost), s.postgresServers()...), doubt(s.storeWithout(isLost), s.Store)
 }

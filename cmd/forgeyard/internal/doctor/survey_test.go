@@ -39,7 +39,7 @@ func TestMachineLossAnalysisCoversPostgresAndTheStore(t *testing.T) {
 		"the primary of three":         {Locations{all, all[0], Standbys{Count: 2}, amazonS3}, "a", "degraded none 2", 0},
 		"its standbys are dead":        {Locations{all, all[0], Standbys{}, amazonS3}, "a", "down none 2", 1},
 		"a standby":                    {Locations{all, all[0], Standbys{Count: 2}, amazonS3}, "b", "degraded none 2", 0},
-		"behind a local proxy":         {Locations{[]string{""}, "", Standbys{Count: 1}, ""}, "a", "unknown unknown 2", 0},
+		"behind a local proxy":         {Locations{[]string{""}, "", Standbys{Count: 1}, ""}, "a", "unknown unknown 2", 1},
 		"PostgreSQL's own machine":     {Locations{[]string{"db"}, "10.0.0.8", Standbys{}, amazonS3}, "10.0.0.8", "down none 3", 1},
 		"by PostgreSQL's address":      {Locations{all[:1], all[0], Standbys{}, "a"}, all[0], "down down 2", 2},
 		"a host without a daemon":      {Locations{all, all[0], Standbys{Count: 2}, "10.0.0.9"}, "web9", "none down 3", 0},
@@ -47,6 +47,7 @@ func TestMachineLossAnalysisCoversPostgresAndTheStore(t *testing.T) {
 	} {
 		in := installed()
 		s := Survey{Locations: c.at, Resolve: func(name string) []string { return []string{strings.Replace(name, "db.test", all[0], 1)} }}
+		s.Addresses = Addresses{"a": all[:1], "b": all[1:2], "c": all[2:]}
 		s.Services.Hosts = map[string]string{"web1": all[0], "web9": "10.0.0.9"}
 		s.Services.Without = func([]string) []diagnosis.EnvironmentEffect { return nil }
 		w, err := s.Lose(in.Status, in.View, []string{c.lose})
@@ -67,7 +68,7 @@ func TestMachineLossAnalysisCoversPostgresAndTheStore(t *testing.T) {
 
 func TestDoctorWarnsIfAllAgentsShareAMachine(t *testing.T) {
 	in := installed()
-	in.Locations.Standbys.Count = 1
+	in.Locations.Primary, in.Locations.Standbys.Count = "10.0.0.1", 1
 	in.Nodes[0].Connected = map[string]time.Time{"agent/a": in.Now, "agent/a-trusted": in.Now, "host/b": in.Now}
 	require.Equal(t, "no job starts without a", singlePoints(in)[0].Evidence)
 	in.Nodes[0].Connected["agent/b"] = in.Now

@@ -20,6 +20,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
@@ -64,7 +65,9 @@ type memory struct {
 
 	off       map[string]*memoryMachine // the machines that are powered off, but still known to the daemons
 	oneServer bool                      // oneServer makes `cluster whatif` answer as for a fleet with one voter and no PostgreSQL standby.
-	rollout   time.Time                 // rollout is when the running rollout finishes.
+	// predict, if set, changes the answer of `cluster whatif`.
+	predict func(lose []string, e *diagnosis.Effects)
+	rollout time.Time // rollout is when the running rollout finishes.
 
 	undrainErr error // the answer to every request to undrain an agent
 
@@ -162,6 +165,8 @@ func (w *memory) Run(ctx context.Context, host string, script machine.Script, in
 		return nil, errNoRoute
 	case script == machine.Keeper:
 		return []byte("current"), nil
+	case script == machine.Addresses:
+		return []byte("2: eth0    inet 10.79.0.4/24 brd 10.79.0.255 scope global eth0\n"), nil
 	case script == machine.Watch:
 		return nil, nil
 	case script == machine.Ready && m.since(m.readyTime):

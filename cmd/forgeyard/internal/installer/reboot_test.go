@@ -103,6 +103,9 @@ func (w *memory) WhatIf(_ context.Context, lose []string) (answer diagnosis.What
 	if e.Replication.LosesPrimary && e.Replication.Missing != nil {
 		e.PostgreSQL = diagnosis.Effect{Impact: diagnosis.ImpactDown, Reason: "no standby would confirm commits"}
 	}
+	if w.predict != nil {
+		w.predict(lose, e)
+	}
 	if w.oneServer {
 		answer.Allowed, answer.Before.Voters = false, 1
 		e.Environments = []diagnosis.EnvironmentEffect{{Name: "site/live", Effect: diagnosis.Effect{Impact: diagnosis.ImpactDown, Reason: "it has one host"}}}
@@ -158,6 +161,41 @@ func TestRebootWaitsForEachMachineAndContinuesAfterAnInterruption(t *testing.T) 
 		})
 		want := []string{"reboot h", "reboot c", "drain a", "drain a-trusted", "stop a", "stop a", "reboot a", "reboot b"}
 		require.Equal(t, want, changes, "the leader and the primary are last")
+	})
+}
+
+func TestRebootAsksIfTheDaemonsCannotTellWhereAServerRuns(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		w.predict = func(_ []string, e *diagnosis.Effects) {
+			e.PostgreSQL.Impact, e.Store.Impact = diagnosis.ImpactUnknown, diagnosis.ImpactUnknown
+		}
+		_, err := w.rebootAll(t.Context(), dir)
+		require.ErrorIs(t, err, errDeclined)
+		require.ErrorContains(t, err, "the reboot of c stops possibly PostgreSQL")
+		require.ErrorContains(t, err, "the reboot of c stops possibly the artifact store")
+		require.Equal(t, []int{0, 0, 0, 0}, w.rebootCounts())
+	})
+}
+
+func TestRebootLooksForPostgresOnAMachineWithoutADaemon(t *testing.T) {
+	withFleet(t, func(t *testing.T, w *memory, dir string) {
+		postgres := "10.79.0.4" // Only the machine h is asked for its addresses, and it has this one.
+		w.predict = func(lose []string, e *diagnosis.Effects) {
+			e.Unplaced = []string{postgres}
+			if slices.Contains(lose, postgres) {
+				e.PostgreSQL.Impact = diagnosis.ImpactDown
+			} else if slices.Contains(lose, "h") {
+				e.PostgreSQL.Impact = diagnosis.ImpactUnknown
+			}
+		}
+		_, err := w.rebootAll(t.Context(), dir)
+		require.ErrorIs(t, err, errDeclined)
+		require.ErrorContains(t, err, "the reboot of h stops PostgreSQL")
+
+		postgres = "10.79.0.40"
+		_, err = w.rebootAll(t.Context(), dir)
+		require.NoError(t, err, "a managed database causes no question")
+		require.Equal(t, []int{1, 1, 1, 1}, w.rebootCounts())
 	})
 }
 

@@ -22,6 +22,7 @@ type Script string
 
 // These are the available scripts.
 const (
+	Addresses   Script = "addresses"
 	Command     Script = "command"
 	Credentials Script = "credentials"
 	Fetch       Script = "fetch"

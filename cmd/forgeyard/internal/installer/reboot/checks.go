@@ -14,14 +14,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forgeyard/forgeyard/cluster/diagnosis"
-	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/units"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
-	"github.com/forgeyard/forgeyard/roles/client"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -45,32 +42,6 @@ func (r *rebooter) await(ctx context.Context, host string, limit time.Duration, 
 	return errors.Join(ctx.Err(), err)
 }
 
-// forecast asks the daemons what the loss of a machine would do.
-func (r *rebooter) forecast(ctx context.Context, host string) (diagnosis.WhatIf, error) {
-	var lose []string
-	if r.fleet.Folder.Has(host, setup.Daemon) {
-		subject, err := r.fleet.Folder.Certificates().Subject(host, setup.Daemon)
-		if err != nil {
-			return diagnosis.WhatIf{}, err
-		}
-		lose = append(lose, subject.ID)
-	}
-	if r.fleet.Folder.Has(host, setup.DeployHost) {
-		lose = append(lose, r.fleet.HostName(host))
-	}
-	if lose != nil {
-		return installer.Call1(ctx, r.fleet, installer.API.WhatIf, lose)
-	}
-	// WhatIf knows an agent's machine only if PostgreSQL or the artifact store also runs there. Otherwise it rejects
-	// the name, or mistakes it for a prefix of a daemon's name. In both cases, ask again without naming a machine.
-	w, err := installer.Call1(ctx, r.fleet, installer.API.WhatIf, []string{host})
-	refused, _ := errors.AsType[*client.Error](err)
-	if err == nil && !slices.Contains(w.Lose, host) || refused != nil && refused.Problem.Code == membership.ErrNoMember.Code {
-		return installer.Call1(ctx, r.fleet, installer.API.WhatIf, nil)
-	}
-	return w, err
-}
-
 // checkSpare checks that the fleet can do without a machine while it reboots. It returns the machine's
 // current state, or an error that says why the reboot must wait. It also updates the forecast of outages.
 func (r *rebooter) checkSpare(ctx context.Context, next *target) (before setup.Rebooting, err error) {
@@ -92,7 +63,7 @@ func (r *rebooter) checkSpare(ctx context.Context, next *target) (before setup.R
 		return before, err
 	}
 	before.Ready = status == http.StatusOK
-	if next.Forecast, err = r.forecast(ctx, next.Host); err != nil {
+	if err := r.forecast(ctx, next); err != nil {
 		return before, err
 	}
 	if err := next.CheckAccepted(); err != nil {

@@ -19,6 +19,8 @@ type target struct {
 	Local    bool             // Local reports that the command runs on this machine.
 	Forecast diagnosis.WhatIf // Forecast is the answer of cluster whatif for the loss of the machine.
 	Accepted []outage         // Accepted lists the outages of the first forecast, which the operator confirms.
+	// Searched reports that the machine itself was asked for the addresses that the daemons could not place.
+	Searched bool
 }
 
 // outage is a part of the fleet that does not work while a machine reboots.
@@ -105,6 +107,12 @@ func (r target) Outages() (outages []outage, err error) {
 	}
 	if e.Store.Impact == diagnosis.ImpactDown {
 		outages = append(outages, outage{"the artifact store", e.Store.Reason})
+	}
+	if e.PostgreSQL.Impact == diagnosis.ImpactUnknown && !r.Searched {
+		outages = append(outages, outage{"possibly PostgreSQL", e.PostgreSQL.Reason})
+	}
+	if e.Store.Impact == diagnosis.ImpactUnknown && !r.Searched {
+		outages = append(outages, outage{"possibly the artifact store", e.Store.Reason})
 	}
 	for _, env := range e.Environments {
 		if env.Impact == diagnosis.ImpactDown || env.Impact == diagnosis.ImpactIndirect {

@@ -139,7 +139,7 @@ func (r *rebooter) observe(ctx context.Context, hosts []string) (reboots []targe
 		}
 		next := target{Machine: m, Local: boot.Local}
 		err = envops.Until(ctx, installer.SpareWithin, installer.PollEvery, func() (_ bool, err error) {
-			if next.Forecast, err = r.forecast(ctx, m.Host); err == nil {
+			if err = r.forecast(ctx, &next); err == nil {
 				_, err = next.Outages()
 			}
 			return false, err
