@@ -45,6 +45,17 @@ type fleet struct {
 func inFleet(t *testing.T, test func(*testing.T, *fleet)) { inFleetStaging(t, time.Second, test) }
 
 func inFleetStaging(t *testing.T, stageTimeout time.Duration, test func(*testing.T, *fleet)) {
+	inEmptyFleet(t, stageTimeout, 3, func(t *testing.T, f *fleet) {
+		owner, _, _ := f.settled()
+		require.Equal(t, deploy.Live, f.conclude(owner, f.start(owner)).State)
+		stop := f.watch()
+		defer stop()
+		test(t, f)
+	})
+}
+
+// inEmptyFleet starts three daemons to which nothing has been deployed.
+func inEmptyFleet(t *testing.T, stageTimeout time.Duration, expectedSize int, test func(*testing.T, *fleet)) {
 	t.Parallel()
 	db, dir := pgtest.New(t), t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -55,7 +66,7 @@ func inFleetStaging(t *testing.T, stageTimeout time.Duration, test func(*testing
 				cfg.CAS.URL, cfg.Roles = "file://"+filepath.Join(dir, "cas"), []fsm.Role{role}
 				d := &cfg.Deploy
 				d.Allow, d.Timeout, d.StageTimeout, d.TokenTTL = deploytest.Allow(), time.Second, stageTimeout, tokenTTL
-				d.ExpectedFleetSize = 3
+				d.ExpectedFleetSize = expectedSize
 			},
 			Outside: func(n *bubble.Node, out *daemon.Outside) {
 				out.Deploy = f.faults(n).options()
@@ -71,10 +82,6 @@ func inFleetStaging(t *testing.T, stageTimeout time.Duration, test func(*testing
 		})
 		f.sql = f.connect()
 		f.setDatabaseClock(0)
-		owner, _, _ := f.settled()
-		require.Equal(t, deploy.Live, f.conclude(owner, f.start(owner)).State)
-		stop := f.watch()
-		defer stop()
 		test(t, f)
 		f.Await("the scope is free", func() bool {
 			_, held := f.Nodes[0].Coordination().View().Held(fsm.DeploymentGlobalSwitch)

@@ -3,12 +3,15 @@
 package deploy_test
 
 import (
+	"fmt"
 	"net/http"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/deploy"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 func TestModulesReachAllDaemonsOrNone(t *testing.T) {
@@ -35,4 +38,20 @@ func TestModulesReachAllDaemonsOrNone(t *testing.T) {
 			f.api(n).runs("1")
 		}
 	})
+}
+
+func TestModulesAreNotDeployedToAFleetOfAnotherSize(t *testing.T) {
+	for _, expected := range []int{2, 4} {
+		t.Run(fmt.Sprint("3 daemons instead of ", expected), func(t *testing.T) {
+			inEmptyFleet(t, time.Second, expected, func(t *testing.T, f *fleet) {
+				owner, _, _ := f.settled()
+				target := f.conclude(owner, f.start(owner))
+				require.Equal(t, model.Refused, target.State, target.Cause)
+				require.Contains(t, target.Cause, fmt.Sprint("3 members, and deploy.expected_fleet_size is ", expected))
+				for _, n := range f.Nodes {
+					f.api(n).runs("")
+				}
+			})
+		})
+	}
 }
