@@ -33,15 +33,39 @@ func authorityOf(g cluster.RoleGuard) authority {
 	}
 }
 
-func (a authority) queueFence(b *pgx.Batch) {
+// Queue implements Fence.
+func (a authority) Queue(b *pgx.Batch) {
 	b.Queue("SELECT coordination.fence($1, $2, $3)", a.role, a.generation, a.epoch)
 }
 
+// Fence is the check with which a write begins in a subsystem that serves both roles and ordinary clients. Such a write
+// takes a Fence as a parameter, so the compiler makes each caller choose between FenceOf and FenceIn.
+type Fence interface {
+	// Queue adds the check to b, as its first statement. The transaction then fails with cluster.ErrFenced unless the
+	// epoch is still current. Unlike Fenced, it does not revoke the guard if the commit's outcome is unknown, so the
+	// write must be idempotent.
+	Queue(b *pgx.Batch)
+}
+
+// FenceOf returns the fence for a write by the role that holds g.
+func FenceOf(g cluster.RoleGuard) Fence { return authorityOf(g) }
+
+// FenceIn returns the fence for a write by a client. It checks nothing, unless ctx comes from WithGuard.
+func FenceIn(ctx context.Context) Fence {
+	if a, ok := ctx.Value(guardKey{}).(authority); ok {
+		return a
+	}
+	return unfenced{}
+}
+
+type unfenced struct{}
+
+func (unfenced) Queue(*pgx.Batch) {}
+
 type guardKey struct{}
 
-// WithGuard returns a context that carries a role's guard. Use it when a role calls a subsystem that also serves ordinary
-// clients. That subsystem begins its writes with QueueFence, which checks the guard's epoch. The compiler cannot tell if
-// a context lacks the guard, so wrap each such call in a small function that takes the guard as a parameter.
+// WithGuard returns a context that carries a role's guard, for a subsystem that begins its writes with QueueFence or
+// FenceIn. The compiler cannot tell if a context lacks the guard, so prefer a function that takes the guard or a Fence.
 func WithGuard(ctx context.Context, g cluster.RoleGuard) context.Context {
 	return context.WithValue(ctx, guardKey{}, authorityOf(g))
 }
@@ -50,9 +74,7 @@ func WithGuard(ctx context.Context, g cluster.RoleGuard) context.Context {
 // cluster.ErrFenced unless the guard's epoch is still current. The check must be the batch's first statement. Unlike
 // Fenced, QueueFence does not revoke the guard if the commit's outcome is unknown, so the write must be idempotent.
 func QueueFence(ctx context.Context, b *pgx.Batch) {
-	if a, ok := ctx.Value(guardKey{}).(authority); ok {
-		a.queueFence(b)
-	}
+	FenceIn(ctx).Queue(b)
 }
 
 // Fenced runs the statements that the function fill queues, in one transaction and one round trip. Unless the role's
@@ -99,7 +121,7 @@ func (s *Store) Fenced(ctx context.Context, g cluster.RoleGuard, fill func(*pgx.
 // after the lock is acquired. The callback "recheck" runs once a connection is available, and its error aborts the write.
 func (s *Store) sendFenced(ctx context.Context, p *pgxpool.Pool, a authority, recheck func() error, fill func(*pgx.Batch)) error {
 	b := &pgx.Batch{}
-	a.queueFence(b)
+	a.Queue(b)
 	if fill != nil {
 		fill(b)
 	}

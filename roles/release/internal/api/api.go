@@ -167,10 +167,16 @@ func (a api) coordinated() bool {
 	return !a.View().Role(fsm.ReleaseCoordinator).Owner.IsZero()
 }
 
-// write runs a database transaction. After a success it calls a.Changed, because the transaction may have created events or work for the coordinator.
+// write runs a client's database transaction.
 func (a api) write(ctx context.Context, fill func(*pgx.Batch)) error {
+	return a.writeBehind(ctx, store.FenceIn(ctx), fill)
+}
+
+// writeBehind runs a database transaction that begins with a fence. After a success it calls a.Changed, because the
+// transaction may have created events or work for the coordinator.
+func (a api) writeBehind(ctx context.Context, fence store.Fence, fill func(*pgx.Batch)) error {
 	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
-		store.QueueFence(ctx, b)
+		fence.Queue(b)
 		fill(b)
 	})
 	if err == nil {

@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/store"
 )
 
 func (a api) create(w http.ResponseWriter, r *http.Request) (int, any, error) {
@@ -26,11 +27,11 @@ func (a api) create(w http.ResponseWriter, r *http.Request) (int, any, error) {
 	if err := access.ReadJSON(w, r, &in); err != nil {
 		return 0, nil, err
 	}
-	return a.store(r.Context(), in)
+	return a.store(r.Context(), store.FenceIn(r.Context()), in)
 }
 
 // store creates the release. If the version already exists with the same files, it returns that release.
-func (a api) store(ctx context.Context, in model.CreateRequest) (int, any, error) {
+func (a api) store(ctx context.Context, fence store.Fence, in model.CreateRequest) (int, any, error) {
 	target := "release/" + in.Project + "/" + in.Version
 	access.Describe(ctx, target, "")
 	if err := model.CheckName("project", in.Project); err != nil {
@@ -66,9 +67,9 @@ func (a api) store(ctx context.Context, in model.CreateRequest) (int, any, error
 	if err != nil {
 		return 0, nil, err
 	}
-	files, created, err := a.insertRelease(ctx, in, recent)
+	files, created, err := a.insertRelease(ctx, fence, in, recent)
 	if errors.Is(err, errHolderDeleted) {
-		files, created, err = a.insertRelease(ctx, in, recentFiles{})
+		files, created, err = a.insertRelease(ctx, fence, in, recentFiles{})
 	}
 	if err != nil {
 		return 0, nil, err
@@ -88,7 +89,9 @@ func (a api) store(ctx context.Context, in model.CreateRequest) (int, any, error
 var errHolderDeleted = errors.New("a release that shares some of these files is being deleted")
 
 // insertRelease checks the request's files, and writes the release unless its version exists.
-func (a api) insertRelease(ctx context.Context, in model.CreateRequest, recent recentFiles) (files []model.File, created bool, err error) {
+func (a api) insertRelease(
+	ctx context.Context, fence store.Fence, in model.CreateRequest, recent recentFiles,
+) (files []model.File, created bool, err error) {
 	var image *model.Image
 	if files, err = a.filesOf(ctx, in, recent); err == nil && in.Image != "" {
 		image, err = a.describeImage(ctx, files, in.Image, recent)
@@ -98,7 +101,7 @@ func (a api) insertRelease(ctx context.Context, in model.CreateRequest, recent r
 	}
 	var runs []string
 	var held bool
-	err = a.write(ctx, func(b *pgx.Batch) {
+	err = a.writeBehind(ctx, fence, func(b *pgx.Batch) {
 		// Lock the run against deletion. Until the release is inserted, the run is the only reference that
 		// keeps its image layers from being garbage-collected.
 		query.Rows(b, &runs, pgx.RowTo[string], `SELECT id FROM forge.runs WHERE id = $1 FOR KEY SHARE`, in.Run)

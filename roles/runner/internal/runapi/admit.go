@@ -7,9 +7,11 @@ import (
 	"errors"
 	"net/http"
 
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/roles/store"
 )
 
 // Admit applies the admission policy to a run, and returns an error if the run is refused. Otherwise it calls `store` with
@@ -27,7 +29,7 @@ func (a *API) Submit(ctx context.Context, spec model.RunSpec, key string) (id st
 		return "", false, ErrSpec.Because("%v", err)
 	}
 	spec = spec.Normalized()
-	id, created, err = a.submitOnce(ctx, request{spec: spec, key: key})
+	id, created, err = a.submitOnce(ctx, store.FenceIn(ctx), request{spec: spec, key: key})
 	if errors.Is(err, ErrKeyReused) && spec.Source != "" && a.cfg.Blobs != nil {
 		id, err = a.replayedFromOtherCheckout(ctx, spec, key)
 	}
@@ -45,16 +47,32 @@ func (a *API) SubmitConfined(ctx context.Context, spec model.RunSpec, key string
 func (a *API) SubmitProtected(
 	ctx context.Context, spec model.RunSpec, key string, c model.Confinement, rerun model.Rerun, p model.Protection,
 ) (id string, err error) {
-	if err := spec.Validate(); err != nil {
+	r := request{spec: spec, key: key, confinement: c, rerun: rerun, protection: p}
+	return a.submitBuild(ctx, store.FenceIn(ctx), r)
+}
+
+// SubmitFenced is SubmitProtected for the role that holds g. It fails with cluster.ErrFenced if that epoch is over.
+func (a *API) SubmitFenced(
+	ctx context.Context, g cluster.RoleGuard,
+	spec model.RunSpec, key string, c model.Confinement, rerun model.Rerun, p model.Protection,
+) (id string, err error) {
+	r := request{spec: spec, key: key, confinement: c, rerun: rerun, protection: p}
+	return a.submitBuild(ctx, store.FenceOf(g), r)
+}
+
+// submitBuild validates and normalizes the specification in r, and stores the run.
+func (a *API) submitBuild(ctx context.Context, fence store.Fence, r request) (id string, err error) {
+	if err := r.spec.Validate(); err != nil {
 		return "", ErrSpec.Because("%v", err)
 	}
-	id, _, err = a.submitOnce(ctx, request{spec: spec.Normalized(), key: key, confinement: c, rerun: rerun, protection: p})
+	r.spec = r.spec.Normalized()
+	id, _, err = a.submitOnce(ctx, fence, r)
 	return id, err
 }
 
 // submitOnce stores the run in r, whose specification must be normalized. It creates nothing if an
 // identical run was already submitted with the same idempotency key.
-func (a *API) submitOnce(ctx context.Context, r request) (id string, created bool, err error) {
+func (a *API) submitOnce(ctx context.Context, fence store.Fence, r request) (id string, created bool, err error) {
 	if err := a.allowFlow(ctx, r); err != nil {
 		return "", false, err
 	}
@@ -73,7 +91,7 @@ func (a *API) submitOnce(ctx context.Context, r request) (id string, created boo
 		if r.reused, err = a.reusable(ctx, admitted.Jobs, r.rerun); err != nil {
 			return err
 		}
-		id, created, err = insertRun(ctx, a.cfg.Store, r, admitted, revision)
+		id, created, err = insertRun(ctx, fence, a.cfg.Store, r, admitted, revision)
 		attempted = true
 		if created {
 			a.quota.took(admitted.Queue, len(admitted.Jobs))

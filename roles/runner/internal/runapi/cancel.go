@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/oklog/ulid/v2"
 
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/gateway"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
@@ -55,6 +56,18 @@ const (
 // marks only that job. It is idempotent, and returns the number of newly marked jobs. A nil error means that all
 // selected unfinished jobs are marked. The error may be access.ErrNotFound, access.ErrBadRequest or a database error.
 func CancelRun(ctx context.Context, db gateway.Database, run, job, reason string) (marked int, err error) {
+	return cancelRun(ctx, store.FenceIn(ctx), db, run, job, reason)
+}
+
+// CancelFenced cancels all jobs of a run, as CancelRun does, for the role that holds g. It fails with cluster.ErrFenced
+// if that epoch is over.
+func (a *API) CancelFenced(ctx context.Context, g cluster.RoleGuard, run, reason string) (marked int, err error) {
+	return cancelRun(ctx, store.FenceOf(g), a.cfg.Store, run, "", reason)
+}
+
+func cancelRun(
+	ctx context.Context, fence store.Fence, db gateway.Database, run, job, reason string,
+) (marked int, err error) {
 	if _, err := ulid.ParseStrict(run); err != nil {
 		return 0, access.ErrNoRun.Because("no run %.64q", run)
 	}
@@ -73,7 +86,7 @@ func CancelRun(ctx context.Context, db gateway.Database, run, job, reason string
 		var n int64
 		var found, jobs, leases int
 		err := db.Batch(ctx, func(b *pgx.Batch) {
-			store.QueueFence(ctx, b)
+			fence.Queue(b)
 			b.Queue(cancelJobsSQL, run, job, store.Text(why, wire.MaxReason)).Exec(gateway.RowsAffected(&n))
 		})
 		if err == nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/roles/store"
 )
 
 // errRerun (FY-RUN-008) means that the run cannot be repeated as requested.
@@ -57,7 +58,7 @@ func (a *API) rerun(w http.ResponseWriter, r *http.Request) error {
 		return errRerun.Because("run %s belongs to build %s", req.rerun.Of, spec.Name).Hinted("repeat the build: forgeyard build rerun %s", spec.Name)
 	}
 	req.spec = spec.Normalized()
-	id, created, err := a.submitOnce(r.Context(), req)
+	id, created, err := a.submitOnce(r.Context(), store.FenceIn(r.Context()), req)
 	return a.answer(w, r, id, created, req.spec, err)
 }
 

@@ -68,12 +68,14 @@ func Submit(ctx context.Context, db gateway.Database, spec model.RunSpec, key st
 		return "", false, ErrSpec.Because("%v", err)
 	}
 	spec = spec.Normalized()
-	return insertRun(ctx, db, request{spec: spec, key: key}, spec, "")
+	return insertRun(ctx, store.FenceIn(ctx), db, request{spec: spec, key: key}, spec, "")
 }
 
 // insertRun stores a run. spec is the request as modified by the admission modules, and must be valid.
 // revision identifies the version of those modules.
-func insertRun(ctx context.Context, db gateway.Database, r request, spec model.RunSpec, revision string) (id string, created bool, err error) {
+func insertRun(
+	ctx context.Context, fence store.Fence, db gateway.Database, r request, spec model.RunSpec, revision string,
+) (id string, created bool, err error) {
 	key, caller := r.key, submitter(ctx)
 	r.confinement.CacheScope = cmp.Or(r.confinement.CacheScope, "caller:"+caller)
 	spec = r.confinement.Apply(spec).Normalized()
@@ -103,7 +105,7 @@ func insertRun(ctx context.Context, db gateway.Database, r request, spec model.R
 	var found string
 	var stored []byte
 	err = db.Batch(ctx, func(b *pgx.Batch) {
-		store.QueueFence(ctx, b)
+		fence.Queue(b)
 		b.Queue(insertRunSQL, id, spec.Name, key, digest, spec.Queue, source, caller, revision, r.rerun.Of, spec.Concurrency).
 			Exec(func(tag pgconn.CommandTag) error {
 				created = tag.RowsAffected() == 1

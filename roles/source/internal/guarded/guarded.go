@@ -1,5 +1,5 @@
-// Package guarded wraps all calls from the SourceCoordinator to other subsystems. Those subsystems also serve API clients, so their
-// own methods require no fence. Here, every method that writes takes the role's guard, which makes an unfenced write a compile error.
+// Package guarded wraps all calls from the SourceCoordinator to other subsystems. Those subsystems also serve API clients, so most of their
+// methods require no fence. Here, every method that writes takes the role's guard, which makes an unfenced write a compile error.
 package guarded
 
 import (
@@ -25,28 +25,46 @@ type ReleaseAPI interface {
 	EnsureChannel(ctx context.Context, project, channel string) error
 }
 
+// FencedCreator is the form of ReleaseAPI.Create that takes the guard as a parameter.
+type FencedCreator interface {
+	CreateFenced(ctx context.Context, g cluster.RoleGuard, project, version, run string, outputs []string) error
+}
+
+// contextCreator adapts an embedder's ReleaseAPI of 0.11.0 or older, which finds the guard in its context.
+type contextCreator struct{ releases ReleaseAPI }
+
+func (c contextCreator) CreateFenced(
+	ctx context.Context, g cluster.RoleGuard, project, version, run string, outputs []string,
+) error {
+	return c.releases.Create(store.WithGuard(ctx, g), project, version, run, outputs)
+}
+
 // Subsystems gives fenced access to runs and releases. A write fails with cluster.ErrFenced if the guard's epoch is no longer current.
 type Subsystems struct {
-	db       *store.Store
 	runs     *runner.API
 	releases ReleaseAPI
+	creator  FencedCreator
 }
 
-// New returns a Subsystems that wraps the database and the APIs for runs and releases.
-func New(db *store.Store, runs *runner.API, releases ReleaseAPI) Subsystems {
-	return Subsystems{db: db, runs: runs, releases: releases}
+// New returns a Subsystems that wraps the APIs for runs and releases.
+func New(runs *runner.API, releases ReleaseAPI) Subsystems {
+	creator, ok := releases.(FencedCreator)
+	if !ok {
+		creator = contextCreator{releases}
+	}
+	return Subsystems{runs: runs, releases: releases, creator: creator}
 }
 
-// SubmitRun calls runner.API.SubmitProtected under the role's fence.
+// SubmitRun calls runner.API.SubmitFenced.
 func (s Subsystems) SubmitRun(
 	ctx context.Context, g cluster.RoleGuard, spec model.RunSpec, key string, c model.Confinement, rerun model.Rerun, p model.Protection,
 ) (id string, err error) {
-	return s.runs.SubmitProtected(store.WithGuard(ctx, g), spec, key, c, rerun, p)
+	return s.runs.SubmitFenced(ctx, g, spec, key, c, rerun, p)
 }
 
-// CancelRun cancels all jobs of a run through runner.CancelRun. The write is fenced by g, so it fails if this daemon has lost the role.
+// CancelRun cancels all jobs of a run through runner.API.CancelFenced.
 func (s Subsystems) CancelRun(ctx context.Context, g cluster.RoleGuard, run, reason string) (marked int, err error) {
-	return runner.CancelRun(store.WithGuard(ctx, g), s.db, run, "", reason)
+	return s.runs.CancelFenced(ctx, g, run, reason)
 }
 
 // ExposedJobs calls runner.API.ExposedJobs. It needs no fence, because it only reads.
@@ -54,12 +72,13 @@ func (s Subsystems) ExposedJobs(ctx context.Context, run string, released []stri
 	return s.runs.ExposedJobs(ctx, run, released)
 }
 
-// CreateRelease calls ReleaseAPI.Create under the role's fence.
+// CreateRelease creates a release under the role's fence.
 func (s Subsystems) CreateRelease(ctx context.Context, g cluster.RoleGuard, project, version, run string, outputs []string) error {
-	return s.releases.Create(store.WithGuard(ctx, g), project, version, run, outputs)
+	return s.creator.CreateFenced(ctx, g, project, version, run, outputs)
 }
 
-// PreparePromotion calls ReleaseAPI.Prepare under the role's fence.
+// PreparePromotion calls ReleaseAPI.Prepare. The release subsystem writes nothing in that call, but the context
+// carries the guard in case an embedder's implementation does.
 func (s Subsystems) PreparePromotion(
 	ctx context.Context, g cluster.RoleGuard, project, channel, version, key string, replaces []string,
 ) (id string, queue func(*pgx.Batch), err error) {
