@@ -71,3 +71,18 @@ func TestWorkflowsUseTheNewestPatchOfGo(t *testing.T) {
 		}
 	}
 }
+
+func TestDistWarnsOfAGoWithKnownFaults(t *testing.T) {
+	for version, warns := range map[string]bool{
+		"go1.26rc2": true, "go1.26.0": true, "go1.26.8": true, "go1.26.8-X:nodwarf5": true,
+		"go1.26.9": false, "go1.26.10": false,
+	} {
+		out, err := exec.Command(filepath.Join(moduleRoot(t), ".ci", "go-faults"), version).CombinedOutput()
+		require.NoError(t, err, version)
+		require.Equal(t, warns, strings.Contains(string(out), "1.26.9 or newer"), version)
+	}
+	module, err := os.ReadFile(filepath.Join(moduleRoot(t), "go.mod"))
+	require.NoError(t, err)
+	require.Contains(t, string(module), "\ngo 1.26.0\n", "an older patch of Go would download a toolchain")
+	require.NotContains(t, string(module), "\ntoolchain ")
+}
