@@ -11,6 +11,13 @@ VERSION ?= 0.12.0$(addprefix +,$(shell git rev-parse --short=12 HEAD 2>/dev/null
 CHAOS_MINUTES ?= 50
 SOAK_MINUTES ?= 60
 SEED ?=
+# SHARD=2/4 runs the second of four parts of e2e, raceall or histories.
+export SHARD ?=
+# FIXED_SEED=n makes the tests of every tier draw the same inputs and faults in each run.
+ifneq ($(FIXED_SEED),)
+export RAPID_SEED := $(FIXED_SEED)
+export FORGEYARD_CHAOS_SEED := $(FIXED_SEED)
+endif
 HISTORIES ?= 2000
 ROWS ?=
 FUZZ_TIME ?= 60s
@@ -132,14 +139,13 @@ area: ## all tests of an area, such as AREA=services or AREA="recovery cli", inc
 ci: ## what continuous integration runs, up to the first failure: lint, test, long, core, demo, and the race detector on the core packages
 	@RELEASES=last .ci/tiers lint test long core+racebuild demo racecore
 
-nightly: ## every test except those of hosttest and chaos, with no cached result: test, e2e, lint, the race detector, demo, histories, and a soak of 20 minutes
-	@SOAK_MINUTES=20 TESTFLAGS=-count=1 .ci/tiers --keep-going test e2e+lint raceall demo histories soak
+# .github/workflows/nightly.yml runs the same parts as separate jobs.
+PARTS ?= test e2e+lint raceall demo histories soak
+nightly: ## every test except those of hosttest, chaos and mutants, with no cached result; PARTS=e2e SHARD=2/4 runs one job of the workflow
+	@SOAK_MINUTES=20 TESTFLAGS=-count=1 .ci/tiers --keep-going $(PARTS)
 
-histories: postgres ## HISTORIES random histories of servers, and a fifth as many of an environment; SEED=n repeats those of a run
-	$(WITHPG_AND_TEST_BIN) go test -vet=off -count 1 -timeout 3h -run '^TestRandomHistories' ./cmd/forgeyard/internal/installer \
-		-rapid.checks $(HISTORIES) -rapid.seed $(or $(SEED),0)
-	$(WITHPG_AND_TEST_BIN) go test -vet=off -count 1 -timeout 3h -run '^TestRandomHistories' ./testkit/suites/services \
-		-rapid.checks $$(($(HISTORIES) / 5)) -rapid.shrinktime 10m -rapid.seed $(or $(SEED),0)
+histories: testbuild postgres git ## HISTORIES random histories of servers, and a fifth as many of an environment; SEED=n repeats those of a run
+	$(WITHPG_AND_TEST_BIN) .ci/histories $(HISTORIES) $(or $(SEED),$(FIXED_SEED))
 
 vulncheck: ## known vulnerabilities that the binary can reach, in Go and in its modules; needs the internet
 	go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(VULNFLAGS) ./cmd/forgeyard

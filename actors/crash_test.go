@@ -219,7 +219,10 @@ func TestChaosRolesRecoverFromRandomActorCrashes(t *testing.T) {
 		require.NoError(t, err)
 		rounds = n
 	}
-	seed := uint64(time.Now().UnixNano())
+	seed, err := strconv.ParseUint(os.Getenv("FORGEYARD_CHAOS_SEED"), 10, 64)
+	if err != nil {
+		seed = uint64(time.Now().UnixNano())
+	}
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	victims := map[string]func(*host) string{

@@ -83,7 +83,13 @@ func rowsOf(t *testing.T, name string) (rows [][]string) {
 // selectedBy runs .ci/packages to get the `go test` arguments for a selection. It returns a function
 // that reports whether those arguments select a test.
 func selectedBy(t *testing.T, selection ...string) func(declaredTest) bool {
-	args, names := outputLines(t, ".ci/packages", selection...), regexp.MustCompile("")
+	return selectedInShard(t, "1/1", selection...)
+}
+
+// selectedInShard is like selectedBy, for one value of the variable SHARD.
+func selectedInShard(t *testing.T, shard string, selection ...string) func(declaredTest) bool {
+	args := outputLines(t, "env", append([]string{"SHARD=" + shard, ".ci/packages"}, selection...)...)
+	names := regexp.MustCompile("")
 	if pattern, ok := strings.CutPrefix(args[0], "-run="); ok {
 		args, names = args[1:], regexp.MustCompile(pattern)
 	}

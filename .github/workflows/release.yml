@@ -8,6 +8,8 @@ permissions:
 jobs:
   nightly:
     uses: ./.github/workflows/nightly.yml
+    with:
+      seed: "1"   # a release repeats known draws; finding new faults is the job of the nightly runs
   server:
     uses: ./.github/workflows/server.yml
   publish:

@@ -48,11 +48,13 @@ func TestChaosProcesses(t *testing.T) {
 		t.Log("not privileged: links are cut by the relay, no disk is filled")
 	}
 	deck, done, round := NewDeck(rand.New(rand.NewPCG(seed, 0)), faults, func(f Fault) int { return f.Often }), map[string]int{}, 0
-	for !t.Failed() && time.Now().Before(end) {
+	// The deck first deals each fault once. A slow machine must not fail the run, so those rounds ignore the clock.
+	continues := func() bool { return time.Now().Before(end) || record.MustCoverAll() && round < len(faults) }
+	for !t.Failed() && continues() {
 		ok := t.Run(fmt.Sprintf("fleet-from-round-%d", round+1), func(t *testing.T) {
 			w := scenario.Start(t, o)
 			stop, rounds := w.Traffic(t), 0
-			for ; rounds < roundsOfAFleet && time.Now().Before(end) && !t.Failed(); rounds++ {
+			for ; rounds < roundsOfAFleet && continues() && !t.Failed(); rounds++ {
 				round++
 				fault := deck.Deal()
 				if fault.Calm {

@@ -13,8 +13,15 @@ const mostRounds = 100
 // yet. The test fails if the property fails, or if a case is still missing after mostRounds rounds.
 func Reaching(t rapid.TB, property func(*rapid.T), missing func() []string) {
 	t.Helper()
-	for range mostRounds {
-		if rapid.Check(t, property); t.Failed() || len(missing()) == 0 {
+	for round := range mostRounds {
+		// With a fixed seed, every round would draw the same inputs. Discarding some draws first gives it new ones.
+		shifted := func(t *rapid.T) {
+			for range round {
+				rapid.Uint64().Draw(t, "discarded")
+			}
+			property(t)
+		}
+		if rapid.Check(t, shifted); t.Failed() || len(missing()) == 0 {
 			return
 		}
 	}

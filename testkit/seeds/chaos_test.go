@@ -32,9 +32,15 @@ func TestChaosSeeds(t *testing.T) {
 	counts := record.Begin(t, suite)
 	minutes, err := strconv.ParseFloat(os.Getenv(minutesEnv), 64)
 	require.NoError(t, err, "%s says how long to break things", minutesEnv)
-	end := time.Now().Add(time.Duration(minutes * float64(time.Minute)))
+	began, share := time.Now(), time.Duration(minutes*float64(time.Minute))
 	first, total, done := number(t, firstEnv, uint64(time.Now().UnixNano())%1e9), NewTally(), 0
-	for seed := first; !t.Failed() && time.Now().Before(end); seed++ {
+	isMissing := func(kind Kind) bool { return total.Counts()[kind] == 0 }
+	// A slow machine runs fewer seeds, so it gets up to twice the time to reach every kind.
+	continues := func() bool {
+		incomplete := record.MustCoverAll() && slices.ContainsFunc(slices.Concat(Kinds(), Effects()), isMissing)
+		return time.Since(began) < share || incomplete && time.Since(began) < 2*share
+	}
+	for seed := first; !t.Failed() && continues(); seed++ {
 		if t.Run(fmt.Sprintf("seed-%d", seed), func(t *testing.T) { Run(t, drawForChaos(seed), total) }) {
 			done++
 			t.Logf("%d seeds so far, %d are owed over runs", done, record.Owes(suite, aSeed))
