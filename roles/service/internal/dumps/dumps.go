@@ -26,6 +26,10 @@ func command(s model.Service, name string, args ...string) []string {
 	kind := string(s.Backup.Kind)
 	// The kind has been validated, and each kind has these files.
 	shared, _ := scripts.ReadFile("scripts/" + kind + ".sh")
+	if s.Backup.Kind == model.BackupPostgres && name == "load" {
+		salvage, _ := scripts.ReadFile("scripts/postgres-salvage.sh")
+		shared = append(shared, salvage...)
+	}
 	script, _ := scripts.ReadFile("scripts/" + kind + "-" + name + ".sh")
 	return append([]string{"/bin/sh", "-ec", string(shared) + string(script), name, path.Clean(s.Volumes[model.DumpsVolume])}, args...)
 }
@@ -43,6 +47,18 @@ func Dump(s model.Service) []string {
 		return command(s, "dump", redisSocket(s))
 	}
 	return pipes.Strict(s.Backup.Dump)
+}
+
+// Files returns what the dump of a service's kind writes into model.DumpsVolume, apart from the small PasswordsFile.
+// It returns nil for a service's own dump command, whose files cannot be told from the service's data.
+func Files(s model.Service) []string {
+	switch s.Backup.Kind {
+	case model.BackupPostgres:
+		return []string{"contents", "contents.new", "databases", "db.dump", "db.dump.new", "db.dump.tables", "roles.sql"}
+	case model.BackupRedis:
+		return []string{"dump.rdb"}
+	}
+	return nil
 }
 
 // Load returns the command that loads the dump of a snapshot into a new server of a revision, or nil.

@@ -35,10 +35,10 @@ type server struct {
 	rev    model.Revision
 }
 
-func newServer(t *testing.T, secret string) *server {
+func newServer(t *testing.T, secret string, settings ...string) *server {
 	home, err := os.MkdirTemp("", "dumps")
 	require.NoError(t, err)
-	pg, err := postgres.Start(t.Context(), postgres.Options{Dir: home, Remove: true})
+	pg, err := postgres.Start(t.Context(), postgres.Options{Dir: home, Remove: true, Extra: settings})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, pg.Stop(context.Background())) })
 	s := &server{t: t, pg: pg, dir: t.TempDir(), secret: secret}

@@ -2,8 +2,45 @@
 # It needs no transaction, because a restore that fails discards the server. A tablespace would lie outside of the volumes.
 other_version=$2 jobs=$3
 # A new server would write each file of its WAL twice, first with zeros. Pages that reach the disk in bursts stall the commits of other servers.
-PGOPTIONS="$PGOPTIONS -c synchronous_commit=off -c wal_init_zero=off -c backend_flush_after=1MB"
-restore() { pg_restore -w --exit-on-error --no-tablespaces --jobs "$jobs" "$@" </dev/null; }
+overrides="$overrides -c synchronous_commit=off -c wal_init_zero=off -c backend_flush_after=1MB"
+PGOPTIONS="$overrides -c search_path=pg_catalog"
+warnings=
+
+# restore keeps the default search path, through which the script of an extension such as PostGIS's geocoder finds names.
+restore() { PGOPTIONS=$overrides pg_restore -w --exit-on-error --no-tablespaces "$@" </dev/null; }
+
+# load_quickly NAME ARGUMENT... runs pg_restore. It returns 1 if the server has refused a statement.
+load_quickly() {
+	loading=$1
+	shift
+	if said=$(restore --jobs "$jobs" "$@" 2>&1); then return 0; fi
+	cause=$(printf '%s\n' "$said" | grep -v '^pg_restore: while PROCESSING' | head -n 3 | cut -c1-200 | tr '\n' ' ')
+	case $said in
+	*'No space left on device'*) ;;
+	*'ERROR:  '*)
+		echo "== the database $loading is loaded again in another way, after: $cause"
+		return 1
+		;;
+	esac
+	fail "the database $loading cannot be loaded: $cause"
+}
+
+# drop_database NAME also sets $other to a database from which that one can be created.
+drop_database() {
+	other=template1
+	[ "$1" != template1 ] || other=postgres
+	in_database $other sql -v name="$1" <<'END'
+SELECT format('ALTER DATABASE %I IS_TEMPLATE false', datname), format('DROP DATABASE %I WITH (FORCE)', datname)
+	FROM pg_database WHERE datname = :'name' \gexec
+END
+}
+
+# finish prints the warnings last, because the keeper reads only the end of the output.
+finish() {
+	printf '%s\n' "$warnings" | awk 'NF && ++n <= 10 { print "== warning: " $0 }
+		END { if (n > 10) print "== warning: the same applies to " n - 10 " more constraints or views" }'
+	exit
+}
 
 # create_missing_roles finds the roles that an old dump names but lacks, by loading its schema into a database of its own.
 create_missing_roles() {
@@ -32,18 +69,26 @@ await_server
 
 if ! has_contents; then
 	create_missing_roles
-	restore -d '' "$dir/db.dump"
-	exit
+	if ! load_quickly "$PGDATABASE" -d '' "$dir/db.dump"; then
+		drop_database "$PGDATABASE"
+		echo 'CREATE DATABASE :"name" TEMPLATE template0' | in_database $other sql -v name="$PGDATABASE"
+		salvage "$dir/db.dump" "$PGDATABASE"
+	fi
+	finish
 fi
 
 in_database template1 sql -1 -f "$dir/roles.sql"
 # The image has created some of the databases, perhaps with extensions. The dump creates them again, with their owners, locales and settings.
 while IFS= read -r line; do
-	file=${line%% *} name=${line#* } other=template1
-	[ "$name" != template1 ] || other=postgres
-	in_database $other sql -v name="$name" <<'END'
-SELECT format('ALTER DATABASE %I IS_TEMPLATE false', datname), format('DROP DATABASE %I WITH (FORCE)', datname)
-	FROM pg_database WHERE datname = :'name' \gexec
-END
-	restore --create -d $other "$dir/$file" || fail "the database $name cannot be loaded"
+	file=$dir/${line%% *} name=${line#* }
+	drop_database "$name"
+	if ! load_quickly "$name" --create -d $other "$file"; then
+		drop_database "$name"
+		# These entries are the database itself, with its settings, its comment and its grants.
+		pg_restore --create -l "$file" | LC_ALL=C grep -E '^[0-9; ]+([A-Z ]+ - )?DATABASE ' |
+			PGOPTIONS=$overrides pg_restore -w --exit-on-error --no-tablespaces --create -d $other -L /dev/stdin "$file" ||
+			fail "the database $name cannot be created"
+		salvage "$file" "$name"
+	fi
 done <"$dir/contents"
+finish

@@ -12,8 +12,9 @@ export PGUSER="${POSTGRES_USER:-postgres}" PGCLIENTENCODING=UTF8 PGCONNECT_TIMEO
 export PGDATABASE="${POSTGRES_DB:-$PGUSER}"
 [ -z "${POSTGRES_PASSWORD:-}" ] || export PGPASSWORD="$POSTGRES_PASSWORD"
 # Override what ALTER DATABASE or ALTER ROLE may have set for the application.
-export PGOPTIONS="-c search_path=pg_catalog -c role=none -c lc_messages=C -c client_min_messages=warning -c standard_conforming_strings=on \
+overrides="-c role=none -c lc_messages=C -c client_min_messages=warning -c standard_conforming_strings=on \
 -c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 -c default_transaction_read_only=off"
+export PGOPTIONS="$overrides -c search_path=pg_catalog"
 
 fail() { echo "error: $*" >&2; exit 1; }
 sql() { psql -XAtqw -v ON_ERROR_STOP=1 "$@"; }
@@ -40,6 +41,10 @@ await_server() {
 tables="SELECT format('%I.%I', nspname, relname) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 	WHERE relkind IN ('r', 'p', 'm', 'f') AND nspname !~ '^pg_' AND nspname <> 'information_schema'
 	AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e'))"
+
+# A database with the encoding SQL_ASCII may have names that are not UTF-8. This statement lets a session list them.
+accept_any_name="SELECT count(set_config('client_encoding', 'SQL_ASCII', false))
+	WHERE getdatabaseencoding() IN ('SQL_ASCII', 'MULE_INTERNAL') \\gset"
 
 read_secret='\set secret `printf %s "${POSTGRES_PASSWORD:-}"`'
 
