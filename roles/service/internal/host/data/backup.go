@@ -7,18 +7,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
-	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
-	"github.com/forgeyard/forgeyard/roles/service/internal/pipes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -210,26 +204,4 @@ func (b *Backups) copyWithStop(ctx context.Context, repository restic.Repository
 			return t, err
 		}
 	}
-}
-
-// dump runs the service's `dump` command. It returns an error if the command writes nothing into the folders that are backed up.
-func (b *Backups) dump(ctx context.Context, job tasks.BackupJob, paths []string) error {
-	s := job.Revision.Service
-	for _, warning := range pipes.Warnings(s.Backup) {
-		_, _ = fmt.Fprintf(job.Log, model.LogWarning+"%s\n", warning)
-	}
-	before := volumes.TakeInventory(b.Folder, paths)
-	dump := process.Command{Purpose: process.Task, Name: job.Task, Argv: dumps.Dump(s), Until: job.Until, Started: func() {}, Copy: job.Log}
-	if err := b.Runner.Run(ctx, job.Revision, dump, new(output.Tail)); err != nil {
-		return fmt.Errorf("the dump has failed, so nothing was uploaded: %w", err)
-	}
-	switch after := volumes.TakeInventory(b.Folder, paths); {
-	case after.HasNewContent(before):
-	case after.Incomplete:
-		_, _ = fmt.Fprintln(job.Log, model.LogWarning+"the keeper may not look into the volumes, so it cannot tell whether the dump has written anything")
-	default:
-		return fmt.Errorf("the dump has written nothing new into %s, so nothing was uploaded; make backup.dump write to a file there, not to standard output",
-			strings.Join(paths, " or "))
-	}
-	return nil
 }

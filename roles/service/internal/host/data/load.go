@@ -96,7 +96,7 @@ func laterPasswords(ctx context.Context, repository restic.Repository, chosen mo
 }
 
 // Load imports a snapshot's dump into the newly started service, and sets its passwords. The output goes to `last`.
-// It returns what the user must know about the passwords, or "".
+// It returns what the user must know about the data and the passwords, or "".
 func (r Restores) Load(ctx context.Context, rev model.Revision, s model.Snapshot, p Passwords, last *output.Tail) (warning string, err error) {
 	defer r.Slot.Preempt(ctx, "a restore")()
 	if s.Dump {
@@ -104,14 +104,18 @@ func (r Restores) Load(ctx context.Context, rev model.Revision, s model.Snapshot
 			return "", fmt.Errorf("%s: %w", process.Load, err)
 		}
 	}
+	warnings := model.Command{Log: strings.Join(last.Lines(), "\n")}.Warnings()
 	if p.source == "" {
-		return "", nil
+		return strings.Join(warnings, "; "), nil
 	}
 	said, err := r.ask(ctx, rev, dumps.SetPasswords(rev.Service, p.source, s), p.list, loadLimit)
 	if err != nil {
 		return "", fmt.Errorf("the passwords cannot be set: %w", err)
 	}
-	return strings.ReplaceAll(strings.TrimSpace(string(said)), "\n", "; "), nil
+	for line := range strings.Lines(strings.TrimSpace(string(said))) {
+		warnings = append(warnings, strings.TrimSpace(line))
+	}
+	return strings.Join(warnings, "; "), nil
 }
 
 func loadCommand(rev model.Revision, argv []string, limit time.Duration) process.Command {

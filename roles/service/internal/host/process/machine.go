@@ -51,6 +51,8 @@ type Command struct {
 	Service model.Service
 	Output  io.Writer
 	Grace   time.Duration
+	// Disposable makes Runner kill the command as soon as it is cancelled, because its files are then discarded.
+	Disposable bool
 	// Until is the deadline at which all of the command's processes are killed, even if the keeper hangs. Zero means no deadline.
 	Until   time.Time
 	Warn    func(wire.WarningCode, string) // receives what the operator should know about a long-running process; it may be nil

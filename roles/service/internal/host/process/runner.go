@@ -90,6 +90,10 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 		c.Hosts, c.Uses, c.UsedEnvironments, c.Grace = nil, nil, nil, 0
 		return r.Machine.Run(ctx, c)
 	}
+	if c.Disposable {
+		c.Grace = 0
+		return r.Machine.Run(ctx, c)
+	}
 	killed := false
 	c.Killed = func() { killed = true }
 	err = r.Machine.Run(ctx, c)

@@ -1,0 +1,99 @@
+// This file runs a service's dump command, and keeps it from filling the disk.
+
+package data
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
+	"github.com/forgeyard/forgeyard/roles/service/internal/pipes"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/units"
+)
+
+const (
+	// copySpare is the disk space, in bytes, that a dump or a copy of a database leaves to the live services.
+	copySpare = 256 << 20
+	// watchDumpEvery is how often the free space is measured during a dump, which may write a gigabyte a second.
+	watchDumpEvery = 25 * time.Millisecond
+)
+
+// spareOf returns how much of the free disk space a backup must not use. On a disk that is nearly full, that is half,
+// so that a small database is still backed up.
+func spareOf(free int64) int64 { return min(copySpare, free/2) }
+
+// dump runs the service's `dump` command. It fails if the command writes nothing into the folders that are backed up.
+func (b *Backups) dump(ctx context.Context, job tasks.BackupJob, paths []string) error {
+	s := job.Revision.Service
+	for _, warning := range pipes.Warnings(s.Backup) {
+		_, _ = fmt.Fprintf(job.Log, model.LogWarning+"%s\n", warning)
+	}
+	before := volumes.TakeInventory(b.Folder, paths)
+	if err := b.runDump(ctx, job, paths); err != nil {
+		err = errors.Join(err, b.discardDump(context.WithoutCancel(ctx), s))
+		return fmt.Errorf("the dump has failed, so nothing was uploaded: %w", err)
+	}
+	switch after := volumes.TakeInventory(b.Folder, paths); {
+	case after.HasNewContent(before):
+	case after.Incomplete:
+		_, _ = fmt.Fprintln(job.Log, model.LogWarning+
+			"the keeper may not look into the volumes, so it cannot tell whether the dump has written anything")
+	default:
+		return fmt.Errorf("the dump has written nothing new into %s, so nothing was uploaded; "+
+			"make backup.dump write to a file there, not to standard output", strings.Join(paths, " or "))
+	}
+	return nil
+}
+
+func (b *Backups) runDump(ctx context.Context, job tasks.BackupJob, paths []string) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	for _, path := range paths { // Each volume may be a disk of its own.
+		dir := filepath.Join(string(b.Folder), path)
+		if free, err := b.Machine.DiskFree(dir); err == nil {
+			b.Loop.Go(func() { b.watchDump(ctx, dir, spareOf(free), cancel) })
+		}
+	}
+	s := job.Revision.Service
+	command := process.Command{
+		Purpose: process.Task, Name: job.Task, Argv: dumps.Dump(s), Until: job.Until, Started: func() {}, Copy: job.Log,
+		Disposable: s.Backup.Kind != "",
+	}
+	var last output.Tail
+	switch err := b.Runner.Run(ctx, job.Revision, command, &last); {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	default:
+		return withOutput(err, &last)
+	}
+}
+
+// watchDump cancels a dump once the disk of dir has less than spare bytes free.
+func (b *Backups) watchDump(ctx context.Context, dir string, spare int64, cancel context.CancelCauseFunc) {
+	for backoff.Sleep(ctx, watchDumpEvery) == nil {
+		if free, err := b.Machine.DiskFree(dir); err == nil && free < spare {
+			cancel(fmt.Errorf("it was stopped before it filled the disk of %s, which had only %s left; "+
+				"make room for the whole dump, which is not compressed", dir, units.Bytes(free)))
+		}
+	}
+}
+
+// discardDump deletes the files of a dump that has failed.
+func (b *Backups) discardDump(ctx context.Context, s model.Service) (err error) {
+	for _, name := range dumps.Files(s) {
+		err = errors.Join(err, b.Machine.RemoveRestored(ctx, b.Folder.Volumes(model.DumpsVolume, name)))
+	}
+	return err
+}
