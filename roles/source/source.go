@@ -93,8 +93,9 @@ func Module(host module.Host, cfg Config) (module.Module, error) {
 	c := coordinator.New(coordinator.Config{
 		Store: host.Store, View: host.Coordination.View, Bus: host.Bus, Forges: forges, Git: mirrors,
 		Sources: artifact.Sources{Store: host.Blobs, Limits: cfg.Limits},
-		Others:  guarded.New(cfg.Runs, cfg.Releases), ReadFile: cfg.ReadFile, PublicURL: public, Retention: cfg.Retention,
-		At: cfg.At, Logger: host.Logger, Now: host.Now,
+		Others:  guarded.New(cfg.Runs, cfg.Releases), ReadFile: cfg.ReadFile, PublicURL: public,
+		Retention: cfg.Retention,
+		At:        cfg.At, Logger: host.Logger, Now: host.Now,
 	})
 	routes := api.API{Config: api.Config{
 		Store: host.Store, View: host.Coordination.View, Bus: host.Bus, Forges: forges, Git: mirrors, PublicURL: public, HasBlobs: host.Blobs != nil,

@@ -59,7 +59,8 @@ func TestServersAreFoundAtEveryAddressOfAMachine(t *testing.T) {
 		s.Services.Without = func([]string) []diagnosis.EnvironmentEffect { return nil }
 		w, err := s.Lose(in.Status, in.View, []string{c.lose})
 		require.NoError(t, err, name)
-		require.Equal(t, c.want, fmt.Sprint(w.Effects.PostgreSQL.Impact, " ", w.Effects.Store.Impact, " ", w.Lose), name)
+		got := fmt.Sprint(w.Effects.PostgreSQL.Impact, " ", w.Effects.Store.Impact, " ", w.Lose)
+		require.Equal(t, c.want, got, name)
 	}
 }
 

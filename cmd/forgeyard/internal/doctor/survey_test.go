@@ -26,6 +26,7 @@ func installed() Input {
 
 func TestMachineLossAnalysisCoversPostgresAndTheStore(t *testing.T) {
 	all := []string{"10.0.0.1", "10.0.0.2", "10.0.0.3"}
+	proxied := Locations{[]string{""}, "", Standbys{Count: 1}, ""}
 	for name, c := range map[string]struct {
 		at    Locations
 		lose  string
@@ -39,7 +40,7 @@ func TestMachineLossAnalysisCoversPostgresAndTheStore(t *testing.T) {
 		"the primary of three":         {Locations{all, all[0], Standbys{Count: 2}, amazonS3}, "a", "degraded none 2", 0},
 		"its standbys are dead":        {Locations{all, all[0], Standbys{}, amazonS3}, "a", "down none 2", 1},
 		"a standby":                    {Locations{all, all[0], Standbys{Count: 2}, amazonS3}, "b", "degraded none 2", 0},
-		"behind a local proxy":         {Locations{[]string{""}, "", Standbys{Count: 1}, ""}, "a", "unknown unknown 2", 1},
+		"behind a local proxy":         {proxied, "a", "unknown unknown 2", 1},
 		"PostgreSQL's own machine":     {Locations{[]string{"db"}, "10.0.0.8", Standbys{}, amazonS3}, "10.0.0.8", "down none 3", 1},
 		"by PostgreSQL's address":      {Locations{all[:1], all[0], Standbys{}, "a"}, all[0], "down down 2", 2},
 		"a host without a daemon":      {Locations{all, all[0], Standbys{Count: 2}, "10.0.0.9"}, "web9", "none down 3", 0},

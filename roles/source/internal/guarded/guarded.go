@@ -1,5 +1,6 @@
-// Package guarded wraps all calls from the SourceCoordinator to other subsystems. Those subsystems also serve API clients, so most of their
-// methods require no fence. Here, every method that writes takes the role's guard, which makes an unfenced write a compile error.
+// Package guarded wraps all calls from the SourceCoordinator to other subsystems. Those subsystems also serve API
+// clients, so most of their methods require no fence. Here, every method that writes takes the role's guard, which
+// makes an unfenced write a compile error.
 package guarded
 
 import (
