@@ -226,6 +226,9 @@ func (s Service) checkStaticFiles(files []File, settings Settings) error {
 			return fmt.Errorf("static: %s sets neither `domains` nor `listen`, so nobody could reach the site", settings.Name)
 		case s.Image == "" && s.InVolume(m.Folder):
 			return fmt.Errorf("static: %s lies in a volume, which the proxy cannot read; let the service serve those files", m.Folder)
+		case m.InImage != "" && s.InVolume(m.InImage):
+			return fmt.Errorf("static: %s lies in a volume, which the proxy cannot read; "+
+				"let the service serve those files", m.InImage)
 		case m.InImage == "" && s.Unpack == "" && m.Folder != "." && !s.WritesTo(m.Folder) && !slices.ContainsFunc(files, inside):
 			return fmt.Errorf("static: the release has no folder %s; it has %s", m.Folder, FileNames(files))
 		}
