@@ -295,7 +295,10 @@ type Environment struct {
 	Maintenance *Maintenance `json:"maintenance,omitempty"`
 	// AwaitingRules lists the hosts that have not confirmed the last change of the access rule or of maintenance.
 	AwaitingRules []string `json:"awaiting_rules,omitempty"`
-	// AwaitingDomains lists the hosts that serve the environment, and have not confirmed its present domains and certificates.
+	// Routes lists the environment's own routes, and those that lead to it.
+	Routes []Route `json:"routes,omitempty"`
+	// AwaitingDomains lists the hosts that serve the environment, and have not confirmed its present domains, routes
+	// and certificates.
 	AwaitingDomains []string `json:"awaiting_domains,omitempty"`
 	// Warnings lists what the hosts warn of, with codes. Daemons before 0.11.0 give only the texts, in Hosts.
 	Warnings []HostWarning `json:"warnings,omitempty"`

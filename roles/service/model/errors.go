@@ -32,6 +32,9 @@ var (
 		Hint: "switch it off, and confirm that with old_home_is_off",
 	}
 	ErrSettingsChanged = &access.Fault{Status: http.StatusConflict, Code: "FY-SVC-060", Message: "somebody else has changed the settings meanwhile"}
+	ErrRoute           = &access.Fault{
+		Status: http.StatusConflict, Code: "FY-SVC-036", Message: "a route and its target do not fit together",
+	}
 
 	ErrNoEnvironment = access.ErrNotFound.Hinted("list them with: forgeyard env list")
 	ErrNoHost        = access.ErrNotFound.Hinted("list them with: forgeyard host list")

@@ -3,6 +3,7 @@
 package model
 
 import (
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -22,8 +23,11 @@ type Proxy struct {
 	ErrorPage string `json:"error_page,omitempty"`
 	// SinglePage makes the proxy serve a static folder's index.html when a browser requests a page that the folder does
 	// not have.
-	SinglePage bool  `json:"single_page,omitempty"`
-	RequestLog *bool `json:"request_log,omitempty"` // defaults to true
+	SinglePage bool `json:"single_page,omitempty"`
+	// SinglePageExcept lists the path prefixes to which SinglePage does not apply, so that a browser reaches the
+	// process there. The field is a pointer so that a Proxy stays comparable.
+	SinglePageExcept *[]string `json:"single_page_except,omitempty"`
+	RequestLog       *bool     `json:"request_log,omitempty"` // defaults to true
 	// Compress makes the proxy compress text with gzip or zstd for the clients that accept it.
 	Compress bool `json:"compress,omitempty"`
 	// CacheControl is the value of the Cache-Control header for static files. If it is set, HTML pages are
@@ -50,7 +54,27 @@ func (s Service) checkProxy() error {
 	case p.SinglePage && len(s.Static) == 0:
 		return fmt.Errorf("proxy.single_page: this field needs a folder with an index.html; add one like static: dist")
 	}
+	if err := s.checkSinglePageExceptions(); err != nil {
+		return fmt.Errorf("proxy.single_page_except: %w", err)
+	}
 	return within("proxy.timeout", p.Timeout, 24*time.Hour)
+}
+
+func (s Service) checkSinglePageExceptions() error {
+	switch except := s.Proxy.SinglePageExcept; {
+	case except == nil:
+		return nil
+	case !s.Proxy.SinglePage:
+		return errors.New("this field lists exceptions to single_page; add single_page: true, or remove it")
+	case len(*except) > maxRoutes:
+		return fmt.Errorf("%d paths; the limit is %d", len(*except), maxRoutes)
+	}
+	for _, prefix := range *s.Proxy.SinglePageExcept {
+		if err := checkPathPrefix(prefix); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (s Settings) checkRedirect() error {

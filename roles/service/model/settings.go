@@ -19,7 +19,7 @@ import (
 )
 
 // Settings says where and how a project's service runs. A change takes effect with the next rollout, except that a
-// change of Domains, Access, Home or Backup takes effect immediately.
+// change of Domains, Routes, Access, Home or Backup takes effect immediately.
 type Settings struct {
 	Name       string            `json:"name"`             // in the form PROJECT/NAME
 	Hosts      []string          `json:"hosts"`            // the labels that a host must have
@@ -37,6 +37,9 @@ type Settings struct {
 	Home       *bool             `json:"home,omitempty"` // if false, the service is not pinned to one host, and every host runs it on its own volumes
 	Backup     *Backup           `json:"backup,omitempty"`
 	Access     *Access           `json:"access,omitempty"` // if absent, everybody may visit
+	// Routes maps path prefixes of Domains to the environments that serve them. A change keeps the stored routes that
+	// it omits, and removes those whose target is "none".
+	Routes map[string]string `json:"routes,omitempty"`
 	// CopyOf marks the environment as a disposable copy of another environment in the same project.
 	CopyOf string `json:"copy_of,omitempty"`
 	// Background enables the service's workers and scheduled tasks. Setting it to false stops the
@@ -45,7 +48,8 @@ type Settings struct {
 }
 
 // SettingsChange is a request to create an environment, or to replace its settings. A protection that Settings omits is kept. The
-// protections are access, backup, backup.drill, follow, rollout.backup_first, copy_of, and background if it is false.
+// protections are access, backup, backup.drill, follow, rollout.backup_first, copy_of, routes, and
+// background if it is false.
 type SettingsChange struct {
 	Settings Settings `json:"settings"`
 	Remove   []string `json:"remove,omitempty"` // the omitted protections that are to be removed
@@ -199,6 +203,9 @@ func (s Settings) Validate() error {
 		return err
 	}
 	if err := s.checkRedirect(); err != nil {
+		return err
+	}
+	if err := s.checkRoutes(); err != nil {
 		return err
 	}
 	if err := s.checkUses(); err != nil {

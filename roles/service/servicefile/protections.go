@@ -21,14 +21,17 @@ type Protection struct {
 	IsSet func(model.Settings) bool
 	// Copy copies this protection's setting from one Settings value to another. If it is unset in `from`, it becomes unset in `to`.
 	Copy func(to *model.Settings, from model.Settings)
-	// omits reports whether the settings fail to mention the protection. It is needed only for a field within another protection.
-	omits func(model.Settings) bool
+	// AlwaysKept is true if even `env set` keeps the setting when a file omits it.
+	AlwaysKept bool
+	// omits reports whether the next settings fail to mention the stored protection. It is needed only for a field
+	// within another protection, and for one with several entries.
+	omits func(stored, next model.Settings) bool
 }
 
 // IsLost reports whether the protection is set in stored, and next does not mention it.
 func (p Protection) IsLost(stored, next model.Settings) bool {
 	if p.omits != nil {
-		return p.IsSet(stored) && p.omits(next)
+		return p.IsSet(stored) && p.omits(stored, next)
 	}
 	var mentioned model.Settings
 	p.Copy(&mentioned, next)
@@ -49,7 +52,7 @@ func Protections() []Protection {
 		Field: "backup.drill", Loss: "no weekly restore proves its backups",
 		IsSet: func(s model.Settings) bool { return s.Backup.Drills() },
 		Copy:  copyDrill,
-		omits: func(s model.Settings) bool { return s.Backup != nil && s.Backup.Drill == nil },
+		omits: func(_, s model.Settings) bool { return s.Backup != nil && s.Backup.Drill == nil },
 	}, {
 		Field: "follow", Loss: "versions no longer come through the channel, with its gate and approvals",
 		IsSet: func(s model.Settings) bool { return s.Follow != "" },
@@ -66,7 +69,23 @@ func Protections() []Protection {
 		Field: "background", Loss: "its workers and scheduled tasks run, unless it has copy_of",
 		IsSet: func(s model.Settings) bool { return s.Background != nil && !*s.Background },
 		Copy:  func(to *model.Settings, from model.Settings) { to.Background = from.Background },
+	}, {
+		Field: "routes", Loss: "it gets the requests for all paths of its domains", AlwaysKept: true,
+		IsSet: func(s model.Settings) bool { return len(s.Routes) > 0 },
+		Copy:  copyRoutes,
+		omits: func(stored, next model.Settings) bool {
+			return len(model.MergeRoutes(stored.Routes, next.Routes)) > len(model.MergeRoutes(nil, next.Routes))
+		},
 	}}
+}
+
+// copyRoutes copies the routes whose paths `to` does not mention.
+func copyRoutes(to *model.Settings, from model.Settings) {
+	if len(from.Routes) == 0 {
+		to.Routes = nil
+		return
+	}
+	to.Routes = model.MergeRoutes(from.Routes, to.Routes)
 }
 
 // copyDrill replaces the Backup of `to`, because other settings may share it.

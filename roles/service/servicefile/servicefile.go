@@ -83,8 +83,31 @@ func checkAsWritten(environment *ron.Value) error {
 		if yamlfile.Key(f) == "access" && f.Value.Kind != ron.Map { // Refuse an empty `access`, which would otherwise leave the site open to everybody.
 			return f.Value.Errorf("access: write it like access: {password_secret: SITE_PASSWORD, addresses: [203.0.113.7]}, or access: none to open the site")
 		}
+		if yamlfile.Key(f) == "routes" {
+			if err := checkRoutesAsWritten(f.Value); err != nil {
+				return err
+			}
+		}
 	}
 	return checkLimitsHaveProcesses(environment)
+}
+
+// checkRoutesAsWritten checks the shape of `routes`, and spells each "none" in lower case.
+func checkRoutesAsWritten(routes ron.Value) error {
+	const advice = "routes: write it like routes: {/api: api/production}; none removes one route, or all"
+	if routes.Kind != ron.Map {
+		return routes.Errorf(advice)
+	}
+	for i := range routes.Fields {
+		target := &routes.Fields[i].Value
+		if target.Kind != ron.String {
+			return target.Errorf(advice)
+		}
+		if strings.EqualFold(target.Text, model.NoRoute) {
+			target.Text = model.NoRoute
+		}
+	}
+	return nil
 }
 
 // checkLimitsHaveProcesses returns an error if an environment's `limits` are not nested under a
@@ -108,7 +131,7 @@ func loosenService(name string, v *ron.Value) error {
 	if name == "backup" {
 		return loosenBackup(v)
 	}
-	if name == "limits" || name == "uses" { // In these sections the user chooses the keys, and the values have no shorthand.
+	if name == "limits" || name == "uses" || name == "routes" { // The user chooses these keys, which are no fields.
 		return nil
 	}
 	v.Fields = slices.DeleteFunc(v.Fields, func(f ron.Field) bool { return name != "env" && f.Value.Kind == ron.Variant && f.Value.Name == "null" })
@@ -146,7 +169,7 @@ func loosenService(name string, v *ron.Value) error {
 			v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("/", *v)}
 		}
 		return nil
-	case "hosts", "secrets", "writable", "domains", "addresses", "origins":
+	case "hosts", "secrets", "writable", "domains", "addresses", "origins", "single_page_except":
 		if text {
 			v.Kind, v.Items = ron.List, []ron.Value{*v}
 		}

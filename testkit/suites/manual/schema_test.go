@@ -193,6 +193,7 @@ func serviceGenerator(t *testing.T) generator {
 		"secrets": orSingle, "writable": orSingle, "domains": orSingle, "static": orScalar, "env": as(variables),
 		"args": orScalar, "volumes": as(anyOf(scalar, listOf(anyOf(scalar, mapOf(scalar))), mapOf(scalar))), "protocol": as(schema{Enum: []string{"http", "h2c", "tcp"}}),
 		"processes": orCommand, "tasks": orCommand, "dump": orScalar, "load": orScalar,
+		"routes": orNone, "single_page_except": orSingle,
 		"backup_first": orNone, "Settings.access": orNone, "Settings.backup": orNone, "Backup.drill": orNone,
 		"Service.backup": func(s schema) schema { return anyOf(s, kinds) }, "BackupSteps.kind": as(kinds),
 		"hosts":  as(anyOf(scalar, listOf(scalar), mapOf(scalar))),

@@ -49,11 +49,13 @@ func service(version string) error {
 		<-time.After(700 * time.Millisecond)
 		fmt.Fprint(w, version)
 	})
-	http.Handle("/socket", websocket.Handler(func(c *websocket.Conn) {
+	socket := websocket.Handler(func(c *websocket.Conn) {
 		for text := ""; websocket.Message.Receive(c, &text) == nil; {
 			_ = websocket.Message.Send(c, version)
 		}
-	}))
+	})
+	http.Handle("/socket", socket)
+	handleAPI(version, socket)
 	return http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), nil)
 }
 

@@ -114,6 +114,14 @@ func TestStagingRecipeDoesNotCopyADatabaseProxyEnvironment(t *testing.T) {
 	assert.Contains(t, told, "for: DATABASE_URL, SECRET_KEY_BASE, MAIL_KEY")
 }
 
+func TestStagingRecipeCopiesNoRoute(t *testing.T) {
+	f := enterProject(t)
+	f.put("production.yaml", "{name: shop/production, hosts: [web], domains: [shop.test], routes: {/api: api/live}}")
+	copies, told := writeCopy(t, StagingRequest{Environment: "shop/staging"})
+	assert.Empty(t, copies["shop/staging"].Routes)
+	assert.Contains(t, told, "no routes to api/live")
+}
+
 func TestStagingRecipeRefusesTheFolderOfAnotherCopy(t *testing.T) {
 	enterProject(t)
 	writeInto := func(environment string) error {

@@ -64,6 +64,9 @@ const (
 
 	CanBackupKinds Capability = "backup-kinds" // the keeper supports backup.kind, backup.size_varies and backup.check
 	CanDrill       Capability = "drills"       // the keeper runs model.BackupDrillTask
+
+	CanRoutes           Capability = "routes" // the keeper obeys Domains.Routes
+	CanSinglePageExcept Capability = "single-page-except"
 )
 
 // feature4 lists the capabilities that feature version 4 (0.4.0) added.
@@ -90,7 +93,7 @@ var feature10 = []Capability{CanPreflight, CanImageHealth, CanCacheControl, CanC
 var feature11 = []Capability{CanLookUp, CanVisit, CanBackupKinds, CanDrill}
 
 // feature12 lists the capabilities that feature version 12 added.
-var feature12 = []Capability{}
+var feature12 = []Capability{CanRoutes, CanSinglePageExcept}
 
 // Capabilities lists the features that the keeper in this binary supports.
 func Capabilities() []Capability {
@@ -145,6 +148,7 @@ func Needs(r model.Revision) (needs []Capability) {
 	need(CanProxySettings, s.Proxy != model.Proxy{} || r.RedirectTo != "")
 	need(CanCompress, s.Proxy.Compress)
 	need(CanCacheControl, s.Proxy.CacheControl != "")
+	need(CanSinglePageExcept, s.Proxy.SinglePageExcept != nil)
 	need(CanImageHealth, usesImageHealth(s))
 	need(CanArgs, s.HasArgs())
 	need(CanContainerSettings, s.HasContainerSettings())

@@ -35,6 +35,7 @@ var fieldsOf = map[Capability]string{
 	CanLimits:            "limits.memory limits.cpus processes.limits.memory processes.limits.cpus",
 	CanProtocols:         "protocol processes.protocol",
 	CanProxySettings:     "proxy.timeout proxy.keep_alive proxy.error_page proxy.single_page proxy.request_log",
+	CanSinglePageExcept:  "proxy.single_page_except",
 	CanCacheControl:      "proxy.cache_control",
 	CanImageHealth:       "health.command health.front_page processes.health.command processes.health.front_page",
 	CanCompress:          "proxy.compress",

@@ -27,6 +27,8 @@ func (f Fetch) AsksForDomains() bool { return f.Digest == domainsDigest }
 type Domains struct {
 	Digest string   `json:"digest"`
 	List   []Domain `json:"list"`
+	// Routes maps path prefixes to the environments that serve them. Only a keeper with CanRoutes may get it.
+	Routes map[string]string `json:"routes,omitempty"`
 }
 
 // Domain is one domain name, which may begin with "*.".

@@ -4,7 +4,8 @@ package wire
 
 import "time"
 
-// CopyState is the state of an environment on one host. It applies to environments that have a domain and should be running.
+// CopyState is the state of an environment on one host. It applies to environments that should be running, and
+// that have a domain or are the target of a route.
 type CopyState string
 
 // These are the values of CopyState. A reader treats a state that it does not know like CopyBroken.

@@ -164,6 +164,7 @@ func environmentResult(e model.Environment) shell.Result {
 			facts = append([][2]string{{"cause", outage.Detail}, {"fix", outage.Fix}}, facts...)
 		}
 		facts = slices.Concat(alarmFacts(e), mismatchFacts(e), maintenanceFacts(e), facts, accessFacts(e))
+		facts = append(facts, routeFacts(e)...)
 		if r := e.Live; r != nil && r.Action != model.Stop {
 			facts = append(facts, [2]string{
 				"live", fmt.Sprintf("%s, revision %.12s, %s by %s", r.Version, r.Revision, deliverycmd.Since(*r.FinishedAt), r.RequestedBy),

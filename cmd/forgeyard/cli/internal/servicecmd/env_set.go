@@ -25,6 +25,7 @@ const environmentExample = `  name: shop/production
   env: {LOG_LEVEL: info}
   follow: shop/stable                # deploy what this channel publishes
   rollout: {canary: 1, soak: 2m}     # the default is all at once
+  routes: {/api: api/production}     # passes that path of its domains on
   uses: {db: db/production}          # sets DB_HOST and DB_PORT
   backup:                            # of its volumes, with restic
     repository: s3:https://s3.example.org/backups/shop
@@ -43,10 +44,12 @@ func (a *app) envSetCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "set FILE", Short: "Create an environment, or change its settings", Args: shell.Args(1, 1, "FILE"), Example: environmentExample,
 		Long: "Replace an environment's settings by those of a YAML file, or of standard input with -. " +
-			"A running service gets them with its next deployment, and its domains, access rule and backup at once. " +
-			"The command waits until every host has confirmed an access rule or its removal.\n\n" +
+			"A running service gets them with its next deployment, and its domains, routes, access rule and " +
+			"backup at once. The command waits until every host has confirmed a route, an access rule or their " +
+			"removal.\n\n" +
 			"It names each protection (" + fieldsOf(servicefile.Protections()) + ") that it removes. " +
-			"In a terminal it asks first, unless the file sets that field to none.",
+			"In a terminal it asks first, unless the file sets that field to none. " +
+			"It keeps a route that the file omits; routes: {/api: none} removes one.",
 		RunE: func(c *cobra.Command, given []string) error {
 			file, err := a.readSettings(given[0])
 			if err != nil {
@@ -67,12 +70,13 @@ func (s *settingsSetter) set(ctx context.Context, file servicefile.EnvironmentFi
 	}
 	settings := file.Settings
 	omitted, removed := missingProtections(file, before)
-	if s.keep {
-		if settings, err = withProtections(settings, before.Settings, omitted); err != nil {
+	isKept := func(p servicefile.Protection) bool { return s.keep || p.AlwaysKept }
+	kept := slices.DeleteFunc(slices.Clone(omitted), func(p servicefile.Protection) bool { return !isKept(p) })
+	if omitted = slices.DeleteFunc(omitted, isKept); len(kept) > 0 {
+		if settings, err = withProtections(settings, before.Settings, kept); err != nil {
 			return err
 		}
-		s.noteKept(omitted)
-		omitted = nil
+		s.noteKept(kept)
 	}
 	for _, p := range slices.Concat(omitted, removed) {
 		s.Note("warning: this removes %s from %s, so %s", p.Field, settings.Name, p.Loss)
@@ -102,6 +106,17 @@ func (s *settingsSetter) set(ctx context.Context, file servicefile.EnvironmentFi
 	if statesAccess(file) || before.Settings.Access != nil || replacesKept {
 		if e, err = s.awaitEnforced(ctx, e, s.absent); err != nil {
 			return err
+		}
+	}
+	if len(e.Settings.Routes)+len(before.Settings.Routes)+len(file.Settings.Routes) > 0 {
+		if e, err = s.awaitRoutes(ctx, e, s.absent); err != nil {
+			return err
+		}
+	}
+	if slices.Contains(file.Removes, "routes") && len(e.Settings.Routes) > 0 {
+		return &shell.Refusal{
+			Message: "the other settings are stored, but the routes remain, because they could not be read beforehand",
+			Hint:    "name each one in the file, like routes: {/api: none}",
 		}
 	}
 	return s.Print(environmentOutcome(e, "the settings of "+e.Name+" are stored"))

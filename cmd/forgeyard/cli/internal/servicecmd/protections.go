@@ -37,6 +37,7 @@ func withProtections(settings, stored model.Settings, kept []servicefile.Protect
 	for _, p := range kept {
 		p.Copy(&settings, stored)
 	}
+	settings.Routes = model.MergeRoutes(nil, settings.Routes)
 	if err := settings.Validate(); err != nil {
 		return settings, &shell.Refusal{
 			Message: fmt.Sprintf("the file does not fit the protections that %s has (%s), so no setting was changed: %v", stored.Name, fieldsOf(kept), err),
@@ -48,6 +49,10 @@ func withProtections(settings, stored model.Settings, kept []servicefile.Protect
 
 func (a *app) noteKept(omitted []servicefile.Protection) {
 	for _, p := range omitted {
+		if p.Field == "routes" {
+			a.Note("keeping the routes that the file omits; to remove one, write none as its target")
+			continue
+		}
 		a.Note("keeping %s, which the file omits; to remove that setting, set it to none in the file", p.Field)
 	}
 }

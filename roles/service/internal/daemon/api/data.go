@@ -166,6 +166,7 @@ func labelNotes(ctx context.Context, s record.Snapshot, now model.Host) (notes [
 func (p place) planData(revision model.Revision, labels, hosts []string, feature fsm.FeatureVersion) (problems, notes []string) {
 	_, unknown := p.AddressesOn(revision.Uses, slices.Concat(p.Place(p.Environment, labels)), feature)
 	problems = []string{cmp.Or(p.Doubt(p.Generation), p.HomeObstacle(p.Environment, labels)), unknown, p.Unreachable(revision.Uses, hosts)}
+	problems = append(problems, p.RouteObstacle(p.Environment, revision, labels))
 	for _, name := range hosts {
 		if model.ListensPrivately(revision.Listen) && wire.PrivateAddressOf(p.Host(name)) == "" {
 			problems = append(problems, fmt.Sprintf("listen: %s has no private address; %s", name, record.SetPrivateAddress))

@@ -66,6 +66,7 @@ func (p place) document() model.Environment {
 	doc := model.Environment{Name: p.Name, Settings: p.Settings, SetBy: p.SetBy, SetAt: p.SetAt, Hosts: p.hostStatuses(latest)}
 	doc.Tasks, doc.Domains, doc.Data = p.taskStatuses(), p.judged().DomainStates(), p.data()
 	doc.Maintenance, doc.SettingsDigest = p.Maintenance, digestOf(p.Settings)
+	doc.Routes = p.routes()
 	for _, h := range doc.Hosts {
 		for _, w := range p.Reports[h.Name].Warnings {
 			doc.Warnings = append(doc.Warnings, model.HostWarning{Host: h.Name, Code: string(w.Code), Text: w.Text, Uses: w.Uses})
@@ -78,7 +79,10 @@ func (p place) document() model.Environment {
 	domains := record.DigestOf(p.Domains)
 	for _, h := range p.Hosts {
 		// A host that has committed serves visitors before it reports so, and may be cut off in between.
-		if r := p.Reports[h.Name]; p.Member(h) && (r.Serving != "" || r.Step == model.Committed) && r.Domains != domains {
+		// The routes of a stopped environment still serve.
+		r := p.Reports[h.Name]
+		serves := r.Serving != "" || r.Step == model.Committed || r.Domains != ""
+		if p.Member(h) && serves && r.Domains != domains {
 			doc.AwaitingDomains = append(doc.AwaitingDomains, h.Name)
 		}
 		doc.KeptRules = append(doc.KeptRules, p.KeptRules(h.Name)...)
@@ -169,7 +173,9 @@ func (a API) showEnvironment(_ http.ResponseWriter, r *http.Request) (int, model
 // A rollout request may commit just after this deletion. That is harmless, because the coordinator then refuses the request.
 const deleteSQL = `
 UPDATE forge.environments e SET deleted = true, maintenance = NULL, maintenance_page = NULL, undo = NULL WHERE name = $1 AND NOT EXISTS (
-  SELECT FROM forge.rollouts r WHERE r.environment = e.name AND (r.finished_at IS NULL OR r.id = e.live AND r.action <> 'stop'))`
+  SELECT FROM forge.rollouts r WHERE r.environment = e.name AND (r.finished_at IS NULL OR r.id = e.live AND r.action <> 'stop'))
+   AND NOT EXISTS (SELECT FROM forge.environments o WHERE ` + record.RoutesToSQL + `)
+RETURNING name`
 
 func (a API) delete(_ http.ResponseWriter, r *http.Request) (int, model.Environment, error) {
 	_, doc, err := a.environment(r.Context(), nameOf(r))
@@ -177,8 +183,17 @@ func (a API) delete(_ http.ResponseWriter, r *http.Request) (int, model.Environm
 		return 0, doc, err
 	}
 	access.Describe(r.Context(), "environment/"+doc.Name, "")
-	tag, err := a.Store.Exec(r.Context(), deleteSQL, doc.Name)
-	if err == nil && tag.RowsAffected() == 0 {
+	var owners, deleted []string
+	err = a.Store.Batch(r.Context(), func(b *pgx.Batch) {
+		b.Queue(lockRouteEndsSQL, doc.Name, []string{})
+		query.Column(b, &owners, record.RouteOwnersSQL, doc.Name)
+		query.Column(b, &deleted, deleteSQL, doc.Name)
+	})
+	switch {
+	case err != nil || len(deleted) > 0:
+	case len(owners) > 0:
+		err = errRouteRemains(r.Context(), doc.Name, owners[0])
+	default:
 		err = model.ErrState.Because("%s still runs a service, or has a rollout in progress", doc.Name).
 			Hinted("stop it first: forgeyard env stop %s --wait", doc.Name)
 	}

@@ -52,7 +52,7 @@ func (a API) readSettings(ctx context.Context, name string) (s storedSettings, e
 	return s, err
 }
 
-// set replaces all settings, including the protections. Clients up to 0.10.0 rely on that.
+// set replaces all settings, including the protections other than routes. Clients up to 0.10.0 rely on that.
 func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment, error) {
 	var in model.Settings
 	if err := access.ReadJSON(w, r, &in); err != nil {
@@ -62,7 +62,8 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 		return 0, model.Environment{}, model.ErrInvalid.Because("%v", err)
 	}
 	q := r.URL.Query()
-	return a.storeSettings(r, in.Name, q.Get("replace_access") == "true", func(stored storedSettings) (model.Settings, error) {
+	replaceAccess := q.Get("replace_access") == "true"
+	return a.storeSettings(r, in.Name, replaceAccess, func(stored storedSettings) (model.Settings, error) {
 		next := in
 		if in.Rollout.BackupFirst == nil && q.Get("replace_backup_first") != "true" { // The CLI of 0.9.0 does not know this field.
 			next.Rollout.BackupFirst = stored.Rollout.BackupFirst
@@ -71,6 +72,13 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 		if in.Backup != nil && in.Backup.Drill == nil && stored.Backup.Drills() && q.Get("replace_drill") != "true" {
 			next.Backup = new(*in.Backup)
 			next.Backup.Drill = stored.Backup.Drill
+		}
+		if stored.damaged { // Half-decoded routes must not prevent the repair.
+			stored.Routes = nil
+		}
+		next.Routes = model.MergeRoutes(stored.Routes, in.Routes) // The CLI of 0.11.0 does not know routes.
+		if err := next.Validate(); err != nil && len(next.Routes) > 0 {
+			return next, errUnfit(next.Name, err)
 		}
 		return next, nil
 	})
@@ -112,15 +120,20 @@ func applyChange(in model.SettingsChange, stored storedSettings) (model.Settings
 			p.Copy(&next, stored.Settings)
 		}
 	}
+	next.Routes = model.MergeRoutes(nil, next.Routes)
 	// A request whose answer was lost finds its own result when it is repeated.
 	if now := stored.digest(); in.Expect != nil && *in.Expect != now && digestOf(next) != now {
 		return next, errSettingsChanged(next.Name)
 	}
 	if err := next.Validate(); err != nil {
-		return next, model.ErrInvalid.Because("the settings do not fit the protections that %s has: %v", next.Name, err).
-			Hinted("compare them with the stored settings: forgeyard env settings %s", next.Name)
+		return next, errUnfit(next.Name, err)
 	}
 	return next, nil
+}
+
+func errUnfit(environment string, cause error) error {
+	return model.ErrInvalid.Because("the settings do not fit the protections that %s has: %v", environment, cause).
+		Hinted("compare them with the stored settings: forgeyard env settings %s", environment)
 }
 
 func errSettingsChanged(environment string) error {
@@ -128,11 +141,16 @@ func errSettingsChanged(environment string) error {
 		Hinted("take their change into your file before you try again; see: forgeyard env settings %s", environment)
 }
 
-// setSQL stores the settings $2 if the environment still has the settings $4, or still does not exist if that is NULL.
+// setSQL stores the settings $5 if the environment still has the settings $4, or still does not exist if that is NULL.
+// The other ends of its routes must still be as in $6.
 const setSQL = `
-INSERT INTO forge.environments AS e (name, settings, set_by) VALUES ($1, $2, $3)
-ON CONFLICT (name) DO UPDATE SET settings = $2, set_by = $3, set_at = coordination.clock(), deleted = false
- WHERE CASE WHEN e.deleted THEN $4::text IS NULL ELSE e.settings = $4::text::jsonb AND e.settings <> $2 END`
+INSERT INTO forge.environments AS e (name, settings, set_by) SELECT $1::text, $5::jsonb, $3::text
+ WHERE ` + routeEndsSQL + ` = $6
+ON CONFLICT (name) DO UPDATE SET settings = $5, set_by = $3, set_at = coordination.clock(), deleted = false
+ WHERE CASE WHEN e.deleted THEN $4::text IS NULL ELSE e.settings = $4::text::jsonb AND e.settings <> $5 END`
+
+const hasSettingsSQL = `
+SELECT EXISTS (SELECT FROM forge.environments WHERE name = $1 AND settings = $2 AND NOT deleted)`
 
 // storeSettings stores the settings that derive computes from the stored ones, and describes the environment.
 func (a API) storeSettings(r *http.Request, name string, replaceAccess bool, derive derivation) (int, model.Environment, error) {
@@ -170,10 +188,15 @@ func (a API) swapSettings(ctx context.Context, name, by string, derive derivatio
 		if err := a.checkSettings(ctx, next, stored.Settings); err != nil {
 			return err
 		}
+		routeEnds, err := a.checkRoutes(ctx, next, stored.Settings)
+		if err != nil {
+			return err
+		}
 		var done bool
 		err = a.Store.Batch(ctx, func(b *pgx.Batch) {
-			b.Queue(setSQL, name, next, by, stored.text)
-			query.Row(b, &done, `SELECT settings = $2 AND NOT deleted FROM forge.environments WHERE name = $1`, name, next)
+			b.Queue(lockRouteEndsSQL, name, next.RouteTargets())
+			b.Queue(setSQL, name, next.RouteTargets(), by, stored.text, next, routeEnds)
+			query.Row(b, &done, hasSettingsSQL, name, next)
 		})
 		if query.State(err) == uniqueViolation {
 			return model.ErrDomain.Because("another environment has just taken one of the domains").Hinted("see: forgeyard domain list")

@@ -32,6 +32,14 @@ func (g *Gateway) openDomains(ctx context.Context, host, environment string) (io
 	}
 	// Compute the digest before reading the certificates' private keys, so that a host never gets keys that are older than the digest.
 	doc := wire.Domains{Digest: record.DigestOf(domains)}
+	if len(domains) > 0 {
+		doc.Routes = domains[0].Routes
+	}
+	// A keeper of 0.11.0 would ignore the routes, and give their requests to the owner. It gets no domains instead.
+	// So it counts as broken, and keeps asking.
+	if len(doc.Routes) > 0 && !g.keeperCan(host, wire.CanRoutes) {
+		doc, domains = wire.Domains{}, nil
+	}
 	for _, d := range domains {
 		var stored map[string]string
 		if d.Certificate != nil {
@@ -47,4 +55,12 @@ func (g *Gateway) openDomains(ctx context.Context, host, environment string) (io
 	}
 	text, err := json.Marshal(doc)
 	return io.NopCloser(bytes.NewReader(text)), err
+}
+
+// keeperCan reports whether the keeper that is connected from a host has a capability.
+func (g *Gateway) keeperCan(host string, c wire.Capability) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	l := g.links[host]
+	return l != nil && wire.Missing(l.capabilities, c) == nil
 }

@@ -122,10 +122,11 @@ func (p Problem) urgency() int {
 	return rank(p.Code)
 }
 
-// judgeCopies reports each host that does not run a dependency (see `uses`) that this environment needs
-// on the same host. A rollout to such a host is refused, but host labels can change after a rollout.
+// judgeCopies reports each host that does not run a dependency (see `uses` and `routes`) that this
+// environment needs on the same host. A rollout to such a host is refused, but host labels can change after a rollout.
 func (p Place) judgeCopies(j *Judgement) {
-	for _, missing := range p.MissingCopies(p.Live, namesOf(p.members())) {
+	hosts := namesOf(p.members())
+	for _, missing := range slices.Concat(p.MissingCopies(p.Live, hosts), p.RouteGaps(p.Environment, hosts)) {
 		j.add(Problem{Code: CodeMissingCopy, Detail: missing, Topic: TopicService})
 	}
 }

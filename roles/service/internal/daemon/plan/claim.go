@@ -72,6 +72,7 @@ func (p admission) obstacle(r *record.Rollout) (obstacle string, absent bool) {
 		record.Obstacle(r.Selector, present, p.snapshot.MarkStopping(away), r.Policy.Absent),
 		p.snapshot.Incapable(present, p.NeedsWith(r.Needs())), p.snapshot.Unplaced(present, r.Revision.Service), unknownAddress,
 		p.snapshot.Unreachable(r.Revision.Uses, present),
+		p.snapshot.RouteObstacle(p.Environment, r.Revision, r.Selector),
 	), len(away) > 0
 }
 

@@ -33,15 +33,16 @@ func (p *Planner) visitor(r *record.Rollout) *model.Visitor {
 		// A restart keeps the old settings, so the application may not know a domain that was added since.
 		return p.visitorLike(*inherited)
 	}
-	return new(visitorOf(p.Settings))
+	return new(visitorOf(p.snapshot.PublicSettings(p.Environment, "")))
 }
 
 // visitorLike returns a visitor of an earlier visitor's domain, or of the main domain if that one has been removed.
 func (p *Planner) visitorLike(earlier model.Visitor) *model.Visitor {
-	if !slices.Contains(p.Settings.Domains, earlier.Domain) {
-		return new(visitorOf(p.Settings))
+	public := p.snapshot.PublicSettings(p.Environment, earlier.Domain)
+	if !slices.Contains(public.Domains, earlier.Domain) {
+		return new(visitorOf(public))
 	}
-	return &model.Visitor{Domain: earlier.Domain, HTTPS: p.Settings.TLS != model.TLSNone}
+	return &model.Visitor{Domain: earlier.Domain, HTTPS: public.TLS != model.TLSNone}
 }
 
 // visitorOf returns a visitor of the environment's main domain, or the zero value if it has none.

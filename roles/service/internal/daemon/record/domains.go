@@ -57,8 +57,9 @@ type Domain struct {
 	Thumbprint        string             // the ACME account's thumbprint; "" unless hosts should answer the domain's ACME challenges
 	Certificate       *model.Certificate // nil if the vault holds no certificate for the domain
 	Issuance          Issuance
-	StoredAt          time.Time     // when Certificate was stored
-	Daemons           []wire.Daemon // the daemons behind this domain; set only for the console's domain
+	StoredAt          time.Time         // when Certificate was stored
+	Daemons           []wire.Daemon     // the daemons behind this domain; set only for the console's domain
+	Routes            map[string]string // the routes of the domain's environment
 }
 
 // expiryWarning is how long before a certificate expires the warning begins. It is capped at a sixth of the
@@ -75,7 +76,8 @@ func (d Domain) ExpiresSoon(now time.Time) bool {
 const DomainsSQL = `
 SELECT d.name, d.environment, d.tls, d.since, coalesce(a.public, ''),
        CASE WHEN s.name IS NOT NULL THEN coalesce(o.certificate, i.state->'certificate') END, coalesce(i.state, '{}'), coalesce(s.set_at, d.since),
-       ` + consoleDaemonsSQL + `
+       ` + consoleDaemonsSQL + `,
+       (SELECT e.settings->'routes' FROM forge.environments e WHERE e.name = d.environment) AS routes
   FROM forge.domains d
   LEFT JOIN forge.issuances i ON d.tls = 'auto' AND i.name = d.name
   LEFT JOIN LATERAL (SELECT * FROM forge.own_certificates o WHERE d.tls = 'own' AND o.name IN (d.name, '*' || substr(d.name, strpos(d.name, '.')))
@@ -119,6 +121,9 @@ func DigestOf(domains []Domain) string {
 		for _, daemon := range d.Daemons {
 			fmt.Fprintln(sum, daemon)
 		}
+	}
+	if routes := domains[0].Routes; len(routes) > 0 {
+		fmt.Fprintln(sum, routes) // fmt sorts the keys of a map.
 	}
 	return fmt.Sprintf("%x", sum.Sum(nil)[:16])
 }

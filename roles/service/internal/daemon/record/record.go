@@ -297,6 +297,11 @@ type Snapshot struct {
 	UsedStates    map[string]*Environment       // the environments that a failing rollout depends on, by name
 	BackupSources map[string]BackupSource       // keyed by the id of the command that takes the backup
 	Undos         map[string]model.UndoProgress // the undos that running restores belong to, by id
+
+	// In a snapshot of one environment, routeOwners names the environments that route to it. routeEnds holds those,
+	// and the targets of its own routes.
+	routeOwners []string
+	routeEnds   []*Environment
 }
 
 // CertificateExpired begins the KeeperError text of a disconnected host whose certificate has expired, so that it cannot reconnect.
@@ -350,6 +355,9 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (Snapshot, error) {
 		err = s.readUsedStates(batch)
 	}
 	if err == nil {
+		err = s.readRouteEnds(batch, name)
+	}
+	if err == nil {
 		err = s.readBackupSources(batch)
 	}
 	if err == nil {
@@ -384,6 +392,9 @@ func readEnvironments(batch func(func(*pgx.Batch)) error, name string) (s Snapsh
 			return h, err
 		}, hostsSQL)
 		queueRows(r, "a domain", &domains, pgx.RowToStructByPos[Domain], DomainsSQL)
+		if name != "" {
+			query.Column(b, &s.routeOwners, RouteOwnersSQL, name)
+		}
 		query.Row(b, &s.Now, `SELECT coordination.clock()`)
 	})
 	s.Environments = slices.DeleteFunc(s.Environments, func(e *Environment) bool { return s.Unreadable[e.Name] != nil })

@@ -33,8 +33,12 @@ func (e *Environment) RulesDigest() string {
 	return DigestOfRules(e.Settings.Access, e.PasswordVersion, e.Maintenance)
 }
 
-// NeedsWith returns the given keeper capabilities, plus those that the environment's access rule and maintenance mode require.
+// NeedsWith returns the given keeper capabilities, plus those that the environment's routes, access rule and
+// maintenance mode require.
 func (e *Environment) NeedsWith(needs []wire.Capability) []wire.Capability {
+	if len(e.Settings.Routes) > 0 {
+		needs = append(slices.Clip(needs), wire.CanRoutes)
+	}
 	if e.Settings.Access == nil && e.Maintenance == nil {
 		return needs
 	}

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -132,6 +133,9 @@ func (s *Set) announce(domains wire.Domains) (user *portUser) {
 // Has reports whether this host serves any of the environment's domains.
 func (s *Set) Has() bool { return s.served.Digest != "" }
 
+// Targets returns the sorted names of the environments to which the domains' routes lead.
+func (s *Set) Targets() []string { return slices.Compact(slices.Sorted(maps.Values(s.served.Routes))) }
+
 // Reachable reports whether the host has domains of the environment, and their ports are open.
 func (s *Set) Reachable() bool { return s.Has() && s.portError == "" && !s.delayed }
 
@@ -159,7 +163,7 @@ func (s *Set) Newer() string {
 func (s *Set) Close() {
 	s.announce(wire.Domains{})
 	if s.served.Digest != "" {
-		s.Listeners.Proxy.SetDomains(s.Environment, nil)
+		s.Listeners.Proxy.SetDomains(s.Environment, wire.Domains{})
 		_, _ = s.Listeners.sync() // The error is ignored here, because the environments that need a listener report it.
 	}
 }
@@ -170,7 +174,7 @@ func (s *Set) load() {
 		s.served, err = wire.Domains{}, errors.New("the file is damaged")
 	}
 	if err == nil {
-		s.Listeners.Proxy.SetDomains(s.Environment, s.served.List)
+		s.Listeners.Proxy.SetDomains(s.Environment, s.served)
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		s.Logger.Error("the stored domains cannot be read; waiting for the coordinator to send the desired state", "err", err)
 	}
@@ -199,7 +203,7 @@ func (s *Set) startFetch() {
 func (s *Set) store(next wire.Domains) {
 	s.served = next
 	s.announce(next) // announce first, or another environment could open the shared ports too early for the new domains
-	s.Listeners.Proxy.SetDomains(s.Environment, next.List)
+	s.Listeners.Proxy.SetDomains(s.Environment, next)
 	var err error
 	if file := s.Folder.Domains(); next.Digest == "" {
 		err = os.RemoveAll(file)

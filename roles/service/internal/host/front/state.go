@@ -104,9 +104,13 @@ func (f *Front) SetRules(environment string, rules wire.Rules) {
 	f.update(func(s *state) bool { return replace(&s.environment(environment).entry.Rules, rules) })
 }
 
-// SetDomains replaces an environment's domains. The caller must not change the list afterwards.
-func (f *Front) SetDomains(environment string, list []wire.Domain) {
-	f.update(func(s *state) bool { return replace(&s.environment(environment).entry.Domains, list) })
+// SetDomains replaces an environment's domains and their routes in one step. The caller must not change them later.
+func (f *Front) SetDomains(environment string, domains wire.Domains) {
+	f.update(func(s *state) bool {
+		entry := &s.environment(environment).entry
+		rerouted := replace(&entry.Paths, domains.Routes)
+		return replace(&entry.Domains, domains.List) || rerouted
+	})
 }
 
 // SetReadiness changes the answer to a balancer's checks.

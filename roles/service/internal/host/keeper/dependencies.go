@@ -29,6 +29,7 @@ type dependency struct {
 	starting bool
 	// stopTime is how long the environment may take to stop.
 	stopTime time.Duration
+	routes   routeState
 	// wake makes the environment's loop run. It must not block.
 	wake func()
 }
@@ -42,6 +43,7 @@ func (d *dependencies) publish(name string, state dependency) {
 	}
 	old := d.byName[name]
 	d.byName[name] = state
+	d.wakeRouteEnds(name, old.routes, state.routes)
 	if old.starting != state.starting || !slices.Equal(old.uses, state.uses) {
 		for _, user := range d.users(name) {
 			d.byName[user].wake()
@@ -53,6 +55,7 @@ func (d *dependencies) publish(name string, state dependency) {
 func (d *dependencies) remove(name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.wakeRouteEnds(name, d.byName[name].routes, routeState{})
 	delete(d.byName, name)
 }
 

@@ -275,6 +275,7 @@ func (e *environment) reconcile() {
 	r.Editions, r.KeptRules = e.NewestRules.Editions, e.rules.Kept()
 	r.NewerCertificates = e.domains.Newer()
 	e.publishDependencies()
+	e.readiness.SetMissingTargets(e.name, e.dependencies.missingTargets(e.name))
 	e.readiness.SetCopy(e.name, e.copyState())
 	e.link.Report(r, e.resend)
 	e.resend = false
@@ -297,7 +298,7 @@ func (e *environment) reportStop(r *wire.Report) {
 }
 
 func (e *environment) pass() {
-	e.decision.followMaintenance(e.rules.InMaintenance())
+	e.decision.followMaintenance(e.isClosedToVisitors())
 	e.decision.judgeWatch()
 	e.rollout.advance(e.decision.adopted, e.data.Permit())
 	e.rollout.judgeBefore()

@@ -140,17 +140,18 @@ func (e *environment) serviceState() domains.Service {
 // load balancer should use the host. It returns "" if the environment does not affect that decision.
 func (e *environment) copyState() wire.CopyState {
 	hasDomains := e.domains.Has() || e.order != nil && e.order.Domains != ""
+	routed, _ := e.dependencies.routesTo(e.name)
 	u, answering := e.serving.unit, e.answersVisitors()
 	if u != nil {
 		reliableAt := e.health.observe(u.ID, answering, time.Now())
 		answering = answering && e.loop.Due(reliableAt)
 	}
 	switch {
-	case !hasDomains || !e.expectsVisitors():
+	case !hasDomains && !routed, !e.expectsVisitors():
 		return ""
 	case e.boot.delaysHost():
 		return wire.CopyStarting
-	case !answering || !e.domains.Reachable():
+	case !answering, hasDomains && !e.domains.Reachable():
 		return wire.CopyBroken
 	case e.isOutdated(u.ID):
 		return wire.CopyOutdated

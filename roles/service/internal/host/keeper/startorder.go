@@ -26,5 +26,6 @@ func (e *environment) publishDependencies() {
 	healthy := e.serving.unit != nil && e.serving.unit.Status().Healthy
 	e.dependencies.publish(e.name, dependency{
 		uses: usedBy(in.base, in.applying, newer), starting: hasWork && !healthy, stopTime: e.stopTime(), wake: e.loop.Wake,
+		routes: e.routeState(),
 	})
 }

@@ -1,4 +1,5 @@
-// This file builds the chain of stages through which an environment's requests pass.
+// This file builds the chain of stages through which an environment's requests pass. In order, they are the choice by
+// path (router.go), the request log, access rules and maintenance, compression, retries, static files and the process.
 
 package proxy
 
@@ -24,24 +25,26 @@ type environment struct {
 	journal  *journal.Journal
 	gate     access.Gate
 	upstream *upstream.Upstream
+	content  http.Handler // the stages behind the access rules
 	handler  http.Handler
 }
 
 func newEnvironment(cfg Config, host *edge.Host, pending journal.Pending) *environment {
 	e, files := &environment{host: host, journal: &journal.Journal{Pending: pending}}, static.Files{Root: cfg.Files}
 	e.upstream = upstream.New(upstream.Config{Host: host, Journal: e.journal, ErrorPage: files.SendErrorPage, Transport: cfg.Transport})
-	e.handler = e.chain(files)
+	e.content = compress.Handler(e.upstream.Retrying(files.Handler(e.upstream)))
+	e.handler = e.entrance(e.content, &e.gate)
 	return e
 }
 
-// chain builds the proxy's handler from its middleware stages. They are listed in the order in which a request passes through them.
-func (e *environment) chain(files static.Files) http.Handler {
-	return logRequests(e.host,
-		e.gate.Handler(e.host, // checks the access rule, and then maintenance mode
-			compress.Handler(
-				e.upstream.Retrying(
-					files.Handler(
-						e.upstream)))))
+// entrance returns a handler whose requests count for this environment. Each one is logged, must pass the access rules
+// and the maintenance of all gates, and then reaches next.
+func (e *environment) entrance(next http.Handler, gates ...*access.Gate) http.Handler {
+	chain := logRequests(e.host, access.Handler(e.host, gates, next))
+	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		e.host.Trust().DropForged(req)
+		chain.ServeHTTP(exchange.Begin(w, req, e.upstream.Route(), e.journal))
+	})
 }
 
 // apply updates the environment from a new entry of the routing table. Access rules are set before the route that they protect, and removed after it.
@@ -54,8 +57,7 @@ func (e *environment) apply(entry routes.Entry) {
 }
 
 func (e *environment) ServeHTTP(w http.ResponseWriter, req *http.Request) {
-	e.host.Trust().DropForged(req)
-	e.handler.ServeHTTP(exchange.Begin(w, req, e.upstream.Route(), e.journal))
+	e.handler.ServeHTTP(w, req)
 }
 
 // SpeaksTCP implements edge.Service.

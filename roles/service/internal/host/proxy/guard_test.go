@@ -105,7 +105,8 @@ func TestPrivatePortAdmitsContainersOfAnAllowedHost(t *testing.T) {
 		req := httptest.NewRequestWithContext(context.WithValue(t.Context(), http.LocalAddrContextKey, conn.LocalAddr()), http.MethodGet, "/", nil)
 		req.RemoteAddr = c.peer + ":1"
 		w := httptest.NewRecorder()
-		e.gate.Handler(bridgedHost{e.host}, http.NotFoundHandler()).ServeHTTP(exchange.Begin(w, req, route, e.journal))
+		gated := access.Handler(bridgedHost{e.host}, []*access.Gate{&e.gate}, http.NotFoundHandler())
+		gated.ServeHTTP(exchange.Begin(w, req, route, e.journal))
 		require.Equal(t, c.admitted, w.Code == http.StatusNotFound, name)
 
 		var want routes.Refusals

@@ -79,8 +79,9 @@ func (p *Proxy) Apply(table routes.Table) {
 	for _, name := range slices.Sorted(maps.Keys(table)) {
 		e, entry := p.environment(name), table[name]
 		e.apply(entry)
+		handler := p.routing(e, entry.Paths)
 		for _, domain := range entry.Domains {
-			site := edge.Site{Domain: domain, Environment: name, RedirectTo: entry.RedirectTo, Handler: e}
+			site := edge.Site{Domain: domain, Environment: name, RedirectTo: entry.RedirectTo, Handler: handler}
 			if name == wire.ConsoleSite {
 				p.console.SetDaemons(domain.Daemons)
 				site.Handler = p.console

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"maps"
 	"reflect"
+	"slices"
 	"sync"
 	"time"
 
@@ -28,6 +29,8 @@ type Monitor struct {
 	log   *slog.Logger
 
 	mu        sync.Mutex
+	copies    map[string]wire.CopyState // the states that the environments report
+	missing   map[string][]string       // the targets that this host lacks, by the owner of their routes
 	facts     Facts
 	answer    routes.Readiness
 	heardAt   time.Time   // when facts.Peers arrived
@@ -38,7 +41,10 @@ type Monitor struct {
 
 // NewMonitor returns the monitor of a host without environments. The caller must close it.
 func NewMonitor(proxy Proxy, log *slog.Logger) *Monitor {
-	return &Monitor{proxy: proxy, log: log, facts: Facts{Copies: map[string]wire.CopyState{}, AwaitsPeers: true}, changed: make(chan struct{})}
+	return &Monitor{
+		proxy: proxy, log: log, copies: map[string]wire.CopyState{}, missing: map[string][]string{},
+		facts: Facts{Copies: map[string]wire.CopyState{}, AwaitsPeers: true}, changed: make(chan struct{}),
+	}
 }
 
 // Close stops the monitor's timer.
@@ -54,13 +60,36 @@ func (m *Monitor) Close() {
 func (m *Monitor) SetCopy(environment string, state wire.CopyState) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.facts.Copies[environment] == state {
+	if m.copies[environment] == state {
 		return
 	}
-	m.facts.Copies[environment] = state
+	m.copies[environment] = state
 	if state == "" {
-		delete(m.facts.Copies, environment)
+		delete(m.copies, environment)
 	}
+	m.followCopies()
+}
+
+// SetMissingTargets records to which environments an owner has routes, although this host does not have them.
+// They count as broken copies.
+func (m *Monitor) SetMissingTargets(owner string, targets []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !slices.Equal(m.missing[owner], targets) {
+		m.missing[owner] = targets
+		m.followCopies()
+	}
+}
+
+// followCopies updates the readiness after a change of the copies. The caller holds the mutex.
+func (m *Monitor) followCopies() {
+	clear(m.facts.Copies)
+	for _, targets := range m.missing {
+		for _, target := range targets {
+			m.facts.Copies[target] = wire.CopyBroken
+		}
+	}
+	maps.Copy(m.facts.Copies, m.copies)
 	if m.expiry == nil && m.facts.servesACopy() { // Start the timeout for the first message about the other hosts' readiness.
 		m.expiry = time.AfterFunc(wire.PeersTTL, m.expire)
 	}

@@ -28,6 +28,8 @@ type Entry struct {
 	Backend string        `json:"backend,omitempty"` // the address of the process that gets the requests
 	Domains []wire.Domain `json:"domains,omitempty"`
 	Rules   wire.Rules    `json:"rules,omitzero"`
+	// Paths maps path prefixes of Domains to the environments that serve them; it is the setting `routes`.
+	Paths map[string]string `json:"paths,omitempty"`
 }
 
 // Route holds the proxy settings of the revision that is serving requests.

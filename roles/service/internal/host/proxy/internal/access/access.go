@@ -41,14 +41,27 @@ type Gate struct {
 	guard atomic.Pointer[guard] // nil if the environment has no rules
 }
 
-// Handler returns middleware that applies the access rule and then maintenance mode. A single handler
-// does both, so that each request sees one consistent version of the rules.
-func (gate *Gate) Handler(host Host, next http.Handler) http.Handler {
+// Handler returns middleware that applies the access rule and then the maintenance mode of each gate in turn. A single
+// handler does both, so that each request sees one consistent version of a gate's rules.
+func Handler(host Host, gates []*Gate, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		x := exchange.Of(w)
-		if g := gate.knownGuard(req.Context()); g == nil || g.admit(x, req, clientOf(host, req, x.Route)) {
-			next.ServeHTTP(w, req)
+		x, hasPassword := exchange.Of(w), false
+		for _, gate := range gates {
+			g := gate.knownGuard(req.Context())
+			if g == nil {
+				continue
+			}
+			if !g.admit(x, req, clientOf(host, req, x.Route)) {
+				return
+			}
+			hasPassword = hasPassword || g.Access != nil && g.Access.Password != nil
 		}
+		// Remove the Basic credentials so that the service never sees the password. A browser may send them
+		// even if its IP address is on the allow list.
+		if hasPassword {
+			dropBasicCredentials(req.Header)
+		}
+		next.ServeHTTP(w, req)
 	})
 }
 
@@ -126,11 +139,6 @@ func (g *guard) admit(w *exchange.Exchange, req *http.Request, visitor client) b
 		w.Header().Set("Retry-After", strconv.Itoa(int(max(time.Second, m.RetryAfter)/time.Second)))
 		refuse(w, http.StatusServiceUnavailable, "text/html", cmp.Or(m.Page, defaultMaintenancePage))
 	default:
-		// Remove the Basic credentials so that the service never sees the password. A browser may send them
-		// even if its IP address is on the allow list.
-		if a != nil && a.Password != nil {
-			dropBasicCredentials(req.Header)
-		}
 		w.Private = true
 		return true
 	}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/exchange"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/paths"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -96,7 +97,7 @@ func (files Files) serve(w http.ResponseWriter, req *http.Request, route *routes
 			http.Redirect(w, req, to.String(), http.StatusMovedPermanently)
 			return true
 		}
-		if route.Settings.SinglePage && asksForPage(req) {
+		if route.Settings.SinglePage && asksForPage(req) && !isExcepted(route.Settings, req) {
 			if f, info, err := files.open(m, m.Revisions[0], "index.html"); err == nil {
 				defer f.Close()
 				w.Header().Set("Vary", "Accept")
@@ -112,6 +113,12 @@ func (files Files) serve(w http.ResponseWriter, req *http.Request, route *routes
 // asksForPage reports whether a request is a browser's navigation to a route of a single-page application, rather than a request for a missing file.
 func asksForPage(req *http.Request) bool {
 	return strings.Contains(req.Header.Get("Accept"), "text/html") && mime.TypeByExtension(path.Ext(req.URL.Path)) == ""
+}
+
+// isExcepted reports whether proxy.single_page_except leaves a request's path to the process.
+func isExcepted(settings model.Proxy, req *http.Request) bool {
+	contains := func(prefix string) bool { return paths.Contains(prefix, req.URL.Path) }
+	return settings.SinglePageExcept != nil && slices.ContainsFunc(*settings.SinglePageExcept, contains)
 }
 
 // setCacheControl applies proxy.cache_control to a file. A cached page would hide the next deployment, so browsers must revalidate HTML pages.

@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/exchange"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/journal"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 func neverSent(err error) bool {
@@ -31,6 +32,8 @@ func timedOut(err error) bool {
 // The cause quotes nothing that the process sent, because a truncated secret could not be masked.
 func explain(err error, r *routes.Route) (status int, cause string) {
 	switch {
+	case r.Protocol == model.ProtocolTCP:
+		return http.StatusServiceUnavailable, "the service does not speak HTTP"
 	case err == nil && r.Hold:
 		return http.StatusServiceUnavailable, fmt.Sprintf("no process became healthy within the %s that the request waited", routes.HoldLimit)
 	case err == nil && r.Unresponsive:

@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/exchange"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/journal"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // Host tells an Upstream about the load balancer in front of this host.
@@ -132,6 +133,8 @@ func (u *Upstream) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	switch {
 	case x.Route != &now.Route:
 		x.Retry.Wanted = true
+	case now.Protocol == model.ProtocolTCP: // A route still leads here, although a rollback has changed the protocol.
+		u.fail(x, req, nil)
 	case now.Static != nil && now.backend == nil && !now.Hold: // The environment serves only static files, and has no process.
 		http.Error(w, http.StatusText(http.StatusNotFound), http.StatusNotFound)
 	case now.Unresponsive && u.cfg.Host.LeftBalancer():

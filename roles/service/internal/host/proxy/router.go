@@ -1,0 +1,52 @@
+// This file holds the stage that passes some paths of an environment's domains to the chains of other environments.
+
+package proxy
+
+import (
+	"net/http"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/exchange"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/paths"
+)
+
+// router handles the requests for the domains of an environment with routes. It never changes.
+type router struct {
+	owner   *environment
+	table   paths.Table
+	targets map[string]http.Handler
+	refusal http.Handler
+}
+
+// routing returns the handler for the domains of an environment. A request enters a target's chain directly, so the
+// target's own routes never apply. A target that this host lacks has no process, and so answers 503.
+func (p *Proxy) routing(owner *environment, routes map[string]string) http.Handler {
+	if len(routes) == 0 {
+		return owner
+	}
+	r := &router{owner: owner, table: paths.NewTable(routes), targets: map[string]http.Handler{}}
+	r.refusal = owner.entrance(http.HandlerFunc(refuseAmbiguous), &owner.gate)
+	for _, name := range routes {
+		target := p.environment(name)
+		r.targets[name] = target.entrance(target.content, &owner.gate, &target.gate)
+	}
+	return r
+}
+
+func (r *router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	switch target, ok := r.table.Target(req); {
+	case !ok:
+		r.refusal.ServeHTTP(w, req)
+	case target == "":
+		r.owner.ServeHTTP(w, req)
+	default:
+		r.targets[target].ServeHTTP(w, req)
+	}
+}
+
+func refuseAmbiguous(w http.ResponseWriter, _ *http.Request) {
+	x := exchange.Of(w)
+	x.Local = true
+	x.SkipCount()
+	http.Error(w, "this path is ambiguous; write it without dot segments, doubled slashes or needless escapes",
+		http.StatusBadRequest)
+}
