@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/config"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/servicecmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -42,7 +42,7 @@ func (a *app) checkConsoleFlag(ctx context.Context, f *setup.Init) error {
 	if f.ACMEEmail == "" && settings.ACME.Directory == "" && !model.IsLocal(f.Console) {
 		return shell.Usagef("add --acme-email ADDRESS", "--console needs an ACME account to obtain its certificate")
 	}
-	return servicecmd.CheckRecords(ctx, []string{f.Console})
+	return envops.CheckRecords(ctx, []string{f.Console})
 }
 
 // consoleFlags returns the flags of init that give a server's console a public name.
@@ -92,7 +92,7 @@ func (a *app) domainsOf(ctx context.Context, folder setup.Fleet) (model.DomainLi
 
 // awaitConsole returns once the hosts serve the console's public name with a certificate.
 func (a *app) awaitConsole(ctx context.Context, folder setup.Fleet, name string) error {
-	deadline := time.Now().Add(servicecmd.CertificatePatience)
+	deadline := time.Now().Add(envops.CertificatePatience)
 	for noted := false; ; noted = true {
 		list, err := a.domainsOf(ctx, folder)
 		console := list.Console()
@@ -103,7 +103,8 @@ func (a *app) awaitConsole(ctx context.Context, folder setup.Fleet, name string)
 		case console.Name == name && console.Works():
 			return nil
 		case console.HasFailedBy(deadline, time.Now()):
-			return servicecmd.ErrUnreachable.Because("Forgeyard is installed, but https://%s does not work yet: %s", name, console.Detail).
+			return envops.ErrUnreachable.
+				Because("Forgeyard is installed, but https://%s does not work yet: %s", name, console.Detail).
 				Hinted("point its A and AAAA records at this server, and open the TCP ports 80 and 443. The fleet keeps trying; see: forgeyard domain list")
 		}
 		if !noted {

@@ -122,10 +122,7 @@ func (f Fleet) CatchUp(ctx context.Context, name string) error {
 		f.Note("%s: running the migration of %s, which the data of %s lacks", name, m.Version, m.Data)
 		return f.Act(ctx, name, service.Deploy, service.RolloutRequest{})
 	}
-	f.Note("warning: %s", problem)
-	for _, way := range ways {
-		f.Note("%s", way)
-	}
+	Output{Note: f.Note}.WarnOfMismatch(e)
 	return nil
 }
 

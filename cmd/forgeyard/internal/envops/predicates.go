@@ -60,6 +60,25 @@ func ShowsMaintenancePage(e service.Environment) bool {
 	return e.Maintenance != nil && EnforcesRules(e)
 }
 
+// ReplacesContainers reports whether deploying a version starts new containers. The empty version is the live one.
+func ReplacesContainers(e service.Environment, version string) bool {
+	if e.Live == nil {
+		return false
+	}
+	isAnother := version != "" && version != e.Live.Version
+	return isAnother || e.Changed
+}
+
+// UnkeptLoss describes the files outside volumes that new containers would lack. It returns "" if there are none.
+func UnkeptLoss(e service.Environment) string {
+	for _, h := range e.Hosts {
+		if h.Unkept != "" {
+			return service.UnkeptLoss(e.Name, h.Unkept)
+		}
+	}
+	return ""
+}
+
 // SplitByAvailability splits the named hosts of an environment into the available ones and the others.
 func SplitByAvailability(e service.Environment, hosts []string) (available, away []string) {
 	for _, name := range hosts {

@@ -86,7 +86,7 @@ func (a *app) uploadReleaseFiles(ctx context.Context, flags []string) ([]model.F
 	if len(flags) == 0 {
 		return nil, nil
 	}
-	found, err := releasefiles.FromFlags(a.App, flags)
+	found, err := releasefiles.FromFlags(releasefiles.OutputOf(a.App), flags)
 	if err != nil {
 		return nil, err
 	}
@@ -94,6 +94,6 @@ func (a *app) uploadReleaseFiles(ctx context.Context, flags []string) ([]model.F
 	if err != nil {
 		return nil, err
 	}
-	uploader := releasefiles.Uploader{Client: c, Meter: &releasefiles.Meter{App: a.App}}
+	uploader := releasefiles.Uploader{Client: c, Meter: &releasefiles.Meter{Out: releasefiles.OutputOf(a.App)}}
 	return releasefiles.Entries(found), uploader.Upload(ctx, found)
 }

@@ -63,10 +63,12 @@ func Entries(files []File) []model.File {
 }
 
 // FromFlags returns the files that the values of --file name, with their digests.
-func FromFlags(a *shell.App, flags []string) (files []File, err error) {
+func FromFlags(out Output, flags []string) (files []File, err error) {
 	for _, flag := range flags {
 		more, leftOut, err := find(flag)
-		a.NoteNames("left out: %s", leftOut)
+		if len(leftOut) > 0 {
+			out.Note("left out: %s", shell.FirstNames(leftOut))
+		}
 		if err != nil {
 			return nil, shell.Usagef("--file takes a file or a directory of regular files", "%v", err)
 		}

@@ -71,7 +71,8 @@ func TestShipRequiresAnImageIfTheServiceFileUsesOne(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "service.yaml")
 	require.NoError(t, os.WriteFile(file, []byte("image: image\nport: 3000"), 0o600))
 	s := Shipment{To: &Uploader{Plan: model.ShipmentPlan{Live: &model.LiveService{Image: "image"}}}}
-	require.ErrorContains(t, s.Gather(t.Context(), nil, Sources{Service: file}, service.Settings{}), "no image to ship")
+	err := s.Gather(t.Context(), Output{}, Sources{Service: file}, service.Settings{})
+	require.ErrorContains(t, err, "no image to ship")
 }
 
 func TestImageArchiveIsReadWithoutATemporaryCopy(t *testing.T) {

@@ -105,7 +105,7 @@ func pull(ctx context.Context, name, platform string, chosen Origin) (Origin, er
 
 // readLocal reads an image from Podman or Docker. It first has the runtime push to a local registry, which skips the
 // layers that the fleet already has. If that fails, it has the runtime save the image as an archive.
-func (s *Shipment) readLocal(ctx context.Context, a *shell.App, name string, programs ...Origin) ([]File, error) {
+func (s *Shipment) readLocal(ctx context.Context, out Output, name string, programs ...Origin) ([]File, error) {
 	image, err := findLocal(ctx, name, programs)
 	if err != nil {
 		return nil, err
@@ -116,8 +116,9 @@ func (s *Shipment) readLocal(ctx context.Context, a *shell.App, name string, pro
 			s.pushedBy = image.program
 			return files, err
 		}
-		if !a.Structured() {
-			a.Note("reading the whole image with %s save, because pushing the image directly to Forgeyard failed: %v", image.program, err)
+		if !out.Quiet {
+			out.Note("reading the whole image with %s save, because pushing the image directly to Forgeyard failed: %v",
+				image.program, err)
 		}
 	}
 	return s.spool.save(ctx, image)

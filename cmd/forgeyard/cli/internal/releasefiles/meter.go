@@ -18,7 +18,7 @@ const (
 
 // Meter counts the bytes of concurrent uploads and displays their progress. The expect method shows the display, and the erase method removes it.
 type Meter struct {
-	App *shell.App
+	Out Output
 
 	mu          sync.Mutex
 	sent, total int64 // total is 0 while layers are being compressed
@@ -34,13 +34,13 @@ func (m *Meter) Sent() int64 {
 	return m.sent
 }
 
-func (m *Meter) onTerminal() bool { return m.App.IO.ErrWidth > 0 && m.App.IO.Getenv("TERM") != "dumb" }
+func (m *Meter) onTerminal() bool { return m.Out.Terminal != nil }
 
 // expect adds more bytes to the expected total. 0 means an unknown number.
 func (m *Meter) expect(more int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.total, m.visible, m.nextAt = 0, !m.App.Structured(), time.Now()
+	m.total, m.visible, m.nextAt = 0, !m.Out.Quiet, time.Now()
 	if more > 0 {
 		m.total = m.sent + more
 	}
@@ -62,10 +62,10 @@ func (m *Meter) add(n int64) {
 	}
 	if m.drawn = m.onTerminal(); m.drawn {
 		m.nextAt = time.Now().Add(redrawInterval)
-		_, _ = fmt.Fprint(m.App.IO.Err, "\r", text, shell.EraseBelow)
+		_, _ = fmt.Fprint(m.Out.Terminal, "\r", text, shell.EraseBelow)
 	} else {
 		m.nextAt = time.Now().Add(logInterval)
-		m.App.Note("%s", text)
+		m.Out.Note("%s", text)
 	}
 }
 
@@ -79,7 +79,7 @@ func (m *Meter) erase() {
 // clearLine removes the meter from the terminal. The caller holds m.mu.
 func (m *Meter) clearLine() {
 	if m.drawn {
-		_, _ = fmt.Fprint(m.App.IO.Err, "\r", shell.EraseBelow)
+		_, _ = fmt.Fprint(m.Out.Terminal, "\r", shell.EraseBelow)
 	}
 	m.drawn = false
 }

@@ -16,7 +16,7 @@ import (
 func TestLongUploadLogsItsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
-		m := Meter{App: &shell.App{IO: shell.IO{Err: &log}}}
+		m := Meter{Out: OutputOf(&shell.App{IO: shell.IO{Err: &log}})}
 		for _, expected := range []int64{0, 70} {
 			m.expect(expected)
 			for range 7 {

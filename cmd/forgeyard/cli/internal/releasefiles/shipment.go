@@ -127,7 +127,7 @@ func (s *Shipment) besideImage(files []model.File) []model.File {
 }
 
 // Gather reads the files for the release, and checks that an environment with the given settings could run it.
-func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, settings service.Settings) (err error) {
+func (s *Shipment) Gather(ctx context.Context, out Output, from Sources, settings service.Settings) (err error) {
 	name := cmp.Or(settings.Service, service.DefaultServiceFile)
 	s.serviceFile = name
 	from.Service = cmp.Or(from.Service, name)
@@ -155,7 +155,7 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 	if err != nil {
 		return err
 	}
-	if s.Files, err = FromFlags(a, from.Files); err != nil {
+	if s.Files, err = FromFlags(out, from.Files); err != nil {
 		return err
 	}
 	if from.Keep != nil {
@@ -203,7 +203,7 @@ func (s *Shipment) Gather(ctx context.Context, a *shell.App, from Sources, setti
 		}
 	}
 	if source != "" {
-		if err := s.readImage(ctx, a, from, source); ctx.Err() != nil {
+		if err := s.readImage(ctx, out, from, source); ctx.Err() != nil {
 			return ctx.Err()
 		} else if err != nil {
 			return imageError(err)
@@ -304,15 +304,15 @@ func (s *Shipment) locateImage(from Sources, written string) (field, source stri
 	return imageFolder, source, nil
 }
 
-func (s *Shipment) readImage(ctx context.Context, a *shell.App, from Sources, source string) (err error) {
+func (s *Shipment) readImage(ctx context.Context, out Output, from Sources, source string) (err error) {
 	var layout []File
 	switch {
 	case from.From != "":
-		layout, err = s.readLocal(ctx, a, source, from.From)
+		layout, err = s.readLocal(ctx, out, source, from.From)
 	case exists(source):
 		layout, err = s.spool.readPath(ctx, source)
 	default:
-		layout, err = s.readLocal(ctx, a, source, Podman, Docker)
+		layout, err = s.readLocal(ctx, out, source, Podman, Docker)
 	}
 	if err == nil && (s.To.Plan.Detailed || from.Generate) {
 		var platforms release.ImagePlatforms

@@ -15,7 +15,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -66,7 +65,8 @@ func gather(t *testing.T, files tree, from Sources) (*Shipment, error) {
 	}
 	s := &Shipment{To: &Uploader{}}
 	t.Cleanup(s.Close)
-	return s, s.Gather(t.Context(), &shell.App{IO: shell.IO{Err: io.Discard}}, from, service.Settings{Name: "shop/production", Listen: ":80"})
+	settings := service.Settings{Name: "shop/production", Listen: ":80"}
+	return s, s.Gather(t.Context(), Output{Note: t.Logf}, from, settings)
 }
 
 func TestImageIsFoundThroughFlagsOrTheServiceFile(t *testing.T) {

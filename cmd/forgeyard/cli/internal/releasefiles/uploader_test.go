@@ -53,7 +53,8 @@ func (d *slowDaemon) upload(t *testing.T, count int) (time.Duration, string) {
 		files = append(files, inMemory(fmt.Sprint(i), fmt.Append(nil, i)))
 	}
 	var said bytes.Buffer
-	u, began := Uploader{Client: c, Meter: &Meter{App: &shell.App{IO: shell.IO{Err: &said}}}}, time.Now()
+	out := OutputOf(&shell.App{IO: shell.IO{Err: &said}})
+	u, began := Uploader{Client: c, Meter: &Meter{Out: out}}, time.Now()
 	require.NoError(t, u.Upload(t.Context(), files))
 	require.EqualValues(t, count, d.stored.Load())
 	return time.Since(began), said.String()

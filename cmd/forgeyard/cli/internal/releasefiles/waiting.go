@@ -41,8 +41,8 @@ func (m *Meter) Awaiting(what string, wait func() error) error {
 func (m *Meter) note(text string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !m.App.Structured() {
+	if !m.Out.Quiet {
 		m.clearLine()
-		m.App.Note("%s", text)
+		m.Out.Note("%s", text)
 	}
 }

@@ -105,7 +105,7 @@ func drawEnvironments(p *shell.Painter, all []model.Environment) {
 			version = e.Live.Version
 		}
 		if e.Latest != nil {
-			latest = rolloutSummary(*e.Latest)
+			latest = envops.Summary(*e.Latest)
 		}
 		rows = append(rows, append([]shell.Cell{shell.Plain(e.Name), environmentStateCell(p, e)},
 			shell.Cells(version, fmt.Sprintf("%d/%d", hostsServing(e), len(e.Hosts)), e.Settings.Follow, latest)...))
@@ -171,7 +171,7 @@ func environmentResult(e model.Environment) shell.Result {
 			})
 		}
 		if r := e.Latest; r != nil {
-			facts = append(facts, [2]string{"latest", rolloutSummary(*r)}, [2]string{"reason", r.Reason})
+			facts = append(facts, [2]string{"latest", envops.Summary(*r)}, [2]string{"reason", r.Reason})
 		}
 		facts = append(facts, [2]string{"failing", e.Failure}, [2]string{"behind", e.Behind})
 		if t := e.LastHour; t != nil {

@@ -69,10 +69,6 @@ func drawRolloutPlan(p *shell.Painter, plan model.Plan) {
 	p.Labelled(facts)
 }
 
-func rolloutSummary(r model.Rollout) string {
-	return strings.TrimSpace(string(r.Action)+" "+r.Version) + ": " + cmp.Or(string(r.Phase), string(r.State))
-}
-
 func rolloutStateCell(p *shell.Painter, r model.Rollout) shell.Cell {
 	switch {
 	case r.Undone:

@@ -3,16 +3,22 @@
 package servicecmd
 
 import (
+	"cmp"
+	"context"
+	"errors"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/deliverycmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -45,6 +51,30 @@ func (a *app) envMaintenanceCommand() *cobra.Command {
 		}),
 	}, &absent))
 	return c
+}
+
+// checkReopened asks a site once after its maintenance has ended. For a server error, it fails with the way back.
+func (a *app) checkReopened(ctx context.Context, e model.Environment) error {
+	i := slices.IndexFunc(e.Domains, func(d model.Domain) bool {
+		return d.Works() && !strings.HasPrefix(d.Name, "*") && d.Name == cmp.Or(e.Settings.RedirectTo, d.Name)
+	})
+	if i < 0 || !envops.IsStarted(e) {
+		return nil
+	}
+	visit := envops.Visit{Environment: e.Name, InMaintenance: !envops.EnforcesRules(e), Skip: a.Transport != nil}
+	err := visit.Report(ctx, envops.SiteOf(e.Domains[i]), a.output())
+	broken, failed := errors.AsType[*access.Fault](err)
+	if !failed {
+		return err
+	}
+	back := "to go back to the previous version: forgeyard env rollback " + e.Name + " --wait"
+	if e.Mismatch != nil {
+		problem, ways := e.Mismatch.Explain(e.Name)
+		back = problem + "; " + ways[0]
+	} else if plan, err := shell.Call2(ctx, a.App, (*client.Client).PlanRollback, e.Name, ""); err == nil && plan.Undo != nil {
+		back = planAdvice(*plan.Undo)
+	}
+	return broken.Because("the maintenance has ended and %s", broken.Message).Hinted("%s", back)
 }
 
 func (a *app) maintenanceOnCommand() *cobra.Command {

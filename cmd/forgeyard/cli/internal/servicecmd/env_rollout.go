@@ -25,7 +25,6 @@ var (
 
 // These constants say how long --wait gives a host to switch to the new version once the rollout is live.
 const (
-	absentPatience  = 10 * time.Second
 	troublePatience = time.Minute
 	switchPatience  = 5 * time.Minute // Draining the old worker and starting the new one may take this long.
 )
@@ -57,7 +56,7 @@ func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.Ro
 			return err
 		}
 		if watched {
-			return a.withinTimeout(c, r.Environment, func() error { return a.printWatched(c, r, nil) })
+			return a.withinTimeout(c, r.Environment, func() error { return a.printWatched(c, r) })
 		}
 		return a.printRollout(c, r, wait, model.Live)
 	})
@@ -234,7 +233,7 @@ func mayYetSwitch(r model.Rollout, live time.Duration) bool {
 		case h.Current, h.GaveUp && h.Healthy:
 			return false
 		case !h.Present:
-			return live < absentPatience
+			return live < envops.AbsentLimit
 		// The environment is being stopped, and processes remain. Keep waiting, because the host kills each
 		// one after its drain period or its timeout.
 		case h.Remains != "" && r.Action == model.Stop:

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/envsettings"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -32,6 +33,9 @@ const environmentExample = `  name: shop/production
     keep: {daily: 30}
     secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]`
 
+// allProtections lists the fields that protect an environment, for a command's help.
+func allProtections() string { return envsettings.Protections(servicefile.Protections()).String() }
+
 // settingsSetter holds the flags of `forgeyard env set`.
 type settingsSetter struct {
 	*app
@@ -47,7 +51,7 @@ func (a *app) envSetCommand() *cobra.Command {
 			"A running service gets them with its next deployment, and its domains, routes, access rule and " +
 			"backup at once. The command waits until every host has confirmed a route, an access rule or their " +
 			"removal.\n\n" +
-			"It names each protection (" + fieldsOf(servicefile.Protections()) + ") that it removes. " +
+			"It names each protection (" + allProtections() + ") that it removes. " +
 			"In a terminal it asks first, unless the file sets that field to none. " +
 			"It keeps a route that the file omits; routes: {/api: none} removes one.",
 		RunE: func(c *cobra.Command, given []string) error {
@@ -68,42 +72,44 @@ func (s *settingsSetter) set(ctx context.Context, file servicefile.EnvironmentFi
 	if err != nil {
 		return err
 	}
+	store := envsettings.Store{API: s.App, Out: s.output()}
 	settings := file.Settings
-	omitted, removed := missingProtections(file, before)
+	omitted, removed := envsettings.MissingProtections(file, before)
 	isKept := func(p servicefile.Protection) bool { return s.keep || p.AlwaysKept }
 	kept := slices.DeleteFunc(slices.Clone(omitted), func(p servicefile.Protection) bool { return !isKept(p) })
 	if omitted = slices.DeleteFunc(omitted, isKept); len(kept) > 0 {
-		if settings, err = withProtections(settings, before.Settings, kept); err != nil {
+		if settings, err = envsettings.WithProtections(settings, before.Settings, kept); err != nil {
 			return err
 		}
-		s.noteKept(kept)
+		store.NoteKept(kept)
 	}
-	for _, p := range slices.Concat(omitted, removed) {
+	lost := slices.Concat(omitted, removed)
+	for _, p := range lost {
 		s.Note("warning: this removes %s from %s, so %s", p.Field, settings.Name, p.Loss)
 	}
 	if len(omitted) > 0 && s.IO.InTTY && s.IO.OutTTY && !s.NoInput {
-		danger := "the file omits " + fieldsOf(omitted) + ", which --keep-protections would keep" + whereItRuns(before)
-		if err := s.Confirm(ctx, s.yes, danger, "Remove "+fieldsOf(omitted)+"?"); err != nil {
+		danger := "the file omits " + omitted.String() + ", which --keep-protections would keep" + whereItRuns(before)
+		if err := s.Confirm(ctx, s.yes, danger, "Remove "+omitted.String()+"?"); err != nil {
 			return err
 		}
 	}
-	if warning := oldPasswordWarning(before, file.Settings.Access); warning != "" {
+	if warning := envsettings.OldPasswordWarning(before, file.Settings.Access); warning != "" {
 		if err := s.Confirm(ctx, s.yes, warning, "Is the backup's password still right?"); err != nil {
 			return err
 		}
 	}
-	replacesKept := hostsKeepAccess(before) && (!s.keep || statesAccess(file))
+	replacesKept := envsettings.HostsKeepAccess(before) && (!s.keep || envsettings.StatesAccess(file))
 	var e model.Environment
 	if known {
-		change := model.SettingsChange{Settings: file.Settings, Remove: fieldList(slices.Concat(omitted, removed)), ReplaceAccess: replacesKept}
-		e, err = s.changeSettings(ctx, before, change, settings)
+		change := model.SettingsChange{Settings: file.Settings, Remove: lost.Fields(), ReplaceAccess: replacesKept}
+		e, err = store.Change(ctx, before, change, settings)
 	} else {
-		e, err = s.replaceSettings(ctx, settings, false)
+		e, err = store.Replace(ctx, settings, false)
 	}
 	if err != nil {
 		return err
 	}
-	if statesAccess(file) || before.Settings.Access != nil || replacesKept {
+	if envsettings.StatesAccess(file) || before.Settings.Access != nil || replacesKept {
 		if e, err = s.awaitEnforced(ctx, e, s.absent); err != nil {
 			return err
 		}
@@ -164,7 +170,7 @@ func (a *app) envSettingsCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			a.warnOfKeptRules(e)
+			a.output().WarnOfKeptRules(e)
 			if a.Structured() || a.Format == shell.FormatName {
 				return a.Print(shell.Result{Doc: e.Settings, Names: []string{"environment/" + name}})
 			}

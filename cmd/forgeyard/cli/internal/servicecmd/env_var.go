@@ -170,7 +170,7 @@ func (v *variableChanger) request(c *cobra.Command, name string) (model.Variable
 
 func (v *variableChanger) follow(c *cobra.Command, r model.Rollout) (err error) {
 	if v.watched {
-		err = v.withinTimeout(c, r.Environment, func() error { return v.printWatched(c, r, nil) })
+		err = v.withinTimeout(c, r.Environment, func() error { return v.printWatched(c, r) })
 	} else {
 		err = v.printRollout(c, r, true, model.Live)
 	}

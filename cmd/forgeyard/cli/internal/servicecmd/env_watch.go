@@ -13,16 +13,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
-
-var errWatch = &access.Fault{Code: "FY-SVC-013", Message: "the version has not passed the watch period that follows its rollout"}
 
 const (
 	// reportPatience is how long a host may take to report its result after the post-rollout watch period has ended.
@@ -42,26 +38,18 @@ func (a *app) withinTimeout(c *cobra.Command, environment string, do func() erro
 	c.SetContext(ctx)
 	err := do()
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return unknownOutcome(client.CodeLost, environment, fmt.Sprintf("there is no result after %s", a.Timeout))
+		message := fmt.Sprintf("there is no result after %s", a.Timeout)
+		return envops.UnknownOutcome(client.CodeLost, environment, message)
 	}
 	return err
-}
-
-func unknownOutcome(code, environment, message string) error {
-	return &cluster.Error{
-		Code: code, Kind: cluster.TransportFailure, OutcomeUnknown: true, Message: message,
-		Hint: "the request is still in progress; see: forgeyard env status " + environment,
-	}
 }
 
 // poll calls the function look until it reports done, and keeps polling through a failover. The status that look returns is printed whenever it changes.
 func (a *app) poll(ctx context.Context, environment string, look func() (done bool, status string, err error)) error {
-	err := envops.NewQuickPace().Poll(ctx, a.progress, look)
-	if envops.WorthWaiting(err) {
-		return unknownOutcome(client.CodeLost, environment, fmt.Sprintf("requests to the daemons have failed for %s: %v", envops.PollPatience, err))
-	}
-	return err
+	return a.output().Poll(ctx, environment, look)
 }
+
+func (a *app) output() envops.Output { return envops.Output{Progress: a.progress, Note: a.Note} }
 
 // progress prints a progress message, unless the output format is machine-readable.
 func (a *app) progress(format string, args ...any) {
@@ -83,43 +71,50 @@ func (a *app) noteWatch(ctx context.Context, name string) {
 	}
 }
 
-// printWatched waits for the end of a rollout and of its watch period, and prints the rollout. It returns an error unless the version went live and
-// passed its watch. The function conclude is called after a successful watch, and can still fail the command. By default it calls notePassed.
-func (a *app) printWatched(c *cobra.Command, r model.Rollout, conclude func(model.Rollout) error) error {
-	if conclude == nil {
-		conclude = func(r model.Rollout) error { a.notePassed(r); return nil }
-	}
-	r, err := a.awaitRolloutAt(c, r, envops.NewHeldPace())
-	if envops.WorthWaiting(err) {
-		return unknownOutcome(client.CodeLost, r.Environment, fmt.Sprintf("rollout %s cannot be read: %v", r.ID, err))
-	} else if err != nil {
+// printWatched waits for the end of a rollout and of its watch period, and prints the rollout. It returns an error
+// unless the version went live and passed its watch.
+func (a *app) printWatched(c *cobra.Command, r model.Rollout) error {
+	verdict, err := a.awaitVerdict(c, r)
+	if err != nil {
 		return err
 	}
-	var failure error
+	if verdict.Failure == nil {
+		a.output().NotePassed(verdict.Rollout)
+	}
+	return a.printVerdict(c.Context(), verdict, verdict.Failure)
+}
+
+// awaitVerdict shows a rollout until it has ended, and then waits for the end of its watch period.
+func (a *app) awaitVerdict(c *cobra.Command, r model.Rollout) (envops.Verdict, error) {
+	r, err := a.awaitRolloutAt(c, r, envops.NewHeldPace())
+	if envops.WorthWaiting(err) {
+		message := fmt.Sprintf("rollout %s cannot be read: %v", r.ID, err)
+		err = envops.UnknownOutcome(client.CodeLost, r.Environment, message)
+	}
+	if err != nil {
+		return envops.Verdict{}, err
+	}
 	if r.State != model.Live {
-		failure = notLive(r)
-	} else {
-		w := watcher{app: a, rollout: r, began: time.Now()}
-		failure = w.await(c.Context())
-		r = w.rollout
+		return envops.Verdict{Rollout: r, Failure: notLive(r)}, nil
 	}
-	failed := failure != nil
-	if !failed {
-		a.noteHostWarning(r)
-		failure = conclude(r)
+	w := watcher{app: a, rollout: r, began: time.Now()}
+	failure := w.await(c.Context())
+	if failure == nil {
+		a.noteHostWarning(w.rollout)
 	}
-	unprinted := a.Print(rolloutOutcome(r, failed)) // Print the result even after an interruption or a failure.
-	if err := c.Context().Err(); err != nil {
+	return envops.Verdict{Rollout: w.rollout, Failure: failure}, nil
+}
+
+// printVerdict prints a rollout that has ended, even after an interruption, and returns the command's error.
+func (a *app) printVerdict(ctx context.Context, verdict envops.Verdict, failure error) error {
+	unprinted := a.Print(rolloutOutcome(verdict.Rollout, verdict.Failure != nil))
+	if err := ctx.Err(); err != nil {
 		return err
 	}
 	if unprinted != nil {
 		return unprinted
 	}
 	return failure
-}
-
-func (a *app) notePassed(r model.Rollout) {
-	a.progress("%s has passed its watch in %s", r.Version, r.Environment)
 }
 
 // watcher follows a live rollout through its watch period, in which a failure causes a rollback.
@@ -184,7 +179,7 @@ func (w *watcher) look(ctx context.Context) (done bool, status string, err error
 		return false, "", errNotSwitched.Because("the rollout is live, but these hosts have not switched to it: %s", strings.Join(hostsBehind(r), ", ")).
 			Hinted("see: forgeyard env status %s", r.Environment)
 	}
-	return false, "", unknownOutcome(errWatch.Code, r.Environment,
+	return false, "", envops.UnknownOutcome(envops.ErrWatch.Code, r.Environment,
 		fmt.Sprintf("%s is live, but the end of its watch is not confirmed: %s", r.Version, strings.Join(pending, ", ")))
 }
 
@@ -221,7 +216,8 @@ func (w *watcher) judgeReplaced(ctx context.Context, e model.Environment) (done 
 		}
 	}
 	if next == nil {
-		return false, "", errWatch.Because("%s went live, but is not live any more", r.Version).Hinted("see: forgeyard env status %s", r.Environment)
+		return false, "", envops.ErrWatch.Because("%s went live, but is not live any more", r.Version).
+			Hinted("see: forgeyard env status %s", r.Environment)
 	}
 	if next.Version == r.Version { // The later rollout is a restart or a redeployment of the same version, so follow its watch period instead.
 		w.rollout, w.began, w.passed = *next, time.Now(), false
@@ -231,11 +227,12 @@ func (w *watcher) judgeReplaced(ctx context.Context, e model.Environment) (done 
 	watch := e.Settings.Rollout.WatchTime()
 	silent := watch > 0 && slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return !h.Present && !slices.Contains(r.Absent, h.Name) })
 	if silent || next.FinishedAt.Sub(*r.FinishedAt) < watch {
-		return false, "", errWatch.Because("%s went live, but was replaced before its watch period was over: %s", r.Version, successor).
+		return false, "", envops.ErrWatch.
+			Because("%s went live, but was replaced before its watch period was over: %s", r.Version, successor).
 			Hinted("see: forgeyard env history %s", r.Environment)
 	}
 	if !w.passed { // Hosts report only on the live rollout. This one has been replaced, so it is unknown whether every host ran its version.
-		return false, "", unknownOutcome(errWatch.Code, r.Environment,
+		return false, "", envops.UnknownOutcome(envops.ErrWatch.Code, r.Environment,
 			fmt.Sprintf("%s went live, but was replaced before this command had seen the end of its watch: %s", r.Version, successor))
 	}
 	w.Note("%s has since been replaced: %s", r.Version, successor)
@@ -278,7 +275,7 @@ func (w *watcher) explainFailure(ctx context.Context) error {
 	if lines := w.lastLines(ctx, rollback); len(lines) > 0 && reason != "" {
 		message += quoteLastLines(lines)
 	}
-	return errWatch.Because("%s", message).Hinted("see: %s%s", logsCommand(r), undoHints(r))
+	return envops.ErrWatch.Because("%s", message).Hinted("see: %s%s", logsCommand(r), undoHints(r))
 }
 
 // quoteLastLines formats the last output of a failed revision for an error message, which is printed without colours.

@@ -78,15 +78,7 @@ func (a *app) warnOfMismatch(ctx context.Context, name string) {
 	}
 }
 
-func (a *app) noteMismatch(e model.Environment) {
-	if e.Mismatch != nil {
-		problem, ways := e.Mismatch.Explain(e.Name)
-		a.Note("warning: %s", problem)
-		for _, way := range ways {
-			a.Note("%s", way)
-		}
-	}
-}
+func (a *app) noteMismatch(e model.Environment) { a.output().WarnOfMismatch(e) }
 
 // warnOfMismatches calls warnOfMismatch for an environment that was restored, and for those that use its data.
 func (a *app) warnOfMismatches(ctx context.Context, data string) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
@@ -34,3 +35,5 @@ func HostCommand(invocation *shell.App, onHost ...*cobra.Command) *cobra.Command
 	shell.Add(c, "On a host:", onHost...)
 	return c
 }
+
+func refusedAs(err error, fault *access.Fault) bool { return shell.RefusedAs(err, fault) }

@@ -6,11 +6,10 @@ package servicecmd
 import (
 	"context"
 	"errors"
-	"reflect"
-	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -21,19 +20,6 @@ const (
 	// rollbackReadTimeout limits the time spent checking which files a rollback would delete, so that the check cannot hold up the rollback.
 	rollbackReadTimeout = 3 * time.Second
 )
-
-// unkeptLoss describes the files outside persistent volumes that would be lost if the containers were replaced. It returns "" if there are none.
-func unkeptLoss(e model.Environment) string {
-	if i := slices.IndexFunc(e.Hosts, func(h model.HostStatus) bool { return h.Unkept != "" }); i >= 0 {
-		return model.UnkeptLoss(e.Name, e.Hosts[i].Unkept)
-	}
-	return ""
-}
-
-// replacesContainers reports whether deploying a version starts new containers. The empty version stands for the live one.
-func replacesContainers(e model.Environment, version string) bool {
-	return e.Live != nil && (e.Changed || version != "" && version != e.Live.Version)
-}
 
 // askOrWarn asks the user to confirm a loss of files if there is a terminal. Otherwise it only warns, because scripts written for 0.9.0 must keep working.
 func (a *app) askOrWarn(ctx context.Context, loss string, yes bool) error {
@@ -66,10 +52,10 @@ func (a *app) confirmRollout(ctx context.Context, environment string, action mod
 	if refusal, answered := errors.AsType[*client.Error](err); answered && refusal.Status/100 == 4 {
 		return nil
 	}
-	if err != nil || action == model.Deploy && !replacesContainers(e, version) {
+	if err != nil || action == model.Deploy && !envops.ReplacesContainers(e, version) {
 		return err
 	}
-	return a.askOrWarn(ctx, unkeptLoss(e), false)
+	return a.askOrWarn(ctx, envops.UnkeptLoss(e), false)
 }
 
 // confirmRollback is like confirmRollout for a rollback. It ignores any failure to read the environment, which must not prevent a rollback during an outage.
@@ -80,20 +66,5 @@ func (a *app) confirmRollback(ctx context.Context, environment string) error {
 	if err != nil {
 		return nil
 	}
-	return a.askOrWarn(ctx, unkeptLoss(e), false)
-}
-
-// confirmLoss asks for confirmation before `forgeyard ship` discards a container's files that are not
-// in a volume. With --keep-image, even non-interactive use needs --yes. That is because users pass
-// --keep-image to add a missing volume, and wrongly expect the existing files to move into it.
-func (s *shipper) confirmLoss(ctx context.Context, e model.Environment, wanted model.Settings) error {
-	loss := unkeptLoss(e)
-	unchanged := !replacesContainers(e, s.version) && reflect.DeepEqual(wanted, e.Settings)
-	switch {
-	case loss == "" || s.noDeploy || unchanged:
-		return nil
-	case s.keepImage:
-		return s.Confirm(ctx, s.yes, loss, discardQuestion)
-	}
-	return s.askOrWarn(ctx, loss, s.yes)
+	return a.askOrWarn(ctx, envops.UnkeptLoss(e), false)
 }

@@ -5,10 +5,12 @@ package shell
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
@@ -20,6 +22,14 @@ type (
 	Method2[A, B, T any]    = func(*client.Client, context.Context, A, B) (T, error)
 	method3[A, B, C, T any] = func(*client.Client, context.Context, A, B, C) (T, error)
 )
+
+// Caller reaches the API of a fleet. App is one; packages that read no flags ask for no more than this.
+type Caller interface {
+	// Call runs a function that makes requests, within the time limit of one call.
+	Call(ctx context.Context, do func(context.Context, *client.Client) error) error
+	// Client returns the client itself, for transfers that may take as long as they make progress.
+	Client(ctx context.Context) (*client.Client, error)
+}
 
 // Call runs a function that makes API requests, with the deadline of --timeout.
 func (a *App) Call(ctx context.Context, do func(context.Context, *client.Client) error) error {
@@ -33,7 +43,7 @@ func (a *App) Call(ctx context.Context, do func(context.Context, *client.Client)
 }
 
 // Call calls a method within --timeout.
-func Call[T any](ctx context.Context, a *App, m Method[T]) (doc T, err error) {
+func Call[T any](ctx context.Context, a Caller, m Method[T]) (doc T, err error) {
 	err = a.Call(ctx, func(ctx context.Context, c *client.Client) error {
 		doc, err = m(c, ctx)
 		return err
@@ -42,17 +52,17 @@ func Call[T any](ctx context.Context, a *App, m Method[T]) (doc T, err error) {
 }
 
 // Call1 is like Call, for a client method that takes one argument. The call is limited by --timeout.
-func Call1[A, T any](ctx context.Context, a *App, m Method1[A, T], x A) (T, error) {
+func Call1[A, T any](ctx context.Context, a Caller, m Method1[A, T], x A) (T, error) {
 	return Call(ctx, a, func(c *client.Client, ctx context.Context) (T, error) { return m(c, ctx, x) })
 }
 
 // Call2 calls a method with two arguments within --timeout.
-func Call2[A, B, T any](ctx context.Context, a *App, m Method2[A, B, T], x A, y B) (T, error) {
+func Call2[A, B, T any](ctx context.Context, a Caller, m Method2[A, B, T], x A, y B) (T, error) {
 	return Call(ctx, a, func(c *client.Client, ctx context.Context) (T, error) { return m(c, ctx, x, y) })
 }
 
 // Call3 calls a method with three arguments within --timeout.
-func Call3[A, B, C, T any](ctx context.Context, a *App, m method3[A, B, C, T], x A, y B, z C) (T, error) {
+func Call3[A, B, C, T any](ctx context.Context, a Caller, m method3[A, B, C, T], x A, y B, z C) (T, error) {
 	return Call(ctx, a, func(c *client.Client, ctx context.Context) (T, error) { return m(c, ctx, x, y, z) })
 }
 
@@ -101,4 +111,10 @@ func SinceTime(since time.Duration, limit int) (from time.Time, err error) {
 		from = time.Now().Add(-since)
 	}
 	return from, nil
+}
+
+// RefusedAs reports whether err is a daemon's refusal with the code of fault.
+func RefusedAs(err error, fault *access.Fault) bool {
+	refusal, refused := errors.AsType[*client.Error](err)
+	return refused && refusal.Problem.Code == fault.Code
 }

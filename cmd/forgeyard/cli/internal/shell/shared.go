@@ -129,9 +129,15 @@ func (a *App) Structured() bool { return a.Format == formatJSON || a.Format == F
 
 // NoteNames shows the first few names, if there are any. format has one %s for them.
 func (a *App) NoteNames(format string, names []string) {
-	if n := len(names); n > 0 {
-		a.Note(format, strings.Join(names[:min(n, 5)], ", ")+More(n-5))
+	if len(names) > 0 {
+		a.Note(format, FirstNames(names))
 	}
+}
+
+// FirstNames lists the first few names, and counts the others.
+func FirstNames(names []string) string {
+	const shown = 5
+	return strings.Join(names[:min(len(names), shown)], ", ") + More(len(names)-shown)
 }
 
 func More(n int) string {

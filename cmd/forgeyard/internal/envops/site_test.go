@@ -1,8 +1,9 @@
-// This file tests what ship reports after it has requested a site's front page.
+// This file tests what is reported after a request for a site's front page.
 
-package servicecmd
+package envops
 
 import (
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -10,8 +11,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
 func TestShipReportsTheHTTPStatusOfTheDeployedWebsite(t *testing.T) {
@@ -31,9 +30,10 @@ func TestShipReportsTheHTTPStatusOfTheDeployedWebsite(t *testing.T) {
 			server.Close()
 		}
 		var out strings.Builder
-		s := shipper{app: &app{&shell.App{IO: shell.IO{Err: &out}, Format: shell.FormatTable}}}
+		note := func(format string, args ...any) { fmt.Fprintf(&out, format, args...) }
 		site := url.URL{Scheme: "https", Host: strings.Replace(server.Listener.Addr().String(), "127.0.0.1", "shop.localhost", 1)}
-		if err := s.reportSite(t.Context(), s.environment, site, c.maintenance); c.failure != "" {
+		err := Visit{InMaintenance: c.maintenance}.Report(t.Context(), site, Output{Progress: note, Note: note})
+		if c.failure != "" {
 			require.ErrorContains(t, err, c.failure)
 		} else {
 			require.NoError(t, err)

@@ -1,6 +1,6 @@
-// This file finds the commit for forgeyard ship in a CI job, and states it in the request.
+// This file finds the commit that is being shipped, which a CI job need not name.
 
-package servicecmd
+package ship
 
 import (
 	"cmp"
@@ -15,49 +15,57 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
-	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// noCommit is the --commit value that records no commit, even if the CI system's environment variables name one.
-const noCommit = "none"
+// NoCommit is the name for which FindCommit returns no commit, even if the CI system's variables have one.
+const NoCommit = "none"
 
-// commitOf returns the commit given by the flag, or else by the CI system. It returns nil if neither
-// gives one. The callback `head` returns the commit that is checked out.
-func commitOf(flag string, getenv func(string) string, head func() string) (*release.Commit, error) {
+// FindCommit returns the given commit, or else the one that the CI system builds. It returns nil if there is neither.
+func FindCommit(ctx context.Context, given string, getenv func(string) string) (*release.Commit, error) {
+	return commitOf(given, getenv, func() string { return checkedOut(ctx, getenv) })
+}
+
+// commitOf is FindCommit with a function that returns the commit that is checked out.
+func commitOf(given string, getenv func(string) string, head func() string) (*release.Commit, error) {
 	var c release.Commit
 	var pipeline string
 	if id := getenv("CI_COMMIT_SHA"); id != "" {
 		author, _, _ := strings.Cut(getenv("CI_COMMIT_AUTHOR"), " <")
-		c = release.Commit{ID: id, Title: oneLine(getenv("CI_COMMIT_TITLE")), Author: oneLine(author), Repository: getenv("CI_PROJECT_URL")}
+		c = release.Commit{
+			ID: id, Repository: getenv("CI_PROJECT_URL"),
+			Title: oneLine(getenv("CI_COMMIT_TITLE")), Author: oneLine(author),
+		}
 		pipeline = getenv("CI_PIPELINE_ID")
 	} else if id := getenv("GITHUB_SHA"); id != "" {
-		c = release.Commit{ID: id, Repository: strings.Trim(getenv("GITHUB_SERVER_URL")+"/"+getenv("GITHUB_REPOSITORY"), "/")}
+		repository := getenv("GITHUB_SERVER_URL") + "/" + getenv("GITHUB_REPOSITORY")
+		c = release.Commit{ID: id, Repository: strings.Trim(repository, "/")}
 		pipeline = getenv("GITHUB_RUN_ID") // This number stays the same when the job is rerun.
 	}
-	if c.ID != "" && flag == "" {
+	if c.ID != "" && given == "" {
 		built, err := builtCommit(c.ID, getenv, head)
 		if err != nil {
 			return nil, err
 		}
-		flag = built
+		given = built
 	}
-	// The error is ignored: without a valid number, ship does not check whether a newer pipeline has superseded this one.
+	// The error is ignored: without a valid number, ship does not check for a newer pipeline.
 	c.Pipeline, _ = strconv.ParseInt(pipeline, 10, 64)
-	if flag != "" && flag != c.ID {
-		c.ID, c.Title, c.Author = flag, "", ""
+	if given != "" && given != c.ID {
+		c.ID, c.Title, c.Author = given, "", ""
 	}
-	if c.ID == "" || flag == noCommit {
+	if c.ID == "" || given == NoCommit {
 		return nil, nil
 	}
 	c.ID, c.Repository = strings.ToLower(strings.TrimSpace(c.ID)), oneLine(c.Repository)
 	if c.Check() != nil {
-		return nil, shell.Usagef("give --commit the output of git rev-parse HEAD, or "+noCommit, "%.80q is not the full hash of a commit", c.ID)
+		return nil, shell.Usagef("give --commit the output of git rev-parse HEAD, or "+NoCommit,
+			"%.80q is not the full hash of a commit", c.ID)
 	}
 	return &c, nil
 }
 
-// builtCommit returns the commit that a CI job builds. It prefers the checked-out commit, because the CI system's variable
-// names the head of the job's branch even if the job has checked out a tag.
+// builtCommit returns the commit that a CI job builds. It prefers the checked-out commit, because the CI system's
+// variable names the head of the job's branch even if the job has checked out a tag.
 func builtCommit(named string, getenv func(string) string, head func() string) (string, error) {
 	// In these events GITHUB_SHA is the newest commit of the default or base branch, whatever has triggered the job.
 	event := getenv("GITHUB_EVENT_NAME")
@@ -75,7 +83,8 @@ func builtCommit(named string, getenv func(string) string, head func() string) (
 	if trigger := triggeringCommit(getenv("GITHUB_EVENT_PATH")); trigger != "" {
 		return trigger, nil
 	}
-	return "", shell.Usagef("name it with --commit, or write --commit "+noCommit, "the commit of this %s job is not known", event)
+	return "", shell.Usagef("name it with --commit, or write --commit "+NoCommit,
+		"the commit of this %s job is not known", event)
 }
 
 // workspace returns the folder in which the CI system checks the repository out, or "".
@@ -97,8 +106,9 @@ func triggeringCommit(file string) string {
 	return cmp.Or(event.Run.SHA, event.PullRequest.Head.SHA)
 }
 
-// checkedOut returns the commit that the CI job has checked out. It looks for the job's repository in the working directory and in the
-// CI workspace, and returns "" if neither has it. It ignores commits made by the job itself, because they differ each time the job runs.
+// checkedOut returns the commit that the CI job has checked out. It looks for the job's repository in the working
+// directory and in the CI workspace, and returns "" if neither has it. It ignores commits made by the job itself,
+// because they differ each time the job runs.
 func checkedOut(ctx context.Context, getenv func(string) string) string {
 	named := cmp.Or(getenv("CI_COMMIT_SHA"), getenv("GITHUB_SHA"))
 	repository := strings.ToLower(cmp.Or(getenv("CI_PROJECT_PATH"), getenv("GITHUB_REPOSITORY")))
@@ -132,31 +142,14 @@ func describeCommit(ctx context.Context, c *release.Commit) {
 	if c == nil || c.Title != "" {
 		return
 	}
-	if out, err := exec.CommandContext(ctx, "git", "log", "-1", "--no-show-signature", "--format=%an%n%s", c.ID, "--").Output(); err == nil {
+	log := exec.CommandContext(ctx, "git", "log", "-1", "--no-show-signature", "--format=%an%n%s", c.ID, "--")
+	if out, err := log.Output(); err == nil {
 		author, title, _ := strings.Cut(string(out), "\n")
 		c.Author, c.Title = oneLine(author), oneLine(title)
 	}
 }
 
 func oneLine(text string) string {
-	return fmt.Sprintf("%.200s", strings.Join(strings.FieldsFunc(strings.ToValidUTF8(text, "?"), unicode.IsControl), " "))
-}
-
-// shipment returns the conditions that the daemon checks when it stores the request. A fleet that may have daemons of 0.10.0 accepts
-// none, so there it checks the commit itself, and returns nil.
-func (s *shipper) shipment(ctx context.Context) (*model.Shipment, error) {
-	if !s.daemonChecks {
-		return nil, s.recheckCommit(ctx)
-	}
-	c := cmp.Or(s.commit, &release.Commit{})
-	return &model.Shipment{Environment: s.environment, Commit: c.ID, Pipeline: c.Pipeline, Repository: c.Repository, KeepsImageOf: s.keptVersion}, nil
-}
-
-// recheckCommit checks again that the commit may be shipped. A rollback or a newer
-// CI pipeline may have intervened while this command was uploading or waiting for a channel.
-func (s *shipper) recheckCommit(ctx context.Context) (err error) {
-	if s.commit != nil {
-		_, err = s.readPlan(ctx)
-	}
-	return err
+	parts := strings.FieldsFunc(strings.ToValidUTF8(text, "?"), unicode.IsControl)
+	return fmt.Sprintf("%.200s", strings.Join(parts, " "))
 }

@@ -1,6 +1,6 @@
 // This file tests which commit ship records in a CI job, and which pipelines are too old to ship.
 
-package servicecmd
+package ship
 
 import (
 	"os"
@@ -27,7 +27,7 @@ func TestCommitComesFromTheFlagOrTheCISystem(t *testing.T) {
 		"GitLab":         {"", gitlab, &release.Commit{ID: a, Title: "Fix it?", Author: "Dev", Pipeline: 7}},
 		"GitHub":         {"", github, &release.Commit{ID: a, Pipeline: 20e9, Repository: "acme/shop"}},
 		"another commit": {strings.ToUpper(b), gitlab, &release.Commit{ID: b, Pipeline: 7}},
-		"none":           {noCommit, gitlab, nil},
+		"none":           {NoCommit, gitlab, nil},
 	} {
 		got, err := commitOf(c.flag, func(name string) string { return c.variables[name] }, nil)
 		require.NoError(t, err, name)

@@ -1,0 +1,136 @@
+// Package ship takes one version of an application from this machine to an environment, and proves that it works.
+// It is what `forgeyard ship` does; the command's flags, questions and output are in package servicecmd.
+//
+// It saves no progress. Each step first reads the fleet's state, so repeating an interrupted command resumes its work.
+//
+// This file lists the steps.
+package ship
+
+import (
+	"context"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/releasefiles"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
+	release "github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/service/servicefile"
+)
+
+// steps returns the steps that a plan needs, in order. They fill in the result as they run.
+func steps(f fleet, user User, p plan, result *Result) []operation.Step {
+	var list []operation.Step
+	add := func(name operation.Name, needed bool, do func(context.Context) error) {
+		if needed {
+			list = append(list, operation.Step{Name: name, Target: p.Environment, Do: do})
+		}
+	}
+	deploys := !p.NoDeploy
+	settings := p.settings // the settings with which the version is deployed
+	var rollout model.Rollout
+
+	// The release comes first, so that a wrong image or an overtaken pipeline leaves the environment as it is.
+	add("create-release", true, func(ctx context.Context) (err error) {
+		result.Release, err = createRelease(ctx, f, p)
+		return err
+	})
+	add("confirm-loss", deploys && p.existing != nil, func(ctx context.Context) error {
+		return confirmLoss(ctx, user, p, result.Release.Version)
+	})
+	add("apply-settings", p.changesSettings(), func(ctx context.Context) (err error) {
+		settings, err = applySettings(ctx, f, p)
+		return err
+	})
+	add("await-access-rule", p.setsAccessRule(), func(ctx context.Context) error {
+		return awaitAccessRule(ctx, f, p.Absent, "nothing was deployed. The access rule")
+	})
+	add("roll-out", deploys, func(ctx context.Context) (err error) {
+		if channel := followedChannel(settings); channel != "" {
+			rollout, err = promote(ctx, f, user, p.Request, result.Release, channel)
+		} else {
+			rollout, err = deploy(ctx, f, p.Request, result.Release)
+		}
+		return err
+	})
+	add("watch", deploys, func(ctx context.Context) (err error) {
+		result.Verdict, err = watch(ctx, f, user, rollout, result.Release.Version)
+		return err
+	})
+	// A protection is removed only now, because the old version may have depended on it.
+	add("remove-protections", p.removesProtections(), func(ctx context.Context) error {
+		return removeProtections(ctx, f, p.Request, settings, result.Release.Version)
+	})
+	add("note-caveats", deploys, func(ctx context.Context) error {
+		noteCaveats(ctx, f, p, followedChannel(settings))
+		return nil
+	})
+	add("check-domains", len(p.Domains) > 0, func(ctx context.Context) error {
+		return checkDomains(ctx, f, p.Domains)
+	})
+	return list
+}
+
+// Run ships a version. It returns nil only if the version went live and passed its watch, or if the request asks for
+// the release alone. The result says how far it got, even after an error.
+func (s Shipper) Run(ctx context.Context, request Request) (Result, error) {
+	f := fleet{Shipper: s, environment: request.Environment}
+	var result Result
+	err := operation.Operation[facts, plan]{
+		Observe: func(ctx context.Context) (facts, error) { return observe(ctx, f, request) },
+		Plan:    func(found facts) (plan, error) { return decide(request, found) },
+		Steps:   func(p plan) []operation.Step { return steps(f, s.User, p, &result) },
+	}.Run(ctx)
+	if result.Verdict == nil {
+		err = explainDenial(err, request.Environment)
+	}
+	return result, err
+}
+
+// Shipper connects the steps to a fleet and to the user.
+type Shipper struct {
+	API  shell.Caller
+	User User
+	// Out receives the steps' messages, and Uploads the progress of the release's files.
+	Out     envops.Output
+	Uploads releasefiles.Output
+	// SkipSites leaves out the final request to each domain, for a program that has no real network.
+	SkipSites bool
+}
+
+// User is the person or the CI job that ships.
+type User interface {
+	// ConfirmLoss returns an error unless the described files may be deleted. Where nobody can be asked, it refuses
+	// if strict is true, and otherwise only warns.
+	ConfirmLoss(ctx context.Context, loss string, strict bool) error
+	// ShowMigration shows the new output of a rollout's migration.
+	ShowMigration(ctx context.Context, r model.Rollout)
+	// Watch follows a rollout to the end of its watch period, as `env deploy --wait-for-watch` does. It returns an
+	// error if the rollout could not be followed until it had ended.
+	Watch(ctx context.Context, r model.Rollout) (envops.Verdict, error)
+}
+
+// Request says what to ship, and where.
+type Request struct {
+	Environment string
+	Sources     releasefiles.Sources
+	KeepImage   bool            // KeepImage reuses the image of the live release.
+	Version     string          // Version is derived from the release's content if it is empty.
+	Commit      *release.Commit // Commit is nil if it is not known.
+
+	// Domains creates the environment on all hosts unless it exists. Settings creates or changes it.
+	// At most one of them is set, and neither is if NoDeploy is.
+	Domains  []string
+	Settings *servicefile.EnvironmentFile
+
+	NoDeploy    bool      // NoDeploy stops after the release has been created.
+	Absent      *int      // Absent overrides how many absent hosts may be left out.
+	DropVolumes *[]string // DropVolumes names the volumes that the version may lack.
+}
+
+// Result is what Run has achieved.
+type Result struct {
+	Release Release
+	// Verdict is nil unless a rollout was followed until it had ended.
+	Verdict *envops.Verdict
+}
