@@ -79,7 +79,8 @@ programs: git tutorial
 		+ newuidmap uidmap + /usr/lib/podman/netavark netavark + /usr/lib/podman/aardvark-dns aardvark-dns + dockerd docker.io \
 		+ ip iproute2 + iptables iptables + busybox busybox-static + skopeo skopeo + gunicorn gunicorn + rsyslogd rsyslog \
 		+ docker-registry docker-registry + /usr/lib/python3/dist-packages/grpc/__init__.py python3-grpcio + restic restic + age age \
-		+ jq jq + strace strace + redis-cli redis-tools
+		+ jq jq + strace strace + redis-cli redis-tools + sqlite3 sqlite3 \
+		+ "$$(set -- /usr/share/postgresql/*/extension/postgis.control; echo "$$1")" postgresql-postgis postgresql-postgis-scripts
 	@.ci/ensure-conda restic restic also
 	@.ci/ensure-conda crane crane
 	@.ci/ensure-conda ko ko

@@ -17,9 +17,9 @@ description: |-
 # A server that has Docker gets no Podman, because Docker's firewall rules would cut Podman's containers off.
 overrides:
   deb:
-    recommends: [postgresql, podman | docker.io | docker-ce | moby-engine, restic, ca-certificates, iproute2]
+    recommends: [postgresql, podman | docker.io | docker-ce | moby-engine, restic, sqlite3, ca-certificates, iproute2]
   rpm:
-    recommends: [postgresql-server, (podman or docker-ce or moby-engine), restic, ca-certificates, iproute]
+    recommends: [postgresql-server, (podman or docker-ce or moby-engine), restic, sqlite, ca-certificates, iproute]
 
 contents:
   - {src: forgeyard, dst: /usr/bin/forgeyard}

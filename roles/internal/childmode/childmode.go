@@ -21,6 +21,7 @@ const (
 	ContainArgument   = "--forgeyard-contain-at-init"
 	ExecArgument      = "--forgeyard-exec-at-init"
 	ConfineArgument   = "--forgeyard-confine-at-init"
+	SQLiteArgument    = "--forgeyard-sqlite-at-init"
 	WorkerArgument    = "--forgeyard-module-worker"
 
 	SupervisorVariable = "FORGEYARD_SUPERVISOR"
@@ -49,6 +50,8 @@ const (
 	PrintFormats
 	// ModuleWorker runs WebAssembly modules for a daemon (roles/deploy/internal/wasmhost).
 	ModuleWorker
+	// SQLite copies or checks the databases in a service's volumes (roles/service/internal/host/sqlite).
+	SQLite
 )
 
 // invocation describes how a process was started. Its args do not include the program's name.
@@ -74,6 +77,8 @@ func (m Mode) selectedBy(in invocation) bool {
 		return first(ExecArgument) && in.pid == 1
 	case Confine:
 		return first(ConfineArgument) && count == 2
+	case SQLite:
+		return first(SQLiteArgument) && count == 2
 	case Proxy:
 		return set(ProxyVariable) && count == 2
 	case PrintFormats:

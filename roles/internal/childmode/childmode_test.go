@@ -21,6 +21,7 @@ func TestCommandLineSelectsAtMostOneChildProcessMode(t *testing.T) {
 		{args: "--forgeyard-contain-at-init", pid: 1, want: []Mode{Contain}},
 		{args: "--forgeyard-exec-at-init make test", pid: 1, want: []Mode{Exec}},
 		{args: "--forgeyard-confine-at-init {}", want: []Mode{Confine}},
+		{args: "--forgeyard-sqlite-at-init {}", want: []Mode{SQLite}},
 		{args: "host proxy", variable: "FORGEYARD_PROXY", want: []Mode{Proxy}},
 		{args: "version", variable: "FORGEYARD_ASK_ESTATE", want: []Mode{PrintFormats}},
 		{args: "--forgeyard-module-worker", variable: "FORGEYARD_MODULE_WORKER", want: []Mode{ModuleWorker}},
@@ -36,7 +37,7 @@ func TestCommandLineSelectsAtMostOneChildProcessMode(t *testing.T) {
 		in := invocation{args: strings.Fields(c.args), pid: c.pid, getenv: func(name string) string {
 			return map[string]string{c.variable: "1"}[name]
 		}}
-		all := []Mode{Supervise, Contain, Exec, Confine, Proxy, PrintFormats, ModuleWorker}
+		all := []Mode{Supervise, Contain, Exec, Confine, Proxy, PrintFormats, ModuleWorker, SQLite}
 		require.ElementsMatch(t, c.want, slices.DeleteFunc(all, func(m Mode) bool { return !m.selectedBy(in) }), c.args)
 	}
 }

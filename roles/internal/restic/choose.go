@@ -27,6 +27,21 @@ var ErrForked = errors.New("the backup snapshots have diverged into more than on
 // Choose picks the backup to restore: the newest snapshot in this fleet's backup history. It fails if
 // the choice is ambiguous, and the operator must then name a snapshot.
 func (l Listing) Choose(e Expectation) (Snapshot, error) {
+	isSound := func(s Snapshot) bool { return !s.Unsound }
+	s, err := l.newest(e)
+	if err != nil || isSound(s) {
+		return s, err
+	}
+	l.Complete = matching(l.Complete, isSound)
+	lastSound := "no earlier one is known to be sound"
+	if sound, err := l.newest(e); err == nil {
+		lastSound = "the last sound one is " + describeAll([]Snapshot{sound})
+	}
+	return Snapshot{}, fmt.Errorf("the newest snapshot, %s, has an SQLite database that may be damaged; %s",
+		s.ShortID(), lastSound)
+}
+
+func (l Listing) newest(e Expectation) (Snapshot, error) {
 	last, found := l.Find(e.Last)
 	switch {
 	case l.Unreadable != "":
@@ -75,7 +90,8 @@ func (l Listing) Choose(e Expectation) (Snapshot, error) {
 // confirmed returns the `newest` backup snapshot if it is safe to restore. It fails if the fleet never recorded that backup as finished; `last` is
 // the latest recorded one. An unrecorded snapshot may lack files, because its host may have died before it could tag the snapshot as incomplete.
 func confirmed(newest, last Snapshot) (Snapshot, error) {
-	if newest.ID != last.ID && newest.Move == 0 && newest.Origin.Fleet != "" {
+	unrecorded := newest.ID != last.ID && newest.Move == 0 && newest.Origin.Fleet != ""
+	if unrecorded && !newest.Unsound { // Choose has a more exact reason for an unsound one.
 		return Snapshot{}, fmt.Errorf("the newest snapshot, %s, is from a backup that did not finish, so files may be missing; "+
 			"the last backup that finished is %s",
 			newest.ShortID(), last.ShortID())

@@ -82,6 +82,7 @@ func (c Client) Backup(ctx context.Context, contents Contents) (Snapshot, error)
 	defer cancel(nil)
 	output := &backupOutput{log: c.Log, progressed: func() {}}
 	call, run := Call{Args: append(args, contents.Paths...), Read: contents.Paths, Output: &lineWriter{each: output.add}}, c.run
+	call.Copies = contents.Copies
 	if contents.Urgent {
 		stall := time.AfterFunc(stallPatience, func() { cancel(errStalled) })
 		defer stall.Stop()

@@ -16,6 +16,7 @@
 //	sequence=G.N       its place among that cluster's snapshots (from feature version 7)
 //	move=BYTES         a move took it, and its first copy had this size (from feature version 7)
 //	extra              a caller who may not delete snapshots asked for it (from feature version 7)
+//	unsound            one of its SQLite databases may be damaged (from release 0.12.0; older ones ignore it)
 //	migration=MARK     the newest migration of one application that the data contains (from feature version 11)
 //	history=H          tells apart two recoveries with the same generation (from feature version 8)
 //	after=G.N@H        the snapshot continues that history up to that place (from feature version 8)
@@ -79,4 +80,9 @@ type Contents struct {
 	Urgent bool
 	// Migrations names the migrations that the data contains. Each word becomes a tag.
 	Migrations string
+	// Copies is a folder with copies of SQLite databases, each at the path that its original has among Paths.
+	// The snapshot has them in place of the originals, and lacks their Sidecars. It may be "".
+	Copies string
+	// Unsound marks a snapshot that has a database for which no sound copy could be made. A restore must name it.
+	Unsound bool
 }

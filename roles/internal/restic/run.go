@@ -25,6 +25,7 @@ type Call struct {
 	Args           []string
 	Env            map[string]string // the repository's address and secrets
 	Read           []string          // the folders that restic backs up
+	Copies         string            // Contents.Copies; Client.Run shows them to restic, and adds the Exclusions
 	Target         string            // the folder that restic restores into; Client.Run adds the --target option
 	Output, Errors io.Writer
 	// Judge takes the error from running restic, and returns nil if the run still counts as successful. An

@@ -19,6 +19,7 @@ const (
 	partialTag   = "forgeyard-partial"
 	dumpTag      = "dump"
 	extraTag     = "extra"
+	unsoundTag   = "unsound"
 	migrationTag = "migration"
 	moveTag      = "move"
 	versionTag   = "version"
@@ -48,6 +49,7 @@ type Snapshot struct {
 	Move int64
 	// Migrations holds the values of the migration tags, separated by spaces.
 	Migrations string
+	Unsound    bool // see Contents.Unsound
 }
 
 // ShortID returns the id as restic prints it.
@@ -117,6 +119,9 @@ func (c Contents) tags(o Origin) string {
 			tags = append(tags, extraTag)
 		}
 	}
+	if c.Unsound {
+		tags = append(tags, unsoundTag)
+	}
 	for mark := range strings.FieldsSeq(c.Migrations) {
 		tags = append(tags, migrationTag+"="+mark)
 	}
@@ -160,6 +165,8 @@ func (s *Snapshot) readTags(tags []string) {
 			s.Dump = true
 		case extraTag:
 			s.Extra = true
+		case unsoundTag:
+			s.Unsound = true
 		case moveTag:
 			// The error is ignored. With a malformed tag, a restore just asks the operator to choose the backup snapshot.
 			s.Move, _ = strconv.ParseInt(value, 10, 64)

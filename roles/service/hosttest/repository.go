@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"os/exec"
 	"strings"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/restic/restictest"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	hostprocess "github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/sqlite"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -54,3 +56,10 @@ func (m *machine) Repository(a restic.Access, f folder.Folder, _ *hostprocess.Im
 }
 
 func (m *machine) Memory() hostprocess.Memory { return hostprocess.Memory{Available: 4 << 30} }
+
+func (m *machine) SQLite(
+	ctx context.Context, _ folder.Folder, _ *hostprocess.Image, job sqlite.Job,
+) (sqlite.Report, error) {
+	job.Program, _ = exec.LookPath("sqlite3") // The job reports a missing program.
+	return job.Run(ctx)
+}

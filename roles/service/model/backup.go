@@ -28,7 +28,8 @@ type Backup struct {
 	// Timeout limits the duration of a backup, and of each step of a restore or of a move to another host. It defaults
 	// to DefaultBackupTimeout.
 	Timeout Duration `json:"timeout,omitempty"`
-	// Drill restores the newest snapshot beside the live service each week, if the service has a load command. It needs feature version 11.
+	// Drill restores the newest snapshot beside the live service each week, if the service has a load command or
+	// SQLite. It needs feature version 11.
 	// It is nil if the settings do not mention it, which is different from false only in a [SettingsChange].
 	Drill *bool `json:"drill,omitempty"`
 }

@@ -164,6 +164,8 @@ type Rollout struct {
 	// To is the target host of a restore or a move, and Snapshot is the snapshot that was restored there.
 	To       string `json:"to,omitempty"`
 	Snapshot string `json:"snapshot,omitempty"`
+	// SnapshotTime is when the snapshot of a restore was taken.
+	SnapshotTime time.Time `json:"snapshot_time,omitzero"`
 	// Backups lists the backups that the rollout took before its migration. For a rollback, it lists those taken
 	// before the migration of the version that is being undone. A rollback in a list of rollouts does not have them.
 	Backups []MigrationBackup `json:"backups,omitempty"`

@@ -4,6 +4,7 @@ package model
 
 import (
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -12,6 +13,41 @@ type Drill struct {
 	Snapshot Snapshot  `json:"snapshot"`
 	At       time.Time `json:"at"`   // when it ended
 	Took     Duration  `json:"took"` // from the start of the download to the end of the check
+	// Proof says what the drill has done after its download. It is nil before feature version 12.
+	Proof *DrillProof `json:"proof,omitempty"`
+}
+
+// DrillProof lists the steps that a drill has passed after its download. Without any, it has shown only that the
+// snapshot can be read.
+type DrillProof struct {
+	SQLite  int  `json:"sqlite,omitempty"`  // the number of SQLite databases that are sound
+	Started bool `json:"started,omitempty"` // the service has started on the data
+	Loaded  bool `json:"loaded,omitempty"`  // the dump was loaded
+	Checked bool `json:"checked,omitempty"` // the check of the backup's kind, or the service's own, has passed
+}
+
+// Summary says in a few words what a drill has proved.
+func (p DrillProof) Summary() string {
+	var steps []string
+	switch {
+	case p.SQLite == 1:
+		steps = append(steps, "its SQLite database is sound")
+	case p.SQLite > 1:
+		steps = append(steps, fmt.Sprintf("its %d SQLite databases are sound", p.SQLite))
+	}
+	if p.Started {
+		steps = append(steps, "the service has started")
+	}
+	if p.Loaded {
+		steps = append(steps, "the dump was loaded")
+	}
+	if p.Checked {
+		steps = append(steps, "the check has passed")
+	}
+	if len(steps) == 0 {
+		return "its files were only downloaded, so their content is unchecked"
+	}
+	return strings.Join(steps, ", ")
 }
 
 // DrillStatus says what the drills of an environment have shown.
@@ -27,6 +63,9 @@ func (s DrillStatus) Summary(since func(time.Time) string) string {
 	text := "never restored"
 	if p := s.Passed; p != nil {
 		text = fmt.Sprintf("snapshot %s was restored %s, in %s", p.Snapshot.ID, since(p.At), time.Duration(p.Took).Round(time.Second))
+		if p.Proof != nil && *p.Proof == (DrillProof{}) {
+			text += "; " + p.Proof.Summary()
+		}
 	}
 	switch {
 	case s.Failure != "":

@@ -16,7 +16,8 @@ import (
 )
 
 // debian12Packages lists the packages that Forgeyard's Debian package recommends, and those that apt installs with Podman on Debian 12.
-const debian12Packages = "postgresql restic podman crun uidmap slirp4netns dbus-user-session netavark aardvark-dns fuse-overlayfs catatonit " +
+const debian12Packages = "postgresql restic sqlite3 podman crun uidmap slirp4netns dbus-user-session " +
+	"netavark aardvark-dns fuse-overlayfs catatonit " +
 	"containernetworking-plugins iptables nftables"
 
 func TestDebian12SupportsTheOneServerGuide(t *testing.T) {

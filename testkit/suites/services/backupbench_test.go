@@ -12,7 +12,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"syscall"
 	"testing"
@@ -66,14 +65,11 @@ func BenchmarkBackup(b *testing.B) {
 		m.measureMove()
 		m.measureRestores()
 
-		median := func(name string) float64 {
-			return slices.Sorted(slices.Values(m.seconds[name]))[len(m.seconds[name])/2]
-		}
 		for name := range m.seconds {
-			b.ReportMetric(median(name), name+"-s")
+			b.ReportMetric(m.median(name), name+"-s")
 		}
 		for _, name := range []string{"backup", "downtime", "restore"} {
-			b.ReportMetric(median(name)/median(name+"-by-hand"), name+"-x-by-hand")
+			b.ReportMetric(m.median(name)/m.median(name+"-by-hand"), name+"-x-by-hand")
 		}
 		b.ReportMetric(m.keeperMiB(), "keeper-MiB")
 		b.Log("seconds of each round: ", m.seconds)

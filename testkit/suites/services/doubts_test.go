@@ -47,6 +47,18 @@ func TestBackupSizeDropBlocksPruningUntilAnOperatorAcceptsIt(t *testing.T) {
 		require.NotContains(t, person.exits(0, "dump", list...), good)
 		require.Empty(t, w.dataNotes())
 		require.Contains(t, w.ends(w.restore(model.RestoreRequest{}), model.Live).Snapshot, "version 1.0.1")
+
+		t.Log("--accept also works before a backup has noticed the smaller size, and only once")
+		for _, accept := range []bool{true, false} {
+			require.NoError(t, os.WriteFile(table, make([]byte, 1<<20), 0o600))
+			w.runTask(model.BackupTask, model.CommandSucceeded)
+			require.NoError(t, os.Truncate(table, 10))
+			if accept {
+				person.exits(0, "saved", "env", "backup", production, "--accept")
+			} else {
+				person.exits(1, "--accept", "env", "backup", production)
+			}
+		}
 	})
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
 	"github.com/forgeyard/forgeyard/testkit/miniotest"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 // backupOf010 is what the recipe of 0.10.0 wrote into service.yaml.
@@ -38,7 +39,7 @@ type drillTeam struct {
 	password       string
 }
 
-func newDrillTeam(t testing.TB, rt *runtimes.Runtime, fsync bool) *drillTeam {
+func newDrillTeam(t testing.TB, rt *runtimes.Runtime, fsync bool, libraries ...string) *drillTeam {
 	m := &drillTeam{password: "first"}
 	bucket := miniotest.New(t, func(r *http.Response) error {
 		if !m.damaged.Load() || r.Request.Method != http.MethodGet || !strings.Contains(r.Request.URL.Path, "/data/") {
@@ -60,7 +61,7 @@ func newDrillTeam(t testing.TB, rt *runtimes.Runtime, fsync bool) *drillTeam {
 		{ cat backup.env; echo POSTGRES_PASSWORD=first; } | forgeyard secret import - --env ` + production)
 	files, _ := guide(t, "database.md")
 	m.service, _, _ = strings.Cut(regexp.MustCompile(`postgres:17\S*`).ReplaceAllString(files["service.yaml"], "image"), "backup:")
-	m.image = postgresImage(t, rt)
+	m.image = postgresImage(t, rt, libraries...)
 	return m
 }
 
@@ -220,5 +221,28 @@ func TestDrillFindsATruncatedDumpAndADamagedPack(t *testing.T) {
 		m.drillFails("load: .*end of file")
 		m.damaged.Store(true)
 		m.drillFails("verification failed")
+	}, runtimes.Podman)
+}
+
+func TestPostGISWithTheTigerGeocoderPassesADrill(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		libraries, _ := filepath.Glob("/usr/lib/postgresql/*/lib/postgis-3.so")
+		if len(libraries) == 0 {
+			sample.Unavailable(t, "PostGIS is missing; make programs installs it")
+		}
+		m := newDrillTeam(t, rt, false, libraries[0], filepath.Join(filepath.Dir(libraries[0]), "fuzzystrmatch.so"))
+		m.deployWith("1", "backup: postgres")
+		m.sql("postgres", `CREATE EXTENSION postgis_tiger_geocoder CASCADE; CREATE TABLE shops AS SELECT ST_Point(1, 2);
+			CREATE FUNCTION most() RETURNS int LANGUAGE sql AS 'SELECT 9'`)
+		m.snapshot("--init")
+		require.Contains(t, m.run("env", "backup", production, "--drill"), "the dump was loaded")
+
+		t.Log("a drill and a restore name a constraint that has become NOT VALID")
+		m.sql("postgres", `CREATE TABLE orders (size int CONSTRAINT small CHECK (size < most()));
+			INSERT INTO orders VALUES (5); CREATE OR REPLACE FUNCTION most() RETURNS int LANGUAGE sql AS 'SELECT 2'`)
+		m.snapshot()
+		require.Regexp(t, `constraint\s+small\s`, m.run("env", "backup", production, "--drill"))
+		require.Regexp(t, `constraint\s+small\s`, m.run("env", "restore", production, "--yes"))
+		require.Equal(t, "5|POINT(1 2)", m.sql("postgres", "SELECT size, ST_AsText(st_point) FROM orders, shops"))
 	}, runtimes.Podman)
 }

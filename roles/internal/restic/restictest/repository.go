@@ -49,10 +49,13 @@ func (r Repository) Init(context.Context) error {
 func (r Repository) Backup(ctx context.Context, c restic.Contents) (restic.Snapshot, error) {
 	now := time.Now().UTC()
 	s := restic.Snapshot{ID: fmt.Sprintf("%08x", uint32(now.UnixMilli())), Time: now, Origin: r.Origin, Dump: c.Dump, Extra: c.Extra, Version: c.Version}
-	s.Move, s.Migrations = c.Move, c.Migrations
+	s.Move, s.Migrations, s.Unsound = c.Move, c.Migrations, c.Unsound
 	var err error
 	for _, path := range c.Paths {
 		err = errors.Join(err, os.CopyFS(r.path(r.Of, s.ID, path), os.DirFS(filepath.Join(r.Source, path))))
+	}
+	if c.Copies != "" {
+		err = errors.Join(err, replaceDatabases(c.Copies, r.path(r.Of, s.ID)))
 	}
 	if err = errors.Join(err, r.open(ctx)); err != nil || c.Partial {
 		return s, err
@@ -60,6 +63,20 @@ func (r Repository) Backup(ctx context.Context, c restic.Contents) (restic.Snaps
 	s.Bytes, err = r.Size(ctx, s.ID)
 	text, _ := json.Marshal(s) // Encoding strings and numbers cannot fail.
 	return s, errors.Join(err, os.WriteFile(r.path(r.Of, s.ID+".json"), text, 0o600))
+}
+
+// replaceDatabases puts the files of Contents.Copies into a snapshot's folder, and deletes their sidecars there.
+func replaceDatabases(copies, snapshot string) error {
+	err := fs.WalkDir(os.DirFS(copies), ".", func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		for _, suffix := range append(restic.Sidecars(), "") {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(snapshot, path+suffix)))
+		}
+		return err
+	})
+	return errors.Join(err, os.CopyFS(snapshot, os.DirFS(copies)))
 }
 
 // List returns the complete snapshots. It leaves out partial ones.

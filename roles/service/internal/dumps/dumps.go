@@ -54,7 +54,9 @@ func Dump(s model.Service) []string {
 func Files(s model.Service) []string {
 	switch s.Backup.Kind {
 	case model.BackupPostgres:
-		return []string{"contents", "contents.new", "databases", "db.dump", "db.dump.new", "db.dump.tables", "roles.sql"}
+		return []string{
+			"contents", "contents.new", "databases", "db.dump", "db.dump.new", "db.dump.tables", "roles.sql",
+		}
 	case model.BackupRedis:
 		return []string{"dump.rdb"}
 	}

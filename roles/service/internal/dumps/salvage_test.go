@@ -52,7 +52,8 @@ func TestPostgresLoadsWhatNeedsItsSearchPathOrAnotherOrder(t *testing.T) {
 		COMMENT ON CONSTRAINT articles_zone_check ON articles IS 'it''s known'; CREATE INDEX ON articles (slug(name));
 		INSERT INTO articles (name, cost, zone) VALUES ('Tea', 3, 'EU');
 		CREATE TABLE events (day int CHECK (day > 0)) PARTITION BY RANGE (day);
-		CREATE TABLE early PARTITION OF events (CHECK (day <> 5)) FOR VALUES FROM (1) TO (9); INSERT INTO events VALUES (1);
+		CREATE TABLE early PARTITION OF events (CHECK (day <> 5)) FOR VALUES FROM (1) TO (9);
+		INSERT INTO events VALUES (1);
 		CREATE TABLE parent (n int CONSTRAINT small CHECK (n < 9));
 		CREATE TABLE child (n int CONSTRAINT small CHECK (n < 9)) INHERITS (parent);
 		CREATE TABLE notes AS SELECT 'SELECT pg_catalog.set_config(''search_path'', '''', false);' AS note;

@@ -148,6 +148,8 @@ type BackupResult struct {
 	Oversized bool `json:"oversized,omitempty"`
 	// MayShrink is true if the service says that its size varies. The snapshot then counts as sound, whatever its size.
 	MayShrink bool `json:"may_shrink,omitempty"`
+	// SQLite is the number of SQLite databases in the snapshot. It is stored from feature version 12 on.
+	SQLite int `json:"sqlite,omitempty"`
 	// The following fields are set only if Repository.Histories is set.
 	Origin restic.Origin `json:"origin,omitzero"`
 	Fork   restic.Fork   `json:"fork,omitzero"`

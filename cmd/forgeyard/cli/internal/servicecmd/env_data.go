@@ -51,7 +51,7 @@ func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
 			}
 			a.Note("the current data is accepted as correct, so backups will resume deleting old snapshots")
 		}
-		return a.runTask(ctx, name, model.BackupTask, !detach)
+		return a.backUp(ctx, name, !detach)
 	}
 	c := &cobra.Command{
 		Use: "backup ENV", Short: "Back up the volumes now, or list the snapshots", Args: shell.Args(1, 1, "ENV"),

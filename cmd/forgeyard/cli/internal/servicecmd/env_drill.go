@@ -20,7 +20,8 @@ func (a *app) drill(ctx context.Context, name string, wait bool) error {
 	if !wait {
 		return a.runTask(ctx, name, model.BackupDrillTask, false)
 	}
-	if err := a.awaitOpenDrill(ctx, name); err != nil {
+	// A drill that the schedule has started may be restoring an older snapshot.
+	if err := a.awaitOpenTask(ctx, name, model.BackupDrillTask, "drill"); err != nil {
 		return err
 	}
 	c, err := shell.Call3(ctx, a.App, (*client.Client).RunTask, "", name, model.BackupDrillTask)
@@ -38,7 +39,12 @@ func (a *app) drill(ctx context.Context, name string, wait bool) error {
 		if err != nil {
 			return err
 		}
-		result.Draw = func(p *shell.Painter) { p.Line("%s", drillVerdict(e)) }
+		result.Draw = func(p *shell.Painter) {
+			for _, warning := range c.Warnings() {
+				p.Prose("warning: %s", warning)
+			}
+			p.Line("%s", drillVerdict(e))
+		}
 	}
 	if err := a.Print(result); err != nil {
 		return err
@@ -59,18 +65,9 @@ func drillVerdict(e model.Environment) string {
 	if d := e.Data; d != nil && d.Backup != nil && d.Backup.Drill != nil && d.Backup.Drill.Passed != nil {
 		passed := d.Backup.Drill.Passed
 		text += ": snapshot " + passed.Snapshot.Summary() + " was restored in " + time.Duration(passed.Took).Round(time.Second).String()
-	}
-	return text
-}
-
-// awaitOpenDrill waits for a drill that the schedule has started, which may be restoring an older snapshot.
-func (a *app) awaitOpenDrill(ctx context.Context, name string) error {
-	e, err := shell.Call1(ctx, a.App, (*client.Client).Environment, name)
-	for _, task := range e.Tasks {
-		if task.Name == model.BackupDrillTask && task.Open != nil {
-			a.Note("waiting for the drill that is in progress")
-			_, err = a.awaitCommand(ctx, *task.Open)
+		if passed.Proof != nil {
+			text += "; " + passed.Proof.Summary()
 		}
 	}
-	return err
+	return text
 }

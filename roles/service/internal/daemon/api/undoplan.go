@@ -45,6 +45,9 @@ func (a API) addMigrationFacts(ctx context.Context, doc *model.Environment, p pl
 	for _, used := range each {
 		doc.Unprotected = append(doc.Unprotected, judge.UnprotectedDatabases(used, p.Environment)...)
 	}
+	if len(doc.Unprotected) == 0 && p.HasSQLite() {
+		doc.Unprotected = []string{p.Name}
+	}
 	return err
 }
 

@@ -94,7 +94,7 @@ func Unproven(s record.Snapshot) (found []health.Finding) {
 		}
 		service, d := e.Live.Revision.Service, e.Drills()
 		underWay := slices.ContainsFunc(e.Commands, func(c record.Command) bool { return c.Task == model.BackupDrillTask })
-		if service.Backup.Loads() && service.DrillObstacle() == "" && d.Passed == nil && d.Failure == "" && !underWay {
+		if e.HasDatabase(service) && service.DrillObstacle() == "" && d.Passed == nil && d.Failure == "" && !underWay {
 			note := health.Finding{
 				Code: CodeNeverRestored, Severity: health.SeverityNote, Summary: "no drill has restored the backup of " + e.Name,
 				Evidence: d.Skipped, Fix: "run one now: " + drillCommand(e.Name),

@@ -15,10 +15,13 @@ import (
 // CodeUnprotectedMigration is the code of the note that an environment lacks rollout.backup_first.
 const CodeUnprotectedMigration = "FY-SVC-063"
 
-// MigratesUnprotected reports whether an environment runs a migration without rollout.backup_first, on data that another environment holds.
+// MigratesUnprotected reports whether an environment runs a migration without rollout.backup_first, on data that
+// another environment holds, or on its own SQLite.
 func MigratesUnprotected(e *record.Environment) bool {
 	s := e.Settings
-	return e.Serves() && len(e.Live.Revision.Service.Before) > 0 && s.Rollout.BackupFirst == nil && s.CopyOf == "" && len(s.Uses) > 0
+	migrates := e.Serves() && len(e.Live.Revision.Service.Before) > 0
+	hasDatabase := len(s.Uses) > 0 || e.HasSQLite()
+	return migrates && hasDatabase && s.Rollout.BackupFirst == nil && s.CopyOf == ""
 }
 
 // BackupFirstAdvice says how to protect an environment's migration, given the databases with a backup that it uses.
@@ -35,7 +38,11 @@ func Migrations(s record.Snapshot) (found []health.Finding) {
 				Summary: "the undo of " + e.Name + " has not finished", Fix: "unless it is still running, continue it: forgeyard env undo " + e.Name,
 			})
 		}
-		if databases := UnprotectedDatabases(s, e); len(databases) > 0 {
+		databases := UnprotectedDatabases(s, e)
+		if len(databases) == 0 && MigratesUnprotected(e) && e.HasSQLite() {
+			databases = []string{e.Name}
+		}
+		if len(databases) > 0 {
 			found = append(found, health.Finding{
 				Code: CodeUnprotectedMigration, Severity: health.SeverityNote,
 				Summary: e.Name + " migrates without a backup first, so env undo cannot take a migration back", Fix: BackupFirstAdvice(databases),

@@ -87,6 +87,9 @@ func (p *commandPlanner) recordBackup(result wire.BackupResult, c record.Command
 	if !result.Checked {
 		p.commands.Snapshots = result.Snapshots
 	}
+	if !result.Checked && !result.Oversized && p.term.Feature >= fsm.Feature12 {
+		p.LastBackup.SQLite = result.SQLite
+	}
 	if !result.Checked && p.term.Feature >= fsm.Feature11 {
 		p.LastBackup.Method = ""
 		if p.Served != nil && p.Served.Revision.ID == c.Revision {

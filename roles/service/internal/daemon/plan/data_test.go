@@ -128,7 +128,8 @@ func TestBackupWarningsPersistUntilTheyAreAccepted(t *testing.T) {
 	require.Equal(t, wire.Doubts{Sound: good, Shrunk: "smaller"}, after(wire.BackupResult{Taken: small}))
 	p.Commands = nil
 	p.addStart(model.CommandWaiting).Task = model.BackupAcceptTask
-	require.Equal(t, wire.Doubts{Sound: small}, p.CommandChanges().Backup.Doubts)
+	require.Equal(t, wire.Doubts{Sound: model.Snapshot{ID: small.ID}}, p.CommandChanges().Backup.Doubts,
+		"the next backup may have any size")
 	empty := model.Snapshot{ID: "empty"}
 	after(wire.BackupResult{Taken: empty, Shrunk: "as 0.10.0 warns of a small snapshot"})
 	require.Equal(t, wire.Doubts{Sound: empty}, after(wire.BackupResult{Taken: empty}))

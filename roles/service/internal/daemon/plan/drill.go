@@ -39,6 +39,9 @@ func (p *commandPlanner) recordDrill(c record.Command) {
 		}
 		passed = report.Backup.Drill
 	}
+	if passed != nil && p.term.Feature < fsm.Feature12 {
+		passed = &model.Drill{Snapshot: passed.Snapshot, Took: passed.Took}
+	}
 	method := record.BackupMethod(p.Served)
 	if c.Revision != "" && c.Revision != p.Served.Revision.ID { // A rollout has come between, so the drill may have used another method.
 		method = ""

@@ -34,6 +34,9 @@ type LastBackup struct {
 	// The following are stored from feature version 11 on.
 	Method string `json:"method,omitempty"` // the BackupMethod of the revision that took the snapshot Taken; "" if unknown
 	Drills Drills `json:"drills,omitzero"`
+
+	// SQLite is the number of SQLite databases that a backup has last copied. It is stored from feature version 12 on.
+	SQLite int `json:"sqlite,omitempty"`
 }
 
 // In returns b if it describes the given backup repository, and otherwise an empty record for that repository.
@@ -72,11 +75,11 @@ func (b LastBackup) After(r wire.BackupResult, generation uint64, requested time
 }
 
 // Accepted returns the record as it is after an operator has confirmed that the last backup is good. The warnings about
-// its size, about damage, a failed drill and a diverging history are cleared. The next backup's size is compared with this one's.
+// its size, about damage, a failed drill and a diverging history are cleared. The next backup may have any size,
+// because the data may have shrunk since the last one. Later backups are compared with it.
 func (b LastBackup) Accepted() LastBackup {
-	if b.Shrunk != "" {
-		b.Sound = b.Taken
-	}
+	b.Sound = b.Taken
+	b.Sound.Bytes = 0
 	b.Shrunk, b.Damage, b.Drills.Failure = "", "", ""
 	b.Origin.Overrules = b.Origin.Overrules.With(b.Fork.Heads...)
 	b.Fork = restic.Fork{}

@@ -37,7 +37,7 @@ func (d Drills) After(c model.Command, passed *model.Drill, method string, now t
 	next := Drills{Passed: d.Passed, TriedAt: now, Method: method}
 	switch {
 	case c.State == model.CommandSucceeded && passed != nil:
-		next.Passed = &model.Drill{Snapshot: passed.Snapshot, Took: passed.Took, At: now}
+		next.Passed = &model.Drill{Snapshot: passed.Snapshot, Took: passed.Took, At: now, Proof: passed.Proof}
 	case c.State == model.CommandFailed:
 		next.Failure = c.Reason
 	default:
@@ -74,9 +74,14 @@ func (e *Environment) DrillsWeekly() bool {
 	if !e.Settings.Backup.Drills() || e.Deleted || !e.Serves() {
 		return false
 	}
-	s := e.Live.Revision.Service
-	return s.Backup.Loads() && s.DrillObstacle() == ""
+	return e.HasDatabase(e.Live.Revision.Service) && e.Live.Revision.Service.DrillObstacle() == ""
 }
+
+// HasDatabase reports whether the environment's snapshots hold a dump of the service s, or SQLite databases.
+func (e *Environment) HasDatabase(s model.Service) bool { return s.Backup.Loads() || e.HasSQLite() }
+
+// HasSQLite reports whether a backup has found SQLite databases in the environment's volumes.
+func (e *Environment) HasSQLite() bool { return e.NewestBackup() != nil && e.LastBackup.SQLite > 0 }
 
 // DrillDue reports whether the schedule asks for a drill now. After a change of the BackupMethod it waits for the next
 // backup, because the new load need not read the old dump.
@@ -111,7 +116,8 @@ func (e *Environment) NextDrill(now time.Time) *time.Time {
 // DrillStatus returns the drills as the API shows them. It returns nil for plain files that have had none.
 func (e *Environment) DrillStatus() *model.DrillStatus {
 	d := e.Drills()
-	if loads := e.Served != nil && e.Served.Revision.Service.Backup.Loads(); e.Settings.Backup == nil || !loads && d.TriedAt.IsZero() {
+	hasDatabase := e.Served != nil && e.HasDatabase(e.Served.Revision.Service)
+	if e.Settings.Backup == nil || !hasDatabase && d.TriedAt.IsZero() {
 		return nil
 	}
 	return &model.DrillStatus{Scheduled: e.DrillsWeekly(), Passed: d.Passed, Failure: d.Failure, Skipped: d.Skipped}

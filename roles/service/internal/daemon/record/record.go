@@ -167,6 +167,7 @@ func (r Rollout) Document() model.Rollout {
 	}
 	if r.Restore != nil {
 		doc.To, doc.Snapshot = r.Restore.To, r.Progress.Snapshot
+		doc.SnapshotTime = r.Progress.Restored.Time
 	}
 	if r.State == model.Running {
 		doc.Phase = r.Progress.Phase

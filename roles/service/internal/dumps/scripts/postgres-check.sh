@@ -6,7 +6,8 @@ if [ "$2" = false ] || ! has_contents; then
 fi
 while IFS= read -r line; do
 	file=${line%% *} name=${line#* }
-	found=$(printf '%s\n' "$accept_any_name" "$tables" | in_database "$name" sql) || fail "the database $name is missing"
+	found=$(printf '%s\n' "$accept_any_name" "$tables" | in_database "$name" sql) ||
+		fail "the database $name is missing"
 	recorded=$(cat "$dir/$file.tables")
 	# Each restored table is listed twice, so a line that occurs once is a missing table.
 	missing=$(printf '%s\n' "$recorded" "$found" "$found" | LC_ALL=C sort | LC_ALL=C uniq -u | head -n 10 | tr '\n' ' ')

@@ -6,7 +6,7 @@ overrides="$overrides -c synchronous_commit=off -c wal_init_zero=off -c backend_
 PGOPTIONS="$overrides -c search_path=pg_catalog"
 warnings=
 
-# restore keeps the default search path, through which the script of an extension such as PostGIS's geocoder finds names.
+# restore keeps the default search path, which the script of an extension such as PostGIS's geocoder needs.
 restore() { PGOPTIONS=$overrides pg_restore -w --exit-on-error --no-tablespaces "$@" </dev/null; }
 
 # load_quickly NAME ARGUMENT... runs pg_restore. It returns 1 if the server has refused a statement.
@@ -86,8 +86,8 @@ while IFS= read -r line; do
 		drop_database "$name"
 		# These entries are the database itself, with its settings, its comment and its grants.
 		pg_restore --create -l "$file" | LC_ALL=C grep -E '^[0-9; ]+([A-Z ]+ - )?DATABASE ' |
-			PGOPTIONS=$overrides pg_restore -w --exit-on-error --no-tablespaces --create -d $other -L /dev/stdin "$file" ||
-			fail "the database $name cannot be created"
+			PGOPTIONS=$overrides pg_restore -w --exit-on-error --no-tablespaces \
+				--create -d $other -L /dev/stdin "$file" || fail "the database $name cannot be created"
 		salvage "$file" "$name"
 	fi
 done <"$dir/contents"

@@ -32,7 +32,7 @@ section() {
 
 define_helpers() {
 	cat <<'END'
--- attempt returns the error of a statement that the data does not allow. Any other error, such as a full disk, is fatal.
+-- attempt returns the error of a statement that the data does not allow. Any other, as of a full disk, is fatal.
 CREATE FUNCTION pg_temp.attempt(statement text) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
 	EXECUTE statement;

@@ -17,12 +17,20 @@ type Spec struct {
 	Program  string   `json:"program"` // the path of the program on the host
 	Args     []string `json:"args"`
 	Hostname string   `json:"hostname"`
-	Scratch  string   `json:"scratch"` // an empty folder, over which the new root is mounted
-	Mounts   []Mount  `json:"mounts"`
+	// Scratch is an empty folder, over which the new root is mounted. Without it, the program keeps the caller's rights
+	// and files, and only Cover applies, relative to the working directory.
+	Scratch string  `json:"scratch"`
+	Mounts  []Mount `json:"mounts"`
+	// Cover is a folder whose files the program sees in place of those with the same path below its root. It may be "".
+	Cover  string `json:"cover,omitempty"`
+	Nested bool   `json:"nested,omitempty"` // set by the helper, when it starts itself again in a user namespace
 	// Users and Groups are the id mappings of the user namespace. Each begins with the range that contains the id 0.
 	Users  []Range `json:"users"`
 	Groups []Range `json:"groups"`
 }
+
+// OwnBinary is the Program with which the helper runs Forgeyard's own binary, even if that file has been replaced.
+const OwnBinary = "/proc/self/exe"
 
 // Mount makes a folder of the host visible.
 type Mount struct {
@@ -39,10 +47,10 @@ type Range struct {
 }
 
 // Command returns the command line of a helper process that runs the program confined as s describes.
-// The helper must be started as root, and exits with the program's status.
+// The helper must be started as root if s has a Scratch. It exits with the program's status.
 func (s Spec) Command() []string {
 	text, _ := json.Marshal(s) // Marshal cannot fail for strings and numbers
-	return []string{"/proc/self/exe", childmode.ConfineArgument, string(text)}
+	return []string{OwnBinary, childmode.ConfineArgument, string(text)}
 }
 
 // init runs the confined program if this process was started for that. It must happen in init, which Go runs on the main thread, because run changes that

@@ -27,12 +27,20 @@ var systemFiles = []string{
 const insideProgram = "/program"
 
 func (s Spec) run() (status int, err error) {
+	if s.Scratch == "" {
+		return s.runCovered()
+	}
+	program := OwnBinary
+	if s.Program != OwnBinary {
+		program = insideProgram
+		s.Mounts = append(s.Mounts, Mount{Source: s.Program, Target: insideProgram})
+	}
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
 	if err := s.enter(); err != nil {
 		return 1, err
 	}
-	cmd := exec.Command(insideProgram, s.Args...)
+	cmd := exec.Command(program, s.Args...)
 	cmd.Args[0], cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr = filepath.Base(s.Program), "/", os.Stdin, os.Stdout, os.Stderr
 	// The new user namespace is owned by the host's root user. That keeps processes outside the namespace
 	// from reading the program's environment variables, even if they run as the same user as the program.
@@ -48,6 +56,11 @@ func (s Spec) run() (status int, err error) {
 	if err := unix.Unmount("/proc", unix.MNT_DETACH); err != nil {
 		return 1, errors.Join(err, cmd.Process.Kill())
 	}
+	return await(cmd, signals)
+}
+
+// await passes signals on to a program that has started, and returns its exit status.
+func await(cmd *exec.Cmd, signals <-chan os.Signal) (status int, err error) {
 	go func() { // this goroutine runs until the process exits
 		for range signals {
 			_ = cmd.Process.Signal(syscall.SIGINT) // Send SIGINT, because restic 0.14 removes its repository lock only on that signal.
@@ -94,7 +107,7 @@ func (s Spec) enter() error {
 			return err
 		}
 	}
-	for _, m := range append(s.Mounts, Mount{Source: s.Program, Target: insideProgram}, Mount{Source: "/proc", Target: "/proc", Writable: true}) {
+	for _, m := range append(s.Mounts, Mount{Source: "/proc", Target: "/proc", Writable: true}) {
 		if err := s.bind(m); err != nil {
 			return err
 		}
@@ -102,6 +115,9 @@ func (s Spec) enter() error {
 		if err := os.Chown(filepath.Dir(filepath.Join(s.Scratch, m.Target)), s.Users[0].Outside, s.Groups[0].Outside); err != nil {
 			return err
 		}
+	}
+	if err := cover(s.Cover, s.Scratch); err != nil {
+		return err
 	}
 	if err := errors.Join(unix.Sethostname([]byte(s.Hostname)), unix.Chdir(s.Scratch)); err != nil {
 		return err

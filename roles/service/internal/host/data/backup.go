@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -38,6 +39,8 @@ type Backups struct {
 	// shrunk is the warning, if any, that a backup is much smaller than before. The host remembers it,
 	// because daemons can store it only from feature version 7 (Forgeyard 0.7.0) on.
 	shrunk string
+	// unsound is true if the last backup has found an SQLite database of which it could make no sound copy.
+	unsound bool
 }
 
 // Run runs one of the tasks of model.Backup. It is safe for concurrent use.
@@ -120,9 +123,11 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 	if len(outcome.Snapshots) == 0 {
 		return nil, err
 	}
+	outcome.Snapshots = slices.DeleteFunc(outcome.Snapshots, func(s restic.Snapshot) bool { return s.Unsound })
 	result := &wire.BackupResult{
 		Repository: settings.Repository, Taken: describe(c.snapshot), Older: max(0, len(outcome.Snapshots)-wire.MaxSnapshots), Took: time.Since(began),
 		Shrunk: cmp.Or(b.shrunk, outcome.Shrunk), Oversized: job.Stopped, MayShrink: mayShrink,
+		SQLite: c.databases,
 	}
 	for _, s := range outcome.Snapshots[:len(outcome.Snapshots)-result.Older] {
 		result.Snapshots = append(result.Snapshots, describe(s))
@@ -151,6 +156,8 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 type taken struct {
 	snapshot restic.Snapshot
 	killed   string // killed explains that the service had to be killed, so the backup may lack its last writes. It is empty otherwise.
+	// databases is the number of SQLite databases that the snapshot has as copies.
+	databases int
 }
 
 // take backs up the service's files and returns the restic snapshot. To get consistent files, it uses
@@ -170,7 +177,14 @@ func (b *Backups) take(ctx context.Context, repository restic.Repository, job ta
 		if killed := b.Runner.KilledSince(time.Time{}); killed != "" {
 			_, _ = fmt.Fprintf(job.Log, model.LogWarning+"the files may lack the last writes: %s\n", killed)
 		}
-		t, err = b.whilePaused(ctx, job, func(ctx context.Context) (restic.Snapshot, error) { return repository.Backup(ctx, contents) })
+		t, err = b.whilePaused(ctx, job, func(ctx context.Context) (restic.Snapshot, error) {
+			// A database that was damaged must not replace the last sound snapshot. An extra backup deletes none.
+			if b.unsound && !contents.Extra {
+				checked, err := b.copyLive(ctx, repository, job, contents)
+				return checked.snapshot, err
+			}
+			return repository.Backup(ctx, contents)
+		})
 	case s.Backup.Stop:
 		t, err = b.copyWithStop(ctx, repository, job, contents)
 	default:
@@ -178,7 +192,7 @@ func (b *Backups) take(ctx context.Context, repository restic.Repository, job ta
 			err = b.dump(ctx, job, contents.Paths)
 		}
 		if err == nil {
-			t.snapshot, err = repository.Backup(ctx, contents)
+			t, err = b.copyLive(ctx, repository, job, contents)
 		}
 	}
 	if now, changed := errors.AsType[otherRevision](err); changed {

@@ -47,6 +47,7 @@ type drill struct {
 	Restores               // of the scratch folder
 	live     folder.Folder // only its size and its user are read
 	job      tasks.BackupJob
+	proof    *model.DrillProof // what the steps so far have shown
 	cancel   context.CancelCauseFunc
 }
 
@@ -72,13 +73,14 @@ func (b *Backups) drill(ctx context.Context, job tasks.BackupJob) (*wire.BackupR
 	cfg.Folder, cfg.Slot = b.Folder.Scratch(), new(DrillSlot) // Its steps must not give way to themselves.
 	cfg.Runner = scratchRunner{b.Runner, cfg.Folder, job.Log}
 	d := drill{Restores: Restores{&repositories{Config: cfg}}, live: b.Folder, job: job, cancel: cancel}
+	d.proof = new(model.DrillProof)
 	began, killsBefore := time.Now(), b.Machine.Memory().Kills
 	b.removeScratch()
 	snapshot, err := d.run(ctx)
 	if err != nil {
 		return result, d.judge(ctx, err, killsBefore)
 	}
-	result.Drill = &model.Drill{Snapshot: snapshot, Took: model.Duration(time.Since(began))}
+	result.Drill = &model.Drill{Snapshot: snapshot, Took: model.Duration(time.Since(began)), Proof: d.proof}
 	return result, nil
 }
 
@@ -154,10 +156,15 @@ func (d drill) run(ctx context.Context) (snapshot model.Snapshot, err error) {
 	if err == nil {
 		err = volumes.Swap(d.Folder, drillDownload)
 	}
+	if err == nil {
+		d.proof.SQLite, err = d.checkDatabases(ctx)
+	}
 	if err != nil {
 		return snapshot, err
 	}
-	if !d.job.Revision.Service.DrillStarts() {
+	d.proof.Started, d.proof.Loaded = d.job.Revision.Service.DrillStarts(), snapshot.Dump
+	d.proof.Checked = len(dumps.Checks(d.job.Revision.Service, snapshot)) > 0
+	if !d.proof.Started {
 		return snapshot, d.loadAndCheck(ctx, snapshot)
 	}
 	return snapshot, d.whileServing(ctx, func(ctx context.Context) error { return d.loadAndCheck(ctx, snapshot) })

@@ -9,6 +9,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -27,6 +28,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/secrets"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/sqlite"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -192,4 +194,11 @@ func (w watched) Backup(ctx context.Context, c restic.Contents) (restic.Snapshot
 		return restic.Snapshot{}, err
 	}
 	return w.Repository.Backup(ctx, c)
+}
+
+func (f *fixture) SQLite(
+	ctx context.Context, _ folder.Folder, _ *process.Image, job sqlite.Job,
+) (sqlite.Report, error) {
+	job.Program, _ = exec.LookPath("sqlite3") // The job reports a missing program.
+	return job.Run(ctx)
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/secrets"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/sqlite"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -53,6 +54,8 @@ type Machine interface {
 	RemoveRestored(ctx context.Context, dir string) error
 	DiskFree(dir string) (int64, error)
 	Memory() process.Memory
+	// SQLite runs a job on the files in f, with the same permissions as restic. It sets job.Program.
+	SQLite(ctx context.Context, f folder.Folder, image *process.Image, job sqlite.Job) (sqlite.Report, error)
 }
 
 // Daemon fetches the backup repository's settings from a daemon. A host needs them to restore an environment's data, or to move it between hosts.

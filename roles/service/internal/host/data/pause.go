@@ -51,7 +51,7 @@ func (b *Backups) whilePaused(ctx context.Context, job tasks.BackupJob, backUp f
 	t.killed = b.Runner.KilledSince(p.began)
 	t.snapshot, err = backUp(ctx)
 	if !job.Stopped {
-		_, _ = fmt.Fprintf(job.Log, "the service was stopped for %s\n", time.Since(p.began).Round(time.Millisecond))
+		_, _ = fmt.Fprintf(job.Log, "== the service was stopped for %s\n", time.Since(p.began).Round(time.Millisecond))
 	}
 	return t, err
 }

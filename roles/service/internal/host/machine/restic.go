@@ -22,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/staging"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
 const (
@@ -31,8 +32,10 @@ const (
 	// service that does not run in a container. A restored file that belongs to anyone but the service's
 	// user first gets an owner in this range. The keeper then changes its owner to the service's user.
 	firstSpare = firstSubordinate - namespaceSize
-	// These are the paths of the cache and of the restore target inside restic's sandbox.
-	insideCache, insideTarget = "/cache", "/target"
+	// These are the paths of the cache, the restore target and the exclusions inside restic's sandbox.
+	insideCache, insideTarget, insideExclusions = "/cache", "/target", "/exclusions"
+	// exclusionsName is the file in restic's folder that lists what a backup leaves out.
+	exclusionsName = "exclusions"
 )
 
 // ResticVersion implements keeper.Machine.
@@ -117,6 +120,15 @@ func (m *Machine) runRestic(ctx context.Context, program string, a resticAccess,
 			return err
 		}
 	}
+	if call.Copies != "" {
+		patterns, err := restic.Exclusions(call.Copies)
+		if err == nil {
+			err = atomicfile.Write(a.Folder.Restic(exclusionsName), patterns, 0o644)
+		}
+		if err != nil {
+			return err
+		}
+	}
 	c := process.Command{
 		Dir: string(a.Folder), Folder: a.Folder, Grace: resticGrace, Started: func() {}, Service: model.Service{Signal: model.SignalMain},
 		Attached: &process.Attachment{Input: strings.NewReader(""), Output: call.Output, Errors: call.Errors},
@@ -141,15 +153,22 @@ func (m *Machine) runRestic(ctx context.Context, program string, a resticAccess,
 }
 
 func resticVariables(call restic.Call, cache string, confined bool) map[string]string {
-	variables := maps.Clone(call.Env)
+	variables := podmanVariables()
+	maps.Copy(variables, call.Env)
 	variables["RESTIC_CACHE_DIR"], variables["TMPDIR"] = cache, cache
 	if confined {
 		variables["HOME"] = cache
-	} else if home := os.Getenv("HOME"); home != "" { // Pass HOME on, because rootless Podman needs it.
-		variables["HOME"] = home
 	}
-	if dir := os.Getenv("XDG_RUNTIME_DIR"); dir != "" {
-		variables["XDG_RUNTIME_DIR"] = dir
+	return variables
+}
+
+// podmanVariables returns those of the keeper's variables that rootless Podman needs.
+func podmanVariables() map[string]string {
+	variables := map[string]string{}
+	for _, name := range []string{"HOME", "XDG_RUNTIME_DIR"} {
+		if value := os.Getenv(name); value != "" {
+			variables[name] = value
+		}
 	}
 	return variables
 }
@@ -164,6 +183,12 @@ func confinedRestic(program string, a resticAccess, call restic.Call, user accou
 	resticUser := owner{uint32(spec.Users[0].Outside), uint32(spec.Groups[0].Outside)}
 	for _, path := range call.Read {
 		spec.Mounts = append(spec.Mounts, confine.Mount{Source: filepath.Join(string(a.Folder), path), Target: "/" + path})
+	}
+	if call.Copies != "" {
+		spec.Cover = call.Copies
+		exclusions := confine.Mount{Source: a.Folder.Restic(exclusionsName), Target: insideExclusions}
+		spec.Mounts = append(spec.Mounts, exclusions)
+		spec.Args = slices.Concat(spec.Args, []string{"--exclude-file", insideExclusions})
 	}
 	err := os.MkdirAll(spec.Scratch, 0o700)
 	if found, _ := ownerOf(a.Folder.Restic("cache")); found != resticUser { // the cache is new, or the environment's user has changed
@@ -188,18 +213,34 @@ func (m *Machine) plainRestic(program string, a resticAccess, call restic.Call) 
 			return nil, fmt.Errorf("%s is not a folder; use a bind mount in place of a link", path)
 		}
 	}
-	if a.Image != nil {
-		r, err := m.runtimeFor(*a.Image)
-		if err != nil {
-			return nil, err
-		}
-		argv = r.AsRootOfContainers()
-	}
-	argv = slices.Concat(argv, []string{program}, call.Args)
+	prefix, self, err := m.unconfined(a)
+	argv = slices.Concat([]string{program}, call.Args)
 	if call.Target != "" {
 		argv = append(argv, "--target", call.Target)
 	}
-	return argv, nil
+	if call.Copies != "" {
+		args := append(argv[1:], "--exclude-file", a.Folder.Restic(exclusionsName))
+		argv = confine.Spec{Program: program, Args: args, Cover: call.Copies}.Command()
+		argv[0] = self
+	}
+	return slices.Concat(prefix, argv), err
+}
+
+// unconfined returns the start of a command line that gives a program the rights of a service's containers, and the
+// path by which it can name Forgeyard's binary.
+func (m *Machine) unconfined(a resticAccess) (prefix []string, self string, err error) {
+	if a.Image != nil {
+		r, err := m.runtimeFor(*a.Image)
+		if err != nil {
+			return nil, "", err
+		}
+		prefix = r.AsRootOfContainers()
+	}
+	if prefix == nil {
+		return nil, confine.OwnBinary, nil
+	}
+	self, err = os.Executable()
+	return prefix, self, err
 }
 
 // adoptRestored sets the ownership of restored folders to what the keeper expects. The backup may have been taken

@@ -17,7 +17,7 @@ if grep -qsx docker /var/lib/forgeyard-host/container-runtime || ! command -v po
 	[ "$(systemctl is-enabled docker.socket 2>/dev/null)" = enabled ] || enable docker.service
 fi
 
-needed='postgresql(-server|-client)?(-[0-9]+)?|podman|docker\.io|docker-(ce|cli|ce-cli)|moby-(engine|cli)|restic|ca-certificates|iproute2?'
+needed='postgresql(-server|-client)?(-[0-9]+)?|podman|docker\.io|docker-(ce|cli|ce-cli)|moby-(engine|cli)|restic|sqlite3?|ca-certificates|iproute2?'
 if command -v apt-mark >/dev/null; then
 	packages=$(apt-mark showauto | grep -xE "$needed" || true)
 	[ -z "$packages" ] || step "to keep them through autoremove" apt-mark manual $packages

@@ -33,5 +33,11 @@ backup:
   repository: {{printf "%q" .Repository}}
   cron: "10 * * * *"
   keep: {last: 10, hourly: 24, daily: 30}
+  drill: true   # checks the newest snapshot each week, if it has SQLite databases
   secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]
+{{- if not .Database}}
+
+# With SQLite, take a backup before each migration, so that the migration can be undone. Add this after the first backup:
+# rollout: {backup_first: [{{.Environment}}]}
+{{- end}}
 {{- end}}
