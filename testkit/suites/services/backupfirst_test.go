@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	stored "github.com/forgeyard/forgeyard/roles/secret/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
@@ -194,4 +195,35 @@ func TestPreRolloutBackupRequiresPermissionOnTheDatabase(t *testing.T) {
 		set(manager, "{backup_first: none}", 0, "")
 		require.Nil(t, w.environment().Settings.Rollout.BackupFirst)
 	})
+}
+
+func TestUploadsAreBackedUpAfterTheDatabaseOfAMigration(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) { checkUploadsFollowRows(t, w, production) })
+}
+
+func TestUploadsInBackupFirstWaitForTheDatabase(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) { checkUploadsFollowRows(t, w, storefront, production) })
+}
+
+func checkUploadsFollowRows(t *testing.T, w *world, backupFirst ...string) {
+	admin, withUploads := w.startStorefront(production), "volumes: {uploads: uploads}\n"+good
+	admin.exits(0, "live", "env", "deploy", storefront, w.release(withUploads), "--wait")
+	backup := &model.Backup{Repository: "rest:" + t.TempDir(), Secrets: []string{"RESTIC_PASSWORD"}}
+	w.set(func(s *model.Settings) {
+		s.Name, s.Hosts, s.Backup = storefront, []string{"web"}, backup
+		s.Rollout = model.Policy{Watch: new(model.Duration), BackupFirst: &backupFirst}
+	})
+	password := map[string]string{"RESTIC_PASSWORD": "of the uploads"}
+	request := stored.SetRequest{Scope: stored.Scope{Environment: storefront}, Values: password}
+	w.via.Call(http.MethodPost, "/v1/secrets", request, nil)
+	admin.exits(0, "saved", "env", "backup", storefront, "--init")
+
+	admin.exits(0, "live", "env", "deploy", storefront, w.release("before: [true]\n"+withUploads), "--wait")
+	admin.exits(0, "saved", "env", "backup", storefront) // It waits for one that is still running.
+	require.Equal(t, 1, w.count(`SELECT count(*) FROM forge.commands files, forge.commands rows
+		WHERE (files.environment, rows.environment) = ($1, $2) AND files.state = 'succeeded'
+		AND files.request ? 'extra' AND rows.request ? 'extra' AND files.started_at >= rows.finished_at`,
+		storefront, production))
 }

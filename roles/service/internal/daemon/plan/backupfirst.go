@@ -80,6 +80,8 @@ func (p *rolloutPlanner) awaitBackups(r *record.Rollout) (waits bool) {
 	taken := slices.Clone(r.Progress.Backups)
 	for i, b := range taken {
 		switch source := p.snapshot.BackupSources[b.Command]; {
+		case source.Run == nil && p.isOfOwnVolumes(b) && p.awaitsOtherBackups(r): // Rows refer to files.
+			waits = true
 		case source.Run == nil && source.Environment.OpenStart(b.Task) == nil:
 			p.backups = append(p.backups, b)
 			waits = true
@@ -93,6 +95,32 @@ func (p *rolloutPlanner) awaitBackups(r *record.Rollout) (waits bool) {
 	}
 	if !waits {
 		r.Progress.Backups = taken
+		p.backUpFilesToo(r)
 	}
 	return waits
+}
+
+func (p *Planner) isOfOwnVolumes(b model.MigrationBackup) bool {
+	return b.Environment == p.Name && b.Task == model.BackupTask
+}
+
+// awaitsOtherBackups reports whether a backup of a rollout is unfinished, apart from that of its own volumes.
+func (p *Planner) awaitsOtherBackups(r *record.Rollout) bool {
+	return slices.ContainsFunc(r.Progress.Backups, func(b model.MigrationBackup) bool {
+		run := p.snapshot.BackupSources[b.Command].Run
+		return !p.isOfOwnVolumes(b) && (run == nil || !run.State.Final())
+	})
+}
+
+// backUpFilesToo requests a backup of the application's volumes once its database has one, so that a recovery finds
+// the files to which the rows refer. The rollout does not wait for it, and an undo does not restore it.
+// It leaves out a backup that would stop the application, and one whose repository may not exist yet.
+func (p *rolloutPlanner) backUpFilesToo(r *record.Rollout) {
+	if !p.Serves() || p.NewestBackup() == nil || slices.ContainsFunc(r.Progress.Backups, p.isOfOwnVolumes) {
+		return
+	}
+	if s := p.Live.Revision.Service; len(s.Volumes) > 0 && !s.Backup.Stop && p.OpenStart(model.BackupTask) == nil {
+		backup := model.MigrationBackup{Environment: p.Name, Task: model.BackupTask, Command: ulid.Make().String()}
+		p.backups = append(p.backups, backup)
+	}
 }
