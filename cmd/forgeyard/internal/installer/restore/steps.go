@@ -22,6 +22,9 @@ import (
 
 // remainingSteps lists the steps that follow the phase that the restore has reached.
 func (r *Restore) remainingSteps() (steps []operation.Step) {
+	if r.opts.Data && r.opts.OnThisServer {
+		steps = append(steps, operation.Step{Name: "check-firewall", Do: r.checkFirewall})
+	}
 	for _, s := range []struct {
 		name  operation.Name
 		until setup.Phase // until is the first phase in which the step is no longer needed.

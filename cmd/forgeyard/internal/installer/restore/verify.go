@@ -80,6 +80,7 @@ func (r *running) noteSnapshots(ctx context.Context, s installer.Session) error 
 		return err
 	}
 	r.outcome.Data = map[string]string{}
+	taken := map[string]time.Time{}
 	for _, e := range environments {
 		if e.Settings.Backup == nil {
 			continue
@@ -94,7 +95,14 @@ func (r *running) noteSnapshots(ctx context.Context, s installer.Session) error 
 		i := slices.IndexFunc(list.Rollouts, func(r service.Rollout) bool { return r.Action == service.Restore && r.State == service.Live })
 		if i >= 0 && !list.Rollouts[i].RequestedAt.Before(r.progress.Snapshot.Time) {
 			r.outcome.Data[name] = list.Rollouts[i].Snapshot
+			if at := list.Rollouts[i].SnapshotTime; !at.IsZero() {
+				taken[name] = at
+			}
 		}
+	}
+	// A move has stopped the applications before their last backups, so the order of those does not matter.
+	if r.progress.Move == nil || !r.progress.Move.Complete {
+		r.outcome.Notes = append(r.outcome.Notes, olderFilesNotes(environments, taken)...)
 	}
 	return nil
 }
