@@ -1,8 +1,9 @@
 // Package operation runs a command of several steps that may be interrupted, such as an upgrade or a restore.
 //
-// Every operation follows one sequence: lock, observe, plan, show, confirm, and then run named steps and record each.
-// Repeating the command continues an interrupted operation. It observes again, and the recorded progress is one of the
-// facts from which it plans. A step must be safe to repeat, because the command may be killed before the step is recorded.
+// Every operation follows one sequence: lock, observe, plan, show, confirm, and then run named steps.
+// Repeating the command continues an interrupted operation, because it observes and plans again. If the fleet cannot
+// show what a step has done, the step saves that itself, and Observe reads it as one of the facts.
+// A step must be safe to repeat, because the command may be killed at any moment.
 package operation
 
 import "context"
@@ -22,8 +23,6 @@ type Operation[F, P any] struct {
 	Confirm func(context.Context, P) error
 	// Steps lists the steps that remain, in order.
 	Steps func(P) []Step
-	// Record saves the progress after each step that has succeeded. Its error stops the operation.
-	Record func(done Step) error
 	// Note reports the failures of steps that Run does not return.
 	Note func(format string, args ...any)
 }
@@ -67,10 +66,6 @@ func (o Operation[F, P]) runSteps(ctx context.Context, steps []Step) (failure er
 			return err
 		}
 		switch err := step.Do(ctx); {
-		case err == nil && o.Record != nil:
-			if err := o.Record(step); err != nil {
-				return err
-			}
 		case err == nil:
 		case step.OnFailure == Stop:
 			return err

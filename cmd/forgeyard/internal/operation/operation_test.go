@@ -32,7 +32,6 @@ func logged(log *[]string, failing string, onFailure OnFailure) Operation[int, i
 		Show:    func(int) error { return stage("show") },
 		Confirm: func(context.Context, int) error { return stage("confirm") },
 		Steps:   func(int) []Step { return []Step{step("a"), step("b")} },
-		Record:  func(s Step) error { return stage("record-" + s.String()) },
 		Note:    func(string, ...any) { _ = stage("note") },
 	}
 }
@@ -45,17 +44,16 @@ func TestStagesRunInOrderUntilOneFails(t *testing.T) {
 		want      string
 		err       error
 	}{
-		{"", Stop, confirmed + "a record-a b record-b unlock", nil},
+		{"", Stop, confirmed + "a b unlock", nil},
 		{"lock", Stop, "lock", errStage},
 		{"observe", Stop, "lock observe unlock", errStage},
 		{"plan", Stop, "lock observe plan unlock", errStage},
 		{"show", Stop, "lock observe plan show unlock", errStage},
 		{"confirm", Stop, confirmed + "unlock", errStage},
 		{"a", Stop, confirmed + "a unlock", errStage},
-		{"a", Continue, confirmed + "a b record-b unlock", errStage},
-		{"a", Warn, confirmed + "a note b record-b unlock", nil},
-		{"a", Ignore, confirmed + "a b record-b unlock", nil},
-		{"record-a", Ignore, confirmed + "a record-a unlock", errStage},
+		{"a", Continue, confirmed + "a b unlock", errStage},
+		{"a", Warn, confirmed + "a note b unlock", nil},
+		{"a", Ignore, confirmed + "a b unlock", nil},
 	} {
 		var log []string
 		require.Equal(t, c.err, logged(&log, c.failing, c.onFailure).Run(t.Context()), c.want)
@@ -73,7 +71,7 @@ func TestInterruptedOperationStartsNoFurtherStep(t *testing.T) {
 		}
 	}))
 	require.ErrorIs(t, err, context.Canceled)
-	require.Equal(t, "lock observe plan show confirm a record-a unlock", strings.Join(log, " "))
+	require.Equal(t, "lock observe plan show confirm a unlock", strings.Join(log, " "))
 }
 
 func TestInterruptionOfAnOptionalLastStepIsNoSuccess(t *testing.T) {
