@@ -19,8 +19,8 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/credentials"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/modules"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/nodeadmin"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/openapi"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operations"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/commitwitness"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/raftrecovery"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -56,7 +56,7 @@ type builtins struct {
 	serviceTokens  credentials.Tokens
 	examiner       *doctor.Examiner
 	console        *console.Console
-	operations     *operations.Node
+	operations     *nodeadmin.Node
 	deploys        *deploy.System
 	configWarnings []string // shown by `forgeyard cluster doctor`
 	lastBackup     func() time.Time
@@ -132,10 +132,10 @@ func (b *moduleBuilder) addServiceTokens(host Host) credentials.Tokens {
 	return tokens
 }
 
-func (b *moduleBuilder) addOperations(host Host) *operations.Node {
+func (b *moduleBuilder) addOperations(host Host) *nodeadmin.Node {
 	c := b.consensus
 	raft, _ := c.engine.(admin.Raft)
-	m, node := operations.Module(host, operations.Config{
+	m, node := nodeadmin.Module(host, nodeadmin.Config{
 		Identity: b.out.Identity, Raft: raft, Admission: c.admission, Removal: &c.endpoints.removal, AwaitRequests: b.later.awaitRequests,
 	})
 	b.set.add(m)

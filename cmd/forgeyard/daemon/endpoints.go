@@ -9,7 +9,7 @@ import (
 	"net"
 
 	"github.com/forgeyard/forgeyard/cluster/membership"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operations"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/nodeadmin"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/echo"
@@ -21,12 +21,12 @@ import (
 type endpoints struct {
 	*process
 	later        laterConsensus
-	removal      operations.Removal
+	removal      nodeadmin.Removal
 	revokedHosts revokedHosts
 }
 
 func newEndpoints(p *process) *endpoints {
-	return &endpoints{process: p, removal: operations.Removal{End: p.life.fail}}
+	return &endpoints{process: p, removal: nodeadmin.Removal{End: p.life.fail}}
 }
 
 // listen opens an endpoint that accepts one kind of peer, with a limit on the number of connections.

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operations"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/nodeadmin"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -102,7 +102,7 @@ type healthReporter struct {
 	store      *store.Store
 	backend    cluster.Backend
 	service    *cluster.Service
-	operations *operations.Node
+	operations *nodeadmin.Node
 	roles      []fsm.Role
 	leaving    atomic.Bool // set when the daemon begins to release its roles for shutdown
 	// system is nil when the reporter is first used, and is set before any role can become active. That breaks a dependency

@@ -1,6 +1,6 @@
 // This file lets a node detect that it was removed from the cluster.
 
-package operations
+package nodeadmin
 
 import (
 	"sync/atomic"

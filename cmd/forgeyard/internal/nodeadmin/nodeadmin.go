@@ -1,6 +1,6 @@
-// Package operations is the daemon module that serves administrative commands. It also checks whether
+// Package nodeadmin is the daemon module that serves administrative commands. It also checks whether
 // this node may be the leader, and reacts when a member is removed or a certificate is revoked.
-package operations
+package nodeadmin
 
 import (
 	"context"
