@@ -4,6 +4,8 @@ package services
 
 import (
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -89,6 +91,24 @@ func TestRouteAppliesAtOnceAndOnlyNoneRemovesIt(t *testing.T) {
 		operator.exits(0, "removes routes", w.ownerFile("routes: none")...)
 		w.requireAnswers("/api", http.StatusOK, page)
 		operator.exits(0, "", "env", "delete", production, "--yes")
+	})
+}
+
+func TestShipWaitsUntilTheHostsFollowARoute(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		operator := &pipeline{w: w}
+		w.deployOwner(operator)
+		service := filepath.Join(t.TempDir(), model.DefaultServiceFile)
+		require.NoError(t, os.WriteFile(service, []byte(good), 0o600))
+		ship := func(routes string) []string {
+			return []string{"ship", frontend, "--service", service, "--settings", w.ownerFile(routes)[2]}
+		}
+		operator.exits(0, "/api answers 503", ship(apiRoute)...)
+
+		t.Log("the version is live already, so no rollout would notice the absent host")
+		w.Hosts[2].KillLink()
+		w.awaitPresent(2)
+		operator.exits(1, "FY-SVC-015", ship("routes: {/api: none}")...)
 	})
 }
 

@@ -76,3 +76,12 @@ func (o Output) WarnOfKeptRules(e service.Environment) {
 		o.Note("warning: %s; %s", state, fix)
 	}
 }
+
+// WarnOfBrokenRoutes names the routes of an environment that answer 503, with the reasons.
+func (o Output) WarnOfBrokenRoutes(e service.Environment) {
+	for _, r := range e.Routes {
+		if r.Problem != "" {
+			o.Note("warning: %s%s answers 503: %s", r.Domain, r.Path, r.Problem)
+		}
+	}
+}

@@ -31,10 +31,6 @@ func (a *app) awaitRoutes(ctx context.Context, e model.Environment, absent uint)
 			return e, err
 		}
 	}
-	for _, r := range e.Routes {
-		if r.Problem != "" {
-			a.Note("warning: %s%s answers 503: %s", r.Domain, r.Path, r.Problem)
-		}
-	}
+	a.output().WarnOfBrokenRoutes(e)
 	return e, nil
 }

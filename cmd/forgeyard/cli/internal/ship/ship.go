@@ -61,6 +61,7 @@ func steps(f fleet, user User, p plan, result *Result) []operation.Step {
 	add("remove-protections", p.removesProtections(), func(ctx context.Context) error {
 		return removeProtections(ctx, f, p.Request, settings, result.Release.Version)
 	})
+	add("await-routes", p.statesRoutes(), func(ctx context.Context) error { return awaitRoutes(ctx, f, p) })
 	add("note-caveats", deploys, func(ctx context.Context) error {
 		noteCaveats(ctx, f, p, followedChannel(settings))
 		return nil
