@@ -54,6 +54,9 @@ func Run(ctx context.Context, io shell.IO, deps Deps, args []string) int {
 		if wrong := (*shell.UsageError)(nil); errors.As(err, &wrong) && !a.Structured() {
 			a.Format = cmp.Or(shell.WantedFormat(args), a.Format)
 		}
+		if ran == root {
+			err = explainGuess(root, args, err)
+		}
 		return a.Report(shell.CobraError(ran, err))
 	}
 	return shell.ExitOK

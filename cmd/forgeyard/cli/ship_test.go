@@ -36,3 +36,23 @@ func TestMisusedDeployAndShipCommandsSuggestTheFix(t *testing.T) {
 		require.Contains(t, s.err.String(), want, args)
 	}
 }
+
+func TestVerbWithoutItsGroupNamesTheCommandThatWasMeant(t *testing.T) {
+	for args, want := range map[string]string{
+		"logs":                              "forgeyard env logs ENV",
+		"logs -f shop/production":           "forgeyard env logs shop/production",
+		"rollback shop/production --wait":   "forgeyard env rollback shop/production",
+		"status":                            "forgeyard cluster status",
+		"--timeout 5s status":               "forgeyard env status ENV",
+		"undo shop/production":              "forgeyard env undo shop/production",
+		"backup db/production --drill":      "forgeyard env backup db/production",
+		"backup":                            "forgeyard fleet backup",
+		"exec shop/production -- /bin/true": "forgeyard env exec shop/production -- COMMAND",
+		"logni":                             "did you mean: forgeyard login",
+		"--bogus":                           "unknown flag: --bogus",
+	} {
+		s := invoke(t, nil, nil, strings.Fields(args)...)
+		require.Equal(t, ExitUsage, s.code, args)
+		require.Contains(t, s.err.String(), want, args)
+	}
+}
