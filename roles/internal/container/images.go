@@ -5,7 +5,6 @@ package container
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"io"
 	"net"
 	"os"
@@ -153,30 +152,17 @@ func (r *Runtime) Pull(ctx context.Context, name, digest string) (Image, string,
 	if _, named, ok := strings.Cut(name, "@"); ok {
 		digest = named
 	}
-	if digest != "" {
-		name = repository(name) + "@" + digest
+	if digest == "" {
+		return r.pullTag(ctx, Qualified(name))
 	}
-	name = Qualified(name)
-	if digest != "" {
-		if image, err := r.Inspect(ctx, name); err == nil {
-			return image, digest, nil
-		}
+	name = Qualified(repository(name) + "@" + digest)
+	if image, err := r.Inspect(ctx, name); err == nil {
+		return image, digest, nil
 	}
 	if _, err := r.call(ctx, client.Command{Argv: []string{"pull", "--quiet", name}}); err != nil {
 		return Image{}, "", err
 	}
 	image, err := r.Inspect(ctx, name)
-	if err != nil || digest != "" {
-		return image, digest, err
-	}
-	for _, pinned := range image.RepoDigests {
-		if _, found, _ := strings.Cut(pinned, "@"); repository(pinned) == repository(name) && (digest == "" || found == image.Digest) {
-			digest = found
-		}
-	}
-	if digest == "" {
-		err = fmt.Errorf("the container runtime reports no digest for the image %s", name)
-	}
 	return image, digest, err
 }
 
