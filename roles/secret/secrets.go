@@ -74,10 +74,12 @@ func withoutQuotes(err error) error {
 }
 
 // listSQL lists secrets. It marks a secret as needing a restart if the live revision uses it, but the
-// running instance does not have its current version.
+// running instance does not have its current version. If no live revision uses it, the release that a stopped
+// environment ran last counts as its user, or else that of the newest deployment, which may have failed without it.
 const listSQL = `
 SELECT CASE s.kind WHEN 'repository' THEN s.scope ELSE '' END, CASE s.kind WHEN 'environment' THEN s.scope ELSE '' END, s.name, s.version, s.set_by, s.set_at,
-       CASE WHEN live.id IS NOT NULL THEN ARRAY['release ' || live.version] ELSE coalesce(used.jobs, '{}') END ||
+       CASE WHEN coalesce(live.version, next.version) IS NULL THEN coalesce(used.jobs, '{}')
+            ELSE ARRAY['release ' || coalesce(live.version, next.version)] END ||
        CASE WHEN v.variables->s.name ? 'secret' THEN ARRAY['` + usedByVariable + `'] END ||
        CASE WHEN e.settings->'backup'->'secrets' ? s.name THEN ARRAY['` + usedByBackup + `'] END ||
        CASE WHEN e.settings->'access'->>'password_secret' = s.name THEN ARRAY['` + model.UsedByAccess + `'] END,
@@ -86,6 +88,13 @@ SELECT CASE s.kind WHEN 'repository' THEN s.scope ELSE '' END, CASE s.kind WHEN 
   LEFT JOIN forge.environments e ON s.kind = 'environment' AND e.name = s.scope AND NOT e.deleted
   LEFT JOIN forge.variables v ON s.kind = 'environment' AND v.environment = s.scope
   LEFT JOIN forge.rollouts live ON live.id = e.live AND live.revision->'service'->'secrets' ? s.name
+  LEFT JOIN LATERAL (
+    SELECT r.version FROM forge.rollouts r
+     WHERE r.revision->'service'->'secrets' ? s.name AND r.id IN (
+             (SELECT forge.last_served(e.name) FROM forge.rollouts WHERE id = e.live AND action = 'stop'),
+             (SELECT CASE WHEN n.action = 'deploy' THEN n.id END FROM forge.rollouts n
+               WHERE n.environment = e.name AND n.ordinal > e.since ORDER BY n.ordinal DESC LIMIT 1))
+     ORDER BY r.ordinal LIMIT 1) next ON true
   LEFT JOIN (
     SELECT r.name AS repository, n.name, array_agg(DISTINCT 'job ' || (j->>'name')) AS jobs
       FROM forge.repositories r, LATERAL (SELECT plan FROM forge.builds b WHERE b.repository_id = r.id ORDER BY b.number DESC LIMIT 50) b,
