@@ -30,6 +30,8 @@ type VariableRequest struct {
 	// DiscardUnkept allows the restart even if files would be lost. Those are files in a folder that the
 	// image declares as a VOLUME, but that is not one of the service's volumes.
 	DiscardUnkept bool `json:"discard_unkept,omitempty"`
+	// DryRun only checks the request, and changes nothing. Daemons of 0.11.0 and older refuse the field.
+	DryRun bool `json:"dry_run,omitempty"`
 }
 
 // SecretNames returns the sorted names of the secrets that the request passes to the service.
@@ -75,6 +77,7 @@ const (
 	VariablesRollingOut VariableOutcome = "rolling_out" // the change to the variables is stored only if its rollout goes live
 	VariablesStored     VariableOutcome = "stored"      // the environment runs nothing, so its next rollout applies the change
 	VariablesLive       VariableOutcome = "live"        // the live revision already has the requested variable values
+	VariablesChecked    VariableOutcome = "checked"     // a dry run has found nothing to refuse
 )
 
 // VariableChange is the response to a VariableRequest.

@@ -3,6 +3,7 @@
 package services
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -99,5 +100,57 @@ func TestApplicationsDotenvIsImportedWithOneRestart(t *testing.T) {
 		advice := regexp.MustCompile(`env var set .*`).FindString(admin.exits(0, "PORT", "secret", "import", "-", "--env", production))
 		admin.exits(0, "live", strings.Fields(advice)...)
 		w.haveVariable("MAIL_KEY", "the-mail-key")
+	})
+}
+
+func TestDryRunOfAnImportRefusesWhatTheImportRefuses(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.writeSecretKey()
+		w.deploy()
+		lines := func(n int, format string) (text string) {
+			for i := range n {
+				text += fmt.Sprintf(format+"\n", i)
+			}
+			return text
+		}
+		before := w.rolloutCount()
+		for file, refusal := range map[string]string{
+			lines(65, "KEY_%d=4f9d2c7be1a04c55"):                 "the limit is 64",
+			lines(400, "NOTE_%d="+strings.Repeat("a word ", 20)): "FY-SVC-001",
+			"PORT=3000\n": "every variable",
+		} {
+			w.piping(file).exits(1, refusal, envVar("import", "-", "--dry-run")...)
+			w.piping(file).exits(1, refusal, envVar("import", "-")...)
+		}
+		w.piping("A=1").exits(1, "no environment", "env", "var", "import", "shop/prodution", "-", "--dry-run")
+
+		admin := w.piping(lines(52, "EMPTY_%d=") + "MODE=test\nAPI_KEY=4f9d2c7be1a04c55\n")
+		out := admin.exits(0, "nothing was changed", envVar("import", "-", "--dry-run")...)
+		require.Len(t, regexp.MustCompile(`(?m)^.*EMPTY_.*$`).FindAllString(out, -1), 1)
+		require.Equal(t, before, w.rolloutCount())
+		require.Zero(t, w.count(`SELECT count(*) FROM forge.secrets WHERE name = 'API_KEY'`))
+		admin.exits(0, "no variables", envVar("list")...)
+	})
+}
+
+func TestSecretOfAnApplicationThatIsNotRunningIsNotCalledUnused(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.writeSecretKey()
+		store := func(name, value string) string {
+			return w.piping(value).exits(0, "stored", "secret", "set", name, "--env", production)
+		}
+		admin, job := w.piping(""), w.shipping(withDatabase)
+		admin.exits(1, "DATABASE_URL", job...)
+		require.NotContains(t, store("DATABASE_URL", "the-first-url"), "--stored-secret", "the failed ship needs it")
+
+		admin.exits(0, passed, job...)
+		admin.exits(0, "stop", "env", "stop", production, "--yes", "--wait")
+		require.NotRegexp(t, "--stored-secret|env restart", store("DATABASE_URL", "the-second-url"))
+		require.Contains(t, store("OTHER", "nobody-names-it"), "--stored-secret OTHER")
+		admin.exits(0, "next start fails", "secret", "remove", "DATABASE_URL", "--env", production)
+
+		store("DATABASE_URL", "the-third-url")
+		admin.exits(0, "live", "env", "deploy", production, "--wait")
+		w.haveVariable("DATABASE_URL", "the-third-url")
 	})
 }

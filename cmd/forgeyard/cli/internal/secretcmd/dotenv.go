@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/secret/model"
 )
 
@@ -41,6 +42,7 @@ type dotenv struct {
 // reference.
 func parseDotenv(file string, raw []byte) (dotenv, error) {
 	env, text := dotenv{values: map[string]string{}}, string(userinput.Text(raw))
+	empty := map[string]bool{}
 	for line := 1; text != ""; line++ {
 		refuse := func(problem, hint string) (dotenv, error) {
 			return dotenv{}, model.ErrInvalid.Because("%s:%d: %s; nothing was stored", file, line, problem).Hinted("%s", hint)
@@ -68,11 +70,12 @@ func parseDotenv(file string, raw []byte) (dotenv, error) {
 		switch err := model.CheckValue(name, value); {
 		case value == "":
 			delete(env.values, name)
-			warn("%s is empty, and was left out", name)
+			empty[name] = true
 		case err != nil:
 			return refuse(faultOf(err).Message, faultOf(err).Hint)
 		default:
 			env.values[name] = value
+			delete(empty, name)
 		}
 		if form := expansionIn(text[len(match[0]):len(text)-len(rest)], quote); form != "" {
 			warn("%s has %s, which is stored as it is written; other tools expand it, except in '…'", name, form)
@@ -81,6 +84,10 @@ func parseDotenv(file string, raw []byte) (dotenv, error) {
 			warn("%s begins with a typographic quote, which is stored as a part of it", name)
 		}
 		line, text = line+strings.Count(strings.TrimSuffix(text[:len(text)-len(rest)], "\n"), "\n"), rest
+	}
+	if len(empty) > 0 {
+		names := shell.FirstNames(slices.Sorted(maps.Keys(empty)))
+		env.warnings = append(env.warnings, file+": left out, because the value is empty: "+names)
 	}
 	return env, nil
 }

@@ -46,7 +46,8 @@ func TestDotenvFileIsParsedInAnyEncoding(t *testing.T) {
 		}, env.values)
 		require.Equal(t, []string{
 			".env:2: DATABASE_URL has $$, which is stored as it is written; other tools expand it, except in '…'",
-			".env:14: EMPTY is empty, and was left out", ".env:15: NOTHING is empty, and was left out", ".env:16: COLOUR is given again, and the last one counts",
+			".env:16: COLOUR is given again, and the last one counts",
+			".env: left out, because the value is empty: EMPTY, NOTHING",
 		}, env.warnings)
 	}
 }

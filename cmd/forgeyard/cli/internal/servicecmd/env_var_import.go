@@ -4,6 +4,7 @@ package servicecmd
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -65,17 +66,16 @@ func (a *app) varImportCommand(read VariablesReader) *cobra.Command {
 				return err
 			}
 			plan := planImport(values, target, choices)
-			if dryRun {
-				return a.Print(shell.Result{Doc: plan, Names: slices.Concat(plan.Plain, plan.Secrets), Draw: func(p *shell.Painter) {
-					plan.describe(p.Prose)
-					p.Line("nothing was changed")
-				}})
-			}
-			plan.describe(a.Note)
-			if v.in.Set, v.in.Secrets = pick(values, plan.Plain), pick(values, plan.Secrets); len(v.in.Names()) == 0 {
+			v.in.Set, v.in.Secrets = pick(values, plan.Plain), pick(values, plan.Secrets)
+			if len(v.in.Names()) == 0 {
+				plan.describe(a.Note)
 				return model.ErrInvalid.Because("every variable of %s was left out, so nothing was changed", files[0]).
 					Hinted("see what the service has: forgeyard env var list %s", name)
 			}
+			if dryRun {
+				return v.tryImport(c.Context(), plan)
+			}
+			plan.describe(a.Note)
 			return v.change(c, name)
 		}),
 	})
@@ -83,8 +83,44 @@ func (a *app) varImportCommand(read VariablesReader) *cobra.Command {
 	c.Flags().StringSliceVar(&choices.secret, "secret", nil, "make the variables with these `names` secrets")
 	c.Flags().StringSliceVar(&choices.replace, "replace", nil,
 		"overwrite the stored secrets, or override the values of the environment's file, with these `names`")
-	c.Flags().BoolVar(&dryRun, "dry-run", false, "only show which names are plain, secret or left out")
+	c.Flags().BoolVar(&dryRun, "dry-run", false,
+		"only show which names are plain, secret or left out, and whether the import would be refused")
 	return c
+}
+
+// tryImport prints what an import would do, or returns the error with which the daemon would refuse it.
+func (v *variableChanger) tryImport(ctx context.Context, plan variableImport) error {
+	in := v.in
+	in.DryRun = true
+	checked, err := shell.Call3(ctx, v.App, (*client.Client).ChangeVariables, "", plan.Environment, in)
+	if refusedAs(err, access.ErrBadRequest) { // A daemon of 0.11.0 refuses the field.
+		checked.Warnings = []string{"this daemon is too old to check a dry run, so it may still refuse the import"}
+		err = in.Validate()
+	}
+	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Problem.Code == model.ErrUnkept.Code {
+		err = v.wouldAsk(refusal.Problem.Message)
+	}
+	if err != nil {
+		plan.describe(v.Note)
+		return err
+	}
+	for _, warning := range checked.Warnings {
+		v.Note("warning: %s", warning)
+	}
+	names := slices.Concat(plan.Plain, plan.Secrets)
+	return v.Print(shell.Result{Doc: plan, Names: names, Draw: func(p *shell.Painter) {
+		plan.describe(p.Prose)
+		p.Line("nothing was changed")
+	}})
+}
+
+// wouldAsk is the dry run of a question about a loss. Where nobody can be asked, it refuses as the question does.
+func (v *variableChanger) wouldAsk(loss string) error {
+	if !v.IO.InTTY || !v.IO.OutTTY || v.NoInput {
+		return &shell.Refusal{Message: loss, Hint: "add --yes when that is intended"}
+	}
+	v.Note("warning: %s", loss)
+	return nil
 }
 
 // check refuses a mistyped name, which could otherwise leave a secret plain.

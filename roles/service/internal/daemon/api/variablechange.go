@@ -65,11 +65,20 @@ func (a API) changeVariables(w http.ResponseWriter, r *http.Request) (_ int, doc
 	doc = model.VariableChange{Meta: meta("VariableChange"), Environment: nameOf(r), Outcome: model.VariablesRollingOut}
 	access.Describe(ctx, "environment/"+doc.Environment, strings.Join(e.in.Names(), ", "))
 	e.summary = fmt.Sprintf("variables %x", sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q", doc.Environment, e.in.Set, e.in.SecretNames(), e.in.Unset)))
+	if e.in.DryRun {
+		access.Describe(ctx, "environment/"+doc.Environment, "dry run of "+strings.Join(e.in.Names(), ", "))
+		err := e.dryRun(ctx, doc.Environment)
+		doc.Outcome, doc.Warnings = model.VariablesChecked, e.warnings
+		return http.StatusOK, doc, err
+	}
 	if earlier, found, err := a.repeated(ctx, e.by, e.key, e.summary); found || err != nil {
 		doc.Rollout = &earlier
 		return http.StatusOK, doc, err
 	}
 	if err := e.check(ctx, doc.Environment); err != nil {
+		return 0, doc, err
+	}
+	if err := e.place.refuseBusy(e.in.EndWatch); err != nil {
 		return 0, doc, err
 	}
 	if err := e.prepareSecrets(ctx); err != nil {
@@ -110,10 +119,30 @@ func (e *variableEdit) check(ctx context.Context, name string) (err error) {
 	if e.place.Deleted {
 		e.warnings = append(e.warnings, fmt.Sprintf("the fleet has no environment %s yet; check its spelling", name))
 	}
-	if err := e.place.refuseHold(); err != nil {
+	return e.place.refuseHold()
+}
+
+// dryRun returns the error with which the request would be refused. A rollout in progress is none, because clients
+// wait for its end.
+func (e *variableEdit) dryRun(ctx context.Context, name string) error {
+	if err := e.check(ctx, name); err != nil {
 		return err
 	}
-	return e.place.refuseBusy(e.in.EndWatch)
+	if err := e.prepareSecrets(ctx); err != nil || !e.place.Serves() || e.isLive() {
+		return err
+	}
+	live, err := e.readLive(ctx)
+	if err != nil {
+		return err
+	}
+	return e.refuseLoss(ctx, live)
+}
+
+// readLive returns the live revision with its list of files, which the one in e.place lacks.
+func (e *variableEdit) readLive(ctx context.Context) (live model.Revision, err error) {
+	const sql = `SELECT ` + record.RevisionSQL + ` - 'addresses' FROM forge.rollouts r WHERE id = $1`
+	err = e.api.Store.Batch(ctx, func(b *pgx.Batch) { query.Row(b, &live, sql, e.place.Live.ID) })
+	return live, err
 }
 
 // refuseHidingSecrets refuses a new plain variable that has the name of a stored secret. No release may name the secret
@@ -190,10 +219,7 @@ func (e *variableEdit) isLive() bool {
 // hosts, image and secret versions, so other pending changes do not take effect with it.
 func (e *variableEdit) rollOut(ctx context.Context) (model.Rollout, error) {
 	p := e.place
-	var live model.Revision // The revision in p.Live lacks its list of files, so read the complete one.
-	err := e.api.Store.Batch(ctx, func(b *pgx.Batch) {
-		query.Row(b, &live, `SELECT `+record.RevisionSQL+` - 'addresses' FROM forge.rollouts r WHERE id = $1`, p.Live.ID)
-	})
+	live, err := e.readLive(ctx)
 	if err != nil {
 		return model.Rollout{}, err
 	}
