@@ -202,6 +202,8 @@ type HostStatus struct {
 	Step     Step   `json:"step,omitempty"`    // the step reached in the environment's latest rollout
 	Failure  string `json:"failure,omitempty"`
 	Warning  string `json:"warning,omitempty"` // a warning about a service that still counts as healthy
+	// HealthCommandFailed is true if Failure was caused by health.command. Hosts of 0.11.0 or older never set it.
+	HealthCommandFailed bool `json:"health_command_failed,omitempty"`
 	// Unkept warns that the image declares a VOLUME that is not persisted. Its files are lost whenever the container is replaced.
 	Unkept string `json:"unkept,omitempty"`
 	// Stopping is set while a connected host is shutting down in an orderly way.

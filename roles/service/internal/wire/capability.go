@@ -67,6 +67,7 @@ const (
 
 	CanRoutes           Capability = "routes" // the keeper obeys Domains.Routes
 	CanSinglePageExcept Capability = "single-page-except"
+	CanFollow           Capability = "followed-redirects" // the keeper obeys Visitor.FollowsRedirects
 )
 
 // feature4 lists the capabilities that feature version 4 (0.4.0) added.
@@ -93,7 +94,7 @@ var feature10 = []Capability{CanPreflight, CanImageHealth, CanCacheControl, CanC
 var feature11 = []Capability{CanLookUp, CanVisit, CanBackupKinds, CanDrill}
 
 // feature12 lists the capabilities that feature version 12 added.
-var feature12 = []Capability{CanRoutes, CanSinglePageExcept}
+var feature12 = []Capability{CanFollow, CanRoutes, CanSinglePageExcept}
 
 // Capabilities lists the features that the keeper in this binary supports.
 func Capabilities() []Capability {

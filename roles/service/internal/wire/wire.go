@@ -269,6 +269,8 @@ type Report struct {
 	Blameless bool `json:"blameless,omitempty"`
 	// BeforeFailed is true if Failure was caused by the `before` command, and that command has exited.
 	BeforeFailed bool `json:"before_failed,omitempty"`
+	// HealthCommandFailed is true if Failure was caused by health.command. Keepers of 0.11.0 and older do not set it.
+	HealthCommandFailed bool `json:"health_command_failed,omitempty"`
 }
 
 // These prefixes identify the cause of a failure from an old keeper's message. They are needed because

@@ -28,9 +28,7 @@ func (s *shipFlags) explain(err error, result ship.Result) error {
 	if outdated, ok := errors.AsType[*ship.OutdatedImageError](err); ok {
 		return s.explainOutdatedImage(outdated)
 	}
-	fault, ok := errors.AsType[*access.Fault](err)
-	// A rollout's reason has no code, but every keeper names the field of service.yaml whose check has failed.
-	if ok && result.Release.UsesHealthcheck && strings.Contains(fault.Message, "health.command") {
+	if fault, ok := errors.AsType[*access.Fault](err); ok && result.FailedImageHealthcheck() {
 		return fault.Hinted("%s\nThe check is the image's HEALTHCHECK, which may come from its base image. "+
 			"To ship without it:\n  %s", fault.Hint, s.withoutHealthcheck())
 	}

@@ -17,11 +17,10 @@ import (
 // Release is the stored release of a shipment, with what the later steps must know about its making.
 type Release struct {
 	release.Release
-	// UsesHealthcheck is true if the release's health.command comes from the image's HEALTHCHECK.
-	UsesHealthcheck bool
 
-	keepsImageOf string // the version whose image was reused, or ""
-	daemonChecks bool   // whether the fleet accepts a model.Shipment
+	usesHealthcheck bool   // whether its health.command comes from the image's HEALTHCHECK
+	keepsImageOf    string // the version whose image was reused, or ""
+	daemonChecks    bool   // whether the fleet accepts a model.Shipment
 }
 
 // createRelease returns the release of the plan's files, and creates it unless it exists.
@@ -93,7 +92,7 @@ func gatherAndStore(ctx context.Context, f fleet, p plan, stored release.Shipmen
 		return Release{}, err
 	}
 
-	r := Release{UsesHealthcheck: files.UsesHealthcheck, daemonChecks: stored.Checked}
+	r := Release{usesHealthcheck: files.UsesHealthcheck, daemonChecks: stored.Checked}
 	version := cmp.Or(p.Version, files.Version())
 	if kept := p.Sources.Keep; kept != nil && !p.NoDeploy {
 		r.keepsImageOf = kept.Release.Version

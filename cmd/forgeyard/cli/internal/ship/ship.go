@@ -8,6 +8,7 @@ package ship
 
 import (
 	"context"
+	"slices"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/releasefiles"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
@@ -134,4 +135,12 @@ type Result struct {
 	Release Release
 	// Verdict is nil unless a rollout was followed until it had ended.
 	Verdict *envops.Verdict
+}
+
+// FailedImageHealthcheck reports whether the rollout was reverted because of a check that came from the image.
+func (r Result) FailedImageHealthcheck() bool {
+	if r.Verdict == nil || !r.Release.usesHealthcheck {
+		return false
+	}
+	return slices.ContainsFunc(r.Verdict.Rollout.Hosts, func(h model.HostStatus) bool { return h.HealthCommandFailed })
 }

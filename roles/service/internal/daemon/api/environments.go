@@ -52,6 +52,7 @@ func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
 		}
 		if in != nil && r.Rollout == in.ID {
 			s.Step, s.Failure = r.Step, r.Failure
+			s.HealthCommandFailed = r.HealthCommandFailed
 		}
 		statuses = append(statuses, s)
 	}

@@ -33,16 +33,20 @@ func (p *Planner) visitor(r *record.Rollout) *model.Visitor {
 		// A restart keeps the old settings, so the application may not know a domain that was added since.
 		return p.visitorLike(*inherited)
 	}
-	return new(visitorOf(p.snapshot.PublicSettings(p.Environment, "")))
+	public := p.snapshot.PublicSettings(p.Environment, "")
+	return following(visitorOf(public), public, p.mayFollowRedirects(r))
 }
 
 // visitorLike returns a visitor of an earlier visitor's domain, or of the main domain if that one has been removed.
 func (p *Planner) visitorLike(earlier model.Visitor) *model.Visitor {
 	public := p.snapshot.PublicSettings(p.Environment, earlier.Domain)
-	if !slices.Contains(public.Domains, earlier.Domain) {
-		return new(visitorOf(public))
+	v := visitorOf(public)
+	if slices.Contains(public.Domains, earlier.Domain) {
+		v.Domain = earlier.Domain
 	}
-	return &model.Visitor{Domain: earlier.Domain, HTTPS: public.TLS != model.TLSNone}
+	// The application of a restart may not know a domain that was added since, so the list stays.
+	v.FollowsRedirects, v.OwnDomains = earlier.FollowsRedirects, earlier.OwnDomains
+	return &v
 }
 
 // visitorOf returns a visitor of the environment's main domain, or the zero value if it has none.

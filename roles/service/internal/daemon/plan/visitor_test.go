@@ -47,3 +47,35 @@ func TestProbesChangeOnlyInARolloutThatTestsThem(t *testing.T) {
 		assert.Equal(t, c.want, p.visitor(r), name)
 	}
 }
+
+func TestOnlyANewReleaseOnUpgradedHostsHasItsRedirectsFollowed(t *testing.T) {
+	earlier := &model.Visitor{Domain: "a.test"}
+	follower := &model.Visitor{Domain: "a.test", FollowsRedirects: true, OwnDomains: []string{"a.test"}}
+	var p *planner
+	var r *record.Rollout
+	for name, c := range map[string]struct {
+		change func()
+		within []string // nil if no redirect is followed
+	}{
+		"a new release":          {func() {}, []string{"a.test", "b.test"}},
+		"redirect_to":            {func() { p.Settings.RedirectTo = "b.test" }, []string{"b.test"}},
+		"an older fleet":         {func() { p.term.Feature = fsm.Feature11 }, nil},
+		"an older keeper":        {func() { p.snapshot.Hosts[0].Capabilities = []string{string(wire.CanVisit)} }, nil},
+		"an older release":       {func() { r.LastVisitor = earlier }, nil},
+		"its restart":            {func() { r.Revision.Visitor = earlier }, nil},
+		"its undo":               {func() { r.Action, r.LastVisitor = model.Rollback, earlier }, nil},
+		"a newer release, again": {func() { r.LastVisitor = follower }, []string{"a.test", "b.test"}},
+		"a newer one's restart":  {func() { r.Revision.Visitor = follower }, []string{"a.test"}},
+	} {
+		p = newTestPlanner()
+		p.term.Feature = fsm.Feature12
+		p.Settings.Domains = []string{"a.test", "b.test"}
+		p.snapshot.Hosts[0].Capabilities = []string{string(wire.CanVisit), string(wire.CanFollow)}
+		r = p.request("new", model.Deploy)
+		r.Progress.Hosts = []string{"web1"}
+		c.change()
+		got := p.visitor(r)
+		assert.Equal(t, c.within, got.OwnDomains, name)
+		assert.Equal(t, c.within != nil, got.FollowsRedirects, name)
+	}
+}

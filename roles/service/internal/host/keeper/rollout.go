@@ -267,6 +267,7 @@ func (r *rollout) passesTrial(u *process.Unit) bool {
 			lines = append(lines, "== advice: "+advice)
 		}
 		r.fail(why, lines)
+		r.progress.HealthCommandFailed = !ofWorker && u.Status().FailedHealthCommand
 		return false
 	}
 	if r.ordered.Traffic {
@@ -320,6 +321,7 @@ func (r *rollout) report(to *wire.Report) {
 	p := r.progress
 	to.Rollout, to.Step, to.Failure, to.Files, to.Image, to.Blameless = p.ID, p.Step, p.Failure, p.Files, p.Image, p.Blameless
 	to.CandidateWarning, to.BeforeFailed = p.Warning, p.BeforeFailed
+	to.HealthCommandFailed = p.HealthCommandFailed
 	if !p.Snapshot.Time.IsZero() {
 		to.Restored = p.Snapshot
 		to.Snapshot = p.Snapshot.Summary() + ", version " + cmp.Or(p.Snapshot.Version, "unknown")

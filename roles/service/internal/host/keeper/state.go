@@ -90,6 +90,8 @@ type progress struct {
 
 	BeforeFailed bool           `json:"before_failed,omitempty"`
 	Snapshot     model.Snapshot `json:"snapshot,omitzero"` // the snapshot that a restore or a move uses
+
+	HealthCommandFailed bool `json:"health_command_failed,omitempty"`
 }
 
 // stateFile reads and writes an environment's state.

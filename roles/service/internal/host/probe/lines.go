@@ -6,6 +6,7 @@ package probe
 import (
 	"cmp"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,6 +27,7 @@ type Lines struct {
 	unlogged   int  // the number of probes whose line has not appeared in the service's log yet
 	logsAgents bool // logsAgents is set once a log line has contained the probes' User-Agent.
 	omitted    bool
+	pages      []string // the latest pages to which a redirect has led a probe, each with and without its query
 }
 
 // NewLines returns a filter that omits the log lines that health probes cause in one process. The filter calls note once, when it first omits a line.
@@ -43,6 +45,17 @@ func (l *Lines) expect() {
 	l.unlogged++
 }
 
+// expectPage records that a probe follows a redirect to a page. It does nothing on a nil value.
+func (l *Lines) expectPage(page *url.URL) {
+	if l == nil {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.pages = append(l.pages, page.RequestURI(), page.Path)
+	l.pages = l.pages[max(0, len(l.pages)-2*maxRedirects):]
+}
+
 // Omit reports whether a line of the process's output records a successful probe.
 func (l *Lines) Omit(line string) bool {
 	l.mu.Lock()
@@ -54,6 +67,11 @@ func (l *Lines) Omit(line string) bool {
 		return false
 	}
 	status := loggedStatus(line, cmp.Or(l.path, "/"))
+	for _, page := range l.pages {
+		if status == 0 {
+			status = loggedStatus(line, page)
+		}
+	}
 	if status == 0 {
 		return false
 	}

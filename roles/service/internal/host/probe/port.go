@@ -9,10 +9,10 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -49,10 +49,15 @@ func Worker(n Network, t Target) Probe {
 
 func (t Target) checkHealthCommand(n Network) error {
 	if containers, ok := n.(Containers); ok && t.Health.Command != nil {
-		return containers.CheckHealthCommand(t.Address)
+		if err := containers.CheckHealthCommand(t.Address); err != nil {
+			return HealthCommandError{err}
+		}
 	}
 	return nil
 }
+
+// HealthCommandError is the error of a probe that has failed because of health.command.
+type HealthCommandError struct{ error }
 
 // Target is a process that listens on a port.
 type Target struct {
@@ -127,7 +132,7 @@ func (p *portProbe) probe(outer context.Context) error {
 		err = p.run(ctx)
 	// A successful connect proves nothing here, because the container runtime accepts connections before the process listens.
 	case p.InContainer && p.Protocol != model.ProtocolTCP:
-		_, _, err = p.get(ctx, p.Visitor.HTTPS)
+		_, err = p.get(ctx, p.Visitor.HTTPS)
 	default:
 		err = p.connect(ctx)
 	}
@@ -187,24 +192,28 @@ type httpProbe struct {
 	transport http.RoundTripper
 	observer  Observer
 	warned    bool
+	cookies   http.CookieJar // the cookies for followed redirects; nil until there is one
 }
 
 func (p *httpProbe) run(ctx context.Context) error {
 	path := cmp.Or(p.Health.HTTP, "/")
-	status, to, err := p.get(ctx, p.Visitor.HTTPS)
+	got, err := p.get(ctx, p.Visitor.HTTPS)
 	// Retry as HTTPS, because the service's framework redirects plain HTTP before the request reaches the health path.
-	if err == nil && !p.Visitor.HTTPS && strings.HasPrefix(to.location, "https://") {
-		status, to, err = p.get(ctx, true)
+	if err == nil && !p.Visitor.HTTPS && strings.HasPrefix(got.location, "https://") {
+		got, err = p.get(ctx, true)
 	}
+	status := got.status
+	redirectsToItself := got.location == "https://"+p.Visitor.Domain+path && !got.setsCookie
 	switch {
 	// Match the text, because net/http exports no type for this error.
 	case err != nil && p.Protocol == model.ProtocolH2C && strings.Contains(err.Error(), "stream error"):
 		return fmt.Errorf("GET %s: %v; a gRPC server may refuse every GET, so remove health.http", path, err)
 	case err != nil:
 		return fmt.Errorf("GET %s: %w", path, err)
-	case p.Visitor.HTTPS && to.location == "https://"+p.Visitor.Domain+path && !to.setsCookie:
-		return fmt.Errorf("GET %s redirects to itself, so visitors would get no page; "+
-			"let the application trust the header X-Forwarded-Proto, in Django with SECURE_PROXY_SSL_HEADER", to.location)
+	case p.Visitor.HTTPS && redirectsToItself:
+		return errRedirectsToItself(got.location)
+	case p.Health.HTTP == "" && got.location != "" && p.Visitor.FollowsRedirects:
+		return p.follow(ctx, got)
 	// Without health.http, accept any status below 500, because a front page may be missing or require a login.
 	case p.Health.HTTP == "" && status < http.StatusInternalServerError:
 	case status/100 == 4 && p.Visitor.Domain != "":
@@ -213,9 +222,8 @@ func (p *httpProbe) run(ctx context.Context) error {
 		return fmt.Errorf("GET %s answered %d; if the service answers only to its own name, set health.host", path, status)
 	case status < 200 || status >= 400:
 		return fmt.Errorf("GET %s answered %d", path, status)
-	case to.location != "" && !p.warned:
-		p.warned = true
-		p.observer.Warn(wire.WarnRedirect, fmt.Sprintf(
+	case got.location != "":
+		p.warnOnce(fmt.Sprintf(
 			"GET %s answers with a redirect (%d), which counts as healthy but proves little; choose a path that answers 200",
 			path, status))
 	}
@@ -236,42 +244,53 @@ func (p *httpProbe) request(ctx context.Context) (*http.Request, error) {
 	return req, err
 }
 
-// redirect is the target of a redirect, or the zero value for another response.
-type redirect struct {
-	location   string
-	setsCookie bool // With the cookie, a second request for the same address may get a page.
+// answer is what a probe learns from a response.
+type answer struct {
+	page       *url.URL // the address that a visitor would have requested
+	status     int
+	location   string // the target of a redirect, or "" for another response
+	cookies    []*http.Cookie
+	setsCookie bool // With a cookie, even a malformed one, a second request for the same address may get a page.
 }
 
-// get sends one probe request, and returns the HTTP status and the target of any redirect. If secure
-// is true, the request imitates a load balancer that terminates TLS.
-func (p *httpProbe) get(ctx context.Context, secure bool) (status int, to redirect, err error) {
-	health := p.Health
+// get sends the probe's request. If secure is true, that imitates a load balancer that terminates TLS.
+func (p *httpProbe) get(ctx context.Context, secure bool) (answer, error) {
 	req, err := p.request(ctx)
 	if err != nil {
-		return 0, to, err
+		return answer{}, err
 	}
-	req.Host = cmp.Or(health.Host, req.Host)
+	page := &url.URL{Scheme: "http", Host: cmp.Or(p.Visitor.Domain, p.Health.Host, req.Host), Path: "/"}
+	if secure {
+		page.Scheme = "https"
+	}
+	return p.send(req, page)
+}
+
+// send sends a request to the probed process, with the host and the scheme of a page.
+func (p *httpProbe) send(req *http.Request, page *url.URL) (answer, error) {
+	req.Host = page.Host
 	req.Close = true // Close the connection, because an idle one would block a server that has only one thread.
 	req.Header.Set("User-Agent", userAgent)
-	if domain := p.Visitor.Domain; domain != "" { // Send what the proxy adds to a visitor's request.
-		req.Host = domain
+	if p.Visitor.Domain != "" { // Send what the proxy adds to a visitor's request.
 		req.Header.Set("Accept", "*/*")
 		req.Header.Set("X-Forwarded-For", "127.0.0.1")
-		req.Header.Set("X-Forwarded-Host", domain)
+		req.Header.Set("X-Forwarded-Host", page.Host)
 		req.Header.Set("X-Forwarded-Proto", "http")
 	}
-	if secure {
+	if page.Scheme == "https" {
 		req.Header.Set("X-Forwarded-Proto", "https")
 	}
 	p.Lines.expect()
 	res, err := p.transport.RoundTrip(req)
 	if err != nil {
-		return 0, to, noAnswer{err}
+		return answer{}, noAnswer{err}
 	}
 	defer res.Body.Close()
 	_, _ = io.CopyN(io.Discard, res.Body, 64<<10) // Read the body, so that the service does not get a broken pipe.
+	got := answer{page: page, status: res.StatusCode, cookies: res.Cookies()}
+	got.setsCookie = res.Header.Get("Set-Cookie") != ""
 	if res.StatusCode/100 == 3 {
-		to = redirect{location: res.Header.Get("Location"), setsCookie: res.Header.Get("Set-Cookie") != ""}
+		got.location = res.Header.Get("Location")
 	}
-	return res.StatusCode, to, nil
+	return got, nil
 }

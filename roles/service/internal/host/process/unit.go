@@ -51,14 +51,15 @@ type Status struct {
 	// nor visitors.
 	Unresponsive string
 	// Blocked says that the process cannot connect to an environment that it uses, and which firewall rule it needs.
-	Blocked   string
-	CutOff    bool           // whether Blocked includes a used environment
-	Backend   *front.Backend // set from the time an HTTP process first becomes healthy until it exits
-	Faults    int            // the number of failed starts, exits and losses of health, including those of the instance's workers
-	Exits     int            // the number of Faults that were exits or failed starts
-	Problem   string         // the last fault
-	PortError string         // why the public port cannot be opened
-	Warnings  []wire.Warning // warnings about the probe, the image or the host
+	Blocked             string
+	CutOff              bool           // whether Blocked includes a used environment
+	Backend             *front.Backend // set from the time an HTTP process first becomes healthy until it exits
+	Faults              int            // the number of failed starts, exits and losses of health, including those of the instance's workers
+	Exits               int            // the number of Faults that were exits or failed starts
+	Problem             string         // the last fault
+	FailedHealthCommand bool           // whether the last fault of this process was a failure of health.command
+	PortError           string         // why the public port cannot be opened
+	Warnings            []wire.Warning // warnings about the probe, the image or the host
 }
 
 // Unit supervises one process of an instance: the web process or a worker. For a service that consists only
@@ -208,6 +209,7 @@ func (u *Unit) ended(ctx context.Context, why error) {
 func (u *Unit) fault(why error) {
 	s := &u.status
 	s.Faults++
+	s.FailedHealthCommand = errors.As(why, new(probe.HealthCommandError))
 	s.Healthy, s.Silent, s.Unresponsive, s.Problem, u.blamed = false, false, "", u.describe(why), nil
 	if s.Blocked != "" {
 		s.Problem += "; " + s.Blocked
@@ -297,8 +299,11 @@ func (u *Unit) runProcess(ctx context.Context) (finished bool) {
 		backend = front.NewBackend(target.Address, target.Protocol)
 		target.Busy = func() bool { return u.cfg.Proxy.Busy(backend) }
 		target.Answers = backend.Answers
-		if rev.Visitor != nil && target.Health.Host == "" {
+		if rev.Visitor != nil {
 			target.Visitor = *rev.Visitor
+		}
+		if target.Health.Host != "" { // The probes send that name, and none of the proxy's headers.
+			target.Visitor.Domain, target.Visitor.HTTPS = "", false
 		}
 		defer func() {
 			limit, cancel := context.WithTimeout(context.Background(), time.Duration(rev.Service.Drain))
