@@ -23,10 +23,10 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/neighbours"
 )
 
-// These package lists simulate a freshly rented server. PostgreSQL, restic and Podman are not
+// These package lists simulate a freshly rented server. PostgreSQL, restic, sqlite3 and Podman are not
 // installed, but are in apt's cache, so that installing Forgeyard's package can pull them in.
 const (
-	fromMirror   = " cached:postgresql cached:restic cached:podman"
+	fromMirror   = " cached:postgresql cached:restic cached:sqlite3 cached:podman"
 	dockerServer = dockerPackages + " ufw nftables" + fromMirror
 	ufwServer    = "ufw" + fromMirror
 )

@@ -29,9 +29,11 @@ func TestSecondMoveKeepsTheOrdersSinceTheFirst(t *testing.T) {
 
 	t.Log("the new server's firewall fails the first restore, and the old server takes another order")
 	old.run(last)
-	said, err := s.try(restore)
-	require.Error(t, err)
-	s.runAdvice(said)
+	s.runAdvice(s.refuses(restore, "ufw blocks"))
+	const blocking = "deny in on docker0 to any port 5432 proto tcp" // A restore cannot foresee this rule.
+	s.run("sudo ufw insert 1 " + blocking)
+	s.refuses(restore, "FY-FLEET-006")
+	s.run("sudo ufw delete " + blocking)
 	old.run("forgeyard fleet backup --resume --yes; forgeyard fleet backup --accept")
 	require.Equal(t, "stored\n", s.outside.run(visit+"/cgi-bin/order?2"))
 	old.run(last)

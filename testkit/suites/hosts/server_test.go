@@ -300,6 +300,7 @@ func (s *oneServer) replaceServer(host int, name string) {
 // Once the application's database is restored, it inserts a row, which must survive the final attempt.
 func (s *oneServer) restoreDespiteKills(command string) {
 	const psql = "forgeyard env exec db/production -- psql -U postgres -Atc "
+	s.runAdvice(s.refuses(command, "ufw blocks"))
 	// Kill the command as soon as it prints each of these lines. The fourth attempt prints
 	// "shop/production: " only after the application's database is restored.
 	for _, step := range []string{"loading the database", s.name + ": installing", "db/production: restoring", "shop/production: "} {
@@ -307,7 +308,7 @@ func (s *oneServer) restoreDespiteKills(command string) {
 until grep -qF '%s' log; do kill -0 $! || { cat log; exit 1; }; sleep .05; done; sleep .2; kill -9 $!; cat log`, strings.TrimSpace(command), step))
 	}
 	s.run(psql + "'INSERT INTO orders VALUES (3)'")
-	require.Contains(s.t, s.runPastFirewall(command), "healthy: db/production, shop/production")
+	require.Contains(s.t, s.run(command), "healthy: db/production, shop/production")
 	require.Equal(s.t, "3\n", s.run(psql+"'SELECT id FROM orders WHERE id = 3' 2>/dev/null"))
 	s.refuses(command, "the fleet is alive")
 }
