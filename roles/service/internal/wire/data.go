@@ -97,6 +97,9 @@ type Doubts struct {
 	Damage string         `json:"damage,omitempty"` // why the last check of the backup repository failed
 }
 
+// IsAccepted reports whether a user has accepted the present data since the last backup. The size of Sound is then 0.
+func (d Doubts) IsAccepted() bool { return d.Sound.ID != "" && d.Sound.Bytes == 0 }
+
 // Problem describes why an environment's backups may be unreliable, and what to do about it. It returns "" if there is no problem.
 func (d Doubts) Problem(environment string) string {
 	switch {

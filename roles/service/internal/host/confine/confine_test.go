@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -58,4 +59,30 @@ func TestKilledProgramIsReportedWithItsSignal(t *testing.T) {
 	require.Equal(t, 137, cmd.ProcessState.ExitCode(), string(out))
 	require.Contains(t, string(out), "signal (killed)")
 	require.NotContains(t, string(out), "confined")
+}
+
+func TestCoverReplacesAFileOnlyForTheProgram(t *testing.T) {
+	cat, err := exec.LookPath("cat")
+	require.NoError(t, err)
+	if os.Geteuid() != 0 {
+		sample.Unavailable(t, "only root can run a program as another user")
+	}
+	dir, err := os.MkdirTemp("", "cover") // Another user cannot enter t.TempDir.
+	require.NoError(t, err)
+	defer os.RemoveAll(dir)
+	fill := exec.Command("sh", "-ec", `chmod 755 .; mkdir -p volume copies/volume; echo live >volume/db
+		echo copy >copies/volume/db; echo deleted >copies/volume/gone`)
+	fill.Dir = dir
+	require.NoError(t, fill.Run())
+	for _, id := range []uint32{0, 65534} {
+		argv := Spec{Program: cat, Args: []string{"volume/db"}, Cover: filepath.Join(dir, "copies")}.Command()
+		cmd := exec.Command(argv[0], argv[1:]...)
+		cmd.Dir, cmd.SysProcAttr = dir, &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: id, Gid: id}}
+		out, err := cmd.CombinedOutput()
+		require.NoError(t, err, "%s", out)
+		require.Equal(t, "copy\n", string(out))
+		live, err := os.ReadFile(filepath.Join(dir, "volume/db"))
+		require.NoError(t, err)
+		require.Equal(t, "live\n", string(live))
+	}
 }

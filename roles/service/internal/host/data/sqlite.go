@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/sqlite"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
 // copyLive backs up the files of a service that is running. If one of its SQLite databases has no sound copy, it
@@ -50,7 +51,12 @@ func (b *Backups) copyLive(
 
 // copyDatabases writes a copy of each database below some folders into Folder.Copies.
 func (b *Backups) copyDatabases(ctx context.Context, job tasks.BackupJob, paths []string) (sqlite.Report, error) {
-	if !b.mayHaveDatabases(paths) {
+	var known []string
+	list, _ := os.ReadFile(b.Folder.Databases()) // Without the list, databases are recognized only by their header.
+	if len(list) > 0 && !job.Repository.IsAccepted() {
+		known = strings.Split(string(list), "\x00")
+	}
+	if len(list) == 0 && !b.mayHaveDatabases(paths) {
 		return sqlite.Report{}, nil
 	}
 	b.removeCopies()
@@ -59,8 +65,15 @@ func (b *Backups) copyDatabases(ctx context.Context, job tasks.BackupJob, paths 
 		return sqlite.Report{}, fmt.Errorf("SQLite cannot be copied: %w", err)
 	}
 	free, _ := b.Machine.DiskFree(b.Folder.Copies()) // Without an answer, a copy that does not fit fails by itself.
-	copying := sqlite.Job{Paths: paths, Copies: b.Folder.Copies(), Spare: spareOf(free)}
-	return b.runSQLite(ctx, job.Revision, copying, job.Log)
+	copying := sqlite.Job{Paths: paths, Copies: b.Folder.Copies(), Spare: spareOf(free), Known: known}
+	report, err := b.runSQLite(ctx, job.Revision, copying, job.Log)
+	found := strings.Join(report.Found, "\x00")
+	if hasReport := err == nil || len(report.Failed) > 0; hasReport && found != string(list) {
+		if err := atomicfile.Write(b.Folder.Databases(), []byte(found), 0o600); err != nil {
+			b.Logger.Warn("cannot record the paths of the SQLite databases", "err", err)
+		}
+	}
+	return report, err
 }
 
 // checkDatabases checks the databases that a drill has downloaded, and returns how many are sound.

@@ -33,6 +33,9 @@ func (f Folder) SetAside(rollout ...string) string {
 // Restic returns the folder for restic's cache and temporary files.
 func (f Folder) Restic(name ...string) string { return f.path("restic", filepath.Join(name...)) }
 
+// Databases returns the file that lists the SQLite databases of the last backup, separated by zero bytes.
+func (f Folder) Databases() string { return f.Restic("databases") }
+
 // Copies returns the folder that holds the copies of SQLite databases while a backup runs.
 func (f Folder) Copies() string { return f.Restic("copies") }
 

@@ -12,12 +12,18 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/forgeyard/forgeyard/roles/internal/childmode"
 )
 
-// maxListed limits the lists of a Report.
-const maxListed = 10
+const (
+	// maxListed limits the findings of a Report.
+	maxListed = 10
+	// maxKnown limits the total length of Report.Found, because the next job is a single argument of a command.
+	maxKnown = 16 << 10
+)
 
 // Job copies or checks all databases below some folders.
 type Job struct {
@@ -28,6 +34,8 @@ type Job struct {
 	// If it is "", the job copies nothing, and checks the databases thoroughly.
 	Copies string `json:"copies,omitempty"`
 	Spare  int64  `json:"spare,omitempty"` // the disk space, in bytes, that the copies must leave free
+	// Known is the Report.Found of an earlier job. These files count as databases even if damage has hit their header.
+	Known []string `json:"known,omitempty"`
 }
 
 // Report is the result of a Job. Its lists name only the first few databases.
@@ -35,6 +43,7 @@ type Report struct {
 	Sound     int       `json:"sound"`               // the number of databases that were copied or checked
 	Unchecked []Finding `json:"unchecked,omitempty"` // databases that this sqlite3 can copy, but not check
 	Failed    []Finding `json:"failed,omitempty"`
+	Found     []string  `json:"found,omitempty"` // the paths of the databases, sound or not
 }
 
 // Finding says what is wrong with a database.
@@ -56,7 +65,14 @@ func (j Job) Run(ctx context.Context) (r Report, err error) {
 		return r, err
 	}
 	databases, _ := Find(j.Root, j.Paths) // The error is ignored, because restic reports what cannot be read.
-	for _, path := range databases {
+	databases = append(databases, slices.DeleteFunc(slices.Clone(j.Known), j.isGone)...)
+	slices.Sort(databases)
+	room := maxKnown
+	for _, path := range slices.Compact(databases) {
+		room -= len(path)
+		if room >= 0 {
+			r.Found = append(r.Found, path)
+		}
 		verdict, cause := j.handle(ctx, path)
 		switch finding := (Finding{path, cause}); {
 		case verdict == sound:
@@ -68,6 +84,18 @@ func (j Job) Run(ctx context.Context) (r Report, err error) {
 		}
 	}
 	return r, context.Cause(ctx)
+}
+
+// isGone reports whether a known database is no longer a file with content in the job's folders.
+func (j Job) isGone(path string) bool {
+	contains := func(dir string) bool { return strings.HasPrefix(path, dir+"/") }
+	file := filepath.Join(j.Root, path)
+	resolved, err := filepath.EvalSymlinks(file)
+	if err != nil || resolved != file || !filepath.IsLocal(path) || !slices.ContainsFunc(j.Paths, contains) {
+		return true
+	}
+	info, err := os.Lstat(file)
+	return err != nil || !info.Mode().IsRegular() || info.Size() == 0
 }
 
 // Args returns the arguments with which Forgeyard's binary runs the job, and prints its Report as JSON.

@@ -87,7 +87,7 @@ func TestCopyAfterACrashHasOnlyTheCommittedRows(t *testing.T) {
 			mv ../db* .; test -s db-wal || test -s db-journal`)
 		r, err := j.Run(t.Context())
 		require.NoError(t, err)
-		require.Equal(t, Report{Sound: 1}, r)
+		require.Equal(t, Report{Sound: 1, Found: []string{"volume/db"}}, r)
 		require.Equal(t, "3\n", shell(t, j.Copies, "sqlite3 volume/db 'SELECT count(*) FROM t'"))
 	}
 }
@@ -112,5 +112,25 @@ func TestCopySaysWhatTheHostLacks(t *testing.T) {
 		require.Contains(t, r.Failed[0].Cause, want)
 		_, err = os.Stat(filepath.Join(j.Copies, "volume"))
 		require.ErrorIs(t, err, os.ErrNotExist)
+	}
+}
+
+func TestKnownDatabaseIsDamagedIfItLosesItsHeader(t *testing.T) {
+	for script, isDamaged := range map[string]bool{
+		"dd if=/dev/zero of=db bs=100 count=1 conv=notrunc": true,
+		"truncate -s 5000 db":                               true,
+		"rm db":                                             false,
+		"mv db ..; ln -s ../db db":                          false,
+	} {
+		j := jobFor(t, create)
+		before, err := j.Run(t.Context())
+		require.NoError(t, err)
+		shell(t, j.Root, "cd volume; "+script)
+		j.Known, j.Copies = before.Found, t.TempDir()
+		after, err := j.Run(t.Context())
+		require.NoError(t, err)
+		require.Zero(t, after.Sound, script)
+		require.Equal(t, isDamaged, len(after.Failed) == 1, script)
+		require.Equal(t, isDamaged, len(after.Found) == 1, script)
 	}
 }
