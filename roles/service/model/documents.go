@@ -177,6 +177,8 @@ type Rollout struct {
 	EarlierBackups []MigrationBackup `json:"earlier_backups,omitempty"`
 	// Undo is the way back, if this is the newest rollout and it has left the data with a migration that followed the live version.
 	Undo *UndoPlan `json:"undo,omitempty"`
+	// MigrationUndone is true if the migration that followed Backups is no longer in the data.
+	MigrationUndone bool `json:"migration_undone,omitempty"`
 	// UndoneBy is the id of the rollback that undid this rollout.
 	UndoneBy string `json:"undone_by,omitempty"`
 	// WatchFailure says on which host, and why, the revision failed during the watch period after its rollout.

@@ -106,11 +106,16 @@ type Mismatch struct {
 	FailedWatch bool `json:"failed_watch,omitempty"`
 	// TakenBack is true if the snapshot lacks the migration although it was taken after it. Somebody had then undone that migration.
 	TakenBack bool `json:"taken_back,omitempty"`
+	// Undone is true if an undo has taken Version back, perhaps in another environment with the same data.
+	Undone bool `json:"undone,omitempty"`
 }
 
 // Explain describes the mismatch of an environment. Each way out is a sentence that ends in a command.
 func (m Mismatch) Explain(environment string) (problem string, ways []string) {
-	if m.Behind {
+	if m.Undone {
+		problem = fmt.Sprintf("the migration of %s was undone in %s, so that data may not fit %s",
+			m.Version, m.Data, environment)
+	} else if m.Behind {
 		problem = fmt.Sprintf("the data of %s lacks the migration of %s, so it may not fit %s", m.Data, m.Version, environment)
 		ways = append(ways, fmt.Sprintf("to run that migration: forgeyard env deploy %s %s --wait", environment, m.Version))
 	} else {
@@ -118,6 +123,8 @@ func (m Mismatch) Explain(environment string) (problem string, ways []string) {
 	}
 	if m.Fits != "" && !m.FailedWatch {
 		ways = append(ways, fmt.Sprintf("to run the version that fits the data: forgeyard env rollback %s --to %s --wait", environment, m.Fits))
+	} else if m.Undone {
+		ways = append(ways, "ship a fix of "+m.Version+"; see: forgeyard env history "+environment)
 	} else if !m.Behind {
 		ship := "ship that version or its fix"
 		if m.FailedWatch {
@@ -125,7 +132,7 @@ func (m Mismatch) Explain(environment string) (problem string, ways []string) {
 		}
 		ways = append(ways, ship+", or restore an older snapshot; see: forgeyard env backup "+m.Data+" --list")
 	}
-	if m.TakenBack {
+	if m.TakenBack && !m.Undone {
 		problem += "; that migration had been taken back"
 		slices.Reverse(ways)
 	}

@@ -40,7 +40,7 @@ func undoAdvice(r model.Rollout) (advice []string) {
 	if r.Undo != nil {
 		return []string{planAdvice(*r.Undo)}
 	}
-	if r.Action == model.Restore {
+	if r.Action == model.Restore || r.MigrationUndone {
 		return nil
 	}
 	// An older rollout has no plan, and neither has any in a fleet of 0.10.0.

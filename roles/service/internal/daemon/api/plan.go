@@ -41,7 +41,7 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 		if err != nil {
 			return 0, plan, err
 		}
-		if plan.Undo, err = a.undoAfter(r.Context(), p, to.Revision.Version); err != nil {
+		if plan.Undo, err = a.undoBeforeRollback(r.Context(), p, to.Revision.Version); err != nil {
 			return 0, plan, err
 		}
 		request := p.RollbackRequest(to)

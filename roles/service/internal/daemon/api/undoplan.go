@@ -160,8 +160,11 @@ func (a API) undoObstacle(ctx context.Context, p place, plan model.UndoPlan) (ob
 	return obstacle, advice, err
 }
 
-// undoAfter returns the plan that takes back the newest migration, if the data has one that followed a version. Otherwise it returns nil.
-func (a API) undoAfter(ctx context.Context, p place, version string) (*model.UndoPlan, error) {
+// undoAfter returns a plan that takes back migrations, if the data has one that followed a version. Otherwise it
+// returns nil. The function advise chooses the plan.
+func (a API) undoAfter(
+	ctx context.Context, p place, version string, advise func(lineage.History, string) model.UndoPlan,
+) (*model.UndoPlan, error) {
 	if a.View().Feature < fsm.Feature11 || p.Undo != nil {
 		return nil, nil
 	}
@@ -169,27 +172,55 @@ func (a API) undoAfter(ctx context.Context, p place, version string) (*model.Und
 	if err != nil || !h.HasMigratedSince(version) {
 		return nil, err
 	}
-	plan, err := a.completeUndo(ctx, p, h.AdviseUndo(version))
+	plan, err := a.completeUndo(ctx, p, advise(h, version))
 	return &plan, err
+}
+
+// undoBeforeRollback returns the undo that the plan of a rollback to a version shows. It goes back as far as the
+// rollback, unless the newest migration belongs to a version that is no longer live, so that no rollback is needed.
+func (a API) undoBeforeRollback(ctx context.Context, p place, version string) (*model.UndoPlan, error) {
+	return a.undoAfter(ctx, p, version, func(h lineage.History, version string) model.UndoPlan {
+		if newest := h.AdviseUndo(version); p.Serves() && newest.Version == p.Live.Revision.Version {
+			return newest
+		}
+		return h.PlanUndo(version)
+	})
 }
 
 // addUndo adds the plan of an undo to the newest rollout, if that has left code live which is older than the data.
 func (a API) addUndo(ctx context.Context, doc *model.Rollout, r record.Rollout, p place) (err error) {
-	newest := p.Newest != nil && (p.Newest.ID == r.ID || p.Newest.Undoes == r.ID)
+	if p.Served == nil || a.View().Feature < fsm.Feature11 {
+		return nil
+	}
+	newest := p.Newest.ID == r.ID || p.Newest.Undoes == r.ID
 	migrated := slices.ContainsFunc(r.Progress.Phases, func(s model.PhaseStart) bool { return s.Phase == model.Before })
+	advise := lineage.History.AdviseUndo
 	switch {
-	case !newest || p.Served == nil || a.View().Feature < fsm.Feature11:
+	case !newest:
 	case r.Action == model.Rollback:
+		if r.RequestedBy != record.ByWatch { // A person has chosen how far to go back.
+			advise = lineage.History.PlanUndo
+		}
 		doc.Backups, doc.EarlierBackups = nil, nil
-		if doc.Undo, err = a.undoAfter(ctx, p, r.Revision.Version); doc.Undo != nil {
+		if doc.Undo, err = a.undoAfter(ctx, p, r.Revision.Version, advise); doc.Undo != nil {
 			doc.Backups = doc.Undo.Backups
-			err = a.Store.Batch(ctx, func(b *pgx.Batch) { query.Row(b, &doc.EarlierBackups, firstAttemptSQL, doc.Undo.Migration) })
+			err = a.Store.Batch(ctx, func(b *pgx.Batch) {
+				query.Row(b, &doc.EarlierBackups, firstAttemptSQL, doc.Undo.Migration)
+			})
 		}
 	case migrated && r.Undone:
-		doc.Undo, err = a.undoAfter(ctx, p, p.Newest.Revision.Version)
+		doc.Undo, err = a.undoAfter(ctx, p, p.Newest.Revision.Version, advise)
 	case migrated && r.State.Final() && r.State != model.Live:
-		doc.Undo, err = a.undoAfter(ctx, p, p.Served.Revision.Version)
+		doc.Undo, err = a.undoAfter(ctx, p, p.Served.Revision.Version, advise)
 	}
+	if err != nil || doc.Undo != nil || len(doc.Backups) == 0 || r.Restore != nil {
+		return err
+	}
+	if inForce := r.ID == p.Served.ID && r.Action == model.Deploy; inForce || !r.State.Final() {
+		return nil
+	}
+	h, err := lineage.Read(a.batch(ctx), p.Settings)
+	doc.MigrationUndone = h.HasLost(doc.Backups[0].Version)
 	return err
 }
 

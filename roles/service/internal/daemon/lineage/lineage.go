@@ -2,8 +2,9 @@
 // restores of its data, so it needs no record of its own, and also covers the rollouts of older releases.
 //
 // A migration is the first run of a version's `before` on that data. Another run of the same version, as after a stop or a
-// change of settings, is not a new one. Each snapshot has a mark that names its newest migration, because the fleet's
-// database may be older than the data after a recovery.
+// change of settings, is not a new one. Neither is a run of a version with the same image and the same `before`.
+// Each snapshot has a mark that names its newest migration, because the fleet's database may be older than the data
+// after a recovery.
 //
 // This file replays the history.
 package lineage
@@ -25,6 +26,7 @@ type Run struct {
 	HasBefore   bool
 	Phases      []model.PhaseStart
 	Backups     []model.MigrationBackup
+	Code        string // identifies the image and its `before`; "" if the version has no known image
 }
 
 func (r Run) reached(phase model.Phase) (at time.Time, found bool) {
@@ -46,6 +48,17 @@ type History struct {
 	Settings model.Settings
 	Runs     []Run
 	Restores []Restore
+	Undone   []string // the versions that an undo has taken back, and that nobody has made live again
+}
+
+// original returns the first version that had the same code as the given one, which may be that version itself.
+func (h History) original(version string) string {
+	own := slices.IndexFunc(h.Runs, func(r Run) bool { return r.Version == version && r.Code != "" })
+	if own < 0 {
+		return version
+	}
+	first := slices.IndexFunc(h.Runs, func(r Run) bool { return r.Code == h.Runs[own].Code })
+	return h.Runs[first].Version
 }
 
 // DataOf returns the environments whose data an application's migration is taken to change.
@@ -71,6 +84,7 @@ func DataOf(s model.Settings) (names []string) {
 // migration is one entry of a ledger.
 type migration struct {
 	id, version string
+	original    string // the first version with the same code
 	finished    bool
 	run         int // its index in History.Runs, or unrecorded
 }
@@ -99,13 +113,13 @@ func (l ledger) index(id string) int {
 	return slices.IndexFunc(l.applied, func(m migration) bool { return m.id == id })
 }
 
-func (l ledger) hasFinished(version string) bool {
-	return slices.ContainsFunc(l.applied, func(m migration) bool { return m.version == version && m.finished })
+func (l ledger) hasFinished(original string) bool {
+	return slices.ContainsFunc(l.applied, func(m migration) bool { return m.original == original && m.finished })
 }
 
 // lacks reports whether a restore has left the data without the migration that a run needs.
-func (l ledger) lacks(r Run) bool {
-	return r.HasBefore && l.restored && !l.unknown && !l.hasFinished(r.Version)
+func (h History) lacks(l ledger, r Run) bool {
+	return r.HasBefore && l.restored && !l.unknown && !l.hasFinished(h.original(r.Version))
 }
 
 // withTop returns the migrations with the last one marked as finished or not. Slices of migrations are shared, so none is changed in place.
@@ -158,12 +172,13 @@ func (p *replay) migrate(i int) {
 			p.inSnapshot[b.Snapshot] = p.applied
 		}
 	}
+	original := p.original(r.Version)
 	switch _, finished := r.reached(model.Canary); {
-	case p.hasFinished(r.Version):
-	case p.top().version == r.Version: // A second attempt belongs to the first, whose snapshot has no part of the migration.
+	case p.hasFinished(original):
+	case p.top().original == original: // A second attempt belongs to the first, whose snapshot has no part of the migration.
 		p.applied, p.newest = withTop(p.applied, finished), p.top()
 	default:
-		p.newest = migration{id: r.ID, version: r.Version, finished: finished, run: i}
+		p.newest = migration{id: r.ID, version: r.Version, original: original, finished: finished, run: i}
 		p.applied, p.asLoaded = append(slices.Clip(p.applied), p.newest), false
 		p.after[r.ID] = p.applied
 	}
@@ -180,12 +195,12 @@ func (p *replay) restore(r Restore) {
 
 func (p *replay) contentsOf(r Restore) (applied []migration, unknown bool) {
 	if r.From != r.Data {
-		if m, marked := readMark(r.Snapshot.Migrations, p.Settings.CopyOf); marked {
+		if m, marked := p.readMark(r.Snapshot.Migrations, p.Settings.CopyOf); marked {
 			return []migration{m}, false
 		}
 		return nil, r.Snapshot.Time.IsZero()
 	}
-	if m, marked := readMark(r.Snapshot.Migrations, p.Settings.Name); marked {
+	if m, marked := p.readMark(r.Snapshot.Migrations, p.Settings.Name); marked {
 		switch {
 		case p.after[m.id] != nil:
 			return withTop(p.after[m.id], m.finished), false
@@ -221,10 +236,11 @@ func (h History) Mark(data string) string {
 	return mark
 }
 
-func readMark(marks, environment string) (migration, bool) {
+func (h History) readMark(marks, environment string) (migration, bool) {
 	for mark := range strings.FieldsSeq(marks) {
 		if f := strings.Split(mark, ":"); len(f) >= 3 && f[0] == environment {
-			return migration{id: f[1], version: f[2], finished: len(f) == 3, run: unrecorded}, true
+			m := migration{id: f[1], version: f[2], original: h.original(f[2]), finished: len(f) == 3, run: unrecorded}
+			return m, true
 		}
 	}
 	return migration{}, false

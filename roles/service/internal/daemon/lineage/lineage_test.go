@@ -36,6 +36,7 @@ func tell(story string, marked bool) History {
 		}
 		event, dies := strings.CutSuffix(event, "-dying")
 		r := Run{ID: fmt.Sprintf("%02d", i), Version: name, Live: event != "break" && event != "revert", FailedWatch: dies, HasBefore: event != "plain"}
+		r.Code = strings.TrimSuffix(name, "+") // The version b+ has the image of b.
 		switch event {
 		case "backup":
 			backUp()
@@ -83,6 +84,11 @@ func TestUndoTakesTheSnapshotBeforeTheRightMigration(t *testing.T) {
 		{"ship:a ship:b restore:b", "", "refused"},
 		{"ship:a ship:b restore:unrecorded", "a", "refused"},
 		{"ship:a ship:b", "typo", "refused"},
+		{"ship:a ship:b ship:b+", "", "a on b"},
+		{"ship:a ship:a+ ship:b", "", "a+ on b"},
+		{"ship:a break:b break:b+", "", "a on b"},
+		{"ship:a ship:b ship:b+", "b", "refused"},
+		{"ship:a ship:a+", "", "refused"},
 		{"ship:a", "", "refused"},
 		{"plain:a plain:b", "", "refused"},
 	} {
@@ -151,4 +157,20 @@ func TestCopyReadsTheMarkOfItsOriginal(t *testing.T) {
 		h.Restores = []Restore{{Data: "db/staging", From: database, Snapshot: model.Snapshot{Migrations: tell(story, true).Mark(database)}}}
 		require.Equal(t, behind, h.Mismatch() != nil, story)
 	}
+}
+
+func TestUndoTakesBackEveryVersionWithTheSameCode(t *testing.T) {
+	require.Equal(t, []string{"b", "b+"}, tell("ship:a ship:b ship:b+", true).PlanUndo("").Undoes)
+	require.Nil(t, tell("ship:a backup:s ship:a+ restore:s", true).Mismatch())
+}
+
+func TestNoAdviceRunsAMigrationThatAnotherEnvironmentHasUndone(t *testing.T) {
+	h := tell("ship:a ship:b restore:b", true)
+	h.Undone = []string{"b"}
+	_, ways := h.Mismatch().Explain(application)
+	require.Len(t, ways, 1)
+	require.Contains(t, ways[0], "forgeyard env rollback "+application+" --to a")
+	require.Equal(t, ways[0], h.PlanUndo("").Advice)
+	require.True(t, h.HasLost("b"))
+	require.False(t, h.HasLost("a"))
 }

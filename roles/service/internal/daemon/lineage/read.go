@@ -18,7 +18,10 @@ type Batch func(fill func(*pgx.Batch)) error
 
 const runsSQL = `
 SELECT id, version, state = 'live', EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.requested_by = 'watch'),
-       coalesce(revision->'service' ? 'before', false), coalesce(progress->'phases', 'null'), coalesce(progress->'backups', 'null')
+       coalesce(revision->'service' ? 'before', false), coalesce(progress->'phases', 'null'), coalesce(progress->'backups', 'null'),
+       coalesce(coalesce(progress->>'image_digest', revision->>'image_digest',
+                         (SELECT x.image->>'id' FROM forge.releases x WHERE x.ordinal = r.release_ordinal))
+                || md5(revision->'service'->>'before'), '')
   FROM forge.rollouts r
  WHERE environment = $1 AND ordinal > (SELECT since FROM forge.environments WHERE name = $1)
    AND version IS NOT NULL AND state IN ('running', 'live', 'reverted', 'failed')
@@ -28,12 +31,17 @@ const restoresSQL = `
 SELECT environment, restore->>'of', finished_at, coalesce(progress->'restored', jsonb_build_object('id', restore->>'snapshot'))
   FROM forge.rollouts WHERE environment = ANY ($1) AND state = 'live' AND restore->>'action' = 'restore' AND finished_at >= $2 ORDER BY finished_at`
 
+const undoneSQL = `
+SELECT version FROM forge.environments e, jsonb_object_keys(e.undone) version
+ WHERE e.name = $1 AND forge.is_undone(e.name, version)`
+
 // Read reads the history of an application.
 func Read(batch Batch, settings model.Settings) (History, error) {
 	h := History{Settings: settings}
 	err := batch(func(b *pgx.Batch) {
 		query.Structs(b, &h.Runs, runsSQL, settings.Name)
 		query.Structs(b, &h.Restores, restoresSQL, DataOf(settings), time.Time{})
+		query.Column(b, &h.Undone, undoneSQL, settings.Name)
 	})
 	slices.Reverse(h.Runs)
 	return h, err

@@ -1,0 +1,72 @@
+// This file says why there can be no undo, and what to do instead.
+
+package lineage
+
+import (
+	"fmt"
+)
+
+// explain returns the obstacle of a decision and the advice, or two empty strings.
+func (h History) explain(d decision) (problem, advice string) {
+	name := d.Environment
+	seeHistory := "see: forgeyard env history " + name
+	switch d.obstacle {
+	case neverMigrated:
+		return "no stored rollout of " + name + " has run a migration",
+			"to go back to the previous code: forgeyard env rollback " + name
+	case unknownContents:
+		return "the data was restored from a snapshot whose migrations were not recorded", seeHistory
+	case neverLive:
+		return fmt.Sprintf("%.140s has never been live in %s", d.To, name), seeHistory
+	case alreadyBefore:
+		return "the data has already gone back to before the migration of " + d.To, seeHistory
+	case onlyCodeIsNewer:
+		return "the data has no migration that followed " + d.Version,
+			fmt.Sprintf("to bring that code back: forgeyard env rollback %s --to %s --wait", name, d.Version)
+	case dataIsBehind:
+		return h.explainMismatch()
+	case cameWithSnapshot:
+		return "the migration of " + d.Undoes[0] +
+			" came with a snapshot, and this fleet has no record of the backup before it", seeHistory
+	case nothingFits:
+		return "no stored version fits the data from before the migration of " + d.Undoes[0],
+			fmt.Sprintf("to run the migration of %s on the present data: forgeyard env deploy %s %[1]s --wait",
+				h.served().Version, name)
+	case nothingWasLive:
+		return "no stored version was live before the migration of " + d.Undoes[0], seeHistory
+	case notBackedUp:
+		return "no backup was taken before the migration of " + d.Undoes[0] +
+			", because rollout.backup_first was not set or was skipped", h.byHand(d)
+	case backedUpByTask:
+		return fmt.Sprintf(
+			"the backup before the migration of %s was made by the task %s of %s at %s, so only you can restore it",
+			d.Undoes[0], d.backup.Task, d.backup.Environment, d.backup.At.UTC().Format("2006-01-02 15:04:05 UTC"),
+		), h.byHand(d)
+	case databaseAbandoned:
+		return fmt.Sprintf(
+			"the backup before the migration of %s is of %s, which is no longer under uses or rollout.backup_first",
+			d.Undoes[0], d.backup.Environment,
+		), h.byHand(d)
+	}
+	return "", ""
+}
+
+func (h History) explainMismatch() (problem, advice string) {
+	m := h.Mismatch()
+	problem, ways := m.Explain(h.Settings.Name)
+	if m.TakenBack || m.Undone {
+		return problem, ways[0]
+	}
+	return problem, ways[len(ways)-1]
+}
+
+// byHand returns the advice for data that Forgeyard cannot restore.
+func (h History) byHand(d decision) string {
+	advice := "if the migration has harmed the data, close the site with env maintenance, " +
+		"and restore that data yourself"
+	if d.Version != h.served().Version {
+		advice += fmt.Sprintf("; then bring the old code back: forgeyard env rollback %s --to %s --wait",
+			d.Environment, d.Version)
+	}
+	return advice
+}
