@@ -18,6 +18,14 @@ func (c *Client) RestoreEnvironment(ctx context.Context, key, environment string
 	return post[service.Rollout](ctx, c, below("environments", environment)+"/restore", key, in)
 }
 
+// RestoreAndBackUp is like RestoreEnvironment. Afterwards the fleet backs up the data that was replaced, and then the
+// restored data. It omits that before feature version 12, and if the data was on another host.
+func (c *Client) RestoreAndBackUp(
+	ctx context.Context, key, environment string, in service.RestoreRequest,
+) (service.Rollout, error) {
+	return post[service.Rollout](ctx, c, below("environments", environment)+"/restore?back_up=true", key, in)
+}
+
 // MoveEnvironment asks to take a service and its volumes to another host.
 func (c *Client) MoveEnvironment(ctx context.Context, key, environment string, in service.MoveRequest) (service.Rollout, error) {
 	return post[service.Rollout](ctx, c, below("environments", environment)+"/move", key, in)

@@ -77,7 +77,17 @@ func (c *Client) PlanUndo(ctx context.Context, environment, to string) (service.
 	return get[service.UndoPlan](ctx, c, below("environments", environment)+"/undo", query("to", to))
 }
 
-// Undo takes one step of an undo. It may be repeated.
+// UndoByID returns an undo that has begun, with its progress or its outcome. It needs Forgeyard 0.12.0.
+func (c *Client) UndoByID(ctx context.Context, environment, id string) (service.UndoPlan, error) {
+	return get[service.UndoPlan](ctx, c, below("environments", environment)+"/undo", query("id", id))
+}
+
+// Undos lists an environment's last undos. It needs Forgeyard 0.12.0.
+func (c *Client) Undos(ctx context.Context, environment string) (service.UndoList, error) {
+	return get[service.UndoList](ctx, c, below("environments", environment)+"/undos", nil)
+}
+
+// Undo begins, continues or cancels an undo. It may be repeated.
 func (c *Client) Undo(ctx context.Context, environment string, in service.UndoRequest) (service.UndoPlan, error) {
 	return post[service.UndoPlan](ctx, c, below("environments", environment)+"/undo", "", in)
 }

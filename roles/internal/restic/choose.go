@@ -42,6 +42,7 @@ func (l Listing) Choose(e Expectation) (Snapshot, error) {
 }
 
 func (l Listing) newest(e Expectation) (Snapshot, error) {
+	l.Complete = matching(l.Complete, func(s Snapshot) bool { return s.DiscardedBy == "" })
 	last, found := l.Find(e.Last)
 	switch {
 	case l.Unreadable != "":

@@ -83,6 +83,7 @@ func (c Client) Backup(ctx context.Context, contents Contents) (Snapshot, error)
 	output := &backupOutput{log: c.Log, progressed: func() {}}
 	call, run := Call{Args: append(args, contents.Paths...), Read: contents.Paths, Output: &lineWriter{each: output.add}}, c.run
 	call.Copies = contents.Copies
+	call.Root = contents.Root
 	if contents.Urgent {
 		stall := time.AfterFunc(stallPatience, func() { cancel(errStalled) })
 		defer stall.Stop()
@@ -110,6 +111,7 @@ func (c Client) Backup(ctx context.Context, contents Contents) (Snapshot, error)
 	}
 	return Snapshot{
 		ID: output.id, Time: began.UTC(), Origin: c.Origin, Version: contents.Version, Dump: contents.Dump, Extra: contents.Extra, Bytes: output.bytes,
+		DiscardedBy: contents.DiscardedBy,
 	}, nil
 }
 

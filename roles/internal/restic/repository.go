@@ -17,6 +17,7 @@
 //	move=BYTES         a move took it, and its first copy had this size (from feature version 7)
 //	extra              a caller who may not delete snapshots asked for it (from feature version 7)
 //	unsound            one of its SQLite databases may be damaged (from release 0.12.0; older ones ignore it)
+//	discarded=ROLLOUT  it has the data that this restore has replaced (from feature version 12)
 //	migration=MARK     the newest migration of one application that the data contains (from feature version 11)
 //	history=H          tells apart two recoveries with the same generation (from feature version 8)
 //	after=G.N@H        the snapshot continues that history up to that place (from feature version 8)
@@ -65,12 +66,15 @@ var (
 // Contents specifies which files a backup copies, and with which options.
 type Contents struct {
 	Paths   []string // relative to the folder in which restic runs, such as volumes/uploads
+	Root    string   // if set, restic runs in this subfolder, so that the snapshot has the usual paths
 	Version string
 	Dump    bool // true if the snapshot holds a dump, which a restore must load
 	Partial bool // Partial marks a preliminary backup, taken while the files may still be changing. It only speeds up the next backup.
 	// Extra makes retention count this snapshot separately, so that it cannot push out a regular one. It
 	// is set if the user who requested the backup lacks permission to delete snapshots.
 	Extra bool
+	// DiscardedBy names the restore that has replaced these files. Such a snapshot is restored only if it is named.
+	DiscardedBy string
 	// Move is set only for a backup that moves the data to another host. It is the data's size in the move's first backup; see Snapshot.Move.
 	Move   int64
 	Reread bool   // the files' times cannot be trusted, so every file is read

@@ -28,6 +28,9 @@ type Retention struct {
 	Wait     bool     // Wait suspends the deletion of old snapshots. It is set while there is an unresolved warning about the backups.
 }
 
+// discardedStays is how long a snapshot of discarded data is kept, whatever the policy says.
+const discardedStays = 7 * 24 * time.Hour
+
 // Outcome is the state of a fleet's snapshots after a backup.
 type Outcome struct {
 	Snapshots []Snapshot // newest first; empty if the new snapshot was not found in the repository
@@ -54,7 +57,8 @@ func Conclude(ctx context.Context, r Repository, taken Snapshot, policy Retentio
 	}
 	if deletes := policy.Keep != (Keep{}) && !taken.Extra && !policy.Wait; deletes && err == nil && outcome.Shrunk == "" {
 		protected := func(s Snapshot) bool {
-			return slices.ContainsFunc(policy.Pinned, s.Is) || outcome.mayBeNeededElsewhere(s)
+			justDiscarded := s.DiscardedBy != "" && taken.Time.Sub(s.Time) < discardedStays
+			return justDiscarded || slices.ContainsFunc(policy.Pinned, s.Is) || outcome.mayBeNeededElsewhere(s)
 		}
 		kept, expired := policy.Keep.split(outcome.Snapshots, protected)
 		if err = r.Forget(ctx, append(expired, taken.Origin.own(listing.Partial)...)); err == nil {
@@ -72,9 +76,10 @@ func Conclude(ctx context.Context, r Repository, taken Snapshot, policy Retentio
 func compareSize(ctx context.Context, r Repository, taken Snapshot, earlier []Snapshot, baseline *int64) string {
 	var err error
 	var before int64
+	isComparable := func(s Snapshot) bool { return s.Dump == taken.Dump && s.DiscardedBy == "" }
 	if baseline != nil {
 		before = *baseline
-	} else if i := slices.IndexFunc(earlier, func(s Snapshot) bool { return s.Dump == taken.Dump }); i >= 0 {
+	} else if i := slices.IndexFunc(earlier, isComparable); i >= 0 {
 		if before = earlier[i].Bytes; before == 0 {
 			before, err = r.Size(ctx, earlier[i].ID)
 		}

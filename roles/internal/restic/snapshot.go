@@ -22,6 +22,7 @@ const (
 	unsoundTag   = "unsound"
 	migrationTag = "migration"
 	moveTag      = "move"
+	discardedTag = "discarded"
 	versionTag   = "version"
 	fleetTag     = "fleet"
 	sequenceTag  = "sequence"
@@ -46,7 +47,8 @@ type Snapshot struct {
 	Bytes int64 // the total size of its files, or 0 if unknown
 	// Move is positive only for a snapshot that was taken to move data to another host. It is then the
 	// size of the first snapshot of that move. The fleet does not record such snapshots as backups.
-	Move int64
+	Move        int64
+	DiscardedBy string // see Contents.DiscardedBy
 	// Migrations holds the values of the migration tags, separated by spaces.
 	Migrations string
 	Unsound    bool // see Contents.Unsound
@@ -112,6 +114,9 @@ func (c Contents) tags(o Origin) string {
 			tags = append(tags, fmt.Sprintf("%s=%x", historyTag, o.History))
 		}
 		tags = slices.Concat(tags, o.After.tags(afterTag), o.Overrules.tags(overrulesTag))
+		if c.DiscardedBy != "" {
+			tags = append(tags, discardedTag+"="+c.DiscardedBy)
+		}
 		if c.Move > 0 {
 			tags = append(tags, fmt.Sprint(moveTag, "=", c.Move))
 		}
@@ -172,6 +177,8 @@ func (s *Snapshot) readTags(tags []string) {
 			s.Move, _ = strconv.ParseInt(value, 10, 64)
 		case migrationTag:
 			s.Migrations = strings.TrimSpace(s.Migrations + " " + value)
+		case discardedTag:
+			s.DiscardedBy = value
 		case versionTag:
 			s.Version = value
 		case fleetTag:

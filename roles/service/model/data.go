@@ -17,6 +17,19 @@ type Data struct {
 	SetAside []SetAside    `json:"set_aside,omitempty"`
 	Backup   *BackupStatus `json:"backup,omitempty"`
 	Notes    []string      `json:"notes,omitempty"` // advice for the operator
+	// Discarded describes the data that the last restore has replaced on the same host, if it has.
+	Discarded *Discarded `json:"discarded,omitempty"`
+}
+
+// Discarded says where the data is that a restore has replaced.
+type Discarded struct {
+	Environment string    `json:"environment"`
+	Rollout     string    `json:"rollout"`            // the restore
+	Folder      *SetAside `json:"folder,omitempty"`   // absent until the host has reported it, and once it is deleted
+	Snapshot    string    `json:"snapshot,omitempty"` // the backup of that folder
+	Failure     string    `json:"failure,omitempty"`  // why there is no such backup
+	// Pending is true until the backups of the discarded and of the restored data have ended.
+	Pending bool `json:"pending,omitempty"`
 }
 
 // SetAside is a folder on a host whose data the service no longer uses. It is never deleted automatically.
@@ -48,6 +61,9 @@ type Snapshot struct {
 	Bytes   int64     `json:"bytes,omitempty"`   // the total size of its files; 0 if unknown
 	// Migrations names the newest migration of each application that the data contains, separated by spaces. Only a restore reports it.
 	Migrations string `json:"migrations,omitempty"`
+	// DiscardedBy names the restore that has replaced the data in this snapshot. Such a snapshot is restored only if
+	// it is named.
+	DiscardedBy string `json:"discarded_by,omitempty"`
 }
 
 // SnapshotList lists the snapshots that the repository held after an environment's last backup, newest first.

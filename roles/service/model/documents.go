@@ -169,6 +169,8 @@ type Rollout struct {
 	// Backups lists the backups that the rollout took before its migration. For a rollback, it lists those taken
 	// before the migration of the version that is being undone. A rollback in a list of rollouts does not have them.
 	Backups []MigrationBackup `json:"backups,omitempty"`
+	// PartOfUndo is the id of the undo that has requested the rollout.
+	PartOfUndo string `json:"part_of_undo,omitempty"`
 	// The remaining fields are omitted in lists.
 	Hosts   []HostStatus `json:"hosts,omitempty"` // the hosts' current reports; set only for the environment's latest rollout
 	Receipt *Receipt     `json:"receipt,omitempty"`
@@ -315,6 +317,11 @@ type Environment struct {
 	PasswordMissing bool `json:"password_missing,omitempty"`
 	// Undoing is the version to which an unfinished undo returns.
 	Undoing string `json:"undoing,omitempty"`
+	// LostUndo is the version to which an undo was returning when the fleet was backed up. After a recovery or a move
+	// from that backup, the undo does not go on.
+	LostUndo string `json:"lost_undo,omitempty"`
+	// WrongBackup is set if rollout.backup_first names another database than the one under uses. Lists omit it.
+	WrongBackup *WrongBackup `json:"wrong_backup,omitempty"`
 	// Mismatch is set if restored data may not fit the version. It is omitted in lists.
 	Mismatch *Mismatch `json:"mismatch,omitempty"`
 	// Unprotected lists the databases that rollout.backup_first could name, if the environment migrates without that setting. It is omitted in lists.

@@ -1,4 +1,4 @@
-// This file defines the documents with which a migration is undone, and those that say whether data fits a version.
+// This file defines the documents with which a migration is undone.
 
 package model
 
@@ -38,6 +38,17 @@ type UndoPlan struct {
 	// Lacks lists the permissions that the caller needs and does not have.
 	Lacks    []string      `json:"lacks,omitempty"`
 	Progress *UndoProgress `json:"progress,omitempty"` // absent until the undo has begun
+
+	// Coordinated is true if the fleet accepts the step UndoRun. It and the following fields need feature version 12.
+	Coordinated bool `json:"coordinated,omitempty"`
+	// Kept lists the used environments that keep their newer data, such as a queue.
+	Kept []string `json:"kept,omitempty"`
+	// LoadsLate lists the environments whose dumps can be loaded only after the site has closed.
+	LoadsLate []string `json:"loads_late,omitempty"`
+	// Absent lists the application's hosts that cannot be reached.
+	Absent []string `json:"absent,omitempty"`
+	// Discarded says where the data is that the undo has replaced.
+	Discarded []Discarded `json:"discarded,omitempty"`
 }
 
 // Effects describes what the plan does, one sentence for each effect.
@@ -49,11 +60,36 @@ func (p UndoPlan) Effects() []string {
 	if len(p.Others) > 0 {
 		effects = append(effects, "also discards the writes of "+strings.Join(p.Others, " and ")+" to that data")
 	}
+	if len(p.Kept) > 0 {
+		effects = append(effects, "leaves "+strings.Join(p.Kept, " and ")+
+			" with newer data, which may refer to rows that are discarded")
+	}
+	if len(p.Absent) > 0 {
+		effects = append(effects, "cannot stop the application on "+strings.Join(p.Absent, " and ")+
+			", where it goes on writing if that host is only cut off from the fleet")
+	}
 	if len(p.Remains) > 0 {
 		effects = append(effects, fmt.Sprintf("keeps the earlier migration of %s, which may not fit %s; --to %[2]s takes that back too",
 			strings.Join(p.Remains, " and "), p.Version))
 	}
 	return effects
+}
+
+// Order describes when the site is closed. The plan must be Coordinated.
+func (p UndoPlan) Order() string {
+	if len(p.LoadsLate) > 0 {
+		return "the site serves during the download, and is closed while " + strings.Join(p.LoadsLate, " and ") +
+			" loads its dump; the writes until it closes are discarded too"
+	}
+	return "the site serves while the old data is prepared, and closes only for the switch; " +
+		"the writes until then are discarded too"
+}
+
+// Losses returns the backups to whose times the undo has really set data back.
+func (p UndoPlan) Losses() []MigrationBackup {
+	return slices.DeleteFunc(slices.Clone(p.Backups), func(b MigrationBackup) bool {
+		return p.Progress == nil || p.Progress.Replaced[b.Environment] == ""
+	})
 }
 
 // UndoProgress records how far an undo has come.
@@ -64,19 +100,84 @@ type UndoProgress struct {
 	Closed   bool              `json:"closed,omitempty"`   // whether the step close has run
 	Stopped  bool              `json:"stopped,omitempty"`  // whether the application has exited, so that its data may be replaced
 	Start    string            `json:"start,omitempty"`    // the latest rollout that starts the old version
+
+	// Phase is set if the DeploymentCoordinator carries the undo out. Only then are the following fields set.
+	Phase   UndoPhase `json:"phase,omitempty"`
+	BeganAt time.Time `json:"began_at,omitzero"`
+	Since   time.Time `json:"since,omitzero"`    // when Phase began
+	Waiting string    `json:"waiting,omitempty"` // what Phase waits for
+	Check   string    `json:"check,omitempty"`   // the rollout that puts the old version on the hosts beforehand
+	Stop    string    `json:"stop,omitempty"`    // the rollout that stops the application
+	// Replaced names the rollout that has replaced the data of an environment, by that environment's name.
+	Replaced    map[string]string `json:"replaced,omitempty"`
+	CancelledBy string            `json:"cancelled_by,omitempty"`
+	// Failure says why the undo is given up, or why it cannot go on by itself. Log has the failed command's last lines.
+	Failure    string      `json:"failure,omitempty"`
+	Log        []string    `json:"log,omitempty"`
+	Outcome    UndoOutcome `json:"outcome,omitempty"` // set once the undo is over
+	FinishedAt time.Time   `json:"finished_at,omitzero"`
 }
 
-// UndoStep is one step of an undo. Each may be repeated, and is refused until the one before it has taken effect.
+// NeedsHelp reports whether the undo has replaced data, and cannot finish without a person.
+func (p UndoProgress) NeedsHelp() bool {
+	return p.Outcome == "" && p.Failure != "" && p.Phase != UndoAborting && p.Phase != UndoResuming
+}
+
+// Activity says in a few words what the undo is doing, and whether visitors notice it.
+func (p UndoProgress) Activity() string {
+	switch {
+	case p.Phase == UndoAborting || p.Phase == UndoResuming:
+		return "giving up"
+	case p.Closed:
+		return "the site is closed"
+	}
+	return "the site serves"
+}
+
+// UndoPhase is the stage that an undo is in.
+type UndoPhase string
+
+// These are the phases of an undo. The first five follow each other, and any of them may be followed by UndoAborting.
+const (
+	UndoPreparing UndoPhase = "prepare" // the hosts get the old version and the old data, while the site serves
+	UndoClosing   UndoPhase = "close"   // the hosts begin to show the maintenance page
+	UndoStopping  UndoPhase = "stop"    // the application exits
+	UndoSwitching UndoPhase = "switch"  // the prepared data takes the place of the present data
+	UndoStarting  UndoPhase = "start"   // the old version starts
+	UndoAborting  UndoPhase = "abort"   // the undo's rollouts are reverted, as far as they can be
+	UndoResuming  UndoPhase = "resume"  // no data was replaced, so the application starts as it was
+	UndoStuck     UndoPhase = "stuck"   // some data was replaced, and the undo must be repeated or cancelled
+)
+
+// UndoOutcome says how an undo has ended.
+type UndoOutcome string
+
+// These are the outcomes of an undo.
+const (
+	UndoFinished  UndoOutcome = "finished"  // the old version serves on the old data
+	UndoCancelled UndoOutcome = "cancelled" // it was given up, and nothing has changed
+	UndoFailed    UndoOutcome = "failed"    // it could not be done, and nothing has changed
+	UndoAbandoned UndoOutcome = "abandoned" // it was given up after it had replaced data, so the site stays closed
+)
+
+// UndoStep is a request about an undo. Each may be repeated.
 type UndoStep string
 
-// These are the steps of an undo, in order. Between UndoClose and UndoRestore, the client stops the environment.
+// These are the requests about an undo that the DeploymentCoordinator carries out.
+const (
+	UndoRun       UndoStep = "run"       // begins the undo, or continues one that needs help; needs feature version 12
+	UndoInterrupt UndoStep = "interrupt" // like UndoCancel, but does nothing once the switch has begun
+	UndoCancel    UndoStep = "cancel"    // gives the undo up
+)
+
+// These are the steps by which the CLI of Forgeyard 0.11.0 carries an undo out, in order. Each is refused until the one
+// before it has taken effect. Between UndoClose and UndoRestore, the client stops the environment.
 const (
 	UndoDownload UndoStep = "download" // records the plan, and downloads the snapshots while the site serves
 	UndoClose    UndoStep = "close"    // shows the maintenance page
 	UndoRestore  UndoStep = "restore"  // backs up the present data, and replaces it
 	UndoStart    UndoStep = "start"    // starts the old version without its migration
 	UndoOpen     UndoStep = "open"     // opens the site, requests a backup of the restored data, and finishes the undo
-	UndoCancel   UndoStep = "cancel"   // gives the undo up, and leaves the site and the data as they are
 )
 
 // UndoRequest asks for one step of an undo.
@@ -86,58 +187,20 @@ type UndoRequest struct {
 	// Migration is the field of that name in the plan that the user has confirmed. The request is refused if the plan is now another.
 	Migration  string `json:"migration"`
 	SkipBackup bool   `json:"skip_backup,omitempty"` // replace the present data without backing it up
+	// CloseFirst shows the maintenance page at once, so that no visitor writes what is about to be discarded.
+	CloseFirst bool `json:"close_first,omitempty"`
+	// Absent is how many of the application's hosts may be absent. It defaults to the environment's rollout.absent.
+	Absent *int `json:"absent,omitempty"`
+}
+
+// UndoList lists an environment's undos, newest first.
+type UndoList struct {
+	Meta
+	Undos []UndoPlan `json:"undos"`
 }
 
 // HasDownloaded reports whether the restore of an undo has its snapshot, and has not failed.
 func (r Rollout) HasDownloaded() bool {
 	held := slices.ContainsFunc(r.Phases, func(p PhaseStart) bool { return p.Phase == Hold })
 	return r.State == Live || r.State == Running && held && r.Phase != Revert
-}
-
-// Mismatch says that restored data has other migrations than the version that uses it.
-type Mismatch struct {
-	Data    string `json:"data"`    // the environment that holds the data
-	Version string `json:"version"` // the version that is live, or was live last
-	// Behind is true if the data lacks the migration of Version. Otherwise it has a later migration.
-	Behind    bool   `json:"behind,omitempty"`
-	Migration string `json:"migration,omitempty"` // the version of the newest migration in the data, if that is known
-	Fits      string `json:"fits,omitempty"`      // a version that has been live and fits the data, if there is one
-	// FailedWatch is true if Fits has failed its watch period, so that it is not advised.
-	FailedWatch bool `json:"failed_watch,omitempty"`
-	// TakenBack is true if the snapshot lacks the migration although it was taken after it. Somebody had then undone that migration.
-	TakenBack bool `json:"taken_back,omitempty"`
-	// Undone is true if an undo has taken Version back, perhaps in another environment with the same data.
-	Undone bool `json:"undone,omitempty"`
-}
-
-// Explain describes the mismatch of an environment. Each way out is a sentence that ends in a command.
-func (m Mismatch) Explain(environment string) (problem string, ways []string) {
-	if m.Undone {
-		problem = fmt.Sprintf("the migration of %s was undone in %s, so that data may not fit %s",
-			m.Version, m.Data, environment)
-	} else if m.Behind {
-		problem = fmt.Sprintf("the data of %s lacks the migration of %s, so it may not fit %s", m.Data, m.Version, environment)
-		ways = append(ways, fmt.Sprintf("to run that migration: forgeyard env deploy %s %s --wait", environment, m.Version))
-	} else {
-		problem = fmt.Sprintf("the data of %s has the migration of %s, so it may not fit %s in %s", m.Data, m.Migration, m.Version, environment)
-	}
-	if m.Fits != "" && !m.FailedWatch {
-		ways = append(ways, fmt.Sprintf("to run the version that fits the data: forgeyard env rollback %s --to %s --wait", environment, m.Fits))
-	} else if m.Undone {
-		ways = append(ways, "ship a fix of "+m.Version+"; see: forgeyard env history "+environment)
-	} else if !m.Behind {
-		ship := "ship that version or its fix"
-		if m.FailedWatch {
-			ship = "ship a fix of " + m.Fits
-		}
-		ways = append(ways, ship+", or restore an older snapshot; see: forgeyard env backup "+m.Data+" --list")
-	}
-	if m.TakenBack && !m.Undone {
-		problem += "; that migration had been taken back"
-		slices.Reverse(ways)
-	}
-	if m.FailedWatch {
-		problem += "; " + m.Fits + " fits that data, but has failed its watch"
-	}
-	return problem, ways
 }

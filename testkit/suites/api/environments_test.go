@@ -84,9 +84,16 @@ func askEnvironments(w *world) {
 	require.Len(w.t, must(c.BackupSnapshots(ctx, name))(w).Snapshots, 1)
 	w.ok(c.LabelHost(ctx, spare.Name, model.LabelRequest{Add: []string{"web"}}))
 	conclude(must(c.RestoreEnvironment(ctx, "", name, model.RestoreRequest{}))(w).ID)
+	conclude(must(c.RestoreAndBackUp(ctx, "", name, model.RestoreRequest{}))(w).ID)
+	w.Await("the backups after the restore end", func() bool {
+		return !must(c.Environment(ctx, name))(w).Data.Discarded.Pending
+	})
 	conclude(must(c.MoveEnvironment(ctx, "", name, model.MoveRequest{To: spare.Name}))(w).ID)
 	require.NotEmpty(w.t, must(c.PlanUndo(ctx, name, ""))(w).Obstacle)
 	w.ok(c.Undo(ctx, name, model.UndoRequest{Step: model.UndoCancel}))
+	require.Empty(w.t, must(c.Undos(ctx, name))(w).Undos)
+	_, err := c.UndoByID(ctx, name, "unknown")
+	require.ErrorContains(w.t, err, "has no undo unknown")
 	w.ok(c.SetHome(ctx, name, model.HomeRequest{Host: host.Name}))
 	conclude(request(model.Stop, ""))
 	w.ok(c.DeleteEnvironment(ctx, name))

@@ -117,9 +117,8 @@ type chronicle struct {
 	lastKind           versionKind
 	lastImage          string
 	lastJob            []string
-	images             map[string]string // the version that first had each version's image
-	mode               string            // the variable's value, or "" if a rollback or a kill has left it open
-	mayLoseSince       time.Time         // the start of the loss that an unfinished command has announced
+	mode               string    // the variable's value, or "" if a rollback or a kill has left it open
+	mayLoseSince       time.Time // the start of the loss that an unfinished command has announced
 	takenBack, wasLive []string
 	warned             bool       // whether the team knows that code and data do not fit
 	advice             [][]string // the commands that were last advised
@@ -141,7 +140,7 @@ func advisedCommands(out string) (commands [][]string) {
 
 // live runs a history. It returns the first violation of an invariant with the commands that led to it, or "".
 func live(w *world, events []event) string {
-	c := &chronicle{shop: w.openShop(), images: map[string]string{"sound1": "sound1"}, lastKind: sound, lastImage: "sound1", wasLive: []string{"sound1"}}
+	c := &chronicle{shop: w.openShop(), lastKind: sound, lastImage: "sound1", wasLive: []string{"sound1"}}
 	require.NoError(w.t, os.WriteFile(filepath.Join(c.web.Dir(), "environments", storefront, "volumes/uploads/photo"), nil, 0o600))
 	for _, e := range append(slices.Clip(events), event{deed: followAdvice}) {
 		if e.deed == followAdvice {
@@ -171,7 +170,8 @@ func (c *chronicle) command(e event) []string {
 	case shipEdited, shipAgain:
 		if e.deed == shipEdited || c.lastJob == nil {
 			name, _ := c.version(c.lastKind)
-			c.images[name], c.lastJob = c.lastImage, c.job(name, serviceFile(c.lastKind, c.lastImage)+"# "+name)
+			c.addCopy(name, c.lastImage)
+			c.lastJob = c.job(name, serviceFile(c.lastKind, c.lastImage)+"# "+name)
 		}
 		return c.lastJob
 	case setVariable:
@@ -193,7 +193,6 @@ func (c *chronicle) command(e event) []string {
 	}
 	c.lastKind = kinds[e.deed]
 	c.lastImage, c.lastJob = c.version(c.lastKind)
-	c.images[c.lastImage] = c.lastImage
 	return c.lastJob
 }
 
@@ -202,6 +201,11 @@ func (c *chronicle) settle() {
 	<-time.After(2 * time.Second)
 	c.Await("the fleet is at rest", func() bool {
 		moving := func(h model.HostStatus) bool { return h.Watching || h.Rejected != "" }
+		const undoingSQL = `SELECT count(*) FROM forge.environments WHERE undo->'progress' ? 'phase'
+			AND (NOT undo->'progress' ? 'failure' OR undo->'progress'->>'phase' IN ('abort', 'resume'))`
+		if c.count(undoingSQL) > 0 {
+			return false
+		}
 		return c.count(`SELECT count(*) FROM forge.commands WHERE finished_at IS NULL`) == 0 && !slices.ContainsFunc(c.status().Hosts, moving) &&
 			c.count(`SELECT count(*) FROM forge.rollouts WHERE finished_at IS NULL AND progress->>'phase' IS DISTINCT FROM 'hold'`) == 0
 	})
@@ -225,7 +229,7 @@ func (c *chronicle) run(killAt int, args []string) (killed bool) {
 		c.warned = false
 	}
 	c.warned = c.warned || strings.Contains(out, "may not fit") || changed && code != 0
-	if code == 0 && status == http.StatusOK && version != c.schema() && !c.warned {
+	if code == 0 && status == http.StatusOK && c.codeOf(version) != c.schema() && !c.warned {
 		c.violates("%s serves on the schema of %q, and no command has said so", version, c.schema())
 	}
 	if status == http.StatusOK && !slices.Contains(c.wasLive, version) {
@@ -236,7 +240,7 @@ func (c *chronicle) run(killAt int, args []string) (killed bool) {
 		started = append(started, version)
 	}
 	c.checkNothingReturns(args, started)
-	if m := announcedUndo.FindStringSubmatch(out); m != nil && code == 0 {
+	if m := announcedUndo.FindStringSubmatch(out); m != nil && (code == 0 || killed && changed) {
 		c.takenBack = append(c.takenBack, strings.Split(m[1], " and ")...)
 	}
 	c.checkNothingIsGone(args, code)
@@ -272,8 +276,9 @@ func (c *chronicle) checkOrders(args []string, out, schema string, resumes bool)
 func (c *chronicle) checkNothingReturns(args, started []string) {
 	for _, version := range started {
 		if args[0] != "ship" && slices.Contains(args, version) || args[1] == "undo" {
-			c.takenBack = slices.DeleteFunc(c.takenBack, func(v string) bool { return v == version || v == c.images[version] })
-		} else if slices.Contains(c.takenBack, version) || slices.Contains(c.takenBack, c.images[version]) {
+			isSame := func(v string) bool { return c.codeOf(v) == c.codeOf(version) }
+			c.takenBack = slices.DeleteFunc(c.takenBack, isSame)
+		} else if slices.Contains(c.takenBack, version) || slices.Contains(c.takenBack, c.codeOf(version)) {
 			c.violates("%s was undone, and has returned unasked", version)
 		}
 	}
@@ -298,7 +303,9 @@ func (c *chronicle) checkNothingIsGone(args []string, code int) {
 
 func (c *chronicle) works() bool {
 	status, version := c.front()
-	return status == http.StatusOK && version == c.schema() && !strings.HasPrefix(version, string(failsWatch)) && c.status().Undoing == ""
+	fits := c.codeOf(version) == c.schema()
+	dies := strings.HasPrefix(version, string(failsWatch))
+	return status == http.StatusOK && fits && !dies && c.status().Undoing == ""
 }
 
 // recover checks the fourth invariant. The team follows the last advice, unless that is to deploy a version that it knows to be bad.

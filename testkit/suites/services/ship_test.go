@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -35,6 +36,7 @@ type pipeline struct {
 	admin bool // true if the pipeline uses the administration socket
 	// answered is called for each request after the daemon has answered it. If it returns an error, the answer is dropped.
 	answered func(r *http.Request) error
+	killed   atomic.Bool // once it is set, no request reaches a daemon
 	uploaded int64
 	columns  int // width of the terminal, or 0 without one
 	environ  []string
@@ -45,7 +47,7 @@ type pipeline struct {
 
 func (p *pipeline) RoundTrip(r *http.Request) (*http.Response, error) {
 	n := p.w.Nodes[slices.IndexFunc(p.w.Nodes, func(n *bubble.Node) bool { return n.Name == r.URL.Host })]
-	if !n.Running() {
+	if !n.Running() || p.killed.Load() {
 		return nil, &net.OpError{Op: "dial", Err: errors.New("connection refused")}
 	}
 	through := n.Client()

@@ -3,6 +3,7 @@
 package services
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -50,14 +51,19 @@ type shop struct {
 	orders   map[string]time.Time // when each order was acknowledged
 	statuses map[int]int          // how often the visitor has got each status
 	migrated []string             // the versions whose `before` has run, in order
+	copies   map[string]string    // for each version that has an earlier one's image, that version
 }
 
-func (w *world) openShop() *shop {
+func (w *world) openShop() *shop { return w.openShopOn(dumping) }
+
+// openShopOn opens the shop on a database with the given service file.
+func (w *world) openShopOn(database string) *shop {
 	s := &shop{
 		world: w, admin: &pipeline{w: w, admin: true}, database: w.Hosts[0], web: w.Hosts[1],
 		shipped: map[string]time.Time{}, orders: map[string]time.Time{}, statuses: map[int]int{},
+		copies: map[string]string{},
 	}
-	w.startDatabase(dumping)
+	w.startDatabase(database)
 	withBackup := w.withBackup()
 	w.set(func(settings *model.Settings) { withBackup(settings); settings.Backup.Keep = model.Keep{Daily: 30} })
 	w.Hosts[2].Stop()
@@ -114,6 +120,7 @@ func (s *shop) migrate(_, version string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.migrated = append(s.migrated, version)
+	version = cmp.Or(s.copies[version], version)
 	switch _, err := os.Stat(s.row("applied-" + version)); {
 	case err == nil:
 	case strings.HasPrefix(version, string(breaksOff)):
@@ -121,6 +128,19 @@ func (s *shop) migrate(_, version string) {
 	default:
 		assert.NoError(s.t, errors.Join(os.WriteFile(s.row("schema"), []byte(version), 0o600), os.WriteFile(s.row("applied-"+version), nil, 0o600)))
 	}
+}
+
+// codeOf returns the version that first had a version's image. Only that one has a schema of its own.
+func (s *shop) codeOf(version string) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return cmp.Or(s.copies[version], version)
+}
+
+func (s *shop) addCopy(version, of string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.copies[version] = of
 }
 
 func (s *shop) migrations() []string {
@@ -187,16 +207,19 @@ func (s *shop) killedAfter(n int, args ...string) (code int, out string, killed 
 	ctx, kill := context.WithCancel(s.t.Context())
 	defer kill()
 	var mu sync.Mutex
-	code, out = (&pipeline{w: s.world, admin: true, answered: func(r *http.Request) error {
+	command := &pipeline{w: s.world, admin: true}
+	command.answered = func(r *http.Request) error {
 		mu.Lock()
 		defer mu.Unlock()
 		if r.Method == http.MethodPost {
 			if n--; n == 0 {
+				command.killed.Store(true)
 				kill()
 			}
 		}
 		return ctx.Err()
-	}}).try(ctx, args...)
+	}
+	code, out = command.try(ctx, args...)
 	return code, out, ctx.Err() != nil
 }
 

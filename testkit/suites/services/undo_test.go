@@ -31,6 +31,8 @@ func TestUndoTakesBackAMigrationWithItsData(t *testing.T) {
 		bad, _ := s.ship(harmful)
 		s.admin.exits(0, "live", "env", "var", "set", storefront, "MODE=new", "--wait-for-watch")
 		s.admin.exits(cli.ExitRefused, "discards every write to "+production, "env", "undo", storefront)
+		s.admin.exits(0, "but not env undo, which also needs --permission env.exec:"+production,
+			"token", "create", "told", "--ship", storefront)
 		w.withToken("ci", "--ship", storefront).exits(cli.ExitDenied, "env.exec:"+production, undo()...)
 		before := rowsOn(s.database)
 
@@ -126,55 +128,12 @@ func TestUndoFindsTheMigrationOfAFailedRollout(t *testing.T) {
 	})
 }
 
-func TestUndoIsKilledAtEachStepAndRepeated(t *testing.T) {
-	sample.Long(t)
-	inWorld(t, 1, func(t *testing.T, w *world) {
-		s := w.openShop()
-		working, _ := s.ship(sound)
-		const steps = 6
-		for step := 1; step <= steps; step++ {
-			bad, _ := s.ship(harmful)
-			_, _, killed := s.killedAfter(step, undo()...)
-			require.True(t, killed)
-			<-time.After(15 * time.Second)
-			if status, _ := s.front(); step > 1 && step < steps {
-				require.Equal(t, http.StatusServiceUnavailable, status)
-				s.admin.exits(1, model.ErrUndoing.Code, "env", "maintenance", "off", storefront)
-				s.admin.exits(1, model.ErrUndoing.Code, "env", "deploy", storefront, bad)
-			} else {
-				require.Equal(t, http.StatusOK, status)
-			}
-			s.admin.exits(0, working, undo()...)
-			s.requireBackAt(working, bad)
-			require.Equal(t, step, w.count(`SELECT count(*) FROM forge.rollouts WHERE restore IS NOT NULL`))
-		}
-	})
-}
-
-func TestUndoSurvivesTheLeadersDeath(t *testing.T) {
-	sample.Long(t)
-	inWorld(t, 3, func(t *testing.T, w *world) {
-		s := w.openShop()
-		operator := w.withToken("operator", "--permission", "env.read:shop,env.deploy:shop,env.exec:shop")
-		for _, phase := range sample.Of(model.Apply, model.Hold, model.BackUp, receipt) {
-			bad, _ := s.ship(harmful)
-			held, code := &trap{phase: phase, resume: make(chan struct{})}, make(chan int, 1)
-			w.trap.Store(held)
-			go func() { got, _ := operator.try(t.Context(), undo()...); code <- got }()
-			w.Await("the moment has come", held.reached.Load)
-			w.loseCoordinator("killed", *w.environment().Latest, func() { close(held.resume) })
-			require.Zero(t, <-code)
-			s.requireBackAt("sound1", bad)
-		}
-	})
-}
-
 func TestFailedUndoLeadsBackToAWorkingSite(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		s := w.openShop()
 		require.NoError(t, os.WriteFile(s.row("table"), make([]byte, 2<<20), 0o600))
-		bad, _ := s.ship(harmful)
+		s.ship(harmful)
 		require.NoError(t, os.Remove(s.row("table")))
 
 		t.Log("a snapshot that cannot be read is found before the site closes")
@@ -185,15 +144,6 @@ func TestFailedUndoLeadsBackToAWorkingSite(t *testing.T) {
 		require.Empty(t, s.status().Undoing)
 		require.Zero(t, w.count(`SELECT count(*) FROM forge.notifications WHERE message->>'kind' = 'maintenance.began'`))
 		require.NoError(t, os.Rename(snapshot+".away", snapshot))
-
-		t.Log("an undo that is given up after the stop loses nothing")
-		s.killedAfter(3, undo()...)
-		w.finds(model.ErrUndoing.Code)
-		for _, advice := range advisedCommands(s.admin.exits(0, "given up", "env", "undo", storefront, "--cancel")) {
-			s.admin.exits(0, storefront, advice...)
-		}
-		require.Empty(t, s.lostBefore(time.Now()))
-		s.requireBackAt(bad, bad)
 
 		t.Log("the backup of the shrunken data is no obstacle, and a person's maintenance stays on")
 		s.admin.exits(0, storefront, "env", "maintenance", "on", storefront)

@@ -49,10 +49,11 @@ func (r Repository) Init(context.Context) error {
 func (r Repository) Backup(ctx context.Context, c restic.Contents) (restic.Snapshot, error) {
 	now := time.Now().UTC()
 	s := restic.Snapshot{ID: fmt.Sprintf("%08x", uint32(now.UnixMilli())), Time: now, Origin: r.Origin, Dump: c.Dump, Extra: c.Extra, Version: c.Version}
-	s.Move, s.Migrations, s.Unsound = c.Move, c.Migrations, c.Unsound
+	s.Move, s.Migrations, s.Unsound, s.DiscardedBy = c.Move, c.Migrations, c.Unsound, c.DiscardedBy
 	var err error
 	for _, path := range c.Paths {
-		err = errors.Join(err, os.CopyFS(r.path(r.Of, s.ID, path), os.DirFS(filepath.Join(r.Source, path))))
+		source := os.DirFS(filepath.Join(r.Source, c.Root, path))
+		err = errors.Join(err, os.CopyFS(r.path(r.Of, s.ID, path), source))
 	}
 	if c.Copies != "" {
 		err = errors.Join(err, replaceDatabases(c.Copies, r.path(r.Of, s.ID)))

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // numbersPerGeneration is how many values of Choice.Number each generation has. A database restore raises
@@ -28,6 +29,16 @@ type Choice struct {
 	// Pending is true while a host in Former is still connected. During that time the home host must not start the service.
 	Pending  bool `json:"pending,omitempty"`
 	Restored bool `json:"restored,omitempty"` // true if Host got the data through the restore or move in Rollout
+	// Replaced is set if that restore has replaced data that Host had. It needs feature version 12.
+	Replaced *Replacement `json:"replaced,omitempty"`
+}
+
+// Replacement describes a restore that has replaced the home's data. Backups follow it.
+type Replacement struct {
+	wire.Discarded
+	Restored model.Snapshot `json:"restored"`
+	Saves    bool           `json:"saves,omitempty"`   // whether the discarded data is backed up
+	UndoOf   string         `json:"undo_of,omitempty"` // the application whose undo has requested the restore
 }
 
 // Fleet is what the coordinator knows about the hosts.

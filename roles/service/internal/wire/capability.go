@@ -68,6 +68,9 @@ const (
 	CanRoutes           Capability = "routes" // the keeper obeys Domains.Routes
 	CanSinglePageExcept Capability = "single-page-except"
 	CanFollow           Capability = "followed-redirects" // the keeper obeys Visitor.FollowsRedirects
+
+	// CanPrepare means that the keeper obeys Restore.LoadsAhead, Restore.Prepared and Repository.Discarded.
+	CanPrepare Capability = "prepared-restores"
 )
 
 // feature4 lists the capabilities that feature version 4 (0.4.0) added.
@@ -94,7 +97,7 @@ var feature10 = []Capability{CanPreflight, CanImageHealth, CanCacheControl, CanC
 var feature11 = []Capability{CanLookUp, CanVisit, CanBackupKinds, CanDrill}
 
 // feature12 lists the capabilities that feature version 12 added.
-var feature12 = []Capability{CanFollow, CanRoutes, CanSinglePageExcept}
+var feature12 = []Capability{CanFollow, CanPrepare, CanRoutes, CanSinglePageExcept}
 
 // Capabilities lists the features that the keeper in this binary supports.
 func Capabilities() []Capability {

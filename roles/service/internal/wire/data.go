@@ -36,7 +36,15 @@ type Restore struct {
 	// Move is true if the data is being moved from another host. Snapshot is then empty until the rollout
 	// reaches the step Ready, because the old host has to take the snapshot first.
 	Move bool `json:"move,omitempty"`
+	// LoadsAhead lets the host load the dump into a second server to reach the step Ready, while the service runs.
+	LoadsAhead bool `json:"loads_ahead,omitempty"`
+	// Prepared names an earlier rollout that has reached Ready with this snapshot. The host uses its files if it still
+	// has them; see Order.Prepared.
+	Prepared string `json:"prepared,omitempty"`
 }
+
+// A second server, for a drill or a restore, needs at least ScratchMemory, and must leave SpareMemory to the services.
+const ScratchMemory, SpareMemory = 256 << 20, 64 << 20
 
 // HandoverStep is the progress of the old home host in handing the data over to another host.
 type HandoverStep string
@@ -87,6 +95,16 @@ type Repository struct {
 	// The following are set for a backup from feature version 11 on.
 	Migrations string   `json:"migrations,omitempty"` // the marks that the snapshot gets; see model.Snapshot
 	Pinned     []string `json:"pinned,omitempty"`     // the snapshots that an undo may need, and the last one that a drill has restored
+
+	// Discarded makes a backup copy the folders that a restore has set aside, instead of the present data.
+	Discarded *Discarded `json:"discarded,omitempty"`
+}
+
+// Discarded identifies the data that a restore has replaced.
+type Discarded struct {
+	Rollout string    `json:"rollout"`
+	Version string    `json:"version"` // the version that had used the data
+	At      time.Time `json:"at"`      // when the restore began to replace it
 }
 
 // Doubts holds the warnings about a backup repository, such as a failed check or a much smaller

@@ -134,6 +134,9 @@ type Order struct {
 	Handover *Handover `json:"handover,omitempty"`
 	// TrackVolumes lets the home host record which of its volumes have ever contained files.
 	TrackVolumes bool `json:"track_volumes,omitempty"`
+	// Prepared names a rollout whose revision and download the host keeps after it has ended, because an undo is about
+	// to use them.
+	Prepared string `json:"prepared,omitempty"`
 }
 
 // Decision identifies the rollout that PostgreSQL has stored as live, with the instance that hosts should run.

@@ -33,7 +33,7 @@ func (s Store) Change(
 	if shell.RefusedAs(err, access.ErrNotFound) {
 		return s.Replace(ctx, whole, change.ReplaceAccess)
 	}
-	s.warnOfMissingBackupSources(e)
+	s.warnOfBackupSources(e)
 	if err == nil {
 		s.warnOfOverriddenValues(ctx, before.Settings, e.Settings)
 	}
@@ -64,15 +64,16 @@ func (s Store) Replace(ctx context.Context, settings model.Settings, replaceAcce
 		store = (*client.Client).ReplaceEnvironment
 	}
 	e, err := shell.Call1(ctx, s.API, store, settings)
-	s.warnOfMissingBackupSources(e)
+	s.warnOfBackupSources(e)
 	return e, err
 }
 
-func (s Store) warnOfMissingBackupSources(e model.Environment) {
+func (s Store) warnOfBackupSources(e model.Environment) {
 	for _, name := range e.MissingBackupSources {
 		s.Out.Note("warning: rollout.backup_first names %s, which does not exist, "+
 			"so no version with a migration can be deployed; see: forgeyard env list", name)
 	}
+	s.Out.WarnOfWrongBackup(e)
 }
 
 // NoteKept names the protections that stay although a file omits them.

@@ -143,6 +143,9 @@ func (a *app) listSnapshots(ctx context.Context, name string) error {
 		if s.Dump {
 			holds = "dump"
 		}
+		if s.DiscardedBy != "" {
+			holds = "discarded " + holds
+		}
 		if s.Bytes > 0 {
 			size = render.Bytes(s.Bytes)
 		}
@@ -187,11 +190,12 @@ func confirmingOldHome[T any](ctx context.Context, a *app, yes bool, request fun
 func (a *app) envRestoreCommand() *cobra.Command {
 	var in model.RestoreRequest
 	var flags restoreFlags
-	var yes bool
+	var yes, skipBackup bool
 	c := &cobra.Command{
 		Use: "restore ENV [SNAPSHOT]", Short: "Replace the volumes by a backup, also on another host", Args: shell.Args(1, 2, "ENV [SNAPSHOT]"),
-		Long: "Fill new volumes from a snapshot, by default the newest, start the service on them with its port closed, load a dump, and open the port. " +
-			"The old volumes are set aside. If a step fails, they serve again.",
+		Long: "Fill new volumes from a snapshot, by default the newest, while the service runs. Then start the " +
+			"service on them. A dump is loaded beforehand if that is possible, and otherwise with the port closed. " +
+			"The old volumes are set aside and backed up. If a step fails, they serve again.",
 		Example: "  forgeyard env restore db/production --to 10.0.0.32\n  forgeyard env restore db/staging --from db/production",
 		RunE: withEnv(func(c *cobra.Command, name string, snapshot []string) error {
 			if err := refuseEmpty(c, "to", "from", "version"); err != nil {
@@ -208,9 +212,13 @@ func (a *app) envRestoreCommand() *cobra.Command {
 			if err := a.confirmFor(c.Context(), name, yes, warning, "Restore "+name+"?"); err != nil {
 				return err
 			}
+			restore := (*client.Client).RestoreAndBackUp
+			if skipBackup {
+				restore = (*client.Client).RestoreEnvironment
+			}
 			r, err := confirmingOldHome(c.Context(), a, yes, func(off bool) (model.Rollout, error) {
 				in.OldHomeIsOff = off
-				return shell.Call3(c.Context(), a.App, (*client.Client).RestoreEnvironment, flags.key, name, in)
+				return shell.Call3(c.Context(), a.App, restore, flags.key, name, in)
 			})
 			if err != nil {
 				return err
@@ -221,6 +229,7 @@ func (a *app) envRestoreCommand() *cobra.Command {
 	c.Flags().StringVar(&in.To, "to", "", "restore on this `host`, which then holds the data (default: the host that holds it now)")
 	c.Flags().StringVar(&in.From, "from", "", "take the backup of this `environment`")
 	c.Flags().StringVar(&in.Version, "version", "", "start this release (default: the one that is live or was live last, or else that of --from)")
+	c.Flags().BoolVar(&skipBackup, "skip-backup", false, "back up neither the replaced data nor the restored data")
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask; this also confirms that a disconnected host with the old data is switched off")
 	flags.add(c)
 	return c

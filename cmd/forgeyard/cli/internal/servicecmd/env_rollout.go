@@ -175,6 +175,7 @@ func (a *app) noteAfterRollout(ctx context.Context, r model.Rollout) {
 		a.noteWatch(ctx, r.Environment)
 	case r.Action == model.Restore:
 		a.warnOfMismatches(ctx, r.Environment)
+		a.noteDiscarded(ctx, r)
 	case r.Action == model.Rollback && r.Undo == nil:
 		a.warnOfMismatch(ctx, r.Environment)
 	}

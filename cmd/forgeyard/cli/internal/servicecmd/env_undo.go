@@ -1,13 +1,13 @@
-// This file implements forgeyard env undo. The daemon holds the plan and the progress, so any machine can finish an interrupted undo.
+// This file implements forgeyard env undo. The fleet carries the undo out, and the command only asks and follows.
 
 package servicecmd
 
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -19,7 +19,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// undoer carries out one undo.
+// interruptPatience is how long the command waits after Ctrl-C until the fleet has given the undo up.
+const interruptPatience = 20 * time.Second
+
+// undoer asks for one undo, and follows it.
 type undoer struct {
 	*app
 	api                 *client.Client
@@ -28,23 +31,26 @@ type undoer struct {
 	in                  model.UndoRequest
 	yes, dryRun, cancel bool
 
-	plan      model.UndoPlan          // as the daemon has last returned it
-	confirmed bool                    // whether steps may have run
-	saved     []model.MigrationBackup // the backups of the discarded data
-	result    model.Environment
+	plan  model.UndoPlan // as the daemon has last returned it
+	asked bool           // whether this command may have begun or continued the undo
 }
 
 func (a *app) envUndoCommand() *cobra.Command {
 	u := undoer{app: a}
+	var absent int
 	c := &cobra.Command{
 		Use: "undo ENV", Short: "Take back the newest migration, with its version and its data", Args: shell.Args(1, 1, "ENV"),
-		Long: "Go back to the version and the snapshots from before the newest migration, and discard every write since. It shows the plan, and asks. " +
-			"It then closes the site, backs up the present data, restores the snapshots, starts the old version, and opens the site. " +
-			"If it is interrupted, repeat it.",
+		Long: "Go back to the version and the snapshots from before the newest migration, and discard every write " +
+			"since. It shows the plan, and asks. The fleet then prepares the old data while the site serves, closes " +
+			"the site only to switch, and backs up the discarded data afterwards. Until the switch, Ctrl-C gives the " +
+			"undo up. If the terminal is lost, the undo goes on; repeat the command to follow it.",
 		Example: "  forgeyard env undo shop/production\n  forgeyard env undo shop/production --to 1.3.0",
 		RunE: withEnv(func(c *cobra.Command, name string, _ []string) (err error) {
 			if err := refuseEmpty(c, "to"); err != nil {
 				return err
+			}
+			if c.Flags().Changed("absent") {
+				u.in.Absent = &absent
 			}
 			if u.api, err = a.Client(c.Context()); err != nil {
 				return err
@@ -53,11 +59,18 @@ func (a *app) envUndoCommand() *cobra.Command {
 			return a.withinTimeout(c, name, func() error { return u.run(c.Context()) })
 		}),
 	}
-	c.Flags().StringVar(&u.in.To, "to", "", "take back all migrations that have followed this `version`")
-	c.Flags().BoolVar(&u.dryRun, "dry-run", false, "only show the plan")
-	c.Flags().BoolVar(&u.in.SkipBackup, "skip-backup", false, "do not back up the present data; its volumes are still set aside")
-	c.Flags().BoolVar(&u.cancel, "cancel", false, "give up an unfinished undo, and leave the site and the data as they are")
-	c.Flags().BoolVarP(&u.yes, "yes", "y", false, "do not ask")
+	flags := c.Flags()
+	flags.StringVar(&u.in.To, "to", "", "take back all migrations that have followed this `version`")
+	flags.BoolVar(&u.dryRun, "dry-run", false, "only show the plan")
+	flags.BoolVar(&u.in.CloseFirst, "close-first", false,
+		"show the maintenance page at once, so that visitors write nothing that is discarded")
+	flags.BoolVar(&u.in.SkipBackup, "skip-backup", false,
+		"do not back up the discarded data; its volumes are still set aside")
+	flags.IntVar(&absent, "absent", 0,
+		"go on although this `number` of the application's hosts is switched off (default: rollout.absent)")
+	flags.BoolVar(&u.cancel, "cancel", false,
+		"give up an unfinished undo; unless it has replaced the data, the site serves as before")
+	flags.BoolVarP(&u.yes, "yes", "y", false, "do not ask")
 	c.MarkFlagsMutuallyExclusive("cancel", "dry-run")
 	c.MarkFlagsMutuallyExclusive("cancel", "to")
 	return c
@@ -66,14 +79,20 @@ func (a *app) envUndoCommand() *cobra.Command {
 // errAlreadyUndone ends the operation before its question.
 var errAlreadyUndone = errors.New("nothing to undo")
 
-func (u *undoer) run(ctx context.Context) (err error) {
-	o := operation.Operation[model.UndoPlan, model.UndoPlan]{Observe: u.observe, Plan: checkUndo, Show: u.show, Confirm: u.confirm, Steps: u.steps}
+func (u *undoer) run(ctx context.Context) error {
+	o := operation.Operation[model.UndoPlan, model.UndoPlan]{
+		Observe: u.observe, Plan: checkUndo, Show: u.show, Confirm: u.confirm,
+		Steps: func(model.UndoPlan) []operation.Step {
+			return []operation.Step{{Name: "undo", Target: u.environment, Do: u.carryOut}}
+		},
+	}
+	var err error
 	switch {
 	case u.cancel:
 		return u.giveUp(ctx)
 	case u.dryRun:
 		if _, err = o.Decide(ctx); err == nil {
-			return u.print(func(p *shell.Painter) { p.Labelled(effectFacts(u.plan)) })
+			return u.print(func(p *shell.Painter) { p.Labelled(planFacts(u.plan)) })
 		}
 	default:
 		err = o.Run(ctx)
@@ -81,13 +100,13 @@ func (u *undoer) run(ctx context.Context) (err error) {
 	switch {
 	case errors.Is(err, errAlreadyUndone):
 		return u.print(u.drawNothing)
+	case err != nil && errors.Is(ctx.Err(), context.Canceled):
+		u.interrupt(context.WithoutCancel(ctx))
+		return err
 	case err != nil:
-		return u.explain(ctx, err)
+		return err
 	}
-	for _, other := range u.plan.Others { // Their own later migrations are gone too.
-		u.warnOfMismatch(ctx, other)
-	}
-	return u.print(u.drawResult)
+	return u.conclude(ctx)
 }
 
 func (u *undoer) observe(ctx context.Context) (_ model.UndoPlan, err error) {
@@ -106,45 +125,61 @@ func checkUndo(plan model.UndoPlan) (model.UndoPlan, error) {
 	return plan, nil
 }
 
+// goesOnByItself reports whether the fleet is carrying out the undo, so that the command only follows it.
+func goesOnByItself(plan model.UndoPlan) bool {
+	return plan.Progress != nil && plan.Progress.Phase != "" && !plan.Progress.NeedsHelp()
+}
+
 func (u *undoer) show(plan model.UndoPlan) error {
-	if plan.Progress != nil {
+	if goesOnByItself(plan) {
+		u.Note("following the undo that %s has begun", plan.Progress.By)
+	} else if plan.Progress != nil {
 		u.Note("continuing the undo that %s has begun", plan.Progress.By)
 	}
 	for _, effect := range plan.Effects() {
 		u.Note("this %s", effect)
 	}
+	if plan.Coordinated && plan.Progress == nil && !u.in.CloseFirst {
+		u.Note("%s; --close-first closes it at once", plan.Order())
+	}
 	return nil
 }
 
 func (u *undoer) confirm(ctx context.Context, plan model.UndoPlan) error {
+	if goesOnByItself(plan) {
+		return nil
+	}
 	if len(plan.Lacks) > 0 {
 		return &client.Error{Status: access.ErrDenied.Status, Problem: access.Problem{
 			Code: access.ErrDenied.Code, Message: "nothing was changed, because you lack the permissions " + strings.Join(plan.Lacks, ", "),
 			Hint: "let an admin run: " + undoCommand(u.environment, u.in.To),
 		}}
 	}
-	err := u.confirmFor(ctx, u.environment, u.yes, "the site closes until its data is restored", "Discard those writes?")
-	u.confirmed = err == nil
-	return err
+	if !plan.Coordinated && (u.in.CloseFirst || u.in.Absent != nil) {
+		return shell.Usagef("leave them out, or run: forgeyard cluster activate",
+			"--close-first and --absent need feature version 12")
+	}
+	const warning = "the site closes while its data is replaced"
+	return u.confirmFor(ctx, u.environment, u.yes, warning, "Discard those writes?")
 }
 
-func (u *undoer) steps(model.UndoPlan) []operation.Step {
-	step := func(name model.UndoStep, await func(context.Context) error) operation.Step {
-		return operation.Step{Name: operation.Name(name), Target: u.environment, Do: func(ctx context.Context) error {
-			if err := u.take(ctx, name); err != nil {
-				return err
-			}
-			return await(ctx)
-		}}
+func (u *undoer) carryOut(ctx context.Context) error {
+	if !u.plan.Coordinated {
+		return u.askForEachStep(ctx)
 	}
-	return []operation.Step{
-		step(model.UndoDownload, u.awaitDownloads),
-		step(model.UndoClose, u.awaitRules),
-		{Name: "stop", Target: u.environment, Do: u.stop},
-		step(model.UndoRestore, u.awaitRestores),
-		step(model.UndoStart, u.awaitStart),
-		step(model.UndoOpen, u.awaitRules),
+	if !goesOnByItself(u.plan) {
+		u.asked = true
+		if err := u.take(ctx, model.UndoRun); err != nil {
+			return err
+		}
 	}
+	if u.plan.Progress == nil { // Somebody else has just finished it.
+		return errAlreadyUndone
+	}
+	if err := u.follow(ctx); err != nil {
+		return err
+	}
+	return u.failure()
 }
 
 func (u *undoer) take(ctx context.Context, step model.UndoStep) error {
@@ -156,85 +191,39 @@ func (u *undoer) take(ctx context.Context, step model.UndoStep) error {
 	return err
 }
 
-func (u *undoer) restores() []string { return slices.Sorted(maps.Values(u.plan.Progress.Restores)) }
-
-func (u *undoer) awaitDownloads(ctx context.Context) error {
-	for _, id := range u.restores() {
-		read := func(ctx context.Context) (model.Rollout, error) { return u.api.Rollout(ctx, id) }
-		_, err := envops.Await(ctx, u.progress, read, func(r model.Rollout) (bool, string, error) {
-			if r.State.Final() && r.State != model.Live {
-				return false, "", &envops.NotLiveError{Rollout: r}
-			}
-			return r.HasDownloaded(), r.Environment + ": downloading the snapshot", nil
-		})
-		if err != nil {
-			return err
-		}
+// refresh reads the undo's progress, and keeps what the plan has said about the other environments.
+func (u *undoer) refresh(ctx context.Context) (model.UndoPlan, error) {
+	now, err := u.api.UndoByID(ctx, u.environment, u.plan.Progress.ID)
+	if err == nil {
+		u.plan.Progress, u.plan.Discarded = now.Progress, now.Discarded
 	}
-	return nil
+	return u.plan, err
 }
 
-func (u *undoer) awaitRules(ctx context.Context) (err error) {
-	u.result, err = u.fleet.AwaitRules(ctx, u.environment)
+// follow prints what the undo waits for, until it is over or needs help.
+func (u *undoer) follow(ctx context.Context) error {
+	_, err := envops.Await(ctx, u.progress, u.refresh, func(plan model.UndoPlan) (bool, string, error) {
+		p := plan.Progress
+		return p.Outcome != "" || p.NeedsHelp() && p.CancelledBy == "", undoStatus(*p), nil
+	})
 	return err
 }
 
-func (u *undoer) stop(ctx context.Context) (err error) {
-	if !u.plan.Progress.Stopped {
-		_, err = u.fleet.Stop(ctx, u.environment)
+// interrupt gives up an undo that this command has asked for, unless the switch has begun, and says what has happened.
+func (u *undoer) interrupt(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, interruptPatience)
+	defer cancel()
+	var err error
+	if u.asked {
+		err = u.take(ctx, model.UndoInterrupt)
 	}
-	return err
-}
-
-func (u *undoer) awaitRestores(ctx context.Context) error {
-	for _, name := range slices.Sorted(maps.Keys(u.plan.Progress.Restores)) {
-		u.progress("%s: replacing the data", name)
-		if err := u.awaitLive(ctx, u.plan.Progress.Restores[name]); err != nil {
-			return err
-		}
+	if u.plan.Progress == nil && err == nil {
+		return
 	}
-	return nil
-}
-
-// awaitLive waits until the hosts serve a rollout.
-func (u *undoer) awaitLive(ctx context.Context, id string) error {
-	r, err := u.fleet.AwaitRollout(ctx, id)
-	switch {
-	case err != nil:
-		return err
-	case r.State != model.Live:
-		return &envops.NotLiveError{Rollout: r}
-	case r.Action == model.Restore:
-		u.saved = append(u.saved, r.Backups...)
+	if err == nil && u.plan.Progress.CancelledBy != "" {
+		_ = u.follow(ctx) // The notes below hold whether the fleet has finished or not.
 	}
-	_, err = u.fleet.AwaitStart(ctx, r.Environment, envops.IsServedByAll)
-	return err
-}
-
-func (u *undoer) awaitStart(ctx context.Context) error {
-	u.progress("%s: starting %s", u.environment, u.plan.Version)
-	return u.awaitLive(ctx, u.plan.Progress.Start)
-}
-
-// explain says in which state a failure has left the site. It cancels an undo that has failed before it changed anything.
-func (u *undoer) explain(ctx context.Context, failure error) error {
-	if !u.confirmed || u.plan.Progress == nil {
-		return failure
-	}
-	again := undoCommand(u.environment, u.in.To)
-	if ctx.Err() != nil {
-		u.Note("the undo has not finished; to continue it: %s", again)
-		return failure
-	}
-	cause := envops.Explain(failure)
-	if notLive, ok := errors.AsType[*envops.NotLiveError](failure); ok {
-		cause = notLive.Rollout.Environment + ": " + notLive.Rollout.Reason
-		if !u.plan.Progress.Closed && u.take(ctx, model.UndoCancel) == nil {
-			return model.ErrNoUndo.Because("nothing was changed: %s", cause).Hinted("fix that, and repeat: %s", again)
-		}
-	}
-	return model.ErrUndoing.Because("the undo has not finished, and the site may be closed: %s", cause).
-		Hinted("fix that and continue, or add --cancel to give the undo up: %s", undoCommand(u.environment, ""))
+	u.noteInterruption(err)
 }
 
 func (u *undoer) giveUp(ctx context.Context) error {
@@ -242,53 +231,59 @@ func (u *undoer) giveUp(ctx context.Context) error {
 		return err
 	}
 	if u.plan.Progress == nil {
-		return u.print(func(p *shell.Painter) { p.Prose("%s has no unfinished undo", u.environment) })
+		return u.sayNothingToCancel(ctx)
 	}
 	if err := u.take(ctx, model.UndoCancel); err != nil {
 		return err
 	}
-	for _, id := range u.restores() {
-		if _, err := u.fleet.AwaitRollout(ctx, id); err != nil {
-			return err
-		}
+	await := u.follow
+	if u.plan.Progress.Phase == "" {
+		await = u.awaitCancelledSteps
 	}
-	read := func(ctx context.Context) (model.Environment, error) { return u.api.Environment(ctx, u.environment) }
-	e, err := envops.Await(ctx, u.progress, read, func(e model.Environment) (bool, string, error) { // The undo's stop or start may still be waiting.
-		return e.Latest == nil || e.Latest.State.Final() || e.Latest.Action == model.Deploy, "", nil
-	})
-	if err != nil {
+	if err := await(ctx); err != nil {
 		return err
 	}
-	return u.print(func(p *shell.Painter) {
-		p.Labelled(mismatchFacts(e))
-		if envops.IsStopped(e) && (e.Mismatch == nil || !e.Mismatch.Behind) {
-			p.Prose("to start the application as it was: forgeyard env rollback %s --wait", e.Name)
+	return u.conclude(ctx)
+}
+
+// conclude waits for what follows an undo that is over, and prints the result.
+func (u *undoer) conclude(ctx context.Context) error {
+	e, err := envops.Await(ctx, u.progress, u.readEnvironment, u.confirmsRules())
+	if err == nil && u.plan.Progress.Phase != "" {
+		_, err = envops.Await(ctx, u.progress, u.refresh, func(plan model.UndoPlan) (bool, string, error) {
+			return backupsHaveEnded(plan.Discarded...)
+		})
+	}
+	if err != nil {
+		u.noteLosses()
+		return err
+	}
+	if len(u.plan.Losses()) > 0 {
+		for _, other := range u.plan.Others { // Their own later migrations are gone too.
+			u.warnOfMismatch(ctx, other)
 		}
-		if e.Maintenance != nil {
-			p.Prose("to open the site: forgeyard env maintenance off %s", e.Name)
+	}
+	return u.print(func(p *shell.Painter) { u.drawOutcome(p, e) })
+}
+
+func (u *undoer) readEnvironment(ctx context.Context) (model.Environment, error) {
+	return u.api.Environment(ctx, u.environment)
+}
+
+// confirmsRules returns a judge that waits until the present hosts know whether the site is open.
+func (u *undoer) confirmsRules() func(model.Environment) (bool, string, error) {
+	began := time.Now()
+	return func(e model.Environment) (bool, string, error) {
+		for _, h := range e.Hosts {
+			if !h.Present || !slices.Contains(e.AwaitingRules, h.Name) {
+				continue
+			}
+			if time.Since(began) > envops.RulesLimit {
+				return false, "", errNotSwitched.Because("%s has not confirmed that the site is open", h.Name).
+					Hinted("see: forgeyard env status %s", e.Name)
+			}
+			return false, "", nil
 		}
-		p.Prose("the undo of %s is given up", e.Name)
-	})
-}
-
-func (u *undoer) print(draw func(*shell.Painter)) error {
-	return u.Print(shell.Result{Doc: u.plan, Names: []string{"environment/" + u.environment}, Draw: draw})
-}
-
-func (u *undoer) drawNothing(p *shell.Painter) {
-	if len(u.plan.Remains) > 0 {
-		p.Prose("the data keeps the earlier migration of %s, which may not fit %s; to take that back too: %s",
-			strings.Join(u.plan.Remains, " and "), u.plan.Version, undoCommand(u.environment, u.plan.Version))
+		return true, "", nil
 	}
-	p.Prose("nothing was changed, because %s is already back at %s; --to goes back further", u.environment, u.plan.Version)
-}
-
-func (u *undoer) drawResult(p *shell.Painter) {
-	for _, b := range u.saved {
-		p.Prose("the discarded data of %s is in its snapshot %s", b.Environment, b.Snapshot)
-	}
-	if u.result.Maintenance != nil {
-		p.Prose("the maintenance that %s began stays on; to end it: forgeyard env maintenance off %s", u.result.Maintenance.By, u.environment)
-	}
-	p.Prose("%s runs %s on the data from before the migration of %s", u.environment, u.plan.Version, u.plan.Undoes[0])
 }

@@ -41,10 +41,18 @@ func planAdvice(plan model.UndoPlan) string {
 // mismatchFacts returns the lines of the status about an unfinished undo, or about data that may not fit the live version.
 func mismatchFacts(e model.Environment) (facts [][2]string) {
 	if e.Undoing != "" {
-		return [][2]string{{"undo", "going back to " + e.Undoing + " has not finished; to continue: " + undoCommand(e.Name, "")}}
+		unfinished := "going back to " + e.Undoing + " has not finished; to follow or continue it: "
+		return [][2]string{{"undo", unfinished + undoCommand(e.Name, "")}}
+	}
+	if e.LostUndo != "" {
+		facts = append(facts, [2]string{"undo", envops.DescribeLostUndo(e)})
+	}
+	if e.WrongBackup != nil {
+		problem, advice := e.WrongBackup.Explain(e.Name)
+		facts = append(facts, [2]string{"warning", problem + "; " + advice})
 	}
 	if e.Mismatch == nil {
-		return nil
+		return facts
 	}
 	problem, ways := e.Mismatch.Explain(e.Name)
 	for _, line := range append([]string{problem}, ways...) {
@@ -62,7 +70,10 @@ func (a *app) restoreLoss(ctx context.Context, name string, in model.RestoreRequ
 	}
 	loss := fmt.Sprintf("the data goes back to %s of %s", which, source)
 	list, _ := shell.Call1(ctx, a.App, (*client.Client).BackupSnapshots, source) // Without the list, the time is not known.
-	switch i := slices.IndexFunc(list.Snapshots, func(s model.Snapshot) bool { return !named || strings.HasPrefix(in.Snapshot, s.ID) }); {
+	isChosen := func(s model.Snapshot) bool {
+		return !named && s.DiscardedBy == "" || named && strings.HasPrefix(in.Snapshot, s.ID)
+	}
+	switch i := slices.IndexFunc(list.Snapshots, isChosen); {
 	case source != name:
 		return loss + ", which discards all data of " + name
 	case i >= 0:

@@ -4,6 +4,7 @@ package servicecmd
 
 import (
 	"context"
+	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
@@ -28,6 +29,7 @@ func ShipPermissions(ctx context.Context, a *shell.App, environment string) ([]s
 		ship.Limited(access.ReleaseRead, project),
 		ship.Limited(access.ReleaseCreate, project),
 	}
+	noteCannotUndo(a, e.Settings)
 	if e.Settings.Follow == "" {
 		return append(needed, ship.Limited(access.EnvDeploy, e.Name)), nil
 	}
@@ -40,4 +42,18 @@ func ShipPermissions(ctx context.Context, a *shell.App, environment string) ([]s
 	}
 	a.NoteNames("warning: what the token ships also reaches the other environments that follow the same channel: %s", others)
 	return append(needed, ship.Limited(access.ReleasePromote, e.Settings.Follow)), err
+}
+
+// noteCannotUndo says that a token which may ship a migration may not take it back, because that replaces data.
+func noteCannotUndo(a *shell.App, s model.Settings) {
+	var needed []string
+	for _, b := range s.Rollout.Backups() {
+		if b.Task == model.BackupTask {
+			needed = append(needed, ship.Limited(access.EnvExec, b.Environment))
+		}
+	}
+	if needed != nil {
+		a.Note("note: --ship allows a migration of %s, but not env undo, which also needs --permission %s",
+			s.Name, strings.Join(needed, ","))
+	}
 }

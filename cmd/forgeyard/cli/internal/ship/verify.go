@@ -57,6 +57,7 @@ func noteCaveats(ctx context.Context, f fleet, p plan, channel string) {
 
 func noteRisks(out envops.Output, e model.Environment) {
 	out.WarnOfMismatch(e)
+	out.WarnOfWrongBackup(e)
 	if len(e.Unprotected) > 0 {
 		out.Progress("note: no backup precedes the migration, so env undo cannot take it back; "+
 			"add to the environment's file: rollout: {backup_first: [%s]}", strings.Join(e.Unprotected, ", "))

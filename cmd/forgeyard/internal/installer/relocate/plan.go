@@ -55,6 +55,10 @@ func depart(f facts) (d departure, _ error) {
 	}
 	var running []service.Environment
 	for _, e := range envops.UsedFirst(f.Environments) {
+		if e.Undoing != "" {
+			return d, plan.ErrBlocked.Because("the undo of %s has not finished; nothing was changed", e.Name).
+				Hinted("finish it, or add --cancel to give it up: forgeyard env undo %s", e.Name)
+		}
 		if e.Latest != nil && !e.Latest.State.Final() && e.Latest.Action != service.Stop {
 			return d, plan.ErrBlocked.Because("%s has a rollout in progress; nothing was changed", e.Name).
 				Hinted("repeat the command when it has ended; see: forgeyard env status %s", e.Name)

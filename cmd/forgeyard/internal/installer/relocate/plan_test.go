@@ -22,7 +22,11 @@ func live(name string, action service.Action) service.Environment {
 func TestFinalBackupRequiresHostsToConfirmTheStop(t *testing.T) {
 	shipping, away := live("shop", service.Deploy), live("shop", service.Deploy)
 	shipping.Latest, away.Hosts[0].Present = &service.Rollout{Action: service.Deploy, State: service.Running}, false
-	for want, e := range map[string]service.Environment{"has a rollout in progress": shipping, "survivor is absent": away} {
+	undoing := live("shop", service.Stop)
+	undoing.Undoing = "1"
+	for want, e := range map[string]service.Environment{
+		"has a rollout in progress": shipping, "survivor is absent": away, "the undo of shop has not finished": undoing,
+	} {
 		_, err := depart(facts{Backup: model.FleetBackup{Repository: "s3:"}, Maintenance: model.Maintenance{State: fsm.Normal}, Environments: []service.Environment{e}})
 		require.ErrorContains(t, err, want)
 	}

@@ -124,6 +124,9 @@ func Recover(environments []service.Environment, hosts Hosts, last setup.LastBac
 }
 
 func (r *Recovery) add(e service.Environment, earlier []service.Environment, hosts Hosts, last setup.LastBackup) {
+	if e.LostUndo != "" {
+		r.Notes = append(r.Notes, envops.DescribeLostUndo(e))
+	}
 	revival, note := hosts.reviveHome(e)
 	if envops.IsStopped(e) && !slices.Contains(last.Stopped, e.Name) {
 		// Do not restore a stopped environment's volumes, because that would also start its service and workers.

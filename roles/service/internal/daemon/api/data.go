@@ -57,6 +57,9 @@ func (p place) data() *model.Data {
 			}
 		}
 	}
+	if p.Home.Replaced != nil {
+		d.Discarded = new(p.discardedBy(p.Home.Replaced.Rollout))
+	}
 	if problem := p.judged().HomeProblem(); problem != "" {
 		d.Notes = append(d.Notes, problem)
 	} else {

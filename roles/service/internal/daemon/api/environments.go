@@ -76,6 +76,7 @@ func (p place) document() model.Environment {
 	if p.Undo != nil {
 		doc.Undoing = p.Undo.Version
 	}
+	doc.LostUndo = p.LostUndo
 	doc.PasswordMissing = p.Settings.Access != nil && p.Settings.Access.PasswordSecret != "" && p.PasswordVersion == 0
 	domains := record.DigestOf(p.Domains)
 	for _, h := range p.Hosts {

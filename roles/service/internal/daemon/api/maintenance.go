@@ -10,9 +10,12 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -58,27 +61,6 @@ func (a API) checkEnforceable(ctx context.Context, settings model.Settings, need
 	return nil
 }
 
-// announceSQL stores a notification (see Notification in roles/release/model) for each row of the subquery "changed". $2 is its kind, and $3 its cause.
-const announceSQL = `
-INSERT INTO forge.notifications (id, message)
-SELECT gen_random_uuid(), jsonb_build_object('kind', $2::text, 'project', split_part(name, '/', 1), 'subject', name, 'cause', $3::text,
-                                             'link', '/console/environments/' || name) FROM changed`
-
-// beginMaintenanceSQL puts an environment into maintenance. If the environment is already in
-// maintenance, the original start time is kept and no second notification is sent.
-const beginMaintenanceSQL = `
-WITH old AS (SELECT name, maintenance FROM forge.environments WHERE name = $1 AND NOT deleted FOR NO KEY UPDATE),
-changed AS (
-  UPDATE forge.environments e SET maintenance_page = CASE WHEN $4::jsonb ? 'page_digest' THEN coalesce(nullif($5::text, ''), e.maintenance_page) END,
-         maintenance = $4::jsonb || jsonb_build_object('since', coalesce(old.maintenance->'since', to_jsonb(coordination.clock())))
-    FROM old WHERE e.name = old.name RETURNING e.name, old.maintenance IS NULL AS began)` + announceSQL + ` WHERE began`
-
-const endMaintenanceSQL = `
-WITH changed AS (
-  UPDATE forge.environments SET maintenance = NULL, maintenance_page = NULL, past_maintenance = jsonb_path_query_array(
-           coalesce(past_maintenance, '[]') || jsonb_build_object('since', maintenance->'since', 'until', coordination.clock()), '$[last - 19 to last]')
-   WHERE name = $1 AND maintenance IS NOT NULL RETURNING name)` + announceSQL
-
 func (a API) beginMaintenance(w http.ResponseWriter, r *http.Request) (int, model.Environment, error) {
 	var in model.MaintenanceRequest
 	if err := access.ReadJSON(w, r, &in); err != nil {
@@ -106,8 +88,8 @@ func (a API) beginMaintenance(w http.ResponseWriter, r *http.Request) (int, mode
 	if err := keepFields(&m, p.Maintenance, r.URL.Query().Get("keep")); err != nil {
 		return 0, model.Environment{}, err
 	}
-	cause := strings.TrimSuffix("begun by "+m.By+": "+m.Reason, ": ")
-	if _, err := a.Store.Exec(r.Context(), beginMaintenanceSQL, p.Name, "maintenance.began", cause, m, in.Page); err != nil {
+	begin := func(b *pgx.Batch) { record.QueueBeginMaintenance(b, p.Name, m, in.Page) }
+	if err := a.Store.Batch(r.Context(), begin); err != nil {
 		return 0, model.Environment{}, err
 	}
 	return a.replaceKept(r.Context(), p.Name, model.MaintenanceRule)
@@ -144,7 +126,8 @@ func (a API) endMaintenance(_ http.ResponseWriter, r *http.Request) (int, model.
 	if p.Undo != nil && p.Undo.Progress.Closed {
 		return 0, model.Environment{}, p.refuseDuringUndo()
 	}
-	if _, err := a.Store.Exec(r.Context(), endMaintenanceSQL, p.Name, "maintenance.ended", "ended by "+caller(r)); err != nil {
+	end := func(b *pgx.Batch) { record.QueueEndMaintenance(b, p.Name, caller(r)) }
+	if err := a.Store.Batch(r.Context(), end); err != nil {
 		return 0, model.Environment{}, err
 	}
 	return a.replaceKept(r.Context(), p.Name, model.MaintenanceRule)

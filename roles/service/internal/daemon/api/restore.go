@@ -23,6 +23,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
+// backUpParameter is a query parameter and no field, because older daemons refuse unknown fields.
+const backUpParameter = "back_up"
+
 // dataRoutes returns the API routes that restore an environment's data, move it, or set its home host.
 // They require env.exec, the permission to read and change that data. A deploy-only token cannot use them.
 func (a API) dataRoutes(environment string) []access.Route {
@@ -36,7 +39,9 @@ func (a API) dataRoutes(environment string) []access.Route {
 	return []access.Route{
 		post("restore", access.JSON(a.restore), access.Doc{
 			Summary: "Replace the volumes by a backup",
-			Request: access.JSONOf[model.RestoreRequest](), Response: access.JSONOf[model.Rollout](), Parameters: key,
+			Request: access.JSONOf[model.RestoreRequest](), Response: access.JSONOf[model.Rollout](),
+			Parameters: append(slices.Clip(key),
+				access.Query[bool](backUpParameter, "Afterwards, back up the replaced and the restored data.")),
 		}),
 		post("move", access.JSON(a.move), access.Doc{
 			Summary: "Take the service and its volumes to another host",
@@ -72,6 +77,7 @@ func (a API) restore(w http.ResponseWriter, r *http.Request) (int, model.Rollout
 		}
 		return a.restoreRequest(ctx, p, cmp.Or(version, p.firstVersionFrom(source)), record.Restore{
 			Action: model.Restore, To: in.To, Of: source.Name, Backup: *source.Settings.Backup, Snapshot: in.Snapshot, OldHomeIsOff: in.OldHomeIsOff,
+			BacksUp: r.URL.Query().Get(backUpParameter) == "true",
 		})
 	})
 }
@@ -189,12 +195,29 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 		return request, model.ErrState.Because("%s listens on %s, which is not the address of %s", p.Name, ip, t.To).
 			Hinted("write listen: %s:%s in the environment's file, run env set, and then %s", model.PrivateAddress, port, next)
 	}
+	if t.Action == model.Restore {
+		t.LoadsAhead = a.loadsAhead(p.Environment, p.Host(t.To), revision)
+		t.BacksUp = t.BacksUp && a.View().Feature >= fsm.Feature12 && p.backsUpOn(t.To)
+		t.SavesDiscarded = t.BacksUp && wire.Can(p.Host(t.To), wire.CanPrepare)
+	}
 	confirmed := t
 	confirmed.OldHomeIsOff = true
 	if obstacle := p.RestoreObstacle(p.Environment, confirmed, request.Selector, wire.Needs(revision)); obstacle != "" {
 		return request, model.ErrState.Because("%s", obstacle).Hinted("nothing was changed; see: forgeyard host list")
 	}
 	return request, p.requireOldHomeOff(t.To, t.OldHomeIsOff)
+}
+
+// loadsAhead reports whether a host may load the dump of a revision while the environment's service still runs.
+func (a API) loadsAhead(e *record.Environment, h model.Host, r model.Revision) bool {
+	return a.View().Feature >= fsm.Feature12 && wire.Can(h, wire.CanPrepare) && e.MayLoadAhead(r)
+}
+
+// backsUpOn reports whether a host has the environment's data, and this fleet has backed it up. A fleet that has just
+// been recovered has not, so a trial of a recovery adds nothing to the original's repository.
+func (p place) backsUpOn(host string) bool {
+	hasData := p.Served != nil && p.Home.Host == host && p.Reports[host].Refusal == ""
+	return hasData && p.NewestBackup() != nil && p.LastBackup.Generation == p.Generation
 }
 
 // lacksAddress reports whether ip differs from the host's known private address. It returns false for

@@ -357,8 +357,7 @@ func fromReceipt(r model.Receipt) model.Rollout {
 
 func (a API) abort(_ http.ResponseWriter, r *http.Request) (int, model.Rollout, error) {
 	ctx, id := r.Context(), store.Text(r.PathValue("id"), 64)
-	if _, err := a.Store.Exec(ctx, `UPDATE forge.rollouts SET aborted_by = $2 WHERE id = $1 AND finished_at IS NULL AND aborted_by IS NULL`,
-		id, caller(r)); err != nil {
+	if err := a.Store.Batch(ctx, func(b *pgx.Batch) { record.QueueAbort(b, id, caller(r)) }); err != nil {
 		return 0, model.Rollout{}, err
 	}
 	a.Bus.Notify(events.Rollouts)

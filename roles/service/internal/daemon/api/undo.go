@@ -1,4 +1,4 @@
-// This file takes the steps of an undo. The client asks for each and waits for its rollouts, but the order is enforced here.
+// This file begins, continues and cancels undos. The coordinator carries them out; see package undo.
 
 package api
 
@@ -6,14 +6,15 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"net/http"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/oklog/ulid/v2"
 
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -23,94 +24,140 @@ import (
 
 func (a API) undoRoutes(environment string) []access.Route {
 	doc := access.JSONOf[model.UndoPlan]()
-	return []access.Route{{
-		Method: http.MethodGet, Pattern: environment + "/undo", Permission: access.EnvRead, Handler: access.JSON(a.showUndo),
-		Doc: &access.Doc{
+	get := func(path string, h http.Handler, doc access.Doc) access.Route {
+		return access.Route{
+			Method: http.MethodGet, Pattern: environment + path, Permission: access.EnvRead, Handler: h, Doc: &doc,
+		}
+	}
+	return []access.Route{
+		get("/undo", access.JSON(a.showUndo), access.Doc{
 			Summary: "What undoing the newest migration would do", Response: doc,
-			Parameters: []access.Parameter{access.Query[string]("to", "Undo all migrations that have followed this version.")},
+			Parameters: []access.Parameter{
+				access.Query[string]("to", "Undo all migrations that have followed this version."),
+				access.Query[string]("id", "Show this undo instead, whether it has finished or not."),
+			},
+		}),
+		get("/undos", access.JSON(a.listUndos), access.Doc{
+			Summary: "The last undos, newest first", Response: access.JSONOf[model.UndoList](),
+		}),
+		{
+			Method: http.MethodPost, Pattern: environment + "/undo", Permission: access.EnvDeploy,
+			Activity: access.Deployment, Audit: "env.undo", Handler: access.JSON(a.undo),
+			Doc: &access.Doc{
+				Summary: "Begin, continue or cancel an undo", Request: access.JSONOf[model.UndoRequest](),
+				Response: doc,
+			},
 		},
-	}, {
-		Method: http.MethodPost, Pattern: environment + "/undo", Permission: access.EnvDeploy, Activity: access.Deployment, Audit: "env.undo",
-		Handler: access.JSON(a.undo), Doc: &access.Doc{Summary: "Take one step of an undo", Request: access.JSONOf[model.UndoRequest](), Response: doc},
-	}}
+	}
 }
 
-// undoStep collects the changes of one step, which are stored in one transaction with the undo's record.
-type undoStep struct {
+// undoRequest collects the changes of one request, which are stored in one transaction with the undo's record.
+type undoRequest struct {
 	api    API
 	place  place
 	in     model.UndoRequest
-	by     string
-	next   record.Undo
-	ended  bool
-	writes []func(*pgx.Batch)
+	next   *record.Undo
+	change record.UndoChange
+	writes []func(*pgx.Batch) // further statements of the steps of Forgeyard 0.11.0
 }
 
 func (a API) undo(w http.ResponseWriter, r *http.Request) (_ int, plan model.UndoPlan, err error) {
-	ctx, u := r.Context(), &undoStep{api: a, by: caller(r)}
-	if err := access.ReadJSON(w, r, &u.in); err != nil {
+	var in model.UndoRequest
+	if err := access.ReadJSON(w, r, &in); err != nil {
 		return 0, plan, err
 	}
-	take, known := map[model.UndoStep]func(context.Context) error{
-		model.UndoDownload: u.download, model.UndoClose: u.close, model.UndoRestore: u.restore,
-		model.UndoStart: u.start, model.UndoOpen: u.open, model.UndoCancel: u.cancel,
-	}[u.in.Step]
-	if !known {
-		return 0, plan, model.ErrInvalid.Because("step: %.40q is not a step of an undo", u.in.Step)
+	if in.Absent != nil && *in.Absent < 0 {
+		return 0, plan, model.ErrInvalid.Because("the field `absent` must be 0 or more")
 	}
-	if u.place, err = a.find(ctx, nameOf(r)); err != nil {
-		return 0, plan, err
+	for range maxAttempts { // The coordinator may change the record at any time.
+		u := &undoRequest{api: a, in: in, change: record.UndoChange{Environment: nameOf(r), By: caller(r)}}
+		if plan, err = u.handle(r.Context()); query.State(err) != record.UndoChanged {
+			return http.StatusOK, plan, err
+		}
 	}
-	if plan, err = a.planUndo(ctx, u.place, u.in.To); err != nil {
-		return 0, plan, err
-	}
-	access.Describe(ctx, "environment/"+plan.Environment, fmt.Sprintf("%s, back to %s", u.in.Step, plan.Version))
-	if repeated := u.in.Step == model.UndoOpen && plan.Done || u.in.Step == model.UndoCancel && plan.Progress == nil; repeated {
-		return http.StatusOK, plan, nil
-	}
-	if err := u.adopt(ctx, plan); err != nil {
-		return 0, plan, err
-	}
-	if err := take(ctx); err != nil {
-		return 0, plan, err
-	}
-	return http.StatusOK, u.next.UndoPlan, u.store(ctx)
+	return 0, plan, errUndoOutdated(nameOf(r))
 }
 
-// adopt checks that the caller may carry the plan out, and makes it the record that the step changes.
-func (u *undoStep) adopt(ctx context.Context, plan model.UndoPlan) error {
-	switch p := u.place; {
+func (u *undoRequest) handle(ctx context.Context) (plan model.UndoPlan, err error) {
+	take, known := map[model.UndoStep]func(context.Context) error{
+		model.UndoRun: u.run, model.UndoInterrupt: u.interrupt, model.UndoCancel: u.cancel,
+		model.UndoDownload: u.download, model.UndoClose: u.close, model.UndoRestore: u.restore,
+		model.UndoStart: u.start, model.UndoOpen: u.open,
+	}[u.in.Step]
+	if !known {
+		return plan, model.ErrInvalid.Because("step: %.40q is not a step of an undo", u.in.Step)
+	}
+	if u.place, err = u.api.find(ctx, u.change.Environment); err != nil {
+		return plan, err
+	}
+	if plan, err = u.api.planUndo(ctx, u.place, u.in.To); err != nil {
+		return plan, err
+	}
+	access.Describe(ctx, "environment/"+plan.Environment, fmt.Sprintf("%s, back to %s", u.in.Step, plan.Version))
+	finishes := u.in.Step == model.UndoOpen || u.in.Step == model.UndoRun
+	givesUp := u.in.Step == model.UndoCancel || u.in.Step == model.UndoInterrupt
+	if finishes && plan.Done || givesUp && plan.Progress == nil { // The request is a repetition.
+		return plan, nil
+	}
+	if u.place.Undo.IsCoordinated() && u.in.Step != model.UndoRun && !givesUp {
+		return plan, model.ErrUndoing.Because("the fleet carries out the undo of %s by itself", u.place.Name).
+			Hinted("follow it with the CLI of Forgeyard 0.12.0 or later: forgeyard env undo %s", u.place.Name)
+	}
+	if err := u.adopt(ctx, plan); err != nil {
+		return plan, err
+	}
+	if err := take(ctx); err != nil {
+		return plan, err
+	}
+	plan.Progress = u.next.Progress
+	return plan, u.store(ctx)
+}
+
+// adopt checks that the caller may carry the plan out, and makes it the record that the request changes.
+func (u *undoRequest) adopt(ctx context.Context, plan model.UndoPlan) error {
+	p, begins := u.place, u.in.Step == model.UndoRun || u.in.Step == model.UndoDownload
+	switch {
 	case plan.Obstacle != "":
 		return model.ErrNoUndo.Because("%s", plan.Obstacle).Hinted("%s", plan.Advice)
 	case len(plan.Lacks) > 0:
 		return access.ErrDenied.Because("this undo also needs the permissions %s", record.Names(plan.Lacks))
-	case plan.Done || plan.Migration != u.in.Migration, p.Undo == nil && u.in.Step != model.UndoDownload:
-		return u.outdated()
+	case plan.Done || plan.Migration != u.in.Migration, p.Undo == nil && !begins:
+		return errUndoOutdated(p.Name)
 	case p.Undo != nil:
-		u.next = *p.Undo
-		plan.Progress = new(*plan.Progress)
-		u.next.UndoPlan = plan
+		u.next = p.Undo.Clone()
+		u.change.Old, u.change.New = p.Undo, u.next
 		return nil
 	}
-	plan.Progress = &model.UndoProgress{ID: ulid.Make().String(), By: u.by}
-	u.next = record.Undo{UndoPlan: plan, Generation: u.place.Generation}
+	// These fields describe the present, and a daemon of Forgeyard 0.11.0 could not store them again.
+	plan.Coordinated, plan.Kept, plan.LoadsLate, plan.Absent = false, nil, nil, nil
+	plan.Progress = &model.UndoProgress{ID: ulid.Make().String(), By: u.change.By}
+	u.next = &record.Undo{UndoPlan: plan, Generation: p.Generation}
+	u.change.New = u.next
 	return u.checkCanFinish(ctx)
 }
 
-func (u *undoStep) outdated() error {
-	return model.ErrNoUndo.Because("%s has changed since the plan was shown", u.place.Name).
-		Hinted("to see the present plan: forgeyard env undo %s", u.place.Name)
+func errUndoOutdated(environment string) error {
+	return model.ErrNoUndo.Because("%s has changed since the plan was shown", environment).
+		Hinted("to see the present plan: forgeyard env undo %s", environment)
+}
+
+// mayBeAbsent returns the number of the application's hosts that the undo need not reach.
+func (u *undoRequest) mayBeAbsent() int {
+	if u.in.Step != model.UndoRun {
+		return 0
+	}
+	return *cmp.Or(u.in.Absent, &u.place.Settings.Rollout.Absent)
 }
 
 // checkCanFinish looks for anything that would stop the undo after it has closed the site.
-func (u *undoStep) checkCanFinish(ctx context.Context) error {
+func (u *undoRequest) checkCanFinish(ctx context.Context) error {
 	p := u.place
 	if len(p.Open()) > 0 {
 		return model.ErrNoUndo.Because("%s has a rollout in progress", p.Name).Hinted("wait for it, or: forgeyard env abort %s --wait", p.Name)
 	}
-	if _, absent := p.Place(p.Environment, p.Live.Selector); len(absent) > 0 {
+	if _, absent := p.Place(p.Environment, p.Live.Selector); len(absent) > u.mayBeAbsent() {
 		return model.ErrNoUndo.Because("%s is absent, so the new version may go on writing from there", record.Names(absent)).
-			Hinted("bring it back, or if it is lost: forgeyard host remove %s", absent[0])
+			Hinted("bring it back, or if it is switched off, add --absent %d", len(absent))
 	}
 	if p.Settings.Public() {
 		if err := u.api.checkEnforceable(ctx, p.Settings, wire.CanRules, "maintenance of an environment"); err != nil {
@@ -121,47 +168,100 @@ func (u *undoStep) checkCanFinish(ctx context.Context) error {
 	return err
 }
 
-// lockUndoSQL locks an environment, and reports whether its undo is still $2.
-const lockUndoSQL = `SELECT ` + record.UndoSQL + ` IS NOT DISTINCT FROM $2::jsonb FROM forge.environments e WHERE name = $1 FOR NO KEY UPDATE`
-
-func (u *undoStep) store(ctx context.Context) error {
+func (u *undoRequest) store(ctx context.Context) error {
 	defer u.api.Bus.Notify(events.Rollouts)
-	next, unchanged := &u.next, false
-	if u.ended {
-		next = nil
-	}
-	err := u.api.Store.Tx(ctx, func(ctx context.Context, tx pgx.Tx) error {
-		if err := tx.QueryRow(ctx, lockUndoSQL, u.place.Name, u.place.Undo).Scan(&unchanged); err != nil || !unchanged {
-			return err
-		}
-		b := &pgx.Batch{}
+	return u.api.Store.Batch(ctx, func(b *pgx.Batch) {
+		u.change.Queue(b)
 		for _, write := range u.writes {
 			write(b)
 		}
-		b.Queue(`UPDATE forge.environments SET undo = $2 WHERE name = $1`, u.place.Name, next)
-		return tx.SendBatch(ctx, b).Close()
 	})
-	if err == nil && !unchanged {
-		return u.outdated()
-	}
-	return err
 }
 
-func (u *undoStep) request(r record.Request) (id string) {
-	r.ID, r.By = ulid.Make().String(), u.by
-	u.writes = append(u.writes, r.Queue)
+// run hands the undo to the coordinator. It also continues one that needs help, or that a client has left unfinished.
+func (u *undoRequest) run(ctx context.Context) error {
+	if err := cluster.RequireFeature(u.api.View().View, fsm.Feature12, "an undo that runs in the fleet"); err != nil {
+		return err
+	}
+	progress := u.next.Progress
+	if u.next.IsCoordinated() && (!progress.NeedsHelp() || progress.CancelledBy != "") {
+		return nil
+	}
+	if len(u.place.Open()) > 0 {
+		return model.ErrUndoing.Because("%s has a rollout in progress", u.place.Name).
+			Hinted("wait for it, and repeat: forgeyard env undo %s", u.place.Name)
+	}
+	if err := u.download(ctx); err != nil {
+		return err
+	}
+	if u.next.Progress.Start != "" && u.place.Home.Rollout == progress.Start {
+		// An earlier attempt has restored the application's own volumes, and may be one of Forgeyard 0.11.0.
+		progress.Replaced = withEntry(progress.Replaced, u.place.Name, progress.Start)
+	}
+	check, err := u.startRequest(ctx)
+	if err != nil {
+		return err
+	}
+	check.Action, check.Undoes, check.Policy.Absent = model.Restart, "", u.mayBeAbsent()
+	check.Undo = u.part()
+	check.Undo.Check = true
+	progress.Check, progress.Start = u.request(check), ""
+	progress.Phase, progress.Since = model.UndoPreparing, u.place.Now
+	progress.BeganAt = cmp.Or(progress.BeganAt, u.place.Now)
+	progress.Failure, progress.Log, progress.Waiting = "", nil, ""
+	u.next.CloseFirst, u.next.MayBeAbsent = u.in.CloseFirst, u.mayBeAbsent()
+	u.next.Resumes = u.next.Resumes || progress.Closed
+	return nil
+}
+
+func withEntry(m map[string]string, key, value string) map[string]string {
+	if m == nil {
+		m = map[string]string{}
+	}
+	m[key] = value
+	return m
+}
+
+func (u *undoRequest) interrupt(ctx context.Context) error {
+	if progress := u.next.Progress; progress.Stopped || len(progress.Replaced) > 0 || !u.next.IsCoordinated() {
+		return nil
+	}
+	return u.cancel(ctx)
+}
+
+func (u *undoRequest) cancel(ctx context.Context) error {
+	if !u.next.IsCoordinated() {
+		return u.cancelSteps(ctx)
+	}
+	u.next.Progress.CancelledBy = cmp.Or(u.next.Progress.CancelledBy, u.change.By)
+	return nil
+}
+
+func (u *undoRequest) request(r record.Request) (id string) {
+	r.ID, r.By = ulid.Make().String(), u.change.By
+	u.change.Requests = append(u.change.Requests, r)
 	return r.ID
 }
 
+func (u *undoRequest) part() *record.UndoPart {
+	return &record.UndoPart{Environment: u.place.Name, ID: u.next.Progress.ID, SkipBackup: u.in.SkipBackup}
+}
+
 // rollout reads one of the undo's rollouts. It returns one that was refused if there is none.
-func (u *undoStep) rollout(ctx context.Context, id string) (record.Rollout, error) {
+func (u *undoRequest) rollout(ctx context.Context, id string) (record.Rollout, error) {
 	var rows []record.Rollout
 	err := u.api.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &rows, record.RolloutsSQL+`WHERE r.id = $1`, id) })
-	return append(rows, record.Rollout{State: model.Refused})[0], err
+	if err != nil {
+		return record.Rollout{}, err
+	}
+	if len(rows) == 0 {
+		return record.Rollout{State: model.Refused}, nil
+	}
+	return rows[0], nil
 }
 
 // restoreOf returns the environment of a backup, and the undo's restore of it. A restore that a later one has replaced counts as superseded.
-func (u *undoStep) restoreOf(ctx context.Context, b model.MigrationBackup) (place, record.Rollout, error) {
+func (u *undoRequest) restoreOf(ctx context.Context, b model.MigrationBackup) (place, record.Rollout, error) {
 	r, err := u.rollout(ctx, u.next.Progress.Restores[b.Environment])
 	if err != nil {
 		return place{}, r, err
@@ -174,25 +274,31 @@ func (u *undoStep) restoreOf(ctx context.Context, b model.MigrationBackup) (plac
 }
 
 // otherBackups returns the backups of environments other than the application, whose own volumes are restored when it starts.
-func (u *undoStep) otherBackups() []model.MigrationBackup {
+func (u *undoRequest) otherBackups() []model.MigrationBackup {
 	return slices.DeleteFunc(slices.Clone(u.next.Backups), u.isOwn)
 }
 
-func (u *undoStep) isOwn(b model.MigrationBackup) bool { return b.Environment == u.place.Name }
+func (u *undoRequest) isOwn(b model.MigrationBackup) bool { return b.Environment == u.place.Name }
 
-func (u *undoStep) restoreRequest(ctx context.Context, data place, b model.MigrationBackup, version string) (record.Request, error) {
+func (u *undoRequest) restoreRequest(
+	ctx context.Context, data place, b model.MigrationBackup, version string,
+) (record.Request, error) {
 	if data.Settings.Backup == nil {
 		return record.Request{}, errNoBackup(data.Name)
 	}
-	return u.api.restoreRequest(ctx, data, version, record.Restore{
-		Action: model.Restore, Of: data.Name, Backup: *data.Settings.Backup, Snapshot: b.Snapshot,
-		Undo: &record.UndoPart{Environment: u.place.Name, ID: u.next.Progress.ID, SkipBackup: u.in.SkipBackup},
+	request, err := u.api.restoreRequest(ctx, data, version, record.Restore{
+		Action: model.Restore, Of: data.Name, Backup: *data.Settings.Backup, Snapshot: b.Snapshot, Undo: u.part(),
+		BacksUp: u.in.Step == model.UndoRun, // The steps of Forgeyard 0.11.0 back up before the switch.
 	})
+	if err == nil && u.in.SkipBackup {
+		request.Restore.SavesDiscarded = false
+	}
+	return request, err
 }
 
-func (u *undoStep) download(ctx context.Context) error {
-	progress, restores := u.next.Progress, map[string]string{}
-	maps.Copy(restores, progress.Restores)
+// download requests the restore of each other environment that has none, or whose restore has failed.
+func (u *undoRequest) download(ctx context.Context) error {
+	progress := u.next.Progress
 	for _, b := range u.otherBackups() {
 		data, earlier, err := u.restoreOf(ctx, b)
 		if err != nil {
@@ -205,73 +311,22 @@ func (u *undoStep) download(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		restores[b.Environment], progress.Stopped, progress.Start = u.request(request), false, ""
+		progress.Restores = withEntry(progress.Restores, b.Environment, u.request(request))
+		progress.Stopped = false
+		progress.Start = ""
 	}
-	progress.Restores = restores
-	return nil
-}
-
-// requireRestores returns an error unless the restores of all other environments pass a test.
-func (u *undoStep) requireRestores(ctx context.Context, test func(record.Rollout) bool) error {
-	for _, b := range u.otherBackups() {
-		if _, r, err := u.restoreOf(ctx, b); err != nil {
-			return err
-		} else if !test(r) {
-			return u.tooEarly("the restore of " + b.Environment + " is " + string(r.State))
-		}
-	}
-	return nil
-}
-
-func (u *undoStep) tooEarly(why string) error {
-	return model.ErrUndoing.Because("the step %s cannot run, because %s", u.in.Step, why).Hinted("to continue: forgeyard env undo %s", u.place.Name)
-}
-
-func isLive(r record.Rollout) bool { return r.State == model.Live }
-
-func (u *undoStep) close(ctx context.Context) error {
-	if p := u.place; p.Settings.Public() && p.Maintenance == nil {
-		m := model.Maintenance{By: u.by, Reason: "going back to " + u.next.Version + " with its data", RetryAfter: model.Duration(model.DefaultRetryAfter)}
-		u.next.Maintenance = true
-		u.writes = append(u.writes, func(b *pgx.Batch) {
-			b.Queue(beginMaintenanceSQL, p.Name, "maintenance.began", "begun by "+m.By+": "+m.Reason, m, "")
-		})
-	}
-	u.next.Progress.Closed = true
-	return u.requireRestores(ctx, func(r record.Rollout) bool { return r.Document().HasDownloaded() })
-}
-
-// allHosts reports whether every host is present, has carried out the live rollout, and passes a test.
-func (p place) allHosts(test func(model.HostStatus) bool) bool {
-	return !slices.ContainsFunc(p.hostStatuses(nil), func(h model.HostStatus) bool { return !h.Present || !h.Current || !test(h) })
-}
-
-// markUndoneSQL records that the versions $2 are undone. It forgets those whose releases are gone.
-const markUndoneSQL = `
-UPDATE forge.environments e SET undone = (
-  SELECT jsonb_object_agg(key, value) FROM jsonb_each(coalesce(e.undone, '{}') || (SELECT jsonb_object_agg(v, $3::bigint) FROM unnest($2::text[]) v))
-   WHERE EXISTS (SELECT FROM forge.releases WHERE (project, version) = (split_part($1, '/', 1), key) AND deleted_at IS NULL))
- WHERE name = $1`
-
-func (u *undoStep) restore(context.Context) error {
-	p, progress := u.place, u.next.Progress
-	exited := !p.Serves() && len(p.Open()) == 0 && p.allHosts(func(h model.HostStatus) bool { return h.Remains == "" })
-	if !progress.Stopped && (!progress.Closed || !exited) {
-		return u.tooEarly(p.Name + " has not stopped")
-	}
-	progress.Stopped = true
-	u.writes = append(u.writes, func(b *pgx.Batch) { b.Queue(markUndoneSQL, p.Name, u.next.Undoes, p.LastOrdinal()) })
 	return nil
 }
 
 // startRequest returns a rollout of the old version with the present settings and variables. It is a rollback or a restore, so it runs no migration.
-func (u *undoStep) startRequest(ctx context.Context) (request record.Request, err error) {
+func (u *undoRequest) startRequest(ctx context.Context) (request record.Request, err error) {
 	p, version := u.place, u.next.Version
 	var was []record.Rollout
 	if err := u.api.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &was, versionSQL, p.Name, version) }); err != nil {
 		return request, err
 	}
-	if own := slices.IndexFunc(u.next.Backups, u.isOwn); own >= 0 {
+	own := slices.IndexFunc(u.next.Backups, u.isOwn)
+	if own >= 0 && u.next.Progress.Replaced[p.Name] == "" {
 		request, err = u.restoreRequest(ctx, p, u.next.Backups[own], version)
 	} else {
 		request, err = u.api.deploy(ctx, p, version)
@@ -290,61 +345,4 @@ func (u *undoStep) startRequest(ctx context.Context) (request record.Request, er
 		request.Undoes = p.Served.ID
 	}
 	return request, nil
-}
-
-func (u *undoStep) start(ctx context.Context) error {
-	p, progress := u.place, u.next.Progress
-	if !progress.Stopped {
-		return u.tooEarly(p.Name + " has not stopped")
-	}
-	if err := u.requireRestores(ctx, isLive); err != nil {
-		return err
-	}
-	gaveUp := slices.ContainsFunc(p.hostStatuses(nil), func(h model.HostStatus) bool { return h.GaveUp })
-	starting := slices.ContainsFunc(p.Open(), func(r record.Rollout) bool { return r.ID == progress.Start })
-	if starting || u.runsOldVersion() && !gaveUp && !p.Live.LostVisitor() {
-		return nil
-	}
-	request, err := u.startRequest(ctx)
-	if err == nil {
-		progress.Start = u.request(request)
-	}
-	return err
-}
-
-func (u *undoStep) runsOldVersion() bool {
-	return u.next.Progress.Start != "" && u.place.Serves() && u.place.Live.Revision.Version == u.next.Version
-}
-
-func (u *undoStep) open(ctx context.Context) error {
-	p := u.place
-	if !u.runsOldVersion() || !p.allHosts(func(h model.HostStatus) bool { return h.Healthy }) {
-		return u.tooEarly(u.next.Version + " is not healthy on every host")
-	}
-	u.ended = true
-	u.writes = append(u.writes, func(b *pgx.Batch) {
-		if u.next.Maintenance {
-			b.Queue(endMaintenanceSQL, p.Name, "maintenance.ended", "ended by "+u.by)
-		}
-		for _, backup := range u.next.Backups { // Until then the newest snapshot, which a recovery would take, has the undone migration.
-			b.Queue(record.RequestBackupSQL, ulid.Make().String(), backup.Environment, model.BackupTask, record.CommandRequest{Extra: true}, u.by)
-		}
-	})
-	return u.requireRestores(ctx, isLive)
-}
-
-// cancel deletes the record. The restores that have not begun to replace their data then revert.
-func (u *undoStep) cancel(ctx context.Context) error {
-	u.ended = true
-	replaced := u.runsOldVersion()
-	err := u.requireRestores(ctx, func(r record.Rollout) bool {
-		replaced = replaced || isLive(r)
-		return r.State.Final() || !u.next.Progress.Stopped
-	})
-	if u.next.Progress.Stopped && !replaced {
-		u.writes = append(u.writes, func(b *pgx.Batch) {
-			b.Queue(`UPDATE forge.environments SET undone = undone - $2::text[] WHERE name = $1`, u.place.Name, u.next.Undoes)
-		})
-	}
-	return err
 }

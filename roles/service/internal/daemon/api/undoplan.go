@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/lineage"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -38,6 +39,9 @@ func (a API) mismatch(ctx context.Context, p place) (*model.Mismatch, error) {
 }
 
 func (a API) addMigrationFacts(ctx context.Context, doc *model.Environment, p place) (err error) {
+	if doc.WrongBackup, err = a.wrongBackup(ctx, p.Settings); err != nil {
+		return err
+	}
 	if doc.Mismatch, err = a.mismatch(ctx, p); err != nil || !judge.MigratesUnprotected(p.Environment) {
 		return err
 	}
@@ -51,6 +55,19 @@ func (a API) addMigrationFacts(ctx context.Context, doc *model.Environment, p pl
 	return err
 }
 
+// wrongBackup reads the used environments only if rollout.backup_first names one that is not among them.
+func (a API) wrongBackup(ctx context.Context, s model.Settings) (*model.WrongBackup, error) {
+	if judge.UnusedBackup(s, s.Rollout.Backups()) == "" {
+		return nil, nil
+	}
+	each, err := record.ReadEach(a.batch(ctx), slices.Sorted(maps.Values(s.Uses)))
+	var used []*record.Environment
+	for _, snapshot := range each {
+		used = append(used, snapshot.Environments...)
+	}
+	return judge.WrongBackup(s, s.Rollout.Backups(), used), err
+}
+
 // catchUp makes a deployment of the live version run its migration again if the data lacks that.
 func (a API) catchUp(ctx context.Context, p place, request *record.Request, named bool) error {
 	if p.Served == nil || p.Served.Revision.Version != request.Revision.Version {
@@ -60,7 +77,8 @@ func (a API) catchUp(ctx context.Context, p place, request *record.Request, name
 	if err != nil || m == nil || !m.Behind {
 		return err
 	}
-	if request.Instance = ""; named {
+	request.Instance = ""
+	if named {
 		return nil
 	}
 	return a.refuseUndone(ctx, p.Name, m.Version)
@@ -70,6 +88,10 @@ func (a API) showUndo(_ http.ResponseWriter, r *http.Request) (int, model.UndoPl
 	p, err := a.find(r.Context(), nameOf(r))
 	if err != nil {
 		return 0, model.UndoPlan{}, err
+	}
+	if id := r.URL.Query().Get("id"); id != "" {
+		plan, err := a.findUndo(r.Context(), p, id)
+		return http.StatusOK, plan, err
 	}
 	plan, err := a.planUndo(r.Context(), p, r.URL.Query().Get("to"))
 	return http.StatusOK, plan, err
@@ -96,6 +118,7 @@ func (a API) planUndo(ctx context.Context, p place, to string) (model.UndoPlan, 
 // completeUndo adds what the history does not say: who else uses the data, whether the snapshots and the release still exist, and the caller's permissions.
 func (a API) completeUndo(ctx context.Context, p place, plan model.UndoPlan) (model.UndoPlan, error) {
 	plan.Meta, plan.Others, plan.Lacks = meta("UndoPlan"), nil, nil
+	plan.Coordinated = a.View().Feature >= fsm.Feature12
 	if plan.Done && !p.Serves() {
 		plan.Done, plan.Obstacle = false, "the data has no migration to take back, but "+p.Name+" is stopped"
 		plan.Advice = "to start it: forgeyard env deploy " + p.Name + " --wait"
@@ -124,10 +147,51 @@ func (a API) completeUndo(ctx context.Context, p place, plan model.UndoPlan) (mo
 	}
 	slices.Sort(plan.Others)
 	plan.Others = slices.Compact(plan.Others)
-	if plan.Progress == nil {
-		plan.Obstacle, plan.Advice, err = a.undoObstacle(ctx, p, plan)
+	if plan.Coordinated {
+		a.addCircumstances(ctx, &plan, p, all)
 	}
+	if plan.Progress != nil {
+		return plan, a.addDiscarded(ctx, &plan)
+	}
+	if wrong := judge.WrongBackup(p.Settings, plan.Backups, all.Environments); wrong != nil {
+		plan.Obstacle = fmt.Sprintf("the backup before the migration of %s is of %s, but %s uses %s",
+			plan.Undoes[0], wrong.Named, p.Name, wrong.Used)
+		_, plan.Advice = wrong.Explain(p.Name)
+		plan.Advice = "restore that database yourself if the migration has harmed it; for the next one, " + plan.Advice
+		return plan, nil
+	}
+	plan.Obstacle, plan.Advice, err = a.undoObstacle(ctx, p, plan)
 	return plan, err
+}
+
+// addCircumstances says which data stays, which is loaded only behind the maintenance page, and which hosts are absent.
+func (a API) addCircumstances(ctx context.Context, plan *model.UndoPlan, p place, all record.Snapshot) {
+	used := slices.Collect(maps.Values(p.Settings.Uses))
+	for _, e := range all.Environments {
+		if e.Served == nil || e.Deleted {
+			continue
+		}
+		service := e.Served.Revision.Service
+		restored := slices.ContainsFunc(plan.Backups, func(b model.MigrationBackup) bool {
+			return b.Environment == e.Name
+		})
+		home := all.Host(e.Home.Host)
+		loadsAhead := a.loadsAhead(e, home, e.Served.Revision) && !lacksMemoryToLoad(home)
+		switch {
+		case restored && service.Backup.Loads() && !loadsAhead:
+			plan.LoadsLate = append(plan.LoadsLate, e.Name)
+		case !restored && len(service.Volumes) > 0 && slices.Contains(used, e.Name):
+			plan.Kept = append(plan.Kept, nameFor(ctx, e.Name))
+		}
+	}
+	if p.Live != nil {
+		_, plan.Absent = p.Place(p.Environment, p.Live.Selector)
+	}
+}
+
+// lacksMemoryToLoad reports whether a host has said that it has less free memory than any second server needs.
+func lacksMemoryToLoad(h model.Host) bool {
+	return h.Usage != nil && h.Usage.FreeMemory < wire.ScratchMemory+wire.SpareMemory
 }
 
 // snapshotListedSQL reports whether the repository of environment $1 had the snapshot $2 after its last backup. A shortened list proves nothing.
@@ -228,6 +292,10 @@ func (a API) addUndo(ctx context.Context, doc *model.Rollout, r record.Rollout, 
 func (p place) refuseDuringUndo() error {
 	if p.Undo == nil {
 		return nil
+	}
+	if p.Undo.IsCoordinated() && !p.Undo.Progress.NeedsHelp() {
+		return model.ErrUndoing.Because("%s is taking %s back to %s", p.Undo.Progress.By, p.Name, p.Undo.Version).
+			Hinted("to follow that, or with --cancel to give it up: forgeyard env undo %s", p.Name)
 	}
 	return model.ErrUndoing.Because("%s has begun to take %s back to %s, and has not finished", p.Undo.Progress.By, p.Name, p.Undo.Version).
 		Hinted("finish that first, or add --cancel to give it up: forgeyard env undo %s", p.Name)

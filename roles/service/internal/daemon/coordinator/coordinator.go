@@ -42,6 +42,7 @@ type Config struct {
 	Releases  record.Releases
 	Retention time.Duration // how long finished rollouts are kept; 0 means forever
 	// Before, if set, is called before a phase is stored, and with the phase "" before a receipt is stored. It may block.
+	// Before an undo leaves a phase, it is called with a phase such as "after undo stop".
 	Before func(environment string, phase model.Phase)
 	Logger *slog.Logger
 

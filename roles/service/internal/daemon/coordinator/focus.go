@@ -25,7 +25,8 @@ func (f *focus) read(fenced func(func(*pgx.Batch)) error) (snapshots []record.Sn
 	most := f.environments / record.EnvironmentsPerRead
 	if most > 0 && time.Since(f.allAt) < poll {
 		err := fenced(func(b *pgx.Batch) {
-			query.Column(b, &open, `SELECT DISTINCT environment FROM forge.rollouts WHERE finished_at IS NULL`)
+			query.Column(b, &open, `SELECT environment FROM forge.rollouts WHERE finished_at IS NULL
+				UNION SELECT name FROM forge.environments e WHERE `+record.UndoSQL+` IS NOT NULL`)
 		})
 		if err != nil {
 			return nil, false, err

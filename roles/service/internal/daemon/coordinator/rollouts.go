@@ -59,6 +59,10 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 			if inFlight {
 				next = busyPoll
 			}
+			if p.Undo.IsCoordinated() {
+				next = busyPoll
+				r.startUndoStep(ctx, g, p.Undo)
+			}
 			mayContinue := false
 			r.workers.Plan(ctx, key{environment: p.Name}, inFlight, func() (work loop.Work) {
 				work, mayContinue = r.plan(ctx, g, p)

@@ -39,6 +39,7 @@ const taskOutlinesSQL = `
 SELECT name, CASE WHEN deleted THEN '' ELSE coalesce(live, '') || coalesce(settings->>'backup', '') END,
        name IN (SELECT environment FROM forge.commands WHERE finished_at IS NULL
                 UNION ALL SELECT environment FROM forge.task_schedules WHERE next_at <= (SELECT coordination.clock()))
+       OR ` + record.OwesBackupsSQL + ` IS TRUE
   FROM forge.environments WHERE NOT deleted OR name IN (
        SELECT environment FROM forge.task_schedules UNION ALL SELECT environment FROM forge.commands WHERE finished_at IS NULL)`
 
@@ -149,6 +150,10 @@ func queueCommands(b *pgx.Batch, environment string, c plan.CommandChanges) {
 		b.Queue(`DELETE FROM forge.commands WHERE (environment, task) = ($1, $2) AND state = 'missed' AND due_at >= $3`, environment, s.Task, s.NextAt)
 	}
 	for _, a := range c.Added {
+		if a.DueAt == nil {
+			b.Queue(record.RequestBackupSQL, a.ID, environment, a.Task, a.Request, record.ByRestore)
+			continue
+		}
 		b.Queue(addCommandSQL, a.ID, environment, a.Task, a.DueAt, record.BySchedule, a.State, a.Reason)
 	}
 	for _, s := range c.Schedules {

@@ -62,6 +62,7 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 		if claimed.Repository, err = g.repository(ctx, environment, *o.Backup); err != nil {
 			return nil, err
 		}
+		claimed.Repository.Discarded = o.Request.Discarded
 		if err := g.addMigrations(ctx, o.Task, claimed.Repository); err != nil {
 			return nil, err
 		}

@@ -8,6 +8,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -92,7 +93,12 @@ func (g *Gateway) addMigrations(ctx context.Context, task string, r *wire.Reposi
 		return nil
 	}
 	batch := func(fill func(*pgx.Batch)) error { return g.Store.Batch(ctx, fill) }
-	if r.Migrations, err = lineage.ReadMarks(batch, r.Of); err != nil { // A damaged row of an application must not prevent the backup.
+	var asOf time.Time
+	if r.Discarded != nil {
+		asOf = r.Discarded.At
+	}
+	r.Migrations, err = lineage.ReadMarks(batch, r.Of, asOf)
+	if err != nil { // A damaged row of an application must not prevent the backup.
 		g.Logger.Warn("cannot read which migrations a backup contains, so its time will decide that", "environment", r.Of, "err", err)
 	}
 	forUndo, err := lineage.ReadPinned(batch, r.Of)
@@ -117,7 +123,7 @@ func storableData(r *wire.Report) (texts []*string) {
 		if b := c.Backup; b != nil {
 			b.Snapshots = b.Snapshots[:min(len(b.Snapshots), wire.MaxSnapshots)]
 			texts = append(texts, &b.Repository, &b.Taken.ID, &b.Taken.Version, &b.Taken.Migrations, &b.Shrunk, &b.Damage)
-			texts = append(texts, &b.Origin.Fleet, &b.Fork.Description)
+			texts = append(texts, &b.Origin.Fleet, &b.Fork.Description, &b.Taken.DiscardedBy)
 			if d := b.Drill; d != nil {
 				texts = append(texts, &d.Snapshot.ID, &d.Snapshot.Version, &d.Snapshot.Migrations)
 			}
@@ -126,8 +132,10 @@ func storableData(r *wire.Report) (texts []*string) {
 			}
 			for i := range b.Snapshots {
 				texts = append(texts, &b.Snapshots[i].ID, &b.Snapshots[i].Version, &b.Snapshots[i].Migrations)
+				texts = append(texts, &b.Snapshots[i].DiscardedBy)
 			}
 		}
 	}
+	texts = append(texts, &r.Restored.DiscardedBy)
 	return append(texts, &r.Snapshot, &r.Refusal, &r.Restored.ID, &r.Restored.Version, &r.Restored.Migrations)
 }

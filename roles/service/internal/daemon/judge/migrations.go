@@ -4,6 +4,7 @@ package judge
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -14,6 +15,40 @@ import (
 
 // CodeUnprotectedMigration is the code of the note that an environment lacks rollout.backup_first.
 const CodeUnprotectedMigration = "FY-SVC-063"
+
+// CodeWrongBackup is the code of the warning that rollout.backup_first names another database than the used one.
+const CodeWrongBackup = "FY-SVC-070"
+
+// UnusedBackup returns the first of the backed-up environments that the settings do not use, or "".
+func UnusedBackup(s model.Settings, backups []model.MigrationBackup) string {
+	used := slices.Collect(maps.Values(s.Uses))
+	for _, b := range backups {
+		if b.Task == model.BackupTask && b.Environment != s.Name && !slices.Contains(used, b.Environment) {
+			return b.Environment
+		}
+	}
+	return ""
+}
+
+// WrongBackup reports whether a database is backed up that the settings do not use, while they use one that is not
+// backed up. That happens when the file of one environment is copied for another. known must hold the used ones.
+func WrongBackup(s model.Settings, backups []model.MigrationBackup, known []*record.Environment) *model.WrongBackup {
+	named := UnusedBackup(s, backups)
+	if named == "" {
+		return nil
+	}
+	project, _, _ := strings.Cut(named, "/")
+	for _, used := range slices.Sorted(maps.Values(s.Uses)) {
+		isBackedUp := slices.ContainsFunc(backups, func(b model.MigrationBackup) bool { return b.Environment == used })
+		isDatabase := slices.ContainsFunc(known, func(e *record.Environment) bool {
+			return e.Name == used && e.Served != nil && e.Served.Revision.Service.Backup.Kind == model.BackupPostgres
+		})
+		if !isBackedUp && (isDatabase || strings.HasPrefix(used, project+"/")) {
+			return &model.WrongBackup{Named: named, Used: used}
+		}
+	}
+	return nil
+}
 
 // MigratesUnprotected reports whether an environment runs a migration without rollout.backup_first, on data that
 // another environment holds, or on its own SQLite.
@@ -32,7 +67,16 @@ func BackupFirstAdvice(databases []string) string {
 // Migrations returns doctor's findings about the migrations of all environments.
 func Migrations(s record.Snapshot) (found []health.Finding) {
 	for _, e := range s.Environments {
-		if e.Undo != nil && !e.Deleted {
+		if e.Deleted {
+			continue
+		}
+		if wrong := WrongBackup(e.Settings, e.Settings.Rollout.Backups(), s.Environments); wrong != nil {
+			problem, advice := wrong.Explain(e.Name)
+			found = append(found, health.Finding{
+				Code: CodeWrongBackup, Severity: health.SeverityWarning, Summary: problem, Fix: advice,
+			})
+		}
+		if e.Undo != nil && (!e.Undo.IsCoordinated() || e.Undo.Progress.NeedsHelp()) {
 			found = append(found, health.Finding{
 				Code: model.ErrUndoing.Code, Severity: health.SeverityWarning,
 				Summary: "the undo of " + e.Name + " has not finished", Fix: "unless it is still running, continue it: forgeyard env undo " + e.Name,

@@ -2,7 +2,7 @@
 // restores of its data, so it needs no record of its own, and also covers the rollouts of older releases.
 //
 // A migration is the first run of a version's `before` on that data. Another run of the same version, as after a stop or a
-// change of settings, is not a new one. Neither is a run of a version with the same image and the same `before`.
+// change of settings, is not a new one. Neither is a run of a version with the same image, files and `before`.
 // Each snapshot has a mark that names its newest migration, because the fleet's database may be older than the data
 // after a recovery.
 //
@@ -26,7 +26,7 @@ type Run struct {
 	HasBefore   bool
 	Phases      []model.PhaseStart
 	Backups     []model.MigrationBackup
-	Code        string // identifies the image and its `before`; "" if the version has no known image
+	Code        string // identifies the image, the other files and `before`; "" if the version has no known image
 }
 
 func (r Run) reached(phase model.Phase) (at time.Time, found bool) {
@@ -59,6 +59,16 @@ func (h History) original(version string) string {
 	}
 	first := slices.IndexFunc(h.Runs, func(r Run) bool { return r.Code == h.Runs[own].Code })
 	return h.Runs[first].Version
+}
+
+// before returns the history without the restores and the migrations from a time on.
+func (h History) before(t time.Time) History {
+	h.Restores = slices.DeleteFunc(slices.Clone(h.Restores), func(r Restore) bool { return !r.At.Before(t) })
+	h.Runs = slices.DeleteFunc(slices.Clone(h.Runs), func(r Run) bool {
+		began, migrates := r.reached(model.Before)
+		return migrates && !began.Before(t)
+	})
+	return h
 }
 
 // DataOf returns the environments whose data an application's migration is taken to change.
@@ -175,7 +185,8 @@ func (p *replay) migrate(i int) {
 	original := p.original(r.Version)
 	switch _, finished := r.reached(model.Canary); {
 	case p.hasFinished(original):
-	case p.top().original == original: // A second attempt belongs to the first, whose snapshot has no part of the migration.
+	case p.top().original == original:
+		// A second attempt belongs to the first, whose snapshot has no part of the migration.
 		p.applied, p.newest = withTop(p.applied, finished), p.top()
 	default:
 		p.newest = migration{id: r.ID, version: r.Version, original: original, finished: finished, run: i}

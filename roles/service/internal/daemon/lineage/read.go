@@ -19,9 +19,10 @@ type Batch func(fill func(*pgx.Batch)) error
 const runsSQL = `
 SELECT id, version, state = 'live', EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.requested_by = 'watch'),
        coalesce(revision->'service' ? 'before', false), coalesce(progress->'phases', 'null'), coalesce(progress->'backups', 'null'),
-       coalesce(coalesce(progress->>'image_digest', revision->>'image_digest',
-                         (SELECT x.image->>'id' FROM forge.releases x WHERE x.ordinal = r.release_ordinal))
-                || md5(revision->'service'->>'before'), '')
+       coalesce((SELECT coalesce(r.progress->>'image_digest', r.revision->>'image_digest', x.image->>'id') ||
+                        md5((r.revision->'service'->>'before') ||
+                            jsonb_path_query_array(x.files, '$[*] ? (@.name != "service.yaml").digest')::text)
+                   FROM forge.releases x WHERE x.ordinal = r.release_ordinal), '')
   FROM forge.rollouts r
  WHERE environment = $1 AND ordinal > (SELECT since FROM forge.environments WHERE name = $1)
    AND version IS NOT NULL AND state IN ('running', 'live', 'reverted', 'failed')
@@ -81,8 +82,9 @@ func ReadPinned(batch Batch, data string) (snapshots []string, err error) {
 	return snapshots, err
 }
 
-// ReadMarks returns the marks for a snapshot that is about to be taken, separated by spaces.
-func ReadMarks(batch Batch, data string) (string, error) {
+// ReadMarks returns the marks for a snapshot that is about to be taken, separated by spaces. They describe the data
+// as it was just before the time asOf, or as it is now if that is zero.
+func ReadMarks(batch Batch, data string, asOf time.Time) (string, error) {
 	var users []model.Settings
 	if err := batch(func(b *pgx.Batch) { query.Column(b, &users, usersSQL, data) }); err != nil {
 		return "", err
@@ -95,6 +97,9 @@ func ReadMarks(batch Batch, data string) (string, error) {
 		h, err := Read(batch, settings)
 		if err != nil {
 			return "", err
+		}
+		if !asOf.IsZero() {
+			h = h.before(asOf)
 		}
 		if mark := h.Mark(data); mark != "" {
 			marks = append(marks, mark)

@@ -127,6 +127,8 @@ func (p admission) outdated(r *record.Rollout) bool {
 		onlyReaddressed := p.Live != nil && p.Live.RequestedBy == record.ByAddress && p.Live.Progress.Prior == t.Live
 		sameLive := t.Live == p.LiveID || onlyReaddressed
 		return !sameLive || t.Home != p.Home.Number || t.Generation != p.term.Generation
+	case r.IsCheck():
+		return false
 	case r.VariableChange != nil:
 		return r.VariableChange.Base != p.LiveID
 	case r.Action == model.Restart:

@@ -57,7 +57,7 @@ type CommandUpdate struct {
 
 // Empty reports whether there is nothing to store.
 func (c CommandChanges) Empty() bool {
-	return len(c.Updated)+len(c.Added)+len(c.Schedules)+len(c.Removed) == 0
+	return len(c.Updated)+len(c.Added)+len(c.Schedules)+len(c.Removed) == 0 && c.Backup == nil
 }
 
 // commandPlanner collects the changes to commands.
@@ -78,6 +78,9 @@ func (p *Planner) CommandChanges() CommandChanges {
 // version 7, it stores only which snapshot a backup took.
 func (p *commandPlanner) recordBackup(result wire.BackupResult, c record.Command) {
 	switch {
+	case result.Taken.DiscardedBy != "":
+		p.recordDiscardedSnapshot(result)
+		return
 	case p.term.Feature >= fsm.Feature7:
 		p.LastBackup = p.LastBackup.After(result, p.term.Generation, c.RequestedAt)
 	case !result.Checked:
@@ -107,6 +110,9 @@ func (p *commandPlanner) plan() {
 			if c.Task == model.BackupDrillTask && c.State.Final() {
 				p.recordDrill(*c)
 			}
+			if c.ID == p.LastBackup.AfterRestore.Discarded && c.State.Final() {
+				p.recordDiscarded(*c)
+			}
 		}
 	}
 	tasks := p.Tasks()
@@ -124,6 +130,7 @@ func (p *commandPlanner) plan() {
 	for _, name := range slices.Sorted(maps.Keys(tasks)) {
 		p.schedule(name, tasks[name])
 	}
+	p.followRestore()
 	p.scheduleDrill()
 }
 

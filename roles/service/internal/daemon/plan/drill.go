@@ -18,7 +18,7 @@ import (
 func (p *commandPlanner) scheduleDrill() {
 	usesRepository := func(c record.Command) bool { return model.IsBackupTask(c.Task) && !c.State.Final() }
 	busy := p.Running != nil || slices.ContainsFunc(p.Commands, usesRepository) || slices.ContainsFunc(p.commands.Added, usesRepository)
-	if p.term.Feature >= fsm.Feature11 && !busy && p.DrillDue(p.now()) {
+	if p.term.Feature >= fsm.Feature11 && !busy && !p.OwesBackups() && p.DrillDue(p.now()) {
 		drill := model.Command{ID: ulid.Make().String(), Task: model.BackupDrillTask, DueAt: new(p.now()), State: model.CommandWaiting}
 		p.commands.Added = append(p.commands.Added, record.Command{Command: drill})
 	}

@@ -66,6 +66,9 @@ func (p orderPlanner) wanted(h model.Host) (w record.Wanted, member bool) {
 	if r := p.Running; r != nil && r.Progress.OldHome == h.Name {
 		w.Handover = oldHome{p.Planner, r}.order()
 	}
+	if p.Undo != nil {
+		w.Prepared = p.Undo.Progress.Check
+	}
 	if p.Home.Number > 0 {
 		w.Home = p.Home.For(h.Name)
 		w.TrackVolumes = w.Home.Here && p.term.Feature >= fsm.Feature7

@@ -60,6 +60,13 @@ var restorePhases = []phase{
 	{name: model.Commit, step: model.Committed},
 }
 
+// checkPhases are those of a rollout that only prepares the hosts for an undo. The undo aborts it in its last phase.
+var checkPhases = []phase{
+	{name: model.Stage, step: model.Staged},
+	{name: model.Prepare, step: model.Prepared},
+	{name: model.Hold, step: model.Prepared},
+}
+
 var movePhases = []phase{
 	{name: model.Stage, step: model.Staged, slow: true},
 	{name: model.Prepare, step: model.Prepared},
@@ -108,11 +115,13 @@ func startNewHome(p *Planner, r *record.Rollout) {
 // phasesOf returns the rollout's current phase and the phases that follow it. It returns zero values while the rollout is being reverted.
 func phasesOf(r *record.Rollout) (present phase, following []phase) {
 	table := deploymentPhases
-	switch r.Action {
-	case model.Restore:
+	switch {
+	case r.Action == model.Restore:
 		table = restorePhases
-	case model.Move:
+	case r.Action == model.Move:
 		table = movePhases
+	case r.IsCheck():
+		table = checkPhases
 	}
 	if i := slices.IndexFunc(table, func(p phase) bool { return p.name == r.Progress.Phase }); i >= 0 {
 		return table[i], table[i+1:]
@@ -170,7 +179,9 @@ func orderedStep(r *record.Rollout, i int) model.Step {
 	return stepOf(r, i)
 }
 
-func goesAhead(r *record.Rollout) bool { return len(r.Progress.Hosts) == 1 && r.Restore == nil }
+func goesAhead(r *record.Rollout) bool {
+	return len(r.Progress.Hosts) == 1 && r.Restore == nil && !r.IsCheck()
+}
 
 // timeout returns the time limit for the rollout's current phase. Each host has shorter timeouts of its own, and reports why they expired.
 func timeout(r *record.Rollout) time.Duration {

@@ -233,12 +233,13 @@ func (p *rolloutPlanner) decide(r *record.Rollout) {
 	p.finish(r, model.Live, func(string) (string, string) { return outcome, "" })
 	p.variables = p.variableUpdate(r)
 	p.Live, p.LiveID = r, r.ID
-	if r.Action != model.Stop {
-		p.Served = r
-	}
 	if r.Restore != nil {
 		p.Home = p.Home.Assign(r.Restore.To, p.Fleet(p.term.Generation))
 		p.Home.Rollout, p.Home.Restored = r.ID, p.term.Feature >= fsm.Feature7
+		p.Home.Replaced = p.replacementBy(r)
+	}
+	if r.Action != model.Stop {
+		p.Served = r
 	}
 }
 

@@ -1,4 +1,4 @@
-// This file holds the restore of an undo back until the application has stopped.
+// This file holds the rollouts of an undo back until the application has stopped.
 
 package plan
 
@@ -10,23 +10,25 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// holdTime limits how long a restore waits for an interrupted undo, because no other rollout of its environment can begin meanwhile.
+// holdTime limits how long a restore waits for a client that asks for each step of an undo, because no other rollout of
+// its environment can begin meanwhile.
 const holdTime = 2 * time.Hour
 
 func (p *Planner) awaitsApplication(r *record.Rollout) bool {
-	return r.Progress.Phase == model.Hold && !p.snapshot.Undos[r.Restore.Undo.ID].Stopped
+	return r.Progress.Phase == model.Hold && (r.IsCheck() || !p.snapshot.Undos[r.UndoPart().ID].Stopped)
 }
 
-// undoFailure returns why the restore of an undo must revert, or "".
+// undoFailure returns why a rollout of an undo must revert, or "".
 func (p *Planner) undoFailure(r *record.Rollout) string {
 	if !r.PartOfUndo() || r.Progress.Applying > 0 {
 		return ""
 	}
-	part := r.Restore.Undo
-	if _, unfinished := p.snapshot.Undos[part.ID]; !unfinished {
+	part := r.UndoPart()
+	undo, unfinished := p.snapshot.Undos[part.ID]
+	if !unfinished {
 		return "the undo of " + part.Environment + " was given up"
 	}
-	if p.awaitsApplication(r) && p.age(r.Progress.Since) > holdTime {
+	if undo.Phase == "" && p.awaitsApplication(r) && p.age(r.Progress.Since) > holdTime {
 		return fmt.Sprintf("%s was not stopped within %s; to continue: forgeyard env undo %[1]s", part.Environment, holdTime)
 	}
 	return ""

@@ -22,7 +22,7 @@ func (p *Planner) visitor(r *record.Rollout) *model.Visitor {
 	switch {
 	case p.Serves() && r.Instance == p.Live.Instance: // The live processes keep running.
 		return p.Live.Revision.Visitor
-	case inherited == nil && r.LastVisitor != nil && (r.Wins() || r.Restore != nil):
+	case inherited == nil && r.LastVisitor != nil && (r.Wins() || r.Restore != nil || r.IsCheck()):
 		// An undo or a restore starts a version that has been live, but with the present settings and variables.
 		return p.visitorLike(*r.LastVisitor)
 	case r.Wins(), r.PlainProbes, !supported:

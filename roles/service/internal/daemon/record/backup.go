@@ -37,12 +37,35 @@ type LastBackup struct {
 
 	// SQLite is the number of SQLite databases that a backup has last copied. It is stored from feature version 12 on.
 	SQLite int `json:"sqlite,omitempty"`
+
+	// AfterRestore is stored from feature version 12 on.
+	AfterRestore AfterRestore `json:"after_restore,omitzero"`
 }
+
+// AfterRestore tracks the two backups that follow a home.Replacement: of the discarded data, and of the restored data.
+type AfterRestore struct {
+	Rollout   string `json:"rollout"`
+	Discarded string `json:"discarded,omitempty"` // the id of the first backup's command
+	Snapshot  string `json:"snapshot,omitempty"`  // the snapshot that it has taken
+	Failure   string `json:"failure,omitempty"`   // why it has taken none
+	Restored  string `json:"restored,omitempty"`  // the id of the second backup's command
+	Done      bool   `json:"done,omitempty"`      // whether no more backup is to be requested
+}
+
+// OwesBackups reports whether a backup that follows a restore is still to be requested.
+func (e *Environment) OwesBackups() bool {
+	after := e.LastBackup.AfterRestore
+	return e.Home.Replaced != nil && (after.Rollout != e.Home.Replaced.Rollout || !after.Done)
+}
+
+// OwesBackupsSQL is OwesBackups as a condition on forge.environments.
+const OwesBackupsSQL = `(home ? 'replaced' AND NOT coalesce(last_backup->'after_restore' @>
+  jsonb_build_object('rollout', home->'replaced'->'rollout', 'done', true), false))`
 
 // In returns b if it describes the given backup repository, and otherwise an empty record for that repository.
 func (b LastBackup) In(repository string) LastBackup {
 	if b.Repository != repository {
-		return LastBackup{Repository: repository}
+		return LastBackup{Repository: repository, AfterRestore: b.AfterRestore}
 	}
 	return b
 }

@@ -18,12 +18,17 @@ import (
 // BySchedule is the requester that is recorded for the scheduled runs of a task.
 const BySchedule = "schedule"
 
+// ByRestore is the requester that is recorded for the backups that follow a restore.
+const ByRestore = "restore"
+
 // Command is a row of forge.commands without its log.
 type Command struct {
 	model.Command
 	Ordinal   int64      `json:"ordinal"`
 	OfferedAt *time.Time `json:"offered_at"`
 	HostNamed bool       `json:"host_named"` // HostNamed reports that the caller of an exec has chosen the host.
+	// Request is set only for a command that the coordinator is about to add.
+	Request CommandRequest `json:"-"`
 }
 
 // CommandRequest is the value of the "request" column of forge.commands.
@@ -31,6 +36,8 @@ type CommandRequest struct {
 	model.ExecRequest
 	// Extra is true if the backup was requested by a user without permission to delete backups. Retention counts such backups separately.
 	Extra bool `json:"extra,omitempty"`
+	// Discarded is set for the backup of the data that a restore has replaced.
+	Discarded *wire.Discarded `json:"discarded,omitempty"`
 }
 
 // CommandJSON is the SQL expression that builds a Command from a row c of forge.commands.

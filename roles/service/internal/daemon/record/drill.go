@@ -83,6 +83,21 @@ func (e *Environment) HasDatabase(s model.Service) bool { return s.Backup.Loads(
 // HasSQLite reports whether a backup has found SQLite databases in the environment's volumes.
 func (e *Environment) HasSQLite() bool { return e.NewestBackup() != nil && e.LastBackup.SQLite > 0 }
 
+// MayLoadAhead reports whether a restore may load a revision's dump into a second server, which has no network.
+// A service's own load command may need the network, so it must have passed a drill.
+func (e *Environment) MayLoadAhead(r model.Revision) bool {
+	s := r.Service
+	if !s.Backup.Loads() || s.DrillObstacle() != "" {
+		return false
+	}
+	if s.Backup.Kind != "" {
+		return true
+	}
+	d := e.Drills()
+	proven := d.Passed != nil && d.Passed.At.Equal(d.TriedAt)
+	return proven && e.Served != nil && e.Served.Revision.ID == r.ID && d.Method == BackupMethod(e.Served)
+}
+
 // DrillDue reports whether the schedule asks for a drill now. After a change of the BackupMethod it waits for the next
 // backup, because the new load need not read the old dump.
 func (e *Environment) DrillDue(now time.Time) bool {

@@ -31,8 +31,16 @@ type Restore struct {
 	Snapshot string       `json:"snapshot,omitempty"`
 	// OldHomeIsOff is true if the operator has declared the old home host powered off, so the rollout does not wait for it while it is disconnected.
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
-	// Undo is set if the restore is part of an undo. It then waits for the application to stop, and backs up the present data first.
+	// Undo is set if the restore is part of an undo. It then waits for the application to stop.
 	Undo *UndoPart `json:"undo,omitempty"`
+	// LoadsAhead and Prepared are explained in wire.Restore. They and the next two need feature version 12.
+	LoadsAhead bool   `json:"loads_ahead,omitempty"`
+	Prepared   string `json:"prepared,omitempty"`
+	// BacksUp is true if the restored data is backed up at once. The restore must replace data that this fleet backs
+	// up, on the host that has it.
+	BacksUp bool `json:"backs_up,omitempty"`
+	// SavesDiscarded is true if that data is backed up after the restore has set it aside.
+	SavesDiscarded bool `json:"saves_discarded,omitempty"`
 	// The following fields record the environment's state when the restore was requested. The request becomes invalid if that state changes.
 	Live       string `json:"live,omitempty"`
 	Home       uint64 `json:"home,omitempty"`

@@ -46,6 +46,8 @@ type Wanted struct {
 	// Editions holds the version numbers of the access and maintenance rules. It and HasEditions are set only from feature version 10 on.
 	HasEditions bool          `json:"has_editions,omitempty"`
 	Editions    wire.Editions `json:"editions,omitzero"`
+
+	Prepared string `json:"prepared,omitempty"` // see wire.Order; set from feature version 12 on
 }
 
 // Order is a row of forge.host_orders, which holds the desired state of one environment on one host.
@@ -93,6 +95,7 @@ func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 	w := o.Wanted
 	order := &wire.Order{Environment: o.Environment, Stamp: o.Stamp, Leave: w.Leave, Lease: w.Lease, Live: wire.Decision{ID: w.Live, Number: w.Number}}
 	order.Commands, order.Domains, order.TrackVolumes = strings.Fields(w.Commands), w.Domains, w.TrackVolumes
+	order.Prepared = w.Prepared
 	if w.Rules != "" {
 		order.RequireRules(w.Rules)
 	}
@@ -116,7 +119,10 @@ func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 			MaxErrors: r.Policy.ErrorShare(), TokenTTL: TokenTTL, OtherPorts: r.OtherPorts,
 		}
 		if t := r.Restore; t != nil {
-			order.Rollout.Restore = &wire.Restore{Snapshot: cmp.Or(w.Snapshot, t.Snapshot), Move: t.Action == model.Move}
+			order.Rollout.Restore = &wire.Restore{
+				Snapshot: cmp.Or(w.Snapshot, t.Snapshot), Move: t.Action == model.Move,
+				LoadsAhead: t.LoadsAhead, Prepared: t.Prepared,
+			}
 		}
 	}
 	if last := rollouts[w.Dormant]; last.Revision != nil {

@@ -56,6 +56,7 @@ type Rollout struct {
 	// LastVisitor is the visitor with which the release was last live in this environment, or nil.
 	// It is read only for a waiting rollout, and for a live rollback that has no visitor.
 	LastVisitor *model.Visitor
+	Undo        *UndoPart // set if an undo that the coordinator carries out has requested the rollout
 }
 
 // LostVisitor reports whether a live rollout lacks the visitor that its release has had before, so that its probes
@@ -151,7 +152,8 @@ SELECT r.id, r.ordinal, r.environment, coalesce(r.restore->>'action', r.action),
                      THEN forge.bound_digest(r.environment, r.release_ordinal, r.revision->'service'->>'image') END, ''),
        CASE WHEN r.state = 'waiting' THEN forge.had_plain_probes(r.release_ordinal) ELSE false END,
        CASE WHEN r.state = 'waiting' OR (r.state, r.action) = ('live', 'rollback') AND NOT r.progress ? 'visitor'
-            THEN forge.last_visitor(r.environment, r.release_ordinal) END
+            THEN forge.last_visitor(r.environment, r.release_ordinal) END,
+       r.undo
   FROM forge.rollouts r `
 
 // Document returns the rollout as the API lists it.
@@ -161,6 +163,9 @@ func (r Rollout) Document() model.Rollout {
 		Reason: r.Progress.Reason, Absent: r.Progress.Absent, RequestedBy: r.RequestedBy, RequestedAt: r.RequestedAt,
 		AbortedBy: r.AbortedBy, FinishedAt: r.FinishedAt, Undone: r.Undone,
 		SkippedSecrets: r.Skipped, Commit: r.Commit, Backups: r.Progress.BackupsTaken(), DroppedVolumes: r.DroppedVolumes,
+	}
+	if part := r.UndoPart(); part != nil {
+		doc.PartOfUndo = part.ID
 	}
 	if r.VariableChange != nil {
 		doc.Variables = r.VariableChange.Names
@@ -204,6 +209,7 @@ type Environment struct {
 	StoredEditions wire.Editions
 	Variables      Variables // the variables set by `env var`; never nil in a row that was read
 	Undo           *Undo     // nil unless an undo has begun and has not finished
+	LostUndo       string    // see model.Environment
 
 	Live *Rollout `db:"-"`
 	// Served is the rollout that the environment serves or last served. It equals Live, unless Live stopped the service,
@@ -297,7 +303,7 @@ type Snapshot struct {
 	Used          []UsedEnvironment             // the environments named under `uses`, and those that could be confused with them
 	UsedStates    map[string]*Environment       // the environments that a failing rollout depends on, by name
 	BackupSources map[string]BackupSource       // keyed by the id of the command that takes the backup
-	Undos         map[string]model.UndoProgress // the undos that running restores belong to, by id
+	Undos         map[string]model.UndoProgress // the undos that rollouts and backups wait for, by id
 
 	// In a snapshot of one environment, routeOwners names the environments that route to it. routeEnds holds those,
 	// and the targets of its own routes.
@@ -324,7 +330,8 @@ SELECT e.name AS environment, e.settings, e.set_by, e.set_at, e.deleted, coalesc
        coalesce(c.name || ':' || c.seq, ''), coalesce(c.version, ''),
        e.since, ` + publicationSQL + `, coalesce(e.home, '{}'), coalesce(e.home_request, '{}'), coalesce(e.last_backup, '{}'),
        e.maintenance, ` + PasswordVersionSQL + `, jsonb_build_object('access', e.access_edition, 'maintenance', e.maintenance_edition),
-       coalesce((SELECT v.variables FROM forge.variables v WHERE v.environment = e.name), '{}'), ` + UndoSQL + `
+       coalesce((SELECT v.variables FROM forge.variables v WHERE v.environment = e.name), '{}'),
+       ` + UndoSQL + `, ` + lostUndoSQL + `
   FROM forge.environments e
   LEFT JOIN forge.channels c ON (c.project, c.name) = (split_part(e.settings->>'follow', '/', 1), split_part(e.settings->>'follow', '/', 2))
  WHERE $1 IN ('', e.name) AND ($1 <> '' OR NOT e.deleted OR e.name IN (

@@ -103,6 +103,7 @@ type Request struct {
 	Undoes           string
 	DroppedVolumes   []string
 	Restore          *Restore
+	Undo             *UndoPart
 	By, Key, Summary string
 	Refusal          string // if set, the request is stored as refused for this reason; only the coordinator may set it
 	Version          string // Version is the requested release version. It is set only if the request was refused and Revision is nil.
@@ -121,11 +122,12 @@ type storedRevision struct {
 
 const insertSQL = `
 INSERT INTO forge.rollouts (id, environment, action, project, version, instance, revision, selector, policy,
-  undoes, requested_by, idempotency_key, request, state, progress, channel, restore, variable_change)
+  undoes, requested_by, idempotency_key, request, state, progress, channel, restore, variable_change, undo)
 SELECT $1, e.name, $3, split_part(e.name, '/', 1), x.revision->>'version', CASE WHEN x.revision IS NOT NULL THEN $6 END,
   x.revision - 'dropped_volumes' || jsonb_strip_nulls(jsonb_build_object('dropped_volumes', nullif($18::text[], '{}'))),
   $7, $8, nullif($9, ''), $10, nullif($11, ''), $12,
-       CASE WHEN $13 = '' THEN 'waiting' ELSE 'refused' END, jsonb_strip_nulls(jsonb_build_object('reason', nullif($13, ''))), nullif($14, ''), $16, $17
+       CASE WHEN $13 = '' THEN 'waiting' ELSE 'refused' END,
+       jsonb_strip_nulls(jsonb_build_object('reason', nullif($13, ''))), nullif($14, ''), $16, $17, $19
   FROM forge.environments e, (SELECT coalesce($4, (SELECT ` + RevisionSQL + ` - 'addresses' FROM forge.rollouts r WHERE id = $5)) AS revision) x
  WHERE e.name = $2 AND NOT e.deleted AND NOT EXISTS (SELECT FROM forge.rollouts WHERE environment = $2 AND ordinal > $15::bigint)`
 
@@ -140,7 +142,8 @@ func (r Request) Queue(b *pgx.Batch) {
 	}
 	b.Queue(`SELECT FROM forge.environments WHERE name = $1 FOR NO KEY UPDATE`, r.Environment)
 	b.Queue(insertSQL, r.ID, r.Environment, r.Action, revision, r.From, cmp.Or(r.Instance, r.ID), r.Selector,
-		r.Policy, r.Undoes, r.By, r.Key, r.Summary, store.Text(r.Refusal, 2000), r.Channel, r.Unless, r.Restore, r.VariableChange, r.DroppedVolumes)
+		r.Policy, r.Undoes, r.By, r.Key, r.Summary, store.Text(r.Refusal, 2000), r.Channel, r.Unless,
+		r.Restore, r.VariableChange, r.DroppedVolumes, r.Undo)
 }
 
 // Complete takes a revision that was built only from service.yaml and the environment's file.
@@ -254,4 +257,10 @@ func Names(hosts []string) string {
 		return strings.Join(hosts, ", ")
 	}
 	return fmt.Sprintf("%s and %d more", strings.Join(hosts[:shown], ", "), len(hosts)-shown)
+}
+
+// QueueAbort adds the SQL that aborts a rollout to b. It has no effect on one that has finished or is aborted already.
+func QueueAbort(b *pgx.Batch, rollout, by string) {
+	b.Queue(`UPDATE forge.rollouts SET aborted_by = $2 WHERE id = $1 AND finished_at IS NULL AND aborted_by IS NULL`,
+		rollout, by)
 }

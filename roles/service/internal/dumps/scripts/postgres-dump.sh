@@ -84,5 +84,6 @@ $roles"
 printf '%s\n' "$roles" >"$dir/roles.sql"
 (umask 077 && list_passwords >"$dir/passwords.new")
 mv "$dir/passwords.new" "$dir/passwords"
+(umask 077 && list_settings >"$dir/settings")
 touch "$dir/contents.new"
 mv "$dir/contents.new" "$dir/contents"

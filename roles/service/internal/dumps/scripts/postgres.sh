@@ -6,6 +6,7 @@
 #   *.dump.tables       the tables of that database, at the moment of its dump
 #   roles.sql           the roles, without passwords
 #   passwords           their hashes
+#   settings            the settings of ALTER SYSTEM; dumps before 0.12.0 lack them
 #   contents            a line "FILE NAME" for each database; it is written last
 dir=$1
 export PGUSER="${POSTGRES_USER:-postgres}" PGCLIENTENCODING=UTF8 PGCONNECT_TIMEOUT=20
@@ -25,6 +26,19 @@ in_database() (
 	shift
 	"$@"
 )
+
+# in_each_database COMMAND runs a command in each database that may have data.
+in_each_database() {
+	names=$(in_database template1 sql -c "SELECT datname FROM pg_database
+		WHERE datallowconn AND datconnlimit <> -2 AND NOT datistemplate")
+	while IFS= read -r name; do
+		[ -z "$name" ] || in_database "$name" "$1" </dev/null
+	done <<END
+$names
+END
+}
+
+list_settings() { in_database template1 sql -c "SELECT pg_read_file('postgresql.auto.conf', 0, 1000000, true)"; }
 
 # await_server waits while the server listens but refuses connections, as it does during a recovery.
 await_server() {

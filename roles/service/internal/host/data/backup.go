@@ -7,8 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"sync"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
@@ -29,8 +27,7 @@ const (
 // Backups implements tasks.Backups.
 type Backups struct {
 	*repositories
-	pause   *pause     // only the environment's event loop may access it
-	scratch sync.Mutex // held while a drill's folder is used or deleted
+	pause *pause // only the environment's event loop may access it
 
 	// The following fields are guarded by the mutex in the embedded *repositories.
 	rereadAt  time.Time
@@ -72,6 +69,10 @@ func (b *Backups) Run(ctx context.Context, job tasks.BackupJob) (result *wire.Ba
 			return repository.Init(ctx)
 		case model.BackupCheckTask: // after a failed check, read all data, because a sample could miss the damage
 			return repository.Check(ctx, job.Repository.Damage != "")
+		}
+		if job.Repository.Discarded != nil {
+			result, err = b.backUpDiscarded(ctx, repository, job)
+			return err
 		}
 		result, err = b.backUp(ctx, repository, job)
 		return err
@@ -123,15 +124,12 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 	if len(outcome.Snapshots) == 0 {
 		return nil, err
 	}
-	outcome.Snapshots = slices.DeleteFunc(outcome.Snapshots, func(s restic.Snapshot) bool { return s.Unsound })
 	result := &wire.BackupResult{
-		Repository: settings.Repository, Taken: describe(c.snapshot), Older: max(0, len(outcome.Snapshots)-wire.MaxSnapshots), Took: time.Since(began),
+		Repository: settings.Repository, Taken: describe(c.snapshot), Took: time.Since(began),
 		Shrunk: cmp.Or(b.shrunk, outcome.Shrunk), Oversized: job.Stopped, MayShrink: mayShrink,
 		SQLite: c.databases,
 	}
-	for _, s := range outcome.Snapshots[:len(outcome.Snapshots)-result.Older] {
-		result.Snapshots = append(result.Snapshots, describe(s))
-	}
+	result.Snapshots, result.Older = describeNewest(outcome.Snapshots)
 	if settings.Histories {
 		result.Origin, result.Fork = settings.Origin, outcome.Fork
 	}

@@ -6,11 +6,13 @@ package data
 import (
 	"path"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -43,5 +45,16 @@ func finalCopy(f folder.Folder, c restic.Contents, first restic.Snapshot) restic
 
 // describe returns a snapshot as the API shows it.
 func describe(s restic.Snapshot) model.Snapshot {
-	return model.Snapshot{ID: s.ShortID(), Time: s.Time, Dump: s.Dump, Version: s.Version, Bytes: s.Bytes}
+	return model.Snapshot{
+		ID: s.ShortID(), Time: s.Time, Dump: s.Dump, Version: s.Version, Bytes: s.Bytes, DiscardedBy: s.DiscardedBy,
+	}
+}
+
+// describeNewest describes as many snapshots as a backup's result may list, and counts the others.
+func describeNewest(all []restic.Snapshot) (listed []model.Snapshot, older int) {
+	all = slices.DeleteFunc(all, func(s restic.Snapshot) bool { return s.Unsound })
+	for _, s := range all[:min(len(all), wire.MaxSnapshots)] {
+		listed = append(listed, describe(s))
+	}
+	return listed, len(all) - len(listed)
 }

@@ -266,17 +266,19 @@ func (g *Guard) Close(base *wire.Instance) {
 }
 
 // Sweep deletes the downloads that failed restores left behind. `last` is the id of the latest rollout. Its files are kept if `active`
-// is true, meaning that it is in progress and not reverting. Sweep must not be called while one of the Guard's jobs is running.
-func (g *Guard) Sweep(last string, active bool) {
+// is true, meaning that it is in progress and not reverting, and so are those of the rollout `prepared`.
+// Sweep must not be called while one of the Guard's jobs is running.
+func (g *Guard) Sweep(last string, active bool, prepared string) {
 	spared := g.host.Swap
 	if active {
 		spared = last
 	}
-	if g.swept == last+" "+spared {
+	state := strings.Join([]string{last, spared, prepared}, " ")
+	if g.swept == state {
 		return
 	}
-	g.swept = last + " " + spared
-	for _, path := range volumes.Leftovers(g.cfg.Folder, spared) {
+	g.swept = state
+	for _, path := range volumes.Leftovers(g.cfg.Folder, spared, prepared) {
 		eventloop.Start(g.cfg.Loop, func(ctx context.Context) error {
 			err := g.cfg.Machine.RemoveRestored(ctx, path)
 			if err != nil {

@@ -74,13 +74,13 @@ func TestRestoredVolumesStayOnlyIfTheRestoreGoesLive(t *testing.T) {
 		}
 		try("A")
 		f.reboot()
-		f.Sweep("A", false)
+		f.Sweep("A", false, "")
 		f.settle()
 		require.Equal(t, "a mistake", f.table())
 
 		try("B")
 		f.Follow(&wire.Order{Home: &wire.Home{Number: 2, Host: "a", Here: true, Rollout: "B", Restored: true}}, "")
-		f.Sweep("B", false)
+		f.Sweep("B", false, "")
 		require.Equal(t, []model.SetAside{{Path: f.dir.SetAside("B"), Bytes: int64(len("a mistake"))}}, f.settle().SetAside)
 		require.Equal(t, "many rows", f.table())
 		require.True(t, f.effects.DropBase)

@@ -1,5 +1,4 @@
-// This file implements the last step of a restore, which runs once the service has started on the restored volumes.
-// It loads the dump, and keeps the snapshot from bringing back passwords that have been replaced.
+// This file loads a dump into a new server, and keeps the snapshot from bringing back replaced passwords.
 
 package data
 
@@ -101,21 +100,27 @@ func (r Restores) Load(ctx context.Context, rev model.Revision, s model.Snapshot
 	defer r.Slot.Preempt(ctx, "a restore")()
 	if s.Dump {
 		if err := r.Runner.Run(ctx, rev, loadCommand(rev, dumps.Load(rev, s), loadLimit), last); err != nil {
-			return "", fmt.Errorf("%s: %w", process.Load, err)
+			return "", withOutput(fmt.Errorf("%s: %w", process.Load, err), last)
 		}
 	}
 	warnings := model.Command{Log: strings.Join(last.Lines(), "\n")}.Warnings()
+	said, err := r.setPasswords(ctx, rev, s, p)
+	for line := range strings.Lines(said) {
+		warnings = append(warnings, strings.TrimSpace(line))
+	}
+	return strings.Join(warnings, "; "), err
+}
+
+// setPasswords sets the passwords of a restored server, and returns a line for each warning.
+func (r Restores) setPasswords(ctx context.Context, rev model.Revision, s model.Snapshot, p Passwords) (string, error) {
 	if p.source == "" {
-		return strings.Join(warnings, "; "), nil
+		return "", nil
 	}
 	said, err := r.ask(ctx, rev, dumps.SetPasswords(rev.Service, p.source, s), p.list, loadLimit)
 	if err != nil {
 		return "", fmt.Errorf("the passwords cannot be set: %w", err)
 	}
-	for line := range strings.Lines(strings.TrimSpace(string(said))) {
-		warnings = append(warnings, strings.TrimSpace(line))
-	}
-	return strings.Join(warnings, "; "), nil
+	return strings.TrimSpace(string(said)), nil
 }
 
 func loadCommand(rev model.Revision, argv []string, limit time.Duration) process.Command {

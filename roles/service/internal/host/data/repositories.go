@@ -6,6 +6,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/masking"
@@ -22,8 +24,11 @@ import (
 // repositories opens backup repositories. It is safe for concurrent use.
 type repositories struct {
 	Config
-	locks   eventloop.Locks
-	history historyFile
+	locks     eventloop.Locks
+	history   historyFile
+	scratchMu sync.Mutex // held while the scratch folder is used or deleted
+	// last is the result of the last restore that has reached the step Ready, or nil.
+	last atomic.Pointer[Prepared]
 }
 
 // lock takes the lock that every writer to a backup repository must hold. restic.Client relies on this

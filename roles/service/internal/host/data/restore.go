@@ -36,6 +36,9 @@ func (r Restores) Prepare(ctx context.Context, o wire.Rollout) (model.Snapshot, 
 	if err := volumes.CheckSwap(r.Folder); err != nil {
 		return model.Snapshot{}, err
 	}
+	if p := r.earlier(o); p != nil {
+		return p.Snapshot, nil
+	}
 	defer r.Slot.Preempt(ctx, "a restore")()
 	var chosen restic.Snapshot
 	err := r.ofRollout(ctx, o.ID, o.Candidate.Revision, func(ctx context.Context, repository restic.Repository, settings wire.Repository) error {
@@ -57,7 +60,7 @@ func (r Restores) Prepare(ctx context.Context, o wire.Rollout) (model.Snapshot, 
 				return err
 			}
 		}
-		return r.checkSpace(ctx, repository, chosen)
+		return r.checkSpace(ctx, repository, chosen, o.Candidate.Revision.Service)
 	})
 	described := describe(chosen)
 	described.Migrations = chosen.Migrations
@@ -122,13 +125,24 @@ func checkFits(s model.Snapshot, rev model.Revision, named bool) error {
 }
 
 // checkSpace returns an error if the disk lacks the space to restore s while the current volumes still exist.
-func (r Restores) checkSpace(ctx context.Context, repository restic.Repository, s restic.Snapshot) error {
+func (r Restores) checkSpace(
+	ctx context.Context, repository restic.Repository, s restic.Snapshot, service model.Service,
+) error {
 	free, err := r.Machine.DiskFree(string(r.Folder))
 	if s.Bytes = cmp.Or(s.Bytes, s.Move); err == nil && s.Bytes == 0 {
 		s.Bytes, err = repository.Size(ctx, s.ID)
 	}
-	if err != nil || s.Bytes+spareSpace <= free {
+	if err != nil {
 		return err
+	}
+	// The estimate leaves the live volumes out, because a harmful migration may be what has made them large.
+	if disk, _ := needs(describe(s), service, 0); s.Dump && disk+r.loadSpare() > free {
+		return fmt.Errorf("the snapshot %s needs at least %s for its dump and the loaded data, and the disk of %s has "+
+			"only %s free; free some space, or restore on another host",
+			s.ShortID(), units.Bytes(disk+r.loadSpare()), r.Folder, units.Bytes(free))
+	}
+	if s.Bytes+spareSpace <= free {
+		return nil
 	}
 	if least, err := repository.LeastSpace(ctx, s.ID, s.Bytes); err != nil || least+spareSpace <= free {
 		return err

@@ -347,7 +347,7 @@ func (e *environment) prune() {
 	if e.loop.Jobs() > 0 || e.processes.Stopping() {
 		return
 	}
-	e.data.Sweep(e.rollout.progress.ID, e.rollout.active() != nil)
+	e.data.Sweep(e.rollout.progress.ID, e.rollout.active() != nil, e.order.Prepared)
 	in := e.unrestrictedIntent()
 	instances := []*wire.Instance{in.base, in.prior, e.order.Live.Instance, e.order.Dormant}
 	if r := e.order.Rollout; r != nil {
@@ -357,6 +357,9 @@ func (e *environment) prune() {
 		instances = append(instances, &u.Instance)
 	}
 	keepRevisions, keepSecrets := slices.Clone(in.recent), []string(nil)
+	if kept := e.rollout.keptRevision; kept != "" {
+		keepRevisions = append(keepRevisions, kept)
+	}
 	for _, i := range instances {
 		if i != nil {
 			keepRevisions, keepSecrets = append(keepRevisions, i.Revision.ID), append(keepSecrets, i.ID)

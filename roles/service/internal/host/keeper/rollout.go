@@ -33,6 +33,8 @@ type rollout struct {
 	lease    string        // lease identifies a rollout whose `before` command is allowed to keep running after the rollout has finished.
 	attempt  attempt
 	before   *beforeRun // may still be running after its rollout has ended
+	// keptRevision is the id of the revision of the rollout that wire.Order.Prepared names, or "".
+	keptRevision string
 }
 
 // attempt is the part of a rollout's state that is not stored, and so is lost at a reboot.
@@ -42,7 +44,7 @@ type attempt struct {
 	expires time.Time // when the host reverts the rollout by itself, unless a newer order extends this deadline
 	// suspended is set if the host rebooted after committing to the rollout. The candidate is then restarted only if the rollout goes live.
 	suspended bool
-	passwords data.Passwords // the passwords that a restore must keep
+	prepared  *data.Prepared // the snapshot of a restore that has reached the step Ready
 }
 
 // beforeRun is one run of the `before` command.
@@ -74,6 +76,11 @@ func (r *rollout) reset() {
 func (r *rollout) follow(o wire.Order, renewed bool, adopted uint64) {
 	p, next := &r.progress, o.Rollout
 	r.ordered, r.lease = next, o.Lease
+	if o.Prepared == "" {
+		r.keptRevision = ""
+	} else if next != nil && next.ID == o.Prepared {
+		r.keptRevision = next.Candidate.Revision.ID
+	}
 	if p.ID != "" && !p.Ended && (next == nil || next.ID != p.ID) {
 		p.Ended = true
 		p.Won = o.Live.Instance != nil && o.Live.Instance.ID == p.Candidate && (o.Live.ID == p.ID || o.Live.Number > adopted)
@@ -101,9 +108,18 @@ func (r *rollout) active() *wire.Rollout {
 
 // applying reports whether the rollout has reached the step at which the candidate should be running.
 func (r *rollout) applying() bool {
+	return r.isToApply() && !r.attempt.prepared.AwaitsSequences()
+}
+
+// isToApply reports whether the host has reached the step Applied, or is ready and has been told to.
+func (r *rollout) isToApply() bool {
 	a, reached := r.active(), r.progress.Step
 	return a != nil && (reached.Reaches(model.Applied) || reached == model.Ready && a.Step.Reaches(model.Applied))
 }
+
+// readsSequences reports whether a restore is about to stop the old server. Its port is closed, so that no client can
+// draw a number after the sequences were read.
+func (r *rollout) readsSequences() bool { return r.isToApply() && r.attempt.prepared.AwaitsSequences() }
 
 // needsVolumes reports whether the candidate or its `before` command is about to use the volumes, or has already used them.
 func (r *rollout) needsVolumes() bool {
@@ -122,6 +138,7 @@ func (r *rollout) intend(in *intent) {
 	if r.applying() {
 		in.applying = in.candidate
 	}
+	in.closed = r.readsSequences()
 }
 
 // committed reports whether i is the rollout's candidate and has reached the step Committed on this host.
@@ -202,6 +219,14 @@ func (r *rollout) advance(live adopted, permit home.Permit) {
 	if !r.canRevert() {
 		return
 	}
+	var running *model.Revision
+	if live.Base != nil && permit.Runs == home.Service {
+		running = &live.Base.Revision
+	}
+	if r.readsSequences() {
+		r.reachBy(model.Ready, r.steps.readSequences(*r.attempt.prepared, running))
+		return
+	}
 	o, candidate := r.active(), process.Status{}
 	if r.applying() {
 		u := r.processes.Unit(o.Candidate.ID)
@@ -213,6 +238,9 @@ func (r *rollout) advance(live adopted, permit home.Permit) {
 	rev := o.Candidate.Revision
 	// Our load for PostgreSQL waits for its server by itself, so it may begin at once. Its result is taken only when the server is steady.
 	if r.attempt.job == nil && r.progress.Snapshot.Dump && rev.Service.Backup.Kind == model.BackupPostgres {
+		candidate.Steady = candidate.Healthy
+	}
+	if r.attempt.prepared.IsLoaded() { // It has already run on these files, and the site may be closed meanwhile.
 		candidate.Steady = candidate.Healthy
 	}
 	switch step := nextStep(r.progress.Step, o.Step, candidate, r.processes.WorkersAre(&o.Candidate, process.IsSteady)); {
@@ -235,13 +263,9 @@ func (r *rollout) advance(live adopted, permit home.Permit) {
 			r.before = &beforeRun{rollout: o.ID, job: r.attempt.job}
 		}
 	case step == model.Ready && o.Restore != nil:
-		var running *model.Revision
-		if live.Base != nil && permit.Runs == home.Service {
-			running = &live.Base.Revision
-		}
 		r.reachBy(step, r.steps.fetch(*o, r.progress.Snapshot, running))
-	case step == model.Applied && data.NeedsLoad(r.progress.Snapshot, r.attempt.passwords):
-		r.reachBy(step, r.steps.load(rev, r.progress.Snapshot, r.attempt.passwords))
+	case step == model.Applied && r.attempt.prepared.NeedsFinish():
+		r.reachBy(step, r.steps.finishRestore(rev, *r.attempt.prepared))
 	// The coordinator has asked directly for the Verified step, so go there without saving and reporting Applied.
 	case step == model.Applied && o.Step == model.Verified && !o.Traffic:
 		r.reachBy(model.Verified, r.steps.verify(rev))
@@ -302,7 +326,7 @@ func (r *rollout) reachBy(step model.Step, w work) {
 	case j.Done:
 		r.attempt.job, r.progress.Files, r.progress.Image = nil, j.Result.files, cmp.Or(j.Result.image, r.progress.Image)
 		r.progress.Warning, r.progress.Snapshot = cmp.Or(j.Result.warning, r.progress.Warning), cmp.Or(j.Result.snapshot, r.progress.Snapshot)
-		r.attempt.passwords = j.Result.passwords
+		r.attempt.prepared = cmp.Or(j.Result.prepared, r.attempt.prepared)
 		r.reach(step)
 	}
 }

@@ -24,7 +24,7 @@ type result struct {
 	image     string // the image's digest in its registry
 	warning   string
 	snapshot  model.Snapshot
-	passwords data.Passwords
+	prepared  *data.Prepared
 	blameless bool // true if err was caused by the host, and not by the candidate
 }
 
@@ -76,23 +76,33 @@ func (s *steps) stageCandidate(o wire.Rollout, base *wire.Instance, wasLive bool
 	}
 }
 
-// fetch returns a function that downloads a snapshot. `running` is the revision that runs on the present volumes, or nil.
+// fetch returns a function that makes a snapshot ready beside the volumes. `running` is the revision that runs on the
+// present volumes, or nil.
 func (s *steps) fetch(o wire.Rollout, chosen model.Snapshot, running *model.Revision) work {
 	return func(ctx context.Context) result {
-		r := result{blameless: true}
-		if r.snapshot, r.err = s.restores.Fetch(ctx, o, chosen); r.err == nil {
-			r.passwords, r.err = s.restores.Passwords(ctx, o, chosen, running)
+		var last output.Tail
+		prepared, err := s.restores.MakeReady(ctx, o, chosen, running, &last)
+		if err != nil {
+			return result{err: err, log: last.Lines(), blameless: true}
 		}
-		return r
+		return result{prepared: prepared, snapshot: prepared.Snapshot, warning: prepared.Warning()}
 	}
 }
 
-// load returns a function that imports a backup's database dump into the new instance, before that
-// instance's port is opened. The effective timeout is enforced by the coordinator.
-func (s *steps) load(rev model.Revision, snapshot model.Snapshot, passwords data.Passwords) work {
+// readSequences returns a function that asks a server for the last thing that a restore keeps of it.
+func (s *steps) readSequences(p data.Prepared, running *model.Revision) work {
+	return func(ctx context.Context) result {
+		prepared := s.restores.ReadSequences(ctx, p, running)
+		return result{prepared: prepared, warning: prepared.Warning()}
+	}
+}
+
+// finishRestore returns a function that completes a restore in the new instance, before that instance's port is opened.
+// The effective timeout is enforced by the coordinator.
+func (s *steps) finishRestore(rev model.Revision, p data.Prepared) work {
 	return func(ctx context.Context) result {
 		var last output.Tail
-		warning, err := s.restores.Load(ctx, rev, snapshot, passwords, &last)
+		warning, err := s.restores.Finish(ctx, rev, p, &last)
 		return result{err: err, warning: warning, log: last.Lines(), blameless: true}
 	}
 }

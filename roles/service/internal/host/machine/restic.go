@@ -130,7 +130,8 @@ func (m *Machine) runRestic(ctx context.Context, program string, a resticAccess,
 		}
 	}
 	c := process.Command{
-		Dir: string(a.Folder), Folder: a.Folder, Grace: resticGrace, Started: func() {}, Service: model.Service{Signal: model.SignalMain},
+		Dir: filepath.Join(string(a.Folder), call.Root), Folder: a.Folder, Grace: resticGrace,
+		Started: func() {}, Service: model.Service{Signal: model.SignalMain},
 		Attached: &process.Attachment{Input: strings.NewReader(""), Output: call.Output, Errors: call.Errors},
 	}
 	if m.confines(a) {
@@ -182,7 +183,8 @@ func confinedRestic(program string, a resticAccess, call restic.Call, user accou
 	spec.Users, spec.Groups = resticIDs(user, a.Image != nil)
 	resticUser := owner{uint32(spec.Users[0].Outside), uint32(spec.Groups[0].Outside)}
 	for _, path := range call.Read {
-		spec.Mounts = append(spec.Mounts, confine.Mount{Source: filepath.Join(string(a.Folder), path), Target: "/" + path})
+		source := filepath.Join(string(a.Folder), call.Root, path)
+		spec.Mounts = append(spec.Mounts, confine.Mount{Source: source, Target: "/" + path})
 	}
 	if call.Copies != "" {
 		spec.Cover = call.Copies
@@ -205,7 +207,7 @@ func confinedRestic(program string, a resticAccess, call restic.Call, user accou
 // plainRestic returns the restic command line to use when the keeper has the same privileges as its services.
 func (m *Machine) plainRestic(program string, a resticAccess, call restic.Call) (argv []string, err error) {
 	for _, path := range call.Read {
-		info, err := os.Lstat(filepath.Join(string(a.Folder), path))
+		info, err := os.Lstat(filepath.Join(string(a.Folder), call.Root, path))
 		if err != nil {
 			return nil, err
 		}

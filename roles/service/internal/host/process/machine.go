@@ -53,6 +53,8 @@ type Command struct {
 	Grace   time.Duration
 	// Disposable makes Runner kill the command as soon as it is cancelled, because its files are then discarded.
 	Disposable bool
+	// KeepsFiles gives a command in a scratch folder its time to stop, because its files are used afterwards.
+	KeepsFiles bool
 	// Until is the deadline at which all of the command's processes are killed, even if the keeper hangs. Zero means no deadline.
 	Until   time.Time
 	Warn    func(wire.WarningCode, string) // receives what the operator should know about a long-running process; it may be nil

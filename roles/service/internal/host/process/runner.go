@@ -86,8 +86,11 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 		a.Output, a.Errors = io.MultiWriter(a.Output, out), io.MultiWriter(a.Errors, errs)
 	}
 	c.Note = func(text string) { r.Output.Note(output.Source(rev.Version, c.Name), text) }
-	if c.Folder.IsScratch() { // A drill's files are discarded, so its processes need no time to stop.
-		c.Hosts, c.Uses, c.UsedEnvironments, c.Grace = nil, nil, nil, 0
+	if c.Folder.IsScratch() {
+		c.Hosts, c.Uses, c.UsedEnvironments = nil, nil, nil
+		if !c.KeepsFiles {
+			c.Grace = 0
+		}
 		return r.Machine.Run(ctx, c)
 	}
 	if c.Disposable {

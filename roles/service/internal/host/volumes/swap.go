@@ -12,6 +12,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
@@ -103,13 +104,13 @@ func Swap(f folder.Folder, rollout string) error {
 	if err := os.MkdirAll(f.SetAside(rollout), 0o700); err != nil {
 		return err
 	}
-	if err := errors.Join(atomicfile.SyncDir(f.SetAside()), moveParts(string(f), f.SetAside(rollout))); err != nil {
+	if err := errors.Join(atomicfile.SyncDir(f.SetAside()), Move(string(f), f.SetAside(rollout))); err != nil {
 		return err
 	}
 	if err := (journal{Rollout: rollout, Aside: true}).write(f); err != nil {
 		return err
 	}
-	return moveParts(f.Restoring(rollout), string(f))
+	return Move(f.Restoring(rollout), string(f))
 }
 
 // Undo deletes the new folders, and puts the old ones back. It does nothing if no swap is pending.
@@ -127,7 +128,7 @@ func Undo(f folder.Folder) error {
 		}
 	}
 	if _, err := os.Stat(f.SetAside(j.Rollout)); err == nil {
-		if err := moveParts(f.SetAside(j.Rollout), string(f)); err != nil {
+		if err := Move(f.SetAside(j.Rollout), string(f)); err != nil {
 			return err
 		}
 	}
@@ -143,7 +144,7 @@ func discard(f folder.Folder, rollout string) (err error) {
 	if err == nil {
 		return nil
 	}
-	return errors.Join(os.MkdirAll(f.Restoring(rollout), 0o700), moveParts(string(f), f.Restoring(rollout)))
+	return errors.Join(os.MkdirAll(f.Restoring(rollout), 0o700), Move(string(f), f.Restoring(rollout)))
 }
 
 // Keep makes a pending replacement of the volumes permanent, so that the restored folders stay in place.
@@ -159,7 +160,8 @@ func finish(f folder.Folder, rollout string) error {
 	return atomicfile.SyncDir(string(f))
 }
 
-func moveParts(from, to string) error {
+// Move moves the volumes and the data folder from one folder into another, which must exist.
+func Move(from, to string) error {
 	for _, part := range parts {
 		// Use syscall.Rename, because os.Rename refuses to replace an empty folder. Preparing a revision's files may have created one meanwhile.
 		if err := syscall.Rename(filepath.Join(from, part), filepath.Join(to, part)); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -169,11 +171,12 @@ func moveParts(from, to string) error {
 	return errors.Join(atomicfile.SyncDir(to), atomicfile.SyncDir(from))
 }
 
-// Leftovers returns the download folders of all restores other than the active one. No service has ever used these folders.
-func Leftovers(f folder.Folder, active string) (paths []string) {
+// Leftovers returns the download folders of all restores other than the active ones.
+// The live service has never used these folders.
+func Leftovers(f folder.Folder, active ...string) (paths []string) {
 	entries, _ := os.ReadDir(f.Restoring()) // A missing folder counts as empty.
 	for _, entry := range entries {
-		if entry.Name() != active {
+		if !slices.Contains(active, entry.Name()) {
 			paths = append(paths, f.Restoring(entry.Name()))
 		}
 	}

@@ -1,0 +1,67 @@
+// This file says where the data is that a restore has replaced.
+
+package servicecmd
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func describeDiscarded(all ...model.Discarded) (lines []string) {
+	for _, d := range all {
+		if d.Failure != "" {
+			lines = append(lines,
+				fmt.Sprintf("warning: the discarded data of %s was not backed up: %s", d.Environment, d.Failure))
+		}
+		if d.Snapshot != "" {
+			lines = append(lines,
+				fmt.Sprintf("the discarded data of %s is in its snapshot %s", d.Environment, d.Snapshot))
+		}
+		switch f := d.Folder; {
+		case f == nil:
+		case d.Snapshot != "":
+			lines = append(lines, fmt.Sprintf("it also takes %s of disk on %s; to delete it there: sudo rm -r %s",
+				render.Bytes(f.Bytes), f.Host, f.Path))
+		default:
+			lines = append(lines, fmt.Sprintf("the discarded data of %s takes %s on %s, in the folder %s",
+				d.Environment, render.Bytes(f.Bytes), f.Host, f.Path))
+		}
+	}
+	return lines
+}
+
+// backupsHaveEnded judges the wait for the backups that follow restores.
+func backupsHaveEnded(all ...model.Discarded) (done bool, status string, _ error) {
+	for _, d := range all {
+		if d.Pending {
+			return false, d.Environment + " serves again, and is being backed up", nil
+		}
+	}
+	return true, "", nil
+}
+
+// noteDiscarded waits for the backups that follow a restore, and says where the replaced data is.
+func (a *app) noteDiscarded(ctx context.Context, r model.Rollout) {
+	read := func(ctx context.Context) (model.Discarded, error) {
+		e, err := shell.Call1(ctx, a.App, (*client.Client).Environment, r.Environment)
+		if e.Data == nil || e.Data.Discarded == nil || e.Data.Discarded.Rollout != r.ID {
+			return model.Discarded{}, err
+		}
+		return *e.Data.Discarded, err
+	}
+	d, err := envops.Await(ctx, a.progress, read, func(d model.Discarded) (bool, string, error) {
+		return backupsHaveEnded(d)
+	})
+	if err != nil {
+		a.Note("warning: cannot tell whether the discarded data was backed up: %v", err)
+	}
+	for _, line := range describeDiscarded(d) {
+		a.Note("%s", line)
+	}
+}

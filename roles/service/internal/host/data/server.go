@@ -1,0 +1,76 @@
+// This file reads what belongs to a database's server and not to its data, so that a restore can keep it.
+
+package data
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// sequenceLimit is how long a restore waits for the sequences of a server whose port it has closed.
+const sequenceLimit = 20 * time.Second
+
+// serverState is what survives a restore.
+type serverState struct {
+	passwords Passwords
+	settings  []byte // the settings of ALTER SYSTEM; nil if no server could be asked
+	// awaitsSequences is true until the positions of the sequences have been read. They change with every write,
+	// so that is the last thing that the old server does.
+	awaitsSequences bool
+	sequences       []byte
+}
+
+// readServer asks the running server, if there is one. `running` is its revision, or nil.
+func (r Restores) readServer(
+	ctx context.Context, o wire.Rollout, chosen model.Snapshot, running *model.Revision,
+) (s serverState, err error) {
+	if s.passwords, err = r.Passwords(ctx, o, chosen, running); err != nil || s.passwords.source == "" {
+		return s, err
+	}
+	s.awaitsSequences = s.passwords.source == dumps.FromServer
+	if running == nil || s.passwords.source == dumps.FromSnapshot {
+		return s, nil
+	}
+	if s.settings, err = r.ask(ctx, *running, dumps.ListSettings(), nil, askLimit); err != nil {
+		r.Output.Note(running.Version, "the server cannot list the settings of ALTER SYSTEM: "+err.Error())
+	}
+	return s, nil
+}
+
+// writeSettings gives a restored server the settings of the one that it replaces, or else those that its own dump has
+// recorded. They take effect at its next start. It returns the path of their file if there are any.
+func (r Restores) writeSettings(ctx context.Context, rev model.Revision, s serverState) (file string, err error) {
+	if s.settings == nil && s.passwords.source != dumps.FromSnapshot {
+		return "", nil
+	}
+	said, err := r.ask(ctx, rev, dumps.WriteSettings(rev.Service, s.settings != nil), s.settings, askLimit)
+	if err != nil {
+		return "", fmt.Errorf("the settings of ALTER SYSTEM cannot be kept: %w", err)
+	}
+	return strings.TrimSpace(string(said)), nil
+}
+
+// AwaitsSequences reports whether ReadSequences must be called before the service stops. The Prepared may be nil.
+func (p *Prepared) AwaitsSequences() bool { return p != nil && p.server.awaitsSequences }
+
+// ReadSequences returns p with the positions of the running server's sequences. It ends the server's connections, so
+// the caller must have closed its port. `running` is its revision, or nil if it no longer runs.
+func (r Restores) ReadSequences(ctx context.Context, p Prepared, running *model.Revision) *Prepared {
+	p.server.awaitsSequences = false
+	if running == nil {
+		return &p
+	}
+	var err error
+	p.server.sequences, err = r.ask(ctx, *running, dumps.ListSequences(), nil, sequenceLimit)
+	if err != nil {
+		p.warn("the old server has not listed its sequences, so new rows may get the numbers of discarded ones: " +
+			strings.Join(strings.Fields(err.Error()), " "))
+	}
+	return &p
+}

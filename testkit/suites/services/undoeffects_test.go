@@ -1,0 +1,100 @@
+// This file tests what an undo means for other environments, and which undo is advised.
+
+package services
+
+import (
+	"net/http"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
+)
+
+// startBeside starts an environment without a backup on the shop's web host.
+func (s *shop) startBeside(name, listen string) {
+	settings := s.fileWith("{name: " + name + ", hosts: web, listen: " + listen + ", rollout: {watch: 0s}}")
+	s.admin.exits(0, "live", "ship", name, "--settings", settings, "--service", s.fileWith(tcpWithVolumes))
+}
+
+// settingsUsing returns the shop's settings with an entry under uses.
+func (s *shop) settingsUsing(uses string) string {
+	return s.fileWith("{name: " + storefront + ", hosts: web, domains: [shop.localhost], tls: none, uses: {" + uses +
+		"}, rollout: {watch: 3s, backup_first: [" + production + "]}}")
+}
+
+func TestUndoRefusesADatabaseThatIsNotTheUsedOne(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		s.startBeside("shop/staging-db", "5433")
+		const warning = "names " + production + ", but the database that it uses is shop/staging-db"
+		s.admin.exits(0, warning, "env", "set", s.settingsUsing("db: shop/staging-db"))
+		require.Contains(t, w.finds("FY-SVC-070").Summary, warning)
+		bad, out := s.ship(harmful)
+		require.Contains(t, out, warning)
+		s.admin.exits(1, "is of "+production+", but "+storefront+" uses shop/staging-db", undo()...)
+		s.requireUnchanged(bad)
+	})
+}
+
+func TestUndoNamesTheUsedEnvironmentsThatKeepTheirData(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		s.startBeside("queue/production", "6379")
+		s.admin.exits(0, "stored", "env", "set", s.settingsUsing("db: "+production+", queue: queue/production"))
+		s.ship(harmful)
+		s.admin.exits(0, "leaves queue/production with newer data", undo()...)
+	})
+}
+
+func TestRollbackAdvisesTheUndoThatGoesBackAsFar(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		bad, _ := s.ship(harmful)
+		s.ship(sound)
+		out := s.admin.exits(0, "live", "env", "rollback", storefront, "--to", "sound1", "--wait")
+		advice := advisedCommands(out)
+		require.Len(t, advice, 1, out)
+		s.admin.exits(0, undone+bad, append(advice[0], "--yes")...)
+		s.requireBackAt("sound1", bad)
+	})
+}
+
+func TestRepeatedShipDoesNotDenyTheUndo(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		bad, job := s.version(notStarting)
+		s.admin.exits(1, "env undo", job...)
+		s.admin.exits(0, undone+bad, undo()...)
+		out := s.admin.exits(1, bad, job...)
+		require.NotContains(t, out, "env restore")
+		require.NotContains(t, out, "is not undone")
+	})
+}
+
+func TestVersionIsUndoneForEveryEnvironmentThatUsesTheData(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		const worker = "shop/worker"
+		s.admin.exits(0, "stored", "env", "set", s.fileWith("{name: "+worker+", hosts: web, listen: 8082, uses: {db: "+
+			production+"}, rollout: {watch: 0s}}"))
+		s.admin.exits(0, "live", "env", "deploy", worker, "sound1", "--wait")
+		bad, _ := s.ship(harmful)
+		s.admin.exits(0, "live", "env", "deploy", worker, bad, "--wait")
+
+		out := s.admin.exits(0, "also discards the writes of "+worker, undo()...)
+		require.Equal(t, [][]string{{"env", "rollback", worker, "--to", "sound1", "--wait"}}, advisedCommands(out))
+		s.admin.exits(0, "live", advisedCommands(out)[0]...)
+		s.admin.exits(1, "no earlier revision", "env", "rollback", worker)
+		var e model.Environment
+		w.via.Call(http.MethodGet, "/v1/environments/"+worker, nil, &e)
+		require.Nil(t, e.Mismatch)
+		s.requireBackAt("sound1", bad)
+	})
+}
