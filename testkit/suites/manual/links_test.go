@@ -44,7 +44,8 @@ func anchors(t *testing.T, path string) (ids []string) {
 
 func TestLinksResolve(t *testing.T) {
 	var pages []string
-	for _, pattern := range []string{"README.md", "docs/*.md", "docs/*/*.md"} {
+	patterns := []string{"README.md", "roles/README.md", "cmd/forgeyard/README.md", "docs/*.md", "docs/*/*.md"}
+	for _, pattern := range patterns {
 		found, err := filepath.Glob(filepath.Join(root, pattern))
 		require.NoError(t, err)
 		require.NotEmpty(t, found, pattern)
