@@ -284,6 +284,10 @@ const (
 	FailedInBefore  = "before: "
 )
 
+// StatementMayRun is added to the reason of a failure that has interrupted `before`, which is usually a migration.
+const StatementMayRun = "a statement of the migration may still run in the database, hold its locks and commit, " +
+	"unless PostgreSQL has client_connection_check_interval, as the recipes set it; pg_stat_activity lists it"
+
 // HasFailedInBefore reports whether the rollout's `before` has exited with an error.
 func (r Report) HasFailedInBefore() bool {
 	return r.BeforeFailed || strings.HasPrefix(r.Failure, FailedInBefore)

@@ -32,6 +32,16 @@ func hasRunNothing(r *record.Rollout) bool {
 	return slices.Contains([]model.Phase{model.Stage, model.Prepare, model.BackUp}, r.Progress.Phase)
 }
 
+// interruptsBefore reports whether reverting a rollout now stops its `before` command, which has not ended by itself.
+func (p *rolloutPlanner) interruptsBefore(r *record.Rollout) bool {
+	if r.Progress.Phase != model.Before || !runsBefore(r) {
+		return false
+	}
+	report := p.Reports[r.Progress.Hosts[0]]
+	hasEnded := report.Step.Reaches(model.Ready) || report.HasFailedInBefore()
+	return report.Rollout != r.ID || !hasEnded
+}
+
 // lease returns the longest time from sending a host its order until the rollout's `before` command must have
 // finished. It includes record.TokenTTL, because the host may start the command at any time until the order expires.
 func lease(r *record.Rollout) time.Duration {

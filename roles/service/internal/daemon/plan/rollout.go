@@ -14,6 +14,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
@@ -123,6 +124,9 @@ func (p *rolloutPlanner) revert(r *record.Rollout, f failure) {
 		// The rollout may have failed because a host lacked a secret in the Stage phase. Add the advice here,
 		// because only the coordinator knows which secrets were added with `env var`.
 		f.reason += "; " + advice
+	}
+	if p.interruptsBefore(r) {
+		f.reason += "; " + wire.StatementMayRun
 	}
 	r.Progress.Reason, r.Progress.Log, r.Progress.Blameless = f.reason, f.log, f.blameless || r.Restore != nil
 	p.enter(r, model.Revert)

@@ -138,7 +138,10 @@ func (r *Runner) RunToEnd(ctx context.Context, rev model.Revision, purpose Purpo
 // expired returns the error for a command that has timed out. Where possible, the message names the setting that controls the timeout.
 func expired(purpose Purpose, timeout time.Duration) error {
 	switch purpose {
-	case Before, Activate, Deactivate:
+	case Before:
+		return fmt.Errorf("it did not end within %s; the limit is timeout in service.yaml; %s",
+			timeout, wire.StatementMayRun)
+	case Activate, Deactivate:
 		return fmt.Errorf("it did not end within %s; the limit is timeout in service.yaml", timeout)
 	case Check:
 		return fmt.Errorf("it did not end within %s; the limit is health.timeout", timeout)
