@@ -280,11 +280,19 @@ func (s Service) CheckBackupFits(settings Settings) error {
 
 // CheckSecretsApart returns an error if the service asks for a secret that the environment's backup uses. settings.Backup must not be nil.
 func (s Service) CheckSecretsApart(settings Settings) error {
-	for i, name := range s.Secrets {
+	var shared, renamed []string
+	for _, name := range s.Secrets {
 		if slices.Contains(settings.Backup.Secrets, name) {
-			return fmt.Errorf("secrets[%d]: %s belongs to the backup of %s, and must not reach the service; rename the backup's secret to BACKUP_%s",
-				i, name, settings.Name, ResticVariable(name))
+			shared = append(shared, name)
+			renamed = append(renamed, "BACKUP_"+ResticVariable(name))
 		}
+	}
+	if len(shared) > 0 {
+		return fmt.Errorf("secrets[%d]: the secrets of the backup of %[3]s must not reach the service: %[2]s; "+
+			"under backup.secrets in the environment's file, write %[4]s instead, and store the backup's keys again: "+
+			"forgeyard env backup %[3]s --secrets FILE",
+			slices.Index(s.Secrets, shared[0]), strings.Join(shared, ", "), settings.Name,
+			strings.Join(renamed, ", "))
 	}
 	return nil
 }

@@ -58,7 +58,7 @@ func TestBackupStepsAreParsedAndValidated(t *testing.T) {
 		"backup: {dump: save, volumes: [data, dumps]}":     "",
 		"backup: {load: psql, stop: true}":                 "add backup.dump",
 		"backup: {dump: pg_dump, stop: true}":              "remove either dump or stop",
-		"backup: {stop: true}\nsecrets: [RESTIC_PASSWORD]": "must not reach the service",
+		"backup: {stop: true}\nsecrets: [RESTIC_PASSWORD]": "must not reach the service: RESTIC_PASSWORD",
 	} {
 		const database = "run: [postgres]\nprotocol: tcp\nvolumes: {data: data, dumps: dumps}\n"
 		_, err := ReadService("service.yaml", strings.NewReader(database+text), func(s model.Service) error { return s.Validate(nil, settings) })

@@ -23,18 +23,25 @@ programs="$(echo $pg/bin/{postgres,initdb,psql,pg_dump,pg_restore} $pg/lib/{plpg
 cp --parents -L $programs $(ldd $programs | grep -o '\s/[^ ]*' | sort -u) /usr/share/zoneinfo/UTC .
 cp --parents -rL /usr/share/postgresql/17 .; rm -rf usr/share/postgresql/17/{man,extension/[a-oq-z]*}
 for name in $(busybox --list | grep -vx busybox); do ln -s busybox bin/$name; done
-ln -s $pg/bin/{postgres,initdb,psql,pg_dump,pg_restore} bin
+ln -s $pg/bin/{initdb,psql,pg_dump,pg_restore} bin
+cat >bin/postgres <<'E'
+#!/bin/sh
+# This stands for the official image's entry point, which gets the args of service.yaml.
+[ $(id -u) != 0 ] || exec sh -e /database "$@"
+exec /usr/lib/postgresql/17/bin/postgres "$@"
+E
+chmod 755 bin/postgres
 mkdir -p usr/lib/locale; localedef -i en_US -f UTF-8 usr/lib/locale/en_US.utf8
 install -d -m 1777 tmp; install -d -o 999 -g 999 var/lib/postgresql{,/data} var/run/postgresql; install -d -o 33 -g 33 www/uploads; install -d etc www/cgi-bin
 printf 'root:x:0:0::/:/bin/sh\npostgres:x:999:999::/:/bin/sh\nwww:x:33:33::/:/bin/sh\n' >etc/passwd
 cat >database <<'E'
-[ $(id -u) != 0 ] || exec /usr/bin/setpriv --reuid 999 --regid 999 --clear-groups sh -e /database
+[ $(id -u) != 0 ] || exec /usr/bin/setpriv --reuid 999 --regid 999 --clear-groups sh -e /database "$@"
 export PGDATA=/var/lib/postgresql/data LANG=en_US.utf8
 if [ ! -e $PGDATA/PG_VERSION ]; then
 	echo "$POSTGRES_PASSWORD" >/tmp/password; initdb --no-sync --pwfile /tmp/password $POSTGRES_INITDB_ARGS
 	echo 'host all all all scram-sha-256' >>$PGDATA/pg_hba.conf
 fi
-exec postgres -h 0.0.0.0
+exec postgres -h 0.0.0.0 "$@"
 E
 cat >www/cgi-bin/order <<'E'
 #!/bin/sh -e

@@ -6,6 +6,7 @@ package services
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -68,5 +69,21 @@ func TestSecretsFileCannotReplaceTheResticPasswordOnceABackupExists(t *testing.T
 		}
 		require.NotContains(t, backUp("the right password"), "keeps its stored password")
 		require.Contains(t, backUp("a new password"), "keeps its stored password")
+	})
+}
+
+func TestBackupContinuesAfterItsSecretsHaveGotThePrefix(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.startDatabase(dumping)
+		w.withBackup()
+		admin, file := &pipeline{w: w, admin: true}, w.fileWith("RESTIC_PASSWORD='the right password'\n")
+		admin.exits(0, "", "env", "backup", production, "--secrets", file)
+
+		settings := admin.exits(0, "RESTIC_PASSWORD", "env", "settings", production)
+		admin.exits(0, "stored", "env", "set", w.fileWith(strings.Replace(settings, "RESTIC_", "BACKUP_RESTIC_", 1)))
+		admin.exits(0, "env backup "+production+" --secrets", "secret", "import", file, "--env", production)
+		admin.exits(0, "", "env", "backup", production, "--secrets", file, "--list")
+		admin.exits(0, "keeps its stored password", "env", "backup", production, "--secrets", file)
 	})
 }

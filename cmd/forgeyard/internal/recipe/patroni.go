@@ -48,7 +48,13 @@ type Patroni struct {
 
 	// withoutSecrets is set for the update of a folder that has no secrets, such as a checkout of Git.
 	withoutSecrets bool
+	// withoutClientCheck is true for a folder of 0.11.0 or older. An update leaves its patroni.yml as it is, because
+	// Patroni reads that section only when it creates the cluster.
+	withoutClientCheck bool
 }
+
+// ChecksClients reports whether patroni.yml sets client_connection_check_interval.
+func (p Patroni) ChecksClients() bool { return !p.withoutClientCheck }
 
 // Check returns an error that names the flag of the first invalid field.
 func (p Patroni) Check() error {

@@ -7,6 +7,9 @@ import "io/fs"
 // Postgres describes a database beside an application.
 type Postgres Store
 
+// BackupSecrets is Store.BackupSecrets, for the templates.
+func (p Postgres) BackupSecrets() string { return Store(p).BackupSecrets() }
+
 // Check returns an error that names the first invalid flag or field.
 func (p Postgres) Check() error { return Store(p).check("postgres", p) }
 

@@ -7,6 +7,9 @@ import "io/fs"
 // Redis describes a Redis server beside an application.
 type Redis Store
 
+// BackupSecrets is Store.BackupSecrets, for the templates.
+func (r Redis) BackupSecrets() string { return Store(r).BackupSecrets() }
+
 // Check returns an error that names the first invalid flag or field.
 func (r Redis) Check() error { return Store(r).check("redis", r) }
 

@@ -5,6 +5,7 @@ package recipe
 import (
 	"errors"
 	"io/fs"
+	"strings"
 )
 
 // Store describes a server that keeps an application's data on one host.
@@ -19,6 +20,17 @@ type Store struct {
 	Repository string
 	// present is the repository that the folder already has. Its user may have chosen another kind than S3.
 	present string
+	// presentSecrets names the backup's secrets in that folder. An update keeps them, because the fleet stores the
+	// values under those names. Up to 0.11.0 they had no prefix.
+	presentSecrets []string
+}
+
+// BackupSecrets lists the names of the backup's secrets. Their prefix leaves the plain names to the service.
+func (s Store) BackupSecrets() string {
+	if s.presentSecrets != nil {
+		return strings.Join(s.presentSecrets, ", ")
+	}
+	return "BACKUP_RESTIC_PASSWORD, BACKUP_AWS_ACCESS_KEY_ID, BACKUP_AWS_SECRET_ACCESS_KEY"
 }
 
 func (s Store) check(folder string, r Recipe) error {

@@ -158,6 +158,7 @@ func StoreIn(dir, environment string) (Store, error) {
 	s := Store{Environment: e.Name, Application: findIn(applicationInScript, filepath.Join(dir, "install.sh")), Labels: e.Hosts, Port: portOf(e.Listen)}
 	if e.Backup != nil {
 		s.Repository, s.present = e.Backup.Repository, e.Backup.Repository
+		s.presentSecrets = e.Backup.Secrets
 	}
 	return s, nil
 }
@@ -176,7 +177,10 @@ func PatroniIn(dir string) (Patroni, error) {
 	if match == nil {
 		return Patroni{}, fmt.Errorf("%s does not quote the command that wrote it; repeat that command's flags", script)
 	}
+	settings, err := os.ReadFile(filepath.Join(dir, "machine", "patroni.yml"))
 	return Patroni{
+		withoutClientCheck: err == nil && !strings.Contains(string(settings), "client_connection_check_interval"),
+
 		Name: match[1], Addresses: strings.Split(match[2], ","), Labels: strings.Split(match[3], ","),
 		Repository: match[4], withoutSecrets: !exists(filepath.Join(dir, secretsDir, "passwords.env")),
 	}, nil

@@ -5,6 +5,7 @@ package recipe
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -56,6 +57,7 @@ func TestUpdateReplacesUneditedFilesAndKeepsTheirParameters(t *testing.T) {
 	assert.NoFileExists(t, "trial/copies.sh")
 	assert.Contains(t, string(read(t, "trial", "refill.sh")), " --share SECRET_KEY_BASE,SALT --original-domain 'blog.example.org' ")
 	want := Postgres{Environment: "blog-db/live", Application: "blog/live", Labels: []string{"data"}, Port: 5442, Repository: "rest:https://example.org/db"}
+	want.presentSecrets = []string{"RESTIC_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"}
 	fresh := t.TempDir()
 	write(t, fresh, want)
 	for _, name := range []string{"install.sh", "service.yaml", "environment.yaml"} {
@@ -94,7 +96,9 @@ func TestUpdateOfPatroniNeedsNeitherFlagsNorSecrets(t *testing.T) {
 	for _, hasSecrets := range []bool{true, false} {
 		dir, p := t.TempDir(), shop()
 		p.Labels = []string{"env=production", "eu"}
+		p.withoutClientCheck = hasSecrets
 		write(t, dir, p)
+		assert.Equal(t, p.ChecksClients(), strings.Contains(string(read(t, dir, "machine/patroni.yml")), "client_conn"))
 		want := read(t, dir, "dumps/service.yaml")
 		old := read(t, "testdata/0.11.0/patroni", "dumps/service.yaml")
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "dumps/service.yaml"), old, 0o644))
@@ -114,4 +118,24 @@ func TestUpdateOfPatroniNeedsNeitherFlagsNorSecrets(t *testing.T) {
 		assert.Equal(t, []string{"forgeyard ship dumps/production --service patroni/dumps/service.yaml"},
 			AfterUpdate("patroni", found, outcomes)[0].Commands)
 	}
+}
+
+func TestUpdateAddsTheConnectionCheckAndKeepsTheNamesOfStoredKeys(t *testing.T) {
+	dir := t.TempDir()
+	require.NoError(t, os.CopyFS(dir, os.DirFS("testdata/0.11.0/postgres")))
+	before := read(t, dir, "environment.yaml")
+	found, err := StoreIn(dir, "blog-db/live")
+	require.NoError(t, err)
+	_, err = Update(dir, Postgres(found))
+	require.NoError(t, err)
+	assert.Equal(t, string(before), string(read(t, dir, "environment.yaml")))
+	assert.Contains(t, string(read(t, dir, "service.yaml")), "client_connection_check_interval",
+		"released.txt lacks %s", fingerprint(read(t, dir, "service.yaml"), Postgres(found).names()))
+
+	found.presentSecrets = nil
+	fresh := t.TempDir()
+	write(t, fresh, Postgres(found))
+	e, err := readEnvironment(filepath.Join(fresh, "environment.yaml"))
+	require.NoError(t, err)
+	assert.Contains(t, e.Backup.Secrets, "BACKUP_AWS_ACCESS_KEY_ID")
 }

@@ -88,7 +88,7 @@ func (a *app) importCommand() *cobra.Command {
 		Use: "import FILE", Short: "Store every variable of a .env file", Args: shell.Args(1, 1, "FILE"),
 		Long: "Store every variable of a .env file, or none if a line is wrong. Secrets that the file lacks stay. " +
 			"No variable is expanded. - is standard input. For an application's own .env, use env var import, which keeps plain values apart.",
-		Example: "  forgeyard secret import backup.env --env shop/production",
+		Example: "  forgeyard secret import ci.env --repo acme/shop",
 		RunE: func(c *cobra.Command, given []string) error {
 			if err := s.check(); err != nil {
 				return err

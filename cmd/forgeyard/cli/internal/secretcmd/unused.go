@@ -26,6 +26,10 @@ var (
 // The command also omits the names that the environment's settings reserve.
 func notesOnUnused(settings service.Settings, secrets []model.Secret) []string {
 	environment := settings.Name
+	if slices.ContainsFunc(secrets, func(x model.Secret) bool { return isMisnamedPassword(settings, x.Name) }) {
+		return []string{"warning: the backup does not get these values, because its secrets begin with BACKUP_; " +
+			"to store them: forgeyard env backup " + environment + " --secrets FILE"}
+	}
 	var unused []string
 	for _, x := range secrets {
 		if len(x.UsedBy) == 0 && !backupKey.MatchString(x.Name) {
@@ -55,6 +59,12 @@ func notesOnUnused(settings service.Settings, secrets []model.Secret) []string {
 		notes = append(notes, fmt.Sprintf("a site's password protects nothing until the environment's file has: access: {password_secret: %s}", unused[i]))
 	}
 	return notes
+}
+
+// isMisnamedPassword reports whether a secret is restic's password, under another name than the backup reads.
+func isMisnamedPassword(settings service.Settings, name string) bool {
+	isPrefixed := settings.Backup != nil && slices.Contains(settings.Backup.Secrets, "BACKUP_"+name)
+	return isPrefixed && name == "RESTIC_PASSWORD"
 }
 
 // noteOnPlain returns a note if a file seems to be an application's .env, whose ordinary values the logs would mask. Otherwise it returns "".

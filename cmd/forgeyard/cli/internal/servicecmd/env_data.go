@@ -72,7 +72,6 @@ func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
 	c.Flags().BoolVar(&detach, "detach", false, "do not wait for the result")
 	c.Flags().StringVar(&secretsFile, "secrets", "", "first store the backup's secrets from this .env `file`, and none of its other variables")
 	c.MarkFlagsMutuallyExclusive("init", "list", "check", "drill", "accept")
-	c.MarkFlagsMutuallyExclusive("secrets", "list")
 	return c
 }
 
@@ -94,7 +93,7 @@ func (a *app) storeBackupSecrets(ctx context.Context, name, file string, read Va
 	request := secret.SetRequest{Scope: secret.Scope{Environment: name}, Values: map[string]string{}}
 	hasSnapshot := e.Data != nil && e.Data.Backup != nil && e.Data.Backup.Last != nil
 	for _, wanted := range e.Settings.Backup.Secrets {
-		if hasSnapshot && model.ResticVariable(wanted) == "RESTIC_PASSWORD" {
+		if hasSnapshot && model.ResticVariable(wanted) == "RESTIC_PASSWORD" && !a.lacksSecret(ctx, name, wanted) {
 			if variables[wanted]+variables["RESTIC_PASSWORD"] != "" {
 				a.Note("%s has backups, so it keeps its stored password, and ignores the one in the file; "+
 					"to replace the stored password, run: forgeyard secret set %s --env %s",
@@ -111,6 +110,14 @@ func (a *app) storeBackupSecrets(ctx context.Context, name, file string, read Va
 	}
 	_, err = shell.Call1(ctx, a.App, (*client.Client).SetBackupSecrets, request)
 	return err
+}
+
+// lacksSecret reports whether an environment is known to have no stored secret of a name, as after a renaming.
+// An empty list proves nothing, because it omits the secrets that the caller may not see.
+func (a *app) lacksSecret(ctx context.Context, environment, name string) bool {
+	list, err := shell.Call1(ctx, a.App, (*client.Client).Secrets, secret.Scope{Environment: environment})
+	return err == nil && len(list.Secrets) > 0 &&
+		!slices.ContainsFunc(list.Secrets, func(s secret.Secret) bool { return s.Name == name })
 }
 
 // prepareBackup runs a task that must precede the backup, and waits for it. If the task fails, the error message begins with the text in "failure".

@@ -31,7 +31,8 @@ const environmentExample = `  name: shop/production
   backup:                            # of its volumes, with restic
     repository: s3:https://s3.example.org/backups/shop
     keep: {daily: 30}
-    secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]`
+    secrets: [BACKUP_RESTIC_PASSWORD, BACKUP_AWS_ACCESS_KEY_ID,
+      BACKUP_AWS_SECRET_ACCESS_KEY]`
 
 // allProtections lists the fields that protect an environment, for a command's help.
 func allProtections() string { return envsettings.Protections(servicefile.Protections()).String() }

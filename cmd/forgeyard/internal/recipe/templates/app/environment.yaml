@@ -34,7 +34,7 @@ backup:
   cron: "10 * * * *"
   keep: {last: 10, hourly: 24, daily: 30}
   drill: true   # checks the newest snapshot each week, if it has SQLite databases
-  secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]
+  secrets: [BACKUP_RESTIC_PASSWORD, BACKUP_AWS_ACCESS_KEY_ID, BACKUP_AWS_SECRET_ACCESS_KEY]
 {{- if not .Database}}
 
 # With SQLite, take a backup before each migration, so that the migration can be undone. Add this after the first backup:

@@ -18,4 +18,4 @@ env: {POSTGRES_INITDB_ARGS: --auth-host=scram-sha-256}
 {{$off}}  cron: "0 * * * *"
 {{$off}}  keep: {last: 10, hourly: 24, daily: 30}
 {{$off}}  drill: true   # restores the newest snapshot beside the server each week
-{{$off}}  secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]
+{{$off}}  secrets: [{{.BackupSecrets}}]

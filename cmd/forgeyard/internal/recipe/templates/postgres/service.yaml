@@ -10,6 +10,9 @@ image: postgres:17-trixie
 protocol: tcp
 port: 5432
 
+# The server ends a statement whose client has gone, such as that of an aborted migration, and releases its locks.
+args: [postgres, -c, client_connection_check_interval=2s]
+
 volumes:
   data: /var/lib/postgresql/data
   socket: /var/run/postgresql   # lets tasks and env exec connect without a password

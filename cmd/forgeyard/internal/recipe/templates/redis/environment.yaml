@@ -15,4 +15,4 @@ listen: private:{{.Port}}
 {{$off}}  cron: "20 * * * *"
 {{$off}}  keep: {last: 10, hourly: 24, daily: 30}
 {{$off}}  drill: true   # restores the newest snapshot beside the server each week
-{{$off}}  secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]
+{{$off}}  secrets: [{{.BackupSecrets}}]

@@ -42,6 +42,10 @@ bootstrap:
       use_pg_rewind: true
       parameters:
         max_connections: 200
+{{- if .ChecksClients}}
+        # This ends a statement whose client has gone, such as that of an aborted migration, and releases its locks.
+        client_connection_check_interval: 2s
+{{- end}}
         # Each machine needs this much free space for the slots. A standby that has missed more needs patronictl reinit.
         max_slot_wal_keep_size: 5GB
 
