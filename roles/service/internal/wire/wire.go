@@ -285,8 +285,8 @@ const (
 )
 
 // StatementMayRun is added to the reason of a failure that has interrupted `before`, which is usually a migration.
-const StatementMayRun = "a statement of the migration may still run in the database, hold its locks and commit, " +
-	"unless PostgreSQL has client_connection_check_interval, as the recipes set it; pg_stat_activity lists it"
+const StatementMayRun = "a statement of the migration may still run in the database, hold its locks and commit; " +
+	"look for it in pg_stat_activity, although the recipes' PostgreSQL normally ends it within seconds"
 
 // HasFailedInBefore reports whether the rollout's `before` has exited with an error.
 func (r Report) HasFailedInBefore() bool {
