@@ -97,6 +97,15 @@ func (l *lab) runAdvice(text string) {
 	}
 }
 
+// addRulesFor requires that a recovery stops for ufw before it installs anything, and adds the rules that it prints.
+func (l *lab) addRulesFor(recovery string) {
+	l.t.Helper()
+	out, err := l.try(recovery)
+	require.Error(l.t, err)
+	require.NotContains(l.t, out, "installing")
+	l.runAdvice(out)
+}
+
 // runPastFirewall runs a script. If a firewall makes it fail, runPastFirewall adds the rules that the error message suggests, and tries again.
 func (l *lab) runPastFirewall(script string) string {
 	l.t.Helper()

@@ -29,7 +29,7 @@ func TestSecondMoveKeepsTheOrdersSinceTheFirst(t *testing.T) {
 
 	t.Log("the new server's firewall fails the first restore, and the old server takes another order")
 	old.run(last)
-	s.runAdvice(s.refuses(restore, "ufw blocks"))
+	s.addRulesFor(restore)
 	const blocking = "deny in on docker0 to any port 5432 proto tcp" // A restore cannot foresee this rule.
 	s.run("sudo ufw insert 1 " + blocking)
 	s.refuses(restore, "FY-FLEET-006")

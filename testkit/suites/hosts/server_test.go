@@ -300,7 +300,7 @@ func (s *oneServer) replaceServer(host int, name string) {
 // Once the application's database is restored, it inserts a row, which must survive the final attempt.
 func (s *oneServer) restoreDespiteKills(command string) {
 	const psql = "forgeyard env exec db/production -- psql -U postgres -Atc "
-	s.runAdvice(s.refuses(command, "ufw blocks"))
+	s.addRulesFor(command)
 	// Kill the command as soon as it prints each of these lines. The fourth attempt prints
 	// "shop/production: " only after the application's database is restored.
 	for _, step := range []string{"loading the database", s.name + ": installing", "db/production: restoring", "shop/production: "} {
