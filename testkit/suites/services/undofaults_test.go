@@ -273,6 +273,18 @@ func TestUndoThatCannotSucceedNeverClosesTheSite(t *testing.T) {
 	})
 }
 
+func TestUndoWhoseLateLoadFailsReopensTheSite(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShopOn(strings.Replace(dumping, "load: [true,", "load: [false, coupons,", 1))
+		bad, _ := s.ship(harmful)
+		require.Contains(t, s.admin.exits(1, "nothing was changed", undo()...), "coupons")
+		require.Equal(t, model.UndoFailed, s.lastUndo().Progress.Outcome)
+		require.Equal(t, 1, s.closings())
+		s.requireUnchanged(bad)
+	})
+}
+
 // openDrilledShop opens the shop on a database that takes 20 s to load, and whose load has passed a drill.
 func (w *world) openDrilledShop() *shop {
 	s := w.openShopOn(strings.Replace(drilled, "'copy=dumps:rows', take=2s", "'copy=dumps:rows', take=20s", 1))

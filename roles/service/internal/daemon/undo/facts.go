@@ -3,7 +3,6 @@
 package undo
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -98,8 +97,10 @@ func (f Facts) unhealthy(e *record.Environment) (what string, gaveUp bool) {
 // activity describes what a restore or a check is doing before it is held.
 func activity(r record.Rollout) string {
 	switch {
+	case r.State == model.Waiting && r.Progress.Reason != "":
+		return fmt.Sprintf("%s to begin (%s)", r.Environment, r.Progress.Reason)
 	case r.State == model.Waiting:
-		return fmt.Sprintf("%s: %s", r.Environment, cmp.Or(r.Progress.Reason, "its turn to begin"))
+		return r.Environment + " to begin"
 	case r.Restore == nil:
 		return fmt.Sprintf("the hosts of %s to get the version %s", r.Environment, r.Revision.Version)
 	case r.Progress.Phase != model.Fetch:
