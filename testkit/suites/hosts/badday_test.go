@@ -5,6 +5,8 @@
 package hosts
 
 import (
+	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -17,6 +19,9 @@ import (
 const (
 	djangoArchive = "/srv/share/django.tar"
 	shipImage     = "forgeyard ship shop/production --image shop.tar"
+	// addDjangoSettings adds what the table of server.md asks for.
+	addDjangoSettings = "forgeyard env var set shop/production ALLOWED_HOSTS=shop.example.org --wait-for-watch\n" +
+		"echo 'before: python manage.py migrate' >>service.yaml\n"
 	// harm is a migration that passes, and destroys what every order was about.
 	harm = "UPDATE shop_purchase SET reference = 'garbage'"
 
@@ -29,41 +34,148 @@ const (
 type badDay struct {
 	*oneServer
 	visitors visitors
+	database string // the environment that holds the orders
 }
 
 func TestOneBadDay(t *testing.T) {
-	t.Parallel()
-	d := &badDay{oneServer: newOneServer(newBareLab(t, operator, serverPackages))}
-	d.install()
-	d.shipDjango()
-	d.backUp()
-	d.visitors = d.startVisitorsWith(1000, orderFromDjango)
+	for name, setUp := range map[string]func(*badDay){
+		"PostgreSQL": (*badDay).setUpPostgreSQL,
+		"SQLite":     (*badDay).setUpSQLite,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := &badDay{oneServer: newOneServer(newBareLab(t, operator, serverPackages))}
+			d.pack(debian(t, neighbours.DjangoPackages), neighbours.PackDjango(), djangoArchive)
+			setUp(d)
+			d.visitors = d.startVisitorsWith(1000, orderFromDjango)
+			discarded := d.undoHarm()
+			d.shipFix()
+			d.drillAndCopy(discarded)
+			d.loseServer()
+		})
+	}
+}
 
-	t.Log("a migration that has gone live is undone")
+func (d *badDay) setUpPostgreSQL() {
+	d.database = "db/production"
+	d.install()
+	d.buildDjango("sound")
+	d.run(addDjangoSettings + shipImage)
+	d.backUp()
+	d.sql("ALTER SYSTEM SET max_connections = 150")
+	d.run("forgeyard env restart db/production --wait")
+}
+
+// setUpSQLite follows the section "With SQLite" of server.md.
+func (d *badDay) setUpSQLite() {
+	d.database = "shop/production"
+	d.bringPackage()
+	d.run("cp /srv/share/first.tar shop.tar\n" + d.inLab.Replace(d.readmeCommands()))
+	d.writeFiles("server")
+	d.buildDjango("sound")
+	deploy := commandsOf(strings.Replace(d.guide("Deploy"), "--database db/production", "", 1))
+	d.run(deploy[0] + addDjangoSettings + "forgeyard ship shop/production --settings production.yaml --image shop.tar")
+	d.run(d.guide("Back up"))
+	d.run(`sed -i 's/^# rollout: {backup_first/rollout: {watch: 2s, backup_first/' production.yaml
+forgeyard env set production.yaml`)
+}
+
+func (d *badDay) hasPostgreSQL() bool { return d.database != "shop/production" }
+
+func (d *badDay) sql(statement string) string {
+	psql := "forgeyard env exec " + d.database + " -- psql -U postgres -Atc "
+	return strings.TrimSpace(d.run(psql + "'" + statement + "' 2>/dev/null"))
+}
+
+// undoHarm undoes two migrations, and returns the snapshot of the data that the second undo has discarded.
+func (d *badDay) undoHarm() (discarded string) {
+	d.t.Log("a migration that has gone live is undone")
 	saved := acknowledged(d.visitors.awaitMore())
 	d.buildDjango("harmful", harm)
 	d.run(shipImage)
+	highest := d.placeOrder("discarded")
 	d.undo(d.manual("bad-day", "A bad migration", "sh"), saved)
+	if d.hasPostgreSQL() {
+		const reusedSQL = "SELECT count(*) FROM shop_purchase WHERE id = %d"
+		require.Equal(d.t, "0", d.sql(fmt.Sprintf(reusedSQL, highest)))
+		require.Greater(d.t, d.placeOrder("next"), highest)
+		require.Equal(d.t, "150", d.sql("SHOW max_connections"))
+	}
 
-	t.Log("a migration that has failed halfway is undone")
+	d.t.Log("a migration that has failed halfway is undone")
 	saved = d.orders()
 	d.buildDjango("halfway", harm, "SELECT missing FROM shop_purchase")
 	d.refuses(shipImage, "forgeyard env undo shop/production")
-	d.undo(d.manual("bad-day", "A bad migration", "sh"), saved)
+	d.placeOrder("lost")
+	said := d.undo(d.manual("first-month", "Undo the migration", "sh"), saved)
+	require.NotContains(d.t, d.orders(), "lost")
+	return regexp.MustCompile(`in its snapshot (\w+)`).FindStringSubmatch(said)[1]
+}
+
+// placeOrder returns the number that the database has given to a new order.
+func (d *badDay) placeOrder(reference string) (number int) {
+	_, err := fmt.Sscanf(d.outside.run(visit+"/cgi-bin/order?"+reference), "stored %d", &number)
+	require.NoError(d.t, err)
+	return number
+}
+
+func (d *badDay) shipFix() {
+	d.t.Log("the harmful image does not return, and its fix goes live")
+	d.refuses("forgeyard ship shop/production", "FY-REL-017")
+	saved := d.orders()
+	d.buildDjango("fixed", "CREATE TABLE shop_coupon (code text)")
+	d.run(shipImage)
+	require.Equal(d.t, "fixed\n", d.outside.run(visit+"/up"))
+	require.Subset(d.t, d.orders(), saved)
+}
+
+// drillAndCopy proves the newest backups, and reads them and a snapshot of discarded data in a staging copy.
+func (d *badDay) drillAndCopy(discarded string) {
+	d.saved = d.orders()
+	d.run("forgeyard env backup shop/production; forgeyard env backup " + d.database)
+	require.Contains(d.t, d.run("forgeyard env backup "+d.database+" --drill"), "has passed")
+
+	for _, host := range []int{d.shell, outside} {
+		d.root(host, "sed -i 's/ shop.example.org/& staging.example.org/' /etc/hosts")
+	}
+	commands := commandsOf(d.manual("staging", "A private copy of production", "sh"))
+	d.run(commands[0] + `sed -i '/^env:/d' staging/shop-staging.yaml
+echo 'env: {ALLOWED_HOSTS: staging.example.org}' >>staging/shop-staging.yaml
+` + commands[1])
+	const copied = `curl -fsS --cacert /srv/share/visitors.crt https://staging.example.org/cgi-bin/orders \
+    -u "tester:$(cat staging/secrets/shop-staging.password)"`
+	d.await(copied)
+	require.Subset(d.t, strings.Fields(d.run(copied)), d.saved)
+
+	d.t.Log("a discarded order can be read in the copy, as bad-day.md says")
+	duplicate := strings.Replace(d.database, "production", "staging", 1)
+	d.run(fmt.Sprintf("forgeyard env restore %s %s --from %s --yes", duplicate, discarded, d.database))
+	d.await(copied + " | grep -x lost")
+	d.run("staging/remove.sh")
+}
+
+// loseServer recovers the site on a new server, which gets the newest data and not the discarded one.
+func (d *badDay) loseServer() {
+	d.run("forgeyard fleet backup; sudo install -m 644 shop.recovery /srv/share")
+	d.visitors.stop()
+	d.powerOff(d.shell)
+	d.lab = d.at(d.shell + 1)
+	d.boot(d.shell)
+	d.bringPackage()
+	d.prepare()
+	d.run("cp /srv/share/shop.recovery .\n" + d.guide("When the server is lost"))
+	require.Equal(d.t, "fixed\n", d.outside.run(visit+"/up"))
+	require.Subset(d.t, d.orders(), d.saved)
+	require.NotContains(d.t, d.orders(), "garbage")
+	if d.hasPostgreSQL() {
+		require.Equal(d.t, "150", d.sql("SHOW max_connections"))
+	}
 }
 
 func (d *badDay) buildDjango(version string, statements ...string) {
 	d.root(outside, neighbours.BuildDjango(djangoArchive, version, statements...)+
 		"cd /srv/share; rm shop.tar; podman save -q -o shop.tar localhost/shop:ci; chmod 644 shop.tar")
 	d.run("cp /srv/share/shop.tar .")
-}
-
-// shipDjango adds what the table of server.md asks for, and ships the first version.
-func (d *badDay) shipDjango() {
-	d.pack(debian(d.t, neighbours.DjangoPackages), neighbours.PackDjango(), djangoArchive)
-	d.buildDjango("sound")
-	d.run("forgeyard env var set shop/production ALLOWED_HOSTS=shop.example.org --wait-for-watch\n" +
-		"echo 'before: python manage.py migrate' >>service.yaml\n" + shipImage)
 }
 
 func (d *badDay) orders() []string { return strings.Fields(d.outside.run(visit + "/cgi-bin/orders")) }

@@ -19,8 +19,8 @@ import (
 
 const (
 	redmineArchive = "/srv/share/redmine.tar"
-	// harmfulMigration is a faulty database migration. It takes long enough for a visitor to see the maintenance page.
-	harmfulMigration = "SELECT pg_sleep(5); ALTER TABLE issues DROP COLUMN description"
+	// longMigration takes long enough for a visitor to see the maintenance page.
+	longMigration = "SELECT pg_sleep(5); ALTER TABLE issues ADD COLUMN gift_note text"
 
 	// orderFromRedmine uploads a file, and attaches it to a new issue.
 	orderFromRedmine = `ask() {
@@ -54,7 +54,7 @@ func (s *oneServer) firstMonth(successor int) {
 	m.makeStaging()
 	m.upgrade()
 	require.Empty(s.t, failed(m.visitors.awaitMore()), m.errors())
-	m.migrateAndUndo()
+	m.migrate()
 	m.move(successor)
 	s.run("forgeyard env rollback shop/production --wait --to " + before)
 }
@@ -167,25 +167,15 @@ sed -i 's/^Version: .*/&.1/' unpacked/DEBIAN/control; TMPDIR=. dpkg-deb --root-o
 	require.Equal(m.t, containers, m.root(m.shell, "docker ps -q | sort"))
 }
 
-func (m *month) migrateAndUndo() {
-	m.buildRedmine(harmfulMigration)
-	m.step("Run a long migration")
-	saved := acknowledged(m.visitors.orders())
-	require.Empty(m.t, m.sql("production", "SELECT 1 FROM information_schema.columns WHERE table_name = 'issues' AND column_name = 'description'"))
-	m.sql("production", "INSERT INTO orders VALUES (4)") // The harmed application can store no issue, so this stands for a later write.
+func (m *month) migrate() {
+	m.buildRedmine(longMigration)
 	first := len(m.visitors.orders())
-	said := m.run(answering(m.commands("Undo the migration"), "y"))
-	m.requireOrders("production", saved)
-	during := m.visitors.awaitMore()[first:]
-	closing := slices.IndexFunc(during, func(o order) bool { return o.closed })
-	require.GreaterOrEqual(m.t, closing, 0, "no visitor has seen the maintenance page")
-	require.Empty(m.t, slices.DeleteFunc(during[closing:], func(o order) bool { return o.stored || o.closed }), m.errors())
-
-	m.t.Log("the discarded row can be read in the staging copy, as bad-day.md says")
-	const discarded = "SELECT id FROM orders WHERE id = 4"
-	require.Empty(m.t, m.sql("production", discarded))
-	m.run("forgeyard env restore db/staging --from db/production --yes " + regexp.MustCompile(`in its snapshot (\w+)`).FindStringSubmatch(said)[1])
-	require.Equal(m.t, []string{"4"}, m.sql("staging", discarded))
+	m.step("Run a long migration")
+	const column = "SELECT table_name FROM information_schema.columns WHERE column_name = 'gift_note'"
+	require.Equal(m.t, []string{"issues"}, m.sql("production", column))
+	refused := failed(m.visitors.awaitMore()[first:])
+	require.NotEmpty(m.t, refused, "no visitor has seen the maintenance page")
+	require.Empty(m.t, slices.DeleteFunc(refused, func(o order) bool { return o.closed }), m.errors())
 }
 
 func (m *month) move(successor int) {

@@ -37,7 +37,7 @@ type lab struct {
 const (
 	podmanPackages = "podman crun uidmap passt slirp4netns dbus-user-session netavark aardvark-dns nftables"
 	dockerPackages = "docker.io docker-cli"
-	serverPackages = "postgresql restic " + podmanPackages
+	serverPackages = "postgresql restic sqlite3 " + podmanPackages
 )
 
 // newLab makes a lab whose hosts run Debian 13, with these packages besides the usual ones. Each lab has a network of its own,

@@ -1,10 +1,12 @@
-// This file measures for how long the undo of a migration closes a site with 1 GB of data.
+// This file measures for how long the undo of a migration closes a site with 100 MB and with 1 GB of data.
 
 //go:build hosts
 
 package hosts
 
 import (
+	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -12,8 +14,11 @@ import (
 )
 
 const (
-	gigabyteOfRows = `-c 'CREATE TABLE events (id bigint PRIMARY KEY, body text)' \
-    -c "INSERT INTO events SELECT n, repeat(md5(n::text), 6) || md5(random()::text) || md5(random()::text) FROM generate_series(1, 3200000) n"`
+	// addEvents holds the arguments of psql that add the rows with a range of numbers.
+	addEvents = `-c 'CREATE TABLE IF NOT EXISTS events (id bigint PRIMARY KEY, body text)' \
+    -c "INSERT INTO events SELECT n, repeat(md5(n::text), 6) || md5(random()::text) || md5(random()::text)
+        FROM generate_series(%d, %d) n"`
+	rowsInGigabyte = 3_200_000
 
 	// The steps by hand use the server's own PostgreSQL, and a repository that already has a dump, as the environment's has.
 	byHandPrelude = `set -a; . ~installer/backup.env; set +a; export RESTIC_REPOSITORY=s3:http://` + bucketAddress + `/backups/by-hand
@@ -27,29 +32,53 @@ func BenchmarkUndo(b *testing.B) {
 	s := newOneServer(newBareLab(b, operator, serverPackages))
 	s.install()
 	s.backUp()
-	s.run("forgeyard env exec db/production -- psql -U postgres " + gigabyteOfRows + `
-echo 'before: ["true"]' >>service.yaml; forgeyard ship shop/production --keep-image`)
-	s.root(s.shell, byHandPrelude+"restic -q init; runuser -u postgres -- createdb harmed; runuser -u postgres -- psql harmed "+gigabyteOfRows+"\n"+backUpByHand)
-	timed := func(script string) time.Duration {
-		s.root(s.shell, "sync")
-		began := time.Now()
-		s.root(s.shell, byHandPrelude+script)
-		return time.Since(began)
-	}
-	download := timed("restic -q restore latest --target earlier")
-	byHand := download + timed(backUpByHand+"; runuser -u postgres -- createdb undone; runuser -u postgres -- pg_restore -d undone -1 <earlier/db.dump")
-
-	s.root(s.shell, "sync")
-	visitors := s.startVisitors(1000)
-	s.run("forgeyard env undo shop/production --yes")
-	visitors.awaitMore()
-	refused := failed(visitors.stop())
-	require.Equal(b, "3200000\n", s.run("forgeyard env exec db/production -- psql -U postgres -Atc 'SELECT count(*) FROM events' 2>/dev/null"))
-
-	closed := refused[len(refused)-1].ended.Sub(refused[0].began)
 	b.ReportMetric(0, "ns/op")
-	b.ReportMetric(closed.Seconds(), "s/closed")
-	b.ReportMetric(byHand.Seconds(), "s/by-hand")
-	b.ReportMetric(download.Seconds(), "s/download-by-hand")
+	s.measureUndo(b, "100MB", 1, rowsInGigabyte/10)
+	closed := s.measureUndo(b, "1GB", rowsInGigabyte/10+1, rowsInGigabyte)
+
+	s.root(s.shell, byHandPrelude+"restic -q init; runuser -u postgres -- createdb harmed\n"+
+		"runuser -u postgres -- psql harmed "+fmt.Sprintf(addEvents, 1, rowsInGigabyte)+"\n"+backUpByHand+"; sync")
+	began := time.Now()
+	s.root(s.shell, byHandPrelude+backUpByHand+`; restic -q restore latest --target earlier
+runuser -u postgres -- createdb undone; runuser -u postgres -- pg_restore -d undone -1 <earlier/db.dump`)
+	byHand := time.Since(began)
+	b.ReportMetric(byHand.Seconds(), "s/by-hand-1GB")
 	b.ReportMetric(closed.Seconds()/byHand.Seconds(), "x-by-hand")
+}
+
+// measureUndo adds rows, ships a migration, and undoes it. It returns for how long the site was closed.
+func (s *oneServer) measureUndo(b *testing.B, size string, firstRow, lastRow int) time.Duration {
+	const psql = "forgeyard env exec db/production -- psql -U postgres "
+	s.run(psql + fmt.Sprintf(addEvents, firstRow, lastRow) + " -c CHECKPOINT" + `
+sed -i '/^before:/d' service.yaml; echo 'before: ["true", ` + size + `]' >>service.yaml
+forgeyard ship shop/production --keep-image`)
+	s.root(s.shell, "sync")
+	visitors := s.startVisitors(lastRow)
+	for len(visitors.orders()) < 40 {
+		visitors.awaitMore()
+	}
+	atRest, began := visitors.orders(), time.Now()
+	s.run("forgeyard env undo shop/production --yes")
+	whole := time.Since(began)
+	visitors.awaitMore()
+	during := visitors.stop()[len(atRest):]
+	require.Equal(b, fmt.Sprintln(lastRow), s.run(psql+"-Atc 'SELECT count(*) FROM events' 2>/dev/null"))
+
+	refused := failed(during)
+	closed := refused[len(refused)-1].ended.Sub(refused[0].began)
+	b.ReportMetric(closed.Seconds(), "s/closed-"+size)
+	b.ReportMetric(refused[0].began.Sub(began).Seconds(), "s/preparing-"+size)
+	b.ReportMetric(whole.Seconds(), "s/whole-"+size)
+	b.ReportMetric(p99Milliseconds(atRest), "ms/p99-at-rest-"+size)
+	b.ReportMetric(p99Milliseconds(during[:slices.Index(during, refused[0])]), "ms/p99-preparing-"+size)
+	return closed
+}
+
+func p99Milliseconds(orders []order) float64 {
+	var took []int64
+	for _, o := range orders {
+		took = append(took, o.ended.Sub(o.began).Milliseconds())
+	}
+	slices.Sort(took)
+	return float64(took[len(took)*99/100])
 }
