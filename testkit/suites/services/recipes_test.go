@@ -212,9 +212,9 @@ func (m recipeTeam) opens(port, role, password string) bool {
 	return answer == "7"
 }
 
-func TestRecipesOfTheLastReleaseWorkAndAreUpdated(t *testing.T) {
+func TestRecipesOfTheTenthReleaseWorkAndAreUpdated(t *testing.T) {
 	old := filepath.Join(t.TempDir(), "previous") // In a script of the tests, the name forgeyard stands for this build.
-	require.NoError(t, os.Symlink(released.Binary(t), old))
+	require.NoError(t, os.Symlink(released.BinaryOf(t, released.Tenth), old))
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		const staging = "shop/staging"
 		m := newRecipeTeam(t, rt, old)

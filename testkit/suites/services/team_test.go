@@ -75,7 +75,8 @@ func newTeam(t testing.TB, opts fleet.Options, more string) *team {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, runner.RemoveTree(dir)) })
 	m := &team{t: t, dir: dir}
-	opts.Dir, opts.Binary, opts.Hosts, opts.Agents = dir, scenario.Binary(t), cmp.Or(opts.Hosts, 3), 1
+	opts.Dir, opts.Hosts, opts.Agents = dir, cmp.Or(opts.Hosts, 3), 1
+	opts.Binary = cmp.Or(opts.Binary, scenario.Binary(t))
 	m.Fleet, err = fleet.Start(t.Context(), opts)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, m.Stop(context.Background())) })
