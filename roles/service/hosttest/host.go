@@ -13,6 +13,7 @@
 //	never-healthy    answers 503 to health probes
 //	host=NAME        answers 400 unless the Host header begins with that name
 //	answer-500       answers 500 to all other requests
+//	login[=broken]   redirects all requests to /login, which answers 500 if it is broken
 //	answer-after=D   takes so long to answer all other requests
 //	die-after=2s     exits with 1 after that time
 //	take=2s          needs that time before it listens or exits

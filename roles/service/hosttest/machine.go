@@ -257,6 +257,11 @@ func (m *machine) RoundTrip(req *http.Request) (*http.Response, error) {
 		}
 	case !strings.HasPrefix(req.Host, p.program["host"]):
 		w.WriteHeader(http.StatusBadRequest)
+	case p.has("login") && req.URL.Path != "/login":
+		w.Header().Set("Location", "/login")
+		w.WriteHeader(http.StatusFound)
+	case p.has("login") && p.program["login"] == "broken":
+		w.WriteHeader(http.StatusInternalServerError)
 	case isProbe && p.has("never-healthy"):
 		w.WriteHeader(http.StatusServiceUnavailable)
 	case !isProbe && p.has("answer-after"):

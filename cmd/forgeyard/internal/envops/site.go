@@ -17,7 +17,10 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-const siteTimeout = 10 * time.Second
+const (
+	siteTimeout  = 10 * time.Second
+	maxRedirects = 10
+)
 
 // CertificatePatience is how long a command waits for a first certificate.
 const CertificatePatience = 2 * time.Minute
@@ -89,7 +92,8 @@ func (v Visit) Report(ctx context.Context, site url.URL, out Output) error {
 	return nil
 }
 
-// askSite requests the site's front page and returns the status. It follows no redirects, and sends no credentials.
+// askSite requests the site's front page and returns the status. It follows redirects within the site,
+// such as one to a login page, and sends no credentials.
 func askSite(ctx context.Context, site url.URL, verify bool) (status int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, siteTimeout)
 	defer cancel()
@@ -110,7 +114,15 @@ func askSite(ctx context.Context, site url.URL, verify bool) (status int, err er
 		return 0, err
 	}
 	req.Header.Set("User-Agent", "forgeyard-ship")
-	res, err := transport.RoundTrip(req)
+	visitor := http.Client{Transport: transport}
+	visitor.CheckRedirect = func(next *http.Request, earlier []*http.Request) error {
+		isSameSite := next.URL.Scheme == site.Scheme && next.URL.Host == site.Host
+		if !isSameSite || len(earlier) > maxRedirects {
+			return http.ErrUseLastResponse
+		}
+		return nil
+	}
+	res, err := visitor.Do(req)
 	if err != nil {
 		return 0, err
 	}

@@ -41,3 +41,23 @@ func TestShipReportsTheHTTPStatusOfTheDeployedWebsite(t *testing.T) {
 		}
 	}
 }
+
+func TestVisitFollowsRedirectsOnlyWithinItsSite(t *testing.T) {
+	elsewhere := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		t.Error("the visit has left its site")
+	}))
+	defer elsewhere.Close()
+	for location, want := range map[string]int{"/login": 500, "/": 302, elsewhere.URL: 302} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/login" {
+				w.WriteHeader(http.StatusInternalServerError)
+				return
+			}
+			http.Redirect(w, r, location, http.StatusFound)
+		}))
+		status, err := askSite(t.Context(), url.URL{Scheme: "http", Host: server.Listener.Addr().String()}, true)
+		server.Close()
+		require.NoError(t, err)
+		require.Equal(t, want, status, location)
+	}
+}
