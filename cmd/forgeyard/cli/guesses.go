@@ -1,4 +1,4 @@
-// This file names the command that was meant when a user leaves out its group, as in "forgeyard logs".
+// This file names the command that was meant when a user leaves out its group, and types only a verb such as logs.
 
 package cli
 
