@@ -57,6 +57,7 @@ const (
 	RestoreContinuesOlderSnapshot Name = "restore-continues-older-snapshot" // a continued restore ignores that the old fleet has run again
 	RecoverySkipsMigration        Name = "recovery-skips-migration"         // a recovery does not run the migration that the restored data lacks
 	UndoTakesPreviousSnapshot     Name = "undo-takes-previous-snapshot"     // an undo after a reverted rollout goes one deployment too far
+	SwitchIgnoresOIDs             Name = "switch-ignores-oids"              // a switch renames another database
 	UndoneImageShipsAgain         Name = "undone-image-ships-again"         // an edited service.yaml ships the image that was undone
 	VolumeDroppedByOmission       Name = "volume-dropped-by-omission"       // a service.yaml without a volume's line removes that volume
 )
@@ -75,5 +76,6 @@ func Names() []Name {
 		ErrorSwallowed, GuardMissing,
 		TimersNeverGrow, HungVoterCounts,
 		RestoreContinuesOlderSnapshot, RecoverySkipsMigration, UndoTakesPreviousSnapshot, UndoneImageShipsAgain, VolumeDroppedByOmission,
+		SwitchIgnoresOIDs,
 	}
 }

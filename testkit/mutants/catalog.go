@@ -142,6 +142,10 @@ func Catalog() []Case {
 		{mutant.UndoTakesPreviousSnapshot, "an undo discards the orders of a sound version", environmentHistories},
 		{mutant.UndoneImageShipsAgain, "a harmful migration runs again unasked", environmentHistories},
 		{mutant.VolumeDroppedByOmission, "an older branch takes the uploads off the site", environmentHistories},
+		{
+			mutant.SwitchIgnoresOIDs, "a late switch sets a newer database aside",
+			Test{"roles/service/internal/dumps", "^TestExternalSwitchLeavesAReplacedDatabaseAlone$"},
+		},
 	}
 }
 

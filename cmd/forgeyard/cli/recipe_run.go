@@ -161,6 +161,12 @@ func (s subcommands) output(ctx context.Context, streams shell.IO, args ...strin
 
 func (s subcommands) Run(ctx context.Context, args ...string) error {
 	out, err := s.output(ctx, s.IO, args...)
+	var task model.Command
+	if err == nil && json.Unmarshal(out, &task) == nil && task.Task != "" {
+		for _, warning := range task.Warnings() {
+			s.Note("warning: %s", warning)
+		}
+	}
 	var failed model.Rollout
 	if err != nil && json.Unmarshal(out, &failed) == nil && failed.Receipt != nil {
 		for _, line := range failed.Receipt.Log {
@@ -195,4 +201,8 @@ func (s subcommands) Exec(ctx context.Context, environment, input string, argv .
 
 func (s subcommands) ReadVariables(ctx context.Context, file string) (map[string]string, error) {
 	return secretcmd.ReadVariables(ctx, s.App, file)
+}
+
+func (s subcommands) ReadSecret(ctx context.Context, name string) (string, error) {
+	return secretcmd.ReadValue(ctx, s.App, name)
 }

@@ -5,6 +5,7 @@ package cli
 
 import (
 	"cmp"
+	"errors"
 	"os"
 	"path"
 	"path/filepath"
@@ -59,6 +60,7 @@ func (a *app) storeRecipe(c *cobra.Command, defaultDir string, s *recipe.Store, 
 		if c.Flags().Changed("port") {
 			old.Port = s.Port
 		}
+		old.External = old.External || s.External
 		*s = old
 		return nil
 	}
@@ -103,9 +105,10 @@ func (a *app) appRecipeCommand() *cobra.Command {
 func (a *app) postgresRecipeCommand() *cobra.Command {
 	var r recipe.Store
 	c := &cobra.Command{
-		Use: "postgres ENV", Short: "Write the files for PostgreSQL on one server",
+		Use: "postgres ENV", Short: "Write the files for PostgreSQL on one server, or elsewhere",
 		Long: "Write the files for PostgreSQL in a container on one host, with hourly dumps into a bucket, " +
-			"and a script that starts it and gives its URL to an application.",
+			"and a script that starts it and gives its URL to an application. With --external, the files are for " +
+			"the backups, drills and restores of one database on a server that the fleet does not run.",
 		Example: "  forgeyard recipe postgres db/production --app shop/production \\\n      --backups s3:https://s3.example.org/backups/db",
 	}
 	flags := c.Flags()
@@ -113,7 +116,28 @@ func (a *app) postgresRecipeCommand() *cobra.Command {
 	flags.StringVar(&r.Repository, "backups", "", "restic `repository` in an S3 bucket, for the dumps")
 	flags.IntVar(&r.Port, "port", 5432, "its `port` on the host; a second database there needs another")
 	flags.StringSliceVar(&r.Labels, "label", []string{serverLabel}, "`labels` of its host")
-	return a.storeRecipe(c, "postgres", &r, func() checkedRecipe { return recipe.Postgres(r) })
+	flags.BoolVar(&r.External, "external", false, "run no server, and reach a database elsewhere through its URL")
+	authority := flags.String("authority", "", "with --external, a PEM `file` of the server's certificate authority")
+	c.MarkFlagsMutuallyExclusive("external", "port")
+	a.storeRecipe(c, "postgres", &r, func() checkedRecipe {
+		if r.External {
+			return recipe.ExternalPostgres(r)
+		}
+		return recipe.Postgres(r)
+	})
+	write := c.RunE
+	c.RunE = func(c *cobra.Command, given []string) (err error) {
+		if flags.Changed("authority") && !r.External {
+			return recipeUsage(c, errors.New("--authority applies only to a database elsewhere; add --external"))
+		}
+		if flags.Changed("authority") {
+			if r.Authority, err = recipe.ReadAuthority(*authority); err != nil {
+				return recipeUsage(c, err)
+			}
+		}
+		return write(c, given)
+	}
+	return c
 }
 
 func (a *app) redisRecipeCommand() *cobra.Command {
@@ -139,7 +163,7 @@ func (a *app) stagingRecipeCommand() *cobra.Command {
 		Use: "staging ENV", Short: "Write the files for a private copy of an application", Args: shell.Args(1, 1, "ENV"),
 		Long: "Write the files for a copy of an application and of the environments that it uses, with their own ports and passwords, " +
 			"and a script that fills them from the originals' backups. Visitors need a password, and no worker or scheduled task runs. " +
-			"The files of the used environments are found beside the application's file, or one folder below it.",
+			"The files of the used environments are found beside the application's file, or up to two folders down.",
 		Example: "  forgeyard recipe staging shop/staging --from production.yaml \\\n      --domain staging.example.org",
 		RunE: func(c *cobra.Command, given []string) (err error) {
 			if in.Environment = given[0]; !c.Flags().Changed("dir") {

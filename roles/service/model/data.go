@@ -28,6 +28,8 @@ type Discarded struct {
 	Folder      *SetAside `json:"folder,omitempty"`   // absent until the host has reported it, and once it is deleted
 	Snapshot    string    `json:"snapshot,omitempty"` // the backup of that folder
 	Failure     string    `json:"failure,omitempty"`  // why there is no such backup
+	// Database is the name that the replaced database has on its server, for a database elsewhere.
+	Database string `json:"database,omitempty"`
 	// Pending is true until the backups of the discarded and of the restored data have ended.
 	Pending bool `json:"pending,omitempty"`
 }
@@ -81,6 +83,8 @@ type RestoreRequest struct {
 	Version  string `json:"version,omitempty"`  // the release to start; defaults to the one that is live, or was live last
 	// OldHomeIsOff is the user's confirmation that the environment's old home, which is disconnected, no longer runs the service.
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
+	// IfEmpty restores a database elsewhere only if it is missing or has no tables; see [Rollout.Survived].
+	IfEmpty bool `json:"if_empty,omitempty"`
 }
 
 var snapshotID = lazyregexp.New(`^([0-9a-f]{8,64}|latest)?$`)

@@ -164,6 +164,8 @@ type Rollout struct {
 	// To is the target host of a restore or a move, and Snapshot is the snapshot that was restored there.
 	To       string `json:"to,omitempty"`
 	Snapshot string `json:"snapshot,omitempty"`
+	// Survived is true if a restore with IfEmpty was reverted because the database has tables.
+	Survived bool `json:"survived,omitempty"`
 	// SnapshotTime is when the snapshot of a restore was taken.
 	SnapshotTime time.Time `json:"snapshot_time,omitzero"`
 	// Backups lists the backups that the rollout took before its migration. For a rollback, it lists those taken

@@ -48,6 +48,9 @@ func (s Service) checkProtocol() error {
 
 // checkProtocolFits checks the protocol against an environment's settings.
 func (s Service) checkProtocolFits(settings Settings) error {
+	if settings.External != nil {
+		return s.checkExternalFits(settings)
+	}
 	if protocol, _ := s.web(); protocol == ProtocolTCP && (settings.Listen == "" || len(settings.Domains) > 0) {
 		return fmt.Errorf("protocol: a tcp service is reached only by its port, so give %s a `listen` address like private:5432, and no domains", settings.Name)
 	}

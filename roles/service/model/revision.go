@@ -162,6 +162,9 @@ type Revision struct {
 	Uses      map[string]string `json:"uses,omitempty"`
 	Addresses map[string]string `json:"addresses,omitempty"`
 
+	// External is set for a database elsewhere. The hosts then run no process.
+	External *External `json:"external,omitempty"`
+
 	// ImageDigest is the digest of a registry's image, to which the release is bound. It is not part of ID.
 	ImageDigest string `json:"image_digest,omitempty"`
 
@@ -188,7 +191,7 @@ type StoredSecrets struct {
 // Kind returns the kind of the service.
 func (r Revision) Kind() Kind {
 	switch {
-	case !r.Service.HasProcess():
+	case !r.Service.HasProcess(), r.External != nil:
 		return Files
 	case !r.Service.HasWeb():
 		return Worker

@@ -38,6 +38,10 @@ func NewRevision(version string, files []File, s Service, settings Settings) Rev
 	r.Count, r.Limits, r.Pull = settings.Counts(s), settings.Limits, s.Image != "" && !s.hasLayout(files)
 	r.Routed, r.RedirectTo, r.Uses = settings.Listen == "" && settings.Public(), settings.RedirectTo, settings.Uses
 	r.Ignored, r.Service.Ignored = s.Ignored, nil
+	if x := settings.External; x != nil {
+		r.External, r.Service.Secrets = x, x.secrets(s.Secrets)
+		r.Service.Health.Steady = new(Duration)
+	}
 	return r.Seal()
 }
 

@@ -45,6 +45,8 @@ type Settings struct {
 	// Background enables the service's workers and scheduled tasks. Setting it to false stops the
 	// schedules at once, and the workers at the next rollout. It defaults to true unless CopyOf is set.
 	Background *bool `json:"background,omitempty"`
+	// External makes the environment a database elsewhere. It cannot be added or removed once the environment has run.
+	External *External `json:"external,omitempty"`
 }
 
 // SettingsChange is a request to create an environment, or to replace its settings. A protection that Settings omits is kept. The
@@ -215,6 +217,9 @@ func (s Settings) Validate() error {
 		return err
 	}
 	if err := s.checkCopy(); err != nil {
+		return err
+	}
+	if err := s.checkExternal(); err != nil {
 		return err
 	}
 	return s.checkBackup()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/transport/units"
 )
 
 // These are the errors of an undo.
@@ -45,6 +46,8 @@ type UndoPlan struct {
 	Kept []string `json:"kept,omitempty"`
 	// LoadsLate lists the environments whose dumps can be loaded only after the site has closed.
 	LoadsLate []string `json:"loads_late,omitempty"`
+	// Room gives, for each database elsewhere, the bytes that a second database needs on its server.
+	Room map[string]int64 `json:"room,omitempty"`
 	// Absent lists the application's hosts that cannot be reached.
 	Absent []string `json:"absent,omitempty"`
 	// Discarded says where the data is that the undo has replaced.
@@ -77,6 +80,15 @@ func (p UndoPlan) Effects() []string {
 
 // Order describes when the site is closed. The plan must be Coordinated.
 func (p UndoPlan) Order() string {
+	order := p.order()
+	for _, name := range names(p.Room) {
+		order += fmt.Sprintf("; the server of %s needs room for a second database, about %s",
+			name, units.Bytes(p.Room[name]))
+	}
+	return order
+}
+
+func (p UndoPlan) order() string {
 	if len(p.LoadsLate) > 0 {
 		return "the site serves during the download, and is closed while " + strings.Join(p.LoadsLate, " and ") +
 			" loads its dump; the writes until it closes are discarded too"

@@ -76,7 +76,7 @@ func (m *threeMachines) requireDumpHidesPassword() {
 	m.run(m.variables + `psql "$direct" -c 'CREATE TABLE locked ()'
 PGAPPNAME=locker PGPASSWORD=$password psql "${direct/:$password/}" -c 'BEGIN; LOCK locked; SELECT pg_sleep(300)' >/dev/null 2>&1 &`)
 	m.await(m.variables + `psql "$direct" -Atc "SELECT 1 FROM pg_locks WHERE relation = 'locked'::regclass" | grep 1`)
-	m.run("{ forgeyard env tasks dumps/production --run dump --wait && touch dumped; } >dump.log 2>&1 &")
+	m.run("{ forgeyard env backup database/production && touch dumped; } >dump.log 2>&1 &")
 	m.await(m.variables + `psql "$direct" -Atc "SELECT 1 FROM pg_locks WHERE relation = 'locked'::regclass AND NOT granted" | grep 1`)
 	arguments := ""
 	for _, host := range allMachines {

@@ -63,8 +63,7 @@ func TestAnyOfThreeMachinesMayFail(t *testing.T) {
 	m.visitors.sendTo(outside)
 	m.setUpPatroni()
 	m.grow()
-	m.run(`sed -i 's/ \* \* \* \*"/` + distantHour() + `"/' patroni/dumps/service.yaml`)
-	m.follow("Hourly dumps")
+	m.backUpPatroni()
 	m.requireDumpHidesPassword()
 	m.run("forgeyard env tasks patroni/production --run certificate --wait")
 	m.requireFrameworksStoreRows()
@@ -92,7 +91,7 @@ func TestAnyOfThreeMachinesMayFail(t *testing.T) {
 	m.requireRows(m.visitors.stop())
 	m.awaitFor(time.Minute, m.variables+`test $(psql "$direct" -Atc 'SELECT count(*) FROM orders WHERE NOT confirmed') = 0`)
 	m.requireTicksOnce()
-	require.Contains(t, m.run("forgeyard env exec dumps/production -- restic dump --path /stdin latest stdin | pg_restore -f - | cut -f1 | grep -x 1001"), "1001")
+	m.run("forgeyard env backup database/production --drill")
 }
 
 // The test's PostgreSQL server imitates a managed database service. Its certificate comes from a
@@ -300,7 +299,7 @@ func (m *threeMachines) cutPower(host int) {
 	m.requireServing(version, others...)
 	m.requireRows(m.visitors.awaitMore())
 	ticks := m.ticks()
-	m.run("forgeyard fleet backup; forgeyard env tasks dumps/production --run dump --wait")
+	m.run("forgeyard fleet backup; forgeyard env backup database/production")
 	m.awaitFor(3*time.Minute, fmt.Sprintf("test $(wc -l </srv/tick) -gt %d", ticks))
 	m.awaitFor(3*time.Minute, "sed 's/\u2060//g; s|https://[^ ]*||g' /srv/hook | grep -F "+machineNames[host])
 	m.run("cat /srv/hook; forgeyard cluster status || true; forgeyard cluster doctor || true")

@@ -1,4 +1,4 @@
-// This file runs the script of the recipe copy-database, and the dumps of the recipe patroni, against a real PostgreSQL.
+// This file runs the script of the recipe copy-database against a real PostgreSQL.
 
 package recipe
 
@@ -15,8 +15,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/service/model"
-	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 	"github.com/forgeyard/forgeyard/testkit/sample"
@@ -177,38 +175,4 @@ func TestDatabaseCopyTakesCareOfOtherDatabasesAndRoles(t *testing.T) {
 	require.NoError(t, f.exec(f.target, "DROP VIEW public.pg_roles; DROP TABLE public.orders"))
 	f.copies(f.url("secret"))
 	require.NoError(t, f.exec(f.target, "CREATE TABLE public.later (); "+readAll+", public.later"))
-}
-
-func TestPatroniDumpsTheRolesAndEveryDatabaseOrFails(t *testing.T) {
-	sample.Long(t)
-	f := newCopyFixture(t)
-	role := "dumper_" + f.source.Name
-	// The tests' server has the databases of other tests, so the source lists only these two.
-	require.NoError(t, f.exec(f.source, `CREATE ROLE `+role+` LOGIN; GRANT SELECT ON public.orders TO `+role+`;
-		CREATE VIEW public.pg_database AS SELECT * FROM pg_catalog.pg_database WHERE datname IN (current_database(), '`+f.target.Name+`');
-		GRANT SELECT ON public.pg_database TO PUBLIC; ALTER DATABASE `+f.source.Name+` SET search_path = public, pg_catalog;
-		GRANT CONNECT ON DATABASE `+f.source.Name+`, `+f.target.Name+` TO `+role+`; GRANT USAGE ON SCHEMA public TO `+role))
-	require.NoError(t, f.exec(f.target, "ALTER DATABASE "+f.target.Name+" OWNER TO CURRENT_USER; CREATE TABLE public.reports ()"))
-	folder := newScriptFolder(t, shop())
-	service, err := servicefile.ReadService("service.yaml", strings.NewReader(string(read(t, folder.dir, "dumps/service.yaml"))), model.Service.ValidateAlone)
-	require.NoError(t, err)
-	// This stands in for restic 0.17, which the tests' machine may lack. It stores a command's output only if that succeeds.
-	const restic = "#!/bin/sh\n[ $1 = backup ] || exit 0; name=$5; shift 7; \"$@\" >part && mv part \"$name\"\n"
-	require.NoError(t, os.WriteFile(filepath.Join(folder.dir, "restic"), []byte(restic), 0o755))
-	dump := func(user string) (string, error) {
-		argv := service.Tasks["dump"].Run
-		cmd := exec.Command(argv[0], argv[1:]...)
-		cmd.Dir, cmd.Env = folder.dir, append(os.Environ(), "PATH="+folder.dir+":"+postgresTools(t)+":"+os.Getenv("PATH"),
-			"DB_HOST="+f.source.Host, fmt.Sprint("DB_PORT=", f.source.Port), "PGUSER="+user, "PGDATABASE="+f.source.Name)
-		out, err := cmd.CombinedOutput()
-		return string(out), err
-	}
-	out, err := dump(role)
-	require.Error(t, err)
-	require.Contains(t, out, "not dumped: "+f.target.Name+".dump;")
-	require.Contains(t, string(read(t, folder.dir, "stdin")), "orders")
-	require.Contains(t, string(read(t, folder.dir, "roles.sql")), "CREATE ROLE "+role)
-	out, err = dump(postgres.Superuser)
-	require.NoError(t, err, out)
-	require.Contains(t, string(read(t, folder.dir, f.target.Name+".dump")), "reports")
 }

@@ -32,6 +32,8 @@ type Commands interface {
 	Release(ctx context.Context, environment, serviceFile string) (version string, err error)
 	// Exec runs a program in an environment, and returns its standard output.
 	Exec(ctx context.Context, environment, input string, argv ...string) (string, error)
+	// ReadSecret asks the user for a secret's value, or reads it from standard input.
+	ReadSecret(ctx context.Context, name string) (string, error)
 	// ReadVariables reads a .env file.
 	ReadVariables(ctx context.Context, file string) (map[string]string, error)
 }

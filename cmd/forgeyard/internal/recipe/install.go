@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
@@ -50,6 +51,7 @@ type installFacts struct {
 	Installation
 	serverFolder
 	password                          string // from the folder, or ""
+	url                               string // the new URL of a database elsewhere, or ""
 	keys                              map[string]string
 	server, application               model.Environment // the zero value if it does not exist
 	serverSecrets, applicationSecrets []string
@@ -92,6 +94,9 @@ func (f Fleet) observeInstallation(ctx context.Context, in Installation) (facts 
 	if facts.serverSecrets, err = f.storedSecrets(ctx, facts.Name); err == nil {
 		facts.applicationSecrets, err = f.storedSecrets(ctx, in.Application)
 	}
+	if err == nil && facts.External != nil && facts.needsURL() && facts.check() == nil {
+		facts.url, err = f.readURL(ctx, facts)
+	}
 	return facts, err
 }
 
@@ -118,6 +123,9 @@ func (p installFacts) check() error {
 			Hinted("create it first, with forgeyard ship or forgeyard env set; see:\n  forgeyard env list")
 	case p.kind == redisKind && used != "" && used != p.Name:
 		return errMisfit.Because("%s already uses %s under the name redis; nothing was changed", p.Application, used)
+	case p.External != nil && p.backup() == nil:
+		return errFiles.Because("%s has no backup; nothing was changed", p.Path).Hinted("add one to that file")
+	case p.External != nil:
 	case p.hasPassword() && !p.hasURL() && !envops.Uses(p.application, p.Name):
 		return errMisfit.Because("%s is installed already, and %s has neither its %s nor an entry under uses; nothing was changed",
 			p.Name, p.Application, p.kind.variable).
@@ -147,7 +155,11 @@ func (p installFacts) check() error {
 }
 
 func (p installFacts) show(say envops.Note) {
-	if !p.hasPassword() && p.hasURL() {
+	if p.External != nil && p.url == "" && p.keys[p.External.URLSecret] != "" {
+		say("%s has backups, so it keeps its stored URL; to replace that: "+
+			"forgeyard secret set %s --env %[1]s --restart", p.Name, p.External.URLSecret)
+	}
+	if p.External == nil && !p.hasPassword() && p.hasURL() {
 		say("replacing the secret %s of %s by the URL of %s", p.kind.variable, p.Application, p.Name)
 	}
 }
@@ -164,6 +176,9 @@ func (i *installer) steps() []operation.Step {
 	steps := []operation.Step{{Name: "store-settings", Target: i.Name, Do: func(ctx context.Context) error {
 		return i.CLI.Run(ctx, "env", "set", "--keep-protections", "--", i.Path)
 	}}}
+	if i.External != nil {
+		return append(steps, i.externalSteps()...)
+	}
 	add := func(needed bool, name operation.Name, target string, do func(context.Context) error) {
 		if needed {
 			steps = append(steps, operation.Step{Name: name, Target: target, Do: do})
@@ -222,12 +237,26 @@ func (i *installer) backUp(ctx context.Context) error {
 	return i.CLI.Run(ctx, args...)
 }
 
-// editApplicationFile adds Redis to the application's file, because ship --settings would otherwise remove that entry again.
+// usedAs returns the name under which the application uses the server, or is to use it.
+func (p installFacts) usedAs() string {
+	uses := p.application.Settings.Uses
+	if host := hostsByKind(uses, map[string]serverKind{p.Name: p.kind})[p.kind]; host != "" && p.External != nil {
+		return host
+	}
+	host := p.kind.host
+	for n := 1; p.External != nil && uses[host] != ""; n++ { // With Patroni, db is its HAProxy.
+		host = strings.TrimSuffix(fmt.Sprint("database-", n), "-1")
+	}
+	return host
+}
+
+// editApplicationFile adds the server to the application's file, because ship --settings would otherwise remove that
+// entry again.
 func (i *installer) editApplicationFile(context.Context) error {
-	entry := redisKind.host + ": " + i.Name
+	entry := i.usedAs() + ": " + i.Name
 	switch files := FindNeighbours(".", filepath.Join(i.Dir, "..")).named(i.Application); {
-	case len(files) == 1 && files[0].Uses[redisKind.host] == i.Name:
-	case len(files) == 1 && files[0].addUse(redisKind.host, i.Name):
+	case len(files) == 1 && files[0].Uses[i.usedAs()] == i.Name:
+	case len(files) == 1 && files[0].addUse(i.usedAs(), i.Name):
 		i.report.tell(fmt.Sprintf("%s now has %s under uses. Commit it, because ship --settings with an older file removes that entry", files[0].Path, entry))
 	default:
 		i.report.tell(fmt.Sprintf("Add %s under uses in the file of %s, because ship --settings removes an entry that the file lacks", entry, i.Application))
@@ -238,10 +267,10 @@ func (i *installer) editApplicationFile(context.Context) error {
 // addUse edits the stored settings, because the file may be older.
 func (i *installer) addUse(ctx context.Context) error {
 	e, err := i.ops().Read(ctx, i.Application)
-	if err != nil || e.Settings.Uses[redisKind.host] != "" {
+	if err != nil || e.Settings.Uses[i.usedAs()] != "" {
 		return err
 	}
-	settings := withUse(e.Settings, redisKind.host, i.Name)
+	settings := withUse(e.Settings, i.usedAs(), i.Name)
 	_, err = envops.Ask(ctx, func(ctx context.Context) (model.Environment, error) {
 		if e.SettingsDigest == "" { // Daemons of 0.10.0 can only replace all settings.
 			return i.API.SetEnvironment(ctx, settings)

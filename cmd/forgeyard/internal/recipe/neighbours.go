@@ -50,9 +50,11 @@ func (e EnvironmentFile) service() (model.Service, error) {
 type Neighbours []EnvironmentFile
 
 // FindNeighbours reads the YAML files in the given folders and one level below them. It skips files that are not environment settings.
-func FindNeighbours(folders ...string) (found Neighbours) {
+func FindNeighbours(folders ...string) Neighbours { return findNeighbours(1, folders...) }
+
+func findNeighbours(depth int, folders ...string) (found Neighbours) {
 	for _, folder := range folders {
-		for _, name := range yamlFiles(folder, 1) {
+		for _, name := range yamlFiles(folder, depth) {
 			isSame := func(e EnvironmentFile) bool { return absolute(e.Path) == absolute(name) }
 			if e, err := readEnvironment(name); err == nil && !slices.ContainsFunc(found, isSame) {
 				found = append(found, e)

@@ -83,6 +83,11 @@ func (f Fleet) observePassword(ctx context.Context, in PasswordChange, fresh str
 	} else if p.Name != in.Environment {
 		return p, errFiles.Because("%s describes %s; nothing was changed", p.Path, p.Name).Hinted("name the folder of %s with --dir", in.Environment)
 	}
+	if p.External != nil {
+		return p, errFiles.Because("%s is a database elsewhere, whose password is changed on its server", p.Name).
+			Hinted("afterwards, store the new URL for the application, and run:\n"+
+				"  forgeyard secret set %s --env %s --restart", p.External.URLSecret, p.Name)
+	}
 	if p.pending, err = readPassword(p.pendingFile()); err != nil {
 		return p, err
 	} else if p.pending == "" {

@@ -153,12 +153,15 @@ func (p Patroni) Next(dir string) []Step {
 		{"Add uses: {db: patroni/production} to the application's environment, and give it its URL", []string{
 			fmt.Sprintf(`forgeyard secret set DATABASE_URL --env ENV <<<"postgres://%s:$password@db:5432/%[1]s"`, p.Name),
 		}},
-		{"Start the dumps; backup.env has RESTIC_PASSWORD and the bucket's keys", []string{
-			"forgeyard env set " + dir + "/dumps/environment.yaml",
-			`echo "PGPASSWORD=$password" | cat - backup.env | forgeyard secret import - --env dumps/production`,
-			"forgeyard ship dumps/production --service " + dir + "/dumps/service.yaml",
-			"forgeyard env exec dumps/production -- restic init",
-		}},
+		patroniBackups(dir),
+	}
+}
+
+func patroniBackups(dir string) Step {
+	return Step{
+		"Start the backups, drills and undo of the application's database; " +
+			"backup.env has RESTIC_PASSWORD and the bucket's keys",
+		[]string{dir + "/database/install.sh backup.env"},
 	}
 }
 

@@ -38,7 +38,9 @@ type refiller struct {
 	Fleet
 	refillPlan
 	lacking []string // the variables of the application that its copy lacks
-	report  Report
+	// inherited holds the harmless variables of env var that the application's copy gets from its original.
+	inherited map[string]string
+	report    Report
 }
 
 // step returns a step that acts on one copy.
@@ -54,6 +56,11 @@ func (r *refiller) step(name operation.Name, c copyPlan, do func(context.Context
 }
 
 func (r *refiller) steps() (steps []operation.Step) {
+	for _, c := range r.copies {
+		if r.moved[c.Name] != "" {
+			steps = append(steps, r.step("change-port", c, r.changePort))
+		}
+	}
 	for _, c := range r.copies {
 		steps = append(steps, r.step("store-secrets", c, r.storeCopySecrets), r.step("store-settings", c, func(ctx context.Context, c copyPlan) error {
 			return r.CLI.Run(ctx, "env", "set", "--keep-protections", "--", c.Path)
@@ -124,29 +131,63 @@ func (r *refiller) storeCopySecrets(ctx context.Context, c copyPlan) error {
 	return r.storeSecrets(ctx, c.Name, all)
 }
 
+func (r *refiller) changePort(_ context.Context, c copyPlan) error {
+	file := r.files[slices.IndexFunc(r.files, func(f EnvironmentFile) bool { return f.Name == c.Name })]
+	if !file.setListen(c.Listen) {
+		return errFiles.Because("another environment has the port of %s; nothing was changed", c.Name).
+			Hinted("write listen: %s in %s", c.Listen, c.Path)
+	}
+	r.Say("%s: another environment has the port %d, so %s now has %d",
+		c.Name, portOf(file.Listen), c.Path, portOf(c.Listen))
+	return nil
+}
+
 // compareVariables names the missing variables before anything starts, because an application that fails without one may not name it.
 func (r *refiller) compareVariables(ctx context.Context, c copyPlan) error {
-	wanted, err := r.variables(ctx, c.CopyOf)
+	wanted, err := envops.Ask(ctx, func(ctx context.Context) (model.VariableList, error) {
+		return r.API.Variables(ctx, c.CopyOf)
+	})
 	if err != nil {
 		return err
 	}
 	present, err := r.variables(ctx, c.Name)
+	if err != nil {
+		return err
+	}
 	fromUses := slices.Collect(maps.Keys(model.Revision{Addresses: c.Uses}.UsedVariables()))
-	if r.lacking = without(wanted, slices.Concat(present, fromUses, c.passed)); err == nil && len(r.lacking) > 0 {
+	present, r.inherited = slices.Concat(present, fromUses, c.passed), map[string]string{}
+	for _, v := range wanted.Variables {
+		switch {
+		case v.Removed || slices.Contains(present, v.Name):
+		case v.Source == model.FromCommand && !v.Secret && isHarmless(v.Name, v.Value):
+			r.inherited[v.Name] = v.Value
+		default:
+			r.lacking = append(r.lacking, v.Name)
+		}
+	}
+	if len(r.inherited) > 0 {
+		r.Say("%s gets these variables of %s: %s",
+			c.Name, c.CopyOf, strings.Join(slices.Sorted(maps.Keys(r.inherited)), " "))
+	}
+	if len(r.lacking) > 0 {
 		r.Say("warning: %s lacks these variables of %s: %s", c.Name, c.CopyOf, strings.Join(r.lacking, " "))
 	}
-	return err
+	return nil
 }
 
 func (r *refiller) passSecrets(ctx context.Context, c copyPlan) error {
 	r.Progress("%s: starting version %s", c.Name, c.version())
-	if len(c.passed) == 0 {
+	request := model.VariableRequest{StoredSecrets: c.passed}
+	if c.Name == r.Environment {
+		request.Set = r.inherited
+	}
+	if len(request.Names()) == 0 {
 		return nil
 	}
 	key := rand.Text()
 	_, err := envops.WhileBusy(ctx, r.Progress, envops.StartLimit, func() (model.VariableChange, error) {
 		return envops.Ask(ctx, func(ctx context.Context) (model.VariableChange, error) {
-			return r.API.ChangeVariables(ctx, key, c.Name, model.VariableRequest{StoredSecrets: c.passed})
+			return r.API.ChangeVariables(ctx, key, c.Name, request)
 		})
 	})
 	return err

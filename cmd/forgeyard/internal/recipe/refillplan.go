@@ -3,6 +3,7 @@
 package recipe
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -40,6 +41,7 @@ type refillFacts struct {
 	passwords map[string]string            // from the folder, by copy
 	given     map[string]map[string]string // the secrets from the folder, by copy
 	stored    map[string][]string          // the names of the stored secrets, by copy
+	moved     map[string]string            // the new listen address of each copy whose port is taken
 }
 
 var assignsVariable = regexp.MustCompile(`(?m)^[^#\n]*=`)
@@ -56,6 +58,11 @@ func (f Fleet) observeRefill(ctx context.Context, in Refilling) (facts refillFac
 	if facts.fleet, err = f.read(ctx, slices.Concat(copies, originals)...); err != nil {
 		return facts, err
 	}
+	all, err := f.ops().List(ctx)
+	if err != nil {
+		return facts, err
+	}
+	facts.moved = facts.files.freePorts(all)
 	for _, file := range facts.files {
 		used, err := f.read(ctx, without(slices.Collect(maps.Values(facts.fleet[file.CopyOf].Settings.Uses)), originals)...)
 		if err != nil {
@@ -120,6 +127,9 @@ func planRefill(facts refillFacts) (refillPlan, error) {
 
 func hasVolumes(e model.Environment) bool { return e.Data != nil && len(e.Data.Volumes) > 0 }
 
+// hasData reports whether an environment has data that a copy must not share.
+func hasData(e model.Environment) bool { return hasVolumes(e) || e.Settings.External != nil }
+
 // checkFiles refuses a public copy, and one that is connected to production's data.
 func (f refillFacts) checkFiles() error {
 	if application := f.files.application(); application.Access == nil {
@@ -135,7 +145,7 @@ func (f refillFacts) checkFiles() error {
 			named = append(named, b.Environment)
 		}
 		for _, name := range named {
-			if slices.Contains(originals, name) || !slices.Contains(copies, name) && hasVolumes(f.fleet[name]) {
+			if slices.Contains(originals, name) || !slices.Contains(copies, name) && hasData(f.fleet[name]) {
 				return errFiles.Because("%s names %s, which a copy must not use; nothing was changed", file.Path, name)
 			}
 		}
@@ -158,7 +168,7 @@ func (f refillFacts) checkOriginals() error {
 			return errMisfit.Because("%s runs no version that could be copied; nothing was changed", name).Hinted("see:\n  forgeyard env status %s", name)
 		}
 		for _, used := range without(slices.Sorted(maps.Values(e.Settings.Uses)), originals) {
-			if hasVolumes(f.fleet[used]) {
+			if hasData(f.fleet[used]) {
 				return errMisfit.Because("%s uses %s, of which %s has no copy; nothing was changed", name, used, f.Dir).
 					Hinted("bring the file of %s up to date. Then write the missing files, and add the entry under uses that this command shows:\n  %s",
 						name, f.updateCommand())
@@ -176,7 +186,11 @@ func (f refillFacts) checkOriginals() error {
 // planCopy plans a copy after those that it uses.
 func (p refillPlan) planCopy(file EnvironmentFile) (copyPlan, error) {
 	c := copyPlan{EnvironmentFile: file, original: p.fleet[file.CopyOf], password: p.passwords[file.Name], secrets: map[string]string{}}
+	c.Listen = cmp.Or(p.moved[c.Name], c.Listen)
 	c.passed = slices.Clone(c.original.Secrets)
+	if x := c.original.Settings.External; x != nil {
+		c.passed = append(without(c.passed, []string{x.URLSecret}), postgresKind.secret)
+	}
 	// The generated secrets are set last, so that no file can give the copy the address of production's database.
 	maps.Copy(c.secrets, p.given[c.Name])
 	var shared []string
@@ -184,7 +198,7 @@ func (p refillPlan) planCopy(file EnvironmentFile) (copyPlan, error) {
 	if c.Name == p.Environment {
 		shared, c.passed = p.Shared, append(c.passed, p.Shared...)
 	} else {
-		c.kind = kindOf(c.original.Secrets)
+		c.kind = kindOf(c.passed)
 		own = c.kind.secret
 	}
 	if c.kind.secret != "" || own == sitePassword && c.Access.PasswordSecret == own {
@@ -248,7 +262,9 @@ func homeFor(e, original model.Environment) string {
 	switch {
 	case hasHome && present(e.Data.Home):
 		return e.Data.Home
-	case !hasHome && len(e.Hosts) < 2 || original.Data == nil || original.Data.Home == "":
+	case !hasHome && len(e.Hosts) < 2, original.Data == nil:
+		return ""
+	case original.Data.Home == "" && original.Settings.External == nil:
 		return ""
 	case present(original.Data.Home):
 		return original.Data.Home

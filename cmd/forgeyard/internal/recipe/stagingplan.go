@@ -154,6 +154,10 @@ func (p *stagingPlanner) addCopy(original EnvironmentFile, service model.Service
 		c.Labels = p.in.Labels
 	}
 	c.copyVariables()
+	if original.External != nil { // The copy is a server of its own, and needs no way to production's.
+		c.Original.Uses, c.Original.Listen = nil, net.JoinHostPort(model.PrivateAddress, "5432")
+		c.Env["POSTGRES_INITDB_ARGS"] = strings.TrimSpace(c.Env["POSTGRES_INITDB_ARGS"] + " --auth-host=scram-sha-256")
+	}
 	p.chooseAddress(c)
 	if err := p.addUsed(c); err != nil {
 		return nil, err
@@ -169,13 +173,18 @@ var (
 	plainValue = regexp.MustCompile(`^([A-Za-z_]{0,16}|[0-9]{1,4}|[A-Z][a-z]+/[A-Za-z_]+|(C|[a-z]{2}_[A-Z]{2})\.UTF-8)$`)
 )
 
-// copyVariables copies only harmless variables to the staging environment. The value must be a word, a
-// small number, a time zone or a locale. The name must not suggest an address or a credential.
+// isHarmless reports whether a copy may have a variable of its original. The value must be a word, a small number, a
+// time zone or a locale. The name must not suggest an address or a credential.
+func isHarmless(name, value string) bool {
+	isSwitch := value == "true" || value == "false"
+	return isSwitch || plainValue.MatchString(value) && !sensitiveName.MatchString(name)
+}
+
+// copyVariables copies only harmless variables to the staging environment.
 func (c *environmentCopy) copyVariables() {
 	for _, name := range slices.Sorted(maps.Keys(c.Original.Env)) {
 		value := c.Original.Env[name]
-		isSwitch := value == "true" || value == "false"
-		if isSwitch || c.Kind == postgresKind && slices.Contains(postgresSettings, name) || plainValue.MatchString(value) && !sensitiveName.MatchString(name) {
+		if isHarmless(name, value) || c.Kind == postgresKind && slices.Contains(postgresSettings, name) {
 			c.Env[name] = value
 		} else {
 			c.Withheld = append(c.Withheld, name)
@@ -232,9 +241,13 @@ func (p *stagingPlanner) usedCopy(name string) (*environmentCopy, error) {
 	if len(files) == 0 {
 		files = p.neighbours.named(name)
 	}
+	if len(files) == 0 { // The recipe for Patroni has a folder for each of its environments.
+		files = findNeighbours(2, filepath.Dir(p.in.From[0]), ".").named(name)
+	}
 	switch {
 	case len(files) == 0:
-		return nil, fmt.Errorf("no valid environment file for %s was found beside %s or one folder below it; name one with a second --from", name, p.in.From[0])
+		return nil, fmt.Errorf("no valid environment file for %s was found beside %s or two folders below it; "+
+			"name one with a second --from", name, p.in.From[0])
 	case len(files) > 1:
 		return nil, fmt.Errorf("both %s and %s describe %s; name the right one with a second --from", files[0].Path, files[1].Path, name)
 	}

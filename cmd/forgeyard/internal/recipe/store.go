@@ -18,6 +18,9 @@ type Store struct {
 	Port int
 	// Repository is the address of the restic repository for backups, or "".
 	Repository string
+	// External is true for a database elsewhere. Authority may then hold the certificates that its server's comes from.
+	External  bool
+	Authority string
 	// present is the repository that the folder already has. Its user may have chosen another kind than S3.
 	present string
 	// presentSecrets names the backup's secrets in that folder. An update keeps them, because the fleet stores the

@@ -48,7 +48,6 @@ type named interface{ names() []string }
 
 func (p Postgres) names() []string { return []string{p.Environment, p.Application} }
 func (r Redis) names() []string    { return []string{r.Environment, r.Application} }
-func (p Patroni) names() []string  { return []string{"--host " + p.Name} }
 func (s Staging) names() []string {
 	return []string{s.Application().Name, s.Application().Original.Name}
 }
@@ -101,29 +100,15 @@ func AfterUpdate(dir string, r Recipe, outcomes []Outcome) []Step {
 		report.tell("The files that were kept have your edits. Make the changes shown above that you want, or delete such a file and repeat this command")
 	}
 	switch r.(type) {
-	case Postgres, Redis:
+	case Postgres, ExternalPostgres, Redis:
 		if has(Kept, Replaced, Written) {
 			report.tell("Apply the files. If the server changes, it is backed up and restarted", dir+"/install.sh")
 		}
 	case Patroni:
-		// The step is always listed, because an earlier update may have replaced the file without anybody shipping it.
-		ship := fmt.Sprintf("forgeyard ship %s --service %s/dumps/service.yaml", dumpsEnvironment(outcomes), dir)
-		report.tell("Apply the task of the dumps", ship)
+		// The step is always listed, because nobody may have applied the files of an earlier update.
+		report.Next = append(report.Next, patroniBackups(dir))
 	}
 	return append([]Step{}, report.Next...)
-}
-
-// dumpsEnvironment returns the environment that runs the dumps of a Patroni folder. Its user may have renamed it.
-func dumpsEnvironment(outcomes []Outcome) string {
-	for _, o := range outcomes {
-		if !strings.HasSuffix(filepath.ToSlash(o.Path), "dumps/"+settingsTemplate) {
-			continue
-		}
-		if e, err := readEnvironment(o.Path); err == nil {
-			return e.Name
-		}
-	}
-	return "dumps/production"
 }
 
 func exists(name string) bool {
@@ -156,6 +141,9 @@ func StoreIn(dir, environment string) (Store, error) {
 		return Store{}, fmt.Errorf("--dir: %s describes %s; name the folder of %s", e.Path, e.Name, environment)
 	}
 	s := Store{Environment: e.Name, Application: findIn(applicationInScript, filepath.Join(dir, "install.sh")), Labels: e.Hosts, Port: portOf(e.Listen)}
+	if x := e.External; x != nil {
+		s.External, s.Authority = true, strings.TrimSpace(x.Authority)
+	}
 	if e.Backup != nil {
 		s.Repository, s.present = e.Backup.Repository, e.Backup.Repository
 		s.presentSecrets = e.Backup.Secrets

@@ -99,7 +99,8 @@ func TestUpdateOfPatroniNeedsNeitherFlagsNorSecrets(t *testing.T) {
 		p.withoutClientCheck = hasSecrets
 		write(t, dir, p)
 		assert.Equal(t, p.ChecksClients(), strings.Contains(string(read(t, dir, "machine/patroni.yml")), "client_conn"))
-		want := read(t, dir, "dumps/service.yaml")
+		require.NoError(t, os.RemoveAll(filepath.Join(dir, "database")))
+		require.NoError(t, os.Mkdir(filepath.Join(dir, "dumps"), 0o755))
 		old := read(t, "testdata/0.11.0/patroni", "dumps/service.yaml")
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "dumps/service.yaml"), old, 0o644))
 		if !hasSecrets {
@@ -110,12 +111,13 @@ func TestUpdateOfPatroniNeedsNeitherFlagsNorSecrets(t *testing.T) {
 		require.NoError(t, err)
 		outcomes, err := Update(dir, found)
 		require.NoError(t, err)
-		assert.Equal(t, string(want), string(read(t, dir, "dumps/service.yaml")))
+		assert.Equal(t, string(old), string(read(t, dir, "dumps/service.yaml")), "the old task keeps working")
+		assert.Contains(t, string(read(t, dir, "database/environment.yaml")), p.Repository)
 		for _, o := range outcomes {
-			assert.Contains(t, []State{Replaced, Unchanged}, o.State, o.Path)
+			assert.Contains(t, []State{Written, Unchanged}, o.State, o.Path)
 		}
 		assert.Equal(t, hasSecrets, exists(filepath.Join(dir, secretsDir)))
-		assert.Equal(t, []string{"forgeyard ship dumps/production --service patroni/dumps/service.yaml"},
+		assert.Equal(t, []string{"patroni/database/install.sh backup.env"},
 			AfterUpdate("patroni", found, outcomes)[0].Commands)
 	}
 }

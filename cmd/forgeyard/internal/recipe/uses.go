@@ -1,4 +1,4 @@
-// This file adds an entry to uses in a user's settings file, and keeps its comments and layout.
+// This file edits a user's settings file, and keeps its comments and layout.
 
 package recipe
 
@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -28,8 +29,8 @@ var (
 	blockUses = regexp.MustCompile(`(?m)^uses:\s*\n(?: *(?:#.*)?\r?\n)*( +)|^uses: +#.*\n(?: *(?:#.*)?\r?\n)*( +)`)
 )
 
-// addUse reports whether it has changed the file. It leaves a file alone unless the result differs by exactly that entry.
-func (e EnvironmentFile) addUse(host, used string) bool {
+// rewrite reports whether it has changed the file. It leaves a file alone unless the edit leads to the wanted settings.
+func (e EnvironmentFile) rewrite(want model.Settings, edit func(text string) string) bool {
 	name, err := filepath.EvalSymlinks(e.Path)
 	if err != nil {
 		return false
@@ -39,23 +40,41 @@ func (e EnvironmentFile) addUse(host, used string) bool {
 	if statErr != nil || err != nil {
 		return false
 	}
-	text, entry, eol := string(content), host+": "+used, "\n"
-	if strings.Contains(text, "\r\n") {
-		eol = "\r\n"
-	}
-	switch {
-	case emptyUses.MatchString(text):
-		text = emptyUses.ReplaceAllString(text, "uses: {"+entry+"}")
-	case flowUses.MatchString(text):
-		text = flowUses.ReplaceAllString(text, "${0}"+entry+", ")
-	case blockUses.MatchString(text):
-		text = blockUses.ReplaceAllString(text, "${0}"+entry+eol+"${1}${2}")
-	default:
-		text = strings.TrimRight(text, "\r\n") + eol + "uses: {" + entry + "}" + eol
-	}
+	text := edit(string(content))
 	edited, err := servicefile.ReadEnvironment(name, strings.NewReader(text))
-	if err != nil || edited.Uses[host] != used || !reflect.DeepEqual(edited, withUse(e.Settings, host, used)) {
+	if err != nil || !reflect.DeepEqual(edited, want) {
 		return false
 	}
 	return atomicfile.Write(name, []byte(text), info.Mode().Perm()) == nil
+}
+
+// addUse reports whether it has added an entry to the file's uses.
+func (e EnvironmentFile) addUse(host, used string) bool {
+	want := withUse(e.Settings, host, used)
+	return want.Uses[host] == used && e.rewrite(want, func(text string) string {
+		entry, eol := host+": "+used, "\n"
+		if strings.Contains(text, "\r\n") {
+			eol = "\r\n"
+		}
+		switch {
+		case emptyUses.MatchString(text):
+			return emptyUses.ReplaceAllString(text, "uses: {"+entry+"}")
+		case flowUses.MatchString(text):
+			return flowUses.ReplaceAllString(text, "${0}"+entry+", ")
+		case blockUses.MatchString(text):
+			return blockUses.ReplaceAllString(text, "${0}"+entry+eol+"${1}${2}")
+		}
+		return strings.TrimRight(text, "\r\n") + eol + "uses: {" + entry + "}" + eol
+	})
+}
+
+// replaceBackupFirst reports whether it has replaced an entry of the file's rollout.backup_first.
+func (e EnvironmentFile) replaceBackupFirst(old, entry string) bool {
+	if e.Rollout.BackupFirst == nil || !slices.Contains(*e.Rollout.BackupFirst, old) {
+		return false
+	}
+	want, entries := e.Settings, slices.Clone(*e.Rollout.BackupFirst)
+	entries[slices.Index(entries, old)] = entry
+	want.Rollout.BackupFirst = &entries
+	return e.rewrite(want, func(text string) string { return strings.ReplaceAll(text, old, entry) })
 }

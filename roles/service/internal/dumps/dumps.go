@@ -56,7 +56,7 @@ func Files(s model.Service) []string {
 	case model.BackupPostgres:
 		return []string{
 			"contents", "contents.new", "databases", "db.dump", "db.dump.new", "db.dump.tables", "roles.sql",
-			"settings",
+			"settings", "database.options", "database.sql",
 		}
 	case model.BackupRedis:
 		return []string{"dump.rdb"}

@@ -37,8 +37,11 @@ type Choice struct {
 type Replacement struct {
 	wire.Discarded
 	Restored model.Snapshot `json:"restored"`
+	Aside    string         `json:"aside,omitempty"`   // the new name of a replaced database elsewhere
 	Saves    bool           `json:"saves,omitempty"`   // whether the discarded data is backed up
 	UndoOf   string         `json:"undo_of,omitempty"` // the application whose undo has requested the restore
+	// NoBackups is true if the replacement is recorded only for Aside.
+	NoBackups bool `json:"no_backups,omitempty"`
 }
 
 // Fleet is what the coordinator knows about the hosts.

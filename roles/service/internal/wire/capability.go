@@ -71,6 +71,8 @@ const (
 
 	// CanPrepare means that the keeper obeys Restore.LoadsAhead, Restore.Prepared and Repository.Discarded.
 	CanPrepare Capability = "prepared-restores"
+
+	CanExternal Capability = "external-databases" // the keeper obeys Revision.External, and runs model.RestoreTask
 )
 
 // feature4 lists the capabilities that feature version 4 (0.4.0) added.
@@ -97,7 +99,7 @@ var feature10 = []Capability{CanPreflight, CanImageHealth, CanCacheControl, CanC
 var feature11 = []Capability{CanLookUp, CanVisit, CanBackupKinds, CanDrill}
 
 // feature12 lists the capabilities that feature version 12 added.
-var feature12 = []Capability{CanFollow, CanPrepare, CanRoutes, CanSinglePageExcept}
+var feature12 = []Capability{CanFollow, CanPrepare, CanExternal, CanRoutes, CanSinglePageExcept}
 
 // Capabilities lists the features that the keeper in this binary supports.
 func Capabilities() []Capability {
@@ -158,6 +160,7 @@ func Needs(r model.Revision) (needs []Capability) {
 	need(CanContainerSettings, s.HasContainerSettings())
 	need(CanBackups, !s.Backup.IsZero())
 	need(CanBackupKinds, s.Backup.Kind != "" || s.Backup.SizeVaries || len(s.Backup.Check) > 0)
+	need(CanExternal, r.External != nil)
 	need(CanAddresses, len(r.Uses) > 0 || model.ListensPrivately(r.Listen))
 	need(CanOwnCopy, slices.ContainsFunc(slices.Collect(maps.Values(r.Addresses)), IsOwnCopy))
 	return needs

@@ -98,6 +98,8 @@ type Repository struct {
 
 	// Discarded makes a backup copy the folders that a restore has set aside, instead of the present data.
 	Discarded *Discarded `json:"discarded,omitempty"`
+	// Restore is set for model.RestoreTask.
+	Restore *RestoreStep `json:"restore,omitempty"`
 }
 
 // Discarded identifies the data that a restore has replaced.
@@ -181,6 +183,8 @@ type BackupResult struct {
 
 	// The result of a drill sets only Repository and, if the drill has passed, this field without its time.
 	Drill *model.Drill `json:"drill,omitempty"`
+	// The result of model.RestoreTask sets only Repository and this field.
+	Restore *RestoreOutcome `json:"restore,omitempty"`
 }
 
 // HasRestic is the capability of a host on which a supported version of restic is installed. A host

@@ -5,6 +5,7 @@ package servicecmd
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
@@ -22,6 +23,10 @@ func describeDiscarded(all ...model.Discarded) (lines []string) {
 		if d.Snapshot != "" {
 			lines = append(lines,
 				fmt.Sprintf("the discarded data of %s is in its snapshot %s", d.Environment, d.Snapshot))
+		}
+		if d.Database != "" {
+			lines = append(lines, fmt.Sprintf("the server of %s keeps the discarded data until you run there: "+
+				`DROP DATABASE "%s"`, d.Environment, strings.ReplaceAll(d.Database, `"`, `""`)))
 		}
 		switch f := d.Folder; {
 		case f == nil:
@@ -64,4 +69,18 @@ func (a *app) noteDiscarded(ctx context.Context, r model.Rollout) {
 	for _, line := range describeDiscarded(d) {
 		a.Note("%s", line)
 	}
+}
+
+// whatIsSetAside says what a restore does with the present data.
+func (a *app) whatIsSetAside(ctx context.Context, name string) string {
+	e, _ := shell.Call1(ctx, a.App, (*client.Client).Environment, name) // The restore itself reports an error.
+	if e.Settings.External == nil {
+		return "the present volumes are set aside"
+	}
+	text := "the present database stays on its server under another name, and its connections are ended"
+	if e.Data != nil && e.Data.Backup != nil && e.Data.Backup.Last != nil {
+		text += fmt.Sprintf("; that server needs room for about %s more",
+			render.Bytes(model.RoomToLoad(*e.Data.Backup.Last)))
+	}
+	return text
 }

@@ -212,7 +212,10 @@ func (a *app) envRestoreCommand() *cobra.Command {
 			if err := in.Validate(); err != nil {
 				return err
 			}
-			warning := a.restoreLoss(c.Context(), name, in) + "; the present volumes are set aside"
+			warning := a.restoreLoss(c.Context(), name, in) + "; " + a.whatIsSetAside(c.Context(), name)
+			if in.IfEmpty {
+				warning = "if the database has no tables, it is filled from a snapshot of " + cmp.Or(in.From, name)
+			}
 			if yes {
 				a.progress("%s", warning)
 			}
@@ -236,6 +239,8 @@ func (a *app) envRestoreCommand() *cobra.Command {
 	c.Flags().StringVar(&in.To, "to", "", "restore on this `host`, which then holds the data (default: the host that holds it now)")
 	c.Flags().StringVar(&in.From, "from", "", "take the backup of this `environment`")
 	c.Flags().StringVar(&in.Version, "version", "", "start this release (default: the one that is live or was live last, or else that of --from)")
+	c.Flags().BoolVar(&in.IfEmpty, "if-empty", false,
+		"for a database elsewhere: fail, and change nothing, if it has tables")
 	c.Flags().BoolVar(&skipBackup, "skip-backup", false, "back up neither the replaced data nor the restored data")
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask; this also confirms that a disconnected host with the old data is switched off")
 	flags.add(c)

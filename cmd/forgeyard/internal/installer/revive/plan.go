@@ -41,6 +41,7 @@ const (
 	Start                               // Start starts the revision that the environment ran before it was stopped.
 	Migrate                             // Migrate deploys the last version again, so that its migration prepares an empty database.
 	Retry                               // Retry restarts a service that could not start while the environments that it uses were down.
+	RestoreIfEmpty                      // RestoreIfEmpty restores a database elsewhere, unless it has survived.
 	Open                                // Open ends the environment's maintenance mode.
 )
 
@@ -72,6 +73,8 @@ func (r Revival) command(action RevivalAction) string {
 			return restore + " --to " + host
 		}
 		return restore
+	case RestoreIfEmpty:
+		return strings.TrimSpace("forgeyard env restore "+r.Environment+" "+r.Snapshot) + " --if-empty"
 	case EmptyVolumes:
 		return "forgeyard env home " + r.Environment + " " + host
 	case Start:
@@ -114,7 +117,7 @@ func (r Recovery) PinSnapshots(environments []service.Environment) {
 // parameter "last" says which environments `fleet backup --last` stopped. The plan never overwrites a host's existing files.
 func Recover(environments []service.Environment, hosts Hosts, last setup.LastBackup, done []string) (r Recovery) {
 	var earlier []service.Environment
-	for _, e := range envops.UsedFirst(environments) {
+	for _, e := range externalFirst(environments) {
 		if !slices.Contains(done, e.Name) {
 			r.add(e, earlier, hosts, last)
 		}
@@ -139,14 +142,23 @@ func (r *Recovery) add(e service.Environment, earlier []service.Environment, hos
 	if emptied := hosts.emptiedNote(e, revival); emptied != "" {
 		r.Emptied = append(r.Emptied, emptied)
 	}
+	if unrestored := unrestoredNote(e); unrestored != "" {
+		r.Emptied = append(r.Emptied, unrestored)
+	}
 	if note = cmp.Or(revival.Obstacle, note); note != "" {
 		r.Notes = append(r.Notes, note)
 	}
 	if e.Live == nil && revival.Actions == nil {
 		return
 	}
-	used := slices.DeleteFunc(slices.Clone(earlier), func(other service.Environment) bool { return !envops.Uses(e, other.Name) })
+	used := slices.DeleteFunc(slices.Clone(earlier), func(other service.Environment) bool { return !needs(e, other) })
 	revival.Turn, revival.CatchUp = r.turnOf(e), true
+	for _, other := range used {
+		isPlanned := slices.ContainsFunc(r.Revivals, func(r Revival) bool { return r.Environment == other.Name })
+		if isPlanned && !slices.Contains(revival.After, other.Name) {
+			revival.After = append(revival.After, other.Name)
+		}
+	}
 	isDown := e.HealthState() != service.Healthy
 	switch {
 	case revival.Obstacle != "", slices.Contains(revival.Actions, RestoreVolumes):
@@ -157,6 +169,9 @@ func (r *Recovery) add(e service.Environment, earlier []service.Environment, hos
 		revival.Actions = append(revival.Actions, Start)
 	case isDown && len(used) > 0 && revival.Actions == nil:
 		revival.Actions = append(revival.Actions, Retry)
+	}
+	if e.Settings.External != nil && e.Settings.Backup != nil {
+		revival.Actions = append(revival.Actions, RestoreIfEmpty)
 	}
 	if IsClosedBy(last, e) {
 		revival.Actions = append(revival.Actions, Open)
@@ -242,6 +257,9 @@ func (h Hosts) emptiedNote(e service.Environment, r Revival) string {
 // allEmptied reports whether at least one environment keeps data on a host, and all such environments have lost their data permanently.
 func (h Hosts) allEmptied(environments []service.Environment) (emptied bool) {
 	for _, e := range environments {
+		if e.Settings.External != nil {
+			return false
+		}
 		if e.Data == nil || e.Data.Home == "" {
 			continue
 		}

@@ -129,6 +129,8 @@ func take(ctx context.Context, s installer.Session, r Revival, action RevivalAct
 		if _, reverted := errors.AsType[*envops.NotLiveError](err); reverted {
 			err = restoreThroughOlderVersion(ctx, s, r, err)
 		}
+	case RestoreIfEmpty:
+		err = restoreIfEmpty(ctx, s, r)
 	case EmptyVolumes:
 		s.Note("%s: taking empty volumes", name)
 		err = s.SetHome(ctx, name, service.HomeRequest{Host: r.Host, OldHomeIsOff: r.NewHome})

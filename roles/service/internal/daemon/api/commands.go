@@ -141,6 +141,10 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 			return "", access.ErrNotFound.Because("version %s has no task named %s", p.Served.Revision.Version, task).
 				Hinted("list them with: forgeyard env tasks %s", p.Name)
 		}
+		if task == model.RestoreTask {
+			return "", model.ErrExternal.Because("only a restore runs the task %s", task).
+				Hinted("see: forgeyard env restore --help")
+		}
 		if task == model.BackupDrillTask {
 			if err := a.refuseDrill(p); err != nil {
 				return "", err
@@ -163,7 +167,10 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 		if old := p.Incapable(present, p.CommandNeeds(task)); old != "" && (model.IsBackupTask(task) || !p.Serves()) {
 			return "", model.ErrState.Because("%s", old)
 		}
-		if model.IsBackupTask(task) && len(present) != 1 {
+		if model.IsBackupTask(task) && p.IsExternal() && len(present) == 0 {
+			return "", model.ErrState.Because("no host of %s is present", p.Name).Hinted("see: forgeyard host list")
+		}
+		if model.IsBackupTask(task) && !p.IsExternal() && len(present) != 1 {
 			return "", model.ErrState.Because("the host that holds the data of %s (its home) is absent, or none is chosen yet", p.Name).
 				Hinted("see: forgeyard env status %s", p.Name)
 		}

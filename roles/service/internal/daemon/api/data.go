@@ -46,7 +46,7 @@ func (p place) portNotes(uses map[string]string) (notes []string) {
 // data describes the environment's volumes, the host that holds them, and its backup. It returns nil if there is nothing to report.
 func (p place) data() *model.Data {
 	d := &model.Data{Home: p.Home.Host}
-	if p.Served != nil {
+	if p.Served != nil && !p.IsExternal() {
 		d.Volumes = p.Served.Revision.Service.VolumeNames()
 	}
 	for _, host := range slices.Sorted(maps.Keys(p.Reports)) {
@@ -112,6 +112,9 @@ func (p place) oldestVolumes(hosts []string) string {
 // Volumes are not shared, so h lacks the older host's files. Otherwise it returns "".
 func (p place) newVolumesWarning(h model.Host) string {
 	const sameRollout = 10 * time.Minute
+	if p.IsExternal() {
+		return ""
+	}
 	if !p.Serves() || p.HasHome() || p.Settings.HomeIsOff() || len(p.Live.Revision.Service.Volumes) == 0 || !p.Member(h) {
 		return ""
 	}
@@ -127,7 +130,7 @@ func (p place) newVolumesWarning(h model.Host) string {
 // note that explains the choice to a user who did not specify a host.
 func (p place) execHost(able []string) (host, note string) {
 	all := slices.Concat(p.Place(p.Environment, p.Live.Selector))
-	if len(p.Served.Revision.Service.Volumes) == 0 || len(all) < 2 {
+	if len(p.Served.Revision.Service.Volumes) == 0 || len(all) < 2 || p.IsExternal() {
 		return able[rand.IntN(len(able))], ""
 	}
 	host = p.oldestVolumes(all)
@@ -154,7 +157,7 @@ func labelNotes(ctx context.Context, s record.Snapshot, now model.Host) (notes [
 			notes = append(notes, fmt.Sprintf("%s is the home of %s, which now stops; its volumes stay there, and no other host starts it. "+
 				"Give the labels back first if you want to %s",
 				now.Name, e.Name, e.ChangeHome("HOST")))
-		case e.HasHome() || volumes == "" || cacheOnEachHost:
+		case e.HasHome() || volumes == "" || cacheOnEachHost || e.IsExternal():
 		case gained:
 			notes = append(notes, fmt.Sprintf("%s runs %s on volumes of its own (%s), which lack the files of other hosts", now.Name, e.Name, volumes))
 		default:
@@ -177,10 +180,10 @@ func (p place) planData(revision model.Revision, labels, hosts []string, feature
 	}
 	s := revision.Service
 	fresh := slices.DeleteFunc(s.VolumeNames(), func(name string) bool { return p.Served != nil && p.Served.Revision.Service.Volumes[name] != "" })
-	if len(fresh) > 0 {
+	if len(fresh) > 0 && !p.IsExternal() {
 		notes = append(notes, fmt.Sprintf("these volumes are new, unless a host has them under the name %s already: %s", p.Name, strings.Join(fresh, ", ")))
 	}
-	if len(s.Volumes) > 0 && p.Settings.Backup == nil && p.Settings.NeedsBackup() {
+	if len(s.Volumes) > 0 && p.Settings.Backup == nil && p.Settings.NeedsBackup() && !p.IsExternal() {
 		notes = append(notes, noBackupNote(s))
 	}
 	if b := p.Settings.Backup; b != nil && b.Keep == (model.Keep{}) {
@@ -196,6 +199,9 @@ func (p place) planData(revision model.Revision, labels, hosts []string, feature
 // checkDataSettings validates the settings `uses`, `home` and `backup`, and a `listen` on the host's private address.
 func (a API) checkDataSettings(ctx context.Context, settings model.Settings) error {
 	if err := cluster.RequireFeature(a.View().View, fsm.Feature6, "backup, home, uses or a private listen"); err != nil {
+		if settings.External != nil {
+			return err
+		}
 		if settings.Backup == nil && settings.Home == nil && len(settings.Uses) == 0 && !model.ListensPrivately(settings.Listen) {
 			return nil
 		}
@@ -212,6 +218,9 @@ func (a API) checkDataSettings(ctx context.Context, settings model.Settings) err
 	var old record.Environment
 	if len(s.Environments) > 0 && !s.Environments[0].Deleted {
 		old = *s.Environments[0]
+	}
+	if err := a.checkExternal(ctx, settings, old); err != nil {
+		return err
 	}
 	for name, used := range settings.Uses {
 		if old.Settings.Uses[name] != used && !who.MayOn(access.EnvRead, used) {
@@ -232,7 +241,7 @@ func (a API) checkDataSettings(ctx context.Context, settings model.Settings) err
 			return model.ErrState.Because("version %s: %v", r.Revision.Version, err).Hinted("nothing was changed")
 		}
 	}
-	if !old.Serves() || old.HasHome() {
+	if !old.Serves() || old.HasHome() || old.IsExternal() {
 		return nil
 	}
 	if hosts := slices.Concat(s.Select(old.Live.Selector)); len(hosts) > 1 {

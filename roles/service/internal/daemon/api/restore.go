@@ -77,7 +77,7 @@ func (a API) restore(w http.ResponseWriter, r *http.Request) (int, model.Rollout
 		}
 		return a.restoreRequest(ctx, p, cmp.Or(version, p.firstVersionFrom(source)), record.Restore{
 			Action: model.Restore, To: in.To, Of: source.Name, Backup: *source.Settings.Backup, Snapshot: in.Snapshot, OldHomeIsOff: in.OldHomeIsOff,
-			BacksUp: r.URL.Query().Get(backUpParameter) == "true",
+			BacksUp: r.URL.Query().Get(backUpParameter) == "true", IfEmpty: in.IfEmpty,
 		})
 	})
 }
@@ -92,6 +92,8 @@ func (a API) move(w http.ResponseWriter, r *http.Request) (int, model.Rollout, e
 		source, err := a.backupSource(ctx, p, "")
 		switch {
 		case err != nil:
+		case p.IsExternal():
+			err = p.refuseHomeOfExternal()
 		case in.To == "":
 			err = model.ErrInvalid.Because("to: name the host that should hold the environment's data").Hinted("see: forgeyard host list")
 		case !p.Serves() || !p.HasHome():
@@ -184,6 +186,13 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 		return request, err
 	}
 	t.Live, t.Home, t.Generation = p.LiveID, p.Home.Number, uint64(a.View().Generation)
+	if p.IsExternal() {
+		return request, a.completeExternalRestore(p, version, &t)
+	}
+	if t.IfEmpty {
+		return request, model.ErrExternal.Because("if_empty applies only to a database elsewhere").
+			Hinted("nothing was changed; leave that field out")
+	}
 	if t.To, err = p.chooseTarget(cmp.Or(t.To, p.Home.Host), request.Selector); err != nil {
 		return request, err
 	}
@@ -272,6 +281,9 @@ func (a API) setHome(w http.ResponseWriter, r *http.Request) (int, model.Environ
 	}
 	p, err := a.find(r.Context(), nameOf(r))
 	if err != nil {
+		return 0, model.Environment{}, err
+	}
+	if err := p.refuseHomeOfExternal(); err != nil {
 		return 0, model.Environment{}, err
 	}
 	if err := model.CheckHostName(in.Host); err != nil {

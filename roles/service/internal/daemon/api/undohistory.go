@@ -106,6 +106,9 @@ func (p place) discardedBy(rollout string) model.Discarded {
 			}
 		}
 	}
+	if replaced := p.Home.Replaced; replaced != nil && replaced.Rollout == rollout {
+		d.Database = replaced.Aside
+	}
 	d.Pending = p.OwesBackups() && p.Home.Replaced.Rollout == rollout
 	if after := p.LastBackup.AfterRestore; after.Rollout == rollout {
 		d.Snapshot, d.Failure = after.Snapshot, after.Failure

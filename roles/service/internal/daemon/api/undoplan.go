@@ -178,6 +178,11 @@ func (a API) addCircumstances(ctx context.Context, plan *model.UndoPlan, p place
 		home := all.Host(e.Home.Host)
 		loadsAhead := a.loadsAhead(e, home, e.Served.Revision) && !lacksMemoryToLoad(home)
 		switch {
+		case restored && e.IsExternal():
+			if plan.Room == nil {
+				plan.Room = map[string]int64{}
+			}
+			plan.Room[e.Name] = model.RoomToLoad(e.LastBackup.Sound, e.LastBackup.Taken)
 		case restored && service.Backup.Loads() && !loadsAhead:
 			plan.LoadsLate = append(plan.LoadsLate, e.Name)
 		case !restored && len(service.Volumes) > 0 && slices.Contains(used, e.Name):

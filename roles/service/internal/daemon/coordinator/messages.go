@@ -3,6 +3,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"slices"
@@ -148,7 +149,8 @@ func (a alarm) leftBehind(s record.Snapshot) string {
 func restoredMessage(r model.Receipt, home string) message {
 	m := messageAbout(r.Environment)
 	m.Kind = environmentRestored
-	m.Cause = fmt.Sprintf("%s has restored the snapshot %s on %s", r.RequestedBy, r.Snapshot, home)
+	m.Cause = fmt.Sprintf("%s has restored the snapshot %s on %s", r.RequestedBy, r.Snapshot,
+		cmp.Or(home, "its server"))
 	m.Link += "?rollout=" + r.Rollout
 	return m
 }

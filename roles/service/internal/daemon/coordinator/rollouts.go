@@ -188,7 +188,7 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step
 	if step.HomeChanged {
 		r.rolloutsWake.Notify() // Wake the rollout loop, because other environments may depend on this environment's address.
 	}
-	if step.Receipt != nil || step.Backups != nil {
+	if step.Receipt != nil || step.Backups != nil || e.Running.RestoresExternal() {
 		r.tasksWake.Notify() // Wake the task loop, because the live revision may have different tasks, or a backup may need a host.
 	}
 	for _, x := range step.Rollouts {

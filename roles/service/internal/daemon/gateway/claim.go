@@ -57,7 +57,13 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 	}
 	o := offers[0]
 	claimed := wire.ClaimedCommand{Task: o.Task, ExecRequest: o.Request.ExecRequest}
-	if model.IsBackupTask(o.Task) && o.Backup != nil {
+	if step := o.Request.Restore; step != nil {
+		var err error
+		if claimed.Repository, err = g.repositoryOfStep(ctx, environment, *step); err != nil {
+			return nil, err
+		}
+		claimed.Timeout = model.Duration(claimed.Repository.TimeLimit())
+	} else if model.IsBackupTask(o.Task) && o.Backup != nil {
 		var err error
 		if claimed.Repository, err = g.repository(ctx, environment, *o.Backup); err != nil {
 			return nil, err

@@ -46,6 +46,27 @@ func (g *Gateway) openRepository(ctx context.Context, host, environment, rollout
 	return io.NopCloser(bytes.NewReader(text)), err
 }
 
+// repositoryOfStep returns what a host needs for a step of a restore of a database elsewhere.
+func (g *Gateway) repositoryOfStep(
+	ctx context.Context, environment string, step wire.RestoreStep,
+) (*wire.Repository, error) {
+	const restoreSQL = `SELECT restore FROM forge.rollouts WHERE (environment, id) = ($1, $2) AND finished_at IS NULL`
+	var restores []record.Restore
+	err := g.Store.Batch(ctx, func(b *pgx.Batch) { query.Column(b, &restores, restoreSQL, environment, step.Rollout) })
+	if err != nil {
+		return nil, err
+	}
+	if len(restores) == 0 {
+		return nil, errNotAssigned
+	}
+	repository, err := g.repository(ctx, restores[0].Of, restores[0].Backup)
+	if err != nil {
+		return nil, err
+	}
+	repository.Restore = &step
+	return repository, nil
+}
+
 // repository returns the settings of a backup's restic repository, with the newest values of its secrets. Missing
 // secrets are not an error here, because the host may have them as files. The host reports any that it lacks.
 func (g *Gateway) repository(ctx context.Context, environment string, backup model.Backup) (r *wire.Repository, err error) {
@@ -126,6 +147,10 @@ func storableData(r *wire.Report) (texts []*string) {
 			texts = append(texts, &b.Origin.Fleet, &b.Fork.Description, &b.Taken.DiscardedBy)
 			if d := b.Drill; d != nil {
 				texts = append(texts, &d.Snapshot.ID, &d.Snapshot.Version, &d.Snapshot.Migrations)
+			}
+			if o := b.Restore; o != nil {
+				texts = append(texts, &o.Aside, &o.Warning, &o.Snapshot.ID, &o.Snapshot.Version)
+				texts = append(texts, &o.Snapshot.Migrations, &o.Snapshot.DiscardedBy)
 			}
 			for _, points := range []*restic.Points{&b.Origin.After, &b.Origin.Overrules, &b.Fork.Heads} {
 				*points = (*points)[:min(len(*points), restic.MaxPoints)]

@@ -92,7 +92,7 @@ func (p Place) LiveBackupProblems() (problems []string) {
 	if advice := wire.ForkAdvice(p.LastBackup.In(p.Settings.Backup.Repository).Fork, p.Name); advice != "" {
 		problems = append(problems, advice)
 	}
-	if !p.HasHome() && len(hosts) > 1 {
+	if !p.HasHome() && len(hosts) > 1 && !p.IsExternal() {
 		problems = append(problems, p.HomeObstacle(p.Environment, p.Labels()))
 	}
 	if p.HomeGaveUp() {

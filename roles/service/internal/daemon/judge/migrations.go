@@ -19,6 +19,9 @@ const CodeUnprotectedMigration = "FY-SVC-063"
 // CodeWrongBackup is the code of the warning that rollout.backup_first names another database than the used one.
 const CodeWrongBackup = "FY-SVC-070"
 
+// CodeForeignDatabase is the code of the note that an application migrates a database which has no backup of ours.
+const CodeForeignDatabase = "FY-SVC-076"
+
 // UnusedBackup returns the first of the backed-up environments that the settings do not use, or "".
 func UnusedBackup(s model.Settings, backups []model.MigrationBackup) string {
 	used := slices.Collect(maps.Values(s.Uses))
@@ -82,6 +85,12 @@ func Migrations(s record.Snapshot) (found []health.Finding) {
 				Summary: "the undo of " + e.Name + " has not finished", Fix: "unless it is still running, continue it: forgeyard env undo " + e.Name,
 			})
 		}
+		if fix := foreignDatabaseFix(s, e); fix != "" {
+			found = append(found, health.Finding{
+				Code: CodeForeignDatabase, Severity: health.SeverityNote, Fix: fix,
+				Summary: e.Name + " migrates a database that has no backup here, so it has no undo and no drill",
+			})
+		}
 		databases := UnprotectedDatabases(s, e)
 		if len(databases) == 0 && MigratesUnprotected(e) && e.HasSQLite() {
 			databases = []string{e.Name}
@@ -110,4 +119,35 @@ func UnprotectedDatabases(s record.Snapshot, e *record.Environment) (names []str
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
+}
+
+// foreignDatabaseFix returns advice if an application migrates a database that no environment holds or backs up.
+// A database of ours without a backup has a note of its own. s must hold all environments.
+func foreignDatabaseFix(s record.Snapshot, e *record.Environment) string {
+	if !e.Serves() || len(e.Live.Revision.Service.Before) == 0 || e.Settings.CopyOf != "" || e.HasSQLite() {
+		return ""
+	}
+	named, hasOwnTask := slices.Collect(maps.Values(e.Settings.Uses)), false
+	for _, b := range e.Settings.Rollout.Backups() {
+		named, hasOwnTask = append(named, b.Environment), hasOwnTask || b.Task != model.BackupTask
+	}
+	isOurs := slices.ContainsFunc(s.Environments, func(other *record.Environment) bool {
+		if !slices.Contains(named, other.Name) || other.Deleted || other.Served == nil {
+			return false
+		}
+		service := other.Served.Revision.Service
+		return service.IsDatabase() && service.Backup.Kind != model.BackupRedis
+	})
+	rev := e.Live.Revision
+	hasURL := slices.Contains(rev.Service.Secrets, "DATABASE_URL") ||
+		strings.HasPrefix(rev.Env["DATABASE_URL"], "postgres")
+	switch {
+	case isOurs:
+	case slices.Contains(named, "patroni/production"):
+		return "write the files for that, and run the script that is printed: forgeyard recipe patroni --update"
+	case hasURL || hasOwnTask:
+		return "if it is PostgreSQL, add them: forgeyard recipe postgres database/production --external --app " +
+			e.Name + " --backups REPOSITORY"
+	}
+	return ""
 }

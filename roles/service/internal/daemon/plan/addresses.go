@@ -22,7 +22,7 @@ const readdressPause = 2 * time.Minute
 // presentAddresses returns the addresses at which the rollout's hosts would currently reach the environments listed under `uses`.
 func (p *Planner) presentAddresses(r *record.Rollout) (addresses map[string]string, problem string) {
 	hosts := slices.Concat(p.snapshot.Place(p.Environment, r.Selector))
-	if r.Restore != nil && r != p.Live {
+	if r.Restore != nil && r != p.Live && !r.RestoresExternal() {
 		hosts = []string{r.Restore.To}
 	}
 	return p.snapshot.AddressesOn(r.Revision.Uses, hosts, p.term.Feature)
@@ -43,7 +43,7 @@ func (p *Planner) addresses(r *record.Rollout) (addresses map[string]string, pro
 		}
 	}
 	maps.Copy(known, addresses)
-	if len(known) == len(r.Revision.Uses) {
+	if len(known) == p.snapshot.CountAddressed(r.Revision.Uses) {
 		problem = ""
 	}
 	return known, problem

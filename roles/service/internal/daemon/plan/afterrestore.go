@@ -18,15 +18,19 @@ import (
 // undoPrecedence is how long these backups wait for an undo to open the site, which they would delay.
 const undoPrecedence = 2 * time.Minute
 
-// replacementBy describes a restore that is going live, if backups follow it. Otherwise it returns nil.
+// replacementBy describes a restore that is going live, if backups follow it or it has renamed a database.
+// Otherwise it returns nil.
 func (p *Planner) replacementBy(r *record.Rollout) *home.Replacement {
-	if !r.Restore.BacksUp || p.Served == nil {
+	aside := p.StepsOf(r.ID).Aside
+	if !r.Restore.BacksUp && aside == "" || p.Served == nil {
 		return nil
 	}
 	replaced := &home.Replacement{
 		Discarded: wire.Discarded{Rollout: r.ID, Version: p.Served.Revision.Version, At: p.now()},
 		Restored:  r.Progress.Restored,
-		Saves:     r.Restore.SavesDiscarded,
+		Saves:     r.Restore.SavesDiscarded && (aside != "" || !r.Restore.External),
+		Aside:     aside,
+		NoBackups: !r.Restore.BacksUp,
 	}
 	if part := r.UndoPart(); part != nil {
 		replaced.UndoOf = part.Environment
@@ -46,7 +50,7 @@ func (p *commandPlanner) followRestore() {
 		p.commands.Backup = &p.LastBackup
 	}
 	switch {
-	case p.Deleted || p.Settings.Backup == nil || p.Home.Generation != p.term.Generation:
+	case replaced.NoBackups, p.Deleted || p.Settings.Backup == nil || p.Home.Generation != p.term.Generation:
 		after.Done = true
 	case p.isBackingUp() || p.undoIsSwitching(replaced):
 		return

@@ -18,6 +18,9 @@ type admission struct{ *rolloutPlanner }
 
 // begin starts or refuses waiting rollout requests, and reports whether it has changed one.
 func (p admission) begin() bool {
+	if p.isSwitching() {
+		return false
+	}
 	var open []*record.Rollout
 	for i := range p.Waiting {
 		switch r := &p.Waiting[i]; {
@@ -158,7 +161,9 @@ func (p admission) claim(r *record.Rollout) {
 		r.Progress.OtherPorts, _ = p.snapshot.OtherPorts(p.Name, r.Revision.Uses)
 	}
 	r.Progress.Backups = p.chooseBackups(r)
-	if t := r.Restore; t != nil {
+	if r.RestoresExternal() {
+		r.Progress.Hosts, r.Progress.Absent = nil, nil
+	} else if t := r.Restore; t != nil {
 		r.Progress.Hosts, r.Progress.Absent = []string{t.To}, nil
 		if old := p.hosts[p.Home.Host]; p.Waits(t.To) && p.Member(old) {
 			r.Progress.OldHome = old.Name

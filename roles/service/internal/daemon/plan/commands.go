@@ -78,6 +78,8 @@ func (p *Planner) CommandChanges() CommandChanges {
 // version 7, it stores only which snapshot a backup took.
 func (p *commandPlanner) recordBackup(result wire.BackupResult, c record.Command) {
 	switch {
+	case result.Restore != nil:
+		return
 	case result.Taken.DiscardedBy != "":
 		p.recordDiscardedSnapshot(result)
 		return
@@ -110,6 +112,9 @@ func (p *commandPlanner) plan() {
 			if c.Task == model.BackupDrillTask && c.State.Final() {
 				p.recordDrill(*c)
 			}
+			if c.Task == model.RestoreTask && c.State.Final() {
+				p.recordRestoreStep(*c)
+			}
 			if c.ID == p.LastBackup.AfterRestore.Discarded && c.State.Final() {
 				p.recordDiscarded(*c)
 			}
@@ -119,6 +124,7 @@ func (p *commandPlanner) plan() {
 	if !p.Serves() { // the tasks of a stopped environment run only on request
 		tasks = nil
 	}
+	delete(tasks, model.RestoreTask)
 	if p.term.Feature < fsm.Feature11 {
 		delete(tasks, model.BackupDrillTask)
 	}
@@ -130,6 +136,7 @@ func (p *commandPlanner) plan() {
 	for _, name := range slices.Sorted(maps.Keys(tasks)) {
 		p.schedule(name, tasks[name])
 	}
+	p.requestRestoreStep()
 	p.followRestore()
 	p.scheduleDrill()
 }
@@ -162,6 +169,13 @@ func (p *commandPlanner) judgeCommand(c *record.Command) bool {
 	// Otherwise it would block backups on the new home until its lease expired.
 	case running && model.IsBackupTask(c.Task) && p.Waits(c.Host) && !p.hosts[c.Host].Present:
 		c.State, c.Reason = model.CommandLost, c.Host+" is absent, and is no longer the home"
+	case p.isUnwanted(c):
+		c.State, c.Reason = model.CommandLost, "its restore was given up"
+		if !running {
+			c.State = model.CommandMissed
+		}
+	case running && model.IsBackupTask(c.Task) && p.IsExternal() && p.lost(c.Host): // Another host takes over.
+		c.State, c.Reason = model.CommandLost, fmt.Sprintf("%s has been absent for %s", c.Host, record.TokenTTL)
 	case running && p.removed(c.Host):
 		c.State, c.Reason = model.CommandLost, c.Host+" was removed from the fleet while it ran"
 	case running && p.leaseEnded(c):
@@ -204,6 +218,9 @@ func (p *commandPlanner) leaseEnded(c *record.Command) bool {
 // offer assigns a waiting task to the next host in round-robin order. It reports whether the task got a new host.
 func (p *commandPlanner) offer(c *record.Command, task model.Task) bool {
 	hosts := p.snapshot.Runners(p.Environment, c.Task)
+	if p.IsExternal() && model.IsBackupTask(c.Task) {
+		hosts = p.oneBackupHost(c, hosts)
+	}
 	i := slices.Index(hosts, c.Host)
 	if len(hosts) == 0 || p.mayRunUnrecorded(c.Task, task) != "" || i >= 0 && p.age(*c.OfferedAt) < offerTime {
 		return false

@@ -22,7 +22,7 @@ func (p homePlanner) update() {
 	p.Home = p.Home.Adopt(fleet)
 	switch request := p.HomeRequest; {
 	case p.Running != nil:
-	case p.HasHome() && (p.Settings.HomeIsOff() || p.startsWithoutData()):
+	case p.HasHome() && (p.Settings.HomeIsOff() || p.IsExternal() || p.startsWithoutData()):
 		p.Home = p.Home.Assign("", fleet)
 	case request.ID != p.Home.Request:
 		p.Home.Request = request.ID
@@ -51,7 +51,7 @@ func (p homePlanner) startsWithoutData() bool {
 // chooseFirst picks the first home host of an environment that needs one. It does so only if exactly one host has run the service.
 func (p homePlanner) chooseFirst() {
 	last := p.Served
-	allowed := p.term.Feature >= fsm.Feature6 && !p.Deleted && !p.Settings.HomeIsOff()
+	allowed := p.term.Feature >= fsm.Feature6 && !p.Deleted && !p.Settings.HomeIsOff() && !p.IsExternal()
 	if settled := last != nil && p.Running == nil; !allowed || !settled || p.HasHome() {
 		return
 	}

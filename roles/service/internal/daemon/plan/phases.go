@@ -60,6 +60,15 @@ var restorePhases = []phase{
 	{name: model.Commit, step: model.Committed},
 }
 
+// externalPhases are those of a restore of a database elsewhere; see external.go.
+var externalPhases = []phase{
+	{name: model.Stage},
+	{name: model.Fetch},
+	{name: model.Hold, needed: (*record.Rollout).PartOfUndo},
+	{name: model.BackUp, needed: backsUpFirst},
+	{name: model.Apply},
+}
+
 // checkPhases are those of a rollout that only prepares the hosts for an undo. The undo aborts it in its last phase.
 var checkPhases = []phase{
 	{name: model.Stage, step: model.Staged},
@@ -116,6 +125,8 @@ func startNewHome(p *Planner, r *record.Rollout) {
 func phasesOf(r *record.Rollout) (present phase, following []phase) {
 	table := deploymentPhases
 	switch {
+	case r.RestoresExternal():
+		table = externalPhases
 	case r.Action == model.Restore:
 		table = restorePhases
 	case r.Action == model.Move:

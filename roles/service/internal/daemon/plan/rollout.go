@@ -38,6 +38,8 @@ func (p *rolloutPlanner) store(r *record.Rollout) { p.changed = append(p.changed
 func (p *rolloutPlanner) advance() {
 	switch r := p.Running; {
 	case r == nil:
+	case r.RestoresExternal():
+		p.advanceExternal(r)
 	case r.Progress.Phase == model.Revert:
 		p.awaitRevert(r)
 	// A rollback or stop normally goes live at once. One that is still in progress was left by a coordinator of Forgeyard 0.3.0, so make it live now.

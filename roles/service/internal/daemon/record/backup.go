@@ -40,6 +40,8 @@ type LastBackup struct {
 
 	// AfterRestore is stored from feature version 12 on.
 	AfterRestore AfterRestore `json:"after_restore,omitzero"`
+	// Restore is stored only for a database elsewhere.
+	Restore RestoreSteps `json:"restore,omitzero"`
 }
 
 // AfterRestore tracks the two backups that follow a home.Replacement: of the discarded data, and of the restored data.
@@ -65,7 +67,7 @@ const OwesBackupsSQL = `(home ? 'replaced' AND NOT coalesce(last_backup->'after_
 // In returns b if it describes the given backup repository, and otherwise an empty record for that repository.
 func (b LastBackup) In(repository string) LastBackup {
 	if b.Repository != repository {
-		return LastBackup{Repository: repository, AfterRestore: b.AfterRestore}
+		return LastBackup{Repository: repository, AfterRestore: b.AfterRestore, Restore: b.Restore}
 	}
 	return b
 }

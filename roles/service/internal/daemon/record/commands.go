@@ -38,6 +38,8 @@ type CommandRequest struct {
 	Extra bool `json:"extra,omitempty"`
 	// Discarded is set for the backup of the data that a restore has replaced.
 	Discarded *wire.Discarded `json:"discarded,omitempty"`
+	// Restore is set for model.RestoreTask.
+	Restore *wire.RestoreStep `json:"restore,omitempty"`
 }
 
 // CommandJSON is the SQL expression that builds a Command from a row c of forge.commands.
@@ -99,6 +101,9 @@ func (e *Environment) Tasks() map[string]model.Task {
 	if e.Settings.Backup != nil {
 		maps.Copy(tasks, e.Settings.Backup.Tasks())
 	}
+	if e.Running.RestoresExternal() {
+		tasks[model.RestoreTask] = model.Task{Timeout: model.Duration(e.Running.Restore.Backup.TimeLimit())}
+	}
 	for name, t := range tasks {
 		if !e.Serves() || !e.Settings.RunsBackground() && !model.IsBackupTask(name) {
 			t.Cron, t.Zone = "", ""
@@ -148,7 +153,8 @@ func (s Snapshot) Adopted(e *Environment) []model.Host {
 
 // Runners lists the hosts that could start a task now. If task is "", it lists those that could start a command of `env exec`.
 func (s Snapshot) Runners(e *Environment, task string) (names []string) {
-	if e.Restoring() || model.IsBackupTask(task) && !e.HasHome() {
+	lacksHome := model.IsBackupTask(task) && !e.HasHome() && !e.IsExternal()
+	if lacksHome || e.Restoring() && task != model.RestoreTask {
 		return nil
 	}
 	t := e.Tasks()[task]

@@ -41,6 +41,9 @@ type Restore struct {
 	BacksUp bool `json:"backs_up,omitempty"`
 	// SavesDiscarded is true if that data is backed up after the restore has set it aside.
 	SavesDiscarded bool `json:"saves_discarded,omitempty"`
+	// External is true for a database elsewhere, which has no To. IfEmpty is explained in model.RestoreRequest.
+	External bool `json:"external,omitempty"`
+	IfEmpty  bool `json:"if_empty,omitempty"`
 	// The following fields record the environment's state when the restore was requested. The request becomes invalid if that state changes.
 	Live       string `json:"live,omitempty"`
 	Home       uint64 `json:"home,omitempty"`
@@ -129,6 +132,7 @@ func (s Snapshot) HomeObstacle(e *Environment, labels []string) string {
 		target = present[0]
 	}
 	switch hosts := append(present, absent...); {
+	case e.IsExternal():
 	case !e.HasHome() && e.Settings.Backup != nil && len(hosts) > 1:
 		return fmt.Sprintf("an environment with a backup runs on one host, and %s have its labels; choose: forgeyard env home %s HOST", Names(hosts), e.Name)
 	case s.Host(e.Home.Host).Present && !slices.Contains(hosts, e.Home.Host):
@@ -147,6 +151,13 @@ func (s Snapshot) HomeObstacle(e *Environment, labels []string) string {
 
 // RestoreObstacle says why a restore or a move cannot begin; "" if it can.
 func (s Snapshot) RestoreObstacle(e *Environment, t Restore, labels []string, needs []wire.Capability) string {
+	if t.External {
+		present, _ := s.PlaceRollout(e, labels)
+		if len(present) == 0 {
+			return "no host of " + e.Name + " is present"
+		}
+		return s.Incapable(present, needs)
+	}
 	to, old, hosts := s.Host(t.To), s.Host(e.Home.Host), []string{t.To}
 	if old.Present {
 		hosts = append(hosts, old.Name)

@@ -107,7 +107,8 @@ type Progress struct {
 	OldHome     string            `json:"old_home,omitempty"`
 	OldHomeStep wire.HandoverStep `json:"old_home_step,omitempty"` // the step that OldHome must reach
 	Snapshot    string            `json:"snapshot,omitempty"`
-	Restored    model.Snapshot    `json:"restored,omitzero"` // the facts of that snapshot, from feature version 11 on
+	Restored    model.Snapshot    `json:"restored,omitzero"`  // the facts of that snapshot, from feature version 11 on
+	Survived    bool              `json:"survived,omitempty"` // see model.Rollout
 }
 
 // BackupsTaken returns the backups that the rollout took before its migration. It returns nil until all of them have succeeded.
@@ -165,7 +166,7 @@ func (r Rollout) Document() model.Rollout {
 	}
 	if r.Restore != nil {
 		doc.To, doc.Snapshot = r.Restore.To, r.Progress.Snapshot
-		doc.SnapshotTime = r.Progress.Restored.Time
+		doc.SnapshotTime, doc.Survived = r.Progress.Restored.Time, r.Progress.Survived
 	}
 	if r.State == model.Running {
 		doc.Phase = r.Progress.Phase

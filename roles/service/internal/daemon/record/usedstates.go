@@ -66,6 +66,8 @@ func (s Snapshot) outageOf(used *Environment, clients []string) string {
 		return "was deleted"
 	case used.Running != nil && used.Running.Restore != nil:
 		return "is being restored or moved"
+	case used.IsExternal(): // Its clients reach the server without it.
+		return ""
 	case used.Served == nil:
 		return "has never been deployed"
 	case !used.Serves():

@@ -29,6 +29,7 @@ type UsedEnvironment struct {
 	Name, Home, Listen string
 	Selector           []string
 	TCP, IsCopy        bool
+	External           bool  // External is true for a database elsewhere, which has no address in the fleet.
 	Restore            int64 // Restore is the ordinal of the environment's unfinished restore, or 0.
 }
 
@@ -41,7 +42,7 @@ SELECT e.name, coalesce(e.home->>'host', ''),
          SELECT a.revision FROM forge.host_reports h JOIN forge.rollouts a ON a.id = h.report->>'decision' AND a.environment = e.name
           WHERE h.environment = e.name AND h.host = e.home->>'host' AND a.action <> 'stop'), r.revision) ELSE r.revision END->>'listen', ''),
        coalesce(r.selector, ARRAY(SELECT jsonb_path_query(e.settings, '$.hosts[*] ? (@ != null)') #>> '{}')),
-       coalesce(r.revision->'service'->>'protocol' = 'tcp', false), e.settings ? 'copy_of',
+       coalesce(r.revision->'service'->>'protocol' = 'tcp', false), e.settings ? 'copy_of', e.settings ? 'external',
        coalesce((SELECT min(o.ordinal) FROM forge.rollouts o WHERE o.finished_at IS NULL AND o.environment = e.name AND o.restore->>'action' = 'restore'), 0)
   FROM forge.environments e LEFT JOIN forge.rollouts r ON r.id = e.live AND r.action <> 'stop'
  WHERE NOT e.deleted AND (e.home ? 'host' OR split_part(e.name, '/', 1) IN (SELECT split_part(unnest($1::text[]), '/', 1))) ORDER BY e.name`
@@ -80,6 +81,9 @@ func (s Snapshot) AwaitsUsedRestore(r *Rollout) bool {
 // address is unavailable, the second result says why.
 func (s Snapshot) Addresses(uses map[string]string) (addresses map[string]string, problem string) {
 	for _, name := range slices.Sorted(maps.Keys(uses)) {
+		if used, _ := s.used(uses[name]); used.External {
+			continue
+		}
 		address, err := s.addressOf(uses[name])
 		if err != nil {
 			problem = fmt.Sprintf("uses.%s: %v", name, err)

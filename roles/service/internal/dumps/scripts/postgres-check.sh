@@ -6,6 +6,7 @@ if [ "$2" = false ] || ! has_contents; then
 fi
 while IFS= read -r line; do
 	file=${line%% *} name=${line#* }
+	if is_of_elsewhere; then name=$PGDATABASE; fi
 	found=$(printf '%s\n' "$accept_any_name" "$tables" | in_database "$name" sql) ||
 		fail "the database $name is missing"
 	recorded=$(cat "$dir/$file.tables")

@@ -37,28 +37,7 @@ COMMIT;
 END
 }
 
-# dump_database FILE lists the tables in the transaction that pg_dump sees, so that a migration cannot come between the two.
-# psql ignores the exit status of pg_dump, so the list gets its name only after a success.
-# pg_dump keeps the database's own encoding. Its errors are cut, because one may quote the names of all tables.
-dump_database() {
-	export DUMP="$1"
-	sql <<END || return
-SELECT count(set_config(name, '0', false)) FROM pg_settings WHERE name = 'transaction_timeout' \\gset
-$accept_any_name
-BEGIN ISOLATION LEVEL REPEATABLE READ;
-SELECT pg_export_snapshot() AS snapshot \\gset
-\\setenv SNAPSHOT :snapshot
-\\set list \`printf %s "\$DUMP.new"\`
-$tables \\g :list
-\\setenv PGCLIENTENCODING
-\\! { pg_dump -w -Fc -Z0 --snapshot="\$SNAPSHOT" -f "\$DUMP" </dev/null && mv "\$DUMP.new" "\$DUMP.tables"; } 2>&1 \
-	| cut -c1-300 >&2
-COMMIT;
-END
-	[ -e "$DUMP.tables" ]
-}
-
-rm -rf "$dir/contents" "$dir/db.dump.tables" "$dir/databases"
+rm -rf "$dir/contents" "$dir/db.dump.tables" "$dir/databases" "$dir/database.sql" "$dir/database.options"
 mkdir "$dir/databases"
 sql -c "SELECT format('== warning: the database %I allows no connections, so it is not backed up', datname)
 	FROM pg_database WHERE NOT datallowconn AND datname <> 'template0'"

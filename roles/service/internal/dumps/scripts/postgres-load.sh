@@ -59,6 +59,17 @@ END
 	done
 }
 
+# adopt NAME makes a database the one that the server's URL names. Its superuser finds names as their owner did.
+adopt() {
+	path=$(own_search_path "$1")
+	[ "$1" = "$PGDATABASE" ] || drop_database "$PGDATABASE"
+	in_database template1 sql -v name="$1" -v own="$PGDATABASE" -v path="$path" <<'END'
+SELECT format('ALTER DATABASE %I RENAME TO %I', :'name', :'own') WHERE :'name' <> :'own' \gexec
+SELECT set_config('search_path', :'path', false) \gset
+ALTER ROLE CURRENT_USER IN DATABASE :"own" SET search_path FROM CURRENT;
+END
+}
+
 last=$dir/db.dump
 if has_contents; then last=$dir/contents; fi
 # Another dump command may have written its own file beside an outdated db.dump.
@@ -91,4 +102,5 @@ while IFS= read -r line; do
 		salvage "$file" "$name"
 	fi
 done <"$dir/contents"
+if is_of_elsewhere; then adopt "$name"; fi
 finish

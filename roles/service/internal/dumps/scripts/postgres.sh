@@ -9,11 +9,17 @@
 #   settings            the settings of ALTER SYSTEM; dumps before 0.12.0 lack them
 #   contents            a line "FILE NAME" for each database; it is written last
 dir=$1
-export PGUSER="${POSTGRES_USER:-postgres}" PGCLIENTENCODING=UTF8 PGCONNECT_TIMEOUT=20
-export PGDATABASE="${POSTGRES_DB:-$PGUSER}"
-[ -z "${POSTGRES_PASSWORD:-}" ] || export PGPASSWORD="$POSTGRES_PASSWORD"
+export PGCLIENTENCODING=UTF8 PGCONNECT_TIMEOUT=20
+if [ "${external:-}" = true ]; then
+	overrides=${PGOPTIONS:-}
+else
+	export PGUSER="${POSTGRES_USER:-postgres}"
+	export PGDATABASE="${POSTGRES_DB:-$PGUSER}"
+	[ -z "${POSTGRES_PASSWORD:-}" ] || export PGPASSWORD="$POSTGRES_PASSWORD"
+	overrides='-c role=none -c lc_messages=C'
+fi
 # Override what ALTER DATABASE or ALTER ROLE may have set for the application.
-overrides="-c role=none -c lc_messages=C -c client_min_messages=warning -c standard_conforming_strings=on \
+overrides="$overrides -c client_min_messages=warning -c standard_conforming_strings=on \
 -c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 -c default_transaction_read_only=off"
 export PGOPTIONS="$overrides -c search_path=pg_catalog"
 
@@ -78,6 +84,53 @@ COPY (
 END
 }
 
+# is_of_elsewhere reports whether the dump is of a database elsewhere. A load gives that the name of the image's own.
+is_of_elsewhere() { [ -e "$dir/database.sql" ]; }
+
 # has_contents reports whether the list belongs to db.dump. It does not if the service went back to an older dump command.
 has_contents() { [ -e "$dir/contents" ] && ! [ "$dir/db.dump" -nt "$dir/contents" ]; }
+
+# dump_database FILE lists the tables in the transaction that pg_dump sees, so that a migration cannot come between the two.
+# psql ignores the exit status of pg_dump, so the list gets its name only after a success.
+# pg_dump keeps the database's own encoding. Its errors are cut, because one may quote the names of all tables.
+dump_database() {
+	export DUMP="$1"
+	sql <<END || return
+SELECT count(set_config(name, '0', false)) FROM pg_settings WHERE name = 'transaction_timeout' \\gset
+$accept_any_name
+BEGIN ISOLATION LEVEL REPEATABLE READ;
+SELECT pg_export_snapshot() AS snapshot \\gset
+\\setenv SNAPSHOT :snapshot
+\\set list \`printf %s "\$DUMP.new"\`
+$tables \\g :list
+\\setenv PGCLIENTENCODING
+\\! { pg_dump -w -Fc -Z0 --snapshot="\$SNAPSHOT" -f "\$DUMP" </dev/null && mv "\$DUMP.new" "\$DUMP.tables"; } 2>&1 \
+	| cut -c1-300 >&2
+COMMIT;
+END
+	[ -e "$DUMP.tables" ]
+}
+
+# list_sequences prints the position of each sequence under $key. advance_sequences reads such a list from $positions.
+list_sequences() { sql -c "COPY (SELECT $key, last_value FROM pg_sequences WHERE last_value IS NOT NULL) TO STDOUT"; }
+
+# A position beyond a sequence's bounds is left alone, because setting it to its bound would make every insert fail.
+advance_sequences() {
+	sql <<END
+$accept_any_name
+CREATE TEMP TABLE positions (key text, value bigint);
+COPY positions FROM STDIN;
+$positions
+\\.
+CREATE TEMP VIEW known AS
+	SELECT format('%I.%I', schemaname, sequencename) AS name, value, value BETWEEN min_value AND max_value AS fits,
+		CASE WHEN increment_by > 0 THEN '>=' ELSE '<=' END AS beyond
+	FROM pg_sequences JOIN positions ON key = $key;
+SELECT 'these sequences were beyond their restored bounds, so they give out discarded numbers again: '
+	|| string_agg(name, ', ' ORDER BY name) FROM known WHERE NOT fits HAVING count(*) > 0;
+\\o /dev/null
+SELECT format('SELECT setval(%L, %s) FROM %s WHERE %2\$s %4\$s last_value', name, value, name, beyond)
+	FROM known WHERE fits \\gexec
+END
+}
 

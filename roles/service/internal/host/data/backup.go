@@ -42,8 +42,14 @@ type Backups struct {
 
 // Run runs one of the tasks of model.Backup. It is safe for concurrent use.
 func (b *Backups) Run(ctx context.Context, job tasks.BackupJob) (result *wire.BackupResult, err error) {
-	if job.Task == model.BackupDrillTask {
+	switch job.Task {
+	case model.BackupDrillTask:
 		return b.drill(ctx, job)
+	case model.RestoreTask:
+		return b.takeRestoreStep(ctx, job)
+	}
+	if job.Revision.External != nil { // Its server runs even if the environment is stopped.
+		job.Stopped = false
 	}
 	began := time.Now()
 	unlock, err := b.lock(ctx)

@@ -21,22 +21,13 @@ func (b *Backups) backUpDiscarded(
 ) (*wire.BackupResult, error) {
 	settings, began := job.Repository, time.Now()
 	rollout := filepath.Base(settings.Discarded.Rollout)
-	aside := b.Folder.SetAside(rollout)
-	paths := slices.DeleteFunc(allPaths(folder.Folder(aside)), func(path string) bool {
-		_, err := os.Lstat(filepath.Join(aside, path))
-		return err != nil
-	})
-	if len(paths) == 0 {
-		return nil, fmt.Errorf("the folder %s is gone or empty", aside)
-	}
-	root, err := filepath.Rel(string(b.Folder), aside)
+	contents, err := b.discardedContents(ctx, job, rollout)
 	if err != nil {
 		return nil, err
 	}
-	taken, err := repository.Backup(ctx, restic.Contents{
-		Root: root, Paths: paths, Version: settings.Discarded.Version, Migrations: settings.Migrations,
-		DiscardedBy: rollout, Extra: true, Reread: true,
-	})
+	contents.Version, contents.Migrations = settings.Discarded.Version, settings.Migrations
+	contents.DiscardedBy, contents.Extra, contents.Reread = rollout, true, true
+	taken, err := repository.Backup(ctx, contents)
 	if err != nil {
 		return nil, err
 	}
@@ -48,4 +39,24 @@ func (b *Backups) backUpDiscarded(
 	result := &wire.BackupResult{Repository: settings.Repository, Taken: describe(taken), Took: time.Since(began)}
 	result.Snapshots, result.Older = describeNewest(outcome.Snapshots)
 	return result, nil
+}
+
+// discardedContents returns the files that hold the discarded data. A database elsewhere is dumped first.
+func (b *Backups) discardedContents(
+	ctx context.Context, job tasks.BackupJob, rollout string,
+) (c restic.Contents, err error) {
+	if job.Revision.External != nil {
+		c.Paths, c.Dump = volumePaths(job.Revision.Service.Backup.Copies()), true
+		return c, b.dump(ctx, job, c.Paths)
+	}
+	aside := b.Folder.SetAside(rollout)
+	c.Paths = slices.DeleteFunc(allPaths(folder.Folder(aside)), func(path string) bool {
+		_, err := os.Lstat(filepath.Join(aside, path))
+		return err != nil
+	})
+	if len(c.Paths) == 0 {
+		return c, fmt.Errorf("the folder %s is gone or empty", aside)
+	}
+	c.Root, err = filepath.Rel(string(b.Folder), aside)
+	return c, err
 }

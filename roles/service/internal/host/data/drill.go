@@ -40,6 +40,9 @@ func (b *Backups) drill(ctx context.Context, job tasks.BackupJob) (*wire.BackupR
 	if obstacle := job.Revision.Service.DrillObstacle(); obstacle != "" {
 		return result, tasks.Skipped(obstacle)
 	}
+	if job.Revision.External != nil {
+		job.Revision = asServer(job.Revision)
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	leave, err := b.Slot.enter(ctx, b.Folder.Environment(), cancel)

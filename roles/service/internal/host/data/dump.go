@@ -64,10 +64,13 @@ func (b *Backups) runDump(ctx context.Context, job tasks.BackupJob, paths []stri
 			b.Loop.Go(func() { b.watchDump(ctx, dir, spareOf(free), cancel) })
 		}
 	}
-	s := job.Revision.Service
+	argv, env, err := b.dumpCommand(job)
+	if err != nil {
+		return err
+	}
 	command := process.Command{
-		Purpose: process.Task, Name: job.Task, Argv: dumps.Dump(s), Until: job.Until, Started: func() {}, Copy: job.Log,
-		Disposable: s.Backup.Kind != "",
+		Purpose: process.Task, Name: job.Task, Argv: argv, Env: env, Until: job.Until, Started: func() {},
+		Copy: job.Log, Disposable: job.Revision.Service.Backup.Kind != "",
 	}
 	var last output.Tail
 	switch err := b.Runner.Run(ctx, job.Revision, command, &last); {

@@ -39,6 +39,7 @@ type Config struct {
 	Daemon  Daemon
 	Runner  Runner
 	Files   secrets.Files
+	Secrets process.Secrets
 	Output  *output.Log
 	Logger  *slog.Logger
 	Slot    *DrillSlot

@@ -84,7 +84,7 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 	e.rules = &rules.Set{Environment: name, Folder: dir, Loop: loop, Daemon: h.link, Proxy: h.Proxy}
 	e.data = data.New(data.Config{
 		Folder: dir, Loop: loop, Machine: h.Machine, Daemon: h.link, Runner: runner, Files: secrets.Files(h.Secrets), Output: out, Logger: log, Save: e.save,
-		Slot: &h.drills,
+		Slot: &h.drills, Secrets: e.secrets,
 	})
 	steps := &steps{revisions: e.revisions, runner: runner, restores: e.data.Restores}
 	e.tasks = tasks.NewSet(tasks.Config{

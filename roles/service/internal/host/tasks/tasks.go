@@ -119,6 +119,12 @@ func (s *Set) MayWrite() bool {
 func (s *Set) Sync(named []string, live *wire.Instance, stopped bool) {
 	s.ended = slices.DeleteFunc(s.ended, func(r wire.CommandReport) bool { return !slices.Contains(named, r.ID) })
 	maps.DeleteFunc(s.commands, func(id string, c *command) bool { return c.revision == nil && !slices.Contains(named, id) })
+	for id, c := range s.commands { // The coordinator withdraws a step of a restore that was given up.
+		isStep := c.claimed != nil && c.claimed.Task == model.RestoreTask
+		if isStep && !slices.Contains(named, id) && !s.cancel(id, "the coordinator") {
+			s.cfg.Loop.WakeAt(time.Now().Add(100 * time.Millisecond)) // It is about to start or to end.
+		}
+	}
 	for _, id := range named {
 		if live == nil || slices.ContainsFunc(s.ended, func(r wire.CommandReport) bool { return r.ID == id }) {
 			continue

@@ -1,0 +1,77 @@
+// This file brings a database elsewhere back, unless it has survived.
+
+package revive
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// needs reports whether an environment can start only after another: one that it uses, or a database elsewhere that
+// it backs up before its migrations.
+func needs(e, other service.Environment) bool {
+	isOther := func(b service.MigrationBackup) bool { return b.Environment == other.Name }
+	backsUp := other.Settings.External != nil && slices.ContainsFunc(e.Settings.Rollout.Backups(), isOther)
+	return backsUp || envops.Uses(e, other.Name)
+}
+
+// externalFirst orders the environments so that each follows those that it needs.
+func externalFirst(environments []service.Environment) (ordered []service.Environment) {
+	environments = envops.UsedFirst(environments)
+	placed := map[string]bool{}
+	var place func(e service.Environment)
+	place = func(e service.Environment) {
+		if placed[e.Name] {
+			return
+		}
+		placed[e.Name] = true
+		for _, other := range environments {
+			if needs(e, other) {
+				place(other)
+			}
+		}
+		ordered = append(ordered, e)
+	}
+	for _, e := range environments {
+		if e.Settings.External != nil {
+			place(e)
+		}
+	}
+	isPlaced := func(e service.Environment) bool { return placed[e.Name] }
+	return append(ordered, slices.DeleteFunc(environments, isPlaced)...)
+}
+
+// unrestoredNote warns of a database that only a task of the user's backs up, or returns "".
+func unrestoredNote(e service.Environment) string {
+	for _, b := range e.Settings.Rollout.Backups() {
+		if b.Task != service.BackupTask {
+			return "the database of " + e.Name + " was not restored, because it has only the dumps of the task " +
+				b.Task + " of " + b.Environment + "; if it was lost too, restore it from those yourself"
+		}
+	}
+	return ""
+}
+
+// restoreIfEmpty restores a database elsewhere, unless it has tables.
+func restoreIfEmpty(ctx context.Context, s installer.Session, r Revival) error {
+	if _, err := s.AwaitStart(ctx, r.Environment, envops.IsServed); err != nil {
+		return err
+	}
+	s.Note("%s: restoring its newest backup, unless its database has survived", r.Environment)
+	rollout, err := s.RequestRestore(ctx, r.Environment, service.RestoreRequest{Snapshot: r.Snapshot, IfEmpty: true})
+	if err != nil {
+		return err
+	}
+	err = s.AwaitLive(ctx, rollout.ID)
+	if reverted, ok := errors.AsType[*envops.NotLiveError](err); ok && reverted.Rollout.Survived {
+		s.Note("%s: its database has tables, and stays as it is; to replace it by its newest backup: "+
+			"forgeyard env restore %[1]s", r.Environment)
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,43 @@
+// This file tests the plan of a recovery for databases that no host holds.
+
+package revive
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func started(settings service.Settings) service.Environment {
+	return service.Environment{Name: settings.Name, Settings: settings, Live: &service.Rollout{Action: service.Deploy}}
+}
+
+func TestDatabaseElsewhereIsRestoredAfterItsProxyAndBeforeItsApplication(t *testing.T) {
+	proxy := map[string]string{"db": "patroni/production"}
+	first := service.Policy{BackupFirst: &[]string{"database/production"}}
+	r := Recover([]service.Environment{
+		started(service.Settings{Name: "app/production", Uses: proxy, Rollout: first}),
+		started(service.Settings{
+			Name: "database/production", Uses: proxy, External: &service.External{}, Backup: &service.Backup{},
+		}),
+		started(service.Settings{Name: "patroni/production"}),
+	}, Hosts{}, setup.LastBackup{}, nil)
+
+	require.Len(t, r.Revivals, 3)
+	database, application := r.Revivals[1], r.Revivals[2]
+	require.Contains(t, database.Commands(), "forgeyard env restore database/production --if-empty")
+	require.Equal(t, []string{"patroni/production"}, database.After)
+	require.ElementsMatch(t, []string{"patroni/production", "database/production"}, application.After)
+	require.Empty(t, r.Emptied)
+}
+
+func TestRecoveryNamesADatabaseThatOnlyATaskBacksUp(t *testing.T) {
+	first := service.Policy{BackupFirst: &[]string{"dumps/production:dump"}}
+	application := started(service.Settings{Name: "shop/production", Rollout: first})
+	r := Recover([]service.Environment{application}, Hosts{}, setup.LastBackup{}, nil)
+	require.Len(t, r.Emptied, 1)
+	require.Contains(t, r.Emptied[0], "dumps/production")
+}

@@ -1,0 +1,157 @@
+// This file is the recipe for a database elsewhere, and installs it.
+
+package recipe
+
+import (
+	"context"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// ExternalPostgres describes one database of a server that the fleet does not run.
+type ExternalPostgres Store
+
+// Check returns an error that names the first invalid flag or field.
+func (p ExternalPostgres) Check() error {
+	if p.Repository == "" {
+		return errors.New("--backups: a database elsewhere needs a repository, because backups are all that it adds")
+	}
+	return Store(p).check("postgres-external", p)
+}
+
+// Files implements Recipe.
+func (p ExternalPostgres) Files(fs.FS) ([]File, error) { return render("postgres-external", p) }
+
+// Next implements Recipe.
+func (p ExternalPostgres) Next(dir string) []Step {
+	return []Step{{
+		"Give it the URL of the database's owner, and start the backups; " +
+			"backup.env has RESTIC_PASSWORD and the bucket's keys",
+		[]string{dir + "/install.sh backup.env"},
+	}}
+}
+
+// ReadAuthority returns the certificates in a file, without the text that providers put around them.
+func ReadAuthority(file string) (string, error) {
+	content, err := os.ReadFile(userinput.Path(file))
+	if err != nil {
+		return "", fmt.Errorf("--authority: %w", err)
+	}
+	var certificates []byte
+	for block, rest := pem.Decode(userinput.Text(content)); block != nil; block, rest = pem.Decode(rest) {
+		if block.Type == "CERTIFICATE" {
+			certificates = append(certificates, pem.EncodeToMemory(block)...)
+		}
+	}
+	if certificates == nil {
+		return "", fmt.Errorf("--authority: %s has no certificate in PEM", file)
+	}
+	return strings.TrimSpace(string(certificates)), nil
+}
+
+// needsURL reports whether an installation takes a URL. One that no backup has proved yet may be replaced.
+func (p installFacts) needsURL() bool {
+	return !slices.Contains(p.serverSecrets, p.External.URLSecret) || lastBackup(p.server) == nil
+}
+
+// readURL takes the URL from the file of the backup's secrets, or asks for it.
+func (f Fleet) readURL(ctx context.Context, p installFacts) (url string, err error) {
+	name := p.External.URLSecret
+	if url = p.keys[name]; url == "" {
+		if url, err = f.CLI.ReadSecret(ctx, name); err != nil {
+			return "", err
+		}
+	}
+	url = strings.TrimSpace(url)
+	isStored := slices.Contains(p.serverSecrets, name)
+	if strings.HasPrefix(url, "postgres://") || strings.HasPrefix(url, "postgresql://") || url == "" && isStored {
+		return url, nil
+	}
+	return "", errFiles.Because("%s needs a URL like postgres://ROLE:PASSWORD@HOST:PORT/DATABASE; nothing was changed",
+		p.Name).Hinted("repeat the command, and type it, or add %s to the file of the backup's secrets", name)
+}
+
+// externalSteps gives the application the database only after a backup has shown that the URL works.
+func (i *installer) externalSteps() (steps []operation.Step) {
+	add := func(needed bool, name operation.Name, target string, do func(context.Context) error) {
+		if needed {
+			steps = append(steps, operation.Step{Name: name, Target: target, Do: do})
+		}
+	}
+	add(i.url != "", "store-url", i.Name, func(ctx context.Context) error {
+		return i.storeSecrets(ctx, i.Name, map[string]string{i.External.URLSecret: i.url})
+	})
+	add(true, "ship", i.Name, func(ctx context.Context) error {
+		i.Progress("%s: getting its image", i.Name)
+		return i.CLI.Run(ctx, "ship", i.Name, "--service", i.serviceFile, "--commit", "none")
+	})
+	add(i.url != "" && i.server.Live != nil, "restart", i.Name, func(ctx context.Context) error {
+		return i.CLI.Run(ctx, "env", "restart", i.Name, "--wait")
+	})
+	add(true, "back-up", i.Name, i.backUp)
+	add(i.url != "" && !i.hasURL(), "store-url", i.Application, func(ctx context.Context) error {
+		i.report.tell(fmt.Sprintf("The URL is now also the secret %s of %s", i.kind.variable, i.Application))
+		return i.storeSecrets(ctx, i.Application, map[string]string{i.kind.variable: i.url})
+	})
+	add(true, "edit-file", i.Application, i.editApplicationFile)
+	add(true, "add-use", i.Application, i.addUse)
+	add(true, "backup-first", i.Application, i.adoptBackupFirst)
+	add(true, "report", i.Name, func(ctx context.Context) error {
+		e, err := i.ops().Read(ctx, i.Name)
+		if err != nil || lastBackup(e) == nil {
+			return err
+		}
+		i.report.tell("Prove that the image can load it", "forgeyard env backup "+i.Name+" --drill")
+		i.report.Version = e.Live.Version
+		i.report.Result = fmt.Sprintf("%s has the snapshot %s.", i.Name, lastBackup(e).Summary())
+		return nil
+	})
+	return steps
+}
+
+// oldDumpTask is the entry of backup_first for the task that recipe patroni wrote up to Forgeyard 0.11.0.
+const oldDumpTask = "dumps/production:dump"
+
+// adoptBackupFirst makes a migration wait for this database's backup instead of the old task.
+func (i *installer) adoptBackupFirst(ctx context.Context) error {
+	e, err := i.ops().Read(ctx, i.Application)
+	if err != nil {
+		return err
+	}
+	var entries []string
+	if first := e.Settings.Rollout.BackupFirst; first != nil {
+		entries = slices.Clone(*first)
+	}
+	old := slices.Index(entries, oldDumpTask)
+	switch {
+	case slices.Contains(entries, i.Name):
+		return nil
+	case old < 0 || len(i.Uses) == 0:
+		i.report.tell(fmt.Sprintf("To be able to undo a migration, name %s under rollout.backup_first in the file "+
+			"of %s, and apply it with ship --settings", i.Name, i.Application))
+		return nil
+	}
+	files := FindNeighbours(".", filepath.Join(i.Dir, "..")).named(i.Application)
+	if len(files) != 1 || !files[0].replaceBackupFirst(oldDumpTask, i.Name) {
+		i.report.tell(fmt.Sprintf("Replace %s by %s in the file of %s", oldDumpTask, i.Name, i.Application))
+	}
+	entries[old] = i.Name
+	e.Settings.Rollout.BackupFirst = &entries
+	_, err = envops.Ask(ctx, func(ctx context.Context) (model.Environment, error) {
+		return i.API.ChangeEnvironment(ctx, model.SettingsChange{Settings: e.Settings, Expect: &e.SettingsDigest})
+	})
+	i.report.tell("Migrations now wait for "+i.Name+". Unless the old task dumps further databases that you need, "+
+		"stop it; env exec still reads its dumps", "forgeyard env stop dumps/production")
+	return err
+}

@@ -1,0 +1,77 @@
+// This file tests the files of a database elsewhere, and of its staging copy.
+
+package recipe
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func TestStagingCopiesPatronisDatabaseIntoAServerOfItsOwn(t *testing.T) {
+	t.Chdir(t.TempDir())
+	write(t, "patroni", shop())
+	require.NoError(t, os.WriteFile("production.yaml", []byte("name: shop/production\nhosts: [env=production]\n"+
+		"uses: {db: patroni/production, database: database/production}\n"), 0o644))
+	s, err := NewStaging(StagingRequest{Environment: "shop/staging", From: []string{"production.yaml"}})
+	require.NoError(t, err)
+	write(t, "staging", s)
+
+	files, err := readCopies("staging", "shop/staging")
+	require.NoError(t, err)
+	require.Len(t, files, 2)
+	require.Equal(t, map[string]string{"database": "database/staging"}, files.application().Uses)
+	require.Nil(t, files[0].External)
+	require.Empty(t, files[0].Uses, "the copy has no way to production's server")
+	require.Equal(t, "private:5433", files[0].Listen)
+	require.Contains(t, files[0].Env["POSTGRES_INITDB_ARGS"], "scram-sha-256")
+}
+
+func TestCopiesGetPortsThatTheFleetHasFree(t *testing.T) {
+	on := func(name, listen string) model.Environment {
+		settings := model.Settings{Name: name, Listen: listen}
+		return model.Environment{Name: name, Live: &model.Rollout{}, Settings: settings}
+	}
+	files := copyFiles{
+		{Settings: on("db/b", "private:5433").Settings}, {Settings: on("redis/b", "private:5434").Settings},
+	}
+	other := on("db/a", "private:5433")
+	require.Empty(t, files.freePorts(nil))
+	require.Equal(t, map[string]string{"db/b": "private:5435"}, files.freePorts([]model.Environment{other}))
+	require.Empty(t, files.freePorts([]model.Environment{other, on("db/b", "private:5433")}), "it runs there already")
+	require.Equal(t, map[string]string{"db/b": "private:5440"},
+		files.freePorts([]model.Environment{other, on("db/b", "private:5440")}))
+}
+
+func TestAdoptionReplacesTheOldTaskInTheApplicationsFile(t *testing.T) {
+	name := filepath.Join(t.TempDir(), "production.yaml")
+	const start = "name: shop/production # ours\r\nhosts: [env=production]\r\nrollout: {backup_first: [\""
+	require.NoError(t, os.WriteFile(name, []byte(start+oldDumpTask+"\"]}\r\n"), 0o644))
+	file, err := readEnvironment(name)
+	require.NoError(t, err)
+	require.True(t, file.replaceBackupFirst(oldDumpTask, "database/production"))
+	require.Equal(t, start+"database/production\"]}\r\n", string(read(t, filepath.Dir(name), "production.yaml")))
+}
+
+func TestAuthorityIsReadFromAnyPEMFileWithoutItsKey(t *testing.T) {
+	dir := t.TempDir()
+	write(t, dir, shop())
+	authority, err := ReadAuthority(filepath.Join(dir, secretsDir, "authority.pem"))
+	require.NoError(t, err)
+	require.NotContains(t, authority, "KEY")
+	r := ExternalPostgres{
+		Environment: "db/production", Application: "shop/production", Labels: shop().Labels,
+		Repository: shop().Repository, External: true, Authority: authority,
+	}
+	require.NoError(t, r.Check())
+	write(t, filepath.Join(dir, "postgres"), r)
+	found, err := StoreIn(filepath.Join(dir, "postgres"), r.Environment)
+	require.NoError(t, err)
+	require.Equal(t, authority, found.Authority)
+	_, err = ReadAuthority(filepath.Join(dir, "env"))
+	require.ErrorContains(t, err, "no certificate")
+}

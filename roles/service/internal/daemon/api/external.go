@@ -1,0 +1,72 @@
+// This file checks the requests that concern a database elsewhere.
+
+package api
+
+import (
+	"context"
+	"reflect"
+
+	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// checkExternal keeps a file from replacing a server by a database elsewhere, or the reverse. Either would leave the
+// data behind, and an older copy of the file could do it unasked.
+func (a API) checkExternal(ctx context.Context, next model.Settings, old record.Environment) error {
+	if reflect.DeepEqual(next.External, old.Settings.External) {
+		return nil
+	}
+	if err := cluster.RequireFeature(a.View().View, fsm.Feature12, "a database elsewhere"); err != nil {
+		return err
+	}
+	hasRun := old.Served != nil && old.Served.Ordinal > old.Since || len(old.Open()) > 0
+	switch {
+	case !access.CallerOf(ctx).MayOn(access.EnvExec, next.Name):
+		return access.ErrDenied.Because("changing the setting `external` also needs the permission %s for %s",
+			access.EnvExec, next.Name)
+	case hasRun && next.External == nil:
+		return model.ErrExternal.Because("%s is a database elsewhere, and these settings lack external", next.Name).
+			Hinted("nothing was changed; add it again, or give a server of your own another name")
+	case hasRun && !old.IsExternal():
+		return model.ErrExternal.Because("%s runs a service, whose data external would leave behind", next.Name).
+			Hinted("nothing was changed; give the database elsewhere another name")
+	}
+	return nil
+}
+
+// refuseHomeOfExternal returns an error if the environment is a database elsewhere, which no host holds.
+func (p place) refuseHomeOfExternal() error {
+	if !p.IsExternal() {
+		return nil
+	}
+	return model.ErrExternal.Because("%s is a database elsewhere, so no host holds its data", p.Name).
+		Hinted("nothing was changed; any of its hosts backs it up and restores it")
+}
+
+// completeExternalRestore checks the restore of a database elsewhere, and fills in how it is carried out.
+func (a API) completeExternalRestore(p place, version string, t *record.Restore) error {
+	switch {
+	case t.To != "" || t.Action == model.Move:
+		return p.refuseHomeOfExternal()
+	case !p.Serves():
+		return model.ErrState.Because("%s is not started, so no host can reach its database", p.Name).
+			Hinted("start it first: forgeyard env deploy %s --wait", p.Name)
+	case version != "" && version != p.Live.Revision.Version:
+		return model.ErrExternal.Because("%s restores with the programs of its live version", p.Name).
+			Hinted("deploy the other one first: forgeyard env deploy %s %s --wait", p.Name, version)
+	case p.Settings.Backup == nil:
+		return errNoBackup(p.Name)
+	}
+	t.External, t.LoadsAhead = true, true
+	// A fleet that has just been recovered adds nothing to the repository; see backsUpOn.
+	t.BacksUp = t.BacksUp && !t.IfEmpty && p.NewestBackup() != nil && p.LastBackup.Generation == p.Generation
+	t.SavesDiscarded = t.BacksUp
+	if obstacle := p.RestoreObstacle(p.Environment, *t, p.Live.Selector, wire.Needs(p.Live.Revision)); obstacle != "" {
+		return model.ErrState.Because("%s", obstacle).Hinted("nothing was changed; see: forgeyard host list")
+	}
+	return nil
+}

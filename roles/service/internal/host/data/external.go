@@ -1,0 +1,246 @@
+// This file backs up a database elsewhere, and takes the steps of its restore. The hosts hold only its last dump.
+
+package data
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/tail"
+	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/units"
+)
+
+const (
+	// switchLimit limits a step that loads nothing.
+	switchLimit = 2 * time.Minute
+	// serverSpare is the space that a restore leaves on the server's disk, which the fleet's own database may share.
+	serverSpare = 1 << 30
+)
+
+// openDatabase returns the database elsewhere of a revision.
+func (b *Backups) openDatabase(rev model.Revision) (dumps.Database, error) {
+	values, err := b.Secrets.Values(rev)
+	if err != nil {
+		return dumps.Database{}, err
+	}
+	return dumps.Open(rev.Service, *rev.External, values[rev.External.URLSecret])
+}
+
+// dumpCommand returns the command that writes a job's dump, and its further variables.
+func (b *Backups) dumpCommand(job tasks.BackupJob) (argv []string, env map[string]string, err error) {
+	if job.Revision.External == nil {
+		return dumps.Dump(job.Revision.Service), nil, nil
+	}
+	db, err := b.openDatabase(job.Revision)
+	if err != nil {
+		return nil, nil, err
+	}
+	if discarded := job.Repository.Discarded; discarded != nil {
+		return db.DumpAside(discarded.Rollout), db.Env(), nil
+	}
+	return db.Dump(), db.Env(), nil
+}
+
+// asServer returns the revision with which a drill runs a server for a database elsewhere. It does not get the URL.
+func asServer(rev model.Revision) model.Revision {
+	env := map[string]string{"POSTGRES_PASSWORD": rand.Text()}
+	maps.Copy(env, rev.Env)
+	rev.External, rev.Service.Secrets, rev.Stored = nil, nil, model.StoredSecrets{}
+	rev.Env, rev.Listen = env, fmt.Sprint(":", cmp.Or(rev.Service.Port, scratchPort))
+	return rev
+}
+
+// restoreStep is one run of model.RestoreTask.
+type restoreStep struct {
+	*Backups
+	wire.RestoreStep
+	job tasks.BackupJob
+	db  dumps.Database
+}
+
+// takeRestoreStep runs a step. Its result says even after a failure whether the step may be repeated.
+func (b *Backups) takeRestoreStep(ctx context.Context, job tasks.BackupJob) (*wire.BackupResult, error) {
+	if job.Repository.Restore == nil || job.Revision.External == nil {
+		return nil, errors.New("only the restore of a database elsewhere can run this task")
+	}
+	db, err := b.openDatabase(job.Revision)
+	if err != nil {
+		return nil, err
+	}
+	s := restoreStep{Backups: b, RestoreStep: *job.Repository.Restore, job: job, db: db}
+	var outcome wire.RestoreOutcome
+	switch s.Action {
+	case wire.LoadDatabase:
+		outcome, err = s.load(ctx)
+	case wire.SwitchDatabase:
+		outcome, err = s.settle(ctx, db.Switch(s.RestoreStep))
+	default:
+		outcome, err = s.settle(ctx, db.Drop(s.RestoreStep))
+	}
+	if exit, exited := errors.AsType[process.ExitError](err); exited {
+		outcome.Interrupted, outcome.Survived = exit.Code == dumps.ExitInterrupted, exit.Code == dumps.ExitSurvived
+	}
+	return &wire.BackupResult{Repository: job.Repository.Repository, Restore: &outcome}, err
+}
+
+// scriptError is a script's own account of its failure.
+type scriptError struct {
+	said  string
+	cause error
+}
+
+func (e scriptError) Error() string { return cmp.Or(e.said, e.cause.Error()) }
+func (e scriptError) Unwrap() error { return e.cause }
+
+// run runs one of the database's commands, and returns its output.
+func (s restoreStep) run(ctx context.Context, argv []string) ([]byte, error) {
+	answer, complaint := tail.New(maxAnswer), tail.New(1000)
+	err := s.Runner.Run(ctx, s.job.Revision, process.Command{
+		Purpose: process.Task, Name: s.job.Task, Argv: argv, Env: s.db.Env(), Until: s.job.Until, Disposable: true,
+		Started: func() {}, Copy: s.job.Log,
+		Attached: &process.Attachment{Input: strings.NewReader(""), Output: answer, Errors: complaint},
+	}, new(output.Tail))
+	switch {
+	case err == nil:
+		return answer.Bytes(), nil
+	case ctx.Err() != nil:
+		return nil, context.Cause(ctx)
+	}
+	return nil, scriptError{strings.TrimPrefix(strings.TrimSpace(string(complaint.Bytes())), "error: "), err}
+}
+
+// settle runs the switch or the drop.
+func (s restoreStep) settle(ctx context.Context, argv []string) (outcome wire.RestoreOutcome, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, switchLimit, fmt.Errorf("it did not end within %s", switchLimit))
+	defer cancel()
+	said, err := s.run(ctx, argv)
+	if err != nil {
+		return wire.RestoreOutcome{Interrupted: ctx.Err() != nil}, err
+	}
+	outcome.Switched, outcome.Warning, err = dumps.ReadSwitched(said)
+	if outcome.Switched && s.Loaded.Old != 0 {
+		outcome.Aside = s.db.Aside(s.Rollout)
+	}
+	return outcome, err
+}
+
+// load downloads a snapshot in the place of the last dump, and loads it into a second database.
+func (s restoreStep) load(ctx context.Context) (outcome wire.RestoreOutcome, err error) {
+	if _, err := s.run(ctx, s.db.Check(s.IfEmpty)); err != nil {
+		return outcome, err
+	}
+	defer s.Slot.Preempt(ctx, "a restore")()
+	unlock, err := s.lock(ctx)
+	if err != nil {
+		return outcome, err
+	}
+	defer unlock()
+	defer func() {
+		for _, dir := range []string{s.Folder.Restoring(s.Rollout), s.Folder.Volumes(model.DumpsVolume)} {
+			if err := s.Machine.RemoveRestored(context.WithoutCancel(ctx), dir); err != nil {
+				s.Logger.Warn("cannot delete the download of a restore", "err", err)
+			}
+		}
+	}()
+	err = s.use(s.job.Repository, s.job.Revision, s.job.Task, s.job.Log, func(r restic.Repository) (err error) {
+		outcome.Snapshot, err = s.download(ctx, r)
+		return err
+	})
+	if err != nil {
+		return outcome, err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	s.Loop.Go(func() { s.watchServerDisk(ctx, cancel) })
+	said, err := s.run(ctx, s.db.Load(s.IfEmpty))
+	if err != nil {
+		return outcome, err
+	}
+	outcome.Loaded, outcome.Warning, err = dumps.ReadLoaded(said)
+	return outcome, err
+}
+
+func (s restoreStep) download(ctx context.Context, repository restic.Repository) (model.Snapshot, error) {
+	chosen, err := s.choose(ctx, repository)
+	if err != nil {
+		return model.Snapshot{}, err
+	}
+	snapshot, restores := describe(chosen), Restores{s.repositories}
+	snapshot.Migrations = chosen.Migrations
+	if err := s.checkServerDisk(model.RoomToLoad(snapshot)); err != nil {
+		return snapshot, err
+	}
+	if err := s.recordRestore(ctx, repository, s.job.Repository, s.Rollout, chosen.ID); err != nil {
+		return snapshot, err
+	}
+	dir, volume := s.Folder.Restoring(s.Rollout), s.Folder.Volumes(model.DumpsVolume)
+	if err := s.Machine.RemoveRestored(ctx, volume); err != nil {
+		return snapshot, err
+	}
+	if err := restores.downloadInto(ctx, repository, chosen.ID, dir); err != nil {
+		return snapshot, err
+	}
+	if err := checkDownload(dir, snapshot, s.job.Revision.Service, false); err != nil {
+		return snapshot, err
+	}
+	return snapshot, os.Rename(filepath.Join(dir, folder.VolumesName, model.DumpsVolume), volume)
+}
+
+func (s restoreStep) choose(ctx context.Context, repository restic.Repository) (chosen restic.Snapshot, err error) {
+	listing, err := repository.List(ctx)
+	if err != nil {
+		return chosen, err
+	}
+	if chosen, err = chooseSnapshot(listing, s.Snapshot, s.job.Repository); err != nil {
+		return chosen, err
+	}
+	if !chosen.Dump {
+		return chosen, fmt.Errorf("the snapshot %s holds a server's files, and a database elsewhere needs a dump; %s",
+			chosen.ShortID(), howToList(s.job.Repository))
+	}
+	if chosen.Bytes == 0 {
+		chosen.Bytes, err = repository.Size(ctx, chosen.ID)
+	}
+	if err == nil && s.Snapshot == "" && !s.job.Revision.Service.Backup.MayShrink() {
+		err = checkNotShrunk(ctx, repository, &chosen, s.job.Repository)
+	}
+	return chosen, err
+}
+
+// checkServerDisk returns an error if this host has the server's disk, and that lacks room for so many bytes.
+func (s restoreStep) checkServerDisk(needed int64) error {
+	dir := s.job.Revision.External.Disk
+	if _, err := os.Stat(dir); err != nil {
+		return nil
+	}
+	if free, err := s.Machine.DiskFree(dir); err == nil && free < needed+serverSpare {
+		return fmt.Errorf("the second database needs %s more on the server's disk, and %s has only %s free; "+
+			"free some space on each of its machines", units.Bytes(needed+serverSpare), dir, units.Bytes(free))
+	}
+	return nil
+}
+
+func (s restoreStep) watchServerDisk(ctx context.Context, cancel context.CancelCauseFunc) {
+	for backoff.Sleep(ctx, watchSpaceEvery) == nil {
+		if err := s.checkServerDisk(0); err != nil {
+			cancel(err)
+		}
+	}
+}
