@@ -65,13 +65,25 @@ func TestUndoOnPatroniOutlastsTwoFailovers(t *testing.T) {
 	}
 	const loads = "wait_event = 'PgSleep' AND datname ~ '^shop_restoring'"
 	m.run(m.asAdmin("CREATE ROLE gate"))
-	m.run("{ forgeyard env undo shop/production --yes --timeout 30m && echo 0 || echo $?; } >undo.log 2>&1 &")
+	const undo = "{ forgeyard env undo shop/production --yes --timeout 30m && echo 0 || echo $?; } >undo.log 2>&1 &"
+	const hasEnded = "tail -n 1 undo.log | grep -x '[0-9]*[0-9]'"
+	isLoading := m.asAdmin("SELECT 'found' FROM pg_stat_activity WHERE "+loads) + " | grep found"
+	databases := m.asAdmin("SELECT datname FROM pg_database WHERE datname ~ '^shop' ORDER BY 1")
+	m.run(undo)
 	first := cutPrimary(loads)
-	m.awaitFor(5*time.Minute, m.asAdmin("SELECT 'found' FROM pg_stat_activity WHERE "+loads)+" | grep found")
+	m.awaitFor(5*time.Minute, isLoading+" || "+hasEnded)
 	m.visitors.awaitMore()
 	m.boot(first)
 	m.awaitStandbys()
 	m.requireServing("harmful", allMachines...)
+	// The fleet's database fails over too. If that outlasts the application's preparation, the undo gives up.
+	if m.run(hasEnded+" || true") != "" {
+		require.Regexp(t, `(?s)nothing was changed.*\n1\n$`, m.run("cat undo.log"))
+		require.Equal(t, "harmed", m.query("TABLE notes"))
+		require.Equal(t, "shop\n", m.run(databases))
+		m.run(undo)
+	}
+	m.awaitFor(5*time.Minute, isLoading)
 
 	t.Log("a lock on the database keeps the switch waiting in its transaction")
 	m.run(m.asAdmin("BEGIN; COMMENT ON DATABASE shop IS NULL; SELECT pg_sleep(600)") + " >/dev/null 2>&1 &")
@@ -79,7 +91,7 @@ func TestUndoOnPatroniOutlastsTwoFailovers(t *testing.T) {
 		"mode = 'ShareUpdateExclusiveLock'") + " | grep found")
 	m.run(m.asAdmin("DROP ROLE gate"))
 	second := cutPrimary("wait_event_type = 'Lock' AND query ~ '^ALTER DATABASE .* RENAME'")
-	m.awaitFor(10*time.Minute, "tail -n 1 undo.log | grep -x '[0-9]*[0-9]'")
+	m.awaitFor(10*time.Minute, hasEnded)
 	said := m.run("cat undo.log")
 	t.Log(said)
 	require.True(t, strings.HasSuffix(said, "\n0\n"))
@@ -88,8 +100,7 @@ func TestUndoOnPatroniOutlastsTwoFailovers(t *testing.T) {
 	m.visitors.awaitMore()
 	require.Equal(t, "sound", m.query("TABLE notes"))
 	require.Subset(t, strings.Fields(m.query("SELECT id FROM orders")), saved)
-	require.Regexp(t, `^shop\nshop_before_\w{8}\n$`,
-		m.run(m.asAdmin("SELECT datname FROM pg_database WHERE datname ~ '^shop' ORDER BY 1")))
+	require.Regexp(t, `^shop\nshop_before_\w{8}\n$`, m.run(databases))
 	require.Equal(t, before, m.run(others))
 	m.run("forgeyard env backup database/production")
 }
