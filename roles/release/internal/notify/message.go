@@ -18,6 +18,19 @@ const (
 	maxDiskCause = 550
 )
 
+// titledVersion returns a version after its title, if it has one. The title is shortened so that the version survives
+// the limit maxName.
+func titledVersion(title, version string) string {
+	const maxTitle = 72
+	if chars := []rune(title); len(chars) > maxTitle {
+		title = string(chars[:maxTitle-1]) + "…"
+	}
+	if title == "" {
+		return version
+	}
+	return title + " (" + version + ")"
+}
+
 func headline(n model.Notification) string {
 	subject, version := inert(n.Subject, maxName), inert(n.Version, maxName)
 	branch := inert(n.Repository, maxName) + " " + inert(strings.TrimPrefix(n.Ref, "refs/heads/"), maxName)

@@ -38,6 +38,17 @@ func TestMarkupInTitlesIsEscaped(t *testing.T) {
 	require.Less(t, utf8.RuneCountInString(text), 2000)
 }
 
+func TestTitleOfAVersionStaysTextAndKeepsItsHash(t *testing.T) {
+	const hash = "8eb9803d5343"
+	text := func(title string) string {
+		version := titledVersion(title, hash)
+		return chatText(model.Notification{Kind: model.ServiceFailing, Subject: "a/b", Version: version})
+	}
+	require.Equal(t, "🔴 `"+hash+"` is failing in the environment `a/b`", text(""))
+	require.Equal(t, "🔴 `'‹!here› *b* ("+hash+")` is failing in the environment `a/b`", text("`<!here>\n*b*"))
+	require.Contains(t, text(strings.Repeat("long ", 100)), "… ("+hash+")`")
+}
+
 func TestEscapingACommandForChatDoesNotChangeItsShellArguments(t *testing.T) {
 	arguments := func(command string) string {
 		out, err := exec.Command("sh", "-fc", `printf '[%s]' `+command).Output()

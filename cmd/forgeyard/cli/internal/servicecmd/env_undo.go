@@ -5,6 +5,7 @@ package servicecmd
 import (
 	"context"
 	"errors"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -15,12 +16,17 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 	"github.com/forgeyard/forgeyard/roles/client"
+	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // interruptPatience is how long the command waits after Ctrl-C until the fleet has given the undo up.
 const interruptPatience = 20 * time.Second
+
+// namePatience is how long the command waits for the name of a version.
+const namePatience = 3 * time.Second
 
 // undoer asks for one undo, and follows it.
 type undoer struct {
@@ -31,8 +37,9 @@ type undoer struct {
 	in                  model.UndoRequest
 	yes, dryRun, cancel bool
 
-	plan  model.UndoPlan // as the daemon has last returned it
-	asked bool           // whether this command may have begun or continued the undo
+	plan  model.UndoPlan   // as the daemon has last returned it
+	named versionname.Undo // the words of the plan that was shown
+	asked bool             // whether this command may have begun or continued the undo
 }
 
 func (a *app) envUndoCommand() *cobra.Command {
@@ -92,7 +99,7 @@ func (u *undoer) run(ctx context.Context) error {
 		return u.giveUp(ctx)
 	case u.dryRun:
 		if _, err = o.Decide(ctx); err == nil {
-			return u.print(func(p *shell.Painter) { p.Labelled(planFacts(u.plan)) })
+			return u.print(func(p *shell.Painter) { p.Labelled(planFacts(u.plan, u.named.Effects)) })
 		}
 	default:
 		err = o.Run(ctx)
@@ -112,6 +119,12 @@ func (u *undoer) run(ctx context.Context) error {
 func (u *undoer) observe(ctx context.Context) (_ model.UndoPlan, err error) {
 	u.plan, err = shell.Call2(ctx, u.App, (*client.Client).PlanUndo, u.environment, u.in.To)
 	u.in.Migration = u.plan.Migration
+	u.named = versionname.OfUndo(u.plan, func(version string) release.Release {
+		ctx, cancel := context.WithTimeout(ctx, namePatience)
+		defer cancel()
+		r, _ := u.api.Release(ctx, path.Dir(u.environment), version) // After an error, the version stays a hash.
+		return r
+	})
 	return u.plan, err
 }
 
@@ -136,7 +149,7 @@ func (u *undoer) show(plan model.UndoPlan) error {
 	} else if plan.Progress != nil {
 		u.Note("continuing the undo that %s has begun", plan.Progress.By)
 	}
-	for _, effect := range plan.Effects() {
+	for _, effect := range u.named.Effects {
 		u.Note("this %s", effect)
 	}
 	if plan.Coordinated && plan.Progress == nil && !u.in.CloseFirst {

@@ -12,8 +12,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func planFacts(plan model.UndoPlan) [][2]string {
-	facts := effectFacts(plan)
+func planFacts(plan model.UndoPlan, effects []string) (facts [][2]string) {
+	for _, effect := range effects {
+		facts = append(facts, [2]string{"undo", effect})
+	}
 	if plan.Coordinated && plan.Progress == nil {
 		facts = append(facts, [2]string{"order", plan.Order()})
 	}
@@ -148,7 +150,7 @@ func (u *undoer) drawOutcome(p *shell.Painter, e model.Environment) {
 		p.Prose("the maintenance that %s began stays on; to end it: forgeyard env maintenance off %s",
 			e.Maintenance.By, e.Name)
 	}
-	p.Prose("%s runs %s on the data from before the migration of %s", e.Name, u.plan.Version, u.plan.Undoes[0])
+	p.Prose("%s runs %s on the data from before the migration of %s", e.Name, u.named.Version, u.named.Undoes[0])
 }
 
 func (u *undoer) drawWayOut(p *shell.Painter, e model.Environment) {

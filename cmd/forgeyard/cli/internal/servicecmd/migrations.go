@@ -22,13 +22,6 @@ func undoCommand(environment, to string) string {
 	return "forgeyard env undo " + environment
 }
 
-func effectFacts(plan model.UndoPlan) (facts [][2]string) {
-	for _, effect := range plan.Effects() {
-		facts = append(facts, [2]string{"undo", effect})
-	}
-	return facts
-}
-
 // planAdvice describes a migration that the data still contains, and ends with the way back.
 func planAdvice(plan model.UndoPlan) string {
 	state := fmt.Sprintf("the migration of %s is not undone, so the data may not fit the live version", strings.Join(plan.Undoes, " and "))
