@@ -95,11 +95,11 @@ func TestConsoleShowsARunningService(t *testing.T) {
 	b.await("#rollout .title", "rolled back")
 	require.Equal(t, "0", b.eval(`document.querySelectorAll(".steps td:last-child .good").length`))
 	b.await("#traffic", "errors")
-	b.until(`document.querySelectorAll(".chart a").length == 4 && document.querySelector(".chart .errors")`)
+	b.until(`document.querySelectorAll(".chart .mark").length == 4 && document.querySelector(".chart .errors")`)
 	b.inspect("running")
 	require.Regexp(t, `last hour +\d+ requests, \d+ errors`, m.cli(m.api, "env", "status", "shop/staging"))
 	b.open(m.home + "environments/shop/production")
-	require.Equal(t, "1", b.eval(`document.querySelector("[name=version]").value`))
+	require.Empty(t, b.eval(`document.querySelector("[name=version]").value`), "1 has run only in shop/staging")
 	require.Regexp(t, `^2 \(rolled back in shop/staging\) · \d{4}-`, b.eval(`document.getElementById("version-2").text`))
 
 	t.Log("the log of all hosts opens at its end, and can be searched")

@@ -4,6 +4,8 @@ package services
 
 import (
 	"net/http"
+	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -12,10 +14,12 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
+const shopPage = "/console/environments/" + storefront
+
 func TestConsoleShowsTheUndoPlanAroundARollback(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
-		const page, command = "/console/environments/" + storefront, "forgeyard env undo " + storefront + " --to "
+		const page, link = shopPage, shopPage + "?tab=undo&amp;to="
 		s := w.openShop()
 		rollback := func() consoleForm { return consoleForm{w: w, action: "rollback"}.send("environment", storefront) }
 		working, _ := s.ship(sound)
@@ -26,19 +30,74 @@ func TestConsoleShowsTheUndoPlanAroundARollback(t *testing.T) {
 
 		form := rollback()
 		snapshot := s.status().Live.Backups[0].Snapshot
-		for _, fact := range []string{"migration of " + bad, "discards every write to " + production, snapshot, command + working + "<", "shop:" + working} {
+		for _, fact := range []string{
+			"migration of " + bad, "discards every write to " + production, snapshot, link + working, "shop:" + working,
+		} {
 			require.Contains(t, form.page, fact)
 		}
 		require.Contains(t, form.confirm().page, "rollback "+working)
 		w.Await("the page keeps the way back", func() bool { return s.status().Live.Version == working })
-		require.Contains(t, w.browse(page, nil), command)
+		require.Contains(t, w.browse(page, nil), link)
 		s.admin.exits(0, undone+bad, undo()...)
-		require.NotContains(t, w.browse(page, nil), command)
+		require.NotContains(t, w.browse(page, nil), link)
 
 		t.Log("after a reverted migration, a rollback would go back further than its user may think")
 		broken, _ := s.ship(breaksOff)
-		require.Contains(t, w.browse(page, nil), command)
+		require.Contains(t, w.browse(page, nil), link)
 		require.Contains(t, rollback().page, broken+" is no longer live")
+	})
+}
+
+func TestConsoleUndoesAMigration(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		plan := func() consoleForm {
+			return consoleForm{w: w, action: "undo", page: w.browse(shopPage+"?tab=undo", nil)}
+		}
+		s.ship(harmful)
+		outdated := plan()
+		working, _ := s.ship(sound)
+		bad, _ := s.ship(harmful)
+
+		t.Log("the application's page shows its database's snapshots, and a database has no site")
+		require.Regexp(t, `(?s)Its database.*`+production+`.*Run a drill.*before the migration of `+bad,
+			w.browse(shopPage+"?tab=data", nil))
+		require.Regexp(t, `(?s)This database.*before the migration of `+bad, w.browse(consolePage+"?tab=data", nil))
+		require.NotContains(t, w.browse(consolePage, nil), "begin-maintenance")
+		require.Contains(t, w.browse(shopPage, nil), "begin-maintenance")
+
+		t.Log("neither another name nor an outdated plan begins an undo")
+		require.Contains(t, plan().confirm("typed", production).page, "nothing was changed")
+		require.Contains(t, outdated.confirm("typed", storefront).page, "FY-API-030")
+		require.Empty(t, s.status().Undoing)
+
+		t.Log("an undo that is given up changes nothing, and its form does not begin another")
+		held := &trap{phase: model.Fetch, resume: make(chan struct{})}
+		s.trap.Store(held)
+		form := plan()
+		progress := form.confirm("typed", storefront).page
+		require.Contains(t, progress, "Prepare the old version")
+		s.Await("the undo fetches the snapshot", held.reached.Load)
+		require.Contains(t, w.browse(shopPage, nil), "is in progress: the site serves")
+		id := regexp.MustCompile(`name="undo" value="(\w+)"`).FindStringSubmatch(progress)[1]
+		consoleForm{w: w, action: "cancel-undo"}.send("environment", storefront, "undo", id).confirm()
+		close(held.resume)
+		require.Equal(t, model.UndoCancelled, s.lastUndo().Progress.Outcome)
+		form.confirm("typed", storefront)
+		require.Empty(t, s.status().Undoing)
+		s.requireUnchanged(bad)
+
+		t.Log("the history has one entry for each undo")
+		plan().confirm("typed", storefront)
+		done := s.lastUndo()
+		s.requireBackAt(working, bad)
+		require.Contains(t, w.browse(shopPage, nil), "It has taken "+storefront+" back to "+working)
+		history := w.browse(shopPage+"?tab=history", nil)
+		require.Equal(t, 2, strings.Count(history, "undo of "+bad))
+		require.Regexp(t, `(?s)Discarded the writes to `+production+`.*`+done.Discarded[0].Snapshot, history)
+		require.NotRegexp(t, `>(stop|rollback|restart|restore) `, history)
+		require.Contains(t, w.browse(shopPage+"?tab=data", nil), "an undo or a restore has discarded")
 	})
 }
 

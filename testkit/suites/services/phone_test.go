@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file follows a person who has only a phone, from an alarm in the chat to a rollback.
+// This file follows a person who has only a phone, from an alarm in the chat to a rollback and an undo.
 
 package services
 
@@ -8,11 +8,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"io/fs"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/require"
 
@@ -20,9 +22,27 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
 )
 
+// checkAccessibility runs axe-core on the open page, in both themes.
+func (b tab) checkAccessibility() {
+	b.t.Helper()
+	cache, err := os.UserCacheDir()
+	require.NoError(b.t, err)
+	axe, err := os.ReadFile(filepath.Join(cache, "forgeyard", "axe.min.js"))
+	require.NoError(b.t, err, "make programs installs axe-core")
+	inTab(b, chromedp.Evaluate[bool](string(axe)+";true"))
+	const violations = `axe.run({resultTypes: ["violations"]}).then(r => r.violations
+		.filter(v => /serious|critical/.test(v.impact)).map(v => v.id + " " + v.nodes[0].html).join())`
+	for _, theme := range []string{"dark", "light"} {
+		features := []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: theme}}
+		_, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: features})
+		require.NoError(b.t, err)
+		require.Empty(b.t, inTab(b, chromedp.Evaluate[string](violations, chromedp.EvalAwaitPromise)), theme)
+	}
+}
+
 func TestPhoneUserSignsInWithATokenAndRollsBack(t *testing.T) {
-	const subject = "Split the customers' names into given names and family names, and drop the old column"
-	m, links := newNamedWithChat(t, "The task")
+	const subject = "Split <img src=x> the names into given names and family names, and drop the old column"
+	m, links := newNamedWithChat(t, "(?:The task|Split ‹img src=x›.*was rolled back)")
 	bucket := m.newBucket()
 	m.run("env", "set", m.write("named.yaml", fmt.Sprintf(`{name: %s, hosts: %s, domains: [shop.test], rollout: {watch: 0s, backup_first: [%[1]s]},
   backup: {repository: 's3:%[3]s/shop', %s, secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]}}`, production, rollouts.Label, bucket, distantCron())))
@@ -51,6 +71,7 @@ func TestPhoneUserSignsInWithATokenAndRollsBack(t *testing.T) {
 	look := func(page string) {
 		t.Helper()
 		b.look("phone-" + page)
+		b.when("main", `!e.querySelector("img")`)
 		require.NotContains(t, inTab(b, chromedp.Evaluate[string]("location.href + document.cookie + document.documentElement.outerHTML")), token)
 		t.Logf("%s is %d pixels long", page, inTab(b, chromedp.Evaluate[int]("document.documentElement.scrollHeight")))
 	}
@@ -71,10 +92,18 @@ func TestPhoneUserSignsInWithATokenAndRollsBack(t *testing.T) {
 	signIn(token)
 	b.when("#command", fmt.Sprintf("location.href == %q", link))
 	look("alarm")
-	for tab, want := range map[string]string{"history": subject[:60], "variables": "Stored secrets", "hosts": "Repository"} {
+	b.click("#open-log")
+	b.shows("#log", good)
+	for tab, want := range map[string]string{
+		"history": subject[:60], "variables": "Stored secrets", "data": "before the migration of " + subject[:60],
+	} {
 		b.click("#tab-" + tab)
 		b.shows("main", want)
 		look(tab)
+		if tab == "data" {
+			b.shows(".snapshots", "requested by")
+			b.checkAccessibility()
+		}
 	}
 
 	t.Log("the first screen says what runs, and has the buttons")
@@ -83,21 +112,76 @@ func TestPhoneUserSignsInWithATokenAndRollsBack(t *testing.T) {
 	b.shows("#summary .backup", " ")
 	b.when("#site", `e.href == "https://shop.test/"`)
 	look("overview")
+	b.when("#theme", "e.getBoundingClientRect().top > document.querySelector(`main`).getBoundingClientRect().bottom")
 	for _, button := range []string{"deploy", "rollback"} {
 		b.when(`form[action$="/`+button+`"] button`, "(r => r.bottom <= innerHeight && r.right <= innerWidth)(e.getBoundingClientRect())")
 	}
 
 	t.Log("the rollback's confirmation shows the migration and the plan of its undo")
 	b.click(`form[action$="/rollback"] button`)
-	for _, fact := range []string{"Open the shop", "migration of " + bad, "discards every write", "forgeyard env undo " + production} {
+	for _, fact := range []string{"Open the shop (" + good, "migration of " + subject[:60], "discards every write"} {
 		b.shows("form.card", fact)
 	}
 	look("rollback")
 	b.click("button[name=confirmed]")
 	b.shows("#live", good)
-	b.shows("#undo", "forgeyard env undo "+production)
+	b.shows("#undo", "Undo the migration")
 	look("rolled-back")
 	require.Equal(t, good, live())
+	m.await("the chat calls the version by its subject", func() bool {
+		return len(links) > 0 && strings.Contains(<-links, "?rollout=")
+	})
+	require.Contains(t, m.run("env", "undo", production, "--dry-run"), "runs Open the shop ("+good+")")
+
+	t.Log("a token without the permission sees the undo's plan, and why it cannot run it")
+	b.click("#undo a")
+	b.shows("#undo-plan", "discards every write")
+	plan := inTab(b, chromedp.Evaluate[string]("location.href"))
+	openPlanWith := func(token string) {
+		b.click(`form[action$="/signout"] button`)
+		b.when("#token", "true")
+		b.open(plan)
+		signIn(token)
+		b.shows("#undo-plan", "discards every write")
+	}
+	m.run("--endpoint", m.Nodes()[0].Socket(), "token", "create", "deployer", "--out", m.dir+"/deployer.token",
+		"--permission", "cluster.read,env.read:shop,env.deploy:shop")
+	deployer, err := os.ReadFile(m.dir + "/deployer.token")
+	require.NoError(t, err)
+	openPlanWith(strings.TrimSpace(string(deployer)))
+	b.shows("#lacks", "env.exec:"+production)
+	b.when("#undo-plan", `!e.querySelector("form")`)
+
+	t.Log("the undo takes the data back, and the site opens again")
+	m.run("env", "exec", production, "--", "sh", "-c", "echo order >rows/2")
+	openPlanWith(token)
+	look("undo-plan")
+	b.checkAccessibility()
+	b.when("#undo-plan form", fmt.Sprintf("e.elements.typed.value = %q", production))
+	b.click("button[name=confirmed]")
+	b.shows("#undo-status", "The site is open")
+	b.shows("#losses", "is in its snapshot")
+	look("undone")
+	b.checkAccessibility()
+	visitor := &http.Client{Transport: m.transport(m.Hosts()[0], true), Timeout: patience}
+	resp, err := visitor.Get(m.url("shop.test", "/"))
+	require.NoError(t, err)
+	require.NoError(t, resp.Body.Close())
+	require.Equal(t, http.StatusOK, resp.StatusCode)
+	m.run("env", "exec", production, "--", "sh", "-c", "test -e rows/1 && test ! -e rows/2")
+	b.click("#tab-history")
+	b.shows("#history li", "Discarded the writes to "+production)
+	look("undo-history")
+
+	t.Log("a minute of the chart opens its requests")
+	b.click("#tab-overview")
+	b.when(".chart .minute", "true")
+	look("traffic")
+	b.checkAccessibility()
+	b.open("https://" + publicConsole + inTab(b, chromedp.Evaluate[string](
+		`[...document.querySelectorAll(".chart .minute")].pop().getAttribute("href")`)))
+	b.shows("#slowest", "GET /")
+	look("minute")
 	for _, page := range []string{"", "environments", "releases", "releases/shop/" + bad, "secrets", "audit", "fleet", "environments/" + production + "/log"} {
 		b.open("https://" + publicConsole + "/console/" + page)
 		look("page-" + strings.ReplaceAll(page, "/", "-"))

@@ -20,7 +20,6 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/signin"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
-	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 var errCSRF = &access.Fault{
@@ -44,8 +43,8 @@ type question struct {
 	Next    string   // the page to show after the action is confirmed; if empty, the previous page
 	List    []string // List describes what will change.
 	Changes *changes
-	Undo    *service.UndoPlan // Undo is set if a rollback leaves a migration in the data.
-	Reason  bool              // Reason is set if the user may enter a reason.
+	Undo    *undoView // Undo is set if a rollback leaves a migration in the data.
+	Reason  bool      // Reason is set if the user may enter a reason.
 
 	Variable *variableInput // Variable is set if the form has an input for an environment variable.
 	Choices  []choice
@@ -56,6 +55,8 @@ type question struct {
 	// Once makes the console ignore a second submission of the same form. It is needed for those actions
 	// on environments that the API might otherwise perform twice.
 	Once bool
+	// Dangerous marks an action that takes a site down or discards data.
+	Dangerous bool
 }
 
 // choice is a checkbox with which the user accepts a risk.

@@ -22,13 +22,14 @@ type homePage struct {
 	Builds       []model.Build
 	Environments []service.Environment
 	Troubled     []service.Environment // running environments that have a problem
-	Runs         []runner.Run          // unfinished runs
+	Machines     []machineCard
+	Runs         []runner.Run // unfinished runs
 }
 
 // home loads the start page. It omits what the user may not read, and items that wait for another user's action.
 func (v *visit) home() any {
 	const few = 10
-	var page homePage
+	page := homePage{Machines: v.machines()}
 	if found := v.findings(v.report()); len(found) > 0 && found[0].Severity != health.SeverityNote {
 		page.Finding = &found[0]
 	}

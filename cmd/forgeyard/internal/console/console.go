@@ -67,6 +67,9 @@ type Console struct {
 	lag      lagHistory
 	logs     logIndexes
 	acted    actedKeys
+
+	losses    lossCache
+	protocols protocolCache
 }
 
 // New makes a console.
@@ -165,6 +168,8 @@ type view struct {
 	Data     any
 	Query    url.Values
 	Now      time.Time
+
+	visit *visit // reads the names of versions; nil on the sign-in page
 }
 
 // May reports whether the signed-in user has a permission, so that a page offers only actions that would work.

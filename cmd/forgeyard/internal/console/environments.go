@@ -5,11 +5,11 @@ package console
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 	"github.com/forgeyard/forgeyard/roles/client"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 	secret "github.com/forgeyard/forgeyard/roles/secret/model"
@@ -30,9 +30,11 @@ func (v *visit) environments() any {
 }
 
 // environmentState summarizes an environment in one word. If several states apply, the precedence is:
-// maintenance, an outage, a rollout in progress, a failed rollout, a problem on a host.
+// an undo, maintenance, an outage, a rollout in progress, a failed rollout, a problem on a host.
 func environmentState(e model.Environment) string {
 	switch {
+	case e.Undoing != "" && e.Outage() == nil:
+		return "undoing"
 	case e.Maintenance != nil && len(e.AwaitingRules) > 0:
 		return "pending"
 	case e.Maintenance != nil:
@@ -79,6 +81,8 @@ type environmentTab string
 const (
 	overviewTab  environmentTab = "overview"
 	historyTab   environmentTab = "history"
+	dataTab      environmentTab = "data"
+	undoTab      environmentTab = "undo" // has no link of its own, and counts as a part of dataTab
 	variablesTab environmentTab = "variables"
 	tasksTab     environmentTab = "tasks"
 	hostsTab     environmentTab = "hosts"
@@ -87,7 +91,7 @@ const (
 // tab returns the tab that the URL selects. The links of notifications name a command or a rollout, and no tab.
 func (v *visit) tab() environmentTab {
 	switch tab := environmentTab(v.query("tab")); {
-	case slices.Contains(environmentPage{}.Tabs(), tab):
+	case slices.Contains(tabBar{}.Tabs(), tab), tab == undoTab:
 		return tab
 	case v.query("command") != "" || v.query("task") != "":
 		return tasksTab
@@ -107,8 +111,12 @@ type environmentPage struct {
 	Tab      environmentTab
 	Versions map[string]string // the descriptions of the versions that the tab shows
 
-	Stores      []model.Environment // those that hold its data: itself, and the environments that it uses
-	Rollout     *model.Rollout      // the rollout that the URL selects, or else the latest one
+	Stores      []dataStore
+	Database    bool
+	OpenUndo    *undoView      // the undo that has begun and is not over
+	Undo        *undoView      // the undo that the tab shows
+	Advised     *undoView      // the way back from a migration that Rollout has left in the data
+	Rollout     *model.Rollout // the rollout that the URL selects, or else the latest one
 	Steps       []model.Step
 	Rows        []hostRow
 	Rollback    *model.Rollout // Rollback is the rollout that undid Rollout.
@@ -117,14 +125,28 @@ type environmentPage struct {
 	Chart       *trafficChart
 
 	History    model.RolloutList
+	Entries    []historyEntry
 	SecretRows []secretRow
 	commandsPart
 	variablesPart
 }
 
+// tabBar is the navigation of an environment's pages. Current is "" on the page of its log.
+type tabBar struct {
+	Name    string
+	Current environmentTab
+}
+
+func tabsOf(environment string, current environmentTab) tabBar {
+	if current == undoTab {
+		current = dataTab
+	}
+	return tabBar{Name: environment, Current: current}
+}
+
 // Tabs returns all tabs, in order.
-func (environmentPage) Tabs() []environmentTab {
-	return []environmentTab{overviewTab, historyTab, variablesTab, tasksTab, hostsTab}
+func (tabBar) Tabs() []environmentTab {
+	return []environmentTab{overviewTab, historyTab, dataTab, variablesTab, tasksTab, hostsTab}
 }
 
 // Site returns the URL of the environment's first domain that is no wildcard, or "".
@@ -189,14 +211,20 @@ func (v *visit) environment() any {
 	if page.Name == "" {
 		return page
 	}
+	if page.Undoing != "" {
+		if u := v.planUndo(page.Name, ""); u != nil && u.Open() { // It may have ended just now.
+			page.OpenUndo = u
+		}
+	}
 	switch page.Tab {
 	case overviewTab:
 		page.loadOverview(v)
 	case historyTab:
-		page.History = v.rollouts(page.Name, v.page())
-		for _, r := range page.History.Rollouts {
-			page.describe(v, r.Version)
-		}
+		page.loadHistory(v)
+	case dataTab:
+		page.loadData(v)
+	case undoTab:
+		page.loadUndo(v)
 	case variablesTab:
 		page.SecretRows = secretRows(page.Environment, readAllowed(v, with(api.Secrets, secret.Scope{Environment: page.Name})).Secrets)
 		page.variablesPart = v.variables(page.Environment)
@@ -219,22 +247,16 @@ func (p *environmentPage) describe(v *visit, version string) {
 }
 
 func (p *environmentPage) loadOverview(v *visit) {
-	api := v.console.api
 	if p.Live != nil {
 		p.describe(v, p.Live.Version)
 	}
 	if access.CallerOf(v.request.Context()).MayOn(access.EnvDeploy, p.Name) {
-		p.Choices, p.Preselected = v.versionChoices(p.Settings.Project())
+		p.Choices, p.Preselected = v.versionChoices(p.Environment)
 	}
-	p.Stores = []model.Environment{p.Environment}
-	for _, name := range slices.Compact(slices.Sorted(maps.Values(p.Settings.Uses))) {
-		p.Stores = append(p.Stores, readAllowed(v, with(api.Environment, name)))
-	}
-	p.Stores = slices.DeleteFunc(p.Stores, func(e model.Environment) bool {
-		return e.Data == nil || e.Data.Backup == nil && len(e.Data.Volumes) == 0
-	})
+	p.Stores, p.Database = v.stores(p.Environment), v.isDatabase(p.Environment)
 	if p.LastHour != nil {
-		p.Chart = newTrafficChart(p.LastHour, v.rollouts(p.Name, client.Page{Limit: 30}).Rollouts)
+		name := func(version string) string { return v.versionName(p.Name, version).String() }
+		p.Chart = newTrafficChart(p.LastHour, v.rollouts(p.Name, client.Page{Limit: 30}).Rollouts, name)
 	}
 	if id := cmp.Or(v.query("rollout"), cmp.Or(p.Latest, p.Live, &model.Rollout{}).ID); id != "" {
 		p.loadRollout(v, id)
@@ -246,7 +268,15 @@ func (p *environmentPage) loadRollout(v *visit, id string) {
 	if r.Environment != p.Name {
 		return
 	}
-	p.Rollout = &r
+	if r.PartOfUndo != "" {
+		if p.Undo = p.OpenUndo; p.Undo == nil || p.Undo.Progress.ID != r.PartOfUndo {
+			p.Undo = v.findUndo(p.Name, r.PartOfUndo)
+		}
+		if p.Undo != nil {
+			return
+		}
+	}
+	p.Rollout, p.Advised = &r, v.viewUndo(r.Undo)
 	p.describe(v, r.Version)
 	if r.Action != model.Rollback && r.Action != model.Stop { // Rollbacks and stops have no steps.
 		p.Steps = model.Steps()[1:]
@@ -277,20 +307,29 @@ func (p *environmentPage) markUndone(r model.Rollout) {
 }
 
 // versionChoice is a release that can be deployed.
-type versionChoice struct{ Version, Description, Trouble string }
+type versionChoice struct {
+	versionname.Name
+	Description, Trouble string
+}
 
 // judgedReleases is how many of the newest releases are checked for failed rollouts when the console preselects a version.
 const judgedReleases = 5
 
-// versionChoices lists a project's recent releases for the user to choose from. It preselects the newest one that has not failed in any environment.
-func (v *visit) versionChoices(project string) (choices []versionChoice, preselected string) {
+// versionChoices lists a project's recent releases for the user to choose from. It preselects the newest one that has
+// not failed in any environment, and was not meant for another one.
+func (v *visit) versionChoices(e model.Environment) (choices []versionChoice, preselected string) {
+	project := e.Settings.Project()
 	for i, r := range v.recentReleases(project) {
-		choice := versionChoice{Version: r.Version, Description: describeRelease(r)}
+		choice := versionChoice{Name: releaseName(r), Description: describeRelease(r)}
 		if preselected == "" && i < judgedReleases {
-			if failures, known := v.failuresOf(project, r.Version); len(failures) > 0 {
+			whole := v.wholeRelease(project, r.Version)
+			switch failures := failuresOf(whole); {
+			case len(failures) > 0:
 				choice.Trouble = outcomeText(failures[0].Fate) + " in " + failures[0].Environment
-			} else if known {
-				preselected = r.Version
+			case isMeantForOthers(whole, e):
+				choice.Trouble = "shipped elsewhere"
+			default:
+				preselected = whole.Version
 			}
 		}
 		choices = append(choices, choice)
@@ -298,12 +337,31 @@ func (v *visit) versionChoices(project string) (choices []versionChoice, presele
 	return choices, preselected
 }
 
-// failuresOf returns the environments in which a version's rollout has failed through a fault of that version, and not for an external reason.
-func (v *visit) failuresOf(project, version string) (failures []model.Outcome, known bool) {
-	r := readAllowed(v, func(ctx context.Context) (release.Release, error) {
+// isMeantForOthers reports whether a release was shipped or deployed only to other environments than e.
+func isMeantForOthers(r release.Release, e model.Environment) bool {
+	// A shipped release has had an environment, even if that has been deleted since.
+	elsewhere := r.Commit != nil || r.Image != nil || versionname.IsHash(r.Version)
+	for _, o := range r.Outcomes {
+		if o.Fate != model.FateNone && o.Environment == e.Name {
+			return false
+		}
+		elsewhere = elsewhere || o.Fate != model.FateNone
+	}
+	isFollowed := func(channel string) bool { return e.Settings.Follow == r.Project+"/"+channel }
+	return elsewhere && !slices.ContainsFunc(r.Channels, isFollowed)
+}
+
+// wholeRelease returns a release with its outcomes, or the zero value if the visitor may not read it.
+func (v *visit) wholeRelease(project, version string) release.Release {
+	return readAllowed(v, func(ctx context.Context) (release.Release, error) {
 		return v.console.api.Release(ctx, project, version)
 	})
-	return slices.DeleteFunc(r.Outcomes, func(o model.Outcome) bool { return !o.Fate.Bad() || o.Retried }), r.Version != ""
+}
+
+// failuresOf returns the environments in which a release's rollout has failed through a fault of that release, and not
+// for an external reason.
+func failuresOf(r release.Release) []model.Outcome {
+	return slices.DeleteFunc(slices.Clone(r.Outcomes), func(o model.Outcome) bool { return !o.Fate.Bad() || o.Retried })
 }
 
 // hostRows returns one table row for each host of a rollout, showing the steps that it has reached.

@@ -19,6 +19,13 @@ func (v view) MayOn(p access.Permission, name string) bool { return v.Caller.May
 type button struct {
 	Action, Label, CSRF string
 	Fields              map[string]string
+	Dangerous           bool
+}
+
+// AsDangerous marks a button whose action takes a site down.
+func (b button) AsDangerous() button {
+	b.Dangerous = true
+	return b
 }
 
 // Button returns a button for an action. fields holds alternating names and values.

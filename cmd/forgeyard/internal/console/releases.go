@@ -5,9 +5,12 @@ package console
 import (
 	"cmp"
 	"context"
+	"path"
 	"slices"
+	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
@@ -60,6 +63,7 @@ func (v *visit) release() any {
 	v.title = project + " " + version
 	page.Release = read(v, func(ctx context.Context) (model.Release, error) { return v.console.api.Release(ctx, project, version) })
 	if page.Release.Version != "" {
+		v.title = project + " " + releaseName(page.Release).String()
 		page.Release.Files = page.Release.Files[:min(len(page.Release.Files), maxListedFiles)]
 		page.Build, page.Channels = v.buildOf(page.Release.Run), readWith(v, v.console.api.Channels, project).Channels
 		page.Environments = v.environmentsOf(project, func(service.Environment) bool { return true })
@@ -94,6 +98,7 @@ func (v *visit) followers(project, channel string) []service.Environment {
 type changes struct {
 	Project, From, To string // From is "" for the first release
 	Old, New          string // the descriptions of From and To
+	FromName, ToName  versionname.Name
 	Run               string
 	Build             *source.Build
 	Commits           source.Changes
@@ -118,7 +123,7 @@ func (v *visit) changes(project, from, to string) *changes {
 		return nil
 	}
 	c := &changes{Project: project, From: from, To: to, Run: next.Run, Build: v.buildOf(next.Run), NoCommits: "There is no earlier release to compare with."}
-	c.New = describeRelease(next)
+	c.New, c.ToName, c.FromName = describeRelease(next), releaseName(next), versionname.Name{Version: from}
 	if from == "" {
 		c.compare(nil, next.Files)
 		return c
@@ -129,7 +134,7 @@ func (v *visit) changes(project, from, to string) *changes {
 		c.NoCommits = c.NoFiles
 		return c
 	}
-	c.Old = describeRelease(prior)
+	c.Old, c.FromName = describeRelease(prior), releaseName(prior)
 	c.compare(prior.Files, next.Files)
 	if earlier := v.buildOf(prior.Run); earlier == nil || c.Build == nil {
 		c.NoCommits = "Commits are known only between releases of builds that are still stored, with the permission " + string(access.BuildRead) + "."
@@ -141,8 +146,32 @@ func (v *visit) changes(project, from, to string) *changes {
 	return c
 }
 
+// foldImages replaces the files of each image layout by one entry. That has the digest of the layout's index, which
+// changes whenever the image does.
+func foldImages(files []model.File) (folded []model.File) {
+	sizes := map[string]int64{} // of the layouts' blobs, by their folder
+	for _, f := range files {
+		if folder, _, isBlob := strings.Cut("/"+f.Name, "/blobs/sha256/"); isBlob {
+			sizes[folder] += f.Size
+		}
+	}
+	for _, f := range files {
+		folder, name := path.Split("/" + f.Name)
+		size, inLayout := sizes[strings.TrimSuffix(folder, "/")]
+		switch {
+		case strings.Contains(folder, "/blobs/sha256/"), inLayout && name == "oci-layout":
+			continue
+		case inLayout && name == "index.json":
+			f.Name, f.Size = strings.TrimSpace(folder[1:]+" (container image)"), size
+		}
+		folded = append(folded, f)
+	}
+	return folded
+}
+
 func (c *changes) compare(before, after []model.File) {
 	const most = 200
+	before, after = foldImages(before), foldImages(after)
 	old := map[string]model.File{}
 	for _, f := range before {
 		old[f.Name] = f

@@ -33,7 +33,8 @@ type serviceLogPage struct {
 	Older       string // the end time for the link to the page with older lines, or "" if there are none
 	Key         string // a key that changes whenever the shown lines change
 	Still       bool
-	Unknown     error // set if the environment does not have the requested process
+	Minute      *minuteRequests // set in place of Lines if the URL selects a minute of the chart
+	Unknown     error           // set if the environment does not have the requested process
 }
 
 type serviceLine struct{ Time, Source, Text string }
@@ -43,6 +44,10 @@ func (v *visit) serviceLog() any {
 	v.title = "Log of the environment " + name
 	e := readWith(v, v.console.api.Environment, name)
 	page := serviceLogPage{Environment: e.Name, Hosts: e.Hosts}
+	if minute := v.query("minute"); minute != "" && e.Name != "" {
+		v.note(page.loadMinute(v, minute))
+		return page
+	}
 	q := model.LogQuery{Requests: v.query("log") == "requests", Grep: v.query("grep"), Process: v.query("process")}
 	var err error
 	// Both "older" and "until" give the end of the time range. The "Older lines" link has its own

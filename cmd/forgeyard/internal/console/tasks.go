@@ -44,6 +44,13 @@ func runTask(v *visit, q *question, confirmed bool) *access.Problem {
 			"Afterwards the snapshots that the keep setting does not cover are deleted. The schedule stays as it is.",
 		}
 	}
+	if task == model.BackupDrillTask {
+		q.Title = fmt.Sprintf("Run a drill of the environment %s now?", name)
+		q.Lines = []string{"It restores the newest snapshot beside the live service, and leaves the live data alone."}
+	}
+	if from := q.Fields.Get("from"); from != "" {
+		q.Back = tabPath(from, dataTab)
+	}
 	if !confirmed {
 		_, err := v.console.api.Environment(v.request.Context(), name)
 		return problemOf(err)

@@ -25,6 +25,7 @@ type trafficBar struct {
 	X                float64
 	Requests, Errors int // the heights of the two bars, in pixels
 	Title            string
+	Start            string // the minute, in RFC 3339
 }
 
 type rolloutMark struct {
@@ -33,7 +34,7 @@ type rolloutMark struct {
 }
 
 // newTrafficChart lays out the chart. It returns nil if t is nil.
-func newTrafficChart(t *model.Traffic, rollouts []model.Rollout) *trafficChart {
+func newTrafficChart(t *model.Traffic, rollouts []model.Rollout, name func(version string) string) *trafficChart {
 	if t == nil {
 		return nil
 	}
@@ -50,10 +51,16 @@ func newTrafficChart(t *model.Traffic, rollouts []model.Rollout) *trafficChart {
 	}
 	for _, m := range t.Minutes {
 		title := fmt.Sprintf("%s UTC: %s, %s", m.Start.UTC().Format("15:04"), count(int(m.Requests), "request"), count(int(m.Errors), "error"))
-		c.Bars = append(c.Bars, trafficBar{X: position(m.Start), Requests: height(m.Requests), Errors: height(m.Errors), Title: title})
+		c.Bars = append(c.Bars, trafficBar{
+			X: position(m.Start), Requests: height(m.Requests), Errors: height(m.Errors), Title: title,
+			Start: m.Start.UTC().Format(time.RFC3339),
+		})
 	}
 	for _, r := range rollouts {
 		begun := r.State == model.Live || r.State == model.Reverted || r.State == model.Failed
+		if r.PartOfUndo != "" && (r.Action == model.Stop || r.Action == model.Restart) { // An undo gets one mark.
+			continue
+		}
 		if !begun || r.FinishedAt == nil || position(*r.FinishedAt) < 0 {
 			continue
 		}
@@ -61,7 +68,11 @@ func newTrafficChart(t *model.Traffic, rollouts []model.Rollout) *trafficChart {
 		if r.Undone {
 			state = "rolled back"
 		}
-		title := fmt.Sprintf("%s UTC: %s, %s", r.FinishedAt.UTC().Format("15:04"), strings.TrimSpace(string(r.Action)+" "+r.Version), state)
+		what := strings.TrimSpace(string(r.Action) + " " + name(r.Version))
+		if r.PartOfUndo != "" {
+			what = "undo"
+		}
+		title := fmt.Sprintf("%s UTC: %s, %s", r.FinishedAt.UTC().Format("15:04"), what, state)
 		mark := rolloutMark{X: min(100, position(*r.FinishedAt)), Rollout: r.ID, Tone: tone(state), Title: title}
 		// Draw the marks of successful rollouts underneath the others. Otherwise a rollback's mark could hide the failure that caused it.
 		if state == string(model.Live) {

@@ -6,26 +6,26 @@ import (
 	"context"
 	"path"
 	"slices"
-	"strings"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 	"github.com/forgeyard/forgeyard/roles/client"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 )
 
-// releaseTitle returns the subject of a release's commit, or else its image's name and tag. It returns "" if neither is known.
-func releaseTitle(r release.Release) string {
-	if r.Title != "" || r.ImageName == "" {
-		return r.Title
-	}
-	return path.Base(r.ImageName)
+func releaseName(r release.Release) versionname.Name {
+	return versionname.Of(r.Version, func(string) release.Release { return r })
 }
 
-// describeRelease returns a release's title and date, or "" for the zero value.
+// describeRelease returns a release's date, after its title unless its name has that. It returns "" for the zero value.
 func describeRelease(r release.Release) string {
 	if r.Version == "" {
 		return ""
 	}
-	return strings.TrimPrefix(clip(releaseTitle(r), 72)+" · "+r.CreatedAt.UTC().Format("2006-01-02 15:04 UTC"), " · ")
+	date := r.CreatedAt.UTC().Format("2006-01-02 15:04 UTC")
+	if title := versionname.Title(r); title != "" && !versionname.IsHash(r.Version) {
+		return title + " · " + date
+	}
+	return date
 }
 
 // listedReleases is how many of a project's releases a page reads at once.
@@ -43,18 +43,38 @@ func (v *visit) recentReleases(project string) []release.Release {
 	return releases
 }
 
-// describeVersion returns the title and date of a version of an environment's project.
-// It returns "" if the release has been deleted, or if the visitor may not read it.
-func (v *visit) describeVersion(environment, version string) string {
+// releasesOf returns a function that finds a version of an environment's project. That function returns the zero value
+// if the release has been deleted, or if the visitor may not read it.
+func (v *visit) releasesOf(environment string) func(version string) release.Release {
 	project := path.Dir(environment)
-	recent := v.recentReleases(project)
-	if i := slices.IndexFunc(recent, func(r release.Release) bool { return r.Version == version }); i >= 0 {
-		return describeRelease(recent[i])
+	return func(version string) release.Release {
+		recent := v.recentReleases(project)
+		if i := slices.IndexFunc(recent, func(r release.Release) bool { return r.Version == version }); i >= 0 {
+			return recent[i]
+		}
+		if version == "" || len(recent) < listedReleases {
+			return release.Release{}
+		}
+		key := project + "/" + version
+		if _, known := v.older[key]; !known {
+			v.older[key] = v.wholeRelease(project, version)
+		}
+		return v.older[key]
 	}
-	if version == "" || len(recent) < listedReleases {
-		return ""
+}
+
+func (v *visit) describeVersion(environment, version string) string {
+	return describeRelease(v.releasesOf(environment)(version))
+}
+
+func (v *visit) versionName(environment, version string) versionname.Name {
+	return versionname.Of(version, v.releasesOf(environment))
+}
+
+// Named returns the name of a version of an environment's project.
+func (v view) Named(environment, version string) versionname.Name {
+	if v.visit == nil {
+		return versionname.Name{Version: version}
 	}
-	return describeRelease(readAllowed(v, func(ctx context.Context) (release.Release, error) {
-		return v.console.api.Release(ctx, project, version)
-	}))
+	return v.visit.versionName(environment, version)
 }

@@ -33,10 +33,12 @@ type visit struct {
 	still    bool             // the page must not refresh itself
 
 	recent map[string][]release.Release // the result of recentReleases, by project
+	older  map[string]release.Release   // the releases that were read singly, by project and version
 }
 
 func (c *Console) visit(r *http.Request) *visit {
 	v := &visit{console: c, request: r, recent: map[string][]release.Release{}}
+	v.older = map[string]release.Release{}
 	v.status = read(v, c.api.ClusterStatus)
 	c.lag.add(v.status)
 	return v
@@ -48,6 +50,7 @@ func (v *visit) view(s section, data any, live bool) view {
 		Section: s, Nav: navigation(s.Path, v.usesBuilds()), Status: v.status,
 		Caller: access.CallerOf(v.request.Context()), CSRF: signin.CSRFToken(v.request),
 		Live: live && !v.still, Problems: v.problems, Data: data, Query: v.request.URL.Query(), Now: v.console.cfg.Now(),
+		visit: v,
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/joblog"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
@@ -26,7 +27,8 @@ func functions() template.FuncMap {
 		"assetVersion": assetVersion, "duration": duration, "size": units.Bytes, "count": count, "page": pagePath,
 		"canEndMaintenance": canEndMaintenance, "keptRule": keptRule, "buildName": buildName, "attemptState": attemptState,
 		"environmentState": environmentState, "outcomeText": outcomeText, "hostState": hostState, "plain": joblog.Plain, "commit": source.ShortCommit,
-		"releaseTitle": releaseTitle, "describeRelease": describeRelease,
+		"releaseName": releaseName, "releaseTitle": versionname.Title, "describeRelease": describeRelease,
+		"tabsOf": tabsOf,
 		"waited": func(d runner.Duration) string { return duration(time.Duration(d)) },
 		"words":  func(s string) []string { return strings.Fields(s) },
 		"lower":  func(s fmt.Stringer) string { return strings.ToLower(s.String()) },
@@ -46,9 +48,10 @@ func functions() template.FuncMap {
 func tone(state string) string {
 	for class, states := range map[string][]string{
 		"good": {"healthy", "yes", "ok", "succeeded", "published", "live", "accepted", "done", "committed", "active", "normal", "ready",
-			"added", "present", "used"},
+			"added", "present", "used", "finished"},
 		"bad": {"no quorum", "lost", "unreachable", "no", "failure", "failing", "broken", "failed", "refused", "rollback_unverified", "revoked", "invalid",
-			"timeout", "error", "unhealthy", "quarantined", "removed", "unconfirmed", "reverted", "rolled back", "behind", "lagging", "missed", "down"},
+			"timeout", "error", "unhealthy", "quarantined", "removed", "unconfirmed",
+			"reverted", "rolled back", "behind", "lagging", "missed", "down", "stuck", "abandoned", "undone"},
 		"busy": {"running", "leased", "promoting", "publishing", "deploying", "rolling", "approved", "releasing", "next", "changed"},
 		"idle": {
 			"note", "queued", "blocked", "skipped", "cancelled", "superseded", "waiting", "untouched",

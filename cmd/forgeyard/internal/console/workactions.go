@@ -31,6 +31,7 @@ func workActions() map[string]action {
 		"restart": restartOrStop(service.Restart), "stop": restartOrStop(service.Stop), "cancel-task": cancelTask,
 		"begin-maintenance": beginSiteMaintenance, "end-maintenance": endSiteMaintenance,
 		"set-variable": changeVariable(false), "unset-variable": changeVariable(true),
+		"undo": runUndo, "cancel-undo": cancelUndo,
 	}
 }
 
@@ -253,10 +254,10 @@ func rollOut(what service.Action) action {
 		var err error
 		if what == service.Rollback {
 			plan, err = api.PlanRollback(ctx, name, in.Version)
-			q.Title = fmt.Sprintf("Roll the environment %s back to %s?", name, plan.Version)
+			q.Title = fmt.Sprintf("Roll the environment %s back to %s?", name, v.versionName(name, plan.Version))
 		} else {
 			plan, err = api.PlanRollout(ctx, name, in)
-			q.Title = fmt.Sprintf("Deploy %s to the environment %s?", plan.Version, name)
+			q.Title = fmt.Sprintf("Deploy %s to the environment %s?", v.versionName(name, plan.Version), name)
 		}
 		if err == nil && len(plan.Problems) > 0 {
 			err = service.ErrState.Because("%s", strings.Join(plan.Problems, "; ")).Hinted("fix that, then try again")
@@ -275,7 +276,7 @@ func rollOut(what service.Action) action {
 			q.Lines = []string{description}
 		}
 		q.Lines = append(q.Lines, fmt.Sprintf("On %s: %s.", count(len(plan.Hosts), "host"), clip(strings.Join(plan.Hosts, ", "), 300)))
-		q.List, q.Undo = plan.Changes, plan.Undo
+		q.List, q.Undo = plan.Changes, v.viewUndo(plan.Undo)
 		if plan.Policy.Canary > 0 {
 			q.Lines = append(q.Lines, "The canary has "+count(plan.Policy.Canary, "host")+".")
 		}
@@ -284,14 +285,13 @@ func rollOut(what service.Action) action {
 		}
 		if undo := plan.Undo; undo != nil && undo.Version == plan.LiveVersion && plan.Version != plan.LiveVersion {
 			q.Warning = append(q.Warning, fmt.Sprintf("%s is no longer live, so this leaves %s for the older %s.",
-				strings.Join(undo.Undoes, " and "), plan.LiveVersion, plan.Version))
+				strings.Join(q.Undo.Named.Undoes, " and "), q.Undo.Named.Version, v.versionName(name, plan.Version)))
 		}
 		if e := readAllowed(v, with(api.Environment, name)); e.Live != nil && e.Live.Revision != plan.Revision {
 			q.warnOfUnkept(e)
 		}
 		project, _, _ := strings.Cut(name, "/")
-		failures, _ := v.failuresOf(project, plan.Version)
-		for _, o := range failures {
+		for _, o := range failuresOf(v.wholeRelease(project, plan.Version)) {
 			q.Warning = append(q.Warning, strings.TrimSuffix(fmt.Sprintf("In the environment %s: %s: %s", o.Environment, outcomeText(o.Fate), o.Reason), ": "))
 		}
 		q.Changes = v.changes(project, plan.LiveVersion, plan.Version)
@@ -318,14 +318,17 @@ func restartOrStop(what service.Action) action {
 			_, err := v.console.api.RequestRollout(ctx, q.key(), name, what, service.RolloutRequest{})
 			return problemOf(err)
 		}
-		hosts := count(len(e.Hosts), "host")
+		hosts, live := count(len(e.Hosts), "host"), v.versionName(name, e.Live.Version)
 		if what == service.Stop {
-			q.Title = fmt.Sprintf("Stop the environment %s?", name)
-			q.Warning = []string{fmt.Sprintf("%s stops on %s, and answers no request until you deploy a version again. Its data stays.", e.Live.Version, hosts)}
+			q.Title, q.Dangerous = fmt.Sprintf("Stop the environment %s?", name), true
+			q.Warning = []string{fmt.Sprintf("%s stops on %s, and answers no request until you deploy a version again.",
+				live, hosts) + " Its data stays."}
 			return nil
 		}
 		q.Title = fmt.Sprintf("Restart the environment %s?", name)
-		q.Lines = []string{fmt.Sprintf("New processes of %s replace the running ones on %s, as in a deployment.", e.Live.Version, hosts)}
+		q.Lines = []string{
+			fmt.Sprintf("New processes of %s replace the running ones on %s, as in a deployment.", live, hosts),
+		}
 		if len(e.NewerSecrets) > 0 {
 			q.Lines = append(q.Lines, "They get the newer value of "+strings.Join(e.NewerSecrets, ", ")+".")
 		}
@@ -350,7 +353,8 @@ func abortRollout(v *visit, q *question, confirmed bool) *access.Problem {
 	}
 	r, err := call(v.request.Context(), q.Fields.Get("rollout"))
 	q.Back = pagePath("environments", q.Fields.Get("environment"))
-	q.Title = fmt.Sprintf("Abort the rollout of %s in the environment %s?", cmp.Or(r.Version, string(r.Action)), r.Environment)
+	what := cmp.Or(v.versionName(r.Environment, r.Version).String(), string(r.Action))
+	q.Title = fmt.Sprintf("Abort the rollout of %s in the environment %s?", what, r.Environment)
 	q.Lines = []string{"Every host that has switched goes back to what it served before."}
 	return problemOf(err)
 }

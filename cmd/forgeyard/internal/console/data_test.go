@@ -1,0 +1,140 @@
+// This file tests the decisions behind the pages about data, versions, requests and machines.
+
+package console
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
+	release "github.com/forgeyard/forgeyard/roles/release/model"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func rendered(t *testing.T, page, name string, data any) string {
+	var html strings.Builder
+	require.NoError(t, templates()[page].ExecuteTemplate(&html, name, data))
+	return html.String()
+}
+
+func TestSnapshotHasTheReasonOfTheNearestBackup(t *testing.T) {
+	at := func(seconds int64) *time.Time { return new(time.Unix(seconds, 0)) }
+	backups := []model.Command{
+		{RequestedBy: "waiting"},
+		{RequestedBy: "admin", StartedAt: at(110), FinishedAt: at(120)},
+		{DueAt: at(100), StartedAt: at(100), FinishedAt: at(105)},
+	}
+	for seconds, want := range map[int64]string{99: "scheduled", 104: "scheduled", 109: "requested by admin", 900: ""} {
+		require.Equal(t, want, snapshotReason(model.Snapshot{Time: *at(seconds)}, "", backups), seconds)
+	}
+	require.Equal(t, "before the migration of 2", snapshotReason(model.Snapshot{Time: *at(104)}, "2", backups))
+	require.Contains(t, snapshotReason(model.Snapshot{DiscardedBy: "r"}, "", backups), "discarded")
+}
+
+func TestVersionOfAnotherEnvironmentIsNotPreselected(t *testing.T) {
+	e := model.Environment{Name: "shop/live", Settings: model.Settings{Follow: "shop/stable"}}
+	own := model.Outcome{Environment: e.Name, Fate: model.FateSuperseded}
+	none := model.Outcome{Environment: e.Name, Fate: model.FateNone}
+	other := model.Outcome{Environment: "shop/pr-7", Fate: model.FateLive}
+	require.True(t, isMeantForOthers(release.Release{Outcomes: []model.Outcome{none, other}}, e))
+	require.True(t, isMeantForOthers(release.Release{Version: "8eb9803d5343"}, e), "its environment is deleted")
+	require.False(t, isMeantForOthers(release.Release{Outcomes: []model.Outcome{other, own}}, e))
+	require.False(t, isMeantForOthers(release.Release{Version: "2.0", Outcomes: []model.Outcome{none}}, e))
+	promoted := release.Release{Project: "shop", Channels: []string{"stable"}, Outcomes: []model.Outcome{other}}
+	require.False(t, isMeantForOthers(promoted, e))
+}
+
+func TestConfirmationListsAnImageAsOneFile(t *testing.T) {
+	layout := func(version byte) []release.File {
+		index := release.File{Name: "image/index.json"}
+		index.Digest[0] = version
+		return []release.File{
+			{Name: fmt.Sprint("image/blobs/sha256/", version), Size: 7}, {Name: "image/oci-layout"}, index,
+			{Name: "index.json"},
+		}
+	}
+	var c changes
+	c.compare(layout(1), layout(0))
+	image := release.File{Name: "image/ (container image)", Size: 7}
+	require.Equal(t, changes{Files: []fileChange{{image, "changed"}}, Same: 1}, c)
+}
+
+func TestMinuteListsItsFailedAndSlowestRequestsAsText(t *testing.T) {
+	var m minuteRequests
+	for i := range 100 {
+		m.add(model.Request{Path: "/<img src=x>", Status: 200 + 300*(i%2), Millis: float64(i * 37 % 100)})
+	}
+	require.Equal(t, []int{100, 50, 20, 20}, []int{m.Total, m.Failures, len(m.Failed), len(m.Slowest)})
+	require.Equal(t, []float64{99, 80}, []float64{m.Slowest[0].Millis, m.Slowest[19].Millis})
+	page := rendered(t, "servicelog", "content", view{Data: serviceLogPage{Environment: "shop/live", Minute: &m}})
+	require.Contains(t, page, "/&lt;img src=x&gt;")
+	require.NotContains(t, page, "<img")
+	require.Contains(t, page, `id="tab-data"`)
+}
+
+func TestOutageLinksToTheLog(t *testing.T) {
+	e := model.Environment{Name: "shop/live", Health: &model.EnvironmentHealth{
+		State: model.Down, Problems: []model.Problem{{Detail: "it crashes", Fix: "forgeyard env logs shop/live"}},
+	}}
+	banner := rendered(t, "home", "outage", view{Data: e})
+	require.Contains(t, banner, `href="/console/environments/shop/live/log"`)
+	require.NotContains(t, banner, "forgeyard env logs")
+}
+
+func TestUndoHasAFormOnlyIfTheVisitorCanRunIt(t *testing.T) {
+	page := func(plan model.UndoPlan) string {
+		plan.Environment = "shop/live"
+		u := &undoView{UndoPlan: plan, Named: versionname.Undo{Undoes: []string{"<b>2"}}}
+		return rendered(t, "environment", "undoTab", view{Data: environmentPage{Undo: u}})
+	}
+	const form = `action="/console/act/undo"`
+	stuck := &model.UndoProgress{Phase: model.UndoStuck, Failure: "the disk is full"}
+	require.Regexp(t, `(?s)&lt;b&gt;2.*`+form, page(model.UndoPlan{Coordinated: true}))
+	require.Regexp(t, `(?s)the disk is full.*Continue.*`+form, page(model.UndoPlan{Coordinated: true, Progress: stuck}))
+	require.Contains(t, page(model.UndoPlan{Coordinated: true, Absent: []string{"web2"}}), `name="leave-out" required`)
+	for want, plan := range map[string]model.UndoPlan{
+		"forgeyard env undo shop/live":      {},
+		"lack the permissions env.exec:a/b": {Coordinated: true, Lacks: []string{"env.exec:a/b"}},
+		"because the snapshot is gone":      {Coordinated: true, Obstacle: "the snapshot is gone"},
+		"nothing to undo":                   {Coordinated: true, Done: true},
+		"after the switch":                  {Progress: &model.UndoProgress{Outcome: model.UndoAbandoned}},
+	} {
+		require.Contains(t, page(plan), want)
+		require.NotContains(t, page(plan), form, want)
+	}
+}
+
+func TestMachineMayFailOnlyIfNothingWouldStop(t *testing.T) {
+	judged := func(allowed bool, effects *diagnosis.Effects) (card machineCard) {
+		w := diagnosis.WhatIf{Effects: effects}
+		w.Allowed, w.Reason = allowed, "the quorum needs it"
+		card.judge(w, func(environment string) bool { return environment == "shop/live" })
+		return card
+	}
+	primary := judged(true, &diagnosis.Effects{Replication: &diagnosis.Replication{LosesPrimary: true}})
+	require.Regexp(t, `(?s)PostgreSQL's primary.*may fail now`,
+		rendered(t, "home", "content", view{Data: homePage{Machines: []machineCard{primary}}}))
+	require.Equal(t, "must not fail now", judged(false, &diagnosis.Effects{}).Verdict)
+	require.Contains(t, judged(true, nil).Verdict, "cannot tell")
+	require.Contains(t, judged(true, &diagnosis.Effects{Unexamined: "no PostgreSQL"}).Verdict, "cannot tell")
+	down := diagnosis.Effect{Impact: diagnosis.ImpactDown, Reason: "it is its home"}
+	card := judged(true, &diagnosis.Effects{Environments: []diagnosis.EnvironmentEffect{
+		{Name: "shop/live", Effect: down}, {Name: "blog/live", Effect: down},
+	}})
+	require.Equal(t, "shop/live would be down: it is its home", card.Reasons[0])
+	require.NotContains(t, card.Reasons[1], "blog")
+}
+
+func TestFooterOfOneServerSpeaksOfNoQuorum(t *testing.T) {
+	for members, speaks := range map[int]bool{1: false, 3: true} {
+		status := health.ClusterStatus{Headline: health.Degraded, Members: make([]health.MemberRow, members)}
+		page := rendered(t, "members", "layout", view{Status: status})
+		require.Equal(t, speaks, strings.Contains(page, "A quorum last confirmed"))
+	}
+}
