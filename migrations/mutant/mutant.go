@@ -60,6 +60,11 @@ const (
 	SwitchIgnoresOIDs             Name = "switch-ignores-oids"              // a switch renames another database
 	UndoneImageShipsAgain         Name = "undone-image-ships-again"         // an edited service.yaml ships the image that was undone
 	VolumeDroppedByOmission       Name = "volume-dropped-by-omission"       // a service.yaml without a volume's line removes that volume
+
+	UndoProbesWithoutDomain Name = "undo-probes-without-domain" // the old version is probed at its address
+	UndoRestoresUnusedData  Name = "undo-restores-unused-data"  // an undo restores a database that is not under uses
+	CancelHidesLoss         Name = "cancel-hides-loss"          // a cancel after the switch reports no discarded data
+	UndoClosesBeforeCheck   Name = "undo-closes-before-check"   // the site closes before an undo has prepared
 )
 
 // Names lists all the bugs that tests can inject on purpose.
@@ -77,5 +82,6 @@ func Names() []Name {
 		TimersNeverGrow, HungVoterCounts,
 		RestoreContinuesOlderSnapshot, RecoverySkipsMigration, UndoTakesPreviousSnapshot, UndoneImageShipsAgain, VolumeDroppedByOmission,
 		SwitchIgnoresOIDs,
+		UndoProbesWithoutDomain, UndoRestoresUnusedData, CancelHidesLoss, UndoClosesBeforeCheck,
 	}
 }

@@ -24,6 +24,7 @@ func Catalog() []Case {
 	// These tests draw their histories, so none is written for a mutant.
 	serverHistories := Test{"cmd/forgeyard/internal/installer", "^TestRandomHistoriesOfServersLoseNothing$"}
 	environmentHistories := Test{"testkit/suites/services", "^TestRandomHistoriesOfAnEnvironmentLoseNothing$"}
+	badDays := Test{"testkit/suites/services", "^TestRandomHistoriesOfBadDaysLoseNothing$"}
 	return []Case{
 		{
 			mutant.PlainReadFence, "the fence row is read without a lock: a takeover does not wait for the writers before it",
@@ -146,6 +147,10 @@ func Catalog() []Case {
 			mutant.SwitchIgnoresOIDs, "a late switch sets a newer database aside",
 			Test{"roles/service/internal/dumps", "^TestExternalSwitchLeavesAReplacedDatabaseAlone$"},
 		},
+		{mutant.UndoProbesWithoutDomain, "an undo discards the data, and the old version is never healthy", badDays},
+		{mutant.UndoRestoresUnusedData, "an undo of staging discards production's orders", badDays},
+		{mutant.CancelHidesLoss, "a cancelled undo has discarded orders, and does not say so", badDays},
+		{mutant.UndoClosesBeforeCheck, "an undo that cannot succeed closes the site", badDays},
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -27,7 +28,7 @@ type versionKind string
 
 const (
 	sound       versionKind = "sound"
-	harmful     versionKind = "harmful"  // it goes live, and only its team knows that the migration was wrong
+	harmful     versionKind = "harmful"  // it goes live, and its migration has damaged the orders
 	notStarting versionKind = "crashing" // it migrates, and is reverted
 	failsWatch  versionKind = "dying"    // it migrates, goes live, and is rolled back
 	breaksOff   versionKind = "halfway"  // its migration fails after it has changed the schema
@@ -116,7 +117,46 @@ func (s *shop) ship(kind versionKind) (version, out string) {
 
 func (s *shop) row(name string) string { return environmentDir(s.database, "volumes/rows", name) }
 
-func (s *shop) migrate(_, version string) {
+// rowsOf returns the folder with the rows that an application uses.
+func (s *shop) rowsOf(application string) string {
+	if application == shopStaging {
+		return filepath.Join(s.web.Dir(), "environments", stagingDatabase, "volumes/rows")
+	}
+	return s.row("")
+}
+
+func (s *shop) orderFiles(application string) []string {
+	files, _ := filepath.Glob(filepath.Join(s.rowsOf(application), "order-*")) // The pattern is valid.
+	return files
+}
+
+// harm appends "<VERSION>" to every order, if the version is a harmful one.
+func (s *shop) harm(application, version string) {
+	if !strings.HasPrefix(version, string(harmful)) {
+		return
+	}
+	for _, file := range s.orderFiles(application) {
+		text, err := os.ReadFile(file)
+		assert.NoError(s.t, errors.Join(err, os.WriteFile(file, fmt.Appendf(text, "<%s>", version), 0o600)))
+	}
+}
+
+// damage returns what harmful versions have written into an application's orders.
+func (s *shop) damage(application string) string {
+	var all []byte
+	for _, file := range s.orderFiles(application) {
+		text, err := os.ReadFile(file)
+		require.NoError(s.t, err)
+		all = append(all, text...)
+	}
+	return string(all)
+}
+
+func (s *shop) migrate(application, version string) {
+	if application == shopStaging {
+		s.harm(application, version)
+		return
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.migrated = append(s.migrated, version)
@@ -126,6 +166,7 @@ func (s *shop) migrate(_, version string) {
 	case strings.HasPrefix(version, string(breaksOff)):
 		assert.NoError(s.t, os.WriteFile(s.row("schema"), []byte(version), 0o600))
 	default:
+		s.harm(application, version)
 		assert.NoError(s.t, errors.Join(os.WriteFile(s.row("schema"), []byte(version), 0o600), os.WriteFile(s.row("applied-"+version), nil, 0o600)))
 	}
 }
@@ -167,18 +208,25 @@ func (s *shop) order(name string) {
 }
 
 // lostBefore returns the orders that were acknowledged before a time and are missing. It forgets all missing orders.
-func (s *shop) lostBefore(limit time.Time) (lost []string) {
+func (s *shop) lostBefore(limit time.Time) []string {
+	early, _ := s.lost(limit)
+	return early
+}
+
+// lost is like lostBefore, and also counts all missing orders.
+func (s *shop) lost(limit time.Time) (early []string, all int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	present := rowsOn(s.database)
 	for name, at := range s.orders {
 		if !slices.Contains(present, name) {
+			all++
 			if delete(s.orders, name); at.Before(limit) {
-				lost = append(lost, name)
+				early = append(early, name)
 			}
 		}
 	}
-	return lost
+	return early, all
 }
 
 func (s *shop) status() (e model.Environment) {

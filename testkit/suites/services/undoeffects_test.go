@@ -81,7 +81,7 @@ func TestVersionIsUndoneForEveryEnvironmentThatUsesTheData(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		s := w.openShop()
-		const worker = "shop/worker"
+		const worker = shopWorker
 		s.admin.exits(0, "stored", "env", "set", s.fileWith("{name: "+worker+", hosts: web, listen: 8082, uses: {db: "+
 			production+"}, rollout: {watch: 0s}}"))
 		s.admin.exits(0, "live", "env", "deploy", worker, "sound1", "--wait")
