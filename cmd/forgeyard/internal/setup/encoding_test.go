@@ -5,6 +5,7 @@ package setup
 import (
 	"context"
 	"fmt"
+	"net"
 	"os"
 	"testing"
 
@@ -13,7 +14,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/store"
-	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
@@ -23,9 +23,11 @@ func TestDatabaseUsesUTF8OrIsRefused(t *testing.T) {
 	ctx := t.Context()
 	dir, err := os.MkdirTemp("", "fyenc")
 	require.NoError(t, err)
-	address, err := fleet.FreeAddress("tcp")
+	free, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	require.NoError(t, err)
-	server, err := postgres.Start(ctx, postgres.Options{Dir: dir, Port: int(address.Port()), Remove: true})
+	port := free.Addr().(*net.TCPAddr).Port
+	require.NoError(t, free.Close())
+	server, err := postgres.Start(ctx, postgres.Options{Dir: dir, Port: port, Remove: true})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, server.Stop(context.Background())) }()
 	adminURL := fmt.Sprintf("postgres://%s@127.0.0.1:%d/postgres", postgres.Superuser, server.Port())
