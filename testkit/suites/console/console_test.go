@@ -80,6 +80,12 @@ func TestConsolePagesAndActionsWorkInABrowser(t *testing.T) {
 	}
 	require.Contains(t, b.eval(`fetch("/console/act/drain", {method: "POST", body: new URLSearchParams({node: "node-a"})}).then(r => r.text())`), "FY-AUTH-031")
 
+	t.Log("the home page shows the machines")
+	b.open(home)
+	b.await("#machines", "leads")
+	b.until(`[...document.querySelectorAll("#machines .loss")].filter(e => !/checking/.test(e.innerText)).length == 3`)
+	b.inspect("home-machines")
+
 	t.Log("a run's log is live, and stays text")
 	signIn(s.socket(0))
 	b.open(home + "runs/" + runID + "?job=test")

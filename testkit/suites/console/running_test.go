@@ -96,6 +96,7 @@ func TestConsoleShowsARunningService(t *testing.T) {
 	require.Equal(t, "0", b.eval(`document.querySelectorAll(".steps td:last-child .good").length`))
 	b.await("#traffic", "errors")
 	b.until(`document.querySelectorAll(".chart .mark").length == 4 && document.querySelector(".chart .errors")`)
+	require.NotContains(t, b.eval(`document.getElementById("traffic").innerText`), "slowest took 0.0 ms")
 	b.inspect("running")
 	require.Regexp(t, `last hour +\d+ requests, \d+ errors`, m.cli(m.api, "env", "status", "shop/staging"))
 	b.open(m.home + "environments/shop/production")

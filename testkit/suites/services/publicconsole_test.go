@@ -73,7 +73,7 @@ func (b tab) click(selector string) { b.t.Helper(); b.when(selector, "setTimeout
 // the viewport at phone width. If FORGEYARD_SCREENSHOTS names a folder, it saves screenshots there.
 func (b tab) look(page string) {
 	b.t.Helper()
-	for _, width := range []int64{1280, 390} {
+	for _, width := range []int64{1440, 390} {
 		inTab(b, chromedp.EmulateViewport(width, 660))
 		b.when("html", "e.scrollWidth <= innerWidth")
 		if dir := os.Getenv("FORGEYARD_SCREENSHOTS"); dir != "" {

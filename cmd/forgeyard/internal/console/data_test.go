@@ -78,6 +78,21 @@ func TestMinuteListsItsFailedAndSlowestRequestsAsText(t *testing.T) {
 	require.Contains(t, page, `id="tab-data"`)
 }
 
+func TestChartScalesLatencyToItsSlowestMinute(t *testing.T) {
+	heights := func(means ...float64) (pixels []int) {
+		var hour model.Traffic
+		for _, mean := range means {
+			hour.Minutes = append(hour.Minutes, model.TrafficMinute{Requests: 1, Mean: mean})
+		}
+		for _, bar := range newTrafficChart(&hour, nil, nil).Bars {
+			pixels = append(pixels, bar.Latency)
+		}
+		return pixels
+	}
+	require.Equal(t, []int{20, 80, 0}, heights(100, 400, 0))
+	require.Equal(t, []int{4, 8}, heights(0.5, 1), "noise stays flat")
+}
+
 func TestOutageLinksToTheLog(t *testing.T) {
 	e := model.Environment{Name: "shop/live", Health: &model.EnvironmentHealth{
 		State: model.Down, Problems: []model.Problem{{Detail: "it crashes", Fix: "forgeyard env logs shop/live"}},

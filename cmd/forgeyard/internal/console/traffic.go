@@ -1,4 +1,5 @@
-// This file draws the chart of an environment's last hour: a bar for each minute, and a mark for each rollout.
+// This file draws the chart of an environment's last hour: a bar and a latency for each minute, and a mark for each
+// rollout.
 
 package console
 
@@ -14,16 +15,21 @@ import (
 // chartHeight is the height of the tallest bar in pixels. Horizontal positions are percentages, so the chart fits any width.
 const chartHeight = 80
 
+// leastLatencyScale is the lowest top of the latency's scale in milliseconds, so that noise does not look like a spike.
+const leastLatencyScale = 10
+
 type trafficChart struct {
 	model.Traffic
-	Peak  int // the requests of the busiest minute
-	Bars  []trafficBar
-	Marks []rolloutMark
+	Peak    int     // the requests of the busiest minute
+	Slowest float64 // the highest mean latency of a minute, in milliseconds
+	Bars    []trafficBar
+	Marks   []rolloutMark
 }
 
 type trafficBar struct {
 	X                float64
 	Requests, Errors int // the heights of the two bars, in pixels
+	Latency          int // the height of the latency's mark, in pixels
 	Title            string
 	Start            string // the minute, in RFC 3339
 }
@@ -41,7 +47,7 @@ func newTrafficChart(t *model.Traffic, rollouts []model.Rollout, name func(versi
 	c := &trafficChart{Traffic: *t}
 	position := func(at time.Time) float64 { return 100 * (1 - t.Until.Sub(at).Hours()) }
 	for _, m := range t.Minutes {
-		c.Peak = max(c.Peak, int(m.Requests))
+		c.Peak, c.Slowest = max(c.Peak, int(m.Requests)), max(c.Slowest, m.Mean)
 	}
 	height := func(n int64) int {
 		if n == 0 {
@@ -51,9 +57,11 @@ func newTrafficChart(t *model.Traffic, rollouts []model.Rollout, name func(versi
 	}
 	for _, m := range t.Minutes {
 		title := fmt.Sprintf("%s UTC: %s, %s", m.Start.UTC().Format("15:04"), count(int(m.Requests), "request"), count(int(m.Errors), "error"))
+		title += fmt.Sprintf(", mean %.1f ms", m.Mean)
 		c.Bars = append(c.Bars, trafficBar{
 			X: position(m.Start), Requests: height(m.Requests), Errors: height(m.Errors), Title: title,
-			Start: m.Start.UTC().Format(time.RFC3339),
+			Start:   m.Start.UTC().Format(time.RFC3339),
+			Latency: int(chartHeight * m.Mean / max(c.Slowest, leastLatencyScale)),
 		})
 	}
 	for _, r := range rollouts {

@@ -57,7 +57,10 @@ func LastHour(counts []RequestCount, now time.Time) *model.Traffic {
 	within := make([]int64, len(bounds))
 	for _, c := range counts {
 		t.Requests, t.Errors, seconds = t.Requests+c.Requests, t.Errors+c.Errors, seconds+c.Seconds
-		t.Minutes = append(t.Minutes, model.TrafficMinute{Start: c.Minute.UTC(), Requests: c.Requests, Errors: c.Errors})
+		t.Minutes = append(t.Minutes, model.TrafficMinute{
+			Start: c.Minute.UTC(), Requests: c.Requests, Errors: c.Errors,
+			Mean: c.Seconds * 1000 / float64(max(1, c.Requests)),
+		})
 		for i := range min(len(within), len(c.Within)) {
 			within[i] += c.Within[i]
 		}
