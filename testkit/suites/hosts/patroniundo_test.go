@@ -58,7 +58,10 @@ func TestUndoOnPatroniOutlastsTwoFailovers(t *testing.T) {
 	// cutPrimary waits until the server has such a session, and then switches the primary off.
 	cutPrimary := func(session string) (host int) {
 		m.awaitFor(5*time.Minute, m.asAdmin("SELECT 'found' FROM pg_stat_activity WHERE "+session)+" | grep found")
-		host = m.primary()
+		// A connection to the application's database would wait behind the switch.
+		address := m.run(m.asAdmin("SELECT host(inet_server_addr())"))
+		_, err := fmt.Sscanf(address, "10.0.0.%d", &host)
+		require.NoError(t, err, address)
 		m.visitors.sendTo(allMachines[(slices.Index(allMachines, host)+1)%len(allMachines)])
 		m.powerOff(host)
 		return host
