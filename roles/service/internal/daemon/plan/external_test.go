@@ -63,6 +63,7 @@ func TestExternalRestoreEndsAsItsServerHasConfirmed(t *testing.T) {
 	dropped := stepEnd{action: wire.DropDatabase, state: done}
 	tooLate := stepEnd{action: wire.DropDatabase, state: done, outcome: switched.outcome}
 	lost := stepEnd{action: wire.SwitchDatabase, state: model.CommandLost}
+	refused := stepEnd{action: wire.SwitchDatabase, state: failed}
 	aborted := stepEnd{action: wire.SwitchDatabase, state: model.CommandLost, aborts: true}
 	unknown := slices.Repeat([]stepEnd{interrupted(wire.DropDatabase)}, maxDropRuns)
 	for name, c := range map[string]struct {
@@ -72,7 +73,7 @@ func TestExternalRestoreEndsAsItsServerHasConfirmed(t *testing.T) {
 		"a failover during the load": {[]stepEnd{interrupted(wire.LoadDatabase), loaded, switched}, model.Live},
 		"a refused load":             {[]stepEnd{{action: wire.LoadDatabase, state: failed}, dropped}, model.Reverted},
 		"a host lost in the switch":  {[]stepEnd{loaded, lost, interrupted(wire.SwitchDatabase), switched}, model.Live},
-		"a refused switch":           {[]stepEnd{loaded, {action: lost.action, state: failed}, dropped}, model.Reverted},
+		"a refused switch":           {[]stepEnd{loaded, refused, dropped}, model.Reverted},
 		"an abort in time":           {[]stepEnd{loaded, aborted, dropped}, model.Reverted},
 		"an abort after the renames": {[]stepEnd{loaded, aborted, tooLate}, model.Live},
 		"an abort without a server":  {append([]stepEnd{loaded, aborted}, unknown...), model.Failed},
