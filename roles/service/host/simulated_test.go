@@ -233,7 +233,9 @@ func TestCrashingServiceBacksOff(t *testing.T) {
 func TestRolloutFailsIfItsBeforeHookFailsOrTimesOut(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		for i, c := range [][2]string{
-			{"false", "before: exit status 1"}, {"true take=1h", "before: it did not end within 30s; the limit is timeout in service.yaml"},
+			{"false", "before: exit status 1"},
+			{"true take=1h", "before: it did not end within 30s; the limit is timeout in service.yaml; " +
+				wire.StatementMayRun},
 		} {
 			v := s.instance(fmt.Sprint(i+2), ":8080", model.Service{Run: []string{"serve"}, Before: strings.Fields(c[0])}, nil)
 			require.Equal(t, c[1], s.advance(s.rollout(v), model.Applied).Failure)
