@@ -4,6 +4,7 @@ package plan
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -23,9 +24,9 @@ func (p *Planner) mayFollowRedirects(r *record.Rollout) bool {
 func following(v model.Visitor, s model.Settings, follows bool) *model.Visitor {
 	if follows {
 		v.FollowsRedirects = true
-		v.OwnDomains = s.Domains
+		v.OwnDomains = strings.Join(s.Domains, " ")
 		if s.RedirectTo != "" {
-			v.OwnDomains = []string{s.RedirectTo}
+			v.OwnDomains = s.RedirectTo
 		}
 	}
 	return &v

@@ -3,6 +3,7 @@
 package plan
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -50,7 +51,7 @@ func TestProbesChangeOnlyInARolloutThatTestsThem(t *testing.T) {
 
 func TestOnlyANewReleaseOnUpgradedHostsHasItsRedirectsFollowed(t *testing.T) {
 	earlier := &model.Visitor{Domain: "a.test"}
-	follower := &model.Visitor{Domain: "a.test", FollowsRedirects: true, OwnDomains: []string{"a.test"}}
+	follower := &model.Visitor{Domain: "a.test", FollowsRedirects: true, OwnDomains: "a.test"}
 	var p *planner
 	var r *record.Rollout
 	for name, c := range map[string]struct {
@@ -75,7 +76,7 @@ func TestOnlyANewReleaseOnUpgradedHostsHasItsRedirectsFollowed(t *testing.T) {
 		r.Progress.Hosts = []string{"web1"}
 		c.change()
 		got := p.visitor(r)
-		assert.Equal(t, c.within, got.OwnDomains, name)
+		assert.Equal(t, strings.Join(c.within, " "), got.OwnDomains, name)
 		assert.Equal(t, c.within != nil, got.FollowsRedirects, name)
 	}
 }

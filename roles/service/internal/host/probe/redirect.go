@@ -79,7 +79,7 @@ func (p *httpProbe) ownPage(from answer) (_ *url.URL, isOwn bool) {
 	}
 	defaultPort, isWeb := map[string]string{"http": ":80", "https": ":443"}[to.Scheme]
 	host := strings.TrimSuffix(strings.ToLower(to.Host), defaultPort)
-	domains := p.Visitor.OwnDomains
+	domains := strings.Fields(p.Visitor.OwnDomains)
 	isDomain := slices.Contains(domains, host) || slices.Contains(domains, model.Wildcard(host))
 	isSameSite := isDomain || host == from.page.Host
 	if !isWeb || !isSameSite {

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 
@@ -65,7 +66,8 @@ func (s *site) probe(t *testing.T, frontPageLeadsTo string, visitor model.Visito
 
 func follower() model.Visitor {
 	domains := []string{"shop.test", "www.shop.test", "*.users.test"}
-	return model.Visitor{Domain: "shop.test", HTTPS: true, FollowsRedirects: true, OwnDomains: domains}
+	own := strings.Join(domains, " ")
+	return model.Visitor{Domain: "shop.test", HTTPS: true, FollowsRedirects: true, OwnDomains: own}
 }
 
 func TestFrontPageCheckFollowsRedirectsOnlyWithinItsOwnDomains(t *testing.T) {
