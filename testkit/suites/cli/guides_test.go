@@ -30,6 +30,7 @@ git config user.name You && git config user.email you@example.org && git config 
 printf '#!/bin/sh\nexec python3 -m http.server -b 127.0.0.1 $PORT\n' > shop && chmod +x shop && touch up
 printf 'dist:\n\tmkdir -p dist && cp shop dist/ && echo "run: ./shop" > dist/service.yaml\nlint:\ntest:\n\techo ok > junit-1.xml\n' > Makefile
 echo RESTIC_PASSWORD=only-for-tests > backup.env
+echo MAIL_KEY=only-for-tests > ci.env
 forgeyard repo add local acme/shop
 `
 
@@ -147,6 +148,8 @@ func TestCommandsOfTheGuidesWork(t *testing.T) {
 		"forgeyard domain set": "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=example.org " +
 			"-addext 'subjectAltName=DNS:*.example.org' -out fullchain.pem -keyout privkey.pem && LINE && rm *.pem",
 	})
+	// The next guides have no domains, which a route needs.
+	r.run(t, "sed -i 's/^routes:.*/routes: none/' production.yaml && forgeyard env set production.yaml")
 
 	// No second user exists to approve, so follow the build only until it asks for approval.
 	r.run(t, "forgeyard host label host-3 env=staging")
@@ -160,8 +163,12 @@ func TestCommandsOfTheGuidesWork(t *testing.T) {
 	await("forgeyard env status shop/staging | grep '^live'")
 	await("forgeyard build show acme/shop#1 | grep -i 'waits\\|approv'")
 
-	// Replace the guide's `env tasks` example, because the test's service has no tasks.
-	r.follow("troubleshooting", map[string]string{"forgeyard env tasks": "forgeyard env tasks shop/production"})
+	// The test's service has no tasks, and no database.
+	r.follow("troubleshooting", map[string]string{
+		"forgeyard env tasks":                "forgeyard env tasks shop/production",
+		"forgeyard env backup db/production": "forgeyard env backup shop/production 2>&1 | grep 'has no backup'",
+		"forgeyard env status db/production": "forgeyard env status shop/production",
+	})
 	r.follow("secrets", map[string]string{
 		"forgeyard fleet": "true", "forgeyard agents trust": "forgeyard agents trust agent-2",
 		"forgeyard secret revert": "echo mistake | bin/forgeyard secret 'set' DATABASE_URL --env shop/production && LINE",

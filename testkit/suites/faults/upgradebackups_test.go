@@ -73,7 +73,7 @@ func upgradeHome(t *testing.T, from homeRelease) {
 		return strings.Fields(old.run("env", "backup", name, "--list", "-o", "name"))
 	}
 	restores := func(note string, snapshot ...string) {
-		o.run(append([]string{"env", "restore", "--yes", name}, snapshot...)...)
+		o.run(append([]string{"env", "restore", "--yes", "--skip-backup", name}, snapshot...)...)
 		o.expect(0, note, "env", "exec", name, "--", "cat", "files/note")
 	}
 	record := func() string {

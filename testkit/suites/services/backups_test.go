@@ -140,7 +140,7 @@ func checkBackups(t *testing.T) {
 	require.Equal(t, "photo\nnote\n640\nown\n", m.run("env", "exec", production, "--", "sh", "-c",
 		`cat uploads/photo $FORGEYARD_DATA/note; stat -c %a uploads/photo; [ -O uploads/photo ] && [ ! -e uploads/large ] && echo own`))
 
-	m.checkStaleLockHeals()
+	m.checkStaleLockHeals(good)
 	m.checkLinksExposeNothing()
 
 	t.Log("plain restic recovers the files by the manual's recipe, when the fleet is gone")
@@ -155,7 +155,7 @@ func checkBackups(t *testing.T) {
 }
 
 // checkStaleLockHeals kills the keeper and restic in the middle of a backup, and checks that backups recover from the stale lock.
-func (m backupTeam) checkStaleLockHeals() {
+func (m backupTeam) checkStaleLockHeals(older string) {
 	h := m.Hosts()[0]
 	sparse := filepath.Join(m.folder, "volumes/uploads/sparse")
 	m.sh("truncate -s 200G " + sparse)
@@ -167,7 +167,8 @@ func (m backupTeam) checkStaleLockHeals() {
 	m.await("the backup is lost", func() bool { return strings.Contains(m.run("env", "tasks", production), "lost") })
 	require.NotEmpty(m.t, m.restic("list locks --no-lock --quiet"))
 	m.run("env", "backup", production)
-	require.Len(m.t, strings.Fields(m.run("env", "backup", production, "--list", "-o", "name")), 1, "deleting the older snapshot needs the repository alone")
+	require.NotContains(m.t, m.run("env", "backup", production, "--list", "-o", "name"), older,
+		"deleting the older snapshot needs the repository alone")
 }
 
 func (m backupTeam) checkLinksExposeNothing() {

@@ -156,7 +156,8 @@ func TestDatabaseGuideWorksAsWritten(t *testing.T) {
 			m.await("rows are committed after "+after, func() bool { return writer.count.Load() > before+3 })
 		}
 		deploy := func(version, more string) (int, string) {
-			m.run("release", "create", "db", version, "--file", image, "--file", m.write("service.yaml", service+more))
+			edited := regexp.MustCompile(`(?m)^args:.*`).ReplaceAllString(service, more)
+			m.run("release", "create", "db", version, "--file", image, "--file", m.write("service.yaml", edited))
 			return m.try("env", "deploy", database, version, "--wait")
 		}
 		goesOn("the start")
