@@ -58,7 +58,7 @@ func TestDrillProvesABackupAndRaisesOneAlarm(t *testing.T) {
 		require.InDelta(t, 10, time.Duration(w.drillStatus().Passed.Took).Seconds(), 1)
 		person.exits(0, "snapshot "+snapshot+" was restored", "env", "status", production)
 		require.Empty(t, w.finding("FY-SVC-057").Code)
-		require.Regexp(t, `class="drill">.*took .*`+snapshot, w.browse(consolePage+"?tab=hosts", nil))
+		require.Regexp(t, `class="drill">passed .*`+snapshot, w.browse(consolePage+"?tab=data", nil))
 		require.Equal(t, []string{"later", "saved"}, rowsOn(w.Hosts[0]))
 		require.NoDirExists(t, environmentDir(w.Hosts[0], "drill-scratch"))
 
