@@ -57,7 +57,7 @@ func TestOnlyNoneRemovesARoute(t *testing.T) {
 }
 
 func TestStaticFoldersThatCannotWorkAreRefused(t *testing.T) {
-	const image = "image: registry.example.org/shop:1\nport: 80\nvolumes: {media: /app/media}\n"
+	const image = "image: 127.0.0.1:5000/shop:1\nport: 80\nvolumes: {media: /app/media}\n"
 	settings := model.Settings{Name: "shop/production", Domains: []string{"shop.example.org"}}
 	check := func(s model.Service) error { return s.Validate(nil, settings) }
 	const page = "static: 'image:/app/dist'\n"
