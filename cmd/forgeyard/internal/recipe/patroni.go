@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup/pgcert"
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
@@ -115,20 +116,21 @@ func (p Patroni) Files(existing fs.FS) ([]File, error) {
 		return nil, err
 	}
 	now := time.Now()
-	authorityFile, err := once("authority.pem", func() ([]byte, error) { return newAuthority(p.Name, now) })
+	authorityFile, err := once("authority.pem", func() ([]byte, error) { return pgcert.NewAuthority(p.Name, now) })
 	if err != nil {
 		return nil, err
 	}
-	ca, err := parseAuthority(authorityFile.Content)
+	ca, err := pgcert.ParseAuthority(authorityFile.Content)
 	if err != nil {
 		return nil, errLostSecrets.Wrap(err, "%s is damaged", authorityFile.Path)
 	}
-	server, err := secret(existing, "server.pem", func() ([]byte, error) { return ca.issue(p.Name, p.Addresses, now) })
+	server, err := secret(existing, "server.pem", func() ([]byte, error) { return ca.Issue(p.Name, p.Addresses, now) })
 	if err != nil {
 		return nil, err
 	}
 	rendered, err := render("patroni", p)
-	return append([]File{ignoreSecrets(), passwords, authorityFile, server, {Path: authorityCertificatePath, Content: ca.certificatePEM()}}, rendered...), err
+	public := File{Path: authorityCertificatePath, Content: ca.CertificatePEM()}
+	return append([]File{ignoreSecrets(), passwords, authorityFile, server, public}, rendered...), err
 }
 
 func generatePasswords() (text []byte, _ error) {
