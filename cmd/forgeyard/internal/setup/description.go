@@ -341,6 +341,9 @@ func (f Fleet) renameInDescription(host, name string) error {
 	if err != nil {
 		return err
 	}
+	if err := f.renameMember(host, name); err != nil {
+		return err
+	}
 	if err := f.readDescription(); err != nil || !hadAddress || !f.Has(name, DeployHost) {
 		return err
 	}
