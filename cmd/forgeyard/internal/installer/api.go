@@ -55,6 +55,7 @@ type agentAPI interface {
 
 type serviceAPI interface {
 	Rollouts(ctx context.Context, environment string, page client.Page) (service.RolloutList, error)
+	ChangeEnvironment(context.Context, service.SettingsChange) (service.Environment, error)
 	Hosts(context.Context) (service.HostList, error)
 	LabelHost(context.Context, string, service.LabelRequest) (service.Host, error)
 	RemoveHost(context.Context, string) (service.Host, error)
