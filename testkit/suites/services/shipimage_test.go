@@ -212,7 +212,7 @@ func (s *shipShop) checkJobsOfTheGuide() {
 		out, err := cmd.CombinedOutput()
 		require.NoError(s.t, err, "%s", out)
 		s.requireServed(job.commit)
-		require.Contains(s.t, s.run("env", "history", production), "("+job.commit[:7]+")")
+		require.Contains(s.t, s.run("env", "history", production), job.commit[:7]+")")
 	}
 }
 

@@ -83,7 +83,8 @@ func (v *visit) promotion() any {
 	if p.ID == "" {
 		return page
 	}
-	v.title, page.Environments = p.Project+" "+p.Version+" to the channel "+p.Channel, v.followers(p.Project, p.Channel)
+	v.title = p.Project + " " + v.nameInProject(p.Project, p.Version).String() + " to the channel " + p.Channel
+	page.Environments = v.followers(p.Project, p.Channel)
 	if v.request.Header.Get(refreshHeader) == "" { // Skip the comparison on a refresh: releases never change, and comparing them runs git.
 		page.Changes = v.changes(p.Project, p.Previous, p.Version)
 	}

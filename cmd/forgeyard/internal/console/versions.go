@@ -71,6 +71,22 @@ func (v *visit) versionName(environment, version string) versionname.Name {
 	return versionname.Of(version, v.releasesOf(environment))
 }
 
+// nameInProject is like versionName where no environment is concerned.
+func (v *visit) nameInProject(project, version string) versionname.Name {
+	return v.versionName(project+"/", version)
+}
+
+// NamedIn returns the name of a version of a project.
+func (v view) NamedIn(project, version string) versionname.Name { return v.Named(project+"/", version) }
+
+// Prose names the versions that a daemon's message about an environment mentions.
+func (v view) Prose(environment, text string) string {
+	if v.visit == nil {
+		return text
+	}
+	return versionname.InProse(text, v.visit.releasesOf(environment))
+}
+
 // Named returns the name of a version of an environment's project.
 func (v view) Named(environment, version string) versionname.Name {
 	if v.visit == nil {

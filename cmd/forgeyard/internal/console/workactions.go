@@ -146,7 +146,8 @@ func changeAgent(title, effect string, method func(*client.Client, context.Conte
 func (q *question) askPromotion(v *visit, project, channel, from, to string) {
 	q.Changes = v.changes(project, from, to)
 	for _, e := range v.followers(project, channel) {
-		q.Lines = append(q.Lines, fmt.Sprintf("The environment %s follows this channel, and then deploys %s to %s.", e.Name, to, count(len(e.Hosts), "host")))
+		q.Lines = append(q.Lines, fmt.Sprintf("The environment %s follows this channel, and then deploys %s to %s.",
+			e.Name, v.nameInProject(project, to), count(len(e.Hosts), "host")))
 	}
 }
 
@@ -161,7 +162,8 @@ func approve(v *visit, q *question, confirmed bool) *access.Problem {
 	if err != nil {
 		return problemOf(err)
 	}
-	q.Title = fmt.Sprintf("Approve %s %s for the channel %s?", p.Project, p.Version, p.Channel)
+	q.Title = fmt.Sprintf("Approve %s %s for the channel %s?",
+		p.Project, v.nameInProject(p.Project, p.Version), p.Channel)
 	q.Lines = []string{
 		fmt.Sprintf("Requested by %s. It has %d of %d approvals, and is published with the last one.", p.RequestedBy, len(p.ApprovedBy), p.ApprovalsNeeded),
 	}
@@ -187,8 +189,9 @@ func reject(v *visit, q *question, confirmed bool) *access.Problem {
 		return problemOf(err)
 	}
 	p, err := v.console.api.Promotion(v.request.Context(), id)
-	q.Title, q.Reason = fmt.Sprintf("Reject %s %s for the channel %s?", p.Project, p.Version, p.Channel), true
-	q.Lines = []string{fmt.Sprintf("The promotion is cancelled, and the channel keeps %s.", cmp.Or(p.Previous, "no release"))}
+	rejected, kept := v.nameInProject(p.Project, p.Version), v.nameInProject(p.Project, p.Previous).String()
+	q.Title, q.Reason = fmt.Sprintf("Reject %s %s for the channel %s?", p.Project, rejected, p.Channel), true
+	q.Lines = []string{fmt.Sprintf("The promotion is cancelled, and the channel keeps %s.", cmp.Or(kept, "no release"))}
 	return problemOf(err)
 }
 
@@ -199,7 +202,8 @@ func (q *question) askChannel(v *visit, c release.Channel, version string) *acce
 		return problemOf(release.ErrState.Because("the channel %s/%s has a promotion that has not finished", c.Project, c.Name).
 			Hinted("wait for it, or reject it"))
 	}
-	q.Lines = []string{fmt.Sprintf("The channel has %s now, and needs %s.", cmp.Or(c.Version, "no release"), count(c.Approvals, "approval"))}
+	now := cmp.Or(v.nameInProject(c.Project, c.Version).String(), "no release")
+	q.Lines = []string{fmt.Sprintf("The channel has %s now, and needs %s.", now, count(c.Approvals, "approval"))}
 	q.askPromotion(v, c.Project, c.Name, c.Version, version)
 	return nil
 }
@@ -217,7 +221,7 @@ func promote(v *visit, q *question, confirmed bool) *access.Problem {
 		return problemOf(err)
 	}
 	q.Fields.Set("expect", h.Channel.Version)
-	q.Title = fmt.Sprintf("Promote %s %s to the channel %s?", project, version, channel)
+	q.Title = fmt.Sprintf("Promote %s %s to the channel %s?", project, v.nameInProject(project, version), channel)
 	return q.askChannel(v, h.Channel, version)
 }
 
@@ -239,7 +243,7 @@ func rollBackChannel(v *visit, q *question, confirmed bool) *access.Problem {
 	if h.RollbackTo == "" {
 		return problemOf(release.ErrState.Because("the channel %s/%s has no earlier release to roll back to", project, channel))
 	}
-	q.Title = fmt.Sprintf("Roll the channel %s/%s back to %s?", project, channel, h.RollbackTo)
+	q.Title = fmt.Sprintf("Roll the channel %s/%s back to %s?", project, channel, v.nameInProject(project, h.RollbackTo))
 	return q.askChannel(v, h.Channel, h.RollbackTo)
 }
 

@@ -10,12 +10,16 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 	"github.com/forgeyard/forgeyard/roles/client"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // Output receives the messages of a command. Progress may be dropped if a program reads the output; a Note never is.
-type Output struct{ Progress, Note Note }
+type Output struct {
+	Progress, Note Note
+	Names          *versionname.Namer // Names may be nil.
+}
 
 // Poll calls look until it reports done, and continues through a failover. It prints look's status whenever that
 // changes. After a longer outage, its error says that the outcome in the environment is unknown.
@@ -54,7 +58,7 @@ func Summary(r service.Rollout) string {
 
 // NotePassed says that a rollout has passed its watch.
 func (o Output) NotePassed(r service.Rollout) {
-	o.Progress("%s has passed its watch in %s", r.Version, r.Environment)
+	o.Progress("%s has passed its watch in %s", o.Names.Name(r.Environment, r.Version).String(), r.Environment)
 }
 
 // WarnOfMismatch warns if an environment's data may not fit its version, and lists the ways out.
@@ -63,9 +67,9 @@ func (o Output) WarnOfMismatch(e service.Environment) {
 		return
 	}
 	problem, ways := e.Mismatch.Explain(e.Name)
-	o.Note("warning: %s", problem)
+	o.Note("warning: %s", o.Names.Prose(e.Name, problem))
 	for _, way := range ways {
-		o.Note("%s", way)
+		o.Note("%s", o.Names.Prose(e.Name, way))
 	}
 }
 

@@ -12,7 +12,8 @@ import (
 
 const (
 	hashDigits = 12
-	maxTitle   = 72 // in characters
+	// These limits are in characters.
+	maxTitle, shortTitle = 72, 24
 )
 
 // IsHash reports whether a version looks like one that `forgeyard ship` has derived from a release's content.
@@ -27,16 +28,20 @@ func Title(r release.Release) string {
 	if title == "" && r.ImageName != "" {
 		title = path.Base(r.ImageName)
 	}
-	chars := []rune(strings.Join(strings.Fields(title), " "))
-	if len(chars) > maxTitle {
-		chars = append(chars[:maxTitle-1], '…')
-	}
+	chars := []rune(clip(strings.Join(strings.Fields(title), " "), maxTitle))
 	for i, c := range chars {
 		if !unicode.IsGraphic(c) {
 			chars[i] = '?'
 		}
 	}
 	return string(chars)
+}
+
+func clip(text string, limit int) string {
+	if chars := []rune(text); len(chars) > limit {
+		return string(chars[:limit-1]) + "…"
+	}
+	return text
 }
 
 // Name is a version with its title. The title is empty if it is unknown, or if a person has chosen the version.
@@ -56,6 +61,12 @@ func (n Name) String() string {
 		return n.Version
 	}
 	return n.Title + " (" + n.Version + ")"
+}
+
+// Short returns the name with a title that fits into a table.
+func (n Name) Short() Name {
+	n.Title = clip(n.Title, shortTitle)
+	return n
 }
 
 // Undo is the plan of an undo in words for people.

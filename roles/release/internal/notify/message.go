@@ -31,6 +31,21 @@ func titledVersion(title, version string) string {
 	return title + " (" + version + ")"
 }
 
+// withTitles names a notification's version, and each other version where its cause first mentions it. A command in
+// the cause stays as it is, so that it still works.
+func withTitles(n model.Notification, titles map[string]string) model.Notification {
+	prose, _, _ := strings.Cut(n.Cause, "forgeyard ")
+	commands, words := n.Cause[len(prose):], strings.Split(prose, " ")
+	named := map[string]bool{n.Version: true}
+	for i, word := range words {
+		if version := strings.TrimRight(word, ".,:;"); !named[version] {
+			words[i], named[version] = titledVersion(titles[version], version)+word[len(version):], true
+		}
+	}
+	n.Cause, n.Version = strings.Join(words, " ")+commands, titledVersion(titles[n.Version], n.Version)
+	return n
+}
+
 func headline(n model.Notification) string {
 	subject, version := inert(n.Subject, maxName), inert(n.Version, maxName)
 	branch := inert(n.Repository, maxName) + " " + inert(strings.TrimPrefix(n.Ref, "refs/heads/"), maxName)

@@ -49,6 +49,15 @@ func TestTitleOfAVersionStaysTextAndKeepsItsHash(t *testing.T) {
 	require.Contains(t, text(strings.Repeat("long ", 100)), "… ("+hash+")`")
 }
 
+func TestCauseNamesOtherVersionsOutsideItsCommands(t *testing.T) {
+	const old, live = "0123456789ab", "8eb9803d5343"
+	n := withTitles(model.Notification{
+		Version: live, Cause: "web1 serves " + old + ": " + live + " fails; run: forgeyard env deploy a/b " + old,
+	}, map[string]string{old: "shop:1.0", live: "shop:1.1"})
+	require.Equal(t, "shop:1.1 ("+live+")", n.Version)
+	require.Equal(t, "web1 serves shop:1.0 ("+old+"): "+live+" fails; run: forgeyard env deploy a/b "+old, n.Cause)
+}
+
 func TestEscapingACommandForChatDoesNotChangeItsShellArguments(t *testing.T) {
 	arguments := func(command string) string {
 		out, err := exec.Command("sh", "-fc", `printf '[%s]' `+command).Output()

@@ -54,17 +54,19 @@ const freshSQL = `
 SELECT ordinal, ` + messageSQL + `, EXISTS (SELECT FROM forge.environments e WHERE e.name = n.message->>'subject' AND e.settings ? 'copy_of')
   FROM forge.notifications n WHERE NOT dispatched ORDER BY ordinal LIMIT 100`
 
-// versionTitleSQL selects the subject of the commit, or else the image's name and tag, of the version in the
-// notification n. It selects nothing unless that version is a hash.
-const versionTitleSQL = `
-SELECT coalesce(nullif(r.commit->>'title', ''), regexp_replace(r.image_name, '^.*/', '')) FROM forge.releases r
- WHERE (r.project, r.version) = (n.message->>'project', n.message->>'version') AND r.version ~ '^[0-9a-f]{12}$'
- ORDER BY r.ordinal DESC LIMIT 1`
+// versionTitlesSQL selects the titles of the versions that the notification n mentions, as an object by version. A
+// title is the subject of the commit, or else the image's name and tag. Only a version that is a hash has one.
+const versionTitlesSQL = `
+SELECT jsonb_object_agg(r.version,
+         coalesce(nullif(r.commit->>'title', ''), regexp_replace(r.image_name, '^.*/', ''), '') ORDER BY r.ordinal)
+  FROM forge.releases r
+ WHERE r.project = n.message->>'project' AND r.version = ANY (ARRAY(
+   SELECT (regexp_matches(concat_ws(' ', n.message->>'version', n.message->>'cause'), '\m[0-9a-f]{12}\M', 'g'))[1]))`
 
 // dueSQL selects the oldest open delivery of each receiver, if it is due.
 const dueSQL = `
 SELECT d.notification, ` + messageSQL + `, d.receiver, d.attempts, coordination.clock() - n.at,
-       EXISTS (` + openAlarmsSQL + ` || (n.message->>'subject') || ' ')), coalesce((` + versionTitleSQL + `), '')
+       EXISTS (` + openAlarmsSQL + ` || (n.message->>'subject') || ' ')), coalesce((` + versionTitlesSQL + `), '{}')
   FROM (SELECT DISTINCT ON (receiver) * FROM forge.notification_deliveries WHERE state = 'Pending' ORDER BY receiver, notification) d
   JOIN forge.notifications n ON n.ordinal = d.notification WHERE d.retry_at IS NULL OR d.retry_at <= coordination.clock()`
 
@@ -84,8 +86,8 @@ type delivery struct {
 	Receiver string
 	Attempts int
 	Age      time.Duration
-	Alarmed  bool   // whether the subject is an environment with an open alarm
-	Title    string // see versionTitleSQL
+	Alarmed  bool              // whether the subject is an environment with an open alarm
+	Titles   map[string]string // see versionTitlesSQL
 }
 
 func (n Notifier) step(ctx context.Context, g cluster.RoleGuard, pool *loop.Pool[string], clock *retryClock) (time.Duration, error) {
@@ -148,7 +150,7 @@ func (n Notifier) deliver(ctx context.Context, g cluster.RoleGuard, d delivery) 
 	if i := slices.IndexFunc(n.Receivers, func(r Receiver) bool { return r.Name == d.Receiver }); i >= 0 {
 		d.Message.AlarmOpen = d.Alarmed && soundsWell(d.Message.Kind)
 		if n.Receivers[i].isChat() { // A webhook's program needs the bare version.
-			d.Message.Version = titledVersion(d.Title, d.Message.Version)
+			d.Message = withTitles(d.Message, d.Titles)
 		}
 		failure = n.Receivers[i].send(ctx, d.Message, n.PublicURL)
 	}

@@ -102,10 +102,14 @@ func drawEnvironments(p *shell.Painter, all []model.Environment) {
 	for _, e := range all {
 		version, latest := "", ""
 		if e.Live != nil {
-			version = e.Live.Version
+			version = p.VersionCell(e.Name, e.Live.Version).String()
 		}
-		if e.Latest != nil {
-			latest = envops.Summary(*e.Latest)
+		if r := e.Latest; r != nil {
+			named := *r
+			if e.Live == nil || r.Version != e.Live.Version { // Otherwise the row has the name already.
+				named.Version = p.VersionCell(e.Name, r.Version).String()
+			}
+			latest = envops.Summary(named)
 		}
 		rows = append(rows, append([]shell.Cell{shell.Plain(e.Name), environmentStateCell(p, e)},
 			shell.Cells(version, fmt.Sprintf("%d/%d", hostsServing(e), len(e.Hosts)), e.Settings.Follow, latest)...))
@@ -161,19 +165,22 @@ func environmentResult(e model.Environment) shell.Result {
 		}
 		outage := e.Outage()
 		if outage != nil {
-			facts = append([][2]string{{"cause", outage.Detail}, {"fix", outage.Fix}}, facts...)
+			cause := p.Names.Prose(e.Name, outage.Detail)
+			facts = append([][2]string{{"cause", cause}, {"fix", outage.Fix}}, facts...)
 		}
-		facts = slices.Concat(alarmFacts(e), mismatchFacts(e), maintenanceFacts(e), facts, accessFacts(e))
+		facts = slices.Concat(alarmFacts(e), mismatchFacts(p.Names, e), maintenanceFacts(e), facts, accessFacts(e))
 		facts = append(facts, routeFacts(e)...)
 		if r := e.Live; r != nil && r.Action != model.Stop {
 			facts = append(facts, [2]string{
-				"live", fmt.Sprintf("%s, revision %.12s, %s by %s", r.Version, r.Revision, deliverycmd.Since(*r.FinishedAt), r.RequestedBy),
+				"live", fmt.Sprintf("%s, revision %.12s, %s by %s",
+					p.Names.Name(e.Name, r.Version), r.Revision, deliverycmd.Since(*r.FinishedAt), r.RequestedBy),
 			})
 		}
 		if r := e.Latest; r != nil {
-			facts = append(facts, [2]string{"latest", envops.Summary(*r)}, [2]string{"reason", r.Reason})
+			facts = append(facts, [2]string{"latest", p.Names.Prose(e.Name, envops.Summary(*r))},
+				[2]string{"reason", p.Names.Prose(e.Name, r.Reason)})
 		}
-		facts = append(facts, [2]string{"failing", e.Failure}, [2]string{"behind", e.Behind})
+		facts = append(facts, [2]string{"failing", e.Failure}, [2]string{"behind", p.Names.Prose(e.Name, e.Behind)})
 		if t := e.LastHour; t != nil {
 			facts = append(facts, [2]string{"last hour", t.Counts()}, [2]string{"latency", t.Latency()})
 		}
@@ -184,7 +191,7 @@ func environmentResult(e model.Environment) shell.Result {
 		}
 		facts = append(facts, dataFacts(e.Data)...)
 		p.Labelled(append(facts, [2]string{"next", nextStep(e)}))
-		drawHostStatuses(p, e.Hosts, len(e.Alarms()) > 0, e.Latest != nil && e.Latest.State == model.Running)
+		drawHostStatuses(p, e)
 		if len(e.Domains) > 0 {
 			p.Line("")
 			drawDomains(p, e.Domains, false)
@@ -210,7 +217,9 @@ func nextStep(e model.Environment) string {
 	return ""
 }
 
-func drawHostStatuses(p *shell.Painter, hosts []model.HostStatus, alarmed, steps bool) {
+func drawHostStatuses(p *shell.Painter, e model.Environment) {
+	hosts, alarmed := e.Hosts, len(e.Alarms()) > 0
+	steps := e.Latest != nil && e.Latest.State == model.Running
 	var rows [][]shell.Cell
 	var details [][2]string
 	for _, h := range hosts {
@@ -239,7 +248,8 @@ func drawHostStatuses(p *shell.Painter, hosts []model.HostStatus, alarmed, steps
 		if p.Width > 0 && !p.Wide && detail != "" && detail != h.Processes {
 			details, detail = append(details, [2]string{h.Name, detail}), "see below"
 		}
-		row := append([]shell.Cell{shell.Plain(h.Name), state}, shell.Cells(h.Version, restarts)...)
+		version := p.VersionCell(e.Name, h.Version).String()
+		row := append([]shell.Cell{shell.Plain(h.Name), state}, shell.Cells(version, restarts)...)
 		row = append(row, freeCell(p, h.Disk), shell.Plain(detail))
 		if steps {
 			row[3] = shell.Plain(string(h.Step))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/deliverycmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -45,7 +46,7 @@ func (a *app) envPlanCommand() *cobra.Command {
 }
 
 func drawRolloutPlan(p *shell.Painter, plan model.Plan) {
-	p.Line("plan  %s  %s", plan.Environment, plan.Version)
+	p.Line("plan  %s  %s", plan.Environment, p.Names.Name(plan.Environment, plan.Version).String())
 	how := "all at once"
 	if n := plan.Policy.Canary; n > 0 {
 		how = fmt.Sprintf("a canary of %d for %s, then batches of %d", n, time.Duration(plan.Policy.Soak), plan.Policy.BatchSize(len(plan.Hosts)))
@@ -85,12 +86,21 @@ func rolloutStateCell(p *shell.Painter, r model.Rollout) shell.Cell {
 	return p.Warn(string(r.State))
 }
 
-// versionWithCommit adds the commit to a version that does not contain it already.
-func versionWithCommit(r model.Rollout) string {
-	if short := fmt.Sprintf("%.7s", r.Commit); !strings.Contains(r.Version, short) {
-		return r.Version + " (" + short + ")"
+// versionWithCommit adds the commit to the name of a version that does not contain it already.
+func versionWithCommit(name versionname.Name, commit string) string {
+	switch short := fmt.Sprintf("%.7s", commit); {
+	case strings.Contains(name.Version, short):
+		return name.String()
+	case name.Title == "":
+		return name.Version + " (" + short + ")"
+	default:
+		return name.Title + " (" + name.Version + ", " + short + ")"
 	}
-	return r.Version
+}
+
+// describeRollout returns a rollout's action, and the name of its version if it has one.
+func describeRollout(names *versionname.Namer, r model.Rollout) string {
+	return strings.TrimSpace(string(r.Action) + " " + names.Name(r.Environment, r.Version).String())
 }
 
 func rolloutTook(r model.Rollout) string {
@@ -116,16 +126,18 @@ func (a *app) envHistoryCommand() *cobra.Command {
 			return a.Print(shell.Result{Doc: l, Names: names, Draw: func(p *shell.Painter) {
 				var rows [][]shell.Cell
 				for _, r := range l.Rollouts {
+					version := versionWithCommit(p.VersionCell(name, r.Version), r.Commit)
 					rows = append(rows, append([]shell.Cell{shell.Plain(r.ID), rolloutStateCell(p, r)},
-						shell.Cells(string(r.Action), versionWithCommit(r), deliverycmd.Since(r.RequestedAt), rolloutTook(r), r.RequestedBy, r.Reason)...))
+						shell.Cells(string(r.Action), version, deliverycmd.Since(r.RequestedAt), rolloutTook(r),
+							r.RequestedBy, r.Reason)...))
 				}
 				if rows == nil {
 					p.Line("no rollouts yet")
 					return
 				}
-				p.Table([]shell.Column{{Head: "ROLLOUT"}, {Head: "STATE"}, {Head: "ACTION"}, {Head: "VERSION"},
-					{Head: "REQUESTED", Drop: 1}, {Head: "TOOK", Drop: 3},
-					{Head: "BY", Drop: 2}, {Head: "REASON", Wide: true}}, rows)
+				p.Table([]shell.Column{{Head: "ROLLOUT", Drop: 2}, {Head: "STATE"}, {Head: "ACTION"}, {Head: "VERSION"},
+					{Head: "REQUESTED", Drop: 1}, {Head: "TOOK", Drop: 4},
+					{Head: "BY", Drop: 3}, {Head: "REASON", Wide: true}}, rows)
 				deliverycmd.DrawNextPage(p, l.Next)
 			}})
 		}),
@@ -167,7 +179,7 @@ func rolloutResult(r model.Rollout) shell.Result {
 		if len(r.Variables) > 0 {
 			facts = append(facts, [2]string{"variables", strings.Join(r.Variables, ", ")})
 		}
-		facts = append(facts, effectsOf(r)...)
+		facts = append(facts, effectsOf(p.Names, r)...)
 		receipt := r.Receipt
 		if receipt == nil {
 			if !r.State.Final() {
@@ -177,7 +189,8 @@ func rolloutResult(r model.Rollout) shell.Result {
 			return
 		}
 		facts = append(facts, [2]string{"warning", receipt.Warning}, [2]string{"image", receipt.Image})
-		p.Labelled(append(facts, [2]string{"prior", receipt.PriorVersion}, [2]string{"epoch", strconv.FormatUint(receipt.Epoch, 10)}))
+		facts = append(facts, [2]string{"prior", p.Names.Name(r.Environment, receipt.PriorVersion).String()})
+		p.Labelled(append(facts, [2]string{"epoch", strconv.FormatUint(receipt.Epoch, 10)}))
 		var rows [][]shell.Cell
 		for _, h := range receipt.Hosts {
 			rows = append(rows, shell.Cells(h.Name, h.Outcome, h.Detail))
@@ -192,7 +205,7 @@ func rolloutResult(r model.Rollout) shell.Result {
 }
 
 func drawRolloutHeadline(p *shell.Painter, r model.Rollout) {
-	p.Line("%s  %s  %s", rolloutStateCell(p, r), r.Environment, strings.TrimSpace(string(r.Action)+" "+r.Version))
+	p.Line("%s  %s  %s", rolloutStateCell(p, r), r.Environment, describeRollout(p.Names, r))
 }
 
 func drawLastLines(p *shell.Painter, lines []string) {
@@ -205,7 +218,7 @@ func drawLastLines(p *shell.Painter, lines []string) {
 }
 
 // effectsOf returns what a rollout has done to secrets, volumes and backups.
-func effectsOf(r model.Rollout) (facts [][2]string) {
+func effectsOf(names *versionname.Namer, r model.Rollout) (facts [][2]string) {
 	if len(r.SkippedSecrets) > 0 {
 		facts = append(facts, [2]string{"secrets", "the newest value of " + strings.Join(r.SkippedSecrets, ", ") +
 			" was skipped, because it has made a restart fail; see: forgeyard secret revert --help"})
@@ -213,5 +226,5 @@ func effectsOf(r model.Rollout) (facts [][2]string) {
 	for _, name := range r.DroppedVolumes {
 		facts = append(facts, [2]string{"volume", "this version lacks " + name + ", whose files stay on the hosts but are neither served nor backed up"})
 	}
-	return append(facts, backupFacts(r)...)
+	return append(facts, backupFacts(names, r)...)
 }

@@ -70,9 +70,9 @@ func (a *app) checkReopened(ctx context.Context, e model.Environment) error {
 	back := "to go back to the previous version: forgeyard env rollback " + e.Name + " --wait"
 	if e.Mismatch != nil {
 		problem, ways := e.Mismatch.Explain(e.Name)
-		back = problem + "; " + ways[0]
+		back = a.Names().Prose(e.Name, problem+"; "+ways[0])
 	} else if plan, err := shell.Call2(ctx, a.App, (*client.Client).PlanRollback, e.Name, ""); err == nil && plan.Undo != nil {
-		back = planAdvice(*plan.Undo)
+		back = planAdvice(a.Names(), *plan.Undo)
 	}
 	return broken.Because("the maintenance has ended and %s", broken.Message).Hinted("%s", back)
 }

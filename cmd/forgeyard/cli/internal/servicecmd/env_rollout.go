@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -155,7 +156,7 @@ func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted 
 	if r, err = a.awaitRollout(c, r); err != nil {
 		return err
 	}
-	failure := judgeRollout(r, wanted)
+	failure := judgeRollout(a.Names(), r, wanted)
 	if failure == nil {
 		a.noteAfterRollout(c.Context(), r)
 	}
@@ -182,10 +183,10 @@ func (a *app) noteAfterRollout(ctx context.Context, r model.Rollout) {
 }
 
 // judgeRollout returns an error unless a finished rollout has one of the wanted states on all its hosts.
-func judgeRollout(r model.Rollout, wanted []model.State) error {
+func judgeRollout(names *versionname.Namer, r model.Rollout, wanted []model.State) error {
 	switch behind := hostsBehind(r); {
 	case !slices.Contains(wanted, r.State):
-		return notLive(r)
+		return notLive(names, r)
 	case r.Undone:
 		return errNotLive.Because("the rollout went live, but is now being rolled back").Hinted("see: forgeyard env receipt %s", r.Environment)
 	case remaining(r) != "":

@@ -5,7 +5,6 @@ package servicecmd
 import (
 	"context"
 	"errors"
-	"path"
 	"slices"
 	"strings"
 	"time"
@@ -18,15 +17,11 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 	"github.com/forgeyard/forgeyard/roles/client"
-	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // interruptPatience is how long the command waits after Ctrl-C until the fleet has given the undo up.
 const interruptPatience = 20 * time.Second
-
-// namePatience is how long the command waits for the name of a version.
-const namePatience = 3 * time.Second
 
 // undoer asks for one undo, and follows it.
 type undoer struct {
@@ -119,12 +114,7 @@ func (u *undoer) run(ctx context.Context) error {
 func (u *undoer) observe(ctx context.Context) (_ model.UndoPlan, err error) {
 	u.plan, err = shell.Call2(ctx, u.App, (*client.Client).PlanUndo, u.environment, u.in.To)
 	u.in.Migration = u.plan.Migration
-	u.named = versionname.OfUndo(u.plan, func(version string) release.Release {
-		ctx, cancel := context.WithTimeout(ctx, namePatience)
-		defer cancel()
-		r, _ := u.api.Release(ctx, path.Dir(u.environment), version) // After an error, the version stays a hash.
-		return r
-	})
+	u.named = versionname.OfUndo(u.plan, u.Names().Finder(u.environment))
 	return u.plan, err
 }
 

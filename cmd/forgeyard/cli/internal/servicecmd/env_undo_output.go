@@ -126,9 +126,11 @@ func (u *undoer) print(draw func(*shell.Painter)) error {
 func (u *undoer) drawNothing(p *shell.Painter) {
 	if len(u.plan.Remains) > 0 {
 		p.Prose("the data keeps the earlier migration of %s, which may not fit %s; to take that back too: %s",
-			strings.Join(u.plan.Remains, " and "), u.plan.Version, undoCommand(u.environment, u.plan.Version))
+			p.Names.Prose(u.environment, strings.Join(u.plan.Remains, " and ")), u.named.Version,
+			undoCommand(u.environment, u.plan.Version))
 	}
-	p.Prose("nothing was changed, because %s is already back at %s; --to goes back further", u.environment, u.plan.Version)
+	p.Prose("nothing was changed, because %s is already back at %s; --to goes back further",
+		u.environment, u.named.Version)
 }
 
 // drawOutcome prints how an undo has ended. e is the application as it is afterwards.
@@ -154,7 +156,7 @@ func (u *undoer) drawOutcome(p *shell.Painter, e model.Environment) {
 }
 
 func (u *undoer) drawWayOut(p *shell.Painter, e model.Environment) {
-	p.Labelled(mismatchFacts(e))
+	p.Labelled(mismatchFacts(p.Names, e))
 	if envops.IsStopped(e) && (e.Mismatch == nil || !e.Mismatch.Behind) {
 		p.Prose("to start the application as it was: forgeyard env rollback %s --wait", e.Name)
 	}

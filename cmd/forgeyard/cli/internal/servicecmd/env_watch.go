@@ -49,7 +49,9 @@ func (a *app) poll(ctx context.Context, environment string, look func() (done bo
 	return a.output().Poll(ctx, environment, look)
 }
 
-func (a *app) output() envops.Output { return envops.Output{Progress: a.progress, Note: a.Note} }
+func (a *app) output() envops.Output {
+	return envops.Output{Progress: a.progress, Note: a.Note, Names: a.Names()}
+}
 
 // progress prints a progress message, unless the output format is machine-readable.
 func (a *app) progress(format string, args ...any) {
@@ -95,7 +97,7 @@ func (a *app) awaitVerdict(c *cobra.Command, r model.Rollout) (envops.Verdict, e
 		return envops.Verdict{}, err
 	}
 	if r.State != model.Live {
-		return envops.Verdict{Rollout: r, Failure: notLive(r)}, nil
+		return envops.Verdict{Rollout: r, Failure: notLive(a.Names(), r)}, nil
 	}
 	w := watcher{app: a, rollout: r, began: time.Now()}
 	failure := w.await(c.Context())
@@ -123,6 +125,11 @@ type watcher struct {
 	rollout model.Rollout
 	began   time.Time
 	passed  bool // whether the previous poll showed that the post-rollout watch period had passed
+}
+
+// name returns what people call a version.
+func (w *watcher) name(version string) string {
+	return w.Names().Name(w.rollout.Environment, version).String()
 }
 
 func (w *watcher) await(ctx context.Context) error {
@@ -174,13 +181,15 @@ func (w *watcher) look(ctx context.Context) (done bool, status string, err error
 	case waited < watch+reportPatience && over:
 		return false, "", nil
 	case waited < watch+reportPatience:
-		return false, fmt.Sprintf("%s is live, and must stay healthy through its watch of %s", r.Version, watch), nil
+		const watching = "%s is live, and must stay healthy through its watch of %s"
+		return false, fmt.Sprintf(watching, w.name(r.Version), watch), nil
 	case hostsBehind(r) != nil:
 		return false, "", errNotSwitched.Because("the rollout is live, but these hosts have not switched to it: %s", strings.Join(hostsBehind(r), ", ")).
 			Hinted("see: forgeyard env status %s", r.Environment)
 	}
 	return false, "", envops.UnknownOutcome(envops.ErrWatch.Code, r.Environment,
-		fmt.Sprintf("%s is live, but the end of its watch is not confirmed: %s", r.Version, strings.Join(pending, ", ")))
+		fmt.Sprintf("%s is live, but the end of its watch is not confirmed: %s",
+			w.name(r.Version), strings.Join(pending, ", ")))
 }
 
 // pendingHosts describes the hosts that have not yet reported that the version stayed healthy for the whole watch period.
@@ -216,26 +225,27 @@ func (w *watcher) judgeReplaced(ctx context.Context, e model.Environment) (done 
 		}
 	}
 	if next == nil {
-		return false, "", envops.ErrWatch.Because("%s went live, but is not live any more", r.Version).
+		return false, "", envops.ErrWatch.Because("%s went live, but is not live any more", w.name(r.Version)).
 			Hinted("see: forgeyard env status %s", r.Environment)
 	}
 	if next.Version == r.Version { // The later rollout is a restart or a redeployment of the same version, so follow its watch period instead.
 		w.rollout, w.began, w.passed = *next, time.Now(), false
 		return false, "", nil
 	}
-	successor := fmt.Sprintf("%s by %s", strings.TrimSpace(string(next.Action)+" "+next.Version), next.RequestedBy)
+	name, successor := w.name(r.Version), describeRollout(w.Names(), *next)+" by "+next.RequestedBy
 	watch := e.Settings.Rollout.WatchTime()
 	silent := watch > 0 && slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return !h.Present && !slices.Contains(r.Absent, h.Name) })
 	if silent || next.FinishedAt.Sub(*r.FinishedAt) < watch {
 		return false, "", envops.ErrWatch.
-			Because("%s went live, but was replaced before its watch period was over: %s", r.Version, successor).
+			Because("%s went live, but was replaced before its watch period was over: %s", name, successor).
 			Hinted("see: forgeyard env history %s", r.Environment)
 	}
 	if !w.passed { // Hosts report only on the live rollout. This one has been replaced, so it is unknown whether every host ran its version.
 		return false, "", envops.UnknownOutcome(envops.ErrWatch.Code, r.Environment,
-			fmt.Sprintf("%s went live, but was replaced before this command had seen the end of its watch: %s", r.Version, successor))
+			fmt.Sprintf("%s went live, but was replaced before this command had seen the end of its watch: %s",
+				name, successor))
 	}
-	w.Note("%s has since been replaced: %s", r.Version, successor)
+	w.Note("%s has since been replaced: %s", name, successor)
 	return true, "", nil
 }
 
@@ -263,19 +273,22 @@ func (w *watcher) explainFailure(ctx context.Context) error {
 			reason = h.Name + ": " + h.Rejected
 		}
 	}
-	message := fmt.Sprintf("%s has failed its watch, and was not rolled back: %s", r.Version, reason)
+	name := w.name(r.Version)
+	message := fmt.Sprintf("%s has failed its watch, and was not rolled back: %s", name, reason)
 	switch {
 	case reason == "":
-		message = fmt.Sprintf("%s went live, and was rolled back by %s", r.Version, cmp.Or(rollback.RequestedBy, "a later request"))
+		message = fmt.Sprintf("%s went live, and was rolled back by %s",
+			name, cmp.Or(rollback.RequestedBy, "a later request"))
 	case rollback.State == model.Live:
-		message = fmt.Sprintf("%s has failed its watch, and was rolled back to %s: %s", r.Version, cmp.Or(rollback.Version, "a stop"), reason)
+		message = fmt.Sprintf("%s has failed its watch, and was rolled back to %s: %s",
+			name, cmp.Or(w.name(rollback.Version), "a stop"), reason)
 	case err != nil:
-		message = fmt.Sprintf("%s failed in the watch period after its rollout: %s", r.Version, reason)
+		message = fmt.Sprintf("%s failed in the watch period after its rollout: %s", name, reason)
 	}
 	if lines := w.lastLines(ctx, rollback); len(lines) > 0 && reason != "" {
 		message += quoteLastLines(lines)
 	}
-	return envops.ErrWatch.Because("%s", message).Hinted("see: %s%s", logsCommand(r), undoHints(r))
+	return envops.ErrWatch.Because("%s", message).Hinted("see: %s%s", logsCommand(r), undoHints(w.Names(), r))
 }
 
 // quoteLastLines formats the last output of a failed revision for an error message, which is printed without colours.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -23,22 +24,26 @@ func undoCommand(environment, to string) string {
 }
 
 // planAdvice describes a migration that the data still contains, and ends with the way back.
-func planAdvice(plan model.UndoPlan) string {
-	state := fmt.Sprintf("the migration of %s is not undone, so the data may not fit the live version", strings.Join(plan.Undoes, " and "))
+func planAdvice(names *versionname.Namer, plan model.UndoPlan) string {
+	named := versionname.OfUndo(plan, names.Finder(plan.Environment))
+	state := fmt.Sprintf("the migration of %s is not undone, so the data may not fit the live version",
+		strings.Join(named.Undoes, " and "))
 	if plan.Obstacle != "" {
 		return fmt.Sprintf("%s, and %s; %s", state, plan.Obstacle, plan.Advice)
 	}
-	return fmt.Sprintf("%s. If it has harmed the data, this %s: %s", state, strings.Join(plan.Effects(), "; it "), undoCommand(plan.Environment, plan.To))
+	return fmt.Sprintf("%s. If it has harmed the data, this %s: %s",
+		state, strings.Join(named.Effects, "; it "), undoCommand(plan.Environment, plan.To))
 }
 
 // mismatchFacts returns the lines of the status about an unfinished undo, or about data that may not fit the live version.
-func mismatchFacts(e model.Environment) (facts [][2]string) {
+func mismatchFacts(names *versionname.Namer, e model.Environment) (facts [][2]string) {
 	if e.Undoing != "" {
-		unfinished := "going back to " + e.Undoing + " has not finished; to follow or continue it: "
+		unfinished := fmt.Sprintf("going back to %s has not finished; to follow or continue it: ",
+			names.Name(e.Name, e.Undoing))
 		return [][2]string{{"undo", unfinished + undoCommand(e.Name, "")}}
 	}
 	if e.LostUndo != "" {
-		facts = append(facts, [2]string{"undo", envops.DescribeLostUndo(e)})
+		facts = append(facts, [2]string{"undo", names.Prose(e.Name, envops.DescribeLostUndo(e))})
 	}
 	if e.WrongBackup != nil {
 		problem, advice := e.WrongBackup.Explain(e.Name)
@@ -49,7 +54,7 @@ func mismatchFacts(e model.Environment) (facts [][2]string) {
 	}
 	problem, ways := e.Mismatch.Explain(e.Name)
 	for _, line := range append([]string{problem}, ways...) {
-		facts = append(facts, [2]string{"data", line})
+		facts = append(facts, [2]string{"data", names.Prose(e.Name, line)})
 	}
 	return facts
 }
@@ -107,9 +112,13 @@ func (a *app) confirmFurtherBack(ctx context.Context, environment string) error 
 	if err != nil || plan.Undo == nil || plan.Undo.Version != plan.LiveVersion || plan.Version == plan.LiveVersion {
 		return nil
 	}
-	warning := fmt.Sprintf("%s is no longer live, so this leaves %s for the older %s", strings.Join(plan.Undo.Undoes, " and "), plan.LiveVersion, plan.Version)
+	names := a.Names()
+	undone, older := versionname.OfUndo(*plan.Undo, names.Finder(environment)), names.Name(environment, plan.Version)
+	warning := fmt.Sprintf("%s is no longer live, so this leaves %s for the older %s",
+		strings.Join(undone.Undoes, " and "), undone.Version, older)
 	if a.IO.InTTY && a.IO.OutTTY && !a.NoInput {
-		return a.Confirm(ctx, false, warning+"\n"+planAdvice(*plan.Undo), "Go back to "+plan.Version+" anyway?")
+		question := "Go back to " + older.String() + " anyway?"
+		return a.Confirm(ctx, false, warning+"\n"+planAdvice(names, *plan.Undo), question)
 	}
 	a.Note("warning: %s", warning)
 	return nil

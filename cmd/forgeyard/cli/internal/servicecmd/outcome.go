@@ -33,13 +33,13 @@ func drawFacts(p *shell.Painter, facts [][2]string) {
 // rolloutOutcome is the result of a command that has requested a rollout. If an error follows, that gives the cause and comes last.
 func rolloutOutcome(r model.Rollout, errorFollows bool) shell.Result {
 	return brief(rolloutResult(r), func(p *shell.Painter) {
-		facts := effectsOf(r)
+		facts := effectsOf(p.Names, r)
 		if errorFollows {
 			facts = nil
 			drawRolloutHeadline(p, r)
 		} else {
-			facts = append(facts, [2]string{"reason", r.Reason}, [2]string{"snapshot", r.Snapshot},
-				[2]string{"variables", strings.Join(r.Variables, ", ")})
+			facts = append(facts, [2]string{"reason", p.Names.Prose(r.Environment, r.Reason)},
+				[2]string{"snapshot", r.Snapshot}, [2]string{"variables", strings.Join(r.Variables, ", ")})
 		}
 		if !r.State.Final() {
 			facts = append(facts, [2]string{"to follow it", "forgeyard env status " + r.Environment + " --watch"})

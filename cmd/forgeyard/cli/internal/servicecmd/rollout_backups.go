@@ -6,14 +6,15 @@ import (
 	"fmt"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // backupFacts returns the label and text of each output line about a rollout's backups. For a
 // rollback, the lines refer to the backups of the version being rolled back.
-func backupFacts(r model.Rollout) (facts [][2]string) {
+func backupFacts(names *versionname.Namer, r model.Rollout) (facts [][2]string) {
 	if r.Action == model.Rollback {
-		for _, advice := range undoAdvice(r) {
+		for _, advice := range undoAdvice(names, r) {
 			facts = append(facts, [2]string{"data", advice})
 		}
 		return facts
@@ -29,26 +30,28 @@ func backupFacts(r model.Rollout) (facts [][2]string) {
 }
 
 // undoHints returns advice on how to undo a rollout that failed after taking its backups. The text is appended to the error's hint.
-func undoHints(r model.Rollout) (hints string) {
-	for _, advice := range undoAdvice(r) {
+func undoHints(names *versionname.Namer, r model.Rollout) (hints string) {
+	for _, advice := range undoAdvice(names, r) {
 		hints += "; " + advice
 	}
 	return hints
 }
 
-func undoAdvice(r model.Rollout) (advice []string) {
+func undoAdvice(names *versionname.Namer, r model.Rollout) (advice []string) {
 	if r.Undo != nil {
-		return []string{planAdvice(*r.Undo)}
+		return []string{planAdvice(names, *r.Undo)}
 	}
 	if r.Action == model.Restore || r.MigrationUndone {
 		return nil
 	}
 	// An older rollout has no plan, and neither has any in a fleet of 0.10.0.
 	for _, b := range r.Backups {
-		advice = append(advice, fmt.Sprintf("the migration of %s is not undone. %s", b.Version, wayBack(b)))
+		name := names.Name(r.Environment, b.Version)
+		advice = append(advice, fmt.Sprintf("the migration of %s is not undone. %s", name, wayBack(b)))
 	}
 	for _, b := range r.EarlierBackups {
-		advice = append(advice, fmt.Sprintf("an earlier attempt, of %s, had migrated before that backup. %s", b.Version, wayBack(b)))
+		advice = append(advice, fmt.Sprintf("an earlier attempt, of %s, had migrated before that backup. %s",
+			names.Name(r.Environment, b.Version), wayBack(b)))
 	}
 	return advice
 }

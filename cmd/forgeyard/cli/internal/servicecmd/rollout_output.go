@@ -10,6 +10,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -79,12 +80,12 @@ func (m *migrationLog) showPage(ctx context.Context, r model.Rollout, host strin
 }
 
 // notLive returns the error for a rollout that did not finish in the expected state.
-func notLive(r model.Rollout) error {
+func notLive(names *versionname.Namer, r model.Rollout) error {
 	failure := errNotLive.Because("the rollout finished in the state %s: %s", r.State, r.Reason)
 	if r.Receipt != nil && len(r.Receipt.Log) > 0 {
-		return failure.Hinted("see: %s%s", logsCommand(r), undoHints(r))
+		return failure.Hinted("see: %s%s", logsCommand(r), undoHints(names, r))
 	}
-	return failure.Hinted("see: forgeyard env status %s%s", r.Environment, undoHints(r))
+	return failure.Hinted("see: forgeyard env status %s%s", r.Environment, undoHints(names, r))
 }
 
 // logsCommand returns the command that prints all output since a rollout was requested. It begins a little earlier, because

@@ -75,7 +75,7 @@ func (v *rolloutView) show(r model.Rollout) {
 	case doing != "" && doing != v.said:
 		v.erase()
 		v.said = doing
-		v.Note("%s: %s", strings.TrimSpace(string(r.Action)+" "+r.Version), doing)
+		v.Note("%s: %s", describeRollout(v.Names(), r), doing)
 	}
 }
 
@@ -108,7 +108,7 @@ func drawStepGrid(p *shell.Painter, r model.Rollout) {
 				row = append(row, shell.Plain("."))
 			}
 		}
-		rows = append(rows, append(row, shell.Plain(h.Version)))
+		rows = append(rows, append(row, shell.Plain(p.VersionCell(r.Environment, h.Version).String())))
 	}
 	p.Table(append(columns, shell.Column{Head: "SERVES", Drop: 1}), rows)
 }

@@ -86,7 +86,7 @@ func (a *app) ship(c *cobra.Command, flags *shipFlags) error {
 func (a *app) printRelease(environment string, r release.Release) error {
 	names := []string{"release/" + r.Project + "/" + r.Version}
 	return a.Print(shell.Result{Doc: r, Names: names, Draw: func(p *shell.Painter) {
-		p.Line("release %s %s is ready; nothing was deployed", r.Project, r.Version)
+		p.Line("release %s %s is ready; nothing was deployed", r.Project, p.Names.Name(environment, r.Version).String())
 		p.Prose("next: forgeyard env plan %s %s", environment, r.Version)
 	}})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
@@ -37,6 +38,9 @@ type App struct {
 
 	calling sync.Mutex
 	api     *client.Client // created on first use
+
+	naming sync.Once
+	names  *versionname.Namer
 }
 
 // Globals adds the flags that every command has.

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 )
 
 // These are the values of -o.
@@ -64,10 +65,31 @@ type Painter struct {
 	Wide   bool
 	Width  int // 0 is unlimited
 	Colour bool
+	Names  *versionname.Namer // Names may be nil.
 }
 
 func (a *App) Painter() *Painter {
-	return &Painter{Wide: a.Format == FormatWide, Width: a.IO.Width, Colour: a.IO.wantsColour(a.colour)}
+	return &Painter{
+		Wide: a.Format == FormatWide, Width: a.IO.Width, Colour: a.IO.wantsColour(a.colour), Names: a.Names(),
+	}
+}
+
+// Names returns the Namer of this invocation. It is nil if a program reads the output, which needs bare versions.
+func (a *App) Names() *versionname.Namer {
+	if a.Structured() || a.Format == FormatName {
+		return nil
+	}
+	a.naming.Do(func() { a.names = versionname.NewNamer(a.Client) })
+	return a.names
+}
+
+// VersionCell returns the name of a version for a table. Only the wide format has room for a long title.
+func (p *Painter) VersionCell(environment, version string) versionname.Name {
+	name := p.Names.Name(environment, version)
+	if p.Wide {
+		return name
+	}
+	return name.Short()
 }
 
 // Line writes one line; strings and cells among its arguments are cleaned for the terminal.

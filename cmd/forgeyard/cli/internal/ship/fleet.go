@@ -22,6 +22,9 @@ type fleet struct {
 
 func (f fleet) project() string { return model.Settings{Name: f.environment}.Project() }
 
+// name returns what people call a version.
+func (f fleet) name(version string) string { return f.Out.Names.Name(f.environment, version).String() }
+
 func (f fleet) settings() envsettings.Store { return envsettings.Store{API: f.API, Out: f.Out} }
 
 func (f fleet) readEnvironment(ctx context.Context) (model.Environment, error) {

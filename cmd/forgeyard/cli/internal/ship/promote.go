@@ -42,10 +42,10 @@ func promote(
 	if p.State != release.Published {
 		return model.Rollout{}, errNotReached.
 			Because("the promotion of %s to %s/%s was not published; its final state is %s: %s",
-				r.Version, f.project(), channel, p.State, cmp.Or(p.Reason, "by "+p.CancelledBy)).
+				f.name(r.Version), f.project(), channel, p.State, cmp.Or(p.Reason, "by "+p.CancelledBy)).
 			Hinted("see: forgeyard release show %s", p.ID)
 	}
-	f.Out.Progress("the channel %s/%s has published %s", f.project(), channel, r.Version)
+	f.Out.Progress("the channel %s/%s has published %s", f.project(), channel, f.name(r.Version))
 	return awaitFollower(ctx, f, user, published{channel: channel, version: r.Version, requestedAt: p.RequestedAt})
 }
 
@@ -146,7 +146,8 @@ func awaitFollower(ctx context.Context, f fleet, user User, p published) (model.
 			return false, "", err
 		}
 		user.ShowMigration(ctx, now.rollout)
-		return now.judge(p)
+		done, status, err = now.judge(p)
+		return done, f.Out.Names.Prose(f.environment, status), err
 	})
 	return now.rollout, err
 }

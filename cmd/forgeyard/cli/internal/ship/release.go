@@ -182,7 +182,8 @@ func reuseRelease(
 			return r, err
 		}
 	}
-	f.Out.Progress("release %s %s exists already", f.project(), version)
+	f.Out.Names.Remember(r)
+	f.Out.Progress("release %s %s exists already", f.project(), f.name(version))
 	return r, nil
 }
 
@@ -210,8 +211,10 @@ func upload(
 	for _, file := range in.Files {
 		size += file.Size
 	}
+	title := cmp.Or(in.Commit, &release.Commit{}).Title
+	f.Out.Names.Remember(release.Release{Project: in.Project, Version: version, Title: title, ImageName: in.ImageName})
 	f.Out.Progress("release %s %s has %s; uploaded %s",
-		in.Project, version, shell.BytesText(size), shell.BytesText(to.Meter.Sent()))
+		in.Project, f.name(version), shell.BytesText(size), shell.BytesText(to.Meter.Sent()))
 
 	// A retry is safe, because creating a release again with the same files succeeds.
 	err = f.retry(ctx, func() error {

@@ -136,7 +136,7 @@ func removeProtections(ctx context.Context, f fleet, request Request, applied mo
 		if !isLive || len(changedFields(applied, e.Settings)) > 0 {
 			return model.ErrState.
 				Because("%s went live, but %s was changed meanwhile, so these settings were not removed: %s",
-					version, e.Name, removed).
+					f.name(version), e.Name, removed).
 				Hinted("see: forgeyard env settings %s", e.Name)
 		}
 		if err := storeWithout(ctx, f, e, removed, envsettings.RemovesAccess(file)); err != nil {

@@ -34,6 +34,7 @@ func steps(f fleet, user User, p plan, result *Result) []operation.Step {
 	// The release comes first, so that a wrong image or an overtaken pipeline leaves the environment as it is.
 	add("create-release", true, func(ctx context.Context) (err error) {
 		result.Release, err = createRelease(ctx, f, p)
+		f.Out.Names.Remember(result.Release.Release)
 		return err
 	})
 	add("confirm-loss", deploys && p.existing != nil, func(ctx context.Context) error {

@@ -32,7 +32,7 @@ func watch(ctx context.Context, f fleet, user User, r model.Rollout, version str
 	}
 	if outcome.Fate == model.FateFailed {
 		return &verdict, envops.ErrWatch.
-			Because("%s has failed its watch period after the rollout: %s", version, outcome.Reason).
+			Because("%s has failed its watch period after the rollout: %s", f.name(version), outcome.Reason).
 			Hinted("see: forgeyard env logs %s", f.environment)
 	}
 	f.Out.NotePassed(verdict.Rollout)
