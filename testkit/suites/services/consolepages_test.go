@@ -35,7 +35,7 @@ func TestConsoleShowsTheUndoPlanAroundARollback(t *testing.T) {
 		} {
 			require.Contains(t, form.page, fact)
 		}
-		require.Contains(t, form.confirm().page, "rollback "+working)
+		require.Contains(t, form.confirm().page, "rollback to "+working)
 		w.Await("the page keeps the way back", func() bool { return s.status().Live.Version == working })
 		require.Contains(t, w.browse(page, nil), link)
 		s.admin.exits(0, undone+bad, undo()...)

@@ -14,7 +14,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/require"
 
@@ -32,16 +31,13 @@ func (b tab) checkAccessibility() {
 	inTab(b, chromedp.Evaluate[bool](string(axe)+";true"))
 	const violations = `axe.run({resultTypes: ["violations"]}).then(r => r.violations
 		.filter(v => /serious|critical/.test(v.impact)).map(v => v.id + " " + v.nodes[0].html).join())`
-	for _, theme := range []string{"dark", "light"} {
-		features := []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: theme}}
-		_, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: features})
-		require.NoError(b.t, err)
+	b.inEachTheme(func(theme string) {
 		require.Empty(b.t, inTab(b, chromedp.Evaluate[string](violations, chromedp.EvalAwaitPromise)), theme)
-	}
+	})
 }
 
 func TestPhoneUserSignsInWithATokenAndRollsBack(t *testing.T) {
-	const subject = "Split <img src=x> the names into given names and family names, and drop the old column"
+	const subject = "Split <img src=x> the names into AccountHolderGivenNameAndFamilyNameColumns, and drop the old one"
 	m, links := newNamedWithChat(t, "(?:The task|Split ‹img src=x›.*was rolled back)")
 	bucket := m.newBucket()
 	m.run("env", "set", m.write("named.yaml", fmt.Sprintf(`{name: %s, hosts: %s, domains: [shop.test], rollout: {watch: 0s, backup_first: [%[1]s]},
@@ -102,6 +98,10 @@ func TestPhoneUserSignsInWithATokenAndRollsBack(t *testing.T) {
 		look(tab)
 		if tab == "data" {
 			b.shows(".snapshots", "requested by")
+			b.click(`form:has([value="@backup"]) button`)
+			b.shows("form.card", "Back up the environment")
+			b.click("button[name=confirmed]")
+			b.shows(".snapshots", "colleague")
 			b.checkAccessibility()
 		}
 	}

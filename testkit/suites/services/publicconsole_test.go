@@ -15,6 +15,7 @@ import (
 	"regexp"
 	"testing"
 
+	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/require"
 )
@@ -69,16 +70,30 @@ func (b tab) shows(selector, text string) {
 
 func (b tab) click(selector string) { b.t.Helper(); b.when(selector, "setTimeout(() => e.click())") }
 
-// look checks that the page needs no horizontal scrolling at laptop width or at phone width. It leaves
-// the viewport at phone width. If FORGEYARD_SCREENSHOTS names a folder, it saves screenshots there.
+// look checks that the page needs no horizontal scrolling at laptop width or at phone width. It leaves the viewport
+// at phone width. If FORGEYARD_SCREENSHOTS names a folder, it saves screenshots of both themes there.
 func (b tab) look(page string) {
 	b.t.Helper()
 	for _, width := range []int64{1440, 390} {
 		inTab(b, chromedp.EmulateViewport(width, 660))
 		b.when("html", "e.scrollWidth <= innerWidth")
 		if dir := os.Getenv("FORGEYARD_SCREENSHOTS"); dir != "" {
-			require.NoError(b.t, os.WriteFile(filepath.Join(dir, fmt.Sprintf("public-%s-%d.png", page, width)), inTab(b, chromedp.FullScreenshot(100)), 0o644))
+			b.inEachTheme(func(theme string) {
+				file := filepath.Join(dir, fmt.Sprintf("public-%s-%d-%s.png", page, width, theme))
+				require.NoError(b.t, os.WriteFile(file, inTab(b, chromedp.FullScreenshot(100)), 0o644))
+			})
 		}
+	}
+}
+
+// inEachTheme calls do once for each theme, and ends with the light one.
+func (b tab) inEachTheme(do func(theme string)) {
+	b.t.Helper()
+	for _, theme := range []string{"dark", "light"} {
+		features := []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: theme}}
+		_, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: features})
+		require.NoError(b.t, err)
+		do(theme)
 	}
 }
 

@@ -104,6 +104,9 @@ func TestShipWaitsUntilTheHostsFollowARoute(t *testing.T) {
 			return []string{"ship", frontend, "--service", service, "--settings", w.ownerFile(routes)[2]}
 		}
 		operator.exits(0, "/api answers 503", ship(apiRoute)...)
+		const page = "/console/environments/" + frontend
+		require.Contains(t, w.browse(page, nil), "/api answers 503")
+		require.Regexp(t, `answers 503.*\n.*/api</strong> goes to <a`, w.browse(page+"?tab=hosts", nil))
 
 		t.Log("the version is live already, so no rollout would notice the absent host")
 		w.Hosts[2].KillLink()

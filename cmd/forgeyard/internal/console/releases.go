@@ -5,6 +5,7 @@ package console
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -137,7 +138,10 @@ func (v *visit) changes(project, from, to string) *changes {
 	}
 	c.Old, c.FromName = describeRelease(prior), releaseName(prior)
 	c.compare(prior.Files, next.Files)
-	if earlier := v.buildOf(prior.Run); earlier == nil || c.Build == nil {
+	if prior.Commit != nil && next.Commit != nil && next.Run == "" {
+		c.NoCommits = fmt.Sprintf("From %.7s to %.7s. The commits between them are known only to your repository.",
+			prior.Commit.ID, next.Commit.ID)
+	} else if earlier := v.buildOf(prior.Run); earlier == nil || c.Build == nil {
 		c.NoCommits = "Commits are known only between releases of builds that are still stored, with the permission " + string(access.BuildRead) + "."
 	} else if c.Commits, err = api.BuildChanges(ctx, c.Build.ID, earlier.ID); err != nil {
 		c.NoCommits = problemOf(err).Message + "."

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 	"github.com/forgeyard/forgeyard/roles/client"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
@@ -243,7 +244,8 @@ func rollBackChannel(v *visit, q *question, confirmed bool) *access.Problem {
 	if h.RollbackTo == "" {
 		return problemOf(release.ErrState.Because("the channel %s/%s has no earlier release to roll back to", project, channel))
 	}
-	q.Title = fmt.Sprintf("Roll the channel %s/%s back to %s?", project, channel, v.nameInProject(project, h.RollbackTo))
+	q.Title = fmt.Sprintf("Roll the channel %s/%s back to %s?",
+		project, channel, v.nameInProject(project, h.RollbackTo))
 	return q.askChannel(v, h.Channel, h.RollbackTo)
 }
 
@@ -277,10 +279,13 @@ func rollOut(what service.Action) action {
 			return problemOf(err)
 		}
 		if description := v.describeVersion(name, plan.Version); description != "" {
-			q.Lines = []string{description}
+			q.Lines = []string{"Release: " + description}
 		}
 		q.Lines = append(q.Lines, fmt.Sprintf("On %s: %s.", count(len(plan.Hosts), "host"), clip(strings.Join(plan.Hosts, ", "), 300)))
-		q.List, q.Undo = plan.Changes, v.viewUndo(plan.Undo)
+		for _, change := range plan.Changes {
+			q.List = append(q.List, versionname.InProse(change, v.releasesOf(name)))
+		}
+		q.Undo = v.viewUndo(plan.Undo)
 		if plan.Policy.Canary > 0 {
 			q.Lines = append(q.Lines, "The canary has "+count(plan.Policy.Canary, "host")+".")
 		}
