@@ -5,9 +5,12 @@ package ship
 import (
 	"context"
 	"errors"
+	"io"
+	"net"
 	"net/http"
 	"os"
 	"slices"
+	"syscall"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/releasefiles"
@@ -35,7 +38,7 @@ func observe(ctx context.Context, f fleet, request Request) (found facts, err er
 		if err := envops.CheckRecords(ctx, request.Domains); err != nil {
 			return found, err
 		}
-		if found.hosts, err = f.readHosts(ctx); err != nil {
+		if found.hosts, err = retrying(ctx, f, f.readHosts); err != nil {
 			return found, err
 		}
 	}
@@ -51,12 +54,7 @@ func hasRun(e *model.Environment) bool { return e != nil && e.Live != nil }
 // findEnvironment reads the environment. It returns nil if that does not exist, and the request may create it.
 func findEnvironment(ctx context.Context, f fleet, request Request) (*model.Environment, error) {
 	e, err := f.readEnvironment(ctx)
-	// Daemons need a few seconds to detect and report that PostgreSQL has stopped responding.
-	if envops.WorthWaiting(err) {
-		e, err = f.readEnvironment(ctx)
-	}
-	// If the endpoint does not answer at all, the address is probably wrong, so only an answer is worth more attempts.
-	if failed, ok := errors.AsType[*client.Error](err); ok && failed.Status >= http.StatusInternalServerError {
+	if envops.WorthWaiting(err) && mayBeFailover(ctx, f, err) {
 		e, err = retrying(ctx, f, f.readEnvironment)
 	}
 	if missing, ok := errors.AsType[*client.Error](err); ok && missing.Status == http.StatusNotFound {
@@ -66,6 +64,35 @@ func findEnvironment(ctx context.Context, f fleet, request Request) (*model.Envi
 		missing.Problem.Hint = "to create it, add --domain NAME or --settings FILE; see also: forgeyard env list"
 	}
 	return &e, err
+}
+
+// mayBeFailover reports whether the failure of a first request is worth a minute's wait. A wrong address is not, and
+// shows in a refused connection, an unknown name or a wrong certificate. Silence proves nothing: a daemon is silent
+// while it waits for PostgreSQL, and so is a load balancer that still uses a dead machine.
+func mayBeFailover(ctx context.Context, f fleet, err error) bool {
+	if hasAnswered(err) || hasGoneSilent(err) {
+		return true
+	}
+	// The error has only the cause of the last endpoint. This request needs no database, so any other may answer it.
+	err = f.API.Call(ctx, func(ctx context.Context, c *client.Client) error { return c.Get(ctx, "/livez", nil, nil) })
+	return err == nil || hasAnswered(err)
+}
+
+func hasAnswered(err error) bool {
+	failed, ok := errors.AsType[*client.Error](err)
+	return ok && failed.Status != 0
+}
+
+// hasGoneSilent reports whether a request has timed out, or has lost its way or its connection.
+func hasGoneSilent(err error) bool {
+	if _, unresolved := errors.AsType[*net.DNSError](err); unresolved {
+		return false
+	}
+	if cause, ok := errors.AsType[net.Error](err); ok && cause.Timeout() {
+		return true
+	}
+	losses := []error{io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EHOSTUNREACH}
+	return slices.ContainsFunc(losses, func(loss error) bool { return errors.Is(err, loss) })
 }
 
 func lacksServiceFile(request Request, existing *model.Environment) bool {
@@ -88,14 +115,14 @@ func lacksServiceFile(request Request, existing *model.Environment) bool {
 func lastWasGenerated(ctx context.Context, f fleet, liveVersion string) (bool, error) {
 	version := liveVersion
 	if version == "" {
-		history, err := f.readHistory(ctx)
+		history, err := retrying(ctx, f, f.readHistory)
 		i := slices.IndexFunc(history, func(r model.Rollout) bool { return r.State == model.Live && r.Version != "" })
 		if i < 0 {
 			return false, err
 		}
 		version = history[i].Version
 	}
-	last, err := f.readRelease(ctx, version)
+	last, err := f.findRelease(ctx, version)
 	if shell.RefusedAs(err, access.ErrNotFound) {
 		return false, nil
 	}

@@ -114,7 +114,8 @@ func hostPlatform(ctx context.Context, f fleet, labels []string) (string, error)
 	if len(platforms) <= 1 {
 		return cmp.Or(platforms...), nil
 	}
-	if e, err := f.readEnvironment(ctx); err == nil && e.Data != nil { // A service with a home runs only there.
+	// A service with a home runs only there.
+	if e, err := retrying(ctx, f, f.readEnvironment); err == nil && e.Data != nil {
 		if i := slices.IndexFunc(hosts, func(h model.Host) bool { return h.Name == e.Data.Home }); i >= 0 {
 			return hosts[i].Platform(), nil
 		}
