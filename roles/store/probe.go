@@ -18,6 +18,9 @@ import (
 // minProbeGap is the minimum time between two probes.
 const minProbeGap = 100 * time.Millisecond
 
+// minOutage is how long probes must have failed to count as an outage.
+const minOutage = 3 * time.Second
+
 // prober runs write probes on its own goroutine, on a timer and on request.
 type prober struct {
 	cfg     Config
@@ -32,6 +35,7 @@ type prober struct {
 	last       time.Time     // when the last probe was begun
 	took       time.Duration // the duration of the last probe, or 0 if it failed
 	lastLogged string        // the result that was logged last
+	outageEnd  time.Time     // when the last outage ended, or the zero time
 }
 
 func newProber(cfg Config, write func(context.Context) error) *prober {
@@ -95,7 +99,11 @@ func (p *prober) once(ctx context.Context) {
 		p.took = max(time.Nanosecond, p.cfg.Now().Sub(begun))
 	}
 	if ok := err == nil; ok != p.ok {
-		p.ok, p.since = ok, p.cfg.Now()
+		now := p.cfg.Now()
+		if ok && now.Sub(p.since) >= minOutage {
+			p.outageEnd = now
+		}
+		p.ok, p.since = ok, now
 	}
 	p.logChange(err)
 }
@@ -130,6 +138,19 @@ func (p *prober) state() (ok bool, since time.Duration) {
 		return false, now.Sub(stale)
 	}
 	return p.ok, now.Sub(p.since)
+}
+
+// HadOutage reports whether this node has been unable to write for some seconds, either now or until at most `within`
+// ago. Rows that must be renewed regularly, such as a heartbeat, may then be outdated.
+func (s *Store) HadOutage(within time.Duration) bool { return s.probe.hadOutage(within) }
+
+func (p *prober) hadOutage(within time.Duration) bool {
+	if ok, since := p.state(); !ok && since >= minOutage {
+		return true
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.cfg.Now().Sub(p.outageEnd) <= within
 }
 
 // WriteLatency returns how long the last probe took to write to PostgreSQL, or 0 if it failed.

@@ -24,6 +24,8 @@ type Host struct {
 	Build        string     `json:"build,omitempty"`
 	LastSeen     *time.Time `json:"last_seen,omitempty"` // absent if it has never connected
 	Environments []string   `json:"environments"`        // the environments that it serves
+	// Unknown is set if Present is false only for lack of a record: PostgreSQL cannot write, or could not just now.
+	Unknown bool `json:"unknown,omitempty"`
 	// Stopping is set while a connected host is shutting down in an orderly way. It still serves, but gets no new rollouts or commands.
 	Stopping bool `json:"stopping,omitempty"`
 	// Capabilities lists the features that the host's keeper supports beyond those of the first Forgeyard
@@ -212,6 +214,8 @@ type HostStatus struct {
 	HealthCommandFailed bool `json:"health_command_failed,omitempty"`
 	// Unkept warns that the image declares a VOLUME that is not persisted. Its files are lost whenever the container is replaced.
 	Unkept string `json:"unkept,omitempty"`
+	// Unknown is set if it cannot be told whether the host is present; see [Host]. The other fields may be outdated.
+	Unknown bool `json:"unknown,omitempty"`
 	// Stopping is set while a connected host is shutting down in an orderly way.
 	Stopping bool `json:"stopping,omitempty"`
 	// Exited reports that the host has finished stopping the environment. No web process, worker, migration,

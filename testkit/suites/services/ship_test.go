@@ -5,6 +5,7 @@ package services
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,6 +44,8 @@ type pipeline struct {
 	piped    string     // standard input without a terminal
 	typed    string     // what a person types at a terminal; "" means that there is none
 	mu       sync.Mutex // files are uploaded concurrently
+	// proxy stands between the command line and the pipeline's RoundTrip, unless it is nil.
+	proxy http.RoundTripper
 }
 
 func (p *pipeline) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -79,7 +82,7 @@ func (p *pipeline) try(ctx context.Context, args ...string) (code int, out strin
 	}
 	streams := cli.IO{In: strings.NewReader(p.typed + p.piped), Out: &text, Err: &text, ErrWidth: p.columns, Environ: p.environ}
 	streams.InTTY, streams.OutTTY = p.typed != "", p.typed != ""
-	code = cli.Run(ctx, streams, cli.Deps{Transport: p}, args)
+	code = cli.Run(ctx, streams, cli.Deps{Transport: cmp.Or[http.RoundTripper](p.proxy, p)}, args)
 	p.w.t.Logf("forgeyard %s: %d\n%s", strings.Join(args[:2], " "), code, &text)
 	return code, text.String()
 }

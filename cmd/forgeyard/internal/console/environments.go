@@ -63,6 +63,8 @@ func environmentState(e model.Environment) string {
 
 func hostState(h model.HostStatus) string {
 	switch {
+	case h.Unknown:
+		return "unknown"
 	case !h.Present:
 		return "away"
 	case h.Version == "":

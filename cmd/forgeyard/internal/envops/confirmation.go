@@ -50,7 +50,9 @@ func (c Confirmation) Await(
 func (c Confirmation) judge(e service.Environment, waited time.Duration) (done bool, status string, err error) {
 	pending := c.Pending(e)
 	available, away := SplitByAvailability(e, pending)
-	allAreAway := len(available) == 0
+	// A host whose state is unknown may well serve visitors, so it is neither left out nor given up on.
+	isUnknown := len(away) > 0 && HasUnknownHost(e)
+	allAreAway := len(available) == 0 && !isUnknown
 	switch {
 	case allAreAway && uint(len(away)) <= c.Absent:
 		return true, "", nil
@@ -64,6 +66,8 @@ func (c Confirmation) judge(e service.Environment, waited time.Duration) (done b
 		return false, "", errUnconfirmed.
 			Because("%s is stored, but it has not been confirmed by %s", c.Change, strings.Join(pending, ", ")).
 			Hinted("see: forgeyard env status %s", c.Environment)
+	case isUnknown:
+		return false, "waiting: " + DescribeUnknown(strings.Join(away, ", ")), nil
 	case allAreAway:
 		return false, fmt.Sprintf("waiting for %s to connect", strings.Join(away, ", ")), nil
 	}

@@ -89,3 +89,6 @@ func (o Output) WarnOfBrokenRoutes(e service.Environment) {
 		}
 	}
 }
+
+// DescribeUnknown says why the state of a host is unknown.
+func DescribeUnknown(host string) string { return "PostgreSQL has not stored the reports of " + host }

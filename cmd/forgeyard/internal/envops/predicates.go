@@ -104,3 +104,8 @@ func Host(e service.Environment, name string) service.HostStatus {
 func all(hosts []service.HostStatus, test func(service.HostStatus) bool) bool {
 	return !slices.ContainsFunc(hosts, func(h service.HostStatus) bool { return !test(h) })
 }
+
+// HasUnknownHost reports whether an outage of PostgreSQL hides the state of one of the environment's hosts.
+func HasUnknownHost(e service.Environment) bool {
+	return slices.ContainsFunc(e.Hosts, func(h service.HostStatus) bool { return h.Unknown })
+}

@@ -82,6 +82,8 @@ func troubleOf(e service.Environment) string {
 	}
 	for _, h := range e.Hosts {
 		switch {
+		case h.Unknown:
+			return DescribeUnknown(h.Name)
 		case !h.Present:
 			return h.Name + " is absent"
 		case h.Stopping:

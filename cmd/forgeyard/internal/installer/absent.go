@@ -43,7 +43,7 @@ func (fleet Fleet) presence(ctx context.Context, m plan.Machine) (known, connect
 			}
 		case setup.DeployHost:
 			if link, err := fleet.Link(ctx, fleet.HostName(m.Host)); err == nil && link.LastSeen != nil {
-				known, connected = true, connected || link.Present
+				known, connected = true, connected || link.Present || link.Unknown
 			}
 		default:
 			if agent, err := Call1(ctx, fleet, API.Agent, r.ID(fleet.Folder.NameOf(m.Host))); err == nil && agent.Session != "" {

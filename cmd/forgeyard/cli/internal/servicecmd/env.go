@@ -168,6 +168,10 @@ func environmentResult(e model.Environment) shell.Result {
 			cause := p.Names.Prose(e.Name, outage.Detail)
 			facts = append([][2]string{{"cause", cause}, {"fix", outage.Fix}}, facts...)
 		}
+		if envops.HasUnknownHost(e) && e.Health != nil && len(e.Health.Problems) > 0 {
+			cause := e.Health.Problems[0]
+			facts = append([][2]string{{"cause", cause.Detail}, {"fix", cause.Fix}}, facts...)
+		}
 		facts = slices.Concat(alarmFacts(e), mismatchFacts(p.Names, e), maintenanceFacts(e), facts, accessFacts(e))
 		facts = append(facts, routeFacts(e)...)
 		if r := e.Live; r != nil && r.Action != model.Stop {
@@ -225,6 +229,8 @@ func drawHostStatuses(p *shell.Painter, e model.Environment) {
 	for _, h := range hosts {
 		state := p.Good("healthy")
 		switch {
+		case h.Unknown:
+			state = p.Warn("unknown")
 		case !h.Present:
 			state = p.Bad("absent")
 		case h.Stopping:

@@ -234,6 +234,8 @@ func mayYetSwitch(r model.Rollout, live time.Duration) bool {
 		switch {
 		case h.Current, h.GaveUp && h.Healthy:
 			return false
+		case h.Unknown:
+			return live < switchPatience
 		case !h.Present:
 			return live < envops.AbsentLimit
 		// The environment is being stopped, and processes remain. Keep waiting, because the host kills each

@@ -200,6 +200,8 @@ func pendingHosts(r model.Rollout) (pending []string) {
 	for _, h := range r.Hosts {
 		switch {
 		case h.Current && h.Healthy && !h.Watching:
+		case h.Unknown:
+			pending = append(pending, envops.DescribeUnknown(h.Name))
 		case !h.Present:
 			pending = append(pending, h.Name+" is absent")
 		case h.Watching:

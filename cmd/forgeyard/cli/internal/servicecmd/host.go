@@ -28,6 +28,8 @@ func hostsResult(doc any, hosts ...model.Host) shell.Result {
 			state, detail := p.Good("present"), ""
 			if h.Stopping {
 				state, detail = p.Bad("stopping"), "it gets no new work"
+			} else if h.Unknown {
+				state, detail = p.Warn("unknown"), "PostgreSQL has not stored its reports"
 			} else if !h.Present {
 				state, detail = p.Bad("absent"), "it has never connected"
 				if h.LastSeen != nil {

@@ -155,6 +155,9 @@ func (a API) read(ctx context.Context, name string) (record.Snapshot, error) {
 		})
 	}, name)
 	addUsage(s.Hosts, usage)
+	if a.Store.HadOutage(record.ReconnectTime) {
+		s.MarkUnknown()
+	}
 	s.Generation = uint64(a.View().Generation)
 	if cause := s.Unreadable[name]; err == nil && cause != nil {
 		err = model.ErrState.Because("%s: %v", name, cause).Hinted("store its settings again with forgeyard env set, or correct the row in PostgreSQL")

@@ -40,6 +40,7 @@ func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
 			GaveUp:    r.GaveUp && p.Live != nil && p.Orders[h.Name].Wanted.Live == p.Live.ID && r.Stamp.Compare(p.Orders[h.Name].Stamp) >= 0,
 			Current:   member && r.Decision == p.Live.ID && r.Serving == p.Live.Instance && !r.Switching,
 			Processes: r.Processes, ProcessRestarts: restartsInWords(r.ProcessRestarts), Stopping: h.Stopping,
+			Unknown: h.Unknown,
 		}
 		if s.Current && p.Live.Action == model.Stop {
 			s.Exited, s.Remains, s.Current = r.Exited, r.Remains, r.Remains == ""

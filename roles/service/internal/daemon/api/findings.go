@@ -5,6 +5,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -108,6 +109,9 @@ func (a API) Placement(ctx context.Context) (diagnosis.Placement, error) {
 		if address := wire.PrivateAddressOf(h); address != model.LocalAddress {
 			p.Hosts[h.Name] = address
 		}
+	}
+	if s.AnyUnknown() {
+		return p, errors.New(record.WhyUnknown)
 	}
 	return p, requireReadable(ctx, s, "")
 }

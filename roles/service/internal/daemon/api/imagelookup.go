@@ -104,6 +104,9 @@ func (a API) askForDigest(ctx context.Context, name string, in model.ImageLookup
 	if len(p.Settings.Hosts) == 0 {
 		present, absent = byPresence(p.Hosts)
 	}
+	if len(present) == 0 && p.judged().HasUnknownHost() {
+		return model.ImageLookup{}, store.ErrUnavailable.Because("%s", record.WhyUnknown)
+	}
 	if len(present) == 0 {
 		return model.ImageLookup{State: model.LookupNoHost, Reason: record.Obstacle(p.Settings.Hosts, nil, absent, 0)}, nil
 	}

@@ -59,7 +59,11 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 	plan.Hosts, plan.Absent = append([]string{}, present...), absent
 	obstacle := record.Obstacle(selector, present, p.MarkStopping(absent), plan.Policy.Absent)
 	if obstacle != "" && back == nil { // Unavailable hosts do not block a rollback, which never waits for a host.
-		plan.Problems = append(plan.Problems, cmp.Or(p.HomeObstacle(p.Environment, selector), obstacle))
+		obstacle = cmp.Or(p.HomeObstacle(p.Environment, selector), obstacle)
+		if p.judged().HasUnknownHost() {
+			obstacle, plan.Absent = record.WhyUnknown, nil
+		}
+		plan.Problems = append(plan.Problems, obstacle)
 	}
 	if access.Deployment.BlockedBy(a.View().Maintenance) {
 		plan.Problems = append(plan.Problems, "the cluster is in maintenance")

@@ -198,6 +198,11 @@ const tellSQL = `INSERT INTO forge.conditions VALUES ($1, $2, 0) ON CONFLICT (su
 
 // raiseAlarms stores the notifications that are due.
 func (r *run) raiseAlarms(ctx context.Context, g cluster.RoleGuard, s record.Snapshot) error {
+	// An outage of PostgreSQL has its own alarm. What the rows say meanwhile neither opens nor closes another.
+	if s.AnyUnknown() {
+		r.alarms = alarms{judgedAt: s.Now}
+		return nil
+	}
 	var told map[string]string
 	var counts []record.RequestCount
 	err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) {

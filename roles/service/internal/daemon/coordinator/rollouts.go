@@ -33,6 +33,9 @@ type run struct {
 	alarms   alarms
 }
 
+// redialTime is a host's longest pause between two attempts to connect.
+const redialTime = 5 * time.Second
+
 const usedSQL = `SELECT EXISTS (SELECT FROM forge.environments) OR EXISTS (SELECT FROM forge.domains) OR EXISTS (SELECT FROM forge.host_orders)`
 
 func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration, err error) {
@@ -51,7 +54,14 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 		return 0, err
 	}
 	next = poll
+	// An outage of PostgreSQL disconnects the hosts, so afterwards they get the patience of a new coordinator.
+	if r.Store.HadOutage(redialTime) {
+		r.clock = loop.Clock{}
+	}
 	for _, s := range snapshots {
+		if r.Store.HadOutage(record.ReconnectTime) {
+			s.MarkUnknown()
+		}
 		r.clock.Observe(s.Now)
 		r.workers.failUnreadable(ctx, s)
 		for _, p := range planners(g, view, s, r.clock.Since()) {

@@ -33,7 +33,7 @@ func (p Place) HomeProblem() string {
 // the volumes are on another host. It returns "" if that does not apply to h.
 func (p Place) WaitingNote(h model.Host) string {
 	moving := slices.ContainsFunc(p.Open(), func(r record.Rollout) bool { return r.Restore != nil && r.Restore.To == h.Name })
-	if !h.Carries(p.Labels()) || !p.Waits(h.Name) || moving {
+	if !h.Carries(p.Labels()) || !p.Waits(h.Name) || moving || p.HasUnknownHost() {
 		return ""
 	}
 	if !h.Present {

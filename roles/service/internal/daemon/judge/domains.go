@@ -66,6 +66,8 @@ func (p Place) domainState(d record.Domain) (model.DomainState, string) {
 		return model.DomainWarning, fmt.Sprintf("its certificate expires at %s: %s", c.NotAfter.UTC().Format(timeLayout), renew)
 	case len(behind) > 0:
 		return model.DomainWaiting, "waiting for " + record.Names(behind)
+	case len(serving) == 0 && p.AnyUnknown():
+		return model.DomainWaiting, "the state of its hosts is unknown"
 	case len(serving) == 0:
 		return model.DomainWaiting, "none of its hosts is present"
 	case c == nil && d.TLS == model.TLSAuto && p.Now.Sub(d.Since) > domainPatience && d.Issuance.Order == "":

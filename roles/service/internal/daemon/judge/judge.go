@@ -94,6 +94,10 @@ func Fleet(s record.Snapshot, counts []record.RequestCount) (all []Judgement) {
 // Judge evaluates the health of the environment. The request counts must be those of this environment, sorted by minute.
 func (p Place) Judge(counts []record.RequestCount) Judgement {
 	j := Judgement{Name: p.Name, Environment: p.Environment, Unsettled: map[Topic]bool{}}
+	if p.HasUnknownHost() {
+		p.judgeUnknown(&j)
+		return j
+	}
 	p.judgeHosts(&j)
 	p.judgeDomains(&j)
 	p.judgeWork(&j)

@@ -86,6 +86,9 @@ func (p admission) admit(r *record.Rollout) bool {
 		obstacle, absent = p.obstacle(r)
 	}
 	patient := absent && p.age(later(r.RequestedAt, p.term.Since)) < reconnectTime
+	if obstacle != "" && absent && p.snapshot.AnyUnknown() {
+		obstacle, patient = record.WhyUnknown, true
+	}
 	switch {
 	case p.term.Gated:
 		obstacle = "the cluster is in maintenance"
