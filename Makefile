@@ -82,6 +82,7 @@ programs: git tutorial
 		+ jq jq + strace strace + redis-cli redis-tools + sqlite3 sqlite3 \
 		+ "$$(set -- /usr/share/postgresql/*/extension/postgis.control; echo "$$1")" postgresql-postgis postgresql-postgis-scripts
 	@.ci/ensure-conda restic restic also
+	@.ci/ensure-conda pg_restore 'postgresql>=17' also
 	@.ci/ensure-conda crane crane
 	@.ci/ensure-conda ko ko
 	@.ci/ensure-promtool

@@ -64,7 +64,7 @@ func newManaged(t *testing.T, settings ...string) *managed {
 	m := &managed{server: newServer(t, "of-admin", settings...)}
 	hba := "local all postgres trust\nlocal all all scram-sha-256\n"
 	require.NoError(t, os.WriteFile(m.sql("postgres", "SHOW hba_file"), []byte(hba), 0o600))
-	m.sql("postgres", `SELECT pg_reload_conf();
+	m.sql("postgres", `SELECT pg_reload_conf(); SET password_encryption = 'scram-sha-256';
 		CREATE ROLE shop LOGIN CREATEDB PASSWORD 'p@ss'; CREATE DATABASE shop OWNER shop;
 		CREATE ROLE reports LOGIN PASSWORD 'p@ss'; CREATE ROLE blog; CREATE DATABASE blog OWNER blog;
 		REVOKE ALL ON DATABASE blog, shop FROM PUBLIC; GRANT CONNECT ON DATABASE shop TO reports;

@@ -21,9 +21,32 @@ SELECT format('SELECT %L WHERE NOT EXISTS (SELECT FROM pg_roles WHERE rolname = 
 END
 }
 
+# lacking_grants prints the statements that the role needs before it can read every row.
+lacking_grants() {
+	sql <<'END'
+WITH dumped AS (
+	SELECT c.oid, relkind, n.oid AS schema FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+	WHERE relkind IN ('r', 'p', 'S') AND nspname !~ '^pg_' AND nspname <> 'information_schema'
+)
+SELECT string_agg(DISTINCT statement, '; ') FROM (
+	SELECT format('ALTER ROLE %I BYPASSRLS', current_user) FROM dumped WHERE row_security_active(oid)
+	UNION ALL SELECT format('GRANT USAGE ON SCHEMA %s TO %I', schema::regnamespace, current_user)
+		FROM dumped WHERE NOT has_schema_privilege(schema, 'USAGE')
+	UNION ALL SELECT format('GRANT SELECT ON ALL %s IN SCHEMA %s TO %I',
+			CASE relkind WHEN 'S' THEN 'SEQUENCES' ELSE 'TABLES' END, schema::regnamespace, current_user)
+		FROM dumped WHERE NOT has_table_privilege(oid, 'SELECT')
+) lacking (statement);
+END
+}
+
+refuse_dump() {
+	statements=$(lacking_grants 2>/dev/null || :)
+	fail "the database $PGDATABASE cannot be dumped${statements:+; have an administrator run in it: $statements}"
+}
+
 rm -rf "$dir/contents" "$dir/db.dump.tables" "$dir/databases" "$dir/passwords" "$dir/settings"
 list_roles >"$dir/roles.sql"
-dump_database "$dir/db.dump" || fail "the database $PGDATABASE cannot be dumped"
+dump_database "$dir/db.dump" || refuse_dump
 roles=$(list_roles)
 [ "$roles" = "$(cat "$dir/roles.sql")" ] || printf '%s\n' "$roles" >>"$dir/roles.sql"
 database_options "$PGDATABASE" >"$dir/database.options"

@@ -9,6 +9,18 @@ foreign_sessions() {
 			AND (rolsuper OR NOT (pg_has_role(usesysid, 'USAGE') OR pg_has_role('pg_signal_backend', 'USAGE')))"
 }
 
+prepared_transactions() { value "SELECT string_agg(quote_literal(gid), ', ') FROM pg_prepared_xacts WHERE database = :'ours'"; }
+
+# lasting FUNCTION prints what a function finds throughout five seconds. A provider's monitoring connects only briefly.
+lasting() {
+	for pause in 1 1 1 2 0; do
+		found=$("$1") || return
+		[ -n "$found" ] || return 0
+		sleep $pause
+	done
+	echo "$found"
+}
+
 check() {
 	old=$(oid_of_ours)
 	[ "$if_empty" = false ] || [ "$old" = 0 ] || refuse_survivor
@@ -16,13 +28,11 @@ check() {
 	[ -z "$statements" ] ||
 		fail "the role may not create and rename databases; have an administrator run: $statements"
 	refuse_replication
-	# A provider's monitoring connects briefly, so only a lasting session counts.
-	for pause in 1 1 1 2 0; do
-		roles=$(foreign_sessions)
-		[ -n "$roles" ] || return 0
-		sleep $pause
-	done
-	fail "the switch could not end the connections of $roles; close them, or, unless they are a superuser's," \
+	prepared=$(lasting prepared_transactions)
+	[ -z "$prepared" ] ||
+		fail "the database $ours cannot be renamed before these prepared transactions are committed or rolled back: $prepared"
+	roles=$(lasting foreign_sessions)
+	[ -z "$roles" ] || fail "the switch could not end the connections of $roles; close them, or, unless they are a superuser's," \
 		"have an administrator run: GRANT pg_signal_backend TO \"$PGUSER\""
 }
 
@@ -34,7 +44,8 @@ entries() { LC_ALL=C grep -aE "$entry ($1) " "$work/entries" || :; }
 script_of() {
 	entries "$1" >"$work/chosen"
 	shift
-	pg_restore -L "$work/chosen" -f - "$@" "$dump"
+	pg_restore -L "$work/chosen" -f "$work/script" "$@" "$dump"
+	LC_ALL=C sed '/^SET transaction_timeout = 0;$/d' "$work/script"
 }
 
 # tolerate WHAT runs statements one by one, and warns of those that the server refuses.
@@ -88,19 +99,35 @@ choose_owners() {
 	done <"$work/owners"
 }
 
+# run_pg_restore loads the entries in $work/rest, and prints its errors.
+# From version 17 on it sets transaction_timeout. An older server refuses that, so it must not stop at an error there.
+run_pg_restore() {
+	stops=$(value "SELECT '--exit-on-error' FROM pg_settings WHERE name = 'transaction_timeout'")
+	# The last statements of the load wait for the standbys, and so for all of these.
+	if LC_ALL=C PGOPTIONS="$overrides -c synchronous_commit=off" in_database "$second" pg_restore -w -d '' $stops \
+		--no-tablespaces --no-subscriptions --jobs "$jobs" -L "$work/rest" $owners "$dump" >"$work/said" 2>&1 </dev/null
+	then
+		return 0
+	fi
+	LC_ALL=C grep -avE 'transaction_timeout|while (PROCESSING|INITIALIZING)|errors ignored on restore|^$' "$work/said" &&
+		return 1
+	grep -q 'errors ignored on restore' "$work/said" # It has run to its end.
+}
+
+# Only an administrator may create an event trigger, or a publication of all tables. No row depends on them.
+optional='EVENT TRIGGER|PUBLICATION|COMMENT - (EVENT TRIGGER|PUBLICATION)'
+
 load_rows() {
 	protected_tables >"$work/protected"
-	LC_ALL=C grep -avE "$entry (SCHEMA|EXTENSION|ACL|DEFAULT ACL|COMMENT - (EXTENSION|SCHEMA)) " "$work/entries" >"$work/rest"
+	LC_ALL=C grep -avE "$entry (SCHEMA|EXTENSION|ACL|DEFAULT ACL|COMMENT - (EXTENSION|SCHEMA)|$optional) " \
+		"$work/entries" >"$work/rest"
 	if [ -s "$work/protected" ]; then
 		echo "rows that were added to the tables of an administrator's extension are not restored:" \
 			"$(awk '{ print $3 "." $4 }' "$work/protected" | one_line)"
 		grep -avF -f "$work/protected" "$work/rest" >"$work/allowed"
 		mv "$work/allowed" "$work/rest"
 	fi
-	# The last statements of the load wait for the standbys, and so for all of these.
-	said=$(PGOPTIONS="$overrides -c synchronous_commit=off" in_database "$second" pg_restore -w -d '' --exit-on-error \
-		--no-tablespaces --no-subscriptions --jobs "$jobs" -L "$work/rest" $owners "$dump" 2>&1 </dev/null) ||
-		fail "the dump cannot be loaded: $(printf '%s\n' "$said" | grep -v 'while PROCESSING' | head -n 3 | cut -c1-200)"
+	said=$(run_pg_restore) || fail "the dump cannot be loaded: $(printf '%s\n' "$said" | head -n 3 | cut -c1-200)"
 }
 
 check_tables() {
@@ -136,6 +163,8 @@ load() {
 	script_of 'COMMENT - SCHEMA' | in_database "$second" psql -XAtqw >/dev/null 2>&1
 	script_of 'ACL|DEFAULT ACL' >"$work/grants"
 	in_database "$second" tolerate 'a grant was not restored' <"$work/grants"
+	script_of "$optional" $owners >"$work/optional"
+	in_database "$second" tolerate 'an event trigger or a publication was not restored' <"$work/optional"
 	check_tables
 	in_database "$second" sql -c 'SET client_min_messages = error' -c ANALYZE
 	tolerate 'a setting or a grant of the database was not carried over' <"$work/database.sql"

@@ -35,7 +35,8 @@ refuse_connection() {
 	*'unsupported startup parameter'*) refuse_pooler ;;
 	*'root certificate file'* | *'certificate verify failed'*)
 		fail "the server's certificate cannot be verified; put its authority into external.authority: $cause" ;;
-	*'authentication failed'* | *'does not exist'* | *'permission denied'* | *'pg_hba.conf'* | *'does not match host'*)
+	*'authentication failed'* | *'does not exist'* | *'permission denied'* | *'pg_hba.conf'* | *'does not match host'* | \
+		*'invalid '*' value'*)
 		fail "the server refuses the URL: $cause" ;;
 	esac
 	interrupted "the server cannot be reached: $cause"

@@ -70,6 +70,30 @@ ALTER ROLE CURRENT_USER IN DATABASE :"own" SET search_path FROM CURRENT;
 END
 }
 
+# lacks_locale reports whether this server cannot create a database like the one elsewhere, whose system is another.
+lacks_locale() {
+	options=$(cat "$dir/database.options")
+	if refusal=$(in_database $other sql -c "CREATE DATABASE forgeyard_trial TEMPLATE template0 $options" \
+		-c 'DROP DATABASE forgeyard_trial' 2>&1 </dev/null); then return 1; fi
+	case $refusal in *locale* | *ICU*) ;; *) return 1 ;; esac
+}
+
+# load_without_locale NAME FILE keeps the encoding, and takes the locale C, which fits every encoding.
+load_without_locale() {
+	create="CREATE DATABASE :\"name\" TEMPLATE template0 ${options%% LC_COLLATE *} LOCALE 'C'"
+	echo "$create" | in_database $other sql -v name="$1"
+	own=$PGDATABASE PGDATABASE=$1
+	if ! load_quickly "$1" -d '' "$2"; then
+		drop_database "$1"
+		echo "$create" | in_database $other sql -v name="$1"
+		salvage "$2" "$1"
+	fi
+	PGDATABASE=$own
+	in_database $other sql -v target="$1" -f "$dir/database.sql"
+	warnings="the image lacks the database's locale, so text is sorted by its bytes here: $options
+$warnings"
+}
+
 last=$dir/db.dump
 if has_contents; then last=$dir/contents; fi
 # Another dump command may have written its own file beside an outdated db.dump.
@@ -93,7 +117,9 @@ in_database template1 sql -1 -f "$dir/roles.sql"
 while IFS= read -r line; do
 	file=$dir/${line%% *} name=${line#* }
 	drop_database "$name"
-	if ! load_quickly "$name" --create -d $other "$file"; then
+	if is_of_elsewhere && lacks_locale; then
+		load_without_locale "$name" "$file"
+	elif ! load_quickly "$name" --create -d $other "$file"; then
 		drop_database "$name"
 		# These entries are the database itself, with its settings, its comment and its grants.
 		pg_restore --create -l "$file" | LC_ALL=C grep -E '^[0-9; ]+([A-Z ]+ - )?DATABASE ' |
