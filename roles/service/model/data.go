@@ -30,6 +30,8 @@ type Discarded struct {
 	Failure     string    `json:"failure,omitempty"`  // why there is no such backup
 	// Database is the name that the replaced database has on its server, for a database elsewhere.
 	Database string `json:"database,omitempty"`
+	// Warning says what the restore could not carry over from that data, or from its snapshot. Only an undo sets it.
+	Warning string `json:"warning,omitempty"`
 	// Pending is true until the backups of the discarded and of the restored data have ended.
 	Pending bool `json:"pending,omitempty"`
 }

@@ -57,7 +57,7 @@ func newExternalTeam(t *testing.T, rt *runtimes.Runtime, hosts int) *externalTea
 	m.admin("postgres", `ALTER SYSTEM SET ssl = on; ALTER SYSTEM SET log_connections = on; SELECT pg_reload_conf();
 		CREATE ROLE shop LOGIN CREATEDB PASSWORD '`+managedPassword+`'; CREATE DATABASE shop OWNER shop;
 		CREATE ROLE blog; CREATE DATABASE blog OWNER blog`)
-	m.admin("shop", `CREATE EXTENSION pg_buffercache;
+	m.admin("shop", `CREATE EXTENSION pg_buffercache; CREATE PUBLICATION warehouse FOR ALL TABLES;
 		SET ROLE shop; CREATE TABLE orders (id serial, item text); INSERT INTO orders (item) VALUES ('tea')`)
 	extension, _ := filepath.Glob("/usr/lib/postgresql/*/lib/pg_buffercache.so")
 	m.sh("forgeyard recipe postgres db/production --app shop/production --external --authority ca.pem --backups " +
@@ -121,6 +121,8 @@ func TestDatabaseElsewhereHasDrillsAnUndoAndAStagingCopy(t *testing.T) {
 		require.Contains(t, doctor, "FY-SVC-076")
 
 		require.Contains(t, m.fails("echo "+m.startPooler()+" | postgres/install.sh backup.env"), "transaction")
+		checksName := "echo '" + strings.Replace(managedURL, "verify-ca", "verify-full", 1) + "' | "
+		require.Regexp(t, `does\s+not\s+match\s+host`, m.fails(checksName+"postgres/install.sh backup.env"))
 		m.admin("postgres", "ALTER ROLE shop NOCREATEDB")
 		said := m.sh("echo '" + managedURL + "' | postgres/install.sh backup.env")
 		t.Log(said)
@@ -145,6 +147,7 @@ func TestDatabaseElsewhereHasDrillsAnUndoAndAStagingCopy(t *testing.T) {
 		said = m.sh("forgeyard env undo shop/production --yes")
 		t.Log(said)
 		require.Regexp(t, `DROP\s+DATABASE\s+"shop_before_`, said)
+		require.Contains(t, said, "warehouse", "the warning that an administrator's publication is missing")
 		require.Equal(t, "1\n", m.sh("curl -fs 127.0.0.1:8080"))
 		m.admin("shop", "INSERT INTO orders (item) VALUES ('coffee')")
 		require.Equal(t, "1tea 3coffee", m.orders())
@@ -170,8 +173,16 @@ func TestDatabaseElsewhereHasDrillsAnUndoAndAStagingCopy(t *testing.T) {
 		m.run("env", "backup", database)
 		require.Contains(t, m.fails("forgeyard env backup db/production --drill"), "pageinspect")
 		require.NotContains(t, m.sh("cat "+m.server.LogFile()), "database=blog")
-		require.NotContains(t, m.run("env", "logs", database), managedPassword)
-		require.NotContains(t, m.run("env", "history", database, "-o", "json"), managedPassword)
+		for _, command := range []string{
+			"forgeyard env logs db/production", "forgeyard env history db/production -o json",
+			"forgeyard env status db/production -o json", "forgeyard env tasks db/production -o json",
+			"set -a; . ./backup.env; restic --no-cache -r " + m.bucket + "/db snapshots --json",
+		} {
+			require.NotContains(t, m.sh(command), managedPassword, command)
+		}
+		const storedSQL = `SELECT NOT EXISTS (SELECT FROM forge.rollout_receipts r WHERE strpos(r::text, $1) > 0)
+			AND NOT EXISTS (SELECT FROM forge.commands c WHERE strpos(c::text, $1) > 0)`
+		require.True(t, m.holds(storedSQL, managedPassword))
 	}, runtimes.Podman)
 }
 

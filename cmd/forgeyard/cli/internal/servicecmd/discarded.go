@@ -16,6 +16,9 @@ import (
 
 func describeDiscarded(all ...model.Discarded) (lines []string) {
 	for _, d := range all {
+		if d.Warning != "" {
+			lines = append(lines, fmt.Sprintf("warning: %s: %s", d.Environment, d.Warning))
+		}
 		if d.Failure != "" {
 			lines = append(lines,
 				fmt.Sprintf("warning: the discarded data of %s was not backed up: %s", d.Environment, d.Failure))

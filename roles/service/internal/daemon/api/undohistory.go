@@ -72,6 +72,9 @@ SELECT coalesce((SELECT s->>'id' FROM forge.environments, jsonb_array_elements(s
                   WHERE name = $1 AND s->>'discarded_by' = $2 LIMIT 1),
                 (SELECT progress->'backups'->0->>'snapshot' FROM forge.rollouts WHERE id = $2), '')`
 
+const restoreWarningSQL = `
+SELECT coalesce((SELECT receipt->>'warning' FROM forge.rollout_receipts WHERE rollout_id = $1), '')`
+
 // addDiscarded says where the data is that an undo has replaced, as far as the caller may see its environment.
 func (a API) addDiscarded(ctx context.Context, plan *model.UndoPlan) error {
 	for _, name := range slices.Sorted(maps.Keys(plan.Progress.Replaced)) {
@@ -86,7 +89,10 @@ func (a API) addDiscarded(ctx context.Context, plan *model.UndoPlan) error {
 			continue
 		}
 		d := place{s.Environments[0], s}.discardedBy(plan.Progress.Replaced[name])
-		err = a.Store.Batch(ctx, func(b *pgx.Batch) { query.Row(b, &d.Snapshot, discardedSQL, name, d.Rollout) })
+		err = a.Store.Batch(ctx, func(b *pgx.Batch) {
+			query.Row(b, &d.Snapshot, discardedSQL, name, d.Rollout)
+			query.Row(b, &d.Warning, restoreWarningSQL, d.Rollout)
+		})
 		if err != nil {
 			return err
 		}
