@@ -11,6 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
 // CodeUnprotectedMigration is the code of the note that an environment lacks rollout.backup_first.
@@ -135,19 +136,32 @@ func foreignDatabaseFix(s record.Snapshot, e *record.Environment) string {
 		if !slices.Contains(named, other.Name) || other.Deleted || other.Served == nil {
 			return false
 		}
+		if other.IsExternal() {
+			return other.Settings.Backup != nil
+		}
 		service := other.Served.Revision.Service
 		return service.IsDatabase() && service.Backup.Kind != model.BackupRedis
 	})
-	rev := e.Live.Revision
-	hasURL := slices.Contains(rev.Service.Secrets, "DATABASE_URL") ||
-		strings.HasPrefix(rev.Env["DATABASE_URL"], "postgres")
 	switch {
 	case isOurs:
 	case slices.Contains(named, "patroni/production"):
 		return "write the files for that, and run the script that is printed: forgeyard recipe patroni --update"
-	case hasURL || hasOwnTask:
+	case namesDatabaseServer(e.Live.Revision) || hasOwnTask:
 		return "if it is PostgreSQL, add them: forgeyard recipe postgres database/production --external --app " +
 			e.Name + " --backups REPOSITORY"
 	}
 	return ""
+}
+
+// databaseSecret matches the names under which frameworks take a database's URL or password.
+var databaseSecret = lazyregexp.New(`(^|_)(DATABASE|DB|POSTGRES|POSTGRESQL|PG|DATASOURCE)_?(URL|URI|DSN|PASSWORD)$`)
+
+// namesDatabaseServer reports whether a revision has a variable or a secret with which to reach a database server.
+func namesDatabaseServer(rev model.Revision) bool {
+	for _, value := range rev.Env {
+		if strings.HasPrefix(value, "postgres://") || strings.HasPrefix(value, "postgresql://") {
+			return true
+		}
+	}
+	return slices.ContainsFunc(rev.Service.Secrets, databaseSecret.MatchString)
 }
