@@ -128,7 +128,8 @@ func (f Fleet) AwaitLive(ctx context.Context, rollout string) error {
 func (f Fleet) AwaitRollout(ctx context.Context, id string) (service.Rollout, error) {
 	read := func(ctx context.Context) (service.Rollout, error) { return f.api.Rollout(ctx, id) }
 	return Await(ctx, f.Note, read, func(r service.Rollout) (bool, string, error) {
-		if r.State == service.Waiting && r.Reason != "" {
+		// The error of a rollout that reverts gives its reason.
+		if !r.State.Final() && r.Phase != service.Revert && r.Reason != "" {
 			return false, r.Environment + ": " + r.Reason, nil
 		}
 		return r.State.Final(), "", nil

@@ -60,9 +60,23 @@ func (p *rolloutPlanner) advanceExternal(r *record.Rollout) {
 			p.finish(r, model.Reverted, nil)
 		}
 	case model.Apply:
+		p.noteRetry(r, steps, steps.Action != wire.LoadDatabase && !steps.Switched)
 		p.awaitSwitch(r, steps)
 	default:
+		p.noteRetry(r, steps, steps.Loaded.New == 0)
 		p.awaitLoad(r, steps)
+	}
+}
+
+// noteRetry shows why the last step is repeated, for as long as the rollout still waits for that step.
+func (p *rolloutPlanner) noteRetry(r *record.Rollout, steps record.RestoreSteps, isAwaited bool) {
+	reason := ""
+	if isAwaited && steps.RetryCause != "" {
+		reason = "trying again after: " + steps.RetryCause
+	}
+	if r.Progress.Reason != reason {
+		r.Progress.Reason = reason
+		p.store(r)
 	}
 }
 

@@ -89,6 +89,7 @@ func TestExternalRestoreEndsAsItsServerHasConfirmed(t *testing.T) {
 			p.step()
 			p.step()
 			require.Equal(t, c.want, r.State)
+			require.Equal(t, c.want == model.Live, r.Progress.Reason == "", r.Progress.Reason)
 			require.False(t, p.HasHome())
 		})
 	}

@@ -101,6 +101,8 @@ func activity(r record.Rollout) string {
 		return fmt.Sprintf("%s to begin (%s)", r.Environment, r.Progress.Reason)
 	case r.State == model.Waiting:
 		return r.Environment + " to begin"
+	case r.Progress.Reason != "":
+		return fmt.Sprintf("%s (%s)", r.Environment, r.Progress.Reason)
 	case r.Restore == nil:
 		return fmt.Sprintf("the hosts of %s to get the version %s", r.Environment, r.Revision.Version)
 	case r.Progress.Phase != model.Fetch:
