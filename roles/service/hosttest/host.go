@@ -25,7 +25,7 @@
 //	only-with=NAME   without this variable, only the first word has an effect
 //	only-on=HOST     on other hosts the words above have no effect, and false exits with 0
 //
-// Other words are ignored.
+// Other words are ignored. The scripts of a database elsewhere are simulated too; see external.go.
 package hosttest
 
 import (

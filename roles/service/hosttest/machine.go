@@ -91,6 +91,9 @@ type process struct {
 var errExit1, errKilled = hostprocess.ExitError{Code: 1}, hostprocess.ExitError{Code: 137, Signal: "killed"}
 
 func (m *machine) Run(ctx context.Context, c hostprocess.Command) error {
+	if isDatabaseScript(c) {
+		return databaseScript{c, m.off}.run(ctx)
+	}
 	if !slices.Contains([]string{"serve", "true", "false"}, c.Argv[0]) {
 		return fmt.Errorf("start: %q: executable file not found", c.Argv[0])
 	}
@@ -284,10 +287,10 @@ func (m *machine) ReservePort() (int, func(), error) {
 	return m.lastPort, func() {}, nil
 }
 
-func (m *machine) DiskFree(string) (int64, error) {
+func (m *machine) DiskFree(dir string) (int64, error) {
 	m.host.mu.Lock()
 	defer m.host.mu.Unlock()
-	if m.host.diskFull {
+	if m.host.diskFull || isFullServer(dir) {
 		return 0, nil
 	}
 	return 100 << 30, nil

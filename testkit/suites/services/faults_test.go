@@ -3,7 +3,6 @@
 package services
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"testing"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
-	"github.com/forgeyard/forgeyard/migrations"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/sample"
@@ -37,10 +35,10 @@ func TestRolloutGoesLiveDespiteAFaultInAnyPhase(t *testing.T) {
 			w.Hosts[0].StartLink()
 		},
 		"database crashed": func(w *world, _ model.Rollout, resume func()) {
-			w.Database.Refuse(w.t)
+			admit := w.refuseDatabase()
 			resume()
 			<-time.After(3 * time.Second)
-			w.exec(fmt.Sprintf(`GRANT CONNECT ON DATABASE %q TO PUBLIC, %s`, w.Database.Name, migrations.AppRole))
+			admit()
 		},
 	}
 	for _, name := range sample.Of(slices.Sorted(maps.Keys(faults))...) {

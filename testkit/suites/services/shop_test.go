@@ -40,11 +40,12 @@ const (
 )
 
 // shop runs in storefront on the second host. Its database is the first host's volume rows, with a file for each order and each applied migration.
-// The file "schema" names the one version that fits.
+// The file "schema" names the one version that fits. shopelsewhere_test.go has another set-up.
 type shop struct {
 	*world
 	admin         *pipeline
 	database, web *hosttest.Host
+	server        string               // the folder that stands for the server of a database elsewhere, or ""
 	shipped       map[string]time.Time // when each version was first shipped
 	leave         func()               // stops the visitor
 
@@ -57,23 +58,35 @@ type shop struct {
 
 func (w *world) openShop() *shop { return w.openShopOn(dumping) }
 
-// openShopOn opens the shop on a database with the given service file.
-func (w *world) openShopOn(database string) *shop {
-	s := &shop{
+func (w *world) newShop() *shop {
+	return &shop{
 		world: w, admin: &pipeline{w: w, admin: true}, database: w.Hosts[0], web: w.Hosts[1],
 		shipped: map[string]time.Time{}, orders: map[string]time.Time{}, statuses: map[int]int{},
 		copies: map[string]string{},
 	}
+}
+
+// openShopOn opens the shop on a database with the given service file.
+func (w *world) openShopOn(database string) *shop {
+	s := w.newShop()
 	w.startDatabase(database)
 	withBackup := w.withBackup()
 	w.set(func(settings *model.Settings) { withBackup(settings); settings.Backup.Keep = model.Keep{Daily: 30} })
 	w.Hosts[2].Stop()
-	w.label(s.web.Name, model.LabelRequest{Add: []string{"web"}})
-	s.web.OnBefore(s.migrate)
+	s.open(s.web)
+	return s
+}
+
+// open ships the first version to some hosts, and starts the visitor.
+func (s *shop) open(hosts ...*hosttest.Host) {
+	for _, h := range hosts {
+		s.label(h.Name, model.LabelRequest{Add: []string{"web"}})
+		h.OnBefore(s.migrate)
+	}
 	_, job := s.version(sound)
 	s.admin.exits(0, passed, append(job, "--settings", s.settings(", backup_first: ["+production+"]"))...)
 
-	ctx, cancel := context.WithCancel(w.t.Context())
+	ctx, cancel := context.WithCancel(s.t.Context())
 	var visiting sync.WaitGroup
 	visiting.Go(func() {
 		for n := 0; backoff.Sleep(ctx, time.Second) == nil; n++ {
@@ -81,11 +94,13 @@ func (w *world) openShopOn(database string) *shop {
 		}
 	})
 	s.leave = func() { cancel(); visiting.Wait() }
-	w.t.Cleanup(s.leave)
-	return s
+	s.t.Cleanup(s.leave)
 }
 
 func (s *shop) settings(rollout string) string {
+	if s.isElsewhere() {
+		rollout += ", absent: 1"
+	}
 	return s.fileWith("{name: " + storefront + ", hosts: web, domains: [shop.localhost], tls: none, rollout: {watch: 3s" + rollout + "}}")
 }
 
@@ -115,7 +130,12 @@ func (s *shop) ship(kind versionKind) (version, out string) {
 	return version, out
 }
 
-func (s *shop) row(name string) string { return environmentDir(s.database, "volumes/rows", name) }
+func (s *shop) row(name string) string {
+	if s.isElsewhere() {
+		return filepath.Join(s.server, "shop", name)
+	}
+	return environmentDir(s.database, "volumes/rows", name)
+}
 
 // rowsOf returns the folder with the rows that an application uses.
 func (s *shop) rowsOf(application string) string {
@@ -195,11 +215,17 @@ func (s *shop) schema() string {
 	return string(text)
 }
 
-func (s *shop) front() (status int, version string) { return s.web.Visit("http://shop.localhost/") }
+func (s *shop) front() (status int, version string) {
+	host := s.web
+	if s.isElsewhere() {
+		host = s.readyHost()
+	}
+	return host.Visit("http://shop.localhost/")
+}
 
 func (s *shop) order(name string) {
 	status, _ := s.front()
-	stored := status == http.StatusOK && s.database.Serves(production) && os.WriteFile(s.row(name), nil, 0o600) == nil
+	stored := status == http.StatusOK && s.databaseAnswers() && os.WriteFile(s.row(name), nil, 0o600) == nil
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.statuses[status]++; stored {
@@ -217,9 +243,9 @@ func (s *shop) lostBefore(limit time.Time) []string {
 func (s *shop) lost(limit time.Time) (early []string, all int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	present := rowsOn(s.database)
+	present := s.orderFiles(storefront)
 	for name, at := range s.orders {
-		if !slices.Contains(present, name) {
+		if !slices.Contains(present, s.row(name)) {
 			all++
 			if delete(s.orders, name); at.Before(limit) {
 				early = append(early, name)

@@ -194,6 +194,24 @@ func TestUndoEndsOrChangesNothingWhenAKeeperIsKilledInAnyPhase(t *testing.T) {
 	}
 }
 
+func TestUndoKeepsWhatItHasPreparedWhileTheFleetsDatabaseIsAway(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openDrilledShop()
+		for _, moment := range undoMoments[:4] {
+			bad, _ := s.ship(harmful)
+			held := s.holdUndo(&pipeline{w: w, admin: true}, moment)
+			admit := w.refuseDatabase()
+			held.resume()
+			<-time.After(failoverTime)
+			admit()
+			code, out := held.wait()
+			require.Zero(t, code, out)
+			s.requireBackAt("sound1", bad)
+		}
+	})
+}
+
 func TestUndoIsGivenUpUntilTheSwitch(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

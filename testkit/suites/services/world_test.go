@@ -22,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/migrations"
 	"github.com/forgeyard/forgeyard/roles/service/hosttest"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
@@ -53,6 +54,7 @@ type world struct {
 	sql      *pgx.Conn
 	via      *bubble.Node // the daemon to which the test sends its requests
 	admin    *http.Client // a client of the administration socket of the daemon that was started last
+	admins   sync.Map     // such a client for each daemon, by its name
 	trap     atomic.Pointer[trap]
 	versions int
 	dbClock  *dbclock.Clock
@@ -91,6 +93,7 @@ func runWorld(t *testing.T, daemons int, configure func(*config.Config), test fu
 			Outside: func(n *bubble.Node, out *daemon.Outside) {
 				out.Service.Before, out.Receivers = w.before, &w.inbox
 				out.Admin, w.admin = n.AdminSocket()
+				w.admins.Store(n.Name, w.admin)
 			},
 		})
 		w.via = w.Nodes[0]
@@ -256,6 +259,19 @@ func (w *world) exec(sql string) {
 	w.t.Helper()
 	_, err := w.sql.Exec(w.t.Context(), sql)
 	require.NoError(w.t, err)
+}
+
+// refuseDatabase takes the fleet's database away from the daemons, until the returned function is called.
+func (w *world) refuseDatabase() (admit func()) {
+	w.Database.Refuse(w.t)
+	return func() {
+		c, err := pgx.Connect(w.t.Context(), w.Database.Super)
+		require.NoError(w.t, err)
+		defer c.Close(context.Background())
+		grant := fmt.Sprintf(`GRANT CONNECT ON DATABASE %q TO PUBLIC, %s`, w.Database.Name, migrations.AppRole)
+		_, err = c.Exec(w.t.Context(), grant)
+		require.NoError(w.t, err)
+	}
 }
 
 // visit sends requests to every host until the returned function is called. No request may fail, and

@@ -90,6 +90,15 @@ func splitAddresses(text string) map[string]string {
 	return addresses
 }
 
+// tokenTTL returns how long the host continues the rollout r without a newer order.
+func (w Wanted) tokenTTL(r OrderedRollout) time.Duration {
+	isPartOfUndo := r.ID == w.Prepared || r.Restore != nil && r.Restore.Undo != nil
+	if isPartOfUndo && !w.Step.Reaches(model.Applied) {
+		return preparationTTL
+	}
+	return TokenTTL
+}
+
 // Wire returns the order in the form that is sent to its host. The map must hold the rollouts that the order refers to, keyed by id.
 func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 	w := o.Wanted
@@ -116,7 +125,7 @@ func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 	if r := rollouts[w.Rollout]; r.Revision != nil {
 		order.Rollout = &wire.Rollout{
 			ID: r.ID, Candidate: wire.Instance{ID: r.Instance, Revision: r.Revision.On(host)}, Step: w.Step, Before: w.Before, Traffic: w.Traffic,
-			MaxErrors: r.Policy.ErrorShare(), TokenTTL: TokenTTL, OtherPorts: r.OtherPorts,
+			MaxErrors: r.Policy.ErrorShare(), TokenTTL: w.tokenTTL(r), OtherPorts: r.OtherPorts,
 		}
 		if t := r.Restore; t != nil {
 			order.Rollout.Restore = &wire.Restore{

@@ -13,6 +13,10 @@ import (
 // TokenTTL is how long a host continues a rollout without receiving a newer order, before it reverts. It is longer than a failover of the coordinator.
 const TokenTTL = 30 * time.Second
 
+// preparationTTL replaces TokenTTL while a rollout only prepares an undo. The host has changed nothing by then, so it
+// can keep what it has prepared through an outage of the fleet's database, such as a failover of Patroni.
+const preparationTTL = time.Hour
+
 // Rollout is a row of forge.rollouts. Its Revision omits the list of files.
 type Rollout struct {
 	ID           string

@@ -153,6 +153,9 @@ func (s *step) awaitRestores() string {
 	}
 	// The application would fail at its first start without them, and be restarted only after a pause.
 	for _, r := range s.restores() {
+		if r.RestoresExternal() { // Its server has not restarted.
+			continue
+		}
 		if what, _ := s.unhealthy(s.Data[r.Environment]); what != "" && s.Now.Sub(*r.FinishedAt) < margin {
 			return what
 		}
