@@ -43,26 +43,31 @@ type chronicle struct {
 	seenUndos          []string
 	warned             bool       // whether the team knows that code and data do not fit
 	advice             [][]string // the commands that were last advised
+	destructiveAdvice  [][]string // those that replace data, as they were printed
+	fault              sync.WaitGroup
 }
 
 var (
 	commandAdvice = regexp.MustCompile(`(?m)forgeyard (env (?:undo|deploy|rollback|maintenance off) [^;()\n]*)$`)
+	dataAdvice    = regexp.MustCompile(`(?m)forgeyard (env (?:undo|restore) [^;()\n]*)$`)
 	knownBad      = regexp.MustCompile(fmt.Sprintf("%s|%s|%s|--drop-volume", notStarting, failsWatch, breaksOff))
 )
 
 // advisedCommands returns the commands in an output that change something.
-func advisedCommands(out string) (commands [][]string) {
-	for _, m := range commandAdvice.FindAllStringSubmatch(out, -1) {
+func advisedCommands(out string) [][]string { return findCommands(commandAdvice, out) }
+
+func findCommands(advice *regexp.Regexp, out string) (commands [][]string) {
+	for _, m := range advice.FindAllStringSubmatch(out, -1) {
 		commands = append(commands, strings.Fields(m[1]))
 	}
 	return commands
 }
 
 // live runs a history. It returns the first violation of an invariant with the commands that led to it, or "".
-func live(w *world, events []event) string {
-	c := &chronicle{shop: w.openShop(), lastKind: sound, lastImage: "sound1", wasLive: []string{"sound1"}}
+func live(s *shop, events []event) string {
+	c := &chronicle{shop: s, lastKind: sound, lastImage: "sound1", wasLive: []string{"sound1"}}
 	photo := filepath.Join(c.web.Dir(), "environments", storefront, "volumes/uploads/photo")
-	require.NoError(w.t, os.WriteFile(photo, nil, 0o600))
+	require.NoError(s.t, os.WriteFile(photo, nil, 0o600))
 	c.storeSecret(storefront, "MAIL_KEY")
 	for _, e := range append(slices.Clip(events), event{deed: followAdvice}) {
 		if c.happen(e); c.violation != "" {
@@ -77,6 +82,9 @@ func (c *chronicle) happen(e event) {
 		c.recover()
 		return
 	}
+	if e.deed == takeAdvice && c.works() {
+		c.pasteAdvice()
+	}
 	switch args := c.command(e); {
 	case args == nil:
 	case e.leaveAt != "":
@@ -85,13 +93,31 @@ func (c *chronicle) happen(e event) {
 		before.overlaps = true
 		c.runAfter(before, 0, c.command(event{deed: e.next, choice: e.choice}))
 	case e.mishap != "":
-		before, repair := c.observe(args), c.cause(e.mishap)
+		before, repair := c.observe(args), c.cause(e)
 		before.mishap = e.mishap
 		c.runAfter(before, 0, args)
 		repair()
 	case c.run(e.killAt, args) && e.repeat:
 		c.run(0, args)
 	}
+}
+
+// pasteAdvice runs the advice that replaces data as it was printed, and confirms nothing. So no order may be lost.
+func (c *chronicle) pasteAdvice() {
+	for _, args := range c.destructiveAdvice {
+		if slices.Contains(args, "--cancel") {
+			continue
+		}
+		code, out := c.admin.try(c.t.Context(), args...)
+		c.settle()
+		r := result{args: args, code: code, out: out}
+		c.record(r)
+		c.checkOrders(r)
+	}
+}
+
+func (c *chronicle) record(r result) {
+	c.transcript = append(c.transcript, fmt.Sprintf("$ forgeyard %s # exit %d\n%s", r.command(), r.code, r.out))
 }
 
 func (c *chronicle) violates(format string, args ...any) {
@@ -204,9 +230,20 @@ func (c *chronicle) stagingJob(kind versionKind, backupFirst string) []string {
 }
 
 // cause breaks something, and returns the function that repairs it.
-func (c *chronicle) cause(m mishap) (repair func()) {
-	c.transcript = append(c.transcript, "# "+string(m))
-	switch m {
+func (c *chronicle) cause(e event) (repair func()) {
+	c.transcript = append(c.transcript, "# "+string(e.mishap))
+	switch machine := e.choice % len(c.Hosts); e.mishap {
+	case machineOff:
+		c.avoid(machine)
+		c.loseMachine(machine)
+		return func() { c.powerOn(machine) }
+	case lostMachine:
+		c.avoid(machine)
+		c.fault.Go(func() { <-time.After(e.after); c.loseMachine(machine) })
+		return func() { c.powerOn(machine) }
+	case failover:
+		c.fault.Go(func() { <-time.After(e.after); c.failOver(); <-time.After(recoveryTime) })
+		return func() {}
 	case fullDisk:
 		c.database.FillDisk(true)
 		return func() { c.database.FillDisk(false) }
@@ -217,6 +254,14 @@ func (c *chronicle) cause(m mishap) (repair func()) {
 	}
 	c.admin.try(c.t.Context(), "secret", "remove", "MAIL_KEY", "--env", storefront) // It is refused while it is in use.
 	return func() { c.storeSecret(storefront, "MAIL_KEY") }
+}
+
+// recoveryTime is enough for the fleet to elect a coordinator, and to notice which hosts are present.
+const recoveryTime = 15 * time.Second
+
+func (c *chronicle) loseMachine(i int) {
+	c.powerOff(i)
+	<-time.After(recoveryTime)
 }
 
 // abandon runs an undo until a moment, unless it ends earlier, and kills the command. The coordinator pauses for a
@@ -245,7 +290,7 @@ func (c *chronicle) abandon(args []string, moment model.Phase) {
 func (c *chronicle) settle() {
 	<-time.After(2 * time.Second)
 	c.Await("the fleet is at rest", func() bool {
-		moving := func(h model.HostStatus) bool { return h.Watching || h.Rejected != "" }
+		moving := func(h model.HostStatus) bool { return h.Present && (h.Watching || h.Rejected != "") }
 		const undoingSQL = `SELECT count(*) FROM forge.environments WHERE undo->'progress' ? 'phase'
 			AND (NOT undo->'progress' ? 'failure' OR undo->'progress'->>'phase' IN ('abort', 'resume'))`
 		if c.count(undoingSQL) > 0 {
@@ -275,14 +320,16 @@ func (c *chronicle) runAfter(before observation, killAt int, args []string) (kil
 	c.closedFor()
 	r := result{args: args}
 	r.code, r.out, killed = c.killedAfter(killAt, args...)
+	c.fault.Wait()
 	c.settle()
-	c.transcript = append(c.transcript, fmt.Sprintf("$ forgeyard %s # exit %d\n%s", r.command(), r.code, r.out))
+	c.record(r)
 	c.advice = advisedCommands(r.out)
 	if r.isCancel() || before.overlaps { // The team has seen no advice, and so looks at the status.
 		_, status := c.admin.try(c.t.Context(), "env", "status", storefront)
 		c.transcript = append(c.transcript, "$ forgeyard env status\n"+status)
 		c.advice, r.out = advisedCommands(status), r.out+status
 	}
+	c.destructiveAdvice = findCommands(dataAdvice, r.out)
 	c.check(before, r)
 	return killed
 }

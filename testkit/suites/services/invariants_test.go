@@ -81,6 +81,7 @@ func (c *chronicle) check(before observation, r result) {
 	c.checkOrders(r)
 	c.checkSite(before, r)
 	c.checkDamage(before.plan, r)
+	c.checkTolerance(before, r)
 
 	status, version := c.front()
 	changed := version != before.served || c.schema() != before.schema
@@ -149,6 +150,18 @@ func (c *chronicle) checkDamage(plan model.UndoPlan, r result) {
 		if strings.Contains(c.damage(plan.Environment), "<"+c.codeOf(version)+">") {
 			c.violates("the undo has succeeded, but the damage of %s remains", version)
 		}
+	}
+}
+
+// checkTolerance checks that three machines outlast the fault of one, and leave nothing behind on the server.
+func (c *chronicle) checkTolerance(before observation, r result) {
+	canUndo := r.isUndo() && before.plan.Environment != "" && before.plan.Obstacle == ""
+	mustSucceed := canUndo || r.args[1] == "restore" || r.args[1] == "backup"
+	if before.mishap.isTolerated() && mustSucceed && r.code != 0 {
+		c.violates("the command has not outlasted the mishap %s", before.mishap)
+	}
+	if c.isElsewhere() && len(c.secondDatabases()) > 0 && c.status().Undoing == "" {
+		c.violates("a second database is left on the server")
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
@@ -48,7 +49,14 @@ const (
 	fullDisk      mishap = "full-disk"
 	lockedBackups mishap = "locked-backups"
 	removedSecret mishap = "removed-secret"
+	// The following need three machines and a database elsewhere. The event's choice selects the machine.
+	machineOff  mishap = "machine-off"  // it is already off when the command begins
+	lostMachine mishap = "lost-machine" // it loses its power while the command runs
+	failover    mishap = "failover"     // the shop's database and the fleet's are away for a while
 )
+
+// isTolerated reports whether an undo and a restore must succeed despite the mishap.
+func (m mishap) isTolerated() bool { return m == machineOff || m == lostMachine || m == failover }
 
 // deeds lists each deed as often as it should be drawn.
 var deeds = []deed{
@@ -63,6 +71,7 @@ type event struct {
 	killAt int  // the request after which the command is killed, or 0
 	repeat bool // whether a killed command is repeated
 	mishap mishap
+	after  time.Duration // how long after the command's start a machine is lost, or a failover begins
 	// The next event does not wait if the undo of this one reaches the moment leaveAt. Its terminal is then lost.
 	leaveAt model.Phase
 	next    deed
@@ -97,6 +106,26 @@ func badDayEvent(random *rand.Rand) event {
 	return e
 }
 
+// elsewhereEvent draws a bad day on three machines, amid their faults. Instead of a staging copy it has restores.
+func elsewhereEvent(random *rand.Rand) event {
+	e := badDayEvent(random)
+	switch e.deed {
+	case harmStaging:
+		e.deed = oneOf(random, shipHarmful, takeBackup)
+	case undoStaging:
+		e.deed = oneOf(random, undoNewest, restoreData)
+	}
+	switch {
+	case e.leaveAt != "", e.deed == deployWorker, random.IntN(3) == 0:
+	case e.deed == undoNewest, e.deed == undoFurther, e.deed == restoreData:
+		e.mishap = oneOf(random, machineOff, lostMachine, lostMachine, failover, failover)
+		e.after = time.Duration(random.IntN(16_000)) * time.Millisecond // The load takes ten seconds.
+	case random.IntN(2) == 0:
+		e.mishap = machineOff
+	}
+	return e
+}
+
 // drawHistory draws a number for each event. Zero stands for no event, so that shrinking deletes events. The others seed a
 // uniform choice, because rapid prefers small numbers.
 func drawHistory(t *rapid.T, draw func(*rand.Rand) event) (events []event) {
@@ -112,16 +141,22 @@ func drawHistory(t *rapid.T, draw func(*rand.Rand) event) (events []event) {
 func TestRandomHistoriesOfAnEnvironmentLoseNothing(t *testing.T) {
 	sample.Long(t)
 	sample.Seeded(t, 4, 40)
-	checkHistories(t, anyEvent)
+	checkHistories(t, 1, (*world).openShop, anyEvent)
 }
 
 func TestRandomHistoriesOfBadDaysLoseNothing(t *testing.T) {
 	sample.Long(t)
 	sample.Seeded(t, 3, 40)
-	checkHistories(t, badDayEvent)
+	checkHistories(t, 1, (*world).openShop, badDayEvent)
 }
 
-func checkHistories(t *testing.T, draw func(*rand.Rand) event) {
+func TestRandomHistoriesOfADatabaseElsewhereLoseNothing(t *testing.T) {
+	sample.Long(t)
+	sample.Seeded(t, 2, 20)
+	checkHistories(t, 3, (*world).openShopElsewhere, elsewhereEvent)
+}
+
+func checkHistories(t *testing.T, daemons int, open func(*world) *shop, draw func(*rand.Rand) event) {
 	// Shrinking tries hundreds of numbers for each event, and a history takes seconds. So it runs only those that
 	// omit events of the last failure, and each of them once.
 	var failed []event
@@ -132,7 +167,9 @@ func checkHistories(t *testing.T, draw func(*rand.Rand) event) {
 		if _, known := violations[history]; !known && (failed == nil || isSubsequence(events, failed)) {
 			violations[history] = "the simulation has failed"
 			t.Run(fmt.Sprint(len(violations)), func(t *testing.T) {
-				runWorld(t, 1, func(*config.Config) {}, func(_ *testing.T, w *world) { violations[history] = live(w, events) })
+				runWorld(t, daemons, func(*config.Config) {}, func(_ *testing.T, w *world) {
+					violations[history] = live(open(w), events)
+				})
 			})
 			if violations[history] != "" {
 				failed = events
