@@ -4,7 +4,7 @@ package revive
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
@@ -12,11 +12,13 @@ import (
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
+func isExternal(e service.Environment) bool { return e.Settings.External != nil }
+
 // needs reports whether an environment can start only after another: one that it uses, or a database elsewhere that
 // it backs up before its migrations.
 func needs(e, other service.Environment) bool {
 	isOther := func(b service.MigrationBackup) bool { return b.Environment == other.Name }
-	backsUp := other.Settings.External != nil && slices.ContainsFunc(e.Settings.Rollout.Backups(), isOther)
+	backsUp := isExternal(other) && slices.ContainsFunc(e.Settings.Rollout.Backups(), isOther)
 	return backsUp || envops.Uses(e, other.Name)
 }
 
@@ -38,7 +40,7 @@ func externalFirst(environments []service.Environment) (ordered []service.Enviro
 		ordered = append(ordered, e)
 	}
 	for _, e := range environments {
-		if e.Settings.External != nil {
+		if isExternal(e) {
 			place(e)
 		}
 	}
@@ -59,19 +61,27 @@ func unrestoredNote(e service.Environment) string {
 
 // restoreIfEmpty restores a database elsewhere, unless it has tables.
 func restoreIfEmpty(ctx context.Context, s installer.Session, r Revival) error {
-	if _, err := s.AwaitStart(ctx, r.Environment, envops.IsServed); err != nil {
+	e, err := s.AwaitStart(ctx, r.Environment, envops.IsServed)
+	if err != nil {
 		return err
 	}
 	s.Note("%s: restoring its newest backup, unless its database has survived", r.Environment)
 	rollout, err := s.RequestRestore(ctx, r.Environment, service.RestoreRequest{Snapshot: r.Snapshot, IfEmpty: true})
-	if err != nil {
-		return err
+	if err == nil {
+		rollout, err = s.AwaitRollout(ctx, rollout.ID)
 	}
-	err = s.AwaitLive(ctx, rollout.ID)
-	if reverted, ok := errors.AsType[*envops.NotLiveError](err); ok && reverted.Rollout.Survived {
+	switch {
+	case err != nil:
+		return err
+	case rollout.Survived:
 		s.Note("%s: its database has tables, and stays as it is; to replace it by its newest backup: "+
 			"forgeyard env restore %[1]s", r.Environment)
-		return nil
+	case rollout.State != service.Live:
+		return fmt.Errorf("%w; if the database has a new URL, store that for its application, and run: "+
+			"forgeyard secret set %s --env %s --restart",
+			&envops.NotLiveError{Rollout: rollout}, e.Settings.External.URLSecret, r.Environment)
+	case rollout.Receipt != nil && rollout.Receipt.Warning != "":
+		s.Note("warning: %s: %s", r.Environment, rollout.Receipt.Warning)
 	}
-	return err
+	return nil
 }

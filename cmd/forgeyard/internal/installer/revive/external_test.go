@@ -41,3 +41,13 @@ func TestRecoveryNamesADatabaseThatOnlyATaskBacksUp(t *testing.T) {
 	require.Len(t, r.Emptied, 1)
 	require.Contains(t, r.Emptied[0], "dumps/production")
 }
+
+func TestHealthyApplicationOfADatabaseElsewhereMayStillNeedARestart(t *testing.T) {
+	application := started(service.Settings{Name: "shop/production", Uses: map[string]string{"db": "db/production"}})
+	application.Health = &service.EnvironmentHealth{State: service.Healthy}
+	database := started(service.Settings{
+		Name: "db/production", External: &service.External{}, Backup: &service.Backup{},
+	})
+	r := Recover([]service.Environment{application, database}, Hosts{}, setup.LastBackup{}, nil)
+	require.Equal(t, []RevivalAction{Retry}, r.Revivals[1].Actions)
+}

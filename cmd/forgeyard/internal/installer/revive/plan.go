@@ -160,6 +160,8 @@ func (r *Recovery) add(e service.Environment, earlier []service.Environment, hos
 		}
 	}
 	isDown := e.HealthState() != service.Healthy
+	// An application may look healthy without its database, and still have the URL of a server that was lost.
+	usesExternal := slices.ContainsFunc(used, isExternal)
 	switch {
 	case revival.Obstacle != "", slices.Contains(revival.Actions, RestoreVolumes):
 	// Redeploy to rerun the migration only if the settings are unchanged, because a rollout would also apply any pending changes to them.
@@ -167,7 +169,7 @@ func (r *Recovery) add(e service.Environment, earlier []service.Environment, hos
 		revival.Actions = append(revival.Actions, Migrate)
 	case envops.IsStopped(e):
 		revival.Actions = append(revival.Actions, Start)
-	case isDown && len(used) > 0 && revival.Actions == nil:
+	case (isDown || usesExternal) && len(used) > 0 && revival.Actions == nil:
 		revival.Actions = append(revival.Actions, Retry)
 	}
 	if e.Settings.External != nil && e.Settings.Backup != nil {

@@ -143,8 +143,11 @@ func take(ctx context.Context, s installer.Session, r Revival, action RevivalAct
 	case Retry:
 		var e service.Environment
 		// Restart an unhealthy service now, because its host might wait minutes before it tries again.
+		// A healthy one is restarted if it has got a new secret, such as the URL of its database's new server.
 		// If the data lacks its migration, the restart might fail, and a deployment follows anyway.
-		if e, err = s.Read(ctx, name); err == nil && !envops.IsServed(e) && (e.Mismatch == nil || !e.Mismatch.Behind) {
+		e, err = s.Read(ctx, name)
+		needsRestart := !envops.IsServed(e) || len(e.NewerSecrets) > 0
+		if err == nil && needsRestart && (e.Mismatch == nil || !e.Mismatch.Behind) {
 			s.Note("%s: restarting", name)
 			err = s.Act(ctx, name, service.Restart, service.RolloutRequest{})
 		}
