@@ -38,7 +38,7 @@ func (b tab) checkAccessibility() {
 
 func TestPhoneUserSignsInWithATokenAndRollsBack(t *testing.T) {
 	const subject = "Split <img src=x> the names into AccountHolderGivenNameAndFamilyNameColumns, and drop the old one"
-	m, links := newNamedWithChat(t, "(?:The task|Split ‹img src=x›.*was rolled back)")
+	m, links := newNamedWithChat(t, "(?:The task|Split ‹img src=x›.*was rolled back|going back to Open the shop)")
 	bucket := m.newBucket()
 	m.run("env", "set", m.write("named.yaml", fmt.Sprintf(`{name: %s, hosts: %s, domains: [shop.test], rollout: {watch: 0s, backup_first: [%[1]s]},
   backup: {repository: 's3:%[3]s/shop', %s, secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]}}`, production, rollouts.Label, bucket, distantCron())))
@@ -162,6 +162,9 @@ func TestPhoneUserSignsInWithATokenAndRollsBack(t *testing.T) {
 	b.shows("#undo-status", "The site is open")
 	b.shows("#losses", "is in its snapshot")
 	look("undone")
+	m.await("the chat names the version in the cause of the maintenance", func() bool {
+		return len(links) > 0 && strings.HasSuffix(<-links, consolePage)
+	})
 	b.checkAccessibility()
 	visitor := &http.Client{Transport: m.transport(m.Hosts()[0], true), Timeout: patience}
 	resp, err := visitor.Get(m.url("shop.test", "/"))

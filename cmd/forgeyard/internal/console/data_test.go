@@ -138,6 +138,9 @@ func TestMachineMayFailOnlyIfNothingWouldStop(t *testing.T) {
 	require.Equal(t, "must not fail now", judged(false, &diagnosis.Effects{}).Verdict)
 	require.Contains(t, judged(true, nil).Verdict, "cannot tell")
 	require.Contains(t, judged(true, &diagnosis.Effects{Unexamined: "no PostgreSQL"}).Verdict, "cannot tell")
+	unplaced := diagnosis.Effect{Impact: diagnosis.ImpactUnknown, Reason: "no machine has its address"}
+	require.Equal(t, []string{"PostgreSQL: " + unplaced.Reason},
+		judged(true, &diagnosis.Effects{PostgreSQL: unplaced}).Reasons)
 	down := diagnosis.Effect{Impact: diagnosis.ImpactDown, Reason: "it is its home"}
 	card := judged(true, &diagnosis.Effects{Environments: []diagnosis.EnvironmentEffect{
 		{Name: "shop/live", Effect: down}, {Name: "blog/live", Effect: down},

@@ -120,5 +120,21 @@ func (c *machineCard) judge(w diagnosis.WhatIf, mayRead func(environment string)
 	case e.Unexamined == "" && e.PostgreSQL.Impact != diagnosis.ImpactUnknown &&
 		e.Store.Impact != diagnosis.ImpactUnknown:
 		c.Verdict, c.Tone = "may fail now", "good"
+	default:
+		c.Reasons = doubts(*e)
 	}
+}
+
+// doubts says why a prediction is incomplete.
+func doubts(e diagnosis.Effects) (reasons []string) {
+	if e.Unexamined != "" { // That text may name an environment which the visitor may not read.
+		reasons = append(reasons, "The environments cannot be examined now.")
+	}
+	if e.PostgreSQL.Impact == diagnosis.ImpactUnknown {
+		reasons = append(reasons, "PostgreSQL: "+e.PostgreSQL.Reason)
+	}
+	if e.Store.Impact == diagnosis.ImpactUnknown {
+		reasons = append(reasons, "The artifact store: "+e.Store.Reason)
+	}
+	return reasons
 }
