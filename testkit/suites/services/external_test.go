@@ -58,7 +58,8 @@ func newExternalTeam(t *testing.T, rt *runtimes.Runtime, hosts int) *externalTea
 		CREATE ROLE shop LOGIN CREATEDB PASSWORD '`+managedPassword+`'; CREATE DATABASE shop OWNER shop;
 		CREATE ROLE blog; CREATE DATABASE blog OWNER blog`)
 	m.admin("shop", `CREATE EXTENSION pg_buffercache; CREATE PUBLICATION warehouse FOR ALL TABLES;
-		SET ROLE shop; CREATE TABLE orders (id serial, item text); INSERT INTO orders (item) VALUES ('tea')`)
+		SET ROLE shop; CREATE TABLE orders (id serial PRIMARY KEY, item text);
+		INSERT INTO orders (item) VALUES ('tea')`)
 	extension, _ := filepath.Glob("/usr/lib/postgresql/*/lib/pg_buffercache.so")
 	m.sh("forgeyard recipe postgres db/production --app shop/production --external --authority ca.pem --backups " +
 		m.bucket + "/db\ncp " + postgresImage(t, rt, extension[0]) + " postgres/image.tar\n" +
