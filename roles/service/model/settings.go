@@ -45,7 +45,8 @@ type Settings struct {
 	// Background enables the service's workers and scheduled tasks. Setting it to false stops the
 	// schedules at once, and the workers at the next rollout. It defaults to true unless CopyOf is set.
 	Background *bool `json:"background,omitempty"`
-	// External makes the environment a database elsewhere. It cannot be added or removed once the environment has run.
+	// External makes the environment a database elsewhere. Once the environment has run, it cannot be removed, and only
+	// SettingsChange.Replicated can add it.
 	External *External `json:"external,omitempty"`
 }
 
@@ -60,6 +61,11 @@ type SettingsChange struct {
 	Expect *string `json:"expect,omitempty"`
 	// ReplaceAccess also replaces an access rule that the hosts have kept after a restore of the database.
 	ReplaceAccess bool `json:"replace_access,omitempty"`
+	// Replicated states that the data of a stopped PostgreSQL has been copied to the server of Settings.External, as
+	// env replicate does. The environment then becomes a database elsewhere, and its own server never runs again.
+	Replicated bool `json:"replicated,omitempty"`
+	// DryRun only checks the change. With Replicated, the server may still run. Daemons of 0.11.0 refuse both fields.
+	DryRun bool `json:"dry_run,omitempty"`
 }
 
 // DefaultServiceFile is the default name of the release's file that describes its service.

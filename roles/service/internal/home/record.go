@@ -15,6 +15,8 @@ type Record struct {
 	VolumesSince time.Time         `json:"volumes_since,omitzero"` // when the host first had volumes of the environment
 	Emptied      bool              `json:"emptied,omitempty"`      // the home host has found that volumes are missing
 	Volumes      map[string]Volume `json:"volumes,omitempty"`      // the volumes that have contained files; set from feature version 7 on
+	// Vacated is true if the environment has given up its home, and this host may still have volumes from that time.
+	Vacated bool `json:"vacated,omitempty"`
 }
 
 // In returns r if it belongs to the given cluster. Otherwise it returns a record with only
@@ -39,7 +41,8 @@ func (r Record) follow(ordered *wire.Home, cluster, swap string) (_ Record, lost
 		// The coordinator says that this host has the restored volumes, but the host has lost them.
 		return r, true
 	}
-	r = Record{Home: *ordered, Cluster: cluster, VolumesSince: r.VolumesSince}
+	vacated := ordered.Host == "" && (r.Host != "" || r.Vacated)
+	r = Record{Home: *ordered, Cluster: cluster, VolumesSince: r.VolumesSince, Vacated: vacated}
 	r.Stored = false
 	return r, false
 }

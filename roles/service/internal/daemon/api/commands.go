@@ -94,6 +94,8 @@ func (a API) requestCommand(r *http.Request, task string, in record.CommandReque
 	switch {
 	case p.Restoring():
 		refusal = model.ErrState.Because("%s is in the middle of a %s", p.Name, p.Running.Action).Hinted("wait for it: forgeyard env status %s --watch", p.Name)
+	case p.Served != nil && p.RefuseOldServer(p.Served.Revision) != nil:
+		refusal = p.RefuseOldServer(p.Served.Revision)
 	case p.Serves(), p.Served != nil && a.View().Feature >= fsm.Feature6:
 		host, refusal = choose(p)
 	}

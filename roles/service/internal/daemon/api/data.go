@@ -197,7 +197,7 @@ func (p place) planData(revision model.Revision, labels, hosts []string, feature
 }
 
 // checkDataSettings validates the settings `uses`, `home` and `backup`, and a `listen` on the host's private address.
-func (a API) checkDataSettings(ctx context.Context, settings model.Settings) error {
+func (a API) checkDataSettings(ctx context.Context, settings model.Settings, options settingsOptions) error {
 	if err := cluster.RequireFeature(a.View().View, fsm.Feature6, "backup, home, uses or a private listen"); err != nil {
 		if settings.External != nil {
 			return err
@@ -219,7 +219,7 @@ func (a API) checkDataSettings(ctx context.Context, settings model.Settings) err
 	if len(s.Environments) > 0 && !s.Environments[0].Deleted {
 		old = *s.Environments[0]
 	}
-	if err := a.checkExternal(ctx, settings, old); err != nil {
+	if err := a.checkExternal(ctx, settings, place{&old, s}, options); err != nil {
 		return err
 	}
 	for name, used := range settings.Uses {

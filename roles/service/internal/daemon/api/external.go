@@ -16,7 +16,7 @@ import (
 
 // checkExternal keeps a file from replacing a server by a database elsewhere, or the reverse. Either would leave the
 // data behind, and an older copy of the file could do it unasked.
-func (a API) checkExternal(ctx context.Context, next model.Settings, old record.Environment) error {
+func (a API) checkExternal(ctx context.Context, next model.Settings, old place, options settingsOptions) error {
 	if reflect.DeepEqual(next.External, old.Settings.External) {
 		return nil
 	}
@@ -30,10 +30,38 @@ func (a API) checkExternal(ctx context.Context, next model.Settings, old record.
 			access.EnvExec, next.Name)
 	case hasRun && next.External == nil:
 		return model.ErrExternal.Because("%s is a database elsewhere, and these settings lack external", next.Name).
-			Hinted("nothing was changed; add it again, or give a server of your own another name")
+			Hinted("nothing was changed; give a server of your own another name, or take external from: "+
+				"forgeyard env settings %s", next.Name)
+	case hasRun && !old.IsExternal() && options.replicated:
+		return a.checkReplicated(ctx, next, old, options.dryRun)
 	case hasRun && !old.IsExternal():
 		return model.ErrExternal.Because("%s runs a service, whose data external would leave behind", next.Name).
-			Hinted("nothing was changed; give the database elsewhere another name")
+			Hinted("nothing was changed; give the database elsewhere another name, or move the data with: "+
+				"forgeyard env replicate %s", next.Name)
+	}
+	return nil
+}
+
+// checkReplicated returns an error unless a server can become a database elsewhere, and has taken its last write.
+func (a API) checkReplicated(ctx context.Context, next model.Settings, old place, dryRun bool) error {
+	switch {
+	case len(old.Open()) > 0 || old.Served == nil:
+		return model.ErrState.Because("%s has a rollout in progress", old.Name).
+			Hinted("nothing was changed; see: forgeyard env status %s", old.Name)
+	case old.Serves() && !dryRun:
+		return model.ErrExternal.Because("%s still runs, so the copy may lack its newest rows", old.Name).
+			Hinted("nothing was changed; move it with: forgeyard env replicate %s", old.Name)
+	}
+	if err := old.refuseHold(); err != nil {
+		return err
+	}
+	revision, err := a.Releases.Revision(ctx, next, old.Served.Revision.Version)
+	if err != nil {
+		return err
+	}
+	present, _ := old.Select(next.Hosts)
+	if lack := old.Incapable(present, wire.Needs(revision)); lack != "" {
+		return model.ErrState.Because("%s", lack).Hinted("nothing was changed")
 	}
 	return nil
 }

@@ -261,6 +261,8 @@ func (a API) rollbackTarget(ctx context.Context, p place, version string) (recor
 	case to[0].Revision.ID == p.Live.Revision.ID && len(p.Open()) == 0:
 		return record.Rollout{}, model.ErrState.Because("%s is live in the environment %s already", version, p.Name).
 			Hinted("see: forgeyard env history %s", p.Name)
+	case p.RefuseOldServer(to[0].Revision) != nil:
+		return record.Rollout{}, p.RefuseOldServer(to[0].Revision)
 	case version == "":
 		return to[0], a.refuseUndone(ctx, p.Name, to[0].Revision.Version)
 	}

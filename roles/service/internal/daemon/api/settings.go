@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -62,8 +63,8 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 		return 0, model.Environment{}, model.ErrInvalid.Because("%v", err)
 	}
 	q := r.URL.Query()
-	replaceAccess := q.Get("replace_access") == "true"
-	return a.storeSettings(r, in.Name, replaceAccess, func(stored storedSettings) (model.Settings, error) {
+	options := settingsOptions{replaceAccess: q.Get("replace_access") == "true"}
+	return a.storeSettings(r, in.Name, options, func(stored storedSettings) (model.Settings, error) {
 		next := in
 		if in.Rollout.BackupFirst == nil && q.Get("replace_backup_first") != "true" { // The CLI of 0.9.0 does not know this field.
 			next.Rollout.BackupFirst = stored.Rollout.BackupFirst
@@ -93,7 +94,9 @@ func (a API) changeSettings(w http.ResponseWriter, r *http.Request) (int, model.
 	if err := checkChange(in, nameOf(r)); err != nil {
 		return 0, model.Environment{}, model.ErrInvalid.Because("%v", err)
 	}
-	return a.storeSettings(r, nameOf(r), in.ReplaceAccess, func(stored storedSettings) (model.Settings, error) { return applyChange(in, stored) })
+	options := settingsOptions{replaceAccess: in.ReplaceAccess, replicated: in.Replicated, dryRun: in.DryRun}
+	derive := func(stored storedSettings) (model.Settings, error) { return applyChange(in, stored) }
+	return a.storeSettings(r, nameOf(r), options, derive)
 }
 
 func checkChange(in model.SettingsChange, environment string) error {
@@ -104,6 +107,9 @@ func checkChange(in model.SettingsChange, environment string) error {
 		if !slices.ContainsFunc(servicefile.Protections(), func(p servicefile.Protection) bool { return p.Field == field }) {
 			return fmt.Errorf("remove: %.80q is not a protection, like access or backup", field)
 		}
+	}
+	if in.Replicated && in.Settings.External == nil {
+		return errors.New("replicated: the settings lack external")
 	}
 	return in.Settings.Validate()
 }
@@ -152,14 +158,19 @@ ON CONFLICT (name) DO UPDATE SET settings = $5, set_by = $3, set_at = coordinati
 const hasSettingsSQL = `
 SELECT EXISTS (SELECT FROM forge.environments WHERE name = $1 AND settings = $2 AND NOT deleted)`
 
+// settingsOptions holds the fields of a model.SettingsChange that say how it is stored.
+type settingsOptions struct{ replaceAccess, replicated, dryRun bool }
+
 // storeSettings stores the settings that derive computes from the stored ones, and describes the environment.
-func (a API) storeSettings(r *http.Request, name string, replaceAccess bool, derive derivation) (int, model.Environment, error) {
+func (a API) storeSettings(
+	r *http.Request, name string, options settingsOptions, derive derivation,
+) (int, model.Environment, error) {
 	ctx := r.Context()
-	if err := a.swapSettings(ctx, name, caller(r), derive); err != nil {
+	if err := a.swapSettings(ctx, name, caller(r), options, derive); err != nil {
 		return 0, model.Environment{}, err
 	}
 	a.Bus.Notify(events.Rollouts)
-	if replaceAccess {
+	if options.replaceAccess && !options.dryRun {
 		if _, _, err := a.replaceKept(ctx, name, model.AccessRule); err != nil {
 			return 0, model.Environment{}, err
 		}
@@ -174,8 +185,14 @@ func (a API) storeSettings(r *http.Request, name string, replaceAccess bool, der
 // A derivation computes an environment's next settings. It may be called several times.
 type derivation func(storedSettings) (model.Settings, error)
 
-func (a API) swapSettings(ctx context.Context, name, by string, derive derivation) error {
-	access.Describe(ctx, "environment/"+name, "")
+func (a API) swapSettings(ctx context.Context, name, by string, options settingsOptions, derive derivation) error {
+	detail := ""
+	if options.dryRun {
+		detail = "dry run"
+	} else if options.replicated {
+		detail = "replicated"
+	}
+	access.Describe(ctx, "environment/"+name, detail)
 	for range maxAttempts {
 		stored, err := a.readSettings(ctx, name)
 		if err != nil {
@@ -185,11 +202,11 @@ func (a API) swapSettings(ctx context.Context, name, by string, derive derivatio
 		if err != nil {
 			return err
 		}
-		if err := a.checkSettings(ctx, next, stored.Settings); err != nil {
+		if err := a.checkSettings(ctx, next, stored.Settings, options); err != nil {
 			return err
 		}
 		routeEnds, err := a.checkRoutes(ctx, next, stored.Settings)
-		if err != nil {
+		if err != nil || options.dryRun {
 			return err
 		}
 		var done bool
@@ -209,7 +226,7 @@ func (a API) swapSettings(ctx context.Context, name, by string, derive derivatio
 }
 
 // checkSettings returns an error unless the fleet supports the settings, and the caller may store them.
-func (a API) checkSettings(ctx context.Context, settings, stored model.Settings) error {
+func (a API) checkSettings(ctx context.Context, settings, stored model.Settings, options settingsOptions) error {
 	if err := a.available(); err != nil {
 		return err
 	}
@@ -238,7 +255,7 @@ func (a API) checkSettings(ctx context.Context, settings, stored model.Settings)
 			return err
 		}
 	}
-	if err := a.checkDataSettings(ctx, settings); err != nil {
+	if err := a.checkDataSettings(ctx, settings, options); err != nil {
 		return err
 	}
 	return a.checkBackupFirst(ctx, settings.Rollout, stored.Rollout)

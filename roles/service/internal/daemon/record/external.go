@@ -12,6 +12,16 @@ import (
 // IsExternal reports whether the environment is a database elsewhere. It then has no home, and runs no process.
 func (e *Environment) IsExternal() bool { return e.Settings.External != nil }
 
+// RefuseOldServer returns an error if a revision would run the server that env replicate has replaced.
+func (e *Environment) RefuseOldServer(r model.Revision) error {
+	if !e.IsExternal() || r.External != nil {
+		return nil
+	}
+	return model.ErrExternal.Because("%s is now a database elsewhere, and its old server is outdated", e.Name).
+		Hinted("nothing was changed; to run a version as a database elsewhere: forgeyard env deploy %s %s --wait",
+			e.Name, r.Version)
+}
+
 // RestoresExternal reports whether the rollout restores a database elsewhere. The Rollout may be nil.
 func (r *Rollout) RestoresExternal() bool { return r != nil && r.Restore != nil && r.Restore.External }
 

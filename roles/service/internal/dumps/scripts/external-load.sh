@@ -137,13 +137,24 @@ check_tables() {
 	[ -z "$missing" ] || fail "the loaded database lacks these tables: $missing"
 }
 
+# choose_database takes one database from the snapshot of a whole server: the one with our name, or else the image's own.
+choose_database() {
+	chosen=$(sed -n 's/^db.dump //p' "$dir/contents") others=
+	while IFS= read -r line; do
+		case ${line#* } in
+		"$chosen" | template1 | postgres) ;;
+		"$ours") dump=$dir/${line%% *} chosen=$ours others=true ;;
+		*) others=true ;;
+		esac
+	done <"$dir/contents"
+	[ -z "$others" ] || echo "the snapshot is of a whole server, and only its database $chosen is restored"
+}
+
 load() {
 	check
 	[ -e "$dump" ] || fail 'the snapshot is not a dump of backup: postgres'
+	if has_contents && grep -q '^databases/' "$dir/contents"; then choose_database; fi
 	pg_restore -l "$dump" >"$work/entries"
-	if has_contents && grep -q '^databases/' "$dir/contents"; then
-		echo "the snapshot is of a whole server, and only its database $(sed -n 's/^db.dump //p' "$dir/contents") is restored"
-	fi
 	drop_second_databases
 	# The present database knows its settings best, unless a recovery has just created it.
 	if [ "$old" != 0 ] && ! { [ "$if_empty" = true ] && [ -e "$dir/database.sql" ]; }; then

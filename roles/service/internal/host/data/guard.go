@@ -168,6 +168,7 @@ func (g *Guard) Dismiss(dismissed bool) {
 
 // Advance moves forward any restore, any move of the data to another host, and any backup that is in progress.
 func (g *Guard) Advance(f Facts) (home.Permit, Effects) {
+	g.retireServer(f)
 	g.surveyVolumes(f)
 	activity := f.Activity
 	// The environment is not idle while it has background jobs, because one of them may be a cancelled `load` command that has not exited yet.
@@ -210,6 +211,19 @@ func (g *Guard) swap(a home.Activity) (effects Effects) {
 	g.host.Swap, g.swapProblem = "", ""
 	g.cfg.Loop.Again()
 	return effects
+}
+
+// retireServer sets the volumes of a server aside once its environment has become a database elsewhere.
+func (g *Guard) retireServer(f Facts) {
+	instance, r := cmp.Or(f.Base, f.Next), &g.host.Record
+	isExternal := instance != nil && instance.Revision.External != nil
+	if !r.Vacated || !isExternal || !f.Idle {
+		return
+	}
+	if err := volumes.Retire(g.cfg.Folder, fmt.Sprint("server-", r.Number)); err != nil {
+		g.cfg.Logger.Warn("cannot set the old server's volumes aside", "err", err)
+	}
+	r.Vacated = false
 }
 
 func volumesOf(i *wire.Instance) []string {

@@ -171,6 +171,23 @@ func Move(from, to string) error {
 	return errors.Join(atomicfile.SyncDir(to), atomicfile.SyncDir(from))
 }
 
+// Retire moves the volumes into a folder that is set aside under the given name. It does so once for each name.
+func Retire(f folder.Folder, name string) error {
+	aside := filepath.Join(f.SetAside(name), folder.VolumesName)
+	if _, err := os.Lstat(aside); err == nil || len(Names(f)) == 0 {
+		return nil
+	}
+	if err := os.MkdirAll(f.SetAside(name), 0o700); err != nil {
+		return err
+	}
+	if err := os.Rename(f.Volumes(), aside); err != nil {
+		return err
+	}
+	return errors.Join(
+		atomicfile.SyncDir(f.SetAside(name)), atomicfile.SyncDir(f.SetAside()), atomicfile.SyncDir(string(f)),
+	)
+}
+
 // Leftovers returns the download folders of all restores other than the active ones.
 // The live service has never used these folders.
 func Leftovers(f folder.Folder, active ...string) (paths []string) {
