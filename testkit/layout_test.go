@@ -123,9 +123,12 @@ func TestLayerCheckRejectsForbiddenImports(t *testing.T) {
 
 func TestOnlyAllowedPackagesImportEngineLibraries(t *testing.T) {
 	allowed := map[string][]string{
-		"github.com/hashicorp/raft":                {"transport/rafttransport", "cluster/raftnode", "cluster/recovery", "testkit"},
-		"github.com/asynkron/protoactor-go":        {"actors"},
-		"github.com/jackc/pgx":                     {"roles", "migrations", "testkit", "cmd/forgeyard/daemon", "cmd/forgeyard/internal/setup", "cmd/forgeyard/examples/embedding"},
+		"github.com/hashicorp/raft":         {"transport/rafttransport", "cluster/raftnode", "cluster/recovery", "testkit"},
+		"github.com/asynkron/protoactor-go": {"actors"},
+		"github.com/jackc/pgx": {
+			"roles", "migrations", "testkit", "cmd/forgeyard/daemon", "cmd/forgeyard/internal/setup",
+			"cmd/forgeyard/internal/replicate", "cmd/forgeyard/examples/embedding",
+		},
 		"github.com/quic-go/quic-go":               {"transport", "testkit"},
 		"github.com/spf13/cobra":                   {"cmd"},
 		"github.com/asynkron/protoactor-go/remote": nil,

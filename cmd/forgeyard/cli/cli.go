@@ -90,8 +90,9 @@ func (a *app) tree(deps Deps) *cobra.Command {
 	root.SetErr(a.IO.Err)
 	root.SetFlagErrorFunc(shell.FlagError)
 	a.Globals(root)
-	shell.Add(root, "Daily work:", servicecmd.ShipCommand(a.App), servicecmd.EnvCommand(a.App, secretcmd.ReadVariables, secretcmd.ReadValue),
-		secretcmd.Command(a.App),
+	env := servicecmd.EnvCommand(a.App, secretcmd.ReadVariables, secretcmd.ReadValue)
+	shell.Add(env, "Protect its data:", a.envReplicateCommand())
+	shell.Add(root, "Daily work:", servicecmd.ShipCommand(a.App), env, secretcmd.Command(a.App),
 		servicecmd.DomainCommand(a.App), deliverycmd.RepoCommand(a.App), deliverycmd.BuildCommand(a.App), runcmd.RunCommand(a.App),
 		deliverycmd.ReleaseCommand(a.App), clustercmd.ConsoleCommand(a.App), a.connectCommand(), a.loginCommand(), a.logoutCommand())
 	shell.Add(root, "Operate the fleet:", clustercmd.ClusterCommand(a.App), clustercmd.NodeCommand(a.App), runcmd.AgentsCommand(a.App),

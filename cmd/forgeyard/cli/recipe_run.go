@@ -186,8 +186,12 @@ func (s subcommands) Release(ctx context.Context, environment, serviceFile strin
 }
 
 func (s subcommands) Exec(ctx context.Context, environment, input string, argv ...string) (string, error) {
+	return s.execWithin(ctx, "10m", environment, input, argv)
+}
+
+func (s subcommands) execWithin(ctx context.Context, limit, environment, input string, argv []string) (string, error) {
 	var complaints strings.Builder
-	streams, args := s.IO, []string{"env", "exec", environment, "--limit", "10m"}
+	streams, args := s.IO, []string{"env", "exec", environment, "--limit", limit}
 	streams.In, streams.InTTY, streams.Err = strings.NewReader(input), false, &complaints
 	if input != "" {
 		args = append(args, "-i")

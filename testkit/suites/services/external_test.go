@@ -34,8 +34,8 @@ type externalTeam struct {
 	server  *postgres.Server
 }
 
-// newExternalTeam writes the recipe's files, and does not install them.
-func newExternalTeam(t *testing.T, rt *runtimes.Runtime, hosts int) *externalTeam {
+// newManagedTeam starts a fleet, and beside it a server that has only another team's database.
+func newManagedTeam(t testing.TB, rt *runtimes.Runtime, hosts int) *externalTeam {
 	putBinaryInPath(t)
 	rt.Sh(t, "ip address add "+model.LocalAddress+"/32 dev lo")
 	flags := []string{"--container-runtime", rt.Program(), "--private-address", model.LocalAddress}
@@ -55,8 +55,15 @@ func newExternalTeam(t *testing.T, rt *runtimes.Runtime, hosts int) *externalTea
 		cp ca.pem $data/server.crt; chown --reference $data $data/server.*; chmod 600 $data/server.key
 		printf '%s\n' 'local all all trust' 'hostssl all all all scram-sha-256' >$data/pg_hba.conf`)
 	m.admin("postgres", `ALTER SYSTEM SET ssl = on; ALTER SYSTEM SET log_connections = on; SELECT pg_reload_conf();
-		CREATE ROLE shop LOGIN CREATEDB PASSWORD '`+managedPassword+`'; CREATE DATABASE shop OWNER shop;
 		CREATE ROLE blog; CREATE DATABASE blog OWNER blog`)
+	return m
+}
+
+// newExternalTeam writes the recipe's files, and does not install them.
+func newExternalTeam(t *testing.T, rt *runtimes.Runtime, hosts int) *externalTeam {
+	m := newManagedTeam(t, rt, hosts)
+	m.admin("postgres",
+		"CREATE ROLE shop LOGIN CREATEDB PASSWORD '"+managedPassword+"'; CREATE DATABASE shop OWNER shop")
 	m.admin("shop", `CREATE EXTENSION pg_buffercache; CREATE PUBLICATION warehouse FOR ALL TABLES;
 		SET ROLE shop; CREATE TABLE orders (id serial PRIMARY KEY, item text);
 		INSERT INTO orders (item) VALUES ('tea')`)

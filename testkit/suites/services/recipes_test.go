@@ -45,7 +45,7 @@ type recipeTeam struct {
 }
 
 // putBinaryInPath puts forgeyard on the PATH, because the recipes' scripts call it by name.
-func putBinaryInPath(t *testing.T) {
+func putBinaryInPath(t testing.TB) {
 	t.Setenv("PATH", filepath.Dir(scenario.Binary(t))+":"+os.Getenv("PATH"))
 }
 

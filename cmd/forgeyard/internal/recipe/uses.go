@@ -23,11 +23,26 @@ func withUse(s model.Settings, host, used string) model.Settings {
 	return s
 }
 
-var (
-	emptyUses = regexp.MustCompile(`(?m)^uses: *\{ *\}`)
-	flowUses  = regexp.MustCompile(`(?m)^uses: *\{`)
-	blockUses = regexp.MustCompile(`(?m)^uses:\s*\n(?: *(?:#.*)?\r?\n)*( +)|^uses: +#.*\n(?: *(?:#.*)?\r?\n)*( +)`)
-)
+// addEntry adds an entry to a top-level mapping, in the style that the file has for it.
+func addEntry(text, field, entry string) string {
+	const indented = `(?: *(?:#.*)?\r?\n)*( +)`
+	empty := regexp.MustCompile(`(?m)^` + field + `: *\{ *\}`)
+	flow := regexp.MustCompile(`(?m)^` + field + `: *\{`)
+	block := regexp.MustCompile(`(?m)^` + field + `:\s*\n` + indented + `|^` + field + `: +#.*\n` + indented)
+	eol := "\n"
+	if strings.Contains(text, "\r\n") {
+		eol = "\r\n"
+	}
+	switch {
+	case empty.MatchString(text):
+		return empty.ReplaceAllString(text, field+": {"+entry+"}")
+	case flow.MatchString(text):
+		return flow.ReplaceAllString(text, "${0}"+entry+", ")
+	case block.MatchString(text):
+		return block.ReplaceAllString(text, "${0}"+entry+eol+"${1}${2}")
+	}
+	return strings.TrimRight(text, "\r\n") + eol + field + ": {" + entry + "}" + eol
+}
 
 // rewrite reports whether it has changed the file. It leaves a file alone unless the edit leads to the wanted settings.
 func (e EnvironmentFile) rewrite(want model.Settings, edit func(text string) string) bool {
@@ -51,21 +66,8 @@ func (e EnvironmentFile) rewrite(want model.Settings, edit func(text string) str
 // addUse reports whether it has added an entry to the file's uses.
 func (e EnvironmentFile) addUse(host, used string) bool {
 	want := withUse(e.Settings, host, used)
-	return want.Uses[host] == used && e.rewrite(want, func(text string) string {
-		entry, eol := host+": "+used, "\n"
-		if strings.Contains(text, "\r\n") {
-			eol = "\r\n"
-		}
-		switch {
-		case emptyUses.MatchString(text):
-			return emptyUses.ReplaceAllString(text, "uses: {"+entry+"}")
-		case flowUses.MatchString(text):
-			return flowUses.ReplaceAllString(text, "${0}"+entry+", ")
-		case blockUses.MatchString(text):
-			return blockUses.ReplaceAllString(text, "${0}"+entry+eol+"${1}${2}")
-		}
-		return strings.TrimRight(text, "\r\n") + eol + "uses: {" + entry + "}" + eol
-	})
+	edit := func(text string) string { return addEntry(text, "uses", host+": "+used) }
+	return want.Uses[host] == used && e.rewrite(want, edit)
 }
 
 // replaceBackupFirst reports whether it has replaced an entry of the file's rollout.backup_first.

@@ -1,0 +1,164 @@
+// This file creates the role and its empty database on the new server.
+
+package replicate
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup/pglogin"
+)
+
+// templateOf names the database with which each restore of a database elsewhere begins.
+func templateOf(name string) string { return name + "_template" }
+
+// createRole creates the role together with its record, so that no run takes it for somebody else's.
+func (m *mover) createRole(ctx context.Context) error {
+	created := m.record
+	created.role = m.plan.Name
+	role := identifier(created.role)
+	err := m.target.exec(ctx, "", "CREATE ROLE "+role+" LOGIN CREATEDB", created.comment(),
+		"GRANT "+role+" TO CURRENT_USER")
+	if err != nil {
+		return fmt.Errorf("the role %s cannot be created: %w", created.role, err)
+	}
+	m.record = created
+	return nil
+}
+
+func (m *mover) setPassword(ctx context.Context) (err error) {
+	m.password = rand.Text()
+	if m.Patroni != nil {
+		if m.password, err = m.Patroni.Login(ctx, m.plan.Name); err != nil {
+			return err
+		}
+	}
+	alter := "ALTER ROLE " + identifier(m.plan.Name) + " PASSWORD "
+	err = m.target.exec(ctx, "", alter+literal(pglogin.ScramVerifier(m.password)))
+	if pglogin.RefusesHashes(err) {
+		err = m.target.exec(ctx, "", alter+literal(m.password))
+	}
+	return err
+}
+
+// createDatabase replaces the database by an empty one that has the old one's extensions and settings.
+// The plan has made sure that a database of that name is our role's, and that no application has used it.
+func (m *mover) createDatabase(ctx context.Context) (refusedSettings []string, err error) {
+	name, template := m.plan.Name, "template0"
+	err = m.target.with(ctx, "", func(conn *pgx.Conn) error {
+		if err := exec(ctx, conn, "DROP DATABASE IF EXISTS "+identifier(name)+" WITH (FORCE)"); err != nil {
+			return err
+		}
+		if exists, err := hasDatabase(ctx, conn, templateOf(name)); err != nil {
+			return err
+		} else if exists {
+			template = templateOf(name)
+		}
+		return exec(ctx, conn, m.createStatement(name, template))
+	})
+	if err != nil {
+		return nil, fmt.Errorf("the database %s cannot be created: %w", name, err)
+	}
+	err = m.target.with(ctx, name, func(conn *pgx.Conn) error {
+		m.openSchemas(ctx, conn)
+		for _, x := range m.plan.facts.source.Extensions {
+			if err := m.createExtension(ctx, conn, x); err != nil {
+				return err
+			}
+		}
+		m.openSchemas(ctx, conn)
+		refusedSettings = m.copySettings(ctx, conn)
+		return ctx.Err()
+	})
+	return refusedSettings, err
+}
+
+func hasDatabase(ctx context.Context, conn *pgx.Conn, name string) (exists bool, err error) {
+	err = conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1)", name).Scan(&exists)
+	return exists, err
+}
+
+func (m *mover) createStatement(name, template string) string {
+	return fmt.Sprintf("CREATE DATABASE %s OWNER %s TEMPLATE %s %s",
+		identifier(name), identifier(m.plan.Name), identifier(template), m.plan.localeOptions)
+}
+
+// openSchemas lets the role use what a provider or an extension owns: the schema public, an extension's own schemas,
+// and the tables of an extension whose rows a dump has.
+func (m *mover) openSchemas(ctx context.Context, conn *pgx.Conn) {
+	// The errors are ignored. The administrator may lack the right too, and the rehearsal shows whether that matters.
+	rows, _ := conn.Query(ctx, `
+		SELECT format('GRANT ALL ON SCHEMA %I TO %I', nspname, $1::text) FROM pg_namespace
+		 WHERE nspname !~ '^pg_' AND nspname <> 'information_schema' AND NOT has_schema_privilege($1, oid, 'CREATE')
+		   AND (nspname = 'public' OR oid IN (SELECT extnamespace FROM pg_extension))
+		UNION ALL SELECT format('GRANT ALL ON %s TO %I', unnest(extconfig)::regclass, $1::text) FROM pg_extension`,
+		m.plan.Name)
+	statements, _ := pgx.CollectRows(rows, pgx.RowTo[string])
+	for _, statement := range statements {
+		_ = exec(ctx, conn, statement)
+	}
+}
+
+// createExtension creates an extension as the role, so that a migration can update it. One that needs an administrator
+// also goes into the template, because a restore has no administrator.
+func (m *mover) createExtension(ctx context.Context, conn *pgx.Conn, x extension) error {
+	role, template := identifier(m.plan.Name), templateOf(m.plan.Name)
+	create := fmt.Sprintf("CREATE EXTENSION IF NOT EXISTS %s WITH SCHEMA %s", identifier(x.Name), identifier(x.Schema))
+	schema := "SELECT"
+	if x.Schema != "pg_catalog" {
+		schema = fmt.Sprintf("CREATE SCHEMA IF NOT EXISTS %s AUTHORIZATION %s", identifier(x.Schema), role)
+	}
+	err := exec(ctx, conn, "SET LOCAL ROLE "+role, schema, create+" CASCADE")
+	if isDenied(err) {
+		err = m.addToTemplate(ctx, schema, create+" CASCADE")
+		if err == nil {
+			err = exec(ctx, conn, schema, create+" CASCADE")
+		}
+	}
+	if isDenied(err) {
+		return errFailed.Because("the extension %s needs more rights than the URL's role has", x.Name).
+			Hinted("have a superuser run this in the database %s, and repeat the command: %s CASCADE", template, create)
+	} else if err != nil {
+		return fmt.Errorf("the extension %s cannot be created: %w", x.Name, err)
+	}
+	return nil
+}
+
+func (m *mover) addToTemplate(ctx context.Context, schema, create string) error {
+	template := templateOf(m.plan.Name)
+	err := m.target.with(ctx, "", func(conn *pgx.Conn) error {
+		if exists, err := hasDatabase(ctx, conn, template); err != nil || exists {
+			return err
+		}
+		return exec(ctx, conn, m.createStatement(template, "template0"))
+	})
+	if err != nil {
+		return err
+	}
+	return m.target.with(ctx, template, func(conn *pgx.Conn) error {
+		if err := exec(ctx, conn, schema); err != nil {
+			return err
+		}
+		err := exec(ctx, conn, create)
+		m.openSchemas(ctx, conn)
+		return err
+	})
+}
+
+// copySettings gives the database the settings that the application's sessions had, and returns those that it cannot.
+func (m *mover) copySettings(ctx context.Context, conn *pgx.Conn) (refused []string) {
+	for _, setting := range m.plan.facts.source.Settings {
+		// FROM CURRENT takes the value as it is stored, so a list such as search_path needs no quoting.
+		name, value, _ := strings.Cut(setting, "=")
+		err := exec(ctx, conn, fmt.Sprintf("SELECT set_config(%s, %s, true)", literal(name), literal(value)),
+			fmt.Sprintf("ALTER DATABASE %s SET %s FROM CURRENT", identifier(m.plan.Name), identifier(name)))
+		if err != nil {
+			refused = append(refused, fmt.Sprintf("%s: %v", name, err))
+		}
+	}
+	return refused
+}

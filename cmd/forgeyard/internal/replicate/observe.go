@@ -1,0 +1,158 @@
+// This file gathers the facts of a move. It changes nothing.
+
+package replicate
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
+	secrets "github.com/forgeyard/forgeyard/roles/secret/model"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// facts holds everything that the plan depends on.
+type facts struct {
+	Options
+	database     model.Environment
+	applications []application
+	hosts        []model.Host
+	record       record
+	source       source
+	server       server
+	admin        url.URL
+	authority    string
+	// proxy is the URL at which applications reach Patroni, or nil for a managed server.
+	proxy *url.URL
+}
+
+// application is an environment that has the database under uses.
+type application struct {
+	model.Environment
+	// urls holds its secrets with a URL of the old server. It is nil if they cannot be read.
+	urls   map[string]*url.URL
+	stored []string // the names of its stored secrets
+}
+
+func (m *mover) observe(ctx context.Context) (f facts, err error) {
+	f = facts{Options: m.Options, admin: m.target.admin, authority: m.target.authority}
+	if m.Patroni != nil {
+		if f.proxy, err = url.Parse(m.Patroni.ApplicationURL("role", "")); err != nil {
+			return f, err
+		}
+	}
+	if f.database, err = m.fleet.Read(ctx, m.Environment); err != nil {
+		return f, err
+	}
+	if err := m.readRecord(ctx); err != nil {
+		return f, err
+	}
+	f.record = m.record
+	if f.database.Settings.External != nil || f.checkDatabase() != nil { // The plan needs nothing else.
+		return f, nil
+	}
+	if f.applications, err = m.observeApplications(ctx, f.database); err != nil {
+		return f, err
+	}
+	hosts, err := envops.Ask(ctx, m.API.Hosts)
+	if err != nil {
+		return f, err
+	}
+	f.hosts = hosts.Hosts
+	if f.source, err = m.inspect(ctx, cmp.Or(m.Database, cmp.Or(f.namedDatabases()...))); err != nil {
+		return f, err
+	}
+	if f.server, err = m.target.inspect(ctx, f.source.Locale); err != nil {
+		return f, err
+	}
+	if plan, refusal := decide(f); refusal == nil {
+		err = m.askDaemon(ctx, plan)
+	}
+	return f, err
+}
+
+func (m *mover) observeApplications(ctx context.Context, database model.Environment) (found []application, err error) {
+	all, err := m.fleet.List(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range all {
+		if !envops.Uses(e, database.Name) {
+			continue
+		}
+		var a application
+		if a.Environment, err = m.fleet.Read(ctx, e.Name); err != nil {
+			return nil, err
+		}
+		list, err := envops.Ask(ctx, func(ctx context.Context) (secrets.List, error) {
+			return m.API.Secrets(ctx, secrets.Scope{Environment: e.Name})
+		})
+		if err != nil {
+			return nil, err
+		}
+		for _, s := range list.Secrets {
+			a.stored = append(a.stored, s.Name)
+		}
+		if a.Live != nil {
+			if a.Secrets == nil { // A stopped environment does not say which of its secrets it gets.
+				a.Secrets = a.stored
+			}
+			// The error is ignored, because an image need not have sh. The plan then says which URL it assumes.
+			if urls, err := m.readURLs(ctx, a.Environment, database); err == nil {
+				a.urls = urls
+			}
+		}
+		found = append(found, a)
+	}
+	return found, ctx.Err()
+}
+
+// namedDatabases lists the databases that the applications' URLs name. That of DATABASE_URL comes first.
+func (f facts) namedDatabases() (names []string) {
+	for _, a := range f.applications {
+		for _, secret := range slices.Sorted(maps.Keys(a.urls)) {
+			if secret == urlSecret {
+				names = slices.Insert(names, 0, databaseOf(a.urls[secret]))
+			} else {
+				names = append(names, databaseOf(a.urls[secret]))
+			}
+		}
+	}
+	return names
+}
+
+func databaseOf(u *url.URL) string {
+	return cmp.Or(strings.TrimPrefix(u.Path, "/"), u.User.Username())
+}
+
+// askDaemon makes sure that the daemon would accept the switch, and the requests that follow it.
+func (m *mover) askDaemon(ctx context.Context, p Plan) error {
+	change := p.change(p.facts.database)
+	change.DryRun = true
+	if _, err := envops.Ask(ctx, func(ctx context.Context) (model.Environment, error) {
+		return m.API.ChangeEnvironment(ctx, change)
+	}); err != nil {
+		return err
+	}
+	if m.Version != "" {
+		if _, err := envops.Ask(ctx, func(ctx context.Context) (model.Plan, error) {
+			return m.API.PlanRollout(ctx, m.Environment, model.RolloutRequest{Version: m.Version})
+		}); err != nil {
+			return err
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(p.urls)) {
+		request := model.VariableRequest{Secrets: p.urls[name], DiscardUnkept: true, DryRun: true}
+		if _, err := envops.Ask(ctx, func(ctx context.Context) (model.VariableChange, error) {
+			return m.API.ChangeVariables(ctx, rand.Text(), name, request)
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,157 @@
+// This file interrupts and fails a move everywhere, and copies what has troubled others with pg_dump and pg_restore.
+
+package replicate
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
+	"github.com/forgeyard/forgeyard/testkit/sample"
+)
+
+func (w *world) finish(c Command) {
+	w.t.Helper()
+	w.dead, w.afterChange, w.refuses = false, func() {}, func(string) bool { return false }
+	_, err := c.Run(w.t.Context())
+	require.NoError(w.t, err)
+	w.requireMoved()
+}
+
+func TestRepeatingFinishesAMoveThatWasInterruptedAtAnyStep(t *testing.T) {
+	sample.Long(t)
+	s := startServers(t)
+	for n, reached := 1, true; reached; n++ {
+		w, count, at := newWorld(t, s), 0, ""
+		ctx, interrupt := context.WithCancel(t.Context())
+		c := w.command(n%2 == 0)
+		_, err := c.Run(operation.WithTrace(ctx, func(step operation.Step) {
+			w.order()
+			if count++; count == n {
+				at = step.String()
+				interrupt()
+			}
+		}))
+		interrupt()
+		t.Log("interrupted before", at)
+		if reached = at != ""; reached {
+			require.ErrorIs(t, err, context.Canceled)
+		} else {
+			require.NoError(t, err)
+			require.Greater(t, n, 18)
+		}
+		if w.environments[db].Settings.External == nil {
+			w.requireOpen()
+		}
+		w.finish(c)
+	}
+}
+
+func TestRepeatingFinishesAMoveThatWasKilledAfterAnyRequest(t *testing.T) {
+	sample.Long(t)
+	s := startServers(t)
+	for n, reached := 1, true; reached; n++ {
+		w, count := newWorld(t, s), 0
+		ctx, kill := context.WithCancel(t.Context())
+		w.afterChange = func() {
+			if count++; count == n {
+				w.dead = true
+				kill()
+			}
+		}
+		_, _ = w.command(false).Run(ctx) // Nobody sees the result of a killed command.
+		kill()
+		t.Log("killed after the request", n)
+		reached = w.dead
+		require.True(t, reached || n > 15)
+		w.finish(w.command(false))
+	}
+}
+
+func TestOldDatabaseServesAfterAFailureBeforeTheSwitch(t *testing.T) {
+	sample.Long(t)
+	s := startServers(t)
+	w := newWorld(t, s)
+	for _, failing := range []string{"exec " + copyMark + " postgres true", "stop " + worker, "set " + db} {
+		w.refuses = func(what string) bool { return strings.HasPrefix(what, failing) }
+		_, err := w.command(false).Run(t.Context())
+		require.ErrorIs(t, err, errFailed, failing)
+		w.requireOpen()
+		w.order()
+		require.Equal(t, fmt.Sprint(w.orders), w.onOld("SELECT count(*) FROM orders"))
+	}
+
+	t.Log("after the switch, a repeated command can correct the URL")
+	w.refuses = func(what string) bool { return what == "rollback "+shop }
+	_, err := w.command(false).Run(t.Context())
+	require.ErrorIs(t, err, errUnfinished)
+	corrected := w.command(false)
+	corrected.AppOptions = "application_name=corrected"
+	w.finish(corrected)
+	assert.Contains(t, w.running[worker][urlSecret], "application_name=corrected")
+
+	t.Log("a fleet that was recovered from an older backup does not empty the database")
+	w.environments[db].Settings.External = nil
+	_, err = w.command(false).Run(t.Context())
+	require.ErrorIs(t, err, errRefused)
+	require.Equal(t, fmt.Sprint(w.orders), w.onNew("shop", "SELECT count(*) FROM orders"))
+}
+
+func TestOnlyOneCommandMovesADatabase(t *testing.T) {
+	w := newWorld(t, startServers(t))
+	first := w.command(false)
+	first.Confirm = func(ctx context.Context, _ Plan) error {
+		_, err := w.command(false).Run(ctx)
+		return err
+	}
+	_, err := first.Run(t.Context())
+	require.ErrorIs(t, err, errFailed)
+	assert.Equal(t, "0", w.onNew("postgres", "SELECT count(*) FROM pg_roles WHERE rolname = 'shop'"))
+}
+
+func TestCopyKeepsWhatARestoreWithoutASuperuserOftenLoses(t *testing.T) {
+	sample.Long(t)
+	w := newWorld(t, startServers(t))
+	w.onOld(`CREATE SCHEMA "Our tools"; CREATE EXTENSION citext SCHEMA "Our tools"; CREATE EXTENSION pg_buffercache;
+		COMMENT ON SCHEMA public IS 'ours'; COMMENT ON TABLE orders IS 'paid';
+		CREATE ROLE former; CREATE ROLE reader;
+		CREATE TABLE items (name "Our tools".citext UNIQUE, "order" int REFERENCES orders);
+		ALTER TABLE items OWNER TO former; INSERT INTO items VALUES ('Thé', NULL); GRANT SELECT ON orders TO reader;
+		ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO reader;
+		CREATE MATERIALIZED VIEW names AS SELECT name FROM items; SELECT lo_from_bytea(4711, 'scan');
+		CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE division_by_zero; END';
+		CREATE TRIGGER refuse BEFORE INSERT ON items EXECUTE FUNCTION refuse();
+		ALTER DATABASE postgres SET search_path = "Our tools", public; ALTER ROLE postgres SET timezone = 'Asia/Tokyo'`)
+	c := w.command(true)
+	_, err := c.Run(t.Context())
+	require.ErrorIs(t, err, errRefused)
+	w.onNew("postgres", "CREATE ROLE reader")
+
+	t.Log("a table that the owner could not back up fails the rehearsal")
+	w.onOld("ALTER TABLE items ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY")
+	_, err = c.Run(t.Context())
+	require.ErrorIs(t, err, errFailed)
+	require.ErrorContains(t, err, "items")
+	w.onOld("ALTER TABLE items DISABLE ROW LEVEL SECURITY")
+
+	w.finish(c)
+	for statements, want := range map[string]string{
+		"SELECT name FROM names WHERE name = 'tHé'":                             "Thé",
+		"SELECT encode(lo_get(4711), 'escape')":                                 "scan",
+		"SELECT obj_description('orders'::regclass)":                            "paid",
+		"SELECT count(*) FROM pg_stats WHERE tablename = 'items'":               "2",
+		"SELECT count(*) FROM pg_constraint WHERE conrelid = 'items'::regclass": "2",
+		"SHOW timezone": "Asia/Tokyo",
+		"ALTER TABLE items ADD price int; ALTER EXTENSION citext UPDATE":                 "",
+		"SELECT has_table_privilege('reader', 'orders', 'SELECT')":                       "t",
+		"CREATE TABLE later (); SELECT has_table_privilege('reader', 'later', 'SELECT')": "t",
+	} {
+		assert.Equal(t, want, query(t, w.running[db][urlSecret], statements), statements)
+	}
+	assert.Equal(t, "pg_buffercache", w.onNew("shop_template", "SELECT extname FROM pg_extension ORDER BY oid DESC"))
+}

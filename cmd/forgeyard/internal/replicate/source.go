@@ -1,0 +1,129 @@
+// This file runs the scripts that inspect and copy the old database, and finds the applications' URLs of it.
+
+package replicate
+
+import (
+	"context"
+	"embed"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+//go:embed scripts
+var scripts embed.FS
+
+// copyMark is the name under which the copy runs, by which a later run finds it.
+const copyMark = "forgeyard-replicate-copy"
+
+// source describes the old database. The script inspect.sh prints it.
+type source struct {
+	Major int
+	// Main is the database that the image has created, and Database the one to copy.
+	Main, Database string
+	Bytes          int64
+	Locale         locale
+	Others         []string // the server's further databases
+	Roles          []string // the roles that have rights or policies in the database
+	Extensions     []extension
+	Settings       []string // NAME=VALUE of ALTER DATABASE and ALTER ROLE; a later one wins
+	Tuned          []string // the names of the settings of ALTER SYSTEM
+	Replication    []string
+}
+
+type extension struct{ Name, Schema string }
+
+func (m *mover) runScript(ctx context.Context, name, input string, args ...string) (string, error) {
+	var text []byte
+	for _, part := range []string{"source", name} {
+		script, _ := scripts.ReadFile("scripts/" + part + ".sh") // The files are embedded.
+		text = append(text, script...)
+	}
+	argv := append([]string{"sh", "-c", string(text), "forgeyard-replicate-" + name}, args...)
+	return m.Exec(ctx, m.Environment, input, argv...)
+}
+
+func (m *mover) inspect(ctx context.Context, database string) (s source, err error) {
+	out, err := m.runScript(ctx, "inspect", "", database)
+	if err == nil {
+		err = json.Unmarshal([]byte(out), &s)
+	}
+	if err != nil && ctx.Err() == nil {
+		return s, errRefused.Because("%s cannot be inspected: %s", m.Environment, envops.Explain(err)).
+			Hinted("nothing was changed; see: forgeyard env status %s", m.Environment)
+	}
+	return s, err
+}
+
+// copyRows copies the database into the empty one on the new server.
+func (m *mover) copyRows(ctx context.Context, isFinal bool) error {
+	f := m.plan.facts
+	input := m.password + "\n" + m.plan.urls[m.Environment][urlSecret] + "\n" + m.target.authority
+	flags := []string{f.source.Database}
+	provesDump := !isFinal && f.server.Major <= f.source.Major
+	for _, flag := range []bool{isFinal, !m.WithoutRoles, f.server.Major < f.source.Major, provesDump} {
+		flags = append(flags, strconv.FormatBool(flag))
+	}
+	_, err := m.runScript(ctx, "copy", input, flags...)
+	return err
+}
+
+// cancelCopies stops a copy that an interrupted run has left on the host, and waits for its end.
+func (m *mover) cancelCopies(ctx context.Context) error {
+	list, err := envops.Ask(ctx, func(ctx context.Context) (model.CommandList, error) {
+		return m.API.Commands(ctx, m.Environment, "", client.Page{Limit: 100})
+	})
+	if err != nil {
+		return err
+	}
+	for _, c := range list.Commands {
+		if c.State.Final() || !slices.Contains(c.Run, copyMark) {
+			continue
+		}
+		// The error is ignored, because the copy may just have ended, and the wait shows that.
+		_, _ = m.API.CancelCommand(ctx, m.Environment, c.ID)
+		if _, err := m.fleet.AwaitCommand(ctx, m.Environment, c.ID); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// showURL prints "NAME URL" if the variable NAME has a URL with one of the hosts. It leaves out the password.
+const showURL = `v=${%[1]s:-}; login=${v#*://}
+case ${v##*@}/ in %[2]s) printf '%%s\n' "%[1]s ${v%%%%://*}://${login%%%%[:@]*}@${v##*@}" ;; esac
+`
+
+// readURLs returns those of an application's secrets that hold a URL of the old server, without their passwords.
+// The API reveals no secret, so this needs sh in the application's image.
+func (m *mover) readURLs(ctx context.Context, e, database model.Environment) (map[string]*url.URL, error) {
+	_, port, _ := net.SplitHostPort(database.Settings.Listen) // The settings are valid.
+	patterns := []string{model.LocalAddress + ":" + port + `[/?]*`}
+	for _, host := range slices.Sorted(maps.Keys(e.Settings.Uses)) {
+		if e.Settings.Uses[host] == database.Name {
+			patterns = append(patterns, host+`[/?]*`, host+":"+port+`[/?]*`)
+		}
+	}
+	script := ":\n"
+	for _, name := range e.Secrets {
+		script += fmt.Sprintf(showURL, name, strings.Join(patterns, "|"))
+	}
+	out, err := m.Exec(ctx, e.Name, "", "sh", "-c", script)
+	found := map[string]*url.URL{}
+	for line := range strings.Lines(out) {
+		name, text, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if u, err := url.Parse(text); err == nil && u.User != nil && slices.Contains(e.Secrets, name) {
+			found[name] = u
+		}
+	}
+	return found, err
+}
