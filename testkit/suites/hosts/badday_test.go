@@ -34,13 +34,15 @@ const (
 type badDay struct {
 	*oneServer
 	visitors visitors
-	database string // the environment that holds the orders
+	database string         // the environment that holds the orders
+	managed  *managedServer // nil unless that is a database elsewhere
 }
 
 func TestOneBadDay(t *testing.T) {
 	for name, setUp := range map[string]func(*badDay){
 		"PostgreSQL": (*badDay).setUpPostgreSQL,
 		"SQLite":     (*badDay).setUpSQLite,
+		"Elsewhere":  (*badDay).setUpElsewhere,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -69,20 +71,42 @@ func (d *badDay) setUpPostgreSQL() {
 // setUpSQLite follows the section "With SQLite" of server.md.
 func (d *badDay) setUpSQLite() {
 	d.database = "shop/production"
-	d.bringPackage()
-	d.run("cp /srv/share/first.tar shop.tar\n" + d.inLab.Replace(d.readmeCommands()))
-	d.writeFiles("server")
-	d.buildDjango("sound")
-	deploy := commandsOf(strings.Replace(d.guide("Deploy"), "--database db/production", "", 1))
-	d.run(deploy[0] + addDjangoSettings + "forgeyard ship shop/production --settings production.yaml --image shop.tar")
+	d.deployWithoutDatabase(func() {
+		d.buildDjango("sound")
+		d.run(addDjangoSettings)
+	})
 	d.run(d.guide("Back up"))
 	d.run(`sed -i 's/^# rollout: {backup_first/rollout: {watch: 2s, backup_first/' production.yaml
 forgeyard env set production.yaml`)
 }
 
+// setUpElsewhere follows external-database.md for an application that already runs on a managed server.
+func (d *badDay) setUpElsewhere() {
+	d.database, d.managed = externalDatabase, d.startManaged(provider)
+	d.sql("ALTER DATABASE shop SET work_mem = 7168")
+	d.deployWithoutDatabase(func() {
+		d.buildDjango("sound")
+		d.run(addDjangoSettings + d.managed.storeURL())
+	})
+	d.addExternalDatabase(d.managed)
+	d.run(d.guide("Back up"))
+}
+
 func (d *badDay) hasPostgreSQL() bool { return d.database != "shop/production" }
 
+// requireSetting checks a setting that the set-up has made, and that no row of a dump holds.
+func (d *badDay) requireSetting() {
+	if d.managed != nil {
+		require.Equal(d.t, "7MB", d.sql("SHOW work_mem"))
+		return
+	}
+	require.Equal(d.t, "150", d.sql("SHOW max_connections"))
+}
+
 func (d *badDay) sql(statement string) string {
+	if d.managed != nil {
+		return strings.TrimSpace(d.run(d.managed.psql() + "-Atc '" + statement + "'"))
+	}
 	psql := "forgeyard env exec " + d.database + " -- psql -U postgres -Atc "
 	return strings.TrimSpace(d.run(psql + "'" + statement + "' 2>/dev/null"))
 }
@@ -99,7 +123,7 @@ func (d *badDay) undoHarm() (discarded string) {
 		const reusedSQL = "SELECT count(*) FROM shop_purchase WHERE id = %d"
 		require.Equal(d.t, "0", d.sql(fmt.Sprintf(reusedSQL, highest)))
 		require.Greater(d.t, d.placeOrder("next"), highest)
-		require.Equal(d.t, "150", d.sql("SHOW max_connections"))
+		d.requireSetting()
 	}
 
 	d.t.Log("a migration that has failed halfway is undone")
@@ -163,13 +187,35 @@ func (d *badDay) loseServer() {
 	d.boot(d.shell)
 	d.bringPackage()
 	d.prepare()
-	d.run("cp /srv/share/shop.recovery .\n" + d.guide("When the server is lost"))
+	d.run("cp /srv/share/shop.recovery .")
+	if d.managed != nil {
+		d.recoverOntoNewProvider()
+	} else {
+		d.run(d.guide("When the server is lost"))
+	}
 	require.Equal(d.t, "fixed\n", d.outside.run(visit+"/up"))
 	require.Subset(d.t, d.orders(), d.saved)
 	require.NotContains(d.t, d.orders(), "garbage")
 	if d.hasPostgreSQL() {
-		require.Equal(d.t, "150", d.sql("SHOW max_connections"))
+		d.requireSetting()
 	}
+}
+
+// recoverOntoNewProvider follows external-database.md after the managed server was lost too. Its successor is empty,
+// and has another address.
+func (d *badDay) recoverOntoNewProvider() {
+	d.managed.requireNeighbourUntouched()
+	d.powerOff(d.managed.host)
+	d.managed = d.startManaged(provider + 1)
+	recovery := commandsOf(d.guide("When the server is lost"))
+	d.run(recovery[0])
+	d.refuses(recovery[1], "forgeyard secret set DATABASE_URL --env "+externalDatabase)
+	for _, command := range commandsOf(d.manual("external-database", "Recover onto a new server", "sh")) {
+		d.run("echo '" + d.managed.url() + "' | " + command)
+	}
+	d.run(recovery[1])
+	d.run("forgeyard env backup " + externalDatabase)
+	d.managed.requireNeighbourUntouched()
 }
 
 func (d *badDay) buildDjango(version string, statements ...string) {
