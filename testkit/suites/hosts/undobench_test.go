@@ -5,8 +5,11 @@
 package hosts
 
 import (
+	"cmp"
 	"fmt"
+	"os"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -20,11 +23,18 @@ const (
         FROM generate_series(%d, %d) n"`
 	rowsInGigabyte = 3_200_000
 
-	// The steps by hand use the server's own PostgreSQL, and a repository that already has a dump, as the environment's has.
+	// The steps by hand use a repository that already has a dump, as the environment's has.
 	byHandPrelude = `set -a; . ~installer/backup.env; set +a; export RESTIC_REPOSITORY=s3:http://` + bucketAddress + `/backups/by-hand
 mkdir -p /srv/by-hand; cd /srv/by-hand; `
-	backUpByHand = "runuser -u postgres -- pg_dump -Fc -Z0 harmed >db.dump; restic -q backup db.dump"
+	backUpByHand = "as pg_dump -Fc -Z0 harmed >db.dump; restic -q backup db.dump"
 )
+
+// undoneRows returns the number of rows in the larger database. FORGEYARD_UNDO_ROWS lowers it for a trial.
+func undoneRows(b *testing.B) int {
+	rows, err := strconv.Atoi(cmp.Or(os.Getenv("FORGEYARD_UNDO_ROWS"), fmt.Sprint(rowsInGigabyte)))
+	require.NoError(b, err)
+	return rows
+}
 
 // BenchmarkUndo compares the time for which `forgeyard env undo` keeps visitors out with the same steps by hand: a dump and a backup of the
 // harmed data, the download of the earlier dump, and pg_restore.
@@ -32,23 +42,40 @@ func BenchmarkUndo(b *testing.B) {
 	s := newOneServer(newBareLab(b, operator, serverPackages))
 	s.install()
 	s.backUp()
-	b.ReportMetric(0, "ns/op")
-	s.measureUndo(b, "100MB", 1, rowsInGigabyte/10)
-	closed := s.measureUndo(b, "1GB", rowsInGigabyte/10+1, rowsInGigabyte)
+	s.compareUndo(b, "forgeyard env exec db/production -- psql -U postgres ", "runuser -u postgres -- ")
+}
 
-	s.root(s.shell, byHandPrelude+"restic -q init; runuser -u postgres -- createdb harmed\n"+
-		"runuser -u postgres -- psql harmed "+fmt.Sprintf(addEvents, 1, rowsInGigabyte)+"\n"+backUpByHand+"; sync")
+// BenchmarkUndoElsewhere is like BenchmarkUndo with a database elsewhere. The steps by hand use the same server.
+func BenchmarkUndoElsewhere(b *testing.B) {
+	s := newOneServer(newBareLab(b, operator, serverPackages))
+	m := s.startManaged(provider)
+	s.run(m.psql() + "-c 'CREATE TABLE orders (id int)'")
+	s.deployWithoutDatabase(func() { s.run(m.storeURL()) })
+	s.addExternalDatabase(m)
+	s.compareUndo(b, m.psql(), "env PGHOST="+addressOf(m.host)+" PGUSER=shop PGPASSWORD="+managedPassword+" ")
+}
+
+// compareUndo measures both ways. The command psql reaches the application's database, and the prefix asOwner lets
+// PostgreSQL's programs reach the server for the steps by hand.
+func (s *oneServer) compareUndo(b *testing.B, psql, asOwner string) {
+	rows := undoneRows(b)
+	b.ReportMetric(0, "ns/op")
+	s.measureUndo(b, psql, "100MB", 1, rows/10)
+	closed := s.measureUndo(b, psql, "1GB", rows/10+1, rows)
+
+	prelude := byHandPrelude + `as() { ` + asOwner + `"$@"; }; `
+	s.root(s.shell, prelude+"restic -q init; as createdb harmed\n"+
+		"as psql harmed "+fmt.Sprintf(addEvents, 1, rows)+"\n"+backUpByHand+"; sync")
 	began := time.Now()
-	s.root(s.shell, byHandPrelude+backUpByHand+`; restic -q restore latest --target earlier
-runuser -u postgres -- createdb undone; runuser -u postgres -- pg_restore -d undone -1 <earlier/db.dump`)
+	s.root(s.shell, prelude+backUpByHand+`; restic -q restore latest --target earlier
+as createdb undone; as pg_restore -d undone -1 <earlier/db.dump`)
 	byHand := time.Since(began)
 	b.ReportMetric(byHand.Seconds(), "s/by-hand-1GB")
 	b.ReportMetric(closed.Seconds()/byHand.Seconds(), "x-by-hand")
 }
 
 // measureUndo adds rows, ships a migration, and undoes it. It returns for how long the site was closed.
-func (s *oneServer) measureUndo(b *testing.B, size string, firstRow, lastRow int) time.Duration {
-	const psql = "forgeyard env exec db/production -- psql -U postgres "
+func (s *oneServer) measureUndo(b *testing.B, psql, size string, firstRow, lastRow int) time.Duration {
 	s.run(psql + fmt.Sprintf(addEvents, firstRow, lastRow) + " -c CHECKPOINT" + `
 sed -i '/^before:/d' service.yaml; echo 'before: ["true", ` + size + `]' >>service.yaml
 forgeyard ship shop/production --keep-image`)
