@@ -29,8 +29,13 @@ SELECT ARRAY(
 // foreignObjects returns the pg_dump options that exclude objects owned by other PostgreSQL users.
 func (s *service) foreignObjects(ctx context.Context) (options []string, err error) {
 	err = s.host.Store.QueryRow(ctx, foreignObjectsSQL).Scan(&options)
+	return withoutServerObjects(options), err
+}
+
+// withoutServerObjects adds the pg_dump options that exclude what belongs to the server.
+func withoutServerObjects(options []string) []string {
 	// Naming only plpgsql, which every database has, makes pg_dump omit all other extensions and their configuration tables.
-	return append(options, "--extension=plpgsql", "--no-blobs", "--no-publications", "--no-subscriptions"), err
+	return append(options, "--extension=plpgsql", "--no-blobs", "--no-publications", "--no-subscriptions")
 }
 
 // These match lines of pg_restore --list, which end with the object's owner.

@@ -78,6 +78,25 @@ func CopyName(ctx context.Context, to, from artifact.Store) error {
 	return writeNote(ctx, target, siteNote, named)
 }
 
+// HandOver is like CopyName for a planned move of the database from one site to another. If the old site owns the
+// store `from`, the new one becomes the owner of `to`, which may be the same store.
+func HandOver(ctx context.Context, to, from artifact.Store, old, next model.StoreSite) error {
+	source, unknownSource := artifact.NotesIn(from)
+	target, unknownTarget := artifact.NotesIn(to)
+	if err := errors.Join(unknownSource, unknownTarget); err != nil {
+		return err
+	}
+	var named record
+	if err := readNote(ctx, source, siteNote, &named); err != nil {
+		return err
+	}
+	if named.StoreSite != old {
+		return CopyName(ctx, to, from)
+	}
+	named.StoreSite = next
+	return writeNote(ctx, target, siteNote, named)
+}
+
 // Keeper stops a fleet and a restored copy of it from both using one artifact store. It implements artifact.Site, by deciding
 // whether this daemon's fleet may claim the store and delete blobs. It is unrelated to the keeper process on a host.
 type Keeper struct {
