@@ -29,9 +29,25 @@ type BucketAccess struct {
 // DaemonsAccess returns the S3 keys and region that the daemons use. Testing the bucket with these
 // reveals the access errors that the daemons would get.
 func DaemonsAccess(folder setup.Fleet) BucketAccess {
-	variables := setup.DaemonVariables(folder)
-	return BucketAccess{setup.StoreURL(folder), func(name string) string { return variables[name] }}
+	return AccessTo(setup.StoreURL(folder), setup.DaemonVariables(folder))
 }
+
+// AccessTo returns the access to a store with the given AWS variables.
+func AccessTo(storeURL string, variables map[string]string) BucketAccess {
+	return BucketAccess{storeURL, func(name string) string { return variables[name] }}
+}
+
+// ErrUnclaimed is the answer of a store that was opened with NonClaimingSite, if it is empty.
+var ErrUnclaimed = errors.New("no cluster has used the artifact store")
+
+// NonClaimingSite is an artifact.Site that never claims an empty store.
+type NonClaimingSite struct{}
+
+// MayClaim implements artifact.Site.
+func (NonClaimingSite) MayClaim(context.Context) error { return ErrUnclaimed }
+
+// MayDelete implements artifact.Site.
+func (NonClaimingSite) MayDelete(context.Context) error { return errors.ErrUnsupported }
 
 // IsBucket reports whether the store is a bucket.
 func (b BucketAccess) IsBucket() bool { return strings.HasPrefix(b.url, "s3:") }

@@ -36,6 +36,8 @@ type Fleet struct {
 	Dial func(folder setup.Fleet, hosts []string) (API, error)
 	// LookupHost returns the addresses of a name.
 	LookupHost func(ctx context.Context, host string) ([]string, error)
+	// IsThisMachine reports whether a name leads to the machine on which the command runs.
+	IsThisMachine func(ctx context.Context, host string) bool
 
 	Note func(format string, args ...any) // Note reports progress.
 	Show func(text string)                // Show prints lines that a machine has written.
@@ -45,7 +47,10 @@ type Fleet struct {
 
 // Real returns a Fleet that uses ssh and the network. The caller sets its folder, Note and Show.
 func Real() Fleet {
-	return Fleet{Machines: machine.Shell{}, Dial: dial, LookupHost: net.DefaultResolver.LookupHost}
+	return Fleet{
+		Machines: machine.Shell{}, Dial: dial,
+		LookupHost: net.DefaultResolver.LookupHost, IsThisMachine: setup.IsThisMachine,
+	}
 }
 
 // Select validates the hosts that a user has named. An empty list selects all hosts.

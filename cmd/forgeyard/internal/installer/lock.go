@@ -35,3 +35,13 @@ func (fleet Fleet) Lock(ctx context.Context) (unlock func(), err error) {
 	}
 	return unlock, nil
 }
+
+// Locked returns the Fleet for the commands that a command runs while it holds the lock itself.
+func (fleet Fleet) Locked() Fleet {
+	fleet.Machines = locked{fleet.Machines}
+	return fleet
+}
+
+type locked struct{ machine.Machines }
+
+func (locked) Lock(context.Context, string) (func(), error) { return func() {}, nil }

@@ -104,6 +104,15 @@ func (certs Certificates) readAPICertificate(file string) (cert, ca *x509.Certif
 	return cert, ca, unreadable == nil && missing == nil && cert.CheckSignatureFrom(ca) == nil
 }
 
+// Cluster returns the id of the fleet's cluster.
+func (certs Certificates) Cluster() (fsm.ClusterID, error) {
+	ca, err := pki.LoadAuthority(pkiDir(certs.fleet.Dir))
+	if err != nil {
+		return fsm.ClusterID{}, err
+	}
+	return ca.Cluster(), nil
+}
+
 // Admin returns the admin certificate in the fleet's folder, which CLI commands use to call the fleet.
 func (certs Certificates) Admin() (Certificate, error) {
 	return certs.read(filepath.Join(certs.fleet.Dir, "admin", "admin.crt"), certs.validity("", adminDays))

@@ -116,6 +116,9 @@ func Open(dir string) (Fleet, error) {
 	if err := refuseHalfRestored(dir); err != nil {
 		return Fleet{}, err
 	}
+	if err := refuseHalfSwitched(dir); err != nil {
+		return Fleet{}, err
+	}
 	if err := refuseAfterLastBackup(dir); err != nil {
 		return Fleet{}, err
 	}
@@ -127,6 +130,14 @@ func Open(dir string) (Fleet, error) {
 		return f, errFolder.Because("%s: %v", descriptionFile(dir), err)
 	}
 	return f, f.HostFiles().writeHosts()
+}
+
+// OpenDuringGrowth is like Open, but also accepts a folder in the middle of the switch of forgeyard fleet grow.
+func OpenDuringGrowth(dir string) (Fleet, error) {
+	if refuseHalfSwitched(dir) != nil {
+		return OpenRestored(dir)
+	}
+	return Open(dir)
 }
 
 // OpenDuringMove is like Open, but also accepts a fleet folder whose final backup before a move to

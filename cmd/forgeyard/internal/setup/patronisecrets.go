@@ -111,6 +111,19 @@ func (p Patroni) RenewCertificate() error {
 	return p.SaveSecrets(s)
 }
 
+// AuthorityCertificate returns the certificate of the cluster's CA, in PEM.
+func (p Patroni) AuthorityCertificate() ([]byte, error) {
+	s, err := p.Secrets()
+	if err != nil {
+		return nil, err
+	}
+	authority, err := pgcert.ParseAuthority([]byte(s.Authority))
+	if err != nil {
+		return nil, errFolder.Wrap(err, "the authority in %s is damaged", p.secretsFile())
+	}
+	return authority.CertificatePEM(), nil
+}
+
 // Login returns the password of an application's role, whose database has the same name. It generates and saves the
 // password at the first call, after which the folder needs a backup.
 func (p Patroni) Login(name string) (password string, err error) {

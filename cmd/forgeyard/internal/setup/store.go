@@ -66,6 +66,21 @@ func DaemonVariables(f Fleet) map[string]string {
 	return variables
 }
 
+var bucketVariables = []string{
+	"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION",
+}
+
+// BucketVariables returns the S3 credentials that the daemons will have after ShareBackupKeys.
+func BucketVariables(f Fleet, r Recovery) map[string]string {
+	have, variables := DaemonVariables(f), map[string]string{}
+	for _, name := range bucketVariables {
+		if variables[name] = have[name]; have[name] == "" && have["AWS_ACCESS_KEY_ID"] == "" {
+			variables[name] = r.Secrets[name]
+		}
+	}
+	return variables
+}
+
 // ShareBackupKeys gives the daemons the S3 credentials of the fleet's backup, unless they already have their own. It reports whether it has done so.
 func ShareBackupKeys(f Fleet, r Recovery) (bool, error) {
 	have := DaemonVariables(f)
@@ -73,8 +88,8 @@ func ShareBackupKeys(f Fleet, r Recovery) (bool, error) {
 		return false, nil
 	}
 	text, _ := os.ReadFile(environmentFile(f)) // The error is ignored, because the file is optional and Open has already read it.
-	text = append(userinput.Text(text), "\n# The keys of the artifact store. forgeyard fleet restore has copied them from the fleet's backup.\n"...)
-	for _, name := range []string{"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION"} {
+	text = append(userinput.Text(text), "\n# The keys of the artifact store, copied from the fleet's backup.\n"...)
+	for _, name := range bucketVariables {
 		if value := r.Secrets[name]; value != "" && have[name] == "" {
 			text = fmt.Appendf(text, "%s='%s'\n", name, value)
 		}

@@ -187,6 +187,13 @@ func (c Command) RemoveAll(ctx context.Context) error {
 	return err
 }
 
+// RecordEdit gives the folder a new version, so that an older copy cannot undo a change that the machines' own
+// files do not show. Its caller holds the fleet's lock.
+func (c Command) RecordEdit(ctx context.Context) error {
+	edited := func(plan.Facts) plan.Plan { return plan.Plan{Steps: []plan.Step{{Kind: plan.Edited}}} }
+	return c.operation(request{plan: edited}).Run(ctx)
+}
+
 func (c Command) tickets() setup.Tickets {
 	tickets := c.Fleet.Folder.Tickets()
 	tickets.Restoring = c.Restoring

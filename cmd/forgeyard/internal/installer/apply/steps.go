@@ -91,6 +91,8 @@ func (e *executor) do(ctx context.Context, s plan.Step) error {
 	switch s.Kind {
 	case plan.NewVersion:
 		return setup.AddVersion(fleet.Folder.Dir, s.Round)
+	case plan.Edited:
+		return nil
 	case plan.RecordVersion:
 		return e.recordVersion(ctx, host)
 	case plan.RenewCertificates:

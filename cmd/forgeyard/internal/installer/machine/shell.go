@@ -12,6 +12,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"time"
 )
@@ -26,6 +27,16 @@ const Here = "this machine"
 var scripts embed.FS
 
 func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
+
+var plainWord = regexp.MustCompile(`^[\w/.-]+$`)
+
+// Quote returns a word as it must be typed in a shell.
+func Quote(word string) string {
+	if plainWord.MatchString(word) {
+		return word
+	}
+	return quote(word)
+}
 
 // remote returns the command that runs one of the embedded shell scripts as root on a machine.
 func remote(ctx context.Context, host string, script Script, args ...string) (*exec.Cmd, error) {

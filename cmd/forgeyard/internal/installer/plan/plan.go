@@ -139,6 +139,7 @@ const (
 	AddKey            Kind = "add-key"
 	PreferKey         Kind = "prefer-key"
 	Forget            Kind = "forget"
+	Edited            Kind = "edited" // Edited stands for a change that no machine's manifest shows.
 )
 
 // These are the kinds of step that act on one machine.

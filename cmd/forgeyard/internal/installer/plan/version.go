@@ -134,5 +134,5 @@ func (p Plan) outdatesCopies(s Step) bool {
 	if s.Kind == Install {
 		return slices.ContainsFunc(p.Host(s.Host).Changes, func(c Change) bool { return c.Action != Keep })
 	}
-	return s.Kind == RenewCertificates || s.Kind == AddKey || s.Kind == Forget || s.Kind == SwitchOff
+	return slices.Contains([]Kind{RenewCertificates, AddKey, Forget, SwitchOff, Edited}, s.Kind)
 }

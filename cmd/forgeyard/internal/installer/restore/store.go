@@ -91,7 +91,7 @@ func (s *store) bucketNotes(ctx context.Context) []string {
 const beginEmpty = "begin an empty store after the restore: forgeyard cluster recover store"
 
 func (s *store) bucketHealth(ctx context.Context) error {
-	bucket, err := s.openBucket(ctx, nonClaimingSite{})
+	bucket, err := s.openBucket(ctx, installer.NonClaimingSite{})
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (s *store) bucketHealth(ctx context.Context) error {
 // cluster. It may instead be empty, if the backup includes the artifact store.
 func (s *store) checkBucket(ctx context.Context) error {
 	err := s.bucketHealth(ctx)
-	switch empty := errors.Is(err, errUnclaimed); {
+	switch empty := errors.Is(err, installer.ErrUnclaimed); {
 	case empty && !s.source.snapshot.HasStore():
 		return errRestore.Because("%s is empty, and the snapshot has no artifact store", s.url).
 			Hinted("copy the old bucket's objects there first; if they are lost, leave out --cas, and " + beginEmpty)
@@ -139,7 +139,7 @@ func (s *store) checkLiveReleases(ctx context.Context) (notes []string, err erro
 }
 
 func (s *store) incompleteReleases(ctx context.Context) (checked int, incomplete []string, err error) {
-	bucket, err := s.openBucket(ctx, nonClaimingSite{})
+	bucket, err := s.openBucket(ctx, installer.NonClaimingSite{})
 	if err != nil {
 		return 0, nil, err
 	}
@@ -150,14 +150,6 @@ func (s *store) incompleteReleases(ctx context.Context) (checked int, incomplete
 	}
 	return s.source.snapshot.IncompleteReleases(ctx, kept)
 }
-
-var errUnclaimed = errors.New("no cluster has used the artifact store")
-
-// nonClaimingSite is an artifact.Site that never claims an empty store.
-type nonClaimingSite struct{}
-
-func (nonClaimingSite) MayClaim(context.Context) error  { return errUnclaimed }
-func (nonClaimingSite) MayDelete(context.Context) error { return errors.ErrUnsupported }
 
 func (s *store) openBucket(ctx context.Context, site artifact.Site) (artifact.Store, error) {
 	address, options := installer.DaemonsAccess(s.fleet.Folder).Resolve()

@@ -1,0 +1,209 @@
+// This file interrupts a growth and a replacement at each of their steps, and repeats or cancels them.
+
+package installer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/testkit/sample"
+)
+
+// stride is the distance between the steps that a test interrupts. make e2e interrupts each.
+func stride() int { return sample.Count(7, 1) }
+
+// atEveryStep runs a test once for each step of a command, and once more. Its function interrupt runs the command,
+// stops it ahead of that step, and reports whether the command had so many steps.
+func atEveryStep(t *testing.T, test func(g *growing, interrupt func(func(context.Context) error) bool)) {
+	for n, finished := 1, false; !finished; n += stride() {
+		finished = true
+		t.Run(fmt.Sprint(n), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				test(newGrowing(t), func(command func(context.Context) error) bool {
+					ctx, cancel := context.WithCancel(t.Context())
+					defer cancel()
+					steps := 0
+					err := command(operation.WithTrace(ctx, func(s operation.Step) {
+						if steps++; steps == n {
+							t.Log("interrupted before", s)
+							cancel()
+						}
+					}))
+					if finished = steps < n; finished {
+						require.NoError(t, err)
+					} else {
+						require.ErrorIs(t, err, context.Canceled)
+					}
+					return !finished
+				})
+			})
+		})
+	}
+}
+
+func TestGrowthFinishesAfterAnInterruptionAtAnyStep(t *testing.T) {
+	sample.Long(t)
+	atEveryStep(t, func(g *growing, interrupt func(func(context.Context) error) bool) {
+		interrupt(g.grow)
+		require.NoError(g.t, g.grow(g.t.Context()))
+		g.requireGrown("a", "b", "c")
+	})
+}
+
+// A step has several effects, and the answer to any of them may be lost.
+func TestGrowthFinishesAfterAnyAnswerIsLost(t *testing.T) {
+	sample.Long(t)
+	for n, finished := 1, false; !finished; n += stride() {
+		synctest.Test(t, func(t *testing.T) {
+			g := newGrowing(t)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			g.changes, g.interruptAt, g.interrupt = nil, n, cancel
+			_ = g.grow(ctx)
+			finished, g.interruptAt = ctx.Err() == nil, 0
+			require.NoError(t, g.grow(t.Context()), "after %v", g.changes)
+			g.requireGrown("a", "b", "c")
+		})
+	}
+}
+
+func contentOf(t *testing.T, dir string) map[string]string {
+	files := map[string]string{}
+	require.NoError(t, fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
+		content, _ := fs.ReadFile(os.DirFS(dir), name)
+		files[name] = setup.Digest(content)
+		return err
+	}))
+	return files
+}
+
+func TestGrowthThatIsGivenUpBeforeItsSwitchLeavesTheServerAsItWas(t *testing.T) {
+	sample.Long(t)
+	cancelled := 0
+	atEveryStep(t, func(g *growing, interrupt func(func(context.Context) error) bool) {
+		before := contentOf(g.t, g.dir)
+		interrupt(g.grow)
+		progress, err := setup.Fleet{Dir: g.dir}.Growth()
+		require.NoError(g.t, err)
+		err = g.command().Cancel(g.t.Context())
+		if progress.Machines == nil || progress.Copied {
+			require.ErrorContains(g.t, err, "FY-FLEET-016")
+			return
+		}
+		require.NoError(g.t, err)
+		cancelled++
+		require.Equal(g.t, before, contentOf(g.t, g.dir))
+		g.requireCurrent(g.dir)
+		for _, n := range g.nodes {
+			require.False(g.t, n.hasEtcd || n.isRunning)
+		}
+	})
+	require.Greater(t, cancelled, 10/stride())
+}
+
+func TestFailedCopyStartsTheDaemonWithItsOldData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGrowing(t)
+		g.copyErr = errors.New("no space left on device")
+		require.ErrorIs(t, g.grow(t.Context()), g.copyErr)
+		require.Contains(t, g.changes, "park a")
+		g.requireCurrent(g.dir)
+		require.True(t, g.open(g.dir).Fleet.Folder.UsesLocalPostgres())
+
+		other := growthOptions
+		other.Machines = []string{"b", "d"}
+		_, err := g.command().Plan(t.Context(), other)
+		require.ErrorContains(t, err, "unfinished growth")
+
+		g.copyErr = nil
+		require.NoError(t, g.grow(t.Context()))
+		g.requireGrown("a", "b", "c")
+	})
+}
+
+func TestNoOtherCommandUsesAFolderInTheMiddleOfItsSwitch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGrowing(t)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		require.Error(t, g.grow(operation.WithTrace(ctx, func(s operation.Step) {
+			if s.Name == "take-over" {
+				cancel()
+			}
+		})))
+		_, err := setup.Open(g.dir)
+		require.Contains(t, installer.WithHint(err), "forgeyard fleet grow b c")
+	})
+}
+
+func (g *growing) loseMachine(host string) {
+	delete(g.machines, host)
+	delete(g.nodes, host)
+}
+
+func TestReplacementFinishesAfterAnInterruptionAtAnyStep(t *testing.T) {
+	sample.Long(t)
+	for successor, address := range map[string]string{"a": "10.0.0.1", "d": "10.0.0.4"} {
+		t.Run(successor, func(t *testing.T) {
+			atEveryStep(t, func(g *growing, interrupt func(func(context.Context) error) bool) {
+				require.NoError(g.t, g.grow(g.t.Context()))
+				g.loseMachine("a")
+				g.rent(successor, address)
+				replace := func(ctx context.Context) error { return g.replace(ctx, "a", successor) }
+				if interrupt(replace) {
+					require.NoError(g.t, replace(g.t.Context()))
+				}
+				g.requireGrown(successor, "b", "c")
+				require.Len(g.t, g.revoked, 2)
+			})
+		})
+	}
+}
+
+func TestReplacementIsRefusedWhileItCouldSplitTheFleet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGrowing(t)
+		require.NoError(t, g.grow(t.Context()))
+		g.rent("d", "10.0.0.4")
+		g.changes = nil
+		refuses := func(lost, successor, want string) {
+			t.Helper()
+			err := g.replace(t.Context(), lost, successor)
+			require.ErrorContains(t, err, "FY-FLEET-017")
+			require.ErrorContains(t, err, want)
+			require.Empty(t, g.changes)
+		}
+		refuses("a", "d", "still answers")
+		refuses("typo", "d", "no machine")
+		g.loseMachine("a")
+		refuses("a", "b", "a machine of the fleet already")
+		g.nodes["b"].hasEtcd = false
+		refuses("a", "d", "no primary")
+		clear(g.machines["b"].Units)
+		clear(g.machines["c"].Units)
+		refuses("a", "d", "no quorum")
+	})
+}
+
+func TestOlderCopyOfTheFolderCannotTakeASettingOfPostgreSQLBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGrowing(t)
+		require.NoError(t, g.grow(t.Context()))
+		older := copyOf(t, g.dir)
+		update := func() error { return new(g.command()).UpdatePatroni(t.Context()) }
+		edit(t, g.dir, "postgres/patroni.yaml", "settings: {}", "settings: {work_mem: 8MB}")
+		require.NoError(t, update())
+		g.dir = older
+		require.ErrorContains(t, update(), "FY-FLEET-007")
+	})
+}
