@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/apply"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/patroni"
 	fleetplan "github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
@@ -52,7 +53,7 @@ type fleetChangeDocument struct {
 func (a *app) fleetCommand() *cobra.Command {
 	f := &fleetApp{app: a}
 	c := shell.Group(&cobra.Command{
-		Use: "fleet", Short: "Install, change, upgrade, reboot, back up and restore a fleet",
+		Use: "fleet", Short: "Install, grow, upgrade, reboot, back up and restore a fleet",
 		Long: "Make the machines match the folder that forgeyard init wrote. It logs in to each machine with your ssh, " +
 			"as root or with sudo without a password; the machine on which it runs needs no ssh. " +
 			"Repeat an interrupted command to continue it.",
@@ -64,9 +65,10 @@ func (a *app) fleetCommand() *cobra.Command {
 	for _, leavesOut := range []*cobra.Command{f.applyCommand(), f.addCommand(), f.moveCommand(), f.renewCommand()} {
 		c.AddCommand(f.absentFlag(leavesOut))
 	}
-	c.AddCommand(f.upgradeCommand(), f.removeCommand())
+	c.AddCommand(f.upgradeCommand(), f.removeCommand(), f.growCommand(), f.replaceCommand(), f.adoptCommand())
 	a.backUpFolderAfter(c, "dir", ".")
 	c.AddCommand(f.planCommand(), f.absentFlag(f.rebootCommand()), f.backupCommand(), f.restoreCommand())
+	c.AddCommand(f.copyStoreCommand())
 	return c
 }
 
@@ -184,6 +186,13 @@ func (f *fleetApp) planCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if p, exists := in.Folder.Patroni(); exists {
+				pending, err := patroni.Cluster{Fleet: in, Patroni: p}.Pending(c.Context())
+				if err != nil {
+					return err
+				}
+				plan.Notes = append(plan.Notes, pending...)
+			}
 			err = f.Print(shell.Result{
 				Doc: fleetPlanDocument{shell.APIVersion, "FleetPlan", plan}, Names: machineNames(hosts), Draw: func(p *shell.Painter) {
 					f.drawPlan(p, plan)
@@ -266,10 +275,16 @@ func (f *fleetApp) apply(ctx context.Context, named []string, more setup.Fleet, 
 	if err := f.checkConsoleSetting(ctx, in.Folder); err != nil {
 		return err
 	}
+	if p, _ := in.Folder.Patroni(); p.Err() != nil {
+		return p.Err()
+	}
 	if len(named) > 0 {
 		err = f.changing(in).Apply(ctx, hosts)
 	} else {
 		hosts, err = f.changing(in).ApplyAll(ctx, more)
+	}
+	if err == nil { // A new host needs HAProxy before its labels start an application.
+		err = f.updatePatroni(ctx)
 	}
 	if err == nil && len(labels) > 0 {
 		var notes []string
@@ -282,6 +297,15 @@ func (f *fleetApp) apply(ctx context.Context, named []string, more setup.Fleet, 
 		return err
 	}
 	return f.done(hosts, "up to date: "+strings.Join(f.reached(hosts), ", "))
+}
+
+// updatePatroni reads the folder again, because the command may have added a host.
+func (f *fleetApp) updatePatroni(ctx context.Context) error {
+	in, _, err := f.open(nil)
+	if err != nil {
+		return err
+	}
+	return f.growing(in).UpdatePatroni(ctx)
 }
 
 func (f *fleetApp) addCommand() *cobra.Command {
@@ -340,7 +364,8 @@ func (f *fleetApp) renewCommand() *cobra.Command {
 	var secrets bool
 	c := &cobra.Command{
 		Use: "renew [MACHINE…]", Short: "Issue and install new certificates, without a restart", Args: shell.Args(0, -1, "[MACHINE…]"),
-		Long: "Issue new certificates for the machines, and install them. Without MACHINE the admin's certificate is renewed too. " +
+		Long: "Issue new certificates for the machines, and install them. " +
+			"Without MACHINE the admin's certificate is renewed too, and so is Patroni's. " +
 			"It also works after they have expired.",
 		RunE: func(c *cobra.Command, named []string) error {
 			if secrets {
@@ -352,6 +377,14 @@ func (f *fleetApp) renewCommand() *cobra.Command {
 			}
 			if err := f.changing(in).Renew(c.Context(), hosts, len(named) == 0); err != nil {
 				return err
+			}
+			if p, exists := in.Folder.Patroni(); exists && len(named) == 0 {
+				if err := p.RenewCertificate(); err != nil {
+					return err
+				}
+				if err := f.updatePatroni(c.Context()); err != nil {
+					return err
+				}
 			}
 			return f.done(hosts, "renewed the certificates of "+strings.Join(f.reached(hosts), ", ")+
 				"; to see when they expire: "+f.onThisFleet("forgeyard pki status"))

@@ -62,7 +62,9 @@ func (f *fleetApp) removeCommand() *cobra.Command {
 				return err
 			}
 			text := "removed " + hosts[0]
-			if in.Folder.Has(hosts[0], setup.Daemon) && len(in.Folder.Hosts) == 3 {
+			if p, _ := in.Folder.Patroni(); p.Machines[hosts[0]].IsValid() {
+				text += "; it is still a member of Patroni. Once it is off, run: forgeyard fleet replace " + hosts[0]
+			} else if in.Folder.Has(hosts[0], setup.Daemon) && len(in.Folder.Hosts) == 3 {
 				text += "; the quorum needs both daemons that are left, so neither can restart until you run forgeyard fleet add daemon MACHINE"
 			} else if in.Folder.Has(hosts[0], setup.Daemon) {
 				text += "; the other machines still try to reach it until you run forgeyard fleet apply, or forgeyard fleet add daemon MACHINE"

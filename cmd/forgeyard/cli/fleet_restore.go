@@ -26,6 +26,7 @@ type restoreFlags struct {
 	restore.Options
 	replace                      []string
 	repository, secrets, confirm string
+	private                      string
 	dryRun, folderOnly           bool
 }
 
@@ -48,6 +49,7 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 		Long: "Restore the fleet's folder, database and artifact store. Install Forgeyard on new machines, and reconnect the surviving ones. " +
 			"With --data it also restores every environment that has a backup, and starts the others on empty volumes; " +
 			"it never replaces files that a host has. Without --data it prints those steps. " +
+			"A fleet with Patroni gets that again, and needs no --postgres. " +
 			"It refuses a database that is not empty, and a fleet that still runs. This machine needs restic, pg_restore, and room for the snapshot.",
 		Example: "  forgeyard fleet restore shop.recovery --dry-run\n" +
 			"  forgeyard fleet restore shop.recovery --postgres local --data\n" +
@@ -75,6 +77,11 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 				}
 				return r.Close()
 			})
+			if errors.Is(err, setup.ErrNoDatabase) {
+				return shell.Usagef("give an administrator's URL, or the word local for this machine's; "+
+					"for a drill, add --dry-run", "--postgres is needed")
+			}
+			err = f.explainSurvey(err)
 			if !daemonsRun || !o.OnThisServer || c.Context().Err() != nil {
 				return err
 			}
@@ -92,6 +99,7 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 	o.Database.Name, name.DefValue, name.Usage = "", "", name.Usage+" (default: its old name)"
 	flags.StringArrayVar(&o.replace, "replace", nil, "give a machine another name or address, as `OLD=NEW`; OLD= leaves it out")
 	flags.StringVar(&o.Store, "cas", "", "new `URL` of the artifact store, into which the snapshot's files are copied")
+	flags.StringVar(&o.private, "private", "", "private `network` of Patroni's new machines (default: the old one)")
 	flags.StringVar(&o.Snapshot, "snapshot", "", "`id` of the snapshot (default: the newest)")
 	flags.StringVar(&o.secrets, "secrets", "", ".env `file` with new keys for the bucket")
 	flags.StringVar(&o.repository, "repository", "", "new `address` of the repository")
@@ -129,10 +137,8 @@ func (f *fleetApp) checkRestore(ctx context.Context, o *restoreFlags, file strin
 	if o.OtherPassword, err = f.changeRepository(ctx, &o.Recovery, o.repository, o.secrets); err != nil {
 		return err
 	}
-	if o.Database.Admin+o.Database.Owner == "" && !o.dryRun && !o.folderOnly {
-		return shell.Usagef("give an administrator's URL, or the word local for this machine's; for a drill, add --dry-run", "--postgres is needed")
-	}
-	return nil
+	o.Private, err = parsePrivateNetwork(o.private)
+	return err
 }
 
 func parseReplacements(pairs []string) (map[string]string, error) {

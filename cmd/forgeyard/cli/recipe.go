@@ -48,7 +48,9 @@ func (a *app) patroniRecipeCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "patroni", Short: "Write the files for PostgreSQL with failover", Args: shell.NoArguments,
 		Long: "Write the files for Patroni and etcd on machines with Debian 13, for an HAProxy on each host that follows the primary, " +
-			"and for the backups of the application's database. The application then reaches its database as db:5432.",
+			"and for the backups of the application's database. " +
+			"The application then reaches its database as db:5432. " +
+			"To grow one server into three machines, use forgeyard fleet grow instead.",
 		Example: "  " + strings.Replace(example, " --dumps", " \\\n      --dumps", 1),
 		RunE: func(c *cobra.Command, _ []string) error {
 			if isUpdate(c) {

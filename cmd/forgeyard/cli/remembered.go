@@ -48,6 +48,9 @@ func (a *app) withChosenFolder(fleet *cobra.Command) *cobra.Command {
 		return path
 	}
 	for _, c := range fleet.Commands() {
+		if c.Name() == copyStoreName { // It has no folder.
+			continue
+		}
 		if c.Name() == "restore" { // `fleet restore` needs no existing folder: it creates one, and the recovery file identifies the fleet.
 			c.PreRun = func(*cobra.Command, []string) { a.WorkOn(dir.Value.String()) }
 			continue

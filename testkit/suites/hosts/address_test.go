@@ -63,8 +63,8 @@ func (m *threeMachines) requireFrameworksStoreRows() {
 podman save -q -o frameworks.tar localhost/frameworks; chmod 644 frameworks.tar`)
 	m.run(m.variables + "cp /srv/share/frameworks.tar .; cat >frameworks.yaml <<'E'\n" + frameworksService + `E
 forgeyard host label second.example.org frameworks
-echo '{name: frameworks/production, hosts: [frameworks], uses: {db: patroni/production}, rollout: {watch: 0s}}' | forgeyard env set -
-forgeyard secret set DATABASE_URL --env frameworks/production <<<"$shop"
+echo '{name: frameworks/production, hosts: [frameworks], rollout: {watch: 0s}}' | forgeyard env set -
+forgeyard secret set DATABASE_URL --env frameworks/production <<<"postgres://shop:$password@198.18.0.1:5441/shop"
 forgeyard ship frameworks/production --service frameworks.yaml
 for task in rails django; do forgeyard env tasks frameworks/production --run $task --wait; done
 forgeyard env stop frameworks/production --yes --wait; forgeyard env delete frameworks/production --yes`)
@@ -76,7 +76,7 @@ func (m *threeMachines) requireDumpHidesPassword() {
 	m.run(m.variables + `psql "$direct" -c 'CREATE TABLE locked ()'
 PGAPPNAME=locker PGPASSWORD=$password psql "${direct/:$password/}" -c 'BEGIN; LOCK locked; SELECT pg_sleep(300)' >/dev/null 2>&1 &`)
 	m.await(m.variables + `psql "$direct" -Atc "SELECT 1 FROM pg_locks WHERE relation = 'locked'::regclass" | grep 1`)
-	m.run("{ forgeyard env backup database/production && touch dumped; } >dump.log 2>&1 &")
+	m.run("{ forgeyard env backup db/production && touch dumped; } >dump.log 2>&1 &")
 	m.await(m.variables + `psql "$direct" -Atc "SELECT 1 FROM pg_locks WHERE relation = 'locked'::regclass AND NOT granted" | grep 1`)
 	arguments := ""
 	for _, host := range allMachines {
@@ -90,10 +90,8 @@ PGAPPNAME=locker PGPASSWORD=$password psql "${direct/:$password/}" -c 'BEGIN; LO
 
 // requireProxyStartedFirst checks that a host has started HAProxy before the application, whose worker exits without a database.
 func (m *threeMachines) requireProxyStartedFirst(host int) {
-	byAge := m.root(host, `ps -e -ww --sort start_time -o pid=,args= | while read -r pid args; do
-  if grep -sqzxE 'FORGEYARD_ENVIRONMENT=(shop|patroni)/production' /proc/$pid/environ; then echo "$args"; fi
-done | grep -E '^(/usr/sbin/haproxy -db|node /app/shop.js)'`)
-	require.Regexp(m.t, `^/usr/sbin/haproxy .*\n(node .*\n){2}$`, byAge)
+	const since = "systemctl show --value -p ActiveEnterTimestampMonotonic "
+	m.root(host, "test $("+since+"forgeyard-haproxy) -lt $("+since+"forgeyard-keeper)")
 }
 
 // reportFirstWrite reports the time from the promotion of the current PostgreSQL primary to the first
@@ -106,12 +104,14 @@ func (m *threeMachines) reportFirstWrite(after string) {
 }
 
 // measureHop reports the median latency of a trivial query to the PostgreSQL primary, sent from a
-// standby's machine. It compares a direct connection with one through the keeper and HAProxy.
+// standby's machine. It compares a direct connection with one through HAProxy.
 func (m *threeMachines) measureHop() {
 	primary := m.primary()
 	from := allMachines[(slices.Index(allMachines, primary)+1)%len(allMachines)]
 	password := m.run(m.variables + `printf %s "$password"`)
-	routes := [][2]string{{"directly", addressOf(primary) + ":5440"}, {"through HAProxy", model.LocalAddress + ":5432"}}
+	routes := [][2]string{
+		{"directly", privateAddressOf(primary) + ":5440"}, {"through HAProxy", model.LocalAddress + ":5441"},
+	}
 	times := map[string][]time.Duration{}
 	for range 3 { // Alternate between the two routes, so that both are measured under the same load.
 		for _, route := range routes {

@@ -39,10 +39,10 @@ func TestDebian12SupportsTheOneServerGuide(t *testing.T) {
 	s.outside.await(visit + "/cgi-bin/orders | grep -x 1")
 	s.await("forgeyard cluster doctor")
 
-	t.Log("the recipe for Patroni refuses this system")
-	s.run(commandsOf(s.manual("patroni", "Install Patroni", "sh"))[0])
-	s.refuses("sudo patroni/machine/setup.sh 10.0.0.3 new", "has Debian GNU/Linux 12 (bookworm), and the recipe needs Debian 13")
-	s.refuses("sudo patroni/machine/setup.sh 10.0.0.3 update", "patroni has the version 3.")
+	t.Log("this system gets no Patroni")
+	grow := "forgeyard fleet grow second.example.org third.example.org --private 10.0.0.0/24 " +
+		"--cas 's3://backups/store?endpoint=" + bucketAddress + "&insecure=true'"
+	s.refuses(grow, "Debian GNU/Linux 12 (bookworm), but Patroni needs")
 	s.run("test ! -e /etc/patroni")
 }
 

@@ -5,6 +5,7 @@
 package hosts
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
@@ -30,7 +31,8 @@ type lab struct {
 	t     testing.TB
 	dir   string
 	env   []string
-	shell int // the host of the operator's shell
+	shell int    // the host of the operator's shell
+	docs  string // the folder of the manual, if it is not this checkout's
 }
 
 // The packages of Debian 13's container runtimes, with those that they recommend and that the tests need.
@@ -63,7 +65,7 @@ func newEmptyLab(t testing.TB, shell int, packages ...string) *lab {
 	dir, err := os.MkdirTemp("", "forgeyard-lab-")
 	require.NoError(t, err)
 	require.NoError(t, os.Chmod(dir, 0o755))
-	l := &lab{t, dir, append(os.Environ(), "LAB="+dir, "BASE="+debian(t, packages...)), shell}
+	l := &lab{t: t, dir: dir, env: append(os.Environ(), "LAB="+dir, "BASE="+debian(t, packages...)), shell: shell}
 	l.must(l.script("net"))
 	t.Cleanup(func() {
 		out, err := l.script("end")
@@ -75,7 +77,7 @@ func newEmptyLab(t testing.TB, shell int, packages ...string) *lab {
 }
 
 // at returns a copy of the lab in which the operator's shell is on another host.
-func (l *lab) at(host int) *lab { return &lab{l.t, l.dir, l.env, host} }
+func (l *lab) at(host int) *lab { return &lab{l.t, l.dir, l.env, host, l.docs} }
 
 // debian returns a folder with Debian 13 and further packages. It is made once, and kept in the user's cache.
 func debian(t testing.TB, packages ...string) string {
@@ -195,7 +197,7 @@ func (l *lab) awaitFor(limit time.Duration, command string) {
 }
 
 func (l *lab) page(name string) string {
-	text, err := os.ReadFile("../../../docs/" + name + ".md")
+	text, err := os.ReadFile(filepath.Join(cmp.Or(l.docs, "../../../docs"), name+".md"))
 	require.NoError(l.t, err)
 	return string(text)
 }

@@ -97,6 +97,7 @@ func TestNeighbours(t *testing.T) {
 	const server = 11
 	l := newLab(t, patroniPackages)
 	l.boot(server, outside)
+	l.root(outside, quietApt+"apt-get install haproxy")
 	l.pack(debian(t, applicationPackages), neighbours.PackShop(), shopArchive)
 
 	t.Log("the bucket is far away")

@@ -19,35 +19,18 @@ const gate = `CREATE FUNCTION public.gate() RETURNS bool LANGUAGE plpgsql AS $$ 
   WHILE EXISTS (SELECT FROM pg_roles WHERE rolname = 'gate') LOOP PERFORM pg_sleep(0.2); END LOOP; RETURN true; END $$;
 CREATE TABLE notes (note text CHECK (public.gate())); INSERT INTO notes VALUES ('sound')`
 
-// backUpPatroni follows the guide's section on backups, with the lab's image.
-func (m *threeMachines) backUpPatroni() {
-	m.run(`cp /srv/share/postgres.tar patroni/database
-sed -i 's/^image: postgres:.*/image: postgres.tar/; s/ \* \* \* \*"/` + distantHour() + `"/' patroni/database/*.yaml`)
-	m.t.Log(m.run(m.inLab.Replace(m.manual("patroni", "Backups", "sh"))))
-}
-
-func (m *threeMachines) asAdmin(sql string) string {
-	return m.variables + `psql "$admin" -XAtq -v ON_ERROR_STOP=1 -c "` + sql + `"`
-}
-
 func TestUndoOnPatroniOutlastsTwoFailovers(t *testing.T) {
-	m := newThreeMachines(newBareLab(t, operator, patroniPackages))
-	m.useNode()
-	m.pointDNS(serverName, 11, m.shell, outside)
-	for _, host := range allMachines {
-		m.prepareMachine(host)
-	}
-	m.installPatroni()
-	m.startWithThree()
+	t.Parallel()
+	m := newThreeMachines(newBareLab(t, 11, patroniPackages))
+	m.installServer()
+	m.grow()
+	m.handOver()
 	m.run(m.variables + `psql "$direct" -v ON_ERROR_STOP=1 <<'E'` + "\n" + gate + "\nE")
-	m.backUpPatroni()
-	require.Contains(t, m.run("forgeyard env backup database/production --drill 2>&1"), "the check has passed")
 
 	m.visitors = visitors{m.outside}
 	m.visitors.sendTo(11)
 	m.outside.run(fmt.Sprintf(keepOrdering, 1000, orderFromScripts))
 	saved := acknowledged(m.visitors.awaitMore())
-	m.run(`sed -i 's|backup_first: none|backup_first: [database/production]|' production.yaml`)
 	m.root(outside, m.build("harmful")+
 		"cd /srv/share; rm shop.tar; podman save -q -o shop.tar localhost/shop:ci; chmod 644 shop.tar")
 	m.run("cp /srv/share/shop.tar .; forgeyard ship shop/production --settings production.yaml")
@@ -60,7 +43,7 @@ func TestUndoOnPatroniOutlastsTwoFailovers(t *testing.T) {
 		m.awaitFor(5*time.Minute, m.asAdmin("SELECT 'found' FROM pg_stat_activity WHERE "+session)+" | grep found")
 		// A connection to the application's database would wait behind the switch.
 		address := m.run(m.asAdmin("SELECT host(inet_server_addr())"))
-		_, err := fmt.Sscanf(address, "10.0.0.%d", &host)
+		_, err := fmt.Sscanf(address, "192.168.0.%d", &host)
 		require.NoError(t, err, address)
 		m.visitors.sendTo(allMachines[(slices.Index(allMachines, host)+1)%len(allMachines)])
 		m.powerOff(host)
@@ -75,17 +58,11 @@ func TestUndoOnPatroniOutlastsTwoFailovers(t *testing.T) {
 	m.run(undo)
 	first := cutPrimary(loads)
 	m.awaitFor(5*time.Minute, isLoading+" || "+hasEnded)
+	m.run("cat undo.log; ! " + hasEnded)
 	m.visitors.awaitMore()
 	m.boot(first)
 	m.awaitStandbys()
 	m.requireServing("harmful", allMachines...)
-	// The fleet's database fails over too. If that outlasts the application's preparation, the undo gives up.
-	if m.run(hasEnded+" || true") != "" {
-		require.Regexp(t, `(?s)nothing was changed.*\n1\n$`, m.run("cat undo.log"))
-		require.Equal(t, "harmed", m.query("TABLE notes"))
-		require.Equal(t, "shop\n", m.run(databases))
-		m.run(undo)
-	}
 	m.awaitFor(5*time.Minute, isLoading)
 
 	t.Log("a lock on the database keeps the switch waiting in its transaction")
@@ -105,5 +82,5 @@ func TestUndoOnPatroniOutlastsTwoFailovers(t *testing.T) {
 	require.Subset(t, strings.Fields(m.query("SELECT id FROM orders")), saved)
 	require.Regexp(t, `^shop\nshop_before_\w{8}\n$`, m.run(databases))
 	require.Equal(t, before, m.run(others))
-	m.run("forgeyard env backup database/production")
+	m.run("forgeyard env backup db/production")
 }

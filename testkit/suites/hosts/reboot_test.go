@@ -34,7 +34,7 @@ type twoSites struct {
 
 // This test does not run in parallel, because it reports timings.
 func TestVisitorsNoticeNoRebootAndNoBrokenCopy(t *testing.T) {
-	s := &twoSites{threeMachines: newThreeMachines(newBareLab(t, operator, patroniPackages))}
+	s := &twoSites{threeMachines: newThreeMachines(newBareLab(t, 11, patroniPackages))}
 	s.install()
 	s.traffic = s.startTraffic()
 	s.requireVisitorsAddress()
@@ -57,14 +57,9 @@ func TestVisitorsNoticeNoRebootAndNoBrokenCopy(t *testing.T) {
 // install sets up a fleet of three machines with Patroni. It deploys the blog last, so that the blog's
 // certificate is issued through the load balancer.
 func (s *twoSites) install() {
-	s.useNode()
-	s.pointDNS(serverName, 11, s.shell, outside)
-	for _, host := range allMachines {
-		s.prepareMachine(host)
-	}
-	s.installPatroni()
-	s.startWithThree()
-	s.follow("Send visitors to all machines")
+	s.installServer()
+	s.grow()
+	s.handOver()
 	s.balance(allMachines...)
 	s.pointDomainsAtBalancer()
 	s.run(`echo '{name: blog/production, hosts: [env=production], domains: [blog.example.org], rollout: {watch: 0s}}' | forgeyard env set -

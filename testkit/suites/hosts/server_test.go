@@ -346,7 +346,8 @@ func (s *oneServer) addSecondHost() {
 	s.boot(12)
 	s.pointDNS(s.name, s.shell, 12)
 	s.root(12, labPodman)
-	s.run(s.availabilityGuide("Open the ports") + "sudo ufw allow from 10.0.0.12 to any port 5432 proto tcp")
+	s.run(s.manual("reference/three-machines", "Ports", "sh") +
+		"sudo ufw allow from 10.0.0.12 to any port 5432 proto tcp")
 	keeper, _ := s.process(s.shell, "forgeyard-keeper")
 	visitors := s.startVisitors(100_000)
 	const add = "forgeyard fleet add deploy-host second.example.org --label env=copy; forgeyard fleet plan"

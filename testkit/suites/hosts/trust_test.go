@@ -91,7 +91,7 @@ chmod 644 /srv/share/image`)
 }
 
 // in returns a copy of l that reports to the subtest t.
-func (l *lab) in(t *testing.T) *lab { return &lab{t, l.dir, l.env, l.shell} }
+func (l *lab) in(t *testing.T) *lab { return &lab{t: t, dir: l.dir, env: l.env, shell: l.shell} }
 
 func (l *lab) branchBesideRelease() {
 	l.run(forge + `forge user/repos '{"name": "shop", "auto_init": true, "default_branch": "main"}'

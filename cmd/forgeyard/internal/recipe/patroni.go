@@ -161,9 +161,9 @@ func (p Patroni) Next(dir string) []Step {
 
 func patroniBackups(dir string) Step {
 	return Step{
-		"Start the backups, drills and undo of the application's database; " +
+		"Give Patroni to the fleet, and start the backups, drills and undo of the application's database; " +
 			"backup.env has RESTIC_PASSWORD and the bucket's keys",
-		[]string{dir + "/database/install.sh backup.env"},
+		[]string{"forgeyard fleet adopt " + dir + " backup.env"},
 	}
 }
 

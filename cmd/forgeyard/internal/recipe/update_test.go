@@ -117,7 +117,7 @@ func TestUpdateOfPatroniNeedsNeitherFlagsNorSecrets(t *testing.T) {
 			assert.Contains(t, []State{Written, Unchanged}, o.State, o.Path)
 		}
 		assert.Equal(t, hasSecrets, exists(filepath.Join(dir, secretsDir)))
-		assert.Equal(t, []string{"patroni/database/install.sh backup.env"},
+		assert.Equal(t, []string{"forgeyard fleet adopt patroni backup.env"},
 			AfterUpdate("patroni", found, outcomes)[0].Commands)
 	}
 }

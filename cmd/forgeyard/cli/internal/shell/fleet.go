@@ -194,7 +194,8 @@ func (a *App) ChooseFolder(flag string) (string, error) {
 // WorkOn records the folder that the command works on, so that its advice names that folder.
 func (a *App) WorkOn(dir string) { a.folder = userinput.Path(dir) }
 
-var folderCommand = regexp.MustCompile(`forgeyard fleet (add|apply|backup|move|plan|reboot|remove|renew|upgrade)\b`)
+var folderCommand = regexp.MustCompile(
+	`forgeyard fleet (add|adopt|apply|backup|grow|move|plan|reboot|remove|renew|replace|upgrade)\b`)
 
 var apiCommand = regexp.MustCompile(
 	`\bforgeyard (agents|build|cluster|deploy|domain|env|gc|host (label|list|remove)|migrate|release|repo|run|secret|ship|token)\b`)

@@ -92,6 +92,11 @@ func (r *Restore) observeLeftovers(ctx context.Context, fleet installer.Fleet, a
 		return l, err
 	}
 	l.NextIsFinal = r.last != nil && r.last.Complete
+	if r.usesPatroni() {
+		if _, _, err := r.surveyPatroni(ctx); err != nil {
+			return l, err
+		}
+	}
 	l.Database, err = r.redirectDraft(ctx)
 	return l, err
 }

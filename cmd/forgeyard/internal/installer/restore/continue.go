@@ -125,8 +125,14 @@ func (r *Restore) reconnect(ctx context.Context) error {
 	if _, err := r.oldNodes(ctx, slices.Collect(maps.Keys(r.progress.Replaced))); err != nil {
 		return err
 	}
-	if err := r.database.Redirect(ctx, r.opts.Database, r.dir, r.acceptAgain); err != nil {
-		return err
+	switch hasURL := r.opts.Database.Admin+r.opts.Database.Owner != ""; {
+	case r.usesPatroni(): // A later step does this, once Patroni runs.
+	case !hasURL:
+		return setup.ErrNoDatabase
+	default:
+		if err := r.database.Redirect(ctx, r.opts.Database, r.dir, r.acceptAgain); err != nil {
+			return err
+		}
 	}
 	if err := r.reopen(r.dir); err != nil {
 		return err

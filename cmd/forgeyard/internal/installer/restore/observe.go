@@ -153,8 +153,21 @@ func (r *Restore) inspect(ctx context.Context, p *Summary) (f facts, err error) 
 		}
 	}
 	r.progress.Volumes = r.fleet.Volumes(ctx, hosts)
-	if r.opts.Database.Admin+r.opts.Database.Owner == "" { // Only a restore drill may be run without a database URL.
+	switch hasURL := r.opts.Database.Admin+r.opts.Database.Owner != ""; {
+	case r.isDrill && !hasURL:
 		return f, nil
+	case r.isDrill:
+	case r.usesPatroni():
+		var survives bool
+		if survives, f.NoDatabase = r.inspectPatroni(ctx, p); !survives {
+			return f, nil
+		}
+	case !hasURL:
+		return f, setup.ErrNoDatabase
+	default:
+		if err := forgetPatroni(r.fleet.Folder, p); err != nil {
+			return f, err
+		}
 	}
 	f.Database, f.NoDatabase = r.redirectDraft(ctx)
 	p.Database = f.Database.String()

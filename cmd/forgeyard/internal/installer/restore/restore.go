@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"net/netip"
 	"os"
 	"syscall"
 
@@ -26,7 +27,9 @@ type Options struct {
 	Binary        string            // Binary defaults to the forgeyard binary in the backup.
 	// OnThisServer means that the fleet's daemon should run on this machine, because the database does.
 	OnThisServer bool
-	Data         bool // Data is set to restore the environments as well.
+	// Private is the network of Patroni's new machines. It defaults to that of the old ones.
+	Private netip.Prefix
+	Data    bool // Data is set to restore the environments as well.
 	// StartOver gives up an unfinished restore if there is a newer snapshot, or if Snapshot names another one.
 	StartOver bool
 	Apply     apply.Options
@@ -58,6 +61,9 @@ type Restore struct {
 	last     *setup.LastBackup // last is the record of a planned move that was found in the backed-up fleet folder, or nil.
 	progress setup.Progress
 	outcome  Outcome
+	// namesServer is true if the operator has named a PostgreSQL server other than this machine's.
+	namesServer bool
+	isDrill     bool
 	// borrowsName is true if this command has recorded the old server's name as an alias of this machine.
 	borrowsName bool
 }
@@ -66,6 +72,7 @@ type Restore struct {
 func New(fleet installer.Fleet, database Database, snapshots Snapshots, opts Options) (r *Restore, err error) {
 	fleet.UseThisFolder = true // Use the fleet's folder from the backup, even if surviving machines have newer changes.
 	r = &Restore{opts: opts, wanted: opts.Snapshot, dir: fleet.Folder.Dir, fleet: fleet, database: database, outcome: Outcome{Commands: []string{}}}
+	r.namesServer = opts.Database.Admin+opts.Database.Owner != "" && !opts.OnThisServer
 	scratch := fleet.Folder.Dir + ".restoring"
 	if err = os.MkdirAll(scratch, 0o700); err == nil {
 		r.scratch, err = os.Open(scratch)
@@ -174,6 +181,7 @@ func (r *Restore) beginning(confirm func(Summary) error) operation.Operation[fac
 // Drill rehearses a restore: it makes the plan, and verifies the whole snapshot. If it has the login of a PostgreSQL administrator, it also loads the dump
 // into a scratch database.
 func (r *Restore) Drill(ctx context.Context) (Summary, error) {
+	r.isDrill = true
 	f, err := r.observe(ctx)
 	if err != nil {
 		return Summary{}, err

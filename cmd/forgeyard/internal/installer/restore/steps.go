@@ -32,11 +32,12 @@ func (r *Restore) remainingSteps() (steps []operation.Step) {
 	}{
 		{"read-store", setup.DaemonsRun, r.store.read},
 		{"place-folder", setup.Confirmed, r.commitFolder},
+		{"install-patroni", setup.DaemonsRun, r.installPatroni},
 		{"restore-data", setup.DaemonsRun, r.restoreData},
 		{"set-aside", setup.DaemonsRun, r.setAside},
 		{"install-daemons", setup.DaemonsRun, r.installDaemons},
 	} {
-		if r.progress.Phase < s.until {
+		if r.progress.Phase < s.until && (s.name != "install-patroni" || r.usesPatroni()) {
 			steps = append(steps, operation.Step{Name: s.name, Do: s.do})
 		}
 	}

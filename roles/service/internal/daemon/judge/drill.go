@@ -54,8 +54,7 @@ func forgetfulDump(e *record.Environment) (note health.Finding, found bool) {
 		Code: CodeOutdatedDump, Severity: health.SeverityNote,
 		Summary:  e.Name + " has the dump task of an older Patroni recipe",
 		Evidence: "the next dump in the same hour deletes the one from before a migration",
-		Fix: "update the folder patroni, and run the script that is printed: " +
-			"forgeyard recipe patroni --update",
+		Fix:      "adopt the recipe's folder: forgeyard fleet adopt patroni backup.env",
 	}, isOfRecipe && !keepsRecent
 }
 

@@ -24,7 +24,7 @@ func TestDoctorNotesADumpTaskThatKeepsOneDumpForEachHour(t *testing.T) {
 		require.Equal(t, noted, len(found) == 1, script)
 		if noted {
 			require.Equal(t, CodeOutdatedDump, found[0].Code)
-			require.Contains(t, found[0].Fix, ": forgeyard recipe patroni --update")
+			require.Contains(t, found[0].Fix, ": forgeyard fleet adopt patroni")
 		}
 	}
 }

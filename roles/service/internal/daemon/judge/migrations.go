@@ -145,7 +145,7 @@ func foreignDatabaseFix(s record.Snapshot, e *record.Environment) string {
 	switch {
 	case isOurs:
 	case slices.Contains(named, "patroni/production"):
-		return "write the files for that, and run the script that is printed: forgeyard recipe patroni --update"
+		return "adopt the folder of the recipe for Patroni: forgeyard fleet adopt patroni backup.env"
 	case namesDatabaseServer(e.Live.Revision) || hasOwnTask:
 		return "if it is PostgreSQL, add them: forgeyard recipe postgres database/production --external --app " +
 			e.Name + " --backups REPOSITORY"

@@ -1,4 +1,5 @@
-# The application's database in Patroni. This environment backs it up and restores it. After a change, repeat install.sh.
+# The application's database in Patroni. This environment backs it up and restores it.
+# After a change, repeat forgeyard fleet adopt.
 
 name: database/production
 
