@@ -35,6 +35,8 @@ type page struct {
 	Secrets       setup.PatroniSecrets
 	Shared        string // Shared is the JSON of the settings with which a new cluster begins.
 	Joins         bool
+	// AdmitsOnlyMembers is false for an adopted cluster, in which a successor has the address of the lost machine.
+	AdmitsOnlyMembers bool
 }
 
 func (page) LocalAddress() string { return services.LocalAddress }
@@ -52,7 +54,7 @@ func pageOf(p setup.Patroni, secrets setup.PatroniSecrets, host string) (page, e
 	first, err := json.Marshal(firstSettings(p))
 	return page{
 		Name: p.Name, Address: p.Machines[host].String(), Addresses: p.Addresses(), Secrets: secrets,
-		Shared: string(first),
+		Shared: string(first), AdmitsOnlyMembers: p.Network.IsValid(),
 	}, err
 }
 

@@ -148,3 +148,12 @@ func TestHostThatIsNoMemberGetsNoSecret(t *testing.T) {
 	require.NotContains(t, string(files), "PRIVATE KEY")
 	require.NotContains(t, string(files), secrets.Superuser)
 }
+
+func TestOnlyMembersMayReplicate(t *testing.T) {
+	p := described(t, 3)
+	p.Network = netip.MustParsePrefix("10.0.0.0/24")
+	files, err := archiveFor(p, "m1")
+	require.NoError(t, err)
+	require.Equal(t, 3, strings.Count(string(files), "hostssl replication replicator 10.0.0."))
+	require.NotContains(t, string(files), "all,replication")
+}

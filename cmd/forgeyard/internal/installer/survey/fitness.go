@@ -109,6 +109,9 @@ func (m Machine) patroniProblems(n Needs) (problems []string) {
 			"see: forgeyard fleet adopt --help")
 	case m.HasEtcd:
 		add("its etcd is already in use")
+	case m.Leftovers != nil:
+		add("it has the data of another cluster, with which Patroni would not start; move it away: %s",
+			strings.Join(m.Leftovers, ", "))
 	default:
 		problems = append(problems, m.takenPorts(patroniPorts)...)
 	}

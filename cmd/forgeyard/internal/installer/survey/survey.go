@@ -31,6 +31,7 @@ type Machine struct {
 	Dumper             int // Dumper is the major version of the newest pg_dump, or 0.
 
 	Databases  []string // Databases lists what users keep in the PostgreSQL of Debian's package.
+	Leftovers  []string // Leftovers lists the data folders of any Patroni or etcd.
 	HasPatroni bool
 	HasEtcd    bool
 	Authority  string // Authority is the digest of the CA certificate of the machine's Patroni.
@@ -100,6 +101,8 @@ func parse(host string, out []byte) Machine {
 			m.Dumper = max(m.Dumper, majorOf(rest))
 		case "database":
 			m.Databases = append(m.Databases, rest)
+		case "leftover":
+			m.Leftovers = append(m.Leftovers, rest)
 		case "patroni":
 			m.HasPatroni = true
 		case "etcd":

@@ -36,6 +36,7 @@ func TestWrongMachineIsRefusedWithItsCause(t *testing.T) {
 		"disk 5000000":                                  "4.8 GiB free",
 		"database wiki":                                 "already in use, for wiki",
 		"patroni\nauthority theirs":                     "another Patroni",
+		"leftover /var/lib/etcd/forgeyard":              "another cluster",
 		"etcd":                                          "etcd is already in use",
 		"listener tcp [::]:8008 synapse":                "TCP port 8008 is in use by synapse",
 		"listener tcp *:80":                             "TCP port 80 is in use by another program",

@@ -30,6 +30,9 @@ for port in $(pg_lsclusters -h 2>/dev/null | awk '$4 ~ /^online/ { print $3 }');
 	timeout 10 runuser -u postgres -- psql -XAtw -p "$port" -c "$used" 2>/dev/null </dev/null || true
 done
 [ ! -e /etc/patroni/config.yml ] || echo patroni
+for file in /var/lib/postgresql/*/PG_VERSION /var/lib/etcd/*/member; do
+	[ ! -e "$file" ] || [ "$file" = /var/lib/etcd/default/member ] || echo "leftover ${file%/*}"
+done
 [ ! -e /etc/patroni/ca.crt ] || echo "authority $(sha256sum </etc/patroni/ca.crt | cut -d ' ' -f 1)"
 # Debian's package starts an etcd without settings, which nobody uses as long as it has no keys.
 if grep -qs '^ *ETCD_' /etc/default/etcd; then

@@ -36,7 +36,15 @@ postgresql:
     ssl_key_file: /etc/patroni/server.pem
   pg_hba:
     - local all postgres peer
+{{- if .AdmitsOnlyMembers}}
+    # A replaced machine that comes back must not become a standby, and then a primary which no HAProxy knows.
+{{- range .Addresses}}
+    - hostssl replication replicator {{.}}/32 scram-sha-256
+{{- end}}
+    - hostssl all postgres,replicator,forgeyard_owner,forgeyard_app all scram-sha-256
+{{- else}}
     - hostssl all,replication postgres,replicator,forgeyard_owner,forgeyard_app all scram-sha-256
+{{- end}}
     # Applications speak without TLS to the HAProxy of their host, which adds it. libpq refuses SCRAM on such a
     # connection, so these roles send their password inside HAProxy's TLS. It is still stored as a SCRAM hash.
     - hostssl all all all password
