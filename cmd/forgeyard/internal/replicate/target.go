@@ -17,6 +17,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recipe"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup/pglogin"
 	"github.com/forgeyard/forgeyard/migrations"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -74,9 +75,13 @@ func (t *target) connect(ctx context.Context, database string) (*pgx.Conn, error
 		options.Del("dbname")
 		address.Path, address.RawPath, address.RawQuery = "/"+database, "", encode(options)
 	}
-	limited, cancel := context.WithTimeout(ctx, connectLimit)
-	defer cancel()
-	conn, err := migrations.Connect(limited, address.String())
+	var conn *pgx.Conn
+	err := pglogin.AwaitReplay(ctx, address.String(), func(ctx context.Context) (err error) {
+		limited, cancel := context.WithTimeout(ctx, connectLimit)
+		defer cancel()
+		conn, err = migrations.Connect(limited, address.String())
+		return err
+	})
 	if err != nil && ctx.Err() == nil {
 		return nil, errRefused.Because("this machine cannot log in to the new server: %v", err).
 			Hinted("run the command on a machine of the fleet; for a private authority, add --authority FILE")
