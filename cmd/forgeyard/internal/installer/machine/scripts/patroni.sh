@@ -86,7 +86,13 @@ sql) # sql: runs standard input on this machine's server
 	;;
 erase) # erase AUTHORITY: removes the cluster with its data, if its authority has that digest
 	[ -e /etc/patroni/ca.crt ] && [ "$(sha256sum </etc/patroni/ca.crt | cut -d ' ' -f 1)" = "$1" ] || exit 0
-	for unit in forgeyard-haproxy patroni etcd; do systemctl disable --quiet --now $unit 2>/dev/null || true; done
+	for unit in forgeyard-haproxy patroni etcd; do
+		# A clean stop would wait for the members that are gone already.
+		systemctl stop --no-block $unit 2>/dev/null || true
+		systemctl kill --signal KILL $unit 2>/dev/null || true
+		systemctl disable --quiet --now $unit 2>/dev/null || true
+		systemctl reset-failed $unit 2>/dev/null || true
+	done
 	rm -rf "/var/lib/etcd/$name" "/var/lib/postgresql/$name" /etc/etcd/ca.crt /etc/etcd/server.pem \
 		/etc/systemd/system/forgeyard-haproxy.service /etc/systemd/system/etcd.service.d/restart.conf \
 		/etc/systemd/system/patroni.service.d/restart.conf
