@@ -5,6 +5,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -93,9 +94,7 @@ func (r *replication) run(ctx context.Context) error {
 	}
 	c := replicate.Command{
 		Options: r.Options, API: api, Note: r.Note, Progress: func(string, ...any) {}, Confirm: r.confirmPlan,
-		Exec: func(ctx context.Context, environment, input string, argv ...string) (string, error) {
-			return subcommands{r.app}.execWithin(ctx, "24h", environment, input, argv)
-		},
+		Exec: r.exec,
 	}
 	if r.IO.OutTTY && !r.Structured() {
 		c.Progress = r.Note
@@ -122,6 +121,15 @@ func (r *replication) run(ctx context.Context) error {
 		return err
 	}
 	return r.print(replicationDocument{shell.APIVersion, "Replication", result}, describeReplication(result))
+}
+
+// exec runs one of the command's scripts. Their own words explain a failure.
+func (r *replication) exec(ctx context.Context, environment, input string, argv ...string) (string, error) {
+	out, err := subcommands{r.app}.execWithin(ctx, "24h", environment, input, argv)
+	if exit, exited := errors.AsType[exitError](err); exited && exit.complaint != "" {
+		return "", errors.New(strings.Join(strings.Fields(exit.complaint), " "))
+	}
+	return out, err
 }
 
 func (r *replication) confirmPlan(ctx context.Context, p replicate.Plan) error {

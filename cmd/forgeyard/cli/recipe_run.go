@@ -198,9 +198,20 @@ func (s subcommands) execWithin(ctx context.Context, limit, environment, input s
 	}
 	out, err := s.output(ctx, streams, append(append(args, "--"), argv...)...)
 	if status, exited := errors.AsType[shell.Verdict](err); exited {
-		return "", fmt.Errorf("%s has exited with %d: %s", argv[0], status.Code, strings.TrimSpace(complaints.String()))
+		return "", exitError{argv[0], status.Code, strings.TrimSpace(complaints.String())}
 	}
 	return string(out), err
+}
+
+// exitError is the failure of a program that has run in an environment.
+type exitError struct {
+	program   string
+	code      int
+	complaint string
+}
+
+func (e exitError) Error() string {
+	return fmt.Sprintf("%s has exited with %d: %s", e.program, e.code, e.complaint)
 }
 
 func (s subcommands) ReadVariables(ctx context.Context, file string) (map[string]string, error) {

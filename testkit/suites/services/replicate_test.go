@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -63,6 +64,13 @@ func newReplicatingTeam(t testing.TB, rt *runtimes.Runtime, hosts int) *external
 func (m *externalTeam) shipOrderingShop(version, migration string) {
 	m.write("service.yaml", orderingShop+`before: psql $DATABASE_URL -c "`+migration+`"`)
 	m.sh("forgeyard ship shop/production --settings production.yaml --commit none --version " + version)
+}
+
+// shipProcess ships a service without an image.
+func (m *externalTeam) shipProcess(project, setting, service string) {
+	m.write(project+".yaml", "name: "+project+"/production\nhosts: [env=production]\nrollout: {watch: 0s}\n"+setting)
+	m.write("service.yaml", service+"\nhealth: {steady: 100ms}\ndrain: 1s")
+	m.sh("forgeyard ship " + project + "/production --settings " + project + ".yaml --commit none --version 1")
 }
 
 func (m *externalTeam) onOldServer(statements string) string {
@@ -124,26 +132,34 @@ func TestReplicateMovesTheDatabaseWhileVisitorsWrite(t *testing.T) {
 		m.sh("cp postgres/environment.yaml old.txt")
 		oldURL := "postgres://postgres:" + strings.TrimSpace(m.sh("cat postgres/secrets/password")) + "@" +
 			model.LocalAddress + ":5432/postgres"
-		// The function lets the rehearsal pass, and fails the copy that follows the closing of the site.
+		// The function lets the rehearsal pass, and holds up the copy that follows the closing of the site.
 		m.onOldServer(`CREATE EXTENSION pg_buffercache; ALTER DATABASE postgres SET work_mem = '5MB';
-			CREATE FUNCTION gate() RETURNS bool LANGUAGE sql AS $$ SELECT NOT EXISTS (SELECT FROM pg_shdescription
-				WHERE description LIKE '%"stopped"%') $$;
+			CREATE FUNCTION gate() RETURNS bool LANGUAGE sql AS $$ SELECT count(pg_sleep(600)) = 0
+				FROM pg_shdescription WHERE description LIKE '%"stopped"%' $$;
 			CREATE TABLE gated (id int CHECK (gate())); INSERT INTO gated VALUES (1)`)
+		// Neither of these has a home, and the second host could not run them.
+		m.shipProcess("cache", "listen: private:6000", "run: exec python3 -m http.server $PORT\nvolumes: {data: data}")
+		m.shipProcess("reports", "uses: {cache: cache/production}", "run: exec sleep 3600")
 		stop, stray := m.keepOrdering(), writeOrders(t, 1e6, oldURL)
 
 		require.Contains(t, m.fails(replicateCommand+" --name blog --yes"), "FY-SVC-080")
 		require.Contains(t, m.sh(replicateCommand+" --dry-run"), "DATABASE_URL")
-		require.Contains(t, m.fails(replicateCommand), "--yes")
 		require.Equal(t, "0", m.admin("postgres", "SELECT count(*) FROM pg_roles WHERE rolname = 'shop'"))
 		require.Regexp(t, `(?s)shop_template.*FY-SVC-081`, m.fails(replicateCommand+" --yes"))
 		m.admin("shop_template", "CREATE EXTENSION pg_buffercache")
-		said := m.fails(replicateCommand + " --yes")
-		t.Log(said)
-		require.Regexp(t, `(?s)gated.*FY-SVC-081`, said)
+		interrupted := m.shell("exec env " + replicateCommand + " --yes >interrupted 2>&1")
+		require.NoError(t, interrupted.Start())
+		for m.admin("postgres", "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'") == "0" {
+			require.NotContains(t, m.sh("cat interrupted; sleep 0.5"), "FY-")
+		}
+		require.NotContains(t, m.sh("ps -eww -o args"), adminPassword)
+		require.NoError(t, interrupted.Process.Signal(os.Interrupt))
+		require.Error(t, interrupted.Wait())
+		t.Log(m.sh("cat interrupted"))
 		require.Nil(t, m.status(production).Maintenance)
 		m.onOldServer("DROP TABLE gated")
 
-		said = m.sh(replicateCommand + " --yes")
+		said := m.sh(replicateCommand + " --yes")
 		t.Log(said)
 		seen := stop()
 		stray.stop()
@@ -154,6 +170,10 @@ func TestReplicateMovesTheDatabaseWhileVisitorsWrite(t *testing.T) {
 		require.Subset(t, stored, strings.Fields(strings.Trim(fmt.Sprint(stray.committed), "[]")))
 		require.Equal(t, "5MB", m.in(production, `psql "$DATABASE_URL" -Atc 'SHOW work_mem'`))
 		require.Regexp(t, "^[0-9]+$", m.sh("curl -fs -H 'Host: shop.localhost' "+m.orderURL(1)))
+		for _, name := range []string{"cache/production", "reports/production"} {
+			require.Equal(t, m.Hosts()[0].Name, m.status(name).Data.Home)
+			require.Equal(t, model.Healthy, m.status(name).HealthState())
+		}
 		require.Contains(t, said, "set-aside")
 		m.sh("test -f " + m.status(database).Data.SetAside[0].Path + "/volumes/data/PG_VERSION")
 		require.Empty(t, m.status(database).Health.Problems)

@@ -33,7 +33,7 @@ func usualFacts() facts {
 			urls: map[string]*url.URL{urlSecret: parse(oldURL + "&sslmode=disable")}, stored: []string{urlSecret},
 		}},
 		source: source{
-			Major: 17, Main: "postgres", Database: "postgres", Bytes: 1 << 30,
+			Major: 17, Main: "postgres", Database: "postgres", Superuser: "postgres", Bytes: 1 << 30,
 			Locale: locale{Encoding: "UTF8", Collate: "en_US.utf8", Ctype: "en_US.utf8"},
 		},
 		server: server{
@@ -72,6 +72,10 @@ func TestObstaclesAreRefusedUnlessAccepted(t *testing.T) {
 		"en_US.utf8":     {func(f *facts) { f.server.locales = nil }, func(f *facts) { f.AllowOtherCollation = true }},
 		"lacks roles":    {func(f *facts) { f.source.Roles = []string{"a"} }, func(f *facts) { f.WithoutRoles = true }},
 		"databases: old": {func(f *facts) { f.source.Others = []string{"old"} }, func(f *facts) { f.Database = "a" }},
+		"logs in as reader": {func(f *facts) {
+			f.source.Roles, f.server.Roles = []string{"reader"}, []string{"reader"}
+			f.applications[0].urls["REPORTS"] = parse("postgres://reader@db/postgres")
+		}, func(f *facts) { f.WithoutRoles = true }},
 		"third": {obstacle: func(f *facts) {
 			usePatroni(f)
 			f.hosts = []model.Host{{Name: "third", Disks: []model.Disk{{Free: 2 << 30}}}}

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -154,4 +155,25 @@ func TestCopyKeepsWhatARestoreWithoutASuperuserOftenLoses(t *testing.T) {
 		assert.Equal(t, want, query(t, w.running[db][urlSecret], statements), statements)
 	}
 	assert.Equal(t, "pg_buffercache", w.onNew("shop_template", "SELECT extname FROM pg_extension ORDER BY oid DESC"))
+}
+
+func TestApplicationsOwnDatabaseKeepsItsNameAndItsCollation(t *testing.T) {
+	sample.Long(t)
+	w := newWorld(t, startServers(t))
+	w.onOld("CREATE DATABASE store TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'sv'")
+	query(t, w.old.DSN("postgres", "store"), "CREATE TABLE names AS SELECT unnest(ARRAY['z', 'ä', 'B']) AS name")
+	for name := range w.running {
+		w.running[name][urlSecret] = "postgres://postgres:old@db/store"
+	}
+	w.environments[shop].Live.Action, w.environments[worker].Live.Action = model.Stop, model.Stop
+	w.environments[shop].Maintenance = &model.Maintenance{}
+	c := w.command(false)
+	_, err := c.Run(t.Context())
+	require.ErrorIs(t, err, errRefused, "the database postgres has tables too")
+	c.Database = "store"
+	_, err = c.Run(t.Context())
+	require.NoError(t, err)
+	assert.Equal(t, "Bzä", query(t, w.stored[shop][urlSecret], "SELECT string_agg(name, '' ORDER BY name) FROM names"))
+	assert.Contains(t, w.stored[shop][urlSecret], "/store?")
+	assert.NotNil(t, w.environments[shop].Maintenance)
 }

@@ -30,6 +30,7 @@ type source struct {
 	Major int
 	// Main is the database that the image has created, and Database the one to copy.
 	Main, Database string
+	Superuser      string
 	Bytes          int64
 	Locale         locale
 	Others         []string // the server's further databases

@@ -42,6 +42,15 @@ func (p *Plan) oldURLs(a application) (map[string]*url.URL, error) {
 				"restart the application", "%s of %s names the database %s, but only %s would move",
 				secret, a.Name, name, p.Source)
 		}
+		// A role with grants or policies is limited on purpose, and the owner is not.
+		switch role := a.urls[secret].User.Username(); {
+		case role == p.facts.source.Superuser:
+		case slices.Contains(p.facts.source.Roles, role) && !p.facts.WithoutRoles:
+			return nil, refuse("add --without-roles, and then give that role its rights there, and store its URL",
+				"%s of %s logs in as %s, and would get all rights of the database's owner", secret, a.Name, role)
+		default:
+			p.warn("%s of %s no longer logs in as %s, but as the database's owner", secret, a.Name, role)
+		}
 	}
 	switch hasUsual := slices.Contains(a.stored, urlSecret); {
 	case len(a.urls) > 0:

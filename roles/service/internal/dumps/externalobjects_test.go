@@ -113,3 +113,17 @@ func TestCopyLoadsADumpWhoseLocaleItsImageLacks(t *testing.T) {
 	single.run("", Checks(single.rev.Service, aDump)[0]...)
 	require.Equal(t, "tea\n7MB", single.sql("postgres", "SELECT item FROM orders; SHOW work_mem"))
 }
+
+func TestExternalRestoreTakesItsOwnDatabaseFromTheSnapshotOfAWholeServer(t *testing.T) {
+	sample.Long(t)
+	old := newServer(t, "of-old")
+	old.sql("postgres", "CREATE DATABASE shop; CREATE TABLE unrelated ()")
+	old.sql("shop", "CREATE SCHEMA sales; CREATE TABLE sales.orders (id serial, item text); "+order+"('earlier')")
+	m := newManaged(t)
+	m.download(old.dump(Dump(old.rev.Service)))
+	loaded, warning, err := ReadLoaded([]byte(m.must(m.db.Load(false))))
+	require.NoError(t, err)
+	require.Contains(t, warning, "database shop")
+	m.must(m.db.Switch(wire.RestoreStep{Rollout: "rollout", Loaded: loaded}))
+	require.Equal(t, "1earlier", m.orders("shop"))
+}

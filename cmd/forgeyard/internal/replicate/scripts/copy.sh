@@ -105,5 +105,5 @@ ended=$(ask_target -c ANALYZE -c 'SET synchronous_commit = on' -c 'CREATE SCHEMA
 [ "$ended" = "$started" ] || fail 'the new server has restarted or failed over during the copy'
 if $proves_dump; then
 	on_target pg_dump -Fc -Z0 >/dev/null 2>"$work/errors" ||
-		fail "the copy could not be backed up by a role that is no superuser: $(head -n 3 "$work/errors" | cut -c1-200)"
+		fail "its owner, who is no superuser, cannot back the copy up: $(head -n 3 "$work/errors" | cut -c1-200)"
 fi

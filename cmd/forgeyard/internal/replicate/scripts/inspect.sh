@@ -6,6 +6,7 @@ ask_source -v main="$main" -v tables="$tables" <<'END'
 SET search_path = pg_catalog;
 SELECT json_build_object(
 	'major', current_setting('server_version_num')::int / 10000, 'main', :'main', 'database', datname,
+	'superuser', current_user,
 	'bytes', pg_database_size(d.oid),
 	'locale', json_build_object('encoding', pg_encoding_to_char(encoding), 'collate', datcollate, 'ctype', datctype,
 		'provider', j->>'datlocprovider', 'name', coalesce(j->>'datlocale', j->>'daticulocale'), 'rules', j->>'daticurules'),

@@ -115,3 +115,13 @@ func TestTasksOfADatabaseElsewhereShareAHostUntilItIsLost(t *testing.T) {
 	require.Equal(t, model.CommandLost, p.Commands[0].State)
 	require.Equal(t, "web1", p.Commands[1].Host)
 }
+
+func TestOldServerOfADatabaseElsewhereNeverRunsAgain(t *testing.T) {
+	for _, action := range []model.Action{model.Deploy, model.Rollback, model.Restart, model.Stop} {
+		p := newExternalPlanner()
+		r := p.request("new", action)
+		r.Revision = p.Live.Revision
+		p.step()
+		require.Equal(t, action != model.Stop, r.State == model.Refused, action)
+	}
+}

@@ -78,3 +78,16 @@ func TestVolumeFolderCannotBeASymlink(t *testing.T) {
 		require.ErrorContains(t, CheckSwap(folder.Folder(dir)), "is a symbolic link")
 	}
 }
+
+func TestOldServersVolumesAreSetAsideOnce(t *testing.T) {
+	f := folder.Folder(t.TempDir())
+	require.NoError(t, Retire(f, "server"))
+	require.Empty(t, SetAside(f, false))
+
+	write(t, f.Volumes("db", "rows"), "old")
+	require.NoError(t, Retire(f, "server"))
+	write(t, f.Volumes("db", "rows"), "later")
+	require.NoError(t, Retire(f, "server"))
+	require.Equal(t, "later ", contents(f))
+	require.Equal(t, "old ", contents(folder.Folder(f.SetAside("server"))))
+}
