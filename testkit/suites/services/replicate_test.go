@@ -27,10 +27,10 @@ const (
 	// replicateCommand keeps the administrator's URL out of the process list.
 	replicateCommand = "FORGEYARD_INIT_POSTGRES=postgres://admin:" + adminPassword + "@" + model.LocalAddress +
 		":25060/postgres forgeyard env replicate db/production --authority ca.pem"
-	// orderingShop stores an order for each request, and answers with its number.
+	// orderingShop stores an order for each request, and answers with its number. It keeps the default drain,
+	// because a stop fails each request that takes longer than that.
 	orderingShop = `image: postgres/image.tar
 secrets: [DATABASE_URL]
-drain: 1s
 health: {steady: 100ms}
 run: |
   mkdir -p /tmp/cgi-bin; echo $FORGEYARD_VERSION >/tmp/index.html
@@ -39,7 +39,7 @@ run: |
   id=$(psql "$DATABASE_URL" -Atqc "INSERT INTO orders (item) VALUES ('tea') RETURNING id") || id=failed
   printf 'Content-Type: text/plain\r\n\r\n%s' "$id"
   END
-  chmod +x /tmp/cgi-bin/order; exec httpd -f -p $PORT -h /tmp
+  chmod +x /tmp/cgi-bin/order; trap exit TERM; httpd -f -p $PORT -h /tmp & wait
 `
 )
 
@@ -163,7 +163,7 @@ func TestReplicateMovesTheDatabaseWhileVisitorsWrite(t *testing.T) {
 		t.Log(said)
 		seen := stop()
 		stray.stop()
-		require.Empty(t, seen.others)
+		require.Empty(t, seen.others, m.sh("forgeyard env logs shop/production | grep 503 || :"))
 		require.NotZero(t, seen.pages)
 		stored := strings.Fields(m.admin("shop", "SELECT id FROM orders"))
 		require.Subset(t, stored, seen.orders)
