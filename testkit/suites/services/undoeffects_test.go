@@ -98,3 +98,17 @@ func TestVersionIsUndoneForEveryEnvironmentThatUsesTheData(t *testing.T) {
 		s.requireBackAt("sound1", bad)
 	})
 }
+
+func TestRollbackSaysThatTheSiteStaysClosedAndThatNoUndoFits(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		s.admin.exits(0, "live", "env", "restore", production, "--yes") // This data is older than the first migration.
+		s.ship(sound)
+		s.admin.exits(0, storefront, "env", "maintenance", "on", storefront)
+		const open = "forgeyard env maintenance off " + storefront
+		out := s.admin.exits(0, open, "env", "rollback", storefront, "--wait")
+		require.Contains(t, out, "the data has a newer migration")
+		s.admin.exits(0, open, "env", "restart", storefront, "--wait-for-watch")
+	})
+}

@@ -180,6 +180,17 @@ func (a *app) noteAfterRollout(ctx context.Context, r model.Rollout) {
 	case r.Action == model.Rollback && r.Undo == nil:
 		a.warnOfMismatch(ctx, r.Environment)
 	}
+	if r.State == model.Live && r.Action != model.Stop && r.PartOfUndo == "" {
+		a.noteMaintenance(ctx, r.Environment)
+	}
+}
+
+// noteMaintenance says that visitors do not reach a version that has gone live. The caller may lack the permission to
+// see that.
+func (a *app) noteMaintenance(ctx context.Context, name string) {
+	if e, err := shell.Call1(ctx, a.App, (*client.Client).Environment, name); err == nil && e.Maintenance != nil {
+		a.Note("note: the site is still in maintenance; to open it: forgeyard env maintenance off %s", name)
+	}
 }
 
 // judgeRollout returns an error unless a finished rollout has one of the wanted states on all its hosts.

@@ -82,6 +82,7 @@ func (a *app) printWatched(c *cobra.Command, r model.Rollout) error {
 	}
 	if verdict.Failure == nil {
 		a.output().NotePassed(verdict.Rollout)
+		a.noteMaintenance(c.Context(), r.Environment)
 	}
 	return a.printVerdict(c.Context(), verdict, verdict.Failure)
 }

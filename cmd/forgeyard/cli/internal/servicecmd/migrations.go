@@ -28,6 +28,9 @@ func planAdvice(names *versionname.Namer, plan model.UndoPlan) string {
 	named := versionname.OfUndo(plan, names.Finder(plan.Environment))
 	state := fmt.Sprintf("the migration of %s is not undone, so the data may not fit the live version",
 		strings.Join(named.Undoes, " and "))
+	if len(plan.Undoes) == 0 { // A refused plan may name none.
+		state = "the data has a newer migration, so it may not fit the live version"
+	}
 	if plan.Obstacle != "" {
 		return fmt.Sprintf("%s, and %s; %s", state, plan.Obstacle, plan.Advice)
 	}
