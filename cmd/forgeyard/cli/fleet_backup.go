@@ -83,11 +83,14 @@ func (f *fleetApp) backupCommand() *cobra.Command {
 	flags.StringVar(&settings.secrets, "secrets", "", ".env `file` with the bucket's keys; a RESTIC_PASSWORD is generated unless it has one")
 	flags.StringVar(&settings.recoveryFile, "recovery-file", "", "write the `file` that forgeyard fleet restore needs")
 	flags.BoolVar(&settings.keepAll, "keep-all", false,
-		"with --init: delete no snapshot, as an append-only repository demands; it lasts until --keep-all=false")
+		"with --init: never delete a snapshot, which an append-only repository would refuse; "+
+			"this holds until you give --keep-all=false")
 	flags.BoolVar(&off, "off", false, "stop backing the fleet up; the snapshots stay")
 	flags.BoolVar(&list, "list", false, "only list the snapshots")
 	flags.BoolVar(&request.Check, "check", false, "also verify all data in the repository")
-	flags.BoolVar(&request.Accept, "accept", false, "accept a suspicious state, such as a much smaller dump, or snapshots from another copy of the fleet")
+	flags.BoolVar(&request.Accept, "accept", false,
+		"declare that the fleet's present data is right, after a warning that it has shrunk or moved, "+
+			"or that another fleet writes to the repository; old snapshots are then deleted again")
 	flags.BoolVar(&f.overwrite, "overwrite", false, "back up this folder even if the backup holds a different copy of it")
 	flags.BoolVar(&last, "last", false, "stop all applications and take a final backup, so that a new server can take over without losing data")
 	flags.BoolVar(&resume, "resume", false, "undo --last, and run the applications on this server again")

@@ -97,18 +97,21 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 	databaseFlags(flags, &o.Database)
 	name := flags.Lookup("database")
 	o.Database.Name, name.DefValue, name.Usage = "", "", name.Usage+" (default: its old name)"
-	flags.StringArrayVar(&o.replace, "replace", nil, "give a machine another name or address, as `OLD=NEW`; OLD= leaves it out")
+	flags.StringArrayVar(&o.replace, "replace", nil,
+		"give a machine another name or address, as `OLD=NEW`; with an empty NEW, restore without that machine")
 	flags.StringVar(&o.Store, "cas", "", "new `URL` of the artifact store, into which the snapshot's files are copied")
 	flags.StringVar(&o.private, "private", "", "private `network` of Patroni's new machines (default: the old one)")
 	flags.StringVar(&o.Snapshot, "snapshot", "", "`id` of the snapshot (default: the newest)")
 	flags.StringVar(&o.secrets, "secrets", "", ".env `file` with new keys for the bucket")
 	flags.StringVar(&o.repository, "repository", "", "new `address` of the repository")
 	flags.StringVar(&o.Binary, "binary", "", "`file` with the Linux binary for the machines (default: that of the snapshot)")
-	flags.StringVar(&o.confirm, "confirm", "", "confirm with the cluster's `name` instead of typing it at the prompt")
+	flags.StringVar(&o.confirm, "confirm", "",
+		"confirm with the fleet's `name` instead of typing it; that is forgeyard, unless init got a --name")
 	flags.BoolVar(&o.dryRun, "dry-run", false, "only plan, and verify the whole snapshot; with --postgres, also load it into a scratch database")
 	flags.BoolVar(&o.folderOnly, "folder-only", false, "restore only the fleet's folder, for a fleet that is still running")
 	flags.BoolVar(&o.Data, "data", false, "also restore the environments' data, dependencies first, and wait until all are healthy")
-	flags.BoolVar(&o.StartOver, "start-over", false, "set an unfinished restore aside, and begin again from the old fleet's newer snapshot")
+	flags.BoolVar(&o.StartOver, "start-over", false,
+		"give up an unfinished restore, and begin again from a snapshot that the old fleet has taken since")
 	c.MarkFlagsMutuallyExclusive("dry-run", "folder-only", "start-over")
 	c.MarkFlagsMutuallyExclusive("data", "folder-only")
 	c.MarkFlagsMutuallyExclusive("cas", "folder-only")

@@ -42,7 +42,7 @@ func (a *app) serverFolder(name string) string {
 // `init --server` recorded, this machine is part of the fleet. In that case sudo is first allowed to prompt for a password.
 func (a *app) withChosenFolder(fleet *cobra.Command) *cobra.Command {
 	dir := fleet.PersistentFlags().Lookup("dir")
-	dir.Usage += "; without it, also that of the shell's variables or of init --server"
+	dir.Usage += "; without this flag, the folder of the shell's variables or of init --server is found too"
 	folder := func() string {
 		path, _ := filepath.Abs(userinput.Path(dir.Value.String())) // The error is ignored here, because the command itself reports it.
 		return path

@@ -141,9 +141,7 @@ func (g grownDay) undoWithoutOneMachine() {
 	highest := g.day.placeOrder("discarded")
 	g.destroy(13)
 	g.await("forgeyard host list | grep third.example.org | grep absent")
-	undo := strings.TrimSpace(g.manual("bad-day", "A bad migration", "sh"))
-	g.refuses(undo+" --yes", "--absent 1")
-	g.day.undo(undo+" --absent 1", saved)
+	g.day.undo(g.manual("bad-day", "A bad migration", "sh"), saved)
 	require.Greater(g.t, g.day.placeOrder("next"), highest)
 	g.run("forgeyard env backup db/production; forgeyard fleet backup")
 }

@@ -65,7 +65,8 @@ func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
 	}
 	c.Flags().BoolVar(&create, "init", false, "create the repository first, unless it exists")
 	c.Flags().BoolVar(&accept, "accept", false,
-		"first accept a much smaller snapshot, a failed check or drill, or prefer this fleet's snapshots to those of another copy")
+		"declare that the present data is right, after a warning that a snapshot has shrunk, that a check or a "+
+			"drill has failed, or that another fleet writes to the repository; old snapshots are then deleted again")
 	c.Flags().BoolVar(&list, "list", false, "only list the snapshots")
 	c.Flags().BoolVar(&check, "check", false, "only check the repository and free unused space, as happens once a week")
 	c.Flags().BoolVar(&drill, "drill", false, "only prove the newest snapshot: restore it beside the live service, check it, and delete the copy")

@@ -37,12 +37,14 @@ func (a *app) shipCommand() *cobra.Command {
 		Long: "Create a release of service.yaml and an image or files, and deploy it. " +
 			"If the environment follows a channel, promote the release to that channel. " +
 			"The exit code is 0 only if this version went live and passed its watch. --timeout limits the whole command.\n\n" +
-			"With --domain, an environment that does not exist is created on all hosts, and an image needs no service.yaml: " +
-			"its own command runs, and gets requests on the live or the exposed port. Only --settings changes an existing environment. " +
-			"It keeps each protection (" + allProtections() + ") that the file does not set to none.\n\n" +
-			"Repeating the command with the same content makes no second release, and joins the rollout that exists. " +
-			"A commit that was rolled back is refused, and so is a pipeline that a newer one has overtaken, " +
-			"and an outdated image that comes from service.yaml instead of --image. " +
+			"With --domain, an environment that does not exist is created on all hosts. An image then needs no " +
+			"service.yaml: its own command runs, and gets requests on the port that it exposes, or on that of the " +
+			"live version.\n\n" +
+			"An existing environment is changed only by --settings. If that file omits one of these protections, " +
+			"the environment keeps it: " + allProtections() + ". To remove one, set it to none.\n\n" +
+			"Repeating the command with the same content makes no second release, and follows the rollout that " +
+			"exists. It refuses to bring old code back by accident: a commit that was rolled back, a pipeline that " +
+			"a newer one has overtaken, or an outdated image that service.yaml still names. " +
 			"For a CI system, create a token with: forgeyard token create NAME --ship ENV",
 		Example: "  forgeyard ship shop/production --image shop:latest    # of Podman or Docker\n" +
 			"  forgeyard ship shop/production --image shop.tar --domain shop.example.org\n" +
