@@ -112,3 +112,14 @@ func TestRollbackSaysThatTheSiteStaysClosedAndThatNoUndoFits(t *testing.T) {
 		s.admin.exits(0, open, "env", "restart", storefront, "--wait-for-watch")
 	})
 }
+
+func TestRepeatedUndoSaysThatTheSiteStaysClosed(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		bad, _ := s.ship(harmful)
+		s.admin.exits(0, undone+bad, undo()...)
+		s.admin.exits(0, storefront, "env", "maintenance", "on", storefront)
+		s.admin.exits(0, "forgeyard env maintenance off "+storefront, undo()...)
+	})
+}

@@ -101,6 +101,7 @@ func (u *undoer) run(ctx context.Context) error {
 	}
 	switch {
 	case errors.Is(err, errAlreadyUndone):
+		u.noteMaintenance(ctx, u.environment)
 		return u.print(u.drawNothing)
 	case err != nil && errors.Is(ctx.Err(), context.Canceled):
 		u.interrupt(context.WithoutCancel(ctx))
