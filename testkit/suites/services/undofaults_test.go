@@ -386,3 +386,23 @@ func TestUndoThatAnOlderCLIHasBegunIsFinished(t *testing.T) {
 		}
 	})
 }
+
+func TestAbandonedUndoOfDataThatFitsNoVersionAdvisesToGoFurther(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		broken, _ := s.ship(breaksOff)
+		s.ship(harmful)
+		held := s.holdUndo(&pipeline{w: w, admin: true}, endOf(model.UndoSwitching))
+		time.AfterFunc(time.Second, held.resume)
+		s.admin.exits(0, "the site is closed", undo("--cancel")...)
+		held.wait()
+
+		advice := advisedCommands(s.admin.exits(1, broken, undo()...))
+		require.Len(t, advice, 1)
+		for _, next := range advisedCommands(s.admin.exits(0, undone+broken, append(advice[0], "--yes")...)) {
+			s.admin.exits(0, storefront, next...)
+		}
+		s.requireBackAt("sound1", broken)
+	})
+}

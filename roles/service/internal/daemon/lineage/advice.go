@@ -54,10 +54,23 @@ func (h History) explain(d decision) (problem, advice string) {
 func (h History) explainMismatch() (problem, advice string) {
 	m := h.Mismatch()
 	problem, ways := m.Explain(h.Settings.Name)
+	if further, found := h.furtherUndo(); found && m.Undone && m.Fits == "" {
+		return problem, fmt.Sprintf("ship a fix of %s, or take back the migration of %s too: "+
+			"forgeyard env undo %s --to %s", m.Version, further.Undoes[0], further.Environment, further.To)
+	}
 	if m.TakenBack || m.Undone {
 		return problem, ways[0]
 	}
 	return problem, ways[len(ways)-1]
+}
+
+// furtherUndo returns the shortest undo that is possible if a version is named.
+func (h History) furtherUndo() (d decision, found bool) {
+	i := h.lastLive(len(h.Runs), func(r Run) bool {
+		d = h.decideUndo(r.Version)
+		return !r.FailedWatch && d.obstacle == none && len(d.Undoes) > 0
+	})
+	return d, i >= 0
 }
 
 // byHand returns the advice for data that Forgeyard cannot restore.
