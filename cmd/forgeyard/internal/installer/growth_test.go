@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/apply"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/testkit/sample"
@@ -206,4 +207,25 @@ func TestOlderCopyOfTheFolderCannotTakeASettingOfPostgreSQLBack(t *testing.T) {
 		g.dir = older
 		require.ErrorContains(t, update(), "FY-FLEET-007")
 	})
+}
+
+// Doctor and other commands advise removing a lost machine, and adding its successor.
+func TestMachineThatWasRemovedByHandGetsItsStandbyBack(t *testing.T) {
+	for name, restore := range map[string]func(*growing) error{
+		"replace": func(g *growing) error { return g.replace(g.t.Context(), "c", "c") },
+		"grow":    func(g *growing) error { return g.grow(g.t.Context()) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				g := newGrowing(t)
+				require.NoError(t, g.grow(t.Context()))
+				g.loseMachine("c")
+				remove := apply.Command{Fleet: g.command().Fleet, Database: g}
+				require.NoError(t, remove.Remove(t.Context(), "c", true))
+				g.rent("c", "10.0.0.3")
+				require.NoError(t, restore(g))
+				g.requireGrown("a", "b", "c")
+			})
+		})
+	}
 }

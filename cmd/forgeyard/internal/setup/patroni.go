@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"net/netip"
@@ -83,9 +84,13 @@ var (
 )
 
 func parsePatroni(text []byte) (p Patroni, err error) {
-	decoder := yaml.NewDecoder(bytes.NewReader(yamlsyntax.Readable(userinput.Text(text))))
+	text = yamlsyntax.Readable(userinput.Text(text))
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	decoder.KnownFields(true)
 	if err := decoder.Decode(&p); err != nil {
+		if _, isValid := errors.AsType[*yaml.TypeError](err); !isValid && !errors.Is(err, io.EOF) {
+			return p, yamlsyntax.Explain("its YAML", text, err)
+		}
 		return p, fmt.Errorf("it needs name and machines, and may have network, settings and extra: %w", err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.Settings)) {

@@ -125,6 +125,12 @@ func (f facts) needs() (n survey.Needs, v survey.Verdict) {
 		return n, v
 	}
 	n.Patroni, n.Network, n.Authority = map[string]netip.Addr{}, f.network(), f.Authority
+	for _, member := range f.Patroni.Hosts() {
+		if f.HasPatroni && !slices.Contains(f.all(), member) {
+			v.Refuse(member, "it is a member of Patroni, and has no daemon. Name it too; if it is lost, "+
+				"see: forgeyard fleet replace --help")
+		}
+	}
 	for _, m := range f.Surveyed {
 		address, err := m.AddressIn(n.Network, f.Patroni.Machines[m.Host])
 		switch {

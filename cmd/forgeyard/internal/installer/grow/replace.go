@@ -161,6 +161,9 @@ func (r *replacer) observe(ctx context.Context, lost, successor string) (l loss,
 	}
 	if l.Record.Roles == nil { // forgeyard fleet remove has left only its place in Patroni.
 		l.Record.Roles = []setup.Role{setup.Daemon, setup.DeployHost}
+		// The error is ignored, because a fleet that does not answer is refused below.
+		neighbour, _ := r.Fleet.Link(ctx, r.Fleet.HostName(folder.Hosts[0]))
+		l.Record.Labels = neighbour.Labels
 	}
 	r.askFleet(ctx, &l, others)
 	if l.memberAddress().IsValid() {

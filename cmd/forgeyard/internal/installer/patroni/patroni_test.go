@@ -73,6 +73,13 @@ func TestOneMachineGetsItsPartnersOneAtATime(t *testing.T) {
 	require.Equal(t, []string{"10.0.0.1", "10.0.0.2"}, p.Steps[1].Members)
 }
 
+func TestRunningServerIsNotExpelled(t *testing.T) {
+	f := factsOf(t, whole, whole, "")
+	f.View = viewOf("10.0.0.9", "10.0.0.1", "10.0.0.2")
+	_, err := planMembers(f, false)
+	require.ErrorContains(t, err, "10.0.0.9 would leave the cluster")
+}
+
 func TestUpdateChangesNoMember(t *testing.T) {
 	f := factsOf(t, whole, "", whole)
 	f.View = viewOf("10.0.0.1", "10.0.0.2", "10.0.0.9")
@@ -80,7 +87,7 @@ func TestUpdateChangesNoMember(t *testing.T) {
 	p, err := planUpdate(f)
 	require.NoError(t, err)
 	require.Equal(t, []string{"configure-patroni 10.0.0.1"}, namesOf(p))
-	require.Contains(t, p.Notes[0], "forgeyard fleet replace m2")
+	require.Contains(t, p.Notes[0], "forgeyard fleet grow m2")
 	require.Contains(t, p.Notes[1], "no route")
 }
 

@@ -63,8 +63,8 @@ func planUpdate(f facts) (p plan, _ error) {
 		case n.Unreachable != "":
 			p.Notes = append(p.Notes, fmt.Sprintf("%s: Patroni's files were not compared (%s)", n.Host, n.Unreachable))
 		case n.Address != "" && !n.has("etcd"):
-			p.Notes = append(p.Notes, fmt.Sprintf("%s has no standby of PostgreSQL; if it is a new machine, "+
-				"run: forgeyard fleet replace %[1]s", n.Host))
+			p.Notes = append(p.Notes, fmt.Sprintf("%s has no standby of PostgreSQL; to give it one, "+
+				"run: forgeyard fleet grow %[1]s", n.Host))
 		default:
 			present = append(present, n)
 		}
@@ -86,8 +86,7 @@ const restartNote = "a setting of PostgreSQL waits for a restart; to restart one
 
 // planMembers makes the folder's machines the members of the cluster. It creates the cluster only if mayFound is set.
 func planMembers(f facts, mayFound bool) (p plan, _ error) {
-	var members []node
-	var proxies []node
+	var members, proxies []node
 	for _, n := range f.Nodes {
 		switch {
 		case n.Address != "" && n.Unreachable != "":
@@ -97,6 +96,12 @@ func planMembers(f facts, mayFound bool) (p plan, _ error) {
 			members = append(members, n)
 		case n.Unreachable == "":
 			proxies = append(proxies, n)
+		}
+	}
+	for _, m := range f.View.members {
+		if !slices.Contains(f.Patroni.Addresses(), m.address()) && f.View.Lists(m.address()) {
+			return p, ErrCluster.Because("the server at %s would leave the cluster, but still runs", m.address()).
+				Hinted("switch it off permanently, wait a minute, and repeat the command")
 		}
 	}
 	p.configure(members)
