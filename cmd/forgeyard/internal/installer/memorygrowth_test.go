@@ -270,8 +270,8 @@ func (g *growing) CopyDatabase(ctx context.Context, f setup.Fleet) (from, to mod
 	return from, to, g.change(ctx, "copy", func() { g.copied.database = g.original })
 }
 
-func (*growing) EmptyCopy(context.Context, setup.Fleet) error                       { return nil }
-func (*growing) RetireDatabase(context.Context, setup.Fleet, model.StoreSite) error { return nil }
+func (*growing) EmptyCopy(context.Context, setup.Fleet) error      { return nil }
+func (*growing) RetireDatabase(context.Context, setup.Fleet) error { return nil }
 
 func (*growing) CheckBucket(context.Context, installer.BucketAccess, fsm.ClusterID) error { return nil }
 

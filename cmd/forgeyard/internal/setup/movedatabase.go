@@ -53,6 +53,26 @@ func siteOf(ctx context.Context, dir string) (s model.StoreSite, err error) {
 	return s, err
 }
 
+// identityOf tells the database that a folder names from every other. Its site does not, because servers that come
+// from one disk image have the same system identifier.
+func identityOf(ctx context.Context, dir string) (identity string, err error) {
+	const query = `
+SELECT concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()), oid) FROM pg_database
+ WHERE datname = current_database()`
+	err = onDatabase(ctx, dir, func(conn *pgx.Conn) error { return conn.QueryRow(ctx, query).Scan(&identity) })
+	return identity, err
+}
+
+// nameOneDatabase reports whether two folders name the same database.
+func nameOneDatabase(ctx context.Context, dir, other string) (bool, error) {
+	own, err := identityOf(ctx, dir)
+	if err != nil {
+		return false, err
+	}
+	theirs, err := identityOf(ctx, other)
+	return own == theirs, err
+}
+
 // copyLogins gives another folder the fleet's logins. Keeping their passwords lets a second attempt use the roles
 // that the first has created.
 func copyLogins(from, to string) error {
@@ -88,15 +108,14 @@ func (d Database) Place(ctx context.Context, f Fleet) (p Placement, err error) {
 	if err := d.Redirect(ctx, trial, func(t Target) error { p.Target = t; return nil }); err != nil {
 		return p, err
 	}
-	present, err := siteOf(ctx, f.Dir)
-	// The error is ignored, because an empty database has no site.
-	if target, _ := siteOf(ctx, trial); target == present {
-		p.IsThere = true
+	if p.Target.Tables > 0 {
+		// If the fleet's roles cannot log in there, the tables are somebody else's, and the caller refuses them.
+		p.IsThere, _ = nameOneDatabase(ctx, f.Dir, trial)
 	}
 	if admin, unread := pgconn.ParseConfig(d.Admin); unread == nil {
 		p.Address = addressOf(admin)
 	}
-	return p, err
+	return p, nil
 }
 
 // addressOf returns the address of a server, or "" if it is local or one of several.
@@ -179,12 +198,12 @@ func (f Fleet) EmptyCopy(ctx context.Context) error {
 	if !exists(ownerFile(f.Draft().Dir)) {
 		return nil
 	}
-	own, err := siteOf(ctx, f.Dir)
+	isInUse, err := nameOneDatabase(ctx, f.Dir, f.Draft().Dir)
 	if err != nil {
-		return errDatabase.Wrap(err, "")
+		return errDatabase.Wrap(err, "").Hinted("start both servers, and repeat the command")
 	}
-	if copied, _ := siteOf(ctx, f.Draft().Dir); copied == own { // An empty database has no site.
-		return errDatabase.Because("the new database is the one that the fleet uses")
+	if isInUse {
+		return errDatabase.Because("the new database is the one that the fleet uses").Hinted("name another server")
 	}
 	err = onDatabase(ctx, f.Draft().Dir, func(conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, "DROP SCHEMA IF EXISTS forge, coordination CASCADE")
@@ -196,18 +215,19 @@ func (f Fleet) EmptyCopy(ctx context.Context) error {
 	return nil
 }
 
-// RetireDatabase closes the database that the folder names to the daemons, if it is the one at a site.
+// RetireDatabase closes the database that the folder names to the daemons, unless that is the copy already.
 // A daemon that is started with its old settings then cannot write there.
-func (f Fleet) RetireDatabase(ctx context.Context, old model.StoreSite) error {
+func (f Fleet) RetireDatabase(ctx context.Context) error {
 	const tooManyConnections = "53300" // An earlier attempt has closed it.
-	switch present, err := siteOf(ctx, f.Dir); {
-	case sqlState(err) == tooManyConnections, err == nil && present != old:
+	switch isCopy, err := nameOneDatabase(ctx, f.Dir, f.Draft().Dir); {
+	case isCopy, sqlState(err) == tooManyConnections:
 		return nil
 	case err != nil:
 		return err
 	}
 	return onDatabase(ctx, f.Dir, func(conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, "ALTER DATABASE "+pgx.Identifier{old.Database}.Sanitize()+" CONNECTION LIMIT 0")
+		name := pgx.Identifier{conn.Config().Database}.Sanitize()
+		_, err := conn.Exec(ctx, "ALTER DATABASE "+name+" CONNECTION LIMIT 0")
 		return err
 	})
 }

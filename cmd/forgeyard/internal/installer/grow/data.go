@@ -22,7 +22,7 @@ type Data interface {
 	PrepareCopy(ctx context.Context, d setup.Database, f setup.Fleet, accept func(setup.Target) error) error
 	CopyDatabase(context.Context, setup.Fleet) (from, to model.StoreSite, err error)
 	EmptyCopy(context.Context, setup.Fleet) error
-	RetireDatabase(ctx context.Context, f setup.Fleet, old model.StoreSite) error
+	RetireDatabase(context.Context, setup.Fleet) error
 	// CheckBucket returns an error unless the bucket is usable, and is empty or the cluster's own.
 	CheckBucket(context.Context, installer.BucketAccess, fsm.ClusterID) error
 }
@@ -49,8 +49,8 @@ func (RealData) CopyDatabase(ctx context.Context, f setup.Fleet) (from, to model
 func (RealData) EmptyCopy(ctx context.Context, f setup.Fleet) error { return f.EmptyCopy(ctx) }
 
 // RetireDatabase implements Data.
-func (RealData) RetireDatabase(ctx context.Context, f setup.Fleet, old model.StoreSite) error {
-	return f.RetireDatabase(ctx, old)
+func (RealData) RetireDatabase(ctx context.Context, f setup.Fleet) error {
+	return f.RetireDatabase(ctx)
 }
 
 // CheckBucket implements Data.

@@ -153,7 +153,7 @@ func (c Command) resume(ctx context.Context) error {
 func (g *grower) takeOver(ctx context.Context) error {
 	folder := g.Fleet.Folder
 	if g.progress.Database != "" {
-		if err := g.Data.RetireDatabase(ctx, folder, g.progress.From); err != nil && ctx.Err() == nil {
+		if err := g.Data.RetireDatabase(ctx, folder); err != nil && ctx.Err() == nil {
 			g.Fleet.Note("warning: the old database is still open, so do not start the daemon by hand: %v", err)
 		}
 	}
