@@ -27,6 +27,8 @@ postgresql:
   listen: "{{.Address}}:5440"
   data_dir: /var/lib/postgresql/{{.Name}}
   bin_dir: /usr/lib/postgresql/17/bin
+  # Otherwise a new standby waits up to five minutes for a checkpoint.
+  basebackup: {checkpoint: fast}
   authentication:
     superuser: {username: postgres, password: "{{.Secrets.Superuser}}"}
     replication: {username: replicator, password: "{{.Secrets.Replication}}"}
