@@ -66,19 +66,19 @@ func TestAnyOfThreeMachinesMayFail(t *testing.T) {
 func TestGrowthWithAManagedServer(t *testing.T) {
 	t.Parallel()
 	m := newThreeMachines(newBareLab(t, 11, patroniPackages))
-	m.startPostgres()
-	m.giveSchemaToProvider()
+	managed := m.startManaged(provider)
+	m.root(provider, becomeEmpty)
 	m.useNode()
-	m.run("sudo install -m 644 db.crt /srv/share")
-	m.root(outside, `cd $(mktemp -d); cp /srv/share/db.crt .
+	m.run("cp /srv/share/provider.pem db.crt")
+	m.root(outside, `cd $(mktemp -d); cp /srv/share/provider.pem db.crt
 printf 'FROM localhost/shop:ci\nCOPY db.crt /etc/\n' | podman build -q -t localhost/shop:ci -f - .
 cd /srv/share; rm shop.tar; podman save -q -o shop.tar localhost/shop:ci; chmod 644 shop.tar`)
-	m.root(11, "echo 10.0.0.1 db.example.org >>/etc/hosts")
 	m.install()
 	m.run(m.guide("Back up"))
-	for _, host := range allMachines[1:] {
-		m.prepareMachine(host)
-		m.root(host, "echo 10.0.0.1 db.example.org >>/etc/hosts")
+	m.prepareMachine(12)
+	m.prepareMachine(13)
+	for _, host := range allMachines {
+		m.root(host, "echo "+addressOf(provider)+" db.example.org >>/etc/hosts")
 	}
 	m.visitors = m.startVisitors(1000)
 
@@ -95,15 +95,17 @@ cd /srv/share; rm shop.tar; podman save -q -o shop.tar localhost/shop:ci; chmod 
 	m.visitors.awaitMore()
 	stored := acknowledged(m.visitors.stop())
 	require.Subset(t, strings.Fields(m.outside.run(visit+"/cgi-bin/orders")), stored)
+	managed.requireNeighbourUntouched()
 }
 
-// giveSchemaToProvider imitates Azure's PostgreSQL. There, a separate role owns the "public" schema of
-// new databases, and the administrator is a member of that role.
-func (m *threeMachines) giveSchemaToProvider() {
-	const script = `cd $LAB/pg; runuser -u postgres -- psql -h $PWD -v ON_ERROR_STOP=1 -d template1 \
-		-c 'CREATE ROLE provider ROLE admin' -c 'ALTER SCHEMA public OWNER TO provider'`
-	m.must(m.script("hub", "bash", "-euc", script))
-}
+// becomeEmpty leaves a managed server with only an administrator, who is no superuser. As in Azure's PostgreSQL,
+// a separate role owns the schema "public" of new databases, and the administrator is a member of that role.
+const becomeEmpty = `localedef -i en_US -f UTF-8 en_US.UTF-8; systemctl restart postgresql@17-main
+cd /; until pg_isready -q; do sleep .2; done; runuser -u postgres -- psql -v ON_ERROR_STOP=1 -d template1 <<'E'
+DROP DATABASE shop; DROP ROLE shop;
+CREATE ROLE admin LOGIN CREATEROLE CREATEDB PASSWORD 'PASSWORD';
+CREATE ROLE provider ROLE admin; ALTER SCHEMA public OWNER TO provider;
+E`
 
 func (m *threeMachines) requireNoSinglePoint() {
 	m.awaitFor(3*time.Minute, "forgeyard cluster doctor")

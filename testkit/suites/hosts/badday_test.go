@@ -156,7 +156,10 @@ func (d *badDay) shipFix() {
 // drillAndCopy proves the newest backups, and reads them and a snapshot of discarded data in a staging copy.
 func (d *badDay) drillAndCopy(discarded string) {
 	d.saved = d.orders()
-	d.run("forgeyard env backup shop/production; forgeyard env backup " + d.database)
+	if !d.withoutVolume {
+		d.run("forgeyard env backup shop/production")
+	}
+	d.run("forgeyard env backup " + d.database)
 	require.Contains(d.t, d.run("forgeyard env backup "+d.database+" --drill"), "has passed")
 
 	for _, host := range []int{d.shell, outside} {

@@ -23,7 +23,8 @@ const (
 [ -e provider.pem ] || openssl req -x509 $key -subj /CN=provider -keyout provider.key -out provider.pem
 cd /etc/postgresql/17/main
 openssl req -x509 $key -subj /CN=db -CA /srv/share/provider.pem -CAkey /srv/share/provider.key \
-    -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:%s -keyout db.key -out db.crt
+    -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:%s,DNS:db.example.org \
+    -keyout db.key -out db.crt
 chown postgres db.*
 printf '%%s\n' "listen_addresses = '*'" "log_connections = on" \
     "ssl_cert_file = '$PWD/db.crt'" "ssl_key_file = '$PWD/db.key'" >conf.d/provider.conf
