@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -19,6 +20,9 @@ const (
 	StartLimit = 20 * time.Minute
 	// troubleLimit is how long a host may be absent, or report a problem, before a wait for it fails.
 	troubleLimit = time.Minute
+	// crashLimit is how many restarts make a wait fail that has lasted for troubleLimit. A process that crashes again
+	// and again looks sound for a moment after each start.
+	crashLimit = 5
 	// RulesLimit is how long an available host may take to confirm a change that needs no rollout, such as a
 	// maintenance, an access rule or a certificate.
 	RulesLimit = 2 * time.Minute
@@ -56,8 +60,11 @@ func (f Fleet) awaitHosts(
 	ctx context.Context, name string, limit time.Duration, reached Condition,
 ) (service.Environment, error) {
 	began, lastSound := time.Now(), time.Now()
+	fewestRestarts := math.MaxInt
 	return Await(ctx, f.Note, f.reader(name), func(e service.Environment) (bool, string, error) {
 		trouble := troubleOf(e)
+		fewestRestarts = min(fewestRestarts, RestartsOf(e))
+		keepsCrashing := RestartsOf(e)-fewestRestarts >= crashLimit && time.Since(began) > troubleLimit
 		switch {
 		case reached(e):
 			return true, "", nil
@@ -66,7 +73,7 @@ func (f Fleet) awaitHosts(
 			return false, "", &UnconfirmedError{cmp.Or(trouble, late)}
 		case trouble == "":
 			lastSound = time.Now()
-		case time.Since(lastSound) > troubleLimit:
+		case time.Since(lastSound) > troubleLimit, keepsCrashing:
 			return false, "", &UnconfirmedError{trouble}
 		}
 		if i := slices.IndexFunc(e.Hosts, func(h service.HostStatus) bool { return h.Remains != "" }); i >= 0 && time.Since(began) > 3*time.Second {
@@ -74,6 +81,14 @@ func (f Fleet) awaitHosts(
 		}
 		return false, "", nil
 	})
+}
+
+// RestartsOf counts the recent restarts of an environment's processes on all hosts.
+func RestartsOf(e service.Environment) (n int) {
+	for _, h := range e.Hosts {
+		n += h.Restarts
+	}
+	return n
 }
 
 func troubleOf(e service.Environment) string {

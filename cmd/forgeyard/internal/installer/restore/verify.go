@@ -55,13 +55,9 @@ func (r *running) verify(ctx context.Context, s installer.Session) error {
 
 // faultOf says why an environment is not healthy. Crashes count only if they are missing from the earlier list.
 func faultOf(e service.Environment, earlier []service.Environment) (fault string, found bool) {
-	restarts := func(e service.Environment) (n int) {
-		for _, h := range e.Hosts {
-			n += h.Restarts
-		}
-		return n
-	}
-	crashed := slices.ContainsFunc(earlier, func(was service.Environment) bool { return was.Name == e.Name && restarts(was) < restarts(e) })
+	crashed := slices.ContainsFunc(earlier, func(was service.Environment) bool {
+		return was.Name == e.Name && envops.RestartsOf(was) < envops.RestartsOf(e)
+	})
 	switch warning, blocked := envops.BlockedUse(e); {
 	case envops.IsStopped(e): // The operator has stopped it since an earlier attempt.
 	case blocked:
