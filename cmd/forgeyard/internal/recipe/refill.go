@@ -194,11 +194,23 @@ func (r *refiller) passSecrets(ctx context.Context, c copyPlan) error {
 }
 
 func (r *refiller) chooseHome(ctx context.Context, c copyPlan) error {
-	e, err := r.ops().Read(ctx, c.Name)
-	if home := homeFor(e, c.original); err == nil && home != "" {
-		return r.ops().SetHome(ctx, c.Name, model.HomeRequest{Host: home, OldHomeIsOff: true})
+	home, err := r.homeOf(ctx, c)
+	if err != nil || home == "" {
+		return err
 	}
-	return err
+	return r.ops().SetHome(ctx, c.Name, model.HomeRequest{Host: home, OldHomeIsOff: true})
+}
+
+func (r *refiller) homeOf(ctx context.Context, c copyPlan) (string, error) {
+	names, _ := r.files.names()
+	copies, err := r.read(ctx, names...)
+	if err != nil {
+		return "", err
+	}
+	if home := r.sharedHome(copies, c.Name); home != "" {
+		return home, nil
+	}
+	return homeFor(copies[c.Name], c.original), nil
 }
 
 // deploy starts a stopped copy, which runs its migration. The copy gives up the volumes that its original has given up.
@@ -220,11 +232,11 @@ func (r *refiller) deploy(ctx context.Context, c copyPlan) error {
 }
 
 func (r *refiller) restore(ctx context.Context, c copyPlan) error {
-	e, err := r.ops().Read(ctx, c.Name)
+	home, err := r.homeOf(ctx, c)
 	if err != nil {
 		return err
 	}
-	in := model.RestoreRequest{From: c.CopyOf, To: homeFor(e, c.original), Version: c.version(), OldHomeIsOff: true}
+	in := model.RestoreRequest{From: c.CopyOf, To: home, Version: c.version(), OldHomeIsOff: true}
 	rollout, err := r.ops().RequestRestore(ctx, c.Name, in)
 	if err != nil {
 		return err
@@ -266,6 +278,10 @@ func (r *refiller) conclude(ctx context.Context, c copyPlan) error {
 	}
 	for _, host := range slices.Sorted(maps.Keys(aside)) {
 		r.report.tell("The copies' earlier data is set aside. To delete it, run on "+host, "sudo rm -r "+strings.Join(aside[host], " "))
+	}
+	if own := fleet[c.Name]; own.Data != nil && own.Data.Home != "" && len(c.original.Hosts) > 1 {
+		r.report.tell(c.Name + " runs only on " + own.Data.Home + ", beside its database. " +
+			"Point its name at that machine, and not at a balancer")
 	}
 	r.report.Result = r.result(fleet[c.Name].Settings)
 	return nil

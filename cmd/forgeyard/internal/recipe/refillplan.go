@@ -274,3 +274,25 @@ func homeFor(e, original model.Environment) string {
 	}
 	return original.Data.Home // An environment that has a home lists no other host.
 }
+
+// sharedHome returns the host of the other copies for one that has no data yet, or "" if it need not join them.
+// The copy of a database elsewhere runs on one host, whose port the other hosts may not reach.
+func (p refillPlan) sharedHome(copies map[string]model.Environment, name string) string {
+	homeOf := func(e model.Environment) string {
+		if e.Data == nil {
+			return ""
+		}
+		return e.Data.Home
+	}
+	e := copies[name]
+	hasExternal := slices.ContainsFunc(p.copies, func(c copyPlan) bool { return c.original.Settings.External != nil })
+	if !hasExternal || hasVolumes(e) || e.Settings.HomeIsOff() || homeOf(e) == "" && len(e.Hosts) < 2 {
+		return ""
+	}
+	for _, c := range p.copies {
+		if home := homeOf(copies[c.Name]); c.Name != name && envops.Host(copies[c.Name], home).Present {
+			return home
+		}
+	}
+	return ""
+}

@@ -110,6 +110,16 @@ func TestBackedUpEnvironmentUsesItsOnlyHostAsItsHome(t *testing.T) {
 	require.Equal(t, "web1", p.Step().After.Home.Host)
 }
 
+func TestNewCopyWithoutVolumesKeepsItsHomeBesideItsDatabase(t *testing.T) {
+	for copyOf, want := range map[string]string{"": "", "shop/production": "web1"} {
+		p := newUserPlanner("10.0.0.2:5432")
+		p.Live, p.Served, p.Newest, p.Home.Host = nil, nil, nil, "web1"
+		p.Settings.CopyOf, p.Settings.Uses = copyOf, map[string]string{"db": "db/production"}
+		p.request("first", model.Deploy)
+		require.Equal(t, want, p.Step().After.Home.Host, "copy of %q", copyOf)
+	}
+}
+
 func TestBackupWarningsPersistUntilTheyAreAccepted(t *testing.T) {
 	p := newTaskPlanner(noon.Add(time.Hour))
 	p.Settings.Backup = &model.Backup{}

@@ -41,7 +41,11 @@ func (p homePlanner) update() {
 
 // startsWithoutData reports whether a new environment is about to deploy a service with neither volumes
 // nor backups. Such a service needs no home host, even if a deleted environment of the same name had one.
+// A staging copy that uses others is an exception, because it may have to run beside them.
 func (p homePlanner) startsWithoutData() bool {
+	if p.Settings.CopyOf != "" && len(p.Settings.Uses) > 0 {
+		return false
+	}
 	isNew := !p.Deleted && (p.Live == nil || p.Live.Ordinal <= p.Since)
 	return isNew && p.Settings.Backup == nil && slices.ContainsFunc(p.Waiting, func(r record.Rollout) bool {
 		return r.Action == model.Deploy && len(r.Revision.Service.Volumes) == 0

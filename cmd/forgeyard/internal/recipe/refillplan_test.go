@@ -1,0 +1,30 @@
+package recipe
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func TestCopyRunsBesideTheCopyOfItsDatabaseElsewhere(t *testing.T) {
+	var database, shop copyPlan
+	database.Name, shop.Name = "db/staging", "shop/staging"
+	hosts := []model.HostStatus{{Name: "a", Present: true}, {Name: "b", Present: true}}
+	copies := map[string]model.Environment{
+		database.Name: {Data: &model.Data{Home: "b"}, Hosts: hosts[1:]},
+		shop.Name:     {Hosts: hosts},
+	}
+	require.Empty(t, refillPlan{copies: []copyPlan{database, shop}}.sharedHome(copies, shop.Name))
+
+	database.original.Settings.External = &model.External{}
+	p := refillPlan{copies: []copyPlan{database, shop}}
+	require.Equal(t, "b", p.sharedHome(copies, shop.Name))
+	copies[shop.Name] = model.Environment{Data: &model.Data{Home: "a"}, Hosts: hosts[:1]}
+	require.Equal(t, "b", p.sharedHome(copies, shop.Name), "it follows a database that has moved")
+	copies[shop.Name].Data.Volumes = []string{"uploads"}
+	require.Empty(t, p.sharedHome(copies, shop.Name), "its own files stay where they are")
+	copies[shop.Name] = model.Environment{Hosts: hosts, Settings: model.Settings{Home: new(false)}}
+	require.Empty(t, p.sharedHome(copies, shop.Name))
+}
