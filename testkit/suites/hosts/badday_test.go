@@ -169,9 +169,7 @@ func (d *badDay) drillAndCopy(discarded string) {
 	d.run(commands[0] + `sed -i '/^env:/d' staging/shop-staging.yaml
 echo 'env: {ALLOWED_HOSTS: staging.example.org}' >>staging/shop-staging.yaml
 ` + commands[1])
-	// On three machines the copy runs on one, which refill.sh names.
-	home := d.run("forgeyard env status shop/staging -o json | sed -n 's/^ *\"home\": \"\\(.*\\)\".*/\\1/p'")
-	copied := `curl --connect-to ::` + strings.TrimSpace(home) + `: -fsS --cacert /srv/share/visitors.crt https://staging.example.org/cgi-bin/orders \
+	const copied = `curl -fsS --cacert /srv/share/visitors.crt https://staging.example.org/cgi-bin/orders \
     -u "tester:$(cat staging/secrets/shop-staging.password)"`
 	d.await(copied)
 	require.Subset(d.t, strings.Fields(d.run(copied)), d.saved)

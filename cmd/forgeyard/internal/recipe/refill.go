@@ -194,14 +194,14 @@ func (r *refiller) passSecrets(ctx context.Context, c copyPlan) error {
 }
 
 func (r *refiller) chooseHome(ctx context.Context, c copyPlan) error {
-	home, err := r.homeOf(ctx, c)
+	home, err := r.hostFor(ctx, c)
 	if err != nil || home == "" {
 		return err
 	}
 	return r.ops().SetHome(ctx, c.Name, model.HomeRequest{Host: home, OldHomeIsOff: true})
 }
 
-func (r *refiller) homeOf(ctx context.Context, c copyPlan) (string, error) {
+func (r *refiller) hostFor(ctx context.Context, c copyPlan) (string, error) {
 	names, _ := r.files.names()
 	copies, err := r.read(ctx, names...)
 	if err != nil {
@@ -232,7 +232,7 @@ func (r *refiller) deploy(ctx context.Context, c copyPlan) error {
 }
 
 func (r *refiller) restore(ctx context.Context, c copyPlan) error {
-	home, err := r.homeOf(ctx, c)
+	home, err := r.hostFor(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -279,8 +279,8 @@ func (r *refiller) conclude(ctx context.Context, c copyPlan) error {
 	for _, host := range slices.Sorted(maps.Keys(aside)) {
 		r.report.tell("The copies' earlier data is set aside. To delete it, run on "+host, "sudo rm -r "+strings.Join(aside[host], " "))
 	}
-	if own := fleet[c.Name]; own.Data != nil && own.Data.Home != "" && len(c.original.Hosts) > 1 {
-		r.report.tell(c.Name + " runs only on " + own.Data.Home + ", beside its database. " +
+	if home := homeOf(fleet[c.Name]); home != "" && home != r.pointedAt && len(c.original.Hosts) > 1 {
+		r.report.tell(c.Name + " runs only on " + home + ", beside its database. " +
 			"Point its name at that machine, and not at a balancer")
 	}
 	r.report.Result = r.result(fleet[c.Name].Settings)

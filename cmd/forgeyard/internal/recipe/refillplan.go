@@ -42,6 +42,8 @@ type refillFacts struct {
 	given     map[string]map[string]string // the secrets from the folder, by copy
 	stored    map[string][]string          // the names of the stored secrets, by copy
 	moved     map[string]string            // the new listen address of each copy whose port is taken
+	// pointedAt is the one host to which the copy's domain leads, or "".
+	pointedAt string
 }
 
 var assignsVariable = regexp.MustCompile(`(?m)^[^#\n]*=`)
@@ -63,6 +65,8 @@ func (f Fleet) observeRefill(ctx context.Context, in Refilling) (facts refillFac
 		return facts, err
 	}
 	facts.moved = facts.files.freePorts(all)
+	application := facts.files.application()
+	facts.pointedAt = hostOfDomain(application.Domains, facts.fleet[application.CopyOf].Hosts, lookUp(ctx))
 	for _, file := range facts.files {
 		used, err := f.read(ctx, without(slices.Collect(maps.Values(facts.fleet[file.CopyOf].Settings.Uses)), originals)...)
 		if err != nil {
@@ -252,47 +256,3 @@ func (p refillPlan) show(say envops.Note) {
 	}
 }
 
-// homeFor returns the host on which a copy is to run, or "" if the daemon needs no help to choose it. That is its own host if it is
-// present, and otherwise its original's. Naming the own host again lets a copy start after its volumes have been deleted or lost.
-func homeFor(e, original model.Environment) string {
-	present := func(name string) bool {
-		return slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return h.Name == name && h.Present })
-	}
-	hasHome := e.Data != nil && e.Data.Home != ""
-	switch {
-	case hasHome && present(e.Data.Home):
-		return e.Data.Home
-	case !hasHome && len(e.Hosts) < 2, original.Data == nil:
-		return ""
-	case original.Data.Home == "" && original.Settings.External == nil:
-		return ""
-	case present(original.Data.Home):
-		return original.Data.Home
-	}
-	if i := slices.IndexFunc(e.Hosts, func(h model.HostStatus) bool { return h.Present }); i >= 0 {
-		return e.Hosts[i].Name
-	}
-	return original.Data.Home // An environment that has a home lists no other host.
-}
-
-// sharedHome returns the host of the other copies for one that has no data yet, or "" if it need not join them.
-// The copy of a database elsewhere runs on one host, whose port the other hosts may not reach.
-func (p refillPlan) sharedHome(copies map[string]model.Environment, name string) string {
-	homeOf := func(e model.Environment) string {
-		if e.Data == nil {
-			return ""
-		}
-		return e.Data.Home
-	}
-	e := copies[name]
-	hasExternal := slices.ContainsFunc(p.copies, func(c copyPlan) bool { return c.original.Settings.External != nil })
-	if !hasExternal || hasVolumes(e) || e.Settings.HomeIsOff() || homeOf(e) == "" && len(e.Hosts) < 2 {
-		return ""
-	}
-	for _, c := range p.copies {
-		if home := homeOf(copies[c.Name]); c.Name != name && envops.Host(copies[c.Name], home).Present {
-			return home
-		}
-	}
-	return ""
-}

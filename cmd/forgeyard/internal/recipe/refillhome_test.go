@@ -28,3 +28,19 @@ func TestCopyRunsBesideTheCopyOfItsDatabaseElsewhere(t *testing.T) {
 	copies[shop.Name] = model.Environment{Hosts: hosts, Settings: model.Settings{Home: new(false)}}
 	require.Empty(t, p.sharedHome(copies, shop.Name))
 }
+
+func TestFirstCopyTakesTheHostToWhichItsDomainLeads(t *testing.T) {
+	hosts := []model.HostStatus{{Name: "a", Present: true}, {Name: "b", Present: true}}
+	records := map[string][]string{
+		"a": {"192.0.2.1"}, "b": {"2001:db8::2", "192.0.2.2"},
+		"one": {"192.0.2.2"}, "both": {"192.0.2.1", "192.0.2.2"}, "balancer": {"192.0.2.9"},
+	}
+	var database copyPlan
+	database.Name, database.original.Settings.External = "db/staging", &model.External{}
+	for domain, want := range map[string]string{"one": "b", "both": "", "balancer": "", "unknown": ""} {
+		p := refillPlan{copies: []copyPlan{database}}
+		p.pointedAt = hostOfDomain([]string{domain}, hosts, func(name string) []string { return records[name] })
+		copies := map[string]model.Environment{database.Name: {Hosts: hosts}}
+		require.Equal(t, want, p.sharedHome(copies, database.Name), domain)
+	}
+}
