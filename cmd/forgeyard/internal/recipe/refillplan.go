@@ -255,4 +255,3 @@ func (p refillPlan) show(say envops.Note) {
 		}
 	}
 }
-
