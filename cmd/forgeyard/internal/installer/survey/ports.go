@@ -169,6 +169,9 @@ func (v *Verdict) checkPublicPorts(m Machine, replies Replies) {
 		v.Refuse(m.Host, fmt.Sprintf("its name does not resolve on %s; give it a DNS record", from))
 		return
 	}
+	if len(replies) == 1 { // No other machine can try the ports, so the rules must tell whether visitors get in.
+		closed = visitorPorts
+	}
 	byUfw, otherwise := m.split(closed)
 	for _, protocol := range []string{"tcp", "udp"} {
 		if numbers := numbersOf(byUfw, protocol); numbers != "" {

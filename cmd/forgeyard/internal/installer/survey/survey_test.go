@@ -122,3 +122,13 @@ ufw -A ufw-user-input -p tcp -m multiport --dports 22,80 -j ACCEPT
 	require.Equal(t, []string{"b: it does not reach db:5432; admit this machine there"},
 		judge("", "/db/", Answers, managed).Problems)
 }
+
+func TestSingleMachineMustAdmitVisitors(t *testing.T) {
+	rules := func(facts string) []Rules {
+		return Judge([]Machine{parse("b", []byte(sound+facts))}, Needs{}, Replies{"b": {}}).Firewall
+	}
+	const ufw = "ufw -A ufw-user-input -p tcp -m multiport --dports 22,80 -j ACCEPT\n"
+	require.Equal(t, []Rules{{"b", []string{"sudo ufw allow 443/tcp"}}}, rules(ufw))
+	require.Empty(t, rules(strings.Replace(ufw, "80", "80,443", 1)))
+	require.Empty(t, rules(""))
+}
