@@ -67,9 +67,9 @@ install) # runs in a mount namespace of its own, in which BASE borrows this mach
 	apt clean
 	apt install --download-only "${cached[@]}"
 	;;
-net)
+net) # The network lasts as long as make hosttest may take, in case nobody ends the lab.
 	mkdir -p "$LAB/run" "$LAB/share" "$cgroups"
-	setsid unshare -n sleep 3600 </dev/null >/dev/null 2>&1 &
+	setsid unshare -n sleep 9000 </dev/null >/dev/null 2>&1 &
 	echo $! >"$LAB/run/hub.pid"
 	await has_own_network $!
 	hub sh -ec 'ip link set lo up; ip link add br0 address 02:00:00:00:00:01 type bridge; ip addr add 10.0.0.1/24 dev br0; ip link set br0 up'
