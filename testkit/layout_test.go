@@ -127,7 +127,8 @@ func TestOnlyAllowedPackagesImportEngineLibraries(t *testing.T) {
 		"github.com/asynkron/protoactor-go": {"actors"},
 		"github.com/jackc/pgx": {
 			"roles", "migrations", "testkit", "cmd/forgeyard/daemon", "cmd/forgeyard/internal/setup",
-			"cmd/forgeyard/internal/replicate", "cmd/forgeyard/examples/embedding",
+			"cmd/forgeyard/internal/replicate", "cmd/forgeyard/internal/installer/patroni",
+			"cmd/forgeyard/examples/embedding",
 		},
 		"github.com/quic-go/quic-go":               {"transport", "testkit"},
 		"github.com/spf13/cobra":                   {"cmd"},

@@ -1,3 +1,5 @@
+// This file tests when a wait for the hosts gives up.
+
 package envops
 
 import (
