@@ -132,6 +132,24 @@ func TestFailedCopyStartsTheDaemonWithItsOldData(t *testing.T) {
 	})
 }
 
+func TestOlderCopyOfTheFolderCannotGiveUpAFinishedGrowth(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGrowing(t)
+		g.copyErr = errors.New("no space left on device")
+		require.ErrorIs(t, g.grow(t.Context()), g.copyErr)
+		current, older := g.dir, copyOf(t, g.dir)
+		g.copyErr = nil
+		require.NoError(t, g.grow(t.Context()))
+
+		g.dir = older
+		stale := g.command()
+		stale.Fleet.UseThisFolder = true
+		require.ErrorContains(t, stale.Cancel(t.Context()), "may have finished the growth")
+		g.dir = current
+		g.requireGrown("a", "b", "c")
+	})
+}
+
 func TestNoOtherCommandUsesAFolderInTheMiddleOfItsSwitch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGrowing(t)

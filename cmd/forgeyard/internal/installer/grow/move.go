@@ -196,7 +196,7 @@ func (c Command) Cancel(ctx context.Context) error {
 	folder := c.Fleet.Folder
 	return operation.Operation[setup.Growth, setup.Growth]{
 		Lock:    c.Fleet.Lock,
-		Observe: func(context.Context) (setup.Growth, error) { return folder.Growth() },
+		Observe: c.observeUnfinished,
 		Plan: func(g setup.Growth) (setup.Growth, error) {
 			if g.Machines == nil || g.Copied {
 				return g, errGrow.Because("no growth is waiting for its switch, so none can be given up").
@@ -226,4 +226,25 @@ func (c Command) Cancel(ctx context.Context) error {
 		},
 		Note: c.Fleet.Note,
 	}.Run(ctx)
+}
+
+// observeUnfinished reads the record of a growth. It refuses an outdated folder whatever the flags say, because
+// another copy may have finished that growth, and the fleet's data would then be erased.
+func (c Command) observeUnfinished(ctx context.Context) (setup.Growth, error) {
+	g, err := c.Fleet.Folder.Growth()
+	if err != nil || g.Machines == nil || g.Copied {
+		return g, err
+	}
+	f, err := c.Fleet.Observe(ctx, nil)
+	switch {
+	case err != nil:
+		return g, err
+	case !f.Daemons[0].IsOurs():
+		return g, errGrow.Because("%s cannot be inspected; nothing was changed", f.Daemons[0].Host).
+			Hinted("check that ssh reaches it, and repeat the command")
+	case f.Outdated() != nil:
+		return g, errGrow.Because("another copy of the fleet's folder has changed %s since this one was made, and "+
+			"may have finished the growth; nothing was changed", f.Daemons[0].Host).Hinted("use that copy")
+	}
+	return g, nil
 }
