@@ -209,13 +209,17 @@ func (c Command) Cancel(ctx context.Context) error {
 			p, hasPatroni := folder.Draft().Patroni()
 			for _, host := range slices.Backward(p.Hosts()) {
 				cluster := patroni.Cluster{Fleet: c.Fleet, Patroni: p}
-				erase := func(ctx context.Context) error { return cluster.Erase(ctx, host) }
-				// A new machine may have been given back already.
-				step := operation.Step{Name: "erase-patroni", Target: host, Do: erase, OnFailure: operation.Warn}
-				if folder.Has(host, setup.Daemon) {
-					step.OnFailure = operation.Stop
+				erase := func(ctx context.Context) error {
+					err := cluster.Erase(ctx, host)
+					if err == nil || ctx.Err() != nil || folder.Has(host, setup.Daemon) {
+						return err
+					}
+					// A new machine may have been given back already.
+					c.Fleet.Note("warning: %s may still have Patroni, with a copy of the fleet's database (%v); "+
+						"reinstall that machine before you use it again", host, err)
+					return nil
 				}
-				steps = append(steps, step)
+				steps = append(steps, operation.Step{Name: "erase-patroni", Target: host, Do: erase})
 			}
 			if !hasPatroni && g.Database != "" {
 				empty := func(ctx context.Context) error { return c.Data.EmptyCopy(ctx, folder) }

@@ -105,7 +105,8 @@ func (m Machine) patroniProblems(n Needs) (problems []string) {
 	}
 	switch {
 	case m.HasPatroni:
-		add("it has another Patroni, in /etc/patroni/config.yml. If that is from this fleet's recipe, " +
+		add("it has another Patroni, in /etc/patroni/config.yml. If a growth that was given up has left " +
+			"that, reinstall the machine. If it is from this fleet's recipe, " +
 			"see: forgeyard fleet adopt --help")
 	case m.HasEtcd:
 		add("its etcd is already in use")
