@@ -56,6 +56,8 @@ const whole = "etcd postgresql patroni"
 func TestSurvivorOfALostClusterIsNeverOverwritten(t *testing.T) {
 	_, err := planMembers(factsOf(t, "", whole, ""), true)
 	require.ErrorContains(t, err, "m2 has the files of PostgreSQL")
+	_, err = planMembers(factsOf(t, whole), true)
+	require.ErrorContains(t, err, "m1 has the files of PostgreSQL", "its etcd would wait for the lost two forever")
 	_, err = planMembers(factsOf(t, "", "", ""), false)
 	require.ErrorContains(t, err, "no quorum")
 }

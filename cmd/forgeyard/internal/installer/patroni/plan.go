@@ -124,11 +124,13 @@ func planMembers(f facts, mayFound bool) (p plan, _ error) {
 func (p *plan) found(f facts, members []node, mayFound bool) error {
 	survivor := slices.IndexFunc(members, func(n node) bool { return n.has("postgresql") })
 	hasNewMembers := slices.ContainsFunc(members, func(n node) bool { return !n.has("etcd") })
+	// If each etcd runs and none has a quorum, they wait for members that the folder no longer has.
+	hasStoppedEtcd := slices.ContainsFunc(members, func(n node) bool { return !n.runs("etcd") })
 	switch {
 	case !mayFound:
 		return ErrCluster.Because("etcd has no quorum, so its members cannot be changed").
 			Hinted("start the other machines; if they are lost too, see: forgeyard fleet restore --help")
-	case survivor >= 0 && hasNewMembers:
+	case survivor >= 0 && (hasNewMembers || !hasStoppedEtcd):
 		return ErrCluster.Because("%s has the files of PostgreSQL, which may be newer than any backup; "+
 			"nothing was changed", members[survivor].Host).
 			Hinted("dump what you need from /var/lib/postgresql/%s there. To restore the backup, stop patroni and "+
