@@ -41,8 +41,10 @@ type Needs struct {
 	Authority string
 	// PostgreSQL is the major version of the server that has the fleet's database.
 	PostgreSQL int
-	// Data is the size of the databases that a new member of Patroni copies.
+	// Data is the size of the fleet's own database.
 	Data int64
+	// stored is the size of all databases in the fleet's Patroni, which a new member copies. Judge sets it.
+	stored int64
 	// Outside lists what each machine must reach, such as a managed PostgreSQL, as HOST:PORT.
 	Outside []string
 }
@@ -122,7 +124,7 @@ func (m Machine) patroniProblems(n Needs) (problems []string) {
 	if m.Memory < leastMemory {
 		add("it has %d MiB of memory, but PostgreSQL, etcd and the daemon need a machine with 2 GB", m.Memory>>20)
 	}
-	if needed := leastDisk + 2*n.Data; m.Disk < needed {
+	if needed := leastDisk + max(2*n.Data, n.stored); m.Disk < needed {
 		add("it has %.1f GiB free for /var/lib/postgresql, but needs %.1f GiB, of which 5 keep the changes "+
 			"that an absent machine misses", float64(m.Disk)/(1<<30), float64(needed)/(1<<30))
 	}

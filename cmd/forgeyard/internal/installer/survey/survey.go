@@ -23,6 +23,7 @@ type Machine struct {
 
 	System, SystemName string // System is such as "debian 13".
 	Memory, Disk       int64  // Disk is the free space for PostgreSQL. Both are bytes.
+	Stored             int64  // Stored is the size of the databases in its Patroni.
 	Addresses          []netip.Addr
 	Listeners          []Listener
 
@@ -85,6 +86,8 @@ func parse(host string, out []byte) Machine {
 			m.Memory = kibibytes << 10
 		case "disk":
 			m.Disk = kibibytes << 10
+		case "stored":
+			m.Stored = kibibytes << 10
 		case "address":
 			if address, err := netip.ParseAddr(rest); err == nil {
 				m.Addresses = append(m.Addresses, address)

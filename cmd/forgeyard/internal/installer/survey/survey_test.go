@@ -2,6 +2,7 @@ package survey
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -131,4 +132,16 @@ func TestSingleMachineMustAdmitVisitors(t *testing.T) {
 	require.Equal(t, []Rules{{"b", []string{"sudo ufw allow 443/tcp"}}}, rules(ufw))
 	require.Empty(t, rules(strings.Replace(ufw, "80", "80,443", 1)))
 	require.Empty(t, rules(""))
+}
+
+func TestNewMemberNeedsRoomForAllDatabases(t *testing.T) {
+	problems := func(memberFacts string) []string {
+		machines := []Machine{parse("a", []byte(sound+"authority ours\n"+memberFacts)), parse("b", []byte(sound))}
+		return slices.DeleteFunc(Judge(machines, needsPatroni, nil).Problems, func(problem string) bool {
+			return !strings.Contains(problem, "GiB")
+		})
+	}
+	require.Empty(t, problems("stored 20000000"))
+	require.Len(t, problems("stored 30000000"), 1)
+	require.Contains(t, problems("stored 30000000")[0], "28.6 GiB free for /var/lib/postgresql, but needs 35.6")
 }

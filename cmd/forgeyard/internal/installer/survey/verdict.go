@@ -33,6 +33,11 @@ type Rules struct {
 func Judge(machines []Machine, n Needs, replies Replies) (v Verdict) {
 	allReached := !slices.ContainsFunc(machines, func(m Machine) bool { return m.Unreachable != "" })
 	for _, m := range machines {
+		if m.Authority != "" && m.Authority == n.Authority {
+			n.stored = max(n.stored, m.Stored)
+		}
+	}
+	for _, m := range machines {
 		v.Refuse(m.Host, m.problems(n)...)
 		if allReached {
 			v.checkPorts(m, n, replies)

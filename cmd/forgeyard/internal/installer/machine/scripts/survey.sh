@@ -33,6 +33,7 @@ done
 for file in /var/lib/postgresql/*/PG_VERSION /var/lib/etcd/*/member; do
 	[ ! -e "$file" ] || [ "$file" = /var/lib/etcd/default/member ] || echo "leftover ${file%/*}"
 done
+du -sk /var/lib/postgresql/*/base 2>/dev/null | awk '{ sum += $1 } END { print "stored " sum + 0 }'
 [ ! -e /etc/patroni/ca.crt ] || echo "authority $(sha256sum </etc/patroni/ca.crt | cut -d ' ' -f 1)"
 # Debian's package starts an etcd without settings, which nobody uses as long as it has no keys.
 if grep -qs '^ *ETCD_' /etc/default/etcd; then
