@@ -247,3 +247,13 @@ func TestMachineThatWasRemovedByHandGetsItsStandbyBack(t *testing.T) {
 		})
 	}
 }
+
+func TestGrowthLeavesAHostThatItDoesNotNameWithoutLabels(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGrowing(t)
+		g.labels["retired"] = nil
+		require.NoError(t, g.grow(t.Context()))
+		g.requireGrown("a", "b", "c")
+		require.Empty(t, g.labels["retired"])
+	})
+}

@@ -248,7 +248,7 @@ func (g *grower) spread(ctx context.Context) (err error) {
 	folder := g.Fleet.Folder
 	g.outcome.Machines, g.outcome.Store, g.outcome.Balancers = folder.Hosts, setup.StoreURL(folder), folder.Balancers()
 	_, g.outcome.HasPatroni = folder.Patroni()
-	g.outcome.Spread, err = spread.Hosts(ctx, g.Fleet)
+	g.outcome.Spread, err = spread.Hosts(ctx, g.Fleet, g.plan.facts.Machines)
 	return err
 }
 

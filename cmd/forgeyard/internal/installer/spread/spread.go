@@ -22,19 +22,28 @@ type API interface {
 	LabelHost(context.Context, string, service.LabelRequest) (service.Host, error)
 }
 
-// Hosts gives each host that has no labels those of the fleet's first server, unless an environment would break.
-// It waits until those hosts serve. It may be repeated, and takes no lock.
-func Hosts(ctx context.Context, fleet installer.Fleet) (result Result, err error) {
+// Hosts gives each of the machines that has no labels those of the fleet's first server, unless an environment would
+// break. It waits until those hosts serve. It may be repeated, and takes no lock.
+func Hosts(ctx context.Context, fleet installer.Fleet, machines []string) (result Result, err error) {
+	isNamed := func(name string) bool {
+		return slices.ContainsFunc(machines, func(machine string) bool { return fleet.HostName(machine) == name })
+	}
 	err = fleet.WithSession(func(s installer.Session) error {
-		result, err = From(ctx, s.API, fleet.HostName(fleet.Folder.Hosts[0]), fleet.Note)
+		named := spreader{api: s.API, Fleet: s.Fleet, mayLabel: isNamed}
+		result, err = named.run(ctx, fleet.HostName(fleet.Folder.Hosts[0]))
 		return err
 	})
 	return result, err
 }
 
-// From is like Hosts for a caller without the fleet's folder. It copies the labels of the host named first.
+// From is like Hosts for a caller without the fleet's folder. It copies the labels of the host named first to each
+// host without any.
 func From(ctx context.Context, api API, first string, note envops.Note) (Result, error) {
-	s := spreader{api: api, Fleet: envops.New(api, note)}
+	s := spreader{api: api, Fleet: envops.New(api, note), mayLabel: func(string) bool { return true }}
+	return s.run(ctx, first)
+}
+
+func (s *spreader) run(ctx context.Context, first string) (Result, error) {
 	err := operation.Operation[plan, plan]{
 		Observe: func(ctx context.Context) (plan, error) { return s.observe(ctx, first) },
 		Plan:    func(p plan) (plan, error) { return p, nil },
@@ -45,9 +54,10 @@ func From(ctx context.Context, api API, first string, note envops.Note) (Result,
 
 type spreader struct {
 	envops.Fleet
-	api    API
-	served []string // the environments that worked beforehand
-	result Result
+	api      API
+	mayLabel func(host string) bool
+	served   []string // the environments that worked beforehand
+	result   Result
 }
 
 func (s *spreader) observe(ctx context.Context, first string) (plan, error) {
@@ -64,7 +74,8 @@ func (s *spreader) observe(ctx context.Context, first string) (plan, error) {
 		}
 	}
 	list, err := envops.Ask(ctx, s.api.Hosts)
-	return decide(first, list.Hosts, environments), err
+	isLeftAlone := func(h service.Host) bool { return len(h.Labels) == 0 && !s.mayLabel(h.Name) }
+	return decide(first, slices.DeleteFunc(list.Hosts, isLeftAlone), environments), err
 }
 
 func (s *spreader) steps(p plan) (steps []operation.Step) {
