@@ -257,3 +257,68 @@ func TestGrowthLeavesAHostThatItDoesNotNameWithoutLabels(t *testing.T) {
 		require.Empty(t, g.labels["retired"])
 	})
 }
+
+// replaceUntil interrupts a replacement ahead of one of its steps.
+func (g *growing) replaceUntil(step operation.Name, lost, successor string) {
+	ctx, cancel := context.WithCancel(g.t.Context())
+	defer cancel()
+	err := g.replace(operation.WithTrace(ctx, func(s operation.Step) {
+		if s.Name == step {
+			cancel()
+		}
+	}), lost, successor)
+	require.ErrorIs(g.t, err, context.Canceled)
+}
+
+func TestReplacementThatHasRemovedNothingBindsNobody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGrowing(t)
+		require.NoError(t, g.grow(t.Context()))
+		machine, node := g.machines["a"], g.nodes["a"]
+		g.loseMachine("a")
+		g.rent("d", "10.0.0.4")
+		g.replaceUntil("remove-machine", "a", "d")
+
+		g.machines["a"], g.nodes["a"] = machine, node
+		g.loseMachine("b")
+		require.NoError(t, g.replace(t.Context(), "b", "d"))
+		g.requireGrown("a", "d", "c")
+	})
+}
+
+func TestAnotherSuccessorMayTakeTheFirstOnesPlace(t *testing.T) {
+	for step, lost := range map[operation.Name]string{"add-standby": "a", "add-machine": "a", "label": "d"} {
+		t.Run(string(step), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				g := newGrowing(t)
+				require.NoError(t, g.grow(t.Context()))
+				g.loseMachine("a")
+				g.rent("d", "10.0.0.4")
+				g.replaceUntil(step, "a", "d")
+				require.ErrorContains(t, g.replace(t.Context(), "b", "b"), "is unfinished")
+
+				g.loseMachine("d")
+				g.rent("e", "10.0.0.5")
+				require.ErrorContains(t, g.replace(t.Context(), lost, "c"), "a machine of the fleet already")
+				require.NoError(t, g.replace(t.Context(), lost, "e"))
+				g.requireGrown("e", "b", "c")
+			})
+		})
+	}
+}
+
+func TestLateReplacementKeepsTheEditsOfTheFleetsFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGrowing(t)
+		require.NoError(t, g.grow(t.Context()))
+		g.loseMachine("a")
+		g.rent("a", "10.0.0.1")
+		g.replaceUntil("add-standby", "a", "a")
+		edit(t, g.dir, "fleet.yaml", "10.0.0.21", "10.0.0.22")
+		require.NoError(t, g.replace(t.Context(), "a", "a"))
+		folder := g.open(g.dir).Fleet.Folder
+		require.Equal(t, []string{"10.0.0.22"}, folder.Balancers())
+		require.ElementsMatch(t, []string{"a", "b", "c"}, folder.Hosts)
+		require.Equal(t, []string{"env=production"}, g.labels["a"])
+	})
+}

@@ -37,8 +37,13 @@ type Replacement struct {
 	Address   netip.Addr `json:"address,omitzero"` // Address is the successor's in Patroni.
 	Roles     []Role     `json:"roles"`
 	Labels    []string   `json:"labels,omitempty"`
+	Homes     []string   `json:"homes,omitempty"` // Homes lists the environments whose volumes are lost.
+	// Abandoned lists earlier successors, which may have become members of Patroni.
+	Abandoned []string `json:"abandoned,omitempty"`
 	// Description is fleet.yaml from before the removal, which deletes the machine's settings.
 	Description string `json:"description"`
+	// Remainder is fleet.yaml from after the removal.
+	Remainder string `json:"remainder,omitempty"`
 	// Removed is set once the lost machine has left the fleet. Its name may then be the successor's.
 	Removed bool `json:"removed,omitempty"`
 }
@@ -82,14 +87,17 @@ func (f Fleet) Replacement() (Replacement, error) {
 	return readRecord[Replacement](replacementFile(f.Dir))
 }
 
-// SaveReplacement records a replacement's progress. The first call adds the present fleet.yaml.
+// SaveReplacement records a replacement's progress. It adds fleet.yaml at first, and again after the removal.
 func (f Fleet) SaveReplacement(r *Replacement) error {
+	text, err := os.ReadFile(descriptionFile(f.Dir))
+	if err != nil {
+		return errFolder.Wrap(err, "")
+	}
 	if r.Description == "" {
-		text, err := os.ReadFile(descriptionFile(f.Dir))
-		if err != nil {
-			return errFolder.Wrap(err, "")
-		}
 		r.Description = string(text)
+	}
+	if r.Removed && r.Remainder == "" {
+		r.Remainder = string(text)
 	}
 	return saveRecord(replacementFile(f.Dir), *r)
 }
@@ -151,14 +159,19 @@ func (f Fleet) TakeOver(g Growth) error {
 }
 
 // Reinstate lists a lost machine's successor in fleet.yaml, with the roles and the settings that the lost one had.
-func (f Fleet) Reinstate(r Replacement) error {
+// It does nothing if that file has been edited since the removal, and then returns false.
+func (f Fleet) Reinstate(r Replacement) (bool, error) {
+	text, err := os.ReadFile(descriptionFile(f.Dir))
+	if err != nil || string(text) != r.Remainder && string(text) != r.Description {
+		return false, err
+	}
 	if err := replace(descriptionFile(f.Dir), []byte(r.Description), 0o600); err != nil {
-		return err
+		return false, err
 	}
 	if err := f.readDescription(); err != nil || r.Lost == r.Successor {
-		return err
+		return true, err
 	}
-	return f.renameInDescription(r.Lost, r.Successor)
+	return true, f.renameInDescription(r.Lost, r.Successor)
 }
 
 // ListenAddress returns the private address that fleet.yaml gives a host. It is invalid for a local one.

@@ -92,8 +92,11 @@ func (r *replacer) remove(ctx context.Context) error {
 func (r *replacer) add(ctx context.Context) error {
 	successor := []string{r.record.Successor}
 	if !slices.Contains(r.Fleet.Folder.Machines(), r.record.Successor) {
-		if err := r.Fleet.Folder.Reinstate(r.record); err != nil {
+		if done, err := r.Fleet.Folder.Reinstate(r.record); err != nil {
 			return err
+		} else if !done {
+			r.Fleet.Note("note: fleet.yaml has been edited since %s was removed, so %s gets only its roles and labels",
+				r.record.Lost, r.record.Successor)
 		}
 		if err := r.reopen(); err != nil {
 			return err
@@ -140,13 +143,14 @@ func (r *replacer) awaitEnvironments(ctx context.Context) error {
 func (r *replacer) observe(ctx context.Context, lost, successor string) (l loss, err error) {
 	folder := r.Fleet.Folder
 	l = loss{Listed: folder.Machines(), ListenAddress: folder.ListenAddress(lost)}
-	if l.Record, err = folder.Replacement(); err != nil {
+	l.HostName = r.Fleet.HostName(successor)
+	earlier, err := folder.Replacement()
+	if err != nil {
 		return l, err
 	}
-	l.IsBegun = l.Record.Lost != ""
-	if l.IsBegun && (l.Record.Lost != lost || l.Record.Successor != successor) {
-		return l, errReplace.Because("the replacement of %s by %s is unfinished", l.Record.Lost, l.Record.Successor).
-			Hinted("finish it: forgeyard fleet replace %s %s", l.Record.Lost, l.Record.Successor)
+	wanted := setup.Replacement{Lost: lost, Successor: successor, Roles: folder.Installed(lost)}
+	if err := l.resume(earlier, wanted); err != nil {
+		return l, err
 	}
 	if p, exists := folder.Patroni(); exists {
 		l.Patroni = p
@@ -156,16 +160,14 @@ func (r *replacer) observe(ctx context.Context, lost, successor string) (l loss,
 	}
 	isNamed := func(host string) bool { return host == lost || host == successor }
 	others := slices.DeleteFunc(slices.Clone(folder.Hosts), isNamed)
-	if !l.IsBegun {
-		l.Record = setup.Replacement{Lost: lost, Successor: successor, Roles: folder.Installed(lost)}
-	}
+	var unanswered error
 	if l.Record.Roles == nil { // forgeyard fleet remove has left only its place in Patroni.
 		l.Record.Roles = []setup.Role{setup.Daemon, setup.DeployHost}
-		// The error is ignored, because a fleet that does not answer is refused below.
-		neighbour, _ := r.Fleet.Link(ctx, r.Fleet.HostName(folder.Hosts[0]))
+		var neighbour service.Host
+		neighbour, unanswered = r.Fleet.Link(ctx, r.Fleet.HostName(folder.Hosts[0]))
 		l.Record.Labels = neighbour.Labels
 	}
-	r.askFleet(ctx, &l, others)
+	unanswered = errors.Join(unanswered, r.askFleet(ctx, &l, others))
 	if l.memberAddress().IsValid() {
 		view := patroni.Cluster{Fleet: r.Fleet, Patroni: l.Patroni}.View(ctx, others)
 		if !l.IsBegun && view.Lists(l.memberAddress().String()) {
@@ -175,6 +177,9 @@ func (r *replacer) observe(ctx context.Context, lost, successor string) (l loss,
 	}
 	if err := l.check(); err != nil {
 		return l, errors.Join(ctx.Err(), err)
+	}
+	if unanswered != nil {
+		return l, unanswered
 	}
 	if err := r.checkFolder(ctx, others); err != nil {
 		return l, err
@@ -188,10 +193,11 @@ func (r *replacer) observe(ctx context.Context, lost, successor string) (l loss,
 	return l, ctx.Err()
 }
 
-// askFleet adds what the other daemons know. It ignores their errors, because check then finds no quorum.
-func (r *replacer) askFleet(ctx context.Context, l *loss, others []string) {
+// askFleet adds what the other daemons know. It returns an error if the lost machine's labels or volumes are
+// unknown. Without a list of the members, check finds no quorum.
+func (r *replacer) askFleet(ctx context.Context, l *loss, others []string) error {
 	if len(others) == 0 {
-		return
+		return nil
 	}
 	lost := l.Record.Lost
 	isPresent := !l.Record.Removed && slices.Contains(l.Listed, lost)
@@ -205,7 +211,7 @@ func (r *replacer) askFleet(ctx context.Context, l *loss, others []string) {
 		}
 	}
 	if !isPresent {
-		return
+		return nil
 	}
 	if row, _, _ := r.Fleet.Member(ctx, lost, others); row.Health == health.MemberHealthy {
 		l.Answers = append(l.Answers, "daemon")
@@ -213,7 +219,7 @@ func (r *replacer) askFleet(ctx context.Context, l *loss, others []string) {
 	asked := r.Fleet
 	asked.Folder.Hosts = others
 	name := r.Fleet.HostName(lost)
-	link, _ := asked.Link(ctx, name)
+	link, unlinked := asked.Link(ctx, name)
 	if link.Present {
 		l.Answers = append(l.Answers, "host")
 	}
@@ -221,13 +227,14 @@ func (r *replacer) askFleet(ctx context.Context, l *loss, others []string) {
 	if r.Fleet.Inspect(ctx, &m); m.IsOurs() {
 		l.Answers = append(l.Answers, "ssh")
 	}
-	if !l.IsBegun {
+	if len(link.Labels) > 0 {
 		l.Record.Labels = link.Labels
 	}
-	environments, _ := installer.Call(ctx, r.Fleet, others, installer.API.Environments)
+	environments, unlisted := installer.Call(ctx, r.Fleet, others, installer.API.Environments)
 	for _, e := range environments.Environments {
-		if e.Data != nil && e.Data.Home == name {
-			l.Homes = append(l.Homes, e.Name)
+		if e.Data != nil && e.Data.Home == name && !slices.Contains(l.Record.Homes, e.Name) {
+			l.Record.Homes = append(l.Record.Homes, e.Name)
 		}
 	}
+	return errors.Join(unlinked, unlisted)
 }

@@ -25,13 +25,15 @@ type loss struct {
 	// Record is that of an earlier attempt if IsBegun is set, and otherwise what the fleet has now.
 	Record  setup.Replacement
 	IsBegun bool
-	Listed  []string // Listed lists the folder's machines.
+	// IsNewcomer reports that no earlier attempt has accepted the successor.
+	IsNewcomer bool
+	HostName   string   // HostName is the name by which the daemons will know it.
+	Listed     []string // Listed lists the folder's machines.
 	// ListenAddress is the private address that fleet.yaml gives the lost machine.
 	ListenAddress netip.Addr
 
 	Answers         []string // Answers lists the parts of the lost machine that still answer.
 	Voters, Healthy int      // Healthy counts the voters on the other machines that answer.
-	Homes           []string // Homes lists the environments whose volumes were on the lost machine.
 
 	Patroni    setup.Patroni
 	HasPrimary bool
@@ -55,6 +57,32 @@ type Succession struct {
 	needs survey.Needs
 }
 
+// resume combines the wanted replacement with the record of an earlier one, which may be empty.
+func (l *loss) resume(earlier, wanted setup.Replacement) error {
+	isListed := func(host string) bool { return slices.Contains(l.Listed, host) }
+	isAdded := earlier.Removed && isListed(earlier.Successor)
+	l.Record, l.IsNewcomer = wanted, true
+	switch {
+	case earlier.Lost == "":
+	case !earlier.Removed && isListed(earlier.Lost):
+		// That machine may have come back, so the record binds nobody. But a removal may have deleted some facts.
+		if earlier.Lost == wanted.Lost {
+			l.Record.Roles, l.Record.Labels, l.Record.Homes = earlier.Roles, earlier.Labels, earlier.Homes
+		}
+	case earlier.Lost == wanted.Lost && earlier.Successor == wanted.Successor:
+		l.Record, l.IsBegun, l.IsNewcomer = earlier, true, false
+	case earlier.Lost == wanted.Lost && !isAdded:
+		l.Record, l.IsBegun = earlier, true
+		l.Record.Successor, l.Record.Abandoned = wanted.Successor, append(earlier.Abandoned, earlier.Successor)
+	case earlier.Successor == wanted.Lost && isAdded:
+		l.Record.Labels, l.Record.Homes = earlier.Labels, earlier.Homes
+	default:
+		return errReplace.Because("the replacement of %s by %s is unfinished", earlier.Lost, earlier.Successor).
+			Hinted("finish it: forgeyard fleet replace %s %s", earlier.Lost, earlier.Successor)
+	}
+	return nil
+}
+
 func (l loss) successor() survey.Machine { return l.Surveyed[len(l.Surveyed)-1] }
 
 // memberAddress returns the address that the lost machine, or its successor, has in Patroni.
@@ -75,8 +103,9 @@ func (l loss) needs() (n survey.Needs, v survey.Verdict) {
 		return n, v
 	}
 	n.Patroni, n.Network, n.Authority = maps.Clone(l.Patroni.Machines), l.Patroni.Network, l.Authority
-	delete(n.Patroni, l.Record.Lost)
-	delete(n.Patroni, m.Host)
+	for _, host := range append([]string{l.Record.Lost, m.Host}, l.Record.Abandoned...) {
+		delete(n.Patroni, host)
+	}
 	address, err := m.AddressIn(n.Network, l.memberAddress())
 	switch {
 	case m.Unreachable != "":
@@ -96,7 +125,7 @@ func (l loss) check() error {
 	case !l.IsBegun && !slices.Contains(l.Listed, lost) && !l.memberAddress().IsValid():
 		return errReplace.Because("the fleet has no machine %q; it has %s", lost, strings.Join(l.Listed, ", ")).
 			Hinted("name it as fleet.yaml does")
-	case !l.IsBegun && successor != lost && slices.Contains(l.Listed, successor):
+	case l.IsNewcomer && successor != lost && slices.Contains(l.Listed, successor):
 		return errReplace.Because("%s is a machine of the fleet already", successor).Hinted("name an empty machine")
 	case l.Answers != nil:
 		return errReplace.Because("%s still answers (%s); nothing was changed", lost, strings.Join(l.Answers, ", ")).
@@ -117,11 +146,11 @@ func decideSuccession(l loss) (Succession, error) {
 	s.needs, addresses = l.needs()
 	v := survey.Judge(l.Surveyed, s.needs, l.Replies)
 	v.Problems = append(addresses.Problems, v.Problems...)
-	v.Refuse(s.Successor, newcomerProblems(l.successor(), l.Surveyed[0], l.Record.Removed)...)
+	v.Refuse(s.Successor, newcomerProblems(l.successor(), l.Surveyed[0], l.Record.Removed && !l.IsNewcomer)...)
 	s.Address, s.Packages, s.Notes = s.needs.Patroni[s.Successor], l.successor().Lacks(s.needs), v.Notes
-	for _, name := range l.Homes {
+	for _, name := range l.Record.Homes {
 		s.Notes = append(s.Notes, fmt.Sprintf("the volumes of %s were on the lost machine; "+
-			"afterwards, bring their last backup back: forgeyard env restore %[1]s", name))
+			"afterwards, bring their last backup back: forgeyard env restore %[1]s --to %[2]s", name, l.HostName))
 	}
 	return s, v.Err()
 }
