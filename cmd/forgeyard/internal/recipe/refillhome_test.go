@@ -1,3 +1,5 @@
+// This file tests on which host a staging copy runs.
+
 package recipe
 
 import (

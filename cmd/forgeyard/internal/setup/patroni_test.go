@@ -1,3 +1,5 @@
+// This file tests Patroni's files in the fleet's folder.
+
 package setup
 
 import (

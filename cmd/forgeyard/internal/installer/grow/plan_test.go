@@ -1,3 +1,5 @@
+// This file tests which growths are refused before any machine is asked.
+
 package grow
 
 import (

@@ -1,3 +1,5 @@
+// This file tests the plans for Patroni's members, settings and files.
+
 package patroni
 
 import (

@@ -1,3 +1,5 @@
+// This file tests which machines are refused, and which rules their firewalls need.
+
 package survey
 
 import (
