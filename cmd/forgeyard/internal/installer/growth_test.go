@@ -133,6 +133,7 @@ func TestFailedCopyStartsTheDaemonWithItsOldData(t *testing.T) {
 }
 
 func TestOlderCopyOfTheFolderCannotGiveUpAFinishedGrowth(t *testing.T) {
+	sample.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		g := newGrowing(t)
 		g.copyErr = errors.New("no space left on device")
@@ -249,6 +250,7 @@ func TestMachineThatWasRemovedByHandGetsItsStandbyBack(t *testing.T) {
 }
 
 func TestGrowthLeavesAHostThatItDoesNotNameWithoutLabels(t *testing.T) {
+	sample.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		g := newGrowing(t)
 		g.labels["retired"] = nil
@@ -271,6 +273,7 @@ func (g *growing) replaceUntil(step operation.Name, lost, successor string) {
 }
 
 func TestReplacementThatHasRemovedNothingBindsNobody(t *testing.T) {
+	sample.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		g := newGrowing(t)
 		require.NoError(t, g.grow(t.Context()))
@@ -287,6 +290,7 @@ func TestReplacementThatHasRemovedNothingBindsNobody(t *testing.T) {
 }
 
 func TestAnotherSuccessorMayTakeTheFirstOnesPlace(t *testing.T) {
+	sample.Long(t)
 	for step, lost := range map[operation.Name]string{"add-standby": "a", "add-machine": "a", "label": "d"} {
 		t.Run(string(step), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -308,6 +312,7 @@ func TestAnotherSuccessorMayTakeTheFirstOnesPlace(t *testing.T) {
 }
 
 func TestLateReplacementKeepsTheEditsOfTheFleetsFile(t *testing.T) {
+	sample.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		g := newGrowing(t)
 		require.NoError(t, g.grow(t.Context()))
