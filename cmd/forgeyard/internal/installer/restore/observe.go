@@ -160,6 +160,11 @@ func (r *Restore) inspect(ctx context.Context, p *Summary) (f facts, err error) 
 	case r.usesPatroni():
 		var survives bool
 		if survives, f.NoDatabase = r.inspectPatroni(ctx, p); !survives {
+			for i, m := range f.Machines {
+				if r.cluster().Patroni.Machines[m.Host].IsValid() {
+					f.Machines[i].State.Lacks = nil // The programs are installed together with Patroni.
+				}
+			}
 			return f, nil
 		}
 	case !hasURL:
