@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -126,8 +127,13 @@ func (r *replication) run(ctx context.Context) error {
 // exec runs one of the command's scripts. Their own words explain a failure.
 func (r *replication) exec(ctx context.Context, environment, input string, argv ...string) (string, error) {
 	out, err := subcommands{r.app}.execWithin(ctx, "24h", environment, input, argv)
-	if exit, exited := errors.AsType[exitError](err); exited && exit.complaint != "" {
-		return "", errors.New(strings.Join(strings.Fields(exit.complaint), " "))
+	const notFound = 127 // A host reports that as a shell would.
+	exit, _ := errors.AsType[exitError](err)
+	switch complaint := strings.Join(strings.Fields(exit.complaint), " "); {
+	case exit.code == notFound:
+		return "", fmt.Errorf("%w: %s", replicate.ErrNoProgram, cmp.Or(complaint, exit.program))
+	case complaint != "":
+		return "", errors.New(complaint)
 	}
 	return out, err
 }

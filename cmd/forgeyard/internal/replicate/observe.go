@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"maps"
 	"net/url"
 	"slices"
@@ -37,6 +38,8 @@ type application struct {
 	// urls holds its secrets with a URL of the old server. It is nil if they cannot be read.
 	urls   map[string]*url.URL
 	stored []string // the names of its stored secrets
+	// readFailure says why the secrets were not read, unless the image has no sh.
+	readFailure error
 }
 
 func (m *mover) observe(ctx context.Context) (f facts, err error) {
@@ -102,9 +105,10 @@ func (m *mover) observeApplications(ctx context.Context, database model.Environm
 			if a.Secrets == nil { // A stopped environment does not say which of its secrets it gets.
 				a.Secrets = a.stored
 			}
-			// The error is ignored, because an image need not have sh. The plan then says which URL it assumes.
 			if urls, err := m.readURLs(ctx, a.Environment, database); err == nil {
 				a.urls = urls
+			} else if !errors.Is(err, ErrNoProgram) {
+				a.readFailure = err
 			}
 		}
 		found = append(found, a)

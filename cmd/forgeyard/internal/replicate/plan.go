@@ -100,7 +100,8 @@ func decide(f facts) (Plan, error) {
 		p.Server = cmp.Or(f.admin.Host, f.admin.Query().Get("host"))
 	}
 	for _, part := range []func() error{
-		p.checkApplications, p.chooseName, p.checkSource, p.checkServer, p.chooseLocale, p.checkRoom, p.chooseURLs,
+		p.checkApplications, p.checkURLsWereRead, p.chooseName, p.checkSource, p.checkServer, p.chooseLocale,
+		p.checkRoom, p.chooseURLs,
 	} {
 		if err := part(); err != nil {
 			return p, err

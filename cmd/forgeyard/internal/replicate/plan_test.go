@@ -3,6 +3,7 @@
 package replicate
 
 import (
+	"errors"
 	"net/url"
 	"testing"
 
@@ -75,6 +76,15 @@ func TestObstaclesAreRefusedUnlessAccepted(t *testing.T) {
 		"logs in as reader": {func(f *facts) {
 			f.source.Roles, f.server.Roles = []string{"reader"}, []string{"reader"}
 			f.applications[0].urls["REPORTS"] = parse("postgres://reader@db/postgres")
+		}, func(f *facts) { f.WithoutRoles = true }},
+		"timed out": {obstacle: func(f *facts) {
+			f.applications[0].urls, f.applications[0].readFailure = nil, errors.New("timed out")
+		}},
+		"may name another database": {func(f *facts) {
+			f.applications[0].urls, f.source.Others, f.Database = nil, []string{"blog"}, "postgres"
+		}, func(f *facts) { f.source.Others = nil }},
+		"may name a role": {func(f *facts) {
+			f.applications[0].urls, f.source.Roles, f.server.Roles = nil, []string{"reader"}, []string{"reader"}
 		}, func(f *facts) { f.WithoutRoles = true }},
 		"third": {obstacle: func(f *facts) {
 			usePatroni(f)

@@ -39,6 +39,9 @@ var (
 	errUnfinished = &access.Fault{Code: "FY-SVC-082", Message: "the database has moved, but a later step has failed"}
 )
 
+// ErrNoProgram is what the error of Command.Exec wraps if the environment lacks a program.
+var ErrNoProgram = errors.New("a program is missing")
+
 // API is the part of client.Client that this package uses.
 type API interface {
 	spread.API

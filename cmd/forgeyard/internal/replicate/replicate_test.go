@@ -4,6 +4,7 @@ package replicate
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -101,6 +102,21 @@ func TestOldDatabaseServesAfterAFailureBeforeTheSwitch(t *testing.T) {
 	_, err = w.command(false).Run(t.Context())
 	require.ErrorIs(t, err, errRefused)
 	require.Equal(t, fmt.Sprint(w.orders), w.onNew("shop", "SELECT count(*) FROM orders"))
+}
+
+func TestURLIsAssumedOnlyIfTheImageHasNoShell(t *testing.T) {
+	w := newWorld(t, startServers(t))
+	for failure, want := range map[error]error{ErrNoProgram: nil, errors.New("timed out"): errRefused} {
+		c := w.command(false)
+		c.Exec = func(ctx context.Context, name, input string, argv ...string) (string, error) {
+			if name == worker {
+				return "", failure
+			}
+			return w.exec(ctx, name, input, argv...)
+		}
+		_, err := c.Decide(t.Context())
+		require.ErrorIs(t, err, want)
+	}
 }
 
 func TestOnlyOneCommandMovesADatabase(t *testing.T) {

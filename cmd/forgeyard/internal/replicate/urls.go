@@ -7,7 +7,19 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 )
+
+func (p *Plan) checkURLsWereRead() error {
+	for _, a := range p.facts.applications {
+		if a.readFailure != nil {
+			return refuse("correct the cause, and repeat the command; see: forgeyard env status "+a.Name,
+				"the URLs of %s cannot be read: %s", a.Name, envops.Explain(a.readFailure))
+		}
+	}
+	return nil
+}
 
 // chooseURLs decides which secrets get which URL.
 func (p *Plan) chooseURLs() error {
@@ -56,13 +68,30 @@ func (p *Plan) oldURLs(a application) (map[string]*url.URL, error) {
 	case len(a.urls) > 0:
 		return a.urls, nil
 	case a.urls == nil && hasUsual:
-		p.warn("the URL of %s cannot be read, so its options are not kept; --app-options gives them again", a.Name)
-		return map[string]*url.URL{urlSecret: {Scheme: "postgres"}}, nil
+		return p.assumeURL(a)
 	case a.Live == nil:
 		return nil, nil
 	}
 	return nil, refuse("let it connect with a secret such as DATABASE_URL, or remove the database from its uses",
 		"%s has no secret with a URL of %s, so it would lose its database", a.Name, p.Environment)
+}
+
+// assumeURL stands in for a URL that cannot be read, if that can name only the moved database and its owner.
+func (p *Plan) assumeURL(a application) (map[string]*url.URL, error) {
+	const readable = "deploy it with an image that has sh"
+	switch s := p.facts.source; {
+	case len(s.Others) > 0:
+		return nil, refuse(readable+", or first copy the other databases with forgeyard recipe copy-database, store "+
+			"their new URLs, and drop them", "the URL of %s cannot be read, and may name another database than %s: %s",
+			a.Name, p.Source, strings.Join(s.Others, ", "))
+	case len(s.Roles) > 0 && !p.facts.WithoutRoles:
+		return nil, refuse(readable+", or add --without-roles, which gives it all rights of the database's owner",
+			"the URL of %s cannot be read, and may name a role with fewer rights: %s",
+			a.Name, strings.Join(s.Roles, ", "))
+	}
+	p.warn("the URL of %s cannot be read, so it logs in as the database's owner, and its options are not kept; "+
+		"--app-options gives them again", a.Name)
+	return map[string]*url.URL{urlSecret: {Scheme: "postgres"}}, nil
 }
 
 // libpqOptions lists the options of the administrator's URL that also apply to the new role.
