@@ -169,3 +169,14 @@ func TestNewPasswordKeepsTheRestOfAURL(t *testing.T) {
 		assert.Equal(t, want == "", len(plan.others) == 1)
 	}
 }
+
+func TestOlderFileChangesNoPasswordOfADatabaseElsewhere(t *testing.T) {
+	moved := model.Settings{External: &model.External{URLSecret: "DATABASE_URL"}}
+	_, err := planPassword(passwordFacts{
+		PasswordChange: PasswordChange{ReplaceURL: true}, serverFolder: serverFolder{kind: postgresKind},
+		server: model.Environment{Live: &model.Rollout{}, Settings: moved},
+		users:  []serverUser{{name: "shop/production", host: "db", unreadable: errStopped}},
+	})
+	require.ErrorIs(t, err, errFiles)
+	require.ErrorContains(t, err, "elsewhere")
+}

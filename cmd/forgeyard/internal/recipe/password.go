@@ -84,9 +84,7 @@ func (f Fleet) observePassword(ctx context.Context, in PasswordChange, fresh str
 		return p, errFiles.Because("%s describes %s; nothing was changed", p.Path, p.Name).Hinted("name the folder of %s with --dir", in.Environment)
 	}
 	if p.External != nil {
-		return p, errFiles.Because("%s is a database elsewhere, whose password is changed on its server", p.Name).
-			Hinted("afterwards, store the new URL for the application, and run:\n"+
-				"  forgeyard secret set %s --env %s --restart", p.External.URLSecret, p.Name)
+		return p, refuseExternalPassword(p.Name, *p.External)
 	}
 	if p.pending, err = readPassword(p.pendingFile()); err != nil {
 		return p, err
@@ -118,8 +116,17 @@ func (f Fleet) observePassword(ctx context.Context, in PasswordChange, fresh str
 	return p, err
 }
 
+func refuseExternalPassword(name string, x model.External) error {
+	return errFiles.Because("%s is a database elsewhere, whose password is changed on its server", name).
+		Hinted("afterwards, store the new URL for the application, and run:\n"+
+			"  forgeyard secret set %s --env %s --restart", x.URLSecret, name)
+}
+
 func planPassword(facts passwordFacts) (passwordPlan, error) {
 	p := passwordPlan{passwordFacts: facts, urls: map[string]string{}}
+	if x := p.server.Settings.External; x != nil { // The file may be from before env replicate.
+		return p, refuseExternalPassword(p.Name, *x)
+	}
 	if !envops.IsStarted(p.server) {
 		return p, errMisfit.Because("%s does not run; nothing was changed", p.Name).Hinted("start it:\n  forgeyard env deploy %s --wait", p.Name)
 	}
