@@ -241,9 +241,14 @@ func (p *Plan) checkServer() error {
 		return refuse("use a newer server, or add --allow-older-server; a function or a query that needs the newer "+
 			"version then fails only when it runs", "the new server has PostgreSQL %d, and the old one %d", to, from)
 	case to > from && f.Version == "":
-		return refuse(fmt.Sprintf("write image: postgres:%d in its service.yaml, and add --version pg%[1]d after "+
-			"running: forgeyard ship %s --service postgres/service.yaml --commit none --no-deploy --version pg%[1]d",
-			to, f.Environment), "the new server has PostgreSQL %d, which the image with %d cannot back up", to, from)
+		edit := fmt.Sprint("image: postgres:", to)
+		if to >= 18 { // These images keep their files in another folder.
+			edit += " and the volume data: /var/lib/postgresql"
+		}
+		return refuse(fmt.Sprintf("write %s in its service.yaml, and add --version pg%d after running: "+
+			"forgeyard ship %s --service postgres/service.yaml --commit none --no-deploy --version pg%[2]d",
+			edit, to, f.Environment),
+			"the new server has PostgreSQL %d, which the image with %d cannot back up", to, from)
 	}
 	for _, x := range f.source.Extensions {
 		if !slices.Contains(f.server.Extensions, x.Name) {

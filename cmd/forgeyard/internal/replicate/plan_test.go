@@ -140,3 +140,15 @@ func TestTheUsersOwnMaintenanceIsLeftAlone(t *testing.T) {
 	assert.Equal(t, []string{db}, p.closes)
 	assert.Contains(t, p.localeOptions, "LC_COLLATE E'en_US.UTF-8'")
 }
+
+func TestAdviceForANewerImageNamesTheVolumeFrom18On(t *testing.T) {
+	for major, want := range map[int]string{
+		17: "postgres:17 in its", 18: "postgres:18 and the volume data: /var/lib/postgresql in its",
+	} {
+		f := usualFacts()
+		f.source.Major, f.server.Major = 16, major
+		_, err := decide(f)
+		_, hint := describe(err)
+		assert.Contains(t, hint, want)
+	}
+}

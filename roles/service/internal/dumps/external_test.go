@@ -260,7 +260,13 @@ func TestExternalDumpNamesTheImageForANewerServer(t *testing.T) {
 	const script = "#!/bin/sh\necho 'pg_dump (PostgreSQL) 12.4 (Debian 12.4-1)'"
 	require.NoError(t, os.WriteFile(older, []byte(script), 0o755))
 	major := m.sql("postgres", "SELECT current_setting('server_version_num')::int / 10000")
-	m.refuses(append([]string{"/bin/sh", "-c", `PATH=$PWD:$PATH exec "$@"`, "sh"}, m.db.Dump()...), "postgres:"+major)
+	dump := append([]string{"/bin/sh", "-c", `PATH=$PWD:$PATH exec "$@"`, "sh"}, m.db.Dump()...)
+	m.refuses(dump, "postgres:"+major)
+
+	// This program makes the server report version 18.
+	const newer = "#!/bin/sh\nPATH=${PATH#*:}\nsed \"s/current_setting('server_version_num')/180000/\" | psql \"$@\""
+	require.NoError(t, os.WriteFile(filepath.Join(m.dir, "psql"), []byte(newer), 0o755))
+	m.refuses(dump, "postgres:18 and the volume data: /var/lib/postgresql in")
 }
 
 func TestExternalLoadMayBeRepeatedAfterTheServerWasLost(t *testing.T) {

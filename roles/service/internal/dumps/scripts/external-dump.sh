@@ -4,9 +4,11 @@ check_session
 
 server=$(value "SELECT current_setting('server_version_num')::int / 10000")
 client=$(pg_dump --version | sed 's/^[^0-9]*\([0-9]*\).*/\1/')
+edit="image: postgres:$server"
+[ "$server" -lt 18 ] || edit="$edit and the volume data: /var/lib/postgresql"
 [ "$server" -le "$client" ] ||
 	fail "the server has PostgreSQL $server, which the pg_dump $client of the image cannot dump;" \
-		"write image: postgres:$server in service.yaml, and repeat install.sh"
+		"write $edit in service.yaml, and repeat install.sh"
 
 # list_roles prints statements that create the roles which this database names, so that a copy can load it.
 list_roles() {
