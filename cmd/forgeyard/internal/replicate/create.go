@@ -50,7 +50,7 @@ func (m *mover) setPassword(ctx context.Context) (err error) {
 func (m *mover) createDatabase(ctx context.Context) (refusedSettings []string, err error) {
 	name, template := m.plan.Name, "template0"
 	err = m.target.with(ctx, "", func(conn *pgx.Conn) error {
-		if err := exec(ctx, conn, "DROP DATABASE IF EXISTS "+identifier(name)+" WITH (FORCE)"); err != nil {
+		if err := exec(ctx, conn, m.dropStatement()); err != nil {
 			return err
 		}
 		if exists, err := hasDatabase(ctx, conn, templateOf(name)); err != nil {
@@ -80,6 +80,21 @@ func (m *mover) createDatabase(ctx context.Context) (refusedSettings []string, e
 func hasDatabase(ctx context.Context, conn *pgx.Conn, name string) (exists bool, err error) {
 	err = conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1)", name).Scan(&exists)
 	return exists, err
+}
+
+func (m *mover) dropStatement() string {
+	return "DROP DATABASE IF EXISTS " + identifier(m.plan.Name) + " WITH (FORCE)"
+}
+
+// dropCopy frees the room of a failed attempt. Call it only after the plan was confirmed, and the old server serves.
+func (m *mover) dropCopy(ctx context.Context) {
+	if m.record.role == "" || m.record.InUse {
+		return
+	}
+	if err := m.target.exec(ctx, "", m.dropStatement()); err != nil {
+		why, _ := describe(err)
+		m.Note("warning: the unfinished copy %s stays on the new server: %s", m.plan.Name, why)
+	}
 }
 
 func (m *mover) createStatement(name, template string) string {

@@ -317,15 +317,16 @@ func (p *Plan) chooseLocale() error {
 // checkRoom checks Patroni's disks. The rehearsal's rows are dropped before the copy, but their WAL may remain.
 func (p *Plan) checkRoom() error {
 	f := p.facts
-	if _, isRepeated := f.server.Owners[p.Name]; f.proxy == nil || isRepeated {
+	if f.proxy == nil {
 		return nil
 	}
-	needed := 2*p.Bytes + spareDisk
+	needed := 2*p.Bytes + spareDisk - f.server.Leftover
 	for _, h := range f.hosts {
-		// A host reports the disk of its own folder, which is the only one of a usual machine.
-		if len(h.Disks) == 1 && h.Disks[0].Free < needed {
+		// A host does not report Patroni's folder. Its first disk is that of its own, which is under /var/lib too.
+		if len(h.Disks) > 0 && h.Disks[0].Free < needed {
 			return refuse("free some space there; see: forgeyard host list", "the copy needs %s on each machine, "+
-				"and %s has only %s free", units.Bytes(needed), h.Name, units.Bytes(h.Disks[0].Free))
+				"and %s has only %s free on the disk of %s",
+				units.Bytes(needed), h.Name, units.Bytes(h.Disks[0].Free), h.Disks[0].Path)
 		}
 	}
 	return nil

@@ -86,6 +86,15 @@ func TestObstaclesAreRefusedUnlessAccepted(t *testing.T) {
 		"may name a role": {func(f *facts) {
 			f.applications[0].urls, f.source.Roles, f.server.Roles = nil, []string{"reader"}, []string{"reader"}
 		}, func(f *facts) { f.WithoutRoles = true }},
+		"second": {func(f *facts) {
+			usePatroni(f)
+			f.record.role, f.server.Owners["shop"], f.server.Leftover = "shop", "shop", 1<<20
+			f.hosts = []model.Host{{Name: "second", Disks: []model.Disk{{Free: 2 << 30}}}}
+		}, func(f *facts) { f.server.Leftover = 1 << 30 }},
+		"disk of /var/lib": {obstacle: func(f *facts) {
+			usePatroni(f)
+			f.hosts = []model.Host{{Disks: []model.Disk{{Path: "/var/lib", Free: 2 << 30}, {Free: 1 << 40}}}}
+		}},
 		"third": {obstacle: func(f *facts) {
 			usePatroni(f)
 			f.hosts = []model.Host{{Name: "third", Disks: []model.Disk{{Free: 2 << 30}}}}

@@ -197,6 +197,7 @@ func (m *mover) fail(ctx context.Context, cause error) error {
 		failure = errUnfinished.Because("%s now is the database on the new server, but %s", m.Environment, why)
 		failure = failure.Hinted("%s", withRepeat(hint))
 	default:
+		m.dropCopy(detached)
 		failure = errFailed.Because("the old database serves as before, because %s", why).Hinted("%s", withRepeat(hint))
 	}
 	if ctx.Err() == nil {

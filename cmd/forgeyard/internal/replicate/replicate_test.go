@@ -86,11 +86,18 @@ func TestOldDatabaseServesAfterAFailureBeforeTheSwitch(t *testing.T) {
 		w.requireOpen()
 		w.order()
 		require.Equal(t, fmt.Sprint(w.orders), w.onOld("SELECT count(*) FROM orders"))
+		require.Equal(t, "0", w.onNew("postgres", "SELECT count(*) FROM pg_database WHERE datname = 'shop'"))
 	}
+
+	t.Log("the database that a killed attempt has left counts as free room")
+	w.onNew("postgres", "CREATE DATABASE shop OWNER shop")
+	plan, err := w.command(false).Decide(t.Context())
+	require.NoError(t, err)
+	require.Positive(t, plan.facts.server.Leftover)
 
 	t.Log("after the switch, a repeated command can correct the URL")
 	w.refuses = func(what string) bool { return what == "rollback "+shop }
-	_, err := w.command(false).Run(t.Context())
+	_, err = w.command(false).Run(t.Context())
 	require.ErrorIs(t, err, errUnfinished)
 	corrected := w.command(false)
 	corrected.AppOptions = "application_name=corrected"

@@ -149,6 +149,7 @@ type server struct {
 	Owners     map[string]string // the owner of each database
 	Extensions []string          // those that can be created
 	HasICU     bool
+	Leftover   int64 // the size of an earlier attempt's database, which the rehearsal drops first
 	// locales maps the source's names of locales to this server's, if it has them.
 	locales map[string]string
 }
@@ -158,11 +159,13 @@ SELECT json_build_object('major', current_setting('server_version_num')::int / 1
 	'mayCreate', (SELECT rolsuper OR rolcreaterole AND rolcreatedb FROM pg_roles WHERE rolname = current_user),
 	'roles', ARRAY(SELECT rolname FROM pg_roles), 'extensions', ARRAY(SELECT name FROM pg_available_extensions),
 	'owners', (SELECT json_object_agg(datname, pg_get_userbyid(datdba)) FROM pg_database),
+	'leftover', (SELECT pg_database_size(oid) FROM pg_database
+		WHERE datname = $1 AND has_database_privilege(oid, 'CONNECT')),
 	'hasICU', EXISTS (SELECT FROM pg_collation WHERE collprovider = 'i'))`
 
-func (t *target) inspect(ctx context.Context, wanted locale) (s server, err error) {
+func (t *target) inspect(ctx context.Context, leftover string, wanted locale) (s server, err error) {
 	err = t.with(ctx, "", func(conn *pgx.Conn) error {
-		if err := conn.QueryRow(ctx, serverSQL).Scan(&s); err != nil {
+		if err := conn.QueryRow(ctx, serverSQL, leftover).Scan(&s); err != nil {
 			return err
 		}
 		_, s.Encrypted = conn.PgConn().Conn().(*tls.Conn)
