@@ -7,12 +7,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -26,6 +28,8 @@ type record struct {
 	// Stopped and Closed list the environments that the command is to start again, and whose maintenance it is to end.
 	Stopped []string `json:"stopped,omitempty"`
 	Closed  []string `json:"closed,omitempty"`
+	// Ran holds the live rollout of each environment before the command stopped it.
+	Ran map[string]string `json:"ran,omitempty"`
 	// URLs holds the new value of each secret, by environment and name, without the password.
 	URLs map[string]map[string]string `json:"urls,omitempty"`
 	// InUse is set before an application starts with its new URL. From then on the database is never emptied.
@@ -77,16 +81,23 @@ func (m *mover) giveUp(ctx context.Context) (switched bool, err error) {
 	if err := m.cancelCopies(ctx); err != nil || len(m.record.Stopped) == 0 {
 		return false, err
 	}
-	applications, closed := m.applications(m.record.Stopped), m.applications(m.record.Closed)
+	ours, err := m.withoutOthersStops(ctx, m.record.Stopped)
+	if err != nil {
+		return false, err
+	}
+	if !slices.Contains(ours, m.Environment) { // No application could start.
+		return false, errFailed.Because("somebody has stopped %s", m.Environment).
+			Hinted("start it: forgeyard env deploy %s --wait", m.Environment)
+	}
 	err = m.start(ctx, []string{m.Environment})
-	if err == nil && slices.Contains(m.record.Closed, m.Environment) {
-		err = m.fleet.SetMaintenance(ctx, m.Environment, "")
+	if err == nil {
+		err = m.endMaintenance(ctx, []string{m.Environment})
 	}
 	if err == nil {
-		err = m.start(ctx, applications)
+		err = m.start(ctx, m.applications(ours))
 	}
 	if err == nil {
-		err = m.setMaintenance(ctx, closed, "")
+		err = m.endMaintenance(ctx, m.applications(m.record.Closed))
 	}
 	if err != nil {
 		return false, err
@@ -113,6 +124,65 @@ func (m *mover) setMaintenance(ctx context.Context, names []string, reason strin
 	return envops.InTurns(ctx, envops.Independent(names), func(i int) error {
 		return m.fleet.SetMaintenance(ctx, names[i], reason)
 	})
+}
+
+// endMaintenance leaves a maintenance alone that somebody else has begun since the record was written.
+func (m *mover) endMaintenance(ctx context.Context, names []string) error {
+	environments, err := m.readAll(ctx, names)
+	if err != nil {
+		return err
+	}
+	var ours []string
+	for _, e := range environments {
+		// An environment without a maintenance is included, so that its hosts confirm an end that was interrupted.
+		isOurs := e.Maintenance == nil || e.Maintenance.Reason == m.maintenanceReason()
+		if isOurs && slices.Contains(m.record.Closed, e.Name) {
+			ours = append(ours, e.Name)
+		}
+	}
+	return m.setMaintenance(ctx, ours, "")
+}
+
+// withRunning returns the record's Ran, with the present rollout of each of these environments that runs.
+func (r record) withRunning(environments []model.Environment) map[string]string {
+	ran := map[string]string{}
+	maps.Copy(ran, r.Ran)
+	for _, e := range environments {
+		if envops.IsStarted(e) && slices.Contains(r.Stopped, e.Name) {
+			ran[e.Name] = e.Live.ID
+		}
+	}
+	return ran
+}
+
+// withoutOthersStops leaves out the environments that somebody else has stopped since an earlier run wrote the record.
+// A stop counts as the command's own if it has replaced the recorded rollout.
+func (m *mover) withoutOthersStops(ctx context.Context, names []string) (ours []string, err error) {
+	if !m.closedAt.IsZero() { // This run has written the record.
+		return names, nil
+	}
+	environments, err := m.readAll(ctx, names)
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range environments {
+		if envops.IsStopped(e) {
+			history, err := envops.Ask(ctx, func(ctx context.Context) (model.RolloutList, error) {
+				return m.API.Rollouts(ctx, e.Name, client.Page{Limit: 100})
+			})
+			if err != nil {
+				return nil, err
+			}
+			isEarlier := func(r model.Rollout) bool { return r.State == model.Live && r.ID != e.Live.ID }
+			i := slices.IndexFunc(history.Rollouts, isEarlier)
+			if i < 0 || history.Rollouts[i].ID != m.record.Ran[e.Name] {
+				m.Note("%s stays stopped, because this command has not stopped it", e.Name)
+				continue
+			}
+		}
+		ours = append(ours, e.Name)
+	}
+	return ours, nil
 }
 
 func (m *mover) stop(ctx context.Context, names []string) error {

@@ -27,6 +27,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/spread"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
+	"github.com/forgeyard/forgeyard/roles/client"
 	secrets "github.com/forgeyard/forgeyard/roles/secret/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -50,6 +51,7 @@ type API interface {
 	SetSecrets(context.Context, secrets.SetRequest) (secrets.Change, error)
 	ChangeVariables(ctx context.Context, key, name string, in model.VariableRequest) (model.VariableChange, error)
 	PlanRollout(ctx context.Context, name string, in model.RolloutRequest) (model.Plan, error)
+	Rollouts(ctx context.Context, name string, page client.Page) (model.RolloutList, error)
 	CancelCommand(ctx context.Context, name, id string) (model.Command, error)
 }
 

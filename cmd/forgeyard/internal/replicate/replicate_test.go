@@ -111,6 +111,27 @@ func TestOldDatabaseServesAfterAFailureBeforeTheSwitch(t *testing.T) {
 	require.Equal(t, fmt.Sprint(w.orders), w.onNew("shop", "SELECT count(*) FROM orders"))
 }
 
+func TestLeftoverRecordKeepsTheUsersLaterStopAndMaintenance(t *testing.T) {
+	w := newWorld(t, startServers(t))
+	w.afterChange = func() { w.dead = w.environments[db].Maintenance != nil }
+	_, err := w.command(false).Run(t.Context())
+	require.ErrorIs(t, err, errFailed)
+
+	w.dead, w.afterChange = false, func() {}
+	w.roll(worker, model.Deploy)
+	w.roll(worker, model.Stop)
+	w.environments[shop].Maintenance = &model.Maintenance{Reason: "stocktaking"}
+	c := w.command(false)
+	declined := errors.New("declined")
+	c.Confirm = func(context.Context, Plan) error { return declined }
+	_, err = c.Run(t.Context())
+	require.ErrorIs(t, err, declined)
+	assert.Equal(t, model.Stop, w.environments[worker].Live.Action)
+	assert.NotNil(t, w.environments[shop].Maintenance)
+	assert.Equal(t, model.Rollback, w.environments[shop].Live.Action, "the command has stopped it")
+	assert.Nil(t, w.environments[db].Maintenance)
+}
+
 func TestURLIsAssumedOnlyIfTheImageHasNoShell(t *testing.T) {
 	w := newWorld(t, startServers(t))
 	for failure, want := range map[error]error{ErrNoProgram: nil, errors.New("timed out"): errRefused} {

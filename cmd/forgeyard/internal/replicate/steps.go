@@ -29,9 +29,7 @@ func (m *mover) steps(p Plan) (steps []operation.Step) {
 	copies, corrects := !p.Switched, m.AppOptions != "" && len(m.applications(m.record.Stopped)) > 0
 	givesURLs := !m.record.InUse || corrects
 	add(m.record.role == "", "create-role", m.createRole)
-	add(m.record.InUse && corrects, "stop-applications", func(ctx context.Context) error {
-		return m.stop(ctx, m.applications(m.record.Stopped)) // Those that have started would lose their password.
-	})
+	add(m.record.InUse && corrects, "stop-applications", m.stopAgain)
 	add(givesURLs, "set-password", m.setPassword)
 	add(copies, "rehearse", m.rehearse)
 	add(copies, "empty-database", m.emptyDatabase)
@@ -93,7 +91,21 @@ func (m *mover) recordIntent(ctx context.Context) error {
 	}
 	return m.note(ctx, func(r *record) {
 		r.Stopped, r.Closed, r.URLs = append([]string{m.Environment}, m.plan.Stops...), m.plan.closes, m.plan.urls
+		r.Ran = r.withRunning(all)
 	})
+}
+
+// stopAgain stops the applications that have started since the switch, because they would lose their password.
+func (m *mover) stopAgain(ctx context.Context) error {
+	names := m.applications(m.record.Stopped)
+	environments, err := m.readAll(ctx, names)
+	if err == nil {
+		err = m.note(ctx, func(r *record) { r.Ran = r.withRunning(environments) })
+	}
+	if err != nil {
+		return err
+	}
+	return m.stop(ctx, names)
 }
 
 func (m *mover) maintenanceReason() string { return "env replicate is moving " + m.Environment }
@@ -149,8 +161,11 @@ func (m *mover) storeURLs(ctx context.Context) error {
 }
 
 func (m *mover) startApplications(ctx context.Context) error {
-	names := m.applications(m.record.Stopped)
-	err := m.start(ctx, names)
+	names, err := m.withoutOthersStops(ctx, m.applications(m.record.Stopped))
+	if err != nil {
+		return err
+	}
+	err = m.start(ctx, names)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
@@ -160,7 +175,7 @@ func (m *mover) startApplications(ctx context.Context) error {
 }
 
 func (m *mover) openSite(ctx context.Context) error {
-	if err := m.setMaintenance(ctx, m.applications(m.record.Closed), ""); err != nil {
+	if err := m.endMaintenance(ctx, m.applications(m.record.Closed)); err != nil {
 		return err
 	}
 	if !m.closedAt.IsZero() {

@@ -75,6 +75,7 @@ type world struct {
 	stored, running map[string]map[string]string // the secrets, and the values that each environment has started with
 	labels          []string                     // of the second host
 	tasks           []string
+	replaced        map[string][]model.Rollout // the rollouts that were live before, newest first
 	orders          int
 	// afterChange is called when a request has taken effect. Once dead is set, every request fails.
 	afterChange func()
@@ -88,7 +89,7 @@ func newWorld(t *testing.T, s servers) *world {
 	w := &world{
 		servers: s, t: t, environments: map[string]*model.Environment{}, afterChange: func() {},
 		stored: map[string]map[string]string{}, running: map[string]map[string]string{},
-		refuses: func(string) bool { return false },
+		refuses: func(string) bool { return false }, replaced: map[string][]model.Rollout{},
 	}
 	for _, statement := range []string{
 		"DROP DATABASE IF EXISTS shop (FORCE)", "DROP DATABASE IF EXISTS shop_template", "DROP ROLE IF EXISTS shop",
@@ -99,7 +100,8 @@ func newWorld(t *testing.T, s servers) *world {
 	for _, name := range []string{db, shop, worker, paused} {
 		settings := model.Settings{Name: name, Hosts: []string{"a=b"}, Uses: map[string]string{"db": db}}
 		w.environments[name] = &model.Environment{
-			Name: name, Settings: settings, Live: &model.Rollout{}, Secrets: []string{urlSecret},
+			Name: name, Settings: settings, Secrets: []string{urlSecret},
+			Live: &model.Rollout{ID: rand.Text(), State: model.Live},
 		}
 		w.stored[name], w.running[name] = map[string]string{urlSecret: oldURL}, map[string]string{urlSecret: oldURL}
 	}
@@ -228,11 +230,23 @@ func (w *world) RequestRollout(
 		e := w.environments[name]
 		assert.False(w.t, e.Settings.External != nil && action == model.Rollback, "the old server is started")
 		assert.False(w.t, name != db && action == model.Deploy, "a deployment would run the migration")
-		e.Live = &model.Rollout{Action: action}
-		if action != model.Stop {
-			w.running[name] = maps.Clone(w.stored[name])
-		}
+		w.roll(name, action)
 	})
+}
+
+func (w *world) roll(name string, action model.Action) {
+	e := w.environments[name]
+	w.replaced[name] = slices.Insert(w.replaced[name], 0, *e.Live)
+	e.Live = &model.Rollout{ID: rand.Text(), Action: action, State: model.Live}
+	if action != model.Stop {
+		w.running[name] = maps.Clone(w.stored[name])
+	}
+}
+
+func (w *world) Rollouts(_ context.Context, name string, _ client.Page) (model.RolloutList, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return model.RolloutList{Rollouts: append([]model.Rollout{*w.environments[name].Live}, w.replaced[name]...)}, nil
 }
 
 func (w *world) ChangeEnvironment(_ context.Context, in model.SettingsChange) (model.Environment, error) {
@@ -249,9 +263,9 @@ func (w *world) ChangeEnvironment(_ context.Context, in model.SettingsChange) (m
 }
 
 func (w *world) BeginEnvironmentMaintenance(
-	_ context.Context, name string, _ model.MaintenanceRequest,
+	_ context.Context, name string, in model.MaintenanceRequest,
 ) (model.Environment, error) {
-	begin := func() { w.environments[name].Maintenance = &model.Maintenance{} }
+	begin := func() { w.environments[name].Maintenance = &model.Maintenance{Reason: in.Reason} }
 	return model.Environment{}, w.change("close "+name, begin)
 }
 
