@@ -139,11 +139,15 @@ func (r *replication) exec(ctx context.Context, environment, input string, argv 
 }
 
 func (r *replication) confirmPlan(ctx context.Context, p replicate.Plan) error {
-	if p.Switched { // The site may be closed, and nothing is left to decide.
+	question := "Move " + p.Environment + "?"
+	switch {
+	case p.Switched && len(p.Secrets) == 0: // The site may be closed, and nothing is left to decide.
 		r.Note("%s", p.Lines()[0])
 		return nil
+	case p.Switched:
+		question = "Replace the URLs?"
 	}
-	return r.confirm(ctx, r.yes, strings.Join(p.Lines(), "\n"), "Move "+p.Environment+"?")
+	return r.confirm(ctx, r.yes, strings.Join(p.Lines(), "\n"), question)
 }
 
 // usePatroni makes the fleet's Patroni the new server, and keeps the fleet commands from restarting it meanwhile.

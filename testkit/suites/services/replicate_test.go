@@ -188,6 +188,11 @@ func TestReplicateMovesTheDatabaseWhileVisitorsWrite(t *testing.T) {
 		t.Log(m.sh("cat postgres/environment.yaml; " + replicateCommand))
 		require.Subset(t, strings.Fields(m.admin("shop", "SELECT id FROM orders")), stored)
 
+		t.Log("a repeated command gives the running application other options")
+		t.Log(m.sh(replicateCommand + " --yes --app-options application_name=corrected"))
+		require.Empty(t, m.status(production).NewerSecrets)
+		require.Equal(t, "corrected", m.in(production, `psql "$DATABASE_URL" -Atc 'SHOW application_name'`))
+
 		t.Log("the undo of an earlier migration restores a snapshot of the old server")
 		t.Log(m.sh("forgeyard env undo shop/production --yes"))
 		require.Equal(t, "t", m.admin("shop", "SELECT to_regclass('coupons') IS NULL"))

@@ -56,7 +56,16 @@ func (m *mover) observe(ctx context.Context) (f facts, err error) {
 		return f, err
 	}
 	f.record = m.record
-	if f.database.Settings.External != nil || f.checkDatabase() != nil { // The plan needs nothing else.
+	if f.database.Settings.External != nil {
+		all, err := m.fleet.List(ctx)
+		for _, e := range all {
+			if envops.Uses(e, m.Environment) {
+				f.applications = append(f.applications, application{Environment: e})
+			}
+		}
+		return f, err
+	}
+	if f.checkDatabase() != nil { // The plan needs nothing else.
 		return f, nil
 	}
 	if f.applications, err = m.observeApplications(ctx, f.database); err != nil {

@@ -34,7 +34,8 @@ var validName = lazyregexp.New(`^[a-z_][a-z0-9_]{0,35}$`)
 // Plan says what a move will do.
 type Plan struct {
 	Environment string `json:"environment"`
-	// Switched is true if an earlier run has made the switch. Only Name is then known of the following fields.
+	// Switched is true if an earlier run has made the switch. Of the following fields, only Name is then known,
+	// and Secrets if the run changes the options of applications that have started.
 	Switched bool `json:"switched,omitempty"`
 	// Name is the name of the new role and of its database.
 	Name string `json:"name"`
@@ -58,7 +59,12 @@ type Plan struct {
 // Lines describes the plan for a person.
 func (p Plan) Lines() (lines []string) {
 	if p.Switched {
-		return []string{fmt.Sprintf("%s has moved already; this finishes the move", p.Environment)}
+		lines = []string{fmt.Sprintf("%s has moved already; this finishes the move", p.Environment)}
+		for _, name := range slices.Sorted(maps.Keys(p.Secrets)) {
+			lines = append(lines, fmt.Sprintf("%s gets the move's %s with the new options, in place of any that you "+
+				"have stored since, and restarts if it runs", name, strings.Join(p.Secrets[name], " and ")))
+		}
+		return lines
 	}
 	lines = append(lines, fmt.Sprintf("this moves the database %s of %s (%s) to %s, as %s with a role of that name",
 		p.Source, p.Environment, units.Bytes(p.Bytes), p.Server, p.Name))
@@ -90,6 +96,7 @@ func decide(f facts) (Plan, error) {
 			return p, refuse("to finish an interrupted move, name the server that it was given",
 				"%s is a database elsewhere already, and this server has no record of its move", f.Environment)
 		}
+		p.chooseCorrections()
 		return p, nil
 	}
 	if err := f.checkDatabase(); err != nil {

@@ -104,6 +104,19 @@ func TestOldDatabaseServesAfterAFailureBeforeTheSwitch(t *testing.T) {
 	w.finish(corrected)
 	assert.Contains(t, w.running[worker][urlSecret], "application_name=corrected")
 
+	t.Log("so can one after the applications have started, while they go on writing")
+	corrected.AppOptions = "application_name=later"
+	w.finish(corrected)
+	assert.Contains(t, w.running[worker][urlSecret], "application_name=later")
+	live := w.environments[shop].Live
+	w.finish(corrected)
+	assert.Same(t, live, w.environments[shop].Live, "the same options restart nothing")
+	w.stored[db][urlSecret] += "&application_name=changed"
+	corrected.AppOptions = "application_name=last"
+	_, err = corrected.Run(t.Context())
+	require.ErrorIs(t, err, errUnfinished)
+	assert.NotContains(t, w.stored[shop][urlSecret], "application_name=last")
+
 	t.Log("a fleet that was recovered from an older backup does not empty the database")
 	w.environments[db].Settings.External = nil
 	_, err = w.command(false).Run(t.Context())

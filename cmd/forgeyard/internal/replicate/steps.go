@@ -7,7 +7,9 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
@@ -45,6 +47,7 @@ func (m *mover) steps(p Plan) (steps []operation.Step) {
 	add(true, "start-applications", m.startApplications)
 	add(true, "open-site", m.openSite)
 	add(true, "start-backups", m.startBackups)
+	add(p.Switched && len(p.Secrets) > 0, "correct-urls", m.correctURLs)
 	add(true, "edit-file", m.editDatabaseFile)
 	// The database needs its backup even if an application does not spread.
 	steps = append(steps, operation.Step{Name: "spread", Do: m.spread, OnFailure: operation.Continue})
@@ -143,7 +146,14 @@ func (m *mover) makeSwitch(ctx context.Context) error {
 }
 
 func (m *mover) storeURLs(ctx context.Context) error {
-	for _, name := range slices.Sorted(maps.Keys(m.record.URLs)) {
+	if err := m.storeURLsOf(ctx, slices.Sorted(maps.Keys(m.record.URLs))); err != nil {
+		return err
+	}
+	return m.note(ctx, func(r *record) { r.InUse = true })
+}
+
+func (m *mover) storeURLsOf(ctx context.Context, names []string) error {
+	for _, name := range names {
 		request := secrets.SetRequest{Scope: secrets.Scope{Environment: name}, Values: map[string]string{}}
 		for secret, address := range m.record.URLs[name] {
 			if name != m.Environment {
@@ -157,7 +167,42 @@ func (m *mover) storeURLs(ctx context.Context) error {
 			return fmt.Errorf("%s has not got its URL: %s", name, envops.Explain(err))
 		}
 	}
-	return m.note(ctx, func(r *record) { r.InUse = true })
+	return nil
+}
+
+// correctURLs gives new options to applications that serve. It keeps the password, so that the site stays open.
+func (m *mover) correctURLs(ctx context.Context) error {
+	own, err := m.Exec(ctx, m.Environment, "", "sh", "-c", `printf %s "$`+urlSecret+`"`)
+	if err != nil {
+		return fmt.Errorf("its URL cannot be read: %s", envops.Explain(err))
+	}
+	// The error is ignored, because it would quote the password, and the check below covers it.
+	if u, _ := url.Parse(strings.TrimSpace(own)); u != nil {
+		m.password, _ = u.User.Password()
+		if withPassword(m.record.URLs[m.Environment][urlSecret], m.password) != strings.TrimSpace(own) {
+			m.password = ""
+		}
+	}
+	names := slices.Sorted(maps.Keys(m.plan.Secrets))
+	if m.password == "" {
+		return errUnfinished.Because("its URL has changed since, so the applications keep theirs").
+			Hinted("store each URL with its options yourself: forgeyard secret set %s --env %s --restart",
+				m.plan.Secrets[names[0]][0], names[0])
+	}
+	if err := m.storeURLsOf(ctx, names); err != nil {
+		return err
+	}
+	environments, err := m.readAll(ctx, names)
+	if err != nil {
+		return err
+	}
+	var started []string
+	for _, e := range environments {
+		if envops.IsStarted(e) {
+			started = append(started, e.Name)
+		}
+	}
+	return m.startWithNewURL(ctx, started)
 }
 
 func (m *mover) startApplications(ctx context.Context) error {
@@ -165,7 +210,11 @@ func (m *mover) startApplications(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = m.start(ctx, names)
+	return m.startWithNewURL(ctx, names)
+}
+
+func (m *mover) startWithNewURL(ctx context.Context, names []string) error {
+	err := m.start(ctx, names)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}

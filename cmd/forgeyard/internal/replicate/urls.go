@@ -46,6 +46,21 @@ func (p *Plan) chooseURLs() error {
 	return nil
 }
 
+// chooseCorrections decides which secrets get new options once the move has opened the site.
+func (p *Plan) chooseCorrections() {
+	f := p.facts
+	isApplication := func(name string) bool { return name != f.Environment }
+	if f.AppOptions == "" || !f.record.InUse || slices.ContainsFunc(f.record.Stopped, isApplication) {
+		return
+	}
+	p.Secrets = map[string][]string{}
+	for _, a := range f.applications {
+		if urls := f.record.URLs[a.Name]; len(urls) > 0 {
+			p.Secrets[a.Name] = slices.Sorted(maps.Keys(urls))
+		}
+	}
+}
+
 // oldURLs returns the secrets of an application that are to be replaced.
 func (p *Plan) oldURLs(a application) (map[string]*url.URL, error) {
 	for _, secret := range slices.Sorted(maps.Keys(a.urls)) {
