@@ -330,6 +330,9 @@ type Environment struct {
 	WrongBackup *WrongBackup `json:"wrong_backup,omitempty"`
 	// Mismatch is set if restored data may not fit the version. It is omitted in lists.
 	Mismatch *Mismatch `json:"mismatch,omitempty"`
+	// RunsUndone is true if the environment still runs a version that the undo of another has taken back. Once it is
+	// stopped, only a request that names the version starts it again. It is omitted in lists.
+	RunsUndone bool `json:"runs_undone,omitempty"`
 	// Unprotected lists the databases that rollout.backup_first could name, if the environment migrates without that setting. It is omitted in lists.
 	Unprotected []string `json:"unprotected,omitempty"`
 	// SettingsDigest identifies Settings, for SettingsChange.Expect. Daemons before 0.11.0 do not set it.

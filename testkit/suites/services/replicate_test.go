@@ -201,3 +201,23 @@ func TestReplicateMovesTheDatabaseWhileVisitorsWrite(t *testing.T) {
 		require.NotContains(t, m.run("env", "logs", database), adminPassword)
 	}, runtimes.Podman)
 }
+
+func TestReplicateRefusesAWorkerThatRunsAnUndoneVersion(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		m := newReplicatingTeam(t, rt, 1)
+		m.shipOrderingShop("1", "CREATE TABLE IF NOT EXISTS orders (id serial PRIMARY KEY, item text)")
+		m.write("worker.yaml", "name: shop/worker\nhosts: [env=production]\ndomains: [worker.localhost]\n"+
+			"tls: none\nuses: {db: db/production}\nrollout: {watch: 0s}\n")
+		m.sh(`forgeyard env set worker.yaml
+			echo "postgres://postgres:$(cat postgres/secrets/password)@db:5432/postgres" |
+				forgeyard secret set DATABASE_URL --env shop/worker
+			forgeyard env deploy shop/worker 1 --wait`)
+		m.shipOrderingShop("2", "CREATE TABLE IF NOT EXISTS coupons ()")
+		m.sh("forgeyard env deploy shop/worker 2 --wait; forgeyard env undo shop/production --yes")
+
+		const advice = "forgeyard env rollback shop/worker --to 1 --wait"
+		require.Contains(t, m.fails(replicateCommand+" --yes"), advice)
+		require.Nil(t, m.status(production).Maintenance)
+		m.sh(advice + "; " + replicateCommand + " --dry-run")
+	}, runtimes.Podman)
+}

@@ -162,6 +162,8 @@ func (p *Plan) checkApplications() error {
 			return refuse(status, "%s has a rollout or an undo in progress", a.Name)
 		case !envops.IsStarted(a.Environment):
 			continue
+		case a.RunsUndone:
+			return refuseUndone(a.Environment)
 		case slices.ContainsFunc(a.Hosts, isAway):
 			return refuse(status, "a host of %s is absent, and could go on writing to the old database", a.Name)
 		}
@@ -181,6 +183,17 @@ func (p *Plan) checkApplications() error {
 		p.closes = append(p.closes, f.Environment)
 	}
 	return nil
+}
+
+// refuseUndone keeps the move from stopping an application that the daemon would not start again.
+func refuseUndone(e model.Environment) error {
+	hint := "stop it, or take it back too; see: forgeyard env history " + e.Name
+	if e.Mismatch != nil && e.Mismatch.Fits != "" {
+		hint = fmt.Sprintf("first take it back too: forgeyard env rollback %s --to %s --wait",
+			e.Name, e.Mismatch.Fits)
+	}
+	return refuse(hint, "%s still runs %s, which an undo has taken back, so it would not start again",
+		e.Name, e.Live.Version)
 }
 
 // chooseName keeps the old database's name, unless that is postgres, which the new server has too.

@@ -57,6 +57,7 @@ func TestObstaclesAreRefusedUnlessAccepted(t *testing.T) {
 		"no record":      {obstacle: func(f *facts) { f.database.Settings.External = &model.External{} }},
 		"under uses":     {obstacle: func(f *facts) { f.applications = nil }},
 		"an undo":        {obstacle: func(f *facts) { f.applications[0].Undoing = "1" }},
+		"taken back":     {obstacle: func(f *facts) { f.applications[0].RunsUndone = true }},
 		"absent":         {obstacle: func(f *facts) { f.applications[0].Hosts[0].Present = false }},
 		"has no secret":  {obstacle: func(f *facts) { clear(f.applications[0].urls) }},
 		"queue":          {obstacle: func(f *facts) { f.applications[0].urls["JOBS"] = parse("pg://a@db/queue") }},

@@ -145,6 +145,15 @@ func TestLeftoverRecordKeepsTheUsersLaterStopAndMaintenance(t *testing.T) {
 	assert.Nil(t, w.environments[db].Maintenance)
 }
 
+func TestUndoDuringTheRehearsalStopsNothing(t *testing.T) {
+	w := newWorld(t, startServers(t))
+	_, err := w.command(false).Run(operation.WithTrace(t.Context(), func(operation.Step) {
+		w.environments[worker].RunsUndone = true
+	}))
+	require.ErrorContains(t, err, "taken back")
+	require.Empty(t, w.replaced)
+}
+
 func TestURLIsAssumedOnlyIfTheImageHasNoShell(t *testing.T) {
 	w := newWorld(t, startServers(t))
 	for failure, want := range map[error]error{ErrNoProgram: nil, errors.New("timed out"): errRefused} {

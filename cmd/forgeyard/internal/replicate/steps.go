@@ -92,6 +92,13 @@ func (m *mover) recordIntent(ctx context.Context) error {
 			return fmt.Errorf("somebody is changing %s", e.Name)
 		}
 	}
+	for _, name := range m.plan.Stops { // An undo may have run during the rehearsal, and a list does not show that.
+		if e, err := m.fleet.Read(ctx, name); err != nil {
+			return err
+		} else if e.RunsUndone {
+			return refuseUndone(e)
+		}
+	}
 	return m.note(ctx, func(r *record) {
 		r.Stopped, r.Closed, r.URLs = append([]string{m.Environment}, m.plan.Stops...), m.plan.closes, m.plan.urls
 		r.Ran = r.withRunning(all)

@@ -42,6 +42,11 @@ func (a API) addMigrationFacts(ctx context.Context, doc *model.Environment, p pl
 	if doc.WrongBackup, err = a.wrongBackup(ctx, p.Settings); err != nil {
 		return err
 	}
+	if p.Serves() {
+		if doc.RunsUndone, err = a.isUndone(ctx, p.Name, p.Live.Revision.Version); err != nil {
+			return err
+		}
+	}
 	if doc.Mismatch, err = a.mismatch(ctx, p); err != nil || !judge.MigratesUnprotected(p.Environment) {
 		return err
 	}
@@ -306,10 +311,16 @@ func (p place) refuseDuringUndo() error {
 		Hinted("finish that first, or add --cancel to give it up: forgeyard env undo %s", p.Name)
 }
 
+func (a API) isUndone(ctx context.Context, environment, version string) (undone bool, err error) {
+	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Row(b, &undone, `SELECT forge.is_undone($1, $2)`, environment, version)
+	})
+	return undone, err
+}
+
 // refuseUndone returns an error if an undo has taken a version back. It is for requests in which the user has not named that version.
 func (a API) refuseUndone(ctx context.Context, environment, version string) error {
-	var undone bool
-	err := a.Store.Batch(ctx, func(b *pgx.Batch) { query.Row(b, &undone, `SELECT forge.is_undone($1, $2)`, environment, version) })
+	undone, err := a.isUndone(ctx, environment, version)
 	if err != nil || !undone {
 		return err
 	}
