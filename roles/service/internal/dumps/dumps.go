@@ -21,6 +21,9 @@ var scripts embed.FS
 // PasswordsFile is the file of a PostgreSQL dump that lists the passwords, in the format of [ListPasswords].
 const PasswordsFile = "passwords"
 
+// ExternalFile is a file that a PostgreSQL dump has only if it is of a database elsewhere.
+const ExternalFile = "database.sql"
+
 // command returns a command that runs one of the scripts of a service's kind. Its first argument is the folder of the dump.
 func command(s model.Service, name string, args ...string) []string {
 	kind := string(s.Backup.Kind)
@@ -56,7 +59,7 @@ func Files(s model.Service) []string {
 	case model.BackupPostgres:
 		return []string{
 			"contents", "contents.new", "databases", "db.dump", "db.dump.new", "db.dump.tables", "roles.sql",
-			"settings", "database.options", "database.sql",
+			"settings", "database.options", ExternalFile,
 		}
 	case model.BackupRedis:
 		return []string{"dump.rdb"}

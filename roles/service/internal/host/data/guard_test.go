@@ -118,6 +118,26 @@ func TestRestoreOfAnUnsuitableSnapshotIsRefused(t *testing.T) {
 	}
 }
 
+func TestServerLoadsItsDumpFromElsewhereOnlyIfThatIsNamed(t *testing.T) {
+	withHome(t, model.BackupSteps{Kind: model.BackupPostgres}, func(t *testing.T, f *fixture) {
+		f.onDump = func() error { f.write("dumps/db.dump", "rows"); return nil }
+		fetch := func(snapshot string) error {
+			o := wire.Rollout{ID: "A", Candidate: *f.facts.Base, Restore: &wire.Restore{Snapshot: snapshot}}
+			chosen, err := f.Restores.Prepare(t.Context(), o)
+			require.NoError(t, err)
+			_, err = f.Restores.Fetch(t.Context(), o, chosen)
+			return err
+		}
+		f.settings.Last = f.backUp().Taken
+		require.NoError(t, fetch(""))
+
+		f.onDump = func() error { f.write("dumps/db.dump", "rows"); f.write("dumps/database.sql", ""); return nil }
+		f.settings.Last = f.backUp().Taken
+		require.ErrorContains(t, fetch(""), "forgeyard env restore db/production "+f.settings.Last.ID)
+		require.NoError(t, fetch(f.settings.Last.ID))
+	})
+}
+
 func TestEmptyVolumeBlocksStartupOnlyIfEmptiedWhileTheServiceWasStopped(t *testing.T) {
 	for stopped, want := range map[bool]home.Runs{false: home.Service, true: home.Nothing} {
 		withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {

@@ -9,10 +9,13 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -162,12 +165,31 @@ func (r Restores) Fetch(ctx context.Context, o wire.Rollout, chosen model.Snapsh
 		if err := r.recordRestore(ctx, repository, settings, o.ID, chosen.ID); err != nil {
 			return err
 		}
-		return r.downloadInto(ctx, repository, chosen.ID, dir)
+		if err := r.downloadInto(ctx, repository, chosen.ID, dir); err != nil {
+			return err
+		}
+		if o.Restore.Snapshot != "" || settings.Of != r.Folder.Environment() {
+			return nil
+		}
+		return checkNotMoved(dir, chosen, rev.Service, settings.Of)
 	})
 	if err != nil {
 		return chosen, err
 	}
 	return chosen, checkDownload(dir, chosen, rev.Service, o.Restore.Move)
+}
+
+// checkNotMoved returns an error if a server's own newest snapshot is of a database elsewhere. That happens after a
+// recovery from a backup of the fleet that is older than env replicate. Only the downloaded files show it.
+func checkNotMoved(dir string, newest model.Snapshot, s model.Service, environment string) error {
+	mark := filepath.Join(dir, folder.VolumesName, model.DumpsVolume, dumps.ExternalFile)
+	if _, err := os.Lstat(mark); err != nil || !newest.Dump || s.Backup.Kind != model.BackupPostgres {
+		return nil
+	}
+	return fmt.Errorf("the newest snapshot, %s, was taken after %s had moved to another server, which may have newer "+
+		"rows; to go on using that server, give the applications its URL, and add it under another name with "+
+		"recipe postgres --external; to do without those rows, name the snapshot: forgeyard env restore %[2]s %[1]s",
+		newest.ID, environment)
 }
 
 // downloadInto replaces dir with the files of a snapshot.
