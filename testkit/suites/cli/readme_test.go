@@ -37,7 +37,8 @@ func readmeBlocks(t *testing.T) (blocks [][]string) {
 func TestCommandsOfTheReadmeWork(t *testing.T) {
 	blocks := readmeBlocks(t)
 	require.Len(t, blocks, 5)
-	install, push, failover := blocks[0], blocks[3], blocks[4] // The two blocks between need servers, so `make hosttest` tests those commands.
+	// The second and third blocks need servers, so `make hosttest` tests those commands.
+	install, push, failover := blocks[0], blocks[3], blocks[4]
 
 	// The README's first code block clones this repository and runs its tests. Instead of its `make run`,
 	// run the equivalent `forgeyard dev --example`.
