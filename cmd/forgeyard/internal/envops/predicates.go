@@ -4,6 +4,7 @@
 package envops
 
 import (
+	"fmt"
 	"slices"
 
 	service "github.com/forgeyard/forgeyard/roles/service/model"
@@ -77,6 +78,17 @@ func UnkeptLoss(e service.Environment) string {
 		}
 	}
 	return ""
+}
+
+// DescribeUndone says why an environment with RunsUndone must not be stopped by a command that has to start it again,
+// and what the user can do.
+func DescribeUndone(e service.Environment) (reason, hint string) {
+	hint = "stop it, or take it back too; see: forgeyard env history " + e.Name
+	if e.Mismatch != nil && e.Mismatch.Fits != "" {
+		hint = fmt.Sprintf("first take it back too: forgeyard env rollback %s --to %s --wait", e.Name, e.Mismatch.Fits)
+	}
+	return fmt.Sprintf("%s still runs %s, which an undo has taken back, so it would not start again",
+		e.Name, e.Live.Version), hint
 }
 
 // SplitByAvailability splits the named hosts of an environment into the available ones and the others.

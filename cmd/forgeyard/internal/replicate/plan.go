@@ -187,13 +187,8 @@ func (p *Plan) checkApplications() error {
 
 // refuseUndone keeps the move from stopping an application that the daemon would not start again.
 func refuseUndone(e model.Environment) error {
-	hint := "stop it, or take it back too; see: forgeyard env history " + e.Name
-	if e.Mismatch != nil && e.Mismatch.Fits != "" {
-		hint = fmt.Sprintf("first take it back too: forgeyard env rollback %s --to %s --wait",
-			e.Name, e.Mismatch.Fits)
-	}
-	return refuse(hint, "%s still runs %s, which an undo has taken back, so it would not start again",
-		e.Name, e.Live.Version)
+	reason, hint := envops.DescribeUndone(e)
+	return refuse(hint, "%s", reason)
 }
 
 // chooseName keeps the old database's name, unless that is postgres, which the new server has too.

@@ -92,11 +92,28 @@ func (m *Move) observe(ctx context.Context) (f facts, err error) {
 	}
 	err = m.fleet.WithSession(func(s installer.Session) (err error) {
 		if f.Maintenance, err = envops.Ask(ctx, s.API.Maintenance); err == nil {
-			f.Environments, err = s.List(ctx)
+			f.Environments, err = readEnvironments(ctx, s)
 		}
 		return err
 	})
 	return f, err
+}
+
+// readEnvironments lists the environments. It reads each one that runs and uses another again, because a list does
+// not show that an undo has taken its version back.
+func readEnvironments(ctx context.Context, s installer.Session) ([]service.Environment, error) {
+	all, err := s.List(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for i, e := range all {
+		if envops.IsStarted(e) && len(e.Settings.Uses) > 0 {
+			if all[i], err = s.Read(ctx, e.Name); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return all, nil
 }
 
 // credentialWarnings names the secrets and logins that exist only as files on a host. A service may not start without them on the new server.

@@ -66,6 +66,10 @@ func depart(f facts) (d departure, _ error) {
 		if e.Live == nil {
 			continue
 		}
+		if e.RunsUndone {
+			reason, hint := envops.DescribeUndone(e)
+			return d, plan.ErrBlocked.Because("%s; nothing was changed", reason).Hinted("%s", hint)
+		}
 		ran := !envops.IsStopped(e) || slices.Contains(f.Earlier.Stopped, e.Name)
 		if i := slices.IndexFunc(e.Hosts, func(h service.HostStatus) bool { return !h.Present }); i >= 0 && ran {
 			return d, plan.ErrBlocked.Because("%s is absent, so it cannot stop %s; nothing was changed", e.Hosts[i].Name, e.Name).

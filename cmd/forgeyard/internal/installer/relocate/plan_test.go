@@ -24,8 +24,11 @@ func TestFinalBackupRequiresHostsToConfirmTheStop(t *testing.T) {
 	shipping.Latest, away.Hosts[0].Present = &service.Rollout{Action: service.Deploy, State: service.Running}, false
 	undoing := live("shop", service.Stop)
 	undoing.Undoing = "1"
+	worker := live("worker", service.Deploy)
+	worker.RunsUndone, worker.Live.Version = true, "1.2"
 	for want, e := range map[string]service.Environment{
 		"has a rollout in progress": shipping, "survivor is absent": away, "the undo of shop has not finished": undoing,
+		"worker still runs 1.2, which an undo has taken back": worker,
 	} {
 		_, err := depart(facts{Backup: model.FleetBackup{Repository: "s3:"}, Maintenance: model.Maintenance{State: fsm.Normal}, Environments: []service.Environment{e}})
 		require.ErrorContains(t, err, want)
