@@ -195,7 +195,7 @@ func (m backupTeam) checkLinksExposeNothing() {
 
 // newRESTRepository starts a backup repository that speaks restic's REST protocol. It replaces MinIO
 // in tests that run as an unprivileged user, who cannot execute the MinIO binary in root's cache.
-func newRESTRepository(t *testing.T) string {
+func newRESTRepository(t testing.TB) string {
 	dir := t.TempDir()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var err error

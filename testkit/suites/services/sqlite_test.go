@@ -39,12 +39,18 @@ threading.Thread(target=write, args=("wal", 0)).start()
 write("delete", 60)
 `
 
-// newSQLiteTeam returns a team with one host and a bucket, but without a release.
+// newSQLiteTeam returns a team with one host and a backup repository, but without a release.
 func newSQLiteTeam(t testing.TB, opts fleet.Options) backupTeam {
 	opts.Nodes, opts.Hosts, opts.Secrets = 1, 1, true
 	m := backupTeam{team: newTeam(t, opts, "")}
 	m.sh("chmod 711 . host-1") // Open up the parent folders, so that the service's user can reach its volume.
-	m.repository, m.folder = "s3:"+m.newBucket()+"/shop", filepath.Join(m.Hosts()[0].Dir(), "environments", production)
+	m.folder = filepath.Join(m.Hosts()[0].Dir(), "environments", production)
+	if os.Geteuid() == 0 {
+		m.repository = "s3:" + m.newBucket() + "/shop"
+	} else { // The user of rootless Podman cannot reach MinIO in root's cache.
+		m.repository = newRESTRepository(t)
+		m.write("backup.env", "RESTIC_PASSWORD=only-for-restic\nAWS_ACCESS_KEY_ID=none\nAWS_SECRET_ACCESS_KEY=none\n")
+	}
 	m.setBackup(m.repository, "")
 	m.run("secret", "import", filepath.Join(m.dir, "backup.env"), "--env", production)
 	return m
