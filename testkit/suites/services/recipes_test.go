@@ -81,6 +81,9 @@ func newRecipeTeam(t *testing.T, rt *runtimes.Runtime, writer string) recipeTeam
 		`sed -i -E "s/^domains.*/listen: 8080/; s/^rollout: \{/&watch: 0s, /; s/cron: .*/` + distantCron() + `/" production.yaml
 		echo 'env: {RAILS_ENV: production, SITE_URL: "https://shop.example.org"}' >>production.yaml
 		printf 'SECRET_KEY_BASE=decrypts-the-rows\nMAIL_KEY=for-customers\n' | forgeyard secret import - --env shop/production`)
+	if writer != "forgeyard" { // The older recipes read that file, and know no drill.
+		m.sh("sed -i '/^  drill:/d' production.yaml")
+	}
 	m.write("service.yaml", recipeShop)
 	require.Contains(t, m.sh("forgeyard ship shop/production --settings production.yaml --commit none --version 1; forgeyard env receipt shop/production"),
 		"db/production", "the migration has a backup")
