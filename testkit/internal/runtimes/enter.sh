@@ -22,6 +22,17 @@ mount --make-rshared /
 
 rm -rf /etc/docker /etc/cni /etc/containers/networks /etc/resolv.conf
 echo 'nameserver 127.0.0.1' >/etc/resolv.conf
+# A bridge takes the lowest MAC address of its ports, unless one has been set. So it changes as containers come and go,
+# and a request that is under way can stall for a minute. Debian 12's netavark sets none, and no udev runs here.
+mkdir "$dir/podman"
+cat >"$dir/podman/netavark" <<'END'
+#!/bin/sh
+PATH=/usr/lib/podman:/usr/libexec/podman:$PATH netavark "$@" || exit
+ip -brief link show type bridge | while read -r name _ address _; do
+	case $name in podman*) ip link set "$name" address "$address" ;; esac
+done
+END
+chmod 755 "$dir/podman" "$dir/podman/netavark"
 mkdir -p /etc/containers
 cat >/etc/containers/containers.conf <<END
 [containers]
@@ -30,6 +41,7 @@ default_ulimits = ["nofile=1024:1024", "nproc=4096:4096"]
 runtime = "runc"
 cgroup_manager = "cgroupfs"
 events_logger = "none"
+helper_binaries_dir = ["$dir/podman", "/usr/lib/podman", "/usr/libexec/podman"]
 [network]
 network_backend = "netavark"
 END
