@@ -93,10 +93,12 @@ func (s *twoSites) requireVisitorsAddress() {
 	s.await("forgeyard env logs shop/production --requests --grep /visitor | grep -F ' " + visitorAddress + " '")
 
 	// The application must ignore a PROXY header that the visitor has forged, whether it follows the balancer's header or bypasses the balancer.
+	// The forger is on a host, because the test's shell is on the balancer's machine, whose headers are trusted.
 	for _, target := range []int{outside, 11} {
-		out, _ := s.try(fmt.Sprintf("%s/visitor --haproxy-clientip %s --resolve shop.example.org:443:%s", visit, forged, addressOf(target)))
+		out := s.root(12, fmt.Sprintf("%s/visitor --haproxy-clientip %s --resolve shop.example.org:443:%s || :",
+			visit, forged, addressOf(target)))
+		assert.Contains(s.t, out, "curl: (35)", "the header must break the TLS handshake")
 		assert.NotContains(s.t, out, forged)
-		assert.NotContains(s.t, out, "curl: option")
 	}
 }
 
