@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -307,6 +308,8 @@ func (s *oneServer) restoreDespiteKills(command string) {
 		s.run(fmt.Sprintf(`%s >log 2>&1 &
 until grep -qF '%s' log; do kill -0 $! || { cat log; exit 1; }; sleep .05; done; sleep .2; kill -9 $!; cat log`, strings.TrimSpace(command), step))
 	}
+	// The restore has only just ended. Its host accepts commands once the database has stayed healthy for a moment.
+	s.awaitFor(20*time.Second, psql+"'SELECT 1'")
 	s.run(psql + "'INSERT INTO orders VALUES (3)'")
 	require.Contains(s.t, s.run(command), "healthy: db/production, shop/production")
 	require.Equal(s.t, "3\n", s.run(psql+"'SELECT id FROM orders WHERE id = 3' 2>/dev/null"))
