@@ -44,12 +44,14 @@ type chronicle struct {
 	warned             bool       // whether the team knows that code and data do not fit
 	advice             [][]string // the commands that were last advised
 	destructiveAdvice  [][]string // those that replace data, as they were printed
+	firstStep          []string   // a restore that was advised as the step before those commands, or nil
 	fault              sync.WaitGroup
 }
 
 var (
 	commandAdvice = regexp.MustCompile(`(?m)forgeyard (env (?:undo|deploy|rollback|maintenance off) [^;()\n]*)$`)
 	dataAdvice    = regexp.MustCompile(`(?m)forgeyard (env (?:undo|restore) [^;()\n]*)$`)
+	restoreFirst  = regexp.MustCompile(`forgeyard (env restore \S+ \S+); then `)
 	knownBad      = regexp.MustCompile(fmt.Sprintf("%s|%s|%s|--drop-volume", notStarting, failsWatch, breaksOff))
 )
 
@@ -323,7 +325,7 @@ func (c *chronicle) runAfter(before observation, killAt int, args []string) (kil
 	c.fault.Wait()
 	c.settle()
 	c.record(r)
-	c.advice = advisedCommands(r.out)
+	c.advice, c.firstStep = advisedCommands(r.out), slices.Concat(findCommands(restoreFirst, r.out)...)
 	if r.isCancel() || before.overlaps { // The team has seen no advice, and so looks at the status.
 		_, status := c.admin.try(c.t.Context(), "env", "status", storefront)
 		c.transcript = append(c.transcript, "$ forgeyard env status\n"+status)
@@ -365,6 +367,8 @@ func (c *chronicle) recover() {
 		next := c.advised()
 		if next == nil {
 			next = undo()
+		} else if c.firstStep != nil {
+			c.run(0, append(c.firstStep, "--yes"))
 		}
 		c.run(0, next)
 	}

@@ -156,6 +156,15 @@ func TestRandomHistoriesOfADatabaseElsewhereLoseNothing(t *testing.T) {
 	checkHistories(t, 3, (*world).openShopElsewhere, elsewhereEvent)
 }
 
+// The worker migrates the restored data, so the site's own history has no version that fits the later snapshots.
+func TestAdviceLeadsBackAfterARestoreOfDataThatPrecedesEveryMigration(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		events := []event{{deed: restoreData}, {deed: deployWorker}, {deed: shipHalfway}}
+		require.Empty(t, live(w.openShop(), events))
+	})
+}
+
 func checkHistories(t *testing.T, daemons int, open func(*world) *shop, draw func(*rand.Rand) event) {
 	// Shrinking tries hundreds of numbers for each event, and a history takes seconds. So it runs only those that
 	// omit events of the last failure, and each of them once.

@@ -39,6 +39,20 @@ func TestUndoRefusesADatabaseThatIsNotTheUsedOne(t *testing.T) {
 	})
 }
 
+func TestRefusedUndoAdvisesNoRestoreOfADatabaseThatIsNotTheUsedOne(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		s.startBeside("shop/staging-db", "5433")
+		s.admin.exits(0, "lacks the migration of sound1", "env", "restore", production, "--yes")
+		s.ship(harmful)
+		s.admin.exits(1, "forgeyard env restore "+production, undo()...)
+		s.admin.exits(0, "stored", "env", "set", s.settingsUsing("db: shop/staging-db"))
+		out := s.admin.exits(1, "but "+storefront+" uses shop/staging-db", undo()...)
+		require.NotContains(t, out, "forgeyard env restore")
+	})
+}
+
 func TestUndoNamesTheUsedEnvironmentsThatKeepTheirData(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

@@ -128,12 +128,16 @@ func (a API) completeUndo(ctx context.Context, p place, plan model.UndoPlan) (mo
 		plan.Done, plan.Obstacle = false, "the data has no migration to take back, but "+p.Name+" is stopped"
 		plan.Advice = "to start it: forgeyard env deploy " + p.Name + " --wait"
 	}
-	if plan.Done || plan.Obstacle != "" {
+	if plan.Done || plan.Obstacle != "" && len(plan.Backups) == 0 {
 		return plan, nil
 	}
 	all, err := a.read(ctx, "")
 	if err != nil {
 		return plan, err
+	}
+	if plan.Obstacle != "" { // Its advice may be to restore the backups by hand.
+		refuseWrongBackup(&plan, p, all.Environments)
+		return plan, nil
 	}
 	need := func(permission access.Permission, environment string) {
 		if !access.CallerOf(ctx).MayOn(permission, environment) {
@@ -158,15 +162,25 @@ func (a API) completeUndo(ctx context.Context, p place, plan model.UndoPlan) (mo
 	if plan.Progress != nil {
 		return plan, a.addDiscarded(ctx, &plan)
 	}
-	if wrong := judge.WrongBackup(p.Settings, plan.Backups, all.Environments); wrong != nil {
-		plan.Obstacle = fmt.Sprintf("the backup before the migration of %s is of %s, but %s uses %s",
-			plan.Undoes[0], wrong.Named, p.Name, wrong.Used)
-		_, plan.Advice = wrong.Explain(p.Name)
-		plan.Advice = "restore that database yourself if the migration has harmed it; for the next one, " + plan.Advice
+	if refuseWrongBackup(&plan, p, all.Environments) {
 		return plan, nil
 	}
 	plan.Obstacle, plan.Advice, err = a.undoObstacle(ctx, p, plan)
 	return plan, err
+}
+
+// refuseWrongBackup gives a plan an obstacle if it names a backup of another application's database, and reports
+// whether it did. A plan that is refused because the application has left that database keeps its obstacle.
+func refuseWrongBackup(plan *model.UndoPlan, p place, known []*record.Environment) bool {
+	wrong := judge.WrongBackup(p.Settings, plan.Backups, known)
+	if wrong == nil || plan.Obstacle != "" && !slices.Contains(lineage.DataOf(p.Settings), wrong.Named) {
+		return false
+	}
+	plan.Obstacle = fmt.Sprintf("the backup before the migration of %s is of %s, but %s uses %s",
+		plan.Undoes[0], wrong.Named, p.Name, wrong.Used)
+	_, advice := wrong.Explain(p.Name)
+	plan.Advice = "restore that database yourself if the migration has harmed it; for the next one, " + advice
+	return true
 }
 
 // addCircumstances says which data stays, which is loaded only behind the maintenance page, and which hosts are absent.

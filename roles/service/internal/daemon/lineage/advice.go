@@ -4,6 +4,7 @@ package lineage
 
 import (
 	"fmt"
+	"strings"
 )
 
 // explain returns the obstacle of a decision and the advice, or two empty strings.
@@ -28,6 +29,9 @@ func (h History) explain(d decision) (problem, advice string) {
 	case cameWithSnapshot:
 		return "the migration of " + d.Undoes[0] +
 			" came with a snapshot, and this fleet has no record of the backup before it", seeHistory
+	case priorNeedsMigration:
+		return fmt.Sprintf("the data from before the migration of %s lacks the migration of %s, which was live then",
+			d.Undoes[0], d.Version), restoreAndMigrate(d)
 	case nothingFits:
 		return "no stored version fits the data from before the migration of " + d.Undoes[0],
 			fmt.Sprintf("to run the migration of %s on the present data: forgeyard env deploy %s %[1]s --wait",
@@ -71,6 +75,17 @@ func (h History) furtherUndo() (d decision, found bool) {
 		return !r.FailedWatch && d.obstacle == none && len(d.Undoes) > 0
 	})
 	return d, i >= 0
+}
+
+// restoreAndMigrate returns the commands that take back a migration if the earlier version must run its own again.
+func restoreAndMigrate(d decision) string {
+	var restores []string
+	for _, b := range d.Backups {
+		restores = append(restores, "forgeyard env restore "+b.Environment+" "+b.Snapshot)
+	}
+	return fmt.Sprintf("to go back, restore that data, which discards the newer writes: %s; "+
+		"then run the migration of %s on it: forgeyard env deploy %s %[2]s --wait",
+		strings.Join(restores, "; "), d.Version, d.Environment)
 }
 
 // byHand returns the advice for data that Forgeyard cannot restore.

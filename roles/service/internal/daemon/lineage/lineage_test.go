@@ -126,6 +126,24 @@ func TestUndoRefusesToRestoreADatabaseThatTheApplicationHasLeft(t *testing.T) {
 	require.Contains(t, h.PlanUndo("").Obstacle, database+", which is no longer under uses")
 }
 
+func TestRefusedUndoSaysHowToGoBackToAVersionThatLackedItsMigration(t *testing.T) {
+	for _, story := range []string{"ship:b", "ship:b run:a", "break:b", "break:b run:a"} {
+		plan := tell("ship:a restore:a "+story, true).PlanUndo("")
+		require.Contains(t, plan.Obstacle, "before the migration of b lacks the migration of a", story)
+		const steps = "env restore " + database + " b; then .* env deploy " + application + " a --wait$"
+		require.Regexp(t, steps, plan.Advice, story)
+		require.Nil(t, tell("ship:a restore:a "+story+" restore:b ship:a", true).Mismatch(), story)
+	}
+}
+
+func TestRefusedUndoAdvisesNoVersionThatHasFailedOrWasUndone(t *testing.T) {
+	undone := tell("ship:a restore:a ship:b", true)
+	undone.Undone = []string{"a"}
+	for _, h := range []History{undone, tell("ship-dying:a restore:a ship:b", true)} {
+		require.NotContains(t, h.PlanUndo("").Advice, "env deploy")
+	}
+}
+
 func TestRestoredDataIsComparedWithTheLiveVersion(t *testing.T) {
 	for story, want := range map[string]*model.Mismatch{
 		"ship:a ship:b backup:s restore:s":                  nil,

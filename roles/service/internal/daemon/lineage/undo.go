@@ -13,19 +13,20 @@ import (
 type obstacle int
 
 const (
-	none              obstacle = iota
-	neverMigrated              // no stored rollout has run a migration
-	unknownContents            // the data comes from a snapshot whose migrations were not recorded
-	neverLive                  // the named version has never been live
-	alreadyBefore              // the data is older than the migration of the named version
-	onlyCodeIsNewer            // the data has no migration that followed the named version
-	dataIsBehind               // the data has nothing to take back, and lacks the live version's migration
-	cameWithSnapshot           // the migration is known only from a snapshot's mark
-	nothingFits                // no stored version fits the earlier data, and the present data does not fit either
-	nothingWasLive             // no stored version was live before the migration
-	notBackedUp                // no backup was taken before the migration
-	backedUpByTask             // a task of the user's own has taken the backup
-	databaseAbandoned          // the application no longer uses the environment that was backed up
+	none                obstacle = iota
+	neverMigrated                // no stored rollout has run a migration
+	unknownContents              // the data comes from a snapshot whose migrations were not recorded
+	neverLive                    // the named version has never been live
+	alreadyBefore                // the data is older than the migration of the named version
+	onlyCodeIsNewer              // the data has no migration that followed the named version
+	dataIsBehind                 // the data has nothing to take back, and lacks the live version's migration
+	cameWithSnapshot             // the migration is known only from a snapshot's mark
+	priorNeedsMigration          // the earlier data lacks the migration of the version that was live then
+	nothingFits                  // no stored version fits the earlier data, and the present data does not fit either
+	nothingWasLive               // no stored version was live before the migration
+	notBackedUp                  // no backup was taken before the migration
+	backedUpByTask               // a task of the user's own has taken the backup
+	databaseAbandoned            // the application no longer uses the environment that was backed up
 )
 
 // decision is an undo's plan without its sentences.
@@ -77,20 +78,38 @@ func (h History) decideUndo(to string) decision {
 	}
 	l.applied = l.applied[:l.index(first.id)]
 	if to == "" {
-		prior := h.lastLive(first.run, func(r Run) bool {
-			otherCode := h.original(r.Version) != first.original
-			return otherCode && !h.lacks(l, r) && !h.wasRolledBack(r, first.run)
-		})
-		if prior < 0 && h.lacks(h.current(), h.served()) {
-			return d.refused(nothingFits)
-		}
+		prior := h.lastLive(first.run, func(r Run) bool { return h.precedes(r, first) && !h.lacks(l, r) })
 		if prior < 0 {
-			return d.refused(nothingWasLive)
+			return h.withoutFittingVersion(d, first)
 		}
 		d.Version = h.Runs[prior].Version
 	}
 	d.Remains, d.Backups = versionsOf(h.later(l, d.Version)), h.Runs[first.run].Backups
 	return h.checkBackups(d)
+}
+
+// precedes reports whether an earlier live run has code to which an undo of the migration could return.
+func (h History) precedes(r Run, m migration) bool {
+	return h.original(r.Version) != m.original && !h.wasRolledBack(r, m.run)
+}
+
+// withoutFittingVersion refuses to take back a migration, because no version is known to start on the data from before
+// it. An undo runs no migration, so it could fail after closing the site.
+func (h History) withoutFittingVersion(d decision, first migration) decision {
+	prior := h.lastLive(first.run, func(r Run) bool {
+		return h.precedes(r, first) && !r.FailedWatch && !slices.Contains(h.Undone, r.Version)
+	})
+	if prior >= 0 {
+		byHand := d
+		byHand.Version, byHand.Backups = h.Runs[prior].Version, h.Runs[first.run].Backups
+		if h.checkBackups(byHand).obstacle == none {
+			return byHand.refused(priorNeedsMigration)
+		}
+	}
+	if h.lacks(h.current(), h.served()) {
+		return d.refused(nothingFits)
+	}
+	return d.refused(nothingWasLive)
 }
 
 // withCopies returns the versions of migrations, each followed by the other versions with the same code.
