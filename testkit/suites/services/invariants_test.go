@@ -99,6 +99,12 @@ func (c *chronicle) check(before observation, r result) {
 	if status == http.StatusOK && version != before.served {
 		started = append(started, version)
 	}
+	// Behind the maintenance page, no visitor sees the version that a command has asked for.
+	if e := c.status(); r.code == 0 && e.Live != nil && slices.Contains(r.args, storefront) {
+		if slices.Contains(r.args, e.Live.Version) {
+			started = append(started, e.Live.Version)
+		}
+	}
 	c.checkNothingReturns(r.args, started)
 	c.noteUndos()
 	c.checkNothingIsGone(r.args, r.code)
