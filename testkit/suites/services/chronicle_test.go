@@ -318,13 +318,13 @@ func (c *chronicle) run(killAt int, args []string) (killed bool) {
 }
 
 func (c *chronicle) runAfter(before observation, killAt int, args []string) (killed bool) {
-	c.noteRestore(args)
 	c.closedFor()
 	r := result{args: args}
 	r.code, r.out, killed = c.killedAfter(killAt, args...)
 	c.fault.Wait()
 	c.settle()
 	c.record(r)
+	c.noteRestore(r)
 	c.advice, c.firstStep = advisedCommands(r.out), slices.Concat(findCommands(restoreFirst, r.out)...)
 	if r.isCancel() || before.overlaps { // The team has seen no advice, and so looks at the status.
 		_, status := c.admin.try(c.t.Context(), "env", "status", storefront)

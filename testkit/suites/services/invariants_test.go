@@ -56,16 +56,23 @@ func (c *chronicle) observe(args []string) observation {
 	return o
 }
 
-// noteRestore permits the loss of the orders that are newer than a restore's snapshot.
-func (c *chronicle) noteRestore(args []string) {
-	if args[1] != "restore" {
-		return
+// noteRestore permits the loss that a restore has announced.
+func (c *chronicle) noteRestore(r result) {
+	if since, announced := announcedLoss(r.out); announced && r.args[1] == "restore" {
+		c.mayLose(since)
 	}
-	for _, s := range c.snapshots() {
-		if s.ID == args[3] {
-			c.mayLose(s.Time)
-		}
+}
+
+var lossAnnouncement = regexp.MustCompile(`discards every write to \S+ since (\S+Z)`)
+
+// announcedLoss returns the time from which a command has said that it discards the writes.
+func announcedLoss(out string) (since time.Time, found bool) {
+	m := lossAnnouncement.FindStringSubmatch(out)
+	if m == nil {
+		return since, false
 	}
+	since, err := time.Parse(time.RFC3339, m[1])
+	return since, err == nil
 }
 
 func (c *chronicle) mayLose(since time.Time) time.Time {

@@ -4,7 +4,9 @@ package services
 
 import (
 	"net/http"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -50,6 +52,20 @@ func TestRefusedUndoAdvisesNoRestoreOfADatabaseThatIsNotTheUsedOne(t *testing.T)
 		s.admin.exits(0, "stored", "env", "set", s.settingsUsing("db: shop/staging-db"))
 		out := s.admin.exits(1, "but "+storefront+" uses shop/staging-db", undo()...)
 		require.NotContains(t, out, "forgeyard env restore")
+	})
+}
+
+func TestRestoreOfDiscardedDataAnnouncesTheLossFromTheSwitchOn(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		s.admin.exits(0, "the discarded data", "env", "restore", production, "--yes")
+		discarded := w.environment().Data.Discarded
+		var restore model.Rollout
+		w.via.Call(http.MethodGet, "/v1/rollouts/"+discarded.Rollout, nil, &restore)
+		switched := slices.IndexFunc(restore.Phases, func(p model.PhaseStart) bool { return p.Phase == model.Apply })
+		since := "since " + restore.Phases[switched].At.UTC().Format(time.RFC3339)
+		s.admin.exits(0, since, "env", "restore", production, discarded.Snapshot, "--yes")
 	})
 }
 

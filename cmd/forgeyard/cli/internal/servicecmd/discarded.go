@@ -54,6 +54,21 @@ func backupsHaveEnded(all ...model.Discarded) (done bool, status string, _ error
 	return true, "", nil
 }
 
+// endOfData says from when on a snapshot lacks the writes. Discarded data is backed up some time after it was
+// replaced, so the time of its snapshot would understate the loss.
+func (a *app) endOfData(ctx context.Context, s model.Snapshot) string {
+	if s.DiscardedBy == "" {
+		return shell.Stamp(s.Time)
+	}
+	r, _ := shell.Call1(ctx, a.App, (*client.Client).Rollout, s.DiscardedBy) // A recovery may have lost its record.
+	for _, start := range r.Phases {
+		if start.Phase == model.Apply {
+			return shell.Stamp(start.At)
+		}
+	}
+	return "a restore replaced that data, some time before " + shell.Stamp(s.Time)
+}
+
 // noteDiscarded waits for the backups that follow a restore, and says where the replaced data is.
 func (a *app) noteDiscarded(ctx context.Context, r model.Rollout) {
 	read := func(ctx context.Context) (model.Discarded, error) {

@@ -78,7 +78,8 @@ func (a *app) restoreLoss(ctx context.Context, name string, in model.RestoreRequ
 	case source != name:
 		return loss + ", which discards all data of " + name
 	case i >= 0:
-		return fmt.Sprintf("%s, which discards every write to %s since %s", loss, name, shell.Stamp(list.Snapshots[i].Time))
+		since := a.endOfData(ctx, list.Snapshots[i])
+		return fmt.Sprintf("%s, which discards every write to %s since %s", loss, name, since)
 	}
 	return loss + ", whose time this fleet has not recorded"
 }
