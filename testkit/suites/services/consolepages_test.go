@@ -106,6 +106,9 @@ func TestAuditLogHidesTheCommandLinesOfOtherProjects(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const password = "--password=opensesame"
 		w.deploy()
+		w.Await("a host has reported the switch, as env exec needs", func() bool {
+			return w.environment().Hosts[0].Current
+		})
 		admin, own, other := &pipeline{w: w, admin: true}, w.withToken("own", "--developer", "shop"), w.withToken("other", "--developer", "blog")
 		w.via.Call(http.MethodPost, envPath+"/exec", model.ExecRequest{Run: []string{"true", password}}, nil)
 		for _, reader := range []*pipeline{admin, own} {
