@@ -55,6 +55,18 @@ func TestRefusedUndoAdvisesNoRestoreOfADatabaseThatIsNotTheUsedOne(t *testing.T)
 	})
 }
 
+func TestRefusedUndoAdvisesNoRestoreIfTheEarlierReleaseIsGone(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		s.admin.exits(0, "lacks the migration of sound1", "env", "restore", production, "--yes")
+		s.ship(harmful)
+		w.exec(`UPDATE forge.releases SET deleted_at = now() WHERE version = 'sound1'`)
+		out := s.admin.exits(1, "the release sound1 has been deleted", undo()...)
+		require.NotContains(t, out, "forgeyard env restore")
+	})
+}
+
 func TestRestoreOfDiscardedDataAnnouncesTheLossFromTheSwitchOn(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

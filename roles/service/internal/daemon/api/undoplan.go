@@ -135,9 +135,8 @@ func (a API) completeUndo(ctx context.Context, p place, plan model.UndoPlan) (mo
 	if err != nil {
 		return plan, err
 	}
-	if plan.Obstacle != "" { // Its advice may be to restore the backups by hand.
-		refuseWrongBackup(&plan, p, all.Environments)
-		return plan, nil
+	if plan.Obstacle != "" {
+		return a.checkAdvisedRestore(ctx, p, plan, all.Environments)
 	}
 	need := func(permission access.Permission, environment string) {
 		if !access.CallerOf(ctx).MayOn(permission, environment) {
@@ -166,6 +165,24 @@ func (a API) completeUndo(ctx context.Context, p place, plan model.UndoPlan) (mo
 		return plan, nil
 	}
 	plan.Obstacle, plan.Advice, err = a.undoObstacle(ctx, p, plan)
+	return plan, err
+}
+
+// checkAdvisedRestore replaces the advice of a refused plan if restoring its backups by hand would discard data in
+// vain, or in the wrong database.
+func (a API) checkAdvisedRestore(
+	ctx context.Context, p place, plan model.UndoPlan, known []*record.Environment,
+) (model.UndoPlan, error) {
+	isNotAdvised := func(b model.MigrationBackup) bool {
+		return b.Snapshot == "" || !slices.Contains(lineage.DataOf(p.Settings), b.Environment)
+	}
+	if refuseWrongBackup(&plan, p, known) || slices.ContainsFunc(plan.Backups, isNotAdvised) {
+		return plan, nil
+	}
+	obstacle, advice, err := a.undoObstacle(ctx, p, plan)
+	if obstacle != "" {
+		plan.Obstacle, plan.Advice = obstacle, advice
+	}
 	return plan, err
 }
 

@@ -84,7 +84,7 @@ func restoreAndMigrate(d decision) string {
 		restores = append(restores, "forgeyard env restore "+b.Environment+" "+b.Snapshot)
 	}
 	return fmt.Sprintf("to go back, restore that data, which discards the newer writes: %s; "+
-		"then run the migration of %s on it: forgeyard env deploy %s %[2]s --wait",
+		"then ignore the advice of the restore, and run the migration of %s: forgeyard env deploy %s %[2]s --wait",
 		strings.Join(restores, "; "), d.Version, d.Environment)
 }
 
