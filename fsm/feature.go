@@ -48,8 +48,12 @@ const Feature11 FeatureVersion = 11
 // reject or misread.
 const Feature12 FeatureVersion = 12
 
+// Feature13 adds nothing to Raft. It enables messages and stored formats that daemons of feature version 12 would
+// reject or misread.
+const Feature13 FeatureVersion = 13
+
 // LatestFeature returns the highest feature version that this binary supports.
-func LatestFeature() FeatureVersion { return Feature12 }
+func LatestFeature() FeatureVersion { return Feature13 }
 
 // These are the kinds of command that feature version 2 added.
 const (

@@ -42,8 +42,11 @@ const Ninth = "7a1f4f1a"
 // Tenth is the commit of the tenth release, which supports feature version 10.
 const Tenth = "d67b32de"
 
+// Eleventh is the commit of the eleventh release, which supports feature version 11.
+const Eleventh = "922bbf82"
+
 // Feature is the newest feature version that the last released version of Forgeyard supports.
-const Feature = 11
+const Feature = 12
 
 // Binary returns the path of the binary of the last released Forgeyard version.
 func Binary(t testing.TB) string {

@@ -124,6 +124,8 @@ func (c Capability) Feature() fsm.FeatureVersion {
 		return fsm.Feature10
 	case slices.Contains(feature11, c):
 		return fsm.Feature11
+	case slices.Contains(feature12, c):
+		return fsm.Feature12
 	}
 	return fsm.LatestFeature()
 }
