@@ -34,17 +34,43 @@ func (c *Committer) Commit(ctx context.Context, what string, command fsm.Command
 	if err := cluster.RequireFeature(c.backend.View().View, fsm.Feature3, what); err != nil {
 		return err
 	}
-	proposal, err := fsm.EncodeProposal(fsm.Proposal{Request: cluster.NewRequestID(), Command: command}) // The request ID makes a retry harmless.
+	index, err := c.propose(ctx, command)
+	if err == nil {
+		c.awaitIndex(ctx, index)
+	}
+	return err
+}
+
+// CatchUp returns once this daemon has applied every change that was committed before the call. Call it before a
+// change that depends on which credentials exist. Its error makes a client try the next daemon.
+func (c *Committer) CatchUp(ctx context.Context) error {
+	// Removing a token that cannot exist changes nothing, and the entry's index follows all earlier changes.
+	index, err := c.propose(ctx, fsm.RemoveServiceToken{ID: ID("no token")})
 	if err != nil {
-		return err
+		return cluster.ErrNoQuorum.Because("this node cannot confirm that its list of tokens is current: %v", err)
+	}
+	if !c.awaitIndex(ctx, index) {
+		return cluster.ErrNoQuorum.Because("this node is behind the leader, so its list of tokens may be outdated")
+	}
+	return nil
+}
+
+// propose commits a command through the leader, and returns the index of its Raft log entry.
+func (c *Committer) propose(ctx context.Context, command fsm.Command) (uint64, error) {
+	// The request ID makes a retry harmless.
+	proposal, err := fsm.EncodeProposal(fsm.Proposal{Request: cluster.NewRequestID(), Command: command})
+	if err != nil {
+		return 0, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, cluster.DefaultRequestTimeout)
 	defer cancel()
-	index, err := c.call.Do(ctx, proposal)
-	if err == nil {
-		await(ctx, c.backend, func(v fsm.View) bool { return v.Index >= index })
-	}
-	return err
+	return c.call.Do(ctx, proposal)
+}
+
+// awaitIndex reports whether this daemon has applied the entry at index within applyWait.
+func (c *Committer) awaitIndex(ctx context.Context, index uint64) bool {
+	await(ctx, c.backend, func(v fsm.View) bool { return v.Index >= index })
+	return c.backend.View().Index >= index
 }
 
 // serve commits a proposal that changes credentials, and returns the index of its Raft log entry. It runs on the leader.

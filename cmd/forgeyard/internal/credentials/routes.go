@@ -4,13 +4,13 @@ package credentials
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/access/token"
 	"github.com/forgeyard/forgeyard/cluster/model"
@@ -88,11 +88,30 @@ func (t Tokens) create(w http.ResponseWriter, r *http.Request) (_ int, doc model
 		Since: fsm.UnixMilli(now.UnixMilli()), Expires: fsm.UnixMilli(now.UnixMilli() + 1000*in.TTLSeconds),
 	}
 	doc = t.described(r, t.document(stored))
-	if len(slices.DeleteFunc(t.all(), func(old model.ServiceToken) bool { return old.Expired })) >= fsm.MaxServiceTokens {
-		return 0, doc, errFull
+	if err := t.checkRoom(ctx); err != nil {
+		return 0, doc, err
 	}
 	doc.Token = secret
 	return http.StatusCreated, doc, t.Committer.Commit(ctx, "a service token", fsm.AddServiceToken{Token: stored})
+}
+
+// checkRoom returns an error if the cluster has its maximum of tokens. One may just have been revoked through another
+// daemon.
+func (t Tokens) checkRoom(ctx context.Context) error {
+	isFull := func() bool {
+		valid := slices.DeleteFunc(t.all(), func(old model.ServiceToken) bool { return old.Expired })
+		return len(valid) >= fsm.MaxServiceTokens
+	}
+	if !isFull() {
+		return nil
+	}
+	if err := t.Committer.CatchUp(ctx); err != nil {
+		return err
+	}
+	if isFull() {
+		return errFull
+	}
+	return nil
 }
 
 // described records the token's id, permissions and expiry in the request's audit record. It returns doc with APIVersion and Kind set.
@@ -106,6 +125,9 @@ func (t Tokens) described(r *http.Request, doc model.ServiceToken) model.Service
 const minPrefix = 8
 
 func (t Tokens) revoke(_ http.ResponseWriter, r *http.Request) (_ int, doc model.ServiceToken, err error) {
+	if err := t.Committer.CatchUp(r.Context()); err != nil {
+		return 0, doc, err
+	}
 	given := r.PathValue("id")
 	var ids []string
 	for _, one := range t.all() {
@@ -114,8 +136,6 @@ func (t Tokens) revoke(_ http.ResponseWriter, r *http.Request) (_ int, doc model
 		}
 	}
 	switch {
-	case len(ids) != 1 && t.Backend.View().Stale(t.Now()): // This daemon's view may be outdated. The error makes the client try the next daemon.
-		return 0, doc, cluster.ErrNoQuorum.Because("this node is cut off from the quorum, so its list of tokens may be outdated")
 	case len(ids) == 0:
 		return 0, doc, access.ErrNotFound.Because("no service token has that name or id").Hinted("list them with: forgeyard token list")
 	case len(ids) > 1:
