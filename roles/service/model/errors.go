@@ -22,6 +22,9 @@ var (
 	ErrKeyReused    = &access.Fault{
 		Status: http.StatusConflict, Code: "FY-SVC-005", Message: "the idempotency key belongs to another rollout", Hint: "use a new key",
 	}
+	ErrTakenBack = &access.Fault{
+		Status: http.StatusConflict, Code: "FY-SVC-007", Message: "the last rollout was taken back already",
+	}
 	ErrHostInUse = &access.Fault{Status: http.StatusConflict, Code: "FY-SVC-006", Message: "the host is still connected"}
 	ErrNoBackup  = &access.Fault{
 		Status: http.StatusConflict, Code: "FY-SVC-053", Message: "the environment has no backup configured",

@@ -84,6 +84,10 @@ func (c *chronicle) happen(e event) {
 		c.recover()
 		return
 	}
+	if e.deed == failAndPanic {
+		c.rollBackAfterFailure([]deed{shipCrashing, shipDying, shipHalfway}[e.choice%3])
+		return
+	}
 	if e.deed == takeAdvice && c.works() {
 		c.pasteAdvice()
 	}
@@ -101,6 +105,21 @@ func (c *chronicle) happen(e event) {
 		repair()
 	case c.run(e.killAt, args) && e.repeat:
 		c.run(0, args)
+	}
+}
+
+// rollBackAfterFailure ships a version that fails, and then runs a plain rollback, which must change nothing.
+func (c *chronicle) rollBackAfterFailure(failing deed) {
+	c.run(0, c.command(event{deed: failing}))
+	before := c.status()
+	var history model.RolloutList
+	c.via.Call(http.MethodGet, shopPath+"/rollouts", nil, &history)
+	wasTakenBack := slices.ContainsFunc(history.Rollouts, func(r model.Rollout) bool {
+		return r.Version == c.lastImage && (r.State == model.Reverted || r.Undone)
+	})
+	c.run(0, c.command(event{deed: rollBack}))
+	if wasTakenBack && c.works() && c.status().Live.Version != before.Live.Version {
+		c.violates("%s was taken back, and a rollback has then left %s", c.lastImage, before.Live.Version)
 	}
 }
 

@@ -30,6 +30,7 @@ const (
 	shipAgain    deed = "ship-again"        // the last job
 	setVariable  deed = "set-variable"
 	rollBack     deed = "roll-back"
+	failAndPanic deed = "fail-and-roll-back" // a version fails, and the team then runs env rollback
 	undoNewest   deed = "undo"
 	undoFurther  deed = "undo-to"
 	cancelUndo   deed = "cancel-undo"
@@ -62,6 +63,7 @@ func (m mishap) isTolerated() bool { return m == machineOff || m == lostMachine 
 var deeds = []deed{
 	shipSound, shipSound, shipHarmful, shipCrashing, shipDying, shipHalfway, shipOlder, shipEdited, shipEdited, shipAgain, setVariable,
 	rollBack, undoNewest, undoNewest, undoNewest, undoNewest, undoFurther, cancelUndo, takeBackup, restoreData, restoreData, followAdvice,
+	failAndPanic,
 }
 
 // event is one step of a history.
@@ -94,6 +96,7 @@ func badDayEvent(random *rand.Rand) event {
 		shipHarmful, shipHarmful, shipHarmful, shipHarmful, shipHalfway, shipSound, shipSound,
 		undoNewest, undoNewest, undoNewest, undoNewest, undoNewest, undoNewest, undoFurther,
 		harmStaging, harmStaging, undoStaging, undoStaging, deployWorker, rollBack, takeAdvice, followAdvice,
+		failAndPanic,
 	)}
 	switch n := random.IntN(10); {
 	case e.deed == undoNewest && n < 5:
@@ -161,6 +164,14 @@ func TestAdviceLeadsBackAfterARestoreOfDataThatPrecedesEveryMigration(t *testing
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		events := []event{{deed: restoreData}, {deed: deployWorker}, {deed: shipHalfway}}
+		require.Empty(t, live(w.openShop(), events))
+	})
+}
+
+func TestRollbackAfterAFailedVersionLosesNothing(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		events := []event{{deed: shipSound}, {deed: failAndPanic, choice: 2}, {deed: takeAdvice}, {deed: failAndPanic}}
 		require.Empty(t, live(w.openShop(), events))
 	})
 }

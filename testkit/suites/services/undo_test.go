@@ -111,8 +111,10 @@ func TestUndoFindsTheMigrationOfAFailedRollout(t *testing.T) {
 		for _, kind := range []versionKind{breaksOff, notStarting, failsWatch} {
 			bad, out := s.ship(kind)
 			require.Contains(t, out, "forgeyard env undo "+storefront)
-			(&pipeline{w: w, admin: true, typed: "n\n"}).exits(cli.ExitRefused, "forgeyard env undo "+storefront, "env", "rollback", storefront)
-			s.admin.exits(0, undone+bad, undo()...)
+			last := s.status().Live.ID
+			advice := advisedCommands(s.admin.exits(1, model.ErrTakenBack.Code, "env", "rollback", storefront, "--yes"))
+			require.Equal(t, last, s.status().Live.ID, "the working version stays")
+			s.admin.exits(0, undone+bad, append(advice[len(advice)-1], "--yes")...)
 			s.requireBackAt(working, bad)
 			s.admin.exits(1, "env deploy "+storefront+" "+bad, append(s.job(bad, serviceFile(kind, bad)), "--image", "127.0.0.1:5000/shop:"+bad)...)
 		}
@@ -125,6 +127,19 @@ func TestUndoFindsTheMigrationOfAFailedRollout(t *testing.T) {
 		s.admin.exits(0, "keeps the earlier migration of "+bad, undo("--dry-run")...)
 		s.admin.exits(0, undone+bad, append(printed[len(printed)-1], "--yes")...)
 		s.requireBackAt(working, bad)
+	})
+}
+
+func TestRollbackLeavesTheWorkingVersionOnlyIfAnotherIsNamed(t *testing.T) {
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		working, _ := s.ship(sound)
+		bad, _ := s.ship(harmful)
+		s.admin.exits(0, "live", "env", "rollback", storefront, "--wait")
+		advice := advisedCommands(s.admin.exits(1, model.ErrTakenBack.Code, "env", "rollback", storefront))
+		require.Equal(t, working, s.status().Live.Version)
+		s.admin.exits(0, undone+bad, append(advice[len(advice)-1], "--yes")...)
+		s.admin.exits(0, "live", "env", "rollback", storefront, "--to", "sound1", "--wait")
 	})
 }
 

@@ -292,10 +292,6 @@ func rollOut(what service.Action) action {
 		if len(plan.Absent) > 0 {
 			q.Warning = []string{"Left out, because they are away: " + strings.Join(plan.Absent, ", ")}
 		}
-		if undo := plan.Undo; undo != nil && undo.Version == plan.LiveVersion && plan.Version != plan.LiveVersion {
-			q.Warning = append(q.Warning, fmt.Sprintf("%s is no longer live, so this leaves %s for the older %s.",
-				strings.Join(q.Undo.Named.Undoes, " and "), q.Undo.Named.Version, v.versionName(name, plan.Version)))
-		}
 		if e := readAllowed(v, with(api.Environment, name)); e.Live != nil && e.Live.Revision != plan.Revision {
 			q.warnOfUnkept(e)
 		}

@@ -91,7 +91,8 @@ func (a *app) envRollbackCommand() *cobra.Command {
 	c := a.rolloutCommand(model.Rollback, &cobra.Command{
 		Use: "rollback ENV", Short: "Go back to the previous revision, with its variables", Args: shell.Args(1, 1, "ENV"),
 		Long: "Go back to the revision before the live one. It replaces any rollout in progress, never runs the before command, and waits for no host. " +
-			"It changes no data; forgeyard env undo does.",
+			"It changes no data; forgeyard env undo does. " +
+			"If the last rollout was taken back already, it changes nothing without --to.",
 	}, &in)
 	c.Flags().StringVar(&in.Version, "to", "", "go back to this version, which has been live before")
 	return c

@@ -106,24 +106,3 @@ func (a *app) warnOfMismatches(ctx context.Context, data string) {
 		}
 	}
 }
-
-// confirmFurtherBack asks before a rollback leaves the version that an undo would return to. That version is live because the newest migration's
-// rollout was reverted. A failure to read the plan must not hold up the rollback.
-func (a *app) confirmFurtherBack(ctx context.Context, environment string) error {
-	reading, cancel := context.WithTimeout(ctx, rollbackReadTimeout)
-	defer cancel()
-	plan, err := shell.Call2(reading, a.App, (*client.Client).PlanRollback, environment, "")
-	if err != nil || plan.Undo == nil || plan.Undo.Version != plan.LiveVersion || plan.Version == plan.LiveVersion {
-		return nil
-	}
-	names := a.Names()
-	undone, older := versionname.OfUndo(*plan.Undo, names.Finder(environment)), names.Name(environment, plan.Version)
-	warning := fmt.Sprintf("%s is no longer live, so this leaves %s for the older %s",
-		strings.Join(undone.Undoes, " and "), undone.Version, older)
-	if a.IO.InTTY && a.IO.OutTTY && !a.NoInput {
-		question := "Go back to " + older.String() + " anyway?"
-		return a.Confirm(ctx, false, warning+"\n"+planAdvice(names, *plan.Undo), question)
-	}
-	a.Note("warning: %s", warning)
-	return nil
-}

@@ -41,11 +41,6 @@ func (a *app) confirmRollout(ctx context.Context, environment string, action mod
 	case yes, action == model.Stop:
 		return nil
 	case action == model.Rollback:
-		if version == "" {
-			if err := a.confirmFurtherBack(ctx, environment); err != nil {
-				return err
-			}
-		}
 		return a.confirmRollback(ctx, environment)
 	}
 	e, err := shell.Call1(ctx, a.App, (*client.Client).Environment, environment)

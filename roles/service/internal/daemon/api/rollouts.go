@@ -228,47 +228,6 @@ func (a API) deploy(ctx context.Context, p place, given string) (record.Request,
 	return request, err
 }
 
-const (
-	priorSQL   = record.RolloutsSQL + `WHERE r.id = forge.rollback_target($1) AND $2 = ''`
-	versionSQL = record.RolloutsSQL + `JOIN forge.environments e ON e.name = r.environment
- WHERE e.name = $1 AND r.version = $2 AND r.state = 'live' AND r.ordinal > e.since ORDER BY ` + record.SameReleaseSQL + ` DESC, r.number DESC LIMIT 1`
-)
-
-func (a API) rollback(ctx context.Context, p place, version string) (record.Request, error) {
-	to, err := a.rollbackTarget(ctx, p, version)
-	if err != nil {
-		return record.Request{}, err
-	}
-	return p.RollbackRequest(to), nil
-}
-
-func (a API) rollbackTarget(ctx context.Context, p place, version string) (record.Rollout, error) {
-	if err := p.refuseHold(); err != nil && version == "" {
-		return record.Rollout{}, err
-	}
-	sql, missing := priorSQL, fmt.Sprintf("the environment %s has no earlier revision to go back to", p.Name)
-	if version != "" {
-		sql, missing = versionSQL, fmt.Sprintf("%.140s has never been live in the environment %s", version, p.Name)
-	}
-	var to []record.Rollout
-	switch err := a.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &to, sql, p.Name, store.Text(version, 256)) }); {
-	case err != nil:
-		return record.Rollout{}, err
-	case len(to) == 0 && len(p.Open()) > 0:
-		return record.Rollout{}, model.ErrState.Because("%s", missing).Hinted("to abort the rollout in progress: forgeyard env abort %s", p.Name)
-	case len(to) == 0 || p.Live == nil:
-		return record.Rollout{}, model.ErrState.Because("%s", missing).Hinted("see: forgeyard env history %s", p.Name)
-	case to[0].Revision.ID == p.Live.Revision.ID && len(p.Open()) == 0:
-		return record.Rollout{}, model.ErrState.Because("%s is live in the environment %s already", version, p.Name).
-			Hinted("see: forgeyard env history %s", p.Name)
-	case p.RefuseOldServer(to[0].Revision) != nil:
-		return record.Rollout{}, p.RefuseOldServer(to[0].Revision)
-	case version == "":
-		return to[0], a.refuseUndone(ctx, p.Name, to[0].Revision.Version)
-	}
-	return to[0], nil
-}
-
 var errNoVersion = model.ErrInvalid.Because("version: only deploy and rollback accept a version")
 
 func (a API) restart(_ context.Context, p place, version string) (record.Request, error) {
