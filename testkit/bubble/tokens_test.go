@@ -20,7 +20,9 @@ func TestNewTokenCanBeRevokedThroughADaemonThatIsBehind(t *testing.T) {
 		behind := f.Nodes[slices.IndexFunc(f.Nodes, func(n *Node) bool { return n != leader })]
 		f.Starve(behind, 50*time.Millisecond)
 
-		request := model.ServiceTokenRequest{Name: "ci", Permissions: []access.Permission{access.RunRead}, TTLSeconds: 3600}
+		request := model.ServiceTokenRequest{
+			Name: "ci", Permissions: []access.Permission{access.RunRead}, TTLSeconds: 3600,
+		}
 		leader.Call(http.MethodPost, "/v1/tokens", request, nil)
 		require.Empty(t, behind.Coordination().View().ServiceTokens, "the daemon must be behind")
 		behind.Call(http.MethodPost, "/v1/tokens/ci/revoke", struct{}{}, nil)

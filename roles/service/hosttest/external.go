@@ -44,10 +44,14 @@ func (s databaseScript) run(ctx context.Context) error {
 		return err
 	}
 	switch name, args := s.Argv[3], s.Argv[5:]; {
+	case name == "dump" && len(args) > 1 && !hasRows(s.ours()):
+		return errExit1
 	case name == "dump" && len(args) > 0:
 		return s.dump(s.database(args[0]))
 	case name == "dump":
 		return s.dump(s.ours())
+	case args[0] == "check" && args[1] == "true" && hasRows(s.ours()):
+		return hostprocess.ExitError{Code: dumps.ExitSurvived}
 	case args[0] == "check":
 		return nil
 	case args[0] == "load":
@@ -67,6 +71,11 @@ func (s databaseScript) rows() string                { return s.Folder.Volumes(m
 func isFullServer(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, "full"))
 	return err == nil
+}
+
+func hasRows(database string) bool {
+	rows, _ := filepath.Glob(filepath.Join(database, "[^.]*")) // The pattern is valid.
+	return len(rows) > 0
 }
 
 func oidOf(database string) string {

@@ -330,6 +330,9 @@ type Environment struct {
 	WrongBackup *WrongBackup `json:"wrong_backup,omitempty"`
 	// Mismatch is set if restored data may not fit the version. It is omitted in lists.
 	Mismatch *Mismatch `json:"mismatch,omitempty"`
+	// AwaitsDatabase is true if no host may start the environment, because a recovery has not yet checked its database
+	// elsewhere.
+	AwaitsDatabase bool `json:"awaits_database,omitempty"`
 	// RunsUndone is true if the environment still runs a version that the undo of another has taken back. Once it is
 	// stopped, only a request that names the version starts it again. It is omitted in lists.
 	RunsUndone bool `json:"runs_undone,omitempty"`

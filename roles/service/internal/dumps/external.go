@@ -140,6 +140,9 @@ func (d Database) command(name string, args ...string) []string {
 // Dump returns the command that dumps the database in the format of backup: postgres.
 func (d Database) Dump() []string { return d.command("dump") }
 
+// DumpSurvivor is like Dump, but fails if the database has no tables.
+func (d Database) DumpSurvivor() []string { return d.command("dump", d.env["PGDATABASE"], "survivor") }
+
 // DumpAside is like Dump for the database that a restore has replaced.
 func (d Database) DumpAside(rollout string) []string { return d.command("dump", d.Aside(rollout)) }
 

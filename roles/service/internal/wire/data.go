@@ -98,6 +98,8 @@ type Repository struct {
 
 	// Discarded makes a backup copy the folders that a restore has set aside, instead of the present data.
 	Discarded *Discarded `json:"discarded,omitempty"`
+	// Unjudged is true if nothing has looked at a database elsewhere since a recovery. It must then have tables.
+	Unjudged bool `json:"unjudged,omitempty"`
 	// Restore is set for model.RestoreTask.
 	Restore *RestoreStep `json:"restore,omitempty"`
 }

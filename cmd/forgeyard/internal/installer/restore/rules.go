@@ -29,6 +29,9 @@ func (r *running) awaitReports(ctx context.Context) ([]service.Environment, erro
 	err := envops.Until(ctx, reportsWithin, installer.PollEvery, func() (final bool, err error) {
 		list, err = installer.Call(ctx, r.fleet, r.fleet.Folder.Hosts, installer.API.Environments)
 		for _, e := range list.Environments {
+			if e.AwaitsDatabase { // Its new hosts get no rules yet.
+				continue
+			}
 			if slices.ContainsFunc(e.Hosts, func(h service.HostStatus) bool { return h.Present && slices.Contains(e.AwaitingRules, h.Name) }) {
 				return false, errNotReported
 			}

@@ -51,6 +51,9 @@ func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
 		if member && h.Present {
 			s.Problem = cmp.Or(p.Incapable([]string{h.Name}, p.NeedsWith(p.Live.Needs())), s.Problem)
 		}
+		if member && r.Serving == "" && p.Serves() {
+			s.Problem = cmp.Or(p.Awaited.Obstacle(p.Name), s.Problem)
+		}
 		if in != nil && r.Rollout == in.ID {
 			s.Step, s.Failure = r.Step, r.Failure
 			s.HealthCommandFailed = r.HealthCommandFailed
@@ -78,6 +81,7 @@ func (p place) document() model.Environment {
 		doc.Undoing = p.Undo.Version
 	}
 	doc.LostUndo = p.LostUndo
+	doc.AwaitsDatabase = p.Awaited[p.Name] != ""
 	doc.PasswordMissing = p.Settings.Access != nil && p.Settings.Access.PasswordSecret != "" && p.PasswordVersion == 0
 	domains := record.DigestOf(p.Domains)
 	for _, h := range p.Hosts {

@@ -65,6 +65,9 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 		}
 		plan.Problems = append(plan.Problems, obstacle)
 	}
+	if awaited := p.Awaited.Obstacle(p.Name); awaited != "" && back == nil {
+		plan.Problems = append(plan.Problems, awaited)
+	}
 	if access.Deployment.BlockedBy(a.View().Maintenance) {
 		plan.Problems = append(plan.Problems, "the cluster is in maintenance")
 	}

@@ -72,6 +72,9 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 		if err := g.addMigrations(ctx, o.Task, claimed.Repository); err != nil {
 			return nil, err
 		}
+		if err := g.addJudgement(ctx, claimed.Repository); err != nil {
+			return nil, err
+		}
 		claimed.Repository.Extra = o.Request.Extra
 		if o.Request.Extra || claimed.Repository.Problem(environment) != "" {
 			// Old backups must not be deleted after an extra (unscheduled) backup, or if the backup repository has

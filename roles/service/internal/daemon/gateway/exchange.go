@@ -260,7 +260,9 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 	if b.news {
 		x.Bus.Notify(events.Rollouts)
 	}
-	err = x.readRollouts(ctx, orders, unreadable)
+	if orders, err = x.withoutAwaiting(ctx, b.links, orders); err == nil {
+		err = x.readRollouts(ctx, orders, unreadable)
+	}
 	x.withheld = nil
 	if len(unreadable) > 0 {
 		name := slices.Min(slices.Collect(maps.Keys(unreadable)))

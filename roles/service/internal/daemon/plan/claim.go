@@ -64,6 +64,9 @@ func (p admission) start(r *record.Rollout) bool {
 // obstacle returns the reason why a rollout cannot begin, or "" if it can. The result "absent" is true
 // if a disconnected host may be the cause. Rollbacks and stops are not subject to this check.
 func (p admission) obstacle(r *record.Rollout) (obstacle string, absent bool) {
+	if awaited := p.snapshot.Awaited.Obstacle(p.Name); awaited != "" {
+		return awaited, false
+	}
 	_, unknownAddress := p.addresses(r)
 	if t := r.Restore; t != nil {
 		obstacle = cmp.Or(p.snapshot.RestoreObstacle(p.Environment, *t, r.Selector, p.NeedsWith(r.Needs())), unknownAddress)

@@ -136,6 +136,7 @@ type Snapshot struct {
 	UsedStates    map[string]*Environment       // the environments that a failing rollout depends on, by name
 	BackupSources map[string]BackupSource       // keyed by the id of the command that takes the backup
 	Undos         map[string]model.UndoProgress // the undos that rollouts and backups wait for, by id
+	Awaited       Awaited
 
 	// In a snapshot of one environment, routeOwners names the environments that route to it. routeEnds holds those,
 	// and the targets of its own routes.
@@ -235,6 +236,7 @@ func readEnvironments(batch func(func(*pgx.Batch)) error, name string) (s Snapsh
 		if name != "" {
 			query.Column(b, &s.routeOwners, RouteOwnersSQL, name)
 		}
+		s.Awaited.Queue(b)
 		query.Row(b, &s.Now, `SELECT coordination.clock()`)
 	})
 	s.Environments = slices.DeleteFunc(s.Environments, func(e *Environment) bool { return s.Unreadable[e.Name] != nil })

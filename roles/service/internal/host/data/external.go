@@ -55,6 +55,9 @@ func (b *Backups) dumpCommand(job tasks.BackupJob) (argv []string, env map[strin
 	if discarded := job.Repository.Discarded; discarded != nil {
 		return db.DumpAside(discarded.Rollout), db.Env(), nil
 	}
+	if job.Repository.Unjudged {
+		return db.DumpSurvivor(), db.Env(), nil
+	}
 	return db.Dump(), db.Env(), nil
 }
 

@@ -1,0 +1,78 @@
+// This file tests that no application starts after a recovery until its database elsewhere has been checked.
+
+package services
+
+import (
+	"net/http"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/hosttest"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
+)
+
+// recoverWithANewHost simulates a recovery in which one host comes back under its name, but with an empty disk.
+func (s *shop) recoverWithANewHost() *hosttest.Host {
+	lost := s.Hosts[2]
+	lost.KillLink()
+	lost.KillKeeper()
+	require.NoError(s.t, os.RemoveAll(filepath.Join(lost.Dir(), "environments")))
+	s.recoverDatabase(func() {})
+	lost.Reboot()
+	s.awaitPresent(len(s.Hosts))
+	<-time.After(time.Minute)
+	return lost
+}
+
+func TestApplicationStartsAfterARecoveryOnlyOnceItsDatabaseIsRestored(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 3, func(t *testing.T, w *world) {
+		s := w.openShopElsewhere()
+		require.NoError(t, os.WriteFile(s.row("monday"), nil, 0o600))
+		s.admin.exits(0, "", "env", "backup", production)
+		s.leave()
+		require.NoError(t, os.RemoveAll(s.row("")))
+		require.NoError(t, os.Mkdir(s.row(""), 0o700))
+		require.NoError(t, os.WriteFile(s.row(".oid"), []byte("2"), 0o600))
+
+		replaced := s.recoverWithANewHost()
+		require.False(t, runsShop(replaced))
+		require.True(t, runsShop(s.Hosts[0]), "a host that has survived keeps serving")
+		require.NotEqual(t, model.Healthy, s.status().HealthState())
+		advice := "env restore " + production + " --if-empty"
+		s.admin.exits(0, "--if-empty", "env", "status", storefront)
+		s.admin.exits(1, advice, "env", "restart", storefront, "--wait")
+		s.admin.exits(1, "", "env", "backup", production)
+		require.False(t, runsShop(replaced), "the backup of an empty database proves nothing")
+
+		s.admin.exits(0, "live", "env", "restore", production, "--if-empty", "--yes")
+		require.FileExists(t, s.row("monday"))
+		s.Await("the new host serves", func() bool { return replaced.CheckReadiness() == http.StatusOK })
+		s.Await("the shop is healthy", func() bool { return s.status().HealthState() == model.Healthy })
+	})
+}
+
+func TestApplicationStartsAfterARecoveryOnceItsDatabaseIsKnownToHaveSurvived(t *testing.T) {
+	sample.Long(t)
+	for name, check := range map[string]func(s *shop){
+		"a backup":  func(s *shop) { s.admin.exits(0, "", "env", "backup", production) },
+		"a restore": func(s *shop) { s.admin.exits(1, "", "env", "restore", production, "--if-empty", "--yes") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, 3, func(t *testing.T, w *world) {
+				s := w.openShopElsewhere()
+				replaced := s.recoverWithANewHost()
+				require.False(t, runsShop(replaced))
+				check(s)
+				s.Await("the new host serves", func() bool { return runsShop(replaced) })
+			})
+		})
+	}
+}
+
+func runsShop(h *hosttest.Host) bool { return len(h.Running(storefront)) > 0 }
