@@ -39,7 +39,7 @@ func TestEveryDecoderHasAFuzzTarget(t *testing.T) {
 	functions, targets := map[string]bool{}, map[string]bool{}
 	root, decoders := moduleRoot(t), readDecoders(t)
 	walkModule(t, root, func(path string) {
-		if !strings.HasSuffix(path, ".go") || strings.HasPrefix(path, "testkit/") {
+		if !strings.HasSuffix(path, ".go") || within(path, "testkit") && !within(path, "testkit/suites/parsers") {
 			return
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(root, path), nil, 0)

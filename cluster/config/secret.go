@@ -15,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // Source says where a secret is kept.
@@ -22,11 +23,9 @@ type Source uint8
 
 // The sources of a secret.
 const (
-	FromFile Source = 1 // a file of at most maxSecret bytes
+	FromFile Source = 1 // a file of at most textfile.MaxSize bytes
 	FromEnv  Source = 2 // an environment variable
 )
-
-const maxSecret = 1 << 20
 
 // SecretRef refers to a secret: File("path") or Env("NAME"), also written
 // "file:path" or "env:NAME". The zero value refers to nothing.
@@ -53,14 +52,7 @@ func (r SecretRef) String() string {
 func (r SecretRef) Read() ([]byte, error) {
 	switch r.Source {
 	case FromFile:
-		info, err := os.Stat(r.Name)
-		if err != nil {
-			return nil, fmt.Errorf("read secret: %w", err)
-		}
-		if info.Size() > maxSecret {
-			return nil, fmt.Errorf("read secret: %s is larger than %d bytes", r.Name, maxSecret)
-		}
-		b, err := os.ReadFile(r.Name)
+		b, err := textfile.Read(r.Name)
 		if err != nil {
 			return nil, fmt.Errorf("read secret: %w", err)
 		}

@@ -7,10 +7,10 @@ import (
 	"crypto/x509"
 	"fmt"
 	"net/http"
-	"os"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 func authorityTransport(settings config.ACME) (http.RoundTripper, error) {
@@ -18,7 +18,7 @@ func authorityTransport(settings config.ACME) (http.RoundTripper, error) {
 	if settings.CA == "" {
 		return t, nil
 	}
-	text, err := os.ReadFile(settings.CA)
+	text, err := textfile.Read(settings.CA)
 	if err != nil {
 		return nil, fmt.Errorf("acme.ca: %w", err)
 	}

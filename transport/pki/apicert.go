@@ -20,6 +20,7 @@ import (
 	"sync"
 
 	"github.com/forgeyard/forgeyard/transport/lazyregexp"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // Names of the files of the authority that signs API certificates. It is separate
@@ -81,7 +82,7 @@ func (a *apiCertificate) reload() error {
 	if stamp == a.stamp {
 		return nil
 	}
-	pair, err := tls.LoadX509KeyPair(a.certFile, a.keyFile)
+	pair, err := textfile.ReadKeyPair(a.certFile, a.keyFile)
 	if err != nil {
 		return ErrFiles.Wrap(err, "the API certificate %s and its key cannot be used", a.certFile)
 	}
@@ -151,7 +152,7 @@ func apiAuthority(dir string) (tls.Certificate, error) {
 			return tls.Certificate{}, err
 		}
 	}
-	ca, err := tls.LoadX509KeyPair(certFile, keyFile)
+	ca, err := textfile.ReadKeyPair(certFile, keyFile)
 	if err != nil {
 		return ca, ErrFiles.Wrap(err, "the API's certificate authority in %s cannot be used", dir)
 	}

@@ -13,13 +13,14 @@ import (
 	"fmt"
 	"math/big"
 	"net/url"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // Names of the authority's files.
@@ -106,11 +107,11 @@ func NewAuthority(dir string, o AuthorityOptions) (*Authority, error) {
 
 // LoadAuthority reads the authority that NewAuthority wrote into dir. Errors match ErrFiles.
 func LoadAuthority(dir string) (*Authority, error) {
-	certPEM, err := os.ReadFile(filepath.Join(dir, CAFile))
+	certPEM, err := textfile.Read(filepath.Join(dir, CAFile))
 	if err != nil {
 		return nil, ErrFiles.Wrap(err, "the CA certificate cannot be read")
 	}
-	keyPEM, err := os.ReadFile(filepath.Join(dir, CAKeyFile))
+	keyPEM, err := textfile.Read(filepath.Join(dir, CAKeyFile))
 	if err != nil {
 		return nil, ErrFiles.Wrap(err, "the CA key cannot be read")
 	}

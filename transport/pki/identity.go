@@ -167,7 +167,7 @@ func (i *Identity) readFiles() (*material, [3]fileStamp, *Error) {
 	}
 	var data [3][]byte
 	for n, f := range []string{i.certFile, i.keyFile, i.caFile} {
-		if data[n], err = os.ReadFile(f); err != nil {
+		if data[n], err = textfile.Read(f); err != nil {
 			return nil, stamp, ErrFiles.Wrap(err, "a certificate or key file cannot be read")
 		}
 	}

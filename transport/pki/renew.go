@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // issuedDir is the directory that holds a copy of every issued certificate. The copy makes it possible
@@ -30,7 +31,7 @@ func ReadCertificate(file string) (*x509.Certificate, error) {
 }
 
 func readCerts(file string) ([]*x509.Certificate, error) {
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	if err != nil {
 		return nil, ErrFiles.Wrap(err, "%s cannot be read", file)
 	}

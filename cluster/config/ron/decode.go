@@ -29,9 +29,8 @@ type Places map[string]Value
 // encoding.TextUnmarshaler (from a bare name or a string; a `choices:"A,B"` tag lists its names) and Unmarshaler.
 // Errors are *Error.
 func Decode(v Value, dst any) (Places, error) {
-	places := Places{}
-	d := decoder{places: places}
-	return places, d.value(v, reflect.ValueOf(dst).Elem(), "", "")
+	d := newDecoder()
+	return d.places, d.value(v, reflect.ValueOf(dst).Elem(), "", "")
 }
 
 // DecodeText decodes one setting from plain text, such as the value of an environment variable or a flag. Lists are
@@ -63,8 +62,7 @@ func DecodeText(source, text string, dst any, choices string) error {
 			v.Kind = Number
 		}
 	}
-	d := decoder{places: Places{}}
-	return d.value(v, rv, "", choices)
+	return newDecoder().value(v, rv, "", choices)
 }
 
 var ipv6Address = regexp.MustCompile(`^\[[0-9A-Fa-f.]*:[^\]"]*\]`)
@@ -77,7 +75,12 @@ func isText(rv reflect.Value) bool {
 }
 
 type decoder struct {
-	places Places
+	places  Places
+	structs map[reflect.Type]structFields // caches the results of fieldsOf
+}
+
+func newDecoder() *decoder {
+	return &decoder{places: Places{}, structs: map[reflect.Type]structFields{}}
 }
 
 func (d *decoder) value(v Value, dst reflect.Value, path, choices string) error {
@@ -234,7 +237,7 @@ func (d *decoder) mapping(v Value, dst reflect.Value, path string) error {
 			return d.mismatch(f.Key, path, "a text key")
 		}
 		item := reflect.New(dst.Type().Elem()).Elem()
-		if err := d.value(f.Value, item, join(path, f.name()), ""); err != nil {
+		if err := d.value(f.Value, item, join(path, shorten(f.name())), ""); err != nil {
 			return err
 		}
 		out.SetMapIndex(reflect.ValueOf(f.name()).Convert(dst.Type().Key()), item)
@@ -248,17 +251,17 @@ func (d *decoder) structure(v Value, dst reflect.Value, path string) error {
 	if v.Kind != Struct && v.Kind != Map {
 		return d.mismatch(v, path, "a struct (field: value)")
 	}
-	names, index, choices := fieldsOf(dst.Type())
+	fields := d.fieldsOf(dst.Type())
 	for _, f := range v.Fields {
 		name := f.name()
-		i, ok := index[name]
+		i, ok := fields.index[name]
 		if !ok {
-			return f.Key.Errorf("%s", unknownField(name, path, names))
+			return f.Key.Errorf("%s", unknownField(name, path, fields.names))
 		}
 		if isNone(f.Value) && dst.Field(i).Kind() != reflect.Pointer {
 			continue // A value of None or null leaves the field at its default.
 		}
-		if err := d.value(f.Value, dst.Field(i), join(path, name), choices[name]); err != nil {
+		if err := d.value(f.Value, dst.Field(i), join(path, name), fields.choices[name]); err != nil {
 			return err
 		}
 	}
@@ -278,10 +281,20 @@ func unknownField(name, path string, names []string) string {
 	return fmt.Sprintf("unknown field `%s` in %s; it has %s", clip(name, 40), where, strings.Join(names, ", "))
 }
 
-// fieldsOf returns the names of a struct's tagged fields in order, and each field's index and allowed
-// values. A name comes from the `ron` tag, or else from the `json` tag.
-func fieldsOf(t reflect.Type) (names []string, index map[string]int, choices map[string]string) {
-	index, choices = map[string]int{}, map[string]string{}
+// structFields holds the names of a struct's tagged fields in order, and each field's index and allowed values.
+type structFields struct {
+	names   []string
+	index   map[string]int
+	choices map[string]string
+}
+
+// fieldsOf describes a struct's fields. A name comes from the `ron` tag, or else from the `json` tag.
+func (d *decoder) fieldsOf(t reflect.Type) structFields {
+	if known, ok := d.structs[t]; ok {
+		return known
+	}
+	var names []string
+	index, choices := map[string]int{}, map[string]string{}
 	for i := range t.NumField() {
 		name := t.Field(i).Tag.Get("ron")
 		if name == "" {
@@ -293,7 +306,8 @@ func fieldsOf(t reflect.Type) (names []string, index map[string]int, choices map
 			choices[name] = t.Field(i).Tag.Get("choices")
 		}
 	}
-	return names, index, choices
+	d.structs[t] = structFields{names, index, choices}
+	return d.structs[t]
 }
 
 func (d *decoder) mismatch(v Value, path, want string) error {
@@ -313,4 +327,13 @@ func join(path, name string) string {
 		return name
 	}
 	return path + "." + name
+}
+
+// shorten cuts a user's key for use in a path. Places repeats the key for every value below it.
+func shorten(key string) string {
+	const longest = 128
+	if len(key) <= longest {
+		return key
+	}
+	return strings.ToValidUTF8(key[:longest], "") + "…"
 }

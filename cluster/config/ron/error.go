@@ -39,8 +39,9 @@ func (e *Error) Summary() string {
 
 // Document holds the name and text of a RON file. Parsed values refer to positions in it.
 type Document struct {
-	File string
-	src  string
+	File  string
+	src   string
+	spent int // the expanded size so far; see Value.Spend
 }
 
 // maxShown is how many characters of a source line an error shows.

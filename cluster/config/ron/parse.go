@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // Parse reads one document of at most MaxSize bytes of UTF-8 or UTF-16. file is the name
@@ -17,7 +18,7 @@ import (
 func Parse(file string, src []byte) (Value, error) {
 	doc := &Document{File: file}
 	if len(src) > MaxSize {
-		return Value{}, doc.errorAt(Span{}, "the file has more than %d bytes", MaxSize)
+		return Value{}, doc.errorAt(Span{}, "%v", textfile.ErrTooLarge)
 	}
 	text := string(userinput.Text(src))
 	doc.src = text
@@ -75,9 +76,12 @@ func (p *parser) extensions() error {
 func (p *parser) value(depth int) (Value, error) {
 	t := p.tok
 	if depth >= MaxDepth {
-		return Value{}, p.doc.errorAt(t.span, "values are nested deeper than %d", MaxDepth)
+		return Value{}, p.doc.errorAt(t.span, "%v", ErrDepth)
 	}
 	v := Value{Span: t.span, Text: t.text, doc: p.doc}
+	if err := v.Spend(1, len(v.Text)); err != nil {
+		return v, err
+	}
 	switch {
 	case t.kind == tokString:
 		v.Kind = String

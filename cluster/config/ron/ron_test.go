@@ -156,7 +156,7 @@ func TestParserEnforcesItsLimits(t *testing.T) {
 	_, err = Parse("f", []byte(strings.Repeat("[", MaxDepth)+strings.Repeat("]", MaxDepth)))
 	require.NoError(t, err)
 	_, err = Parse("f", make([]byte, MaxSize+1))
-	require.EqualError(t, err, fmt.Sprintf("f: the file has more than %d bytes", MaxSize))
+	require.EqualError(t, err, "f: the file is too large; it may have at most 1 MiB (FY-INPUT-001)")
 	long := `(cluster: (nodeid: "` + strings.Repeat("x", 5000) + `"))`
 	_, err = decode(long)
 	require.ErrorContains(t, err, "did you mean `node_id`?")

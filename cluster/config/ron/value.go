@@ -4,12 +4,16 @@
 // This file defines the tree of parsed values, each with its location in the source.
 package ron
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/forgeyard/forgeyard/transport/textfile"
+)
 
 // These are the limits of a document. Both are checked before any memory is allocated for it.
 const (
-	MaxSize  = 1 << 20 // the maximum size of a document, in bytes
-	MaxDepth = 64      // the maximum nesting depth of values
+	MaxSize  = textfile.MaxSize // the maximum size of a document, in bytes
+	MaxDepth = 64               // the maximum nesting depth of values
 )
 
 // Kind is what a value looks like in the source.

@@ -1,4 +1,6 @@
-// Package yamlsyntax explains syntax errors in YAML files that users write, and handles their version directive.
+// Package yamlsyntax is the one reader of YAML. It parses a file within fixed limits, and explains its syntax errors.
+//
+// This file has the explanations, and handles the version directive.
 package yamlsyntax
 
 import (
@@ -12,6 +14,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/forgeyard/forgeyard/cluster/config/ron"
 )
 
 // QuoteAdvice tells the user how to quote a shell command, so that YAML does not interpret its special characters.
@@ -38,8 +42,13 @@ func Explain(path string, text []byte, err error) error {
 	}
 	message, lines := err.Error()[len(m[0]):], bytes.SplitAfter(text, []byte("\n"))
 	named, _ := strconv.Atoi(m[1]) // the line number in the error message, or 0 if it has none
-	at := firstBadLine(lines, named, message)
+	at := min(max(named, 1), len(lines))
+	if len(text) <= maxSearched {
+		at = firstBadLine(lines, at, message)
+	}
 	switch line := lines[at-1]; {
+	case strings.Contains(message, "exceeded max depth"):
+		message = ron.ErrDepth.Error()
 	case strings.Contains(message, "unknown escape"):
 		message += "; a backslash inside double quotes begins an escape, so double it or use single quotes"
 	case bytes.ContainsRune(line[:len(line)-len(bytes.TrimLeft(line, " \t"))], '\t'):
@@ -71,10 +80,12 @@ func isBracketError(message string) bool {
 	return strings.Contains(message, "expected ',' or") || strings.Contains(message, "expected node content")
 }
 
+// maxSearched is the size of the largest file that firstBadLine is used for, because it parses a file up to 16 times.
+const maxSearched = 64 << 10
+
 // firstBadLine finds the first line at which parsing fails with the same error. The YAML library's own line number
 // is less precise: it names the start of the enclosing block, or the line before that.
-func firstBadLine(lines [][]byte, named int, message string) int {
-	from := min(max(named, 1), len(lines))
+func firstBadLine(lines [][]byte, from int, message string) int {
 	return from + sort.Search(len(lines)-from, func(i int) bool {
 		for documents := yaml.NewDecoder(bytes.NewReader(bytes.Join(lines[:from+i], nil))); ; {
 			if err := documents.Decode(&yaml.Node{}); err != nil {

@@ -3,7 +3,6 @@
 package cli
 
 import (
-	"crypto/tls"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -18,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport/pki"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // startFaults reads the files and secrets that the configuration refers to, and returns the errors that a daemon would hit
@@ -36,7 +36,7 @@ func startFaults(cfg config.Config, now time.Time) (faults config.Errors) {
 	}
 	check("cluster.tls", identityFault(cfg, now))
 	if !cfg.API.Cert.IsZero() {
-		_, err := tls.LoadX509KeyPair(cfg.API.Cert.Name, cfg.API.Key.Name)
+		_, err := textfile.ReadKeyPair(cfg.API.Cert.Name, cfg.API.Key.Name)
 		check("api.cert", err)
 	}
 	if keys := cfg.API.Tokens.Keys; len(keys) > 0 {

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -23,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/pki"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
@@ -168,7 +168,7 @@ func (r *replication) usePatroni(ctx context.Context, c *replicate.Command, clus
 	if !exists {
 		return nil, noServer
 	}
-	text, _ := os.ReadFile(filepath.Join(in.Folder.Dir, "admin", pki.CAFile)) // An unreadable file fails to parse.
+	text, _ := textfile.Read(filepath.Join(in.Folder.Dir, "admin", pki.CAFile)) // An unreadable file fails to parse.
 	if authorities, err := pki.ParseAuthorities(text); err != nil || authorities.Cluster().String() != cluster {
 		return nil, shell.Usagef("name its folder with --dir",
 			"%s is not the folder of the fleet at %s", r.dir, strings.Join(r.EndpointNames(), ", "))

@@ -69,7 +69,10 @@ func readImage(path string) ([]byte, error) {
 	if err != nil {
 		return nil, shell.Usagef(hint, "%s", err.Error())
 	}
-	if !info.Mode().IsRegular() || info.Size() == 0 || info.Size() > maxImage || strings.HasSuffix(path, "gz") {
+	if info.Size() > maxImage {
+		return nil, shell.Usagef(hint, "%s is not a binary: it has more than %d MiB", path, maxImage>>20)
+	}
+	if !info.Mode().IsRegular() || info.Size() == 0 || strings.HasSuffix(path, "gz") {
 		return nil, shell.Usagef(hint, "%s is not a binary", path)
 	}
 	return os.ReadFile(path)

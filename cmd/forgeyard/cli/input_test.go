@@ -6,10 +6,14 @@ package cli
 import (
 	"bytes"
 	"encoding/json"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
 
@@ -96,4 +100,33 @@ func TestYAMLOutputKeepsAnyText(t *testing.T) {
 	var got map[string][]string
 	require.NoError(t, yaml.Unmarshal(out.Bytes(), &got), out.String())
 	require.Equal(t, want, got)
+}
+
+func TestAnArchiveInPlaceOfATextFileIsRefusedUnread(t *testing.T) {
+	dir := t.TempDir()
+	t.Chdir(dir)
+	archive := savedAs(t, "")
+	require.NoError(t, os.Truncate(archive, 3<<30))
+	require.NoError(t, os.Symlink(archive, "fleet.yaml"))
+	require.NoError(t, os.Mkdir("hosts", 0o700))
+	daemon := httptest.NewServer(http.NotFoundHandler())
+	defer daemon.Close()
+	server := "--endpoint=" + daemon.URL
+	for _, file := range []string{archive, "/dev/zero"} {
+		for _, args := range [][]string{
+			{"config", "check", file},
+			{"run", "submit", file, server},
+			{"env", "set", file, server},
+			{"env", "list", "--ca", file, server},
+			{"env", "list", "--cert", file, "--cert-key", file, server},
+			{"env", "list", "--token-file", file, server},
+			{"fleet", "restore", file, "--dir", filepath.Join(dir, "restored")},
+			{"fleet", "apply", "--dir", dir},
+			{"recipe", "postgres", "db/dev", "--app", "shop/dev", "--external", "--authority", file, "--backups", "/b"},
+		} {
+			s := invoke(t, nil, nil, args...)
+			assert.NotZero(t, s.code, args)
+			assert.Contains(t, strings.Join(strings.Fields(s.err.String()), " "), "at most 1 MiB (FY-INPUT-001)", args)
+		}
+	}
 }

@@ -3,7 +3,6 @@
 package cli
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -96,7 +95,7 @@ func (a *app) codeFromPerson(ctx context.Context, page, challenge string) (strin
 	}
 	a.Note("then paste the code that the page shows, and press Enter:")
 	return shell.UntilInterrupted(ctx, func() (string, error) {
-		line, _ := bufio.NewReader(a.IO.In).ReadString('\n') // The error is ignored, because the input may end without a newline.
+		line, _ := a.ReadLine() // The error is ignored, because the input may end without a newline.
 		if line = strings.TrimSpace(line); line == "" {
 			return "", &shell.Refusal{Message: "no code was given", Hint: "run forgeyard login again"}
 		}

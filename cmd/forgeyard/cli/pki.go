@@ -17,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/pki"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 func (a *app) pkiCommand() *cobra.Command {
@@ -167,7 +168,7 @@ func (a *app) issue(ctx context.Context, dir, out, kind, name, id string, validi
 func placeAuthority(path string, pem []byte) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, os.ErrExist) {
-		have, rerr := os.ReadFile(path)
+		have, rerr := textfile.Read(path)
 		if rerr != nil {
 			return fmt.Errorf("authority certificate: %w", rerr)
 		}

@@ -6,7 +6,6 @@ package cli
 import (
 	"cmp"
 	"errors"
-	"os"
 	"path"
 	"path/filepath"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recipe"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // checkedRecipe is a recipe that can validate its flags.
@@ -207,7 +207,7 @@ func (a *app) ciRecipeCommand(system recipe.CISystem, title, defaultBranch strin
 	return a.environmentRecipe(c, ".", func(environment string) checkedRecipe {
 		if system == recipe.GitLab {
 			// The error is ignored: without an existing pipeline file, the generated job uses one of GitLab's default stages.
-			r.Pipeline, _ = os.ReadFile(recipe.GitLabFile)
+			r.Pipeline, _ = textfile.Read(recipe.GitLabFile)
 		}
 		folder, _ := a.ChooseFolder("") // The error is ignored: if no fleet folder can be chosen, the recipe shows the default folder as an example.
 		r.Environment, r.Authority = environment, render.Path(filepath.Join(folder, "pki", "api-ca.crt"))

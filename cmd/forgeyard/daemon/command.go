@@ -36,6 +36,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/echo"
 	"github.com/forgeyard/forgeyard/transport/lookup"
 	"github.com/forgeyard/forgeyard/transport/pki"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // stopBound is how long a graceful shutdown may take. After a further stopGrace, a watchdog exits the process, even if the shutdown is stuck,
@@ -119,7 +120,7 @@ func readToken(file string) (membership.Token, error) {
 	if file == "" {
 		return "", nil
 	}
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	if err != nil {
 		return "", fmt.Errorf("join token: %w", err)
 	}

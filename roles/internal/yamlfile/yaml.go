@@ -2,10 +2,8 @@
 package yamlfile
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
-	"io"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -16,9 +14,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/yamlsyntax"
 )
 
-// maxValues is the maximum number of values in a document, after its aliases have been expanded.
-const maxValues = 250_000
-
 // QuoteAdvice says how to keep YAML from reading a command as syntax.
 const QuoteAdvice = yamlsyntax.QuoteAdvice
 
@@ -26,18 +21,14 @@ const QuoteAdvice = yamlsyntax.QuoteAdvice
 type Document struct{ Noun, Needs string }
 
 // Parse reads the one document of a file. Its errors name the line and the likely cause.
-func Parse(path string, text []byte, kind Document) (ron.Value, error) {
+func Parse(path string, file []byte, kind Document) (ron.Value, error) {
+	documents, err := yamlsyntax.Parse(path, file)
+	if err != nil {
+		return ron.Value{}, err
+	}
 	var root *yaml.Node
-	text = yamlsyntax.Readable(text)
-	for documents := yaml.NewDecoder(bytes.NewReader(text)); ; {
-		var doc yaml.Node
-		err := documents.Decode(&doc)
-		if errors.Is(err, io.EOF) {
-			break
-		}
+	for _, doc := range documents {
 		switch {
-		case err != nil:
-			return ron.Value{}, yamlsyntax.Explain(path, text, err)
 		case len(doc.Content) == 0 || doc.Content[0].Tag == "!!null":
 		case root != nil:
 			return ron.Value{}, fmt.Errorf("%s:%d: a second document begins; a file must hold only one %s", path, doc.Line, kind.Noun)
@@ -55,13 +46,15 @@ func Parse(path string, text []byte, kind Document) (ron.Value, error) {
 		return ron.Value{}, err
 	}
 	blank.Text = ""
-	c := converter{path: path, blank: blank, lines: lineBreak.Split(string(text), -1)}
-	return c.value(root, "", 0)
+	lines := strings.Split(lineBreaks.Replace(string(yamlsyntax.Text(file))), "\n")
+	c := converter{path: path, blank: blank, lines: lines}
+	return c.value(root, "")
 }
 
 var (
-	lineBreak = regexp.MustCompile("\r\n|[\n\r\u0085\u2028\u2029]") // matches a line break as the YAML library counts them
-	bareTag   = regexp.MustCompile(`^(&\S+\s+)?!(\s|$)`)
+	// lineBreaks turns each line break, as the YAML library counts them, into a newline.
+	lineBreaks = strings.NewReplacer("\r\n", "\n", "\r", "\n", "\u0085", "\n", "\u2028", "\n", "\u2029", "\n")
+	bareTag    = regexp.MustCompile(`^(&\S+\s+)?!(\s|$)`)
 )
 
 // splicing names the list fields in which a YAML alias to another list is expanded in place. That is
@@ -69,11 +62,10 @@ var (
 var splicing = []string{"steps", "needs", "after", "labels", "secrets", "cache", "outputs", "paths", "branches", "tags", "files"}
 
 type converter struct {
-	lines  []string
-	bangs  map[int][]rune // caches the characters of each inspected line; nil for a line without "!"
-	path   string
-	blank  ron.Value
-	values int
+	lines []string
+	bangs map[int][]rune // caches the characters of each inspected line; nil for a line without "!"
+	path  string
+	blank ron.Value
 }
 
 func (c *converter) errorf(n *yaml.Node, format string, args ...any) error {
@@ -95,15 +87,20 @@ func (c *converter) negated(n *yaml.Node) bool {
 	}
 	c.bangs[n.Line] = chars
 	at := min(n.Column-1, len(chars))
+	if at == len(chars) || chars[at] != '!' && chars[at] != '&' {
+		return false
+	}
 	return bareTag.MatchString(string(chars[at:min(at+256, len(chars))]))
 }
 
 // value converts a YAML node that is the value of the field with the given name.
-func (c *converter) value(n *yaml.Node, name string, depth int) (ron.Value, error) {
+func (c *converter) value(n *yaml.Node, name string) (ron.Value, error) {
 	v := c.blank
 	v.Span = ron.Span{Line: n.Line, Col: n.Column, Len: 1}
-	if c.values++; c.values > maxValues || depth > ron.MaxDepth {
-		return v, c.errorf(n, "with its aliases expanded, the file has more than %d values or %d levels", maxValues, ron.MaxDepth)
+	if n.Kind != yaml.AliasNode {
+		if err := v.Spend(1, len(n.Value)); err != nil {
+			return v, err
+		}
 	}
 	if strings.HasPrefix(n.Tag, "!") && !strings.HasPrefix(n.Tag, "!!") {
 		return v, c.errorf(n, "YAML reads %.40q as a tag; put the value in quotes", n.Tag)
@@ -122,24 +119,14 @@ func (c *converter) value(n *yaml.Node, name string, depth int) (ron.Value, erro
 	}
 	switch {
 	case n.Kind == yaml.AliasNode:
-		return c.value(n.Alias, name, depth+1)
+		return c.value(n.Alias, name)
 	case n.Kind == yaml.MappingNode:
 		v.Kind = ron.Map
-		return v, c.fields(&v, n, depth)
+		return v, c.fields(&v, n, nil)
 	case n.Kind == yaml.SequenceNode:
 		v.Kind = ron.List
-		for _, child := range n.Content {
-			item, err := c.item(child, name, depth+1)
-			if err != nil {
-				return v, err
-			}
-			// Flatten an aliased list into this one, because YAML has no other way to share part of a list.
-			if child.Kind == yaml.AliasNode && item.Kind == ron.List && slices.Contains(splicing, name) {
-				v.Items = append(v.Items, item.Items...)
-			} else {
-				v.Items = append(v.Items, item)
-			}
-		}
+		v.Items = slices.Grow(v.Items, len(n.Content))
+		return v, c.items(&v, n, name)
 	case n.Tag == "!!null" && name != "":
 		v.Kind, v.Name = ron.Variant, "null"
 	default: // keep scalars as text, so that `no`, `1.10` and `007` keep their spelling; the caller converts numeric fields
@@ -148,46 +135,79 @@ func (c *converter) value(n *yaml.Node, name string, depth int) (ron.Value, erro
 	return v, nil
 }
 
-// item converts an element of the list with the given name. An empty element becomes an empty string.
-func (c *converter) item(n *yaml.Node, name string, depth int) (ron.Value, error) {
-	v, err := c.value(n, name, depth)
-	if IsNull(v) {
-		v.Kind, v.Name, v.Text = ron.String, "", n.Value
-	}
-	return v, err
-}
-
-// fields fills v from the YAML mapping n. The mapping's own keys override keys that come from a YAML merge (<<).
-func (c *converter) fields(v *ron.Value, n *yaml.Node, depth int) error {
-	var merged []ron.Field
-	seen := map[string]bool{}
-	for pair := range slices.Chunk(n.Content, 2) {
-		k, err := c.value(pair[0], "", depth+1)
+// items appends the elements of the YAML sequence n to the list v. An empty element becomes an empty string.
+func (c *converter) items(v *ron.Value, n *yaml.Node, name string) error {
+	for _, child := range n.Content {
+		// Flatten an aliased list into this one, because YAML has no other way to share part of a list.
+		if child.Alias != nil && child.Alias.Kind == yaml.SequenceNode && slices.Contains(splicing, name) {
+			if err := c.items(v, child.Alias, name); err != nil {
+				return err
+			}
+			continue
+		}
+		item, err := c.value(child, name)
 		if err != nil {
 			return err
 		}
-		value, err := c.value(pair[1], k.Text, depth+1)
+		if IsNull(item) {
+			item.Kind, item.Name, item.Text = ron.String, "", child.Value
+		}
+		v.Items = append(v.Items, item)
+	}
+	return nil
+}
+
+// fields appends the entries of the YAML mapping n to v. The mapping's own keys override keys that come from a YAML
+// merge (<<). If n itself is being merged, taken holds the keys that v has already.
+func (c *converter) fields(v *ron.Value, n *yaml.Node, taken map[string]bool) error {
+	var merges [][]*yaml.Node
+	seen := map[string]bool{}
+	v.Fields = slices.Grow(v.Fields, len(n.Content)/2)
+	for pair := range slices.Chunk(n.Content, 2) {
+		if pair[0].Tag == "!!merge" {
+			merges = append(merges, pair)
+			continue
+		}
+		k, err := c.value(pair[0], "")
+		if err != nil {
+			return err
+		}
+		value, err := c.value(pair[1], k.Text)
 		switch {
 		case err != nil:
 			return err
-		case pair[0].Tag == "!!merge":
-			if value.Kind != ron.Map && value.Kind != ron.List {
-				return c.errorf(pair[0], "<< takes an alias of a mapping, such as *defaults")
-			}
-			for _, from := range append(value.Items, value) {
-				merged = append(merged, from.Fields...)
-			}
 		case seen[k.Text]:
 			return c.errorf(pair[0], "%.40q is given twice", k.Text)
-		default:
-			seen[k.Text] = true
+		case !taken[k.Text]:
 			v.Fields = append(v.Fields, ron.Field{Key: k, Value: value})
 		}
+		seen[k.Text] = true
 	}
-	for _, f := range merged {
-		if !seen[f.Key.Text] {
-			seen[f.Key.Text] = true
-			v.Fields = append(v.Fields, f)
+	if taken == nil {
+		taken = seen
+	} else {
+		maps.Copy(taken, seen)
+	}
+	for _, pair := range merges {
+		if err := c.merge(v, pair[0], yamlsyntax.Resolve(pair[1]), taken); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// merge appends the entries of a merge key's mapping, or list of mappings, to v.
+func (c *converter) merge(v *ron.Value, key, from *yaml.Node, taken map[string]bool) error {
+	if from.Kind == yaml.MappingNode {
+		return c.fields(v, from, taken)
+	} else if from.Kind != yaml.SequenceNode {
+		return c.errorf(key, "<< takes an alias of a mapping, such as *defaults")
+	}
+	for _, item := range from.Content {
+		if item = yamlsyntax.Resolve(item); item.Kind == yaml.MappingNode {
+			if err := c.fields(v, item, taken); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

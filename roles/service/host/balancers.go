@@ -10,7 +10,6 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
-	"os"
 	"strings"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 	"github.com/forgeyard/forgeyard/transport/tasks"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // readBalancersEvery is how often the file of load balancer settings is read again.
@@ -59,7 +59,7 @@ func (b *balancers) follow(file string, proxy *front.Front) (stop func()) {
 
 // reload keeps the present settings if the file is invalid. Refusing to run would stop the services.
 func (b *balancers) reload(file string, proxy *front.Front) {
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	seen := string(text)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil

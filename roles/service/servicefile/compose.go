@@ -93,7 +93,8 @@ func readVolumes(v *ron.Value) (ignored []string, err error) {
 		}
 		v.Kind, v.Items = ron.Map, nil
 	}
-	var kept []ron.Field
+	var mounts []ron.Field
+	last := map[string]int{} // the index in mounts of the entry that counts for each name
 	for _, f := range v.Fields {
 		name := yamlfile.Key(f)
 		if yamlfile.IsNull(f.Value) {
@@ -104,16 +105,20 @@ func readVolumes(v *ron.Value) (ignored []string, err error) {
 		} else if err := removeMountOptions(&f.Value); err != nil {
 			return nil, err
 		}
-		if i := slices.IndexFunc(kept, func(other ron.Field) bool { return yamlfile.Key(other) == name }); i >= 0 {
-			if lost := kept[i].Value.Text; lost != f.Value.Text {
+		if i, again := last[name]; again {
+			if lost := mounts[i].Value.Text; lost != f.Value.Text {
 				ignored = append(ignored, fmt.Sprintf(
 					"volumes: %.200s is not kept, because its name %.40s is used again for %.200s; give each folder its own name", lost, name, f.Value.Text))
 			}
-			kept = slices.Delete(kept, i, i+1)
 		}
-		kept = append(kept, f)
+		last[name], mounts = len(mounts), append(mounts, f)
 	}
-	v.Fields = kept
+	v.Fields = nil
+	for i, f := range mounts {
+		if last[yamlfile.Key(f)] == i {
+			v.Fields = append(v.Fields, f)
+		}
+	}
 	return ignored, nil
 }
 

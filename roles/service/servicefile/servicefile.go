@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
-	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/roles/internal/yamlfile"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // ReadService reads a service.yaml, and validates it by calling check. Errors include the file name and, if known, the line.
@@ -45,14 +45,13 @@ func ReadEnvironment(path string, r io.Reader) (model.Settings, error) {
 
 // readDocument parses and decodes a file. It calls prepare after parsing, and check after decoding.
 func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, prepare func(*ron.Value) error, check func(T) error) (out T, err error) {
-	src, err := io.ReadAll(io.LimitReader(r, ron.MaxSize+1))
-	if err != nil {
+	src, err := textfile.ReadAll(path, r)
+	if errors.Is(err, textfile.ErrTooLarge) {
+		return out, err
+	} else if err != nil {
 		return out, fmt.Errorf("%s cannot be read: %w", path, err)
 	}
-	if len(src) > ron.MaxSize {
-		return out, fmt.Errorf("%s: the file is larger than 1 MiB (%d bytes)", path, ron.MaxSize)
-	}
-	v, err := yamlfile.Parse(path, userinput.Text(src), kind) // The YAML parser also reads JSON.
+	v, err := yamlfile.Parse(path, src, kind) // The YAML parser also reads JSON.
 	if err != nil {
 		return out, err
 	}
@@ -158,6 +157,9 @@ func loosenService(name string, v *ron.Value) error {
 		} else if text {
 			var words []ron.Value
 			for argument := range strings.FieldsSeq(v.Text) {
+				if err := v.Spend(1, 0); err != nil {
+					return err
+				}
 				words = append(words, word(argument))
 			}
 			v.Kind, v.Items = ron.List, words

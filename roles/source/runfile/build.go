@@ -83,6 +83,9 @@ func (b buildFields) decode(path string, f *File, made matrices) error {
 		for _, file := range r.Files {
 			job, output := model.SplitOutput(file)
 			for _, member := range made.members([]string{job}) {
+				if err := b.top.Spend(1, len(member)+len(output)); err != nil {
+					return err
+				}
 				f.Build.Release[i].Files = append(f.Build.Release[i].Files, strings.TrimPrefix(member+"/"+output, "/"))
 			}
 		}

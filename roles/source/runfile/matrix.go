@@ -4,6 +4,7 @@ package runfile
 
 import (
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -43,22 +44,12 @@ func (c combination) jobName(base string) string {
 // matrices maps the name of each matrix to the names of the jobs that it expands to.
 type matrices map[string][]string
 
-// expander expands the matrices of one file, and limits the size of the result.
-type expander struct {
-	made matrices
-	size int // the size of the expanded jobs so far, in bytes
-}
-
-// maxExpanded limits the size of a run file after its matrices are expanded. It is well above the size
-// of the largest valid run. valueCost is the overhead, in bytes, that is counted for each value.
-const (
-	maxExpanded = 4 * runner.MaxRunBytes
-	valueCost   = 64
-)
+// referenceCost is what a copied name or setting is charged to the file's budget, in bytes.
+const referenceCost = 16
 
 // expandMatrices replaces each matrix job in the list by its expanded jobs, in place.
 func expandMatrices(jobs *ron.Value) (matrices, error) {
-	e, plain := expander{made: matrices{}}, map[string]bool{}
+	m, plain := matrices{}, map[string]bool{}
 	var all []ron.Value
 	for _, job := range jobs.Items {
 		matrix := take(&job, "matrix")
@@ -67,22 +58,22 @@ func expandMatrices(jobs *ron.Value) (matrices, error) {
 			all, plain[name.Text] = append(all, job), true
 			continue
 		}
-		made, err := e.expand(job, name.Text, matrix[0].Value)
+		made, err := m.expand(job, name.Text, matrix[0].Value)
 		if err != nil {
 			return nil, err
 		}
 		all = append(all, made...)
 	}
-	for name := range e.made {
+	for name := range m {
 		if plain[name] {
 			return nil, jobs.Errorf("jobs: %q is the name of a matrix and of another job", name)
 		}
 	}
 	jobs.Items = all
-	return e.made, nil
+	return m, nil
 }
 
-func (e *expander) expand(job ron.Value, name string, matrix ron.Value) (jobs []ron.Value, err error) {
+func (m matrices) expand(job ron.Value, name string, matrix ron.Value) (jobs []ron.Value, err error) {
 	combinations, err := combinationsOf(matrix)
 	if err != nil {
 		return nil, err
@@ -91,21 +82,25 @@ func (e *expander) expand(job ron.Value, name string, matrix ron.Value) (jobs []
 		return nil, matrix.Errorf("matrix: write the job's name without placeholders; " +
 			"the matrix values are appended to each job's name, like \"test (linux, 1.26)\"")
 	}
-	var keys []string
+	keys := map[string]bool{}
 	for _, c := range combinations {
 		for _, s := range c.settings {
-			if !slices.Contains(keys, s.key) {
-				keys = append(keys, s.key)
-			}
+			keys[s.key] = true
 		}
 	}
 	for _, c := range combinations {
-		made, err := e.substitute(job, c, keys)
+		made, err := substitute(job, c, keys)
 		if err != nil {
 			return nil, err
 		}
+		// Each setting becomes a variable of the job, and may be a part of its name.
+		for _, s := range c.settings {
+			if err := matrix.Spend(1, len(s.key)+len(s.value)); err != nil {
+				return nil, err
+			}
+		}
 		full := c.jobName(name)
-		if slices.Contains(e.made[name], full) {
+		if slices.Contains(m[name], full) {
 			return nil, matrix.Errorf("matrix: two combinations give the same job name, %q", full)
 		}
 		for i, f := range made.Fields {
@@ -114,7 +109,7 @@ func (e *expander) expand(job ron.Value, name string, matrix ron.Value) (jobs []
 			}
 		}
 		addVariables(&made, c)
-		jobs, e.made[name] = append(jobs, made), append(e.made[name], full)
+		jobs, m[name] = append(jobs, made), append(m[name], full)
 	}
 	return jobs, nil
 }
@@ -124,30 +119,32 @@ var placeholder = regexp.MustCompile(`\$?\{\{\s*matrix\.([\w-]+)\s*\}\}`)
 
 // substitute returns a copy of v with each placeholder replaced by its value in the matrix combination
 // c. A matrix key that c lacks is replaced by "".
-func (e *expander) substitute(v ron.Value, c combination, keys []string) (_ ron.Value, err error) {
-	e.size += len(v.Text) + valueCost
+func substitute(v ron.Value, c combination, keys map[string]bool) (_ ron.Value, err error) {
+	if err := v.Spend(1, len(v.Text)); err != nil {
+		return v, err
+	}
 	if strings.Contains(v.Text, "{{") {
 		v.Text = placeholder.ReplaceAllStringFunc(v.Text, func(text string) string {
-			name := placeholder.FindStringSubmatch(text)[1]
-			if !slices.Contains(keys, name) {
-				err = v.Errorf("the matrix has no key %.40q; it has %s", name, strings.Join(keys, ", "))
-			}
-			value, _ := c.lookup(name)
-			if e.size += len(value); e.size > maxExpanded {
+			if err != nil {
 				return ""
+			}
+			name := strings.TrimPrefix(strings.TrimSpace(strings.Trim(text, "${}")), "matrix.")
+			value, _ := c.lookup(name)
+			if err = v.Spend(0, len(value)); !keys[name] {
+				known := strings.Join(slices.Sorted(maps.Keys(keys)), ", ")
+				err = v.Errorf("the matrix has no key %.40q; it has %s", name, known)
 			}
 			return value
 		})
 	}
-	if e.size > maxExpanded {
-		return v, v.Errorf("with its matrices expanded, the file is too large for a run; move long scripts into their own files in the source tree")
-	}
 	v.Items, v.Fields = slices.Clone(v.Items), slices.Clone(v.Fields)
 	for i := 0; i < len(v.Items) && err == nil; i++ {
-		v.Items[i], err = e.substitute(v.Items[i], c, keys)
+		v.Items[i], err = substitute(v.Items[i], c, keys)
 	}
 	for i := 0; i < len(v.Fields) && err == nil; i++ {
-		v.Fields[i].Value, err = e.substitute(v.Fields[i].Value, c, keys)
+		if err = v.Spend(1, len(yamlfile.Key(v.Fields[i]))); err == nil {
+			v.Fields[i].Value, err = substitute(v.Fields[i].Value, c, keys)
+		}
 	}
 	return v, err
 }
@@ -198,12 +195,21 @@ func combinationsOf(matrix ron.Value) ([]combination, error) {
 				return nil, excluded[0].Value.Errorf("matrix.exclude: the matrix has no key %.40q", s.key)
 			}
 		}
+		if err := matrix.Spend(0, len(all)*len(entry)); err != nil {
+			return nil, err
+		}
 		all = slices.DeleteFunc(all, matches)
 	}
 	original := len(all)
 	for _, entry := range includes {
 		if !extend(all[:original], entry) {
 			all = append(all, combination{entry, len(entry)})
+		}
+		if err := matrix.Spend(0, original*len(entry)*referenceCost); err != nil {
+			return nil, err
+		}
+		if slices.ContainsFunc(all, func(c combination) bool { return len(c.settings) > runner.MaxVariables }) {
+			return nil, matrix.Errorf("matrix.include: a job may have at most %d variables", runner.MaxVariables)
 		}
 	}
 	if len(all) == 0 || len(all) > maxCombinations {
@@ -250,6 +256,9 @@ func product(axes ron.Value) ([]combination, error) {
 			return nil, axis.Value.Errorf("matrix.%s: a matrix must have 1 to %d combinations of up to %d keys",
 				yamlfile.Key(axis), maxCombinations, maxSettings)
 		}
+		if err := axes.Spend(0, len(all)*len(values)*(all[0].named+1)*referenceCost); err != nil {
+			return nil, err
+		}
 		var next []combination
 		for _, c := range all {
 			for _, v := range values {
@@ -257,7 +266,7 @@ func product(axes ron.Value) ([]combination, error) {
 				if err != nil {
 					return nil, err
 				}
-				next = append(next, combination{append(slices.Clone(c.settings), s), c.named + 1})
+				next = append(next, combination{slices.Concat(c.settings, []setting{s}), c.named + 1})
 			}
 		}
 		all = next
@@ -300,25 +309,35 @@ func settingOf(f ron.Field) (setting, error) {
 }
 
 // resolve replaces each dependency on a matrix by dependencies on its expanded jobs. It returns notes for the file's author.
-func (m matrices) resolve(jobs []runner.JobSpec) (notes []string) {
+func (m matrices) resolve(file ron.Value, jobs []runner.JobSpec) (notes []string, err error) {
 	outputs := map[string][]runner.Output{}
 	for _, j := range jobs {
 		outputs[j.Name] = j.Expanded().Outputs
 	}
+	shared := map[string]string{}
+	for name, members := range m {
+		shared[name] = sharedPath(members, outputs)
+	}
 	for i := range jobs {
 		j := &jobs[i]
+		for _, name := range slices.Concat(j.After, j.Needs) {
+			if err := file.Spend(0, len(m[name])*referenceCost); err != nil {
+				return nil, err
+			}
+		}
 		var needs []string
 		j.After = m.members(j.After)
 		for _, need := range j.Needs {
 			members, isMatrix := m[need]
-			switch path := sharedPath(members, outputs); {
+			switch path := shared[need]; {
 			case !isMatrix:
 				needs = append(needs, need)
 			case path == "":
 				needs = append(needs, members...)
 			default:
 				j.After = append(j.After, members...)
-				note := fmt.Sprintf("the jobs of %s all leave an output at %s, so jobs that need them do not get their outputs; "+
+				note := fmt.Sprintf("the jobs of %.128s all leave an output at %.512s, "+
+					"so jobs that need them do not get their outputs; "+
 					"put ${{ matrix.KEY }} into the path, or use the key `after`", need, path)
 				if !slices.Contains(notes, note) {
 					notes = append(notes, note)
@@ -335,7 +354,7 @@ func (m matrices) resolve(jobs []runner.JobSpec) (notes []string) {
 		}
 		j.Needs = needs
 	}
-	return notes
+	return notes, nil
 }
 
 // members replaces the name of each matrix job with the names of its expanded jobs.

@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/yamlfile"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // MaxSize bounds a run file, in bytes.
@@ -29,12 +30,11 @@ type File struct {
 
 // Read reads a run file; path is "-" for standard input. Errors name the file and, where there is one, the line.
 func Read(path string, r io.Reader) (File, error) {
-	src, err := io.ReadAll(io.LimitReader(r, MaxSize+1))
-	if err != nil {
+	src, err := textfile.ReadAll(path, r)
+	if errors.Is(err, textfile.ErrTooLarge) {
+		return File{}, fmt.Errorf("%w; move long scripts into their own files in the source tree", err)
+	} else if err != nil {
 		return File{}, fmt.Errorf("the run's file cannot be read: %w", err)
-	}
-	if len(src) > MaxSize {
-		return File{}, fmt.Errorf("%s: a run file may have at most 1 MiB (%d bytes); move long scripts into their own files in the source tree", path, MaxSize)
 	}
 	text := userinput.Text(src)
 	if !isYAML(path, text) {
@@ -44,7 +44,7 @@ func Read(path string, r io.Reader) (File, error) {
 		}
 		return decode(path, v)
 	}
-	f, err := readYAML(path, text)
+	f, err := readYAML(path, src)
 	if err == nil {
 		return f, nil
 	}
@@ -99,7 +99,9 @@ func decode(path string, v ron.Value) (f File, err error) {
 	if f.Spec.Name == "" {
 		f.Spec.Name = nameOf(path)
 	}
-	f.Notes = made.resolve(f.Spec.Jobs)
+	if f.Notes, err = made.resolve(v, f.Spec.Jobs); err != nil {
+		return f, err
+	}
 	if err := f.Spec.Validate(); err != nil {
 		return f, yamlfile.Locate(err, path, places)
 	}

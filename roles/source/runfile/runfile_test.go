@@ -75,7 +75,7 @@ func TestParseErrorsNameTheFileLineAndCause(t *testing.T) {
 		job + "---\n" + job:                                    "f:4: a second document",
 		"jobs:\n  - run: make":                                 "f:2:5: jobs[0].name: the value is missing",
 		"jobs:\n\t- name: a":                                   "indent with spaces, not tabs",
-		"jobs: &a [*a]":                                        "levels",
+		"jobs: &a [*a]":                                        "nested deeper than 64",
 		job + "    outputs:\n      - path: *.xml":              "f:5: did not find expected alphabetic or numeric character; quote a value",
 		"# nothing":                                            "the file is empty",
 	} {

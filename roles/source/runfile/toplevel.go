@@ -26,10 +26,17 @@ func shareEnv(run *ron.Value) error {
 			if given && own.Kind != ron.Map && !yamlfile.IsNull(own) {
 				continue // Skip it here, because the decoder reports what is wrong with it.
 			}
-			merged := shared.Value
+			merged, replaced := shared.Value, map[string]bool{}
+			for _, f := range own.Fields {
+				replaced[yamlfile.Key(f)] = true
+			}
+			for _, f := range merged.Fields {
+				if err := f.Key.Spend(1, len(yamlfile.Key(f))+len(f.Value.Text)); err != nil {
+					return err
+				}
+			}
 			merged.Fields = append(slices.DeleteFunc(slices.Clone(merged.Fields), func(f ron.Field) bool {
-				_, replaced := yamlfile.FieldOf(own, yamlfile.Key(f))
-				return replaced
+				return replaced[yamlfile.Key(f)]
 			}), own.Fields...)
 			take(job, "env")
 			job.Fields = append(job.Fields, yamlfile.Field("env", merged))

@@ -18,6 +18,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/transport/pki"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // Inspect collects diagnostic information about this machine's data directory and certificates. id is
@@ -50,7 +51,8 @@ func Inspect(dataDir string, id *pki.Identity, caFile string) diagnosis.MachineF
 // authorityExpiry returns the latest expiry time among the CA certificates in a file. During a CA
 // rotation the file holds two, and the old CA's expiry is no cause for alarm.
 func authorityExpiry(file string) (last time.Time) {
-	text, _ := os.ReadFile(file) // The error is ignored here, because the node's Identity already reports an unreadable CA file.
+	// The error is ignored here, because the node's Identity already reports an unreadable CA file.
+	text, _ := textfile.Read(file)
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		if c, err := x509.ParseCertificate(block.Bytes); err == nil && c.NotAfter.After(last) {
 			last = c.NotAfter

@@ -12,6 +12,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // File is the name of the file in the data directory that holds the Ticket.
@@ -48,7 +49,7 @@ type Joining struct {
 // Read reads the ticket in a data directory. It returns the zero Ticket if there is none.
 func Read(dataDir string) (t Ticket, err error) {
 	path := filepath.Join(dataDir, File)
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return t, nil
 	}

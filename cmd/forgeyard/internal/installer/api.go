@@ -4,9 +4,7 @@ package installer
 
 import (
 	"context"
-	"crypto/tls"
 	"net"
-	"os"
 	"path/filepath"
 
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
@@ -19,6 +17,7 @@ import (
 	secret "github.com/forgeyard/forgeyard/roles/secret/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/pki"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // API is the part of client.Client that the installer uses.
@@ -75,11 +74,11 @@ func dial(folder setup.Fleet, hosts []string) (API, error) { return Connect(fold
 // Connect returns a client for the daemons on the given machines. It authenticates with the fleet folder's admin certificate.
 func Connect(folder setup.Fleet, hosts []string) (*client.Client, error) {
 	admin := filepath.Join(folder.Dir, "admin")
-	authorities, err := os.ReadFile(filepath.Join(admin, pki.CAFile))
+	authorities, err := textfile.Read(filepath.Join(admin, pki.CAFile))
 	if err != nil {
 		return nil, err
 	}
-	pair, err := tls.LoadX509KeyPair(filepath.Join(admin, "admin.crt"), filepath.Join(admin, "admin.key"))
+	pair, err := textfile.ReadKeyPair(filepath.Join(admin, "admin.crt"), filepath.Join(admin, "admin.key"))
 	if err != nil {
 		return nil, err
 	}

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // ExternalPostgres describes one database of a server that the fleet does not run.
@@ -44,7 +44,7 @@ func (p ExternalPostgres) Next(dir string) []Step {
 
 // ReadAuthority returns the certificates in a file, without the text that providers put around them.
 func ReadAuthority(file string) (string, error) {
-	content, err := os.ReadFile(userinput.Path(file))
+	content, err := textfile.Read(userinput.Path(file))
 	if err != nil {
 		return "", fmt.Errorf("--authority: %w", err)
 	}

@@ -3,10 +3,11 @@
 package recipe
 
 import (
-	"bytes"
 	"slices"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/forgeyard/forgeyard/cluster/config/yamlsyntax"
 )
 
 // GitLabFile is the file that describes a repository's pipeline.
@@ -22,9 +23,15 @@ func (c CI) Stage() string {
 	if list == nil {
 		return deploy
 	}
-	var stages []string
-	if list.Decode(&stages) != nil {
+	if list.Kind != yaml.SequenceNode {
 		return last
+	}
+	var stages []string
+	for _, stage := range list.Content {
+		if stage = yamlsyntax.Resolve(stage); stage.Kind != yaml.ScalarNode {
+			return last
+		}
+		stages = append(stages, stage.Value)
 	}
 	if i := slices.Index(stages, deploy); i >= 0 && (i == len(stages)-1 || slices.Contains(stages[:i], "test")) {
 		return deploy
@@ -37,15 +44,11 @@ func (c CI) pipelineLacksJob() bool { return c.Pipeline != nil && c.pipelineValu
 // pipelineValue returns the value of a top-level key of the pipeline, or nil if the key is missing or the file is not YAML.
 func (c CI) pipelineValue(key string) *yaml.Node {
 	// Read every YAML document, because a GitLab pipeline with inputs has two.
-	for decoder := yaml.NewDecoder(bytes.NewReader(c.Pipeline)); ; {
-		var document yaml.Node
-		if decoder.Decode(&document) != nil {
-			return nil
-		}
-		for pair := range slices.Chunk(document.Content[0].Content, 2) {
-			if len(pair) == 2 && pair[0].Value == key {
-				return pair[1]
-			}
+	documents, _ := yamlsyntax.Parse(GitLabFile, c.Pipeline)
+	for _, document := range documents {
+		if value := yamlsyntax.Lookup(document, key); value != nil {
+			return value
 		}
 	}
+	return nil
 }

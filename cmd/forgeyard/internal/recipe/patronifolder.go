@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"regexp"
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // passwordLine matches what the folder's own scripts accept.
@@ -26,7 +26,7 @@ func (p Patroni) Installed(dir string) (addresses []netip.Addr, s setup.PatroniS
 		addresses = append(addresses, netip.MustParseAddr(text)) // Check has parsed it.
 	}
 	read := func(name string) string {
-		text, unread := os.ReadFile(filepath.Join(dir, secretsDir, name))
+		text, unread := textfile.Read(filepath.Join(dir, secretsDir, name))
 		err = errors.Join(err, unread)
 		return string(userinput.Text(text))
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // Refilling has the arguments of `forgeyard recipe refill`.
@@ -81,7 +82,7 @@ func (f Fleet) observeRefill(ctx context.Context, in Refilling) (facts refillFac
 		}
 		// The recipe writes this file with nothing but comments.
 		name := in.path(copyName(file.Name).secretsFile())
-		if text, err := os.ReadFile(name); assignsVariable.Match(text) || err != nil && !os.IsNotExist(err) {
+		if text, err := textfile.Read(name); assignsVariable.Match(text) || err != nil && !os.IsNotExist(err) {
 			if facts.given[file.Name], err = f.CLI.ReadVariables(ctx, name); err != nil {
 				return facts, err
 			}

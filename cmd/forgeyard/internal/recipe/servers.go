@@ -11,13 +11,13 @@ import (
 	"maps"
 	"net"
 	"net/url"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // serverKind describes a known kind of server, for which a recipe can generate a password and a URL. The zero value stands for any other service.
@@ -83,7 +83,7 @@ func escape(text string) string { return strings.ReplaceAll(url.QueryEscape(text
 
 // readPassword returns a password without what an editor may have added, or "" if the file is missing. Drivers disagree about characters outside ASCII.
 func readPassword(file string) (string, error) {
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	} else if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 func withUse(s model.Settings, host, used string) model.Settings {
@@ -51,7 +52,7 @@ func (e EnvironmentFile) rewrite(want model.Settings, edit func(text string) str
 		return false
 	}
 	info, statErr := os.Stat(name)
-	content, err := os.ReadFile(name)
+	content, err := textfile.Read(name)
 	if statErr != nil || err != nil {
 		return false
 	}

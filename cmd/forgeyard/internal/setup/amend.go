@@ -6,7 +6,6 @@ package setup
 import (
 	"cmp"
 	"errors"
-	"os"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // LetsEncrypt is the default ACME directory.
@@ -86,7 +86,7 @@ func (f Init) withConsole(text string) string {
 
 // amendSettings adds the missing fields to settings.ron. It also updates the files with the notification URLs that the settings refer to.
 func (f Init) amendSettings() error {
-	raw, err := os.ReadFile(settingsFile(f.Dir))
+	raw, err := textfile.Read(settingsFile(f.Dir))
 	if err != nil {
 		return err
 	}

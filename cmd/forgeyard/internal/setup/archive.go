@@ -140,6 +140,9 @@ func (r Recovery) unpack(archive []byte, dir string) error {
 	return r.Write(filepath.Join(dir, recoveryName))
 }
 
+// maxUnpacked is the maximum size of all files in the archive of a fleet's folder, in bytes.
+const maxUnpacked = 1 << 30
+
 // walk decrypts the archive of a fleet's folder, and calls visit for each of its files.
 func (r Recovery) walk(archive []byte, visit func(name string, text []byte) error) error {
 	key, err := age.ParseX25519Identity(r.Key)
@@ -154,10 +157,15 @@ func (r Recovery) walk(archive []byte, visit func(name string, text []byte) erro
 		return errRecoveryFile.Wrap(err, "the key of the recovery file does not decrypt the fleet folder in this snapshot").
 			Hinted("use the recovery file from the time of this snapshot")
 	}
-	for files := tar.NewReader(content); ; {
+	for files, room := tar.NewReader(content), int64(maxUnpacked); ; {
 		header, err := files.Next()
 		if errors.Is(err, io.EOF) {
 			return nil
+		}
+		if err == nil {
+			if room -= header.Size; room < 0 {
+				return errFolder.Because("the snapshot's fleet folder expands to more than %d GiB", maxUnpacked>>30)
+			}
 		}
 		text, unread := io.ReadAll(files)
 		if err := errors.Join(err, unread); err != nil || !filepath.IsLocal(header.Name) {

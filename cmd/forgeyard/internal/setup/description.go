@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -21,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/yamlsyntax"
 	services "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/pki"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 var errFolder = &cluster.Error{
@@ -174,23 +174,20 @@ func readFolder(dir string) (Fleet, error) {
 
 func (f *Fleet) readDescription() error {
 	file := descriptionFile(f.Dir)
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	if err != nil {
 		return errFolder.Wrap(err, "")
 	}
 	var d description
-	text = yamlsyntax.Readable(userinput.Text(text))
-	decoder := yaml.NewDecoder(bytes.NewReader(text))
-	decoder.KnownFields(true)
-	if err := decoder.Decode(&d); err != nil && !errors.Is(err, io.EOF) {
+	if err := yamlsyntax.UnmarshalStrict(file, text, &d); err != nil {
 		if wrong := (*yaml.TypeError)(nil); !errors.As(err, &wrong) {
-			return errFolder.Because("%v", yamlsyntax.Explain(file, text, err))
+			return errFolder.Because("%v", err)
 		}
 		const fields = "; it has daemons, agents, trusted_agents, deploy_hosts, agent_flags, keeper_flags, " +
 			"private_addresses, trusted_proxies, proxy_protocol, balancer_wait, certificate_days and docker_access"
 		cause := strings.NewReplacer("yaml: ", "", "unmarshal errors:\n  ", "", " in type setup.description", fields,
 			"into []string", "into a list", "into map[string]string", "into pairs like {HOST: ADDRESS}", "into int", "into a whole number").Replace(err.Error())
-		if bytes.ContainsRune(text, '\u00a0') {
+		if bytes.ContainsRune(userinput.Text(text), '\u00a0') {
 			cause += "; the file has a no-break space (U+00A0), which YAML does not take for a space"
 		}
 		return errFolder.Because("%s: %s", file, cause)
@@ -229,13 +226,13 @@ func (f *Fleet) readDescription() error {
 
 // editDescription lets the function edit modify the top-level mapping of fleet.yaml. It creates the file if it is missing.
 func editDescription(dir string, edit func(top *yaml.Node)) error {
-	text, err := os.ReadFile(descriptionFile(dir))
+	text, err := textfile.Read(descriptionFile(dir))
 	if errors.Is(err, os.ErrNotExist) {
 		text, err = render("fleet.yaml", page{}), nil
 	}
-	var doc yaml.Node
+	var doc *yaml.Node
 	if err == nil {
-		err = yaml.Unmarshal(yamlsyntax.Readable(userinput.Text(text)), &doc)
+		doc, err = yamlsyntax.First(descriptionFile(dir), text)
 	}
 	if err != nil || len(doc.Content) == 0 || doc.Content[0].Kind != yaml.MappingNode {
 		return errFolder.Wrap(err, "%s cannot be changed", descriptionFile(dir))
@@ -244,7 +241,7 @@ func editDescription(dir string, edit func(top *yaml.Node)) error {
 	var out bytes.Buffer
 	encoder := yaml.NewEncoder(&out)
 	encoder.SetIndent(2)
-	if err := encoder.Encode(&doc); err != nil {
+	if err := encoder.Encode(doc); err != nil {
 		return err
 	}
 	return replace(descriptionFile(dir), out.Bytes(), 0o600)

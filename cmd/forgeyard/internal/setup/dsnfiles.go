@@ -4,10 +4,10 @@
 package setup
 
 import (
-	"os"
 	"path/filepath"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup/pglogin"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // keepFiles copies the files that a database role's connection string refers to into the fleet's folder. It returns the
@@ -15,7 +15,7 @@ import (
 func keepFiles(dir, role, dsn string) (string, error) {
 	return pglogin.MoveFiles(dsn, func(option, path string) (string, error) {
 		kept := filepath.Join(dir, "postgres", role+"-"+option+".pem")
-		content, err := os.ReadFile(path)
+		content, err := textfile.Read(path)
 		if err != nil {
 			// The file was copied into the fleet folder earlier, and the folder has moved since. Use the copy's new path.
 			if filepath.Base(path) == filepath.Base(kept) && exists(kept) {
@@ -40,7 +40,7 @@ func databaseFiles(dir, role string) (map[string][]byte, error) {
 	files := map[string][]byte{}
 	dsn, err = pglogin.MoveFiles(dsn, func(_, path string) (_ string, err error) {
 		name := "postgres-" + filepath.Base(path)
-		files[name], err = os.ReadFile(path)
+		files[name], err = textfile.Read(path)
 		return "/etc/forgeyard/" + name, err
 	})
 	files["postgres-"+role+".url"] = []byte(dsn + "\n")

@@ -16,6 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // Growth is the progress of a move of the fleet's database and store. Its JSON is stored.
@@ -55,7 +56,7 @@ func growthFile(dir string) string      { return filepath.Join(dir, "growth", "g
 func replacementFile(dir string) string { return filepath.Join(dir, "growth", "replacement.json") }
 
 func readRecord[T Growth | Replacement](file string) (record T, err error) {
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return record, nil
 	}
@@ -89,7 +90,7 @@ func (f Fleet) Replacement() (Replacement, error) {
 
 // SaveReplacement records a replacement's progress. It adds fleet.yaml at first, and again after the removal.
 func (f Fleet) SaveReplacement(r *Replacement) error {
-	text, err := os.ReadFile(descriptionFile(f.Dir))
+	text, err := textfile.Read(descriptionFile(f.Dir))
 	if err != nil {
 		return errFolder.Wrap(err, "")
 	}
@@ -131,7 +132,7 @@ func refuseHalfSwitched(dir string) error {
 func (f Fleet) TakeOver(g Growth) error {
 	draft := f.Draft().Dir
 	for _, name := range []string{"patroni-secrets.json", "patroni.yaml"} {
-		content, err := os.ReadFile(filepath.Join(draft, "postgres", name))
+		content, err := textfile.Read(filepath.Join(draft, "postgres", name))
 		if err == nil {
 			err = replace(filepath.Join(f.Dir, "postgres", name), content, 0o600)
 		}
@@ -161,7 +162,7 @@ func (f Fleet) TakeOver(g Growth) error {
 // Reinstate lists a lost machine's successor in fleet.yaml, with the roles and the settings that the lost one had.
 // It does nothing if that file has been edited since the removal, and then returns false.
 func (f Fleet) Reinstate(r Replacement) (bool, error) {
-	text, err := os.ReadFile(descriptionFile(f.Dir))
+	text, err := textfile.Read(descriptionFile(f.Dir))
 	if err != nil || string(text) != r.Remainder && string(text) != r.Description {
 		return false, err
 	}

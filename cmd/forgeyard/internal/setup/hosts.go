@@ -21,6 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/transport/pki"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // HostFiles generates and reads the per-machine folders in the fleet's "hosts" directory.
@@ -140,7 +141,7 @@ func settingsFile(dir string) string { return filepath.Join(dir, "settings.ron")
 
 // settingsOf renders settings.ron for one daemon, and validates the result. An error names the line in settings.ron.
 func (h HostFiles) settingsOf(p page) (text []byte, cfg config.Config, err error) {
-	if text, err = os.ReadFile(settingsFile(h.fleet.Dir)); err != nil {
+	if text, err = textfile.Read(settingsFile(h.fleet.Dir)); err != nil {
 		return nil, cfg, errFolder.Wrap(err, "")
 	}
 	var seeds string
@@ -278,7 +279,7 @@ func (h HostFiles) writeKeys(ca *pki.Authority, host string, r Role) error {
 			return err
 		}
 	}
-	publicKey, err := os.ReadFile(filepath.Join(h.fleet.Dir, "token", token.PublicFile))
+	publicKey, err := textfile.Read(filepath.Join(h.fleet.Dir, "token", token.PublicFile))
 	if err != nil {
 		return err
 	}

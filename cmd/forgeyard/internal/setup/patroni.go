@@ -4,9 +4,9 @@ package setup
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
 	"net/netip"
@@ -17,8 +17,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cluster/config/yamlsyntax"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // Patroni describes the PostgreSQL with failover that runs on a fleet's machines. Its files are in the folder
@@ -62,7 +62,7 @@ func NewPatroni(dir, name string, network netip.Prefix) Patroni {
 
 // Patroni returns the fleet's Patroni, if it has one. If its file is damaged, the result's methods report that.
 func (f Fleet) Patroni() (p Patroni, exists bool) {
-	text, err := os.ReadFile(patroniFile(f.Dir))
+	text, err := textfile.Read(patroniFile(f.Dir))
 	if errors.Is(err, fs.ErrNotExist) {
 		return p, false
 	}
@@ -84,13 +84,11 @@ var (
 )
 
 func parsePatroni(text []byte) (p Patroni, err error) {
-	text = yamlsyntax.Readable(userinput.Text(text))
-	decoder := yaml.NewDecoder(bytes.NewReader(text))
-	decoder.KnownFields(true)
-	if err := decoder.Decode(&p); err != nil {
-		if _, isValid := errors.AsType[*yaml.TypeError](err); !isValid && !errors.Is(err, io.EOF) {
-			return p, yamlsyntax.Explain("its YAML", text, err)
+	if err := yamlsyntax.UnmarshalStrict("its YAML", text, &p); err != nil || p.Name == "" && p.Machines == nil {
+		if _, isValid := errors.AsType[*yaml.TypeError](err); !isValid && err != nil {
+			return p, err
 		}
+		err = cmp.Or(err, errors.New("both are missing"))
 		return p, fmt.Errorf("it needs name and machines, and may have network, settings and extra: %w", err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.Settings)) {
@@ -150,14 +148,14 @@ func (p *Patroni) SetMachines(machines map[string]netip.Addr) error {
 
 // save writes the description, and keeps the user's comments. It writes the user's settings only into a new file.
 func (p Patroni) save() error {
-	text, err := os.ReadFile(p.File())
+	text, err := textfile.Read(p.File())
 	isNew := errors.Is(err, fs.ErrNotExist)
 	if isNew {
 		text, err = []byte(patroniPage), nil
 	}
-	var doc yaml.Node
+	var doc *yaml.Node
 	if err == nil {
-		err = yaml.Unmarshal(yamlsyntax.Readable(userinput.Text(text)), &doc)
+		doc, err = yamlsyntax.First(p.File(), text)
 	}
 	if err != nil {
 		return errFolder.Wrap(err, "%s cannot be changed", p.File())
@@ -175,7 +173,7 @@ func (p Patroni) save() error {
 	var out bytes.Buffer
 	encoder := yaml.NewEncoder(&out)
 	encoder.SetIndent(2)
-	if err := errors.Join(err, encoder.Encode(&doc)); err != nil {
+	if err := errors.Join(err, encoder.Encode(doc)); err != nil {
 		return err
 	}
 	return replace(p.File(), out.Bytes(), 0o600)

@@ -8,13 +8,13 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup/pgcert"
 	services "github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 const (
@@ -44,7 +44,7 @@ func (p Patroni) Secrets() (s PatroniSecrets, err error) {
 	if p.err != nil {
 		return s, p.err
 	}
-	text, err := os.ReadFile(p.secretsFile())
+	text, err := textfile.Read(p.secretsFile())
 	if err == nil {
 		err = json.Unmarshal(text, &s)
 	}

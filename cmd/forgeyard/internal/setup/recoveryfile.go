@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -24,6 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/fleetbackup"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 var errRecoveryFile = &cluster.Error{
@@ -100,15 +100,11 @@ func parseRecovery(text []byte) (r Recovery, err error) {
 
 // ReadRecovery reads a recovery file.
 func ReadRecovery(path string) (r Recovery, err error) {
-	f, err := os.Open(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		return r, errRecoveryFile.Wrap(err, "")
 	}
-	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, 1<<20))
-	if err == nil {
-		r, err = parseRecovery(text)
-	}
+	r, err = parseRecovery(text)
 	if err != nil {
 		return r, errRecoveryFile.Because("%s: %v", path, err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/roles/secret"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // SecretKeys manages the file in the fleet folder that holds the encryption keys for stored secrets.
@@ -55,7 +56,7 @@ func (k SecretKeys) Enable() error {
 			return err
 		}
 	}
-	keys, err := os.ReadFile(standaloneKeys(k.fleet.Dir))
+	keys, err := textfile.Read(standaloneKeys(k.fleet.Dir))
 	if errors.Is(err, fs.ErrNotExist) {
 		keys, err = newKeysFile(), nil
 	}
@@ -67,7 +68,7 @@ func (k SecretKeys) Enable() error {
 
 // copyTo copies the encryption keys for secrets, if there are any, into a daemon's folder.
 func (k SecretKeys) copyTo(dir string) error {
-	keys, err := os.ReadFile(k.File())
+	keys, err := textfile.Read(k.File())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -114,8 +115,8 @@ func (k SecretKeys) PreferNext() error {
 func (k SecretKeys) EndRotation() error { return os.Remove(k.nextKey()) }
 
 func (k SecretKeys) placeNextKey(place func(keys, next []byte) []byte) (id string, err error) {
-	keys, unread := os.ReadFile(k.File())
-	next, err := os.ReadFile(k.nextKey())
+	keys, unread := textfile.Read(k.File())
+	next, err := textfile.Read(k.nextKey())
 	ids, malformed := secret.KeyIDs(next)
 	if err := errors.Join(unread, err, malformed); err != nil || len(ids) != 1 {
 		return "", errFolder.Wrap(err, "%s must contain the current keys, and %s must contain exactly one new key", k.File(), k.nextKey())
@@ -173,7 +174,7 @@ func (p page) PodmanUsers() (users []string) {
 // add copies into the fleet folder's key file any of the daemons' encryption keys that it lacks. Keys are missing
 // if a rotation began after the folder was backed up. The added keys go first, matching their order on the daemons.
 func (k SecretKeys) add(daemons []byte) error {
-	have, err := os.ReadFile(k.File())
+	have, err := textfile.Read(k.File())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 	"github.com/forgeyard/forgeyard/transport/pki"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 var (
@@ -146,7 +147,7 @@ func (f Init) warnings(ctx context.Context, db *database, again bool) []string {
 	if f.Voters() < 3 {
 		w = append(w, FewDaemonsWarning)
 	}
-	settings, _ := os.ReadFile(settingsFile(f.Dir))
+	settings, _ := textfile.Read(settingsFile(f.Dir))
 	if !strings.Contains(string(settings), f.CAS) {
 		w = append(w, "--cas is ignored, because settings.ron exists; change cas.url there")
 	}

@@ -5,12 +5,12 @@ package setup
 import (
 	"fmt"
 	"net/url"
-	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // StoreURL returns the daemons' setting cas.url.
@@ -44,7 +44,7 @@ func MoveStore(f Fleet, address string) error {
 
 // replaceText replaces old by text in a file, which must contain old exactly once.
 func replaceText(file, old, text string) error {
-	raw, err := os.ReadFile(file)
+	raw, err := textfile.Read(file)
 	content := string(userinput.Text(raw))
 	if err != nil || strings.Count(content, old) != 1 {
 		return err
@@ -56,7 +56,8 @@ func environmentFile(f Fleet) string { return filepath.Join(f.Dir, "files", "dae
 
 // DaemonVariables returns the variables of files/daemon/environment that have single-line values.
 func DaemonVariables(f Fleet) map[string]string {
-	text, _ := os.ReadFile(environmentFile(f)) // The error is ignored, because the file is optional and Open has already read it.
+	// The error is ignored, because the file is optional and Open has already read it.
+	text, _ := textfile.Read(environmentFile(f))
 	variables := map[string]string{}
 	for line := range strings.Lines(string(userinput.Text(text))) {
 		if name, value, found := strings.Cut(line, "="); found {
@@ -87,7 +88,8 @@ func ShareBackupKeys(f Fleet, r Recovery) (bool, error) {
 	if have["AWS_ACCESS_KEY_ID"] != "" || r.Secrets["AWS_ACCESS_KEY_ID"] == "" {
 		return false, nil
 	}
-	text, _ := os.ReadFile(environmentFile(f)) // The error is ignored, because the file is optional and Open has already read it.
+	// The error is ignored, because the file is optional and Open has already read it.
+	text, _ := textfile.Read(environmentFile(f))
 	text = append(userinput.Text(text), "\n# The keys of the artifact store, copied from the fleet's backup.\n"...)
 	for _, name := range bucketVariables {
 		if value := r.Secrets[name]; value != "" && have[name] == "" {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // versionsName is the file that lists every version that this folder has had, one per line and newest last. The line
@@ -66,7 +67,7 @@ func (vs Versions) Include(v Version) bool {
 
 // ReadVersions reads the version history of the fleet folder dir. A folder that was written before Forgeyard 0.8.0 has none.
 func ReadVersions(dir string) (versions Versions, err error) {
-	text, err := os.ReadFile(filepath.Join(dir, versionsName))
+	text, err := textfile.Read(filepath.Join(dir, versionsName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, errFolder.Wrap(err, "")
 	}

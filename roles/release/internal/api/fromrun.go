@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/release/internal/imagefile"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
@@ -124,7 +125,7 @@ func (a api) copyOutput(ctx context.Context, o output, files []model.File, put p
 		layout, err := a.pushedLayout(ctx, o, body, put)
 		return append(files, layout...), err
 	}
-	z, err := zstd.NewReader(body, zstd.WithDecoderConcurrency(1))
+	z, err := zstd.NewReader(body, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(imagefile.MaxWindow))
 	if err != nil {
 		return nil, err
 	}

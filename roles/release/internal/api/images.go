@@ -10,14 +10,15 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/jackc/pgx/v5"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
-	"go.yaml.in/yaml/v3"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/cluster/config/yamlsyntax"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/internal/container"
 	"github.com/forgeyard/forgeyard/roles/internal/parallel"
@@ -84,9 +85,17 @@ func mayDescribeService(f model.File) bool {
 func (a api) expandImages(ctx context.Context, files []model.File) ([]model.File, error) {
 	documents := slices.DeleteFunc(slices.Clone(files), func(f model.File) bool { return !mayDescribeService(f) })
 	images := make([]string, len(documents))
-	err := parallel.Each(ctx, parallel.Requests, len(documents), func(ctx context.Context, i int) (err error) {
-		images[i], err = a.imageOf(ctx, documents[i])
-		return err
+	// Documents are fetched together but parsed one by one, so that their memory does not add up.
+	var parsing sync.Mutex
+	err := parallel.Each(ctx, parallel.Requests, len(documents), func(ctx context.Context, i int) error {
+		text, err := a.readFile(ctx, documents[i])
+		if err != nil {
+			return err
+		}
+		parsing.Lock()
+		defer parsing.Unlock()
+		images[i] = imageOf(documents[i].Name, text)
+		return ctx.Err()
 	})
 	if err != nil {
 		return nil, err
@@ -113,17 +122,18 @@ func (a api) expandImages(ctx context.Context, files []model.File) ([]model.File
 }
 
 // imageOf returns the value of the field "image" of a service file, or "" for any other file.
-func (a api) imageOf(ctx context.Context, f model.File) (string, error) {
-	text, err := a.readFile(ctx, f)
-	if err != nil {
-		return "", err
+func imageOf(name string, text []byte) string {
+	if name != service.DefaultServiceFile && !describesService(userinput.Text(text)) {
+		return ""
 	}
-	if f.Name != service.DefaultServiceFile && !describesService(userinput.Text(text)) {
-		return "", nil
+	document, err := yamlsyntax.First(name, text)
+	if err != nil { // Such a file is refused when it is deployed.
+		return ""
 	}
-	var fields struct{ Image string }
-	_ = yaml.Unmarshal(userinput.Text(text), &fields) // Ignore a parse error here, because such a file is refused when it is deployed.
-	return path.Clean(fields.Image), nil
+	if image := yamlsyntax.Lookup(document, "image"); image != nil {
+		return path.Clean(image.Value)
+	}
+	return ""
 }
 
 // describesService reports whether a document is a service file with an image. Other programs' documents may have a field named "image" too.

@@ -7,6 +7,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -87,4 +88,20 @@ func TestOnlyTheServiceImageIsUnpackedAsAnOCILayout(t *testing.T) {
 	}
 	_, err = a.expandImages(t.Context(), []model.File{logo, put("service.yaml", "image: logo.png")})
 	require.ErrorContains(t, err, "service.yaml names logo.png as its image")
+}
+
+func TestImageIsFoundInAnyValidServiceFile(t *testing.T) {
+	var keys strings.Builder
+	for i := range 45_000 {
+		fmt.Fprintf(&keys, "x-%d: 1\n", i)
+	}
+	for _, text := range []string{
+		"image: ./shop.tar", "x-a: &a shop.tar\nimage: *a", "x-a: &a {image: shop.tar}\n<<: [*a]",
+		"%YAML 1.2\n---\nimage: shop.tar", keys.String() + "image: shop.tar",
+	} {
+		require.Equal(t, "shop.tar", imageOf("service.yaml", []byte(text)))
+	}
+	// The library's decoder would list each pair of equal keys, which takes gigabytes.
+	require.Empty(t, imageOf("service.yaml", []byte(strings.Repeat("a: 1\n", 45_000))))
+	require.Empty(t, imageOf("service.yaml", []byte("run: &a [*a]\nimage: shop.tar")))
 }

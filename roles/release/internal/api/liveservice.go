@@ -4,7 +4,6 @@ package api
 
 import (
 	"context"
-	"io"
 
 	"github.com/jackc/pgx/v5"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // liveServiceSQL selects the release that environment $1 last served, and its service file. $2 is the default name of that file.
@@ -51,6 +51,6 @@ func (a api) liveService(ctx context.Context, project, environment string, withF
 		return nil, err
 	}
 	defer content.Close()
-	live.File, err = io.ReadAll(content)
+	live.File, err = textfile.ReadAll(row.File.Name, content)
 	return live, err
 }

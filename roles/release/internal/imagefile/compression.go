@@ -18,6 +18,14 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
+// MaxWindow is the largest window of a zstd stream, in bytes. The decoder allocates that much.
+const MaxWindow = 128 << 20
+
+// maxUncompressed is the maximum size of an archive or a layer after decompression, in bytes.
+const maxUncompressed = 64 << 30
+
+var errUncompressed = fmt.Errorf("it expands to more than %d GiB", maxUncompressed>>30)
+
 // compressionOf returns the suffix of a media type, such as "+gzip", or "" for uncompressed bytes.
 func compressionOf(r *bufio.Reader) string {
 	head, _ := r.Peek(10) // Ignore a read error, because the caller's next read returns it again.
@@ -52,7 +60,7 @@ func decompress(in *bufio.Reader) (io.ReadCloser, error) {
 	case "+bzip2":
 		return io.NopCloser(bzip2.NewReader(in)), nil
 	case "+zstd":
-		z, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1))
+		z, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(MaxWindow))
 		if err != nil {
 			return nil, err
 		}
@@ -64,7 +72,6 @@ func decompress(in *bufio.Reader) (io.ReadCloser, error) {
 
 // VerifyLayer checks that a layer's stored bytes use its declared compression, and that they decompress to its DiffID.
 func VerifyLayer(layer model.Layer, stored io.Reader) error {
-	const maxUncompressed = 64 << 30
 	in, sum := bufio.NewReaderSize(stored, 256<<10), sha256.New()
 	compression := compressionOf(in)
 	plain, err := decompress(in)
@@ -72,7 +79,7 @@ func VerifyLayer(layer model.Layer, stored io.Reader) error {
 		return err
 	}
 	defer plain.Close()
-	switch _, err := io.Copy(sum, io.LimitReader(plain, maxUncompressed)); {
+	switch _, err := io.Copy(sum, &countingReader{Reader: plain}); {
 	case err != nil:
 		return err
 	case compression != compressionOfType(layer.MediaType):

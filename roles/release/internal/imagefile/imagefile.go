@@ -27,6 +27,7 @@ type Put func(io.Reader) (model.File, error)
 var ErrNoImage = errors.New("the file is not an archive written by podman save or docker save")
 
 const (
+	maxName       = 1024
 	maxManifest   = 1 << 20
 	maxRemembered = 32 << 20 // the maximum total size, in bytes, of the JSON documents that are kept in memory
 )
@@ -80,6 +81,7 @@ func read(archive io.Reader, put Put) (entries map[string]entry, manifest []byte
 	}
 	defer plain.Close()
 	remembered, position := 0, &countingReader{Reader: plain}
+	var declared int64
 	entries = map[string]entry{}
 	for r, count := tar.NewReader(position), 0; err == nil; count++ {
 		var h *tar.Header
@@ -90,14 +92,20 @@ func read(archive io.Reader, put Put) (entries map[string]entry, manifest []byte
 		}
 		switch name := path.Clean(h.Name); {
 		case count > 4*model.MaxFiles:
-			err = errors.New("the archive has too many files")
+			err = fmt.Errorf("the archive has too many files; it may have %d", 4*model.MaxFiles)
+		case len(h.Name) > maxName || len(h.Linkname) > maxName:
+			err = fmt.Errorf("the archive has a name of more than %d bytes", maxName)
+		case h.Size > maxUncompressed-declared: // Count what the headers declare too, because of sparse files.
+			err = errUncompressed
+		case name == "manifest.json" && h.Size > maxManifest:
+			err = fmt.Errorf("its manifest.json has more than %d MiB", maxManifest>>20)
 		case h.Typeflag == tar.TypeSymlink:
 			entries[name] = entry{link: path.Join(path.Dir(name), h.Linkname)}
 		case h.Typeflag == tar.TypeLink:
 			entries[name] = entries[path.Clean(h.Linkname)]
 		case h.Typeflag != tar.TypeReg:
 		case name == "manifest.json":
-			manifest, err = io.ReadAll(io.LimitReader(r, maxManifest))
+			manifest, err = io.ReadAll(r)
 		default:
 			offset := position.count
 			body := bufio.NewReader(r)
@@ -116,6 +124,7 @@ func read(archive io.Reader, put Put) (entries map[string]entry, manifest []byte
 			e.document, remembered = document.Bytes(), remembered+document.Len()
 			entries[name] = e
 		}
+		declared += max(h.Size, 0)
 	}
 	return nil, nil, fmt.Errorf("%w: %w", ErrNoImage, err)
 }
@@ -124,12 +133,16 @@ func isSparse(h *tar.Header) bool {
 	return h.PAXRecords["GNU.sparse.major"] != "" || h.PAXRecords["GNU.sparse.map"] != ""
 }
 
+// countingReader counts decompressed bytes, and fails beyond maxUncompressed.
 type countingReader struct {
 	io.Reader
 	count int64
 }
 
 func (r *countingReader) Read(p []byte) (int, error) {
+	if r.count > maxUncompressed {
+		return 0, errUncompressed
+	}
 	n, err := r.Reader.Read(p)
 	r.count += int64(n)
 	return n, err

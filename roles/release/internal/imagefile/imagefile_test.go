@@ -104,3 +104,18 @@ func FuzzArchives(f *testing.F) {
 		}
 	})
 }
+
+func TestArchivesBeyondALimitAreRefusedWithItsName(t *testing.T) {
+	var huge bytes.Buffer
+	require.NoError(t, tar.NewWriter(&huge).WriteHeader(&tar.Header{Name: "layer.tar", Size: 65 << 30}))
+	for want, text := range map[string][]byte{
+		"more than 64 GiB":             huge.Bytes(),
+		"name of more than 1024 bytes": archive(strings.Repeat("n", 2000), "a"),
+		"more than 1 MiB":              archive("manifest.json", strings.Repeat(" ", 1<<20+1)),
+		"window size exceeded":         []byte("\x28\xb5\x2f\xfd\x00\x90\x01\x00\x00"), // a frame of 256 MiB
+	} {
+		_, err := expand(text)
+		require.ErrorIs(t, err, ErrNoImage)
+		require.ErrorContains(t, err, want)
+	}
+}

@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/transport/pki"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 func (a *app) addCommand() *cobra.Command {
@@ -64,9 +65,9 @@ func NodeID(s string) (fsm.NodeID, error) {
 		return id, nil
 	}
 	hint := "give the id that forgeyard pki issue printed, or the path of the node's certificate"
-	b, err := os.ReadFile(s)
+	b, err := textfile.Read(s)
 	if err != nil {
-		return fsm.NodeID{}, shell.Usagef(hint, "%q is neither a node id nor a readable certificate", s)
+		return fsm.NodeID{}, shell.Usagef(hint, "%q is neither a node id nor a readable certificate: %v", s, err)
 	}
 	block, _ := pem.Decode(b)
 	if block == nil {

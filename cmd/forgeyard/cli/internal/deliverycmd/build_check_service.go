@@ -6,12 +6,12 @@ import (
 	"bytes"
 	"errors"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"regexp"
 
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/service/servicefile"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // manifest matches a Kubernetes or Knative manifest, which is often named service.yaml too.
@@ -20,7 +20,7 @@ var manifest = regexp.MustCompile(`(?m)^apiVersion:`)
 // checkServiceFile validates service.yaml, if it exists, and prints its warnings. It runs only the
 // checks that do not depend on an environment's settings.
 func checkServiceFile(root string, note func(format string, args ...any)) error {
-	text, err := os.ReadFile(filepath.Join(root, service.DefaultServiceFile))
+	text, err := textfile.Read(filepath.Join(root, service.DefaultServiceFile))
 	if errors.Is(err, fs.ErrNotExist) || manifest.Match(text) {
 		return nil
 	}

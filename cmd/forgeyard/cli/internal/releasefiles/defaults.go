@@ -4,25 +4,27 @@ package releasefiles
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"slices"
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/cluster/config/yamlsyntax"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // withDefaults fills in the unset fields of one process in a service file, and returns the new text.
 // The "process" argument supplies the values, and "place" is the YAML key path of the process.
 func withDefaults(text []byte, place []string, process service.Process) ([]byte, error) {
-	var doc, defaults yaml.Node
 	encoded, err := json.Marshal(process)
-	if err = errors.Join(err, yaml.Unmarshal(encoded, &defaults), yaml.Unmarshal(userinput.Text(text), &doc)); err != nil {
+	defaults, invalid := yamlsyntax.First("the defaults", encoded)
+	doc, unread := yamlsyntax.First(service.DefaultServiceFile, text)
+	if err := errors.Join(err, invalid, unread); err != nil {
 		return nil, err
 	}
-	doc = *copyNode(&doc) // Otherwise a change of an anchored value would also reach its aliases.
+	doc = copyNode(doc) // Otherwise a change of an anchored value would also reach its aliases.
 	target := doc.Content[0]
 	for _, key := range place {
 		target = ownField(target, key)
@@ -34,7 +36,7 @@ func withDefaults(text []byte, place []string, process service.Process) ([]byte,
 	var out bytes.Buffer
 	encoder := yaml.NewEncoder(&out)
 	encoder.SetIndent(2)
-	err = errors.Join(encoder.Encode(&doc), encoder.Close())
+	err = errors.Join(encoder.Encode(doc), encoder.Close())
 	return out.Bytes(), err
 }
 
@@ -64,9 +66,7 @@ func ownField(mapping *yaml.Node, key string) *yaml.Node {
 			return pair[1]
 		}
 	}
-	var merged map[string]yaml.Node
-	_ = mapping.Decode(&merged) // The error is ignored, because the file has already been validated.
-	value := copyNode(new(merged[key]))
+	value := copyNode(cmp.Or(yamlsyntax.Lookup(mapping, key), new(yaml.Node)))
 	mapping.Content = append(mapping.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: key}, value)
 	return value
 }

@@ -21,12 +21,14 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	"github.com/forgeyard/forgeyard/cluster/config/yamlsyntax"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	artifact "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/release"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/service/servicefile"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // Origin says where an image is taken from. The zero value lets the image's name decide.
@@ -133,7 +135,10 @@ func (s *Shipment) Gather(ctx context.Context, out Output, from Sources, setting
 	from.Service = cmp.Or(from.Service, name)
 	text := []byte("image: " + imageFolder + "\n")
 	if !from.Generate {
-		if text, err = os.ReadFile(from.Service); err != nil {
+		text, err = textfile.Read(from.Service)
+		if errors.Is(err, textfile.ErrTooLarge) {
+			return shell.Usagef("--service takes a service.yaml; give an image's archive to --image", "%v", err)
+		} else if err != nil {
 			hint := "run the command in the folder that has it, or name it with --service"
 			if from.Image != "" {
 				hint += "; the first version of an image needs none if you give --domain or --port"
@@ -353,14 +358,13 @@ func namesRegistry(image string) bool {
 // withImage sets the `image` field in the text of a service.yaml. If possible it appends the field, so
 // that line numbers in error messages still match the user's file.
 func withImage(text []byte, image string) ([]byte, error) {
-	var doc yaml.Node
 	text = userinput.Text(text)
-	if err := yaml.Unmarshal(text, &doc); err != nil {
+	doc, err := yamlsyntax.First(service.DefaultServiceFile, text)
+	if err != nil {
 		return nil, err
 	}
 	appended := fmt.Appendf(slices.Clip(bytes.TrimSuffix(text, []byte("\n"))), "\nimage: %q\n", image)
-	var result struct{ Image string }
-	if len(doc.Content) == 0 || doc.Content[0].Style != yaml.FlowStyle && yaml.Unmarshal(appended, &result) == nil && result.Image == image {
+	if len(doc.Content) == 0 || doc.Content[0].Style != yaml.FlowStyle && hasImage(appended, image) {
 		return appended, nil
 	}
 	top, value := doc.Content[0], &yaml.Node{Kind: yaml.ScalarNode, Style: yaml.DoubleQuotedStyle, Value: image}
@@ -368,9 +372,24 @@ func withImage(text []byte, image string) ([]byte, error) {
 		if top.Content[i].Value == "image" {
 			value.Anchor = top.Content[i+1].Anchor
 			top.Content[i+1] = value
-			return yaml.Marshal(&doc)
+			return yaml.Marshal(doc)
 		}
 	}
 	top.Content = append(top.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: "image"}, value)
-	return yaml.Marshal(&doc)
+	return yaml.Marshal(doc)
+}
+
+// hasImage reports whether the text of a service.yaml is valid YAML that names the image, and no other.
+func hasImage(text []byte, image string) bool {
+	doc, err := yamlsyntax.First(service.DefaultServiceFile, text)
+	if err != nil {
+		return false
+	}
+	var named []string
+	for pair := range slices.Chunk(yamlsyntax.Resolve(doc).Content, 2) {
+		if len(pair) == 2 && pair[0].Value == "image" {
+			named = append(named, pair[1].Value)
+		}
+	}
+	return slices.Equal(named, []string{image})
 }

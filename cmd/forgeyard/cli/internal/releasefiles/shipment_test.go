@@ -194,3 +194,11 @@ func TestImageWithoutAServiceFileUsesItsOnlyExposedPort(t *testing.T) {
 	_, err := gather(t, tree{}, Sources{Image: "127.0.0.1:5000/shop:1", Generate: true})
 	require.ErrorContains(t, err, "does not read the ports of a registry's image")
 }
+
+func TestAnArchiveIsRefusedAsAServiceFile(t *testing.T) {
+	archive := filepath.Join(t.TempDir(), "shop.tar")
+	require.NoError(t, os.WriteFile(archive, nil, 0o600))
+	require.NoError(t, os.Truncate(archive, 3<<30))
+	err := new(Shipment).Gather(t.Context(), Output{}, Sources{Service: archive}, service.Settings{})
+	require.ErrorContains(t, err, "shop.tar: the file is too large; it may have at most 1 MiB")
+}

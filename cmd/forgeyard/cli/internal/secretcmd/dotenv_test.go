@@ -4,6 +4,9 @@ package secretcmd
 
 import (
 	"context"
+	"fmt"
+	"math/rand/v2"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -131,5 +134,22 @@ func TestImportWarnsIfAShellWouldMisreadTheBackupsPassword(t *testing.T) {
 		env, err := parseDotenv("backup.env", []byte(text))
 		require.NoError(t, err)
 		require.Equal(t, warns, shellWarnings([]byte(text), env.values) != nil, "%q", text)
+	}
+}
+
+func TestNoDotenvFileAllocatesMoreThanAMultipleOfItsSize(t *testing.T) {
+	lines := []string{"A=1\n", "A%d=$B\n", "A%d=\n", "A='\n\n'\n", `A="\n\$%d"` + "\n", "\n", "# %d\n", "A=“$(\n"}
+	for seed := range uint64(10) {
+		r, text := rand.New(rand.NewPCG(seed, 0)), []byte{}
+		kinds := []string{lines[r.IntN(len(lines))], lines[r.IntN(len(lines))]}
+		for len(text) < 50<<10 {
+			text = append(text, strings.ReplaceAll(kinds[r.IntN(2)], "%d", fmt.Sprint(len(text)))...)
+		}
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		_, err := parseDotenv(".env", text)
+		runtime.ReadMemStats(&after)
+		require.NoError(t, err)
+		require.Less(t, int(after.TotalAlloc-before.TotalAlloc), 1000*len(text), "seed %d", seed)
 	}
 }

@@ -19,10 +19,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/secret/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // maxInput is the maximum size of an input file. It equals the daemon's default request size limit.
-const maxInput = 1 << 20
+const maxInput = textfile.MaxSize
 
 // storing holds the flags that `secret set`, `secret import` and `secret revert` share.
 type storing struct {

@@ -6,7 +6,10 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"io"
 	"strings"
+
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // UntilInterrupted runs a blocking read, but returns early when ctx is done, because a terminal or an
@@ -50,7 +53,7 @@ func (a *App) Confirm(ctx context.Context, yes bool, danger, question string) er
 	if _, err := fmt.Fprintf(a.IO.Err, "%s [y/N] ", question); err != nil {
 		return err
 	}
-	answer, err := UntilInterrupted(ctx, func() (string, error) { return bufio.NewReader(a.IO.In).ReadString('\n') })
+	answer, err := UntilInterrupted(ctx, a.ReadLine)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -72,7 +75,7 @@ func (a *App) AskForName(ctx context.Context, danger, name string) (string, erro
 	if _, err := fmt.Fprintf(a.IO.Err, "%s\nType %s to confirm: ", Clean(danger), Clean(name)); err != nil {
 		return "", err
 	}
-	answer, _ := UntilInterrupted(ctx, func() (string, error) { return bufio.NewReader(a.IO.In).ReadString('\n') })
+	answer, _ := UntilInterrupted(ctx, a.ReadLine)
 	if ctx.Err() != nil {
 		return "", ctx.Err()
 	}
@@ -80,4 +83,10 @@ func (a *App) AskForName(ctx context.Context, danger, name string) (string, erro
 		return "", &Refusal{Message: "not confirmed; nothing was changed"}
 	}
 	return name, nil
+}
+
+// ReadLine reads an answer from standard input. Input without a newline ends with io.EOF, after textfile.MaxSize bytes
+// at the latest.
+func (a *App) ReadLine() (string, error) {
+	return bufio.NewReader(io.LimitReader(a.IO.In, textfile.MaxSize)).ReadString('\n')
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/fleetchoice"
 	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // Connection holds a fleet's address and token, as saved by `forgeyard connect`.
@@ -65,7 +66,7 @@ func (a *App) storeAuthority(address string) error {
 		}
 		return nil
 	}
-	text, err := os.ReadFile(a.Shown.ca)
+	text, err := textfile.Read(a.Shown.ca)
 	if err != nil {
 		return err
 	}

@@ -3,13 +3,10 @@
 package shell
 
 import (
-	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
-	"io"
 	"io/fs"
-	"os"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -18,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/transport/pki"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // credentials holds the paths of the credential files that the flags name.
@@ -42,7 +40,7 @@ func (c *credentials) read(in IO) (s client.Security, err error) {
 		return s, err
 	}
 	if file := or(c.ca, "FORGEYARD_CA"); file != "" {
-		text, err := os.ReadFile(file)
+		text, err := textfile.Read(file)
 		if err != nil {
 			return s, Usagef(Readable(err, "give the cluster's ca.crt"), "--ca: %s", err.Error())
 		}
@@ -58,7 +56,7 @@ func (c *credentials) read(in IO) (s client.Security, err error) {
 	case cert == "" || key == "":
 		return s, Usagef("give both", "--cert and --cert-key must be given together")
 	}
-	pair, err := tls.LoadX509KeyPair(cert, key)
+	pair, err := textfile.ReadKeyPair(cert, key)
 	if err != nil {
 		return s, Usagef(Readable(err, "issue one with: forgeyard pki issue admin NAME"), "--cert: %s", err.Error())
 	}
@@ -95,12 +93,8 @@ func Readable(err error, otherwise string) string {
 func ReadToken(file, env string) (client.Token, error) {
 	text := env
 	if file != "" {
-		f, err := os.Open(file)
+		b, err := textfile.Read(file)
 		if err != nil {
-			return "", Usagef(Readable(err, "write one with: forgeyard token create"), "--token-file: %s", err.Error())
-		}
-		b, err := io.ReadAll(io.LimitReader(f, 4*token.MaxSize))
-		if err := errors.Join(err, f.Close()); err != nil {
 			return "", Usagef(Readable(err, "write one with: forgeyard token create"), "--token-file: %s", err.Error())
 		}
 		text = string(b)

@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/transport/pki"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // DefaultFolder is the name of a fleet's folder in the working directory.
@@ -51,7 +52,7 @@ func folderFleet(source fleetchoice.Source, dir string) fleetchoice.Fleet {
 	f.Endpoints, _ = endpointsOf(dir)
 	last, _ := setup.ReadLastBackup(dir)
 	f.Moved = last.Phase() == setup.Departed
-	text, _ := os.ReadFile(filepath.Join(dir, "admin", pki.CAFile))
+	text, _ := textfile.Read(filepath.Join(dir, "admin", pki.CAFile))
 	if authorities, err := pki.ParseAuthorities(text); err == nil {
 		f.Cluster = authorities.Cluster().String()
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/fleetchoice"
+	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // configPath returns the path of a file in the user's configuration, or "" without a home directory.
@@ -58,7 +59,7 @@ func (a *App) RememberedFleet() string {
 // remembered returns the fleet that is saved in the user's configuration directory. The result is
 // either a fleet folder's path or a line written by RememberConnection.
 func (a *App) remembered() string {
-	text, _ := os.ReadFile(a.configPath("fleet")) // The error is ignored, because most users have no such file.
+	text, _ := textfile.Read(a.configPath("fleet")) // The error is ignored, because most users have no such file.
 	return strings.TrimSpace(string(userinput.Text(text)))
 }
 
@@ -67,7 +68,7 @@ var endpointsLine = regexp.MustCompile(`(?m)^export FORGEYARD_ENDPOINTS='([^']+)
 // endpointsOf returns the API endpoints from the `env` file in a fleet's folder, which the fleet commands keep up to date.
 func endpointsOf(dir string) ([]string, error) {
 	file := filepath.Join(dir, "env")
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	if err != nil {
 		return nil, err
 	}

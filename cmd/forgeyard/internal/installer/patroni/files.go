@@ -15,6 +15,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/forgeyard/forgeyard/cluster/config/yamlsyntax"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	services "github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -115,8 +116,8 @@ func (p page) configuration(extra yaml.Node) ([]byte, error) {
 }
 
 func parseMapping(text []byte) (*yaml.Node, error) {
-	var doc yaml.Node
-	if err := yaml.Unmarshal(text, &doc); err != nil {
+	doc, err := yamlsyntax.First("config.yml", text)
+	if err != nil {
 		return nil, err
 	}
 	if len(doc.Content) == 0 || doc.Content[0].Kind != yaml.MappingNode {

@@ -12,8 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
-
+	"github.com/forgeyard/forgeyard/cluster/config/yamlsyntax"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
@@ -159,5 +158,5 @@ func parseView(host string, out []byte) (View, error) {
 			return v, fmt.Errorf("patronictl list: %w", err)
 		}
 	}
-	return v, yaml.Unmarshal(decoded("settings", out), &v.shared)
+	return v, yamlsyntax.Unmarshal("Patroni's settings", decoded("settings", out), &v.shared)
 }

@@ -1,0 +1,2 @@
+// Package parsers tests the limits of the readers of users' files. It has only tests.
+package parsers
