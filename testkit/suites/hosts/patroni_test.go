@@ -31,6 +31,20 @@ func TestPatroniSurvivesALateAddressAndLongAbsences(t *testing.T) {
 	m.root(11, patronictl+"switchover --force --candidate "+privateAddressOf(11)+" || true")
 	m.awaitStandbys()
 
+	t.Log("no connection that is opened while the primary is frozen waits forever")
+	m.root(11, "systemctl kill --signal STOP patroni")
+	codes := m.root(12, `for _ in $(seq 10); do
+  (timeout 30 psql -Xw -h 198.18.0.1 -p 5441 -c SELECT 2>/dev/null || echo "exit $?") & sleep .2
+done; wait`)
+	m.root(11, "systemctl kill --signal CONT patroni")
+	require.Equal(t, strings.Repeat("exit 2\n", 10), codes)
+	m.awaitStandbys()
+
+	t.Log("fleet apply brings back the limit for the sessions of a lost machine")
+	m.root(11, patronictl+"edit-config -q --force -p tcp_user_timeout=null")
+	m.await(m.asAdmin("SHOW tcp_user_timeout") + " | grep -x 0")
+	m.setPostgreSQL("{}", "tcp_user_timeout", "30000")
+
 	t.Log("etcd and Patroni start although their address comes late")
 	m.root(13, fmt.Sprintf(`systemctl stop patroni etcd; ip address del %s/24 dev eth0
 systemctl start --no-block etcd patroni

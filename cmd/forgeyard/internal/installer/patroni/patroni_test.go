@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/netip"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -87,6 +88,7 @@ func TestRunningServerIsNotExpelled(t *testing.T) {
 func TestUpdateChangesNoMember(t *testing.T) {
 	f := factsOf(t, whole, "", whole)
 	f.View = viewOf("10.0.0.1", "10.0.0.2", "10.0.0.9")
+	f.View.shared = firstSettings(f.Patroni)
 	f.Nodes[0].Stamp, f.Nodes[1].Stamp, f.Nodes[2].Unreachable = "old", "old", "no route"
 	p, err := planUpdate(f)
 	require.NoError(t, err)
@@ -95,11 +97,23 @@ func TestUpdateChangesNoMember(t *testing.T) {
 	require.Contains(t, p.Notes[1], "no route")
 }
 
+func TestUpdateBringsANewDefaultToAnExistingCluster(t *testing.T) {
+	f := factsOf(t, whole, whole, whole)
+	f.View = viewOf(f.Patroni.Addresses()...)
+	f.View.shared = firstSettings(f.Patroni)
+	delete(f.View.shared.PostgreSQL.Parameters, "tcp_user_timeout")
+	p, err := planUpdate(f)
+	require.NoError(t, err)
+	require.Equal(t, []string{"share-settings"}, namesOf(p))
+}
+
 func TestSharedSettingsFollowTheFolder(t *testing.T) {
 	var have shared
 	require.NoError(t, yaml.Unmarshal([]byte(`
 forgeyard_settings: max_connections work_mem
-postgresql: {parameters: {max_connections: 300, work_mem: 8MB, jit: false}}
+postgresql:
+  parameters: {max_connections: 300, work_mem: 8MB, jit: false, tcp_keepalives_idle: 20,
+    client_connection_check_interval: 2s, max_slot_wal_keep_size: 5GB}
 slots: {10_0_0_1: {type: physical}, 10_0_0_9: {type: physical}, analytics: {type: logical}}
 synchronous_mode: "off"`), &have))
 	requireChange := func(want string) func(shared, bool) {
@@ -113,7 +127,9 @@ synchronous_mode: "off"`), &have))
 	p := described(t, 3)
 	p.Settings = map[string]string{"shared_buffers": "1GB"}
 	requireChange(`{"forgeyard_settings": "shared_buffers", "postgresql": {"parameters":
-		{"max_connections": "200", "work_mem": null, "shared_buffers": "1GB"}}}`)(changeOfParameters(p, have))
+		{"max_connections": "200", "work_mem": null, "shared_buffers": "1GB",
+		"tcp_keepalives_interval": "5s", "tcp_keepalives_count": "4", "tcp_user_timeout": "30s"}}}`,
+	)(changeOfParameters(p, have))
 	requireChange(`{"synchronous_mode": "quorum", "synchronous_mode_strict": true, "slots":
 		{"10_0_0_2": {"type": "physical"}, "10_0_0_3": {"type": "physical"}, "10_0_0_9": null}}`,
 	)(changeOfMembers(p, have))
@@ -155,7 +171,7 @@ func TestHostThatIsNoMemberGetsNoSecret(t *testing.T) {
 	require.NoError(t, err)
 	files, err := archiveFor(p, "fourth")
 	require.NoError(t, err)
-	require.Contains(t, string(files), "server 10.0.0.3 10.0.0.3:5440")
+	require.Contains(t, string(files), " 10.0.0.3:5440 ssl")
 	require.NotContains(t, string(files), "PRIVATE KEY")
 	require.NotContains(t, string(files), secrets.Superuser)
 }
@@ -167,4 +183,19 @@ func TestOnlyMembersMayReplicate(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, 3, strings.Count(string(files), "hostssl replication replicator 10.0.0."))
 	require.NotContains(t, string(files), "all,replication")
+}
+
+// HAProxy 3.0 leaves a client hanging if it drops the client's server during a handshake.
+func TestHAProxyDropsOnlyServersWithoutAHandshake(t *testing.T) {
+	config := string(page{Addresses: described(t, 3).Addresses()}.render("haproxy.cfg"))
+	sections := strings.Split(config, "\nlisten ")
+	require.Len(t, sections, 5)
+	require.Contains(t, sections[1], "shutdown-sessions")
+	require.Equal(t, 1, strings.Count(config, "shutdown-sessions"))
+	sockets := regexp.MustCompile(`(?m)^ +server \S+ (unix@\S+) addr (\S+)$`).FindAllStringSubmatch(sections[1], -1)
+	require.Len(t, sockets, 3)
+	for i, socket := range sockets {
+		require.Contains(t, sections[2+i], "bind "+socket[1]+" ")
+		require.Regexp(t, socket[2]+":5440 ssl .*verify required", sections[2+i])
+	}
 }

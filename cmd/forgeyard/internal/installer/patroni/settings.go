@@ -43,6 +43,12 @@ var defaultParameters = map[string]string{
 	"client_connection_check_interval": "2s",
 	// Each machine needs this much free space for the slots. A standby that has missed more needs patronictl reinit.
 	"max_slot_wal_keep_size": "5GB",
+	// These end the sessions of a lost machine after 30 s, and release their locks. The probes find an idle session,
+	// and the timeout one with an unacknowledged answer. The kernel's defaults take two hours and 15 minutes.
+	"tcp_keepalives_idle":     "10s",
+	"tcp_keepalives_interval": "5s",
+	"tcp_keepalives_count":    "4",
+	"tcp_user_timeout":        "30s",
 }
 
 func slotName(address string) string { return strings.ReplaceAll(address, ".", "_") }
@@ -74,10 +80,15 @@ func valueOf[T any](pointer *T) (value T) {
 	return value
 }
 
-// changeOfParameters returns the change that gives the cluster the folder's settings of PostgreSQL. It leaves alone
-// what somebody has set with patronictl, unless the folder names it too.
+// changeOfParameters returns the change that gives the cluster the folder's settings of PostgreSQL, and the
+// defaults that it lacks. It leaves alone what somebody has set with patronictl, unless the folder names it too.
 func changeOfParameters(p setup.Patroni, have shared) (change shared, needed bool) {
 	want, parameters := firstSettings(p), map[string]*string{}
+	for name := range defaultParameters {
+		if have.PostgreSQL.Parameters[name] == nil {
+			parameters[name] = want.PostgreSQL.Parameters[name]
+		}
+	}
 	for _, name := range slices.Concat(strings.Fields(valueOf(have.FromFolder)), strings.Fields(*want.FromFolder)) {
 		if value := want.PostgreSQL.Parameters[name]; valueOf(value) != valueOf(have.PostgreSQL.Parameters[name]) {
 			parameters[name] = value
