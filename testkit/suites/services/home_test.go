@@ -18,6 +18,27 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
+func TestDatabaseStartsOnOneOfSeveralHostsAndSeparateCopiesKeepRunning(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		first, second := w.Hosts[0], w.Hosts[1]
+		require.Len(t, w.try(tcpWithVolumes, model.Live).Receipt.Hosts, 1)
+		w.servedBy(first)
+		require.Equal(t, first.Name, w.environment().Data.Home)
+
+		t.Log("separate copies are an alarm, and none is stopped until a person chooses")
+		w.set(func(s *model.Settings) { s.Home = new(false) })
+		w.Await("all serve", func() bool { return len(w.servers()) == len(w.Hosts) })
+		w.try(tcpWithVolumes, model.Live)
+		w.set(func(s *model.Settings) { s.Home = nil })
+		require.Regexp(t, "web1, web2, web3 .* forgeyard env home shop/production", w.finds("FY-SVC-050").Evidence)
+		require.Len(t, w.try(tcpWithVolumes, model.Live).Receipt.Hosts, len(w.Hosts))
+		w.chooseHome(second)
+		w.servedBy(second)
+		require.DirExists(t, environmentDir(first, "volumes"))
+	})
+}
+
 func TestChangingHostLabelsDoesNotMoveADatabase(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
@@ -31,7 +52,7 @@ func TestChangingHostLabelsDoesNotMoveADatabase(t *testing.T) {
 		require.Contains(t, strings.Join(w.giveLabel(second).Notes, ""), "forgeyard env home shop/production web2")
 		require.Len(t, w.try(tcpWithVolumes, model.Live).Receipt.Hosts, 1)
 		w.ends(w.request(model.Rollback, model.RolloutRequest{}), model.Live)
-		require.Contains(t, w.finds("FY-SVC-051").Evidence, "web2 waits")
+		require.Contains(t, w.dataNotes(), "web2 waits")
 		writer.requireNoneLost(w, first)
 
 		t.Log("without its labels the home stops, and no other host starts")

@@ -249,6 +249,20 @@ func TestRepeatedInstallBacksUpBeforeItTakesANewImage(t *testing.T) {
 	})
 }
 
+func TestInstallStartsOneServerAmongSeveralHostsBesideItsApplication(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		k, beside := w.newKitchen(), w.Hosts[1].Name
+		w.label(beside, model.LabelRequest{Add: []string{"blog"}})
+		k.exits(0, "", "env", "home", blog, beside, "--yes")
+		k.cooks(0, k.writeServer("postgres", blogDatabase, 5432)...)
+		server := k.status(blogDatabase)
+		require.Equal(t, beside, server.Data.Home)
+		require.Len(t, server.Hosts, 1)
+		require.NoDirExists(t, k.volume(blogDatabase, "rows"))
+	})
+}
+
 func TestInstallRefusesToCutAnApplicationOffFromItsServer(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

@@ -133,7 +133,6 @@ var coverage = map[string]struct {
 	"FY-SVC-035":     {failure, model.ServiceFailing, "CopyMissing", ""},
 	"FY-SVC-040":     {warning, model.TaskFailed, "TaskFailed", ""},
 	"FY-SVC-050":     {failure, model.HostLost, "HomeLost", ""},
-	"FY-SVC-051":     {warning, "", "", advice},
 	"FY-SVC-052":     {warning, model.TaskFailed, "BackupFailing", ""},
 	"FY-SVC-062":     {warning, "", "", advice},
 	"FY-SVC-056":     {warning, model.TaskFailed, "DrillFailing", ""},

@@ -191,6 +191,7 @@ func (i *installer) steps() []operation.Step {
 	add(!i.hasPassword(), "store-password", i.Name, func(ctx context.Context) error {
 		return i.storeSecrets(ctx, i.Name, map[string]string{i.kind.secret: i.password})
 	})
+	add(i.server.Live == nil, "choose-home", i.Name, i.chooseHome)
 	add(i.server.Live != nil && i.backup() != nil && !i.SkipBackup, "back-up-first", i.Name, i.backUpBeforeChange)
 	add(true, "ship", i.Name, func(ctx context.Context) error {
 		i.Progress("%s: starting", i.Name)
@@ -203,6 +204,34 @@ func (i *installer) steps() []operation.Step {
 	add(i.kind == redisKind, "pass-url", i.Application, i.passURL)
 	add(true, "report", i.Name, i.conclude)
 	return steps
+}
+
+// chooseHome puts a new server beside its application. It does not leave that to the coordinator, which cannot know
+// the application yet, and which may be of the previous release and then start a server on each host.
+func (i *installer) chooseHome(ctx context.Context) error {
+	e, err := i.ops().Read(ctx, i.Name)
+	if host := homeOfNewServer(e, i.application); err == nil && host != "" {
+		return i.ops().SetHome(ctx, i.Name, model.HomeRequest{Host: host})
+	}
+	return err
+}
+
+// homeOfNewServer returns the host on which a server is to run, or "" if there is nothing to choose.
+func homeOfNewServer(server, application model.Environment) (home string) {
+	runs := slices.ContainsFunc(server.Hosts, func(h model.HostStatus) bool { return h.Version != "" })
+	if len(server.Hosts) < 2 || runs || homeOf(server) != "" || server.Settings.HomeIsOff() {
+		return ""
+	}
+	for _, h := range server.Hosts {
+		switch {
+		case !envops.IsAvailable(h):
+		case envops.Host(application, h.Name).Present:
+			return h.Name
+		case home == "":
+			home = h.Name
+		}
+	}
+	return home
 }
 
 // backUpBeforeChange takes a backup if the server is about to get other files, other settings or a newer image.

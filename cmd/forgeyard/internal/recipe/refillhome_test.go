@@ -46,3 +46,23 @@ func TestFirstCopyTakesTheHostToWhichItsDomainLeads(t *testing.T) {
 		require.Equal(t, want, p.sharedHome(copies, database.Name), domain)
 	}
 }
+
+func TestNewServerRunsOnOneHostBesideItsApplication(t *testing.T) {
+	on := func(hosts ...string) (e model.Environment) {
+		for _, name := range hosts {
+			e.Hosts = append(e.Hosts, model.HostStatus{Name: name, Present: true})
+		}
+		return e
+	}
+	server := on("a", "b", "c")
+	require.Equal(t, "c", homeOfNewServer(server, on("c")))
+	require.Equal(t, "a", homeOfNewServer(server, on("elsewhere")))
+	require.Empty(t, homeOfNewServer(on("a"), on("a")))
+	server.Hosts[0].Present = false
+	require.Equal(t, "b", homeOfNewServer(server, on("a", "b", "c")))
+	server.Hosts[2].Version = "v1"
+	require.Empty(t, homeOfNewServer(server, on("b")), "a running server is never stopped")
+	server = on("a", "b")
+	server.Settings.Home = new(false)
+	require.Empty(t, homeOfNewServer(server, on("a")))
+}

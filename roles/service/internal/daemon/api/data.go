@@ -167,12 +167,22 @@ func labelNotes(ctx context.Context, s record.Snapshot, now model.Host) (notes [
 	return notes
 }
 
+// withFirstHome returns p with the home that the coordinator would choose for a deployment of a service.
+func (p place) withFirstHome(service model.Service, labels []string) place {
+	if host, _ := p.FirstHome(p.Environment, service, labels); host != "" {
+		p.Environment = new(*p.Environment)
+		p.Home.Host = host
+	}
+	return p
+}
+
 // planData checks the volumes and network addresses that a revision would use on the given hosts. It
 // returns the problems and notes to show in the rollout's plan.
 func (p place) planData(revision model.Revision, labels, hosts []string, feature fsm.FeatureVersion) (problems, notes []string) {
 	_, unknown := p.AddressesOn(revision.Uses, slices.Concat(p.Place(p.Environment, labels)), feature)
 	problems = []string{cmp.Or(p.Doubt(p.Generation), p.HomeObstacle(p.Environment, labels)), unknown, p.Unreachable(revision.Uses, hosts)}
-	problems = append(problems, p.RouteObstacle(p.Environment, revision, labels))
+	_, needsChoice := p.FirstHome(p.Environment, revision.Service, labels)
+	problems = append(problems, needsChoice, p.RouteObstacle(p.Environment, revision, labels))
 	for _, name := range hosts {
 		if model.ListensPrivately(revision.Listen) && wire.PrivateAddressOf(p.Host(name)) == "" {
 			problems = append(problems, fmt.Sprintf("listen: %s has no private address; %s", name, record.SetPrivateAddress))

@@ -55,6 +55,15 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 	if badVersion != nil {
 		return 0, plan, badVersion
 	}
+	var revision model.Revision
+	var overlay record.Overlay
+	if back != nil {
+		revision = *back
+	} else {
+		revision, err = a.Releases.Revision(r.Context(), p.Settings, plan.Version)
+		revision, overlay = p.Complete(revision)
+		p = p.withFirstHome(revision.Service, selector)
+	}
 	present, absent := p.PlaceRollout(p.Environment, selector)
 	plan.Hosts, plan.Absent = append([]string{}, present...), absent
 	obstacle := record.Obstacle(selector, present, p.MarkStopping(absent), plan.Policy.Absent)
@@ -70,14 +79,6 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 	}
 	if access.Deployment.BlockedBy(a.View().Maintenance) {
 		plan.Problems = append(plan.Problems, "the cluster is in maintenance")
-	}
-	var revision model.Revision
-	var overlay record.Overlay
-	if back != nil {
-		revision = *back
-	} else {
-		revision, err = a.Releases.Revision(r.Context(), p.Settings, plan.Version)
-		revision, overlay = p.Complete(revision)
 	}
 	if fault := (*access.Fault)(nil); errors.As(err, &fault) && fault.Code == model.ErrServiceFile.Code {
 		plan.Problems = append(plan.Problems, fault.Message)

@@ -21,12 +21,18 @@ func (p Place) Labels() []string {
 	return p.Settings.Hosts
 }
 
-// HomeProblem explains why the home host cannot run the service, or why its data may be outdated.
+// HomeProblem explains why the home host cannot run the service, or why its data may be outdated or split.
 func (p Place) HomeProblem() string {
-	if !p.HasHome() || p.Served == nil {
-		return ""
+	switch {
+	case p.Served == nil:
+	case p.HasHome():
+		return cmp.Or(p.Doubt(p.Generation), p.HomeObstacle(p.Environment, p.Labels()))
+	case p.LacksHome(p.Served.Revision.Service) && len(p.Copies(p.Environment)) > 1:
+		return fmt.Sprintf("%s each have a separate copy of the data; choose the one to keep, which stops the others: "+
+			"forgeyard env home %s HOST; if that is intended, set home: false",
+			strings.Join(p.Copies(p.Environment), ", "), p.Name)
 	}
-	return cmp.Or(p.Doubt(p.Generation), p.HomeObstacle(p.Environment, p.Labels()))
+	return ""
 }
 
 // WaitingNote explains why host h does not run the service although it has the environment's labels:
@@ -119,12 +125,6 @@ func (p Place) judgeData(j *Judgement) {
 			topic = TopicHosts
 		}
 		j.add(Problem{Code: CodeHomeBlocked, Topic: topic, Detail: problem})
-		return
-	}
-	for _, h := range p.Hosts {
-		if note := p.WaitingNote(h); note != "" {
-			j.add(Problem{Code: CodeHostWaits, About: h.Name, Detail: note})
-		}
 	}
 }
 

@@ -28,7 +28,6 @@ const (
 	CodeMissingCopy   = "FY-SVC-035"
 	CodeTask          = "FY-SVC-040"
 	CodeHomeBlocked   = "FY-SVC-050"
-	CodeHostWaits     = "FY-SVC-051"
 	CodeNoBackup      = "FY-SVC-052"
 	CodeDrill         = "FY-SVC-056"
 )
@@ -58,7 +57,6 @@ var kinds = []health.Finding{
 	{Code: CodeTroubled, Severity: warning, Summary: "hosts that serve the live revision, but have a problem", Fix: "forgeyard env status"},
 	{Code: CodeTask, Severity: warning, Summary: "tasks whose last run failed, or was lost or missed", Fix: "forgeyard env tasks"},
 	{Code: CodeDomainWarning, Severity: warning, Summary: "certificates that expire soon or cannot be renewed", Fix: "forgeyard env status"},
-	{Code: CodeHostWaits, Severity: warning, Summary: "hosts that do not run a service, because another host holds its data", Fix: "forgeyard env status"},
 }
 
 func rank(code string) int {

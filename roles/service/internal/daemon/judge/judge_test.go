@@ -111,6 +111,25 @@ func TestEnvironmentStatusGivesAStateAndAdviceForEachFault(t *testing.T) {
 	}
 }
 
+func TestSeparateCopiesOfADatabaseRaiseAnAlarm(t *testing.T) {
+	p := healthy()
+	withVolume(p)
+	p.Live.Progress.Hosts = []string{"web1", "web2"}
+	require.Empty(t, p.Judge(nil).Problems, "only a tcp service needs a home")
+
+	p.Live.Revision.Service.Protocol = model.ProtocolTCP
+	problems := p.Judge(nil).Problems
+	require.Len(t, problems, 1)
+	require.Equal(t, TopicService, problems[0].Topic)
+	require.Regexp(t, "^web1, web2 .*forgeyard env home shop/live HOST", problems[0].Detail)
+
+	p.Settings.Home = new(false)
+	require.Empty(t, p.Judge(nil).Problems)
+	p.Settings.Home = nil
+	homeOnFirst(p)
+	require.Empty(t, p.Judge(nil).Problems, "the other host is not in trouble")
+}
+
 func TestDoctorWaitsForAHostThatMayBeReconnecting(t *testing.T) {
 	p := healthy()
 	p.Hosts = []model.Host{{Name: "web1", Labels: p.Live.Selector, LastSeen: &now}}

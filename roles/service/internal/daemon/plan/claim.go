@@ -52,7 +52,15 @@ func (p admission) begin() bool {
 
 // start begins a rollout other than a rollback or a stop, if nothing prevents it.
 func (p admission) start(r *record.Rollout) bool {
-	if p.Running != nil || !p.admit(r) {
+	if p.Running != nil {
+		return false
+	}
+	before := p.Home
+	if host, _ := p.snapshot.FirstHome(p.Environment, r.Revision.Service, r.Selector); host != "" && r.Restore == nil {
+		p.Home = p.Home.AssignFirst(host, p.Fleet(p.term.Generation))
+	}
+	if !p.admit(r) {
+		p.Home = before // A request that has started nothing must not bind the environment to a host.
 		return false
 	}
 	p.claim(r)
@@ -73,8 +81,9 @@ func (p admission) obstacle(r *record.Rollout) (obstacle string, absent bool) {
 		return obstacle, !p.hosts[t.To].Present || p.HasHome() && !p.hosts[p.Home.Host].Present
 	}
 	present, away := p.snapshot.PlaceRollout(p.Environment, r.Selector)
+	_, needsChoice := p.snapshot.FirstHome(p.Environment, r.Revision.Service, r.Selector)
 	return cmp.Or(
-		p.Doubt(p.term.Generation), p.snapshot.HomeObstacle(p.Environment, r.Selector),
+		p.Doubt(p.term.Generation), needsChoice, p.snapshot.HomeObstacle(p.Environment, r.Selector),
 		record.Obstacle(r.Selector, present, p.snapshot.MarkStopping(away), r.Policy.Absent),
 		p.snapshot.Incapable(present, p.NeedsWith(r.Needs())), p.snapshot.Unplaced(present, r.Revision.Service), unknownAddress,
 		p.snapshot.Unreachable(r.Revision.Uses, present),

@@ -3,6 +3,7 @@
 package plan
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -152,4 +153,59 @@ func TestHungBackupBecomesOverdueDespiteHostClockSkew(t *testing.T) {
 	p.addStart(model.CommandRunning).Task = model.BackupTask
 	require.Empty(t, p.BackupOverdue(noon.Add(79*time.Minute)))
 	require.NotEmpty(t, p.BackupOverdue(noon.Add(80*time.Minute)))
+}
+
+func TestDatabaseNeverStartsOnASecondHost(t *testing.T) {
+	database := model.Service{Protocol: model.ProtocolTCP, Volumes: map[string]string{"rows": "rows"}}
+	isNew := func(p *planner) { p.Live, p.Served, p.LiveID, p.Reports = nil, nil, "", nil }
+	for name, c := range map[string]struct {
+		change      func(*planner)
+		home, hosts string
+		refusal     string
+	}{
+		"a new one": {change: isNew, home: "web1", hosts: "web1"},
+		"a new one with a backup": {
+			change: func(p *planner) { isNew(p); p.Settings.Backup = &model.Backup{} }, home: "web1", hosts: "web1",
+		},
+		"the first host is absent": {
+			change: func(p *planner) { isNew(p); p.snapshot.Hosts[0].Present = false }, home: "web2", hosts: "web2",
+		},
+		"the user has chosen": {
+			change: func(p *planner) { isNew(p); p.Home.Host = "web3" }, home: "web3", hosts: "web3",
+		},
+		"one host has run a version without volumes": {
+			change: func(p *planner) { delete(p.Reports, "web1"); delete(p.Reports, "web3") },
+			home:   "web2", hosts: "web2",
+		},
+		"home: false": {
+			change: func(p *planner) { isNew(p); p.Settings.Home = new(false) }, hosts: "web1 web2 web3",
+		},
+		"three copies exist already": {
+			change: func(p *planner) { p.Live.Revision.Service = database }, hosts: "web1 web2 web3",
+		},
+		"three hosts run a version without volumes": {
+			change: func(*planner) {}, refusal: "forgeyard env home shop/production HOST",
+		},
+		"the request is refused": {
+			change:  func(p *planner) { isNew(p); p.Waiting[0].Revision.Uses = map[string]string{"db": "db/gone"} },
+			refusal: "there is no environment db/gone",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newTestPlanner()
+			p.Served = p.Live
+			r := p.request("first", model.Deploy)
+			r.Revision.Service = database
+			for i := range p.snapshot.Hosts {
+				for _, needed := range append(r.Needs(), wire.CanBackups, wire.CanAddresses) {
+					p.snapshot.Hosts[i].Capabilities = append(p.snapshot.Hosts[i].Capabilities, string(needed))
+				}
+			}
+			c.change(p)
+			step := p.Step()
+			require.Contains(t, step.Rollouts[0].Progress.Reason, c.refusal)
+			require.Equal(t, c.hosts, strings.Join(step.Rollouts[0].Progress.Hosts, " "), step.Rollouts[0].Progress)
+			require.Equal(t, c.home, step.After.Home.Host)
+		})
+	}
 }

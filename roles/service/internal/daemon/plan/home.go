@@ -62,13 +62,8 @@ func (p homePlanner) chooseFirst() {
 	if p.Settings.Backup == nil && !last.Revision.Service.IsDatabase() {
 		return
 	}
-	hosts := slices.DeleteFunc(slices.Clone(p.snapshot.Hosts), func(h model.Host) bool {
-		report := p.Reports[h.Name]
-		tookPart := slices.Contains(last.Progress.Hosts, h.Name) || slices.Contains(last.Progress.Absent, h.Name)
-		return !p.Member(h) || report.Number == 0 && !tookPart
-	})
-	if len(hosts) == 1 {
-		p.Home = p.Home.AssignFirst(hosts[0].Name, p.Fleet(p.term.Generation))
+	if hosts := p.snapshot.Copies(p.Environment); len(hosts) == 1 {
+		p.Home = p.Home.AssignFirst(hosts[0], p.Fleet(p.term.Generation))
 	}
 }
 

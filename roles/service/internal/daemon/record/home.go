@@ -61,6 +61,48 @@ func (e *Environment) Member(h model.Host) bool {
 	return e.Live != nil && h.Carries(e.Live.Selector) && !e.Waits(h.Name)
 }
 
+// Copies lists the hosts that have run the service. Without a home, each of them has volumes of its own.
+func (s Snapshot) Copies(e *Environment) (hosts []string) {
+	for _, h := range s.Hosts {
+		report := e.Reports[h.Name]
+		hasRun := e.Selects(h.Name) && report.Serving != "" // The database may have lost the rollout.
+		if last := e.Served; last != nil {
+			tookPart := slices.Contains(last.Progress.Hosts, h.Name) || slices.Contains(last.Progress.Absent, h.Name)
+			hasRun = e.Member(h) && (report.Number > 0 || tookPart)
+		}
+		if hasRun {
+			hosts = append(hosts, h.Name)
+		}
+	}
+	return hosts
+}
+
+// LacksHome reports whether a service needs a home in this environment, which has none.
+func (e *Environment) LacksHome(service model.Service) bool {
+	return service.IsDatabase() && !e.HasHome() && !e.Settings.HomeIsOff() && !e.IsExternal()
+}
+
+// FirstHome returns the host that must become the home before a rollout of a service begins, because it would
+// otherwise start a separate database on each host with the labels. It returns no host if several have run the
+// service, because that choice stops the others. If their volumes would be new, it returns an obstacle instead.
+func (s Snapshot) FirstHome(e *Environment, service model.Service, labels []string) (host, obstacle string) {
+	present, absent := s.PlaceRollout(e, labels)
+	if !e.LacksHome(service) || len(present)+len(absent) < 2 {
+		return "", ""
+	}
+	switch copies := s.Copies(e); {
+	case len(copies) > 1 && (e.Served == nil || e.Served.Revision.Service.IsDatabase()):
+	case len(copies) > 1:
+		obstacle = fmt.Sprintf("a tcp service with volumes runs on one host, and %s run %s; "+
+			"choose: forgeyard env home %[2]s HOST; or set home: false", Names(copies), e.Name)
+	case len(copies) == 1 && s.Host(copies[0]).Carries(labels):
+		host = copies[0]
+	case len(present) > 0:
+		host = present[0]
+	}
+	return host, obstacle
+}
+
 // Fleet returns the host information that package home needs in order to choose an environment's home host.
 func (e *Environment) Fleet(generation uint64) home.Fleet {
 	return home.Fleet{Generation: generation, Reports: e.Reports, Selects: e.Selects}
