@@ -49,8 +49,14 @@ func Run(ctx context.Context, io shell.IO, deps Deps, args []string) int {
 	a := &app{&shell.App{IO: io, Transport: deps.Transport}}
 	root := a.tree(deps)
 	root.SetArgs(append([]string{}, args...)) // Never pass nil, because cobra would then parse os.Args.
+	// The error is ignored, because the execution reports an unknown command.
+	wanted, _, _ := root.Find(args)
+	ctx, release := a.interruptAtHangup(ctx, deps, wanted)
+	defer release()
 	defer a.Close()
-	if ran, err := root.ExecuteContextC(ctx); err != nil {
+	if ran, err := root.ExecuteContextC(ctx); a.hasLostItsReader(err) {
+		return exitBrokenPipe
+	} else if err != nil {
 		if wrong := (*shell.UsageError)(nil); errors.As(err, &wrong) && !a.Structured() {
 			a.Format = cmp.Or(shell.WantedFormat(args), a.Format)
 		}

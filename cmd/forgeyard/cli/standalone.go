@@ -30,6 +30,7 @@ func (a *app) standaloneCommand(deps Deps) *cobra.Command {
 	var asHost bool
 	c := &cobra.Command{
 		Use: "standalone", Short: "Set up and run a daemon and an agent on this machine", Args: shell.NoArguments,
+		Annotations: map[string]string{shell.OwnSignals: "true"},
 		Long: "Prepares the database and --dir the first time, then runs a daemon and an agent until SIGINT or SIGTERM. " +
 			"Jobs run as this user, so any of them can read the stored secrets. Settings are in standalone.ron in --dir. " +
 			"To grow into a cluster: forgeyard init --adopt.",

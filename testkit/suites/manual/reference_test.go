@@ -86,6 +86,9 @@ func writeCommands(t *testing.T, p *page) {
 		require.NotEmpty(t, m[2], "exit code %s needs a comment", m[1])
 		p.row(m[1], m[2])
 	}
+	p.line("\nA closed terminal, or a pipe whose reader has exited, interrupts a command as Ctrl-C does, so its")
+	p.line("clean-up finishes. If its output is gone, it exits with 141. `env exec` and `run exec` are exceptions.")
+	p.line("Under `nohup`, a command outlasts its terminal.")
 	p.line("\n`run exec` exits with its job's status. A daemon stops itself with 74 when its Raft store fails or hangs,")
 	p.line("and with 70 when another part of it hangs or fails for good, or a second process has taken its node id.\n\n## Flags of every command")
 	p.line("")

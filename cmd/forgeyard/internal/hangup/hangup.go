@@ -1,4 +1,6 @@
-// Package hangup keeps SIGHUP, which reload scripts and log rotation send, from killing a long-running process.
+// Package hangup keeps SIGHUP from killing a process in the middle of its work.
+//
+// This file is for long-running processes, to which reload scripts and log rotation send that signal.
 package hangup
 
 import (

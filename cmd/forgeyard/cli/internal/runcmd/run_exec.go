@@ -21,7 +21,8 @@ func (a *app) execCommand() *cobra.Command {
 	var artifacts []string
 	c := &cobra.Command{
 		Use: "exec -- COMMAND [ARG…]", Short: "Run one command on an agent and show its output live",
-		Args: shell.Args(1, -1, "-- COMMAND [ARG…]"),
+		Annotations: map[string]string{shell.OwnSignals: "true"},
+		Args:        shell.Args(1, -1, "-- COMMAND [ARG…]"),
 		Long: "Run one command on an agent, show its output as it comes, and exit as it did. No shell is involved.\n" +
 			"Ctrl-C cancels the command and waits for it (exit 130); a second Ctrl-C stops waiting.",
 		Example: "  forgeyard run exec -- uname -a\n  forgeyard run exec --source . --label linux --artifact app=bin/app -- make",

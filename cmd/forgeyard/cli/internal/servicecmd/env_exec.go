@@ -33,6 +33,7 @@ func (a *app) envExecCommand() *cobra.Command {
 	var limit time.Duration
 	c := &cobra.Command{
 		Use: "exec ENV -- COMMAND...", Short: "Run a command with the live revision and its secrets", Args: shell.Args(2, -1, "ENV -- COMMAND..."),
+		Annotations: map[string]string{shell.OwnSignals: "true"},
 		Long: "Run a command on one host, in a new process or container, and exit with its status. Ctrl-C and SIGTERM reach the command.\n" +
 			"In a stopped environment the command runs with the revision that was live last, so it can read and fill the volumes.\n" +
 			"A second Ctrl-C kills it, and a third leaves without waiting. If the reader of the output goes away, as head does, the command is stopped.",

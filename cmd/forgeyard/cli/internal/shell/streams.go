@@ -14,6 +14,9 @@ import (
 	"golang.org/x/term"
 )
 
+// OwnSignals annotates a command that a closed terminal or pipe does not interrupt as Ctrl-C does.
+const OwnSignals = "own-signals"
+
 // IO holds a command's streams and environment. It is passed as an argument so that tests can replace it.
 type IO struct {
 	In       io.Reader
