@@ -21,8 +21,8 @@ import (
 func (f *fleetApp) adoptCommand() *cobra.Command {
 	var in recipe.Installation
 	c := &cobra.Command{
-		Use: "adopt FOLDER [FILE]", Short: "Take over a Patroni that was installed with its recipe",
-		Long: "Put the settings and secrets of a folder of forgeyard recipe patroni into the fleet's folder, so that " +
+		Use: "adopt FOLDER [FILE]", Short: "Take over a Patroni that a folder's install.sh has installed",
+		Long: "Put the settings and secrets of the folder that installed Patroni into the fleet's folder, so that " +
 			"fleet apply, replace and restore look after that Patroni. Make the application's database a database " +
 			"elsewhere, with backups, drills and the undo. FILE has the secrets of those backups. " +
 			"Nothing is restarted, and the old dumps stay readable.",
@@ -42,12 +42,8 @@ func (f *fleetApp) adoptCommand() *cobra.Command {
 }
 
 func (f *fleetApp) adopt(ctx context.Context, dir string, in recipe.Installation) error {
-	old, err := recipe.PatroniIn(dir)
+	old, err := recipe.ReadPatroniFolder(dir)
 	if err != nil {
-		return shell.Usagef("name the folder that forgeyard recipe patroni wrote", "%s is not such a folder", dir)
-	}
-	adoption := grow.Adoption{Name: old.Name}
-	if adoption.Addresses, adoption.Secrets, err = old.Installed(dir); err != nil {
 		return err
 	}
 	fleet, _, err := f.open(nil)
@@ -57,16 +53,16 @@ func (f *fleetApp) adopt(ctx context.Context, dir string, in recipe.Installation
 	if err := f.requireSameFleet(ctx, fleet.Folder); err != nil {
 		return err
 	}
+	adoption := grow.Adoption{Name: old.Name, Addresses: old.Addresses, Secrets: old.Secrets}
 	if err := f.growing(fleet).Adopt(ctx, adoption); err != nil {
 		return err
 	}
-	if _, err := recipe.Write(dir, old.WithoutSecrets()); err != nil { // This adds only the folder database.
+	in.Dir, in.Application = filepath.Join(dir, "database"), cmp.Or(in.Application, old.Name+"/production")
+	if _, err := recipe.Write(in.Dir, old); err != nil {
 		return err
 	}
-	in.Dir, in.Application = filepath.Join(dir, "database"), cmp.Or(in.Application, old.Name+"/production")
-	url := old.ApplicationURL(adoption.Secrets.Logins[old.Name])
 	return f.operate(ctx, func(operations recipe.Fleet) (recipe.Report, error) {
-		operations.CLI = knownSecret{operations.CLI, url}
+		operations.CLI = knownSecret{operations.CLI, old.ApplicationURL()}
 		return recipe.Install(ctx, operations, in)
 	})
 }

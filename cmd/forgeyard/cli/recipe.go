@@ -3,7 +3,6 @@
 package cli
 
 import (
-	"cmp"
 	"path/filepath"
 	"strings"
 
@@ -31,7 +30,7 @@ func (a *app) recipeCommand() *cobra.Command {
 	writers := []*cobra.Command{
 		a.appRecipeCommand(), a.postgresRecipeCommand(), a.redisRecipeCommand(), a.stagingRecipeCommand(),
 		a.ciRecipeCommand(recipe.GitHub, "GitHub Actions", "main"), a.ciRecipeCommand(recipe.GitLab, "GitLab CI", ""),
-		a.patroniRecipeCommand(), a.copyDatabaseRecipeCommand(),
+		a.copyDatabaseRecipeCommand(),
 	}
 	for _, w := range writers {
 		w.Flags().Bool("update", false, "replace the files of an older release that you have not edited, and show the differences of the others")
@@ -39,53 +38,6 @@ func (a *app) recipeCommand() *cobra.Command {
 	shell.Add(c, "Write files:", writers...)
 	shell.Add(c, "Carry them out:", a.recipeInstallCommand(), a.recipePasswordCommand(), a.recipeRefillCommand(), a.recipeRemoveCommand())
 	return c
-}
-
-func (a *app) patroniRecipeCommand() *cobra.Command {
-	const example = "forgeyard recipe patroni --name shop --address 10.0.0.11,10.0.0.12,10.0.0.13 --dumps s3:https://s3.example.org/backups/dumps"
-	var p recipe.Patroni
-	var dir string
-	c := &cobra.Command{
-		Use: "patroni", Short: "Write the files for PostgreSQL with failover", Args: shell.NoArguments,
-		Long: "Write the files for Patroni and etcd on machines with Debian 13, for an HAProxy on each host that follows the primary, " +
-			"and for the backups of the application's database. " +
-			"The application then reaches its database as db:5432. " +
-			"To grow one server into three machines, use forgeyard fleet grow instead.",
-		Example: "  " + strings.Replace(example, " --dumps", " \\\n      --dumps", 1),
-		RunE: func(c *cobra.Command, _ []string) error {
-			if isUpdate(c) {
-				old, err := recipe.PatroniIn(dir)
-				if err == nil {
-					p = overridePatroni(c, old, p)
-				} else if p.Name == "" {
-					return shell.Usagef("nothing was changed", "%s", err.Error())
-				}
-			}
-			if err := p.Check(); err != nil {
-				return shell.Usagef("for example: "+example, "%s", err.Error())
-			}
-			return a.writeRecipe(c, dir, p)
-		},
-	}
-	flags := c.Flags()
-	flags.StringVar(&p.Name, "name", "", "`name` of the application's database and role")
-	flags.StringSliceVar(&p.Addresses, "address", nil, "private IPv4 `address` of a machine; repeat it or use commas")
-	flags.StringSliceVar(&p.Labels, "label", []string{"env=production"}, "`labels` of the application's hosts")
-	flags.StringVar(&p.Repository, "dumps", "", "restic `repository` in an S3 bucket, for the dumps")
-	flags.StringVar(&dir, "dir", "patroni", "`directory` to write")
-	return c
-}
-
-// overridePatroni returns a folder's parameters, except for those that the command's flags give.
-func overridePatroni(c *cobra.Command, old, given recipe.Patroni) recipe.Patroni {
-	old.Name, old.Repository = cmp.Or(given.Name, old.Name), cmp.Or(given.Repository, old.Repository)
-	if c.Flags().Changed("address") {
-		old.Addresses = given.Addresses
-	}
-	if c.Flags().Changed("label") {
-		old.Labels = given.Labels
-	}
-	return old
 }
 
 func (a *app) copyDatabaseRecipeCommand() *cobra.Command {

@@ -14,21 +14,20 @@ import (
 
 func TestRecipePrintsItsFilesAndTheNextCommands(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "our files")
-	args := []string{"recipe", "patroni", "--name", "shop", "--dumps", "s3:https://s3.example.org/dumps", "--dir", dir, "--address", "10.0.0.11,10.0.0.12"}
+	args := []string{"recipe", "redis", "redis/live", "--dir", dir}
 	s := invoke(t, nil, nil, args...)
 	require.Equal(t, shell.ExitUsage, s.code)
-	require.Contains(t, s.err.String(), "three or five machines")
 	require.NoDirExists(t, dir)
 
-	args = append(args, "--address", "10.0.0.13")
+	args = append(args, "--app", "shop/live")
 	s = invoke(t, nil, nil, args...)
 	require.Zero(t, s.code, s.err.String())
-	require.Contains(t, s.out.String(), "written    "+dir+"/proxy/haproxy.cfg\n")
-	require.Contains(t, s.out.String(), "\n  '"+dir+"'/install.sh new\n")
+	require.Contains(t, s.out.String(), "written    "+dir+"/service.yaml\n")
+	require.Contains(t, s.out.String(), "\n  '"+dir+"'/install.sh\n")
 
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "env"), nil, 0o644))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "service.yaml"), nil, 0o644))
 	s = invoke(t, nil, nil, args...)
-	require.Contains(t, s.out.String(), "kept       "+dir+"/env (it differs from the recipe)\n")
+	require.Contains(t, s.out.String(), "kept       "+dir+"/service.yaml (it differs from the recipe)\n")
 	require.Contains(t, s.out.String(), "unchanged  "+dir+"/install.sh\n")
 }
 

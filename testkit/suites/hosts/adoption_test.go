@@ -39,8 +39,10 @@ sudo ln -sf /opt/forgeyard/current /usr/local/bin/forgeyard`)
 	started := m.asAdmin("SELECT pg_postmaster_start_time()")
 	before := m.run(started)
 	// The lab has no registry, so the image comes from a file.
-	m.run(`forgeyard recipe patroni --update >/dev/null; cp /srv/share/postgres.tar patroni/database
-sed -i 's/^image: postgres:.*/image: postgres.tar/' patroni/database/service.yaml`)
+	m.run(`forgeyard recipe postgres --external database/production --app shop/production --dir scratch \
+  --backups s3:https://s3.example.org/unused >/dev/null
+mkdir -p patroni/database; cp /srv/share/postgres.tar patroni/database
+sed 's/^image: postgres:.*/image: postgres.tar/' scratch/service.yaml >patroni/database/service.yaml; rm -r scratch`)
 	m.run(m.manual("reference/three-machines", "A Patroni from the recipe", "sh"))
 	require.Equal(t, before, m.run(started))
 	require.Empty(t, failed(m.visitors.awaitMore()))

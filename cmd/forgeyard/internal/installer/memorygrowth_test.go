@@ -4,6 +4,7 @@
 package installer_test
 
 import (
+	"archive/tar"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -37,7 +38,8 @@ type patroniNode struct {
 	address            string
 	hasPackages        bool
 	stamp              string
-	hasEtcd, isRunning bool // isRunning is about Patroni.
+	files              map[string][]byte // files is the content of /etc/patroni.
+	hasEtcd, isRunning bool              // isRunning is about Patroni.
 }
 
 // growing is a fleet of the one server "a". The machines "b" and "c" are empty.
@@ -113,6 +115,9 @@ func (g *growing) Run(
 		return nil, errNoRoute
 	case script == machine.Survey:
 		out = fmt.Appendf(nil, "system debian 13\nmemory 4000000\ndisk 40000000\naddress %s\n", n.address)
+		if n.files != nil {
+			out = fmt.Appendf(out, "authority %s\n", setup.Digest(n.files["ca.crt"]))
+		}
 		for _, name := range append(args, "podman", "restic", "sqlite3") {
 			if n.hasPackages {
 				out = fmt.Appendf(out, "installed %s 17\nprogram %[1]s\n", name)
@@ -123,6 +128,8 @@ func (g *growing) Run(
 		return []byte("refuses " + strings.Join(args, "\nrefuses ")), nil
 	case script == machine.Patroni && args[1] == "state":
 		return n.state(), nil
+	case script == machine.Patroni && args[1] == "file":
+		return []byte("file " + base64.StdEncoding.EncodeToString(n.files["config.yml"])), nil
 	case script == machine.Patroni && args[1] == "view":
 		return g.view(n)
 	case !slices.Contains([]machine.Script{machine.Packages, machine.Park, machine.CopyStore, machine.Patroni}, script):
@@ -218,7 +225,11 @@ func (g *growing) changePatroni(n *patroniNode, input io.Reader, args []string) 
 	hadQuorum := g.hasQuorum()
 	switch args[0] {
 	case "configure":
-		n.stamp = args[1]
+		n.stamp, n.files = args[1], map[string][]byte{}
+		archive := tar.NewReader(input)
+		for header, err := archive.Next(); err == nil; header, err = archive.Next() {
+			n.files[header.Name], _ = io.ReadAll(archive)
+		}
 	case "start-etcd":
 		settings, _ := io.ReadAll(input)
 		if g.etcd == nil && strings.Contains(string(settings), "STATE=new") {

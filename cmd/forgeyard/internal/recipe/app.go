@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -159,4 +160,19 @@ func (a App) Next(dir string) []Step {
 		})
 	}
 	return steps
+}
+
+// bucketAddress matches what follows "s3:". It excludes s3://, which restic does not understand, and anything that needs quotes.
+var bucketAddress = regexp.MustCompile(`^\w[\w.:/@%+=-]*$`)
+
+// checkRepository refuses a backup repository that is a local path on one host, or whose address would put a password into Git.
+func checkRepository(flag, repository string) error {
+	kind, rest, _ := strings.Cut(repository, ":")
+	switch {
+	case kind != "s3" || !bucketAddress.MatchString(rest):
+		return errors.New(flag + ": give restic's address of an S3 bucket, such as s3:https://s3.example.org/backups/dumps")
+	case strings.Contains(rest, "@"):
+		return errors.New(flag + ": the address must not contain credentials, because it is written into a file for Git")
+	}
+	return nil
 }

@@ -6,15 +6,17 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup/pgcert"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 func TestStagingCopiesPatronisDatabaseIntoAServerOfItsOwn(t *testing.T) {
 	t.Chdir(t.TempDir())
-	write(t, "patroni", shop())
+	newPatroniFolder(t, "patroni").addDatabase()
 	require.NoError(t, os.WriteFile("production.yaml", []byte("name: shop/production\nhosts: [env=production]\n"+
 		"uses: {db: patroni/production, database: database/production}\n"), 0o644))
 	s, err := NewStaging(StagingRequest{Environment: "shop/staging", From: []string{"production.yaml"}})
@@ -59,19 +61,21 @@ func TestAdoptionReplacesTheOldTaskInTheApplicationsFile(t *testing.T) {
 
 func TestAuthorityIsReadFromAnyPEMFileWithoutItsKey(t *testing.T) {
 	dir := t.TempDir()
-	write(t, dir, shop())
-	authority, err := ReadAuthority(filepath.Join(dir, secretsDir, "authority.pem"))
+	withKey, err := pgcert.NewAuthority("shop", time.Now())
+	require.NoError(t, err)
+	scriptFolder{t, dir}.put("authority.pem", string(withKey))
+	authority, err := ReadAuthority(filepath.Join(dir, "authority.pem"))
 	require.NoError(t, err)
 	require.NotContains(t, authority, "KEY")
 	r := ExternalPostgres{
-		Environment: "db/production", Application: "shop/production", Labels: shop().Labels,
-		Repository: shop().Repository, External: true, Authority: authority,
+		Environment: "db/production", Application: "shop/production", Labels: []string{"env=production"},
+		Repository: "s3:https://s3.example.org/backups/db", External: true, Authority: authority,
 	}
 	require.NoError(t, r.Check())
 	write(t, filepath.Join(dir, "postgres"), r)
 	found, err := StoreIn(filepath.Join(dir, "postgres"), r.Environment)
 	require.NoError(t, err)
 	require.Equal(t, authority, found.Authority)
-	_, err = ReadAuthority(filepath.Join(dir, "env"))
+	_, err = ReadAuthority(filepath.Join(dir, "postgres", "install.sh"))
 	require.ErrorContains(t, err, "no certificate")
 }

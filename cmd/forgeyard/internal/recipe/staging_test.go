@@ -105,7 +105,7 @@ func TestEachStagingCopyGetsAndKeepsItsOwnPorts(t *testing.T) {
 
 func TestStagingRecipeDoesNotCopyADatabaseProxyEnvironment(t *testing.T) {
 	f := enterProject(t)
-	write(t, "patroni", shop())
+	newPatroniFolder(t, "patroni")
 	f.put("production.yaml", "{name: shop/production, hosts: [web], listen: 80, uses: {db: patroni/production}}")
 	copies, told := writeCopy(t, StagingRequest{Environment: "shop/staging", From: []string{"patroni/proxy/environment.yaml"}})
 	require.Len(t, copies, 1)

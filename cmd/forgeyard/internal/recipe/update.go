@@ -104,9 +104,6 @@ func AfterUpdate(dir string, r Recipe, outcomes []Outcome) []Step {
 		if has(Kept, Replaced, Written) {
 			report.tell("Apply the files. If the server changes, it is backed up and restarted", dir+"/install.sh")
 		}
-	case Patroni:
-		// The step is always listed, because nobody may have applied the files of an earlier update.
-		report.Next = append(report.Next, patroniBackups(dir))
 	}
 	return append([]Step{}, report.Next...)
 }
@@ -149,29 +146,6 @@ func StoreIn(dir, environment string) (Store, error) {
 		s.presentSecrets = e.Backup.Secrets
 	}
 	return s, nil
-}
-
-// patroniInScript matches the command that a Patroni folder's install.sh quotes.
-var patroniInScript = regexp.MustCompile(`recipe patroni --name (\S+) --address (\S+) --label (\S+) --dumps (\S+)`)
-
-// PatroniIn returns the parameters with which a Patroni folder was written.
-func PatroniIn(dir string) (Patroni, error) {
-	script := filepath.Join(dir, "install.sh")
-	text, err := os.ReadFile(script)
-	if err != nil {
-		return Patroni{}, fmt.Errorf("--update needs the recipe's folder; name it with --dir: %w", err)
-	}
-	match := patroniInScript.FindStringSubmatch(string(text))
-	if match == nil {
-		return Patroni{}, fmt.Errorf("%s does not quote the command that wrote it; repeat that command's flags", script)
-	}
-	settings, err := os.ReadFile(filepath.Join(dir, "machine", "patroni.yml"))
-	return Patroni{
-		withoutClientCheck: err == nil && !strings.Contains(string(settings), "client_connection_check_interval"),
-
-		Name: match[1], Addresses: strings.Split(match[2], ","), Labels: strings.Split(match[3], ","),
-		Repository: match[4], withoutSecrets: !exists(filepath.Join(dir, secretsDir, "passwords.env")),
-	}, nil
 }
 
 // CompleteFrom fills in the parameters that the request lacks from an existing staging folder.

@@ -5,7 +5,6 @@ package recipe
 import (
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -89,36 +88,6 @@ func TestUpdateKeepsEditedFilesAndShowsTheDifferences(t *testing.T) {
 			assert.Regexp(t, `(?m)^-[^-](?s:.*)^\+[^+]`, outcomes[want[0]].Diff)
 			assert.Equal(t, filepath.Dir(want[0]) == "trial", exists("trial/copies.sh"), edit)
 		})
-	}
-}
-
-func TestUpdateOfPatroniNeedsNeitherFlagsNorSecrets(t *testing.T) {
-	for _, hasSecrets := range []bool{true, false} {
-		dir, p := t.TempDir(), shop()
-		p.Labels = []string{"env=production", "eu"}
-		p.withoutClientCheck = hasSecrets
-		write(t, dir, p)
-		assert.Equal(t, p.ChecksClients(), strings.Contains(string(read(t, dir, "machine/patroni.yml")), "client_conn"))
-		require.NoError(t, os.RemoveAll(filepath.Join(dir, "database")))
-		require.NoError(t, os.Mkdir(filepath.Join(dir, "dumps"), 0o755))
-		old := read(t, "testdata/0.11.0/patroni", "dumps/service.yaml")
-		require.NoError(t, os.WriteFile(filepath.Join(dir, "dumps/service.yaml"), old, 0o644))
-		if !hasSecrets {
-			require.NoError(t, os.RemoveAll(filepath.Join(dir, secretsDir)))
-		}
-
-		found, err := PatroniIn(dir)
-		require.NoError(t, err)
-		outcomes, err := Update(dir, found)
-		require.NoError(t, err)
-		assert.Equal(t, string(old), string(read(t, dir, "dumps/service.yaml")), "the old task keeps working")
-		assert.Contains(t, string(read(t, dir, "database/environment.yaml")), p.Repository)
-		for _, o := range outcomes {
-			assert.Contains(t, []State{Written, Unchanged}, o.State, o.Path)
-		}
-		assert.Equal(t, hasSecrets, exists(filepath.Join(dir, secretsDir)))
-		assert.Equal(t, []string{"forgeyard fleet adopt patroni backup.env"},
-			AfterUpdate("patroni", found, outcomes)[0].Commands)
 	}
 }
 

@@ -1,0 +1,2 @@
+run: [/usr/sbin/haproxy, -db, -f, haproxy.cfg]
+protocol: tcp
