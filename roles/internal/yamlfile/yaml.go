@@ -2,6 +2,8 @@
 package yamlfile
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"maps"
 	"regexp"
@@ -213,8 +215,8 @@ func (c *converter) merge(v *ron.Value, key, from *yaml.Node, taken map[string]b
 	return nil
 }
 
-// InYAMLTerms rewrites the decoder's error messages, which use the terms of the RON format, in the terms of YAML.
-var InYAMLTerms = strings.NewReplacer(
+// inYAMLTerms rewrites the decoder's error messages, which use the terms of the RON format, in the terms of YAML.
+var inYAMLTerms = strings.NewReplacer(
 	"expected a struct (field: value)", "expected a mapping (lines of key: value)",
 	"expected a map {…}", "expected a mapping (lines of key: value)",
 	"expected a list […]", "expected a list (lines that begin with -, or [a, b])",
@@ -226,3 +228,12 @@ var InYAMLTerms = strings.NewReplacer(
 	"found the name null", "found nothing",
 	"found the string", "found the text",
 )
+
+// Explain words a decoder's error for a YAML file. It omits the source line, which YAML's values do not carry.
+func Explain(located *ron.Error, file []byte) error {
+	message := inYAMLTerms.Replace(located.Summary())
+	if bytes.Contains(yamlsyntax.Text(file), []byte(":\u00a0")) {
+		message += "; the file has a no-break space (U+00A0) after a colon, which YAML does not take for a space"
+	}
+	return errors.New(message)
+}

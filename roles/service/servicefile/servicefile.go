@@ -66,7 +66,7 @@ func readDocument[T any](path string, r io.Reader, kind yamlfile.Document, prepa
 		places, err = ron.Decode(v, &out)
 	}
 	if located := (*ron.Error)(nil); errors.As(err, &located) {
-		return out, errors.New(yamlfile.InYAMLTerms.Replace(located.Summary()))
+		return out, yamlfile.Explain(located, src)
 	}
 	if err == nil {
 		if err = check(out); err != nil {

@@ -62,8 +62,7 @@ func readYAML(path string, text []byte) (File, error) {
 	}
 	f, err := decode(path, v)
 	if located := (*ron.Error)(nil); errors.As(err, &located) {
-		// Use only the error's summary. The full error quotes the source text, but values read from YAML carry only line numbers.
-		err = errors.New(yamlfile.InYAMLTerms.Replace(located.Summary()))
+		err = yamlfile.Explain(located, text)
 	}
 	return f, err
 }

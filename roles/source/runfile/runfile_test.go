@@ -113,3 +113,8 @@ func TestRunFileAcceptsAYAMLDirectiveAndAnchoredSteps(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, f.Spec.Jobs[0].Steps, 3)
 }
+
+func TestErrorNamesANoBreakSpaceAfterAKey(t *testing.T) {
+	_, err := Read("ci.yaml", strings.NewReader("env:\n  A:\u00a0b\njobs: {a: {run: make}}"))
+	require.ErrorContains(t, err, "no-break space")
+}
