@@ -173,7 +173,7 @@ func TestWrongCredentialsAreExplained(t *testing.T) {
 		"no token file":       {"", nil, []string{"--token-file", filepath.Join(dir, "none")}, "no such file"},
 		"empty token file":    {"", nil, []string{"--token-file", file("empty", "\n")}, "is empty"},
 		"two lines":           {"", nil, []string{"--token-file", file("two", secret+"\n"+secret)}, "is not a token"},
-		"endless":             {"", nil, []string{"--token-file", "/dev/zero"}, "is not a token"},
+		"endless":             {"", nil, []string{"--token-file", "/dev/zero"}, "may have at most 1 MiB"},
 		"no authority":        {"", nil, []string{"--ca", file("ca", "x")}, "FY-CERT-010"},
 		"certificate alone":   {"", nil, []string{"--cert", "x"}, "must be given together"},
 		"no certificate":      {"", nil, []string{"--cert", "x", "--cert-key", "y"}, "--cert: "},
