@@ -65,6 +65,7 @@ var moduleFolders = []string{
 	"digests",
 	"undo",
 	"drills",
+	"attempts",
 }
 
 // Modules lists this binary's migration modules, in the order in which they are applied.

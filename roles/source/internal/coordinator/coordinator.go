@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/attempt"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/source/internal/forge"
 	"github.com/forgeyard/forgeyard/roles/source/internal/git"
@@ -45,6 +46,7 @@ type Step string
 // These are the values of Step. Each is reached when its work is done but not yet recorded in the database.
 const (
 	Fetched   Step = "fetched"
+	Reading   Step = "reading" // the attempt to read a build file is stored, and the file is about to be parsed
 	Resolved  Step = "resolved"
 	Packed    Step = "packed"
 	Submitted Step = "submitted"
@@ -58,7 +60,7 @@ const (
 
 // Steps lists the values of Step in the sequence in which a build passes them.
 func Steps() []Step {
-	return []Step{Fetched, Due, Resolved, Packed, Submitted, RunEnded, Released, Admitted, Sending, Sent}
+	return []Step{Fetched, Due, Reading, Resolved, Packed, Submitted, RunEnded, Released, Admitted, Sending, Sent}
 }
 
 // Config holds the coordinator's dependencies.
@@ -88,6 +90,7 @@ type Coordinator struct {
 	awaitsOthers           atomic.Bool // some build is waiting for its run to finish, or for a release channel to become free
 	identified             sync.Map    // maps each repository to whether the forge confirmed its ID at the last check
 	metrics                metrics
+	reader                 *attempt.Reader
 }
 
 // New returns a coordinator, which does no work until it runs under a role guard.
@@ -95,6 +98,7 @@ func New(cfg Config) *Coordinator {
 	c := &Coordinator{
 		Config: cfg, observe: loop.NewWake(), build: loop.NewWake(), report: loop.NewWake(),
 		outcomes: loop.NewWake(), turn: make(chan struct{}, 1), metrics: newMetrics(),
+		reader: attempt.NewReader(cfg.Store, cfg.View),
 	}
 	cfg.Bus.Subscribe(events.Sources, c.observe.Notify)
 	cfg.Bus.Subscribe(events.Builds, c.build.Notify)

@@ -38,7 +38,7 @@ func (s *comparison) syncSchedules(ctx, calls context.Context, commit string) er
 	if err != nil {
 		return err
 	}
-	file, err := s.readFile(calls, c)
+	file, err := s.readFile(ctx, calls, s.guard, c)
 	var end *ending
 	if err != nil && !errors.As(err, &end) {
 		return err
@@ -53,7 +53,7 @@ func (s *comparison) syncSchedules(ctx, calls context.Context, commit string) er
 	}
 	return s.fenced(ctx, s.guard, func(b *pgx.Batch) {
 		b.Queue(`UPDATE forge.repositories SET schedules_commit = $2 WHERE id = $1`, s.ID, commit)
-		if end != nil && end.state == model.Invalid {
+		if end != nil && end.state != model.NoFile {
 			return
 		}
 		names := []string{}

@@ -170,18 +170,27 @@ func (c *Coordinator) storedPlan(ctx context.Context, g cluster.RoleGuard, b bui
 	return plan, made, err
 }
 
-// readFile reads a commit's build file. If the file is missing or invalid, the error is an *ending, which finishes the build.
-func (c *Coordinator) readFile(ctx context.Context, commit git.Commit) (model.File, error) {
-	name, text, err := commit.ReadFile(ctx, model.FileNames(), ron.MaxSize)
+// readFile reads a commit's build file. If the file is missing or invalid, or has made daemons exit, the error is an
+// *ending, which finishes the build.
+func (c *Coordinator) readFile(ctx, calls context.Context, g cluster.RoleGuard, commit git.Commit) (model.File, error) {
+	name, text, err := commit.ReadFile(calls, model.FileNames(), ron.MaxSize)
 	switch {
 	case err != nil:
 		return model.File{}, err
 	case name == "":
 		return model.File{}, &ending{model.NoFile, "the commit has no " + model.FileNames()[0]}
 	}
-	file, err := c.ReadFile(name, bytes.NewReader(text))
-	if err != nil {
-		return model.File{}, &ending{model.Invalid, err.Error()}
+	var file model.File
+	var invalid error
+	err = c.reader.Do(ctx, g, name, text, func() {
+		c.At(Reading)
+		file, invalid = c.ReadFile(name, bytes.NewReader(text))
+	})
+	switch {
+	case err != nil:
+		return model.File{}, endIfPermanent(err, model.Failed, "its file is refused")
+	case invalid != nil:
+		return model.File{}, &ending{model.Invalid, invalid.Error()}
 	}
 	return file, nil
 }
@@ -219,7 +228,7 @@ func (c *Coordinator) plan(ctx, calls context.Context, g cluster.RoleGuard, b bu
 	if marker := skipMarker.FindString(commit.Message); marker != "" && b.Event == model.PushEvent {
 		return plan, nil, &ending{model.Filtered, "the commit's message says " + marker + "; forgeyard build start builds it all the same"}
 	}
-	file, err := c.readFile(calls, commit)
+	file, err := c.readFile(ctx, calls, g, commit)
 	if err != nil {
 		return plan, nil, err
 	}
