@@ -1,13 +1,17 @@
-// This file activates the latest feature version, once every member supports it.
+// This file activates a feature version, once every member supports it.
 
 package admin
 
 import (
 	"context"
 
+	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/transport"
 )
+
+const methodActivate = "activate"
 
 // Activate raises the feature version to the latest. Older Forgeyard versions cannot run in the
 // cluster afterwards. If some members are too old, it returns a membership.ErrFeature that names them.
@@ -28,6 +32,36 @@ func (o *Operator) Activate(ctx context.Context, req ActivateRequest) (Activatio
 	return a, err
 }
 
+// RaiseToFloor activates features.Floor if every member supports it. On a follower it leaves that to the leader, unless
+// the leader's binary has no floor. The caller repeats the call until the floor is active.
+func (o *Operator) RaiseToFloor(ctx context.Context) error {
+	v := o.cfg.Backend.View()
+	if !v.Initialised() || v.Feature >= features.Floor || len(v.Unsupporting(features.Floor)) > 0 {
+		return nil
+	}
+	if _, leads := o.cfg.Backend.Leadership(); leads {
+		return o.raise(ctx, v.Feature, features.Floor)
+	}
+	leader, _ := v.Member(v.KnownLeader)
+	if fsm.FeatureVersion(leader.Protocol.Max) != features.Floor || v.Stale(o.cfg.Now()) {
+		return nil
+	}
+	// The floor is the latest version of this leader. Call it directly, because a retry with another leader could
+	// activate a higher version.
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	return o.cfg.Control.Call(ctx, leader.Node, transport.FamilyControl, methodActivate, ActivateRequest{}, &Activation{})
+}
+
+func (o *Operator) raise(ctx context.Context, from, to fsm.FeatureVersion) error {
+	for f := from; f < to; f++ {
+		if err := o.propose(ctx, fsm.ActivateFeature{Expected: f, Feature: f + 1}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // supported returns an error unless every member supports the latest feature version. Learners count too, because they also apply the log.
 func supported(v fsm.View) error {
 	if len(v.Unsupporting(fsm.LatestFeature())) == 0 {
@@ -42,8 +76,8 @@ func (o *Operator) serveActivate(ctx context.Context, v fsm.View, req ActivateRe
 		a.Members = append(a.Members, Support{Name: membership.Name(m), Build: m.Build, Supports: fsm.FeatureVersion(m.Protocol.Max)})
 	}
 	err := supported(v)
-	for f := v.Feature; f < a.After && err == nil && !req.DryRun; f++ {
-		err = o.propose(ctx, fsm.ActivateFeature{Expected: f, Feature: f + 1})
+	if err == nil && !req.DryRun {
+		err = o.raise(ctx, v.Feature, a.After)
 	}
 	return a, err
 }

@@ -75,7 +75,7 @@ func New(cfg Config) *Operator {
 	o.remove = exclusively(o, "remove", o.serveRemove)
 	o.transfer = exclusively(o, "transfer-leader", o.serveTransfer)
 	o.maintain = exclusively(o, "maintenance", o.serveMaintenance)
-	o.activate = exclusively(o, "activate", o.serveActivate)
+	o.activate = exclusively(o, methodActivate, o.serveActivate)
 	o.revoke = exclusively(o, "revoke", o.serveRevoke)
 	o.rotate = exclusively(o, "rotate", o.serveRotate)
 	o.settle = membership.NewLeaderCall(cfg.Backend, cfg.Control, "settle", o.serveSettle)

@@ -54,8 +54,12 @@ func Of(v fsm.View) Report {
 		}
 		r.Members = append(r.Members, row)
 	}
-	switch {
+	switch idle := belowFloor(v); {
 	case len(v.Members) == 0 || r.Active >= r.Latest:
+	case idle != nil:
+		r.Findings = append(r.Findings, health.Finding{
+			Code: CodeBelowFloor, Severity: health.SeverityFailure, Summary: idle.Message, Fix: idle.Hint,
+		})
 	case older != nil:
 		r.Findings = append(r.Findings, health.Finding{
 			Code: CodeHeldBack, Severity: health.SeverityNote, Fix: "upgrade them to " + Release(r.Latest) + ", then run: forgeyard cluster activate",

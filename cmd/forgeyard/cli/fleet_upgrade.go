@@ -17,13 +17,14 @@ import (
 )
 
 func (f *fleetApp) upgradeCommand() *cobra.Command {
-	var restartKeepers bool
+	var restartKeepers, yes bool
 	c := &cobra.Command{
 		Use: "upgrade BINARY [MACHINE…]", Short: "Replace the binary of every daemon, agent and host, one at a time",
 		Args: shell.Args(1, -1, "BINARY [MACHINE…]"),
 		Long: "Replace the binary on the daemons, the leader last, then on the agents and the hosts of services. No job or service is restarted. " +
 			"A machine on which it does not become ready goes back to its previous binary, and the upgrade stops. To go back, upgrade to the old binary. " +
-			"Certificates that are past half of their life are renewed first.",
+			"Certificates that are past half of their life are renewed first. " +
+			"Below feature version 12 the daemons restart together and cannot go back, so the command asks first.",
 		Example: "  forgeyard fleet upgrade forgeyard-1.4.0-linux-amd64/forgeyard",
 		RunE: func(c *cobra.Command, given []string) error {
 			image, err := shell.UntilInterrupted(c.Context(), func() ([]byte, error) { return readImage(userinput.Path(given[0])) })
@@ -36,6 +37,7 @@ func (f *fleetApp) upgradeCommand() *cobra.Command {
 			}
 			upgrade := f.changing(in)
 			upgrade.RestartKeepers = restartKeepers
+			upgrade.Confirm = func(warning string) error { return f.confirm(c.Context(), yes, warning, "Upgrade?") }
 			if err := upgrade.Upgrade(c.Context(), hosts, image); err != nil {
 				return err
 			}
@@ -44,6 +46,7 @@ func (f *fleetApp) upgradeCommand() *cobra.Command {
 				setup.Digest(image), strings.Join(hosts, ", "), f.onThisFleet("forgeyard cluster activate")))
 		},
 	}
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask before an upgrade that cannot be undone")
 	c.Flags().BoolVar(&restartKeepers, "restart-keepers", false,
 		"restart the keepers that cannot replace themselves or whose flags have changed; each host's services are interrupted")
 	return c

@@ -40,6 +40,7 @@ func serveAPI(in apiInputs, later *laterParts) (*apiServer, error) {
 	conditions := append([]server.Check{{Name: "view", Ask: in.consensus.hasView}, {Name: "postgresql", Ask: in.db.ready}},
 		fromModules(in.modules.all, func(m Module) []server.Check { return slices.Concat(m.Checks, m.UncachedChecks) })...)
 	checks := server.NewChecks(in.out.Now, conditions...)
+	checks.Uncache("view")
 	for _, c := range fromModules(in.modules.all, func(m Module) []server.Check { return m.UncachedChecks }) {
 		checks.Uncache(c.Name)
 	}
@@ -49,7 +50,7 @@ func serveAPI(in apiInputs, later *laterParts) (*apiServer, error) {
 		Listen: in.out.API, Admin: in.out.Admin, Access: callers, Routes: shared, Private: private,
 		Ready: checks, Version: in.out.Version, Collectors: in.collectors(), MaxBody: int64(in.cfg.Cluster.Limits.Body), Logger: in.log, Now: in.out.Now,
 		Maintenance: func() fsm.Maintenance { return in.consensus.backend.View().Maintenance }, Audit: in.consensus.audit, Custom: permissions,
-		Sickness: in.roles.service.Sickness, Confirmation: in.db.store.Confirmation,
+		Sickness: in.roles.service.Sickness, Confirmation: in.db.store.Confirmation, Idle: in.consensus.checkFloor,
 	})
 	if err != nil {
 		return nil, err

@@ -77,7 +77,8 @@ func makeModules(ctx context.Context, in moduleInputs) (builtins, error) {
 		Self: in.self, Store: in.db.store, Coordination: c.backend, Blobs: in.blobs, Bus: events.NewBus(), DataDir: in.cfg.DataDir,
 		Logger: in.log, Now: in.out.Now, Endpoint: c.nodes, Scopes: exclusive.New(c.backend, in.out.Now), Audit: c.audit,
 	}
-	b := &moduleBuilder{moduleInputs: in, set: moduleSet{life: in.life}, warnings: slices.Clone(in.out.ConfigWarnings)}
+	set := moduleSet{life: in.life, backend: c.backend}
+	b := &moduleBuilder{moduleInputs: in, set: set, warnings: slices.Clone(in.out.ConfigWarnings)}
 	if !in.cfg.Postgres.Owner.IsZero() {
 		b.set.migrator = in.db.store
 	}
@@ -138,7 +139,7 @@ func (b *moduleBuilder) addOperations(host Host) *nodeadmin.Node {
 	m, node := nodeadmin.Module(host, nodeadmin.Config{
 		Identity: b.out.Identity, Raft: raft, Admission: c.admission, Removal: &c.endpoints.removal, AwaitRequests: b.later.awaitRequests,
 	})
-	b.set.add(m)
+	b.set.addToCluster(m)
 	return node
 }
 
@@ -255,7 +256,7 @@ func (b *moduleBuilder) addConsole(host Host, tokens credentials.Tokens) *consol
 func (b *moduleBuilder) addRecovery(host Host, secrets *secret.Secrets) {
 	recovery := b.site.recovery
 	recovery.LackedKeys = secrets.Lacks
-	b.set.add(commitwitness.Module(host, commitwitness.Config{
+	b.set.addToCluster(commitwitness.Module(host, commitwitness.Config{
 		Witness: b.db.witness, Recovery: recovery, ContinueOnLoss: b.cfg.Postgres.OnLoss == config.Continue,
 	}))
 	b.set.add(Module{Name: "store-site", Routes: b.site.keeper.Routes()})

@@ -182,5 +182,5 @@ func (c *consensus) hasView(context.Context) error {
 	if !c.backend.View().Initialised() {
 		return errNoView
 	}
-	return nil
+	return c.checkFloor()
 }

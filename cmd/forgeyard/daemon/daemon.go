@@ -109,8 +109,12 @@ func (d *Daemon) build(ctx context.Context, begin func(part string)) error {
 		return err
 	}
 
+	p.life.background("feature-floor", func(ctx context.Context) error {
+		return raiseFloor(ctx, c, db, d.modules.operations.Operator)
+	})
+
 	begin("agents")
-	if err := c.endpoints.serveAgents(d.modules.all, db, d.roles.service.Sickness); err != nil {
+	if err := c.endpoints.serveAgents(d.modules.all, db, d.roles.service.Sickness, c.checkFloor); err != nil {
 		return err
 	}
 

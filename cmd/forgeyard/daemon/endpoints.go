@@ -57,15 +57,21 @@ func (e *endpoints) hello() transport.Hello {
 
 // serveAgents opens the agents' socket. Agents require a node certificate from their cluster, so a standalone daemon
 // without one can queue runs but cannot serve agents.
-func (e *endpoints) serveAgents(modules []Module, db *database, sickness func() string) error {
+func (e *endpoints) serveAgents(modules []Module, db *database, sickness func() string, idle func() error) error {
 	if e.out.Identity == nil {
 		e.log.Warn("no node certificate: agents cannot connect", "hint", fmt.Sprintf(
 			"run `forgeyard pki init --cluster-id %s` and `forgeyard pki issue node NAME --id %s --out %s`, then restart",
 			e.self.Cluster, e.self.Node, e.cfg.IdentityDir()))
 		return nil
 	}
-	// Accept every call: the transport has already checked that the peer's kind may use this RPC family.
-	anyAgent := func(transport.Peer, transport.Family, string) error { return nil }
+	// The transport has already checked that the peer's kind may use this RPC family. An idle daemon answers like a
+	// starting one, so that agents and hosts keep their work and try again.
+	anyAgent := func(transport.Peer, transport.Family, string) error {
+		if err := idle(); err != nil {
+			return transport.CodeStarting.Because("%v", err)
+		}
+		return nil
+	}
 	agents, err := e.listen(e.out.Agents, pki.KindAgent, e.cfg.Cluster.Limits.Agents, anyAgent)
 	if err != nil {
 		return err

@@ -31,6 +31,7 @@ type (
 // moduleSet collects the modules of a starting daemon.
 type moduleSet struct {
 	life     *lifetime
+	backend  cluster.Backend
 	migrator *store.Store // nil if the setting postgres.owner is empty, in which case migrations are skipped
 	modules  []Module
 }
@@ -86,8 +87,17 @@ func (s *moduleSet) checkModule(m Module) error {
 	return nil
 }
 
-// add makes a module part of the daemon and starts its background work.
+// add makes a module part of the daemon and starts its background work. Its services wait for the floor.
 func (s *moduleSet) add(m Module) {
+	m.Services = slices.Clone(m.Services)
+	for i, service := range m.Services {
+		m.Services[i] = aboveFloor(s.backend, service)
+	}
+	s.addToCluster(m)
+}
+
+// addToCluster is like add, for a module that the cluster itself needs. Its services also run below the floor.
+func (s *moduleSet) addToCluster(m Module) {
 	if m.Migrations != nil && s.migrator != nil {
 		m = s.withMigrations(m)
 	}

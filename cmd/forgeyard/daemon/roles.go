@@ -11,6 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/nodeadmin"
@@ -115,10 +116,12 @@ type healthReporter struct {
 
 // report returns the health report that this node sends to the leader with every ping. A stopping node reports
 // that it can run no roles. Otherwise the leader would hand back the roles that the node has just given up.
+// A node below the floor reports the same.
 func (r *healthReporter) report() cluster.HealthReport {
 	roles := r.roles
 	writable, since := r.store.Writable()
-	if r.leaving.Load() {
+	view := r.backend.View()
+	if r.leaving.Load() || view.Feature < features.Floor {
 		roles = nil
 	}
 	statuses := r.service.Status()
@@ -127,7 +130,6 @@ func (r *healthReporter) report() cluster.HealthReport {
 			statuses[i].Failure = r.system.Load().RoleFailure(s.Role, s.Epoch)
 		}
 	}
-	view := r.backend.View()
 	report := cluster.HealthReport{
 		Node: r.self.Node, Incarnation: r.self.Incarnation, PGWritable: writable, PGWritableFor: since, PGLatency: r.store.WriteLatency(),
 		RunnableRoles: roles, AppliedIndex: view.Index, Roles: statuses, Unfit: r.operations.Unfit(),

@@ -32,7 +32,7 @@ func (s *Server) mount(routes []access.Route, web bool) (mux *http.ServeMux, err
 		if err := s.mountable(r); err != nil {
 			return nil, fmt.Errorf("mount %s %s: %w", r.Method, r.Pattern, err)
 		}
-		served := s.whileTrusted(r, web, s.inFlight.track(r, hideNewRoles(r, s.confirmed(r, s.flow(r)))))
+		served := s.whileTrusted(r, web, s.inFlight.track(r, s.confirmed(r, s.flow(r))))
 		mux.Handle(r.Method+" "+r.Pattern, s.metrics.observe(r, s.logFailures(s.limit(r, web, s.guard(r, web, served)))))
 		methods[r.Pattern] = append(methods[r.Pattern], r.Method)
 	}

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster"
@@ -32,12 +33,24 @@ func (s *Server) refusal(w http.ResponseWriter, r *http.Request, route access.Ro
 		return err
 	case route.StepUp && caller.Means != access.BySocket && caller.Means != access.ByCertificate:
 		return errStepUp
-	case route.Activity != 0 && s.cfg.Maintenance != nil:
+	}
+	if s.cfg.Idle != nil && !servedWhileIdle(route) {
+		if err := s.cfg.Idle(); err != nil {
+			return err
+		}
+	}
+	if route.Activity != 0 && s.cfg.Maintenance != nil {
 		if m := s.cfg.Maintenance(); route.Activity.BlockedBy(m) {
 			return access.ErrMaintenance.Because("the cluster is in maintenance (%s), which forbids this request", m)
 		}
 	}
 	return nil
+}
+
+// servedWhileIdle reports whether a route is about the cluster or this process, and so does not depend on Config.Idle.
+func servedWhileIdle(route access.Route) bool {
+	return strings.HasPrefix(route.Pattern, "/v1/cluster/") || strings.HasPrefix(route.Pattern, "/v1/debug/") ||
+		slices.Contains([]string{"/metrics", "/v1/version", "/v1/tokens/grants"}, route.Pattern)
 }
 
 // permitted checks that the caller has the route's permission, either unrestricted or with a scope that covers the

@@ -68,6 +68,8 @@ type Config struct {
 
 	Sickness    func() string          // returns why clients should prefer another daemon, or "" if this one is healthy; may be nil
 	Maintenance func() fsm.Maintenance // returns the cluster's maintenance state, which is checked against Route.Activity; nil forbids nothing
+	// Idle returns why the daemon serves only the cluster's routes for now, or nil if it serves all. It may be nil.
+	Idle func() error
 	// Audit receives the records of routes that set Route.Audit, without node and epoch. If it is nil, nothing is recorded.
 	Audit cluster.Audit
 

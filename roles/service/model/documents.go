@@ -41,6 +41,12 @@ type Host struct {
 	Notes []string `json:"notes,omitempty"`
 }
 
+// OutdatedKeeper is the entry of Host.Capabilities with which a daemon marks a keeper that is too old to get orders.
+const OutdatedKeeper = "outdated"
+
+// HasOutdatedKeeper reports whether the host counts as absent until its keeper is upgraded.
+func (h Host) HasOutdatedKeeper() bool { return slices.Contains(h.Capabilities, OutdatedKeeper) }
+
 // Carries reports whether the host has all of the labels. It returns false for an empty list.
 func (h Host) Carries(labels []string) bool {
 	return len(labels) > 0 && !slices.ContainsFunc(labels, func(l string) bool { return !slices.Contains(h.Labels, l) })

@@ -15,12 +15,12 @@ import (
 
 // These are the codes of findings from other packages that the rules below refer to.
 const (
-	codeFeatureInactive = "FY-SVC-027"
-	codeSecretKeys      = "FY-SECRET-021"
-	codeMigrationFails  = "FY-MIGRATE-002"
-	codeRevokedHost     = "FY-SVC-055"
-	codeUndelivered     = "FY-NOTIFY-010"
-	codeBackupFork      = "FY-FLEET-013"
+	codeOutdatedKeeper = "FY-SVC-079"
+	codeSecretKeys     = "FY-SECRET-021"
+	codeMigrationFails = "FY-MIGRATE-002"
+	codeRevokedHost    = "FY-SVC-055"
+	codeUndelivered    = "FY-NOTIFY-010"
+	codeBackupFork     = "FY-FLEET-013"
 )
 
 // comingFailures lists the warnings that turn into failures if nobody acts. Like expiry warnings, they
@@ -41,7 +41,7 @@ var causes = map[string][]string{
 
 func isAlarm(f health.Finding) bool {
 	aboutApplication := strings.HasPrefix(f.Code, "FY-SVC-") || strings.HasPrefix(f.Code, "FY-DOMAIN-")
-	if aboutApplication && f.Code != codeFeatureInactive && f.Code != codeRevokedHost { // environments and domains have their own kinds of notification
+	if aboutApplication && f.Code != codeOutdatedKeeper && f.Code != codeRevokedHost { // environments and domains have their own kinds of notification
 		return false
 	}
 	announcesFailure := !f.Expires.IsZero() || slices.Contains(comingFailures, f.Code)

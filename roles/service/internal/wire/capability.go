@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -104,6 +105,13 @@ var feature12 = []Capability{CanFollow, CanPrepare, CanExternal, CanRoutes, CanS
 // Capabilities lists the features that the keeper in this binary supports.
 func Capabilities() []Capability {
 	return slices.Concat(feature4, feature5, feature6, feature7, feature9, feature10, feature11, feature12)
+}
+
+// IsOutdated reports whether a keeper lacks a capability of the floor, on which every order may rely.
+func IsOutdated(has []string) bool {
+	return slices.ContainsFunc(Capabilities(), func(c Capability) bool {
+		return c.Feature() <= features.Floor && !slices.Contains(has, string(c))
+	})
 }
 
 // Feature returns the minimum feature version for using this capability. Below that version, some

@@ -33,6 +33,8 @@ type Options struct {
 	Overwrite bool          // Overwrite lets the folder's files replace files that were edited on a machine.
 	// RestartKeepers lets an upgrade restart a keeper if the keeper cannot switch to the new binary in place, or if its flags have changed.
 	RestartKeepers bool
+	// Confirm is asked before a plan that cannot be undone. If it is nil, such a plan runs.
+	Confirm func(warning string) error
 }
 
 // Plan returns what Apply would do.

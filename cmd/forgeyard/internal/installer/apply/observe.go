@@ -46,23 +46,24 @@ func (c Command) removal(ctx context.Context, host string, lost bool) (plan.Remo
 }
 
 // features returns the latest feature version that a binary supports, and the one active in the fleet.
-// It runs the binary on a daemon's machine, because the operator's machine may be a different
-// platform. It returns zeros if it cannot tell. That is safe, because a failed upgrade is rolled back.
+// It runs the binary on one of the fleet's machines, because the operator's machine may be a different
+// platform. Each result is 0 if it cannot tell.
 func (c Command) features(ctx context.Context, f plan.Facts, image []byte) (supported, active fsm.FeatureVersion) {
+	if versions, err := installer.Call(ctx, c.Fleet, c.Fleet.Folder.Hosts, installer.API.Versions); err == nil {
+		active = max(versions.Active, 1) // Version 1 is never activated explicitly.
+	}
 	digest := setup.Digest(image)
-	i := slices.IndexFunc(f.Machines, func(m plan.Machine) bool { return m.Standing != plan.Silent && m.State.Image != digest })
+	if i := slices.IndexFunc(f.Machines, func(m plan.Machine) bool { return m.State.Image == digest }); i >= 0 {
+		return f.Machines[i].State.Feature, active
+	}
+	i := slices.IndexFunc(f.Machines, plan.Machine.IsOurs)
 	if i < 0 {
-		return 0, 0
+		return 0, active
 	}
-	host := f.Machines[i].Host
-	versions, err := installer.Call(ctx, c.Fleet, []string{host}, installer.API.Versions)
-	if err != nil {
-		return 0, 0
-	}
-	out, err := c.Fleet.Machines.Run(ctx, host, machine.Probe, bytes.NewReader(image))
+	out, err := c.Fleet.Machines.Run(ctx, f.Machines[i].Host, machine.Probe, bytes.NewReader(image))
 	var build model.Version
 	if err != nil || json.Unmarshal(out[max(0, bytes.IndexByte(out, '{')):], &build) != nil { // Skip anything that the login shell printed.
-		return 0, versions.Active
+		return 0, active
 	}
-	return plan.FeatureOf(build), versions.Active
+	return max(build.LatestFeature, 1), active // A binary that names no feature version is below the floor.
 }

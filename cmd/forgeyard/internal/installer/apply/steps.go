@@ -49,6 +49,12 @@ func (c Command) operation(r request) operation.Operation[plan.Facts, plan.Plan]
 			}
 			return p.Refusal
 		},
+		Confirm: func(_ context.Context, p plan.Plan) error {
+			if p.Irreversible == "" || c.Confirm == nil {
+				return nil
+			}
+			return c.Confirm(p.Irreversible)
+		},
 		Steps: func(p plan.Plan) (steps []operation.Step) {
 			e := &executor{Command: c, plan: p, image: r.image, rotation: r.rotation}
 			for _, s := range p.Steps {
@@ -126,6 +132,10 @@ func (e *executor) do(ctx context.Context, s plan.Step) error {
 		return control.Restart(ctx, host, s.Role)
 	case plan.SwitchImage:
 		return control.SwitchImage(ctx, host, s.Role, e.image)
+	case plan.StageImage:
+		return control.StageImage(ctx, host, e.image)
+	case plan.SwitchDaemon:
+		return control.SwitchDaemon(ctx, host, e.image)
 	case plan.ReplaceKeeper:
 		return control.UpgradeKeeper(ctx, host, e.RestartKeepers)
 	case plan.RestartKeeper:

@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/features"
-	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -171,7 +169,7 @@ func Move(f Facts, moved []string, overwrite bool) Plan {
 				Hinted("a move only changes the address of an existing machine; for a new machine, see forgeyard fleet add and forgeyard fleet restore")
 		}
 		// Restart the keeper to apply the machine's new address. That causes little extra disruption, because
-		// the old address is already gone. It also works with keepers of earlier Forgeyard versions.
+		// the old address is already gone.
 		if i := slices.IndexFunc(h.Notes, func(note string) bool { return note == keeperWaits || note == keeperReaddressed }); i >= 0 {
 			p.Remarks = slices.DeleteFunc(p.Remarks, func(remark string) bool { return remark == host+": "+h.Notes[i] })
 			p.add(RestartKeeper, host, "")
@@ -193,28 +191,17 @@ type UpgradeRequest struct {
 	Supports, Active fsm.FeatureVersion
 }
 
-// FeatureOf returns the highest feature version that a Forgeyard binary may support. Binaries report
-// it from feature version 8 on. For older binaries, it is inferred from the version number.
-func FeatureOf(build model.Version) fsm.FeatureVersion {
-	if build.LatestFeature > 0 {
-		return build.LatestFeature
-	}
-	for feature := fsm.Feature2; feature < fsm.Feature7; feature++ {
-		if strings.HasPrefix(strings.TrimPrefix(build.Version, "v"), features.Release(feature)) {
-			return feature
-		}
-	}
-	return fsm.Feature7
-}
-
 // Upgrade plans the switch to a new binary. It skips the processes that already run the binary. Keepers and proxies come
 // last, after their host's link process has shown that the binary works.
 func Upgrade(f Facts, request UpgradeRequest) Plan {
 	p := compare(f, true)
-	if tooOld := request.Supports > 0 && request.Supports < request.Active; tooOld && len(p.inOrder(setup.Daemon)) > 0 {
-		p.refuse(ErrBlocked.Because("feature version %d is active, and this binary supports at most %d; no machine was changed",
-			request.Active, request.Supports).
-			Hinted("an activation cannot be undone; use Forgeyard %s or later", features.Release(request.Active)))
+	need := features.Floor
+	if len(p.inOrder(setup.Daemon)) > 0 {
+		need = max(need, request.Active)
+	}
+	if request.Supports > 0 && request.Supports < need {
+		p.refuse(ErrBlocked.Because("this binary does not support feature version %d; no machine was changed", need).
+			Hinted("an activation cannot be undone; use Forgeyard %s or later", features.Release(need)))
 	}
 	for _, h := range p.Hosts {
 		if h.New || !h.machine.IsOurs() {
@@ -229,12 +216,17 @@ func Upgrade(f Facts, request UpgradeRequest) Plan {
 		}
 	}
 	p.renewDue()
-	for _, r := range setup.Roles() {
+	roles := setup.Roles()
+	if request.crossesFloor(f) {
+		p.switchTogether(f, request.Digest)
+		roles = slices.DeleteFunc(roles, func(r setup.Role) bool { return r == setup.Daemon })
+	}
+	for _, r := range roles {
 		for _, h := range p.inOrder(r) {
 			// All Forgeyard services on a machine share one symlink to the binary. Only the step that upgrades the
 			// first of them switches the symlink, and only that step may switch it back.
 			switch process, runs := h.machine.State.Units[r.MainUnit()]; {
-			case h.Image != request.Digest && !p.has(SwitchImage, h.Host):
+			case h.Image != request.Digest && !p.has(SwitchImage, h.Host) && !p.has(SwitchDaemon, h.Host):
 				p.add(SwitchImage, h.Host, r)
 			case h.Image != request.Digest || !runs || process.OtherImage:
 				p.add(Restart, h.Host, r)

@@ -150,6 +150,8 @@ const (
 	InstallKeys         Kind = "install-keys"
 	Restart             Kind = "restart"      // Restart restarts a process, once the fleet can do without it.
 	SwitchImage         Kind = "switch-image" // SwitchImage restarts with the new binary, and rolls back on failure.
+	StageImage          Kind = "stage-image"
+	SwitchDaemon        Kind = "switch-daemon" // SwitchDaemon restarts with the staged binary, and does not wait.
 	ReplaceKeeper       Kind = "replace-keeper"
 	RestartKeeper       Kind = "restart-keeper"
 	LinkCommand         Kind = "link-command"
@@ -201,6 +203,8 @@ type Plan struct {
 	LeftOut []LeftOut `json:"-"`
 	Options []string  `json:"-"` // Options are passed to install.sh by the Install steps.
 	Image   string    `json:"-"` // the digest of the binary that most daemons have
+
+	Irreversible string `json:"-"` // If Irreversible is set, the operator must confirm this warning.
 }
 
 // Host returns the plan of a machine.
@@ -213,7 +217,7 @@ func (p Plan) Host(host string) HostPlan {
 
 // add appends a step. It refuses the plan if the step would stop a daemon that cannot start again.
 func (p *Plan) add(kind Kind, host string, r setup.Role) {
-	if r == setup.Daemon && (kind == Restart || kind == SwitchImage) {
+	if r == setup.Daemon && (kind == Restart || kind == SwitchImage || kind == SwitchDaemon) {
 		p.refuse(p.Host(host).machine.CheckRestart())
 	}
 	p.Steps = append(p.Steps, Step{Kind: kind, Host: host, Role: r})

@@ -10,10 +10,12 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/firststart"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
@@ -33,11 +35,23 @@ func (r *Restore) unpack(ctx context.Context) (p Summary, err error) {
 	if err != nil {
 		return p, errRestore.Wrap(err, "this program cannot read the snapshot %s", s.ID).Hinted("use Forgeyard %s or later", s.Build)
 	}
-	s.Binary = cmp.Or(r.opts.Binary, s.Binary)
+	var notes []string
+	switch {
+	case r.opts.Binary != "":
+		s.Binary = r.opts.Binary
+	case state.View().Feature < features.Floor: // This program cannot work with daemons below the floor.
+		if s.Binary, err = os.Executable(); err != nil {
+			return p, err
+		}
+		s.Platform = runtime.GOOS + "/" + runtime.GOARCH
+		notes = []string{fmt.Sprintf("the snapshot's feature version is below %d, "+
+			"so the machines get this program instead of the snapshot's", features.Floor)}
+	}
 	if r.fleet.Folder, err = r.source.recovery.Unpack(s, filepath.Join(r.scratch.Name(), "fleet")); err != nil {
 		return p, err
 	}
 	p = Summary{Name: state.View().ClusterName, Snapshot: s.FleetSnapshot, Platform: s.Platform, PostgreSQL: s.PostgreSQL, Machines: map[string]string{}}
+	p.Notes = notes
 	for _, host := range r.fleet.Folder.Machines() {
 		p.Machines[host] = "is one of " + strings.NewReplacer("[", "", "]", "", " ", ", ").Replace(fmt.Sprint(r.fleet.Folder.Installed(host)))
 	}

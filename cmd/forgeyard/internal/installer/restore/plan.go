@@ -26,7 +26,7 @@ type facts struct {
 
 	Replaced  map[string]string // maps old machine names to new ones; see setup.Progress
 	Answering []string          // the daemons that are still reachable at their old host names
-	Platform  string            // Platform is the platform of the forgeyard binary in the backup, or "" if the operator chose another binary.
+	Platform  string            // Platform is that of the binary to install, or "" if the operator chose it.
 	Drill     bool
 	Occupied  []string // Occupied lists the hosts that already hold an environment's files. It is set only in a planned move of the fleet.
 
@@ -121,7 +121,7 @@ func (r *restoration) addMachine(f facts, m plan.Machine) error {
 			m.Host).
 			Hinted("use an empty machine, or uninstall Forgeyard there, and move the folder /var/lib/forgeyard-host away")
 	case m.IsEmpty() && f.Platform != "" && f.Platform != m.State.Platform:
-		return errRestore.Because("%s cannot run the snapshot's binary, which was built for %s", m.Host, f.Platform).
+		return errRestore.Because("%s cannot run the binary to install, which was built for %s", m.Host, f.Platform).
 			Hinted("use --binary to name a Forgeyard binary for that machine's platform")
 	case m.IsEmpty():
 		r.Machines[m.Host] = "is empty, and will be installed"

@@ -24,7 +24,7 @@ type Options struct {
 	Database      setup.Database
 	Store         string            // Store is the new URL of the artifact store (cas.url). It defaults to the one in the backup.
 	Replace       map[string]string // maps old machine names to new ones; see setup.Progress
-	Binary        string            // Binary defaults to the forgeyard binary in the backup.
+	Binary        string            // Binary defaults to the one in the backup, or to this program below the floor.
 	// OnThisServer means that the fleet's daemon should run on this machine, because the database does.
 	OnThisServer bool
 	// Private is the network of Patroni's new machines. It defaults to that of the old ones.

@@ -31,6 +31,7 @@ type Control struct {
 type Process struct {
 	id      string    // a daemon's incarnation, or an agent's session
 	Stopped time.Time // the time of a host's last contact with the daemons
+	isLink  bool      // only a host's link was restarted, so its keeper may still be an outdated one
 }
 
 // Restart restarts a role's systemd unit, once the fleet can tolerate the interruption.
@@ -61,6 +62,7 @@ func (u Control) restartNow(ctx context.Context, host string, r setup.Role, befo
 		return errors.Join(err, u.watch(ctx, host, unit))
 	}
 	if r == setup.DeployHost { // Note when the host was last seen. Any later contact must come from the restarted process.
+		before.isLink = true
 		if link, err := u.Fleet.Link(ctx, u.Fleet.HostName(host)); err == nil && link.LastSeen != nil {
 			before.Stopped = *link.LastSeen
 		}
@@ -214,6 +216,9 @@ func (u Control) Ready(ctx context.Context, host string, r setup.Role, before Pr
 		return err
 	case setup.DeployHost:
 		link, err := u.Fleet.Link(ctx, u.Fleet.HostName(host))
+		if err == nil && before.isLink && link.Node != "" && link.HasOutdatedKeeper() {
+			return nil
+		}
 		if err == nil && (!link.Present || link.LastSeen == nil || !link.LastSeen.After(before.Stopped)) {
 			return errors.New(cmp.Or(link.KeeperError, "the host has not connected; it needs UDP 7444 to the daemons"))
 		}

@@ -16,8 +16,7 @@ import (
 // as the daemon or the agent. If the restarted process does not become ready, the previous binary is restored.
 func (u Control) SwitchImage(ctx context.Context, host string, r setup.Role, image []byte) (err error) {
 	digest := setup.Digest(image)
-	u.Fleet.Note("%s: copying the binary", host)
-	if _, err := u.Fleet.Change(ctx, host, machine.Stage, bytes.NewReader(image), digest); err != nil {
+	if err := u.StageImage(ctx, host, image); err != nil {
 		return err
 	}
 	// If the role is an agent, drain it until switchImage returns. It must also take no jobs during a rollback of its binary.
@@ -48,4 +47,23 @@ func (u Control) SwitchImage(ctx context.Context, host string, r setup.Role, ima
 	}
 	return installer.ErrHost.Because("the new binary did not become ready on %s, which runs the previous one again", host).
 		Hinted("the lines above say why; machines that were upgraded before this one keep the new binary")
+}
+
+// StageImage copies a binary to a machine, and checks that it runs there. It changes nothing that runs.
+func (u Control) StageImage(ctx context.Context, host string, image []byte) error {
+	u.Fleet.Note("%s: copying the binary", host)
+	_, err := u.Fleet.Change(ctx, host, machine.Stage, bytes.NewReader(image), setup.Digest(image))
+	return err
+}
+
+// SwitchDaemon restarts a daemon on a staged binary. It neither waits for the daemon, nor goes back to the previous one.
+func (u Control) SwitchDaemon(ctx context.Context, host string, image []byte) error {
+	if _, err := u.Fleet.Change(ctx, host, machine.Switch, nil, setup.Digest(image)); err != nil {
+		return err
+	}
+	u.Fleet.Note("%s: restarting %s", host, setup.DaemonUnit)
+	if _, err := u.Fleet.Change(ctx, host, machine.Restart, nil, string(setup.DaemonUnit)); err != nil {
+		return errors.Join(err, u.watch(ctx, host, setup.DaemonUnit))
+	}
+	return nil
 }

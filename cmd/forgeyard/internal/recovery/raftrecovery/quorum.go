@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
@@ -113,12 +114,13 @@ func (s *Stopped) Plan(ctx context.Context, from Source) (p Plan, err error) {
 		return p, errFounder.Wrap(err, "")
 	}
 	p.note(from.Database, "maintenance and certificate revocations are not in PostgreSQL: set and revoke them again")
-	p.note(from.Database, "the feature version is not in PostgreSQL either, and becomes 2. "+
-		"Builds, pools, rollouts, scheduled tasks and the renewal of certificates stop until you run, once the daemon is up: forgeyard cluster activate")
+	p.note(from.Database, fmt.Sprintf("the feature version is not in PostgreSQL either, and becomes %d. "+
+		"If the fleet had a later one, run once the daemon is up: forgeyard cluster activate", features.Floor))
 	p.note(from.Snapshot != "", "maintenance and certificate revocations are those of the snapshot: repeat later changes")
 	p.note((from.Database || from.Snapshot != "") && own.Index > v.Index,
 		fmt.Sprintf("this node's own store is newer (entry %d); to use it, give neither --snapshot nor --from-database", own.Index))
-	p.note(v.Initialised() && v.Feature < fsm.Feature2, "feature version 2 becomes active, so older builds cannot join")
+	p.note(v.Initialised() && v.Feature < features.Floor,
+		fmt.Sprintf("feature version %d becomes active, so older builds cannot join", features.Floor))
 	p.note(v.Initialised() && v.Maintenance != fsm.Normal, fmt.Sprintf("the cluster stays in maintenance (%s)", v.Maintenance))
 	p.note(p.Database.Problem != "", "the database is accepted as it is, although "+p.Database.Problem)
 	return p, nil

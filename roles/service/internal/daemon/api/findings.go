@@ -6,7 +6,6 @@ package api
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -23,9 +22,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// CodeInactive is the code of doctor's finding that the database contains work which needs a higher feature version than the cluster has.
-const CodeInactive = "FY-SVC-027"
-
 // readWithErrors reads all environments, and the request counts of those that had errors.
 func (a API) readWithErrors(ctx context.Context) (s record.Snapshot, counts []record.RequestCount, err error) {
 	if s, err = a.read(ctx, ""); err != nil || len(s.Environments) == 0 {
@@ -38,7 +34,7 @@ func (a API) readWithErrors(ctx context.Context) (s record.Snapshot, counts []re
 // state reads all environments and evaluates their health. The result ok is false if the database is
 // unavailable. A separate doctor check reports that.
 func (a API) state(ctx context.Context) (s record.Snapshot, problems judge.Summary, ok bool) {
-	if writable, _ := a.Store.Writable(); !writable || a.View().Feature < fsm.Feature3 {
+	if writable, _ := a.Store.Writable(); !writable {
 		return s, nil, false
 	}
 	s, counts, err := a.readWithErrors(ctx)
@@ -52,35 +48,13 @@ func (a API) state(ctx context.Context) (s record.Snapshot, problems judge.Summa
 	return s, problems, true
 }
 
-// inactiveFeatures finds stored work that needs a higher feature version than the cluster has. That can happen after a recovery from the database alone.
-func (a API) inactiveFeatures(ctx context.Context) []health.Finding {
-	active := a.View().Feature
-	if writable, _ := a.Store.Writable(); !writable || active >= fsm.Feature4 {
-		return nil
-	}
-	var environments, tasks, domains int
-	const countSQL = `SELECT (SELECT count(*) FROM forge.environments WHERE NOT deleted), (SELECT count(*) FROM forge.task_schedules),
-	                         (SELECT count(*) FROM forge.domains WHERE tls = 'auto')`
-	if err := a.Store.QueryRow(ctx, countSQL).Scan(&environments, &tasks, &domains); err != nil {
-		return nil // another finding reports an unavailable database
-	}
-	if tasks+domains == 0 && (environments == 0 || active >= fsm.Feature3) {
-		return nil
-	}
-	return []health.Finding{{
-		Code: CodeInactive, Severity: health.SeverityFailure, Fix: "forgeyard cluster activate",
-		Summary:  fmt.Sprintf("feature version %d is active, so rollouts, scheduled tasks and the renewal of certificates have stopped", active),
-		Evidence: fmt.Sprintf("environments: %d; tasks: %d; domains with tls: auto: %d", environments, tasks, domains),
-	}}
-}
-
 // Findings lists the problems that prevent hosts from serving the live revisions.
 func (a API) Findings(ctx context.Context) (found []health.Finding) {
-	found = a.inactiveFeatures(ctx)
 	s, problems, ok := a.state(ctx)
 	if !ok {
-		return found
+		return nil
 	}
+	found = judge.OutdatedKeepers(s)
 	// Report single points of failure only with three or more daemons. A smaller fleet is not meant to survive the loss of a machine.
 	if len(a.View().Members) >= 3 {
 		found = append(found, judge.SinglePoints(s)...)

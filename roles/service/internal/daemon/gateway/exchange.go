@@ -4,6 +4,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -120,6 +121,15 @@ type hostRow struct {
 	Usage     *model.Usage    `json:"usage,omitempty"`
 }
 
+func (l *link) row(readiness *wire.Readiness) hostRow {
+	h := hostRow{l.host, l.id, l.build, l.keeperError, !l.registered, l.capabilities, l.disks, l.expires, readiness, l.usage}
+	if l.outdated() {
+		h.KeeperError = cmp.Or(h.KeeperError, "its keeper is too old to get orders")
+		h.Capabilities = append(slices.Clip(h.Capabilities), model.OutdatedKeeper)
+	}
+	return h
+}
+
 type reportRow struct {
 	Host   string      `json:"host"`
 	Link   string      `json:"link"`
@@ -142,7 +152,8 @@ ON CONFLICT (name) DO UPDATE SET link = excluded.link, node = excluded.node, bui
    disks = excluded.disks, disks_link = excluded.disks_link, certificate_expires = excluded.certificate_expires,
    readiness = coalesce(excluded.readiness, h.readiness), readiness_link = excluded.readiness_link,
    usage = coalesce(excluded.usage, h.usage), usage_link = coalesce(excluded.usage_link, h.usage_link),
-   capabilities = CASE WHEN excluded.keeper_error = '' THEN excluded.capabilities ELSE h.capabilities END,
+   capabilities = CASE WHEN excluded.keeper_error = '' OR '` + model.OutdatedKeeper + `' = ANY (excluded.capabilities)
+                       THEN excluded.capabilities ELSE h.capabilities END,
    last_seen = CASE WHEN excluded.keeper_error = '' OR h.last_seen IS NULL THEN excluded.last_seen ELSE h.last_seen END
  WHERE h.link = excluded.link OR (SELECT g.new FROM given g WHERE g.name = h.name)`
 
@@ -183,7 +194,7 @@ func (x *exchanger) take() batch {
 		changed := !l.registered || l.keeperNews
 		readiness, newReadiness := l.readiness.take(feature)
 		if changed || renew || newReadiness {
-			b.hosts = append(b.hosts, hostRow{l.host, l.id, l.build, l.keeperError, !l.registered, l.capabilities, l.disks, l.expires, readiness, l.usage})
+			b.hosts = append(b.hosts, l.row(readiness))
 			l.usage = nil // If the transaction fails, this usage measurement is dropped, because the host soon sends a new one.
 		}
 		if readiness != nil && readiness.NeedsPeers() {
@@ -337,7 +348,8 @@ func (x *exchanger) deliver(links map[string]*link, orders []record.Order, unrea
 	ordered := map[[2]string]bool{}
 	for _, o := range orders {
 		ordered[[2]string{o.Host, o.Environment}] = true
-		if l := links[o.Host]; l.answered && l.stamps[o.Environment] != o.Stamp && unreadable[o.Environment] == nil {
+		l := links[o.Host]
+		if l.answered && !l.outdated() && l.stamps[o.Environment] != o.Stamp && unreadable[o.Environment] == nil {
 			if order := o.Wire(x.rollouts); l.understands(order) {
 				l.stamps[o.Environment] = o.Stamp
 				l.send(wire.ToHost{Order: order})
@@ -348,6 +360,9 @@ func (x *exchanger) deliver(links map[string]*link, orders []record.Order, unrea
 		if !l.greeted {
 			l.greeted = true
 			l.send(wire.ToHost{})
+		}
+		if l.outdated() {
+			continue
 		}
 		if l.answered && !l.complete {
 			l.complete = true

@@ -100,6 +100,10 @@ type link struct {
 	readiness    linkReadiness
 }
 
+// outdated reports whether the host's keeper is too old to get orders. Its link stays connected all the same, so that
+// its services keep running and can fetch their secrets. A keeper that is refused as revoked would stop them.
+func (l *link) outdated() bool { return l.answered && wire.IsOutdated(l.capabilities) }
+
 // send queues a frame. A newer order or list of peers replaces one that is still queued, so the queue of a slow host does not grow.
 func (l *link) send(frame wire.ToHost) {
 	defer l.sending.Notify()

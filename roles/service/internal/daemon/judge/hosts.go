@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -34,6 +36,27 @@ func (p Place) judgeHosts(j *Judgement) {
 		}
 		j.add(absent)
 	}
+}
+
+// CodeOutdatedKeeper is the code of doctor's finding about a keeper that is too old to get orders.
+const CodeOutdatedKeeper = "FY-SVC-079"
+
+// OutdatedKeepers returns a finding that names the connected hosts whose keeper is too old, whatever they serve.
+func OutdatedKeepers(s record.Snapshot) []health.Finding {
+	var names []string
+	for _, h := range s.Hosts {
+		if h.Node != "" && h.HasOutdatedKeeper() {
+			names = append(names, h.Name)
+		}
+	}
+	if names == nil {
+		return nil
+	}
+	return []health.Finding{{
+		Code: CodeOutdatedKeeper, Severity: health.SeverityFailure,
+		Summary: "these hosts get no orders, because their keeper is too old: " + strings.Join(names, ", "),
+		Fix:     "replace the keepers: forgeyard fleet upgrade BINARY --restart-keepers",
+	}}
 }
 
 func describeAbsent(h model.Host) string {
