@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/actors"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/module"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -39,7 +38,7 @@ func (c Console) register(ctx context.Context, host module.Host) error {
 	for {
 		// Use a short pause while the database row cannot be written, so that a newly started daemon does not wait a whole interval to register.
 		pause := registerEvery / 10
-		if writable, _ := host.Store.Writable(); writable && host.Coordination.View().Feature >= fsm.Feature10 {
+		if writable, _ := host.Store.Writable(); writable {
 			actors.Report(ctx, c.store(ctx, host))
 			pause = registerEvery
 		}

@@ -16,7 +16,7 @@ var decidedAt = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 // passed returns a gate that is open: version 2 went live on two hosts a minute ago, and has passed its watch period of 30 s.
 func passed() *Gate {
 	host := func(name string) Host {
-		return Host{Name: name, Present: true, Capabilities: []string{firstWatch}, Number: 7, Serving: "i2", Healthy: true}
+		return Host{Name: name, Present: true, Number: 7, Serving: "i2", Healthy: true}
 	}
 	return &Gate{After: "shop/staging", Version: "2", ChannelVersion: "1", Promoted: true, Facts: &Facts{
 		Environment: "shop/staging", Version: "2", Now: decidedAt.Add(time.Minute), Follows: "shop/beta", ChannelVersion: "2", Published: true,
@@ -79,7 +79,6 @@ func TestGateOpensOnlyAfterTheWatchHasPassed(t *testing.T) {
 	noRollout := func(_ *Gate, f *Facts) { f.Rollout, f.Decisions = nil, nil }
 	first := rollout(func(r *Rollout) { r.Replaced = "" })
 	unwatched := func(_ *Gate, f *Facts) { f.Decisions[len(f.Decisions)-1].Policy.Watch = new(service.Duration) }
-	oldKeeperCrashes := hostB(func(h *Host) { h.Capabilities, h.Restarts = nil, 1 })
 	for name, c := range map[string]struct {
 		changes []change
 		state   State
@@ -143,15 +142,13 @@ func TestGateOpensOnlyAfterTheWatchHasPassed(t *testing.T) {
 		"absent from the rollout":        {[]change{cutOff, func(_ *Gate, f *Facts) { f.Decisions[0].Hosts = []string{"a"} }}, Open, service.FateLive, ""},
 		"cut off without a watch":        {[]change{cutOff, unwatched}, Open, service.FateLive, ""},
 
-		"a first deployment fails":          {[]change{first, watchFails(false)}, Shut, service.FateFailed, "during its watch: b: it exited"},
-		"it crashes on an older keeper":     {[]change{first, oldKeeperCrashes}, Waiting, service.FateLive, "must stay healthy"},
-		"a crash after that keeper's watch": {[]change{oldKeeperCrashes}, Open, service.FateLive, ""},
-		"failed, and superseded":            {[]change{watchFails(false), replacedBy(newer, time.Minute)}, Shut, service.FateFailed, "it exited"},
-		"failed, and rolled back to":        {[]change{watchFails(false), again(service.Rollback, time.Hour)}, Shut, service.FateFailed, "it exited"},
-		"failed, and a restart passes":      {[]change{watchFails(false), again(service.Restart, time.Hour)}, Open, service.FateLive, ""},
-		"failed, and restarted unwatched":   {[]change{watchFails(false), again(service.Restart, time.Hour), unwatched}, Shut, service.FateFailed, "it exited"},
-		"its rollback is due":               {[]change{watchFails(true), removed}, Waiting, service.FateDeploying, "is deploying"},
-		"its rollback never comes":          {[]change{watchFails(true), removed, at(time.Hour)}, Shut, service.FateFailed, "it exited"},
+		"a first deployment fails":        {[]change{first, watchFails(false)}, Shut, service.FateFailed, "during its watch: b: it exited"},
+		"failed, and superseded":          {[]change{watchFails(false), replacedBy(newer, time.Minute)}, Shut, service.FateFailed, "it exited"},
+		"failed, and rolled back to":      {[]change{watchFails(false), again(service.Rollback, time.Hour)}, Shut, service.FateFailed, "it exited"},
+		"failed, and a restart passes":    {[]change{watchFails(false), again(service.Restart, time.Hour)}, Open, service.FateLive, ""},
+		"failed, and restarted unwatched": {[]change{watchFails(false), again(service.Restart, time.Hour), unwatched}, Shut, service.FateFailed, "it exited"},
+		"its rollback is due":             {[]change{watchFails(true), removed}, Waiting, service.FateDeploying, "is deploying"},
+		"its rollback never comes":        {[]change{watchFails(true), removed, at(time.Hour)}, Shut, service.FateFailed, "it exited"},
 		"a later restart fails": {
 			[]change{again(service.Restart, time.Hour), watchFails(true), again(service.Rollback, time.Hour)}, Open, service.FateLive, "",
 		},

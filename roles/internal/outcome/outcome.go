@@ -77,15 +77,13 @@ type Decision struct {
 
 // Host is a host with its last report.
 type Host struct {
-	Name         string   `json:"name"`
-	Present      bool     `json:"present"`
-	Capabilities []string `json:"capabilities"`
-	Number       uint64   `json:"number"` // the number of the last live rollout that the host has switched to
-	Serving      string   `json:"serving"`
-	Healthy      bool     `json:"healthy"`
-	Watching     bool     `json:"watching"`
-	Rejected     string   `json:"rejected"`
-	Restarts     int      `json:"restarts"` // the number of restarts within the last ten minutes
+	Name     string `json:"name"`
+	Present  bool   `json:"present"`
+	Number   uint64 `json:"number"` // the number of the last live rollout that the host has switched to
+	Serving  string `json:"serving"`
+	Healthy  bool   `json:"healthy"`
+	Watching bool   `json:"watching"`
+	Rejected string `json:"rejected"`
 }
 
 // Result says how a release has fared in an environment, and whether that outcome can still change.
@@ -146,7 +144,7 @@ func (f Facts) judgeLive(o *Result) {
 		if h.Serving != r.Instance || h.Rejected != "" {
 			behind = append(behind, h.Name)
 		}
-		calm = calm && h.Number >= r.Number && h.Healthy && !h.Watching && !f.crashesUnwatched(h)
+		calm = calm && h.Number >= r.Number && h.Healthy && !h.Watching
 	}
 	pending := f.pendingWatches(o)
 	switch {
@@ -224,13 +222,3 @@ func (f Facts) pendingWatches(o *Result) (pending bool) {
 	}
 	return pending
 }
-
-// crashesUnwatched reports whether the release is crashing on a host that skipped the watch period.
-// Keepers older than 0.5.0 skip it when they have no earlier instance to roll back to.
-func (f Facts) crashesUnwatched(h Host) bool {
-	r := f.Rollout
-	return h.Restarts > 0 && (r.Replaced == "" || r.Replaced == f.Version) && r.Policy.WatchTime() > 0 && !slices.Contains(h.Capabilities, firstWatch)
-}
-
-// firstWatch duplicates the capability wire.CanWatchFirst of roles/service.
-const firstWatch = "first-watch"

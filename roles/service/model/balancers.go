@@ -19,8 +19,8 @@ const ReadyPath = "/.well-known/forgeyard/ready"
 // program that runs services on a host.
 const BalancersFile = "proxy.json"
 
-// BalancerWaitFile is the name of the file in the keeper's folder that says how long a stopping host keeps serving, such
-// as "90s". It is not part of BalancersFile, because a keeper of Forgeyard 0.9.0 refuses unknown fields there.
+// BalancerWaitFile is the name of the file in the keeper's folder that says how long a stopping host keeps serving,
+// such as "90s".
 const BalancerWaitFile = "balancer-wait"
 
 // ParseBalancerWait reads the duration of [BalancerWaitFile]. It allows at most ten minutes, because systemd forces a reboot

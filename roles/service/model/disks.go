@@ -19,7 +19,7 @@ type Disk struct {
 	// Environments lists the environments that have data or volumes on this disk. It is absent if all of the host's
 	// environments depend on the disk.
 	Environments []string `json:"environments,omitempty"`
-	// ID identifies the file system. All processes on the machine see the same ID until the next boot. Hosts of version 0.9.0 or older omit it.
+	// ID identifies the file system. All processes on the machine see the same ID until the next boot.
 	ID string `json:"id,omitempty"`
 	// Contents says what uses the space, the largest first. A host measures it only while the disk is low. It is omitted in the status
 	// of an environment, and for callers who may see only some environments.

@@ -28,13 +28,12 @@ type Host struct {
 	Unknown bool `json:"unknown,omitempty"`
 	// Stopping is set while a connected host is shutting down in an orderly way. It still serves, but gets no new rollouts or commands.
 	Stopping bool `json:"stopping,omitempty"`
-	// Capabilities lists the features that the host's keeper supports beyond those of the first Forgeyard
-	// version. The keeper is the program that runs the host's services.
+	// Capabilities lists the features that the host's keeper supports. The keeper is the program that runs the host's
+	// services.
 	Capabilities []string `json:"capabilities,omitempty"`
-	// Disks lists the host's file systems with their free space. It is set while the host is connected, unless the host
-	// or its daemon runs a Forgeyard release that is too old to report them.
+	// Disks lists the host's file systems with their free space. It is set while the host is connected.
 	Disks []Disk `json:"disks,omitempty"`
-	// Usage is the host's CPU and memory usage. It is set while the host is connected, unless the host or its daemon is too old to report it.
+	// Usage is the host's CPU and memory usage. It is set while the host is connected.
 	Usage *Usage `json:"usage,omitempty"`
 	// Notes explain how a change of the host's labels affects the data of environments. They appear only in the
 	// response to that change.
@@ -216,7 +215,7 @@ type HostStatus struct {
 	Step     Step   `json:"step,omitempty"`    // the step reached in the environment's latest rollout
 	Failure  string `json:"failure,omitempty"`
 	Warning  string `json:"warning,omitempty"` // a warning about a service that still counts as healthy
-	// HealthCommandFailed is true if Failure was caused by health.command. Hosts of 0.11.0 or older never set it.
+	// HealthCommandFailed is true if Failure was caused by health.command.
 	HealthCommandFailed bool `json:"health_command_failed,omitempty"`
 	// Unkept warns that the image declares a VOLUME that is not persisted. Its files are lost whenever the container is replaced.
 	Unkept string `json:"unkept,omitempty"`
@@ -224,8 +223,8 @@ type HostStatus struct {
 	Unknown bool `json:"unknown,omitempty"`
 	// Stopping is set while a connected host is shutting down in an orderly way.
 	Stopping bool `json:"stopping,omitempty"`
-	// Exited reports that the host has finished stopping the environment. No web process, worker, migration,
-	// task or command of it is running, although a backup may be. Hosts of 0.9.0 or older never set it.
+	// Exited reports that the host has finished stopping the environment. No web process, worker, migration, task or
+	// command of it is running, although a backup may be.
 	Exited bool `json:"exited,omitempty"`
 	// Remains describes what is still running on a host that has been told to stop the environment. While it is set, the field Current is false.
 	Remains string `json:"remains,omitempty"`
@@ -309,7 +308,7 @@ type Environment struct {
 	// has no volumes and no backup, and is not pinned to a host.
 	Data *Data `json:"data,omitempty"`
 	// Health says whether the environment is serving its users. It is absent if the environment is not meant to run
-	// anything, or if the daemon is older than 0.8.0.
+	// anything.
 	Health *EnvironmentHealth `json:"health,omitempty"`
 	// Maintenance is present while visitors get the maintenance page.
 	Maintenance *Maintenance `json:"maintenance,omitempty"`
@@ -320,7 +319,7 @@ type Environment struct {
 	// AwaitingDomains lists the hosts that serve the environment, and have not confirmed its present domains, routes
 	// and certificates.
 	AwaitingDomains []string `json:"awaiting_domains,omitempty"`
-	// Warnings lists what the hosts warn of, with codes. Daemons before 0.11.0 give only the texts, in Hosts.
+	// Warnings lists what the hosts warn of, with codes.
 	Warnings []HostWarning `json:"warnings,omitempty"`
 	// KeptRules lists access and maintenance rules that a database restore has lost, but that hosts still
 	// enforce. They override Settings.Access and Maintenance.
@@ -344,7 +343,7 @@ type Environment struct {
 	RunsUndone bool `json:"runs_undone,omitempty"`
 	// Unprotected lists the databases that rollout.backup_first could name, if the environment migrates without that setting. It is omitted in lists.
 	Unprotected []string `json:"unprotected,omitempty"`
-	// SettingsDigest identifies Settings, for SettingsChange.Expect. Daemons before 0.11.0 do not set it.
+	// SettingsDigest identifies Settings, for SettingsChange.Expect.
 	SettingsDigest string `json:"settings_digest,omitempty"`
 	// MissingBackupSources lists the environments in rollout.backup_first that do not exist. It appears only in the response to a change of settings.
 	MissingBackupSources []string `json:"missing_backup_sources,omitempty"`
@@ -390,9 +389,9 @@ type HostLog struct {
 	Host  string `json:"host"`
 	Text  string `json:"text"`
 	Error string `json:"error,omitempty"`
-	Next  string `json:"next,omitempty"` // the "after" parameter for the following lines; hosts before 0.4.0 do not set it
-	// The remaining fields are set only in the response to a paged request.
-	// Paged is false if the host or a daemon is too old for paging. Text then holds the last lines, unfiltered.
+	Next  string `json:"next,omitempty"` // the "after" parameter for the following lines
+	// The remaining fields are set only in the response to a paged request. Paged is true in the response to a paged
+	// request.
 	Paged bool `json:"paged,omitempty"`
 	// More means that the search is incomplete, even if Text is empty. Repeat the request with Next.
 	More bool   `json:"more,omitempty"`

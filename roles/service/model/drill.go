@@ -13,7 +13,8 @@ type Drill struct {
 	Snapshot Snapshot  `json:"snapshot"`
 	At       time.Time `json:"at"`   // when it ended
 	Took     Duration  `json:"took"` // from the start of the download to the end of the check
-	// Proof says what the drill has done after its download. It is nil before feature version 12.
+	// Proof says what the drill has done after its download. It is nil for a drill that was stored before feature
+	// version 12.
 	Proof *DrillProof `json:"proof,omitempty"`
 }
 

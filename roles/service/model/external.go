@@ -16,7 +16,7 @@ import (
 )
 
 // External says how an environment reaches a database elsewhere. Its service.yaml is that of a PostgreSQL server, so
-// that a drill or a copy can run one. It needs feature version 12.
+// that a drill or a copy can run one.
 type External struct {
 	// URLSecret names the secret that holds the database's URL.
 	URLSecret string `json:"url_secret"`

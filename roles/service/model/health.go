@@ -22,8 +22,8 @@ type EnvironmentHealth struct {
 	// Problems are sorted with the most urgent first. Even a healthy environment can have some, such as a failed
 	// backup.
 	Problems []Problem `json:"problems,omitempty"`
-	// Alarms lists the topics, such as service, hosts or backup, whose alarm is open or about to be raised. An alarm stays
-	// open until the recovery has lasted for a while, so State may be healthy meanwhile. Daemons before 0.11.0 do not set it.
+	// Alarms lists the topics, such as service, hosts or backup, whose alarm is open or about to be raised. An alarm
+	// stays open until the recovery has lasted for a while, so State may be healthy meanwhile.
 	Alarms []string `json:"alarms,omitempty"`
 }
 
@@ -34,19 +34,12 @@ type Problem struct {
 	Fix    string `json:"fix,omitempty"`
 }
 
-// HealthState returns the environment's health, or "" if it is not meant to run anything. A daemon before 0.8.0 sends
-// no Health, so the result is then Healthy if all hosts serve, and Degraded otherwise.
+// HealthState returns the environment's health, or "" if it is not meant to run anything.
 func (e Environment) HealthState() HealthState {
-	notServing := func(h HostStatus) bool { return !h.Present || !h.Current || !h.Healthy }
-	switch {
-	case e.Health != nil:
-		return e.Health.State
-	case e.Live == nil || e.Live.Action == Stop:
+	if e.Health == nil {
 		return ""
-	case len(e.Hosts) == 0 || slices.ContainsFunc(e.Hosts, notServing):
-		return Degraded
 	}
-	return Healthy
+	return e.Health.State
 }
 
 // Alarms returns the topics of the environment's alarms. While there are any, people must not be told that it is well.

@@ -29,10 +29,9 @@ type LookupState string
 
 // These are the values of LookupState.
 const (
-	LookupResolved    LookupState = "resolved"
-	LookupPulling     LookupState = "pulling"
-	LookupNoHost      LookupState = "no-host"     // no host of the environment answers
-	LookupUnsupported LookupState = "unsupported" // the fleet's feature version or the hosts' keepers are too old
+	LookupResolved LookupState = "resolved"
+	LookupPulling  LookupState = "pulling"
+	LookupNoHost   LookupState = "no-host" // no host of the environment answers
 )
 
 // ImageLookup is the response to an ImageLookupRequest.
@@ -48,7 +47,8 @@ type ImageLookup struct {
 // PlatformPrefix begins the entry of Host.Capabilities that names the host's platform.
 const PlatformPrefix = "platform="
 
-// Platform returns the platform of the host's images, such as linux/arm64. It returns "" for a keeper of Forgeyard 0.10.0 or older.
+// Platform returns the platform of the host's images, such as linux/arm64. It returns "" if the keeper has never
+// connected.
 func (h Host) Platform() string {
 	for _, c := range h.Capabilities {
 		if platform, ok := strings.CutPrefix(c, PlatformPrefix); ok {

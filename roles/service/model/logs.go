@@ -71,8 +71,8 @@ type LogLine struct {
 	Host    string `json:"host"`
 	Time    string `json:"time"` // in the layout LogTime
 	Version string `json:"version,omitempty"`
-	// Process names the process that wrote the line. It is empty if the service has only one process, for
-	// the `before` command, and if the host runs a Forgeyard version before 0.5.0.
+	// Process names the process that wrote the line. It is empty if the service has only one process, and for the
+	// `before` command.
 	Process string `json:"process,omitempty"`
 	// Text is the line that the process wrote. Lines that Forgeyard itself adds begin with "== ".
 	Text    string   `json:"text,omitempty"`

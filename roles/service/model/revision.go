@@ -37,8 +37,7 @@ type Service struct {
 	Drain    Duration `json:"drain,omitempty"`   // how long open requests may take to finish, and also the time from SIGTERM to SIGKILL
 	Secrets  []string `json:"secrets,omitempty"` // variables whose values come from stored secrets, or from files on the host
 
-	// Hosts that run Forgeyard 0.3.0 do not know the following fields. An unset field must be omitted from the hash, so
-	// that existing revisions keep their ids.
+	// From here on, an unset field must be omitted from the hash, so that existing revisions keep their ids.
 	Deactivate []string `json:"deactivate,omitempty"` // for a service that consists only of files: undoes Activate when it stops
 	Writable   []string `json:"writable,omitempty"`   // folders of the revision that the service may write to
 	Signal     Signal   `json:"signal,omitempty"`
@@ -50,15 +49,14 @@ type Service struct {
 	Tasks     map[string]Task    `json:"tasks,omitempty"`
 	Static    map[string]string  `json:"static,omitempty"` // folders that the proxy serves, by URL path prefix
 
-	// Hosts that support only feature version 4 (0.4.0) do not know the following fields.
 	Args     []string          `json:"args,omitempty"`    // arguments for the image's ENTRYPOINT, instead of its CMD
 	Volumes  map[string]string `json:"volumes,omitempty"` // the path of each volume, by its name
 	Limits   Limits            `json:"limits,omitzero"`   // the limits of each container that sets none of its own
 	Protocol Protocol          `json:"protocol,omitempty"`
 	Proxy    Proxy             `json:"proxy,omitzero"`
 
-	// ShmSize is the size of each container's /dev/shm. The default is the container's memory limit or 1GiB,
-	// whichever is larger. Hosts at feature version 5 (Forgeyard 0.5.0) do not support this field or those below it.
+	// ShmSize is the size of each container's /dev/shm. The default is the container's memory limit or 1GiB, whichever
+	// is larger.
 	ShmSize Memory `json:"shm_size,omitempty"`
 	// Hostname is the host name of each container. For a service with volumes it defaults to the environment's name.
 	Hostname string `json:"hostname,omitempty"`

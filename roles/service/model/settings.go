@@ -64,7 +64,7 @@ type SettingsChange struct {
 	// Replicated states that the data of a stopped PostgreSQL has been copied to the server of Settings.External, as
 	// env replicate does. The environment then becomes a database elsewhere, and its own server never runs again.
 	Replicated bool `json:"replicated,omitempty"`
-	// DryRun only checks the change. With Replicated, the server may still run. Daemons of 0.11.0 refuse both fields.
+	// DryRun only checks the change. With Replicated, the server may still run.
 	DryRun bool `json:"dry_run,omitempty"`
 }
 

@@ -2,8 +2,8 @@
 
 package model
 
-// Shipment describes where a request to deploy or promote comes from. The daemon refuses the request if its commit was rolled back, if a
-// newer pipeline has shipped, or if the image that it keeps has been replaced. Daemons before 0.11.0 do not accept it.
+// Shipment describes where a request to deploy or promote comes from. The daemon refuses the request if its commit was
+// rolled back, if a newer pipeline has shipped, or if the image that it keeps has been replaced.
 type Shipment struct {
 	Environment string `json:"environment"`      // the environment that is to run the version
 	Commit      string `json:"commit,omitempty"` // the full hash of the commit that was built

@@ -24,7 +24,7 @@ type TrafficMinute struct {
 	Start    time.Time `json:"start"`
 	Requests int64     `json:"requests"`
 	Errors   int64     `json:"errors"`
-	// Mean is the mean time from a request to its response header. Daemons before 0.12.0 do not set it.
+	// Mean is the mean time from a request to its response header.
 	Mean float64 `json:"mean_ms,omitempty"`
 }
 

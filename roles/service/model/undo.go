@@ -40,7 +40,7 @@ type UndoPlan struct {
 	Lacks    []string      `json:"lacks,omitempty"`
 	Progress *UndoProgress `json:"progress,omitempty"` // absent until the undo has begun
 
-	// Coordinated is true if the fleet accepts the step UndoRun. It and the following fields need feature version 12.
+	// Coordinated is always true. The previous release's CLI reads it.
 	Coordinated bool `json:"coordinated,omitempty"`
 	// Kept lists the used environments that keep their newer data, such as a queue.
 	Kept []string `json:"kept,omitempty"`
@@ -78,7 +78,7 @@ func (p UndoPlan) Effects() []string {
 	return effects
 }
 
-// Order describes when the site is closed. The plan must be Coordinated.
+// Order describes when the site is closed.
 func (p UndoPlan) Order() string {
 	order := p.order()
 	for _, name := range names(p.Room) {
@@ -177,19 +177,9 @@ type UndoStep string
 
 // These are the requests about an undo that the DeploymentCoordinator carries out.
 const (
-	UndoRun       UndoStep = "run"       // begins the undo, or continues one that needs help; needs feature version 12
+	UndoRun       UndoStep = "run"       // begins the undo, or continues one that needs help
 	UndoInterrupt UndoStep = "interrupt" // like UndoCancel, but does nothing once the switch has begun
 	UndoCancel    UndoStep = "cancel"    // gives the undo up
-)
-
-// These are the steps by which the CLI of Forgeyard 0.11.0 carries an undo out, in order. Each is refused until the one
-// before it has taken effect. Between UndoClose and UndoRestore, the client stops the environment.
-const (
-	UndoDownload UndoStep = "download" // records the plan, and downloads the snapshots while the site serves
-	UndoClose    UndoStep = "close"    // shows the maintenance page
-	UndoRestore  UndoStep = "restore"  // backs up the present data, and replaces it
-	UndoStart    UndoStep = "start"    // starts the old version without its migration
-	UndoOpen     UndoStep = "open"     // opens the site, requests a backup of the restored data, and finishes the undo
 )
 
 // UndoRequest asks for one step of an undo.

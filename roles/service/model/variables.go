@@ -30,7 +30,7 @@ type VariableRequest struct {
 	// DiscardUnkept allows the restart even if files would be lost. Those are files in a folder that the
 	// image declares as a VOLUME, but that is not one of the service's volumes.
 	DiscardUnkept bool `json:"discard_unkept,omitempty"`
-	// DryRun only checks the request, and changes nothing. Daemons of 0.11.0 and older refuse the field.
+	// DryRun only checks the request, and changes nothing.
 	DryRun bool `json:"dry_run,omitempty"`
 }
 

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -114,11 +113,6 @@ func troubleOf(e service.Environment) string {
 func BlockedUse(e service.Environment) (warning string, blocked bool) {
 	if i := slices.IndexFunc(e.Warnings, func(w service.HostWarning) bool { return w.Uses }); i >= 0 {
 		return e.Warnings[i].Text, true
-	}
-	for _, h := range e.Hosts { // Daemons and keepers of 0.10.0 report only this text.
-		if strings.Contains(h.Warning, "a firewall may be in the way: uses.") {
-			return h.Warning, true
-		}
 	}
 	return "", false
 }

@@ -23,8 +23,8 @@ type Home struct {
 	// Stored is true if the home host has confirmed earlier that it saved this Home record. If the record
 	// is missing there now, the host has lost its disk.
 	Stored bool `json:"stored,omitempty"`
-	// Restored is true if Host became the home through the restore or move named by Rollout. Host must then have either this
-	// Home record or the restored volumes. If it has neither, it has lost its disk. Restored is set from feature version 7 on.
+	// Restored is true if Host became the home through the restore or move named by Rollout. Host must then have either
+	// this Home record or the restored volumes. If it has neither, it has lost its disk.
 	Restored bool `json:"restored,omitempty"`
 }
 
@@ -84,15 +84,15 @@ type Repository struct {
 	Restored bool           `json:"restored,omitempty"` // true if the fleet's database has been restored since Last was recorded
 	Doubts
 
-	// Histories is true from feature version 8 on, when each backup records the backup history that it
-	// belongs to. If it is true, Recorded is the origin of the last backup (Last).
+	// Histories is always true, because the previous release's keepers read it. Recorded is the origin of the last
+	// backup (Last).
 	Histories bool          `json:"histories,omitempty"`
 	Recorded  restic.Origin `json:"recorded,omitzero"`
 	// Overrule is true if an operator has accepted this fleet's backup history since the backup in Last was
 	// taken. The accepted history takes precedence over all conflicting ones, including those not detected yet.
 	Overrule bool `json:"overrule,omitempty"`
 
-	// The following are set for a backup from feature version 11 on.
+	// The following are set for a backup.
 	Migrations string   `json:"migrations,omitempty"` // the marks that the snapshot gets; see model.Snapshot
 	Pinned     []string `json:"pinned,omitempty"`     // the snapshots that an undo may need, and the last one that a drill has restored
 
@@ -173,9 +173,8 @@ type BackupResult struct {
 	Oversized bool `json:"oversized,omitempty"`
 	// MayShrink is true if the service says that its size varies. The snapshot then counts as sound, whatever its size.
 	MayShrink bool `json:"may_shrink,omitempty"`
-	// SQLite is the number of SQLite databases in the snapshot. It is stored from feature version 12 on.
-	SQLite int `json:"sqlite,omitempty"`
-	// The following fields are set only if Repository.Histories is set.
+	// SQLite is the number of SQLite databases in the snapshot.
+	SQLite int           `json:"sqlite,omitempty"`
 	Origin restic.Origin `json:"origin,omitzero"`
 	Fork   restic.Fork   `json:"fork,omitzero"`
 

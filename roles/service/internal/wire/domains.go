@@ -40,8 +40,8 @@ type Domain struct {
 	Since      time.Time `json:"since"`
 	Thumbprint string    `json:"thumbprint,omitempty"` // the thumbprint of the ACME account, if challenges are to be answered
 	PEM        string    `json:"pem,omitempty"`        // the certificate's chain and its key
-	// StoredAs is the domain or wildcard under which the certificate is stored in the database, and StoredAt is when it was stored. They
-	// let a host notice that it is being sent an outdated certificate after a database restore. Daemons before 0.5.0 send neither field.
+	// StoredAs is the domain or wildcard under which the certificate is stored in the database, and StoredAt is when it
+	// was stored. They let a host notice that it is being sent an outdated certificate after a database restore.
 	StoredAs string    `json:"stored_as,omitempty"`
 	StoredAt time.Time `json:"stored_at,omitzero"`
 	// Newer reports that the certificate in PEM is newer than the one in the database. Only a host sets it, in its local copy.

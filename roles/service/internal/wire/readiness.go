@@ -21,7 +21,7 @@ type Readiness struct {
 	Copies map[string]CopyState `json:"copies,omitempty"` // the state of each service on this host, keyed by environment
 	// Unready says that the host answers 503 because it is starting or stopping.
 	Unready bool `json:"unready,omitempty"`
-	// Stopping reports that the host has begun a planned shutdown, and must get no new work. Daemons store it from feature version 10 on.
+	// Stopping reports that the host has begun a planned shutdown, and must get no new work.
 	Stopping bool `json:"stopping,omitempty"`
 	// Claim is non-empty while the host intends to take itself out of the load balancer. It is a random id that is new for each such attempt.
 	Claim string `json:"claim,omitempty"`

@@ -1,5 +1,5 @@
-// This file defines a daemon's requests to a host, and the responses. Requests of every kind are
-// encoded under the key "logs", for compatibility with Forgeyard 0.3.0, which had only log requests.
+// This file defines a daemon's requests to a host, and the responses. Requests of every kind are encoded under the key
+// "logs".
 
 package wire
 

@@ -12,7 +12,7 @@ const CrashLimit = 3
 
 // MostRestarted returns the process with the most restarts. Restarts are not summed, because several processes that each crashed once are not a crash loop.
 func (r Report) MostRestarted() (process string, restarts int) {
-	if len(r.ProcessRestarts) == 0 { // a single process, or a keeper before 0.5.0, which does not count restarts by process
+	if len(r.ProcessRestarts) == 0 { // a single process
 		return "its process", r.Restarts
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.ProcessRestarts)) {

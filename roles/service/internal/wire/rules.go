@@ -68,10 +68,6 @@ func (v Verifier) Matches(password string) bool {
 	return err == nil && subtle.ConstantTimeCompare(hash, v.Hash) == 1
 }
 
-// RequireRules sets o.Rules to the digest of the environment's access and maintenance rules. Keepers older than 0.9.0 cannot
-// enforce those rules, so it also sets o.Leave, which makes them stop the service. Newer keepers ignore Leave when Rules is set.
-func (o *Order) RequireRules(digest string) { o.Rules, o.Leave = digest, true }
-
-// Leaves reports whether the order tells the host to stop running the environment. Checking o.Leave is
-// not enough, because RequireRules sets that field for another purpose.
+// Leaves reports whether the order tells the host to stop running the environment. Checking o.Leave is not enough,
+// because the previous release's daemons set it together with Rules.
 func (o Order) Leaves() bool { return o.Leave && o.Rules == "" }

@@ -4,8 +4,8 @@ package wire
 
 import "strings"
 
-// secretsPrefix marks a Fetch.Digest that requests an instance's stored secrets instead of a file. The response is a JSON object
-// with their values. This works even with the link process of Forgeyard 0.3.0, which forwards the digest without parsing it.
+// secretsPrefix marks a Fetch.Digest that requests an instance's stored secrets instead of a file. The response is a
+// JSON object with their values.
 const secretsPrefix = "secrets:"
 
 // FetchSecrets returns the request with which a host fetches the stored secrets of a service instance.

@@ -4,7 +4,6 @@ package wire
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -13,7 +12,7 @@ import (
 type Warning struct {
 	Code WarningCode `json:"code"`
 	Text string      `json:"text"`
-	// Uses is set with WarnBlocked if a used environment cannot be reached. Keepers before 0.11.0 never set it.
+	// Uses is set with WarnBlocked if a used environment cannot be reached.
 	Uses bool `json:"uses,omitempty"`
 }
 
@@ -40,15 +39,12 @@ const (
 	WarnRefusedHeader WarningCode = "refused-proxy-header"
 )
 
-// These prefixes identify four warnings by their text, because daemons and keepers of 0.9.0 or older do not know warning codes.
+// These are the opening words of three warnings.
 const (
 	Blocked    = "a firewall may be in the way"
 	SharedUser = "it runs with the same user id"
 	FewUsers   = "the host is running out of user ids for environments"
-	unkept     = "the image declares VOLUME"
 )
-
-var uncodedPrefixes = map[WarningCode]string{WarnBlocked: Blocked, WarnSharedUser: SharedUser, WarnFewUsers: FewUsers, WarnUnkeptVolume: unkept}
 
 // WarnOfUnkeptVolumes calls warn if a container image declares a VOLUME for which the service has no volume.
 func WarnOfUnkeptVolumes(s model.Service, declared map[string]struct{}, warn func(WarningCode, string)) {
@@ -82,12 +78,6 @@ func (r Report) WarningOf(codes ...WarningCode) (text string, found bool) {
 	for _, code := range codes {
 		if i := slices.IndexFunc(r.Warnings, func(w Warning) bool { return w.Code == code }); i >= 0 {
 			return r.Warnings[i].Text, true
-		}
-		// Recognize the warning by its opening words instead, because keepers and daemons of version 0.9.0 or older do not send warning codes.
-		if prefix, known := uncodedPrefixes[code]; known && r.Warnings == nil {
-			if i := strings.Index(r.Warning, prefix); i >= 0 {
-				return r.Warning[i:], true
-			}
 		}
 	}
 	return "", false

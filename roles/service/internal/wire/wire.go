@@ -7,7 +7,6 @@ package wire
 
 import (
 	"cmp"
-	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -59,8 +58,8 @@ type ToHost struct {
 	Forget string `json:"forget,omitempty"`
 	// Transfer asks the host's link process to open a transfer stream with this id.
 	Transfer string `json:"transfer,omitempty"`
-	// Peers holds the readiness of the other hosts. It is sent repeatedly while this host reports that one
-	// of its environments is not serving. It needs feature version 9.
+	// Peers holds the readiness of the other hosts. It is sent repeatedly while this host reports that one of its
+	// environments is not serving.
 	Peers *Peers `json:"peers,omitempty"`
 }
 
@@ -118,10 +117,10 @@ type Order struct {
 	Lease string `json:"lease,omitempty"`
 	// Domains is the digest of the environment's domain configuration, which the host fetches separately. It is "" if the environment has no domains.
 	Domains string `json:"domains,omitempty"`
-	// Rules is the digest of the environment's access and maintenance rules, or "" if it has none. The
-	// host fetches the rules separately. See RequireRules.
+	// Rules is the digest of the environment's access and maintenance rules, or "" if it has none. The host fetches the
+	// rules separately.
 	Rules string `json:"rules,omitempty"`
-	// Editions holds the version numbers of the rules, even if the rules have been removed. It is set from feature version 10 on.
+	// Editions holds the version numbers of the rules, even if the rules have been removed.
 	Editions *Editions `json:"editions,omitempty"`
 	// Commands lists the ids of the commands that are offered to the host or are running on it. The host must
 	// claim a command before starting it. It keeps reporting the result until the id disappears from this list.
@@ -213,8 +212,8 @@ type Report struct {
 	// ServingImage is the name and digest of the serving instance's image, if that comes from a registry.
 	ServingImage string `json:"serving_image,omitempty"`
 
-	// Warnings lists problems of the running service that are not severe enough to make it unhealthy. Use
-	// Warn and WarningOf instead of accessing it directly, to stay compatible with Forgeyard 0.9.0 and older.
+	// Warnings lists problems of the running service that are not severe enough to make it unhealthy. Add to it with
+	// Warn, which also fills in Warning.
 	Warnings []Warning `json:"warnings,omitempty"`
 	// WatchFailure says why the live instance failed during its watch period. It is set only if that
 	// instance keeps serving, because the host has no earlier one to roll back to.
@@ -224,8 +223,8 @@ type Report struct {
 	// CatchingUp is true during the host's first attempt to switch to the instance that the coordinator
 	// has made live. It becomes false if that attempt takes too long.
 	CatchingUp bool `json:"catching_up,omitempty"`
-	// Exited and Remains report progress when Decision tells the host to stop the environment. Either
-	// Exited is true, or Remains describes what is still running. Keepers of Forgeyard 0.9.0 set neither.
+	// Exited and Remains report progress when Decision tells the host to stop the environment. Either Exited is true,
+	// or Remains describes what is still running.
 	Exited  bool   `json:"exited,omitempty"`
 	Remains string `json:"remains,omitempty"`
 
@@ -260,11 +259,11 @@ type Report struct {
 	// CandidateWarning is the host's warning about the candidate, if any. It is set from the step Staged on.
 	CandidateWarning string `json:"candidate_warning,omitempty"`
 	// FilledVolumes lists the environment's volumes that have files, separated by spaces. It is set at the steps Staged and
-	// Prepared, except by keepers of 0.10.0 and older.
+	// Prepared.
 	FilledVolumes *string `json:"filled_volumes,omitempty"`
 	// Snapshot describes the backup snapshot that a restore has downloaded. It is set from the step Ready on.
 	Snapshot string `json:"snapshot,omitempty"`
-	// Restored has the facts of that snapshot. Keepers of 0.10.0 and older do not set it.
+	// Restored has the facts of that snapshot.
 	Restored model.Snapshot `json:"restored,omitzero"`
 	// Refusal says why the host may not use its volumes. An operator must resolve it.
 	Refusal string `json:"refusal,omitempty"`
@@ -272,12 +271,11 @@ type Report struct {
 	Blameless bool `json:"blameless,omitempty"`
 	// BeforeFailed is true if Failure was caused by the `before` command, and that command has exited.
 	BeforeFailed bool `json:"before_failed,omitempty"`
-	// HealthCommandFailed is true if Failure was caused by health.command. Keepers of 0.11.0 and older do not set it.
+	// HealthCommandFailed is true if Failure was caused by health.command.
 	HealthCommandFailed bool `json:"health_command_failed,omitempty"`
 }
 
-// These prefixes identify the cause of a failure from an old keeper's message. They are needed because
-// Forgeyard 0.3.0 does not set the field Blameless, and versions up to 0.9.0 do not set BeforeFailed.
+// These are the opening words of three failures.
 const (
 	FailedByRestart = "the host or its keeper restarted during the rollout"
 	FailedByToken   = "the host's token expired"
@@ -288,14 +286,9 @@ const (
 const StatementMayRun = "a statement of the migration may still run in the database, hold its locks and commit; " +
 	"look for it in pg_stat_activity, although the recipes' PostgreSQL normally ends it within seconds"
 
-// HasFailedInBefore reports whether the rollout's `before` has exited with an error.
-func (r Report) HasFailedInBefore() bool {
-	return r.BeforeFailed || strings.HasPrefix(r.Failure, FailedInBefore)
-}
-
 // BlamesCandidate reports whether r.Failure is the fault of the new revision, rather than of the host.
 func (r Report) BlamesCandidate() bool {
-	return r.Failure != "" && !r.Blameless && r.Failure != FailedByRestart && !strings.HasPrefix(r.Failure, FailedByToken)
+	return r.Failure != "" && !r.Blameless
 }
 
 // Idle reports whether the host neither runs nor stores anything for the environment. An idle report

@@ -170,7 +170,6 @@ func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted 
 // noteAfterRollout says what a rollout's success does not prove.
 func (a *app) noteAfterRollout(ctx context.Context, r model.Rollout) {
 	a.noteHostWarning(r)
-	a.noteUnobservedExits(r)
 	switch {
 	case r.State != model.Live:
 	case r.Action == model.Deploy, len(r.Variables) > 0 && r.Action == model.Restart:
@@ -220,17 +219,6 @@ func remaining(r model.Rollout) string {
 		}
 	}
 	return strings.Join(all, ", ")
-}
-
-// noteUnobservedExits warns about hosts that have confirmed stopping the service, but cannot report whether its processes have exited.
-func (a *app) noteUnobservedExits(r model.Rollout) {
-	var old []string
-	for _, h := range r.Hosts {
-		if r.Action == model.Stop && h.Current && !h.Exited {
-			old = append(old, h.Name)
-		}
-	}
-	a.NoteNames("warning: the service may still be draining on these hosts, because they or their daemon run 0.9.0 or older: %s", old)
 }
 
 // noteHostWarning prints the warning of the first host that has one, such as the firewall rule that the service needs.

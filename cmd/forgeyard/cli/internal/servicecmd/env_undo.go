@@ -143,7 +143,7 @@ func (u *undoer) show(plan model.UndoPlan) error {
 	for _, effect := range u.named.Effects {
 		u.Note("this %s", effect)
 	}
-	if plan.Coordinated && plan.Progress == nil && !u.in.CloseFirst {
+	if plan.Progress == nil && !u.in.CloseFirst {
 		u.Note("%s; --close-first closes it at once", plan.Order())
 	}
 	return nil
@@ -159,18 +159,11 @@ func (u *undoer) confirm(ctx context.Context, plan model.UndoPlan) error {
 			Hint: "let an admin run: " + undoCommand(u.environment, u.in.To),
 		}}
 	}
-	if !plan.Coordinated && (u.in.CloseFirst || u.in.Absent != nil) {
-		return shell.Usagef("leave them out, or run: forgeyard cluster activate",
-			"--close-first and --absent need feature version 12")
-	}
 	const warning = "the site closes while its data is replaced"
 	return u.confirmFor(ctx, u.environment, u.yes, warning, "Discard those writes?")
 }
 
 func (u *undoer) carryOut(ctx context.Context) error {
-	if !u.plan.Coordinated {
-		return u.askForEachStep(ctx)
-	}
 	if !goesOnByItself(u.plan) {
 		u.asked = true
 		if err := u.take(ctx, model.UndoRun); err != nil {
@@ -240,11 +233,7 @@ func (u *undoer) giveUp(ctx context.Context) error {
 	if err := u.take(ctx, model.UndoCancel); err != nil {
 		return err
 	}
-	await := u.follow
-	if u.plan.Progress.Phase == "" {
-		await = u.awaitCancelledSteps
-	}
-	if err := await(ctx); err != nil {
+	if err := u.follow(ctx); err != nil {
 		return err
 	}
 	return u.conclude(ctx)
@@ -253,7 +242,7 @@ func (u *undoer) giveUp(ctx context.Context) error {
 // conclude waits for what follows an undo that is over, and prints the result.
 func (u *undoer) conclude(ctx context.Context) error {
 	e, err := envops.Await(ctx, u.progress, u.readEnvironment, u.confirmsRules())
-	if err == nil && u.plan.Progress.Phase != "" {
+	if err == nil {
 		_, err = envops.Await(ctx, u.progress, u.refresh, func(plan model.UndoPlan) (bool, string, error) {
 			return backupsHaveEnded(plan.Discarded...)
 		})

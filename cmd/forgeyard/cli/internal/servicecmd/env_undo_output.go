@@ -16,7 +16,7 @@ func planFacts(plan model.UndoPlan, effects []string) (facts [][2]string) {
 	for _, effect := range effects {
 		facts = append(facts, [2]string{"undo", effect})
 	}
-	if plan.Coordinated && plan.Progress == nil {
+	if plan.Progress == nil {
 		facts = append(facts, [2]string{"order", plan.Order()})
 	}
 	if plan.Progress != nil {
@@ -99,14 +99,12 @@ func (u *undoer) noteInterruption(unsure error) {
 // sayNothingToCancel also says what the last undo has discarded, because the user may have meant that one.
 func (u *undoer) sayNothingToCancel(ctx context.Context) error {
 	var last model.UndoPlan
-	if u.plan.Coordinated {
-		list, err := u.api.Undos(ctx, u.environment)
-		if err != nil {
-			return err
-		}
-		if len(list.Undos) > 0 {
-			last = list.Undos[0]
-		}
+	list, err := u.api.Undos(ctx, u.environment)
+	if err != nil {
+		return err
+	}
+	if len(list.Undos) > 0 {
+		last = list.Undos[0]
 	}
 	return u.print(func(p *shell.Painter) {
 		if losses := lossesOf(last); len(losses) > 0 {

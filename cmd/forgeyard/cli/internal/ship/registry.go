@@ -48,8 +48,8 @@ func pinTag(ctx context.Context, f fleet, p plan, files *releasefiles.Shipment) 
 	}
 	f.Out.Progress("%s is now %s", image, found.Digest)
 
-	// A release of 0.10.0 names only the tag. It is reused unless the tag has moved, so that repeating a command
-	// neither restarts the service nor brings back an image that was rolled back.
+	// A release that 0.10.0 has stored names only the tag. It is reused unless the tag has moved, so that repeating a
+	// command neither restarts the service nor brings back an image that was rolled back.
 	namedButUnbound := found.Bound == "" && p.Version != ""
 	if found.Bound == found.Digest || namedButUnbound {
 		existing, err := f.findRelease(ctx, unpinned)
@@ -80,16 +80,13 @@ func lookUp(ctx context.Context, f fleet, in model.ImageLookupRequest) (found mo
 		}
 		return true, "", nil
 	})
-	if shell.RefusedAs(err, access.ErrNotFound) { // A daemon of 0.10.0 lacks the route.
-		return model.ImageLookup{State: model.LookupUnsupported}, nil
-	}
 	return found, err
 }
 
 // allowUnpinned returns an error unless the release may name only a tag, which its first rollout then resolves.
 func allowUnpinned(f fleet, request Request, image string, found model.ImageLookup) error {
 	switch {
-	case found.State == model.LookupNoHost && !request.NoDeploy:
+	case !request.NoDeploy:
 		return model.ErrImageLookup.
 			Because("no host of %s can resolve %s, so nothing was changed: %s", f.environment, image, found.Reason).
 			Hinted("see: forgeyard host list")
@@ -100,7 +97,7 @@ func allowUnpinned(f fleet, request Request, image string, found model.ImageLook
 	}
 	f.Out.Note("warning: if the tag of %s has moved since it was last shipped, give a new --version; "+
 		"no host has resolved it: %s",
-		image, cmp.Or(found.Reason, "that needs feature version 11 and upgraded keepers"))
+		image, found.Reason)
 	return nil
 }
 

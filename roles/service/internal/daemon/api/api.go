@@ -131,13 +131,10 @@ func meta(kind string) model.Meta { return model.Meta{APIVersion: "forgeyard.dev
 
 func caller(r *http.Request) string { return store.Text(access.CallerOf(r.Context()).String(), 256) }
 
-// available refuses a request if no coordinator could ever act on it, because the role, the feature version or the artifact store is missing.
+// available refuses a request if no coordinator could ever act on it, because the role or the artifact store is missing.
 func (a API) available() error {
-	view := a.View()
-	switch err := cluster.RequireFeature(view.View, fsm.Feature3, "deploying services"); {
-	case err != nil:
-		return err
-	case !a.Runnable && view.Role(fsm.DeploymentCoordinator).Vacant():
+	switch {
+	case !a.Runnable && a.View().Role(fsm.DeploymentCoordinator).Vacant():
 		return model.ErrNotAvailable.Because("no daemon runs the DeploymentCoordinator role").Hinted("add it to the setting `roles`, or leave that setting out")
 	case a.Releases.Files == nil:
 		return record.ErrNoStore

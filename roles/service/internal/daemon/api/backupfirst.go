@@ -10,9 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -20,11 +18,7 @@ import (
 
 // checkBackupFirst checks that the caller has permission to run each backup that it adds to rollout.backup_first.
 func (a API) checkBackupFirst(ctx context.Context, next, stored model.Policy) error {
-	backups := next.Backups()
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature10, "rollout.backup_first"); err != nil && backups != nil {
-		return err
-	}
-	for _, b := range backups {
+	for _, b := range next.Backups() {
 		if !slices.Contains(stored.Backups(), b) && !access.CallerOf(ctx).MayOn(access.EnvDeploy, b.Environment) {
 			return access.ErrDenied.Because("rollout.backup_first requires the permission %s for %s", access.EnvDeploy, b.Environment)
 		}

@@ -6,7 +6,6 @@ package api
 import (
 	"context"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
@@ -61,9 +60,6 @@ func (a API) cancel(r *http.Request, p place, id string) (int, model.Command, er
 		c.Log = ""
 		if err != nil || c.State.Final() {
 			return http.StatusOK, c, err
-		}
-		if slices.ContainsFunc(p.Hosts, func(h model.Host) bool { return h.Name == c.Host && h.Present && !wire.Can(h, wire.CanCancel) }) {
-			return 0, c, model.ErrState.Because("the keeper of %s is too old to cancel a command", c.Host).Hinted("run: forgeyard fleet upgrade")
 		}
 		if answer, _ := a.Stream(ctx, host, p.Name, wire.StreamRequest{Command: id, CancelBy: caller(r)}); answer.Cancelled {
 			return http.StatusAccepted, c, nil

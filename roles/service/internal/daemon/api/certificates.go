@@ -14,10 +14,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -124,9 +122,6 @@ func (a API) certificateName(r *http.Request) (string, error) {
 		return "", model.ErrInvalid.Because("%v", err)
 	}
 	access.Describe(r.Context(), "domain/"+name, "")
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature4, "a certificate"); err != nil {
-		return name, err
-	}
 	return name, a.haveKey()
 }
 

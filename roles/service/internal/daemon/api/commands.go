@@ -17,9 +17,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/oklog/ulid/v2"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -82,9 +80,6 @@ func (a API) requestCommand(r *http.Request, task string, in record.CommandReque
 	if err := a.available(); err != nil {
 		return 0, model.Command{}, err
 	}
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature4, "running a command"); err != nil {
-		return 0, model.Command{}, err
-	}
 	p, err := a.find(ctx, nameOf(r))
 	if err != nil {
 		return 0, model.Command{}, err
@@ -96,7 +91,7 @@ func (a API) requestCommand(r *http.Request, task string, in record.CommandReque
 		refusal = model.ErrState.Because("%s is in the middle of a %s", p.Name, p.Running.Action).Hinted("wait for it: forgeyard env status %s --watch", p.Name)
 	case p.Served != nil && p.RefuseOldServer(p.Served.Revision) != nil:
 		refusal = p.RefuseOldServer(p.Served.Revision)
-	case p.Serves(), p.Served != nil && a.View().Feature >= fsm.Feature6:
+	case p.Serves(), p.Served != nil:
 		host, refusal = choose(p)
 	}
 	var found []model.Command
@@ -163,12 +158,9 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 			return "", refusal.Hinted("see: forgeyard env tasks %s", p.Name)
 		}
 		if task == model.BackupAcceptTask {
-			return "", cluster.RequireFeature(a.View().View, fsm.Feature7, "accepting a backup")
+			return "", nil
 		}
 		present, _ := p.Place(p.Environment, p.Live.Selector)
-		if old := p.Incapable(present, p.CommandNeeds(task)); old != "" && (model.IsBackupTask(task) || !p.Serves()) {
-			return "", model.ErrState.Because("%s", old)
-		}
 		if model.IsBackupTask(task) && p.IsExternal() && len(present) == 0 {
 			return "", model.ErrState.Because("no host of %s is present", p.Name).Hinted("see: forgeyard host list")
 		}
@@ -221,10 +213,8 @@ func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, e
 		case len(present) == 0 && in.Host != "":
 			return "", model.ErrState.Because("%s is absent, or does not run the live revision of %s", in.Host, p.Name).
 				Hinted("see: forgeyard env status %s", p.Name)
-		case len(present) == 0:
-			return "", model.ErrState.Because("no connected host runs the live revision of %s", p.Name).Hinted("see: forgeyard env status %s", p.Name)
 		case len(able) == 0:
-			return "", model.ErrState.Because("%s", p.Incapable(present, p.CommandNeeds("")))
+			return "", model.ErrState.Because("no connected host runs the live revision of %s", p.Name).Hinted("see: forgeyard env status %s", p.Name)
 		case len(others) >= maxExecs:
 			return "", model.ErrState.Because("%s already runs %d commands, which is the limit", p.Name, maxExecs).
 				Hinted("list them with: forgeyard env tasks %s --all; end one with: forgeyard env tasks %[1]s --cancel ID", p.Name)

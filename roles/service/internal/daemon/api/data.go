@@ -14,9 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/pipes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -94,12 +92,11 @@ func (p place) data() *model.Data {
 	return d
 }
 
-// oldestVolumes returns the host that has had its volumes longest. A keeper before 0.6.0 reports no time, and counts as
-// the oldest.
+// oldestVolumes returns the host that has had its volumes longest.
 func (p place) oldestVolumes(hosts []string) string {
 	return slices.MinFunc(hosts, func(a, b string) int {
 		since := func(host string) time.Time {
-			if at := p.Reports[host].VolumesSince; !at.IsZero() || !wire.Can(p.Host(host), wire.CanBackups) {
+			if at := p.Reports[host].VolumesSince; !at.IsZero() {
 				return at
 			}
 			return p.Now.AddDate(1, 0, 0) // a host without volumes sorts last
@@ -178,8 +175,8 @@ func (p place) withFirstHome(service model.Service, labels []string) place {
 
 // planData checks the volumes and network addresses that a revision would use on the given hosts. It
 // returns the problems and notes to show in the rollout's plan.
-func (p place) planData(revision model.Revision, labels, hosts []string, feature fsm.FeatureVersion) (problems, notes []string) {
-	_, unknown := p.AddressesOn(revision.Uses, slices.Concat(p.Place(p.Environment, labels)), feature)
+func (p place) planData(revision model.Revision, labels, hosts []string) (problems, notes []string) {
+	_, unknown := p.AddressesOn(revision.Uses, slices.Concat(p.Place(p.Environment, labels)))
 	problems = []string{cmp.Or(p.Doubt(p.Generation), p.HomeObstacle(p.Environment, labels)), unknown, p.Unreachable(revision.Uses, hosts)}
 	_, needsChoice := p.FirstHome(p.Environment, revision.Service, labels)
 	problems = append(problems, needsChoice, p.RouteObstacle(p.Environment, revision, labels))
@@ -208,18 +205,6 @@ func (p place) planData(revision model.Revision, labels, hosts []string, feature
 
 // checkDataSettings validates the settings `uses`, `home` and `backup`, and a `listen` on the host's private address.
 func (a API) checkDataSettings(ctx context.Context, settings model.Settings, options settingsOptions) error {
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature6, "backup, home, uses or a private listen"); err != nil {
-		if settings.External != nil {
-			return err
-		}
-		if settings.Backup == nil && settings.Home == nil && len(settings.Uses) == 0 && !model.ListensPrivately(settings.Listen) {
-			return nil
-		}
-		return err
-	}
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature11, "backup.drill"); err != nil && settings.Backup != nil && settings.Backup.Drill != nil {
-		return err
-	}
 	s, err := a.read(ctx, settings.Name)
 	who := access.CallerOf(ctx)
 	if repairs := s.Unreadable[settings.Name] != nil && who.MayOn(access.EnvExec, settings.Name); err != nil && !repairs {

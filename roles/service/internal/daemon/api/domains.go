@@ -9,9 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -36,7 +34,7 @@ func nameFor(ctx context.Context, environment string) string {
 
 // consoleState returns the status of the console's public domain name. The snapshot s must contain all environments.
 func (a API) consoleState(s record.Snapshot) model.Domain {
-	return judge.Console(s, a.Console, a.View().Feature >= fsm.Feature10)
+	return judge.Console(s, a.Console)
 }
 
 // checkDomains refuses settings whose domains could not be served, or whose `listen` takes the HTTP or HTTPS port on which domains are served.
@@ -50,13 +48,6 @@ func (a API) checkDomains(ctx context.Context, settings model.Settings) error {
 	}
 	if len(settings.Domains) == 0 {
 		return checkPorts(ctx, s, settings)
-	}
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature4, "a domain"); err != nil {
-		return err
-	}
-	present, _ := s.Select(settings.Hosts)
-	if old := s.Incapable(present, []wire.Capability{wire.CanDomains}); old != "" {
-		return model.ErrDomain.Because("%s", old)
 	}
 	if cmp.Or(settings.TLS, model.TLSAuto) == model.TLSAuto {
 		if i := slices.IndexFunc(settings.Domains, func(name string) bool { return !model.IsLocal(name) }); i >= 0 && !a.ACME {

@@ -7,17 +7,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // refuseDrill returns an error if an environment with a backup cannot have a drill.
 func (a API) refuseDrill(p place) error {
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature11, "a drill"); err != nil {
-		return err
-	}
 	if obstacle := p.Served.Revision.Service.DrillObstacle(); obstacle != "" {
 		return model.ErrState.Because("%s", obstacle).Hinted("restore its backup into another environment instead; see: forgeyard env restore --help")
 	}

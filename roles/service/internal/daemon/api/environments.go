@@ -49,7 +49,7 @@ func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
 		s.Disk = model.FullestDisk(withoutContents(h.DisksOf(p.Name)))
 		s.Usage = h.Usage.Only(func(environment string) bool { return environment == p.Name })
 		if member && h.Present {
-			s.Problem = cmp.Or(p.Incapable([]string{h.Name}, p.NeedsWith(p.Live.Needs())), s.Problem)
+			s.Problem = cmp.Or(p.Incapable([]string{h.Name}, p.Live.Needs()), s.Problem)
 		}
 		if member && r.Serving == "" && p.Serves() {
 			s.Problem = cmp.Or(p.Awaited.Obstacle(p.Name), s.Problem)

@@ -6,9 +6,7 @@ import (
 	"context"
 	"reflect"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -19,9 +17,6 @@ import (
 func (a API) checkExternal(ctx context.Context, next model.Settings, old place, options settingsOptions) error {
 	if reflect.DeepEqual(next.External, old.Settings.External) {
 		return nil
-	}
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature12, "a database elsewhere"); err != nil {
-		return err
 	}
 	hasRun := old.Served != nil && old.Served.Ordinal > old.Since || len(old.Open()) > 0
 	switch {

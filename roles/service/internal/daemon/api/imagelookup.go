@@ -5,13 +5,11 @@ package api
 import (
 	"context"
 	"net/http"
-	"slices"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/opencontainers/go-digest"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -93,9 +91,6 @@ func (a API) lookupPlace(ctx context.Context, name string, labels []string) (pla
 }
 
 func (a API) askForDigest(ctx context.Context, name string, in model.ImageLookupRequest) (model.ImageLookup, error) {
-	if a.View().Feature < fsm.Feature11 {
-		return model.ImageLookup{State: model.LookupUnsupported}, nil
-	}
 	p, err := a.lookupPlace(ctx, name, in.Hosts)
 	if err != nil {
 		return model.ImageLookup{}, err
@@ -112,13 +107,9 @@ func (a API) askForDigest(ctx context.Context, name string, in model.ImageLookup
 	}
 	// Prefer a host that will need the image anyway.
 	preferred, _ := p.PlaceRollout(p.Environment, p.Settings.Hosts)
-	able := slices.DeleteFunc(append(preferred, present...), func(host string) bool { return !wire.Can(p.Host(host), wire.CanLookUp) })
-	if len(able) == 0 {
-		return model.ImageLookup{State: model.LookupUnsupported}, nil
-	}
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()
-	doc := model.ImageLookup{Host: able[0]}
+	doc := model.ImageLookup{Host: append(preferred, present...)[0]}
 	switch answer := a.LookUpImage(ctx, p.Host(doc.Host), name, wire.ImageLookup{ID: in.ID, Image: in.Image}); {
 	case answer.Error != "":
 		doc.State, doc.Reason = model.LookupNoHost, doc.Host+": "+answer.Error

@@ -12,11 +12,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
-	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -39,28 +37,6 @@ func (a API) maintenanceRoutes(environment string) []access.Route {
 	}
 }
 
-// checkEnforceable refuses an access rule or a maintenance page if a host's keeper is too old for it. Such a keeper would ignore the rule, or stop the service.
-func (a API) checkEnforceable(ctx context.Context, settings model.Settings, need wire.Capability, what string) error {
-	if err := cluster.RequireFeature(a.View().View, need.Feature(), what); err != nil {
-		return err
-	}
-	s, err := a.read(ctx, settings.Name)
-	if err != nil {
-		return err
-	}
-	var hosts []string
-	for _, h := range s.Hosts {
-		serves := len(s.Environments) > 0 && s.Environments[0].Reports[h.Name].Serving != ""
-		if h.LastSeen != nil && (serves || h.Carries(settings.Hosts)) {
-			hosts = append(hosts, h.Name)
-		}
-	}
-	if old := s.Incapable(hosts, []wire.Capability{need}); old != "" {
-		return model.ErrState.Because("%s cannot be enforced, so nothing was changed: %s", what, old)
-	}
-	return nil
-}
-
 func (a API) beginMaintenance(w http.ResponseWriter, r *http.Request) (int, model.Environment, error) {
 	var in model.MaintenanceRequest
 	if err := access.ReadJSON(w, r, &in); err != nil {
@@ -77,9 +53,6 @@ func (a API) beginMaintenance(w http.ResponseWriter, r *http.Request) (int, mode
 	if !p.Settings.Public() {
 		return 0, model.Environment{}, model.ErrState.Because("%s sets neither `domains` nor `listen`, so it has no visitors", p.Name).
 			Hinted("to stop its processes: forgeyard env stop %s", p.Name)
-	}
-	if err := a.checkEnforceable(r.Context(), p.Settings, wire.CanRules, "maintenance of an environment"); err != nil {
-		return 0, model.Environment{}, err
 	}
 	m := model.Maintenance{By: caller(r), Reason: in.Reason, Allow: in.Allow, RetryAfter: cmp.Or(in.RetryAfter, model.Duration(model.DefaultRetryAfter))}
 	if in.Page != "" {

@@ -18,7 +18,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -103,7 +102,7 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 		misfits, err = a.misfits(r.Context(), p, revision, present)
 		plan.Problems = append(append(plan.Problems, misfits...), missing...)
 		plan.Notes = append(plan.Notes, notesOn(revision, a.Releases.ImageVolumes(r.Context(), revision), len(present)+len(absent))...)
-		problems, notes := p.planData(revision, selector, present, a.View().Feature)
+		problems, notes := p.planData(revision, selector, present)
 		plan.Problems, plan.Notes = slices.Compact(append(problems, plan.Problems...)), append(plan.Notes, notes...)
 		problems, notes = a.planBackups(r.Context(), p, revision)
 		plan.Problems, plan.Notes = append(plan.Problems, problems...), append(plan.Notes, notes...)
@@ -156,7 +155,7 @@ func notesOn(revision model.Revision, declared map[string]struct{}, hosts int) (
 
 // misfits lists the reasons why a revision could not run on the hosts.
 func (a API) misfits(ctx context.Context, p place, revision model.Revision, hosts []string) (problems []string, err error) {
-	needs := p.NeedsWith(wire.Needs(revision))
+	needs := wire.Needs(revision)
 	if early := record.RequireFeature(a.View(), needs); early != nil {
 		problems = append(problems, early.Error())
 	} else if old := p.Incapable(hosts, needs); old != "" {
@@ -197,7 +196,7 @@ func (a API) misfits(ctx context.Context, p place, revision model.Revision, host
 // phase checks again.
 func (a API) missingSecrets(ctx context.Context, p place, revision model.Revision, hosts []string) (problems, notes []string) {
 	names := revision.Service.Secrets
-	if len(names) == 0 || a.View().Feature < fsm.Feature4 {
+	if len(names) == 0 {
 		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
@@ -205,7 +204,7 @@ func (a API) missingSecrets(ctx context.Context, p place, revision model.Revisio
 	answers := make([]model.HostLog, len(p.Hosts))
 	var asking tasks.Children
 	for i, h := range p.Hosts {
-		if slices.Contains(hosts, h.Name) && wire.Can(h, wire.CanCheck) {
+		if slices.Contains(hosts, h.Name) {
 			asking.Go(func() { answers[i] = a.CheckSecrets(ctx, h, p.Name, names) })
 		}
 	}

@@ -13,9 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/oklog/ulid/v2"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -23,7 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// backUpParameter is a query parameter and no field, because older daemons refuse unknown fields.
+// backUpParameter is the query parameter that asks for backups of the discarded and the restored data.
 const backUpParameter = "back_up"
 
 // dataRoutes returns the API routes that restore an environment's data, move it, or set its home host.
@@ -138,13 +136,11 @@ func errNoBackup(environment string) error {
 }
 
 // mayChangeHome refuses to change the home host while a rollout is in progress, or if the environment cannot have a home.
-func (a API) mayChangeHome(p place, what string) error {
+func (a API) mayChangeHome(p place) error {
 	if err := a.available(); err != nil {
 		return err
 	}
-	switch err := cluster.RequireFeature(a.View().View, fsm.Feature6, what); {
-	case err != nil:
-		return err
+	switch {
 	case p.Settings.HomeIsOff():
 		return model.ErrState.Because("%s has home: false, so each host has volumes of its own", p.Name).
 			Hinted("remove that line from the environment's file, and run forgeyard env set again")
@@ -159,7 +155,7 @@ func (a API) mayChangeHome(p place, what string) error {
 
 // restoreRequest fills in the defaults of a restore or a move, and builds the rollout request for it.
 func (a API) restoreRequest(ctx context.Context, p place, version string, t record.Restore) (request record.Request, err error) {
-	if err := a.mayChangeHome(p, "a "+string(t.Action)); err != nil {
+	if err := a.mayChangeHome(p); err != nil {
 		return request, err
 	}
 	request = record.Request{Environment: p.Name, Action: model.Restart, Policy: model.Policy{Watch: new(model.Duration)}, Restore: &t}
@@ -205,9 +201,9 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 			Hinted("write listen: %s:%s in the environment's file, run env set, and then %s", model.PrivateAddress, port, next)
 	}
 	if t.Action == model.Restore {
-		t.LoadsAhead = a.loadsAhead(p.Environment, p.Host(t.To), revision)
-		t.BacksUp = t.BacksUp && a.View().Feature >= fsm.Feature12 && p.backsUpOn(t.To)
-		t.SavesDiscarded = t.BacksUp && wire.Can(p.Host(t.To), wire.CanPrepare)
+		t.LoadsAhead = p.MayLoadAhead(revision)
+		t.BacksUp = t.BacksUp && p.backsUpOn(t.To)
+		t.SavesDiscarded = t.BacksUp
 	}
 	confirmed := t
 	confirmed.OldHomeIsOff = true
@@ -215,11 +211,6 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 		return request, model.ErrState.Because("%s", obstacle).Hinted("nothing was changed; see: forgeyard host list")
 	}
 	return request, p.requireOldHomeOff(t.To, t.OldHomeIsOff)
-}
-
-// loadsAhead reports whether a host may load the dump of a revision while the environment's service still runs.
-func (a API) loadsAhead(e *record.Environment, h model.Host, r model.Revision) bool {
-	return a.View().Feature >= fsm.Feature12 && wire.Can(h, wire.CanPrepare) && e.MayLoadAhead(r)
 }
 
 // backsUpOn reports whether a host has the environment's data, and this fleet has backed it up. A fleet that has just
@@ -293,7 +284,7 @@ func (a API) setHome(w http.ResponseWriter, r *http.Request) (int, model.Environ
 		return 0, model.Environment{}, model.ErrState.Because("no host named %s has the labels that %s selects", in.Host, p.Name).
 			Hinted("add the labels first: forgeyard host label %s %s", in.Host, labelWords(p.Settings.Hosts))
 	}
-	if err := a.mayChangeHome(p, "a home"); err != nil {
+	if err := a.mayChangeHome(p); err != nil {
 		return 0, model.Environment{}, err
 	}
 	if err := p.requireOldHomeOff(in.Host, in.OldHomeIsOff); err != nil {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
-	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -51,10 +50,7 @@ func (a API) mayAddRoutes(ctx context.Context, next, stored model.Settings) erro
 				prefix, target, access.EnvManage)
 		}
 	}
-	if added == nil {
-		return nil
-	}
-	return a.checkEnforceable(ctx, next, wire.CanRoutes, "a route")
+	return nil
 }
 
 func checkRouteEnds(ctx context.Context, s record.Snapshot, next, stored model.Settings) error {

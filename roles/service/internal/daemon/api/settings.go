@@ -13,12 +13,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
-	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 )
@@ -53,7 +50,8 @@ func (a API) readSettings(ctx context.Context, name string) (s storedSettings, e
 	return s, err
 }
 
-// set replaces all settings, including the protections other than routes. Clients up to 0.10.0 rely on that.
+// set replaces all settings, including most protections. It keeps the routes, backup_first and the drill if the request
+// omits them, unless a parameter says otherwise.
 func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment, error) {
 	var in model.Settings
 	if err := access.ReadJSON(w, r, &in); err != nil {
@@ -66,10 +64,9 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 	options := settingsOptions{replaceAccess: q.Get("replace_access") == "true"}
 	return a.storeSettings(r, in.Name, options, func(stored storedSettings) (model.Settings, error) {
 		next := in
-		if in.Rollout.BackupFirst == nil && q.Get("replace_backup_first") != "true" { // The CLI of 0.9.0 does not know this field.
+		if in.Rollout.BackupFirst == nil && q.Get("replace_backup_first") != "true" {
 			next.Rollout.BackupFirst = stored.Rollout.BackupFirst
 		}
-		// The CLI of 0.10.0 does not know backup.drill.
 		if in.Backup != nil && in.Backup.Drill == nil && stored.Backup.Drills() && q.Get("replace_drill") != "true" {
 			next.Backup = new(*in.Backup)
 			next.Backup.Drill = stored.Backup.Drill
@@ -77,7 +74,7 @@ func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment
 		if stored.damaged { // Half-decoded routes must not prevent the repair.
 			stored.Routes = nil
 		}
-		next.Routes = model.MergeRoutes(stored.Routes, in.Routes) // The CLI of 0.11.0 does not know routes.
+		next.Routes = model.MergeRoutes(stored.Routes, in.Routes)
 		if err := next.Validate(); err != nil && len(next.Routes) > 0 {
 			return next, errUnfit(next.Name, err)
 		}
@@ -230,30 +227,11 @@ func (a API) checkSettings(ctx context.Context, settings, stored model.Settings,
 	if err := a.available(); err != nil {
 		return err
 	}
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature4, "count"); err != nil && len(settings.Count) > 0 {
-		return err
-	}
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature5, "limits or redirect_to"); err != nil && len(settings.Limits)+len(settings.RedirectTo) > 0 {
-		return err
-	}
-	needsFeature10 := settings.CopyOf != "" || settings.Background != nil
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature10, "copy_of or background"); err != nil && needsFeature10 {
-		return err
-	}
 	if err := a.maySet(ctx, settings); err != nil {
 		return err
 	}
 	if err := a.checkDomains(ctx, settings); err != nil {
 		return err
-	}
-	if settings.Access != nil {
-		need, what := wire.CanRules, "an access rule"
-		if len(settings.Access.Origins) > 0 {
-			need, what = wire.CanPreflight, "access.origins"
-		}
-		if err := a.checkEnforceable(ctx, settings, need, what); err != nil {
-			return err
-		}
 	}
 	if err := a.checkDataSettings(ctx, settings, options); err != nil {
 		return err

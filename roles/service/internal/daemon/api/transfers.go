@@ -1,7 +1,7 @@
 // This file serves the routes that move large amounts of an exec's input and output as plain bytes.
 //
 // These routes only speed up the routes for input and output.
-// A host that cannot be reached, or runs a release before 0.5.0, transfers nothing here, and the client falls back to the ordinary routes.
+// A host that cannot be reached transfers nothing here, and the client falls back to the ordinary routes.
 
 package api
 

@@ -12,13 +12,10 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/oklog/ulid/v2"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
-	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -58,7 +55,6 @@ type undoRequest struct {
 	in     model.UndoRequest
 	next   *record.Undo
 	change record.UndoChange
-	writes []func(*pgx.Batch) // further statements of the steps of Forgeyard 0.11.0
 }
 
 func (a API) undo(w http.ResponseWriter, r *http.Request) (_ int, plan model.UndoPlan, err error) {
@@ -81,8 +77,6 @@ func (a API) undo(w http.ResponseWriter, r *http.Request) (_ int, plan model.Und
 func (u *undoRequest) handle(ctx context.Context) (plan model.UndoPlan, err error) {
 	take, known := map[model.UndoStep]func(context.Context) error{
 		model.UndoRun: u.run, model.UndoInterrupt: u.interrupt, model.UndoCancel: u.cancel,
-		model.UndoDownload: u.download, model.UndoClose: u.close, model.UndoRestore: u.restore,
-		model.UndoStart: u.start, model.UndoOpen: u.open,
 	}[u.in.Step]
 	if !known {
 		return plan, model.ErrInvalid.Because("step: %.40q is not a step of an undo", u.in.Step)
@@ -94,14 +88,8 @@ func (u *undoRequest) handle(ctx context.Context) (plan model.UndoPlan, err erro
 		return plan, err
 	}
 	access.Describe(ctx, "environment/"+plan.Environment, fmt.Sprintf("%s, back to %s", u.in.Step, plan.Version))
-	finishes := u.in.Step == model.UndoOpen || u.in.Step == model.UndoRun
-	givesUp := u.in.Step == model.UndoCancel || u.in.Step == model.UndoInterrupt
-	if finishes && plan.Done || givesUp && plan.Progress == nil { // The request is a repetition.
+	if runs := u.in.Step == model.UndoRun; runs && plan.Done || !runs && plan.Progress == nil { // The request is a repetition.
 		return plan, nil
-	}
-	if u.place.Undo.IsCoordinated() && u.in.Step != model.UndoRun && !givesUp {
-		return plan, model.ErrUndoing.Because("the fleet carries out the undo of %s by itself", u.place.Name).
-			Hinted("follow it with the CLI of Forgeyard 0.12.0 or later: forgeyard env undo %s", u.place.Name)
 	}
 	if err := u.adopt(ctx, plan); err != nil {
 		return plan, err
@@ -115,20 +103,20 @@ func (u *undoRequest) handle(ctx context.Context) (plan model.UndoPlan, err erro
 
 // adopt checks that the caller may carry the plan out, and makes it the record that the request changes.
 func (u *undoRequest) adopt(ctx context.Context, plan model.UndoPlan) error {
-	p, begins := u.place, u.in.Step == model.UndoRun || u.in.Step == model.UndoDownload
+	p := u.place
 	switch {
 	case plan.Obstacle != "":
 		return model.ErrNoUndo.Because("%s", plan.Obstacle).Hinted("%s", plan.Advice)
 	case len(plan.Lacks) > 0:
 		return access.ErrDenied.Because("this undo also needs the permissions %s", record.Names(plan.Lacks))
-	case plan.Done || plan.Migration != u.in.Migration, p.Undo == nil && !begins:
+	case plan.Done || plan.Migration != u.in.Migration:
 		return errUndoOutdated(p.Name)
 	case p.Undo != nil:
 		u.next = p.Undo.Clone()
 		u.change.Old, u.change.New = p.Undo, u.next
 		return nil
 	}
-	// These fields describe the present, and a daemon of Forgeyard 0.11.0 could not store them again.
+	// These fields describe the present, so they are not stored.
 	plan.Coordinated, plan.Kept, plan.LoadsLate, plan.Absent = false, nil, nil, nil
 	plan.Progress = &model.UndoProgress{ID: ulid.Make().String(), By: u.change.By}
 	u.next = &record.Undo{UndoPlan: plan, Generation: p.Generation}
@@ -143,9 +131,6 @@ func errUndoOutdated(environment string) error {
 
 // mayBeAbsent returns the number of the application's hosts that the undo need not reach.
 func (u *undoRequest) mayBeAbsent() int {
-	if u.in.Step != model.UndoRun {
-		return 0
-	}
 	return *cmp.Or(u.in.Absent, &u.place.Settings.Rollout.Absent)
 }
 
@@ -159,30 +144,17 @@ func (u *undoRequest) checkCanFinish(ctx context.Context) error {
 		return model.ErrNoUndo.Because("%s is absent, so the new version may go on writing from there", record.Names(absent)).
 			Hinted("bring it back, or if it is switched off, add --absent %d", len(absent))
 	}
-	if p.Settings.Public() {
-		if err := u.api.checkEnforceable(ctx, p.Settings, wire.CanRules, "maintenance of an environment"); err != nil {
-			return err
-		}
-	}
 	_, err := u.startRequest(ctx)
 	return err
 }
 
 func (u *undoRequest) store(ctx context.Context) error {
 	defer u.api.Bus.Notify(events.Rollouts)
-	return u.api.Store.Batch(ctx, func(b *pgx.Batch) {
-		u.change.Queue(b)
-		for _, write := range u.writes {
-			write(b)
-		}
-	})
+	return u.api.Store.Batch(ctx, u.change.Queue)
 }
 
-// run hands the undo to the coordinator. It also continues one that needs help, or that a client has left unfinished.
+// run hands the undo to the coordinator. It also continues one that needs help, or that is not coordinated.
 func (u *undoRequest) run(ctx context.Context) error {
-	if err := cluster.RequireFeature(u.api.View().View, fsm.Feature12, "an undo that runs in the fleet"); err != nil {
-		return err
-	}
 	progress := u.next.Progress
 	if u.next.IsCoordinated() && (!progress.NeedsHelp() || progress.CancelledBy != "") {
 		return nil
@@ -195,7 +167,7 @@ func (u *undoRequest) run(ctx context.Context) error {
 		return err
 	}
 	if u.next.Progress.Start != "" && u.place.Home.Rollout == progress.Start {
-		// An earlier attempt has restored the application's own volumes, and may be one of Forgeyard 0.11.0.
+		// An earlier attempt has restored the application's own volumes. A record of 0.11.0 lacks that entry.
 		progress.Replaced = withEntry(progress.Replaced, u.place.Name, progress.Start)
 	}
 	check, err := u.startRequest(ctx)
@@ -229,9 +201,9 @@ func (u *undoRequest) interrupt(ctx context.Context) error {
 	return u.cancel(ctx)
 }
 
-func (u *undoRequest) cancel(ctx context.Context) error {
+func (u *undoRequest) cancel(context.Context) error {
 	if !u.next.IsCoordinated() {
-		return u.cancelSteps(ctx)
+		u.next.Progress.Phase = model.UndoStuck // The coordinator takes over, and gives the undo up.
 	}
 	u.next.Progress.CancelledBy = cmp.Or(u.next.Progress.CancelledBy, u.change.By)
 	return nil
@@ -288,7 +260,7 @@ func (u *undoRequest) restoreRequest(
 	}
 	request, err := u.api.restoreRequest(ctx, data, version, record.Restore{
 		Action: model.Restore, Of: data.Name, Backup: *data.Settings.Backup, Snapshot: b.Snapshot, Undo: u.part(),
-		BacksUp: u.in.Step == model.UndoRun, // The steps of Forgeyard 0.11.0 back up before the switch.
+		BacksUp: true,
 	})
 	if err == nil && u.in.SkipBackup {
 		request.Restore.SavesDiscarded = false

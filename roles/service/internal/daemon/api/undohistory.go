@@ -65,8 +65,8 @@ func (a API) listUndos(_ http.ResponseWriter, r *http.Request) (int, model.UndoL
 	return http.StatusOK, list, err
 }
 
-// discardedSQL selects the snapshot of environment $1 whose data the restore $2 has replaced. For a keeper of
-// Forgeyard 0.11.0, that restore has taken it.
+// discardedSQL selects the snapshot of environment $1 whose data the restore $2 has replaced. A restore that 0.11.0 has
+// stored names it among its own backups.
 const discardedSQL = `
 SELECT coalesce((SELECT s->>'id' FROM forge.environments, jsonb_array_elements(snapshots) s
                   WHERE name = $1 AND s->>'discarded_by' = $2 LIMIT 1),

@@ -12,9 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/lineage"
@@ -104,9 +102,6 @@ func (a API) showUndo(_ http.ResponseWriter, r *http.Request) (int, model.UndoPl
 
 // planUndo returns the plan of the unfinished undo, or else a new one.
 func (a API) planUndo(ctx context.Context, p place, to string) (model.UndoPlan, error) {
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature11, "undoing a migration"); err != nil {
-		return model.UndoPlan{}, err
-	}
 	if p.Undo != nil {
 		if to != "" && to != p.Undo.Version {
 			return model.UndoPlan{}, p.refuseDuringUndo()
@@ -123,7 +118,7 @@ func (a API) planUndo(ctx context.Context, p place, to string) (model.UndoPlan, 
 // completeUndo adds what the history does not say: who else uses the data, whether the snapshots and the release still exist, and the caller's permissions.
 func (a API) completeUndo(ctx context.Context, p place, plan model.UndoPlan) (model.UndoPlan, error) {
 	plan.Meta, plan.Others, plan.Lacks = meta("UndoPlan"), nil, nil
-	plan.Coordinated = a.View().Feature >= fsm.Feature12
+	plan.Coordinated = true
 	if plan.Done && !p.Serves() {
 		plan.Done, plan.Obstacle = false, "the data has no migration to take back, but "+p.Name+" is stopped"
 		plan.Advice = "to start it: forgeyard env deploy " + p.Name + " --wait"
@@ -155,9 +150,7 @@ func (a API) completeUndo(ctx context.Context, p place, plan model.UndoPlan) (mo
 	}
 	slices.Sort(plan.Others)
 	plan.Others = slices.Compact(plan.Others)
-	if plan.Coordinated {
-		a.addCircumstances(ctx, &plan, p, all)
-	}
+	a.addCircumstances(ctx, &plan, p, all)
 	if plan.Progress != nil {
 		return plan, a.addDiscarded(ctx, &plan)
 	}
@@ -212,7 +205,7 @@ func (a API) addCircumstances(ctx context.Context, plan *model.UndoPlan, p place
 			return b.Environment == e.Name
 		})
 		home := all.Host(e.Home.Host)
-		loadsAhead := a.loadsAhead(e, home, e.Served.Revision) && !lacksMemoryToLoad(home)
+		loadsAhead := e.MayLoadAhead(e.Served.Revision) && !lacksMemoryToLoad(home)
 		switch {
 		case restored && e.IsExternal():
 			if plan.Room == nil {
@@ -270,7 +263,7 @@ func (a API) undoObstacle(ctx context.Context, p place, plan model.UndoPlan) (ob
 func (a API) undoAfter(
 	ctx context.Context, p place, version string, advise func(lineage.History, string) model.UndoPlan,
 ) (*model.UndoPlan, error) {
-	if a.View().Feature < fsm.Feature11 || p.Undo != nil {
+	if p.Undo != nil {
 		return nil, nil
 	}
 	h, err := lineage.Read(a.batch(ctx), p.Settings)
@@ -294,7 +287,7 @@ func (a API) undoBeforeRollback(ctx context.Context, p place, version string) (*
 
 // addUndo adds the plan of an undo to the newest rollout, if that has left code live which is older than the data.
 func (a API) addUndo(ctx context.Context, doc *model.Rollout, r record.Rollout, p place) (err error) {
-	if p.Served == nil || a.View().Feature < fsm.Feature11 {
+	if p.Served == nil {
 		return nil
 	}
 	newest := p.Newest.ID == r.ID || p.Newest.Undoes == r.ID

@@ -17,9 +17,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/oklog/ulid/v2"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/masking"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
@@ -57,9 +55,6 @@ func (a API) changeVariables(w http.ResponseWriter, r *http.Request) (_ int, doc
 		return 0, doc, err
 	}
 	if err := a.available(); err != nil {
-		return 0, doc, err
-	}
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature10, "changing variables"); err != nil {
 		return 0, doc, err
 	}
 	doc = model.VariableChange{Meta: meta("VariableChange"), Environment: nameOf(r), Outcome: model.VariablesRollingOut}

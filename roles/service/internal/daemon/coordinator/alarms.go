@@ -15,7 +15,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -39,8 +38,9 @@ type alarm struct {
 	disk     judge.Disk // set only for judge.TopicDisks
 	topic    judge.Topic
 	problems []judge.Problem // the topic's problems, the most urgent first
-	// told holds the kind of the last notification that was sent for this alarm, and is empty while the alarm is closed. From feature
-	// version 8 on, it also holds each cause that was reported since the alarm opened. It is stored in the table forge.conditions.
+	// told holds the kind of the last notification that was sent for this alarm, and is empty while the alarm is
+	// closed. It also holds each cause that was reported since the alarm opened. It is stored in the table
+	// forge.conditions.
 	told []string
 }
 
@@ -108,9 +108,8 @@ func diskAlarms(s record.Snapshot, told map[string]string) map[string]alarm {
 	return all
 }
 
-// changes lists how the alarm has changed since its last notification. If byCause is false, it reports
-// only that the alarm has opened or closed, and ignores changes of its cause.
-func (a alarm) changes(byCause bool) (changes []string) {
+// changes lists how the alarm has changed since its last notification.
+func (a alarm) changes() (changes []string) {
 	switch open := len(a.told) > 0; {
 	case a.topic == judge.TopicService && a.Changing:
 		return nil
@@ -118,7 +117,7 @@ func (a alarm) changes(byCause bool) (changes []string) {
 		return []string{opens}
 	case len(a.problems) == 0 && !a.Unsettled[a.topic]:
 		return []string{closes}
-	case len(a.problems) == 0, !byCause:
+	case len(a.problems) == 0:
 		return nil
 	}
 	for _, p := range a.problems {
@@ -147,16 +146,14 @@ func (a alarm) patience(change string) time.Duration {
 
 // trouble encodes an alarm's state as the string to store in forge.conditions once notification m has
 // been sent. It returns "" if the alarm has no problems left.
-func (a alarm) trouble(m message, byCause bool) string {
+func (a alarm) trouble(m message) string {
 	if len(a.problems) == 0 {
 		return ""
 	}
 	words := []string{string(m.Kind)}
-	if byCause {
-		words = append(words, slices.DeleteFunc(slices.Clone(a.told), func(cause string) bool { return cause == causeDown })...)
-		for _, p := range a.problems {
-			words = append(words, causeOf(p))
-		}
+	words = append(words, slices.DeleteFunc(slices.Clone(a.told), func(cause string) bool { return cause == causeDown })...)
+	for _, p := range a.problems {
+		words = append(words, causeOf(p))
 	}
 	slices.Sort(words)
 	return strings.Join(slices.Compact(words), " ")
@@ -173,7 +170,7 @@ type alarms struct {
 
 // news returns the keys of the alarms that need a notification now. That is the case once an alarm's
 // state has changed, and has then stayed the same for long enough.
-func (a *alarms) news(all map[string]alarm, byCause bool, now time.Time) (subjects []string) {
+func (a *alarms) news(all map[string]alarm, now time.Time) (subjects []string) {
 	// After a long gap between evaluations, reset the time for which each alarm's new state has lasted.
 	// Such a gap means that the database was unavailable, so the hosts could not report.
 	if now.Sub(a.judgedAt).Abs() > 3*judgeEvery {
@@ -181,7 +178,7 @@ func (a *alarms) news(all map[string]alarm, byCause bool, now time.Time) (subjec
 	}
 	since := map[change]time.Time{}
 	for subject, one := range all {
-		for _, what := range one.changes(byCause) {
+		for _, what := range one.changes() {
 			c := change{subject, what}
 			since[c] = cmp.Or(a.since[c], now)
 			if now.Sub(since[c]) >= one.patience(what) {
@@ -213,9 +210,8 @@ func (r *run) raiseAlarms(ctx context.Context, g cluster.RoleGuard, s record.Sna
 		return fmt.Errorf("read the stored alarms of running services: %w", err)
 	}
 	s.Generation = uint64(g.Generation())
-	byCause := r.View().Feature >= fsm.Feature8
 	all := alarmsOf(s, counts, told)
-	news := r.alarms.news(all, byCause, s.Now)
+	news := r.alarms.news(all, s.Now)
 	// If an alarm is about something that was stopped or removed, close it without a notification, because nothing has recovered.
 	gone := slices.DeleteFunc(slices.Collect(maps.Keys(told)), func(subject string) bool {
 		environment, _, _ := strings.Cut(strings.TrimPrefix(subject, alarmPrefix), " ")
@@ -228,7 +224,7 @@ func (r *run) raiseAlarms(ctx context.Context, g cluster.RoleGuard, s record.Sna
 		b.Queue(`UPDATE forge.conditions SET trouble = '' WHERE subject = ANY ($1)`, gone)
 		for _, subject := range news {
 			m := all[subject].message(s)
-			b.Queue(tellSQL, subject, all[subject].trouble(m, byCause))
+			b.Queue(tellSQL, subject, all[subject].trouble(m))
 			m.queue(b)
 		}
 	})

@@ -9,7 +9,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/plan"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -19,7 +18,7 @@ import (
 // planConsole returns the work that updates the console's domain name in the database and in the
 // hosts' orders. It returns nil if both are up to date. The state s must include all environments.
 func (r *run) planConsole(g cluster.RoleGuard, view cluster.View, s record.Snapshot) loop.Work {
-	if view.Feature < fsm.Feature10 || s.Console == nil && r.ConsoleName == "" {
+	if s.Console == nil && r.ConsoleName == "" {
 		return nil
 	}
 	name := r.ConsoleName

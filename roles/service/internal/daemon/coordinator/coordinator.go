@@ -17,7 +17,6 @@ import (
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
@@ -95,9 +94,6 @@ SELECT format('rollouts: %s running, %s waiting; open tasks and commands: %s', c
 
 // Reconcile reports the work that the previous coordinator left unfinished. The coordinator's loops resume that work from the database.
 func (c *Coordinator) Reconcile(ctx context.Context, g cluster.RoleGuard) (found string, err error) {
-	if c.View().Feature < fsm.Feature3 {
-		return "rollouts need feature version 3", nil
-	}
 	if err := c.Store.Fenced(ctx, g, func(b *pgx.Batch) { query.Row(b, &found, unfinishedSQL) }); err != nil {
 		return "", fmt.Errorf("scan rollouts: %w", err)
 	}

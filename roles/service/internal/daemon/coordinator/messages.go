@@ -54,8 +54,8 @@ func messageAbout(environment string) message {
 	return message{Project: path.Dir(environment), Subject: environment, Link: "/console/environments/" + environment}
 }
 
-// messageAboutDisk builds the notification about a disk.
-// Its subject is one of the environments on that disk, because receivers and daemons of 0.9.0 expect an environment.
+// messageAboutDisk builds the notification about a disk. Its subject is one of the environments on that disk, because
+// receivers choose their notifications by environment.
 func messageAboutDisk(d judge.Disk) message {
 	m := message{Subject: d.Host}
 	if len(d.Users) > 0 {

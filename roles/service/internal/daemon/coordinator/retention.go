@@ -9,7 +9,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 )
@@ -62,13 +61,10 @@ func (r *run) prune(ctx context.Context, g cluster.RoleGuard, s record.Snapshot)
 				}
 			}
 		}
-		// Delete rollouts only from feature version 4 on, because Forgeyard before 0.4.0 cannot find a receipt whose rollout is gone.
-		if r.Retention > 0 && r.View().Feature >= fsm.Feature4 {
+		if r.Retention > 0 {
 			query.Row(b, &deleted, pruneSQL, r.Retention, keptRollouts, keptDecisions, pruneBatch)
 		}
-		if r.View().Feature >= fsm.Feature4 {
-			record.QueueSecretExpiry(b)
-		}
+		record.QueueSecretExpiry(b)
 	})
 	if deleted < pruneBatch {
 		r.prunedAt = time.Now()

@@ -11,7 +11,6 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
@@ -40,9 +39,6 @@ const usedSQL = `SELECT EXISTS (SELECT FROM forge.environments) OR EXISTS (SELEC
 
 func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration, err error) {
 	view := r.View()
-	if view.Feature < fsm.Feature3 {
-		return idlePoll, nil
-	}
 	fenced := func(fill func(*pgx.Batch)) error { return r.Store.Fenced(ctx, g, fill) }
 	if r.used = r.used || r.ConsoleName != ""; !r.used {
 		if err := fenced(func(b *pgx.Batch) { query.Row(b, &r.used, usedSQL) }); err != nil || !r.used {
@@ -89,7 +85,7 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 	}
 	s := snapshots[0]
 	r.workers.Plan(ctx, key{job: "console"}, false, func() loop.Work { return r.planConsole(g, view, s) })
-	if k := (key{job: "alarms"}); !r.workers.Busy(k) && view.Feature >= fsm.Feature4 && s.Now.Sub(r.alarms.judgedAt).Abs() >= judgeEvery {
+	if k := (key{job: "alarms"}); !r.workers.Busy(k) && s.Now.Sub(r.alarms.judgedAt).Abs() >= judgeEvery {
 		r.workers.Start(ctx, k, func(ctx, _ context.Context) error { return r.raiseAlarms(ctx, g, s) })
 	}
 	if k := (key{job: "retention"}); !r.workers.Busy(k) && time.Since(r.prunedAt) >= pruneEvery {
@@ -172,7 +168,7 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step
 		}
 		if step.Receipt != nil {
 			b.Queue(`INSERT INTO forge.rollout_receipts VALUES ($1, $2)`, step.Receipt.Rollout, step.Receipt)
-			if restored := step.Receipt.Action == model.Restore && step.Receipt.Outcome == model.Live; restored && r.View().Feature >= fsm.Feature8 {
+			if step.Receipt.Action == model.Restore && step.Receipt.Outcome == model.Live {
 				restoredMessage(*step.Receipt, e.Home.Host).queue(b)
 			}
 		}

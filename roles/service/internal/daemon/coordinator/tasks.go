@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
@@ -51,9 +50,6 @@ UPDATE forge.hosts SET last_seen = coordination.clock()
 
 func (r *taskRun) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration, err error) {
 	view := r.View()
-	if view.Feature < fsm.Feature3 {
-		return idlePoll, nil
-	}
 	fenced := func(fill func(*pgx.Batch)) error { return r.Store.Fenced(ctx, g, fill) }
 	var now time.Time
 	var outlines []taskOutline

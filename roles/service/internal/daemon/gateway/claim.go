@@ -77,8 +77,8 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 		}
 		claimed.Repository.Extra = o.Request.Extra
 		if o.Request.Extra || claimed.Repository.Problem(environment) != "" {
-			// Old backups must not be deleted after an extra (unscheduled) backup, or if the backup repository has
-			// a problem. Keepers before 0.7.0 lack this rule, so send an empty retention policy.
+			// Old backups must not be deleted after an extra (unscheduled) backup, or if the backup repository has a
+			// problem.
 			claimed.Repository.Keep = model.Keep{}
 		}
 		claimed.Timeout = o.Backup.Tasks()[o.Task].Timeout

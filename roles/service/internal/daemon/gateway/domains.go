@@ -35,9 +35,9 @@ func (g *Gateway) openDomains(ctx context.Context, host, environment string) (io
 	if len(domains) > 0 {
 		doc.Routes = domains[0].Routes
 	}
-	// A keeper of 0.11.0 would ignore the routes, and give their requests to the owner. It gets no domains instead.
-	// So it counts as broken, and keeps asking.
-	if len(doc.Routes) > 0 && !g.keeperCan(host, wire.CanRoutes) {
+	// An outdated keeper may ignore the routes, and give their requests to the owner. It gets no domains instead. So it
+	// counts as broken, and keeps asking.
+	if len(doc.Routes) > 0 && !g.hasCurrentKeeper(host) {
 		doc, domains = wire.Domains{}, nil
 	}
 	for _, d := range domains {
@@ -57,10 +57,10 @@ func (g *Gateway) openDomains(ctx context.Context, host, environment string) (io
 	return io.NopCloser(bytes.NewReader(text)), err
 }
 
-// keeperCan reports whether the keeper that is connected from a host has a capability.
-func (g *Gateway) keeperCan(host string, c wire.Capability) bool {
+// hasCurrentKeeper reports whether a host is connected with a keeper that is not outdated.
+func (g *Gateway) hasCurrentKeeper(host string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	l := g.links[host]
-	return l != nil && wire.Missing(l.capabilities, c) == nil
+	return l != nil && !wire.IsOutdated(l.capabilities)
 }

@@ -189,10 +189,9 @@ func (x *exchanger) take() batch {
 	if renew {
 		x.seenAt = time.Now()
 	}
-	feature := x.View().Feature
 	for _, l := range b.links {
 		changed := !l.registered || l.keeperNews
-		readiness, newReadiness := l.readiness.take(feature)
+		readiness, newReadiness := l.readiness.take()
 		if changed || renew || newReadiness {
 			b.hosts = append(b.hosts, l.row(readiness))
 			l.usage = nil // If the transaction fails, this usage measurement is dropped, because the host soon sends a new one.
@@ -381,19 +380,12 @@ func (x *exchanger) deliver(links map[string]*link, orders []record.Order, unrea
 // understands reports whether the connected keeper has every capability that the order needs. The same
 // check is made when a rollout starts, but it cannot cover hosts that connect or get their labels later.
 func (l *link) understands(o *wire.Order) bool {
-	if o.Rules != "" && wire.Missing(l.capabilities, wire.CanRules) != nil {
-		return true // Send the order anyway. A keeper that does not support access rules will then stop the service, instead of serving it unprotected.
-	}
 	var needs []wire.Capability
 	if o.Live.Instance != nil {
 		needs = wire.Needs(o.Live.Instance.Revision)
 	}
 	if o.Rollout != nil {
 		needs = append(needs, wire.Needs(o.Rollout.Candidate.Revision)...)
-	}
-	// A keeper before 0.6.0 would ignore the restore or move, and start the candidate on its existing volumes.
-	if o.Handover != nil || o.Rollout != nil && o.Rollout.Restore != nil {
-		needs = append(needs, wire.CanBackups)
 	}
 	return wire.Missing(l.capabilities, needs...) == nil
 }

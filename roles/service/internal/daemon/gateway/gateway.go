@@ -133,8 +133,6 @@ func (g *Gateway) dispatchStream(ctx context.Context, from transport.Peer, s *tr
 	switch {
 	case err != nil:
 		return err
-	case g.View().Feature < fsm.Feature3:
-		return errors.New("hosts need feature version 3")
 	case opening.Fetch != nil:
 		return g.serveFetch(ctx, host, *opening.Fetch, s)
 	case opening.Transfer != "":
@@ -268,8 +266,8 @@ func (l *link) receiveReport(r wire.Report) error {
 			return fmt.Errorf("the host reports more than %d environments", maxEnvironments)
 		}
 	case !ordered && len(l.idle) >= maxEnvironments:
-		// Drop a report that exceeds maxEnvironments without returning an error. A keeper of Forgeyard 0.3.0
-		// reports every environment that it has ever run, so it can exceed the limit.
+		// Drop a report that exceeds maxEnvironments without returning an error. A keeper may report every environment
+		// that it has ever run.
 		return nil
 	default:
 		l.idle[r.Environment] = true

@@ -24,7 +24,7 @@ type hostRequest struct {
 	wire.EncodedRequest
 }
 
-// hostReply carries a host's reply from one daemon to another. A daemon before 0.4.0 decodes it as a model.HostLog.
+// hostReply carries a host's reply from one daemon to another.
 type hostReply struct {
 	model.HostLog
 	Stream *wire.StreamAnswer `cbor:",omitempty"`
@@ -47,13 +47,13 @@ func (g *Gateway) Stream(ctx context.Context, host model.Host, environment strin
 	return *reply.Stream, nil
 }
 
-// CheckSecrets asks a host whether it can provide the named secrets to an environment. The result has
-// one line for each secret that is unavailable. The host must have the capability wire.CanCheck.
+// CheckSecrets asks a host whether it can provide the named secrets to an environment. The result has one line for each
+// secret that is unavailable.
 func (g *Gateway) CheckSecrets(ctx context.Context, host model.Host, environment string, names []string) model.HostLog {
 	return g.route(ctx, host, environment, wire.SecretCheck{Names: names}).HostLog
 }
 
-// LookUpImage begins or continues a lookup on a host, which must have the capability wire.CanLookUp.
+// LookUpImage begins or continues a lookup on a host.
 func (g *Gateway) LookUpImage(ctx context.Context, host model.Host, environment string, r wire.ImageLookup) model.HostLog {
 	return g.route(ctx, host, environment, r).HostLog
 }

@@ -7,7 +7,6 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -34,12 +33,11 @@ func (r *linkReadiness) receive(frame wire.FromHost) {
 }
 
 // take returns the readiness to store in PostgreSQL, and whether it has changed.
-func (r *linkReadiness) take(feature fsm.FeatureVersion) (reported *wire.Readiness, isNew bool) {
-	if feature < fsm.Feature9 || r.reported == nil {
+func (r *linkReadiness) take() (reported *wire.Readiness, isNew bool) {
+	if r.reported == nil {
 		return nil, false
 	}
 	reported = new(*r.reported)
-	reported.Stopping = reported.Stopping && feature >= fsm.Feature10
 	isNew, r.unsaved = r.unsaved, false
 	return reported, isNew
 }

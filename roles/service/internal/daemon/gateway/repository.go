@@ -94,10 +94,8 @@ func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 	}
 	last = last.In(r.Repository)
 	r.Last, r.Doubts, r.Restored = last.Taken, last.Doubts, max(last.Generation, uint64(fsm.FirstGeneration)) != origin.Generation
-	if view.Feature >= fsm.Feature7 {
-		r.Origin = origin
-	}
-	r.Histories = view.Feature >= fsm.Feature8
+	r.Origin = origin
+	r.Histories = true
 	r.Recorded = last.Origin
 	// An operator's acceptance of the restic repository's backup history no longer applies after the fleet has been restored from a backup.
 	r.Overrule = last.Overrule && !r.Restored
@@ -110,7 +108,7 @@ func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 
 // addMigrations tells a backup which migrations its data contains, and which snapshots an undo may need.
 func (g *Gateway) addMigrations(ctx context.Context, task string, r *wire.Repository) (err error) {
-	if task != model.BackupTask || g.View().Feature < fsm.Feature11 {
+	if task != model.BackupTask {
 		return nil
 	}
 	batch := func(fill func(*pgx.Batch)) error { return g.Store.Batch(ctx, fill) }

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// transferOpening is the timeout for a host's link to open a transfer. A link older than Forgeyard 0.5.0 never opens one.
+	// transferOpening is the timeout for a host's link to open a transfer.
 	transferOpening = 2 * time.Second
 	// transferPriority is the lowest priority, so that a transfer delays no other stream of the connection.
 	transferPriority = 6

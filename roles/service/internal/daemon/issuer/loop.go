@@ -11,7 +11,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -33,7 +32,7 @@ func (i *Issuer) Loop() actors.Loop {
 
 // step runs one iteration of the issuer's loop. It reads all domains, but loads an environment only if one of its domains may need a new certificate.
 func (i *Issuer) step(ctx context.Context, g cluster.RoleGuard, pool *loop.Pool[string]) (time.Duration, error) {
-	if i.Vault == nil || i.View().Feature < fsm.Feature4 {
+	if i.Vault == nil {
 		return idlePoll, nil
 	}
 	fenced := func(fill func(*pgx.Batch)) error { return i.Store.Fenced(ctx, g, fill) }

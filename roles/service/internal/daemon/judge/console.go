@@ -10,13 +10,11 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Console returns the status of the console's public domain name (the setting console.name). s must contain
-// all environments. The parameter active says whether the cluster's feature version supports a console domain.
-func Console(s record.Snapshot, name string, active bool) model.Domain {
+// Console returns the status of the console's public domain name (the setting console.name). s must contain all
+// environments.
+func Console(s record.Snapshot, name string) model.Domain {
 	doc := model.Domain{Name: name, TLS: model.TLSAuto, State: model.DomainFailing}
 	switch owner := s.OwnerOf(name); {
-	case !active:
-		doc.Detail = "the console needs feature version 10; finish the upgrade with: forgeyard cluster activate"
 	case owner == "":
 		doc.State, doc.Detail = model.DomainWaiting, "waiting for the coordinator; every daemon needs the same setting console.name"
 	case owner != wire.ConsoleSite:

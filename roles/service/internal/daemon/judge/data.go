@@ -65,14 +65,10 @@ func (p Place) BackupProblems(service model.Service, hosts []string) (problems [
 		problems = append(problems, "backups fail: "+strings.TrimPrefix(err.Error(), "protocol: "))
 	}
 	for _, name := range hosts {
-		if old := p.Incapable([]string{name}, []wire.Capability{wire.CanBackups}); old != "" {
-			problems = append(problems, old)
-		} else if wire.Can(p.Host(name), wire.HasOldRestic) {
+		if wire.Can(p.Host(name), wire.HasOldRestic) {
 			problems = append(problems, name+" has a restic that is too old, so backups and restores fail there; install restic 0.14 or later")
 		} else if !wire.Can(p.Host(name), wire.HasRestic) {
 			problems = append(problems, name+" has no restic, so backups and restores fail there; install the package restic")
-		} else if !wire.Can(p.Host(name), wire.CanVerifyBackups) {
-			problems = append(problems, "the keeper of "+name+" is too old to verify its backups; run: forgeyard fleet upgrade BINARY")
 		}
 	}
 	return problems

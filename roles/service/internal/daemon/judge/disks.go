@@ -184,7 +184,7 @@ func isRestoring(s record.Snapshot, environment string) bool {
 
 // search returns a hint on how to find the largest folders on the disk with du.
 func (d Disk) search() string {
-	root := d.Path // An older host does not say where the file system is mounted.
+	root := d.Path // A host lists the contents only while the disk is low.
 	if i := slices.IndexFunc(d.Contents, func(c model.DiskContent) bool { return c.Kind == model.ContentOther }); i >= 0 {
 		root = d.Contents[i].Path
 	}

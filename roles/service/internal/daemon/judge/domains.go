@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
-	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -45,7 +44,7 @@ func (p Place) domainState(d record.Domain) (model.DomainState, string) {
 	}
 	stuck := ""
 	for _, host := range behind {
-		if why := cmp.Or(p.Incapable([]string{host}, []wire.Capability{wire.CanDomains}), p.Reports[host].DomainProblem); why != "" {
+		if why := p.Reports[host].DomainProblem; why != "" {
 			stuck = host + ": " + why
 		}
 	}

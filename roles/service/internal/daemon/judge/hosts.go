@@ -102,7 +102,8 @@ func (p Place) hostProblem(h model.Host) Problem {
 		return p.processProblem(h.Name, r)
 	case r.Serving != p.Live.Instance && (p.settled() || r.GaveUp && p.quiet()):
 		return serviceFailure(CodeNotSwitched, "%s serves %s: %s", h.Name, cmp.Or(r.Version, "nothing"),
-			cmp.Or(p.Incapable([]string{h.Name}, p.NeedsWith(p.Live.Needs())), r.Rejected, r.Problem, "it is still switching to the live revision"))
+			cmp.Or(p.Incapable([]string{h.Name}, p.Live.Needs()), r.Rejected, r.Problem,
+				"it is still switching to the live revision"))
 	default:
 		return p.processProblem(h.Name, r)
 	}
@@ -113,7 +114,7 @@ func (p Place) hostProblem(h model.Host) Problem {
 func (p Place) isCatchingUp(host string) bool {
 	r, order := p.Reports[host], p.Orders[host]
 	isNew := r.Number == 0 && r.Serving == "" && r.Problem == "" && (order.StampedAt.IsZero() || p.Now.Sub(order.StampedAt).Abs() <= patience)
-	return (r.CatchingUp || isNew) && p.Incapable([]string{host}, p.NeedsWith(p.Live.Needs())) == ""
+	return (r.CatchingUp || isNew) && p.Incapable([]string{host}, p.Live.Needs()) == ""
 }
 
 func (p Place) processProblem(host string, r wire.Report) Problem {

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -25,7 +24,7 @@ func (p *Planner) presentAddresses(r *record.Rollout) (addresses map[string]stri
 	if r.Restore != nil && r != p.Live && !r.RestoresExternal() {
 		hosts = []string{r.Restore.To}
 	}
-	return p.snapshot.AddressesOn(r.Revision.Uses, hosts, p.term.Feature)
+	return p.snapshot.AddressesOn(r.Revision.Uses, hosts)
 }
 
 // addresses returns the addresses of the environments that a rollout depends on. For a restore or a
@@ -60,11 +59,10 @@ func (p *Planner) newAddresses() map[string]string {
 	return nil
 }
 
-// watched reports whether the live rollout is still in its watch period. It always returns false before feature version 7.
-// During the watch, hosts are sent the changed addresses of their dependencies, and an older daemon might not forward those.
+// watched reports whether the live rollout is still in its watch period.
 func (p *Planner) watched() bool {
 	length := p.Live.Policy.WatchTime()
-	if p.term.Feature < fsm.Feature7 || length == 0 {
+	if length == 0 {
 		return false
 	}
 	watches := func(h model.Host) bool { return h.Present && p.Member(h) && p.Reports[h.Name].Watching }

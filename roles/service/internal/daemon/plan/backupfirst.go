@@ -19,7 +19,7 @@ import (
 // chooseBackups returns the backups that a rollout must take, each with a new command id.
 func (p *Planner) chooseBackups(r *record.Rollout) []model.MigrationBackup {
 	if r.Restore != nil && r.PartOfUndo() && !r.UndoPart().SkipBackup && !r.Restore.SavesDiscarded {
-		// A CLI or a keeper of Forgeyard 0.11.0 needs this backup before the switch.
+		// This restore does not back up the discarded data afterwards, so it needs a backup before the switch.
 		return []model.MigrationBackup{{Environment: p.Name, Task: model.BackupTask, Version: r.Revision.Version, Command: ulid.Make().String()}}
 	}
 	if !runsBefore(r) {

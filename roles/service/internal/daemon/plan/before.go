@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
-	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -38,7 +37,7 @@ func (p *rolloutPlanner) interruptsBefore(r *record.Rollout) bool {
 		return false
 	}
 	report := p.Reports[r.Progress.Hosts[0]]
-	hasEnded := report.Step.Reaches(model.Ready) || report.HasFailedInBefore()
+	hasEnded := report.Step.Reaches(model.Ready) || report.BeforeFailed
 	return report.Rollout != r.ID || !hasEnded
 }
 
@@ -64,17 +63,10 @@ func (p *rolloutPlanner) awaitBefore(r *record.Rollout) bool {
 	switch {
 	case !p.now().Before(until), p.removed(host):
 		until = time.Time{}
-	case mine && report.Step.Reaches(model.Ready), mine && report.HasFailedInBefore():
+	case mine && report.Step.Reaches(model.Ready), mine && report.BeforeFailed:
 		until = time.Time{}
-	case !willNotStart || report.Before != "":
-	case wire.Can(p.hosts[host], wire.CanLease) && p.leases():
+	case willNotStart && report.Before == "":
 		until = time.Time{}
-	default:
-		// The keeper has sent SIGTERM to the `before` command, but this keeper or its daemon is too old to
-		// report the command's exit. Wait until the command must have been killed.
-		if killed := p.now().Add(time.Duration(r.Revision.Service.Drain) + leaseMargin); killed.Before(until) {
-			until = killed
-		}
 	}
 	if !until.Equal(r.Progress.BeforeUntil) {
 		r.Progress.BeforeUntil = until

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -77,7 +76,7 @@ func (p admission) obstacle(r *record.Rollout) (obstacle string, absent bool) {
 	}
 	_, unknownAddress := p.addresses(r)
 	if t := r.Restore; t != nil {
-		obstacle = cmp.Or(p.snapshot.RestoreObstacle(p.Environment, *t, r.Selector, p.NeedsWith(r.Needs())), unknownAddress)
+		obstacle = cmp.Or(p.snapshot.RestoreObstacle(p.Environment, *t, r.Selector, r.Needs()), unknownAddress)
 		return obstacle, !p.hosts[t.To].Present || p.HasHome() && !p.hosts[p.Home.Host].Present
 	}
 	present, away := p.snapshot.PlaceRollout(p.Environment, r.Selector)
@@ -85,7 +84,7 @@ func (p admission) obstacle(r *record.Rollout) (obstacle string, absent bool) {
 	return cmp.Or(
 		p.Doubt(p.term.Generation), needsChoice, p.snapshot.HomeObstacle(p.Environment, r.Selector),
 		record.Obstacle(r.Selector, present, p.snapshot.MarkStopping(away), r.Policy.Absent),
-		p.snapshot.Incapable(present, p.NeedsWith(r.Needs())), p.snapshot.Unplaced(present, r.Revision.Service), unknownAddress,
+		p.snapshot.Incapable(present, r.Needs()), p.snapshot.Unplaced(present, r.Revision.Service), unknownAddress,
 		p.snapshot.Unreachable(r.Revision.Uses, present),
 		p.snapshot.RouteObstacle(p.Environment, r.Revision, r.Selector),
 	), len(away) > 0
@@ -175,9 +174,7 @@ func (p admission) claim(r *record.Rollout) {
 	}
 	// A missing address of a used environment is ignored here, because only a rollback is allowed to start without one.
 	r.Progress.Addresses, _ = p.addresses(r)
-	if p.term.Feature >= fsm.Feature7 {
-		r.Progress.OtherPorts, _ = p.snapshot.OtherPorts(p.Name, r.Revision.Uses)
-	}
+	r.Progress.OtherPorts, _ = p.snapshot.OtherPorts(p.Name, r.Revision.Uses)
 	r.Progress.Backups = p.chooseBackups(r)
 	if r.RestoresExternal() {
 		r.Progress.Hosts, r.Progress.Absent = nil, nil

@@ -15,7 +15,6 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -74,8 +73,7 @@ func (p *Planner) CommandChanges() CommandChanges {
 	return commands.commands
 }
 
-// recordBackup stores the result of a backup, or of a check of the backup repository. Before feature
-// version 7, it stores only which snapshot a backup took.
+// recordBackup stores the result of a backup, or of a check of the backup repository.
 func (p *commandPlanner) recordBackup(result wire.BackupResult, c record.Command) {
 	switch {
 	case result.Restore != nil:
@@ -83,23 +81,19 @@ func (p *commandPlanner) recordBackup(result wire.BackupResult, c record.Command
 	case result.Taken.DiscardedBy != "":
 		p.recordDiscardedSnapshot(result)
 		return
-	case p.term.Feature >= fsm.Feature7:
-		p.LastBackup = p.LastBackup.After(result, p.term.Generation, c.RequestedAt)
-	case !result.Checked:
-		p.LastBackup = record.LastBackup{Repository: result.Repository, Taken: result.Taken}
 	}
+	p.LastBackup = p.LastBackup.After(result, p.term.Generation, c.RequestedAt)
 	p.commands.Backup = &p.LastBackup
-	if !result.Checked {
-		p.commands.Snapshots = result.Snapshots
+	if result.Checked {
+		return
 	}
-	if !result.Checked && !result.Oversized && p.term.Feature >= fsm.Feature12 {
+	p.commands.Snapshots = result.Snapshots
+	if !result.Oversized {
 		p.LastBackup.SQLite = result.SQLite
 	}
-	if !result.Checked && p.term.Feature >= fsm.Feature11 {
-		p.LastBackup.Method = ""
-		if p.Served != nil && p.Served.Revision.ID == c.Revision {
-			p.LastBackup.Method = record.BackupMethod(p.Served)
-		}
+	p.LastBackup.Method = ""
+	if p.Served != nil && p.Served.Revision.ID == c.Revision {
+		p.LastBackup.Method = record.BackupMethod(p.Served)
 	}
 }
 
@@ -125,9 +119,6 @@ func (p *commandPlanner) plan() {
 		tasks = nil
 	}
 	delete(tasks, model.RestoreTask)
-	if p.term.Feature < fsm.Feature11 {
-		delete(tasks, model.BackupDrillTask)
-	}
 	for _, s := range p.Schedules {
 		if _, has := tasks[s.Task]; !has {
 			p.commands.Removed = append(p.commands.Removed, s.Task)
@@ -257,7 +248,7 @@ func (p *commandPlanner) mayRunUnrecorded(name string, task model.Task) string {
 	for _, h := range p.snapshot.Hosts {
 		report := p.Reports[h.Name]
 		running := slices.ContainsFunc(report.Commands, func(r wire.CommandReport) bool { return r.Task == name && r.State == model.CommandRunning })
-		silent := report.Stamp.Generation != p.term.Generation && p.Member(h) && task.RunsOn(h) && wire.Can(h, wire.CanCommands)
+		silent := report.Stamp.Generation != p.term.Generation && p.Member(h) && task.RunsOn(h)
 		if p.Selects(h.Name) && (running && (h.Present || unsure) || silent && unsure) {
 			return h.Name
 		}

@@ -5,7 +5,6 @@ package plan
 import (
 	"strings"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -16,9 +15,7 @@ type Binding struct{ Rollout, Digest string }
 // bind makes all hosts of the rollout, and all later rollouts of its release, use the digest.
 func (p *rolloutPlanner) bind(r *record.Rollout, digest string) {
 	r.Progress.ImageDigest, r.Revision.ImageDigest = digest, digest
-	if p.term.Feature >= fsm.Feature11 {
-		p.binding = &Binding{r.ID, digest}
-	}
+	p.binding = &Binding{r.ID, digest}
 }
 
 // adoptKnownDigest lets a rollout begin with the digest that its release names or is bound to. Without one, its first host resolves the tag.

@@ -9,7 +9,6 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -18,7 +17,7 @@ import (
 func (p *commandPlanner) scheduleDrill() {
 	usesRepository := func(c record.Command) bool { return model.IsBackupTask(c.Task) && !c.State.Final() }
 	busy := p.Running != nil || slices.ContainsFunc(p.Commands, usesRepository) || slices.ContainsFunc(p.commands.Added, usesRepository)
-	if p.term.Feature >= fsm.Feature11 && !busy && !p.OwesBackups() && p.DrillDue(p.now()) {
+	if !busy && !p.OwesBackups() && p.DrillDue(p.now()) {
 		drill := model.Command{ID: ulid.Make().String(), Task: model.BackupDrillTask, DueAt: new(p.now()), State: model.CommandWaiting}
 		p.commands.Added = append(p.commands.Added, record.Command{Command: drill})
 	}
@@ -38,9 +37,6 @@ func (p *commandPlanner) recordDrill(c record.Command) {
 			return
 		}
 		passed = report.Backup.Drill
-	}
-	if passed != nil && p.term.Feature < fsm.Feature12 {
-		passed = &model.Drill{Snapshot: passed.Snapshot, Took: passed.Took}
 	}
 	method := record.BackupMethod(p.Served)
 	if c.Revision != "" && c.Revision != p.Served.Revision.ID { // A rollout has come between, so the drill may have used another method.

@@ -5,7 +5,6 @@ package plan
 import (
 	"slices"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -15,9 +14,6 @@ type homePlanner struct{ *Planner }
 
 // update changes the home host according to the hosts' reports and the operator's request.
 func (p homePlanner) update() {
-	if p.term.Feature < fsm.Feature6 {
-		return
-	}
 	fleet := p.Fleet(p.term.Generation)
 	p.Home = p.Home.Adopt(fleet)
 	switch request := p.HomeRequest; {
@@ -55,7 +51,7 @@ func (p homePlanner) startsWithoutData() bool {
 // chooseFirst picks the first home host of an environment that needs one. It does so only if exactly one host has run the service.
 func (p homePlanner) chooseFirst() {
 	last := p.Served
-	allowed := p.term.Feature >= fsm.Feature6 && !p.Deleted && !p.Settings.HomeIsOff() && !p.IsExternal()
+	allowed := !p.Deleted && !p.Settings.HomeIsOff() && !p.IsExternal()
 	if settled := last != nil && p.Running == nil; !allowed || !settled || p.HasHome() {
 		return
 	}

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -60,13 +59,10 @@ func (p *rolloutPlanner) leaveOut(r *record.Rollout) bool {
 	if r.Restore != nil || p.age(p.term.Since) < reconnectTime {
 		return false
 	}
-	// The first `required` hosts cannot be skipped. Before feature version 9, that includes every host that was told to start the new revision.
-	// If one were skipped and a coordinator of Forgeyard 0.8.0 or older took over, it would repeat the `before` command on the next host.
-	required := r.Progress.Applying
+	// The first `required` hosts cannot be skipped.
+	required := 0
 	if r.Progress.Phase == model.Before {
 		required = 1
-	} else if p.term.Feature >= fsm.Feature9 {
-		required = 0
 	}
 	var staying, leaving []string
 	lostApplying := 0

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -33,8 +32,6 @@ func (p orderPlanner) orders() (stamp []Order, done []string) {
 		wanted, member := p.wanted(h)
 		if member {
 			wanted.Domains, wanted.Rules = domains, rules
-		}
-		if member && p.term.Feature >= fsm.Feature10 {
 			wanted.HasEditions, wanted.Editions = true, p.RuleEditions()
 		}
 		old, ordered := p.Orders[h.Name]
@@ -71,7 +68,7 @@ func (p orderPlanner) wanted(h model.Host) (w record.Wanted, member bool) {
 	}
 	if p.Home.Number > 0 {
 		w.Home = p.Home.For(h.Name)
-		w.TrackVolumes = w.Home.Here && p.term.Feature >= fsm.Feature7
+		w.TrackVolumes = w.Home.Here
 	}
 	if w.Commands != "" && !p.Serves() && p.Served != nil && !p.Deleted {
 		w.Dormant = p.Served.ID
@@ -83,7 +80,7 @@ func (p orderPlanner) wanted(h model.Host) (w record.Wanted, member bool) {
 	}
 	if w.Runs {
 		w.Addresses = p.addressesInPlace(h.Name)
-		w.LeftOut = p.isLeftOut(h.Name) && p.term.Feature >= fsm.Feature9
+		w.LeftOut = p.isLeftOut(h.Name)
 	}
 	if r := p.Running; r != nil {
 		if i := slices.Index(r.Progress.Hosts, h.Name); i >= 0 {
@@ -94,7 +91,7 @@ func (p orderPlanner) wanted(h model.Host) (w record.Wanted, member bool) {
 					w.Snapshot = r.Progress.Snapshot
 				}
 			}
-			if i == 0 && p.leases() && r.AbortedBy == "" && !r.Progress.BeforeUntil.IsZero() {
+			if i == 0 && r.AbortedBy == "" && !r.Progress.BeforeUntil.IsZero() {
 				w.Lease = r.ID
 			}
 		}

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -107,9 +106,7 @@ func startBatch(_ *Planner, r *record.Rollout) {
 
 func noteChosenSnapshot(p *Planner, r *record.Rollout) {
 	r.Progress.Snapshot = p.Reports[r.Restore.To].Snapshot
-	if p.term.Feature >= fsm.Feature11 {
-		r.Progress.Restored = p.Reports[r.Restore.To].Restored
-	}
+	r.Progress.Restored = p.Reports[r.Restore.To].Restored
 }
 
 func noteFinalSnapshot(p *Planner, r *record.Rollout) {

@@ -115,9 +115,6 @@ func (p *Planner) WantsToFollow() bool {
 	return due && !p.term.Gated && p.Undo == nil
 }
 
-// leases reports whether every daemon supports the lease (time limit) on the `before` command, which Forgeyard 0.4.0 introduced.
-func (p *Planner) leases() bool { return p.term.Feature >= fsm.Feature4 }
-
 func (p *Planner) now() time.Time { return p.snapshot.Now }
 
 // notInFuture returns t, unless t is in the future because the clock has been set back. In that case

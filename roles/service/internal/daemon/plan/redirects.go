@@ -3,21 +3,16 @@
 package plan
 
 import (
-	"slices"
 	"strings"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
-	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // mayFollowRedirects reports whether the probes of a deployment follow the front page's redirects. Those of a release
 // that has been live without that never do.
-func (p *Planner) mayFollowRedirects(r *record.Rollout) bool {
-	hosts := slices.Concat(r.Progress.Hosts, r.Progress.Absent)
-	supported := p.term.Feature >= fsm.Feature12 && p.snapshot.Incapable(hosts, []wire.Capability{wire.CanFollow}) == ""
-	return supported && (r.LastVisitor == nil || r.LastVisitor.FollowsRedirects)
+func mayFollowRedirects(r *record.Rollout) bool {
+	return r.LastVisitor == nil || r.LastVisitor.FollowsRedirects
 }
 
 // following returns the visitor v. If follows is true, that follows redirects within the domains of the settings.

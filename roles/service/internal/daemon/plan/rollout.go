@@ -12,7 +12,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -42,7 +41,7 @@ func (p *rolloutPlanner) advance() {
 		p.advanceExternal(r)
 	case r.Progress.Phase == model.Revert:
 		p.awaitRevert(r)
-	// A rollback or stop normally goes live at once. One that is still in progress was left by a coordinator of Forgeyard 0.3.0, so make it live now.
+	// A rollback or stop normally goes live at once. Only 0.3.0 has stored one as running, so make that live now.
 	case r.Wins() && r.AbortedBy == "" && r.Progress.Generation == p.term.Generation:
 		p.decide(r)
 	default:
@@ -241,7 +240,7 @@ func (p *rolloutPlanner) decide(r *record.Rollout) {
 	p.Live, p.LiveID = r, r.ID
 	if r.Restore != nil {
 		p.Home = p.Home.Assign(r.Restore.To, p.Fleet(p.term.Generation))
-		p.Home.Rollout, p.Home.Restored = r.ID, p.term.Feature >= fsm.Feature7
+		p.Home.Rollout, p.Home.Restored = r.ID, true
 		p.Home.Replaced = p.replacementBy(r)
 	}
 	if r.Action != model.Stop {
@@ -303,7 +302,7 @@ func (p *rolloutPlanner) finish(r *record.Rollout, state model.State, outcomeOf 
 	p.receipt.Image, p.receipt.Snapshot = r.Revision.PinnedImage(), r.Progress.Snapshot
 	if prior := r.Progress.Replaces; prior != nil {
 		p.receipt.PriorVersion, p.receipt.PriorRevision = prior.Version, prior.Revision
-	} else if p.Live != nil { // Fall back on the live revision, because Forgeyard 0.3.0 did not record which revision a rollout replaces.
+	} else if p.Live != nil { // A rollout that 0.3.0 has stored does not name the revision that it replaces.
 		p.receipt.PriorVersion, p.receipt.PriorRevision = p.Live.Revision.Version, p.Live.Revision.ID
 	}
 	for _, h := range r.Progress.Hosts {

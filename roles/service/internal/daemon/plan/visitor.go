@@ -5,9 +5,7 @@ package plan
 import (
 	"slices"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
-	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -17,15 +15,13 @@ import (
 // So no upgrade of a daemon or a keeper makes a release unhealthy.
 func (p *Planner) visitor(r *record.Rollout) *model.Visitor {
 	inherited := r.Revision.Visitor
-	supported := p.term.Feature >= fsm.Feature11 &&
-		p.snapshot.Incapable(slices.Concat(r.Progress.Hosts, r.Progress.Absent), []wire.Capability{wire.CanVisit}) == ""
 	switch {
 	case p.Serves() && r.Instance == p.Live.Instance: // The live processes keep running.
 		return p.Live.Revision.Visitor
 	case inherited == nil && r.LastVisitor != nil && (r.Wins() || r.Restore != nil || r.IsCheck()):
 		// An undo or a restore starts a version that has been live, but with the present settings and variables.
 		return p.visitorLike(*r.LastVisitor)
-	case r.Wins(), r.PlainProbes, !supported:
+	case r.Wins(), r.PlainProbes:
 		return inherited
 	case inherited != nil && (r.Restore != nil || r.RequestedBy == record.ByAddress): // A recovery must not depend on a new probe.
 		return inherited
@@ -34,7 +30,7 @@ func (p *Planner) visitor(r *record.Rollout) *model.Visitor {
 		return p.visitorLike(*inherited)
 	}
 	public := p.snapshot.PublicSettings(p.Environment, "")
-	return following(visitorOf(public), public, p.mayFollowRedirects(r))
+	return following(visitorOf(public), public, mayFollowRedirects(r))
 }
 
 // visitorLike returns a visitor of an earlier visitor's domain, or of the main domain if that one has been removed.

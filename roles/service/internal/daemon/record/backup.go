@@ -17,7 +17,6 @@ type LastBackup struct {
 	Repository string         `json:"repository,omitempty"`
 	Taken      model.Snapshot `json:"taken,omitzero"`
 
-	// The following are stored from feature version 7 on.
 	wire.Doubts
 	Generation uint64 `json:"generation,omitempty"` // the fleet's generation when the backup in Taken was recorded
 	// At is the time at which the backup in the field Taken was requested. It comes from the database's clock, because the host's clock may be wrong.
@@ -25,20 +24,17 @@ type LastBackup struct {
 	Took  time.Duration `json:"took,omitempty"`
 	Older int           `json:"older,omitempty"` // the number of older snapshots that are omitted from the list in the column `snapshots`
 
-	// The following fields are stored only if feature version 8 or later is active.
 	Origin restic.Origin `json:"origin,omitzero"` // Origin records where the snapshot Taken belongs in the backup history.
 	Fork   restic.Fork   `json:"fork,omitzero"`
 	// Overrule is true if the backup history has diverged, and an operator has chosen to keep this side. See wire.Repository.
 	Overrule bool `json:"overrule,omitempty"`
 
-	// The following are stored from feature version 11 on.
 	Method string `json:"method,omitempty"` // the BackupMethod of the revision that took the snapshot Taken; "" if unknown
 	Drills Drills `json:"drills,omitzero"`
 
-	// SQLite is the number of SQLite databases that a backup has last copied. It is stored from feature version 12 on.
+	// SQLite is the number of SQLite databases that a backup has last copied.
 	SQLite int `json:"sqlite,omitempty"`
 
-	// AfterRestore is stored from feature version 12 on.
 	AfterRestore AfterRestore `json:"after_restore,omitzero"`
 	// Restore is stored only for a database elsewhere.
 	Restore RestoreSteps `json:"restore,omitzero"`
@@ -84,7 +80,7 @@ func (b LastBackup) After(r wire.BackupResult, generation uint64, requested time
 	b.At = requested
 	b.Origin, b.Fork = r.Origin, r.Fork
 	b.Overrule = false
-	// Compare the sizes here, because a keeper before 0.7.0 does not check whether a snapshot has shrunk.
+	// Compare the sizes here too, so that a small snapshot never becomes the sound one.
 	plausible := !restic.HasShrunk(b.Sound.Bytes, r.Taken.Bytes)
 	switch {
 	case r.MayShrink:

@@ -120,21 +120,6 @@ func (e *Environment) Restoring() bool {
 	return r != nil && r.Restore != nil && r.Progress.Phase != model.Hold && r.Progress.Phase != model.BackUp
 }
 
-// CommandNeeds lists the capabilities that a keeper needs to run a task. If task is "", it lists those for a command of `env exec`.
-func (e *Environment) CommandNeeds(task string) []wire.Capability {
-	needs := []wire.Capability{wire.CanCommands}
-	if !e.Serves() {
-		needs = append(needs, wire.CanDormant)
-	}
-	if model.IsBackupTask(task) {
-		needs = append(needs, wire.CanBackups)
-	}
-	if task == model.BackupDrillTask {
-		needs = append(needs, wire.CanDrill)
-	}
-	return needs
-}
-
 // OpenStart returns the task's waiting or running execution, or nil.
 func (e *Environment) OpenStart(task string) *Command {
 	if i := slices.IndexFunc(e.Commands, func(c Command) bool { return c.Task == task && !c.State.Final() }); i >= 0 {
@@ -165,7 +150,7 @@ func (s Snapshot) Runners(e *Environment, task string) (names []string) {
 		hosts = []model.Host{home}
 	}
 	for _, h := range hosts {
-		if t.RunsOn(h) && wire.Missing(h.Capabilities, e.CommandNeeds(task)...) == nil {
+		if t.RunsOn(h) {
 			names = append(names, h.Name)
 		}
 	}

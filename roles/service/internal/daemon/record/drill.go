@@ -21,7 +21,7 @@ const (
 	missedWeeks = 13 * 24 * time.Hour
 )
 
-// Drills is the part of LastBackup that describes drills. It is stored from feature version 11 on.
+// Drills is the part of LastBackup that describes drills.
 type Drills struct {
 	Passed  *model.Drill `json:"passed,omitempty"`
 	Failure string       `json:"failure,omitempty"` // cleared when a drill passes

@@ -33,7 +33,7 @@ type Restore struct {
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
 	// Undo is set if the restore is part of an undo. It then waits for the application to stop.
 	Undo *UndoPart `json:"undo,omitempty"`
-	// LoadsAhead and Prepared are explained in wire.Restore. They and the next two need feature version 12.
+	// LoadsAhead and Prepared are explained in wire.Restore.
 	LoadsAhead bool   `json:"loads_ahead,omitempty"`
 	Prepared   string `json:"prepared,omitempty"`
 	// BacksUp is true if the restored data is backed up at once. The restore must replace data that this fleet backs
@@ -224,5 +224,5 @@ func (s Snapshot) RestoreObstacle(e *Environment, t Restore, labels []string, ne
 	case leaves && !old.Present && !t.OldHomeIsOff:
 		return fmt.Sprintf("%s is absent, and may still run the service; switch it off, and confirm that", old.Name)
 	}
-	return s.Incapable(hosts, append(needs, wire.CanBackups))
+	return s.Incapable(hosts, needs)
 }

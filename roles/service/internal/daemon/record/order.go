@@ -35,19 +35,19 @@ type Wanted struct {
 	Handover wire.Handover `json:"handover,omitzero"`
 	Snapshot string        `json:"snapshot,omitempty"` // the backup that the old home host took for a move
 
-	// The following are set from feature version 7 on.
 	TrackVolumes bool   `json:"track_volumes,omitempty"`
 	Addresses    string `json:"addresses,omitempty"` // NAME=ADDRESS pairs that override the addresses stored in the live instance
 
-	// LeftOut is true if the host is excluded from the live rollout's watch period. It is set from feature version 9 on.
+	// LeftOut is true if the host is excluded from the live rollout's watch period.
 	LeftOut bool `json:"left_out,omitempty"`
-	// Rules is the digest of the environment's access and maintenance rules. Those rules need feature version 9.
+	// Rules is the digest of the environment's access and maintenance rules.
 	Rules string `json:"rules,omitempty"`
-	// Editions holds the version numbers of the access and maintenance rules. It and HasEditions are set only from feature version 10 on.
+	// Editions holds the version numbers of the access and maintenance rules. HasEditions is false only in an order
+	// that was stored before feature version 10.
 	HasEditions bool          `json:"has_editions,omitempty"`
 	Editions    wire.Editions `json:"editions,omitzero"`
 
-	Prepared string `json:"prepared,omitempty"` // see wire.Order; set from feature version 12 on
+	Prepared string `json:"prepared,omitempty"` // see wire.Order
 }
 
 // Order is a row of forge.host_orders, which holds the desired state of one environment on one host.
@@ -105,9 +105,7 @@ func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 	order := &wire.Order{Environment: o.Environment, Stamp: o.Stamp, Leave: w.Leave, Lease: w.Lease, Live: wire.Decision{ID: w.Live, Number: w.Number}}
 	order.Commands, order.Domains, order.TrackVolumes = strings.Fields(w.Commands), w.Domains, w.TrackVolumes
 	order.Prepared = w.Prepared
-	if w.Rules != "" {
-		order.RequireRules(w.Rules)
-	}
+	order.Rules = w.Rules
 	if w.HasEditions {
 		order.Editions = &w.Editions
 	}

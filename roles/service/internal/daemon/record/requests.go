@@ -156,9 +156,10 @@ func (e *Environment) Complete(revision model.Revision) (model.Revision, Overlay
 	return e.Variables.Over(revision)
 }
 
-// dropsHealthCheck reports whether deploying `next` would lose the live revision's health check, so that any response would
-// count as healthy. It considers only generated service.yaml files, because the CLI of Forgeyard 0.9.0 generates them without a
-// check. The only safe substitute is a check of the front page, since the old check's command may not exist in the new image.
+// dropsHealthCheck reports whether deploying `next` would lose the live revision's health check, so that any response
+// would count as healthy. It considers only generated service.yaml files, which have no check in releases that 0.9.0
+// has stored. The only safe substitute is a check of the front page, since the old check's command may not exist in the
+// new image.
 func (e *Environment) dropsHealthCheck(next model.Revision) bool {
 	generated := slices.ContainsFunc(next.Files, func(f model.File) bool { return f.Name == model.GeneratedMarker })
 	health := next.Service.Health

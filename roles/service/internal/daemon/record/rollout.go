@@ -95,15 +95,14 @@ type Progress struct {
 	Replaces *Replaced `json:"replaces,omitempty"`
 	// ImageDigest is the digest to which the release is bound, or to which the first host resolved the tag. RevisionSQL adds it to the revision.
 	ImageDigest string `json:"image_digest,omitempty"`
-	// Visitor is the visitor that the probes imitate. RevisionSQL adds it to the revision. It is set from feature version 11 on.
+	// Visitor is the visitor that the probes imitate. RevisionSQL adds it to the revision.
 	Visitor *model.Visitor `json:"visitor,omitempty"`
 	// Addresses holds the addresses of the environments that the setting `uses` lists, as of the start of
 	// the rollout. RevisionSQL adds them to the revision.
 	Addresses map[string]string `json:"addresses,omitempty"`
-	// OtherPorts lists the ports of other environments. This environment's variables and secrets must not
-	// mention them. It is set from feature version 7 on.
+	// OtherPorts lists the ports of other environments. This environment's variables and secrets must not mention them.
 	OtherPorts []wire.OtherPort `json:"other_ports,omitempty"`
-	// Backups lists the backups that are taken before the migration. It is set from feature version 10 on.
+	// Backups lists the backups that are taken before the migration.
 	Backups []model.MigrationBackup `json:"backups,omitempty"`
 
 	// The following fields are set only for a restore or a move. OldHome is the host that the data is
@@ -111,7 +110,7 @@ type Progress struct {
 	OldHome     string            `json:"old_home,omitempty"`
 	OldHomeStep wire.HandoverStep `json:"old_home_step,omitempty"` // the step that OldHome must reach
 	Snapshot    string            `json:"snapshot,omitempty"`
-	Restored    model.Snapshot    `json:"restored,omitzero"`  // the facts of that snapshot, from feature version 11 on
+	Restored    model.Snapshot    `json:"restored,omitzero"`  // the facts of that snapshot
 	Survived    bool              `json:"survived,omitempty"` // see model.Rollout
 }
 

@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
-	"slices"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -31,18 +30,6 @@ func DigestOfRules(access *model.Access, passwordVersion int64, maintenance *mod
 // RulesDigest returns the digest of the environment's rules.
 func (e *Environment) RulesDigest() string {
 	return DigestOfRules(e.Settings.Access, e.PasswordVersion, e.Maintenance)
-}
-
-// NeedsWith returns the given keeper capabilities, plus those that the environment's routes, access rule and
-// maintenance mode require.
-func (e *Environment) NeedsWith(needs []wire.Capability) []wire.Capability {
-	if len(e.Settings.Routes) > 0 {
-		needs = append(slices.Clip(needs), wire.CanRoutes)
-	}
-	if e.Settings.Access == nil && e.Maintenance == nil {
-		return needs
-	}
-	return append(slices.Clip(needs), wire.CanRules)
 }
 
 // RuleEditions returns the editions (version numbers) of the environment's access rule and maintenance.

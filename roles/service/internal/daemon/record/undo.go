@@ -17,7 +17,6 @@ type Undo struct {
 	Generation  uint64 `json:"generation"`
 	Maintenance bool   `json:"maintenance,omitempty"` // whether the undo began the maintenance, and so ends it
 
-	// The following fields are set only for an undo that the coordinator carries out.
 	CloseFirst  bool `json:"close_first,omitempty"`
 	MayBeAbsent int  `json:"may_be_absent,omitempty"` // the number of the application's hosts that it does not wait for
 	// Resumes is true if the undo has stopped the application, so that giving the undo up starts it again.
@@ -31,8 +30,8 @@ func (u Undo) Clone() *Undo {
 	return &u
 }
 
-// IsCoordinated reports whether the coordinator carries the undo out. Otherwise a client asks for each step.
-// The Undo may be nil.
+// IsCoordinated reports whether the coordinator carries the undo out. That is false only for a record of 0.11.0, whose
+// CLI asked for each step. Such an undo waits until somebody continues or cancels it. The Undo may be nil.
 func (u *Undo) IsCoordinated() bool { return u != nil && u.Progress.Phase != "" }
 
 // UndoSQL is an SQL expression for the undo of the environment e. A recovery voids the record, because the data may be of another time.

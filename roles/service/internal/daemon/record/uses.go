@@ -12,7 +12,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -99,13 +98,13 @@ func (s Snapshot) Addresses(uses map[string]string) (addresses map[string]string
 
 // AddressesOn is like Addresses, but returns only the addresses that work from all the given hosts. A used environment that
 // runs on several hosts must be reachable locally on each given host. Otherwise its address is omitted, and problem says why.
-func (s Snapshot) AddressesOn(uses map[string]string, hosts []string, feature fsm.FeatureVersion) (addresses map[string]string, problem string) {
+func (s Snapshot) AddressesOn(uses map[string]string, hosts []string) (addresses map[string]string, problem string) {
 	addresses, problem = s.Addresses(uses)
 	for _, name := range slices.Sorted(maps.Keys(addresses)) {
 		if !wire.IsOwnCopy(addresses[name]) {
 			continue
 		}
-		if obstacle := s.ownCopyObstacle(uses[name], hosts, feature); obstacle != "" {
+		if obstacle := s.ownCopyObstacle(uses[name], hosts); obstacle != "" {
 			problem = fmt.Sprintf("uses.%s: %s", name, obstacle)
 			delete(addresses, name)
 		}
@@ -115,22 +114,18 @@ func (s Snapshot) AddressesOn(uses map[string]string, hosts []string, feature fs
 
 // ownCopyObstacle checks a used environment that runs on several hosts. Each of the given hosts must
 // be able to reach it locally. The result explains why one cannot, or is "" if all can.
-func (s Snapshot) ownCopyObstacle(environment string, hosts []string, feature fsm.FeatureVersion) string {
-	if needed := wire.CanOwnCopy.Feature(); feature < needed {
-		return fmt.Sprintf("%s runs on several hosts, and using it needs feature version %d; upgrade the fleet, and run: forgeyard cluster activate",
-			environment, needed)
-	}
+func (s Snapshot) ownCopyObstacle(environment string, hosts []string) string {
 	if missing := s.missingCopy(environment, hosts); missing != "" {
 		return missing
 	}
-	// Check only the connected hosts. A disconnected host may return with a different keeper or address, so it is checked when it reconnects.
+	// Check only the connected hosts. A disconnected host may return with a different address, so it is checked when it reconnects.
 	present := slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return !s.Host(host).Present })
 	for _, host := range present {
 		if wire.PrivateAddressOf(s.Host(host)) == "" {
 			return fmt.Sprintf("%s has no private address; %s", host, SetPrivateAddress)
 		}
 	}
-	return s.Incapable(present, []wire.Capability{wire.CanOwnCopy})
+	return ""
 }
 
 // missingCopy returns an error message that names those of the given hosts that do not run the environment. It returns "" if all of them run it.

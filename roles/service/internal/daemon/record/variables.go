@@ -134,8 +134,8 @@ func HiddenSecretsAdvice(environment string, names []string) string {
 // CheckHiddenSecrets refuses a new revision in which a plain value would hide a secret of its service.yaml. The value
 // is often a leftover from development, such as the URL of SQLite, and would send the data to the wrong database.
 //
-// Up to 0.11.0 such revisions went live. A secret that is hidden already is no obstacle, so that these environments
-// can still be deployed.
+// Revisions that 0.11.0 has stored may hide one. A secret that is hidden already is no obstacle, so that these
+// environments can still be deployed.
 func (e *Environment) CheckHiddenSecrets(next Overlay) *access.Fault {
 	hidden := next.HiddenSecrets()
 	if e.Served != nil {

@@ -33,8 +33,7 @@ type Backups struct {
 	rereadAt  time.Time
 	damage    string // the damage that the last check found
 	checkedAt time.Time
-	// shrunk is the warning, if any, that a backup is much smaller than before. The host remembers it,
-	// because daemons can store it only from feature version 7 (Forgeyard 0.7.0) on.
+	// shrunk is the warning, if any, that a backup is much smaller than before.
 	shrunk string
 	// unsound is true if the last backup has found an SQLite database of which it could make no sound copy.
 	unsound bool
@@ -123,7 +122,7 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 	} else if settings.Sound.ID != "" {
 		policy.Baseline = &settings.Sound.Bytes
 	} else if settings.Last.ID != "" && settings.Last.Dump == c.snapshot.Dump {
-		// Forgeyard before 0.7.0 did not record a known good backup for the size check, so compare with the size of the last backup.
+		// A record from before 0.7.0 names no sound backup, so compare with the size of the last one.
 		policy.Baseline = &settings.Last.Bytes
 	}
 	outcome, err := restic.Conclude(ctx, repository, c.snapshot, policy)
@@ -136,9 +135,7 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 		SQLite: c.databases,
 	}
 	result.Snapshots, result.Older = describeNewest(outcome.Snapshots)
-	if settings.Histories {
-		result.Origin, result.Fork = settings.Origin, outcome.Fork
-	}
+	result.Origin, result.Fork = settings.Origin, outcome.Fork
 	if advice := wire.ForkAdvice(result.Fork, settings.Of); advice != "" {
 		_, _ = fmt.Fprintf(job.Log, model.LogWarning+"%s\n", advice)
 	}

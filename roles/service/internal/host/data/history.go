@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
-// history is the content of history.json, which is a stored format. It is written from feature version 8 on.
+// history is the content of history.json, which is a stored format.
 type history struct {
 	Taken    restic.Origin `json:"taken,omitzero"`
 	Restored restic.Origin `json:"restored,omitzero"`
@@ -44,9 +44,6 @@ func (f *historyFile) update(dir folder.Folder, change func(*history)) error {
 
 // continueHistory returns the restic.Origin to record in the host's next backup snapshots. The Origin says which backup history they belong to.
 func (r *repositories) continueHistory(ctx context.Context, settings wire.Repository, rev model.Revision) (origin restic.Origin, err error) {
-	if !settings.Histories {
-		return settings.Origin, nil
-	}
 	past := restic.Past{Recorded: settings.Recorded}
 	lacksBranchPoint := past.Recorded.Fleet == "" && settings.Last.ID != "" && settings.Origin.Begins(past.Recorded)
 	var listing restic.Listing
@@ -84,7 +81,7 @@ func (r *repositories) continueHistory(ctx context.Context, settings wire.Reposi
 // recordRestore records which backup a rollout restores, so that later backups can be traced back to it. It
 // does nothing unless the next backup will start a new backup history, that is, a new sequence of backups.
 func (r *repositories) recordRestore(ctx context.Context, repository restic.Repository, settings wire.Repository, rollout, snapshot string) error {
-	if !settings.Histories || settings.Of != r.Folder.Environment() || !settings.Origin.Begins(settings.Recorded) {
+	if settings.Of != r.Folder.Environment() || !settings.Origin.Begins(settings.Recorded) {
 		return nil
 	}
 	listing, err := repository.List(ctx)

@@ -33,7 +33,7 @@ type child struct {
 	gone chan struct{}
 	has  map[int64]bool // the ports whose listening sockets this proxy has received
 
-	ignoresRules bool // true for a proxy of 0.8.0 or older, which ignores access rules and maintenance
+	ignoresRules bool // see Proxy.KnowsRules
 }
 
 func newChild(p Process) *child {

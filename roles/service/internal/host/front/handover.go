@@ -20,7 +20,7 @@ type Proxy struct {
 	PID    int `json:"pid"`
 	Orders int `json:"orders"`
 	Events int `json:"events"`
-	// KnowsRules is false for a proxy of 0.8.0 or older, which ignores access rules and maintenance.
+	// KnowsRules is absent from the estate of 0.8.0 or older, whose proxy ignores access rules and maintenance.
 	KnowsRules bool `json:"knows_rules,omitempty"`
 }
 

@@ -107,7 +107,7 @@ func (f *stateFile) load() (s state, found bool, err error) {
 		return state{}, false, nil
 	}
 	if err == nil {
-		err = json.Unmarshal(bytes.Trim(text, "[]\n"), &s) // The method save may have wrapped the state in an array.
+		err = json.Unmarshal(bytes.Trim(text, "[]\n"), &s) // The releases 0.9.0 to 0.12.0 wrap a state with rules in an array.
 	}
 	if err != nil {
 		return state{}, false, err
@@ -116,13 +116,9 @@ func (f *stateFile) load() (s state, found bool, err error) {
 	return s, true, nil
 }
 
-// save writes the state to disk if it has changed. A state with access rules is wrapped in a JSON array, so that keepers of Forgeyard 0.8.0 or
-// older cannot read it. They would start the service without its access rules. With an unreadable state, they wait for the coordinator instead.
+// save writes the state to disk if it has changed.
 func (f *stateFile) save(s state) error {
 	text, err := json.Marshal(s)
-	if s.Rules != "" {
-		text = fmt.Appendf(nil, "[%s]", text)
-	}
 	if err != nil || bytes.Equal(text, f.saved) {
 		return err
 	}

@@ -170,8 +170,7 @@ func (s *session) tellRevoked(ctx context.Context) {
 	}
 }
 
-// ping is the message that checks whether the keeper is alive. It takes the form of an empty log
-// request, because that is the only kind of request that keepers of Forgeyard 0.3.0 answer.
+// ping is the message that checks whether the keeper is alive. It takes the form of an empty log request.
 var ping = envelope{Question: &wire.Question{}}
 
 func (s *session) ping(ctx context.Context) error {

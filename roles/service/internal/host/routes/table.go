@@ -56,7 +56,7 @@ type Mount struct {
 	Mutable   bool     `json:"mutable,omitempty"` // true if the service may write to the folder
 }
 
-// WithoutGuarded returns a table that is safe for a proxy of 0.8.0 or older, which ignores access rules and maintenance.
+// WithoutGuarded returns a table that is safe for an inherited proxy that ignores access rules and maintenance.
 // In that table, environments with such rules answer 503.
 func (t Table) WithoutGuarded() Table {
 	safe := Table{}

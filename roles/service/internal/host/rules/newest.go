@@ -25,8 +25,8 @@ type kept[T any] struct {
 // follow returns n updated with "ordered", the rule version numbers from the coordinator's latest order. "enforced" is the rules
 // that the host currently applies. "holds" is true if the database was restored to a time before the rollout that this host runs.
 func (n Newest) follow(ordered *wire.Editions, enforced wire.Rules, holds bool) Newest {
-	// Below feature version 10, orders carry no version numbers for rules. Remember no rule in that case,
-	// because no later order could prove to be newer and replace it.
+	// An order that was stored before feature version 10 has no version numbers for rules. Remember no rule in that
+	// case, because no later order could prove to be newer and replace it.
 	if ordered == nil {
 		return Newest{}
 	}
