@@ -35,7 +35,7 @@ func (s *System) warnUnassignable(seen map[fsm.Role]unassignable) {
 	for _, spec := range s.cfg.Roles {
 		cause := ""
 		switch {
-		case spec.Role.Custom() && view.Initialised() && view.Feature < fsm.Feature2:
+		case spec.Role.Custom() && view.Initialised() && view.Feature < spec.Role.Feature():
 			cause = needsFeature
 		case leads && (own < 0 || !slices.Contains(reports[own].RunnableRoles, spec.Role)):
 			cause = needsReporter

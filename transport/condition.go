@@ -2,10 +2,7 @@
 
 package transport
 
-import (
-	"context"
-	"errors"
-)
+import "context"
 
 // Fitness says how well a daemon can serve agents and hosts. Lower is better. The numbers are part of the protocol.
 type Fitness uint8
@@ -32,12 +29,9 @@ func (e *Endpoint) ServeCondition(current func(context.Context) Condition) {
 	}
 }
 
-// AskCondition returns the condition of the daemon at addr. An older daemon that does not support this call is reported as healthy (Fit).
+// AskCondition returns the condition of the daemon at addr.
 func (e *Endpoint) AskCondition(ctx context.Context, addr string, fam Family) (Condition, error) {
 	var c Condition
 	_, err := e.CallAddr(ctx, addr, fam, methodCondition, nil, &c)
-	if refused, ok := errors.AsType[*Error](err); ok && refused.Code == CodeNoHandler {
-		return Condition{}, nil
-	}
 	return c, err
 }

@@ -2,7 +2,7 @@
 //
 // QUIC's own count of lost packets is far too low for that, because it leaves out acknowledgements and the packets that
 // it resends after a timeout. The two ends therefore exchange their counts of sent and received packets, in the padding
-// of the path probes. Forgeyard before 0.9.0 ignores that padding.
+// of the path probes.
 
 package transport
 
@@ -28,7 +28,7 @@ const (
 )
 
 // PacketLoss returns the packet loss to and from a node over about the last 20 seconds, from 0 to 1. It returns false
-// if too few packets were counted, or if the node runs an older Forgeyard version that does not report its counts.
+// if too few packets were counted.
 func (e *Endpoint) PacketLoss(node fsm.NodeID) (share float64, known bool) {
 	var total packetCounts
 	for _, c := range e.peers.of(nodeKey(node)) {
@@ -46,8 +46,8 @@ func (p packetCounts) plus(q packetCounts) packetCounts {
 	return packetCounts{p.sent + q.sent, p.received + q.received}
 }
 
-// connectionEnd identifies the dialling or the accepting side of a connection. A probe packet uses it to say which side's packet
-// counts it carries. That is needed because a peer older than Forgeyard 0.9.0 echoes the dialler's counts instead of sending its own.
+// connectionEnd identifies the dialling or the accepting side of a connection. A probe packet uses it to say which
+// side's packet counts it carries.
 type connectionEnd byte
 
 const (

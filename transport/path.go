@@ -27,8 +27,7 @@ const (
 // checkPath closes a dialled connection on which keep-alives arrive but full packets do not, so that its users
 // reconnect. It returns when the connection is closed.
 //
-// The probes are datagrams, because flow control would hold back a stream behind a slow reader. Releases before 0.8.0
-// accept no datagrams, so connections to them are not checked.
+// The probes are datagrams, because flow control would hold back a stream behind a slow reader.
 func (c *conn) checkPath() {
 	tick := tasks.NewTicker(time.Second)
 	defer tick.Stop()

@@ -18,7 +18,7 @@ const methodActivate = "activate"
 func (o *Operator) Activate(ctx context.Context, req ActivateRequest) (Activation, error) {
 	// Wait briefly, because an upgraded member reports ready a moment before the view shows its new Forgeyard version.
 	o.awaitView(ctx, func(v fsm.View) bool { return supported(v) == nil })
-	// Check here as well as on the leader, because a leader that runs an older Forgeyard version does not support the activation call.
+	// Check here as well, because the latest version of the leader may be a lower one.
 	if err := supported(o.cfg.Backend.View().View); err != nil {
 		return Activation{}, err
 	}

@@ -94,9 +94,6 @@ func (o *Operator) Revoke(ctx context.Context, req RevokeRequest) (Revoked, erro
 }
 
 func (o *Operator) serveRevoke(ctx context.Context, v fsm.View, req RevokeRequest) (out Revoked, err error) {
-	if err := membership.RequireFeature(v, fsm.Feature2, "revoking a certificate"); err != nil {
-		return out, err
-	}
 	var pending []fsm.Revocation
 	for _, r := range req.Certificates {
 		if revoked(v, r.ID) {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -96,9 +95,6 @@ func (o *Operator) serveMaintenance(ctx context.Context, v fsm.View, order maint
 		expected = *order.Expected
 	}
 	if order.For > 0 {
-		if err := membership.RequireFeature(v, fsm.Feature2, "maintenance that expires"); err != nil {
-			return MaintenanceChange{}, err
-		}
 		note.Until = note.Since + fsm.UnixMilli(order.For.Milliseconds())
 	}
 	c := MaintenanceChange{Before: describeMaintenance(v.Maintenance, v.MaintenanceEpoch, v.MaintenanceNote)}
@@ -106,10 +102,7 @@ func (o *Operator) serveMaintenance(ctx context.Context, v fsm.View, order maint
 		c.After = describeMaintenance(order.State, 0, note)
 		return c, nil
 	}
-	var command fsm.Command = fsm.DeclareMaintenance{ExpectedEpoch: expected, State: order.State, Note: note}
-	if v.Feature < fsm.Feature2 {
-		command = fsm.SetMaintenance{ExpectedEpoch: expected, State: order.State}
-	}
+	command := fsm.DeclareMaintenance{ExpectedEpoch: expected, State: order.State, Note: note}
 	err := o.proposeAs(ctx, order.ID, command)
 	v = o.cfg.Backend.View().View
 	if cluster.KindOf(err) == cluster.Fenced {

@@ -144,8 +144,7 @@ func (o *Operator) reachable(ctx context.Context, v fsm.View) membership.Reachab
 	return up
 }
 
-// CanStop reports whether a member may be stopped now. It probes the members from this node, so it
-// also works if the leader runs an older Forgeyard version.
+// CanStop reports whether a member may be stopped now. It probes the members from this node.
 func (o *Operator) CanStop(ctx context.Context, node string) (membership.Verdict, error) {
 	v := o.cfg.Backend.View().View
 	m, err := membership.Resolve(v, node)

@@ -13,7 +13,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/exclusive"
-	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -32,9 +31,6 @@ func (o *Operator) Rotate(ctx context.Context, req RotateRequest) (Rotated, erro
 
 func (o *Operator) serveRotate(ctx context.Context, v fsm.View, req RotateRequest) (Rotated, error) {
 	out := Rotated{Rotation: req.Rotation, Retired: req.Retire != 0}
-	if err := membership.RequireFeature(v, fsm.Feature2, "rotating the authority"); err != nil {
-		return out, err
-	}
 	if revoked(v, req.Rotation.From) && v.Rotation != req.Rotation { // The rotation has already finished.
 		return out, nil
 	}

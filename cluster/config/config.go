@@ -167,8 +167,8 @@ type Retention struct {
 	Releases time.Duration `ron:"releases" doc:"how long a release is kept that no channel, environment or rollback needs; 0s keeps all"`
 }
 
-// Secrets configures the keys that encrypt stored secrets. Keys defaults to a fixed file, which need not exist. A fleet can therefore get
-// its first key without changing its configuration. That matters because older Forgeyard versions would reject this setting as unknown.
+// Secrets configures the keys that encrypt stored secrets. Keys defaults to a fixed file, which need not exist. A fleet
+// can therefore get its first key without changing its configuration.
 type Secrets struct {
 	Keys []SecretRef `ron:"keys" doc:"files with one key on each line, the same on every daemon; the first key encrypts"`
 }

@@ -27,7 +27,7 @@ type NodeFacts struct {
 	// CannotReach has the last error for each member that this node's own probes do not reach.
 	CannotReach map[string]string `json:"cannot_reach,omitempty"`
 
-	// Addresses lists the IP addresses of the node's machine. A daemon of 0.11.0 or older omits it.
+	// Addresses lists the IP addresses of the node's machine.
 	Addresses []string `json:"addresses,omitempty"`
 
 	Machine        MachineFacts  `json:"machine"`
@@ -53,7 +53,7 @@ type Space struct {
 	Free       uint64 `json:"free"` // bytes
 	Inodes     uint64 `json:"inodes"`
 	FreeInodes uint64 `json:"free_inodes"`
-	// ID identifies the file system. All processes on the machine see the same ID until the next boot. Daemons of version 0.9.0 or older omit it.
+	// ID identifies the file system. All processes on the machine see the same ID until the next boot.
 	ID string `json:"id,omitempty"`
 }
 
@@ -223,7 +223,6 @@ type WhatIf struct {
 	// Allowed is stricter, because it also treats drained voters as unavailable.
 	QuorumHolds bool `json:"quorum_holds"`
 	clustermodel.Verdict
-	// Effects is nil if the daemon is older than 0.8.0. Those versions predict only whether Raft keeps its quorum.
 	Effects *Effects `json:"effects,omitempty"`
 }
 

@@ -38,7 +38,7 @@ type Effects struct {
 	Store        Effect              `json:"store"`
 	Environments []EnvironmentEffect `json:"environments,omitempty"` // the affected environments
 	Unexamined   string              `json:"unexamined,omitempty"`   // why the environments could not be examined
-	// Replication is absent if PostgreSQL does not answer, or if the daemon is older than Forgeyard 0.9.0.
+	// Replication is absent if PostgreSQL does not answer.
 	Replication *Replication `json:"replication,omitempty"`
 	// Unplaced lists the IP addresses of PostgreSQL and the artifact store that no daemon or host has reported as its
 	// own. They are outside the fleet, or on a machine whose addresses the daemons do not know.
@@ -66,7 +66,7 @@ type Placement struct {
 // HostDisk is a file system of a host that is connected.
 type HostDisk struct {
 	Host       string
-	ID         string // see Space.ID; it is "" for a host of 0.9.0 or older
+	ID         string // see Space.ID
 	Size, Free uint64 // in bytes
 	Low        bool
 }

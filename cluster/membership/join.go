@@ -49,7 +49,7 @@ type joinReply struct {
 
 type hereReply struct {
 	Incarnation fsm.IncarnationID `cbor:"1,keyasint"`
-	DiskFault   string            `cbor:"2,keyasint,omitempty"` // Forgeyard versions before 0.8.0 neither send nor read this field
+	DiskFault   string            `cbor:"2,keyasint,omitempty"`
 }
 
 func (r *Registrar) handleJoin(ctx context.Context, from transport.Peer, body []byte) (any, error) {

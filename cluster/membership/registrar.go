@@ -145,9 +145,6 @@ func (r *Registrar) add(ctx context.Context, req AddRequest, actor string) (Adde
 	}
 	token := newToken()
 	if req.Observer {
-		if err := RequireFeature(v.View, fsm.Feature2, "an observer"); err != nil {
-			return Added{}, err
-		}
 		token = token.forObserver()
 	}
 	hash, err := token.hash()

@@ -129,7 +129,7 @@ type Owner struct {
 	Active bool      `json:"active"`
 }
 
-// Maintenance is the cluster's current maintenance state, with the operator's note about it. Before feature version 2 there is no note.
+// Maintenance is the cluster's current maintenance state, with the operator's note about it.
 type Maintenance struct {
 	APIVersion string          `json:"apiVersion,omitempty"`
 	Kind       string          `json:"kind,omitempty"`

@@ -11,7 +11,6 @@ type Version struct {
 	Version    string `json:"version"`
 	Commit     string `json:"commit"`
 	Go         string `json:"go"`
-	// LatestFeature is the highest feature version that this binary supports. Only `forgeyard version`
-	// sets it, and only in binaries that support feature version 8 or later.
+	// LatestFeature is the highest feature version that this binary supports. Only `forgeyard version` sets it.
 	LatestFeature fsm.FeatureVersion `json:"latest_feature,omitempty"`
 }

@@ -61,7 +61,7 @@ func (in Input) roles() []fsm.Role {
 	roles := in.View.KnownRoles()
 	for _, r := range in.Reports {
 		for _, role := range r.RunnableRoles {
-			if role.Custom() && in.View.Feature >= fsm.Feature2 && !slices.Contains(roles, role) {
+			if role.Custom() && in.View.Feature >= role.Feature() && !slices.Contains(roles, role) {
 				roles = append(roles, role)
 			}
 		}

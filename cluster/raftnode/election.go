@@ -57,14 +57,7 @@ func (e *election) RefusesPreVote(term uint64) bool {
 	if stored == nil {
 		return false
 	}
-	age, current := e.cfg.Now().Sub(*stored), e.conditions.current()
-	if current.trouble.Patient() && e.replica.view().Feature < fsm.Feature8 {
-		// The cluster is slow, and may contain daemons older than Forgeyard 0.9.0. Such a daemon cannot win an
-		// election, because it times out before a slow disk has stored the vote. Yet each vote for it postpones this
-		// node's own campaign. So refuse pre-votes for three heartbeat timeouts, to let this node campaign first.
-		return age < 3*current.timers.Heartbeat
-	}
-	return age < e.cfg.Timers.HeartbeatTimeout && e.lib.term() == term
+	return e.cfg.Now().Sub(*stored) < e.cfg.Timers.HeartbeatTimeout && e.lib.term() == term
 }
 
 // Standing implements early.Engine. It reads the Raft term both before and after the other fields. If

@@ -124,7 +124,7 @@ func (m *monitor) update() {
 		Overdue: now.Sub(confirmed) > adaptive.Adapt(configured, trouble).Confirmation+m.relayGrace(),
 	})
 	measured := vitals.Vitals{Disk: m.disk.Range(), Postgres: m.postgres.Range(), Links: m.links.Range(), Loss: m.loss.Loss()}
-	own := reports.Measurements{Vitals: measured.ForFeature(m.replica.view().Feature), Lapses: m.history.Lapses()}
+	own := reports.Measurements{Vitals: measured, Lapses: m.history.Lapses()}
 	m.assessIfLeading(own, now)
 	fleet := m.contact.assessment(now)
 	trouble.FailedElections = m.history.FailedElections()
@@ -163,7 +163,7 @@ func (m *monitor) relayGrace() time.Duration {
 // assessIfLeading re-evaluates the members' health if this node leads. A new leader keeps its predecessor's assessment
 // until the followers have had time to report.
 func (m *monitor) assessIfLeading(own reports.Measurements, now time.Time) {
-	if !m.leadership.leads() || m.replica.view().Feature < fsm.Feature8 {
+	if !m.leadership.leads() {
 		m.leadingSince = time.Time{}
 		return
 	}

@@ -19,7 +19,7 @@ const methodPing = "ping"
 
 type pingRequest struct {
 	Report cluster.HealthReport `cbor:"1,keyasint"`
-	// Measurements holds the sender's health measurements. It is sent only once feature version 8 is active.
+	// Measurements holds the sender's health measurements.
 	Measurements reports.Measurements `cbor:"2,keyasint,omitzero"`
 }
 
@@ -28,8 +28,8 @@ type pingReply struct {
 	Age time.Duration `cbor:"1,keyasint"`
 	// Index is the leader's applied index.
 	Index uint64 `cbor:"2,keyasint"`
-	// Assessment is the leader's evaluation of the members' health. It is zero if no daemon is too slow or
-	// has paused recently. Below feature version 8 it is always zero.
+	// Assessment is the leader's evaluation of the members' health. It is zero if no daemon is too slow or has paused
+	// recently.
 	Assessment reports.Assessment `cbor:"3,keyasint,omitzero"`
 }
 
@@ -100,10 +100,7 @@ func (c *contact) ping(leader fsm.NodeID) {
 	sent := c.cfg.Now()
 	ctx, cancel := context.WithTimeout(c.life.running, c.conditions.current().public.ConfirmationBound())
 	defer cancel()
-	request := pingRequest{Report: c.report()}
-	if c.replica.view().Feature >= fsm.Feature8 {
-		request.Measurements = c.conditions.current().measurements
-	}
+	request := pingRequest{Report: c.report(), Measurements: c.conditions.current().measurements}
 	var reply pingReply
 	if err := c.cfg.Control.Call(ctx, leader, transport.FamilyControl, methodPing, request, &reply); err != nil {
 		c.cfg.Logger.Debug("control ping failed", "leader", leader, "error", err)

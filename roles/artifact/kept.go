@@ -17,9 +17,8 @@ const (
 	kept      area = "kept"
 )
 
-// Kept stores the blobs of releases and deployments under the prefix kept/ of a Store. The garbage
-// collector of a daemon before 0.2.0 never looks there. A blob there is collected unless the SQL
-// function forge.kept_blobs lists it, or CollectorConfig.SpareKept is set.
+// Kept stores the blobs of releases and deployments under the prefix kept/ of a Store. A blob there is collected unless
+// the SQL function forge.kept_blobs lists it, or CollectorConfig.SpareKept is set.
 //
 // The methods behave as those of Store, except that Stat returns ErrMissing for a blob that is known to be damaged.
 // A blob in one area is not visible in the other.

@@ -12,8 +12,7 @@ import (
 )
 
 const (
-	// probeName is the name of the object that Health writes to test the bucket. It is called "clock"
-	// because Forgeyard before 0.9.0 wrote it to learn the S3 server's time.
+	// probeName is the name of the object that Health writes to test the bucket.
 	probeName = "clock"
 	// probeEvery is how long Health skips its test write after any successful write. Writes are the most expensive S3 requests.
 	probeEvery = 30 * time.Minute

@@ -19,7 +19,7 @@ func (c *Client) RestoreEnvironment(ctx context.Context, key, environment string
 }
 
 // RestoreAndBackUp is like RestoreEnvironment. Afterwards the fleet backs up the data that was replaced, and then the
-// restored data. It omits that before feature version 12, and if the data was on another host.
+// restored data. It omits that if the data was on another host.
 func (c *Client) RestoreAndBackUp(
 	ctx context.Context, key, environment string, in service.RestoreRequest,
 ) (service.Rollout, error) {

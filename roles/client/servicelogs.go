@@ -25,12 +25,11 @@ type LogReader struct {
 	client  *Client
 	search  LogSearch
 	after   string
-	begun   bool
 	trouble string
 }
 
-// LogReaders returns a log reader for each host that has run the environment. Daemons before 0.5.0 list
-// at most ten hosts, and `omitted` counts the rest. To read the log of such a host, name it in s.Host.
+// LogReaders returns a log reader for each host that has run the environment. If the daemon limits the list, `omitted`
+// counts the rest. To read the log of such a host, name it in s.Host.
 func (c *Client) LogReaders(ctx context.Context, s LogSearch) (readers []*LogReader, omitted int, err error) {
 	logs, err := c.SearchServiceLog(ctx, s.Environment, "", s.Query, 1, "")
 	for _, h := range logs.Hosts {
@@ -62,17 +61,8 @@ func (r *LogReader) Next(ctx context.Context) (service.HostLog, error) {
 		return service.HostLog{Host: r.Host}, err
 	}
 	page := logs.Hosts[0]
-	switch {
-	case page.Error != "":
-	case !page.Paged && s.Query != service.LogQuery{}:
-		page = service.HostLog{Host: r.Host, Error: "its keeper or a daemon is too old to search; run forgeyard fleet upgrade"}
-	case page.Next == "" && r.begun:
-		page = service.HostLog{Host: r.Host, Error: "its keeper or a daemon is too old to follow logs"}
-	default:
-		if !page.Paged && !r.begun && len(page.Text) > 100<<10 {
-			page.Note = "its keeper or a daemon is too old to send more than its last 128 KiB"
-		}
-		r.after, r.begun = page.Next, true
+	if page.Error == "" {
+		r.after = page.Next
 	}
 	r.trouble = page.Error
 	return page, nil

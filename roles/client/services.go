@@ -21,7 +21,7 @@ func (c *Client) Environment(ctx context.Context, name string) (service.Environm
 	return get[service.Environment](ctx, c, below("environments", name), nil)
 }
 
-// ChangeEnvironment creates an environment, or changes its settings and keeps the protections that they omit. A daemon before 0.11.0 answers 404.
+// ChangeEnvironment creates an environment, or changes its settings and keeps the protections that they omit.
 func (c *Client) ChangeEnvironment(ctx context.Context, in service.SettingsChange) (service.Environment, error) {
 	return post[service.Environment](ctx, c, below("environments", in.Settings.Name)+"/settings", "", in)
 }
@@ -107,8 +107,8 @@ func (c *Client) Rollout(ctx context.Context, id string) (service.Rollout, error
 	return get[service.Rollout](ctx, c, v1("rollouts", id), nil)
 }
 
-// AwaitRollout is a long-polling version of Rollout. The daemon responds once the rollout has finished and its hosts have
-// switched, or after the given duration, which is capped at two seconds. A daemon older than 0.7.0 responds at once.
+// AwaitRollout is a long-polling version of Rollout. The daemon responds once the rollout has finished and its hosts
+// have switched, or after the given duration, which is capped at two seconds.
 func (c *Client) AwaitRollout(ctx context.Context, id string, wait time.Duration) (service.Rollout, error) {
 	return get[service.Rollout](ctx, c, v1("rollouts", id), query("wait_ms", number(int(wait.Milliseconds()))))
 }

@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 
 	"github.com/forgeyard/forgeyard/cluster/model"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/transport/tasks"
@@ -79,9 +78,6 @@ func (a *attempt) run(ctx context.Context) error {
 func (a *attempt) continueHistory(ctx context.Context, repo restic.Repository) (restic.Origin, error) {
 	view := a.host.Coordination.View()
 	origin := restic.Origin{Fleet: a.host.Self.Cluster.String(), Generation: uint64(view.Generation), Number: uint64(a.row.Attempt)}
-	if view.Feature < fsm.Feature8 {
-		return origin, nil
-	}
 	origin, err := a.results.nextOrigin(ctx, repo, origin, a.row.Options.Accept)
 	if err != nil {
 		return origin, err
@@ -144,10 +140,7 @@ func (r *results) conclude(ctx context.Context, repo restic.Repository, claimed 
 		return err
 	}
 	r.list(outcome.Snapshots)
-	// Origin is set only from feature version 8 on. Before that, an operator cannot resolve diverging backup histories, so do not report them.
-	if r.Origin.Fleet != "" {
-		r.Fork = outcome.Fork.Description
-	}
+	r.Fork = outcome.Fork.Description
 	if doubt != "" {
 		r.Problem = doubt + ". Snapshots are still taken, but none is deleted. If this state is right, run: forgeyard fleet backup --accept"
 		return nil

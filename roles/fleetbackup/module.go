@@ -27,7 +27,6 @@ import (
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/model"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/module"
@@ -87,7 +86,7 @@ func Module(host module.Host, cfg Config) (m module.Module, lastBackup func() ti
 func (s *service) loop(ctx context.Context) error {
 	for {
 		view := s.host.Coordination.View()
-		if writable, _ := s.host.Store.Writable(); writable && view.Feature >= fsm.Feature7 && !view.Stale(s.host.Now()) {
+		if writable, _ := s.host.Store.Writable(); writable && !view.Stale(s.host.Now()) {
 			actors.Report(ctx, s.backUpIfDue(ctx, len(view.Members) > 1))
 		}
 		select {

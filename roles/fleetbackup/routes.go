@@ -7,10 +7,8 @@ import (
 	"encoding/json"
 	"net/http"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/model"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
@@ -120,9 +118,6 @@ func (s *service) request(ctx context.Context, in model.FleetBackupRequest) (row
 }
 
 func (s *service) switchOff(ctx context.Context) (row, error) {
-	if err := cluster.RequireFeature(s.host.Coordination.View().View, fsm.Feature8, "switching the fleet's backup off"); err != nil {
-		return row{}, err
-	}
 	r, err := s.table.switchOff(ctx)
 	if err != nil {
 		return r, err
@@ -162,9 +157,6 @@ func (s *service) setUp(ctx context.Context, in model.FleetBackupSettings) (r ro
 		return r, errRefused.Because("a standalone daemon cannot back itself up").Hinted("turn it into a fleet of one machine: forgeyard init --adopt")
 	}
 	if err := checkFolder(in.Folder); err != nil {
-		return r, err
-	}
-	if err := cluster.RequireFeature(s.host.Coordination.View().View, fsm.Feature7, "the fleet's own backup"); err != nil {
 		return r, err
 	}
 	if err := s.vault.CanStore(); err != nil {

@@ -9,7 +9,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forgeyard/forgeyard/actors"
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/events"
@@ -44,9 +43,7 @@ func Module(host module.Host, cfg ModuleConfig) (module.Module, *API, error) {
 	}
 	served := APIConfig{
 		Store: host.Store, Notify: bus.Notify, Subscribe: bus.Subscribe, Audit: host.Audit, Logger: host.Logger, Admit: cfg.Admit,
-		Whose:           func() (fsm.NodeID, fsm.Epoch) { return host.Self.Node, view().Epoch },
-		RequireFeature3: func(what string) error { return cluster.RequireFeature(view().View, fsm.Feature3, what) },
-		RequireFeature5: func(what string) error { return cluster.RequireFeature(view().View, fsm.Feature5, what) },
+		Whose: func() (fsm.NodeID, fsm.Epoch) { return host.Self.Node, view().Epoch },
 	}
 	var collectors []prometheus.Collector
 	if host.Blobs != nil {
@@ -60,7 +57,6 @@ func Module(host module.Host, cfg ModuleConfig) (module.Module, *API, error) {
 		transfers := NewTransfers(TransfersConfig{
 			Store: host.Store, Blobs: host.Blobs, Logs: logs, Logged: func() { bus.Notify(events.Logs) }, Logger: host.Logger,
 			Secrets: cfg.Secrets, Images: served.Images,
-			SmallLogs: func() bool { return served.RequireFeature3("a small log") == nil },
 		})
 		links.Transfers, collectors = transfers, transfers.Collectors()
 		served.Blobs, served.Sources, served.Logs = host.Blobs, artifact.Sources{Store: host.Blobs}, logs

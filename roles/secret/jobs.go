@@ -45,9 +45,6 @@ func (s *Secrets) trust(w http.ResponseWriter, r *http.Request) (_ int, doc mode
 	if err := access.ReadJSON(w, r, &in); err != nil {
 		return 0, doc, err
 	}
-	if err := s.active("a trusted agent"); err != nil {
-		return 0, doc, err
-	}
 	access.Describe(r.Context(), "agent/"+doc.Agent, fmt.Sprintf("trusted: %t", in.Trusted))
 	var state []struct{ Known, Able, RunsOthers, AnyPlain bool }
 	var before []struct{ Trusted bool }

@@ -132,7 +132,7 @@ func (s *Secrets) keyFindings(ctx context.Context) (found []health.Finding, err 
 
 // findings returns doctor's findings about keys. It ignores a database error, which has a finding of its own.
 func (s *Secrets) findings(ctx context.Context) []health.Finding {
-	if writable, _ := s.host.Store.Writable(); !writable || s.active("") != nil {
+	if writable, _ := s.host.Store.Writable(); !writable {
 		return nil
 	}
 	found, _ := s.keyFindings(ctx)
@@ -152,9 +152,7 @@ func (s *Secrets) checkAtStart(ctx context.Context) error {
 	for {
 		if writable, _ := s.host.Store.Writable(); writable {
 			found, err := s.keyFindings(ctx)
-			if s.active("") == nil { // Check only if the feature version for secrets is active, because the tables may be missing before that.
-				actors.Report(ctx, err)
-			}
+			actors.Report(ctx, err)
 			if err == nil {
 				for _, f := range found {
 					s.host.Logger.Error(f.Summary, "code", f.Code, "evidence", f.Evidence, "fix", f.Fix)

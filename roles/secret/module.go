@@ -8,10 +8,8 @@ import (
 	"net/http"
 
 	"github.com/forgeyard/forgeyard/actors"
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/module"
 	"github.com/forgeyard/forgeyard/roles/secret/model"
@@ -81,11 +79,6 @@ func (s *Secrets) routes() []access.Route {
 			},
 		},
 	}
-}
-
-// active returns an error until feature version 4 is active, because daemons older than 0.4.0 would ignore stored secrets.
-func (s *Secrets) active(what string) error {
-	return cluster.RequireFeature(s.host.Coordination.View().View, fsm.Feature4, what)
 }
 
 func meta(kind string) model.Meta { return model.Meta{APIVersion: "forgeyard.dev/v1", Kind: kind} }

@@ -140,7 +140,7 @@ func (s *Secrets) checkRequest(ctx context.Context, asked model.Scope, names []s
 		}
 	}
 	access.Describe(ctx, asked.String(), strings.Join(names, ", "))
-	return scope, s.active("a stored secret")
+	return scope, nil
 }
 
 // named returns the secrets of a scope that have one of the names.

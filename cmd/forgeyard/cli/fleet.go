@@ -337,9 +337,6 @@ func (f *fleetApp) addCommand() *cobra.Command {
 				if more.Agents == nil {
 					return shell.Usagef("leave it out", "--trusted is for agents")
 				}
-				if err := in.SecretsActive(c.Context()); err != nil {
-					return err
-				}
 			}
 			if labels != nil && more.DeployHosts == nil {
 				return shell.Usagef("an agent's labels are among its flags in fleet.yaml", "--label is for deploy hosts")

@@ -14,7 +14,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
 	secret "github.com/forgeyard/forgeyard/roles/secret/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
@@ -72,9 +71,6 @@ func trustedAgent(agent *cobra.Command, dir string, cfg config.Config, slots int
 func isTrusted(ctx context.Context, daemon *client.Client) bool {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	if versions, err := daemon.Versions(ctx); err != nil || versions.Active < fsm.Feature4 {
-		return false
-	}
 	id := setup.TrustedAgent.ID(setup.StandaloneName)
 	list, err := daemon.Agents(ctx)
 	for _, agent := range list.Agents {

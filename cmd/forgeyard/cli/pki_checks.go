@@ -4,14 +4,11 @@ package cli
 
 import (
 	"context"
-	"errors"
-	"net/http"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/fleetchoice"
@@ -62,7 +59,7 @@ func (a *app) unconfirmed(ctx context.Context, authority fsm.CertificateID) (hos
 		}
 	}
 	hostList, err := shell.Call(ctx, a.App, (*client.Client).Hosts)
-	if err != nil && !lacksFeature(err) {
+	if err != nil {
 		return nil, nil, err
 	}
 	for _, host := range hostList.Hosts {
@@ -77,12 +74,6 @@ func (a *app) unconfirmed(ctx context.Context, authority fsm.CertificateID) (hos
 		}
 	}
 	return hosts, agents, err
-}
-
-// lacksFeature reports whether err means that the fleet's Forgeyard version or feature version is too old for the request.
-func lacksFeature(err error) bool {
-	refusal, ok := errors.AsType[*client.Error](err)
-	return ok && (refusal.Status == http.StatusNotFound || refusal.Problem.Code == cluster.ErrFeature.Code)
 }
 
 // checkHosts refuses to retire the old CA until every host has connected with a new certificate. A host that is locked out would stop all of its

@@ -46,7 +46,7 @@ func observe(c *consensus, commits *commitwitness.Witness, cfg health.Config) *f
 		})
 		c.nodes.Handle(transport.FamilyControl, methodEcho, func(_ context.Context, _ transport.Peer, body []byte) (any, error) {
 			var witness []byte
-			// A peer with the first Forgeyard version sends the boolean true instead of a commit witness. Ignore the resulting decoding error.
+			// A probe is answered even if its witness cannot be read.
 			if cbor.Unmarshal(body, &witness) == nil {
 				commits.Learn(witness)
 			}

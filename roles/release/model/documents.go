@@ -185,9 +185,9 @@ type CreateRequest struct {
 	Files     []File      `json:"files,omitempty"`
 	Run       string      `json:"run,omitempty"`
 	Artifacts []Selection `json:"artifacts,omitempty"` // the run's outputs to include; empty means all
-	Commit    *Commit     `json:"commit,omitempty"`    // needs feature version 7
-	Image     string      `json:"image,omitempty"`     // the folder of an OCI layout to verify and describe; needs feature version 7
-	// ImageName is the name and tag of the release's image, which is only shown to people. It needs feature version 11.
+	Commit    *Commit     `json:"commit,omitempty"`
+	Image     string      `json:"image,omitempty"` // the folder of an OCI layout to verify and describe
+	// ImageName is the name and tag of the release's image, which is only shown to people.
 	ImageName string `json:"image_name,omitempty"`
 }
 

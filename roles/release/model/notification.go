@@ -63,7 +63,7 @@ type Notification struct {
 	// AlarmOpen is set in good news about an environment if another of its alarms is open when the message is delivered.
 	AlarmOpen bool `json:"alarm_open,omitempty"`
 
-	// These fields are set if the notification is about a disk. Daemons of 0.9.0 or older do not set them.
+	// These fields are set if the notification is about a disk.
 	Host         string   `json:"host,omitempty"`
 	Disk         string   `json:"disk,omitempty"`         // the path of a folder on the disk
 	Environments []string `json:"environments,omitempty"` // the live environments that depend on the disk

@@ -44,24 +44,6 @@ type Rerun struct {
 // Waits lists the jobs that must end before this one starts.
 func (j JobSpec) Waits() []string { return slices.Concat(j.Needs, j.After) }
 
-// FlowField returns the name of a field that the run uses and that schedulers before feature version 3 would ignore. It returns "" if there is none.
-func (s RunSpec) FlowField() string {
-	if s.Concurrency != nil {
-		return "concurrency"
-	}
-	for _, j := range s.Jobs {
-		switch {
-		case j.When != "" && j.When != OnSuccess:
-			return "when"
-		case j.AllowFailure:
-			return "allow_failure"
-		case len(j.After) > 0:
-			return "after"
-		}
-	}
-	return ""
-}
-
 func (c *Concurrency) validate() error {
 	if c == nil {
 		return nil

@@ -23,7 +23,7 @@ const (
 type Range struct {
 	Best  time.Duration `cbor:"1,keyasint"` // 0 until a whole Period has been measured
 	Worst time.Duration `cbor:"2,keyasint"` // 0 if nothing has been measured
-	// Median is 0 if nothing has been measured. It is also 0 in health reports sent before feature version 9.
+	// Median is 0 if nothing has been measured.
 	Median time.Duration `cbor:"3,keyasint,omitempty"`
 }
 

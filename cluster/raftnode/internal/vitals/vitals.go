@@ -27,15 +27,6 @@ type Vitals struct {
 	Loss     Loss  `cbor:"4,keyasint,omitzero"`
 }
 
-// ForFeature returns the vitals without the fields that may not be sent while feature version f is active.
-func (v Vitals) ForFeature(f fsm.FeatureVersion) Vitals {
-	if f < fsm.Feature9 {
-		v.Disk.Median, v.Postgres.Median, v.Links.Median = 0, 0, 0
-		v.Loss = Loss{}
-	}
-	return v
-}
-
 // Daemon holds the health measurements of a Raft voter that has sent a report recently.
 type Daemon struct {
 	Node    fsm.NodeID

@@ -111,7 +111,7 @@ func (c *Console) Routes() []access.Route {
 			c.page(section{Title: "Repository", Path: "/console/repositories", template: "repository", load: (*visit).repository})),
 		get("/console/releases/{project}/{version}", c.page(section{Title: "Release", Path: "/console/releases", template: "release", load: (*visit).release})),
 		get("/console/promotions/{id}", c.page(section{Title: "Promotion", Path: "/console/releases", template: "promotion", load: (*visit).promotion})),
-		get("/console/environments/{project}/{name}", redirectOutput(c.page(environment))),
+		get("/console/environments/{project}/{name}", c.page(environment)),
 		get("/console/environments/{project}/{name}/log",
 			c.page(section{Title: "Log", Path: environment.Path, template: "servicelog", load: (*visit).serviceLog})),
 		get("/console/agents/{id}", c.page(section{Title: "Agent", Path: "/console/agents", template: "agent", load: (*visit).agent})),

@@ -7,8 +7,6 @@ import (
 	"context"
 	"fmt"
 	"hash/fnv"
-	"net/http"
-	"net/url"
 	"strings"
 	"time"
 
@@ -105,16 +103,4 @@ func showServiceLine(l model.LogLine) serviceLine {
 		text = fmt.Sprintf("%d %s %s%s %s %.1f ms %s %s", r.Status, r.Method, r.Host, r.Path, units.Bytes(r.Bytes), r.Millis, r.Client, r.ID)
 	}
 	return serviceLine{Time: l.Time, Source: joblog.Plain(l.Host + " " + l.Version + " " + l.Process), Text: clip(joblog.Plain(text), serviceLineSize)}
-}
-
-// redirectOutput keeps links from Forgeyard versions before 0.5.0 working. In those versions, an environment's page showed the output of one host.
-func redirectOutput(page http.HandlerFunc) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		if host := r.URL.Query().Get("output"); host != "" {
-			http.Redirect(w, r, pagePath("environments", r.PathValue("project"), r.PathValue("name"),
-				"log")+"?host="+url.QueryEscape(host), http.StatusSeeOther)
-			return
-		}
-		page(w, r)
-	}
 }

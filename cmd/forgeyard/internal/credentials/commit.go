@@ -28,12 +28,8 @@ func NewCommitter(backend cluster.Backend, control membership.Control) *Committe
 	return c
 }
 
-// Commit commits a Raft command and waits for this daemon to apply it. It fails unless feature version
-// 3 is active, and uses `what` to name the operation in that error.
-func (c *Committer) Commit(ctx context.Context, what string, command fsm.Command) error {
-	if err := cluster.RequireFeature(c.backend.View().View, fsm.Feature3, what); err != nil {
-		return err
-	}
+// Commit commits a Raft command and waits for this daemon to apply it.
+func (c *Committer) Commit(ctx context.Context, command fsm.Command) error {
 	index, err := c.propose(ctx, command)
 	if err == nil {
 		c.awaitIndex(ctx, index)

@@ -92,7 +92,7 @@ func (t Tokens) create(w http.ResponseWriter, r *http.Request) (_ int, doc model
 		return 0, doc, err
 	}
 	doc.Token = secret
-	return http.StatusCreated, doc, t.Committer.Commit(ctx, "a service token", fsm.AddServiceToken{Token: stored})
+	return http.StatusCreated, doc, t.Committer.Commit(ctx, fsm.AddServiceToken{Token: stored})
 }
 
 // checkRoom returns an error if the cluster has its maximum of tokens. One may just have been revoked through another
@@ -147,5 +147,5 @@ func (t Tokens) revoke(_ http.ResponseWriter, r *http.Request) (_ int, doc model
 	if err := id.UnmarshalText([]byte(doc.ID)); err != nil {
 		return 0, doc, err
 	}
-	return http.StatusOK, doc, t.Committer.Commit(r.Context(), "a service token", fsm.RemoveServiceToken{ID: id})
+	return http.StatusOK, doc, t.Committer.Commit(r.Context(), fsm.RemoveServiceToken{ID: id})
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// methodAddresses asks a node for the addresses of its machine. A daemon of 0.11.0 refuses the call.
+// methodAddresses asks a node for the addresses of its machine.
 const methodAddresses = "addresses"
 
 // ownAddresses returns the addresses at which other machines may reach this one.

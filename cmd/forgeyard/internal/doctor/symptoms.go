@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// methodSymptoms asks a node for the findings that only it can see. Forgeyard versions before 0.3.0 do not implement it.
+// methodSymptoms asks a node for the findings that only it can see.
 const methodSymptoms = "symptoms"
 
 const (

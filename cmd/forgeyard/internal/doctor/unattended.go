@@ -12,7 +12,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/filesystem"
 )
 
@@ -116,14 +115,11 @@ func storeSpace(in Input) []health.Finding {
 }
 
 func receivers(in Input) []health.Finding {
-	f := health.Finding{Code: codeNobodyTold, Severity: note}
-	switch {
-	case in.Settings.ReportsFailures && in.View.Feature < fsm.Feature7:
-		f.Summary, f.Fix = "receivers are notified only of complete outages until feature version 7 is active", "forgeyard cluster activate"
-	case in.Settings.Installed && !in.Settings.ReportsFailures:
-		f.Summary, f.Fix = "no receiver is notified when the fleet fails", "add one to notify.receivers; see: forgeyard explain "+codeNobodyTold
-	default:
+	if !in.Settings.Installed || in.Settings.ReportsFailures {
 		return nil
 	}
-	return []health.Finding{f}
+	return []health.Finding{{
+		Code: codeNobodyTold, Severity: note, Summary: "no receiver is notified when the fleet fails",
+		Fix: "add one to notify.receivers; see: forgeyard explain " + codeNobodyTold,
+	}}
 }

@@ -30,12 +30,7 @@ func (b Backups) files() setup.Backup { return b.Fleet.Folder.Backup() }
 
 // State returns the state of the backup.
 func (b Backups) State(ctx context.Context) (model.FleetBackup, error) {
-	state, err := Call(ctx, b.Fleet, b.Fleet.Folder.Hosts, API.FleetBackup)
-	if IsMissing(err) {
-		err = plan.ErrBlocked.Because("the daemons are too old to back the fleet up").
-			Hinted("run forgeyard fleet upgrade, and then forgeyard cluster activate")
-	}
-	return state, err
+	return Call(ctx, b.Fleet, b.Fleet.Folder.Hosts, API.FleetBackup)
 }
 
 // archive packs the fleet folder for the backup. Unless Overwrite is set, it fails if the local folder
@@ -99,12 +94,7 @@ func (b Backups) CheckFolder(ctx context.Context) error {
 
 // SwitchOff ends the fleet's backups. The snapshots and the folder's recovery file stay.
 func (b Backups) SwitchOff(ctx context.Context) (model.FleetBackup, error) {
-	state, err := Call(ctx, b.Fleet, b.Fleet.Folder.Hosts, API.SwitchFleetBackupOff)
-	if IsMissing(err) {
-		err = plan.ErrBlocked.Because("the daemons are too old to switch their backup off").
-			Hinted("run forgeyard fleet upgrade, and then forgeyard cluster activate")
-	}
-	return state, err
+	return Call(ctx, b.Fleet, b.Fleet.Folder.Hosts, API.SwitchFleetBackupOff)
 }
 
 // StoreFolder uploads the fleet's folder to the daemons, if the fleet has a backup and the folder has changed. The daemons then start a backup.

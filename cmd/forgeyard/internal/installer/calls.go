@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
@@ -109,15 +108,5 @@ func (fleet Fleet) WithSession(use func(Session) error) error {
 // SetClusterMaintenance changes the maintenance state of the whole cluster.
 func (s Session) SetClusterMaintenance(ctx context.Context, request model.MaintenanceRequest) error {
 	_, err := envops.Ask(ctx, func(ctx context.Context) (model.MaintenanceChange, error) { return s.API.SetMaintenance(ctx, request) })
-	return err
-}
-
-// SecretsActive returns nil if the fleet can store secrets, and cluster.ErrFeature if its feature version is too low.
-func (fleet Fleet) SecretsActive(ctx context.Context) error {
-	versions, err := Call(ctx, fleet, fleet.Folder.Hosts, API.Versions)
-	if err == nil && versions.Active < fsm.Feature4 {
-		err = cluster.ErrFeature.Because("stored secrets need feature version %d, but only version %d is active", fsm.Feature4, versions.Active).
-			Hinted("run forgeyard fleet upgrade, and then forgeyard cluster activate")
-	}
 	return err
 }

@@ -292,7 +292,7 @@ func (f Fleet) Forget(host string) error {
 		access := valueOf(top, "docker_access", yaml.SequenceNode)
 		access.Content = slices.DeleteFunc(access.Content, func(n *yaml.Node) bool { return n.Value == host || n.Value == host+trustedSuffix })
 		deleteKeys(valueOf(top, "agent_flags", yaml.MappingNode), host, host+trustedSuffix)
-		if f.privateAddresses[host] != "" { // Write the field only if it is needed, because Forgeyard versions before 0.7.0 reject it.
+		if f.privateAddresses[host] != "" { // Do not add an empty field.
 			deleteKeys(valueOf(top, "private_addresses", yaml.MappingNode), host)
 		}
 	})

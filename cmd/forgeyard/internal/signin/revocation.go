@@ -131,7 +131,7 @@ const clockSlack = 5 * time.Minute
 
 func (s *Sessions) cutOff(ctx context.Context, id fsm.CredentialID, through int64) error {
 	now := s.cfg.Now()
-	return s.cfg.Committer.Commit(ctx, "revoking a session", fsm.SetCutoff{
+	return s.cfg.Committer.Commit(ctx, fsm.SetCutoff{
 		Cutoff: fsm.Cutoff{ID: id, Through: fsm.UnixMilli(through), Expires: fsm.UnixMilli(now.Add(sessionLife + clockSlack).UnixMilli())},
 		Now:    fsm.UnixMilli(now.UnixMilli()),
 	})

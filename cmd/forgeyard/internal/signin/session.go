@@ -170,7 +170,7 @@ func (s *Sessions) beginFor(r *http.Request, readOnly bool) (claims, error) {
 	c := s.begin(caller.String())
 	err := s.inherit(&c, r, caller)
 	c.ReadOnly = readOnly
-	// Also remove the write permissions from the list, because a daemon before 0.4.0 ignores ReadOnly.
+	// A read-only session lists no write permissions either.
 	c.Permissions = slices.DeleteFunc(c.Permissions, func(p access.Permission) bool { return p.Check(nil) != nil || readOnly && !reads(p) })
 	return c, err
 }

@@ -44,11 +44,7 @@ const RecoveryTimeout = time.Minute + bucketPatience
 // pollsBucket reports whether it is time to poll the artifact store's bucket again. A copy of this cluster may have left a question
 // there, to find out whether the original still runs. Every daemon polls, not just the leader, for two reasons. First, a clone of
 // only some machines would mistake the remaining original daemons for its own. Second, the leader may be unable to reach the bucket.
-func pollsBucket(feature fsm.FeatureVersion, since time.Duration) bool {
-	// Below feature version 9, poll the bucket every time. A restored copy of this fleet may run a
-	// Forgeyard version before 0.9.0, which waits only briefly (see Patience) for an answer.
-	return feature < fsm.Feature9 || since >= bucketPoll
-}
+func pollsBucket(since time.Duration) bool { return since >= bucketPoll }
 
 type question struct {
 	ID   string              `json:"id"`
@@ -110,7 +106,7 @@ func (k *Keeper) Answer(ctx context.Context) {
 	var looked time.Time
 	everySecond(ctx, func() {
 		now := time.Now()
-		if isBucket(k.URL) && !pollsBucket(k.View().Feature, now.Sub(looked)) {
+		if isBucket(k.URL) && !pollsBucket(now.Sub(looked)) {
 			return
 		}
 		// Count the poll as done only if it succeeds, so that a failure is retried in a second. Another fleet

@@ -19,7 +19,7 @@ import (
 )
 
 // ErrNoParticipant is returned by Call for a daemon that does not serve transport.FamilyDeploy.
-var ErrNoParticipant = errors.New("it has no deployment participant: it is still starting, or its build is too old")
+var ErrNoParticipant = errors.New("it has no deployment participant: it is still starting")
 
 // Fleet sends deployment calls to the cluster's nodes. Any daemon may use it to inspect them.
 type Fleet struct {

@@ -9,8 +9,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/outcome"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/model"
@@ -22,9 +20,6 @@ import (
 func (a api) checkGate(ctx context.Context, n channelName, after string) (string, error) {
 	if after == "" {
 		return "", nil
-	}
-	if err := cluster.RequireFeature(a.View().View, fsm.Feature4, "a gate"); err != nil {
-		return "", err
 	}
 	if !strings.Contains(after, "/") {
 		after = n.project + "/" + after

@@ -13,9 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/model"
@@ -45,16 +43,6 @@ func (a api) store(ctx context.Context, fence store.Fence, in model.CreateReques
 	}
 	if err := model.CheckImageName(in.ImageName); err != nil {
 		return 0, nil, err
-	}
-	if in.ImageName != "" {
-		if err := cluster.RequireFeature(a.View().View, fsm.Feature11, "the name of a release's image"); err != nil {
-			return 0, nil, err
-		}
-	}
-	if in.Commit != nil || in.Image != "" {
-		if err := cluster.RequireFeature(a.View().View, fsm.Feature7, "the commit or the image of a release"); err != nil {
-			return 0, nil, err
-		}
 	}
 	deleted, err := a.whoDeleted(ctx, in.Project, in.Version)
 	if err != nil {

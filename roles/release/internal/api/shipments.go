@@ -16,7 +16,6 @@ import (
 	"github.com/klauspost/compress/gzhttp"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/internal/shipment"
 	"github.com/forgeyard/forgeyard/roles/release/model"
@@ -125,7 +124,8 @@ func (a api) readShipmentPlan(r *http.Request) (int, any, error) {
 			return 0, nil, err
 		}
 	}
-	plan := model.ShipmentPlan{Meta: meta("ShipmentPlan"), Permissions: []string{}, Detailed: view.Feature >= fsm.Feature7}
+	plan := model.ShipmentPlan{Meta: meta("ShipmentPlan"), Permissions: []string{}}
+	plan.Detailed, plan.ImageHealth, plan.Checked = true, true, true // The previous release's CLI reads these.
 	if access.CallerOf(ctx).MayOn(access.ReleaseCreate, access.Project(project)) {
 		plan.Permissions = append(plan.Permissions, string(access.ReleaseCreate))
 	}
@@ -143,8 +143,6 @@ func (a api) readShipmentPlan(r *http.Request) (int, any, error) {
 			query.Structs(b, &plan.Withdrawn, withdrawnSQL, environment)
 		})
 	}
-	plan.ImageHealth = view.Feature >= fsm.Feature10
-	plan.Checked = view.Feature >= fsm.Feature11
 	if err == nil && access.CallerOf(ctx).MayOn(access.EnvRead, environment) {
 		plan.Live, err = a.liveService(ctx, project, environment, r.URL.Query().Get("file") == "true")
 	}

@@ -39,8 +39,7 @@ func (c *Coordinator) applyGates(ctx context.Context, g cluster.RoleGuard, gated
 			held[p.ID], shut[p.ID] = true, v.Why
 		case v.State == outcome.Open && p.State == model.Pending && p.Approvals:
 			opened = append(opened, p.ID)
-		// Enforce the gate even if the promotion is already approved. Daemons before Forgeyard 0.5.0 approve
-		// promotions without waiting for reports from disconnected hosts.
+		// Enforce the gate even if the promotion is already approved.
 		case v.State == outcome.Waiting:
 			held[p.ID] = true
 		}

@@ -53,9 +53,6 @@ type examinations struct {
 }
 
 func (e *examinations) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
-	if e.Host.Coordination.View().Feature < fsm.Feature7 {
-		return examineEvery, nil
-	}
 	if err := e.announceRestore(ctx, g); err != nil {
 		return confirmEvery, loop.Tolerated(err)
 	}
@@ -88,7 +85,7 @@ const (
 // announceRestore stores one notification when the fleet has begun a new generation, as every restore and recovery does.
 func (e *examinations) announceRestore(ctx context.Context, g cluster.RoleGuard) error {
 	v := e.Host.Coordination.View()
-	if v.Feature < fsm.Feature8 || e.generation == g.Generation() {
+	if e.generation == g.Generation() {
 		return nil
 	}
 	n := model.Notification{

@@ -26,8 +26,8 @@ type Keys struct {
 
 var prefixed = regexp.MustCompile(`(?:^|\s)(whsec_|whsk_)`)
 
-// Parse reads keys that start with whsec_ (HMAC) or whsk_ (Ed25519), separated by white space. Any other secret is used unchanged as one HMAC key, as
-// Forgeyard before 0.3.0 allowed.
+// Parse reads keys that start with whsec_ (HMAC) or whsk_ (Ed25519), separated by white space. Any other secret is used
+// unchanged as one HMAC key.
 func Parse(secret string) (k Keys, err error) {
 	starts := prefixed.FindAllStringSubmatchIndex(secret, -1)
 	switch {

@@ -122,7 +122,7 @@ func (s *Sessions) apply(ctx context.Context, batch []inbound) error {
 	defer done()
 	w := newTransaction(batch, s.cfg.Timing.LeaseTTL, time.Now(), s.cfg.Timing.Still)
 	transfers, stores := s.cfg.Transfers.(*Transfers)
-	w.smallLogs = stores && transfers.cfg.SmallLogs != nil && transfers.cfg.SmallLogs()
+	w.smallLogs = stores
 	if err := s.cfg.Store.Batch(ctx, func(b *pgx.Batch) { w.queue(b) }); err != nil {
 		return err
 	}

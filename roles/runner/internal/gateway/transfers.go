@@ -57,15 +57,13 @@ type Blobs interface {
 
 // TransfersConfig holds the dependencies of Transfers.
 type TransfersConfig struct {
-	Store  Database
-	Blobs  Blobs
-	Images artifact.Kept // Images stores the blobs of images. If it is nil, they are refused.
-	Logs   LogStore
-	Logged func() // called after bytes of a log were stored; must not block; may be nil
-	Logger *slog.Logger
-	// SmallLogs reports whether a small log may be stored only in its lease's database row. Daemons before 0.3.0 cannot read such logs. Nil means never.
-	SmallLogs func() bool
-	Secrets   LeaseSecrets // Secrets may be nil, which refuses all requests for secrets.
+	Store   Database
+	Blobs   Blobs
+	Images  artifact.Kept // Images stores the blobs of images. If it is nil, they are refused.
+	Logs    LogStore
+	Logged  func() // called after bytes of a log were stored; must not block; may be nil
+	Logger  *slog.Logger
+	Secrets LeaseSecrets // Secrets may be nil, which refuses all requests for secrets.
 }
 
 // Transfers serves the agents' uploads and downloads. An agent can retry any of them on another daemon. While the

@@ -114,17 +114,10 @@ var errDenied = &access.Fault{
 	Hint: "leave cancel out, or get a token that has the permission",
 }
 
-// allowFlow checks the fields that control when a run's jobs start, such as conditions and concurrency groups. They require feature version 3,
-// because a daemon older than 0.3.0 would schedule them wrongly. If the run would cancel other runs, the caller also needs permission to cancel runs.
+// allowFlow checks that the caller may cancel runs, if its run would cancel others.
 func (a *API) allowFlow(ctx context.Context, r request) error {
 	if c := r.spec.Concurrency; c != nil && c.Cancel && r.confinement.GroupScope == "" && !access.CallerOf(ctx).May(access.RunCancel) {
 		return errDenied.Because("concurrency.cancel cancels other runs, which needs the permission %s", access.RunCancel)
-	}
-	if r.rerun.Partial() {
-		return a.cfg.RequireFeature3("a rerun of some jobs")
-	}
-	if field := r.spec.FlowField(); field != "" {
-		return a.cfg.RequireFeature3("the field " + field)
 	}
 	return nil
 }

@@ -51,11 +51,6 @@ type APIConfig struct {
 	Audit cluster.Audit                             // records actions on agents
 	Whose func() (node fsm.NodeID, epoch fsm.Epoch) // returns the node and the epoch for audit records
 
-	// RequireFeature3 returns an error if the cluster is below feature version 3. The argument `what`
-	// names the feature being requested. If this field is nil, the check is skipped.
-	RequireFeature3 func(what string) error
-	RequireFeature5 func(what string) error // like RequireFeature3, for feature version 5
-
 	Admit  Admit // nil admits every run unchanged
 	Limits QueueLimits
 	Logger *slog.Logger
@@ -72,9 +67,6 @@ type API struct {
 func NewAPI(cfg APIConfig) *API {
 	if cfg.Notify == nil {
 		cfg.Notify = func(string) {}
-	}
-	if cfg.RequireFeature3 == nil {
-		cfg.RequireFeature3 = func(string) error { return nil }
 	}
 	if cfg.Admit == nil {
 		cfg.Admit = admitAll

@@ -24,12 +24,8 @@ import (
 
 // allowImages refuses a run with an image output if some daemon might be unable to serve images.
 func (a *API) allowImages(spec model.RunSpec) error {
-	switch {
-	case !slices.ContainsFunc(spec.Jobs, model.JobSpec.PushesImage):
-	case a.cfg.Images == nil:
+	if a.cfg.Images == nil && slices.ContainsFunc(spec.Jobs, model.JobSpec.PushesImage) {
 		return ErrNoArtifactStore
-	case a.cfg.RequireFeature5 != nil:
-		return a.cfg.RequireFeature5("an output with image: true")
 	}
 	return nil
 }

@@ -37,8 +37,6 @@ func (a *API) setPool(w http.ResponseWriter, r *http.Request) (int, model.PoolDo
 		err = access.ErrNoAgent.Because("no agent %.64q", doc.Agent)
 	case in.Pool != "" && !model.ValidPool(in.Pool):
 		err = access.ErrBadRequest.Because("%.80q is not a pool's name", in.Pool).Hinted("%s", model.PoolNameRule)
-	default:
-		err = a.cfg.RequireFeature3("a pool")
 	}
 	if err != nil {
 		return 0, doc, err

@@ -27,9 +27,8 @@ SELECT ARRAY(SELECT name FROM forge.secrets WHERE kind = 'repository' AND scope 
        (SELECT coalesce(jsonb_agg(a.labels), '[]') FROM forge.trusted_agents t JOIN forge.agents a ON a.id = t.agent_id
           LEFT JOIN forge.agent_pools p ON p.agent_id = a.id WHERE coalesce(p.pool, '') = $3)`
 
-// withTrustLabels adds the labels that route jobs to trusted agents, if the run belongs to a build that may use secrets.
-// The result is only for storage, and would not pass validation as a request. Schedulers before feature version 4 do not
-// understand these labels. That is safe, because the database rows that cause the labels cannot exist before that version.
+// withTrustLabels adds the labels that route jobs to trusted agents, if the run belongs to a build that may use
+// secrets. The result is only for storage, and would not pass validation as a request.
 func (a *API) withTrustLabels(ctx context.Context, r request, spec model.RunSpec) (model.RunSpec, error) {
 	who := access.CallerOf(ctx)
 	if string(who.Means)+":" != buildCaller || r.confinement.NoSecrets {

@@ -120,8 +120,8 @@ func (d diskWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// resumingWriter lets a retried download continue where it left off, by skipping the bytes that were
-// already written. It is needed because daemons older than 0.8.0 always send from the first byte.
+// resumingWriter lets a retried download continue where it left off, by skipping the bytes that were already written.
+// The daemon may skip fewer bytes than it was asked to.
 type resumingWriter struct {
 	w       io.Writer
 	written int64

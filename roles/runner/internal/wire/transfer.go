@@ -61,7 +61,7 @@ type Secret struct {
 type Fetch struct {
 	Lease  string `cbor:"1,keyasint"`
 	Digest string `cbor:"2,keyasint"` // "sha256:<hex>"
-	// Offset is how many bytes the agent already has. Ready.Offset says how many the daemon actually skips. Daemons before Forgeyard 0.8.0 skip none.
+	// Offset is how many bytes the agent already has. Ready.Offset says how many the daemon actually skips.
 	Offset int64 `cbor:"3,keyasint,omitempty"`
 }
 

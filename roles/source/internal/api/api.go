@@ -119,11 +119,8 @@ func caller(r *http.Request) string { return store.Text(access.CallerOf(r.Contex
 // available returns an error if the fleet cannot run builds: its feature version is too old, no daemon
 // runs the SourceCoordinator role, or it has no artifact store.
 func (a API) available() error {
-	view := a.View()
-	switch err := cluster.RequireFeature(view.View, fsm.Feature3, "building repositories"); {
-	case err != nil:
-		return err
-	case !a.Runnable && view.Role(fsm.SourceCoordinator).Vacant():
+	switch {
+	case !a.Runnable && a.View().Role(fsm.SourceCoordinator).Vacant():
 		return model.ErrNotAvailable.Because("no daemon runs the SourceCoordinator role").Hinted("add it to the setting `roles`, or leave that setting out")
 	case !a.HasBlobs:
 		return model.ErrNotAvailable.Because("builds need an artifact store").Hinted("set cas.url in the configuration of every daemon")

@@ -60,7 +60,7 @@ func (p problem) evidence() string {
 
 func (a API) problems(ctx context.Context) (problems []problem, repositories int, err error) {
 	// Report nothing if the database is unwritable, because a separate finding covers that.
-	if ok, _ := a.Store.Writable(); !ok || a.View().Feature < fsm.Feature3 {
+	if ok, _ := a.Store.Writable(); !ok {
 		return nil, 0, nil
 	}
 	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
@@ -113,7 +113,7 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 // rights are unchanged since that build. Builds older than the one that made the latest release are ignored.
 const exposedSQL = `
 SELECT name, detail FROM (
-  SELECT r.name, CASE WHEN $2 AND r.rights->'releases' <> '[]' AND NOT (r.rights @> '{"prefer_trusted": true}' OR r.rights @> '{"require_trusted": true}')
+  SELECT r.name, CASE WHEN r.rights->'releases' <> '[]' AND NOT (r.rights @> '{"prefer_trusted": true}' OR r.rights @> '{"require_trusted": true}')
     THEN 'it was added before releases were built on trusted agents; change that with: forgeyard repo set ' || r.name || ' --require-trusted'
     ELSE (SELECT CASE WHEN b.checked_rights = md5(r.rights::text || r.default_branch) THEN 'build ' || b.number || ': ' || b.warning END
             FROM (SELECT number, checked_rights, releases, (SELECT min(w) FROM unnest(warnings) w WHERE strpos(w, $1) > 0) AS warning
@@ -125,7 +125,7 @@ SELECT name, detail FROM (
 func (a API) exposedReleases(ctx context.Context) []health.Finding {
 	var exposed []struct{ Repository, Detail string }
 	err := a.Store.Batch(ctx, func(b *pgx.Batch) {
-		query.Structs(b, &exposed, exposedSQL, "("+model.CodeExposed+")", a.View().Feature >= fsm.Feature5)
+		query.Structs(b, &exposed, exposedSQL, "("+model.CodeExposed+")")
 	})
 	if err != nil {
 		a.Logger.Warn("cannot read which releases are built without a trusted agent", "err", err)

@@ -15,7 +15,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/source/internal/forge"
@@ -123,7 +122,7 @@ func (a API) add(w http.ResponseWriter, r *http.Request) (status int, repo model
 	}
 	var added int64
 	rights := model.DefaultRights()
-	rights.PreferTrusted = a.View().Feature >= fsm.Feature5 // Set PreferTrusted only from feature version 5 on, because an older coordinator would ignore it.
+	rights.PreferTrusted = true
 	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
 		query.Affected(b, &added, addSQL, in.Name, in.Forge, rights, in.Rights, caller(r), !access.CallerOf(ctx).May(access.RepoManage))
 	})

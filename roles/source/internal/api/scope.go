@@ -9,9 +9,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
@@ -47,9 +45,6 @@ func (a API) scopeOf(method, pattern string) *access.Scope {
 func (a API) mayGrant(ctx context.Context, in model.RightsRequest) error {
 	who := access.CallerOf(ctx)
 	if in.RequireTrusted != nil {
-		if err := cluster.RequireFeature(a.View().View, fsm.Feature5, "require-trusted"); err != nil {
-			return err
-		}
 		if !*in.RequireTrusted && !who.May(access.RepoManage) {
 			return model.ErrRight.Because("turning off require-trusted needs the permission %s for all repositories", access.RepoManage).Hinted("ask an admin")
 		}

@@ -10,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/outcome"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
@@ -70,9 +69,7 @@ func (c *Coordinator) reportOutcomes(ctx context.Context, g cluster.RoleGuard) (
 		if u.result().Settled || u.Build == "" {
 			done = append(done, u.IDs...)
 		}
-		// Post commit statuses for environments only from feature version 4 on. Until then, a coordinator older than
-		// Forgeyard 0.4.0 could take over, and it would close the pending status as soon as the build finished.
-		if f := c.Forges[u.Forge]; u.Build != "" && (f == nil || f.API != nil) && c.View().Feature >= fsm.Feature4 {
+		if f := c.Forges[u.Forge]; u.Build != "" && (f == nil || f.API != nil) {
 			latest[place{u.RepositoryID, u.Commit, u.Environment}] = u
 		}
 	}

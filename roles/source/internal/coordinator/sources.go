@@ -12,7 +12,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/internal/sourcebase"
@@ -45,13 +44,9 @@ func (c *Coordinator) pack(
 	ctx, calls context.Context, g cluster.RoleGuard, b build, f *forge.Forge, commit git.Commit, plan model.Plan,
 ) (source artifact.Digest, warnings []string, err error) {
 	submodules := slices.DeleteFunc(append([]string{}, plan.Submodules...), func(name string) bool { return !slices.Contains(b.Rights.Submodules, name) })
-	var row storedBase
-	var base *git.Base
-	useBases := c.View().Feature >= fsm.Feature4
-	if useBases {
-		if row, base, err = c.findBase(ctx, calls, g, b, submodules); err != nil {
-			return source, nil, err
-		}
+	row, base, err := c.findBase(ctx, calls, g, b, submodules)
+	if err != nil {
+		return source, nil, err
 	}
 	tree, err := commit.Tree(calls,
 		git.PackOptions{Repository: b.Name, Limits: c.Sources.Limits, History: plan.Git, Submodule: c.submoduleFetcher(b, f, submodules)}, base)
@@ -63,7 +58,7 @@ func (c *Coordinator) pack(
 	whole, changed := tree.Cost(nil), tree.Cost(base)
 	worn := row.Spent+changed >= whole
 	switch {
-	case !useBases || whole < leastBase || b.Pull != nil && changed > whole/2:
+	case whole < leastBase || b.Pull != nil && changed > whole/2:
 		source, err = c.putWhole(calls, func(w io.Writer) error { return tree.Pack(calls, nil, w) })
 		return source, tree.Warnings(), err
 	case b.Pull != nil:

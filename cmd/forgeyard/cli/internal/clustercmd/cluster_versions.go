@@ -43,7 +43,7 @@ func (a *app) versionsCommand() *cobra.Command {
 	}
 }
 
-// skew fetches the report on which Forgeyard versions the fleet runs. The report is empty if the daemon is too old to provide it.
+// skew fetches the report on which Forgeyard versions the fleet runs. The report is empty if the request fails.
 func (a *app) skew(ctx context.Context) (r features.Report) {
 	if !a.Structured() {
 		r, _ = shell.Call(ctx, a.App, (*client.Client).Versions)

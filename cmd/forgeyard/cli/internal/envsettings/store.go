@@ -8,7 +8,6 @@ import (
 	"context"
 	"maps"
 
-	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -22,17 +21,12 @@ type Store struct {
 }
 
 // Change sends a change, which the daemon refuses unless the environment is still as in before. That is the zero value
-// for a new environment. Daemons of 0.10.0 can only replace all settings, so they get whole, the expected result.
+// for a new environment.
 func (s Store) Change(
-	ctx context.Context, before model.Environment, change model.SettingsChange, whole model.Settings,
+	ctx context.Context, before model.Environment, change model.SettingsChange,
 ) (model.Environment, error) {
-	if readFromOlderDaemon := before.Name != "" && before.SettingsDigest == ""; !readFromOlderDaemon {
-		change.Expect = &before.SettingsDigest
-	}
+	change.Expect = &before.SettingsDigest
 	e, err := shell.Call1(ctx, s.API, (*client.Client).ChangeEnvironment, change)
-	if shell.RefusedAs(err, access.ErrNotFound) {
-		return s.Replace(ctx, whole, change.ReplaceAccess)
-	}
 	s.warnOfBackupSources(e)
 	if err == nil {
 		s.warnOfOverriddenValues(ctx, before.Settings, e.Settings)
@@ -58,12 +52,8 @@ func (s Store) warnOfOverriddenValues(ctx context.Context, before, after model.S
 }
 
 // Replace replaces all settings, whatever is stored.
-func (s Store) Replace(ctx context.Context, settings model.Settings, replaceAccess bool) (model.Environment, error) {
-	store := (*client.Client).SetEnvironment
-	if replaceAccess {
-		store = (*client.Client).ReplaceEnvironment
-	}
-	e, err := shell.Call1(ctx, s.API, store, settings)
+func (s Store) Replace(ctx context.Context, settings model.Settings) (model.Environment, error) {
+	e, err := shell.Call1(ctx, s.API, (*client.Client).SetEnvironment, settings)
 	s.warnOfBackupSources(e)
 	return e, err
 }

@@ -75,8 +75,6 @@ func (s *Shipment) complete(text []byte, described service.Service, from Sources
 func (s *Shipment) chooseHealth(offered service.Health, hasPages bool) service.Health {
 	switch {
 	case offered.Command == nil && !hasPages:
-	case !s.To.Plan.ImageHealth:
-		s.note("warning: any answer counts as healthy until the fleet has feature version 10; see: forgeyard cluster versions")
 	case offered.Command != nil:
 		s.note("it is healthy once its HEALTHCHECK succeeds (health.command): %.200s", strings.Join(*offered.Command, " "))
 		s.UsesHealthcheck = true

@@ -110,16 +110,14 @@ func (s *Shipment) readLocal(ctx context.Context, out Output, name string, progr
 	if err != nil {
 		return nil, err
 	}
-	if s.To.Plan.Detailed {
-		files, err := s.receive(ctx, image)
-		if err == nil || ctx.Err() != nil {
-			s.pushedBy = image.program
-			return files, err
-		}
-		if !out.Quiet {
-			out.Note("reading the whole image with %s save, because pushing the image directly to Forgeyard failed: %v",
-				image.program, err)
-		}
+	files, err := s.receive(ctx, image)
+	if err == nil || ctx.Err() != nil {
+		s.pushedBy = image.program
+		return files, err
+	}
+	if !out.Quiet {
+		out.Note("reading the whole image with %s save, because pushing the image directly to Forgeyard failed: %v",
+			image.program, err)
 	}
 	return s.spool.save(ctx, image)
 }

@@ -84,7 +84,7 @@ type Shipment struct {
 	exposed     []int
 	healthcheck healthcheck
 	imageID     *artifact.Digest       // the image's ID; nil if the fleet records no ID for this image
-	platforms   release.ImagePlatforms // the image's platforms; nil if no image is uploaded, or if the fleet is too old to record them
+	platforms   release.ImagePlatforms // the image's platforms; nil if no image is uploaded
 	pushedBy    Origin
 	received    []*os.File // the blobs that were pushed
 	untagging   sync.WaitGroup
@@ -319,12 +319,10 @@ func (s *Shipment) readImage(ctx context.Context, out Output, from Sources, sour
 	default:
 		layout, err = s.readLocal(ctx, out, source, Podman, Docker)
 	}
-	if err == nil && (s.To.Plan.Detailed || from.Generate) {
+	if err == nil {
 		var platforms release.ImagePlatforms
 		platforms, err = release.ReadImage(Entries(layout), func(f model.File) ([]byte, error) { return withDigest(layout, f.Digest).read() })
-		if s.exposed = platforms.ExposedPorts(); s.To.Plan.Detailed {
-			s.platforms, s.imageID = platforms, new(platforms.ID())
-		}
+		s.exposed, s.platforms, s.imageID = platforms.ExposedPorts(), platforms, new(platforms.ID())
 		if err == nil {
 			s.healthcheck, err = readHealthcheck(withDigest(layout, platforms[0].ConfigFile().Digest))
 		}

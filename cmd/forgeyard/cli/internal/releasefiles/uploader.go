@@ -145,7 +145,7 @@ func (u *Uploader) Upload(ctx context.Context, files []File) error {
 	return u.Meter.Awaiting(awaitedUpload, uploads.Wait)
 }
 
-// send uploads one file. It retries while the daemon is busy, because a daemon before 0.9.0 has fewer upload slots than this client uses.
+// send uploads one file. It retries while the daemon is busy, because all clients share its upload slots.
 func (u *Uploader) send(ctx context.Context, f File) error {
 	var counted atomic.Int64
 	pause := backoff.Pause{First: 50 * time.Millisecond, Limit: time.Second}

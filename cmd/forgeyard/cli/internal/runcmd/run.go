@@ -3,10 +3,8 @@
 package runcmd
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -67,9 +65,6 @@ func (a *app) runListCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			// Filter by name here too, because a daemon before 0.3.0 ignores that parameter.
-			named := regexp.MustCompile("^" + strings.ReplaceAll(regexp.QuoteMeta(strings.ToValidUTF8(cmp.Or(name, "*"), "?")), `\*`, ".*") + "$")
-			l.Runs = slices.DeleteFunc(l.Runs, func(r runner.Run) bool { return !named.MatchString(r.Name) })
 			var names []string
 			for _, r := range l.Runs {
 				names = append(names, "run/"+r.ID)

@@ -220,9 +220,6 @@ func (a *app) complete(c *cobra.Command, spec *runner.RunSpec, f runFlags) error
 	if err := spec.Validate(); err != nil {
 		return shell.Usagef("for the limits of a run, see: forgeyard run submit --help", "%s", err.Error())
 	}
-	for i, j := range spec.Jobs {
-		spec.Jobs[i] = j.Expanded() // Expand shorthand forms here, because daemons before 0.2.0 do not support them.
-	}
 	return nil
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// dropVolumeFlag adds --drop-volume. Without that flag the list stays nil, because daemons of 0.10.0 refuse a request that has the field.
+// dropVolumeFlag adds --drop-volume. Without that flag the list stays nil.
 func dropVolumeFlag(c *cobra.Command, names **[]string) {
 	var all []string
 	const usage = "deploy although this version lacks the volume of this `name`, whose files stay on the hosts; repeat it for more"

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"net/http"
 	"os"
 	"os/signal"
@@ -49,10 +48,6 @@ func (a *app) envExecCommand() *cobra.Command {
 				return shell.Usagef("leave out -t", "-it needs a terminal as its input")
 			}
 			command, err := shell.Call3(c.Context(), a.App, (*client.Client).Exec, "", name, in)
-			if refusal := (*client.Error)(nil); errors.As(err, &refusal) && refusal.Status == http.StatusBadRequest && in.Term != "" {
-				in.Term = "" // Clear the terminal type, because a daemon before 0.5.0 does not know this field.
-				command, err = shell.Call3(c.Context(), a.App, (*client.Client).Exec, "", name, in)
-			}
 			if err != nil {
 				return err
 			}
@@ -141,10 +136,9 @@ var errReaderGone = errors.New("the output pipe was closed")
 func (s session) stop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	if _, err := s.api.CancelCommand(ctx, s.Environment, s.ID); err != nil { // This fails on a daemon before 0.5.0, which cannot cancel commands.
-		if err := s.send(ctx, model.CommandInput{Signal: "KILL", Serial: math.MaxInt32}); err != nil {
-			s.Note("the command may still be running; stop it with: forgeyard env tasks %s --cancel %s", s.Environment, s.ID)
-		}
+	if _, err := s.api.CancelCommand(ctx, s.Environment, s.ID); err != nil {
+		s.Note("the command may still be running; stop it with: forgeyard env tasks %s --cancel %s",
+			s.Environment, s.ID)
 	}
 	return shell.Verdict{Code: 128 + int(syscall.SIGPIPE)}
 }

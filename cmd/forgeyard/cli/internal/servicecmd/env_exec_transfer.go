@@ -15,8 +15,7 @@ import (
 const (
 	// worthTransfer is the minimum number of bytes for which a bulk transfer is tried.
 	worthTransfer = 16 << 10
-	// transferPause is how long no transfer is tried after one has failed. In a fleet older than 0.5.0, every transfer
-	// fails.
+	// transferPause is how long no transfer is tried after one has failed.
 	transferPause = 5 * time.Second
 	// confirmEvery is the maximum duration of one bulk transfer of a command's output. The host drops output after a minute without an
 	// acknowledgement, and the client acknowledges only when it starts a transfer. So even a slow client must start new transfers regularly.

@@ -142,10 +142,10 @@ func (a *app) showLogs(ctx context.Context, search client.LogSearch, follow, byD
 		return err
 	}
 	if omitted > 0 {
-		a.Note("%d more hosts are left out, because the daemon is too old to list them; name a host to read its log", omitted)
+		a.Note("%d more hosts are left out; name a host to read its log", omitted)
 	}
 	filtered := search.Query != model.LogQuery{}
-	switch wholeHosts := a.Structured() && !filtered; { // Keep the output format that scripts written for Forgeyard versions before 0.5.0 expect.
+	switch wholeHosts := a.Structured() && !filtered; { // Unfiltered structured output has one document for each host.
 	case wholeHosts && follow:
 		return p.follow(ctx, api, search, readers, func(h model.HostLog) error { return json.NewEncoder(p.out).Encode(plainHostLog(h)) })
 	case wholeHosts:

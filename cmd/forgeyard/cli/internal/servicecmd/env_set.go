@@ -103,9 +103,9 @@ func (s *settingsSetter) set(ctx context.Context, file servicefile.EnvironmentFi
 	var e model.Environment
 	if known {
 		change := model.SettingsChange{Settings: file.Settings, Remove: lost.Fields(), ReplaceAccess: replacesKept}
-		e, err = store.Change(ctx, before, change, settings)
+		e, err = store.Change(ctx, before, change)
 	} else {
-		e, err = store.Replace(ctx, settings, false)
+		e, err = store.Replace(ctx, settings)
 	}
 	if err != nil {
 		return err

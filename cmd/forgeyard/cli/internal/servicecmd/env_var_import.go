@@ -93,10 +93,6 @@ func (v *variableChanger) tryImport(ctx context.Context, plan variableImport) er
 	in := v.in
 	in.DryRun = true
 	checked, err := shell.Call3(ctx, v.App, (*client.Client).ChangeVariables, "", plan.Environment, in)
-	if refusedAs(err, access.ErrBadRequest) { // A daemon of 0.11.0 refuses the field.
-		checked.Warnings = []string{"this daemon is too old to check a dry run, so it may still refuse the import"}
-		err = in.Validate()
-	}
 	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Problem.Code == model.ErrUnkept.Code {
 		err = v.wouldAsk(refusal.Problem.Message)
 	}

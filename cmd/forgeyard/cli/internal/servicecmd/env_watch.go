@@ -309,7 +309,7 @@ func (w *watcher) lastLines(ctx context.Context, rollback model.Rollout) []strin
 	if rollback.Receipt != nil {
 		return rollback.Receipt.Log
 	}
-	host := w.rollout.WatchFailureHost // A daemon before 0.9.0 does not name the host. With an empty name, it returns the logs of all hosts.
+	host := w.rollout.WatchFailureHost
 	logs, err := shell.Call3(ctx, w.App, (*client.Client).ServiceLogs, w.rollout.Environment, host, lastLineCount)
 	if err != nil || len(logs.Hosts) == 0 || logs.Hosts[0].Text == "" {
 		return nil

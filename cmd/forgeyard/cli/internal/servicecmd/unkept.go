@@ -21,7 +21,8 @@ const (
 	rollbackReadTimeout = 3 * time.Second
 )
 
-// askOrWarn asks the user to confirm a loss of files if there is a terminal. Otherwise it only warns, because scripts written for 0.9.0 must keep working.
+// askOrWarn asks the user to confirm a loss of files if there is a terminal. Otherwise it only warns, so that a script
+// is not stopped.
 func (a *app) askOrWarn(ctx context.Context, loss string, yes bool) error {
 	switch {
 	case loss == "" || yes:

@@ -49,9 +49,7 @@ func deploy(ctx context.Context, f fleet, request Request, r Release) (model.Rol
 	}
 
 	in := model.RolloutRequest{Version: r.Version, Absent: request.Absent, DropVolumes: request.DropVolumes}
-	if in.Shipment, err = conditions(ctx, f, request, r, ""); err != nil {
-		return model.Rollout{}, err
-	}
+	in.Shipment = conditions(f, request, r)
 	var previous string
 	if len(history) > 0 {
 		previous = history[0].ID
@@ -104,17 +102,13 @@ func requestKey(environment, version, previous string) string {
 	return fmt.Sprintf("ship-%.16x", sha256.Sum256([]byte(environment+" "+version+" "+previous)))
 }
 
-// conditions returns what the daemon checks when it stores the request for a rollout or a promotion. A fleet that may
-// have daemons of 0.10.0 accepts no conditions, so there it checks the commit itself, and returns nil.
-func conditions(ctx context.Context, f fleet, request Request, r Release, channel string) (*model.Shipment, error) {
-	if !r.daemonChecks {
-		return nil, recheckCommit(ctx, f, request, channel)
-	}
+// conditions returns what the daemon checks when it stores the request for a rollout or a promotion.
+func conditions(f fleet, request Request, r Release) *model.Shipment {
 	c := cmp.Or(request.Commit, &release.Commit{})
 	return &model.Shipment{
 		Environment: f.environment, KeepsImageOf: r.keepsImageOf,
 		Commit: c.ID, Pipeline: c.Pipeline, Repository: c.Repository,
-	}, nil
+	}
 }
 
 // recheckCommit checks again that the request's commit may be shipped. A rollback or a newer pipeline may have

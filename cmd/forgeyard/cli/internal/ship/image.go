@@ -38,7 +38,7 @@ func checkImpliedImage(request Request, image *releasefiles.ImpliedImage, stored
 
 // NoLiveRelease returns the error for a request that needs the live release of an environment which has none.
 func NoLiveRelease(environment string) error {
-	return model.ErrState.Because("%s has no live release, or the daemon is too old to describe it", environment).
+	return model.ErrState.Because("%s has no live release", environment).
 		Hinted("see: forgeyard env status %s", environment)
 }
 
@@ -69,7 +69,7 @@ func liveImage(ctx context.Context, f fleet, live *release.LiveService) (*releas
 
 // checkStillLive fails if another version is replacing the one whose image is kept, because shipping would then bring
 // the old image back. It also checks the hosts' reports, because a restored database may have lost the newer version.
-// It runs before anything is changed. Daemons after 0.10.0 check again when they store the request.
+// It runs before anything is changed. The daemon checks again when it stores the request.
 func checkStillLive(ctx context.Context, f fleet, kept, shipped string) error {
 	e, err := retrying(ctx, f, f.readEnvironment)
 	if err != nil {

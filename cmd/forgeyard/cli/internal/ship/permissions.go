@@ -18,9 +18,6 @@ func Limited(p access.Permission, name string) string { return string(p) + ":" +
 
 // checkPermissions returns an error that lists every permission that the caller lacks.
 func checkPermissions(p plan, stored release.ShipmentPlan) error {
-	if stored.Permissions == nil { // A daemon before 0.7.0 does not report the caller's permissions.
-		return nil
-	}
 	var missing []string
 	need := func(permission access.Permission, name string) {
 		if !slices.Contains(stored.Permissions, string(permission)) {

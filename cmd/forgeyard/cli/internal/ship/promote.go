@@ -91,9 +91,7 @@ func requestPromotion(
 			return false, fmt.Sprintf(waiting, f.project(), channel, inFlight), nil
 		}
 		in := release.PromoteRequest{Version: r.Version}
-		if in.Shipment, err = conditions(ctx, f, request, r, channel); err != nil {
-			return false, "", err
-		}
+		in.Shipment = conditions(f, request, r)
 		var previous string
 		if len(h.Promotions) > 0 {
 			previous = h.Promotions[0].ID

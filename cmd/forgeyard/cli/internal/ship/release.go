@@ -20,7 +20,6 @@ type Release struct {
 
 	usesHealthcheck bool   // whether its health.command comes from the image's HEALTHCHECK
 	keepsImageOf    string // the version whose image was reused, or ""
-	daemonChecks    bool   // whether the fleet accepts a model.Shipment
 }
 
 // createRelease returns the release of the plan's files, and creates it unless it exists.
@@ -28,10 +27,6 @@ func createRelease(ctx context.Context, f fleet, p plan) (Release, error) {
 	stored, err := readShipmentPlan(ctx, f, p.Request, followedChannel(p.settings))
 	if err != nil {
 		return Release{}, err
-	}
-	if p.Commit != nil && !stored.Detailed {
-		f.Out.Progress("warning: the commit is not recorded until the fleet has feature version 7, " +
-			"so a repeated job can undo a rollback")
 	}
 	if p.KeepImage {
 		if p.Sources.Keep, err = liveImage(ctx, f, stored.Live); err != nil {
@@ -64,9 +59,6 @@ func readShipmentPlan(ctx context.Context, f fleet, request Request, channel str
 	stored, err := retrying(ctx, f, func(ctx context.Context) (release.ShipmentPlan, error) {
 		return shell.Call3(ctx, f.API, (*client.Client).PlanShipment, f.environment, channel, commit)
 	})
-	if shell.RefusedAs(err, access.ErrNotFound) { // A daemon before 0.7.0 lacks the route.
-		return release.ShipmentPlan{}, nil
-	}
 	if err != nil {
 		return stored, err
 	}
@@ -92,7 +84,7 @@ func gatherAndStore(ctx context.Context, f fleet, p plan, stored release.Shipmen
 		return Release{}, err
 	}
 
-	r := Release{usesHealthcheck: files.UsesHealthcheck, daemonChecks: stored.Checked}
+	r := Release{usesHealthcheck: files.UsesHealthcheck}
 	version := cmp.Or(p.Version, files.Version())
 	if kept := p.Sources.Keep; kept != nil && !p.NoDeploy {
 		r.keepsImageOf = kept.Release.Version
@@ -199,14 +191,10 @@ func upload(
 		return r, err
 	}
 	in := release.CreateRequest{Project: f.project(), Version: version, Files: releasefiles.Entries(files.Files)}
-	if to.Plan.Detailed {
-		describeCommit(ctx, commit)
-		in.Commit = commit
-		in.Image = files.ImageFolder
-	}
-	if to.Plan.Checked { // Daemons of 0.10.0 refuse the field.
-		in.ImageName = files.ImageName
-	}
+	describeCommit(ctx, commit)
+	in.Commit = commit
+	in.Image = files.ImageFolder
+	in.ImageName = files.ImageName
 	var size int64
 	for _, file := range in.Files {
 		size += file.Size

@@ -91,7 +91,7 @@ func storeSettings(ctx context.Context, f fleet, p plan, before model.Environmen
 				return err
 			}
 		}
-		_, err := f.settings().Change(ctx, before, change, p.settings)
+		_, err := f.settings().Change(ctx, before, change)
 		return err
 	})
 	if denied := denial(err); denied != nil {
@@ -159,7 +159,7 @@ func storeWithout(
 	}
 	change := model.SettingsChange{Settings: e.Settings, Remove: removed.Fields(), ReplaceAccess: replaceAccess}
 	err := f.retry(ctx, func() error {
-		_, err := f.settings().Change(ctx, e, change, e.Settings)
+		_, err := f.settings().Change(ctx, e, change)
 		return err
 	})
 	if err != nil {

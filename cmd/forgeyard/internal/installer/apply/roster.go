@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
@@ -81,21 +80,12 @@ func (ro roster) setTrust(ctx context.Context, host string, trusted bool) error 
 	return err
 }
 
-// trust tells the daemons to trust the agent that was installed as the machine's trusted agent. If the
-// fleet's feature version is too old for that, it only prints a note, which quiet suppresses.
-func (ro roster) trust(ctx context.Context, host string, quiet bool) error {
+// trust tells the daemons to trust the agent that was installed as the machine's trusted agent.
+func (ro roster) trust(ctx context.Context, host string) error {
 	if agent, err := installer.Call1(ctx, ro.fleet, installer.API.Agent, setup.TrustedAgent.ID(ro.fleet.Folder.NameOf(host))); err == nil && agent.Trusted {
 		return nil
 	}
-	switch err := ro.fleet.SecretsActive(ctx); {
-	case err == nil:
-		return ro.setTrust(ctx, host, true)
-	case !errors.Is(err, cluster.ErrFeature):
-		return err
-	case !quiet:
-		ro.fleet.Note("%s: the agent that is meant for trusted builds is not trusted yet; repeat this command after forgeyard cluster activate", host)
-	}
-	return nil
+	return ro.setTrust(ctx, host, true)
 }
 
 func (ro roster) distrust(ctx context.Context, host string) error {

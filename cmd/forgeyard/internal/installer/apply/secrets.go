@@ -15,11 +15,11 @@ import (
 	secret "github.com/forgeyard/forgeyard/roles/secret/model"
 )
 
-// needsFirstKey reports whether the fleet needs its first encryption key for stored secrets. A fleet that was created
-// by an older Forgeyard version does, once it supports stored secrets. The result is false if the fleet already has a
-// key or encrypted secrets. It is also false if the fleet does not answer; the next command checks again.
+// needsFirstKey reports whether the fleet needs its first encryption key for stored secrets. A folder from before 0.4.0
+// has none. The result is false if the fleet already has a key or encrypted secrets. It is also false if the fleet does
+// not answer; the next command checks again.
 func (c Command) needsFirstKey(ctx context.Context) bool {
-	if c.Fleet.Folder.SecretKeys().Exist() || c.Fleet.SecretsActive(ctx) != nil {
+	if c.Fleet.Folder.SecretKeys().Exist() {
 		return false
 	}
 	return !slices.ContainsFunc(c.Fleet.Folder.Hosts, func(host string) bool {
@@ -31,9 +31,6 @@ func (c Command) needsFirstKey(ctx context.Context) bool {
 // RotateSecretKey installs a new encryption key on every daemon, and re-encrypts all secrets with it. No daemon is restarted. The old keys
 // are kept, so that old backups can still be decrypted. If a rotation was interrupted, calling it again resumes with the same new key.
 func (c Command) RotateSecretKey(ctx context.Context) (secret.Keys, error) {
-	if err := c.Fleet.SecretsActive(ctx); err != nil {
-		return secret.Keys{}, err
-	}
 	if !c.Fleet.Folder.SecretKeys().Exist() {
 		return secret.Keys{}, plan.ErrBlocked.Because("the fleet folder has no %s", c.Fleet.Folder.SecretKeys().File()).
 			Hinted("restore it from your backup; a fleet without a key gets one from forgeyard fleet apply")

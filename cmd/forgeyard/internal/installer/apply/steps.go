@@ -149,7 +149,7 @@ func (e *executor) do(ctx context.Context, s plan.Step) error {
 	case plan.CompleteVoters:
 		return roster{fleet}.completeVoters(ctx, host)
 	case plan.Trust:
-		return roster{fleet}.trust(ctx, host, s.OnFailure == operation.Ignore)
+		return roster{fleet}.trust(ctx, host)
 	case plan.Distrust:
 		return roster{fleet}.distrust(ctx, host)
 	case plan.Leave, plan.Expel:

@@ -143,9 +143,6 @@ func (g *grower) observe(ctx context.Context, o Options) (f facts, err error) {
 			return f, err
 		}
 	}
-	// The error is ignored, because an interrupted switch leaves the daemon stopped.
-	versions, _ := installer.Call(ctx, g.Fleet, folder.Hosts, installer.API.Versions)
-	f.Feature = versions.Active
 	if err := f.checkChoices(); err != nil {
 		return f, err
 	}

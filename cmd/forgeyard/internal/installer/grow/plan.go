@@ -13,7 +13,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/survey"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
-	"github.com/forgeyard/forgeyard/fsm"
 	services "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -31,7 +30,6 @@ type facts struct {
 	Daemons  []string // Daemons lists the machines that the folder has as daemons.
 	Listed   []string // Listed lists all machines of the folder.
 	Progress setup.Growth
-	Feature  fsm.FeatureVersion // Feature is the active version, or 0 while the daemon is stopped.
 
 	IsLocal    bool // IsLocal reports that the daemon has its database on its own machine.
 	Placement  setup.Placement
@@ -108,9 +106,6 @@ func (f facts) checkChoices() error {
 			Hinted("name an S3 bucket, as in --cas 's3://BUCKET/forgeyard?endpoint=HOST'")
 	case f.newStore() != "" && !strings.HasPrefix(f.newStore(), "s3:"):
 		return errGrow.Because("--cas must name an S3 bucket").Hinted("write 's3://BUCKET/forgeyard?endpoint=HOST'")
-	case f.Feature != 0 && f.Feature < fsm.Feature12:
-		return cluster.ErrFeature.Because("growing needs feature version %d, but only version %d is active",
-			fsm.Feature12, f.Feature).Hinted("run forgeyard fleet upgrade, and then forgeyard cluster activate")
 	}
 	return nil
 }

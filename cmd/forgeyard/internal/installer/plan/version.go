@@ -38,7 +38,7 @@ func (f Facts) Outdated() error {
 				m.Host, m.State.Version.Made)
 		}
 	}
-	// Older Forgeyard versions and the `forgeyard pki` commands change the fleet folder without recording a new
+	// The `forgeyard pki` commands change the fleet folder without recording a new
 	// folder version. They do upload the folder for backup, so use that uploaded copy to detect their changes.
 	if slices.ContainsFunc(f.Daemons, func(m Machine) bool { return m.OtherBackup }) {
 		return ErrOutdated.Because("the fleet's backup holds another copy of the fleet's folder, with changes that this folder lacks; nothing was changed")

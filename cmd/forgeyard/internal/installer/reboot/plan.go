@@ -93,7 +93,7 @@ func (r target) Outages() (outages []outage, err error) {
 		outages = append(outages, outage{"the daemon", "it is the only voter, so no job starts and nothing is deployed"})
 	}
 	if e == nil {
-		return append(outages, outage{unexamined, "the daemons run an older Forgeyard, which can predict only the effect on the quorum"}), nil
+		return append(outages, outage{unexamined, "the daemons have predicted only the effect on the quorum"}), nil
 	}
 	if e.Unexamined != "" {
 		outages = append(outages, outage{unexamined, "the environments cannot be examined: " + e.Unexamined})

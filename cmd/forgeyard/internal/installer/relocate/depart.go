@@ -26,7 +26,7 @@ import (
 
 const finishOrResume = "fix the cause, and repeat forgeyard fleet backup --last; or start the sites again: forgeyard fleet backup --resume"
 
-// moveReason tells operators why a maintenance has begun. A restore by 0.10.0 needs exactly this text.
+// moveReason tells operators why a maintenance has begun.
 const moveReason = "forgeyard fleet backup --last"
 
 // Depart stops and backs up the environments, takes a final backup of the fleet, and switches the daemons off.

@@ -46,7 +46,7 @@ func depart(f facts) (d departure, _ error) {
 			Hinted("when the maintenance is done, run: forgeyard cluster maintenance normal")
 	}
 	d.Needs = fmt.Sprintf("the new server needs PostgreSQL %d or later", f.Backup.PostgreSQL)
-	if f.Backup.PostgreSQL == 0 { // A daemon of 0.10.0 does not report the version.
+	if f.Backup.PostgreSQL == 0 { // The daemon could not read the version.
 		d.Needs = "the new server needs at least this fleet's version of PostgreSQL"
 	}
 	d.Record.Began = map[string]setup.Maintenance{}

@@ -36,14 +36,11 @@ func Run(ctx context.Context, s installer.Session, revivals []Revival, done func
 	})
 }
 
-// beginRestores starts the restores of several environments in parallel, and returns their IDs by environment. An application
-// can then download its files while its database is still loading. An environment is included only if all its dependencies are
-// too. Before feature version 10 it starts none, because the coordinator would not make the application wait for its database.
+// beginRestores starts the restores of several environments in parallel, and returns their IDs by environment. An
+// application can then download its files while its database is still loading. An environment is included only if all
+// its dependencies are too.
 func beginRestores(ctx context.Context, s installer.Session, revivals []Revival) map[string]string {
 	begun := map[string]string{}
-	if versions, err := envops.Ask(ctx, s.API.Versions); err != nil || versions.Active < fsm.Feature10 {
-		return begun
-	}
 	for _, r := range revivals {
 		waits := slices.ContainsFunc(r.After, func(used string) bool { return begun[used] == "" })
 		if waits || r.Obstacle != "" || !slices.Contains(r.Actions, RestoreVolumes) {

@@ -31,7 +31,7 @@ func (u Control) UpgradeKeeper(ctx context.Context, host string, mayRestart bool
 	case state == "unable" && mayRestart:
 		return u.RestartKeeper(ctx, host)
 	case state == "unable":
-		u.Fleet.Note("%s: the keeper stays as it is, because the old or the new Forgeyard version cannot hand running services over; "+
+		u.Fleet.Note("%s: the keeper stays as it is, because it cannot hand its services over to the new binary; "+
 			"--restart-keepers replaces it, which interrupts this host's services", host)
 		return nil
 	}

@@ -5,7 +5,6 @@ package bootwitness
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"time"
 
@@ -49,10 +48,7 @@ func (w *Witness) handle(_ context.Context, from transport.Peer, body []byte) (a
 func (w *Witness) exchange(ctx context.Context, peer fsm.NodeID, now store.NodeProgress) error {
 	var known store.NodeProgress
 	err := w.cfg.Endpoint.Call(ctx, peer, transport.FamilyControl, methodProgress, request{Start: w.start, Now: now}, &known)
-	switch {
-	case errors.Is(err, &transport.Error{Code: transport.CodeNoHandler}): // Forgeyard versions before 0.2.0 do not record their peers' progress.
-		return nil
-	case err == nil:
+	if err == nil {
 		w.judge("node "+peer.String(), known)
 	}
 	return err

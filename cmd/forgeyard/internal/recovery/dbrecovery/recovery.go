@@ -14,6 +14,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
@@ -103,8 +104,8 @@ func (r Recovery) plan(ctx context.Context, patience time.Duration) (model.Datab
 // Raft second. If the Raft update fails, the daemons keep refusing the database, and calling Run again completes the recovery.
 func (r Recovery) Run(ctx context.Context) (model.DatabaseRecovery, error) {
 	v := r.Backend.View()
-	if err := membership.RequireFeature(v.View, fsm.Feature2, "recovering the database"); err != nil {
-		return model.DatabaseRecovery{}, err
+	if v.Admits(fsm.RaiseGeneration{}) != nil {
+		return model.DatabaseRecovery{}, cluster.RequireFeature(v.View, features.Floor, "recovering the database")
 	}
 	if v.Stale(time.Now()) {
 		return model.DatabaseRecovery{}, cluster.ErrNoQuorum.Because("recovering the database needs a quorum; nothing was changed")
@@ -128,8 +129,8 @@ func (r Recovery) Run(ctx context.Context) (model.DatabaseRecovery, error) {
 	return p, err
 }
 
-// leaderCall is the RPC that forwards a database recovery to the leader. The request holds the operator's StoreChoices, and the reply
-// is the leader's Plan as JSON. Without any choices the request is empty, which keeps it compatible with Forgeyard before 0.4.0.
+// leaderCall is the RPC that forwards a database recovery to the leader. The request holds the operator's StoreChoices,
+// and the reply is the leader's Plan as JSON. Without any choices the request is empty.
 type leaderCall = membership.LeaderCall[model.StoreChoices, []byte]
 
 // These describe the routes' parameters in the API reference.

@@ -42,8 +42,8 @@ func (r Replicas) Serve() {
 	})
 }
 
-// Findings reports the members whose state differs from this node's at the same Raft log index. It skips members that do not
-// answer, run a Forgeyard version before 0.2.0, or are at another index. The log is mostly idle, so the indexes are usually equal.
+// Findings reports the members whose state differs from this node's at the same Raft log index. It skips members that
+// do not answer, or are at another index. The log is mostly idle, so the indexes are usually equal.
 func (r Replicas) Findings(ctx context.Context) []health.Finding {
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
