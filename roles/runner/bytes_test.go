@@ -32,7 +32,6 @@ type storeDaemon struct {
 	server *runner.Transfers
 	http   *httptest.Server
 	topics chan string
-	small  atomic.Bool  // if set, a job's completion message may include its log
 	wakes  atomic.Int64 // counts the notifications to log readers
 }
 
@@ -76,7 +75,7 @@ func newStoreDaemon(t *testing.T) *storeDaemon {
 		d.wakes.Add(1)
 		wake()
 	}
-	d.server = runner.NewTransfers(runner.TransfersConfig{Store: p.store, Blobs: d.blobs, Logs: d.logs, Logged: logged, SmallLogs: d.small.Load})
+	d.server = runner.NewTransfers(runner.TransfersConfig{Store: p.store, Blobs: d.blobs, Logs: d.logs, Logged: logged})
 	sessions := runner.NewSessions(runner.SessionsConfig{Store: p.store, Node: "d1", Timing: quick, Transfers: d.server})
 	p.net.Start("d1", sessions)
 	mux := http.NewServeMux()

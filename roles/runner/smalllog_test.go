@@ -34,9 +34,7 @@ func TestCompletionMessageIncludesASmallLog(t *testing.T) {
 		require.True(t, c.Accepted)
 		return c.LogStored
 	}
-	require.False(t, complete(d.lease("a", nil), true), "an older daemon may still read it")
-	d.small.Store(true)
-	require.False(t, complete(d.lease("a", nil), false), "an older agent ships its log")
+	require.False(t, complete(d.lease("a", nil), false), "the agent ships this log itself")
 
 	lease := d.lease("a", nil)
 	require.True(t, complete(lease, true))
@@ -69,13 +67,10 @@ func TestAgentDeletesItsLocalLogFileOnceTheLogIsStored(t *testing.T) {
 		_, _ = io.WriteString(out, task.Steps[0].Argv[1])
 		return exit(0)
 	}), "d1")
-	for _, small := range []bool{false, true} {
-		d.small.Store(small)
-		for _, size := range []int{1, runner.MaxTail, runner.MaxTail + 1} {
-			text := strings.Repeat("x", size)
-			lease := d.lease("a", func(j *runner.JobSpec) { j.Argv = []string{"echo", text} })
-			require.Equal(t, text, d.logOf(lease, "0"))
-			require.Eventually(t, func() bool { return spooled(t, a.dir) == 0 }, soon, time.Millisecond)
-		}
+	for _, size := range []int{1, runner.MaxTail, runner.MaxTail + 1} {
+		text := strings.Repeat("x", size)
+		lease := d.lease("a", func(j *runner.JobSpec) { j.Argv = []string{"echo", text} })
+		require.Equal(t, text, d.logOf(lease, "0"))
+		require.Eventually(t, func() bool { return spooled(t, a.dir) == 0 }, soon, time.Millisecond)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func TestEnvLogsReportsHowManyHostsAnOlderDaemonLeftOut(t *testing.T) {
+func TestEnvLogsReportsHowManyHostsTheDaemonLeftOut(t *testing.T) {
 	logs := model.Logs{Hosts: []model.HostLog{{Host: "host-1", Text: "2026-03-01T14:02:09.113Z 1.4.0 ready\n"}}, Omitted: 2}
 	endpoints := []string{fleet{"GET /v1/environments/shop/production/logs": logs}.serve(t)}
 

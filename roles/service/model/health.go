@@ -2,8 +2,6 @@
 
 package model
 
-import "slices"
-
 // HealthState says how well a live environment is working.
 type HealthState string
 

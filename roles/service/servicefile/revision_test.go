@@ -9,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -38,24 +37,7 @@ func TestRevisionIDsAreStableAcrossForgeyardVersions(t *testing.T) {
 		r, err := revision(c.service, c.environment)
 		require.NoError(t, err)
 		require.Equal(t, c.id, r.ID, c.service)
-		require.Empty(t, wire.Needs(r), c.service)
 	}
-}
-
-func TestNewerSettingsRequireAKeeperCapability(t *testing.T) {
-	for service, need := range map[string]wire.Capability{
-		"run: x\nhealth: {http: /up, host: shop.example.org}": wire.CanProbe, "run: x\nhealth: {timeout: 30s}": wire.CanProbe,
-		"run: x\nhealth: {interval: 1m}": wire.CanProbe, "run: x\nwritable: tmp": wire.CanWritable, "run: x\nsignal: main": wire.CanSignalMain,
-		"run: x\nswitch: stop-first": wire.CanStopFirst,
-	} {
-		r, err := revision(service, "listen: 80")
-		require.NoError(t, err)
-		require.Equal(t, []wire.Capability{need}, wire.Needs(r), service)
-		require.Contains(t, wire.Capabilities(), need)
-	}
-	r, err := revision("deactivate: systemctl stop shop", "")
-	require.NoError(t, err)
-	require.Equal(t, []wire.Capability{wire.CanDeactivate}, wire.Needs(r))
 }
 
 func TestParserReportsTheLineOfAnInvalidSetting(t *testing.T) {

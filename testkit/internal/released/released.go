@@ -18,9 +18,6 @@ const First = "c98472f"
 // Second is the commit of the second release, which supports feature version 2.
 const Second = "aa5b62f"
 
-// Third is the Git commit of Forgeyard's third release, which supports feature version 3.
-const Third = "2bd2da6"
-
 // Fourth is the commit of the fourth release, which supports feature version 4.
 const Fourth = "2f05907"
 

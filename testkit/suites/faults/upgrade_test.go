@@ -5,16 +5,19 @@
 package faults
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/features"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/internal/released"
@@ -75,18 +78,6 @@ func (o operator) requireEveryJobRanOnce() {
 	require.Empty(o.t, verdict.Problems())
 	require.Equal(o.t, verdict.Submitted, verdict.Succeeded)
 	require.Equal(o.t, verdict.Submitted, verdict.LeasesMade, "no job was leased twice")
-}
-
-// newFieldsAvoidReleasedBuilds checks that jobs with new fields are not sent to old agents. The given daemon
-// and agent 0 must already be upgraded. Agent 1 must still run the second published version of Forgeyard.
-func newFieldsAvoidReleasedBuilds(o installation, upgraded *fleet.Node) {
-	m := team{o.operator, o.t.TempDir()}
-	refusal, _ := o.try("run", "submit", m.file(`jobs: {a: {run: "true", allow_failure: true}}`), "--endpoint", upgraded.Endpoint())
-	require.Contains(o.t, unwrapped(refusal), "allow_failure needs feature version 3")
-	cached := m.file(`jobs: {a: {matrix: {n: [1, 2, 3, 4, 5, 6]}, run: "test -d deps", cache: deps}}`)
-	shown := o.run("run", "submit", cached, "--wait", "--endpoint", upgraded.Endpoint())
-	require.Contains(o.t, shown, o.Agents()[0].Name)
-	require.NotContains(o.t, shown, o.Agents()[1].Name)
 }
 
 // This test does not run in parallel, because its load generator does not slow down when the machine is busy.
@@ -155,26 +146,77 @@ func TestFleetUpgradesFromThePreviousForgeyardVersion(t *testing.T) {
 	o.requireEveryJobRanOnce()
 }
 
-func TestUpgradeCanSkipForgeyardVersions(t *testing.T) {
-	t.Parallel()
-	o := startReleased(t, released.BinaryOf(t, released.Second), fleet.Options{Env: []string{fleet.CheapJobs}, Downloads: true})
-	oldCLI, nodes := o.oldCLI(), o.leaderLast()
-	oldCLI.store("before")
-	oldCLI.run("release", "channel", "set", "app/stable", "--publish", "downloads")
-	oldCLI.publish(nodes[0], "before")
-	o.replace(nodes[0], o.current)
-	require.NoError(t, o.Agents()[0].Kill())
-	require.NoError(t, o.Agents()[0].Start())
-	o.run("run", "submit", "--wait", "--label", o.Agents()[0].Name, "--", "true")
-	newFieldsAvoidReleasedBuilds(o, nodes[0])
-	o.replace(nodes[1], o.current)
-	o.replace(nodes[2], o.current)
-	o.activate(nodes[0])
-	o.publish(nodes[1], "activated")
-	oldCLI.expect(0, "before", "release", "rollback", "app/stable", "--wait")
+// startWithData starts three daemons of a release, and lets them store a run and a published release.
+func startWithData(t *testing.T, commit string) (installation, []*fleet.Node) {
+	options := fleet.Options{Agents: 1, Env: []string{fleet.CheapJobs}, Downloads: true}
+	o := startReleased(t, released.BinaryOf(t, commit), options)
+	old, nodes := o.oldCLI(), o.leaderLast()
+	old.store("before")
+	old.run("release", "channel", "set", "app/stable", "--publish", "downloads")
+	old.publish(nodes[0], "before")
+	return o, nodes
+}
+
+// requireDataAtTheFloor asserts that the fleet has reached exactly the floor by itself, and has all of its data.
+func (o installation) requireDataAtTheFloor(nodes []*fleet.Node) {
+	for _, n := range nodes {
+		o.awaitReady(n)
+		require.Equal(o.t, features.Floor, o.activeFeature(n))
+	}
+	o.store("upgraded")
+	o.publish(nodes[1], "upgraded")
+	o.expect(0, "before", "release", "rollback", "app/stable", "--wait")
 	o.reads(nodes[2], "before")
-	oldCLI.reads(nodes[2], "before")
+	o.activate(nodes[0])
+	o.reads(nodes[0], "upgraded")
 	o.requireEveryJobRanOnce()
+}
+
+func (o operator) activeFeature(n *fleet.Node) fsm.FeatureVersion {
+	var report model.Versions
+	require.NoError(o.t, n.Call(o.t.Context(), "GET", "/v1/cluster/versions", nil, &report))
+	return report.Active
+}
+
+func TestDaemonBelowTheFloorWaitsForTheLastOlderMember(t *testing.T) {
+	for name, commit := range map[string]string{"seventh": released.Seventh, "eleventh": released.Eleventh} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			o, nodes := startWithData(t, commit)
+			o.install(o.current)
+			idle := nodes[0]
+			o.restart(idle)
+			for _, command := range []string{"cluster versions", "cluster doctor", "run list"} {
+				o.await(command+" names the older members", func() bool {
+					text, _ := o.try(append(strings.Fields(command), "--endpoint", idle.Endpoint())...)
+					_, older, _ := strings.Cut(unwrapped(text), "waits for feature version 12, which is held back by")
+					return strings.Contains(older, nodes[2].Name+" (build "+commit+")")
+				})
+			}
+			require.ErrorContains(t, idle.Call(t.Context(), "GET", "/readyz", nil, nil), "503")
+			o.oldCLI().run("run", "submit", "--wait", "--endpoint", nodes[2].Endpoint(), "--", "true")
+
+			o.restart(nodes[1])
+			require.Less(t, o.activeFeature(idle), features.Floor)
+			o.restart(nodes[2])
+			o.requireDataAtTheFloor(nodes)
+		})
+	}
+}
+
+// The previous release has no floor, so a follower asks its leader to activate that version.
+func TestFollowerRaisesAnUnactivatedFleetOfThePreviousReleaseToTheFloor(t *testing.T) {
+	t.Parallel()
+	o, nodes := startWithData(t, released.Eleventh)
+	for _, n := range nodes {
+		o.replace(n, released.Binary(t))
+	}
+	nodes = o.leaderLast()
+	require.Less(t, o.activeFeature(nodes[0]), features.Floor)
+	for _, n := range nodes {
+		o.replace(n, o.current)
+	}
+	o.requireDataAtTheFloor(nodes)
 }
 
 func TestOfflineUpgradeWorksFromTheFirstForgeyardVersion(t *testing.T) {
@@ -193,30 +235,29 @@ func TestOfflineUpgradeWorksFromTheFirstForgeyardVersion(t *testing.T) {
 	for _, n := range nodes {
 		require.NoError(t, n.Resume(t.Context()))
 	}
-	o.await("a daemon reaches the half-migrated database", func() bool {
-		s, err := nodes[0].Status(t.Context())
-		return err == nil && s.Roles.Active > 0
+	o.await("the daemons have a leader, and all support the floor", func() bool {
+		text, _ := o.try("cluster", "versions", "--endpoint", nodes[0].Endpoint())
+		return strings.Contains(unwrapped(text), "waits for feature version 12, and")
 	})
+	require.Never(t, func() bool { return o.activeFeature(nodes[0]) > 1 }, 2*time.Second, 200*time.Millisecond,
+		"a daemon that cannot use the database leaves the way back open")
 	require.ErrorContains(t, nodes[0].Call(t.Context(), "GET", "/readyz", nil, nil), "503")
 	require.NoError(t, dump.Close(t.Context()))
 	for _, n := range nodes {
 		o.awaitReady(n)
 	}
 	o.requireHealthyVoters(len(nodes))
-	o.store("upgraded") // The agent that does this work still runs the first Forgeyard version.
+	require.Equal(t, features.Floor, o.activeFeature(nodes[0]))
+	require.NoError(t, errors.Join(o.Agents()[0].Kill(), o.Agents()[0].Start()))
+	o.store("upgraded")
 	o.insist("cluster", "activate", "--yes")
 	o.activate(nodes[0])
 	require.NoError(t, o.WaitHealthy(t.Context()))
 	o.run("release", "channel", "set", "app/stable")
 	o.publish(nodes[0], "1")
-	oldCLI.store("activated")
-	oldCLI.run("run", "submit", "--wait", "--label", o.Agents()[0].Name, "--", "true")
-	for _, command := range []string{"cluster status", "cluster members", "agents list", "run list", "actors"} {
-		oldCLI.run(strings.Fields(command)...)
-	}
+	o.store("activated")
 	for i, name := range []string{"before", "upgraded", "activated"} {
 		o.reads(nodes[i], name)
-		oldCLI.reads(nodes[i], name)
 	}
 	o.requireEveryJobRanOnce()
 }

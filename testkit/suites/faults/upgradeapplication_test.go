@@ -61,7 +61,9 @@ const (
 )
 
 func TestUpgradeKeepsAnApplicationServing(t *testing.T) {
-	for name, commit := range map[string]string{"fifth release": released.Fifth, "last release": features.PreviousRelease} {
+	for name, commit := range map[string]string{
+		"fifth release": released.Fifth, "eleventh release": released.Eleventh, "last release": features.PreviousRelease,
+	} {
 		if released.InTier(commit) {
 			t.Run(name, func(t *testing.T) { upgradeApplication(t, commit) })
 		}
@@ -113,6 +115,13 @@ func upgradeApplication(t *testing.T, commit string) {
 		stopVisiting, containers := keepVisiting(t, visit), rt.Containers(t)
 
 		o.replace(o.Nodes()[0], o.current)
+		if commit != features.PreviousRelease {
+			o.await("doctor names the outdated keeper", func() bool {
+				report, _ := o.try("cluster", "doctor")
+				return strings.Contains(unwrapped(report), "their keeper is too old: "+h.Name)
+			})
+			require.Equal(t, "started,", rows(), "its database keeps running")
+		}
 		require.NoError(t, errors.Join(h.Link.Kill(), h.Link.Start(), syscall.Kill(h.Keeper.PID(), syscall.SIGUSR2)))
 		o.await("the keeper has handed over", func() bool {
 			log, _ := os.ReadFile(h.Keeper.LogFile())
@@ -120,7 +129,7 @@ func upgradeApplication(t *testing.T, commit string) {
 		})
 		o.await("the new keeper has connected", func() bool {
 			hosts, _ := o.try("host", "list", "-o", "json")
-			return strings.Contains(hosts, `"container-settings"`)
+			return strings.Contains(hosts, `"present": true`) && strings.Contains(hosts, `"external-databases"`)
 		})
 		// After the upgrade, deploying the same release must produce the same revision, so that nothing restarts.
 		o.run("env", "deploy", upgradedDatabase, "1", "--wait")
@@ -128,17 +137,13 @@ func upgradeApplication(t *testing.T, commit string) {
 		require.Equal(t, containers, rt.Containers(t), "the upgrade restarts no container")
 		o.run("env", "tasks", staging, "--run", "check", "--wait")
 		o.run("release", "create", "shop", "3", "--file", image, "--file", write("service.yaml", upgradedService+"shm_size: 2GiB"))
-		if commit == released.Fifth {
-			refusal, _ := o.try("env", "deploy", staging, "3")
-			require.Contains(t, unwrapped(refusal), "needs feature version 6")
-		}
 
 		o.activate(o.Nodes()[0])
 		require.Equal(t, "Pending", promotion())
 		o.run("env", "deploy", staging, "2", "--wait")
 		o.await("the gate opens", func() bool { return promotion() == "Published" })
 		o.run("env", "deploy", staging, "3", "--wait")
-		old.run("env", "tasks", staging, "--run", "check", "--wait")
+		o.run("env", "tasks", staging, "--run", "check", "--wait")
 		stopVisiting()
 		o.await("the database's host has become its home", func() bool {
 			status, _ := o.try("env", "status", upgradedDatabase, "-o", "json")

@@ -25,12 +25,14 @@ import (
 func TestUpgradeKeepsVolumesAndTheirBackups(t *testing.T) {
 	t.Cleanup(miniotest.Stop)
 	for name, from := range map[string]homeRelease{
-		"sixth release":   {commit: released.Sixth, recorded: `"here":true`},
-		"seventh release": {commit: released.Seventh, recorded: `"files"`},
-		"eighth release":  {commit: released.Eighth, recorded: `"files"`, hasHistory: true},
-		"ninth release":   {commit: released.Ninth, recorded: `"files"`, hasHistory: true},
-		"tenth release":   {commit: released.Tenth, recorded: `"files"`, hasHistory: true},
-		"last release":    {commit: features.PreviousRelease, recorded: `"files"`, hasHistory: true},
+		"sixth release":            {commit: released.Sixth, recorded: `"here":true`},
+		"seventh release":          {commit: released.Seventh, recorded: `"files"`},
+		"eighth release":           {commit: released.Eighth, recorded: `"files"`, hasHistory: true},
+		"ninth release":            {commit: released.Ninth, recorded: `"files"`, hasHistory: true},
+		"tenth release":            {commit: released.Tenth, recorded: `"files"`, hasHistory: true},
+		"eleventh release":         {commit: released.Eleventh, recorded: `"files"`, hasHistory: true},
+		"unactivated last release": {commit: released.Eleventh, recorded: `"files"`, hasHistory: true, viaLast: true},
+		"last release":             {commit: features.PreviousRelease, recorded: `"files"`, hasHistory: true},
 	} {
 		if !released.InTier(from.commit) {
 			continue
@@ -47,6 +49,7 @@ type homeRelease struct {
 	commit     string
 	recorded   string // home.json is complete once it contains this text.
 	hasHistory bool   // whether this Forgeyard release writes history.json
+	viaLast    bool   // whether the fleet first runs the previous release, without activating its feature version
 }
 
 func upgradeHome(t *testing.T, from homeRelease) {
@@ -80,22 +83,34 @@ func upgradeHome(t *testing.T, from homeRelease) {
 		text, _ := os.ReadFile(filepath.Join(h.Dir(), "environments", name, "home.json"))
 		return string(text)
 	}
+	handovers := 0
+	upgrade := func(binary string) {
+		o.replace(o.Nodes()[0], binary)
+		require.NoError(t, errors.Join(h.Link.Kill(), h.Link.Start(), syscall.Kill(h.Keeper.PID(), syscall.SIGUSR2)))
+		handovers++
+		o.await("the new keeper has connected", func() bool {
+			hosts, _ := o.try("host", "list", "-o", "json")
+			log, _ := os.ReadFile(h.Keeper.LogFile())
+			connected := strings.Contains(hosts, `"present": true`) && strings.Contains(hosts, `"external-databases"`)
+			return connected && strings.Count(string(log), "took over from the last binary") == handovers
+		})
+		old.exe = binary
+	}
 	backUp("first", "--init")
+	if from.viaLast {
+		upgrade(released.Binary(t))
+	}
 	before, stored := backUp("second"), record()
 	require.Contains(t, stored, from.recorded)
-
-	o.replace(o.Nodes()[0], o.current)
-	require.NoError(t, errors.Join(h.Link.Kill(), h.Link.Start(), syscall.Kill(h.Keeper.PID(), syscall.SIGUSR2)))
-	o.await("the new keeper has connected", func() bool {
-		hosts, _ := o.try("host", "list", "-o", "json")
-		log, _ := os.ReadFile(h.Keeper.LogFile())
-		return strings.Contains(string(log), "took over from the last binary") && strings.Contains(hosts, `"verified-backups"`)
-	})
-	require.Equal(t, before, backUp("third")[1:])
-	require.Equal(t, stored, record(), "nothing new is stored before the activation")
 	history := filepath.Join(h.Dir(), "environments", name, "history.json")
 	_, err = os.Stat(history)
 	require.Equal(t, from.hasHistory, err == nil, "history.json: %v", err)
+
+	upgrade(o.current)
+	require.Equal(t, before, backUp("third")[1:])
+	if from.commit == features.PreviousRelease {
+		require.Equal(t, stored, record(), "nothing new is stored before the activation")
+	}
 
 	o.activate(o.Nodes()[0])
 	o.await("the home knows its volume", func() bool { return strings.Contains(record(), `"files"`) })

@@ -30,7 +30,7 @@ func TestFleetThatGrewWithTheRecipeIsAdopted(t *testing.T) {
 	m.run("echo 'log: {level: WARNING}' >>patroni/machine/patroni.yml; patroni/install.sh update")
 
 	m.copy(scenario.Binary(t), "/home/installer/new/forgeyard")
-	m.run(`new/forgeyard fleet upgrade new/forgeyard; new/forgeyard cluster activate --yes; new/forgeyard fleet apply
+	m.run(`new/forgeyard fleet upgrade --yes new/forgeyard; new/forgeyard cluster activate --yes; new/forgeyard fleet apply
 sudo ln -sf /opt/forgeyard/current /usr/local/bin/forgeyard`)
 	m.await("forgeyard cluster doctor | tr -s ' \n' ' ' | grep -F 'forgeyard fleet adopt patroni backup.env'")
 

@@ -35,8 +35,9 @@ func TestFleetOfTheFourthReleaseCanBeUpgraded(t *testing.T) {
 	l.copy(scenario.Binary(t), "/usr/local/bin/forgeyard")
 	steps := l.manual("upgrades", "2. Replace the binary", "sh") + l.manual("upgrades", "3. Activate, and finish schema changes", "sh") +
 		l.manual("upgrades", "4. Update the units", "sh")
-	out := l.run(load + steps)
-	require.NotContains(t, out, "FAILED")
+		// Below the floor the daemons restart together, so the command asks, and only a job may be refused meanwhile.
+	out := l.run(load + strings.Replace(steps, "fleet upgrade", "fleet upgrade --yes", 1))
+	require.NotRegexp(t, "FAILED (service|tls)", out)
 	require.Regexp(t, `\d\d ok job\n\s*\d\d+ ok service\n\s*\d\d+ ok tls`, out)
 	require.Equal(t, service, l.root(web, "pgrep -x busybox"), "the service has not restarted")
 	want := strings.Fields(l.run("sha256sum new/forgeyard"))[0]
@@ -66,7 +67,7 @@ func TestFleetOfTheSecondReleaseCanBeUpgraded(t *testing.T) {
     --postgres postgres://admin:PASSWORD@db.example.org/postgres
 sed -i 's/--slots 2/--slots 5/' fleet/hosts/10.0.0.21/forgeyard-agent.service
 ` + oldScript + "; fleet/install.sh")
-	l.run("forgeyard fleet upgrade /usr/local/bin/forgeyard; forgeyard cluster activate --yes")
+	l.run("forgeyard fleet upgrade --yes /usr/local/bin/forgeyard; forgeyard cluster activate --yes")
 	require.Contains(t, l.run("forgeyard fleet plan"), "+ After=mnt-shared-forgeyard.mount")
 	l.run("forgeyard fleet apply; forgeyard run exec -- true")
 	require.Contains(t, l.run("forgeyard agents list"), "/5")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/testkit/internal/released"
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
@@ -62,7 +63,12 @@ func (s backupSite) addForeignObjects(database string) {
 
 // restoreReleased installs a fleet and backs it up with an earlier Forgeyard version. It then restores
 // and upgrades that fleet with the binary under test.
-func restoreReleased(t *testing.T, previous string) backupSite {
+func restoreReleased(t *testing.T, commit string) backupSite {
+	previous := released.BinaryOf(t, commit)
+	installed := previous
+	if commit != features.PreviousRelease { // The snapshot is below the floor.
+		installed = "bin/forgeyard"
+	}
 	s := newBackupSite(t, debianRestic(t))
 	asPrevious := "forgeyard() { " + previous + ` "$@"; }; `
 	s.run(asPrevious + "forgeyard init --name shop --cas file:///mnt/shared/forgeyard --daemon 10.0.0.11" + adminURL + `; forgeyard fleet apply; . fleet/env
@@ -77,7 +83,7 @@ func restoreReleased(t *testing.T, previous string) backupSite {
 	require.Contains(t, s.run(drill+adminURL), "the dump was loaded")
 	// Check that the restore drill has dropped its PostgreSQL role, and therefore also that role's databases. Otherwise CREATE ROLE fails.
 	s.sql(postgres.Superuser, "CREATE ROLE forgeyard_owner; DROP ROLE forgeyard_owner")
-	s.run(restore + "; cmp 10.0.0.11/opt/forgeyard/current " + previous)
+	s.run(restore + "; cmp 10.0.0.11/opt/forgeyard/current " + installed)
 	s.run(asAdmin + "forgeyard release show shop 1; forgeyard secret list --env shop/production | grep WORD; cmp file /mnt/shared/forgeyard/kept/sha256/*/*")
 	s.run(asAdmin + "forgeyard fleet backup; forgeyard fleet upgrade bin/forgeyard; forgeyard cluster activate --yes")
 	s.refuses("forgeyard fleet upgrade "+previous, "an activation cannot be undone")
@@ -86,22 +92,47 @@ func restoreReleased(t *testing.T, previous string) backupSite {
 
 func TestRestoreAcceptsASnapshotFromThePreviousForgeyardVersion(t *testing.T) {
 	t.Parallel()
-	s := restoreReleased(t, released.Binary(t))
-	newest := s.backUp("")
-	require.NotContains(t, s.run(asAdmin+"forgeyard cluster doctor || true"), "FY-FLEET-013", "the history continues")
-	require.Contains(t, s.run(drill), newest)
+	for name, commit := range map[string]string{"eleventh": released.Eleventh, "last": features.PreviousRelease} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := restoreReleased(t, commit)
+			newest := s.backUp("")
+			report := s.run(asAdmin + "forgeyard cluster doctor || true")
+			require.NotContains(t, report, "FY-FLEET-013", "the history continues")
+			require.Contains(t, s.run(drill), newest)
+		})
+	}
 }
 
 // Backups taken by Forgeyard's seventh version do not record which earlier backup they descend from.
 // After restoring one, the operator must confirm the new backup history once, with --accept.
 func TestOperatorMustAcceptTheBackupHistoryAfterRestoringALegacyBackup(t *testing.T) {
 	t.Parallel()
-	s := restoreReleased(t, released.BinaryOf(t, released.Seventh))
+	s := restoreReleased(t, released.Seventh)
 	require.Contains(t, s.run("forgeyard fleet backup"), "another copy")
 	require.Contains(t, s.run(asAdmin+"forgeyard cluster doctor || true"), "FY-FLEET-013")
 	s.refuses(drill, "more than one history")
 	accepted := s.backUp("--accept")
 	require.Contains(t, s.run(drill), accepted)
+}
+
+func TestFleetUpgradeFromBelowTheFloorAsksAndRestartsTheDaemonsTogether(t *testing.T) {
+	t.Parallel()
+	s, old := newSite(t), released.BinaryOf(t, released.Eleventh)
+	s.run(old + initThree + "; " + old + " fleet apply")
+	s.run(". fleet/env; seq 1000 >file; " + old + " release create shop 1 --file file")
+
+	const upgrade = "forgeyard fleet upgrade bin/forgeyard"
+	s.refuses(upgrade, "no way back")
+	s.refuses(upgrade+" --yes 10.0.0.11", "together")
+	s.run("for machine in 10.0.0.*/; do cmp $machine/opt/forgeyard/current " + old + "; done")
+
+	require.Contains(t, s.run(upgrade+" --yes"), "no way back")
+	s.run("for machine in 10.0.0.*/; do cmp $machine/opt/forgeyard/current bin/forgeyard; done")
+	require.Contains(t, s.run(". fleet/env; forgeyard cluster versions -o json"), `"active_feature": 12`)
+	s.run(". fleet/env; forgeyard release show shop 1; forgeyard run exec -- true")
+	require.NotContains(t, s.run(upgrade), "restarting")
+	s.refuses("forgeyard fleet upgrade "+old, "an activation cannot be undone")
 }
 
 func TestFleetRestoreWorksWithManagedPostgres(t *testing.T) {

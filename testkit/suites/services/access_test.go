@@ -97,19 +97,6 @@ func TestAccessRuleIsIndependentOfRolloutsAndDaemons(t *testing.T) {
 		w.answers(http.StatusServiceUnavailable, "", h)
 		w.Heal()
 		w.answers(http.StatusOK, "second password", w.Hosts...)
-
-		t.Log("no rule is accepted while a keeper could not enforce it")
-		w.set(func(*model.Settings) {})
-		w.serve("1.0.1", w.Hosts...)
-		h.HideCapability("access-rules")
-		h.Reboot()
-		w.Await("the keeper counts as old", func() bool {
-			return w.count(`SELECT count(*) FROM forge.hosts h WHERE forge.host_present(h) AND 'access-rules' <> ALL (capabilities)`) == 1
-		})
-		settings := w.environment().Settings
-		settings.Access = &model.Access{Addresses: []string{"203.0.113.7"}}
-		require.Contains(t, w.refusal("/v1/environments", settings), "the keeper of web1 is too old")
-		require.Contains(t, w.refusal(envPath+"/maintenance/on", model.MaintenanceRequest{}), "the keeper of web1 is too old")
 	})
 }
 

@@ -115,7 +115,7 @@ func TestConsoleDomainIsUpdatedWhenDaemonsAndHostsChange(t *testing.T) {
 		old.Reboot()
 		w.writeSecretKey()
 		w.awaitConsole(localConsole, 3, w.Hosts[:2]...)
-		w.Await("an older keeper does not hold the name up", func() bool { return w.consoleState().Works() })
+		w.Await("an outdated keeper does not hold the name up", func() bool { return w.consoleState().Works() })
 
 		t.Log("a row of a former member is deleted, and a lost row comes back")
 		w.exec(`INSERT INTO forge.console_daemons VALUES ('former', 'console.localhost', '{"node": "former"}');

@@ -264,7 +264,6 @@ func TestThreeHostsServeDomainsWithAutomaticHTTPS(t *testing.T) {
 	})
 	_, err = get(&http.Client{Transport: m.transport(first, true)}, m.url("draft.test", "/"))
 	require.ErrorContains(t, err, "401", "the access rule has outlasted the hand-over and the reboot")
-	m.replaceKeeperByOlder(first)
 }
 
 func TestCertificateIsIssuedOnceDespiteFailoverAtAnyACMEStep(t *testing.T) {

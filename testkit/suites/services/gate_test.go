@@ -71,7 +71,7 @@ func TestPromotionGateWaitsForAPartitionedHost(t *testing.T) {
 	})
 }
 
-func TestGateBlocksAPromotionThatAnOlderDaemonHasApproved(t *testing.T) {
+func TestGateBlocksAPromotionThatIsAlreadyApproved(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.gate()

@@ -6,7 +6,6 @@
 package services
 
 import (
-	"context"
 	"fmt"
 	"net/http"
 	"os"
@@ -16,8 +15,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
-	"github.com/forgeyard/forgeyard/testkit/fleet"
-	"github.com/forgeyard/forgeyard/testkit/internal/released"
 	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
 )
 
@@ -54,46 +51,4 @@ func (m named) visitPrivateSite(browse func(url string) string) {
 	requests := m.run("env", "logs", blog, "--requests")
 	require.Contains(t, requests, "401")
 	require.NotContains(t, requests, password)
-}
-
-// replaceKeeperByOlder restarts the keeper with the last Forgeyard version that did not support access
-// rules. The host's link is down at first. Call this method after visitPrivateSite.
-func (m named) replaceKeeperByOlder(h *fleet.Host) {
-	const withoutRules = released.Eighth
-	if !released.InTier(withoutRules) {
-		return
-	}
-	t, binary := m.t, released.BinaryOf(m.t, withoutRules)
-	command, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", h.Keeper.PID()))
-	require.NoError(t, err)
-	require.NoError(t, h.Keeper.Kill())
-	args := strings.Split(strings.TrimSuffix(string(command), "\x00"), "\x00")[1:]
-	old, err := fleet.StartProcess("older keeper", binary, args, nil, filepath.Dir(h.Dir()), filepath.Join(t.TempDir(), "keeper.log"))
-	require.NoError(t, err)
-	defer func() { _ = old.Kill() }() // The error is ignored, because the old keeper has already exited unless the test has failed.
-	transport := m.transport(h, false)
-	transport.DisableKeepAlives = true
-	visit := func(name string) error {
-		_, err := get(&http.Client{Transport: transport}, m.url(name, "/"))
-		return err
-	}
-	awaitUnserved := func(what string, done func() bool) {
-		m.await(what, func() bool {
-			finished := done()
-			require.Error(t, visit("draft.test"), "the older keeper has served the private site")
-			return finished
-		})
-	}
-	awaitUnserved("it serves the open site", func() bool { return visit("shop.test") == nil })
-	require.NoError(t, h.Link.Start())
-	awaitUnserved("it leaves the private site", func() bool {
-		return m.holds(`SELECT report ? 'left' FROM forge.host_reports WHERE (host, environment) = ($1, 'blog/production')`, h.Name)
-	})
-	require.Contains(t, m.run("env", "status", "blog/production", "-o", "json"), "it lacks access-rules")
-	require.NoError(t, old.Stop(context.Background()))
-	require.NoError(t, h.Keeper.Start())
-	m.await("the upgraded keeper serves it again", func() bool {
-		page, _ := get(&http.Client{Transport: transport}, m.url("team:open-sesame@draft.test", "/"))
-		return strings.Contains(page, "the draft came")
-	})
 }

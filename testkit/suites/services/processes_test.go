@@ -94,23 +94,6 @@ func TestProcessesOfAServiceDeployAndRollBackTogether(t *testing.T) {
 	})
 }
 
-func TestOldKeeperCannotBeGivenUnsupportedServiceFeatures(t *testing.T) {
-	sample.Long(t)
-	inWorld(t, 1, func(t *testing.T, w *world) {
-		w.deploy()
-		w.Await("the hosts' reports of the decision are stored", func() bool {
-			return w.count(`SELECT count(*) FROM forge.host_reports r JOIN forge.environments e ON e.live = r.report->>'decision'`) == 3
-		})
-		w.exec(`CREATE FUNCTION released() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.capabilities := '{}'; RETURN NEW; END $$;
-			CREATE TRIGGER released BEFORE UPDATE ON forge.hosts FOR EACH ROW EXECUTE FUNCTION released(); UPDATE forge.hosts SET build = ''`)
-		var plan model.Plan
-		w.via.Call(http.MethodGet, envPath+"/plan?version="+w.release("image: registry.test/shop:1\nprocesses: {web: }\ntasks: {bill: [true]}"), nil, &plan)
-		require.Len(t, plan.Problems, 1)
-		require.Regexp(t, "lacks commands, images, processes.*forgeyard fleet upgrade", plan.Problems[0])
-		require.Contains(t, w.refusal(envPath+"/exec", model.ExecRequest{Run: []string{"true"}}), "forgeyard fleet upgrade")
-	})
-}
-
 func TestAllHostsRunTheImageDigestThatTheFirstHostResolved(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		pinned := w.try("image: registry.test/shop:1\n"+good, model.Live)

@@ -73,30 +73,6 @@ func TestRollbackSkipsASecretValueThatIsBeingReverted(t *testing.T) {
 	})
 }
 
-func TestRollbackWorksOnAKeeperThatIsTooOldForStoredSecrets(t *testing.T) {
-	sample.Long(t)
-	inWorld(t, 1, func(t *testing.T, w *world) {
-		w.writeSecretKey()
-		for _, h := range w.Hosts {
-			h.SetSecret(production, "PASSWORD", "from a file")
-		}
-		first := w.try(withSecret, model.Live)
-		w.try(withSecret, model.Live)
-		old := w.Hosts[1]
-		old.HideCapability("stored-secrets")
-		old.Reboot()
-		w.Await("the keeper counts as old", func() bool {
-			return w.count(`SELECT count(*) FROM forge.hosts h WHERE forge.host_present(h) AND 'stored-secrets' <> ALL (capabilities)`) == 1
-		})
-		var change stored.Change
-		in := stored.SetRequest{Scope: stored.Scope{Environment: production}, Values: map[string]string{"PASSWORD": "stored value"}}
-		w.via.Call(http.MethodPost, "/v1/secrets", in, &change)
-		require.Contains(t, strings.Join(change.Warnings, "\n"), "the keeper of web2 is too old")
-		w.ends(w.request(model.Rollback, model.RolloutRequest{}), model.Live)
-		w.serve(first.Version, w.Hosts...)
-	})
-}
-
 func TestDatabaseRestoreDoesNotRerunAPartitionedHostsTask(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

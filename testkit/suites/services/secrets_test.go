@@ -59,13 +59,6 @@ func TestServiceInstancesKeepTheSecretValuesThatTheyStartedWith(t *testing.T) {
 		w.store(first)
 		version := w.release(withSecret)
 
-		t.Log("a keeper that says nothing of stored secrets, as a released one, is not given the revision")
-		w.exec(`CREATE FUNCTION released() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.capabilities := '{}'; RETURN NEW; END $$;
-CREATE TRIGGER released BEFORE UPDATE ON forge.hosts FOR EACH ROW WHEN (NEW.name = 'web2') EXECUTE FUNCTION released(); UPDATE forge.hosts SET build = build`)
-		require.Regexp(t, "web2.*stored-secrets", w.ends(w.request(model.Deploy, model.RolloutRequest{Version: version}), model.Refused).Reason)
-		w.exec(`DROP TRIGGER released ON forge.hosts`)
-		w.Await("the keeper counts as new", func() bool { return w.count(`SELECT count(*) FROM forge.hosts WHERE capabilities = '{}'`) == 0 })
-
 		one := w.ends(w.request(model.Deploy, model.RolloutRequest{Version: version}), model.Live)
 		w.runWith(first, web...)
 		var logs model.Logs

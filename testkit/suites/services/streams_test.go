@@ -67,7 +67,7 @@ func TestReleaseDownloadsAreLimitedToHostsThatUseThem(t *testing.T) {
 	})
 }
 
-// The host behaves like a keeper of the first Forgeyard release: it reports no capability, and reports every environment that it has ever had.
+// The keeper reports no capability, and reports every environment that it has ever had.
 func TestDaemonIgnoresAnOldKeepersReportsOnOtherEnvironments(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
@@ -86,15 +86,14 @@ func TestDaemonIgnoresAnOldKeepersReportsOnOtherEnvironments(t *testing.T) {
 		say(`{"report": {"environment": %q, "decision": %q, "number": 99, "holds": true, "rejected": "it died"}}`, production, live.ID)
 		w.Await("the report is stored, and only that", func() bool { return w.count(`SELECT count(*) FROM forge.host_reports WHERE host = 'staging1'`) == 1 })
 		<-time.After(2 * time.Second)
-		w.awaitPresent(4)
+		w.awaitPresent(3)
 		require.Equal(t, live.ID, w.environment().Live.ID)
 		w.ends(w.request(model.Restart, model.RolloutRequest{}), model.Live)
 
 		say(`{"report": {"environment": %q}}`, production)
 		w.Await("it holds no more", func() bool { return w.count(`SELECT count(*) FROM forge.host_reports WHERE report ? 'holds'`) == 0 })
 		w.label("staging1", model.LabelRequest{Add: w.environment().Settings.Hosts})
-		require.Regexp(t, "keeper of staging1 .* lacks stop-first; run forgeyard fleet upgrade", w.plan("").Problems)
-		require.Contains(t, w.try("signal: main\n"+good, model.Refused).Reason, "lacks signal-main")
+		require.Contains(t, w.finds("FY-SVC-079").Summary, "staging1")
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		for frame := []byte(nil); err == nil; frame, err = stream.ReadFrame(ctx) {

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
-	"github.com/forgeyard/forgeyard/roles/service/hosttest"
+	release "github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
 	"github.com/forgeyard/forgeyard/testkit/sample"
@@ -55,19 +55,6 @@ func (w *world) deployWithSetting(version, value string) {
 	w.t.Helper()
 	w.set(func(s *model.Settings) { s.Env = map[string]string{"SETTING": value} })
 	w.ends(w.request(model.Deploy, model.RolloutRequest{Version: version}), model.Live)
-}
-
-// bootWithout restarts hosts with keepers that lack a capability, or that lack none if it is "".
-func (w *world) bootWithout(capability string, hosts ...*hosttest.Host) {
-	for _, h := range hosts {
-		h.HideCapability(capability)
-		h.Reboot()
-	}
-	w.Await("the keepers report their capabilities", func() bool {
-		const sql = `SELECT count(*) FROM forge.hosts h WHERE forge.host_present(h) AND 'images' = ANY (capabilities)
-			AND ('{image-lookup,visitor-probes}' <@ capabilities) = $1`
-		return w.count(sql, capability == "") == len(hosts)
-	})
 }
 
 func TestShipMakesANewVersionExactlyWhenTheTagHasMoved(t *testing.T) {
@@ -119,10 +106,17 @@ func TestShipReusesAnUnpinnedReleaseUntilItsTagMoves(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		ci, job := w.withToken("ci", "--ship", production), w.shipping("image: shop:1\n"+good)
-		w.bootWithout("image-lookup", w.Hosts...)
-		ci.exits(cli.ExitUsage, "no version can be derived", w.shipping(taggedService)...)
-		ci.exits(0, "warning: if the tag", job...)
-		w.bootWithout("", w.Hosts...)
+		for _, h := range w.Hosts { // Without a host, the release names only the tag.
+			w.Net.Isolate(h.Address())
+		}
+		w.awaitPresent(0)
+		ci.exits(cli.ExitUsage, "no version can be derived", w.shipping(taggedService, "--no-deploy")...)
+		ci.exits(0, "warning: if the tag", append(job, "--no-deploy")...)
+		w.Heal()
+		w.awaitPresent(3)
+		var releases release.ReleaseList
+		w.via.Call(http.MethodGet, "/v1/releases", nil, &releases)
+		w.ends(w.request(model.Deploy, model.RolloutRequest{Version: releases.Releases[0].Version}), model.Live)
 		w.serve(w.environment().Live.Version, w.Hosts...)
 		ci.exits(0, "exists already", job...)
 		require.Equal(t, 1, w.rolloutCount())
@@ -201,10 +195,13 @@ func TestOnlyNewReleasesAreProbedAtTheirDomain(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const byAddress, byDomain = "run: [serve, host=127.0.0.1]", "run: [serve, host=shop.localhost]"
 		w.set(func(s *model.Settings) { s.Domains, s.TLS = []string{"shop.localhost"}, model.TLSNone })
-		w.bootWithout("visitor-probes", w.Hosts[2])
+		// Store the first rollout as 0.10.0 did, without a visitor.
+		w.exec(`CREATE FUNCTION plain() RETURNS trigger LANGUAGE plpgsql
+			  AS $$ BEGIN NEW.progress := NEW.progress - 'visitor'; RETURN NEW; END $$;
+			CREATE TRIGGER plain BEFORE UPDATE ON forge.rollouts FOR EACH ROW EXECUTE FUNCTION plain()`)
 		old := w.try(byAddress+probed, model.Live).Version
 		<-time.After(10 * time.Second) // Let the watch pass.
-		w.bootWithout("", w.Hosts...)
+		w.exec(`DROP TRIGGER plain ON forge.rollouts`)
 		w.ends(w.request(model.Restart, model.RolloutRequest{}), model.Live)
 
 		require.Contains(t, w.try(byAddress+probed, model.Reverted).Reason, "health.host")

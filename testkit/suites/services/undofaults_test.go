@@ -4,6 +4,7 @@ package services
 
 import (
 	"context"
+	"encoding/json"
 	"net/http"
 	"os"
 	"slices"
@@ -360,30 +361,31 @@ func TestDiscardedDataIsNeverOfferedAndRaisesNoAlarm(t *testing.T) {
 	})
 }
 
-// The CLI of Forgeyard 0.11.0 takes the steps itself. Today's finishes an undo that it has left at any of them.
-func TestUndoThatAnOlderCLIHasBegunIsFinished(t *testing.T) {
+// The record of an undo that 0.11.0 has begun has no phase.
+func TestUndoWithoutAPhaseCanBeCancelledOrFinished(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		s := w.openShop()
-		steps := []model.UndoStep{model.UndoDownload, model.UndoClose, model.UndoRestore, model.UndoStart}
-		for last := range steps {
-			bad, _ := s.ship(harmful)
+		bad, _ := s.ship(harmful)
+		begin := func(progress model.UndoProgress) {
 			var plan model.UndoPlan
 			w.via.Call(http.MethodGet, shopPath+"/undo", nil, &plan)
-			for _, step := range steps[:last+1] {
-				request := model.UndoRequest{Step: step, Migration: plan.Migration}
-				w.via.Call(http.MethodPost, shopPath+"/undo", request, nil)
-				if step == model.UndoClose {
-					s.admin.exits(0, "", "env", "stop", storefront, "--wait", "--yes")
-				}
-				<-time.After(20 * time.Second)
-			}
+			plan.Coordinated, plan.Progress = false, &progress
+			text, err := json.Marshal(plan)
+			require.NoError(t, err)
+			w.exec(`UPDATE forge.environments SET undo = $j$` + string(text) + `$j$::jsonb || '{"generation": 1}'
+				WHERE name = '` + storefront + `'`)
+			<-time.After(20 * time.Second)
 			w.finds(model.ErrUndoing.Code)
-			s.admin.exits(0, "continuing the undo", undo()...)
-			s.lastUndo()
-			s.requireBackAt("sound1", bad)
-			require.Equal(t, last+1, w.count(`SELECT count(*) FROM forge.rollouts WHERE restore IS NOT NULL`))
 		}
+		begin(model.UndoProgress{ID: "01FIRST", By: "socket"})
+		s.admin.exits(0, "", "env", "undo", storefront, "--cancel")
+		require.Zero(t, w.finding(model.ErrUndoing.Code))
+
+		begin(model.UndoProgress{ID: "01SECOND", By: "socket", Closed: true})
+		s.admin.exits(0, "continuing the undo", undo()...)
+		s.lastUndo()
+		s.requireBackAt("sound1", bad)
 	})
 }
 

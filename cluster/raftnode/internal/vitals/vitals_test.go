@@ -76,17 +76,12 @@ func TestDiagnoseBlamesNoDaemonIfEachIsSlowInADifferentWay(t *testing.T) {
 	}))
 }
 
-func TestMissingMedianLatencyDefaultsToTheWorstLatency(t *testing.T) {
+func TestBriefLatencySpikesOfTheOthersDoNotHideASickDaemon(t *testing.T) {
 	slow := Vitals{Postgres: Range{Best: 200 * time.Millisecond, Median: 200 * time.Millisecond, Worst: 200 * time.Millisecond}}
 	busy := Vitals{Postgres: Range{Best: time.Millisecond, Median: 2 * time.Millisecond, Worst: 100 * time.Millisecond}}
-	diagnose := func(f fsm.FeatureVersion) Diagnosis {
-		return Diagnose([]Daemon{
-			{Node: fsm.NodeID{1}, CanWork: true, Vitals: slow.ForFeature(f)},
-			{Node: fsm.NodeID{2}, CanWork: true, Vitals: busy.ForFeature(f)},
-		})
-	}
-	require.Zero(t, diagnose(fsm.Feature8))
-	require.Equal(t, fsm.NodeID{1}, diagnose(fsm.Feature9).Node)
+	require.Equal(t, fsm.NodeID{1}, Diagnose([]Daemon{
+		{Node: fsm.NodeID{1}, CanWork: true, Vitals: slow}, {Node: fsm.NodeID{2}, CanWork: true, Vitals: busy},
+	}).Node)
 }
 
 func TestDiagnoseBlamesOnlyADaemonWithMuchHigherPacketLoss(t *testing.T) {
@@ -95,19 +90,17 @@ func TestDiagnoseBlamesOnlyADaemonWithMuchHigherPacketLoss(t *testing.T) {
 	none, many := losing(60, 0), losing(60, 0.15)
 	for name, c := range map[string]struct {
 		daemons     [][]float64
-		feature     fsm.FeatureVersion
 		firstIsSick bool
 	}{
-		"one loses many":                  {[][]float64{many, none, none}, fsm.Feature9, true},
-		"and has reconnected":             {[][]float64{slices.Concat(many, losing(10, unknown), many[:1]), none, none}, fsm.Feature9, true},
-		"before feature version 9":        {[][]float64{many, none, none}, fsm.Feature8, false},
-		"for twenty seconds":              {[][]float64{slices.Concat(none, many[:20]), none, none}, fsm.Feature9, false},
-		"it has recovered":                {[][]float64{slices.Concat(many, none[:1]), none, none}, fsm.Feature9, false},
-		"it is back from an outage":       {[][]float64{slices.Concat(many, losing(60, unknown), many[:1]), none, none}, fsm.Feature9, false},
-		"one loses a few":                 {[][]float64{losing(60, 0.03), none, none}, fsm.Feature9, false},
-		"the whole network loses many":    {[][]float64{many, losing(60, 0.1), losing(60, 0.1)}, fsm.Feature9, false},
-		"two daemons share one bad link":  {[][]float64{many, many}, fsm.Feature9, false},
-		"the others have not counted yet": {[][]float64{many, nil, nil}, fsm.Feature9, false},
+		"one loses many":                  {[][]float64{many, none, none}, true},
+		"and has reconnected":             {[][]float64{slices.Concat(many, losing(10, unknown), many[:1]), none, none}, true},
+		"for twenty seconds":              {[][]float64{slices.Concat(none, many[:20]), none, none}, false},
+		"it has recovered":                {[][]float64{slices.Concat(many, none[:1]), none, none}, false},
+		"it is back from an outage":       {[][]float64{slices.Concat(many, losing(60, unknown), many[:1]), none, none}, false},
+		"one loses a few":                 {[][]float64{losing(60, 0.03), none, none}, false},
+		"the whole network loses many":    {[][]float64{many, losing(60, 0.1), losing(60, 0.1)}, false},
+		"two daemons share one bad link":  {[][]float64{many, many}, false},
+		"the others have not counted yet": {[][]float64{many, nil, nil}, false},
 	} {
 		var daemons []Daemon
 		for i, measured := range c.daemons {
@@ -115,7 +108,7 @@ func TestDiagnoseBlamesOnlyADaemonWithMuchHigherPacketLoss(t *testing.T) {
 			for _, share := range measured {
 				s.Add(share, share != unknown)
 			}
-			daemons = append(daemons, Daemon{Node: fsm.NodeID{byte(i + 1)}, Vitals: Vitals{Loss: s.Loss()}.ForFeature(c.feature), CanWork: true})
+			daemons = append(daemons, Daemon{Node: fsm.NodeID{byte(i + 1)}, Vitals: Vitals{Loss: s.Loss()}, CanWork: true})
 		}
 		var want Diagnosis
 		if c.firstIsSick {

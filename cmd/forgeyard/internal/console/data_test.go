@@ -110,14 +110,13 @@ func TestUndoHasAFormOnlyIfTheVisitorCanRunIt(t *testing.T) {
 	}
 	const form = `action="/console/act/undo"`
 	stuck := &model.UndoProgress{Phase: model.UndoStuck, Failure: "the disk is full"}
-	require.Regexp(t, `(?s)&lt;b&gt;2.*`+form, page(model.UndoPlan{Coordinated: true}))
-	require.Regexp(t, `(?s)the disk is full.*Continue.*`+form, page(model.UndoPlan{Coordinated: true, Progress: stuck}))
-	require.Contains(t, page(model.UndoPlan{Coordinated: true, Absent: []string{"web2"}}), `name="leave-out" required`)
+	require.Regexp(t, `(?s)&lt;b&gt;2.*`+form, page(model.UndoPlan{}))
+	require.Regexp(t, `(?s)the disk is full.*Continue.*`+form, page(model.UndoPlan{Progress: stuck}))
+	require.Contains(t, page(model.UndoPlan{Absent: []string{"web2"}}), `name="leave-out" required`)
 	for want, plan := range map[string]model.UndoPlan{
-		"forgeyard env undo shop/live":      {},
-		"lack the permissions env.exec:a/b": {Coordinated: true, Lacks: []string{"env.exec:a/b"}},
-		"because the snapshot is gone":      {Coordinated: true, Obstacle: "the snapshot is gone"},
-		"nothing to undo":                   {Coordinated: true, Done: true},
+		"lack the permissions env.exec:a/b": {Lacks: []string{"env.exec:a/b"}},
+		"because the snapshot is gone":      {Obstacle: "the snapshot is gone"},
+		"nothing to undo":                   {Done: true},
 		"after the switch":                  {Progress: &model.UndoProgress{Outcome: model.UndoAbandoned}},
 	} {
 		require.Contains(t, page(plan), want)

@@ -18,15 +18,6 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
-// heldBack simulates a cluster that cannot raise its feature version, because one daemon runs the previous Forgeyard version.
-type heldBack struct{ cluster.Backend }
-
-func (b heldBack) View() cluster.View {
-	v := b.Backend.View()
-	v.Feature = fsm.Feature2
-	return v
-}
-
 func TestDoctorWarnsAboutAServiceTokenBeforeAndAfterItExpires(t *testing.T) {
 	const day = 24 * time.Hour
 	self := cluster.Identity{Cluster: fsm.ClusterID{1}, Node: cluster.NewNodeID(), Incarnation: cluster.NewIncarnationID(), Name: "a"}
@@ -40,11 +31,6 @@ func TestDoctorWarnsAboutAServiceTokenBeforeAndAfterItExpires(t *testing.T) {
 		_, doc, err := tokens.create(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/v1/tokens", body))
 		return doc, err
 	}
-
-	tokens.Committer = NewCommitter(heldBack{backend}, nil)
-	_, err = create()
-	require.ErrorIs(t, err, cluster.ErrFeature)
-	require.Empty(t, tokens.all())
 
 	tokens.Committer = NewCommitter(backend, nil)
 	first, err := create()

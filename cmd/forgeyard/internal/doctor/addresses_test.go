@@ -70,7 +70,7 @@ func TestDoctorFindsASinglePointAtAPrivateAddress(t *testing.T) {
 	in.Locations = Locations{PostgresHosts: []string{"db.test"}, Standbys: Standbys{Count: 1}, Store: "10.9.0.2"}
 	found := singlePoints(in)
 	require.Len(t, found, 1)
-	require.Contains(t, found[0].Summary, "may be", "daemons of 0.11.0 report no addresses")
+	require.Contains(t, found[0].Summary, "may be", "no daemon has reported its addresses")
 
 	for i, n := range in.Nodes {
 		in.Nodes[i].Addresses = rentedAddresses()[n.Name]

@@ -196,7 +196,9 @@ func TestRefusedCommandsChangeNothing(t *testing.T) {
 		w.refuses(dir, "is not h of cluster", func() error { return in.Move(ctx, map[string]string{"h": "spare"}) })
 		w.refuses(dir, "lists both", func() error { return in.Move(ctx, map[string]string{"h": "b"}) })
 		w.refuses(dir, "no machine", func() error { return in.Remove(ctx, "typo", false) })
-		w.refuses(dir, "feature version 8 is active", func() error { return in.Upgrade(ctx, in.Fleet.Folder.Hosts, []byte(`{"version": "0.7.0"}`)) })
+		w.refuses(dir, "does not support feature version", func() error {
+			return in.Upgrade(ctx, in.Fleet.Folder.Hosts, []byte(`{"latest_feature": 11}`))
+		})
 		w.refuses(dir, "the fleet is alive", attempt)
 		w.refuses(dir, "does not load into PostgreSQL 16", func() error { // A successful restore drill must not change anything either.
 			r := w.newRestore(dir, restore.Options{})

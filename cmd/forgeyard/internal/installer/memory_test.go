@@ -253,10 +253,27 @@ func (*memory) Close() {}
 func (*memory) Ready(context.Context) (text client.Text, _ error) { return text, nil }
 
 func (w *memory) Versions(context.Context) (model.Versions, error) {
-	if w.apps != nil {
-		return model.Versions{Active: fsm.Feature10}, nil
+	return model.Versions{Active: fsm.LatestFeature()}, nil
+}
+
+// raftStateAt returns the Raft snapshot of a cluster in which a feature version is active.
+func raftStateAt(feature fsm.FeatureVersion) ([]byte, error) {
+	founder := fsm.Member{
+		Node: fsm.NodeID{1}, Incarnation: fsm.IncarnationID{1}, Name: "a", Role: fsm.Voter, State: fsm.Active,
+		Protocol: fsm.VersionRange{Min: 1, Max: uint32(feature)},
 	}
-	return model.Versions{Active: fsm.Feature8}, nil
+	commands := []fsm.Command{fsm.InitCluster{ClusterID: fsm.ClusterID{1}, Name: "forgeyard", Founder: founder}}
+	for f := range feature {
+		commands = append(commands, fsm.ActivateFeature{Expected: f, Feature: f + 1})
+	}
+	state := fsm.NewState()
+	for i, c := range commands {
+		proposal := fsm.Proposal{Request: fsm.RequestID{byte(i + 1)}, Command: c}
+		if _, err := state.Apply(uint64(i+1), 1, proposal); err != nil {
+			return nil, err
+		}
+	}
+	return state.EncodeSnapshot()
 }
 
 func (w *memory) Members(context.Context) (list health.MemberList, err error) {
@@ -397,7 +414,7 @@ func (w *memory) Fetch(_ context.Context, r setup.Recovery, id, _ string) (s fle
 	} else if w.newerSnapshot != nil {
 		s.Newer = newerID
 	}
-	s.Raft, err = fsm.NewState().EncodeSnapshot()
+	s.Raft, err = raftStateAt(fsm.LatestFeature())
 	return s, err
 }
 

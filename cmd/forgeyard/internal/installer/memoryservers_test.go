@@ -214,7 +214,7 @@ func (s *server) Fetch(_ context.Context, _ setup.Recovery, id, _ string) (fetch
 		chosen = heads[0]
 	}
 	fetched = fleetbackup.Snapshot{FleetSnapshot: chosen.FleetSnapshot, Position: chosen.Position, Folder: chosen.folder, Binary: os.DevNull}
-	fetched.Raft, err = fsm.NewState().EncodeSnapshot()
+	fetched.Raft, err = raftStateAt(fsm.LatestFeature())
 	return fetched, err
 }
 

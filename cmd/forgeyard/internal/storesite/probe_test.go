@@ -75,7 +75,7 @@ func TestRaftFollowerAnswersTheBucketInUseCheckDespiteAFailedRead(t *testing.T) 
 		follower := &Keeper{
 			URL: "s3://bucket", notes: notes, Self: cluster.Identity{Name: "b", Node: fsm.NodeID{2}, Incarnation: fsm.IncarnationID{2}},
 			View: func() (v cluster.View) {
-				v.KnownLeader, v.Feature = fsm.NodeID{1}, fsm.Feature9
+				v.KnownLeader = fsm.NodeID{1}
 				return v
 			},
 		}
@@ -92,9 +92,4 @@ func TestRaftFollowerAnswersTheBucketInUseCheckDespiteAFailedRead(t *testing.T) 
 		require.Equal(t, "daemon b", user)
 		require.Zero(t, notes.toBeFailed)
 	})
-}
-
-func TestBucketIsPolledEverySecondOnlyAtOlderFeatureVersions(t *testing.T) {
-	require.True(t, pollsBucket(fsm.Feature8, time.Second))
-	require.False(t, pollsBucket(fsm.Feature9, time.Second))
 }

@@ -50,8 +50,6 @@ type Sessions struct {
 	metrics *sessionMetrics
 	locks   agentLocks // serializes each agent's registrations, so that the "live" map and the database agree on its newest connection
 
-	assemblies assemblies
-
 	mu    sync.Mutex
 	live  map[string]*session // by agent id
 	ended map[string][]string // by agent ID, up to maxEnded disconnects that are not in the database yet
@@ -97,7 +95,6 @@ func (s *Sessions) Agents() []string {
 // It reads after each Wake, and also every Timing.Poll while any agent is connected.
 func (s *Sessions) Run(ctx context.Context) error {
 	s.entry.Store(new(actors.EntryOf(ctx)))
-	defer s.assemblies.workers.Wait()
 	if transfers, ok := s.cfg.Transfers.(*Transfers); ok {
 		defer transfers.uploads.abortAll()
 	}
@@ -198,9 +195,6 @@ func (s *Sessions) deliver(ctx context.Context) (idle bool, err error) {
 	}
 	for _, m := range out {
 		if o := m.message.Offer; o != nil {
-			if m.needsWhole && !s.assembled(ctx, o) {
-				continue
-			}
 			byAgent[m.agent].sent.add(o, time.Now()) // Record the offer before its answer can arrive.
 		}
 		byAgent[m.agent].post(m.message)
@@ -212,8 +206,6 @@ func (s *Sessions) deliver(ctx context.Context) (idle bool, err error) {
 type outbound struct {
 	agent   string
 	message wire.Message
-
-	needsWhole bool // The job offer's source archive holds only the changes since a base, but this agent needs the complete archive.
 }
 
 // Serve handles one agent's link until it breaks or ctx is done, and then closes it. agent is the ID in the peer's

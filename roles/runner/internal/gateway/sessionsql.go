@@ -116,14 +116,13 @@ func queueClaims(b *pgx.Batch, agents, links []string, sent dispatchColumns, out
 			o := &wire.Offer{Role: fsm.SchedulerLeader}
 			var agent string
 			var timeout int64
-			var needsWhole bool
 			if err := rows.Scan(&agent, &o.Lease, &o.Generation, &o.Epoch, &o.Run, &o.Job, &o.Attempt, &o.Steps, &o.Env, &timeout,
-				&o.Source, &needsWhole, &o.Outputs, &o.Inputs, &o.Trust); err != nil {
+				&o.Source, &o.Outputs, &o.Inputs, &o.Trust); err != nil {
 				return err
 			}
 			model.SeparateCaches(o.Env, o.Trust)
 			o.Timeout = time.Duration(timeout) * time.Millisecond
-			*out = append(*out, outbound{agent: agent, message: wire.Message{Offer: o}, needsWhole: needsWhole})
+			*out = append(*out, outbound{agent: agent, message: wire.Message{Offer: o}})
 		}
 		return rows.Err()
 	})

@@ -16,32 +16,22 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// fieldsOf maps each keeper capability to the fields of service.yaml that it introduced. The key "" has the fields that Forgeyard 0.3.0
-// already supported. Never add a new field to an existing capability: older keepers announce that capability but do not know the field.
+// fieldsOf maps each keeper capability to the fields of service.yaml that it introduced. The key "" has the fields that
+// every keeper at the floor knows. Never add a new field to an existing capability: older keepers announce that
+// capability but do not know the field.
 var fieldsOf = map[Capability]string{
-	"":            "run unpack before activate check health.http health.within health.steady timeout drain secrets",
-	CanProbe:      "health.host health.timeout health.interval",
-	CanDeactivate: "deactivate",
-	CanWritable:   "writable",
-	CanSignalMain: "signal",
-	CanStopFirst:  "switch",
-	CanImage:      "image port",
-	CanProcesses: `processes.run processes.count processes.hosts processes.port processes.health.http processes.health.within
-		processes.health.steady processes.health.host processes.health.timeout processes.health.interval`,
-	CanCommands:          "tasks.run tasks.cron tasks.zone tasks.timeout tasks.hosts",
-	CanStatic:            "static",
-	CanArgs:              "args processes.args tasks.args",
-	CanVolumes:           "volumes",
-	CanLimits:            "limits.memory limits.cpus processes.limits.memory processes.limits.cpus",
-	CanProtocols:         "protocol processes.protocol",
-	CanProxySettings:     "proxy.timeout proxy.keep_alive proxy.error_page proxy.single_page proxy.request_log",
-	CanSinglePageExcept:  "proxy.single_page_except",
-	CanCacheControl:      "proxy.cache_control",
-	CanImageHealth:       "health.command health.front_page processes.health.command processes.health.front_page",
-	CanCompress:          "proxy.compress",
-	CanContainerSettings: "shm_size hostname init",
-	CanBackups:           "backup.dump backup.load backup.volumes backup.stop",
-	CanBackupKinds:       "backup.kind backup.size_varies backup.check",
+	"": `run unpack before activate check timeout drain secrets deactivate writable signal switch image port static
+		args volumes protocol shm_size hostname init limits.memory limits.cpus
+		health.http health.within health.steady health.host health.timeout health.interval health.command
+		health.front_page
+		processes.run processes.args processes.count processes.hosts processes.port processes.protocol
+		processes.limits.memory processes.limits.cpus processes.health.http processes.health.within
+		processes.health.steady processes.health.host processes.health.timeout processes.health.interval
+		processes.health.command processes.health.front_page
+		tasks.run tasks.args tasks.cron tasks.zone tasks.timeout tasks.hosts
+		proxy.timeout proxy.keep_alive proxy.error_page proxy.single_page proxy.single_page_except proxy.request_log
+		proxy.cache_control proxy.compress
+		backup.dump backup.load backup.volumes backup.stop backup.kind backup.size_varies backup.check`,
 }
 
 // examples returns one JSON document for each field of type t, including nested fields. Each document sets only that field.

@@ -61,12 +61,6 @@ func TestPortAndHealthAreAddedOnlyIfTheServiceFileOmitsThem(t *testing.T) {
 	}
 }
 
-func TestShipOmitsAnUnsupportedHealthFieldForOlderFleets(t *testing.T) {
-	s := Shipment{To: &Uploader{}}
-	require.Zero(t, s.chooseHealth(service.Health{}, true))
-	require.Contains(t, s.Notes[0], "feature version 10")
-}
-
 func TestShipRequiresAnImageIfTheServiceFileUsesOne(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "service.yaml")
 	require.NoError(t, os.WriteFile(file, []byte("image: image\nport: 3000"), 0o600))

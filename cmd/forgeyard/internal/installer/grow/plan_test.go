@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
-	"github.com/forgeyard/forgeyard/fsm"
 )
 
 func TestChoicesThatCannotWorkAreRefused(t *testing.T) {
@@ -22,7 +21,6 @@ func TestChoicesThatCannotWorkAreRefused(t *testing.T) {
 		"survives the loss":     func(f *facts) { f.Private = netip.Prefix{} },
 		"folder of the server":  func(f *facts) { f.Store = "" },
 		"must name an S3":       func(f *facts) { f.Store = "file:///mnt/shared" },
-		"feature version 12":    func(f *facts) { f.Feature = fsm.Feature11 },
 		"unfinished growth":     func(f *facts) { f.Progress.Machines = []string{"b", "d"} },
 		"has Patroni already":   func(f *facts) { f.HasPatroni, f.Database.Admin = true, "postgres://db" },
 		"the older 17":          func(f *facts) { f.Placement.Version = 18 },
@@ -31,7 +29,7 @@ func TestChoicesThatCannotWorkAreRefused(t *testing.T) {
 		"is in use":             managed(setup.Target{Version: 17, Tables: 3}),
 		"with one daemon":       func(f *facts) { f.Daemons = []string{"a", "b", "c"} },
 	} {
-		f := facts{Daemons: []string{"a"}, IsLocal: true, Feature: fsm.Feature12, PresentStore: "file:///store"}
+		f := facts{Daemons: []string{"a"}, IsLocal: true, PresentStore: "file:///store"}
 		f.Machines, f.Private, f.Store = []string{"b", "c"}, netip.MustParsePrefix("10.0.0.0/24"), "s3://store"
 		f.Placement.Version = 17
 		change(&f)

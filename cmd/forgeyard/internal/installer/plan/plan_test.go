@@ -10,7 +10,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/machine"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -64,6 +63,7 @@ func TestPlanListsTheStepsAndProblemsOfEachFleetState(t *testing.T) {
 	apply := func(f Facts) Plan { return Apply(f, false) }
 	overwrite := func(f Facts) Plan { return Apply(f, true) }
 	move := func(f Facts) Plan { return Move(f, []string{"h"}, false) }
+	belowFloor := UpgradeRequest{Digest: "new", Supports: 13, Active: 11}
 	upgrade := func(r UpgradeRequest) func(Facts) Plan { return func(f Facts) Plan { return Upgrade(f, r) } }
 	remove := func(r Removal) func(Facts) Plan {
 		return func(f Facts) Plan {
@@ -120,13 +120,24 @@ func TestPlanListsTheStepsAndProblemsOfEachFleetState(t *testing.T) {
 			"^restart b daemons, keep-image"},
 		"a retired authority": {upgrade(UpgradeRequest{Digest: "old"}), func(f *fleet) { f.h.Certificates[0].Due = true; f.h.State.Files["/x/ca.crt"] = "x" },
 			"^keep-image.*are not renewed"},
-		"a downgrade":                       {upgrade(UpgradeRequest{Supports: FeatureOf(model.Version{Version: "78c83016"}), Active: 8}), unchanged, "^feature version 8.*at most 7"},
-		"a downgrade by two":                {upgrade(UpgradeRequest{Supports: FeatureOf(model.Version{Version: "0.6.0+x"}), Active: 7}), unchanged, "at most 6"},
-		"a downgrade before the activation": {upgrade(UpgradeRequest{Supports: 7, Active: 7}), unchanged, "^switch-image b"},
-		"an upgrade of an empty machine":    {upgrade(UpgradeRequest{}), func(f *fleet) { f.h.wipe() }, "nothing was installed on h"},
-		"an older program":                  {overwrite, func(f *fleet) { f.b.State.Feature = fsm.LatestFeature() + 1; f.Machines = f.Machines[2:] }, "^b runs Forgeyard 0.*newer program"},
-		"a program of the same release":     {apply, func(f *fleet) { f.b.State.Feature = fsm.LatestFeature() }, "^trust a"},
-		"the way back with an older program": {upgrade(UpgradeRequest{Supports: 9, Active: 9}), func(f *fleet) { f.b.State.Feature = fsm.LatestFeature() + 1 },
+		"a downgrade":                 {upgrade(UpgradeRequest{Supports: 12, Active: 13}), unchanged, "not support feature version 13"},
+		"a downgrade below the floor": {upgrade(UpgradeRequest{Supports: 11, Active: 11}), unchanged, "version 12"},
+		"a downgrade before the activation": {upgrade(UpgradeRequest{Supports: 12, Active: 12}), unchanged,
+			"^switch-image b"},
+		"an upgrade from the floor": {upgrade(UpgradeRequest{Supports: 13, Active: 12}), unchanged, "^switch-image b"},
+		"an upgrade from below the floor": {upgrade(belowFloor), unchanged,
+			"^stage-image b, stage-image a, switch-daemon b daemons, switch-daemon a daemons, await b daemons, " +
+				"await a daemons, restart a trusted_agents, switch-image h deploy_hosts, .*no way back"},
+		"its repetition": {upgrade(belowFloor), func(f *fleet) { f.b.State.Image = "new" },
+			"^stage-image a, switch-daemon a daemons, await b daemons, await a daemons"},
+		"one daemon below the floor": {upgrade(belowFloor), func(f *fleet) { f.Machines = f.Machines[:1] },
+			"all daemons must be upgraded first, and together"},
+		"stopped daemons below the floor": {upgrade(UpgradeRequest{Supports: 13}), unchanged, "^stage-image b"},
+		"an upgrade of an empty machine":  {upgrade(UpgradeRequest{}), func(f *fleet) { f.h.wipe() }, "nothing was installed on h"},
+		"an older program":                {overwrite, func(f *fleet) { f.b.State.Feature = fsm.LatestFeature() + 1; f.Machines = f.Machines[2:] }, "^b runs Forgeyard 0.*newer program"},
+		"a program of the same release":   {apply, func(f *fleet) { f.b.State.Feature = fsm.LatestFeature() }, "^trust a"},
+		"the way back with an older program": {upgrade(UpgradeRequest{Supports: 12, Active: 12}),
+			func(f *fleet) { f.b.State.Feature = fsm.LatestFeature() + 1 },
 			"^switch-image b.*warning: b goes back"},
 		"a copied command": {upgrade(UpgradeRequest{Digest: "old"}), func(f *fleet) { f.h.State.CommandIsCopy = true }, "^link-command h"},
 		"a machine that has missed a rotation": {apply, func(f *fleet) {
@@ -150,6 +161,9 @@ func TestPlanListsTheStepsAndProblemsOfEachFleetState(t *testing.T) {
 		said := p.Problems
 		for _, step := range p.Steps {
 			said = append(said, step.String())
+		}
+		if p.Irreversible != "" {
+			said = append(said, strings.Split(p.Irreversible, "\n")...)
 		}
 		require.Regexp(t, c.want, strings.Join(append(said, p.Remarks...), ", "), name)
 		require.Equal(t, p.Refusal != nil, len(p.Steps) == 0, name)

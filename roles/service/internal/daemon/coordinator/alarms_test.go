@@ -18,13 +18,12 @@ import (
 // watched is a test environment on two hosts, together with the notifications sent about it.
 type watched struct {
 	record.Snapshot
-	alarms  alarms
-	told    map[string]string
-	byCause bool
+	alarms alarms
+	told   map[string]string
 }
 
 func newWatched() *watched {
-	w := &watched{told: map[string]string{}, byCause: true}
+	w := &watched{told: map[string]string{}}
 	w.Now = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	e := &record.Environment{Name: "shop/live", Reports: map[string]wire.Report{}}
 	e.Live = &record.Rollout{ID: "r", Instance: "i", Selector: []string{"web"}, FinishedAt: new(w.Now.Add(-time.Hour))}
@@ -42,9 +41,9 @@ func (w *watched) messagesAfter(judgements int) (heard string) {
 	for range judgements {
 		w.Now = w.Now.Add(judgeEvery)
 		all := alarmsOf(w.Snapshot, nil, w.told)
-		for _, subject := range w.alarms.news(all, w.byCause, w.Now) {
+		for _, subject := range w.alarms.news(all, w.Now) {
 			m := all[subject].message(w.Snapshot)
-			w.told[subject] = all[subject].trouble(m, w.byCause)
+			w.told[subject] = all[subject].trouble(m)
 			heard += fmt.Sprintf("[%s down=%t %s]", m.Kind, m.Down, m.Cause)
 		}
 	}
@@ -79,18 +78,6 @@ func TestLosingTheLastHostTriggersAnotherNotification(t *testing.T) {
 	}
 	w.Hosts = w.Hosts[1:]
 	require.Equal(t, "[host.mended down=false still absent, or removed: web1]", w.messagesAfter(20))
-}
-
-func TestAlarmCausesAreNotStoredBeforeFeatureVersion8(t *testing.T) {
-	w := newWatched()
-	w.byCause = false
-	w.Hosts[0].Present = false
-	w.messagesAfter(20)
-	w.Hosts[1].Present = false
-	require.Empty(t, w.messagesAfter(20))
-	require.Equal(t, map[string]string{"running/shop/live hosts": "host.lost"}, w.told)
-	w.byCause = true
-	require.Contains(t, w.messagesAfter(20), "down=true")
 }
 
 func TestDiskProblemIsAnnouncedWhenItGetsWorse(t *testing.T) {

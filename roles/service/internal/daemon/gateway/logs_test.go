@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// releasedRequest is a copy of the type hostRequest from Forgeyard 0.5.0, for testing compatibility.
+// releasedRequest is a copy of the previous release's type hostRequest.
 type releasedRequest struct {
 	Host, Environment string
 	Lines             int

@@ -16,8 +16,7 @@ import (
 func TestConsoleIsReadyOnlyIfAVisitorWouldReachADaemon(t *testing.T) {
 	const name = "console.example.org"
 	portTaken := wire.Report{DomainProblem: "the port is in use"}
-	able := []string{string(wire.CanDomains), string(wire.CanConsole)}
-	hosts := []model.Host{{Name: "a", Present: true, Capabilities: able}, {Name: "b", Present: true, Capabilities: able}}
+	hosts := []model.Host{{Name: "a", Present: true}, {Name: "b", Present: true}}
 	for title, c := range map[string]struct {
 		change func(s *record.Snapshot, d *record.Domain)
 		want   model.DomainState
@@ -45,7 +44,6 @@ func TestConsoleIsReadyOnlyIfAVisitorWouldReachADaemon(t *testing.T) {
 			Reports: map[string]wire.Report{"a": current, "b": current},
 		}}
 		c.change(&s, &domains[0])
-		require.Equal(t, c.want, Console(s, name, true).State, title)
-		require.Equal(t, model.DomainFailing, Console(s, name, false).State, title)
+		require.Equal(t, c.want, Console(s, name).State, title)
 	}
 }

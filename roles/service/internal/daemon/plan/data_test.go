@@ -68,9 +68,6 @@ func TestUnsafeDeploymentsRestoresAndMovesAreRefused(t *testing.T) {
 		}, "refused version v2: secrets[0]"},
 	} {
 		p := newUserPlanner(c.listen)
-		for i := range p.snapshot.Hosts {
-			p.snapshot.Hosts[i].Capabilities = []string{string(wire.CanBackups), string(wire.CanAddresses)}
-		}
 		r := p.request("request", model.Deploy)
 		r.Revision.Uses = p.Live.Revision.Uses
 		c.change(p, r)

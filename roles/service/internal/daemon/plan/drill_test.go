@@ -9,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -26,7 +25,7 @@ type drillYear struct {
 
 func newDrillYear(cron string) *drillYear {
 	p := newTestPlanner()
-	p.term.Feature, p.Served = fsm.Feature11, p.Live
+	p.Served = p.Live
 	p.Live.FinishedAt = new(noon)
 	p.Settings.Backup = &model.Backup{Repository: "rest:backups", Cron: cron, Drill: new(true)}
 	p.Live.Revision.Pull, p.Live.Revision.Service.Image, p.Live.Revision.Service.Backup.Kind = true, "postgres:17", model.BackupPostgres
@@ -115,9 +114,9 @@ func TestDrillFollowsTheFirstBackupAfterAChange(t *testing.T) {
 }
 
 func TestNoDrillIsScheduledUnlessItIsTurnedOn(t *testing.T) {
-	off, old := newDrillYear(hourly), newDrillYear(hourly)
-	off.Settings.Backup.Drill, old.term.Feature = new(false), fsm.Feature10
-	require.Zero(t, off.pass(15)+old.pass(15))
+	off := newDrillYear(hourly)
+	off.Settings.Backup.Drill = new(false)
+	require.Zero(t, off.pass(15))
 }
 
 func TestSkippedDrillsWarnInTheThirdWeekAndHideNoFailure(t *testing.T) {

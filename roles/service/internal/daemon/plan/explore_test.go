@@ -105,7 +105,7 @@ func (w *world) plan() bool {
 	s := record.Snapshot{Now: noon, Environments: []*record.Environment{e}}
 	for i, name := range exploredHosts {
 		s.Hosts = append(s.Hosts, model.Host{
-			Name: name, Labels: []string{"db"}, Present: !w.Hosts[i].Absent, LastSeen: new(noon.Add(-time.Hour)), Capabilities: []string{string(wire.CanBackups)},
+			Name: name, Labels: []string{"db"}, Present: !w.Hosts[i].Absent, LastSeen: new(noon.Add(-time.Hour)),
 		})
 		if e.Reports[name] = db.Reports[i]; db.Orders[i].Host != "" {
 			e.Orders[name] = db.Orders[i]

@@ -25,9 +25,6 @@ type stepEnd struct {
 func newExternalPlanner() *planner {
 	p := newTestPlanner()
 	p.Settings.External, p.Settings.Backup, p.Served = &model.External{}, &model.Backup{}, p.Live
-	for i := range p.snapshot.Hosts {
-		p.snapshot.Hosts[i].Capabilities = append(p.snapshot.Hosts[i].Capabilities, string(wire.CanBackups))
-	}
 	return p
 }
 

@@ -9,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -20,7 +19,6 @@ func TestRolloutSkipsUnresponsiveHostsOnlyAsItsPolicyAllows(t *testing.T) {
 		applying, allowed int
 		silent            []int
 		newCoordinator    bool
-		earlierRelease    bool
 		want              string
 	}{
 		"before anything runs":    {phase: model.Stage, allowed: 1, silent: []int{0}, want: "web1"},
@@ -30,7 +28,6 @@ func TestRolloutSkipsUnresponsiveHostsOnlyAsItsPolicyAllows(t *testing.T) {
 		"just after a failover":   {phase: model.Stage, allowed: 1, silent: []int{0}, newCoordinator: true},
 		"the host of a migration": {phase: model.Before, allowed: 1, silent: []int{0}},
 		"beside a migration":      {phase: model.Before, allowed: 1, silent: []int{1}, want: "web2"},
-		"before feature 9":        {phase: model.Apply, applying: 2, allowed: 1, silent: []int{1}, earlierRelease: true},
 		"the canary":              {phase: model.Canary, applying: 1, allowed: 1, silent: []int{0}},
 		"in a batch":              {phase: model.Apply, applying: 2, allowed: 1, silent: []int{1}, want: "web2"},
 		"beside the canary":       {phase: model.Soak, applying: 1, allowed: 1, silent: []int{2}, want: "web3"},
@@ -44,9 +41,6 @@ func TestRolloutSkipsUnresponsiveHostsOnlyAsItsPolicyAllows(t *testing.T) {
 		}
 		if c.newCoordinator {
 			p.term.Since = noon
-		}
-		if c.earlierRelease {
-			p.term.Feature = fsm.Feature8
 		}
 		p.step()
 		require.Equal(t, c.want, strings.Join(r.Progress.Absent, " "), name)

@@ -41,7 +41,7 @@ func newTestPlanner() *planner {
 	}
 	stamp := wire.Stamp{Generation: testGeneration, Epoch: testEpoch, Seq: 1}
 	for _, name := range []string{"web1", "web2", "web3"} {
-		h := model.Host{Name: name, Labels: []string{"web"}, Present: true, Capabilities: []string{string(wire.CanCommands), string(wire.CanLease)}}
+		h := model.Host{Name: name, Labels: []string{"web"}, Present: true}
 		p.hosts[name], p.snapshot.Hosts = h, append(p.snapshot.Hosts, h)
 		p.Reports[name], p.Orders[name] = wire.Report{Stamp: stamp, Decision: live.ID, Number: live.Number, Serving: live.Instance}, record.Order{Stamp: stamp}
 	}

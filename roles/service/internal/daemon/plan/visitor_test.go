@@ -8,9 +8,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
-	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -28,8 +26,6 @@ func TestProbesChangeOnlyInARolloutThatTestsThem(t *testing.T) {
 		"no TLS":               {func() { p.Settings.TLS = model.TLSNone }, &model.Visitor{Domain: "a.test"}},
 		"no domain":            {func() { p.Settings.Domains = nil }, &model.Visitor{}},
 		"an older release":     {func() { r.PlainProbes = true }, nil},
-		"an older fleet":       {func() { p.term.Feature = fsm.Feature10 }, nil},
-		"an absent old keeper": {func() { r.Progress.Absent = []string{"web2"} }, nil},
 		"the live processes":   {func() { r.Instance = p.Live.Instance }, nil},
 		"a rollback":           {func() { r.Action, r.Revision.Visitor = model.Rollback, at("gone.test") }, at("gone.test")},
 		"a restore":            {func() { r.Restore, r.Revision.Visitor = &record.Restore{}, at("gone.test") }, at("gone.test")},
@@ -41,7 +37,6 @@ func TestProbesChangeOnlyInARolloutThatTestsThem(t *testing.T) {
 	} {
 		p = newTestPlanner()
 		p.Settings.Domains = []string{"*.a.test", "a.test", "b.test"}
-		p.snapshot.Hosts[0].Capabilities = []string{string(wire.CanVisit)}
 		r = p.request("new", model.Deploy)
 		r.Progress.Hosts = []string{"web1"}
 		c.change()
@@ -49,7 +44,7 @@ func TestProbesChangeOnlyInARolloutThatTestsThem(t *testing.T) {
 	}
 }
 
-func TestOnlyANewReleaseOnUpgradedHostsHasItsRedirectsFollowed(t *testing.T) {
+func TestOnlyANewReleaseHasItsRedirectsFollowed(t *testing.T) {
 	earlier := &model.Visitor{Domain: "a.test"}
 	follower := &model.Visitor{Domain: "a.test", FollowsRedirects: true, OwnDomains: "a.test"}
 	var p *planner
@@ -60,8 +55,6 @@ func TestOnlyANewReleaseOnUpgradedHostsHasItsRedirectsFollowed(t *testing.T) {
 	}{
 		"a new release":          {func() {}, []string{"a.test", "b.test"}},
 		"redirect_to":            {func() { p.Settings.RedirectTo = "b.test" }, []string{"b.test"}},
-		"an older fleet":         {func() { p.term.Feature = fsm.Feature11 }, nil},
-		"an older keeper":        {func() { p.snapshot.Hosts[0].Capabilities = []string{string(wire.CanVisit)} }, nil},
 		"an older release":       {func() { r.LastVisitor = earlier }, nil},
 		"its restart":            {func() { r.Revision.Visitor = earlier }, nil},
 		"its undo":               {func() { r.Action, r.LastVisitor = model.Rollback, earlier }, nil},
@@ -69,9 +62,7 @@ func TestOnlyANewReleaseOnUpgradedHostsHasItsRedirectsFollowed(t *testing.T) {
 		"a newer one's restart":  {func() { r.Revision.Visitor = follower }, []string{"a.test"}},
 	} {
 		p = newTestPlanner()
-		p.term.Feature = fsm.Feature12
 		p.Settings.Domains = []string{"a.test", "b.test"}
-		p.snapshot.Hosts[0].Capabilities = []string{string(wire.CanVisit), string(wire.CanFollow)}
 		r = p.request("new", model.Deploy)
 		r.Progress.Hosts = []string{"web1"}
 		c.change()

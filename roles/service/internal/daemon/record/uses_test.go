@@ -7,7 +7,6 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -17,7 +16,7 @@ var usesProxy = map[string]string{"db": "proxy/production"}
 // proxyOnTwoOfThree returns a fleet in which the hosts a and b run proxy/production, and c does not.
 func proxyOnTwoOfThree() Snapshot {
 	host := func(name, label string) model.Host {
-		capabilities := []string{string(wire.CanOwnCopy), string(wire.PrivateAddress(model.LocalAddress))}
+		capabilities := []string{string(wire.PrivateAddress(model.LocalAddress))}
 		return model.Host{Name: name, Labels: []string{label}, Present: true, Capabilities: capabilities}
 	}
 	return Snapshot{
@@ -30,7 +29,6 @@ func TestMultiHostDependencyMustRunOnEveryHostThatUsesIt(t *testing.T) {
 	for name, c := range map[string]struct {
 		change           func(*Snapshot)
 		hosts            []string
-		feature          fsm.FeatureVersion
 		address, problem string
 	}{
 		"each host has a copy": {hosts: []string{"a", "b"}, address: "private:5432"},
@@ -45,21 +43,15 @@ func TestMultiHostDependencyMustRunOnEveryHostThatUsesIt(t *testing.T) {
 		"an absent host without a copy": {change: func(s *Snapshot) { s.Hosts[2].Present = false }, hosts: []string{"a", "c"}, problem: "none on c"},
 		"no host":                       {change: func(s *Snapshot) { s.Hosts = s.Hosts[2:] }, hosts: []string{"c"}, problem: "no host has its labels: proxy"},
 		"no private address": {
-			change: func(s *Snapshot) { s.Hosts[1].Capabilities = s.Hosts[1].Capabilities[:1] }, hosts: []string{"a", "b"}, problem: "b has no private address",
+			change: func(s *Snapshot) { s.Hosts[1].Capabilities = nil }, hosts: []string{"a", "b"},
+			problem: "b has no private address",
 		},
-		"an older keeper": {
-			change: func(s *Snapshot) { s.Hosts[1].Capabilities = s.Hosts[1].Capabilities[1:] }, hosts: []string{"a", "b"}, problem: "keeper of b is too old",
-		},
-		"older daemons": {hosts: []string{"a", "b"}, feature: fsm.Feature8, problem: "needs feature version 9"},
 	} {
 		s := proxyOnTwoOfThree()
 		if c.change != nil {
 			c.change(&s)
 		}
-		if c.feature == 0 {
-			c.feature = fsm.Feature9
-		}
-		addresses, problem := s.AddressesOn(usesProxy, c.hosts, c.feature)
+		addresses, problem := s.AddressesOn(usesProxy, c.hosts)
 		assert.Equal(t, c.address, addresses["db"], name)
 		assert.Equal(t, c.problem == "", problem == "", "%s: %s", name, problem)
 		assert.Contains(t, problem, c.problem, name)
