@@ -50,7 +50,8 @@ func (o *Operator) RaiseToFloor(ctx context.Context) error {
 	// activate a higher version.
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
-	return o.cfg.Control.Call(ctx, leader.Node, transport.FamilyControl, methodActivate, ActivateRequest{}, &Activation{})
+	var done Activation
+	return o.cfg.Control.Call(ctx, leader.Node, transport.FamilyControl, methodActivate, ActivateRequest{}, &done)
 }
 
 func (o *Operator) raise(ctx context.Context, from, to fsm.FeatureVersion) error {

@@ -24,7 +24,8 @@ var ErrBelowFloor = &access.Fault{
 	Hint: "it is raised as soon as the cluster has a leader and PostgreSQL is ready; see: forgeyard cluster doctor",
 }
 
-// CheckFloor returns nil if the Floor is active. Otherwise it returns ErrBelowFloor, with the members that hold it back.
+// CheckFloor returns nil if the Floor is active. Otherwise it returns ErrBelowFloor, with the members that hold it
+// back.
 func CheckFloor(v fsm.View) error {
 	if fault := belowFloor(v); fault != nil {
 		return fault

@@ -104,8 +104,8 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 	flags.StringVar(&o.Snapshot, "snapshot", "", "`id` of the snapshot (default: the newest)")
 	flags.StringVar(&o.secrets, "secrets", "", ".env `file` with new keys for the bucket")
 	flags.StringVar(&o.repository, "repository", "", "new `address` of the repository")
-	flags.StringVar(&o.Binary, "binary", "", "`file` with the Linux binary for the machines (default: that of the snapshot, "+
-		"or this one if the snapshot's feature version is below 12)")
+	flags.StringVar(&o.Binary, "binary", "", "`file` with the Linux binary for the machines "+
+		"(default: that of the snapshot, or this one if the snapshot's feature version is below 12)")
 	flags.StringVar(&o.confirm, "confirm", "",
 		"confirm with the fleet's `name` instead of typing it; that is forgeyard, unless init got a --name")
 	flags.BoolVar(&o.dryRun, "dry-run", false, "only plan, and verify the whole snapshot; with --postgres, also load it into a scratch database")

@@ -84,6 +84,7 @@ type Host struct {
 	Healthy  bool   `json:"healthy"`
 	Watching bool   `json:"watching"`
 	Rejected string `json:"rejected"`
+	Restarts int    `json:"restarts"` // the number of restarts within the last ten minutes
 }
 
 // Result says how a release has fared in an environment, and whether that outcome can still change.

@@ -62,7 +62,8 @@ const (
 
 func TestUpgradeKeepsAnApplicationServing(t *testing.T) {
 	for name, commit := range map[string]string{
-		"fifth release": released.Fifth, "eleventh release": released.Eleventh, "last release": features.PreviousRelease,
+		"fifth release": released.Fifth, "eleventh release": released.Eleventh,
+		"last release": features.PreviousRelease,
 	} {
 		if released.InTier(commit) {
 			t.Run(name, func(t *testing.T) { upgradeApplication(t, commit) })

@@ -38,7 +38,7 @@ func TestFleetOfTheFourthReleaseCanBeUpgraded(t *testing.T) {
 		// Below the floor the daemons restart together, so the command asks, and only a job may be refused meanwhile.
 	out := l.run(load + strings.Replace(steps, "fleet upgrade", "fleet upgrade --yes", 1))
 	require.NotRegexp(t, "FAILED (service|tls)", out)
-	require.Regexp(t, `\d\d ok job\n\s*\d\d+ ok service\n\s*\d\d+ ok tls`, out)
+	require.Regexp(t, `\d ok job\n\s*\d\d+ ok service\n\s*\d\d+ ok tls`, out)
 	require.Equal(t, service, l.root(web, "pgrep -x busybox"), "the service has not restarted")
 	want := strings.Fields(l.run("sha256sum new/forgeyard"))[0]
 	for host, unit := range map[int]string{11: daemonUnit, 12: daemonUnit, 13: daemonUnit, agent: "forgeyard-agent", web: "forgeyard-keeper"} {

@@ -88,15 +88,17 @@ func TestDiagnoseBlamesOnlyADaemonWithMuchHigherPacketLoss(t *testing.T) {
 	const unknown = -1.0
 	losing := func(seconds int, share float64) []float64 { return slices.Repeat([]float64{share}, seconds) }
 	none, many := losing(60, 0), losing(60, 0.15)
+	reconnected := slices.Concat(many, losing(10, unknown), many[:1])
+	back := slices.Concat(many, losing(60, unknown), many[:1])
 	for name, c := range map[string]struct {
 		daemons     [][]float64
 		firstIsSick bool
 	}{
 		"one loses many":                  {[][]float64{many, none, none}, true},
-		"and has reconnected":             {[][]float64{slices.Concat(many, losing(10, unknown), many[:1]), none, none}, true},
+		"and has reconnected":             {[][]float64{reconnected, none, none}, true},
 		"for twenty seconds":              {[][]float64{slices.Concat(none, many[:20]), none, none}, false},
 		"it has recovered":                {[][]float64{slices.Concat(many, none[:1]), none, none}, false},
-		"it is back from an outage":       {[][]float64{slices.Concat(many, losing(60, unknown), many[:1]), none, none}, false},
+		"it is back from an outage":       {[][]float64{back, none, none}, false},
 		"one loses a few":                 {[][]float64{losing(60, 0.03), none, none}, false},
 		"the whole network loses many":    {[][]float64{many, losing(60, 0.1), losing(60, 0.1)}, false},
 		"two daemons share one bad link":  {[][]float64{many, many}, false},
@@ -108,7 +110,8 @@ func TestDiagnoseBlamesOnlyADaemonWithMuchHigherPacketLoss(t *testing.T) {
 			for _, share := range measured {
 				s.Add(share, share != unknown)
 			}
-			daemons = append(daemons, Daemon{Node: fsm.NodeID{byte(i + 1)}, Vitals: Vitals{Loss: s.Loss()}, CanWork: true})
+			d := Daemon{Node: fsm.NodeID{byte(i + 1)}, Vitals: Vitals{Loss: s.Loss()}, CanWork: true}
+			daemons = append(daemons, d)
 		}
 		var want Diagnosis
 		if c.firstIsSick {

@@ -41,7 +41,8 @@ var causes = map[string][]string{
 
 func isAlarm(f health.Finding) bool {
 	aboutApplication := strings.HasPrefix(f.Code, "FY-SVC-") || strings.HasPrefix(f.Code, "FY-DOMAIN-")
-	if aboutApplication && f.Code != codeOutdatedKeeper && f.Code != codeRevokedHost { // environments and domains have their own kinds of notification
+	// environments and domains have their own kinds of notification
+	if aboutApplication && f.Code != codeOutdatedKeeper && f.Code != codeRevokedHost {
 		return false
 	}
 	announcesFailure := !f.Expires.IsZero() || slices.Contains(comingFailures, f.Code)

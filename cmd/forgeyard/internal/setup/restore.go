@@ -33,7 +33,8 @@ type Progress struct {
 	// Ticket lets the first daemon bootstrap the restored cluster. It is kept until the daemons are running.
 	Ticket   *firststart.Restoring `json:"ticket,omitempty"`
 	Database string                `json:"database"` // Database identifies the database that was found empty.
-	Loaded   bool                  `json:"loaded"`   // Loaded is set from the phase DataLoaded on. It tells the phase in a file of 0.10.0 or older.
+	// Loaded is set from the phase DataLoaded on. It tells the phase in a file of 0.10.0 or older.
+	Loaded bool `json:"loaded"`
 
 	Names map[string]string `json:"names,omitempty"` // Names holds Fleet.NameOf for each replaced machine.
 	// Volumes maps each reachable host to the environments that had files on it before the restore.

@@ -77,7 +77,7 @@ WITH waiting AS MATERIALIZED (
    WHERE ((SELECT a.link FROM forge.agents a WHERE a.id = w.agent_id) = ANY ($2::text[])) IS NOT TRUE)
 SELECT d.agent_id, d.lease_id::text, d.generation, d.epoch, j.run_id, j.id, l.attempt, j.steps,
        CASE WHEN j.condition IS NULL THEN j.env ELSE j.env || ` + failedJobsSQL + ` END, j.timeout_ms,
-       coalesce('sha256:' || encode(coalesce(changes.whole, r.source), 'hex'), ''), changes.digest IS NOT NULL AND changes.whole IS NULL,
+       coalesce('sha256:' || encode(r.source, 'hex'), ''),
        j.outputs, CASE WHEN j.needs = '{}' THEN '[]' ELSE ` + inputsSQL + ` END,
        coalesce((SELECT t.token FROM forge.trusted_agents t WHERE t.agent_id = d.agent_id), '')
   FROM waiting d CROSS JOIN LATERAL (
@@ -85,9 +85,7 @@ SELECT d.agent_id, d.lease_id::text, d.generation, d.epoch, j.run_id, j.id, l.at
      WHERE l.id = d.lease_id AND l.state IS NOT DISTINCT FROM 'active' AND l.cancel_requested_at IS NULL OFFSET 0) l CROSS JOIN LATERAL (
     SELECT j.id, j.run_id, j.steps, j.env, j.timeout_ms, j.outputs, j.needs, j.after, j.condition FROM forge.jobs j
       WHERE j.id = l.job_id OFFSET 0) j CROSS JOIN LATERAL (
-    SELECT r.source FROM forge.runs r WHERE r.id = j.run_id OFFSET 0) r LEFT JOIN LATERAL (
-    SELECT c.digest, c.whole FROM forge.source_changes c
-     WHERE c.digest = r.source AND (SELECT '` + model.FeatureBases + `' <> ALL (a.labels) FROM forge.agents a WHERE a.id = d.agent_id) OFFSET 0) changes ON true
+    SELECT r.source FROM forge.runs r WHERE r.id = j.run_id OFFSET 0) r
  WHERE d.agent_id NOT IN (SELECT agent_id FROM moved)`
 
 // failedJobsSQL is a subquery that builds the variable FORGEYARD_FAILED_JOBS for the job with the alias j.

@@ -19,7 +19,8 @@ func (r UpgradeRequest) crossesFloor(f Facts) bool {
 		return r.Active < features.Floor
 	}
 	// No daemon has answered, so their binaries must tell.
-	return slices.ContainsFunc(f.Daemons, func(m Machine) bool { return m.IsOurs() && m.State.Feature < features.Floor })
+	isOlder := func(m Machine) bool { return m.IsOurs() && m.State.Feature < features.Floor }
+	return slices.ContainsFunc(f.Daemons, isOlder)
 }
 
 // switchTogether copies the binary to all daemons before it restarts any, and restarts all before it waits for any.
@@ -27,7 +28,8 @@ func (p *Plan) switchTogether(f Facts, digest string) {
 	daemons := p.inOrder(setup.Daemon)
 	if len(daemons) < len(f.Daemons) {
 		p.refuse(ErrBlocked.Because("the feature version is below %d, so all daemons must be upgraded first, "+
-			"and together; no machine was changed", features.Floor).Hinted("repeat the command without naming machines"))
+			"and together; no machine was changed", features.Floor).
+			Hinted("repeat the command without naming machines"))
 	}
 	behind := slices.DeleteFunc(slices.Clone(daemons), func(h HostPlan) bool {
 		process, runs := h.machine.State.Units[setup.DaemonUnit]

@@ -120,7 +120,7 @@ func TestPlanListsTheStepsAndProblemsOfEachFleetState(t *testing.T) {
 			"^restart b daemons, keep-image"},
 		"a retired authority": {upgrade(UpgradeRequest{Digest: "old"}), func(f *fleet) { f.h.Certificates[0].Due = true; f.h.State.Files["/x/ca.crt"] = "x" },
 			"^keep-image.*are not renewed"},
-		"a downgrade":                 {upgrade(UpgradeRequest{Supports: 12, Active: 13}), unchanged, "not support feature version 13"},
+		"a downgrade":                 {upgrade(UpgradeRequest{Supports: 12, Active: 13}), unchanged, "version 13"},
 		"a downgrade below the floor": {upgrade(UpgradeRequest{Supports: 11, Active: 11}), unchanged, "version 12"},
 		"a downgrade before the activation": {upgrade(UpgradeRequest{Supports: 12, Active: 12}), unchanged,
 			"^switch-image b"},

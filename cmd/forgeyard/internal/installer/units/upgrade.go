@@ -56,7 +56,8 @@ func (u Control) StageImage(ctx context.Context, host string, image []byte) erro
 	return err
 }
 
-// SwitchDaemon restarts a daemon on a staged binary. It neither waits for the daemon, nor goes back to the previous one.
+// SwitchDaemon restarts a daemon on a staged binary. It neither waits for the daemon, nor goes back to the previous
+// one.
 func (u Control) SwitchDaemon(ctx context.Context, host string, image []byte) error {
 	if _, err := u.Fleet.Change(ctx, host, machine.Switch, nil, setup.Digest(image)); err != nil {
 		return err

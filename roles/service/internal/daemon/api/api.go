@@ -131,7 +131,8 @@ func meta(kind string) model.Meta { return model.Meta{APIVersion: "forgeyard.dev
 
 func caller(r *http.Request) string { return store.Text(access.CallerOf(r.Context()).String(), 256) }
 
-// available refuses a request if no coordinator could ever act on it, because the role or the artifact store is missing.
+// available refuses a request if no coordinator could ever act on it, because the role or the artifact store is
+// missing.
 func (a API) available() error {
 	switch {
 	case !a.Runnable && a.View().Role(fsm.DeploymentCoordinator).Vacant():

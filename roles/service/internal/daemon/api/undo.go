@@ -88,7 +88,8 @@ func (u *undoRequest) handle(ctx context.Context) (plan model.UndoPlan, err erro
 		return plan, err
 	}
 	access.Describe(ctx, "environment/"+plan.Environment, fmt.Sprintf("%s, back to %s", u.in.Step, plan.Version))
-	if runs := u.in.Step == model.UndoRun; runs && plan.Done || !runs && plan.Progress == nil { // The request is a repetition.
+	// The request is a repetition.
+	if runs := u.in.Step == model.UndoRun; runs && plan.Done || !runs && plan.Progress == nil {
 		return plan, nil
 	}
 	if err := u.adopt(ctx, plan); err != nil {

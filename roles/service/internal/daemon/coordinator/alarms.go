@@ -151,7 +151,8 @@ func (a alarm) trouble(m message) string {
 		return ""
 	}
 	words := []string{string(m.Kind)}
-	words = append(words, slices.DeleteFunc(slices.Clone(a.told), func(cause string) bool { return cause == causeDown })...)
+	isDown := func(cause string) bool { return cause == causeDown }
+	words = append(words, slices.DeleteFunc(slices.Clone(a.told), isDown)...)
 	for _, p := range a.problems {
 		words = append(words, causeOf(p))
 	}

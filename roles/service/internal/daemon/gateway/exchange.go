@@ -122,7 +122,9 @@ type hostRow struct {
 }
 
 func (l *link) row(readiness *wire.Readiness) hostRow {
-	h := hostRow{l.host, l.id, l.build, l.keeperError, !l.registered, l.capabilities, l.disks, l.expires, readiness, l.usage}
+	h := hostRow{
+		l.host, l.id, l.build, l.keeperError, !l.registered, l.capabilities, l.disks, l.expires, readiness, l.usage,
+	}
 	if l.outdated() {
 		h.KeeperError = cmp.Or(h.KeeperError, "its keeper is too old to get orders")
 		h.Capabilities = append(slices.Clip(h.Capabilities), model.OutdatedKeeper)

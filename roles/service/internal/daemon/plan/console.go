@@ -25,5 +25,6 @@ func (p orderPlanner) servesConsole(h model.Host) bool {
 		isLiveThere := e.Serves() && ports.Takes(e.Live.Revision.Listen)
 		return !e.Deleted && e.Selects(h.Name) && (isLiveThere || ports.Takes(e.Settings.Listen))
 	}
-	return len(p.Domains) > 0 && !wire.IsOutdated(h.Capabilities) && !slices.ContainsFunc(p.snapshot.Environments, takesPort)
+	return len(p.Domains) > 0 && !wire.IsOutdated(h.Capabilities) &&
+		!slices.ContainsFunc(p.snapshot.Environments, takesPort)
 }

@@ -22,7 +22,8 @@ func (p *Planner) abandonedVolumes(r *record.Rollout) []string {
 	})
 }
 
-// mayHaveFiles reports whether a volume has files on any host. That is assumed for a host that is absent, or has not said.
+// mayHaveFiles reports whether a volume has files on any host. That is assumed for a host that is absent, or has not
+// said.
 func (p *Planner) mayHaveFiles(r *record.Rollout, volume string) bool {
 	return len(r.Progress.Absent) > 0 || slices.ContainsFunc(r.Progress.Hosts, func(host string) bool {
 		filled := p.Reports[host].FilledVolumes

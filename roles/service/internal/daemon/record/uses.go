@@ -118,7 +118,8 @@ func (s Snapshot) ownCopyObstacle(environment string, hosts []string) string {
 	if missing := s.missingCopy(environment, hosts); missing != "" {
 		return missing
 	}
-	// Check only the connected hosts. A disconnected host may return with a different address, so it is checked when it reconnects.
+	// Check only the connected hosts. A disconnected host may return with a different address, so it is checked when it
+	// reconnects.
 	present := slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return !s.Host(host).Present })
 	for _, host := range present {
 		if wire.PrivateAddressOf(s.Host(host)) == "" {

@@ -107,7 +107,8 @@ func (f *stateFile) load() (s state, found bool, err error) {
 		return state{}, false, nil
 	}
 	if err == nil {
-		err = json.Unmarshal(bytes.Trim(text, "[]\n"), &s) // The releases 0.9.0 to 0.12.0 wrap a state with rules in an array.
+		// The releases 0.9.0 to 0.12.0 wrap a state with rules in an array.
+		err = json.Unmarshal(bytes.Trim(text, "[]\n"), &s)
 	}
 	if err != nil {
 		return state{}, false, err
