@@ -326,8 +326,7 @@ func (f *fleetApp) addCommand() *cobra.Command {
 			if err := setup.CheckHosts(given[1:]); err != nil {
 				return shell.Usagef("give each name or address once, without user, scheme or port", "%s", err.Error())
 			}
-			in, _, err := f.open(nil)
-			if err != nil {
+			if _, _, err := f.open(nil); err != nil {
 				return err
 			}
 			var more setup.Fleet
