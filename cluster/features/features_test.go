@@ -36,7 +36,8 @@ func TestMakefileAndManualNameTheCurrentForgeyardVersion(t *testing.T) {
 
 func TestUpgradeCountsAsUnfinishedUntilFeatureActivation(t *testing.T) {
 	latest := fsm.VersionRange{Min: 1, Max: uint32(fsm.LatestFeature())}
-	v := fsm.View{Members: []fsm.Member{{Name: "a", Protocol: latest}, {Name: "b", Build: "old", Protocol: fsm.VersionRange{Min: 1, Max: 1}}}}
+	old := fsm.Member{Name: "b", Build: "old", Protocol: fsm.VersionRange{Min: 1, Max: uint32(Floor)}}
+	v := fsm.View{Feature: Floor, Members: []fsm.Member{{Name: "a", Protocol: latest}, old}}
 	require.Contains(t, Of(v).Findings[0].Summary, "held back by b (build old)")
 	v.Members[1].Protocol = latest
 	require.Equal(t, CodeInactive, Of(v).Findings[0].Code)

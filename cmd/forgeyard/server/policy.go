@@ -50,7 +50,7 @@ func (s *Server) refusal(w http.ResponseWriter, r *http.Request, route access.Ro
 // servedWhileIdle reports whether a route is about the cluster or this process, and so does not depend on Config.Idle.
 func servedWhileIdle(route access.Route) bool {
 	return strings.HasPrefix(route.Pattern, "/v1/cluster/") || strings.HasPrefix(route.Pattern, "/v1/debug/") ||
-		slices.Contains([]string{"/metrics", "/v1/version", "/v1/tokens/grants"}, route.Pattern)
+		slices.Contains([]string{"/metrics", "/v1/version", "/v1/openapi.json", "/v1/tokens/grants"}, route.Pattern)
 }
 
 // permitted checks that the caller has the route's permission, either unrestricted or with a scope that covers the

@@ -301,9 +301,6 @@ func (i *installer) addUse(ctx context.Context) error {
 	}
 	settings := withUse(e.Settings, i.usedAs(), i.Name)
 	_, err = envops.Ask(ctx, func(ctx context.Context) (model.Environment, error) {
-		if e.SettingsDigest == "" { // Daemons of 0.10.0 can only replace all settings.
-			return i.API.SetEnvironment(ctx, settings)
-		}
 		return i.API.ChangeEnvironment(ctx, model.SettingsChange{Settings: settings, Expect: &e.SettingsDigest})
 	})
 	return err

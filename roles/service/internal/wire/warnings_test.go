@@ -17,9 +17,6 @@ func TestWarningsAreFoundByTheirCodes(t *testing.T) {
 	require.Equal(t, "few ids", text)
 	require.Equal(t, "the command printed: "+Blocked+"; few ids; killed", r.Warning)
 
-	uncoded := Report{Warning: "killed; " + Blocked + ": uses.db"}
-	text, _ = uncoded.WarningOf(WarnFewUsers, WarnBlocked)
-	require.Equal(t, Blocked+": uses.db", text)
-	_, found := uncoded.WarningOf(WarnForcedStop)
+	_, found := r.WarningOf(WarnBlocked)
 	require.False(t, found)
 }

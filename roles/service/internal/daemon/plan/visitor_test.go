@@ -40,7 +40,11 @@ func TestProbesChangeOnlyInARolloutThatTestsThem(t *testing.T) {
 		r = p.request("new", model.Deploy)
 		r.Progress.Hosts = []string{"web1"}
 		c.change()
-		assert.Equal(t, c.want, p.visitor(r), name)
+		got := p.visitor(r)
+		if got != nil { // The next test covers redirects.
+			got.FollowsRedirects, got.OwnDomains = false, ""
+		}
+		assert.Equal(t, c.want, got, name)
 	}
 }
 
