@@ -343,7 +343,13 @@ func (w *memory) Environments(context.Context) (service.EnvironmentList, error) 
 		return service.EnvironmentList{Environments: w.list()}, nil
 	}
 	e := service.Environment{Name: "shop/production", Data: &service.Data{Home: "h"}, Settings: service.Settings{Backup: &service.Backup{}}}
-	return service.EnvironmentList{Environments: append(w.site(), e)}, nil
+	list := append(w.site(), e)
+	for i, e := range list {
+		if e.Health == nil {
+			list[i] = judged(e)
+		}
+	}
+	return service.EnvironmentList{Environments: list}, nil
 }
 
 func (*memory) LostReleases(context.Context) (model.LostReleases, error) {

@@ -92,6 +92,19 @@ func (m *memoryApps) describe(name string) service.Environment {
 	if name == m.crashing {
 		e.Hosts[0].Restarts = int(time.Now().Unix())
 	}
+	return judged(e)
+}
+
+// judged adds the health that a daemon would derive from the hosts.
+func judged(e service.Environment) service.Environment {
+	if e.Live == nil || e.Live.Action == service.Stop {
+		return e
+	}
+	e.Health = &service.EnvironmentHealth{State: service.Healthy}
+	notServing := func(h service.HostStatus) bool { return !h.Present || !h.Current || !h.Healthy }
+	if len(e.Hosts) == 0 || slices.ContainsFunc(e.Hosts, notServing) {
+		e.Health.State = service.Degraded
+	}
 	return e
 }
 

@@ -256,7 +256,7 @@ func (s *server) complete(e service.Environment) service.Environment {
 	case shop:
 		e.Hosts[0].Healthy = e.Hosts[0].Healthy && (!s.strictHealth || s.schema >= s.version)
 	}
-	return e
+	return judged(e)
 }
 
 func (s *server) Environments(ctx context.Context) (service.EnvironmentList, error) {

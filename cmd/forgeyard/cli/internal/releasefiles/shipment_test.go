@@ -10,6 +10,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -35,22 +36,31 @@ func descriptor(text string) string {
 	return fmt.Sprintf(`{"digest": %q, "size": %d}`, artifact.DigestOf([]byte(text)).String(), len(text))
 }
 
+// configWith returns the configuration of an image that has the same layer a number of times.
+func configWith(layers int) string {
+	id := fmt.Sprintf("%q", artifact.DigestOf([]byte("layer")).String())
+	return `{"rootfs": {"diff_ids": [` + strings.Join(slices.Repeat([]string{id}, layers), ", ") + `]}}`
+}
+
 // project returns a test file tree with two container images. One is an OCI layout that contains a stale blob, and the other is a tar archive.
 func project(t *testing.T) tree {
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)
-	for _, f := range [][2]string{{"layer.tar", "layer"}, {"c.json", "{}"}, {"manifest.json", `[{"Config": "c.json", "Layers": ["layer.tar"]}]`}} {
+	for _, f := range [][2]string{
+		{"layer.tar", "layer"}, {"c.json", configWith(1)},
+		{"manifest.json", `[{"Config": "c.json", "Layers": ["layer.tar"]}]`},
+	} {
 		require.NoError(t, w.WriteHeader(&tar.Header{Name: f[0], Size: int64(len(f[1]))}))
 		_, err := io.WriteString(w, f[1])
 		require.NoError(t, err)
 	}
 	require.NoError(t, w.Close())
-	manifest := fmt.Sprintf(`{"config": %s, "layers": [%s, %[2]s]}`, descriptor("{}"), descriptor("layer"))
+	manifest := fmt.Sprintf(`{"config": %s, "layers": [%s, %[2]s]}`, descriptor(configWith(2)), descriptor("layer"))
 	files := tree{
 		"service.yaml": "port: 80\n", "shop.tar": archive.String(),
 		"layout/oci-layout": "{}", "layout/index.json": `{"manifests": [` + descriptor(manifest) + `]}`,
 	}
-	for _, blob := range []string{manifest, "{}", "layer", "stale"} {
+	for _, blob := range []string{manifest, configWith(2), "layer", "stale"} {
 		files[blobName(blob)] = blob
 	}
 	return files
