@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/attempt"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/plan"
@@ -42,6 +43,7 @@ type Config struct {
 	Retention time.Duration // how long finished rollouts are kept; 0 means forever
 	// Before, if set, is called before a phase is stored, and with the phase "" before a receipt is stored. It may block.
 	// Before an undo leaves a phase, it is called with a phase such as "after undo stop".
+	// Before it parses the file of a followed release, it is called with the phase "reading".
 	Before func(environment string, phase model.Phase)
 	Logger *slog.Logger
 
@@ -54,6 +56,7 @@ type Coordinator struct {
 	Config
 	rolloutsWake, tasksWake *loop.Wake
 	rollouts                *prometheus.CounterVec
+	reader                  *attempt.Reader
 }
 
 // New returns a coordinator. Its loops run only with the guard of the coordinator's role.
@@ -61,6 +64,7 @@ func New(cfg Config) *Coordinator {
 	c := &Coordinator{Config: cfg, rolloutsWake: loop.NewWake(), tasksWake: loop.NewWake(), rollouts: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "forgeyard_service_rollouts_total", Help: "Rollouts of services that this daemon ended, by final state.",
 	}, []string{"state"})}
+	c.reader = attempt.NewReader(cfg.Store, cfg.View)
 	for _, state := range []model.State{model.Live, model.Reverted, model.Failed, model.Refused} {
 		c.rollouts.WithLabelValues(string(state))
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/attempt"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -95,7 +96,7 @@ func (r *run) followRequest(ctx context.Context, g cluster.RoleGuard, e *record.
 	if e.Publication.Rollback && !undone && len(wasLive) > 0 && e.Serves() {
 		return e.RollbackRequest(wasLive[0]), nil
 	}
-	revision, err := r.Releases.Revision(ctx, e.Settings, e.Published)
+	revision, err := r.published(ctx, g, e)
 	request := e.DeployRequest(revision)
 	again := fmt.Sprintf("to try it again: forgeyard env deploy %s %s", e.Name, e.Published)
 	hidden := e.CheckHiddenSecrets(request.Overlay)
@@ -103,6 +104,9 @@ func (r *run) followRequest(ctx context.Context, g cluster.RoleGuard, e *record.
 	switch early := record.RequireFeature(r.View(), wire.Needs(revision)); {
 	case errors.As(err, &fault) && fault.Status < http.StatusInternalServerError:
 		request.Revision, request.Instance, request.Version, request.Refusal = nil, "", e.Published, fault.Message
+		if errors.Is(fault, attempt.ErrFatalFile) {
+			request.Refusal += fmt.Sprintf(" (%s); %s", fault.Code, fault.Hint)
+		}
 	case err != nil:
 		return request, err
 	case e.Publication.Rollback && undone:
@@ -119,4 +123,17 @@ func (r *run) followRequest(ctx context.Context, g cluster.RoleGuard, e *record.
 		request.Refusal = fmt.Sprintf("%s is the same commit as %s, which was rolled back; %s", e.Published, bad, e.AfterRollback())
 	}
 	return request, nil
+}
+
+// published builds the revision of the release that e's channel points to. It records its attempt to read the
+// service's file, because every successor would read the same file.
+func (r *run) published(ctx context.Context, g cluster.RoleGuard, e *record.Environment) (model.Revision, error) {
+	releases := r.Releases
+	releases.Attempt = func(name string, content []byte, read func()) error {
+		return r.reader.Do(ctx, g, name, content, func() {
+			r.Before(e.Name, "reading")
+			read()
+		})
+	}
+	return releases.Revision(ctx, e.Settings, e.Published)
 }

@@ -31,6 +31,8 @@ type Releases struct {
 	Store *store.Store
 	Files artifact.Kept // nil without an artifact store
 	Read  ReadService
+	// Attempt, if set, calls read for the content of a service's file, or returns why it does not.
+	Attempt func(name string, content []byte, read func()) error
 }
 
 // ErrNoStore refuses services on a daemon that has no artifact store.
@@ -60,11 +62,22 @@ func (r Releases) Revision(ctx context.Context, settings model.Settings, version
 	if err != nil {
 		return model.Revision{}, fmt.Errorf("read %s of release %s %s: %w", name, project, version, err)
 	}
-	service, err := r.Read(name, bytes.NewReader(text), func(s model.Service) error { return s.Validate(files, settings) })
-	if err != nil {
-		return model.Revision{}, model.ErrServiceFile.Because("release %s %s: %v", project, version, err)
+	var revision model.Revision
+	read := func() {
+		var service model.Service
+		check := func(s model.Service) error { return s.Validate(files, settings) }
+		if service, err = r.Read(name, bytes.NewReader(text), check); err != nil {
+			err = model.ErrServiceFile.Because("release %s %s: %v", project, version, err)
+			return
+		}
+		revision = model.NewRevision(version, files, service, settings)
 	}
-	return model.NewRevision(version, files, service, settings), nil
+	if r.Attempt == nil {
+		read()
+	} else if refused := r.Attempt(name, text, read); refused != nil {
+		return model.Revision{}, refused
+	}
+	return revision, err
 }
 
 // NoRelease returns the error for a release that does not exist.
