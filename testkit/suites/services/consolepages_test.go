@@ -44,7 +44,7 @@ func TestConsoleShowsTheUndoPlanAroundARollback(t *testing.T) {
 		t.Log("after a reverted migration, a rollback would go back further than its user may think")
 		broken, _ := s.ship(breaksOff)
 		require.Contains(t, w.browse(page, nil), link)
-		require.Contains(t, rollback().page, broken+" is no longer live")
+		require.Contains(t, rollback().page, broken+" was taken back already")
 	})
 }
 
