@@ -39,7 +39,7 @@ build = GOGC=400 go build -p $(PACKAGES_AT_ONCE) -ldflags "-w -X main.version=$(
 RACE := -short -vet=off -race -cpu 1 -p $(PACKAGES_AT_ONCE) -timeout 80m
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo dogfood test long race racecore raceall racebuild e2e core costly area ci nightly histories vulncheck hosttest check lint reference bench fuzz chaos soak mutants precommit build testbuild dist postgres git tutorial programs nightlytools labtools
+.PHONY: help run demo dogfood test long race racecore raceall racebuild e2e core area ci nightly histories vulncheck hosttest check lint reference bench fuzz chaos soak mutants precommit build testbuild dist postgres git tutorial programs nightlytools labtools
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9]+:.*##' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-10s %s\n", $$1, $$2}'
@@ -106,9 +106,6 @@ test: testbuild postgres git tutorial ## the quicker tests that run in one proce
 long: testbuild postgres git ## the tests in one process that test leaves out, with a sample of their cases
 	$(WITHPG_AND_TEST_BIN) .ci/selected long -short -p $(PACKAGES_AT_ONCE) $(TESTFLAGS)
 
-# 0.10.0 had this name for a part of long.
-costly: long
-
 race: testbuild postgres git ## the race detector on the concurrent packages and the quick fleets; needs no root
 	FORGEYARD_TEST_TIER=test $(WITHPG_AND_TEST_BIN) go test $(RACE) $(TESTFLAGS) $(call packages,race)
 
@@ -139,7 +136,7 @@ area: ## all tests of an area, such as AREA=services or AREA="recovery cli", inc
 
 # Tests with real processes often wait, so work without deadlines runs beside them, at the lowest priority.
 ci: ## what continuous integration runs, up to the first failure: lint, test, long, core, demo, and the race detector on the core packages
-	@RELEASES=last .ci/tiers lint test long core+racebuild demo racecore
+	@.ci/tiers lint test long core+racebuild demo racecore
 
 # .github/workflows/nightly.yml runs the same parts as separate jobs.
 PARTS ?= test e2e+lint raceall demo histories soak
@@ -158,7 +155,7 @@ hosttest: build postgres labtools ## follow the manual on hosts with Debian 13, 
 check: testbuild postgres git ## tests and lint of what differs from BASE (default: HEAD, or the last commit), and of what imports it; the former also under the race detector
 	@RACE="$(RACE)" $(WITHPG_AND_TEST_BIN) .ci/check $(BASE)
 
-lint: ## gofmt, vet, staticcheck, the mutants' patches, and the exported API against the released commits
+lint: ## gofmt, vet, staticcheck, shellcheck, the mutants' patches, and the Go API against the previous release
 	@$(LINT) .ci/lint ./...
 	$(LINT) go vet ./fsm # the only package with a file that the tag chaos excludes
 	$(LINT) go test -count=1 -run '^TestEveryMutationPatchAppliesToTheCurrentCode$$' ./testkit/mutants
