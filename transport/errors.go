@@ -32,11 +32,6 @@ func (c Code) Because(format string, args ...any) *Error {
 	return &Error{Code: c, Message: fmt.Sprintf(format, args...)}
 }
 
-// Refuse is the same as c.Because.
-//
-// Deprecated: use [Code.Because].
-func Refuse(c Code, format string, args ...any) *Error { return c.Because(format, args...) }
-
 func (e *Error) Error() string {
 	f := e.Code.fact()
 	s := f.fy + ": " + f.text

@@ -17,9 +17,6 @@ import (
 	"github.com/forgeyard/forgeyard/migrations/mutant"
 )
 
-// Tags holds the build tags that mutation builds once used. They no longer select anything, but the constant stays because it is part of the released API.
-const Tags = "hashicorpmetrics,mutants"
-
 // testTimeout ends a test that hangs; a mutant that only makes a test hang has not been caught. Random histories take minutes.
 const testTimeout = 15 * time.Minute
 

@@ -18,11 +18,6 @@ func Long(t *testing.T) {
 	}
 }
 
-// Costly is the same as [Long].
-//
-// Deprecated: Use [Long].
-func Costly(t *testing.T) { Long(t) }
-
 // Unavailable ends a test that needs root or a program which this machine lacks. The test is skipped, except under CI=true, where it fails, so
 // that continuous integration cannot pass without it. `make test` and `make race` need no root, so they always skip it.
 func Unavailable(t testing.TB, why string) {
