@@ -28,10 +28,10 @@ func TestMakefileAndManualNameTheCurrentForgeyardVersion(t *testing.T) {
 	makefile, err := os.ReadFile("../../Makefile")
 	require.NoError(t, err)
 	require.Contains(t, string(makefile), "VERSION ?= "+Release(latest)+"$(")
-	manual, err := os.ReadFile("../../docs/upgrades.md")
+	changelog, err := os.ReadFile("../../docs/changelog.md")
 	require.NoError(t, err)
-	require.Contains(t, string(manual), fmt.Sprintf("| %s | `%s` | %d |", Release(latest-1), PreviousRelease, latest-1))
-	require.Contains(t, string(manual), fmt.Sprintf("| %s | this build | %d |", Release(latest), latest))
+	require.Contains(t, string(changelog), fmt.Sprintf("## %s\n\nCommit `%s`.", Release(latest-1), PreviousRelease))
+	require.Contains(t, string(changelog), fmt.Sprintf("## %s\n", Release(latest)))
 }
 
 func TestUpgradeCountsAsUnfinishedUntilFeatureActivation(t *testing.T) {

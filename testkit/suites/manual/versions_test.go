@@ -1,4 +1,4 @@
-// This file tests that the manual refers to Forgeyard versions by number. Their commit hashes may appear in only one table.
+// This file tests that the manual describes today's product. Only the changelog names earlier releases.
 
 package manual
 
@@ -6,25 +6,29 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
-func TestManualNamesEachForgeyardVersionsCommitOnlyInTheUpgradeTable(t *testing.T) {
-	upgrades, err := os.ReadFile(filepath.Join(root, "docs/upgrades.md"))
+func TestOnlyTheChangelogNamesEarlierReleases(t *testing.T) {
+	changelog := filepath.Join(root, "docs/changelog.md")
+	text, err := os.ReadFile(changelog)
 	require.NoError(t, err)
-	rows := regexp.MustCompile("(?m)^\\| 0\\.\\d+\\.0 \\| `([0-9a-f]+)` \\| \\d+ \\|").FindAllStringSubmatch(string(upgrades), -1)
-	require.GreaterOrEqual(t, len(rows), 5)
+	releases := regexp.MustCompile("(?m)^## (\\S+)\n\nCommit `([0-9a-f]+)`").FindAllStringSubmatch(string(text), -1)
+	require.GreaterOrEqual(t, len(releases), 12)
 	for _, pattern := range []string{"README.md", "docs/*.md", "docs/*/*.md"} {
 		pages, err := filepath.Glob(filepath.Join(root, pattern))
 		require.NoError(t, err)
 		for _, page := range pages {
+			if page == changelog {
+				continue
+			}
 			text := explicitID.ReplaceAllString(prose(t, page), "")
-			for _, row := range rows {
-				assert.False(t, strings.Contains(strings.Replace(text, row[0], "", 1), row[1]), "%s names the commit %s", page, row[1])
+			for _, release := range releases {
+				named := regexp.MustCompile(`.{0,40}[^.\d](` + regexp.QuoteMeta(release[1]) + `|` + release[2] + `)\b`)
+				assert.Empty(t, named.FindString(text), "%s names the release %s", page, release[1])
 			}
 		}
 	}
