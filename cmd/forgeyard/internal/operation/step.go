@@ -32,6 +32,28 @@ type Step struct {
 // String returns the step's name and target.
 func (s Step) String() string { return strings.TrimSpace(string(s.Name) + " " + s.Target) }
 
+// Steps is a list of steps, in order.
+type Steps []Step
+
+// Add appends a step whose failure stops the operation. target may be "".
+func (s *Steps) Add(name Name, target string, do func(context.Context) error) {
+	*s = append(*s, Step{Name: name, Target: target, Do: do})
+}
+
+// AddIf is like Add, but does nothing unless the step is needed.
+func (s *Steps) AddIf(needed bool, name Name, target string, do func(context.Context) error) {
+	if needed {
+		s.Add(name, target, do)
+	}
+}
+
+// AddEach appends one step for each of the targets.
+func (s *Steps) AddEach(name Name, targets []string, do func(ctx context.Context, target string) error) {
+	for _, target := range targets {
+		s.Add(name, target, func(ctx context.Context) error { return do(ctx, target) })
+	}
+}
+
 type traceKey struct{}
 
 // WithTrace returns a context under which every operation, nested ones included, calls before ahead of each step.

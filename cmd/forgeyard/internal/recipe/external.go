@@ -83,31 +83,26 @@ func (f Fleet) readURL(ctx context.Context, p installFacts) (url string, err err
 }
 
 // externalSteps gives the application the database only after a backup has shown that the URL works.
-func (i *installer) externalSteps() (steps []operation.Step) {
-	add := func(needed bool, name operation.Name, target string, do func(context.Context) error) {
-		if needed {
-			steps = append(steps, operation.Step{Name: name, Target: target, Do: do})
-		}
-	}
-	add(i.url != "", "store-url", i.Name, func(ctx context.Context) error {
+func (i *installer) externalSteps() (steps operation.Steps) {
+	steps.AddIf(i.url != "", "store-url", i.Name, func(ctx context.Context) error {
 		return i.storeSecrets(ctx, i.Name, map[string]string{i.External.URLSecret: i.url})
 	})
-	add(true, "ship", i.Name, func(ctx context.Context) error {
+	steps.Add("ship", i.Name, func(ctx context.Context) error {
 		i.Progress("%s: getting its image", i.Name)
 		return i.CLI.Run(ctx, "ship", i.Name, "--service", i.serviceFile, "--commit", "none")
 	})
-	add(i.url != "" && i.server.Live != nil, "restart", i.Name, func(ctx context.Context) error {
+	steps.AddIf(i.url != "" && i.server.Live != nil, "restart", i.Name, func(ctx context.Context) error {
 		return i.CLI.Run(ctx, "env", "restart", i.Name, "--wait")
 	})
-	add(true, "back-up", i.Name, i.backUp)
-	add(i.url != "" && !i.hasURL(), "store-url", i.Application, func(ctx context.Context) error {
+	steps.Add("back-up", i.Name, i.backUp)
+	steps.AddIf(i.url != "" && !i.hasURL(), "store-url", i.Application, func(ctx context.Context) error {
 		i.report.tell(fmt.Sprintf("The URL is now also the secret %s of %s", i.kind.variable, i.Application))
 		return i.storeSecrets(ctx, i.Application, map[string]string{i.kind.variable: i.url})
 	})
-	add(true, "edit-file", i.Application, i.editApplicationFile)
-	add(true, "add-use", i.Application, i.addUse)
-	add(true, "backup-first", i.Application, i.adoptBackupFirst)
-	add(true, "report", i.Name, func(ctx context.Context) error {
+	steps.Add("edit-file", i.Application, i.editApplicationFile)
+	steps.Add("add-use", i.Application, i.addUse)
+	steps.Add("backup-first", i.Application, i.adoptBackupFirst)
+	steps.Add("report", i.Name, func(ctx context.Context) error {
 		e, err := i.ops().Read(ctx, i.Name)
 		if err != nil || lastBackup(e) == nil {
 			return err

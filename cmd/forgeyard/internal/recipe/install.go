@@ -173,36 +173,32 @@ type installer struct {
 
 func (i *installer) steps() []operation.Step {
 	i.report = Report{Environment: i.Name, Next: []Step{}}
-	steps := []operation.Step{{Name: "store-settings", Target: i.Name, Do: func(ctx context.Context) error {
+	steps := operation.Steps{{Name: "store-settings", Target: i.Name, Do: func(ctx context.Context) error {
 		return i.CLI.Run(ctx, "env", "set", "--keep-protections", "--", i.Path)
 	}}}
 	if i.External != nil {
 		return append(steps, i.externalSteps()...)
 	}
-	add := func(needed bool, name operation.Name, target string, do func(context.Context) error) {
-		if needed {
-			steps = append(steps, operation.Step{Name: name, Target: target, Do: do})
-		}
-	}
 	// The server keeps the password of its first start. That secret is stored last, so an interrupted run stores both again.
-	add(!i.hasPassword(), "store-url", i.Application, func(ctx context.Context) error {
+	steps.AddIf(!i.hasPassword(), "store-url", i.Application, func(ctx context.Context) error {
 		return i.storeSecrets(ctx, i.Application, map[string]string{i.kind.variable: i.kind.url(i.Settings, i.kind.host, i.password)})
 	})
-	add(!i.hasPassword(), "store-password", i.Name, func(ctx context.Context) error {
+	steps.AddIf(!i.hasPassword(), "store-password", i.Name, func(ctx context.Context) error {
 		return i.storeSecrets(ctx, i.Name, map[string]string{i.kind.secret: i.password})
 	})
-	add(i.server.Live == nil, "choose-home", i.Name, i.chooseHome)
-	add(i.server.Live != nil && i.backup() != nil && !i.SkipBackup, "back-up-first", i.Name, i.backUpBeforeChange)
-	add(true, "ship", i.Name, func(ctx context.Context) error {
+	steps.AddIf(i.server.Live == nil, "choose-home", i.Name, i.chooseHome)
+	backsUpFirst := i.server.Live != nil && i.backup() != nil && !i.SkipBackup
+	steps.AddIf(backsUpFirst, "back-up-first", i.Name, i.backUpBeforeChange)
+	steps.Add("ship", i.Name, func(ctx context.Context) error {
 		i.Progress("%s: starting", i.Name)
 		return i.CLI.Run(ctx, "ship", i.Name, "--service", i.serviceFile, "--commit", "none")
 	})
-	add(i.backup() != nil && (i.KeysFile != "" || lastBackup(i.server) == nil), "back-up", i.Name, i.backUp)
-	add(i.kind == redisKind, "edit-file", i.Application, i.editApplicationFile)
-	add(i.kind == redisKind, "add-use", i.Application, i.addUse)
-	add(i.kind == redisKind, "resolve-name", i.Application, i.resolveName)
-	add(i.kind == redisKind, "pass-url", i.Application, i.passURL)
-	add(true, "report", i.Name, i.conclude)
+	steps.AddIf(i.backup() != nil && (i.KeysFile != "" || lastBackup(i.server) == nil), "back-up", i.Name, i.backUp)
+	steps.AddIf(i.kind == redisKind, "edit-file", i.Application, i.editApplicationFile)
+	steps.AddIf(i.kind == redisKind, "add-use", i.Application, i.addUse)
+	steps.AddIf(i.kind == redisKind, "resolve-name", i.Application, i.resolveName)
+	steps.AddIf(i.kind == redisKind, "pass-url", i.Application, i.passURL)
+	steps.Add("report", i.Name, i.conclude)
 	return steps
 }
 

@@ -163,11 +163,8 @@ func (p passwordPlan) withPassword(u serverUser) (changed string, fits bool) {
 
 func (p passwordPlan) changed() []string { return slices.Sorted(maps.Keys(p.urls)) }
 
-func (f Fleet) passwordSteps(p passwordPlan) (steps []operation.Step) {
-	add := func(name operation.Name, target string, do func(context.Context) error) {
-		steps = append(steps, operation.Step{Name: name, Target: target, Do: func(ctx context.Context) error { return f.explain(ctx, target, do(ctx)) }})
-	}
-	add("record-password", p.Name, func(context.Context) error {
+func (f Fleet) passwordSteps(p passwordPlan) (steps operation.Steps) {
+	steps.Add("record-password", p.Name, func(context.Context) error {
 		for _, file := range []File{ignoreSecrets(), {Path: path.Join(secretsDir, path.Base(p.pendingFile())), Content: []byte(p.pending + "\n")}} {
 			if _, err := file.create(path.Join(p.Dir, file.Path), func(string) bool { return false }); err != nil {
 				return err
@@ -177,22 +174,33 @@ func (f Fleet) passwordSteps(p passwordPlan) (steps []operation.Step) {
 	})
 	// Both secrets are stored before the server changes, so that a missing permission locks nobody out.
 	for _, name := range p.changed() {
-		add("store-url", name, func(ctx context.Context) error {
+		steps.Add("store-url", name, func(ctx context.Context) error {
 			return f.storeSecrets(ctx, name, map[string]string{p.kind.variable: p.urls[name]})
 		})
 	}
-	add("store-password", p.Name, func(ctx context.Context) error {
+	steps.Add("store-password", p.Name, func(ctx context.Context) error {
 		return f.storeSecrets(ctx, p.Name, map[string]string{p.kind.secret: p.pending})
 	})
 	if p.kind == postgresKind {
-		add("set-password", p.Name, func(ctx context.Context) error { return f.setPostgresPassword(ctx, p.server.Settings, p.pending, "") })
+		steps.Add("set-password", p.Name, func(ctx context.Context) error {
+			return f.setPostgresPassword(ctx, p.server.Settings, p.pending, "")
+		})
 	}
 	// The server's restart also ends the sessions that have used the old password.
-	add("restart", p.Name, func(ctx context.Context) error { return f.restartFor(ctx, p.Name, p.kind.secret) })
+	steps.Add("restart", p.Name, func(ctx context.Context) error {
+		return f.restartFor(ctx, p.Name, p.kind.secret)
+	})
 	for _, name := range p.changed() {
-		add("restart", name, func(ctx context.Context) error { return f.restartFor(ctx, name, p.kind.variable) })
+		steps.Add("restart", name, func(ctx context.Context) error {
+			return f.restartFor(ctx, name, p.kind.variable)
+		})
 	}
-	add("keep-password", p.Name, func(context.Context) error { return os.Rename(p.pendingFile(), p.passwordFile) })
+	steps.Add("keep-password", p.Name, func(context.Context) error {
+		return os.Rename(p.pendingFile(), p.passwordFile)
+	})
+	for i, step := range steps {
+		steps[i].Do = func(ctx context.Context) error { return f.explain(ctx, step.Target, step.Do(ctx)) }
+	}
 	return steps
 }
 

@@ -20,39 +20,36 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func (m *mover) steps(p Plan) (steps []operation.Step) {
+func (m *mover) steps(p Plan) (steps operation.Steps) {
 	m.plan, m.result.Plan = p, p
-	add := func(needed bool, name operation.Name, do func(context.Context) error) {
-		if needed {
-			steps = append(steps, operation.Step{Name: name, Target: m.Environment, Do: do})
-		}
-	}
 	// A repeated run may correct the options of applications that have not started.
 	copies, corrects := !p.Switched, m.AppOptions != "" && len(m.applications(m.record.Stopped)) > 0
 	givesURLs := !m.record.InUse || corrects
-	add(m.record.role == "", "create-role", m.createRole)
-	add(m.record.InUse && corrects, "stop-applications", m.stopAgain)
-	add(givesURLs, "set-password", m.setPassword)
-	add(copies, "rehearse", m.rehearse)
-	add(copies, "empty-database", m.emptyDatabase)
-	add(copies, "record-intent", m.recordIntent)
-	add(copies, "close-site", m.closeSite)
-	add(copies, "stop-applications", func(ctx context.Context) error { return m.stop(ctx, p.Stops) })
-	add(copies, "copy", m.copyFinally)
-	add(copies, "stop-server", func(ctx context.Context) error {
+	steps.AddIf(m.record.role == "", "create-role", m.Environment, m.createRole)
+	steps.AddIf(m.record.InUse && corrects, "stop-applications", m.Environment, m.stopAgain)
+	steps.AddIf(givesURLs, "set-password", m.Environment, m.setPassword)
+	steps.AddIf(copies, "rehearse", m.Environment, m.rehearse)
+	steps.AddIf(copies, "empty-database", m.Environment, m.emptyDatabase)
+	steps.AddIf(copies, "record-intent", m.Environment, m.recordIntent)
+	steps.AddIf(copies, "close-site", m.Environment, m.closeSite)
+	steps.AddIf(copies, "stop-applications", m.Environment, func(ctx context.Context) error {
+		return m.stop(ctx, p.Stops)
+	})
+	steps.AddIf(copies, "copy", m.Environment, m.copyFinally)
+	steps.AddIf(copies, "stop-server", m.Environment, func(ctx context.Context) error {
 		return m.fleet.Act(ctx, m.Environment, model.Stop, model.RolloutRequest{})
 	})
-	add(copies, "switch", m.makeSwitch)
-	add(givesURLs, "store-urls", m.storeURLs)
-	add(true, "start-applications", m.startApplications)
-	add(true, "open-site", m.openSite)
-	add(true, "start-backups", m.startBackups)
-	add(p.Switched && len(p.Secrets) > 0, "correct-urls", m.correctURLs)
-	add(true, "edit-file", m.editDatabaseFile)
+	steps.AddIf(copies, "switch", m.Environment, m.makeSwitch)
+	steps.AddIf(givesURLs, "store-urls", m.Environment, m.storeURLs)
+	steps.Add("start-applications", m.Environment, m.startApplications)
+	steps.Add("open-site", m.Environment, m.openSite)
+	steps.Add("start-backups", m.Environment, m.startBackups)
+	steps.AddIf(p.Switched && len(p.Secrets) > 0, "correct-urls", m.Environment, m.correctURLs)
+	steps.Add("edit-file", m.Environment, m.editDatabaseFile)
 	// The database needs its backup even if an application does not spread.
 	steps = append(steps, operation.Step{Name: "spread", Do: m.spread, OnFailure: operation.Continue})
-	add(true, "back-up", m.backUp)
-	add(true, "drill", m.drill)
+	steps.Add("back-up", m.Environment, m.backUp)
+	steps.Add("drill", m.Environment, m.drill)
 	return steps
 }
 

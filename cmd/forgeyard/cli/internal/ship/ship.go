@@ -21,33 +21,28 @@ import (
 
 // steps returns the steps that a plan needs, in order. They fill in the result as they run.
 func steps(f fleet, user User, p plan, result *Result) []operation.Step {
-	var list []operation.Step
-	add := func(name operation.Name, needed bool, do func(context.Context) error) {
-		if needed {
-			list = append(list, operation.Step{Name: name, Target: p.Environment, Do: do})
-		}
-	}
+	var list operation.Steps
 	deploys := !p.NoDeploy
 	settings := p.settings // the settings with which the version is deployed
 	var rollout model.Rollout
 
 	// The release comes first, so that a wrong image or an overtaken pipeline leaves the environment as it is.
-	add("create-release", true, func(ctx context.Context) (err error) {
+	list.Add("create-release", p.Environment, func(ctx context.Context) (err error) {
 		result.Release, err = createRelease(ctx, f, p)
 		f.Out.Names.Remember(result.Release.Release)
 		return err
 	})
-	add("confirm-loss", deploys && p.existing != nil, func(ctx context.Context) error {
+	list.AddIf(deploys && p.existing != nil, "confirm-loss", p.Environment, func(ctx context.Context) error {
 		return confirmLoss(ctx, user, p, result.Release.Version)
 	})
-	add("apply-settings", p.changesSettings(), func(ctx context.Context) (err error) {
+	list.AddIf(p.changesSettings(), "apply-settings", p.Environment, func(ctx context.Context) (err error) {
 		settings, err = applySettings(ctx, f, p)
 		return err
 	})
-	add("await-access-rule", p.setsAccessRule(), func(ctx context.Context) error {
+	list.AddIf(p.setsAccessRule(), "await-access-rule", p.Environment, func(ctx context.Context) error {
 		return awaitAccessRule(ctx, f, p.Absent, "nothing was deployed. The access rule")
 	})
-	add("roll-out", deploys, func(ctx context.Context) (err error) {
+	list.AddIf(deploys, "roll-out", p.Environment, func(ctx context.Context) (err error) {
 		if channel := followedChannel(settings); channel != "" {
 			rollout, err = promote(ctx, f, user, p.Request, result.Release, channel)
 		} else {
@@ -55,20 +50,22 @@ func steps(f fleet, user User, p plan, result *Result) []operation.Step {
 		}
 		return err
 	})
-	add("watch", deploys, func(ctx context.Context) (err error) {
+	list.AddIf(deploys, "watch", p.Environment, func(ctx context.Context) (err error) {
 		result.Verdict, err = watch(ctx, f, user, rollout, result.Release.Version)
 		return err
 	})
 	// A protection is removed only now, because the old version may have depended on it.
-	add("remove-protections", p.removesProtections(), func(ctx context.Context) error {
+	list.AddIf(p.removesProtections(), "remove-protections", p.Environment, func(ctx context.Context) error {
 		return removeProtections(ctx, f, p.Request, settings, result.Release.Version)
 	})
-	add("await-routes", p.statesRoutes(), func(ctx context.Context) error { return awaitRoutes(ctx, f, p) })
-	add("note-caveats", deploys, func(ctx context.Context) error {
+	list.AddIf(p.statesRoutes(), "await-routes", p.Environment, func(ctx context.Context) error {
+		return awaitRoutes(ctx, f, p)
+	})
+	list.AddIf(deploys, "note-caveats", p.Environment, func(ctx context.Context) error {
 		noteCaveats(ctx, f, p, followedChannel(settings))
 		return nil
 	})
-	add("check-domains", len(p.Domains) > 0, func(ctx context.Context) error {
+	list.AddIf(len(p.Domains) > 0, "check-domains", p.Environment, func(ctx context.Context) error {
 		return checkDomains(ctx, f, p.Domains)
 	})
 	return list

@@ -38,15 +38,15 @@ func (c Command) Adopt(ctx context.Context, a Adoption) error {
 		Plan:    func(p setup.Patroni) (setup.Patroni, error) { return p, nil },
 		Steps: func(p setup.Patroni) []operation.Step {
 			_, isAdopted := c.Fleet.Folder.Patroni()
-			var steps stepList
-			steps.add(!isAdopted, "record-patroni", func(context.Context) error {
+			var steps operation.Steps
+			steps.AddIf(!isAdopted, "record-patroni", "", func(context.Context) error {
 				if err := p.SaveSecrets(a.Secrets); err != nil {
 					return err
 				}
 				return p.SetMachines(p.Machines)
 			})
-			steps.add(true, "update-patroni", c.UpdatePatroni)
-			steps.add(true, "create-logins", patroni.Cluster{Fleet: c.Fleet, Patroni: p}.CreateLogins)
+			steps.Add("update-patroni", "", c.UpdatePatroni)
+			steps.Add("create-logins", "", patroni.Cluster{Fleet: c.Fleet, Patroni: p}.CreateLogins)
 			return steps
 		},
 	}.Run(ctx)

@@ -77,45 +77,39 @@ func (g *grower) operation(o Options) operation.Operation[facts, Plan] {
 
 func (g *grower) steps(p Plan) []operation.Step {
 	g.plan, g.progress = p, p.facts.Progress
-	var steps stepList
+	var steps operation.Steps
 	if !g.progress.Copied {
-		steps.add(p.moves(), "record-growth", g.recordGrowth)
-		steps.install(g.Fleet, p.facts.Surveyed, p.needs)
-		steps.add(p.Patroni != nil && !p.facts.HasPatroni, "found-patroni", g.foundPatroni)
-		steps.add(p.facts.HasPatroni, "extend-patroni", func(ctx context.Context) error {
+		steps.AddIf(p.moves(), "record-growth", "", g.recordGrowth)
+		steps = append(steps, installSteps(g.Fleet, p.facts.Surveyed, p.needs)...)
+		steps.AddIf(p.Patroni != nil && !p.facts.HasPatroni, "found-patroni", "", g.foundPatroni)
+		steps.AddIf(p.facts.HasPatroni, "extend-patroni", "", func(ctx context.Context) error {
 			return g.setMembers(ctx, p.needs.Network, p.Patroni)
 		})
-		steps.add(p.Database != "", "rehearse-database", g.rehearse)
-		steps.add(p.Store != "", "fill-bucket", g.fillBucket)
-		steps.add(p.moves(), "copy-data", g.copyData)
+		steps.AddIf(p.Database != "", "rehearse-database", "", g.rehearse)
+		steps.AddIf(p.Store != "", "fill-bucket", "", g.fillBucket)
+		steps.AddIf(p.moves(), "copy-data", "", g.copyData)
 	}
-	steps.add(p.moves(), "take-over", g.takeOver)
+	steps.AddIf(p.moves(), "take-over", "", g.takeOver)
 	// The server's daemon comes back first, so that a failure of a new machine does not keep it down.
-	steps.add(len(p.facts.Daemons) == 1, "start-server", func(ctx context.Context) error {
+	steps.AddIf(len(p.facts.Daemons) == 1, "start-server", "", func(ctx context.Context) error {
 		return g.machines().Apply(ctx, g.Fleet.Folder.Hosts)
 	})
-	steps.add(true, "add-machines", g.addMachines)
-	steps.add(true, "update-proxies", g.UpdatePatroni)
-	steps.add(true, "spread", g.spread)
-	steps.add(true, "back-up", g.backUp)
+	steps.Add("add-machines", "", g.addMachines)
+	steps.Add("update-proxies", "", g.UpdatePatroni)
+	steps.Add("spread", "", g.spread)
+	steps.Add("back-up", "", g.backUp)
 	return steps
 }
 
-type stepList []operation.Step
-
-func (l *stepList) add(needed bool, name operation.Name, do func(context.Context) error) {
-	if needed {
-		*l = append(*l, operation.Step{Name: name, Do: do})
-	}
-}
-
-func (l *stepList) install(fleet installer.Fleet, machines []survey.Machine, needs survey.Needs) {
+// installSteps returns a step for each machine that lacks a package.
+func installSteps(fleet installer.Fleet, machines []survey.Machine, needs survey.Needs) (steps operation.Steps) {
 	for _, m := range machines {
 		if m.Lacks(needs) != nil {
 			install := func(ctx context.Context) error { return survey.Install(ctx, fleet, m, needs) }
-			*l = append(*l, operation.Step{Name: "install-packages", Target: m.Host, Do: install})
+			steps.Add("install-packages", m.Host, install)
 		}
 	}
+	return steps
 }
 
 func (c Command) machines() apply.Command {

@@ -205,7 +205,7 @@ func (c Command) Cancel(ctx context.Context) error {
 			return g, nil
 		},
 		Steps: func(g setup.Growth) []operation.Step {
-			steps := stepList{{Name: "start-server", Do: c.resume}}
+			steps := operation.Steps{{Name: "start-server", Do: c.resume}}
 			p, hasPatroni := folder.Draft().Patroni()
 			for _, host := range slices.Backward(p.Hosts()) {
 				cluster := patroni.Cluster{Fleet: c.Fleet, Patroni: p}
@@ -225,7 +225,7 @@ func (c Command) Cancel(ctx context.Context) error {
 				empty := func(ctx context.Context) error { return c.Data.EmptyCopy(ctx, folder) }
 				steps = append(steps, operation.Step{Name: "empty-copy", Do: empty, OnFailure: operation.Warn})
 			}
-			steps.add(true, "end-growth", func(context.Context) error { return folder.EndGrowth() })
+			steps.Add("end-growth", "", func(context.Context) error { return folder.EndGrowth() })
 			return steps
 		},
 		Note: c.Fleet.Note,

@@ -54,25 +54,25 @@ func (r *replacer) operation(lost, successor string) operation.Operation[loss, S
 func (r *replacer) steps(s Succession) []operation.Step {
 	r.plan, r.record = s, s.loss.Record
 	r.record.Address = s.Address
-	var steps stepList
-	steps.add(true, "record-replacement", func(context.Context) error {
+	var steps operation.Steps
+	steps.Add("record-replacement", "", func(context.Context) error {
 		return r.Fleet.Folder.SaveReplacement(&r.record)
 	})
-	steps.install(r.Fleet, []survey.Machine{s.loss.successor()}, s.needs)
-	steps.add(!r.record.Removed, "remove-machine", r.remove)
-	steps.add(s.Address.IsValid(), "add-standby", func(ctx context.Context) error {
+	steps = append(steps, installSteps(r.Fleet, []survey.Machine{s.loss.successor()}, s.needs)...)
+	steps.AddIf(!r.record.Removed, "remove-machine", "", r.remove)
+	steps.AddIf(s.Address.IsValid(), "add-standby", "", func(ctx context.Context) error {
 		r.Fleet.Note("%s: joining etcd, and copying the databases", s.Successor)
 		return r.setMembers(ctx, s.needs.Network, s.needs.Patroni)
 	})
-	steps.add(true, "add-machine", r.add)
-	steps.add(true, "update-proxies", r.UpdatePatroni)
-	steps.add(s.Labels != nil, "label", func(ctx context.Context) error {
+	steps.Add("add-machine", "", r.add)
+	steps.Add("update-proxies", "", r.UpdatePatroni)
+	steps.AddIf(s.Labels != nil, "label", "", func(ctx context.Context) error {
 		_, err := installer.Label(ctx, r.Fleet, []string{s.Successor}, s.Labels)
 		return err
 	})
-	steps.add(s.Labels != nil, "await-environments", r.awaitEnvironments)
-	steps.add(r.Fleet.Folder.Backup().HasRecoveryFile(), "back-up", r.takeBackup)
-	steps.add(true, "end-replacement", func(context.Context) error { return r.Fleet.Folder.EndReplacement() })
+	steps.AddIf(s.Labels != nil, "await-environments", "", r.awaitEnvironments)
+	steps.AddIf(r.Fleet.Folder.Backup().HasRecoveryFile(), "back-up", "", r.takeBackup)
+	steps.Add("end-replacement", "", func(context.Context) error { return r.Fleet.Folder.EndReplacement() })
 	return steps
 }
 

@@ -78,25 +78,19 @@ func (s *spreader) observe(ctx context.Context, first string) (plan, error) {
 	return decide(first, slices.DeleteFunc(list.Hosts, isLeftAlone), environments), err
 }
 
-func (s *spreader) steps(p plan) (steps []operation.Step) {
+func (s *spreader) steps(p plan) (steps operation.Steps) {
 	s.result = p.Result
-	each := func(name operation.Name, targets []string, do func(context.Context, string) error) {
-		for _, target := range targets {
-			onTarget := func(ctx context.Context) error { return do(ctx, target) }
-			steps = append(steps, operation.Step{Name: name, Target: target, Do: onTarget})
-		}
-	}
-	each("choose-home", p.pins, func(ctx context.Context, name string) error {
+	steps.AddEach("choose-home", p.pins, func(ctx context.Context, name string) error {
 		return s.SetHome(ctx, name, service.HomeRequest{Host: p.first.Name})
 	})
-	each("allow-absent", p.Changed, s.allowAbsent)
-	each("label", p.Labelled, func(ctx context.Context, host string) error {
+	steps.AddEach("allow-absent", p.Changed, s.allowAbsent)
+	steps.AddEach("label", p.Labelled, func(ctx context.Context, host string) error {
 		_, err := envops.Ask(ctx, func(ctx context.Context) (service.Host, error) {
 			return s.api.LabelHost(ctx, host, service.LabelRequest{Add: p.first.Labels})
 		})
 		return err
 	})
-	each("await-hosts", p.Everywhere, s.awaitHosts)
+	steps.AddEach("await-hosts", p.Everywhere, s.awaitHosts)
 	return steps
 }
 
