@@ -163,7 +163,8 @@ func (p passwordPlan) withPassword(u serverUser) (changed string, fits bool) {
 
 func (p passwordPlan) changed() []string { return slices.Sorted(maps.Keys(p.urls)) }
 
-func (f Fleet) passwordSteps(p passwordPlan) (steps operation.Steps) {
+func (f Fleet) passwordSteps(p passwordPlan) []operation.Step {
+	var steps operation.Steps
 	steps.Add("record-password", p.Name, func(context.Context) error {
 		for _, file := range []File{ignoreSecrets(), {Path: path.Join(secretsDir, path.Base(p.pendingFile())), Content: []byte(p.pending + "\n")}} {
 			if _, err := file.create(path.Join(p.Dir, file.Path), func(string) bool { return false }); err != nil {

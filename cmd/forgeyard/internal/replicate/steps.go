@@ -20,7 +20,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-func (m *mover) steps(p Plan) (steps operation.Steps) {
+func (m *mover) steps(p Plan) []operation.Step {
+	var steps operation.Steps
 	m.plan, m.result.Plan = p, p
 	// A repeated run may correct the options of applications that have not started.
 	copies, corrects := !p.Switched, m.AppOptions != "" && len(m.applications(m.record.Stopped)) > 0

@@ -78,7 +78,8 @@ func (s *spreader) observe(ctx context.Context, first string) (plan, error) {
 	return decide(first, slices.DeleteFunc(list.Hosts, isLeftAlone), environments), err
 }
 
-func (s *spreader) steps(p plan) (steps operation.Steps) {
+func (s *spreader) steps(p plan) []operation.Step {
+	var steps operation.Steps
 	s.result = p.Result
 	steps.AddEach("choose-home", p.pins, func(ctx context.Context, name string) error {
 		return s.SetHome(ctx, name, service.HomeRequest{Host: p.first.Name})
