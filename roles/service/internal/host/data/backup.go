@@ -41,15 +41,14 @@ type Backups struct {
 
 // Run runs one of the tasks of model.Backup. It is safe for concurrent use.
 func (b *Backups) Run(ctx context.Context, job tasks.BackupJob) (result *wire.BackupResult, err error) {
+	at := b.locationOf(job.Revision)
 	switch job.Task {
 	case model.BackupDrillTask:
-		return b.drill(ctx, job)
+		return b.drill(ctx, job, at)
 	case model.RestoreTask:
-		return b.takeRestoreStep(ctx, job)
+		return at.takeRestoreStep(ctx, job)
 	}
-	if job.Revision.External != nil { // Its server runs even if the environment is stopped.
-		job.Stopped = false
-	}
+	job.Stopped = job.Stopped && at.stopsWithEnvironment()
 	began := time.Now()
 	unlock, err := b.lock(ctx)
 	if err != nil {

@@ -1,17 +1,13 @@
-// This file backs up the folders that a restore has set aside. Nothing uses them, so they are copied as they are.
+// This file backs up the data that a restore has set aside.
 
 package data
 
 import (
 	"context"
-	"fmt"
-	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
@@ -21,7 +17,7 @@ func (b *Backups) backUpDiscarded(
 ) (*wire.BackupResult, error) {
 	settings, began := job.Repository, time.Now()
 	rollout := filepath.Base(settings.Discarded.Rollout)
-	contents, err := b.discardedContents(ctx, job, rollout)
+	contents, err := b.locationOf(job.Revision).discarded(ctx, job, rollout)
 	if err != nil {
 		return nil, err
 	}
@@ -39,24 +35,4 @@ func (b *Backups) backUpDiscarded(
 	result := &wire.BackupResult{Repository: settings.Repository, Taken: describe(taken), Took: time.Since(began)}
 	result.Snapshots, result.Older = describeNewest(outcome.Snapshots)
 	return result, nil
-}
-
-// discardedContents returns the files that hold the discarded data. A database elsewhere is dumped first.
-func (b *Backups) discardedContents(
-	ctx context.Context, job tasks.BackupJob, rollout string,
-) (c restic.Contents, err error) {
-	if job.Revision.External != nil {
-		c.Paths, c.Dump = volumePaths(job.Revision.Service.Backup.Copies()), true
-		return c, b.dump(ctx, job, c.Paths)
-	}
-	aside := b.Folder.SetAside(rollout)
-	c.Paths = slices.DeleteFunc(allPaths(folder.Folder(aside)), func(path string) bool {
-		_, err := os.Lstat(filepath.Join(aside, path))
-		return err != nil
-	})
-	if len(c.Paths) == 0 {
-		return c, fmt.Errorf("the folder %s is gone or empty", aside)
-	}
-	c.Root, err = filepath.Rel(string(b.Folder), aside)
-	return c, err
 }

@@ -35,14 +35,12 @@ type drill struct {
 
 // drill runs a drill, and deletes its files. It returns a tasks.Skipped if the drill has shown nothing about the backup.
 // It does not take the lock of the backups, so it delays none.
-func (b *Backups) drill(ctx context.Context, job tasks.BackupJob) (*wire.BackupResult, error) {
+func (b *Backups) drill(ctx context.Context, job tasks.BackupJob, at location) (*wire.BackupResult, error) {
 	result := &wire.BackupResult{Repository: job.Repository.Repository}
 	if obstacle := job.Revision.Service.DrillObstacle(); obstacle != "" {
 		return result, tasks.Skipped(obstacle)
 	}
-	if job.Revision.External != nil {
-		job.Revision = asServer(job.Revision)
-	}
+	job.Revision = at.drillRevision(job.Revision)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	leave, err := b.Slot.enter(ctx, b.Folder.Environment(), cancel)
@@ -145,13 +143,13 @@ func (d drill) download(ctx context.Context) (snapshot model.Snapshot, err error
 
 func (d drill) loadAndCheck(ctx context.Context, snapshot model.Snapshot) error {
 	rev := d.job.Revision
-	var passwords Passwords
+	p := Replacement{Snapshot: snapshot, filler: fillerOf(snapshot)}
 	if dumps.HasPasswords(rev.Service) {
-		passwords.source = dumps.FromSnapshot
+		p.server.passwords.source = dumps.FromSnapshot
 	}
-	if NeedsLoad(snapshot, passwords) {
+	if p.NeedsFinish() {
 		d.note("loading")
-		if _, err := d.Load(ctx, rev, snapshot, passwords, new(output.Tail)); err != nil {
+		if err := d.fillWithPasswords(ctx, rev, &p, new(output.Tail)); err != nil {
 			return err
 		}
 	}

@@ -64,7 +64,7 @@ func (b *Backups) runDump(ctx context.Context, job tasks.BackupJob, paths []stri
 			b.Loop.Go(func() { b.watchDump(ctx, dir, spareOf(free), cancel) })
 		}
 	}
-	argv, env, err := b.dumpCommand(job)
+	argv, env, err := b.locationOf(job.Revision).dumpCommand(job)
 	if err != nil {
 		return err
 	}

@@ -81,7 +81,8 @@ func TestRestorePassesOnTheWarningsOfItsLoad(t *testing.T) {
 			return err
 		}}
 		rev := f.facts.Base.Revision
-		warning, err := f.Restores.Load(t.Context(), rev, model.Snapshot{Dump: true}, Passwords{}, new(output.Tail))
+		p := Replacement{filler: fillerOf(model.Snapshot{Dump: true})}
+		warning, err := f.Restores.Finish(t.Context(), rev, p, new(output.Tail))
 		require.NoError(t, err)
 		require.Equal(t, "small is NOT VALID", warning)
 	})

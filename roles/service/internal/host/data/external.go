@@ -12,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/internal/tail"
@@ -28,27 +27,26 @@ import (
 )
 
 const (
-	// switchLimit limits a step that loads nothing.
-	switchLimit = 2 * time.Minute
 	// serverSpare is the space that a restore leaves on the server's disk, which the fleet's own database may share.
 	serverSpare = 1 << 30
 )
 
-// openDatabase returns the database elsewhere of a revision.
-func (b *Backups) openDatabase(rev model.Revision) (dumps.Database, error) {
-	values, err := b.Secrets.Values(rev)
+// elsewhere is the location of a database on a server that the fleet reaches through a URL.
+type elsewhere struct{ *Backups }
+
+func (elsewhere) stopsWithEnvironment() bool { return false }
+
+// open returns the database of a revision.
+func (e elsewhere) open(rev model.Revision) (dumps.Database, error) {
+	values, err := e.Secrets.Values(rev)
 	if err != nil {
 		return dumps.Database{}, err
 	}
 	return dumps.Open(rev.Service, *rev.External, values[rev.External.URLSecret])
 }
 
-// dumpCommand returns the command that writes a job's dump, and its further variables.
-func (b *Backups) dumpCommand(job tasks.BackupJob) (argv []string, env map[string]string, err error) {
-	if job.Revision.External == nil {
-		return dumps.Dump(job.Revision.Service), nil, nil
-	}
-	db, err := b.openDatabase(job.Revision)
+func (e elsewhere) dumpCommand(job tasks.BackupJob) (argv []string, env map[string]string, err error) {
+	db, err := e.open(job.Revision)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -61,8 +59,14 @@ func (b *Backups) dumpCommand(job tasks.BackupJob) (argv []string, env map[strin
 	return db.Dump(), db.Env(), nil
 }
 
-// asServer returns the revision with which a drill runs a server for a database elsewhere. It does not get the URL.
-func asServer(rev model.Revision) model.Revision {
+// discarded dumps the replaced database first.
+func (e elsewhere) discarded(ctx context.Context, job tasks.BackupJob, _ string) (restic.Contents, error) {
+	c := restic.Contents{Paths: volumePaths(job.Revision.Service.Backup.Copies()), Dump: true}
+	return c, e.dump(ctx, job, c.Paths)
+}
+
+// drillRevision returns a revision that runs a server. It does not get the URL.
+func (elsewhere) drillRevision(rev model.Revision) model.Revision {
 	env := map[string]string{"POSTGRES_PASSWORD": rand.Text()}
 	maps.Copy(env, rev.Env)
 	rev.External, rev.Service.Secrets, rev.Stored = nil, nil, model.StoredSecrets{}
@@ -78,24 +82,23 @@ type restoreStep struct {
 	db  dumps.Database
 }
 
-// takeRestoreStep runs a step. Its result says even after a failure whether the step may be repeated.
-func (b *Backups) takeRestoreStep(ctx context.Context, job tasks.BackupJob) (*wire.BackupResult, error) {
-	if job.Repository.Restore == nil || job.Revision.External == nil {
-		return nil, errors.New("only the restore of a database elsewhere can run this task")
+func (e elsewhere) takeRestoreStep(ctx context.Context, job tasks.BackupJob) (*wire.BackupResult, error) {
+	if job.Repository.Restore == nil {
+		return nil, errNoRestoreStep
 	}
-	db, err := b.openDatabase(job.Revision)
+	db, err := e.open(job.Revision)
 	if err != nil {
 		return nil, err
 	}
-	s := restoreStep{Backups: b, RestoreStep: *job.Repository.Restore, job: job, db: db}
+	s := restoreStep{Backups: e.Backups, RestoreStep: *job.Repository.Restore, job: job, db: db}
 	var outcome wire.RestoreOutcome
 	switch s.Action {
 	case wire.LoadDatabase:
 		outcome, err = s.load(ctx)
 	case wire.SwitchDatabase:
-		outcome, err = s.settle(ctx, db.Switch(s.RestoreStep))
+		outcome, err = renameSwitch{s}.commit(ctx)
 	default:
-		outcome, err = s.settle(ctx, db.Drop(s.RestoreStep))
+		outcome, err = renameSwitch{s}.cancel(ctx)
 	}
 	if exit, exited := errors.AsType[process.ExitError](err); exited {
 		outcome.Interrupted, outcome.Survived = exit.Code == dumps.ExitInterrupted, exit.Code == dumps.ExitSurvived
@@ -129,22 +132,7 @@ func (s restoreStep) run(ctx context.Context, argv []string) ([]byte, error) {
 	return nil, scriptError{strings.TrimPrefix(strings.TrimSpace(string(complaint.Bytes())), "error: "), err}
 }
 
-// settle runs the switch or the drop.
-func (s restoreStep) settle(ctx context.Context, argv []string) (outcome wire.RestoreOutcome, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, switchLimit, fmt.Errorf("it did not end within %s", switchLimit))
-	defer cancel()
-	said, err := s.run(ctx, argv)
-	if err != nil {
-		return wire.RestoreOutcome{Interrupted: ctx.Err() != nil}, err
-	}
-	outcome.Switched, outcome.Warning, err = dumps.ReadSwitched(said)
-	if outcome.Switched && s.Loaded.Old != 0 {
-		outcome.Aside = s.db.Aside(s.Rollout)
-	}
-	return outcome, err
-}
-
-// load downloads a snapshot in the place of the last dump, and loads it into a second database.
+// load checks the server, downloads a snapshot in the place of the last dump, and fills and verifies a second database.
 func (s restoreStep) load(ctx context.Context) (outcome wire.RestoreOutcome, err error) {
 	if _, err := s.run(ctx, s.db.Check(s.IfEmpty)); err != nil {
 		return outcome, err

@@ -98,11 +98,11 @@ type Guard struct {
 	aside    setAside
 	mark     useMark
 	handover handover
+	folders  folderSwitch
 
-	tracks      bool // whether to record which volumes have had files
-	used        bool // whether a service process has run since the volumes were last scanned
-	swapProblem string
-	swept       string // swept identifies the rollouts that were current when Sweep last deleted downloaded files.
+	tracks bool   // whether to record which volumes have had files
+	used   bool   // whether a service process has run since the volumes were last scanned
+	swept  string // swept identifies the rollouts that were current when Sweep last deleted downloaded files.
 }
 
 // New returns a Guard, which lets no process use the volumes until Advance has been called.
@@ -111,6 +111,7 @@ func New(cfg Config) *Guard {
 	return &Guard{
 		Backups: &Backups{repositories: r}, Restores: Restores{r}, handover: handover{repositories: r},
 		cfg: cfg, host: home.Host{Environment: cfg.Folder.Environment()}, file: recordFile{folder: cfg.Folder}, mark: useMark{path: cfg.Folder.InUse()},
+		folders: folderSwitch{folder: cfg.Folder, loop: cfg.Loop},
 	}
 }
 
@@ -132,7 +133,7 @@ func (g *Guard) Load(s Stored, running bool) {
 		g.cfg.Logger.Error("cannot read the record of which host holds the data", "err", err)
 	}
 	if h.Swap, err = volumes.Pending(g.cfg.Folder); err != nil {
-		h.SwapUnknown, g.swapProblem = true, err.Error()
+		h.SwapUnknown, g.folders.problem = true, err.Error()
 	} else if h.Swap == "" {
 		h.Record = h.Record.Recheck(g.look, volumes.Names(g.cfg.Folder), volumesOf(s.Base))
 	}
@@ -173,7 +174,7 @@ func (g *Guard) Advance(f Facts) (home.Permit, Effects) {
 	activity := f.Activity
 	// The environment is not idle while it has background jobs, because one of them may be a cancelled `load` command that has not exited yet.
 	activity.Idle = f.Idle && g.cfg.Loop.Jobs() == 0
-	effects := g.swap(activity)
+	effects := g.folders.advance(&g.host, &g.file, activity)
 	if effects.FailRestore != "" {
 		activity.Restore = ""
 	}
@@ -181,36 +182,6 @@ func (g *Guard) Advance(f Facts) (home.Permit, Effects) {
 	g.permit = g.host.Permit(activity)
 	g.handover.advance(f, g.permit.Refusal)
 	return g.permit, effects
-}
-
-// swap does what the home.Permit requires: it swaps in the restored volumes, makes that swap permanent, or undoes it.
-func (g *Guard) swap(a home.Activity) (effects Effects) {
-	var err error
-	switch g.host.Permit(a).Swap {
-	case home.SwapBegin:
-		g.host.Swap = a.Restore
-		if err := volumes.Swap(g.cfg.Folder, a.Restore); err != nil {
-			effects.FailRestore = fmt.Sprintf("the volumes cannot be swapped: %v", err)
-		}
-		g.cfg.Loop.Again()
-		return effects
-	case home.SwapKeep:
-		if err = g.file.save(g.host.Record); err == nil {
-			effects.DropBase, err = true, volumes.Keep(g.cfg.Folder, g.host.Swap)
-		}
-	case home.SwapUndo:
-		err = volumes.Undo(g.cfg.Folder)
-	default:
-		return effects
-	}
-	if err != nil {
-		g.swapProblem = fmt.Sprintf("the restore cannot be finished or undone: %v", err)
-		g.cfg.Loop.WakeAt(time.Now().Add(time.Second))
-		return effects
-	}
-	g.host.Swap, g.swapProblem = "", ""
-	g.cfg.Loop.Again()
-	return effects
 }
 
 // retireServer sets the volumes of a server aside once its environment has become a database elsewhere.
@@ -311,7 +282,7 @@ func (g *Guard) Report(r *wire.Report, cluster string, base *wire.Instance) {
 	}
 	r.VolumesSince, r.SetAside, r.Handover = g.host.Record.VolumesSince, g.aside.sizes(), g.handover.report()
 	r.Refusal = cmp.Or(g.host.Doubt(), g.host.Loss())
-	r.Problem = cmp.Or(g.host.Doubt(), r.Problem, g.swapProblem, g.host.Loss())
+	r.Problem = cmp.Or(g.host.Doubt(), r.Problem, g.folders.problem, g.host.Loss())
 	if r.Step == model.Staged || r.Step == model.Prepared {
 		empty := func(name string) bool { return !g.cfg.Folder.HasFiles(name) }
 		r.FilledVolumes = new(strings.Join(slices.DeleteFunc(volumes.Names(g.cfg.Folder), empty), " "))

@@ -63,9 +63,9 @@ func TestRestoredVolumesStayOnlyIfTheRestoreGoesLive(t *testing.T) {
 		f.write("rows/table", "a mistake")
 		try := func(id string) {
 			o := wire.Rollout{ID: id, Candidate: *f.facts.Base, Restore: &wire.Restore{}}
-			chosen, err := f.Restores.Prepare(t.Context(), o)
+			chosen, err := f.Restores.Check(t.Context(), o)
 			require.NoError(t, err)
-			_, err = f.Restores.Fetch(t.Context(), o, chosen)
+			_, err = f.Restores.fetch(t.Context(), o, chosen)
 			require.NoError(t, err)
 			f.facts.Restore = id
 			f.settle()
@@ -109,9 +109,9 @@ func TestRestoreOfAnUnsuitableSnapshotIsRefused(t *testing.T) {
 			f.settings.Last = f.backUp().Taken
 			o := wire.Rollout{ID: "A", Candidate: *f.facts.Base, Restore: &wire.Restore{}}
 			change(f, &o)
-			chosen, err := f.Restores.Prepare(t.Context(), o)
+			chosen, err := f.Restores.Check(t.Context(), o)
 			if err == nil {
-				_, err = f.Restores.Fetch(t.Context(), o, chosen)
+				_, err = f.Restores.fetch(t.Context(), o, chosen)
 			}
 			require.ErrorContains(t, err, want)
 		})
@@ -123,9 +123,9 @@ func TestServerLoadsItsDumpFromElsewhereOnlyIfThatIsNamed(t *testing.T) {
 		f.onDump = func() error { f.write("dumps/db.dump", "rows"); return nil }
 		fetch := func(snapshot string) error {
 			o := wire.Rollout{ID: "A", Candidate: *f.facts.Base, Restore: &wire.Restore{Snapshot: snapshot}}
-			chosen, err := f.Restores.Prepare(t.Context(), o)
+			chosen, err := f.Restores.Check(t.Context(), o)
 			require.NoError(t, err)
-			_, err = f.Restores.Fetch(t.Context(), o, chosen)
+			_, err = f.Restores.fetch(t.Context(), o, chosen)
 			return err
 		}
 		f.settings.Last = f.backUp().Taken

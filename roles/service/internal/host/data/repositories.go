@@ -28,7 +28,7 @@ type repositories struct {
 	history   historyFile
 	scratchMu sync.Mutex // held while the scratch folder is used or deleted
 	// last is the result of the last restore that has reached the step Ready, or nil.
-	last atomic.Pointer[Prepared]
+	last atomic.Pointer[Replacement]
 }
 
 // lock takes the lock that every writer to a backup repository must hold. restic.Client relies on this

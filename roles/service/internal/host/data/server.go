@@ -18,7 +18,7 @@ const sequenceLimit = 20 * time.Second
 
 // serverState is what survives a restore.
 type serverState struct {
-	passwords Passwords
+	passwords passwords
 	settings  []byte // the settings of ALTER SYSTEM; nil if no server could be asked
 	// awaitsSequences is true until the positions of the sequences have been read. They change with every write,
 	// so that is the last thing that the old server does.
@@ -30,7 +30,7 @@ type serverState struct {
 func (r Restores) readServer(
 	ctx context.Context, o wire.Rollout, chosen model.Snapshot, running *model.Revision,
 ) (s serverState, err error) {
-	if s.passwords, err = r.Passwords(ctx, o, chosen, running); err != nil || s.passwords.source == "" {
+	if s.passwords, err = r.readPasswords(ctx, o, chosen, running); err != nil || s.passwords.source == "" {
 		return s, err
 	}
 	s.awaitsSequences = s.passwords.source == dumps.FromServer
@@ -56,12 +56,12 @@ func (r Restores) writeSettings(ctx context.Context, rev model.Revision, s serve
 	return strings.TrimSpace(string(said)), nil
 }
 
-// AwaitsSequences reports whether ReadSequences must be called before the service stops. The Prepared may be nil.
-func (p *Prepared) AwaitsSequences() bool { return p != nil && p.server.awaitsSequences }
+// AwaitsSequences reports whether ReadSequences must be called before the service stops. The Replacement may be nil.
+func (p *Replacement) AwaitsSequences() bool { return p != nil && p.server.awaitsSequences }
 
 // ReadSequences returns p with the positions of the running server's sequences. It ends the server's connections, so
 // the caller must have closed its port. `running` is its revision, or nil if it no longer runs.
-func (r Restores) ReadSequences(ctx context.Context, p Prepared, running *model.Revision) *Prepared {
+func (r Restores) ReadSequences(ctx context.Context, p Replacement, running *model.Revision) *Replacement {
 	p.server.awaitsSequences = false
 	if running == nil {
 		return &p
@@ -73,4 +73,17 @@ func (r Restores) ReadSequences(ctx context.Context, p Prepared, running *model.
 			strings.Join(strings.Fields(err.Error()), " "))
 	}
 	return &p
+}
+
+// advanceSequences moves the sequences of the restored server to where ReadSequences has found them.
+func (r Restores) advanceSequences(ctx context.Context, rev model.Revision, p *Replacement) error {
+	if len(p.server.sequences) == 0 {
+		return nil
+	}
+	said, err := r.ask(ctx, rev, dumps.AdvanceSequences(rev.Service), p.server.sequences, askLimit)
+	if err != nil {
+		return fmt.Errorf("the sequences cannot be moved to where they were: %w", err)
+	}
+	p.warn(string(said))
+	return nil
 }

@@ -44,7 +44,7 @@ type attempt struct {
 	expires time.Time // when the host reverts the rollout by itself, unless a newer order extends this deadline
 	// suspended is set if the host rebooted after committing to the rollout. The candidate is then restarted only if the rollout goes live.
 	suspended bool
-	prepared  *data.Prepared // the snapshot of a restore that has reached the step Ready
+	prepared  *data.Replacement // the snapshot of a restore that has reached the step Ready
 }
 
 // beforeRun is one run of the `before` command.
@@ -240,7 +240,7 @@ func (r *rollout) advance(live adopted, permit home.Permit) {
 	if r.attempt.job == nil && r.progress.Snapshot.Dump && rev.Service.Backup.Kind == model.BackupPostgres {
 		candidate.Steady = candidate.Healthy
 	}
-	if r.attempt.prepared.IsLoaded() { // It has already run on these files, and the site may be closed meanwhile.
+	if r.attempt.prepared.IsFilled() { // It has already run on these files, and the site may be closed meanwhile.
 		candidate.Steady = candidate.Healthy
 	}
 	switch step := nextStep(r.progress.Step, o.Step, candidate, r.processes.WorkersAre(&o.Candidate, process.IsSteady)); {

@@ -24,7 +24,7 @@ type result struct {
 	image     string // the image's digest in its registry
 	warning   string
 	snapshot  model.Snapshot
-	prepared  *data.Prepared
+	prepared  *data.Replacement
 	blameless bool // true if err was caused by the host, and not by the candidate
 }
 
@@ -69,7 +69,7 @@ func (s *steps) stageCandidate(o wire.Rollout, base *wire.Instance, wasLive bool
 			r.blameless = false
 		}
 		if r.err == nil && o.Restore != nil {
-			r.snapshot, r.err = s.restores.Prepare(ctx, o)
+			r.snapshot, r.err = s.restores.Check(ctx, o)
 		}
 		r.blameless = r.blameless || o.Restore != nil
 		return r
@@ -81,7 +81,7 @@ func (s *steps) stageCandidate(o wire.Rollout, base *wire.Instance, wasLive bool
 func (s *steps) fetch(o wire.Rollout, chosen model.Snapshot, running *model.Revision) work {
 	return func(ctx context.Context) result {
 		var last output.Tail
-		prepared, err := s.restores.MakeReady(ctx, o, chosen, running, &last)
+		prepared, err := s.restores.Fill(ctx, o, chosen, running, &last)
 		if err != nil {
 			return result{err: err, log: last.Lines(), blameless: true}
 		}
@@ -90,7 +90,7 @@ func (s *steps) fetch(o wire.Rollout, chosen model.Snapshot, running *model.Revi
 }
 
 // readSequences returns a function that asks a server for the last thing that a restore keeps of it.
-func (s *steps) readSequences(p data.Prepared, running *model.Revision) work {
+func (s *steps) readSequences(p data.Replacement, running *model.Revision) work {
 	return func(ctx context.Context) result {
 		prepared := s.restores.ReadSequences(ctx, p, running)
 		return result{prepared: prepared, warning: prepared.Warning()}
@@ -99,7 +99,7 @@ func (s *steps) readSequences(p data.Prepared, running *model.Revision) work {
 
 // finishRestore returns a function that completes a restore in the new instance, before that instance's port is opened.
 // The effective timeout is enforced by the coordinator.
-func (s *steps) finishRestore(rev model.Revision, p data.Prepared) work {
+func (s *steps) finishRestore(rev model.Revision, p data.Replacement) work {
 	return func(ctx context.Context) result {
 		var last output.Tail
 		warning, err := s.restores.Finish(ctx, rev, p, &last)

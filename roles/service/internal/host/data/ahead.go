@@ -1,0 +1,140 @@
+// This file fills and verifies the data of a restore while the service still runs. A second server does that in the
+// [scratch] folder, whose files then take the place of the download.
+
+package data
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/staging"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// fillAhead fills a second server. If the host lacks the memory for one, it leaves the download as it was, and Finish
+// fills the service itself after the switch.
+func (r Restores) fillAhead(
+	ctx context.Context, o wire.Rollout, p *Replacement, running *model.Revision, last *output.Tail,
+) error {
+	downloaded := *p
+	err := r.fillInScratch(ctx, o, p, running, last)
+	lack, isShort := errors.AsType[shortage](err)
+	if !isShort {
+		return err
+	}
+	if !lack.ofMemory {
+		return fmt.Errorf("the snapshot cannot be loaded beside the present data: %w; "+
+			"free some space, or restore on another host", lack)
+	}
+	*p = downloaded
+	p.warn("the dump was loaded only after the service had stopped, because a second server did not fit: " +
+		lack.Error())
+	if _, missing := os.Lstat(r.Folder.Restoring(o.ID)); missing == nil {
+		return nil
+	}
+	_, err = r.fetch(ctx, o, p.Snapshot)
+	return err
+}
+
+// fillInScratch moves the download into the scratch folder, fills a server there, and moves the result back.
+func (r Restores) fillInScratch(
+	ctx context.Context, o wire.Rollout, p *Replacement, running *model.Revision, last *output.Tail,
+) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	rev, download := o.Candidate.Revision, r.Folder.Restoring(o.ID)
+	s, release := r.openScratch(scratchJob{
+		name: string(process.Load), rev: rev, log: io.Discard, until: time.Now().Add(loadLimit),
+		spare: r.loadSpare(), keepsFiles: true, cancel: cancel,
+	})
+	defer release()
+	_, memory := needs(p.Snapshot, rev.Service, 0)
+	if err := s.lack(0, memory); err != nil {
+		return err
+	}
+	if err := s.createScratch(); err != nil {
+		return err
+	}
+	if err := errors.Join(volumes.Move(download, string(s.Folder)), os.RemoveAll(download)); err != nil {
+		return err
+	}
+	r.Loop.Go(func() { s.watchRoom(ctx) })
+	killsBefore := r.Machine.Memory().Kills
+	err := s.fillAndVerify(ctx, p, last, func(ctx context.Context) (serverState, error) {
+		return r.readServer(ctx, o, p.Snapshot, running)
+	})
+	if lack, isShort := errors.AsType[shortage](context.Cause(ctx)); isShort {
+		return lack
+	}
+	if err != nil && s.ranOutOfMemory(killsBefore) {
+		return shortage{"the host ran out of memory", true}
+	}
+	if err != nil {
+		return err
+	}
+	p.filled = true
+	if err := errors.Join(os.Mkdir(download, 0o700), volumes.Move(string(s.Folder), download)); err != nil {
+		return err
+	}
+	return staging.SyncFileSystem(download)
+}
+
+// loadSpare returns the disk space that the load of a dump must leave to the live services.
+func (r Restores) loadSpare() int64 {
+	free, err := r.Machine.DiskFree(string(r.Folder))
+	if err != nil {
+		return spareSpace
+	}
+	return max(spareSpace, spareOf(free))
+}
+
+// fillAndVerify fills the server, checks it, and gives it what belongs to the one that it replaces. It asks for that
+// only after the fill, which may take hours.
+func (s scratch) fillAndVerify(
+	ctx context.Context, p *Replacement, last *output.Tail, readServer func(context.Context) (serverState, error),
+) error {
+	builtIn := s.rev.Service
+	builtIn.Backup.Check = nil // The service's own check may expect recent data.
+	var settingsFile string
+	err := s.whileServing(ctx, func(ctx context.Context) error {
+		warning, err := p.filler.fill(ctx, s.Restores, s.rev, last)
+		if err != nil {
+			return err
+		}
+		p.warn(warning)
+		if err := s.check(ctx, append(dumps.Checks(builtIn, p.Snapshot), dumps.Analyze(builtIn)...)); err != nil {
+			return err
+		}
+		if p.server, err = readServer(ctx); err != nil {
+			return err
+		}
+		if settingsFile, err = s.writeSettings(ctx, s.rev, p.server); err != nil {
+			return err
+		}
+		warning, err = s.setPasswords(ctx, s.rev, p.Snapshot, p.server.passwords)
+		p.warn(warning)
+		return err
+	})
+	if err != nil || settingsFile == "" {
+		return err
+	}
+	// Settings for a larger machine or another image may keep the server from starting.
+	refusal := s.whileServing(ctx, func(context.Context) error { return nil })
+	if refusal == nil || ctx.Err() != nil {
+		return refusal
+	}
+	names, err := s.ask(ctx, s.rev, dumps.ResetSettings(s.rev.Service, settingsFile), nil, askLimit)
+	p.warn(fmt.Sprintf("the server does not start with the settings of ALTER SYSTEM, so these are reset: %s (%v)",
+		strings.Join(strings.Fields(string(names)), ", "), refusal))
+	return err
+}

@@ -1,0 +1,128 @@
+// This file chooses the snapshot of a restore, and refuses one that does not fit the service or the disk.
+
+package data
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/units"
+)
+
+// choose returns the snapshot of a restore. For a move, it only shows that the repository can be read.
+func (r Restores) choose(ctx context.Context, o wire.Rollout) (model.Snapshot, error) {
+	var chosen restic.Snapshot
+	err := r.ofRollout(ctx, o.ID, o.Candidate.Revision, func(ctx context.Context, repository restic.Repository, settings wire.Repository) error {
+		listing, err := repository.List(ctx)
+		if err != nil || o.Restore.Move {
+			return err
+		}
+		if chosen, err = chooseSnapshot(listing, o.Restore.Snapshot, settings); err != nil {
+			return err
+		}
+		if err := checkFits(describe(chosen), o.Candidate.Revision, o.Restore.Snapshot != ""); err != nil {
+			return err
+		}
+		if chosen.Is(settings.Last.ID) { // restic 0.14 lists no sizes, so use the recorded size instead of running restic again
+			chosen.Bytes = cmp.Or(chosen.Bytes, settings.Last.Bytes)
+		}
+		if o.Restore.Snapshot == "" && !o.Candidate.Revision.Service.Backup.MayShrink() {
+			if err := checkNotShrunk(ctx, repository, &chosen, settings); err != nil {
+				return err
+			}
+		}
+		return r.checkSpace(ctx, repository, chosen, o.Candidate.Revision.Service)
+	})
+	described := describe(chosen)
+	described.Migrations = chosen.Migrations
+	return described, err
+}
+
+// chooseSnapshot returns the snapshot with the given id, or the newest snapshot if id is "".
+func chooseSnapshot(listing restic.Listing, id string, settings wire.Repository) (restic.Snapshot, error) {
+	if s, found := listing.Find(id); found {
+		return s, nil
+	} else if id != "" && listing.Unreadable != "" {
+		return s, fmt.Errorf("%s is not among the snapshots of %s that can be read (%s)", id, settings.Of, listing.Unreadable)
+	} else if id != "" {
+		return s, fmt.Errorf("%s is not a complete snapshot of %s; %s", id, settings.Of, howToList(settings))
+	}
+	s, err := listing.Choose(restic.Expectation{Origin: settings.Origin, Last: settings.Last.ID, Recorded: settings.Recorded, Restored: settings.Restored})
+	switch {
+	case errors.Is(err, restic.ErrNoSnapshot):
+		return s, fmt.Errorf("the repository %s has no complete snapshot of %s", settings.ShownRepository(), settings.Of)
+	case errors.Is(err, restic.ErrForked):
+		return s, fmt.Errorf("%w; choose a snapshot, and repeat the command with its id after the environment's name", err)
+	case err != nil:
+		return s, fmt.Errorf("%w; name the snapshot that you want, and %s", err, howToList(settings))
+	}
+	return s, nil
+}
+
+func howToList(settings wire.Repository) string {
+	return fmt.Sprintf("list them with: forgeyard env backup %s --list", settings.Of)
+}
+
+// checkNotShrunk returns an error if the newest backup is suspiciously small. Normally the daemon has already determined that, and passes it
+// in settings.Shrunk. After a restore of the fleet's database, the daemon may not know the newest backup, so the sizes are compared here.
+func checkNotShrunk(ctx context.Context, repository restic.Repository, newest *restic.Snapshot, settings wire.Repository) (err error) {
+	if settings.Sound.ID != "" && !restic.HasShrunk(settings.Sound.Bytes, 0) {
+		return nil // The earlier snapshot is small. 0.10.0 recorded a warning even then.
+	}
+	shrunk := settings.Shrunk
+	if forgotten := settings.Restored && !newest.Is(settings.Last.ID); forgotten && settings.Sound.ID != "" && newest.Dump == settings.Sound.Dump {
+		if newest.Bytes == 0 {
+			newest.Bytes, err = repository.Size(ctx, newest.ID)
+		}
+		shrunk = newest.ShrunkFrom(settings.Sound.Bytes)
+	}
+	if err != nil || shrunk == "" {
+		return err
+	}
+	return fmt.Errorf("%s; name the snapshot that you want, such as %s from before the data shrank, or the newest, %s, and %s",
+		shrunk, cmp.Or(settings.Sound.ID, "one"), newest.ShortID(), howToList(settings))
+}
+
+// checkFits returns an error if rev may be unable to read the backup snapshot s. `named` is true if the operator chose the snapshot explicitly.
+func checkFits(s model.Snapshot, rev model.Revision, named bool) error {
+	switch loads, otherFiles := rev.Service.Backup.Loads(), !s.Dump && s.Version != rev.Version; {
+	case s.Dump && !loads:
+		return fmt.Errorf("the snapshot %s is a dump, and this version's service.yaml has no backup.load; restore it with --version %s", s.ID, s.Version)
+	case otherFiles && loads && !named:
+		return fmt.Errorf("the newest snapshot, %s, is not a dump: it holds the files of version %s, which version %s may be unable to read; "+
+			"add --version %[2]s, or name the snapshot to restore it anyway", s.ID, s.Version, rev.Version)
+	}
+	return nil
+}
+
+// checkSpace returns an error if the disk lacks the space to restore s while the current volumes still exist.
+func (r Restores) checkSpace(
+	ctx context.Context, repository restic.Repository, s restic.Snapshot, service model.Service,
+) error {
+	free, err := r.Machine.DiskFree(string(r.Folder))
+	if s.Bytes = cmp.Or(s.Bytes, s.Move); err == nil && s.Bytes == 0 {
+		s.Bytes, err = repository.Size(ctx, s.ID)
+	}
+	if err != nil {
+		return err
+	}
+	// The estimate leaves the live volumes out, because a harmful migration may be what has made them large.
+	if disk, _ := needs(describe(s), service, 0); s.Dump && disk+r.loadSpare() > free {
+		return fmt.Errorf("the snapshot %s needs at least %s for its dump and the loaded data, and the disk of %s has "+
+			"only %s free; free some space, or restore on another host",
+			s.ShortID(), units.Bytes(disk+r.loadSpare()), r.Folder, units.Bytes(free))
+	}
+	if s.Bytes+spareSpace <= free {
+		return nil
+	}
+	if least, err := repository.LeastSpace(ctx, s.ID, s.Bytes); err != nil || least+spareSpace <= free {
+		return err
+	}
+	return fmt.Errorf("the snapshot %s has %s, and the disk of %s has only %s free; free some space, or restore on another host",
+		s.ShortID(), units.Bytes(s.Bytes), r.Folder, units.Bytes(free))
+}
