@@ -29,7 +29,7 @@ type Backup struct {
 	// to DefaultBackupTimeout.
 	Timeout Duration `json:"timeout,omitempty"`
 	// Drill restores the newest snapshot beside the live service each week, if the service has a load command or
-	// SQLite. It needs feature version 11.
+	// SQLite.
 	// It is nil if the settings do not mention it, which is different from false only in a [SettingsChange].
 	Drill *bool `json:"drill,omitempty"`
 }
@@ -61,8 +61,8 @@ type BackupSteps struct {
 	// Stop stops the service while the backup copies its files.
 	Stop bool `json:"stop,omitempty"`
 
-	// Kind selects Forgeyard's own commands for a database, in place of Dump, Load and Volumes. `backup: postgres` is short for
-	// `backup: {kind: postgres}`. Hosts at feature version 10 do not support this field or those below it.
+	// Kind selects Forgeyard's own commands for a database, in place of Dump, Load and Volumes. `backup: postgres` is
+	// short for `backup: {kind: postgres}`.
 	Kind BackupKind `json:"kind,omitempty"`
 	// SizeVaries accepts a snapshot that is much smaller than the one before it, as that of a queue may be.
 	SizeVaries bool `json:"size_varies,omitempty"`
@@ -113,7 +113,7 @@ const (
 	// BackupAcceptTask resumes the deletion of old backups. Deletion is suspended when a check fails, or
 	// when a backup is much smaller than the earlier ones. The task runs only on request.
 	BackupAcceptTask = "@backup-accept"
-	// BackupDrillTask restores the newest snapshot beside the live service. It ends as missed if it was skipped. It needs feature version 11.
+	// BackupDrillTask restores the newest snapshot beside the live service. It ends as missed if it was skipped.
 	BackupDrillTask = "@backup-drill"
 )
 

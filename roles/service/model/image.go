@@ -33,11 +33,6 @@ func (s Service) checkImage() error {
 	return s.checkContainerSettings()
 }
 
-// HasContainerSettings reports whether the service sets shm_size, hostname or init.
-func (s Service) HasContainerSettings() bool {
-	return s.ShmSize != "" || s.Hostname != "" || s.Init != nil
-}
-
 var validHostname = lazyregexp.New(`^[A-Za-z0-9]([A-Za-z0-9.-]{0,61}[A-Za-z0-9])?$`)
 
 func (s Service) checkContainerSettings() error {
@@ -55,18 +50,6 @@ func (s Service) checkContainerSettings() error {
 		return fmt.Errorf("hostname: %.80q is not a host name; use up to 63 letters, digits, dots and hyphens, like rabbit-1", s.Hostname)
 	}
 	return nil
-}
-
-// HasArgs reports whether any command of the service has args.
-func (s Service) HasArgs() bool {
-	has := len(s.Args) > 0
-	for _, p := range s.Processes {
-		has = has || len(p.Args) > 0
-	}
-	for _, t := range s.Tasks {
-		has = has || len(t.Args) > 0
-	}
-	return has
 }
 
 // checkArgs checks the arguments for an image's ENTRYPOINT.

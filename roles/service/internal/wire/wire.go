@@ -275,11 +275,10 @@ type Report struct {
 	HealthCommandFailed bool `json:"health_command_failed,omitempty"`
 }
 
-// These are the opening words of three failures.
+// These are the opening words of two failures.
 const (
 	FailedByRestart = "the host or its keeper restarted during the rollout"
 	FailedByToken   = "the host's token expired"
-	FailedInBefore  = "before: "
 )
 
 // StatementMayRun is added to the reason of a failure that has interrupted `before`, which is usually a migration.

@@ -52,7 +52,8 @@ func TestPortAndHealthAreAddedOnlyIfTheServiceFileOmitsThem(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			check, err := readHealthcheck(inMemory("", []byte(`{"config": {`+c.config+`}}`)))
 			require.NoError(t, err)
-			s := Shipment{To: &Uploader{Plan: model.ShipmentPlan{Live: c.live}}, exposed: []int{22, 3000}, healthcheck: check}
+			to := &Uploader{Plan: model.ShipmentPlan{Live: c.live}}
+			s := Shipment{To: to, exposed: []int{22, 3000}, healthcheck: check}
 			text := "image: image\n" + c.file
 			got, err := s.complete([]byte(text), read(t, text), Sources{Generate: c.file == ""}, service.Settings{Domains: []string{"shop.test"}})
 			require.NoError(t, err)
