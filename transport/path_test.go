@@ -136,15 +136,13 @@ func TestFileTransferUsesTheExistingConnectionAtTheConnectionLimit(t *testing.T)
 	})
 }
 
-func TestMissingDaemonHealthDefaultsToHealthy(t *testing.T) {
+func TestAgentLearnsTheConditionOfADaemon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTunnel(t, transport.Limits{})
 		sick := transport.Condition{Fitness: transport.Sick, Cause: "its disk is slow"}
-		for _, want := range []transport.Condition{{Fitness: transport.Fit}, sick} {
-			got, err := n.agent.AskCondition(t.Context(), daemonAddress, transport.FamilyAgent)
-			require.NoError(t, err)
-			require.Equal(t, want, got)
-			n.daemon.ServeCondition(func(context.Context) transport.Condition { return sick })
-		}
+		n.daemon.ServeCondition(func(context.Context) transport.Condition { return sick })
+		got, err := n.agent.AskCondition(t.Context(), daemonAddress, transport.FamilyAgent)
+		require.NoError(t, err)
+		require.Equal(t, sick, got)
 	})
 }

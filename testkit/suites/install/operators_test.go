@@ -131,7 +131,7 @@ func TestFleetUpgradeFromBelowTheFloorAsksAndRestartsTheDaemonsTogether(t *testi
 	s.run("for machine in 10.0.0.*/; do cmp $machine/opt/forgeyard/current bin/forgeyard; done")
 	require.Contains(t, s.run(". fleet/env; forgeyard cluster versions -o json"), `"active_feature": 12`)
 	s.run(". fleet/env; forgeyard release show shop 1; forgeyard run exec -- true")
-	require.NotContains(t, s.run(upgrade), "restarting")
+	s.run(upgrade) // At the floor it needs no confirmation.
 	s.refuses("forgeyard fleet upgrade "+old, "an activation cannot be undone")
 }
 

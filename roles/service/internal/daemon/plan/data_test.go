@@ -193,11 +193,6 @@ func TestDatabaseNeverStartsOnASecondHost(t *testing.T) {
 			p.Served = p.Live
 			r := p.request("first", model.Deploy)
 			r.Revision.Service = database
-			for i := range p.snapshot.Hosts {
-				for _, needed := range append(r.Needs(), wire.CanBackups, wire.CanAddresses) {
-					p.snapshot.Hosts[i].Capabilities = append(p.snapshot.Hosts[i].Capabilities, string(needed))
-				}
-			}
 			c.change(p)
 			step := p.Step()
 			require.Contains(t, step.Rollouts[0].Progress.Reason, c.refusal)
