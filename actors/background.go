@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
@@ -29,7 +30,7 @@ func NewBackground(logger *slog.Logger, now func() time.Time) *Background {
 // Entry adds a status row for the named work to the output of [System.Tree], and returns the handle for updating it.
 // Each name must be unique.
 func (b *Background) Entry(name string) Entry {
-	rec := &record{path: "background/" + name, parent: pathCoordination, kind: KindService}
+	rec := &record{path: "background/" + name, parent: pathCoordination, kind: model.KindService}
 	b.sys.registry.add(rec, b.sys.cfg.Now())
 	return Entry{b.sys, rec}
 }

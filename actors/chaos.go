@@ -5,6 +5,8 @@ package actors
 import (
 	"errors"
 	"fmt"
+
+	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
 // wakeUp is an empty message that System.Crash sends to an actor. The actor panics only when it receives a message, and
@@ -24,12 +26,12 @@ func (s *System) Crash(path string) error {
 		return err
 	}
 	switch rec.kind {
-	case KindLoop:
+	case model.KindLoop:
 		select {
 		case rec.crashRequests <- errCrashRequested:
 		default: // A crash is already pending.
 		}
-	case KindWorker:
+	case model.KindWorker:
 		rec.crash.Store(1)
 		rec.mu.Lock()
 		defer rec.mu.Unlock()
@@ -56,7 +58,7 @@ func (s *System) Stall(path string, release <-chan struct{}) error {
 	if err != nil {
 		return err
 	}
-	if rec.kind == KindLoop || rec.kind == KindWorker {
+	if rec.kind == model.KindLoop || rec.kind == model.KindWorker {
 		return fmt.Errorf("actors: %q is a %s, and has no mailbox", path, rec.kind)
 	}
 	s.send(path, &stall{release})

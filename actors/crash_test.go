@@ -16,6 +16,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -269,7 +270,7 @@ func TestChaosRolesRecoverFromRandomActorCrashes(t *testing.T) {
 				require.Empty(t, h.exits)
 				var loops int
 				for _, i := range h.sys.Tree() {
-					if i.Kind == KindLoop {
+					if i.Kind == model.KindLoop {
 						loops++
 					}
 				}

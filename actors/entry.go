@@ -9,6 +9,7 @@ import (
 	"runtime/pprof"
 	"time"
 
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
@@ -107,7 +108,7 @@ func (e Entry) Worker(key string) Entry {
 	if e.rec == nil {
 		return Entry{}
 	}
-	rec := &record{path: e.rec.path + "/" + key, parent: e.rec.path, kind: KindWorker, key: key, role: e.rec.role, epoch: e.rec.epoch, guard: e.rec.guard}
+	rec := &record{path: e.rec.path + "/" + key, parent: e.rec.path, kind: model.KindWorker, key: key, role: e.rec.role, epoch: e.rec.epoch, guard: e.rec.guard}
 	e.sys.registry.add(rec, e.sys.cfg.Now())
 	return Entry{e.sys, rec}
 }

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
 func TestServiceThatAlwaysPanicsIsReportedAsFailing(t *testing.T) {
@@ -77,7 +79,7 @@ func TestGroupedFunctionsAllRestartWhenOneFails(t *testing.T) {
 		c.Services = []Service{{Name: "probe", Run: func(ctx context.Context) error { return Together(ctx, Service{"a", part}, Service{"b", part}) }}}
 	}, func(t *testing.T, h *host) {
 		row, _ := h.entry("services/probe/a")
-		require.Equal(t, []any{KindWorker, "services/probe", "a"}, []any{row.Kind, row.Parent, row.Key})
+		require.Equal(t, []any{model.KindWorker, "services/probe", "a"}, []any{row.Kind, row.Parent, row.Key})
 		require.Error(t, h.sys.Stall(row.Path, nil))
 		h.crash(row.Path)
 		synctest.Wait()

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/fsm"
 )
@@ -248,13 +249,13 @@ func (h *host) gone(r fsm.Role) {
 	})
 }
 
-func (h *host) entry(path string) (ActorInfo, bool) {
+func (h *host) entry(path string) (model.ActorInfo, bool) {
 	for _, i := range h.sys.Tree() {
 		if i.Path == path {
 			return i, true
 		}
 	}
-	return ActorInfo{}, false
+	return model.ActorInfo{}, false
 }
 
 // requireInOrder checks that, for one epoch, the last events of these kinds occurred in this order. It compares

@@ -14,19 +14,20 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/obs"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
 // Tree returns every running actor, loop and worker, with parents before their children. It only reads counters and
 // sends no messages, so a stuck actor cannot delay it.
-func (s *System) Tree() []ActorInfo {
+func (s *System) Tree() []model.ActorInfo {
 	now := s.cfg.Now()
 	records := s.rows()
 	slices.SortFunc(records, func(a, b *record) int {
 		return cmp.Or(cmp.Compare(kindRank(a.kind), kindRank(b.kind)), cmp.Compare(a.path, b.path))
 	})
-	infos := make([]ActorInfo, len(records))
+	infos := make([]model.ActorInfo, len(records))
 	for i, r := range records {
 		infos[i] = r.info(now)
 	}
@@ -49,7 +50,7 @@ func (s *System) rows() []*record {
 			records, present[r.path] = append(records, r), true
 		}
 	}
-	return slices.DeleteFunc(records, func(r *record) bool { return r.kind == KindWorker && !present[r.parent] })
+	return slices.DeleteFunc(records, func(r *record) bool { return r.kind == model.KindWorker && !present[r.parent] })
 }
 
 // RoleFailure explains in one line why a role on this node is not making progress, or returns "" if nothing is wrong. It reports a loop that
@@ -62,7 +63,7 @@ func (s *System) RoleFailure(role fsm.Role, epoch fsm.Epoch) string {
 		switch info := r.info(now); {
 		case info.StalledFor > 0:
 			failures = append(failures, fmt.Sprintf("%s has made no progress for %s", name(), info.StalledFor.Round(time.Second)))
-		case info.KeepsFailing, r.kind == KindLoop && info.Failures >= failingCount:
+		case info.KeepsFailing, r.kind == model.KindLoop && info.Failures >= failingCount:
 			failures = append(failures, fmt.Sprintf("%s has failed %d times in a row: %s", name(), info.Failures, info.LastFailure))
 		}
 	}
@@ -75,18 +76,18 @@ func (s *System) RoleFailure(role fsm.Role, epoch fsm.Epoch) string {
 
 // kindRank returns a sort key that puts the root and the "coordination" supervisor first. Sorting by path would not,
 // because their children's paths do not begin with their names.
-func kindRank(k Kind) int {
+func kindRank(k model.ActorKind) int {
 	switch k {
-	case KindRoot:
+	case model.KindRoot:
 		return 0
-	case KindCoordination:
+	case model.KindCoordination:
 		return 1
 	}
 	return 2
 }
 
-func (r *record) info(now time.Time) ActorInfo {
-	info := ActorInfo{
+func (r *record) info(now time.Time) model.ActorInfo {
+	info := model.ActorInfo{
 		Path: r.path, Parent: r.parent, Kind: r.kind, State: "running", Role: r.role, Epoch: r.epoch, Key: r.key,
 		MailboxDepth: r.queued.Load(), Messages: r.messages.Load(),
 	}
@@ -99,7 +100,7 @@ func (r *record) info(now time.Time) ActorInfo {
 	switch {
 	case info.StalledFor > 0:
 		info.State = "stalled"
-	case r.paused, r.kind == KindService && r.done.Load():
+	case r.paused, r.kind == model.KindService && r.done.Load():
 		info.State = "waiting"
 	case r.leaving:
 		info.State = "stopping"
@@ -115,17 +116,17 @@ func (r *record) info(now time.Time) ActorInfo {
 
 // depthOf returns how many levels an actor, loop or worker is below the root supervisor. The query parameter "depth"
 // filters by it.
-func depthOf(i ActorInfo) int {
+func depthOf(i model.ActorInfo) int {
 	switch i.Kind {
-	case KindRoot:
+	case model.KindRoot:
 		return 0
-	case KindCoordination:
+	case model.KindCoordination:
 		return 1
-	case KindRole, KindLeader:
+	case model.KindRole, model.KindLeader:
 		return 3
-	case KindLoop:
+	case model.KindLoop:
 		return 4
-	case KindWorker:
+	case model.KindWorker:
 		if i.Role == 0 { // The worker's parent is a daemon-wide service, not a role.
 			return 3
 		}
@@ -145,7 +146,7 @@ var (
 func Routes(s *System) []access.Route {
 	return []access.Route{{
 		Doc: &access.Doc{
-			Summary: "This daemon's actor tree", Response: access.JSONOf[Forest](),
+			Summary: "This daemon's actor tree", Response: access.JSONOf[model.Forest](),
 			Parameters: []access.Parameter{depthParameter, actorPathParameter},
 		},
 		Method: http.MethodGet, Pattern: "/v1/cluster/actors", Permission: access.ClusterRead,
@@ -164,11 +165,11 @@ func (s *System) serveActors(w http.ResponseWriter, r *http.Request) {
 		deepest = n
 	}
 	under := r.URL.Query().Get("path")
-	infos := slices.DeleteFunc(s.Tree(), func(i ActorInfo) bool {
+	infos := slices.DeleteFunc(s.Tree(), func(i model.ActorInfo) bool {
 		outside := under != "" && i.Path != under && !strings.HasPrefix(i.Path, under+"/")
 		return outside || (deepest >= 0 && depthOf(i) > deepest)
 	})
-	access.WriteJSON(w, http.StatusOK, Forest{
+	access.WriteJSON(w, http.StatusOK, model.Forest{
 		APIVersion: "forgeyard.dev/v1", Kind: "ActorTree", ObservedAt: s.cfg.Now(),
 		Node: s.self.Node, NodeName: s.name(), Incarnation: s.self.Incarnation,
 		Actors: infos, DeadLetters: s.DeadLetters(), Unhandled: s.Unhandled(),

@@ -17,6 +17,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
 func ask(t testing.TB, s *System, query string) (int, []byte) {
@@ -32,7 +33,7 @@ func TestTreeListsEveryActorAndLoop(t *testing.T) {
 		h.settle(time.Second)
 		code, body := ask(t, h.sys, "")
 		require.Equal(t, http.StatusOK, code)
-		var forest Forest
+		var forest model.Forest
 		require.NoError(t, json.Unmarshal(body, &forest))
 		require.Equal(t, "forgeyard.dev/v1", forest.APIVersion)
 		require.Equal(t, "ActorTree", forest.Kind)
@@ -44,10 +45,10 @@ func TestTreeListsEveryActorAndLoop(t *testing.T) {
 			require.True(t, seen[a.Parent], "%s stands before its parent", a.Path)
 			seen[a.Path] = true
 		}
-		i := slices.IndexFunc(forest.Actors, func(a ActorInfo) bool { return a.Path == instancePath(role, epoch) })
+		i := slices.IndexFunc(forest.Actors, func(a model.ActorInfo) bool { return a.Path == instancePath(role, epoch) })
 		require.GreaterOrEqual(t, i, 0)
 		got := forest.Actors[i]
-		require.Equal(t, KindRole, got.Kind)
+		require.Equal(t, model.KindRole, got.Kind)
 		require.Equal(t, role, got.Role)
 		require.Equal(t, epoch, got.Epoch)
 		require.Equal(t, cluster.GuardActive, got.GuardState)
@@ -58,7 +59,7 @@ func TestTreeListsEveryActorAndLoop(t *testing.T) {
 	}, &probe{role: role})
 }
 
-func pathsOf(f Forest) (list []string) {
+func pathsOf(f model.Forest) (list []string) {
 	for _, a := range f.Actors {
 		list = append(list, a.Path)
 	}
@@ -72,7 +73,7 @@ func TestActorsEndpointFiltersByDepthAndPath(t *testing.T) {
 		paths := func(query string) []string {
 			code, body := ask(t, h.sys, query)
 			require.Equal(t, http.StatusOK, code)
-			var forest Forest
+			var forest model.Forest
 			require.NoError(t, json.Unmarshal(body, &forest))
 			return pathsOf(forest)
 		}
@@ -95,7 +96,7 @@ func TestActorsEndpointRespondsWhileActorsAreStuck(t *testing.T) {
 		h.active(role)
 		release := make(chan struct{})
 		for _, i := range h.sys.Tree() {
-			if i.Kind != KindLoop {
+			if i.Kind != model.KindLoop {
 				require.NoError(t, h.sys.Stall(i.Path, release))
 			}
 		}
@@ -104,10 +105,10 @@ func TestActorsEndpointRespondsWhileActorsAreStuck(t *testing.T) {
 		code, body := ask(t, h.sys, "")
 		require.Equal(t, http.StatusOK, code)
 		require.Zero(t, time.Since(began), "it waits for nobody")
-		var forest Forest
+		var forest model.Forest
 		require.NoError(t, json.Unmarshal(body, &forest))
 		for _, a := range forest.Actors {
-			if a.Kind != KindLoop {
+			if a.Kind != model.KindLoop {
 				require.GreaterOrEqual(t, a.OldestMessageAge, 3*time.Second, a.Path)
 			}
 		}
@@ -161,7 +162,7 @@ func BenchmarkActorsEndpoint(b *testing.B) {
 	}()
 	parent := instancePath(role, 1)
 	for i := len(h.sys.Tree()); i < 200; i++ {
-		rec := &record{path: parent + "/" + string(rune('a'+i%26)) + strings.Repeat("x", i), parent: parent, kind: KindLoop, role: role, epoch: 1}
+		rec := &record{path: parent + "/" + string(rune('a'+i%26)) + strings.Repeat("x", i), parent: parent, kind: model.KindLoop, role: role, epoch: 1}
 		h.sys.registry.add(rec, time.Now())
 		rec.failed("a failure of an ordinary length, with a reason", true)
 	}

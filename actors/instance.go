@@ -13,6 +13,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport/tasks"
@@ -72,7 +73,7 @@ func newRoleInstance(s *System, rs *roleState, epoch fsm.Epoch) *roleInstance {
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
 	t.tasks = newWaitGroup(&s.work, t.ended)
 	t.rec = &record{
-		path: t.path(), parent: rolePath(t.role()), kind: KindRole, role: t.role(), epoch: epoch,
+		path: t.path(), parent: rolePath(t.role()), kind: model.KindRole, role: t.role(), epoch: epoch,
 		guard: t.guardState, bound: MaxWork, onStopping: t.revokeGuard, onStopped: t.tasks.done,
 	}
 	return t

@@ -14,6 +14,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
@@ -160,7 +161,7 @@ func newLeadership(s *System, term uint64) *leadership {
 	l.retry = backoff.Pause{First: min(proposalBackoff, s.cfg.Tick), Limit: proposalBackoffMax}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	l.tasks = newWaitGroup(&s.work, l.ended)
-	l.rec = &record{path: l.path(), parent: pathLeader, kind: KindLeader, onStopping: l.cancel, onStopped: l.tasks.done}
+	l.rec = &record{path: l.path(), parent: pathLeader, kind: model.KindLeader, onStopping: l.cancel, onStopped: l.tasks.done}
 	return l
 }
 

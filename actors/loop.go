@@ -8,6 +8,7 @@ import (
 	"fmt"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/trace"
 )
 
@@ -16,7 +17,7 @@ var errLoopReturned = errors.New("the loop returned although its role is still a
 // runLoop runs a loop and all of its restarts on the calling goroutine, so two runs never overlap.
 func (t *roleInstance) runLoop(g cluster.RoleGuard, loop Loop) {
 	rec := &record{
-		path: t.path() + "/" + loop.Name, parent: t.path(), kind: KindLoop, role: t.role(), epoch: t.epoch,
+		path: t.path() + "/" + loop.Name, parent: t.path(), kind: model.KindLoop, role: t.role(), epoch: t.epoch,
 		guard: g.State, crashRequests: make(chan error, 1),
 	}
 	t.sys.registry.add(rec, t.sys.cfg.Now())
@@ -68,7 +69,7 @@ type Retained interface{ Close() }
 // Call the returned "release" function when the loop's current run returns. If e is not a loop's
 // Entry, nothing is retained, and release closes the value.
 func (e Entry) Retain(create func() Retained) (value Retained, release func()) {
-	if e.rec == nil || e.rec.kind != KindLoop {
+	if e.rec == nil || e.rec.kind != model.KindLoop {
 		value = create()
 		return value, value.Close
 	}

@@ -11,6 +11,8 @@ import (
 	"runtime/pprof"
 
 	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
 // props returns the properties for spawning one actor. Every actor of this package is created through it, and the
@@ -104,7 +106,7 @@ func (s *System) panicked(rec *record, msg, reason any) {
 	s.log.Error("actor panicked", "actor", rec.path, "message", typeName(msg),
 		"reason", reason, "stack", string(debug.Stack()))
 	switch {
-	case rec.kind == KindRoot:
+	case rec.kind == model.KindRoot:
 		s.die(fmt.Sprint(reason))
 	case !rec.isLeaving():
 		panic(reason)

@@ -10,10 +10,12 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
 // entryAt returns an Entry for an actor of the given kind, and a context that carries it. The Entry reads the current time from *now.
-func entryAt(kind Kind, now *time.Time) (context.Context, Entry) {
+func entryAt(kind model.ActorKind, now *time.Time) (context.Context, Entry) {
 	sys := &System{log: slog.New(slog.DiscardHandler)}
 	sys.cfg.Now = func() time.Time { return *now }
 	e := Entry{sys, &record{kind: kind}}
@@ -22,13 +24,13 @@ func entryAt(kind Kind, now *time.Time) (context.Context, Entry) {
 
 func TestRepeatedFailuresMarkAServiceOrWorkerAsFailing(t *testing.T) {
 	for name, c := range map[string]struct {
-		kind   Kind
+		kind   model.ActorKind
 		period time.Duration
 		needed int // the number of failures after which the work is reported as failing
 	}{
-		"a service that retries often": {KindService, time.Second, 61},
-		"a part of a service":          {KindWorker, 30 * time.Second, 5},
-		"work that is done daily":      {KindService, 24 * time.Hour, 2},
+		"a service that retries often": {model.KindService, time.Second, 61},
+		"a part of a service":          {model.KindWorker, 30 * time.Second, 5},
+		"work that is done daily":      {model.KindService, 24 * time.Hour, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			now := time.Unix(0, 0)
@@ -49,7 +51,7 @@ func TestRepeatedFailuresMarkAServiceOrWorkerAsFailing(t *testing.T) {
 
 func TestLoopThatReportsProgressIsNotMarkedAsStalled(t *testing.T) {
 	now := time.Unix(0, 0)
-	_, e := entryAt(KindLoop, &now)
+	_, e := entryAt(model.KindLoop, &now)
 	e.Busy(time.Minute)
 	now = now.Add(59 * time.Second)
 	e.Progressed()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/reconcile"
 )
 
@@ -63,7 +64,7 @@ func TestReconcilerRunsItsChecksOnlyOnTheLeader(t *testing.T) {
 		require.Zero(t, s.sweeps(), "another node leads")
 		info, ok := h.entry(pathReconciler)
 		require.True(t, ok)
-		require.Equal(t, KindReconciler, info.Kind)
+		require.Equal(t, model.KindReconciler, info.Kind)
 		require.Equal(t, pathCoordination, info.Parent)
 
 		h.backend.lead()

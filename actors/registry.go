@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -49,7 +50,7 @@ const maxFailure = 256
 type record struct {
 	path   string
 	parent string
-	kind   Kind
+	kind   model.ActorKind
 	key    string // identifies a worker's work item; empty for other kinds
 	role   fsm.Role
 	epoch  fsm.Epoch
@@ -75,7 +76,7 @@ type record struct {
 	started   time.Time
 	restarts  int
 	failure   string
-	scan      Scan
+	scan      model.ActorScan
 	streak    streak
 	progress  progress
 	paused    bool   // whether a loop or worker has failed and not been restarted yet
@@ -113,7 +114,7 @@ func (r *record) endRun(failed bool) {
 // to the new record.
 func (r *record) successor() *record {
 	next := &record{path: r.path, parent: r.parent, kind: r.kind, role: r.role}
-	if r.kind == KindService {
+	if r.kind == model.KindService {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		next.restarts, next.failure, next.streak = r.restarts, r.failure, r.streak
@@ -124,7 +125,7 @@ func (r *record) successor() *record {
 func (r *record) scanned(at time.Time, result string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.scan = Scan{At: at, Result: result}
+	r.scan = model.ActorScan{At: at, Result: result}
 }
 
 func (r *record) isLeaving() bool {

@@ -10,6 +10,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/trace"
 )
 
@@ -25,7 +26,7 @@ func (r *root) Receive(c actor.Context) {
 	switch m := c.Message().(type) {
 	case *actor.Started:
 		r.crashes.budget = r.sys.cfg.Budget
-		r.rec = &record{path: pathCoordination, parent: pathRoot, kind: KindCoordination}
+		r.rec = &record{path: pathCoordination, parent: pathRoot, kind: model.KindCoordination}
 		props := r.sys.props(r.rec, func() actor.Actor { return &coordination{sys: r.sys, rec: r.rec} })
 		if _, err := c.SpawnNamed(props, pathCoordination); err != nil {
 			panic(fmt.Errorf("spawn the coordination supervisor: %w", err))
@@ -97,7 +98,7 @@ func (k *coordination) Receive(c actor.Context) {
 // the watcher, which is last, stops first.
 func (k *coordination) childSpecs() []*childSpec {
 	var list []*childSpec
-	add := func(path string, kind Kind, rs *roleState, make func(*record) actor.Actor) {
+	add := func(path string, kind model.ActorKind, rs *roleState, make func(*record) actor.Actor) {
 		rec := &record{path: path, parent: pathCoordination, kind: kind}
 		if rs != nil {
 			rec.role = rs.spec.Role
@@ -105,20 +106,20 @@ func (k *coordination) childSpecs() []*childSpec {
 		list = append(list, &childSpec{rec: rec, state: rs, make: make, crashes: failures{budget: k.sys.cfg.Budget}})
 	}
 	for _, service := range k.sys.services {
-		add(servicePath(service.Name), KindService, nil, func(rec *record) actor.Actor { return newServiceActor(k.sys, rec, service) })
+		add(servicePath(service.Name), model.KindService, nil, func(rec *record) actor.Actor { return newServiceActor(k.sys, rec, service) })
 	}
 	for _, rs := range k.sys.roles {
-		add(rolePath(rs.spec.Role), KindRoleSupervisor, rs, func(rec *record) actor.Actor {
+		add(rolePath(rs.spec.Role), model.KindRoleSupervisor, rs, func(rec *record) actor.Actor {
 			return &roleSupervisor{sys: k.sys, rec: rec, state: rs}
 		})
 	}
 	if k.sys.cfg.Reconciler != nil {
-		add(pathReconciler, KindReconciler, nil, func(rec *record) actor.Actor { return newReconciler(k.sys, rec) })
+		add(pathReconciler, model.KindReconciler, nil, func(rec *record) actor.Actor { return newReconciler(k.sys, rec) })
 	}
-	add(pathLeader, KindLeaderSupervisor, nil, func(rec *record) actor.Actor {
+	add(pathLeader, model.KindLeaderSupervisor, nil, func(rec *record) actor.Actor {
 		return &leaderSupervisor{sys: k.sys, rec: rec}
 	})
-	add(pathWatcher, KindWatcher, nil, func(rec *record) actor.Actor { return &watcher{sys: k.sys, rec: rec} })
+	add(pathWatcher, model.KindWatcher, nil, func(rec *record) actor.Actor { return &watcher{sys: k.sys, rec: rec} })
 	return list
 }
 
@@ -151,7 +152,7 @@ func (k *coordination) find(pid *actor.PID) *childSpec {
 // services only pause. A failure of the view watcher or the leader supervisor is escalated, because every role depends on them.
 func (k *coordination) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, message any) {
 	s := k.find(child)
-	if s != nil && s.rec.kind == KindService {
+	if s != nil && s.rec.kind == model.KindService {
 		s.rec.extendStreak(k.sys.cfg.Now())
 	}
 	switch {
@@ -160,7 +161,7 @@ func (k *coordination) HandleFailure(_ *actor.ActorSystem, sup actor.Supervisor,
 	case s.crashes.add(k.sys.cfg.Now()):
 		s.rec.failed(reason, true)
 		sup.RestartChildren(child)
-	case s.rec.kind == KindReconciler || s.rec.kind == KindService:
+	case s.rec.kind == model.KindReconciler || s.rec.kind == model.KindService:
 		k.suspend(s)
 		sup.StopChildren(child)
 	case s.state != nil:

@@ -6,6 +6,8 @@ package actors
 import (
 	"cmp"
 	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
 const (
@@ -33,7 +35,7 @@ func (s streak) keepsFailing() bool {
 // currentStreak returns the actor's streak of consecutive failures, or the zero value if the last failure is too old. For
 // a worker actor, the streak does not expire by default, because one try can take a long time. The caller must hold r.mu.
 func (r *record) currentStreak(now time.Time) streak {
-	if (r.kind != KindWorker || r.streak.expiry > 0) && now.Sub(r.streak.last) > cmp.Or(r.streak.expiry, streakExpiry) {
+	if (r.kind != model.KindWorker || r.streak.expiry > 0) && now.Sub(r.streak.last) > cmp.Or(r.streak.expiry, streakExpiry) {
 		return streak{}
 	}
 	return r.streak

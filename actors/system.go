@@ -14,6 +14,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/fsm"
 )
@@ -165,7 +166,7 @@ func Start(cfg Config) (*System, error) {
 	s.proto = newProtoSystem(s.log)
 	s.unsubscribe = s.countDeadLetters()
 
-	props := s.props(&record{path: pathRoot, kind: KindRoot, onStopped: func() { close(s.rootGone) }},
+	props := s.props(&record{path: pathRoot, kind: model.KindRoot, onStopped: func() { close(s.rootGone) }},
 		func() actor.Actor { return &root{sys: s} })
 	pid, err := s.proto.Root.SpawnNamed(props, pathRoot)
 	if err != nil {

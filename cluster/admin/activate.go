@@ -5,8 +5,10 @@ package admin
 import (
 	"context"
 
+	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
 )
@@ -15,12 +17,12 @@ const methodActivate = "activate"
 
 // Activate raises the feature version to the latest. Older Forgeyard versions cannot run in the
 // cluster afterwards. If some members are too old, it returns a membership.ErrFeature that names them.
-func (o *Operator) Activate(ctx context.Context, req ActivateRequest) (Activation, error) {
+func (o *Operator) Activate(ctx context.Context, req model.ActivateRequest) (model.Activation, error) {
 	// Wait briefly, because an upgraded member reports ready a moment before the view shows its new Forgeyard version.
 	o.awaitView(ctx, func(v fsm.View) bool { return supported(v) == nil })
 	// Check here as well, because the latest version of the leader may be a lower one.
 	if err := supported(o.cfg.Backend.View().View); err != nil {
-		return Activation{}, err
+		return model.Activation{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -50,8 +52,8 @@ func (o *Operator) RaiseToFloor(ctx context.Context) error {
 	// activate a higher version.
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
-	var done Activation
-	return o.cfg.Control.Call(ctx, leader.Node, transport.FamilyControl, methodActivate, ActivateRequest{}, &done)
+	var done model.Activation
+	return o.cfg.Control.Call(ctx, leader.Node, transport.FamilyControl, methodActivate, model.ActivateRequest{}, &done)
 }
 
 func (o *Operator) raise(ctx context.Context, from, to fsm.FeatureVersion) error {
@@ -68,13 +70,13 @@ func supported(v fsm.View) error {
 	if len(v.Unsupporting(fsm.LatestFeature())) == 0 {
 		return nil
 	}
-	return membership.RequireFeature(v, fsm.LatestFeature(), "the activation")
+	return cluster.RequireFeature(v, fsm.LatestFeature(), "the activation")
 }
 
-func (o *Operator) serveActivate(ctx context.Context, v fsm.View, req ActivateRequest) (Activation, error) {
-	a := Activation{Before: v.Feature, After: max(v.Feature, fsm.LatestFeature())}
+func (o *Operator) serveActivate(ctx context.Context, v fsm.View, req model.ActivateRequest) (model.Activation, error) {
+	a := model.Activation{Before: v.Feature, After: max(v.Feature, fsm.LatestFeature())}
 	for _, m := range v.Members {
-		a.Members = append(a.Members, Support{Name: membership.Name(m), Build: m.Build, Supports: fsm.FeatureVersion(m.Protocol.Max)})
+		a.Members = append(a.Members, model.Support{Name: membership.Name(m), Build: m.Build, Supports: fsm.FeatureVersion(m.Protocol.Max)})
 	}
 	err := supported(v)
 	if err == nil && !req.DryRun {

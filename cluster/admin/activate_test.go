@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/cluster/local"
-	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -46,12 +46,12 @@ func TestActivateWaitsForAMemberThatWasJustUpgraded(t *testing.T) {
 		defer func() { require.NoError(t, backend.Close()) }()
 		operator := admin.New(admin.Config{Backend: backend, Logger: slog.New(slog.DiscardHandler), Now: time.Now})
 
-		_, err = operator.Activate(t.Context(), admin.ActivateRequest{})
-		require.ErrorIs(t, err, membership.ErrFeature, "a member that stays on its old build holds the version back")
+		_, err = operator.Activate(t.Context(), model.ActivateRequest{})
+		require.ErrorIs(t, err, cluster.ErrFeature, "a member that stays on its old build holds the version back")
 
 		activated := make(chan error, 1)
 		go func() {
-			_, err := operator.Activate(t.Context(), admin.ActivateRequest{})
+			_, err := operator.Activate(t.Context(), model.ActivateRequest{})
 			activated <- err
 		}()
 		synctest.Wait()

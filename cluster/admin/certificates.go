@@ -9,6 +9,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/pki"
@@ -23,10 +24,10 @@ const (
 
 // Certificates collects the certificates of every member. A member that does not answer within two seconds has an
 // Error.
-func (o *Operator) Certificates(ctx context.Context) Certificates {
+func (o *Operator) Certificates(ctx context.Context) model.Certificates {
 	v := o.cfg.Backend.View()
-	out := Certificates{APIVersion: apiVersion, Kind: "Certificates", Rotation: v.Rotation, Revoked: append([]fsm.Revocation{}, v.Revoked...)}
-	out.Nodes = make([]NodeCertificate, len(v.Members))
+	out := model.Certificates{APIVersion: apiVersion, Kind: "Certificates", Rotation: v.Rotation, Revoked: append([]fsm.Revocation{}, v.Revoked...)}
+	out.Nodes = make([]model.NodeCertificate, len(v.Members))
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	var calls tasks.Children
@@ -46,7 +47,7 @@ func (o *Operator) Certificates(ctx context.Context) Certificates {
 }
 
 // askCertificates tries twice, because a member that has just loaded a new certificate closes its connections.
-func (o *Operator) askCertificates(ctx context.Context, node fsm.NodeID, into *NodeCertificate) error {
+func (o *Operator) askCertificates(ctx context.Context, node fsm.NodeID, into *model.NodeCertificate) error {
 	err := o.cfg.Control.Call(ctx, node, transport.FamilyControl, methodCertificates, nil, into)
 	if err != nil && ctx.Err() == nil {
 		err = o.cfg.Control.Call(ctx, node, transport.FamilyControl, methodCertificates, nil, into)
@@ -54,10 +55,10 @@ func (o *Operator) askCertificates(ctx context.Context, node fsm.NodeID, into *N
 	return err
 }
 
-func (o *Operator) ownCertificates() (n NodeCertificate) {
+func (o *Operator) ownCertificates() (n model.NodeCertificate) {
 	id := o.cfg.Identity
 	if id == nil {
-		return NodeCertificate{Error: "this node has no certificate"}
+		return model.NodeCertificate{Error: "this node has no certificate"}
 	}
 	for _, ca := range id.TrustedAuthorities() {
 		n.Trusts = append(n.Trusts, pki.AuthorityID(ca))
@@ -69,7 +70,7 @@ func (o *Operator) ownCertificates() (n NodeCertificate) {
 	}
 	for _, c := range o.cfg.Agents() {
 		subject, _ := pki.SubjectOf(c) // The TLS handshake has already verified the certificate.
-		n.Agents = append(n.Agents, AgentCertificate{
+		n.Agents = append(n.Agents, model.AgentCertificate{
 			Name: subject.ID, Host: subject.Kind == pki.KindHost, Serial: pki.SerialOf(c),
 			Expires: fsm.UnixMilli(c.NotAfter.UnixMilli()), Issuer: id.IssuerOf(c),
 		})
@@ -79,12 +80,12 @@ func (o *Operator) ownCertificates() (n NodeCertificate) {
 
 // Revoke makes every member refuse the given certificates and close the connections that use them. A
 // certificate that a member currently uses is revoked only if the cluster can safely lose that member.
-func (o *Operator) Revoke(ctx context.Context, req RevokeRequest) (Revoked, error) {
+func (o *Operator) Revoke(ctx context.Context, req model.RevokeRequest) (model.Revoked, error) {
 	if n := len(req.Certificates); n == 0 || n > maxRevokedAtOnce {
-		return Revoked{}, access.ErrBadRequest.Because("certificates: list between 1 and %d certificates", maxRevokedAtOnce)
+		return model.Revoked{}, access.ErrBadRequest.Because("certificates: list between 1 and %d certificates", maxRevokedAtOnce)
 	}
 	if slices.ContainsFunc(req.Certificates, func(r fsm.Revocation) bool { return r.ID.IsZero() || r.Expires == 0 }) {
-		return Revoked{}, access.ErrBadRequest.Because("certificates: each entry needs a serial number and an expiry time")
+		return model.Revoked{}, access.ErrBadRequest.Because("certificates: each entry needs a serial number and an expiry time")
 	}
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -93,7 +94,7 @@ func (o *Operator) Revoke(ctx context.Context, req RevokeRequest) (Revoked, erro
 	return r, err
 }
 
-func (o *Operator) serveRevoke(ctx context.Context, v fsm.View, req RevokeRequest) (out Revoked, err error) {
+func (o *Operator) serveRevoke(ctx context.Context, v fsm.View, req model.RevokeRequest) (out model.Revoked, err error) {
 	var pending []fsm.Revocation
 	for _, r := range req.Certificates {
 		if revoked(v, r.ID) {
@@ -107,7 +108,7 @@ func (o *Operator) serveRevoke(ctx context.Context, v fsm.View, req RevokeReques
 	for _, n := range o.Certificates(ctx).Nodes {
 		up[n.Node] = up[n.Node] && n.Error == ""
 		if slices.Contains(out.Revoked, n.Issuer) {
-			return out, membership.ErrUnsafe.Because("%s is the certificate authority of %s; replace it with forgeyard pki rotate", n.Issuer, n.Name)
+			return out, model.ErrUnsafe.Because("%s is the certificate authority of %s; replace it with forgeyard pki rotate", n.Issuer, n.Name)
 		}
 		if slices.Contains(out.Revoked, n.Serial) {
 			cut, out.InUseBy = append(cut, n.Node), append(out.InUseBy, n.Name)

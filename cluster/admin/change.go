@@ -11,29 +11,30 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
 )
 
 // placement returns the leader and the owners of the roles. It runs on the leader, which has the owners' health
 // reports.
-func (o *Operator) placement(v fsm.View) Placement {
-	p, reports := Placement{Leader: nameOf(v, o.self()), Roles: []Owner{}}, o.cfg.Backend.Reports()
+func (o *Operator) placement(v fsm.View) model.Placement {
+	p, reports := model.Placement{Leader: nameOf(v, o.self()), Roles: []model.Owner{}}, o.cfg.Backend.Reports()
 	for _, g := range v.Roles {
 		active := slices.ContainsFunc(reports, func(r cluster.NodeReport) bool {
 			return r.Node == g.Owner && slices.Contains(r.Roles, cluster.RoleStatus{Role: g.Role, Epoch: g.Epoch, State: cluster.GuardActive})
 		})
-		p.Roles = append(p.Roles, Owner{Role: g.Role, Node: nameOf(v, g.Owner), Epoch: g.Epoch, Active: active})
+		p.Roles = append(p.Roles, model.Owner{Role: g.Role, Node: nameOf(v, g.Owner), Epoch: g.Epoch, Active: active})
 	}
 	return p
 }
 
-func (o *Operator) newChange(v fsm.View, up membership.Reachable, m fsm.Member, verdict membership.Verdict) Change {
-	return Change{Node: m.Node, Name: membership.Name(m), Reachable: up[m.Node], Config: v.Config, Verdict: verdict, Before: o.placement(v)}
+func (o *Operator) newChange(v fsm.View, up membership.Reachable, m fsm.Member, verdict model.Verdict) model.Change {
+	return model.Change{Node: m.Node, Name: membership.Name(m), Reachable: up[m.Node], Config: v.Config, Verdict: verdict, Before: o.placement(v)}
 }
 
 // checkRequest rejects a new membership change if it is unsafe, or if the membership has changed since the dry run.
-func checkRequest(r Request, c Change) error {
+func checkRequest(r model.MemberRequest, c model.Change) error {
 	if c.Verdict.Allowed && r.ExpectedConfig != 0 && r.ExpectedConfig != c.Config {
 		return ErrConflict.Because("the fleet changed after this command checked it")
 	}
@@ -42,7 +43,10 @@ func checkRequest(r Request, c Change) error {
 
 // run performs a membership change, first as a dry run and then for real, and waits for the roles to move. The real request names
 // the member by id, so that a retry cannot affect a different member. If "vacates" is true, run waits until the member owns no role.
-func (o *Operator) run(ctx context.Context, kind string, req Request, vacates bool, call func(context.Context, Request) (Change, error)) (Change, error) {
+func (o *Operator) run(
+	ctx context.Context, kind string, req model.MemberRequest, vacates bool,
+	call func(context.Context, model.MemberRequest) (model.Change, error),
+) (model.Change, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	begun, dry := o.cfg.Now(), req
@@ -91,23 +95,23 @@ func olderLeader(err error) bool {
 }
 
 // handedOver reports whether the view shows that a leadership transfer or a drain has moved leadership as requested.
-func handedOver(v cluster.View, c Change) bool {
+func handedOver(v cluster.View, c model.Change) bool {
 	m, _ := v.Member(c.Node)
 	return c.Kind == "LeaderTransfer" && v.KnownLeader == c.Node || c.Kind == "Drain" && m.State == fsm.Draining && v.KnownLeader != c.Node
 }
 
 // doneUnderOlderLeader is the fallback for when leadership has moved to a daemon whose Forgeyard version is
 // too old for the requested operation. It fills in the result c from this node's own view, and adds a warning.
-func (o *Operator) doneUnderOlderLeader(c Change) Change {
+func (o *Operator) doneUnderOlderLeader(c model.Change) model.Change {
 	v := o.cfg.Backend.View()
-	c.After = Placement{Leader: nameOf(v.View, v.KnownLeader), Roles: []Owner{}}
+	c.After = model.Placement{Leader: nameOf(v.View, v.KnownLeader), Roles: []model.Owner{}}
 	c.Verdict.Warnings = append(c.Verdict.Warnings, "the new leader runs an older build, which cannot drain, undrain or transfer; see forgeyard cluster roles")
 	return c
 }
 
-func inactive(p Placement, roles []fsm.Role) []fsm.Role {
+func inactive(p model.Placement, roles []fsm.Role) []fsm.Role {
 	return slices.DeleteFunc(slices.Clone(roles), func(r fsm.Role) bool {
-		return slices.ContainsFunc(p.Roles, func(o Owner) bool { return o.Role == r && o.Active })
+		return slices.ContainsFunc(p.Roles, func(o model.Owner) bool { return o.Role == r && o.Active })
 	})
 }
 
@@ -124,7 +128,7 @@ const (
 
 // serveSettle waits for all roles to move off a member, and fails only if the member keeps one. A role may stay inactive on its
 // new owner, for example while PostgreSQL is down. That is not an error, because it must not block a machine's maintenance.
-func (o *Operator) serveSettle(ctx context.Context, req settleRequest) (Placement, error) {
+func (o *Operator) serveSettle(ctx context.Context, req settleRequest) (model.Placement, error) {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	tick := time.NewTicker(settlePoll)
@@ -133,7 +137,7 @@ func (o *Operator) serveSettle(ctx context.Context, req settleRequest) (Placemen
 		v := o.cfg.Backend.View().View
 		leadership, leads := o.cfg.Backend.Leadership()
 		if !leads {
-			return Placement{}, cluster.ErrNotLeader
+			return model.Placement{}, cluster.ErrNotLeader
 		}
 		current := v.LeaderEpoch.Term == leadership.Term && !slices.ContainsFunc(v.Roles, func(g fsm.RoleGrant) bool {
 			return !g.Vacant() && g.Epoch < v.LeaderEpoch.Epoch

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
 )
@@ -21,7 +22,7 @@ const (
 
 // Drain moves leadership and roles off a member, and waits for its requests in flight. Slow requests cause a warning. The member keeps
 // its vote, and stays drained across restarts until Undrain is called. Drain returns membership.ErrUnsafe if the quorum needs the member.
-func (o *Operator) Drain(ctx context.Context, req Request) (Change, error) {
+func (o *Operator) Drain(ctx context.Context, req model.MemberRequest) (model.Change, error) {
 	c, err := o.run(ctx, "Drain", req, true, o.drain.Do)
 	if err != nil || req.DryRun {
 		return c, err
@@ -54,14 +55,14 @@ func (o *Operator) awaitOwnRequests(ctx context.Context) (unfinished int) {
 }
 
 // Undrain makes a drained member active again. Roles do not move back.
-func (o *Operator) Undrain(ctx context.Context, req Request) (Change, error) {
+func (o *Operator) Undrain(ctx context.Context, req model.MemberRequest) (model.Change, error) {
 	return o.run(ctx, "Undrain", req, false, o.undrain.Do)
 }
 
-func (o *Operator) serveDrain(ctx context.Context, v fsm.View, req Request) (Change, error) {
+func (o *Operator) serveDrain(ctx context.Context, v fsm.View, req model.MemberRequest) (model.Change, error) {
 	m, err := membership.Resolve(v, req.Node)
 	if err != nil {
-		return Change{}, err
+		return model.Change{}, err
 	}
 	up := o.reachable(ctx, v)
 	c := o.newChange(v, up, m, membership.CanDrain(v, up, m.Node))
@@ -102,18 +103,18 @@ func (o *Operator) beginDrain(ctx context.Context, v fsm.View, up membership.Rea
 	return err
 }
 
-func (o *Operator) serveUndrain(ctx context.Context, v fsm.View, req Request) (Change, error) {
+func (o *Operator) serveUndrain(ctx context.Context, v fsm.View, req model.MemberRequest) (model.Change, error) {
 	m, err := membership.Resolve(v, req.Node)
 	if err != nil {
-		return Change{}, err
+		return model.Change{}, err
 	}
 	if m.State != fsm.Draining && m.State != fsm.Active {
-		return Change{}, ErrState.Because("%s is %s; only a drained member can be undrained", membership.Name(m), m.State)
+		return model.Change{}, ErrState.Because("%s is %s; only a drained member can be undrained", membership.Name(m), m.State)
 	}
 	up, after := o.reachable(ctx, v), v
 	after.Members = slices.Clone(v.Members)
 	after.Members[slices.Index(v.Members, m)].State = fsm.Active
-	c := o.newChange(v, up, m, membership.Verdict{Allowed: true, Before: membership.QuorumOf(v, up), After: membership.QuorumOf(after, up)})
+	c := o.newChange(v, up, m, model.Verdict{Allowed: true, Before: membership.QuorumOf(v, up), After: membership.QuorumOf(after, up)})
 	if !up[m.Node] {
 		c.Verdict.Warnings = append(c.Verdict.Warnings, c.Name+" is unreachable")
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -28,15 +29,15 @@ type maintenanceOrder struct {
 }
 
 // Maintenance returns the cluster's maintenance state from this node's local view.
-func (o *Operator) Maintenance() Maintenance {
+func (o *Operator) Maintenance() model.Maintenance {
 	v := o.cfg.Backend.View()
 	m := describeMaintenance(v.Maintenance, v.MaintenanceEpoch, v.MaintenanceNote)
 	m.APIVersion, m.Kind = apiVersion, "Maintenance"
 	return m
 }
 
-func describeMaintenance(state fsm.Maintenance, epoch fsm.Epoch, note fsm.MaintenanceNote) Maintenance {
-	return Maintenance{State: state, Epoch: epoch, Reason: note.Reason, By: note.By, Since: timeOf(note.Since), Until: timeOf(note.Until)}
+func describeMaintenance(state fsm.Maintenance, epoch fsm.Epoch, note fsm.MaintenanceNote) model.Maintenance {
+	return model.Maintenance{State: state, Epoch: epoch, Reason: note.Reason, By: note.By, Since: timeOf(note.Since), Until: timeOf(note.Until)}
 }
 
 func timeOf(t fsm.UnixMilli) time.Time {
@@ -48,10 +49,10 @@ func timeOf(t fsm.UnixMilli) time.Time {
 
 // SetMaintenance changes the maintenance state. The parameter "by" is the operator's name. It returns once this node has applied the change, so its caller's
 // next request sees the new state.
-func (o *Operator) SetMaintenance(ctx context.Context, req MaintenanceRequest, by string) (MaintenanceChange, error) {
+func (o *Operator) SetMaintenance(ctx context.Context, req model.MaintenanceRequest, by string) (model.MaintenanceChange, error) {
 	order, err := orderOf(req, by)
 	if err != nil {
-		return MaintenanceChange{}, err
+		return model.MaintenanceChange{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -66,7 +67,7 @@ func (o *Operator) SetMaintenance(ctx context.Context, req MaintenanceRequest, b
 	return c, err
 }
 
-func orderOf(r MaintenanceRequest, by string) (o maintenanceOrder, err error) {
+func orderOf(r model.MaintenanceRequest, by string) (o maintenanceOrder, err error) {
 	o = maintenanceOrder{
 		ID: cluster.NewRequestID(), State: r.State, By: fsm.Clip(by, fsm.MaxBy), DryRun: r.DryRun, Expected: r.ExpectedEpoch,
 		Reason: strings.TrimSpace(fsm.Clip(r.Reason, fsm.MaxReason)),
@@ -89,7 +90,7 @@ func orderOf(r MaintenanceRequest, by string) (o maintenanceOrder, err error) {
 	return o, nil
 }
 
-func (o *Operator) serveMaintenance(ctx context.Context, v fsm.View, order maintenanceOrder) (MaintenanceChange, error) {
+func (o *Operator) serveMaintenance(ctx context.Context, v fsm.View, order maintenanceOrder) (model.MaintenanceChange, error) {
 	expected, note := v.MaintenanceEpoch, fsm.MaintenanceNote{Reason: order.Reason, By: order.By, Since: o.now()}
 	if order.Expected != nil {
 		expected = *order.Expected
@@ -97,7 +98,7 @@ func (o *Operator) serveMaintenance(ctx context.Context, v fsm.View, order maint
 	if order.For > 0 {
 		note.Until = note.Since + fsm.UnixMilli(order.For.Milliseconds())
 	}
-	c := MaintenanceChange{Before: describeMaintenance(v.Maintenance, v.MaintenanceEpoch, v.MaintenanceNote)}
+	c := model.MaintenanceChange{Before: describeMaintenance(v.Maintenance, v.MaintenanceEpoch, v.MaintenanceNote)}
 	if order.DryRun {
 		c.After = describeMaintenance(order.State, 0, note)
 		return c, nil

@@ -12,6 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/exclusive"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
@@ -58,13 +59,13 @@ type Operator struct {
 	scopes *exclusive.Operations // used for TrustRootRotation only
 	turn   chan struct{}         // a lock that makes the leader check and commit one change at a time
 
-	drain, undrain, remove, transfer *membership.LeaderCall[Request, Change]
+	drain, undrain, remove, transfer *membership.LeaderCall[model.MemberRequest, model.Change]
 
-	settle   *membership.LeaderCall[settleRequest, Placement]
-	maintain *membership.LeaderCall[maintenanceOrder, MaintenanceChange]
-	activate *membership.LeaderCall[ActivateRequest, Activation]
-	revoke   *membership.LeaderCall[RevokeRequest, Revoked]
-	rotate   *membership.LeaderCall[RotateRequest, Rotated]
+	settle   *membership.LeaderCall[settleRequest, model.Placement]
+	maintain *membership.LeaderCall[maintenanceOrder, model.MaintenanceChange]
+	activate *membership.LeaderCall[model.ActivateRequest, model.Activation]
+	revoke   *membership.LeaderCall[model.RevokeRequest, model.Revoked]
+	rotate   *membership.LeaderCall[model.RotateRequest, model.Rotated]
 }
 
 // New registers the Operator's control methods. Run does its background work.
@@ -145,11 +146,11 @@ func (o *Operator) reachable(ctx context.Context, v fsm.View) membership.Reachab
 }
 
 // CanStop reports whether a member may be stopped now. It probes the members from this node.
-func (o *Operator) CanStop(ctx context.Context, node string) (membership.Verdict, error) {
+func (o *Operator) CanStop(ctx context.Context, node string) (model.Verdict, error) {
 	v := o.cfg.Backend.View().View
 	m, err := membership.Resolve(v, node)
 	if err != nil {
-		return membership.Verdict{}, err
+		return model.Verdict{}, err
 	}
 	return membership.CanStop(v, o.reachable(ctx, v), m.Node), nil
 }

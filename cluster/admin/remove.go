@@ -10,12 +10,13 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
 // Remove takes a member out of the cluster permanently. req.Confirm must repeat its name or id.
-func (o *Operator) Remove(ctx context.Context, req Request) (Change, error) {
+func (o *Operator) Remove(ctx context.Context, req model.MemberRequest) (model.Change, error) {
 	c, err := o.run(ctx, "Removal", req, false, o.remove.Do)
 	// A node that removes itself is disconnected before the leader's answer arrives, so that error means success.
 	if c.Node == o.self() && (membership.RefusedAsRemoved(err) || errors.Is(err, membership.ErrNotMember)) {
@@ -24,16 +25,16 @@ func (o *Operator) Remove(ctx context.Context, req Request) (Change, error) {
 	return c, err
 }
 
-func (o *Operator) serveRemove(ctx context.Context, v fsm.View, req Request) (Change, error) {
+func (o *Operator) serveRemove(ctx context.Context, v fsm.View, req model.MemberRequest) (model.Change, error) {
 	if id, err := fsm.ParseNodeID(req.Node); err == nil && v.Tombstoned(id) {
 		q := membership.QuorumOf(v, o.reachable(ctx, v))
-		c := o.newChange(v, nil, fsm.Member{Node: id}, membership.Verdict{Allowed: true, Before: q, After: q})
+		c := o.newChange(v, nil, fsm.Member{Node: id}, model.Verdict{Allowed: true, Before: q, After: q})
 		c.Already = true
 		return c, nil
 	}
 	m, err := membership.Resolve(v, req.Node)
 	if err != nil {
-		return Change{}, err
+		return model.Change{}, err
 	}
 	up := o.reachable(ctx, v)
 	c := o.newChange(v, up, m, membership.CanRemove(v, up, m.Node, req.Force))

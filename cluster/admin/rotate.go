@@ -13,14 +13,15 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/exclusive"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
 // Rotate validates and commits one step of rotating the certificate authority. If some certificate
 // holders are not ready, it returns an ErrRotation that names them.
-func (o *Operator) Rotate(ctx context.Context, req RotateRequest) (Rotated, error) {
+func (o *Operator) Rotate(ctx context.Context, req model.RotateRequest) (model.Rotated, error) {
 	if r := req.Rotation; r.From.IsZero() || r.To.IsZero() || r.From == r.To {
-		return Rotated{}, access.ErrBadRequest.Because("rotation: specify both the old and the new certificate authority")
+		return model.Rotated{}, access.ErrBadRequest.Because("rotation: specify both the old and the new certificate authority")
 	}
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -29,8 +30,8 @@ func (o *Operator) Rotate(ctx context.Context, req RotateRequest) (Rotated, erro
 	return r, err
 }
 
-func (o *Operator) serveRotate(ctx context.Context, v fsm.View, req RotateRequest) (Rotated, error) {
-	out := Rotated{Rotation: req.Rotation, Retired: req.Retire != 0}
+func (o *Operator) serveRotate(ctx context.Context, v fsm.View, req model.RotateRequest) (model.Rotated, error) {
+	out := model.Rotated{Rotation: req.Rotation, Retired: req.Retire != 0}
 	if revoked(v, req.Rotation.From) && v.Rotation != req.Rotation { // The rotation has already finished.
 		return out, nil
 	}
@@ -68,7 +69,7 @@ func (o *Operator) serveRotate(ctx context.Context, v fsm.View, req RotateReques
 // The cutoff is normally now. But retiring a CA needs a free entry, so if the list is full, the cutoff moves past
 // the old CA's expiry. That drops the revocations of the old CA's certificates, which are no longer needed. It may
 // also drop some of the new CA's, because entries do not name their issuer. This case therefore requires req.Force.
-func pruneRevokedBefore(list []fsm.Revocation, req RotateRequest, now fsm.UnixMilli) (fsm.UnixMilli, error) {
+func pruneRevokedBefore(list []fsm.Revocation, req model.RotateRequest, now fsm.UnixMilli) (fsm.UnixMilli, error) {
 	hasRoom := len(list) < fsm.MaxRevoked || slices.ContainsFunc(list, func(r fsm.Revocation) bool { return r.Expires < now })
 	if req.Retire == 0 || hasRoom {
 		return now, nil
@@ -83,7 +84,7 @@ func pruneRevokedBefore(list []fsm.Revocation, req RotateRequest, now fsm.UnixMi
 	return max(req.Retire, first.Expires) + 1, nil
 }
 
-func readyToRotate(fleet Certificates, req RotateRequest) error {
+func readyToRotate(fleet model.Certificates, req model.RotateRequest) error {
 	var blockers []string
 	for _, n := range fleet.Nodes {
 		switch {

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
 // Routes returns the routes of every command.
@@ -22,34 +23,44 @@ func (o *Operator) Routes() []access.Route {
 		serve := func(w http.ResponseWriter, r *http.Request) { access.WriteJSON(w, http.StatusOK, get(r.Context())) }
 		return access.Route{Method: http.MethodGet, Pattern: "/v1/cluster/" + name, Permission: access.ClusterRead, Handler: http.HandlerFunc(serve), Doc: doc}
 	}
-	maintain := func(ctx context.Context, req MaintenanceRequest) (MaintenanceChange, error) {
+	maintain := func(ctx context.Context, req model.MaintenanceRequest) (model.MaintenanceChange, error) {
 		return o.SetMaintenance(ctx, req, access.CallerOf(ctx).String())
 	}
 	return []access.Route{
 		command("drain", access.ClusterManage, false, post(o.Drain, noteChange), &access.Doc{
-			Summary: "Move leadership and roles off a member", Request: access.JSONOf[Request](), Response: access.JSONOf[Change](),
+			Summary: "Move leadership and roles off a member", Request: access.JSONOf[model.MemberRequest](),
+			Response: access.JSONOf[model.Change](),
 		}),
 		command("undrain", access.ClusterManage, false, post(o.Undrain, noteChange),
-			&access.Doc{Summary: "End a member's drain", Request: access.JSONOf[Request](), Response: access.JSONOf[Change]()}),
+			&access.Doc{
+				Summary: "End a member's drain", Request: access.JSONOf[model.MemberRequest](),
+				Response: access.JSONOf[model.Change](),
+			}),
 		command("transfer-leader", access.ClusterManage, false, post(o.TransferLeader, noteChange),
-			&access.Doc{Summary: "Move leadership", Request: access.JSONOf[Request](), Response: access.JSONOf[Change]()}),
+			&access.Doc{
+				Summary: "Move leadership", Request: access.JSONOf[model.MemberRequest](),
+				Response: access.JSONOf[model.Change](),
+			}),
 		command("remove", access.ClusterManage, true, post(o.Remove, noteChange),
-			&access.Doc{Summary: "Remove a member permanently", Request: access.JSONOf[Request](), Response: access.JSONOf[Change]()}),
+			&access.Doc{
+				Summary: "Remove a member permanently", Request: access.JSONOf[model.MemberRequest](),
+				Response: access.JSONOf[model.Change](),
+			}),
 		command("activate", access.ClusterManage, false, post(o.Activate, noteActivation), &access.Doc{
-			Summary: "Activate the newest feature version", Request: access.JSONOf[ActivateRequest](), Response: access.JSONOf[Activation](),
+			Summary: "Activate the newest feature version", Request: access.JSONOf[model.ActivateRequest](), Response: access.JSONOf[model.Activation](),
 		}),
 		command("revoke", access.ClusterManage, true, post(o.Revoke, noteRevocation),
-			&access.Doc{Summary: "Revoke certificates", Request: access.JSONOf[RevokeRequest](), Response: access.JSONOf[Revoked]()}),
+			&access.Doc{Summary: "Revoke certificates", Request: access.JSONOf[model.RevokeRequest](), Response: access.JSONOf[model.Revoked]()}),
 		command("rotate", access.ClusterManage, true, post(o.Rotate, noteRotation), &access.Doc{
-			Summary: "Perform one step of a certificate authority rotation", Request: access.JSONOf[RotateRequest](), Response: access.JSONOf[Rotated](),
+			Summary: "Perform one step of a certificate authority rotation", Request: access.JSONOf[model.RotateRequest](), Response: access.JSONOf[model.Rotated](),
 		}),
 		command("maintenance", access.ClusterMaintenance, false, post(maintain, noteMaintenance), &access.Doc{
-			Summary: "Set the maintenance state", Request: access.JSONOf[MaintenanceRequest](), Response: access.JSONOf[MaintenanceChange](),
+			Summary: "Set the maintenance state", Request: access.JSONOf[model.MaintenanceRequest](), Response: access.JSONOf[model.MaintenanceChange](),
 		}),
 		read("maintenance", func(context.Context) any { return o.Maintenance() },
-			&access.Doc{Summary: "The maintenance state", Response: access.JSONOf[Maintenance]()}),
+			&access.Doc{Summary: "The maintenance state", Response: access.JSONOf[model.Maintenance]()}),
 		read("certificates", func(ctx context.Context) any { return o.Certificates(ctx) },
-			&access.Doc{Summary: "Certificates and revocations", Response: access.JSONOf[Certificates]()}),
+			&access.Doc{Summary: "Certificates and revocations", Response: access.JSONOf[model.Certificates]()}),
 	}
 }
 
@@ -76,7 +87,7 @@ func post[Req, Resp any](do func(context.Context, Req) (Resp, error), note func(
 	})
 }
 
-func noteChange(req Request, c Change) access.AuditNote {
+func noteChange(req model.MemberRequest, c model.Change) access.AuditNote {
 	n := access.AuditNote{Skip: req.DryRun, Target: req.Node}
 	var parts []string
 	if c.Name != "" {
@@ -94,7 +105,7 @@ func noteChange(req Request, c Change) access.AuditNote {
 	return n
 }
 
-func noteMaintenance(req MaintenanceRequest, c MaintenanceChange) access.AuditNote {
+func noteMaintenance(req model.MaintenanceRequest, c model.MaintenanceChange) access.AuditNote {
 	detail := req.State.String()
 	if c.Before.State.Valid() {
 		detail = c.Before.State.String() + " -> " + detail
@@ -105,7 +116,7 @@ func noteMaintenance(req MaintenanceRequest, c MaintenanceChange) access.AuditNo
 	return access.AuditNote{Skip: req.DryRun, Target: req.State.String(), Detail: withReason(detail, req.Reason)}
 }
 
-func noteActivation(req ActivateRequest, a Activation) access.AuditNote {
+func noteActivation(req model.ActivateRequest, a model.Activation) access.AuditNote {
 	n := access.AuditNote{Skip: req.DryRun, Target: "feature version"}
 	if a.After != 0 {
 		n.Detail = fmt.Sprintf("%d -> %d", a.Before, a.After)
@@ -113,7 +124,7 @@ func noteActivation(req ActivateRequest, a Activation) access.AuditNote {
 	return n
 }
 
-func noteRevocation(req RevokeRequest, _ Revoked) access.AuditNote {
+func noteRevocation(req model.RevokeRequest, _ model.Revoked) access.AuditNote {
 	var serials []string
 	for _, r := range req.Certificates {
 		serials = append(serials, r.ID.String())
@@ -121,7 +132,7 @@ func noteRevocation(req RevokeRequest, _ Revoked) access.AuditNote {
 	return access.AuditNote{Skip: req.DryRun, Target: req.Holder, Detail: withReason("serial "+strings.Join(serials, ", "), req.Reason)}
 }
 
-func noteRotation(req RotateRequest, _ Rotated) access.AuditNote {
+func noteRotation(req model.RotateRequest, _ model.Rotated) access.AuditNote {
 	step := "switch"
 	if req.Retire != 0 {
 		step = "finish"

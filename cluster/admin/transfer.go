@@ -10,14 +10,15 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
 // TransferLeader hands leadership, and with it the roles, to the named voter, or to the best one. It returns ErrTarget
 // if that node cannot lead.
-func (o *Operator) TransferLeader(ctx context.Context, req Request) (Change, error) {
+func (o *Operator) TransferLeader(ctx context.Context, req model.MemberRequest) (model.Change, error) {
 	led := false // whether the target was already the leader before this command
-	return o.run(ctx, "LeaderTransfer", req, false, func(ctx context.Context, req Request) (Change, error) {
+	transfer := func(ctx context.Context, req model.MemberRequest) (model.Change, error) {
 		c, err := o.transfer.Do(ctx, req)
 		switch {
 		case err != nil:
@@ -36,10 +37,11 @@ func (o *Operator) TransferLeader(ctx context.Context, req Request) (Change, err
 			err = ErrTransfer.Because("%s won the election instead of %s", c.Before.Leader, c.Name)
 		}
 		return c, err
-	})
+	}
+	return o.run(ctx, "LeaderTransfer", req, false, transfer)
 }
 
-func (o *Operator) serveTransfer(ctx context.Context, v fsm.View, req Request) (Change, error) {
+func (o *Operator) serveTransfer(ctx context.Context, v fsm.View, req model.MemberRequest) (model.Change, error) {
 	up := o.reachable(ctx, v)
 	target, err := o.pickTarget(v, up)
 	if req.Node != "" {
@@ -52,10 +54,10 @@ func (o *Operator) serveTransfer(ctx context.Context, v fsm.View, req Request) (
 		}
 	}
 	if err != nil {
-		return Change{}, err
+		return model.Change{}, err
 	}
 	q := membership.QuorumOf(v, up)
-	c := o.newChange(v, up, target, membership.Verdict{Allowed: true, Before: q, After: q})
+	c := o.newChange(v, up, target, model.Verdict{Allowed: true, Before: q, After: q})
 	if c.Already = target.Node == o.self(); c.Already {
 		return c, nil
 	}

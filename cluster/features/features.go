@@ -22,14 +22,14 @@ func Release(feature fsm.FeatureVersion) string { return fmt.Sprintf("0.%d.0", f
 
 // Matrix lists which components of this Forgeyard version (N) and the previous one (N-1) work
 // together. The manual says which older versions can be upgraded directly.
-func Matrix() []Pair {
-	return []Pair{
-		{Part: "daemon N-1", With: "daemon N", Support: UntilActivation},
-		{Part: "daemon N-1", With: "schema N", Support: UntilContract},
-		{Part: "daemon N", With: "schema and data directory N-1", Support: Always},
-		{Part: "agent N-1", With: "daemon N", Support: Always},
-		{Part: "agent N", With: "daemon N-1", Support: Always},
-		{Part: "CLI N-1", With: "daemon N", Support: Always},
+func Matrix() []model.VersionPair {
+	return []model.VersionPair{
+		{Part: "daemon N-1", With: "daemon N", Support: model.UntilActivation},
+		{Part: "daemon N-1", With: "schema N", Support: model.UntilContract},
+		{Part: "daemon N", With: "schema and data directory N-1", Support: model.Always},
+		{Part: "agent N-1", With: "daemon N", Support: model.Always},
+		{Part: "agent N", With: "daemon N-1", Support: model.Always},
+		{Part: "CLI N-1", With: "daemon N", Support: model.Always},
 		{Part: "CLI N", With: "daemon N-1", Support: model.OlderCommands},
 	}
 }
@@ -41,14 +41,16 @@ const (
 )
 
 // Of builds the report of the members' versions from a view.
-func Of(v fsm.View) Report {
-	r := Report{
+func Of(v fsm.View) model.Versions {
+	r := model.Versions{
 		APIVersion: "forgeyard.dev/v1", Kind: "Versions", Active: v.Feature, Latest: fsm.LatestFeature(),
-		Members: []Member{}, Previous: PreviousRelease, Matrix: Matrix(), Findings: []health.Finding{},
+		Members: []model.MemberVersion{}, Previous: PreviousRelease, Matrix: Matrix(), Findings: []health.Finding{},
 	}
 	var older []string
 	for _, m := range v.Members {
-		row := Member{Name: membership.Name(m), Build: m.Build, Supports: fsm.FeatureVersion(m.Protocol.Max)}
+		row := model.MemberVersion{
+			Name: membership.Name(m), Build: m.Build, Supports: fsm.FeatureVersion(m.Protocol.Max),
+		}
 		if row.HoldsBack = row.Supports < r.Latest; row.HoldsBack {
 			older = append(older, fmt.Sprintf("%s (build %s)", row.Name, row.Build))
 		}
@@ -77,7 +79,10 @@ func Of(v fsm.View) Report {
 // Route returns the HTTP route that reports the members' versions.
 func Route(view func() fsm.View) access.Route {
 	return access.Route{
-		Doc:    &access.Doc{Summary: "The members' builds, and which versions can run together", Response: access.JSONOf[Report]()},
+		Doc: &access.Doc{
+			Summary:  "The members' builds, and which versions can run together",
+			Response: access.JSONOf[model.Versions](),
+		},
 		Method: http.MethodGet, Pattern: "/v1/cluster/versions", Permission: access.ClusterRead,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { access.WriteJSON(w, http.StatusOK, Of(view())) }),
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
@@ -190,7 +191,7 @@ func TestLaggingMemberFollowsALeaderItDoesNotKnow(t *testing.T) {
 		sleeper := join()
 		sleeper.stop()
 		m := join()
-		_, err := m.registrar.Promote(t.Context(), PromoteRequest{Node: m.name}, "the test")
+		_, err := m.registrar.Promote(t.Context(), model.PromoteRequest{Node: m.name}, "the test")
 		require.NoError(t, err)
 		require.NoError(t, first.node.StepDown(t.Context(), "the test wants the new voter"))
 		require.Equal(t, m, f.leader())
@@ -210,7 +211,7 @@ func TestOfflineVoterBlocksFurtherMembershipChanges(t *testing.T) {
 		m.start(false)
 		require.NoError(t, m.join(f.invite(leader, m), leader))
 		f.active(leader, m)
-		_, err := leader.registrar.Promote(t.Context(), PromoteRequest{Node: m.name}, "the test")
+		_, err := leader.registrar.Promote(t.Context(), model.PromoteRequest{Node: m.name}, "the test")
 		require.ErrorIs(t, err, raftnode.ErrConfigurationMoved)
 		x, _ := leader.node.View().Member(m.id)
 		require.Equal(t, fsm.Learner, x.Role, "refused, not left pending")

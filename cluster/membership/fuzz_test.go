@@ -12,6 +12,7 @@ import (
 	"github.com/fxamacker/cbor/v2"
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/corpus"
@@ -19,7 +20,7 @@ import (
 
 // messages returns an empty value of each message type, to decode into.
 func messages() []any {
-	return []any{&joinRequest{}, &joinReply{}, &hereReply{}, &vouchRequest{}, &vouchReply{}, &PromoteRequest{}, &observeRequest{}, &observeReply{}}
+	return []any{&joinRequest{}, &joinReply{}, &hereReply{}, &vouchRequest{}, &vouchReply{}, &model.PromoteRequest{}, &observeRequest{}, &observeReply{}}
 }
 
 func FuzzJoinMessages(f *testing.F) {

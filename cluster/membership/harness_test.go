@@ -17,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/netsim"
@@ -264,7 +265,7 @@ func (m *machine) join(token string, seeds ...*machine) error {
 // invite asks the node "at" to create a join token for the node m.
 func (f *fleet) invite(at, m *machine) string {
 	f.t.Helper()
-	added, err := at.registrar.Add(f.t.Context(), AddRequest{Node: m.id, Name: m.name}, "the test")
+	added, err := at.registrar.Add(f.t.Context(), model.AddRequest{Node: m.id, Name: m.name}, "the test")
 	require.NoError(f.t, err)
 	return added.Token
 }
@@ -310,7 +311,7 @@ func (f *fleet) grow(voters int) {
 		m.start(false)
 		require.NoError(f.t, m.join(f.invite(first, m), first))
 		f.active(first, m)
-		_, err := first.registrar.Promote(f.t.Context(), PromoteRequest{Node: m.name}, "the test")
+		_, err := first.registrar.Promote(f.t.Context(), model.PromoteRequest{Node: m.name}, "the test")
 		require.NoError(f.t, err)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
 )
@@ -67,13 +68,13 @@ func TestJoinAndPromotionWorkThroughAFollower(t *testing.T) {
 		f.active(follower, m)
 		require.Len(t, f.leader().node.Suffrage().Nonvoters, 1, "nobody is promoted by itself")
 
-		_, err := m.registrar.Promote(t.Context(), PromoteRequest{Node: "node-"}, "the test")
+		_, err := m.registrar.Promote(t.Context(), model.PromoteRequest{Node: "node-"}, "the test")
 		require.ErrorIs(t, err, ErrNoMember, "a prefix that means four members")
-		p, err := m.registrar.Promote(t.Context(), PromoteRequest{Node: m.id.String()}, "the test")
+		p, err := m.registrar.Promote(t.Context(), model.PromoteRequest{Node: m.id.String()}, "the test")
 		require.NoError(t, err)
 		require.Equal(t, 4, p.Voters)
 		require.False(t, p.Already)
-		p, err = m.registrar.Promote(t.Context(), PromoteRequest{Node: m.name}, "the test")
+		p, err = m.registrar.Promote(t.Context(), model.PromoteRequest{Node: m.name}, "the test")
 		require.NoError(t, err)
 		require.True(t, p.Already)
 	})
@@ -123,7 +124,7 @@ func TestJoinRefusesTheIDOfACurrentOrRemovedMember(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		f.grow(2)
 		leader, other := f.leader(), f.other()
-		_, err := leader.registrar.Add(t.Context(), AddRequest{Node: other.id}, "the test")
+		_, err := leader.registrar.Add(t.Context(), model.AddRequest{Node: other.id}, "the test")
 		require.ErrorIs(t, err, ErrAlreadyMember)
 
 		// An Active member that has lost its data cannot rejoin with a token.
@@ -136,7 +137,7 @@ func TestJoinRefusesTheIDOfACurrentOrRemovedMember(t *testing.T) {
 
 		_, err = leader.registrar.propose(t.Context(), fsm.RemoveMember{ExpectedConfig: leader.node.View().Config, Node: gone.id, Force: true})
 		require.NoError(t, err)
-		_, err = leader.registrar.Add(t.Context(), AddRequest{Node: gone.id}, "the test")
+		_, err = leader.registrar.Add(t.Context(), model.AddRequest{Node: gone.id}, "the test")
 		require.ErrorIs(t, err, ErrRemoved)
 		f.eventually(func() bool { return other.node.View().Tombstoned(gone.id) })
 		var reply joinReply
@@ -159,14 +160,14 @@ func TestPromotingALearnerThatIsNotReadyFailsAndSaysWhy(t *testing.T) {
 		// The learner stops responding, so its last contact becomes too old.
 		f.net.Isolate(m.addr)
 		<-time.After(2 * MaxSilence)
-		_, err := first.registrar.Promote(t.Context(), PromoteRequest{Node: m.name}, "the test")
+		_, err := first.registrar.Promote(t.Context(), model.PromoteRequest{Node: m.name}, "the test")
 		require.ErrorIs(t, err, ErrNotReady)
 		require.ErrorContains(t, err, "limit 2s")
 		require.Len(t, first.node.Suffrage().Voters, 1)
 		require.Equal(t, []string{"refused"}, f.audit.outcomes("cluster.promote"))
 		f.net.HealAll()
 		f.eventually(func() bool {
-			_, err := first.registrar.Promote(t.Context(), PromoteRequest{Node: m.name}, "the test")
+			_, err := first.registrar.Promote(t.Context(), model.PromoteRequest{Node: m.name}, "the test")
 			return err == nil
 		})
 	})
@@ -251,7 +252,7 @@ func TestAuditWriteHasATimeoutAndSurvivesCancellation(t *testing.T) {
 		left, leave := context.WithCancel(t.Context())
 		leave()
 		before := len(f.audit.outcomes("cluster.promote"))
-		_, err := r.Promote(left, PromoteRequest{Node: "nobody"}, "the test")
+		_, err := r.Promote(left, model.PromoteRequest{Node: "nobody"}, "the test")
 		require.ErrorIs(t, err, ErrNoMember)
 		require.Len(t, f.audit.outcomes("cluster.promote"), before+1)
 
@@ -259,7 +260,7 @@ func TestAuditWriteHasATimeoutAndSurvivesCancellation(t *testing.T) {
 		f.audit.down = true
 		f.audit.mu.Unlock()
 		begin := time.Now()
-		_, err = r.Promote(t.Context(), PromoteRequest{Node: "nobody"}, "the test")
+		_, err = r.Promote(t.Context(), model.PromoteRequest{Node: "nobody"}, "the test")
 		require.ErrorIs(t, err, ErrNoMember)
 		require.LessOrEqual(t, time.Since(begin), auditTimeout)
 	})

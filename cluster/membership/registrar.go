@@ -11,6 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
@@ -65,7 +66,7 @@ type RepairObserver interface {
 type Registrar struct {
 	cfg        Config
 	joins      limiter
-	promotion  *LeaderCall[PromoteRequest, Promoted]
+	promotion  *LeaderCall[model.PromoteRequest, model.Promoted]
 	wakeRepair chan struct{} // wakes the repair loop when a joiner requests the log
 	cancel     context.CancelFunc
 	done       sync.WaitGroup
@@ -117,31 +118,31 @@ func (r *Registrar) Close() {
 
 // Add creates a single-use join token for one node id. It needs PostgreSQL but not the leader: the
 // token is checked against the committed members again when it is redeemed.
-func (r *Registrar) Add(ctx context.Context, req AddRequest, actor string) (Added, error) {
+func (r *Registrar) Add(ctx context.Context, req model.AddRequest, actor string) (model.Added, error) {
 	added, err := r.add(ctx, req, actor)
 	r.audit(ctx, actor, "cluster.add", req.Node.String(), added.Name, err)
 	return added, err
 }
 
-func (r *Registrar) add(ctx context.Context, req AddRequest, actor string) (Added, error) {
+func (r *Registrar) add(ctx context.Context, req model.AddRequest, actor string) (model.Added, error) {
 	ttl := DefaultTokenTTL
 	if req.TTL != "" {
 		var err error
 		if ttl, err = time.ParseDuration(req.TTL); err != nil || ttl < time.Second || ttl > MaxTokenTTL {
-			return Added{}, ErrToken.Wrap(err, "ttl %q must be between 1s and %s", req.TTL, MaxTokenTTL)
+			return model.Added{}, ErrToken.Wrap(err, "ttl %q must be between 1s and %s", req.TTL, MaxTokenTTL)
 		}
 	}
 	v := r.cfg.Engine.View()
 	switch {
 	case !v.Initialised():
-		return Added{}, ErrNotFounded
+		return model.Added{}, ErrNotFounded
 	case len(req.Name) > fsm.MaxName:
-		return Added{}, access.ErrBadRequest.Because("the name has %d bytes; the limit is %d", len(req.Name), fsm.MaxName)
+		return model.Added{}, access.ErrBadRequest.Because("the name has %d bytes; the limit is %d", len(req.Name), fsm.MaxName)
 	case req.Node.IsZero():
-		return Added{}, ErrNoMember.Because("the node id is missing: `forgeyard pki issue node` prints it")
+		return model.Added{}, ErrNoMember.Because("the node id is missing: `forgeyard pki issue node` prints it")
 	}
 	if err := admissible(v.View, req.Node); err != nil {
-		return Added{}, err
+		return model.Added{}, err
 	}
 	token := newToken()
 	if req.Observer {
@@ -149,12 +150,12 @@ func (r *Registrar) add(ctx context.Context, req AddRequest, actor string) (Adde
 	}
 	hash, err := token.hash()
 	if err != nil {
-		return Added{}, err
+		return model.Added{}, err
 	}
 	if err := r.cfg.Tokens.CreateToken(ctx, hash, v.ClusterID, req.Node, ttl, actor); err != nil {
-		return Added{}, err
+		return model.Added{}, err
 	}
-	return Added{
+	return model.Added{
 		APIVersion: apiVersion, Kind: "JoinToken", ClusterID: v.ClusterID, Node: req.Node, Name: req.Name,
 		Token: string(token), TTLSeconds: int64(ttl / time.Second), Observer: req.Observer,
 	}, nil

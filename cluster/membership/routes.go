@@ -6,6 +6,7 @@ import (
 	"net/http"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
 const apiVersion = "forgeyard.dev/v1"
@@ -15,19 +16,19 @@ func Routes(r *Registrar) []access.Route {
 	return []access.Route{
 		{
 			Method: http.MethodPost, Pattern: "/v1/cluster/add", Permission: access.ClusterManage, Handler: http.HandlerFunc(r.serveAdd),
-			Doc: &access.Doc{Summary: "Make a join token", Request: access.JSONOf[AddRequest](), Response: access.JSONOf[Added]()},
+			Doc: &access.Doc{Summary: "Make a join token", Request: access.JSONOf[model.AddRequest](), Response: access.JSONOf[model.Added]()},
 		},
 		{
 			Method: http.MethodPost, Pattern: "/v1/cluster/promote", Permission: access.ClusterManage, Handler: http.HandlerFunc(r.servePromote),
 			Doc: &access.Doc{
-				Summary: "Make a learner a voter", Request: access.JSONOf[PromoteRequest](), Response: access.JSONOf[Promoted](),
+				Summary: "Make a learner a voter", Request: access.JSONOf[model.PromoteRequest](), Response: access.JSONOf[model.Promoted](),
 			},
 		},
 	}
 }
 
 func (r *Registrar) serveAdd(w http.ResponseWriter, req *http.Request) {
-	var in AddRequest
+	var in model.AddRequest
 	if err := access.ReadJSON(w, req, &in); err != nil {
 		access.WriteError(w, err)
 		return
@@ -41,7 +42,7 @@ func (r *Registrar) serveAdd(w http.ResponseWriter, req *http.Request) {
 }
 
 func (r *Registrar) servePromote(w http.ResponseWriter, req *http.Request) {
-	var in PromoteRequest
+	var in model.PromoteRequest
 	if err := access.ReadJSON(w, req, &in); err != nil {
 		access.WriteError(w, err)
 		return

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -14,9 +15,9 @@ import (
 type Reachable map[fsm.NodeID]bool
 
 // QuorumOf counts the voters of a view.
-func QuorumOf(v fsm.View, up Reachable) Quorum { return count(v.Members, up) }
+func QuorumOf(v fsm.View, up Reachable) model.Quorum { return count(v.Members, up) }
 
-func count(members []fsm.Member, up Reachable) (q Quorum) {
+func count(members []fsm.Member, up Reachable) (q model.Quorum) {
 	for _, m := range members {
 		if m.Role != fsm.Voter {
 			continue
@@ -36,7 +37,7 @@ func count(members []fsm.Member, up Reachable) (q Quorum) {
 
 // CanStop checks whether the nodes can be stopped at the same time. In the result, After.Holds() reports whether Raft would keep its quorum.
 // Allowed is stricter, because it assumes that drained voters stop too. Stopping a nonvoter or an unreachable node is always allowed.
-func CanStop(v fsm.View, up Reachable, nodes ...fsm.NodeID) Verdict {
+func CanStop(v fsm.View, up Reachable, nodes ...fsm.NodeID) model.Verdict {
 	left, costsVote := Reachable{}, false
 	for _, m := range v.Members {
 		stops := slices.Contains(nodes, m.Node)
@@ -52,7 +53,7 @@ func CanStop(v fsm.View, up Reachable, nodes ...fsm.NodeID) Verdict {
 
 // CanDrain reports whether it is safe to drain a member. A drained member may be stopped at any time,
 // so draining is allowed only if stopping would be. Draining an already drained member is allowed.
-func CanDrain(v fsm.View, up Reachable, node fsm.NodeID) Verdict {
+func CanDrain(v fsm.View, up Reachable, node fsm.NodeID) model.Verdict {
 	m, _ := v.Member(node)
 	after := changed(v, node, func(m *fsm.Member) { m.State = fsm.Draining })
 	out := newVerdict(v, up, count(after, up), node)
@@ -70,7 +71,7 @@ func CanDrain(v fsm.View, up Reachable, node fsm.NodeID) Verdict {
 
 // CanRemove decides whether a member may be removed. An unreachable voter may be removed only if force
 // is true. The quorum checks apply even with force.
-func CanRemove(v fsm.View, up Reachable, node fsm.NodeID, force bool) Verdict {
+func CanRemove(v fsm.View, up Reachable, node fsm.NodeID, force bool) model.Verdict {
 	m, _ := v.Member(node)
 	after := slices.DeleteFunc(slices.Clone(v.Members), func(m fsm.Member) bool { return m.Node == node })
 	out := newVerdict(v, up, count(after, up), node)
@@ -93,7 +94,7 @@ func CanRemove(v fsm.View, up Reachable, node fsm.NodeID, force bool) Verdict {
 
 // CanPromoteLearner checks whether the quorum rules allow a learner to become a voter. It does not
 // check the learner's replication progress, which only the leader knows; see CanPromote.
-func CanPromoteLearner(v fsm.View, up Reachable, node fsm.NodeID) Verdict {
+func CanPromoteLearner(v fsm.View, up Reachable, node fsm.NodeID) model.Verdict {
 	m, _ := v.Member(node)
 	after := changed(v, node, func(m *fsm.Member) { m.Role = fsm.Voter })
 	out := newVerdict(v, up, count(after, up), node)
@@ -126,8 +127,8 @@ func changed(v fsm.View, node fsm.NodeID, change func(*fsm.Member)) []fsm.Member
 }
 
 // newVerdict creates the Verdict for a membership change, before any quorum check. It refuses the change only if one of the nodes is not a member.
-func newVerdict(v fsm.View, up Reachable, after Quorum, nodes ...fsm.NodeID) Verdict {
-	out := Verdict{Allowed: true, Before: QuorumOf(v, up), After: after, LeaderMoves: slices.Contains(nodes, v.Leader)}
+func newVerdict(v fsm.View, up Reachable, after model.Quorum, nodes ...fsm.NodeID) model.Verdict {
+	out := model.Verdict{Allowed: true, Before: QuorumOf(v, up), After: after, LeaderMoves: slices.Contains(nodes, v.Leader)}
 	for _, n := range nodes {
 		if _, known := v.Member(n); !known {
 			return refuse(out, ErrNoMember.Hint, "node %s is not a member of the cluster", n)
@@ -141,23 +142,23 @@ func newVerdict(v fsm.View, up Reachable, after Quorum, nodes ...fsm.NodeID) Ver
 	return out
 }
 
-func refuse(v Verdict, hint, format string, args ...any) Verdict {
+func refuse(v model.Verdict, hint, format string, args ...any) model.Verdict {
 	v.Allowed, v.Reason, v.Hint = false, fmt.Sprintf(format, args...), hint
 	return v
 }
 
-func noQuorum(v Verdict, view fsm.View, up Reachable) Verdict {
+func noQuorum(v model.Verdict, view fsm.View, up Reachable) model.Verdict {
 	return refuse(v, "bring voters back; if they are lost for good, the cluster must be recovered",
 		"there is no quorum: %d of %d voters are reachable and %d are needed%s", v.Before.Reachable, v.Before.Voters, v.Before.Needed, missing(view, up))
 }
 
-func costsQuorum(v Verdict, verb string, view fsm.View, up Reachable, nodes ...fsm.NodeID) Verdict {
+func costsQuorum(v model.Verdict, verb string, view fsm.View, up Reachable, nodes ...fsm.NodeID) model.Verdict {
 	var names []string
 	for _, n := range nodes {
 		m, _ := view.Member(n)
 		names = append(names, Name(m))
 	}
-	others, hint := missing(view, up, nodes...), ErrUnsafe.Hint
+	others, hint := missing(view, up, nodes...), model.ErrUnsafe.Hint
 	if others == "" {
 		hint = "a fleet needs three voters to lose one, and five to lose two: add and promote more nodes first"
 	}
@@ -165,7 +166,7 @@ func costsQuorum(v Verdict, verb string, view fsm.View, up Reachable, nodes ...f
 		verb, strings.Join(names, " and "), v.After.Available, v.After.Voters, v.After.Needed, others)
 }
 
-func warnOfEvenCount(v *Verdict) {
+func warnOfEvenCount(v *model.Verdict) {
 	switch n := v.After.Voters; {
 	case n <= 2:
 		v.Warnings = append(v.Warnings, fmt.Sprintf("with a voter count of %d, losing any voter stops the cluster", n))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -31,12 +32,12 @@ func sketch(letters string) (fsm.View, Reachable) {
 
 func TestUnsafeMembershipChangesAreRefused(t *testing.T) {
 	first := fsm.NodeID{1}
-	checks := map[string]func(fsm.View, Reachable) Verdict{
-		"stop":    func(v fsm.View, up Reachable) Verdict { return CanStop(v, up, first) },
-		"drain":   func(v fsm.View, up Reachable) Verdict { return CanDrain(v, up, first) },
-		"remove":  func(v fsm.View, up Reachable) Verdict { return CanRemove(v, up, first, false) },
-		"force":   func(v fsm.View, up Reachable) Verdict { return CanRemove(v, up, first, true) },
-		"promote": func(v fsm.View, up Reachable) Verdict { return CanPromoteLearner(v, up, first) },
+	checks := map[string]func(fsm.View, Reachable) model.Verdict{
+		"stop":    func(v fsm.View, up Reachable) model.Verdict { return CanStop(v, up, first) },
+		"drain":   func(v fsm.View, up Reachable) model.Verdict { return CanDrain(v, up, first) },
+		"remove":  func(v fsm.View, up Reachable) model.Verdict { return CanRemove(v, up, first, false) },
+		"force":   func(v fsm.View, up Reachable) model.Verdict { return CanRemove(v, up, first, true) },
+		"promote": func(v fsm.View, up Reachable) model.Verdict { return CanPromoteLearner(v, up, first) },
 	}
 	for _, c := range []struct{ check, fleet, refusal string }{
 		{"stop", "VVV", ""}, {"stop", "UVV", ""}, {"stop", "DVV", ""}, {"stop", "LVU", ""}, {"stop", "VVVVU", ""},
@@ -52,7 +53,7 @@ func TestUnsafeMembershipChangesAreRefused(t *testing.T) {
 		got := checks[c.check](sketch(c.fleet))
 		require.Equal(t, c.refusal == "", got.Allowed, "%s %s: %s", c.check, c.fleet, got.Reason)
 		if !got.Allowed {
-			require.ErrorIs(t, got.Err(), ErrUnsafe)
+			require.ErrorIs(t, got.Err(), model.ErrUnsafe)
 			require.Contains(t, got.Reason, c.refusal)
 		}
 	}
@@ -62,7 +63,7 @@ func TestStopCheckReportsWhetherLeadershipAndRolesWouldMove(t *testing.T) {
 	v, up := sketch("VVVVD")
 	v.Leader, v.Roles = fsm.NodeID{1}, []fsm.RoleGrant{{Role: fsm.SchedulerLeader, Owner: fsm.NodeID{2}}, {Role: fsm.ReleaseCoordinator}}
 	got := CanStop(v, up, fsm.NodeID{1}, fsm.NodeID{2})
-	require.Equal(t, Quorum{Voters: 5, Needed: 3, Reachable: 5, Available: 4, CanLose: 1}, got.Before)
+	require.Equal(t, model.Quorum{Voters: 5, Needed: 3, Reachable: 5, Available: 4, CanLose: 1}, got.Before)
 	require.True(t, got.After.Holds(), "the drained voter still votes")
 	require.False(t, got.Allowed)
 	require.True(t, got.LeaderMoves)

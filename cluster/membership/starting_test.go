@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/transport"
@@ -62,7 +63,7 @@ func TestProposalsRetryUntilARestartingLeaderIsReady(t *testing.T) {
 		require.Equal(t, leader.id, follower.node.View().KnownLeader)
 		answer, promoted := make(chan error, 1), make(chan error, 1)
 		go func() {
-			_, err := follower.registrar.Promote(t.Context(), PromoteRequest{Node: leader.name}, "the test")
+			_, err := follower.registrar.Promote(t.Context(), model.PromoteRequest{Node: leader.name}, "the test")
 			promoted <- err
 		}()
 		go func() {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -17,8 +18,8 @@ const trustDuration = 10 * time.Minute
 
 // TrustPeer lets one unknown node send Raft messages to this process, for a limited time.
 // Its certificate is still verified, and a removed id is refused.
-func (a *Admission) TrustPeer(node fsm.NodeID) (Trusted, error) {
-	out := Trusted{APIVersion: apiVersion, Kind: "Trust", Node: node}
+func (a *Admission) TrustPeer(node fsm.NodeID) (model.Trusted, error) {
+	out := model.Trusted{APIVersion: apiVersion, Kind: "Trust", Node: node}
 	if node.IsZero() {
 		return out, access.ErrBadRequest.Because("the node id is missing")
 	}
@@ -48,7 +49,7 @@ func (a *Admission) trustedByOperator(node fsm.NodeID) bool {
 // socket.
 func TrustRoutes(a *Admission) []access.Route {
 	serve := func(w http.ResponseWriter, r *http.Request) {
-		var in TrustRequest
+		var in model.TrustRequest
 		if err := access.ReadJSON(w, r, &in); err != nil {
 			access.WriteError(w, err)
 			return

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -125,13 +126,13 @@ func (n *Node) SettledWithout(leaving fsm.NodeID) error { return n.membership.se
 func (n *Node) State() *fsm.State { return n.replica.machine.shared.Load().Clone() }
 
 // Opened returns the Raft term and log position that were on disk when this process opened the store.
-func (n *Node) Opened() Position {
-	return Position{Term: n.replica.store.Found.Term, Index: n.replica.store.Found.Held()}
+func (n *Node) Opened() model.Position {
+	return model.Position{Term: n.replica.store.Found.Term, Index: n.replica.store.Found.Held()}
 }
 
 // Durable returns a Raft term and log index that are synced to disk. After a crash, the node restarts at this position or a later one.
-func (n *Node) Durable() Position {
-	return Position{Term: n.lib.term(), Index: n.replica.view().Index}
+func (n *Node) Durable() model.Position {
+	return model.Position{Term: n.lib.term(), Index: n.replica.view().Index}
 }
 
 // LastIndex returns the index of the newest entry in this node's log.

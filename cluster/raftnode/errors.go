@@ -4,16 +4,10 @@ package raftnode
 
 import (
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 )
 
 // These errors are returned by Open, Propose and the methods that change the membership.
 var (
-	// ErrStoreBackwards means that the Raft log has lost entries, for example because it was restored from a backup.
-	// The node detects this by comparing the log with the last position that it saved in its identity directory.
-	ErrStoreBackwards = storage.ErrStoreBackwards
-	// ErrStoreUnmarked means that the log store holds state, but the file that names its node and cluster is missing.
-	ErrStoreUnmarked = storage.ErrStoreUnmarked
 	// ErrStoreStalled means that a log write has taken too long.
 	ErrStoreStalled = &cluster.Error{Kind: cluster.StorageFailure, Code: "FY-STORE-007", Message: "a write to the Raft log is hanging",
 		Hint: "check the disk under the data directory; the node stops so that another one can lead"}
@@ -39,7 +33,4 @@ var (
 	// ErrSuperseded means that another process has announced itself with this node's ID.
 	ErrSuperseded = &cluster.Error{Kind: cluster.Fenced, Code: "FY-RAFT-009", Message: "another process runs under this node id",
 		Hint: "two machines share one identity: stop one and issue it its own certificate"}
-
-	// ErrBootstrapTwice means that Bootstrap was requested for a node that already has state.
-	ErrBootstrapTwice = storage.ErrBootstrapTwice
 )

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/raftnode/internal/storage"
 	"github.com/forgeyard/forgeyard/fsm"
 )
@@ -32,9 +33,9 @@ func (f Files) CheckUnused() error { return storage.CheckUnused(f.Dir) }
 
 // Read returns the state that results from applying every entry in the store, or an empty state if there is no store.
 // It includes entries that this node does not know to be committed, because the lost majority may have committed them.
-func (f Files) Read() (*fsm.State, Position, error) {
+func (f Files) Read() (*fsm.State, model.Position, error) {
 	found, err := storage.ReadAll(f.Dir, f.Self)
-	return found.State, Position{Term: found.Term, Index: found.Held()}, err
+	return found.State, model.Position{Term: found.Term, Index: found.Held()}, err
 }
 
 // Found creates the Raft store of a new cluster, with the given initial state and this node as the only voter. None of the
@@ -67,14 +68,14 @@ func (f Files) Found(state *fsm.State) (err error) {
 }
 
 // Snapshots lists the snapshots, newest first. It may be called while the node is running.
-func (f Files) Snapshots() ([]StoredSnapshot, error) {
+func (f Files) Snapshots() ([]model.StoredSnapshot, error) {
 	all, err := storage.ListSnapshots(f.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, cluster.ErrStoreFailed.Wrap(err, "list the snapshots in %s", f.Dir)
 	}
-	list := []StoredSnapshot{}
+	list := []model.StoredSnapshot{}
 	for _, found := range all {
-		s := StoredSnapshot{ID: found.Meta.ID, Position: Position{Term: found.Meta.Term, Index: found.Meta.Index}, Bytes: found.Meta.Size}
+		s := model.StoredSnapshot{ID: found.Meta.ID, Position: model.Position{Term: found.Meta.Term, Index: found.Meta.Index}, Bytes: found.Meta.Size}
 		if info, err := os.Stat(filepath.Join(f.Dir, storage.SnapshotsDir, s.ID)); err == nil {
 			s.Written = info.ModTime().UTC()
 		}

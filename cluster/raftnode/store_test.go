@@ -106,13 +106,13 @@ func TestOpenRejectsADamagedOrForeignStoreAndLeavesItUnchanged(t *testing.T) {
 		}, cluster.ErrStoreCorrupt},
 		"older than the high-water mark": {func(t *testing.T, m *member) {
 			require.NoError(t, storage.WriteSealed(filepath.Join(m.dir, "identity", storage.MarkFile), storage.Mark{Term: 2, Applied: 100_000}))
-		}, ErrStoreBackwards},
+		}, storage.ErrStoreBackwards},
 		"older term than the high-water mark": {func(t *testing.T, m *member) {
 			require.NoError(t, storage.WriteSealed(filepath.Join(m.dir, "identity", storage.MarkFile), storage.Mark{Term: 99}))
-		}, ErrStoreBackwards},
+		}, storage.ErrStoreBackwards},
 		"marker lost": {func(t *testing.T, m *member) {
 			require.NoError(t, os.Remove(filepath.Join(m.dir, "identity", storage.MarkerFile)))
-		}, ErrStoreUnmarked},
+		}, storage.ErrStoreUnmarked},
 		"another node's log store": {func(t *testing.T, m *member) {
 			require.NoError(t, os.RemoveAll(filepath.Join(m.dir, "raft")))
 			require.NoError(t, os.CopyFS(filepath.Join(m.dir, "raft"), os.DirFS(filepath.Join(foreign.dir, "raft"))))
@@ -203,7 +203,7 @@ func TestBootstrapIsRefusedIfTheNodeAlreadyHasState(t *testing.T) {
 	cfg := m.config()
 	cfg.Bootstrap = true
 	_, err := Open(cfg)
-	require.ErrorIs(t, err, ErrBootstrapTwice)
+	require.ErrorIs(t, err, storage.ErrBootstrapTwice)
 	require.Equal(t, before, files(t, m.dir))
 	// Without Bootstrap, the node starts with its existing state.
 	m.start(alone)

@@ -7,6 +7,7 @@ import (
 	"io"
 
 	"github.com/forgeyard/forgeyard/roles/artifact/internal/tarball"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 // Limits holds the size limits of an archive. A zero field takes its default.
@@ -20,15 +21,6 @@ type Packed = tarball.Packed
 
 // PackOptions select what PackTree packs. The zero value packs as Pack does.
 type PackOptions = tarball.PackOptions
-
-// Pack writes a tar of the given paths below root, or of all of root if there are none. Names are sorted, and times and
-// owners are zero. Modes are 0755 for directories and executables, and 0644 otherwise. It leaves out entries named
-// .git, and those that it lists in Packed.Skipped. Unpack accepts every tree that Pack accepts with the same limits.
-//
-// Pack returns ErrLimit, ErrEscape for a path outside root, or an error from the file system or from w.
-func Pack(ctx context.Context, root string, paths []string, limits Limits, w io.Writer) (Packed, error) {
-	return tarball.Pack(ctx, root, paths, limits, w)
-}
 
 // PackZstd is like Pack, but compresses the tar as one zstd frame, which is how trees are stored. The
 // same tree gives the same bytes as long as Forgeyard's binary is the same.
@@ -63,7 +55,7 @@ func InspectZstd(ctx context.Context, r io.Reader, limits Limits) (Contents, err
 
 // TreeDigest returns a digest of an archive that PackTree wrote. It covers only what a version control system keeps: names, contents,
 // link targets and the executable bit. Times and other permission bits depend on the checkout, and are ignored.
-func TreeDigest(ctx context.Context, r io.Reader) (Digest, error) {
+func TreeDigest(ctx context.Context, r io.Reader) (model.Digest, error) {
 	return tarball.TreeDigest(ctx, r)
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 )
 
@@ -90,10 +91,10 @@ func (c *Collector) Loop(ctx context.Context) {
 // Collect runs one garbage collection under the cluster-wide lock. A dry run deletes nothing. It returns
 // exclusive.ErrHeld while another collection runs, FENCED if it loses the lock, and any error of the store or
 // the database. Even after an error, the report lists what was deleted.
-func (c *Collector) Collect(ctx context.Context, dryRun bool) (r Report, err error) {
+func (c *Collector) Collect(ctx context.Context, dryRun bool) (r model.Report, err error) {
 	scope, err := c.cfg.Begin(ctx)
 	if err != nil {
-		return Report{}, fmt.Errorf("collect garbage: %w", err)
+		return model.Report{}, fmt.Errorf("collect garbage: %w", err)
 	}
 	defer func() {
 		// Release the cluster-wide lock even if ctx is cancelled, or no other process could collect until this one exits.
@@ -103,7 +104,7 @@ func (c *Collector) Collect(ctx context.Context, dryRun bool) (r Report, err err
 			err = errors.Join(err, fmt.Errorf("release the garbage collection lock: %w", failed))
 		}
 	}()
-	run := &collection{cfg: c.cfg, scope: scope, report: Report{DryRun: dryRun}, garbageSQL: unreferencedSQL}
+	run := &collection{cfg: c.cfg, scope: scope, report: model.Report{DryRun: dryRun}, garbageSQL: unreferencedSQL}
 	if err := run.run(ctx); err != nil {
 		return run.report, fmt.Errorf("collect garbage: %w", err)
 	}
@@ -125,7 +126,7 @@ type collection struct {
 	scope  Scope
 	named  references
 	cutoff time.Time // newer blobs are kept
-	report Report
+	report model.Report
 	batch  []Blob // the blobs that appear to be garbage, and will be checked again before they are deleted
 
 	garbageSQL string // query that filters a list of digests to those that are still garbage
@@ -159,7 +160,7 @@ func (c *collection) run(ctx context.Context) error {
 
 // sweepAll deletes the store's unreferenced blobs, and then the temporary files that interrupted calls have left.
 func (c *collection) sweepAll(ctx context.Context) error {
-	err := c.cfg.Store.List(ctx, Digest{}, func(b Blob) error {
+	err := c.cfg.Store.List(ctx, model.Digest{}, func(b Blob) error {
 		c.report.Blobs++
 		c.report.Bytes += b.Size
 		if b.Modified.After(c.cutoff) || c.named.has(b.Digest) {
@@ -202,7 +203,7 @@ func (c *collection) mark(ctx context.Context) error {
 						if err := rows.Scan(&a, &b, &digest); err != nil {
 							return err
 						}
-						c.named.add(Digest(digest))
+						c.named.add(model.Digest(digest))
 						page++
 					}
 					return rows.Err()
@@ -270,7 +271,7 @@ func (c *collection) delete(ctx context.Context, blobs []Blob) error {
 	return err
 }
 
-func (c *collection) unreferenced(ctx context.Context, batch []Blob) (map[Digest]bool, error) {
+func (c *collection) unreferenced(ctx context.Context, batch []Blob) (map[model.Digest]bool, error) {
 	if len(batch) == 0 {
 		return nil, nil
 	}
@@ -278,7 +279,7 @@ func (c *collection) unreferenced(ctx context.Context, batch []Blob) (map[Digest
 	for i := range batch {
 		digests[i] = batch[i].Digest.Bytes()
 	}
-	garbage := map[Digest]bool{}
+	garbage := map[model.Digest]bool{}
 	err := c.cfg.DB.Batch(ctx, func(q *pgx.Batch) {
 		if c.markedUntil != "" {
 			q.Queue(skipMarkedSQL, c.markedUntil)
@@ -289,7 +290,7 @@ func (c *collection) unreferenced(ctx context.Context, batch []Blob) (map[Digest
 				if err := rows.Scan(&digest); err != nil {
 					return err
 				}
-				garbage[Digest(digest)] = true
+				garbage[model.Digest(digest)] = true
 			}
 			return rows.Err()
 		})

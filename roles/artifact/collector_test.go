@@ -18,6 +18,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/exclusive"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -112,7 +113,7 @@ func collectNamed(t *testing.T, p *plane) {
 		require.True(t, last.Finished.After(before.Finished), "a dry run is not written down")
 		require.Equal(t, report.Deleted, last.Last.Deleted)
 		require.Equal(t, report.At.UnixMicro(), last.Last.At.UnixMicro())
-		_, err = r.Stat(t.Context(), DigestOf(garbage))
+		_, err = r.Stat(t.Context(), model.DigestOf(garbage))
 		require.ErrorIs(t, err, ErrMissing)
 		holds(t, r, source)
 		holds(t, r, output)
@@ -164,7 +165,7 @@ func collectAfterASuccessor(t *testing.T, p *plane) {
 		put(t, r, fmt.Appendf(nil, "garbage %d", i))
 	}
 	r.pass(DefaultGrace)
-	collect := func(s Store, at fence, checked func()) (Report, error) {
+	collect := func(s Store, at fence, checked func()) (model.Report, error) {
 		c, err := NewCollector(CollectorConfig{Store: s, DB: p.db, Grace: MinGrace, Begin: func(context.Context) (Scope, error) {
 			return numbered{unlimited(), at, checked}, nil
 		}})
@@ -226,7 +227,7 @@ func collectFailures(t *testing.T, p *plane) {
 func collectPages(t *testing.T, p *plane) {
 	r := newFileRig(t)
 	lease := p.run(nil)
-	name := func(kind string, i int) Digest { return DigestOf(fmt.Appendf(nil, "%s %d", kind, i)) }
+	name := func(kind string, i int) model.Digest { return model.DigestOf(fmt.Appendf(nil, "%s %d", kind, i)) }
 	const n = markPage + 7
 	p.exec(`INSERT INTO forge.log_chunks (lease_id, start, length, digest) SELECT $1::text::uuid, i, 1, sha256(convert_to('chunk ' || i, 'UTF8')) FROM generate_series(0, $2) i`, lease, n)
 	p.exec(`INSERT INTO forge.artifacts (lease_id, name, run_id, job_id, path, digest, size)
@@ -314,7 +315,7 @@ func TestGCKeepsAReferencedBlobInEveryRaceWithPut(t *testing.T) {
 	s := r.Store.(*fileStore)
 	s.sync = func(*os.File) error { return nil } // Skip fsync, because this test simulates no crash.
 	b := []byte("content")
-	d := DigestOf(b)
+	d := model.DigestOf(b)
 	seen := map[string]int{}
 	steps := []string{"put", "age", "judge", "discard", "forget", "tidy"}
 	sample.Reaching(t, func(rt *rapid.T) {

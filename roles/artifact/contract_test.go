@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 )
 
@@ -40,12 +41,12 @@ func TestGetReturnsWhatPutStored(t *testing.T) {
 
 func TestMissingBlobIsAPermanentError(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
-		_, _, err := r.Get(t.Context(), DigestOf([]byte("never")))
+		_, _, err := r.Get(t.Context(), model.DigestOf([]byte("never")))
 		require.ErrorIs(t, err, ErrMissing)
 		require.False(t, Retryable(err))
-		_, err = r.Stat(t.Context(), DigestOf([]byte("never")))
+		_, err = r.Stat(t.Context(), model.DigestOf([]byte("never")))
 		require.ErrorIs(t, err, ErrMissing)
-		gone, err := r.Delete(t.Context(), DigestOf([]byte("never")), time.Now())
+		gone, err := r.Delete(t.Context(), model.DigestOf([]byte("never")), time.Now())
 		require.NoError(t, err)
 		require.True(t, gone)
 	})
@@ -59,7 +60,7 @@ func TestRefusedPutStoresNothing(t *testing.T) {
 			want   Want
 			err    error
 		}{
-			"other digest":       {bytes.NewReader([]byte("abc")), Want{Digest: DigestOf([]byte("abd"))}, ErrMismatch},
+			"other digest":       {bytes.NewReader([]byte("abc")), Want{Digest: model.DigestOf([]byte("abd"))}, ErrMismatch},
 			"too large":          {bytes.NewReader([]byte("abcd")), Want{Limit: 3}, ErrTooLarge},
 			"too large by far":   {bytes.NewReader(content(1, spoolAbove*2)), Want{Limit: spoolAbove + 5}, ErrTooLarge},
 			"source fails":       {broken([]byte("abc"), failure), Want{}, failure},
@@ -73,7 +74,7 @@ func TestRefusedPutStoresNothing(t *testing.T) {
 		require.Error(t, err)
 		require.Empty(t, all(t, r))
 		b := []byte("abc")
-		_, err = r.Put(t.Context(), bytes.NewReader(b), Want{Digest: DigestOf(b), Limit: 3})
+		_, err = r.Put(t.Context(), bytes.NewReader(b), Want{Digest: model.DigestOf(b), Limit: 3})
 		require.NoError(t, err)
 		holds(t, r, b)
 	})
@@ -90,7 +91,7 @@ func TestConcurrentPutsOfTheSameBlobSucceed(t *testing.T) {
 			wg.Go(func() {
 				s := []Store{r, other}[i%2]
 				if _, errs[i] = s.Put(t.Context(), bytes.NewReader(b), Want{}); errs[i] == nil {
-					_, errs[i] = ReadAll(t.Context(), s, DigestOf(b), 100_000)
+					_, errs[i] = ReadAll(t.Context(), s, model.DigestOf(b), 100_000)
 				}
 			})
 		}
@@ -103,14 +104,14 @@ func TestConcurrentPutsOfTheSameBlobSucceed(t *testing.T) {
 
 func TestListIsOrderedAndResumes(t *testing.T) {
 	eachStore(t, func(t *testing.T, r *rig) {
-		want := make([]Digest, 120)
+		want := make([]model.Digest, 120)
 		require.NoError(t, parallel.Each(t.Context(), parallel.Requests, len(want), func(ctx context.Context, i int) error {
 			b, err := r.Put(ctx, strings.NewReader(fmt.Sprint("blob ", i)), Want{})
 			want[i] = b.Digest
 			return err
 		}))
-		slices.SortFunc(want, Digest.Compare)
-		var got []Digest
+		slices.SortFunc(want, model.Digest.Compare)
+		var got []model.Digest
 		for _, b := range all(t, r) {
 			got = append(got, b.Digest)
 		}
@@ -127,7 +128,7 @@ func TestListIsOrderedAndResumes(t *testing.T) {
 		}
 		require.ErrorIs(t, r.List(t.Context(), want[49], collect), stop)
 		require.Equal(t, want[50:57], got)
-		require.Error(t, r.List(ctxDone(), Digest{}, func(Blob) error { return nil }))
+		require.Error(t, r.List(ctxDone(), model.Digest{}, func(Blob) error { return nil }))
 	})
 }
 
@@ -138,14 +139,14 @@ func TestDeleteKeepsRecentBlobs(t *testing.T) {
 		r.pass(3 * time.Hour)
 		put(t, r, young)
 		limit := cutoff(t, r, 2*time.Hour)
-		gone, err := r.Delete(t.Context(), DigestOf(young), limit)
+		gone, err := r.Delete(t.Context(), model.DigestOf(young), limit)
 		require.NoError(t, err)
 		require.False(t, gone)
-		gone, err = r.Delete(t.Context(), DigestOf(old), limit)
+		gone, err = r.Delete(t.Context(), model.DigestOf(old), limit)
 		require.NoError(t, err)
 		require.True(t, gone)
 		holds(t, r, young)
-		_, err = r.Stat(t.Context(), DigestOf(old))
+		_, err = r.Stat(t.Context(), model.DigestOf(old))
 		require.ErrorIs(t, err, ErrMissing)
 		require.Len(t, all(t, r), 1)
 	})
@@ -159,7 +160,7 @@ func TestPutRefreshesTheTimestampOfAnExistingBlob(t *testing.T) {
 				return err
 			},
 			"renew": func(b []byte) error {
-				_, err := Renew(t.Context(), r, DigestOf(b))
+				_, err := Renew(t.Context(), r, model.DigestOf(b))
 				return err
 			},
 		} {
@@ -170,7 +171,7 @@ func TestPutRefreshesTheTimestampOfAnExistingBlob(t *testing.T) {
 			require.Equal(t, first, all(t, r), "a fresh blob is not stored anew")
 			r.pass(3 * time.Hour)
 			require.NoError(t, renew(b))
-			gone, err := r.Delete(t.Context(), DigestOf(b), cutoff(t, r, MinGrace))
+			gone, err := r.Delete(t.Context(), model.DigestOf(b), cutoff(t, r, MinGrace))
 			require.NoError(t, err)
 			require.False(t, gone, "%s: a blob just stored again was deleted", name)
 			holds(t, r, b)
@@ -178,12 +179,12 @@ func TestPutRefreshesTheTimestampOfAnExistingBlob(t *testing.T) {
 			require.NoError(t, err)
 			holds(t, r, b)
 			r.pass(3 * time.Hour)
-			gone, err = r.Delete(t.Context(), DigestOf(b), cutoff(t, r, MinGrace))
+			gone, err = r.Delete(t.Context(), model.DigestOf(b), cutoff(t, r, MinGrace))
 			require.NoError(t, err)
 			require.True(t, gone)
 			require.Empty(t, all(t, r))
 		}
-		_, err := Renew(t.Context(), r, DigestOf([]byte("never")))
+		_, err := Renew(t.Context(), r, model.DigestOf([]byte("never")))
 		require.ErrorIs(t, err, ErrMissing)
 	})
 }
@@ -205,11 +206,11 @@ func TestConcurrentDeleteNeverRemovesANewlyPutBlob(t *testing.T) {
 			for i := range errs {
 				wg.Go(func() {
 					if i > 0 {
-						_, errs[i] = r.Delete(t.Context(), DigestOf(b), limit)
+						_, errs[i] = r.Delete(t.Context(), model.DigestOf(b), limit)
 						return
 					}
 					if _, errs[i] = r.Put(t.Context(), bytes.NewReader(b), Want{}); errs[i] == nil {
-						_, errs[i] = ReadAll(t.Context(), r, DigestOf(b), 2000)
+						_, errs[i] = ReadAll(t.Context(), r, model.DigestOf(b), 2000)
 					}
 				})
 			}
@@ -314,20 +315,20 @@ func TestInvalidStoreURLsAreRefused(t *testing.T) {
 }
 
 func TestDigestRoundTripsAsText(t *testing.T) {
-	d := DigestOf([]byte("x"))
+	d := model.DigestOf([]byte("x"))
 	text, err := d.MarshalText()
 	require.NoError(t, err)
-	var back Digest
+	var back model.Digest
 	require.NoError(t, back.UnmarshalText(text))
 	require.Equal(t, d, back)
-	fromBytes, err := DigestFromBytes(d.Bytes())
+	fromBytes, err := model.DigestFromBytes(d.Bytes())
 	require.NoError(t, err)
 	require.Equal(t, d, fromBytes)
-	require.True(t, Digest{}.IsZero())
+	require.True(t, model.Digest{}.IsZero())
 	for _, bad := range []string{"", "sha256:", d.Hex(), "sha256:" + d.Hex()[1:], "sha256:" + d.Hex() + "0", "sha256:" + string(bytes.ToUpper([]byte(d.Hex()))), "md5:" + d.Hex()} {
-		_, err := ParseDigest(bad)
+		_, err := model.ParseDigest(bad)
 		require.Error(t, err, bad)
 	}
-	_, err = DigestFromBytes(nil)
+	_, err = model.DigestFromBytes(nil)
 	require.Error(t, err)
 }

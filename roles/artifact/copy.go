@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 )
 
@@ -40,7 +41,7 @@ func copyArea(ctx context.Context, to, from Store, damaged *atomic.Int64) error 
 		return err
 	}
 	copies := parallel.NewGroup(ctx, copiesAtOnce)
-	return copies.Wait(from.List(ctx, Digest{}, func(b Blob) error {
+	return copies.Wait(from.List(ctx, model.Digest{}, func(b Blob) error {
 		return copies.Go(func(ctx context.Context) error {
 			if err := copyBlob(ctx, to, from, b); !errors.Is(err, ErrCorrupt) {
 				return err

@@ -10,11 +10,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
 func FuzzParseDigest(f *testing.F) {
-	good := DigestOf([]byte("x")).String()
+	good := model.DigestOf([]byte("x")).String()
 	for name, s := range map[string]string{
 		"digest": good, "capitals": strings.ToUpper(good), "no prefix": good[len("sha256:"):], "short": good[:len(good)-1], "long": good + "0",
 		"another algorithm": "sha512:" + good[len("sha256:"):], "no digit": good[:len(good)-1] + "g", "nothing": "", "a letter that lowers to ASCII": good[:len(good)-3] + "\u212a",
@@ -22,13 +23,13 @@ func FuzzParseDigest(f *testing.F) {
 		corpus.Add(f, name, s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		d, err := ParseDigest(s)
+		d, err := model.ParseDigest(s)
 		if err != nil {
 			require.True(t, d.IsZero())
 			return
 		}
 		require.Equal(t, s, d.String(), "one text for one digest")
-		back, err := DigestFromBytes(d.Bytes())
+		back, err := model.DigestFromBytes(d.Bytes())
 		require.NoError(t, err)
 		require.Equal(t, d, back)
 	})

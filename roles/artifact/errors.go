@@ -63,20 +63,12 @@ var (
 var (
 	// ErrEscape (FY-TAR-001) means that a path is absolute, leaves the tree with "..", or passes through a link.
 	ErrEscape = tarball.ErrEscape
-	// ErrLink (FY-TAR-002) means that a link leads, or may lead, out of the tree.
-	ErrLink = tarball.ErrLink
 	// ErrSpecial (FY-TAR-003) means that an entry is a device, a pipe, a socket, a sparse file or of an unknown type.
 	ErrSpecial = tarball.ErrSpecial
-	// ErrPrivileged (FY-TAR-004) means that an entry carries setuid, setgid or sticky bits.
-	ErrPrivileged = tarball.ErrPrivileged
-	// ErrTypeSwitch (FY-TAR-005) means that a path appears twice as different kinds of entry.
-	ErrTypeSwitch = tarball.ErrTypeSwitch
 	// ErrLimit (FY-TAR-006) means that the archive is larger than allowed, by one of the Limits.
 	ErrLimit = tarball.ErrLimit
 	// ErrArchive (FY-TAR-007) means that the input is not an archive, or is damaged.
 	ErrArchive = tarball.ErrArchive
-	// ErrDestination (FY-TAR-008) means that the directory to unpack into holds something already.
-	ErrDestination = tarball.ErrDestination
 )
 
 // These are the errors of operations on logs.

@@ -62,7 +62,7 @@ func (s *fileStore) trash() string {
 func (s *fileStore) blobs() string             { return filepath.Join(s.dir, string(s.area), "sha256") }
 func (s *fileStore) shard(shard string) string { return filepath.Join(s.blobs(), shard) }
 
-func (s *fileStore) path(d Digest) string {
+func (s *fileStore) path(d model.Digest) string {
 	h := d.Hex()
 	return filepath.Join(s.shard(h[:2]), h[2:])
 }
@@ -174,7 +174,7 @@ func (s *fileStore) makeShard(dir string) error {
 }
 
 // Get implements Store.
-func (s *fileStore) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, error) {
+func (s *fileStore) Get(ctx context.Context, d model.Digest) (io.ReadCloser, int64, error) {
 	f, b, err := s.find(ctx, d)
 	if err != nil {
 		return nil, 0, err
@@ -183,7 +183,7 @@ func (s *fileStore) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, er
 }
 
 // Stat implements Store.
-func (s *fileStore) Stat(ctx context.Context, d Digest) (Blob, error) {
+func (s *fileStore) Stat(ctx context.Context, d model.Digest) (Blob, error) {
 	f, b, err := s.find(ctx, d)
 	if err != nil {
 		return Blob{}, err
@@ -193,7 +193,7 @@ func (s *fileStore) Stat(ctx context.Context, d Digest) (Blob, error) {
 
 // find opens a blob. It also looks in the trash, which holds a blob while a Delete checks it or after a Delete has
 // crashed.
-func (s *fileStore) find(ctx context.Context, d Digest) (*os.File, Blob, error) {
+func (s *fileStore) find(ctx context.Context, d model.Digest) (*os.File, Blob, error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return nil, Blob{}, err
 	}
@@ -221,7 +221,7 @@ func (s *fileStore) find(ctx context.Context, d Digest) (*os.File, Blob, error) 
 	return f, Blob{Digest: d, Size: info.Size(), Modified: info.ModTime()}, nil
 }
 
-func (s *fileStore) openTrashed(d Digest) (*os.File, error) {
+func (s *fileStore) openTrashed(d model.Digest) (*os.File, error) {
 	names, err := os.ReadDir(s.trash())
 	if err != nil {
 		return nil, err
@@ -235,7 +235,7 @@ func (s *fileStore) openTrashed(d Digest) (*os.File, error) {
 }
 
 // List implements Store.
-func (s *fileStore) List(ctx context.Context, after Digest, fn func(Blob) error) error {
+func (s *fileStore) List(ctx context.Context, after model.Digest, fn func(Blob) error) error {
 	if err := s.admit.pass(ctx); err != nil {
 		return err
 	}
@@ -255,7 +255,7 @@ func (s *fileStore) List(ctx context.Context, after Digest, fn func(Blob) error)
 	return nil
 }
 
-func (s *fileStore) listShard(ctx context.Context, shard string, after Digest, fn func(Blob) error) error {
+func (s *fileStore) listShard(ctx context.Context, shard string, after model.Digest, fn func(Blob) error) error {
 	entries, err := os.ReadDir(s.shard(shard))
 	if err != nil {
 		return explainFile(err)

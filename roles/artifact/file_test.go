@@ -18,6 +18,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 func files(r *rig) *fileStore { return r.Store.(*fileStore) }
@@ -130,7 +131,7 @@ func TestLostMountIsNotTreatedAsAnEmptyStore(t *testing.T) {
 	require.NoError(t, os.Mkdir(files(r).dir, 0o700)) // Leave an empty directory, like a mount point without its file system.
 	_, err := r.Put(t.Context(), bytes.NewReader(b), Want{})
 	require.ErrorIs(t, err, ErrUnavailable)
-	_, _, err = r.Get(t.Context(), DigestOf(b))
+	_, _, err = r.Get(t.Context(), model.DigestOf(b))
 	require.ErrorIs(t, err, ErrUnavailable)
 	require.ErrorIs(t, r.Health(t.Context()), ErrUnavailable)
 	left, err := os.ReadDir(files(r).dir)

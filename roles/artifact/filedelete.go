@@ -17,7 +17,7 @@ import (
 )
 
 // Delete implements Store. It moves the blob to the trash for a final check, during which readers can still find it.
-func (s *fileStore) Delete(ctx context.Context, d Digest, notAfter time.Time) (bool, error) {
+func (s *fileStore) Delete(ctx context.Context, d model.Digest, notAfter time.Time) (bool, error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return false, err
 	}
@@ -35,7 +35,7 @@ func (s *fileStore) Delete(ctx context.Context, d Digest, notAfter time.Time) (b
 }
 
 // discard deletes a blob file that was found old enough to collect. It rechecks the age, because a concurrent Put may have replaced the file.
-func (s *fileStore) discard(d Digest, notAfter time.Time) (bool, error) {
+func (s *fileStore) discard(d model.Digest, notAfter time.Time) (bool, error) {
 	trashed := filepath.Join(s.trash(), d.Hex()+"."+rand.Text())
 	if err := os.Rename(s.path(d), trashed); errors.Is(err, fs.ErrNotExist) {
 		return true, nil
@@ -56,7 +56,7 @@ func (s *fileStore) discard(d Digest, notAfter time.Time) (bool, error) {
 }
 
 // putBack moves a blob's file from the trash back to its usual path. If a newer copy is already there, it only removes the file from the trash.
-func (s *fileStore) putBack(trashed string, d Digest) error {
+func (s *fileStore) putBack(trashed string, d model.Digest) error {
 	if err := os.Link(trashed, s.path(d)); err != nil && !errors.Is(err, fs.ErrExist) {
 		return ignoreMissing(err)
 	}

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 // area is the top-level folder of a store under which blobs are stored.
@@ -24,8 +26,8 @@ const (
 // A blob in one area is not visible in the other.
 type Kept interface {
 	Put(ctx context.Context, r io.Reader, want Want) (Blob, error)
-	Get(ctx context.Context, d Digest) (io.ReadCloser, int64, error)
-	Stat(ctx context.Context, d Digest) (Blob, error)
+	Get(ctx context.Context, d model.Digest) (io.ReadCloser, int64, error)
+	Stat(ctx context.Context, d model.Digest) (Blob, error)
 }
 
 // KeptIn returns the part of artifact store s that holds the blobs of releases and deployments. s must

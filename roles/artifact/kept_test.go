@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 func TestDeletingAJobOutputKeepsAnIdenticalReleaseBlob(t *testing.T) {
@@ -40,7 +42,7 @@ func TestDeletingAJobOutputKeepsAnIdenticalReleaseBlob(t *testing.T) {
 		got, err := io.ReadAll(body)
 		require.NoError(t, err)
 		require.Equal(t, data, got)
-		_, err = k.Stat(ctx, DigestOf([]byte("other")))
+		_, err = k.Stat(ctx, model.DigestOf([]byte("other")))
 		require.ErrorIs(t, err, ErrMissing)
 	})
 }
@@ -101,7 +103,7 @@ type faultyReads struct {
 	body func() io.ReadCloser
 }
 
-func (s *faultyReads) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, error) {
+func (s *faultyReads) Get(ctx context.Context, d model.Digest) (io.ReadCloser, int64, error) {
 	b, err := s.Stat(ctx, d)
 	return verify(s.body(), b, explainFile), b.Size, err
 }

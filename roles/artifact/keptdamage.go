@@ -13,6 +13,8 @@ import (
 	"io"
 	"syscall"
 	"time"
+
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 // recheckTimeout is the timeout for verifying a blob that is marked as damaged. Stat rereads such a blob, in case it has been restored from a backup.
@@ -24,7 +26,7 @@ const unreadable = "unreadable: "
 
 const damagePrefix = "damaged-"
 
-func damageNote(d Digest) string { return damagePrefix + d.Hex() }
+func damageNote(d model.Digest) string { return damagePrefix + d.Hex() }
 
 // damageNoting wraps the store of release and deployment blobs, and records which of them were found to be damaged.
 type damageNoting struct {
@@ -32,7 +34,7 @@ type damageNoting struct {
 	notes Notes
 }
 
-func (k damageNoting) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, error) {
+func (k damageNoting) Get(ctx context.Context, d model.Digest) (io.ReadCloser, int64, error) {
 	r, size, err := k.Store.Get(ctx, d)
 	if err != nil {
 		return nil, 0, err
@@ -59,7 +61,7 @@ func (k damageNoting) replaced(ctx context.Context, read Blob) bool {
 	return err == nil && !now.Modified.Equal(read.Modified)
 }
 
-func (k damageNoting) Stat(ctx context.Context, d Digest) (Blob, error) {
+func (k damageNoting) Stat(ctx context.Context, d model.Digest) (Blob, error) {
 	b, err := k.Store.Stat(ctx, d)
 	if err != nil {
 		return b, err

@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 )
 
@@ -109,7 +110,7 @@ func (l *Logs) chunk(ctx context.Context, c chunk) ([]byte, error) {
 	if c.raw != nil {
 		return c.raw, nil
 	}
-	d, err := DigestFromBytes(c.digest)
+	d, err := model.DigestFromBytes(c.digest)
 	if err != nil {
 		return nil, err
 	}

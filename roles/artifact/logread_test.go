@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 // distantChunks is a store in which each Get takes one second.
@@ -19,7 +21,7 @@ type distantChunks struct {
 	frame []byte
 }
 
-func (s distantChunks) Get(ctx context.Context, _ Digest) (io.ReadCloser, int64, error) {
+func (s distantChunks) Get(ctx context.Context, _ model.Digest) (io.ReadCloser, int64, error) {
 	select {
 	case <-time.After(time.Second):
 		return io.NopCloser(bytes.NewReader(s.frame)), int64(len(s.frame)), nil
@@ -42,7 +44,7 @@ func TestLogChunksAreFetchedConcurrently(t *testing.T) {
 				l.store = distantChunks{frame: l.enc.EncodeAll(make([]byte, c.size), nil)}
 				var chunks []chunk
 				for i := range c.chunks {
-					chunks = append(chunks, chunk{start: int64(i * c.size), length: c.size, digest: Digest{1}.Bytes()})
+					chunks = append(chunks, chunk{start: int64(i * c.size), length: c.size, digest: model.Digest{1}.Bytes()})
 				}
 				began, delivered := time.Now(), 0
 				require.NoError(t, l.fetchInOrder(t.Context(), chunks, func(got chunk, _ []byte, err error) error {

@@ -11,6 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 // The limits of a log, in bytes before compression.
@@ -105,7 +107,7 @@ func (l *Logs) Append(ctx context.Context, at Place, raw []byte) (end int64, err
 // append stores the blob before the row, so that a row never references a missing blob.
 func (l *Logs) append(ctx context.Context, at Place, start int64, raw []byte) (stored bool, err error) {
 	frame := l.enc.EncodeAll(raw, nil)
-	b, err := l.store.Put(ctx, bytes.NewReader(frame), Want{Digest: DigestOf(frame)})
+	b, err := l.store.Put(ctx, bytes.NewReader(frame), Want{Digest: model.DigestOf(frame)})
 	if err != nil {
 		return false, fmt.Errorf("append to the log of lease %s: %w", at.Lease, err)
 	}

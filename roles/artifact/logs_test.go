@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 // TestStoredLogsNeitherLoseNorRepeatBytes runs all of its cases on one database, each with its own leases and artifact store. The last case closes the
@@ -216,7 +218,7 @@ func logDamagedChunkEndsTheRead(t *testing.T, p *plane) {
 	require.NoError(t, err)
 	var digest []byte
 	require.NoError(t, p.super.QueryRow(t.Context(), `SELECT digest FROM forge.log_chunks WHERE start = 5 AND lease_id = $1::text::uuid`, lease).Scan(&digest))
-	r.rot(Digest(digest))
+	r.rot(model.Digest(digest))
 	var got []byte
 	tail, err := l.Read(t.Context(), lease, 0, func(_ int64, raw []byte) error {
 		got = append(got, raw...)

@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/testkit/miniotest"
 )
 
@@ -79,7 +80,7 @@ func newMinioRig(t testing.TB) *rig {
 	a := &ages{of: map[string]time.Duration{}}
 	bucket := miniotest.New(t, a.modify)
 	r := &rig{url: bucket.URL, own: cluster.NewClusterID(), pass: a.pass}
-	r.rot = func(d Digest) {
+	r.rot = func(d model.Digest) {
 		c, _, err := r.Store.(*s3Store).newest(t.Context(), d)
 		require.NoError(t, err)
 		b, err := ReadAll(t.Context(), r.Store, d, 1<<30)

@@ -70,7 +70,7 @@ func readTree(t require.TestingT, root string) map[string]string {
 
 func packed(t require.TestingT, root string, paths ...string) ([]byte, Packed) {
 	var b bytes.Buffer
-	p, err := Pack(ctxOf(t), root, paths, Limits{}, &b)
+	p, err := tarball.Pack(ctxOf(t), root, paths, Limits{}, &b)
 	require.NoError(t, err)
 	return b.Bytes(), p
 }
@@ -115,7 +115,7 @@ func TestPackIncludesOnlyTheNamedPaths(t *testing.T) {
 	for path, want := range map[string]error{
 		"nothing": fs.ErrNotExist, "out/nothing": fs.ErrNotExist, "../x": ErrEscape, "/etc": ErrEscape, "link/bin": ErrEscape, "report.txt/x": ErrEscape,
 	} {
-		_, err := Pack(t.Context(), root, []string{path}, Limits{}, &bytes.Buffer{})
+		_, err := tarball.Pack(t.Context(), root, []string{path}, Limits{}, &bytes.Buffer{})
 		require.ErrorIs(t, err, want, path)
 	}
 	_, p := packed(t, root, "link")
@@ -126,12 +126,12 @@ func TestPackRefusesATreeThatExceedsAnyLimit(t *testing.T) {
 	root := t.TempDir()
 	tree(t, root, map[string]string{"a": "12345", "b": "12345", "c/d/e": ""})
 	for _, l := range []Limits{{Entries: 4}, {Bytes: 9}, {File: 4}, {Depth: 2}, {PathLen: 4}} {
-		_, err := Pack(t.Context(), root, nil, l, &bytes.Buffer{})
+		_, err := tarball.Pack(t.Context(), root, nil, l, &bytes.Buffer{})
 		require.ErrorIs(t, err, ErrLimit, "%+v", l)
 	}
-	_, err := Pack(t.Context(), root, nil, Limits{Entries: 5, Bytes: 10, File: 5, Depth: 3, PathLen: 6}, &bytes.Buffer{})
+	_, err := tarball.Pack(t.Context(), root, nil, Limits{Entries: 5, Bytes: 10, File: 5, Depth: 3, PathLen: 6}, &bytes.Buffer{})
 	require.NoError(t, err)
-	_, err = Pack(ctxDone(), root, nil, Limits{}, &bytes.Buffer{})
+	_, err = tarball.Pack(ctxDone(), root, nil, Limits{}, &bytes.Buffer{})
 	require.Error(t, err)
 }
 

@@ -65,7 +65,7 @@ func TestMemoryUseDoesNotGrowWithTheSizeOfAPackedFile(t *testing.T) {
 		r, w := io.Pipe()
 		defer r.Close()
 		go func() {
-			_, err := Pack(t.Context(), root, nil, Limits{File: limit}, w)
+			_, err := tarball.Pack(t.Context(), root, nil, Limits{File: limit}, w)
 			w.CloseWithError(err)
 		}()
 		_, err := tarball.Inspect(t.Context(), r, Limits{File: limit})

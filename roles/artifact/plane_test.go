@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
@@ -68,7 +69,7 @@ func (p *plane) fenced(sql string, args ...any) {
 }
 
 // run inserts a run with one leased job, and returns the lease's id. The source archive's digest may be nil.
-func (p *plane) run(source *Digest) string {
+func (p *plane) run(source *model.Digest) string {
 	p.Helper()
 	n := p.made.Add(1)
 	run, job := fmt.Sprintf("%026d", n), fmt.Sprintf("J%025d", n)
@@ -85,7 +86,7 @@ func (p *plane) run(source *Digest) string {
 }
 
 // artifact inserts a database row for an output file of the job that runs under the given lease.
-func (p *plane) artifact(lease, name string, d Digest) {
+func (p *plane) artifact(lease, name string, d model.Digest) {
 	p.Helper()
 	p.exec(`INSERT INTO forge.artifacts (lease_id, name, run_id, job_id, path, digest, size)
 		SELECT l.id, $2, j.run_id, j.id, 'out', $3, 1 FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE l.id = $1::text::uuid`, lease, name, d.Bytes())
@@ -119,7 +120,7 @@ func (f *flaky) Put(ctx context.Context, r io.Reader, w Want) (Blob, error) {
 	return f.Store.Put(ctx, r, w)
 }
 
-func (f *flaky) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, error) {
+func (f *flaky) Get(ctx context.Context, d model.Digest) (io.ReadCloser, int64, error) {
 	if err := f.check(); err != nil {
 		return nil, 0, err
 	}

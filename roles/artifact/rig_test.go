@@ -24,6 +24,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/testkit/miniotest"
 )
 
@@ -46,7 +47,7 @@ type rig struct {
 	url  string
 	own  fsm.ClusterID
 	pass func(time.Duration) // simulates the passing of time by making all stored objects older
-	rot  func(Digest)        // flips a bit of a stored blob
+	rot  func(model.Digest)  // flips a bit of a stored blob
 
 	distant bool // whether the test store simulates a slow or rate-limited bucket
 }
@@ -104,7 +105,7 @@ func newFileRig(t testing.TB) *rig {
 			}))
 		}
 	}
-	r.rot = func(d Digest) {
+	r.rot = func(d model.Digest) {
 		path := r.Store.(*fileStore).path(d)
 		info, err := os.Stat(path)
 		require.NoError(t, err)
@@ -157,7 +158,7 @@ func newVendorRig(t testing.TB, vendor interceptor) *s3Rig {
 	t.Cleanup(s.server.Close)
 	s.rig = &rig{url: "s3://" + bucket + "/some/prefix?insecure=true&endpoint=" + strings.TrimPrefix(s.server.URL, "http://"), own: cluster.NewClusterID()}
 	s.pass = s.clock.advance
-	s.rot = func(d Digest) {
+	s.rot = func(d model.Digest) {
 		c, found, err := s.s3().newest(t.Context(), d)
 		require.NoError(t, err)
 		require.True(t, found)
@@ -201,25 +202,25 @@ func (c *fakeClock) advance(d time.Duration) {
 	c.now = c.now.Add(d)
 }
 
-func put(t testing.TB, s Store, b []byte) Digest {
+func put(t testing.TB, s Store, b []byte) model.Digest {
 	t.Helper()
 	blob, err := s.Put(t.Context(), bytes.NewReader(b), Want{})
 	require.NoError(t, err)
-	require.Equal(t, DigestOf(b), blob.Digest)
+	require.Equal(t, model.DigestOf(b), blob.Digest)
 	require.EqualValues(t, len(b), blob.Size)
 	return blob.Digest
 }
 
 func holds(t testing.TB, s Store, b []byte) {
 	t.Helper()
-	got, err := ReadAll(t.Context(), s, DigestOf(b), int64(len(b)))
+	got, err := ReadAll(t.Context(), s, model.DigestOf(b), int64(len(b)))
 	require.NoError(t, err)
 	require.True(t, bytes.Equal(b, got))
 }
 
 func all(t testing.TB, s Store) (blobs []Blob) {
 	t.Helper()
-	require.NoError(t, s.List(t.Context(), Digest{}, func(b Blob) error {
+	require.NoError(t, s.List(t.Context(), model.Digest{}, func(b Blob) error {
 		blobs = append(blobs, b)
 		return nil
 	}))

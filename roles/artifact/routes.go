@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 // Routes returns the garbage collection routes. Any daemon answers GET /v1/gc for the whole fleet.
@@ -20,13 +21,13 @@ func (c *Collector) Routes() []access.Route {
 	return []access.Route{
 		{
 			Method: http.MethodGet, Pattern: "/v1/gc", Permission: access.ClusterRead, Handler: http.HandlerFunc(c.serveLast),
-			Doc: &access.Doc{Summary: "The last garbage collection", Response: access.JSONOf[Collection]()},
+			Doc: &access.Doc{Summary: "The last garbage collection", Response: access.JSONOf[model.Collection]()},
 		},
 		{
 			Method: http.MethodPost, Pattern: "/v1/gc", Permission: access.ClusterManage, Activity: access.Write,
 			Audit: "gc.collect", Stream: true, Handler: http.HandlerFunc(c.serveCollect),
 			Doc: &access.Doc{
-				Summary: "Delete unreferenced blobs", Request: access.JSONOf[CollectRequest](), Response: access.JSONOf[Collection](),
+				Summary: "Delete unreferenced blobs", Request: access.JSONOf[model.CollectRequest](), Response: access.JSONOf[model.Collection](),
 			},
 		},
 	}
@@ -42,10 +43,10 @@ func (c *Collector) serveLast(w http.ResponseWriter, r *http.Request) {
 }
 
 // Last returns the last completed garbage collection of the artifact store, ignoring dry runs. The result also reports the progress of retention.
-func (c *Collector) Last(ctx context.Context) (Collection, error) {
-	d := Collection{APIVersion: "forgeyard.dev/v1", Kind: "Collection"}
+func (c *Collector) Last(ctx context.Context) (model.Collection, error) {
+	d := model.Collection{APIVersion: "forgeyard.dev/v1", Kind: "Collection"}
 	var report []byte
-	var kept Retention
+	var kept model.Retention
 	err := c.cfg.DB.Batch(ctx, func(b *pgx.Batch) {
 		b.Queue(`SELECT at, node, report FROM forge.collections ORDER BY at DESC LIMIT 1`).QueryRow(func(row pgx.Row) error {
 			err := row.Scan(&d.Finished, &d.Node, &report)
@@ -61,13 +62,13 @@ func (c *Collector) Last(ctx context.Context) (Collection, error) {
 		err = json.Unmarshal(report, &d.Last)
 	}
 	if err != nil {
-		return Collection{}, fmt.Errorf("read the report of the last garbage collection: %w", err)
+		return model.Collection{}, fmt.Errorf("read the report of the last garbage collection: %w", err)
 	}
 	return d, nil
 }
 
 func (c *Collector) serveCollect(w http.ResponseWriter, r *http.Request) {
-	var in CollectRequest
+	var in model.CollectRequest
 	if r.ContentLength != 0 {
 		if err := access.ReadJSON(w, r, &in); err != nil {
 			access.WriteError(w, err)
@@ -79,11 +80,11 @@ func (c *Collector) serveCollect(w http.ResponseWriter, r *http.Request) {
 		access.WriteError(w, err)
 		return
 	}
-	access.WriteJSON(w, http.StatusOK, Collection{APIVersion: "forgeyard.dev/v1", Kind: "Collection", Node: c.cfg.Node, Last: &report})
+	access.WriteJSON(w, http.StatusOK, model.Collection{APIVersion: "forgeyard.dev/v1", Kind: "Collection", Node: c.cfg.Node, Last: &report})
 }
 
 // note stores the report of a finished garbage collection in the database, so that every daemon can show it.
-func (c *Collector) note(ctx context.Context, r Report) error {
+func (c *Collector) note(ctx context.Context, r model.Report) error {
 	text, err := json.Marshal(r)
 	if err != nil {
 		return fmt.Errorf("encode the report: %w", err)

@@ -45,16 +45,16 @@ type copyOf struct {
 
 func (s *s3Store) blobs() string { return s.prefix + string(s.area) + "/sha256/" }
 
-func (s *s3Store) folder(d Digest) string {
+func (s *s3Store) folder(d model.Digest) string {
 	h := d.Hex()
 	return s.blobs() + h[:2] + "/" + h[2:] + "/"
 }
 
 // parseKey extracts a blob's digest from its S3 object key.
-func (s *s3Store) parseKey(key string) (Digest, bool) {
+func (s *s3Store) parseKey(key string) (model.Digest, bool) {
 	parts := strings.Split(strings.TrimPrefix(key, s.blobs()), "/")
 	if len(parts) != 3 || len(parts[0]) != 2 {
-		return Digest{}, false
+		return model.Digest{}, false
 	}
 	d, err := model.ParseHex(parts[0] + parts[1])
 	return d, err == nil
@@ -65,7 +65,7 @@ func (s *s3Store) parseKey(key string) (Digest, bool) {
 const attempts = 3
 
 // Get implements Store.
-func (s *s3Store) Get(ctx context.Context, d Digest) (io.ReadCloser, int64, error) {
+func (s *s3Store) Get(ctx context.Context, d model.Digest) (io.ReadCloser, int64, error) {
 	for range attempts {
 		c, found, err := s.newest(ctx, d)
 		if err != nil {
@@ -92,7 +92,7 @@ func (s *s3Store) openCopy(ctx context.Context, c copyOf) (io.ReadCloser, error)
 }
 
 // Stat implements Store.
-func (s *s3Store) Stat(ctx context.Context, d Digest) (Blob, error) {
+func (s *s3Store) Stat(ctx context.Context, d model.Digest) (Blob, error) {
 	c, found, err := s.newest(ctx, d)
 	if err == nil && !found {
 		err = ErrMissing.Because("the artifact store has no blob %s", d)
@@ -101,7 +101,7 @@ func (s *s3Store) Stat(ctx context.Context, d Digest) (Blob, error) {
 }
 
 // newest is the copy of a blob that was stored last.
-func (s *s3Store) newest(ctx context.Context, d Digest) (c copyOf, found bool, err error) {
+func (s *s3Store) newest(ctx context.Context, d model.Digest) (c copyOf, found bool, err error) {
 	copies, err := s.copies(ctx, d)
 	for _, other := range copies {
 		if !found || other.Modified.After(c.Modified) {
@@ -111,7 +111,7 @@ func (s *s3Store) newest(ctx context.Context, d Digest) (c copyOf, found bool, e
 	return c, found, err
 }
 
-func (s *s3Store) copies(ctx context.Context, d Digest) ([]copyOf, error) {
+func (s *s3Store) copies(ctx context.Context, d model.Digest) ([]copyOf, error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return nil, err
 	}
@@ -126,7 +126,7 @@ func (s *s3Store) copies(ctx context.Context, d Digest) ([]copyOf, error) {
 }
 
 // List implements Store.
-func (s *s3Store) List(ctx context.Context, after Digest, fn func(Blob) error) error {
+func (s *s3Store) List(ctx context.Context, after model.Digest, fn func(Blob) error) error {
 	if err := s.admit.pass(ctx); err != nil {
 		return err
 	}

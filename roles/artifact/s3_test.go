@@ -18,6 +18,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/artifact/internal/s3http"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 func answer(w http.ResponseWriter, status int, code string) bool {
@@ -68,14 +69,14 @@ func TestTidyRemovesRedundantOldCopiesOfABlob(t *testing.T) {
 		put(t, r, b)
 		r.pass(3 * time.Hour)
 	}
-	copies, err := r.s3().copies(t.Context(), DigestOf(b))
+	copies, err := r.s3().copies(t.Context(), model.DigestOf(b))
 	require.NoError(t, err)
 	require.Len(t, copies, 3)
 	require.EqualValues(t, 3*len(b), all(t, r)[0].Size, "what a deletion would free")
 	n, err := r.Tidy(t.Context(), cutoff(t, r, MinGrace))
 	require.NoError(t, err)
 	require.Equal(t, 2, n)
-	copies, err = r.s3().copies(t.Context(), DigestOf(b))
+	copies, err = r.s3().copies(t.Context(), model.DigestOf(b))
 	require.NoError(t, err)
 	require.Len(t, copies, 1)
 	holds(t, r, b)
@@ -85,7 +86,7 @@ func TestListReturnsAllBlobsAcrossS3Pages(t *testing.T) {
 	r := newS3Rig(t)
 	for i := range 1050 {
 		b := fmt.Appendf(nil, "blob %d", i)
-		_, err := r.backend.PutObject(bucket, r.s3().folder(DigestOf(b))+"NONCE", map[string]string{"Last-Modified": r.clock.Now().Format(http.TimeFormat)}, bytes.NewReader(b), int64(len(b)), nil)
+		_, err := r.backend.PutObject(bucket, r.s3().folder(model.DigestOf(b))+"NONCE", map[string]string{"Last-Modified": r.clock.Now().Format(http.TimeFormat)}, bytes.NewReader(b), int64(len(b)), nil)
 		require.NoError(t, err)
 	}
 	require.Len(t, all(t, r), 1050)
@@ -180,13 +181,13 @@ func TestStoreCallsRespectTheContextDeadline(t *testing.T) {
 	defer close(release)
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	_, err := r.Stat(ctx, DigestOf(nil))
+	_, err := r.Stat(ctx, model.DigestOf(nil))
 	require.ErrorIs(t, err, ErrUnavailable)
 }
 
 func TestAbandonedUploadsAreAborted(t *testing.T) {
 	r := newS3Rig(t)
-	key := r.s3().folder(DigestOf([]byte("x"))) + "NONCE"
+	key := r.s3().folder(model.DigestOf([]byte("x"))) + "NONCE"
 	_, err := r.s3().client.NewMultipartUpload(t.Context(), bucket, key, s3http.PutOptions())
 	require.NoError(t, err)
 	n, err := r.Tidy(t.Context(), cutoff(t, r, MinGrace))

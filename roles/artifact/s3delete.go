@@ -9,11 +9,12 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 )
 
 // Delete implements Store.
-func (s *s3Store) Delete(ctx context.Context, d Digest, notAfter time.Time) (bool, error) {
+func (s *s3Store) Delete(ctx context.Context, d model.Digest, notAfter time.Time) (bool, error) {
 	copies, err := s.copies(ctx, d)
 	if err != nil {
 		return false, err

@@ -12,6 +12,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/forgeyard/forgeyard/roles/artifact/internal/s3http"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 // spoolAbove is the size in bytes from which a blob counts as large.
@@ -53,7 +54,7 @@ const (
 	damaged                      // The copy is damaged, so the Put adds a new copy and removes the damaged one.
 )
 
-func (s *s3Store) examine(ctx context.Context, d Digest, size int64) (copyOf, copyState, error) {
+func (s *s3Store) examine(ctx context.Context, d model.Digest, size int64) (copyOf, copyState, error) {
 	listing, clock := s3http.WithServerClock(ctx)
 	old, found, err := s.newest(listing, d)
 	if err != nil || !found {

@@ -7,12 +7,13 @@ import (
 	"errors"
 	"io"
 
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Source is a stored tree: a tar in one zstd frame.
 type Source struct {
-	Digest   Digest
+	Digest   model.Digest
 	Size     int64 // the stored size in bytes
 	Contents Contents
 }
@@ -27,7 +28,7 @@ type Sources struct {
 // Put stores an archive written by PackZstd. If UnpackZstd would reject the archive, Put returns the same
 // error and stores nothing. The parameter "want" is the expected digest, and may be zero. The caller must
 // then commit a row that references the digest before [Fresh] elapses, or the blob may be garbage collected.
-func (s Sources) Put(ctx context.Context, r io.Reader, want Digest) (Source, error) {
+func (s Sources) Put(ctx context.Context, r io.Reader, want model.Digest) (Source, error) {
 	limit := s.Size
 	if limit <= 0 {
 		limit = 1 << 30
@@ -45,7 +46,7 @@ func (s Sources) Put(ctx context.Context, r io.Reader, want Digest) (Source, err
 }
 
 // Unpack writes a stored tree into dest; see UnpackZstd.
-func (s Sources) Unpack(ctx context.Context, d Digest, dest string) (Contents, error) {
+func (s Sources) Unpack(ctx context.Context, d model.Digest, dest string) (Contents, error) {
 	r, _, err := s.Store.Get(ctx, d)
 	if err != nil {
 		return Contents{}, err

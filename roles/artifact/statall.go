@@ -24,15 +24,15 @@ const (
 )
 
 // StatAll is like Stat for many blobs. The result omits those for which Stat would return ErrMissing.
-func StatAll(ctx context.Context, k Kept, digests []Digest) (map[Digest]Blob, error) {
-	digests = slices.Compact(slices.SortedFunc(slices.Values(digests), Digest.Compare))
+func StatAll(ctx context.Context, k Kept, digests []model.Digest) (map[model.Digest]Blob, error) {
+	digests = slices.Compact(slices.SortedFunc(slices.Values(digests), model.Digest.Compare))
 	area, _ := k.(damageNoting)
 	bucket, ok := area.Store.(*s3Store)
 	if !ok {
-		return statEach(ctx, k, digests, map[Digest]Blob{})
+		return statEach(ctx, k, digests, map[model.Digest]Blob{})
 	}
-	found := map[Digest]Blob{}
-	var noted []Digest
+	found := map[model.Digest]Blob{}
+	var noted []model.Digest
 	err := parallel.All(ctx, func(ctx context.Context) (err error) {
 		unsettled := digests
 		if len(digests) > parallel.Requests {
@@ -49,12 +49,12 @@ func StatAll(ctx context.Context, k Kept, digests []Digest) (map[Digest]Blob, er
 	if err != nil {
 		return nil, err
 	}
-	noted = slices.DeleteFunc(noted, func(d Digest) bool { _, wanted := found[d]; return !wanted })
+	noted = slices.DeleteFunc(noted, func(d model.Digest) bool { _, wanted := found[d]; return !wanted })
 	return statEach(ctx, k, noted, found)
 }
 
 // statEach updates found with the result of Stat for each digest, and returns it.
-func statEach(ctx context.Context, k Kept, digests []Digest, found map[Digest]Blob) (map[Digest]Blob, error) {
+func statEach(ctx context.Context, k Kept, digests []model.Digest, found map[model.Digest]Blob) (map[model.Digest]Blob, error) {
 	var mu sync.Mutex
 	return found, parallel.Each(ctx, parallel.Requests, len(digests), func(ctx context.Context, i int) error {
 		b, err := k.Stat(ctx, digests[i])
@@ -74,18 +74,18 @@ func statEach(ctx context.Context, k Kept, digests []Digest, found map[Digest]Bl
 
 // scan looks for the wanted digests by listing the bucket's blobs. The digests must be sorted. Listing is inefficient in a large bucket,
 // so scan stops after a page that contains mostly unwanted blobs. The result "unsettled" holds the digests that it did not reach.
-func (s *s3Store) scan(ctx context.Context, wanted []Digest) (found map[Digest]Blob, unsettled []Digest, err error) {
+func (s *s3Store) scan(ctx context.Context, wanted []model.Digest) (found map[model.Digest]Blob, unsettled []model.Digest, err error) {
 	if err := s.admit.pass(ctx); err != nil {
 		return nil, nil, err
 	}
-	found = map[Digest]Blob{}
+	found = map[model.Digest]Blob{}
 	listed, before := 0, len(wanted)
 	for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: s.blobs(), Recursive: true, MaxKeys: listingPage}) {
 		if o.Err != nil {
 			return nil, nil, explainS3(o.Err)
 		}
 		if d, ok := s.parseKey(o.Key); ok {
-			next, isWanted := slices.BinarySearchFunc(wanted, d, Digest.Compare)
+			next, isWanted := slices.BinarySearchFunc(wanted, d, model.Digest.Compare)
 			if wanted = wanted[next:]; isWanted && !o.LastModified.Before(found[d].Modified) {
 				found[d] = Blob{Digest: d, Size: o.Size, Modified: o.LastModified}
 			}
@@ -104,7 +104,7 @@ func (s *s3Store) scan(ctx context.Context, wanted []Digest) (found map[Digest]B
 }
 
 // damageNotes returns the digests of the blobs that are recorded as damaged.
-func (s *s3Store) damageNotes(ctx context.Context) (noted []Digest, err error) {
+func (s *s3Store) damageNotes(ctx context.Context) (noted []model.Digest, err error) {
 	prefix := s.prefix + damagePrefix
 	for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: prefix}) {
 		if o.Err != nil {

@@ -24,6 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/artifact/internal/s3http"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -268,25 +269,25 @@ func TestStatAllAgreesWithStat(t *testing.T) {
 			k, err := KeptIn(r.Store)
 			require.NoError(t, err)
 			area := k.(damageNoting).Store.(*s3Store)
-			add := func(d Digest, b []byte) {
+			add := func(d model.Digest, b []byte) {
 				meta := map[string]string{"Last-Modified": r.clock.Now().Format(http.TimeFormat)}
 				_, err := r.backend.PutObject(bucket, area.folder(d)+"NONCE", meta, bytes.NewReader(b), int64(len(b)), nil)
 				require.NoError(t, err)
 			}
 			for i := range c.others {
-				add(DigestOf(fmt.Append(nil, "other", i)), []byte("x"))
+				add(model.DigestOf(fmt.Append(nil, "other", i)), []byte("x"))
 			}
-			var asked []Digest
+			var asked []model.Digest
 			for i := range 100 {
 				b := fmt.Append(nil, "file", i)
-				if asked = append(asked, DigestOf(b)); i == 0 {
+				if asked = append(asked, model.DigestOf(b)); i == 0 {
 					add(asked[0], []byte("damaged"))
 					require.ErrorIs(t, readThrough(t.Context(), k.(damageNoting), asked[0]), ErrCorrupt)
 				} else if i%10 != 0 {
 					add(asked[i], b)
 				}
 			}
-			var found map[Digest]Blob
+			var found map[model.Digest]Blob
 			requests := r.requestsOf(func() { found, err = StatAll(t.Context(), k, append(asked, asked[1])) })
 			require.NoError(t, err)
 			require.LessOrEqual(t, len(requests), c.mostRequests+2)

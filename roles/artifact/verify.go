@@ -8,6 +8,8 @@ import (
 	"errors"
 	"hash"
 	"io"
+
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 // intake reads the input of a Put. It hashes and counts the bytes, and enforces the size limit and the context.
@@ -40,7 +42,7 @@ func (i *intake) Read(p []byte) (int, error) {
 }
 
 // digest returns the digest of everything read, or ErrMismatch if a different one was expected.
-func (i *intake) digest() (d Digest, err error) {
+func (i *intake) digest() (d model.Digest, err error) {
 	i.hash.Sum(d[:0])
 	if !i.want.Digest.IsZero() && d != i.want.Digest {
 		return d, ErrMismatch.Because("the content has the digest %s, not the declared %s", d, i.want.Digest)
@@ -83,7 +85,7 @@ func (v *verifier) Read(p []byte) (int, error) {
 	v.hash.Write(p[:n])
 	switch {
 	case errors.Is(err, io.EOF):
-		if Digest(v.hash.Sum(nil)) != v.stored.Digest {
+		if model.Digest(v.hash.Sum(nil)) != v.stored.Digest {
 			return n, ErrCorrupt.Because("blob %s is damaged: its %d bytes do not match its digest", v.stored.Digest, v.read)
 		}
 	case err != nil:
@@ -93,7 +95,7 @@ func (v *verifier) Read(p []byte) (int, error) {
 }
 
 // readThrough reads a stored blob to its end, in order to verify its digest.
-func readThrough(ctx context.Context, s Store, d Digest) error {
+func readThrough(ctx context.Context, s Store, d model.Digest) error {
 	r, _, err := s.Get(ctx, d)
 	if err != nil {
 		return err
@@ -105,7 +107,7 @@ func readThrough(ctx context.Context, s Store, d Digest) error {
 }
 
 // ReadAll reads and verifies a whole blob of at most limit bytes.
-func ReadAll(ctx context.Context, s Store, d Digest, limit int64) ([]byte, error) {
+func ReadAll(ctx context.Context, s Store, d model.Digest, limit int64) ([]byte, error) {
 	r, size, err := s.Get(ctx, d)
 	if err != nil {
 		return nil, err

@@ -16,8 +16,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	processes "github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
@@ -83,11 +83,11 @@ func BenchmarkDeployment(b *testing.B) {
 	// revision. Each measurement ends when polling shows all three nodes ready.
 	var windows []time.Duration
 	for range 100 {
-		t := ask[deploy.Target](a, http.MethodPost, "/v1/deploy/rollback", nil)
-		for ; !t.State.Final(); t = ask[deploy.Target](a, http.MethodGet, "/v1/deployments/"+t.ID, nil) {
+		t := ask[model.Target](a, http.MethodPost, "/v1/deploy/rollback", nil)
+		for ; !t.State.Final(); t = ask[model.Target](a, http.MethodGet, "/v1/deployments/"+t.ID, nil) {
 			<-time.After(5 * time.Millisecond)
 		}
-		require.Equal(b, deploy.Live, t.State, t.Cause)
+		require.Equal(b, model.Live, t.State, t.Cause)
 		for _, n := range f.Nodes() {
 			for !f.api(n).ready() {
 				<-time.After(time.Millisecond)

@@ -31,7 +31,7 @@ func (s *System) serve() {
 	}
 }
 
-func (s *System) handle(ctx context.Context, from participant.Caller, m Method, r participant.Request) (reply participant.Reply, err error) {
+func (s *System) handle(ctx context.Context, from participant.Caller, m participant.Method, r participant.Request) (reply participant.Reply, err error) {
 	if m == participant.Inspect {
 		defer func() { s.describeProcess(ctx, &reply.Report) }()
 	}
@@ -45,7 +45,7 @@ func (s *System) handle(ctx context.Context, from participant.Caller, m Method, 
 	return reply, err
 }
 
-func (s *System) call(ctx context.Context, to fsm.NodeID, m Method, r participant.Request) (reply participant.Reply, err error) {
+func (s *System) call(ctx context.Context, to fsm.NodeID, m participant.Method, r participant.Request) (reply participant.Reply, err error) {
 	if self := s.cfg.Coordination.Self(); to == self.Node {
 		return s.handle(ctx, participant.Caller{Node: self.Node, Incarnation: self.Incarnation}, m, r)
 	}

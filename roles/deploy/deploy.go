@@ -32,9 +32,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/rolling"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/wasmhost"
 	"github.com/forgeyard/forgeyard/roles/deploy/loader"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/roles/deploy/provider"
 	"github.com/forgeyard/forgeyard/roles/events"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport"
 )
@@ -50,10 +51,10 @@ type Options struct {
 	// Loader loads the modules; nil means WebAssembly.
 	Loader loader.Loader
 	// Intercept wraps this node's handling of each call, so that a harness can fail or delay it.
-	Intercept func(ctx context.Context, m Method, handle func() error) error
+	Intercept func(ctx context.Context, m participant.Method, handle func() error) error
 	// Stored is a test hook. It is called on the coordinator after a deployment's new phase or rolling step has been stored, and before the participants are
 	// called.
-	Stored func(ctx context.Context, p Phase)
+	Stored func(ctx context.Context, p model.Phase)
 }
 
 // Config holds the subsystem's settings and dependencies.
@@ -75,7 +76,7 @@ type Config struct {
 	// Serving is the daemon's readiness check, except that it does not fail merely because the daemon is drained.
 	Serving func(context.Context) error
 	// Submit starts a run that a hook module has requested. See runner.API.Submit.
-	Submit func(ctx context.Context, spec runner.RunSpec, key string) (id string, created bool, err error)
+	Submit func(ctx context.Context, spec runs.RunSpec, key string) (id string, created bool, err error)
 	Logger *slog.Logger
 	Now    func() time.Time
 }
@@ -97,7 +98,7 @@ func Open(ctx context.Context, cfg Config) (_ *System, err error) {
 		cfg.Loader = wasmhost.New(wasmhost.Config{CacheDir: filepath.Join(cfg.DataDir, "cache", "compiled"), Logger: cfg.Logger})
 	}
 	if cfg.Stored == nil {
-		cfg.Stored = func(context.Context, Phase) {}
+		cfg.Stored = func(context.Context, model.Phase) {}
 	}
 	s := &System{cfg: cfg, meter: newMeter(), image: sync.OnceValue(runningImage)}
 	for hook := range cfg.Settings.HookKeys {
@@ -160,7 +161,7 @@ func (s *System) Collectors() []prometheus.Collector { return s.meter.collectors
 func (s *System) Ready(ctx context.Context) error { return s.node.Ready(ctx) }
 
 // AdmitRun passes a run through the live admission modules. It is a runner.Admit.
-func (s *System) AdmitRun(ctx context.Context, spec runner.RunSpec, store func(admitted runner.RunSpec, revision string) error) error {
+func (s *System) AdmitRun(ctx context.Context, spec runs.RunSpec, store func(admitted runs.RunSpec, revision string) error) error {
 	return s.modules.AdmitRun(ctx, spec, store)
 }
 

@@ -1,4 +1,4 @@
-// This file exports the API's documents, and the functions with which clients build and read bundles.
+// This file exports the functions with which clients build and read bundles.
 
 package deploy
 
@@ -8,54 +8,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/api"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/build"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
-	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
-	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
-// These are the request and response bodies of the API.
+// These types are defined and documented in the internal packages.
 type (
-	TargetDocument  = model.TargetDocument  // POST /v1/deployments, GET /v1/deployments/{id}, abort and rollback
-	ListDocument    = model.ListDocument    // GET /v1/deployments
-	StatusDocument  = model.StatusDocument  // GET /v1/deploy/status
-	PlanDocument    = model.PlanDocument    // POST /v1/deploy/plan
-	RollbackRequest = model.RollbackRequest // POST /v1/deploy/rollback and /v1/deploy/force-rollback
-	HookResult      = model.HookResult      // POST /v1/hooks/{name}
-	Manifest        = bundle.Manifest       // GET /v1/deploy/manifest
-	NodeStatus      = model.NodeStatus
-	Target          = model.Target
-	Receipt         = model.Receipt
-	State           = model.State
-	Phase           = model.Phase
+	Manifest = bundle.Manifest // GET /v1/deploy/manifest
 )
-
-// These are the states of a target, which is a request to deploy a bundle.
-const (
-	Built     = model.Built
-	Deploying = model.Deploying
-	// Deprecated: use [model.Rolling].
-	Rolling    = model.Rolling
-	Live       = model.Live
-	Reverted   = model.Reverted
-	Failed     = model.Failed
-	Superseded = model.Superseded
-	// Deprecated: use [model.NeedsRolling].
-	NeedsRolling = model.NeedsRolling
-	Refused      = model.Refused
-)
-
-// The stored phases of a deployment.
-const (
-	PhasePrepare  = model.PhasePrepare
-	PhaseCanary   = model.PhaseCanary
-	PhaseApply    = model.PhaseApply
-	PhaseVerify   = model.PhaseVerify
-	PhaseCommit   = model.PhaseCommit
-	PhaseFinalize = model.PhaseFinalize
-	PhaseRollback = model.PhaseRollback
-)
-
-// Method names a call from the deployment coordinator to a participant, the part of each daemon that carries out deployments.
-type Method = participant.Method
 
 // MaxArtifact is the largest bundle, in bytes.
 const MaxArtifact = bundle.MaxArtifact

@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/deploy/deploytest"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -44,20 +45,20 @@ func TestDeploymentIsAtomicWhenAnyParticipantCallFails(t *testing.T) {
 				}
 				target = f.conclude(owner, target)
 
-				want := deploy.Reverted
+				want := model.Reverted
 				switch {
 				case method == participant.Inspect, method == participant.Stage:
-					want = deploy.Refused
+					want = model.Refused
 				case method == participant.Finalize:
-					want = deploy.Live
+					want = model.Live
 				case method == participant.Prepare, method == participant.Rollback, kind == "crash":
-					want = deploy.Failed
+					want = model.Failed
 				}
 				require.Equal(t, want, target.State, "%s: %s", name, target.Cause)
-				if want == deploy.Failed {
+				if want == model.Failed {
 					require.Equal(t, method == participant.Prepare && kind != "crash", *target.Receipt.RollbackVerified, name)
 				}
-				if want != deploy.Live && method != participant.Rollback {
+				if want != model.Live && method != participant.Rollback {
 					require.Contains(t, target.Cause, victim.Name, name)
 				}
 				if kind == "crash" {
@@ -76,7 +77,7 @@ func TestDeploymentRecoversFromLosingItsCoordinatorInAnyPhase(t *testing.T) {
 			for _, phase := range phases {
 				owner, epoch, others := f.settled()
 				f.faults(owner).arm(t, "stop "+string(phase))
-				if phase == deploy.PhaseRollback {
+				if phase == model.PhaseRollback {
 					f.faults(others[1]).arm(t, "error commit")
 				}
 				target := f.start(owner)
@@ -120,19 +121,19 @@ func stageOutlastsACall(t *testing.T, f *fleet) {
 	owner, _, others := f.settled()
 	f.faults(others[0]).arm(t, "slow load")
 	target := f.conclude(owner, f.start(owner))
-	require.Equal(t, deploy.Live, target.State, target.Cause)
+	require.Equal(t, model.Live, target.State, target.Cause)
 	f.faults(others[0]).disarm(t, "slow load")
 }
 
 // requireRecovered checks the outcome of a deployment whose coordinator became unreachable in the given phase. The next coordinator must have
 // marked it as failed, unless it had already gone live.
-func requireRecovered(t *testing.T, target deploy.Target, phase deploy.Phase, epoch fsm.Epoch, coordinator string) {
+func requireRecovered(t *testing.T, target model.Target, phase model.Phase, epoch fsm.Epoch, coordinator string) {
 	t.Helper()
-	if phase == deploy.PhaseFinalize {
-		require.Equal(t, deploy.Live, target.State, target.Cause)
+	if phase == model.PhaseFinalize {
+		require.Equal(t, model.Live, target.State, target.Cause)
 		return
 	}
-	require.Equal(t, deploy.Failed, target.State, phase)
+	require.Equal(t, model.Failed, target.State, phase)
 	require.EqualValues(t, "coordinator_lost", target.Receipt.FailureCode, target.Cause)
 	require.Contains(t, target.Cause, "phase "+string(phase))
 	require.Greater(t, target.Receipt.Epoch, epoch)
@@ -156,7 +157,7 @@ func (c lossy) Read(p []byte) (int, error) {
 	return 0, errors.Join(io.ErrUnexpectedEOF, c.Close())
 }
 
-func (f *fleet) onMove(to deploy.State, statement string) {
+func (f *fleet) onMove(to model.State, statement string) {
 	_, err := f.sql.Exec(f.t.Context(), `
 		CREATE OR REPLACE FUNCTION public.fault() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN `+statement+`; RETURN NULL; END $$;
 		CREATE OR REPLACE TRIGGER fault AFTER UPDATE OF state ON forge.deploy_targets FOR EACH ROW WHEN (NEW.state = '`+string(to)+`') EXECUTE FUNCTION public.fault()`)
@@ -165,14 +166,14 @@ func (f *fleet) onMove(to deploy.State, statement string) {
 
 func faultsOfClaimAndDecision(t *testing.T, f *fleet) {
 	for _, c := range []struct {
-		move      deploy.State
+		move      model.State
 		statement string
-		want      deploy.State
+		want      model.State
 		code      string
 	}{
-		{deploy.Deploying, "RAISE NOTICE '" + lossMark + "'", deploy.Failed, "coordinator_lost"},
-		{deploy.Live, "RAISE NOTICE '" + lossMark + "'", deploy.Live, ""},
-		{deploy.Live, "RAISE 'no room'", deploy.Reverted, "decision_failed"},
+		{model.Deploying, "RAISE NOTICE '" + lossMark + "'", model.Failed, "coordinator_lost"},
+		{model.Live, "RAISE NOTICE '" + lossMark + "'", model.Live, ""},
+		{model.Live, "RAISE 'no room'", model.Reverted, "decision_failed"},
 	} {
 		owner, epoch, _ := f.settled()
 		f.onMove(c.move, c.statement)
@@ -180,7 +181,7 @@ func faultsOfClaimAndDecision(t *testing.T, f *fleet) {
 		require.Equal(t, c.want, target.State, target.Cause)
 		require.EqualValues(t, c.code, target.Code)
 		_, after, _ := f.settled()
-		require.Equal(t, c.want != deploy.Reverted, after > epoch, "only a lost reply costs the epoch")
+		require.Equal(t, c.want != model.Reverted, after > epoch, "only a lost reply costs the epoch")
 	}
 	_, err := f.sql.Exec(t.Context(), `DROP TRIGGER fault ON forge.deploy_targets`)
 	require.NoError(t, err)
@@ -203,7 +204,7 @@ func quorumLossEndsInAReceipt(t *testing.T, f *fleet) {
 	}
 	f.setDatabaseClock(time.Minute)
 	target = f.conclude(owner, target)
-	require.Equal(t, deploy.Failed, target.State)
+	require.Equal(t, model.Failed, target.State)
 	require.EqualValues(t, "expired", target.Receipt.FailureCode)
 	for _, n := range f.Nodes {
 		f.api(n).runs(f.live)
@@ -211,9 +212,9 @@ func quorumLossEndsInAReceipt(t *testing.T, f *fleet) {
 
 	target = f.start(owner)
 	<-time.After(3 * time.Second)
-	require.Equal(t, deploy.Built, ask[deploy.Target](f.api(owner), http.MethodGet, "/v1/deployments/"+target.ID, nil).State, "nothing is claimed without a quorum")
-	aborted := ask[deploy.Target](f.api(owner), http.MethodPost, "/v1/deployments/"+target.ID+"/abort", nil)
-	require.Equal(t, deploy.Refused, aborted.State)
+	require.Equal(t, model.Built, ask[model.Target](f.api(owner), http.MethodGet, "/v1/deployments/"+target.ID, nil).State, "nothing is claimed without a quorum")
+	aborted := ask[model.Target](f.api(owner), http.MethodPost, "/v1/deployments/"+target.ID+"/abort", nil)
+	require.Equal(t, model.Refused, aborted.State)
 	f.Heal()
 	f.settled()
 }
@@ -258,11 +259,11 @@ func heldRequestContinuesOnTheWinner(t *testing.T, f *fleet) {
 		status, _ := f.api(owner).do(http.MethodGet, "/v1/runs", nil)
 		require.Equal(t, http.StatusOK, status, "reads are not held")
 		if abort {
-			ask[deploy.Target](f.api(owner), http.MethodPost, "/v1/deployments/"+target.ID+"/abort", nil)
+			ask[model.Target](f.api(owner), http.MethodPost, "/v1/deployments/"+target.ID+"/abort", nil)
 		}
 		f.faults(owner).disarm(t, "hold commit")
 		target = f.conclude(owner, target)
-		require.Equal(t, abort, target.State == deploy.Reverted && target.Code == "aborted", target.Cause)
+		require.Equal(t, abort, target.State == model.Reverted && target.Code == "aborted", target.Cause)
 		require.Equal(t, f.live, <-version)
 		require.Equal(t, http.StatusCreated, <-submitted)
 	}
@@ -280,8 +281,8 @@ func onlyTheNewestTargetIsClaimedAndNotInMaintenance(t *testing.T, f *fleet) {
 	f.faults(owner).disarm(t, "hold commit")
 
 	a := f.api(owner)
-	require.Equal(t, deploy.Live, a.ended(first).State, "a claimed deployment is finished")
-	require.Equal(t, deploy.Superseded, a.ended(second).State)
+	require.Equal(t, model.Live, a.ended(first).State, "a claimed deployment is finished")
+	require.Equal(t, model.Superseded, a.ended(second).State)
 	require.Contains(t, a.ended(third).Cause, "maintenance: ReadOnly")
 	_, text := a.do(http.MethodPost, "/v1/deploy/rollback", nil)
 	require.Contains(t, text, "FY-API-020")

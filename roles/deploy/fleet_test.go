@@ -24,8 +24,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/deploy/deploytest"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
@@ -47,7 +47,7 @@ func inFleet(t *testing.T, test func(*testing.T, *fleet)) { inFleetStaging(t, ti
 func inFleetStaging(t *testing.T, stageTimeout time.Duration, test func(*testing.T, *fleet)) {
 	inEmptyFleet(t, stageTimeout, 3, func(t *testing.T, f *fleet) {
 		owner, _, _ := f.settled()
-		require.Equal(t, deploy.Live, f.conclude(owner, f.start(owner)).State)
+		require.Equal(t, model.Live, f.conclude(owner, f.start(owner)).State)
 		stop := f.watch()
 		defer stop()
 		test(t, f)
@@ -127,15 +127,15 @@ func (f *fleet) settled() (owner *bubble.Node, epoch fsm.Epoch, others []*bubble
 }
 
 // start begins deploying the next version through the daemon n.
-func (f *fleet) start(n *bubble.Node) deploy.Target {
+func (f *fleet) start(n *bubble.Node) model.Target {
 	f.versions++
 	return f.api(n).apply(deploytest.Artifact(fmt.Sprint(f.versions)))
 }
 
 // conclude waits until the deployment of the newest version has finished.
-func (f *fleet) conclude(n *bubble.Node, t deploy.Target) deploy.Target {
+func (f *fleet) conclude(n *bubble.Node, t model.Target) model.Target {
 	f.t.Helper()
-	if t = f.api(n).ended(t); t.State == deploy.Live {
+	if t = f.api(n).ended(t); t.State == model.Live {
 		f.live = fmt.Sprint(f.versions)
 	}
 	return t
@@ -201,6 +201,6 @@ func (f *fleet) truth(sql *pgx.Conn) (t truth) {
 	return t
 }
 
-func (f *fleet) status(n *bubble.Node) deploy.StatusDocument {
-	return ask[deploy.StatusDocument](f.api(n), http.MethodGet, "/v1/deploy/status", nil)
+func (f *fleet) status(n *bubble.Node) model.StatusDocument {
+	return ask[model.StatusDocument](f.api(n), http.MethodGet, "/v1/deploy/status", nil)
 }

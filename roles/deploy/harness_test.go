@@ -20,15 +20,17 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/deploy/deploytest"
+	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/wasmhost"
 	"github.com/forgeyard/forgeyard/roles/deploy/loader"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/transport"
 )
 
 const role = fsm.DeploymentCoordinator
 
-var phases = []deploy.Phase{
-	deploy.PhasePrepare, deploy.PhaseCanary, deploy.PhaseApply, deploy.PhaseVerify, deploy.PhaseCommit, deploy.PhaseFinalize, deploy.PhaseRollback,
+var phases = []model.Phase{
+	model.PhasePrepare, model.PhaseCanary, model.PhaseApply, model.PhaseVerify, model.PhaseCommit, model.PhaseFinalize, model.PhaseRollback,
 }
 
 func await(t testing.TB, what string, ok func() bool) {
@@ -77,24 +79,24 @@ func ask[Answer any](a api, method, path string, body []byte, header ...string) 
 	return answer
 }
 
-func (a api) apply(artifact []byte) deploy.Target {
-	return ask[deploy.Target](a, http.MethodPost, "/v1/deployments", artifact)
+func (a api) apply(artifact []byte) model.Target {
+	return ask[model.Target](a, http.MethodPost, "/v1/deployments", artifact)
 }
 
 // ended waits until a deployment request (a target) has reached a final state and the coordinator has finished with it.
-func (a api) ended(t deploy.Target) deploy.Target {
+func (a api) ended(t model.Target) model.Target {
 	a.t.Helper()
 	await(a.t, "the deployment ends", func() bool {
-		t = ask[deploy.Target](a, http.MethodGet, "/v1/deployments/"+t.ID, nil)
+		t = ask[model.Target](a, http.MethodGet, "/v1/deployments/"+t.ID, nil)
 		return t.State.Final() && (t.Deployment == nil || t.Deployment.Phase == "done")
 	})
 	return t
 }
 
-func (a api) deploy(artifact []byte) deploy.Target {
+func (a api) deploy(artifact []byte) model.Target {
 	a.t.Helper()
 	t := a.ended(a.apply(artifact))
-	require.Equal(a.t, deploy.Live, t.State, t.Cause)
+	require.Equal(a.t, model.Live, t.State, t.Cause)
 	return t
 }
 
@@ -105,7 +107,7 @@ func (a api) ready() bool {
 
 // version calls deploytest.VersionHook, and returns the version of the deployed test module. It returns "" if the call fails.
 func (a api) version() string {
-	var r deploy.HookResult
+	var r model.HookResult
 	if status, text := a.do(http.MethodPost, deploytest.VersionHook, nil); status != http.StatusOK || json.Unmarshal([]byte(text), &r) != nil {
 		return ""
 	}
@@ -119,7 +121,7 @@ func (a api) runs(version string) {
 	require.Equal(a.t, version, a.version())
 }
 
-func outcomes(t deploy.Target) map[string]string {
+func outcomes(t model.Target) map[string]string {
 	byName := map[string]string{}
 	for _, n := range t.Receipt.ExpectedNodes {
 		byName[n.Name] = string(t.Receipt.NodeOutcomes[n.Node])
@@ -168,7 +170,7 @@ func (f faults) always(name string) bool {
 func (f faults) options() deploy.Options {
 	return deploy.Options{
 		Loader: faultyLoader{wasmhost.New(wasmhost.Config{}), f},
-		Stored: func(ctx context.Context, p deploy.Phase) {
+		Stored: func(ctx context.Context, p model.Phase) {
 			if f.once("stop " + string(p)) {
 				<-ctx.Done()
 			}
@@ -176,7 +178,7 @@ func (f faults) options() deploy.Options {
 				<-time.After(10 * time.Millisecond)
 			}
 		},
-		Intercept: func(ctx context.Context, m deploy.Method, handle func() error) error {
+		Intercept: func(ctx context.Context, m participant.Method, handle func() error) error {
 			if f.once(fmt.Sprint("error ", m)) {
 				return errInjected
 			}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/deploy"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 const (
@@ -21,7 +21,7 @@ const (
 )
 
 // push calls the hook named push. If the call fails, the result's Message holds the response body.
-func (a api) push(body string, header ...string) (status int, r deploy.HookResult) {
+func (a api) push(body string, header ...string) (status int, r model.HookResult) {
 	status, text := a.do(http.MethodPost, "/v1/hooks/push", []byte(body), header...)
 	if status/100 != 2 || json.Unmarshal([]byte(text), &r) != nil {
 		r.Message = text

@@ -13,15 +13,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
-// These are the API documents of rolling deployments, which replace the daemons' binary one node at a time.
-type (
-	ImageDocument = model.ImageDocument // POST /v1/deploy/images
-	RollingStep   = model.RollingStep
-)
-
-// StepDone is the action of the last step that a rolling deployment takes on a node.
-const StepDone = model.Done
-
 // BuildImage writes the bundle file of the daemon binary at path. sourceSHA may be empty.
 func BuildImage(out io.Writer, path, sourceSHA string) (*Artifact, error) {
 	return build.Image(out, path, sourceSHA)

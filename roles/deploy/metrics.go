@@ -11,6 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 const metricPrefix = "forgeyard_deploy_"
@@ -51,7 +52,7 @@ func (m *meter) collectors(n *participant.Node) []prometheus.Collector {
 		}
 		return 0
 	})
-	for _, s := range []State{Live, Reverted, Failed, Superseded, NeedsRolling, Refused} {
+	for _, s := range []model.State{model.Live, model.Reverted, model.Failed, model.Superseded, model.NeedsRolling, model.Refused} {
 		m.targets.WithLabelValues(string(s))
 	}
 	return []prometheus.Collector{m.targets, moduleSeries{m, n}, m.held, m.phases, m.unready, ready}
@@ -85,7 +86,7 @@ func (s moduleSeries) Collect(out chan<- prometheus.Metric) {
 	s.callTimes.Collect(out)
 }
 
-func (m *meter) ended(s State)          { m.targets.WithLabelValues(string(s)).Inc() }
+func (m *meter) ended(s model.State)    { m.targets.WithLabelValues(string(s)).Inc() }
 func (m *meter) fenced(d time.Duration) { m.unready.Observe(d.Seconds()) }
 
 func (m *meter) took(phase string, d time.Duration) {

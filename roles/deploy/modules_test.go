@@ -47,7 +47,7 @@ func TestPolicyModulesCanDenyOrModifyRuns(t *testing.T) {
 	artifact := answering(
 		"admission.a", `{"queue":"first","jobs":{"j":{"priority":7,"labels":["gpu"],"timeout":"5m"}}}`, "admission.b", `{"queue":"second"}`)
 	s.deploy(artifact)
-	run := ask[runner.Run](s.api, http.MethodPost, "/v1/runs", []byte(aRun), runner.IdempotencyHeader, "k")
+	run := ask[runs.Run](s.api, http.MethodPost, "/v1/runs", []byte(aRun), runner.IdempotencyHeader, "k")
 	require.Equal(t, "second", run.Queue, "modules are asked in name order")
 	require.Equal(t, deploytest.Revision(artifact), run.AdmittedBy)
 	job := run.Jobs[0]
@@ -73,11 +73,11 @@ func TestPolicyModulesCanDenyOrModifyRuns(t *testing.T) {
 		status, text := s.do(http.MethodPost, "/v1/runs", []byte(aRun))
 		require.Equal(t, http.StatusUnprocessableEntity, status, text)
 		require.Contains(t, text, cause)
-		require.Equal(t, run.ID, ask[runner.Run](s.api, http.MethodPost, "/v1/runs", []byte(aRun), runner.IdempotencyHeader, "k").ID, "what was accepted stays accepted")
+		require.Equal(t, run.ID, ask[runs.Run](s.api, http.MethodPost, "/v1/runs", []byte(aRun), runner.IdempotencyHeader, "k").ID, "what was accepted stays accepted")
 	}
 	s.deploy(answering("admission.a", `{"queue":"third"}`))
-	require.Equal(t, run.ID, ask[runner.Run](s.api, http.MethodPost, "/v1/runs", []byte(aRun), runner.IdempotencyHeader, "k").ID)
-	require.Len(t, ask[runner.RunListDocument](s.api, http.MethodGet, "/v1/runs", nil).Runs, 1)
+	require.Equal(t, run.ID, ask[runs.Run](s.api, http.MethodPost, "/v1/runs", []byte(aRun), runner.IdempotencyHeader, "k").ID)
+	require.Len(t, ask[runs.RunListDocument](s.api, http.MethodGet, "/v1/runs", nil).Runs, 1)
 
 	_, metrics = s.do(http.MethodGet, "/metrics", nil)
 	require.Contains(t, metrics, `module="admission.a"`)
@@ -90,10 +90,10 @@ func TestRunIsCheckedAgainWhenANewPolicyRevisionGoesLive(t *testing.T) {
 	s.deploy(answering("admission.a", `{"queue":"old"}`))
 	var revisions []string
 	newer := answering("admission.a", `{"queue":"new"}`)
-	var spec runner.RunSpec
+	var spec runs.RunSpec
 	require.NoError(t, json.Unmarshal([]byte(aRun), &spec))
-	runs := runner.NewAPI(runner.APIConfig{Store: s.host.Store, Admit: func(ctx context.Context, spec runner.RunSpec, store func(runner.RunSpec, string) error) error {
-		return s.daemon.Deployments().AdmitRun(ctx, spec, func(admitted runner.RunSpec, revision string) error {
+	runs := runner.NewAPI(runner.APIConfig{Store: s.host.Store, Admit: func(ctx context.Context, spec runs.RunSpec, store func(runs.RunSpec, string) error) error {
+		return s.daemon.Deployments().AdmitRun(ctx, spec, func(admitted runs.RunSpec, revision string) error {
 			if revisions = append(revisions, revision); len(revisions) == 1 {
 				s.deploy(newer)
 			}
@@ -103,7 +103,7 @@ func TestRunIsCheckedAgainWhenANewPolicyRevisionGoesLive(t *testing.T) {
 	id, _, err := runs.Submit(t.Context(), spec, "")
 	require.NoError(t, err)
 	require.Len(t, revisions, 2)
-	require.Equal(t, "new", ask[runner.Run](s.api, http.MethodGet, "/v1/runs/"+id, nil).Queue)
+	require.Equal(t, "new", ask[runs.Run](s.api, http.MethodGet, "/v1/runs/"+id, nil).Queue)
 }
 
 func TestPolicyModulesCanDenyPromotions(t *testing.T) {
@@ -172,12 +172,12 @@ func TestSignedHookStartsOneRun(t *testing.T) {
 }
 
 func TestPolicyModuleReceivesEveryRunField(t *testing.T) {
-	want := runner.RunSpec{Name: "r", Queue: "q", Source: "s", Concurrency: &runner.Concurrency{Group: "g", Cancel: true}, Jobs: []runner.JobSpec{{
+	want := runs.RunSpec{Name: "r", Queue: "q", Source: "s", Concurrency: &runs.Concurrency{Group: "g", Cancel: true}, Jobs: []runs.JobSpec{{
 		Name:  "j",
-		Steps: []runner.Step{{Name: "s", Argv: []string{"a"}, Run: "b"}}, Env: map[string]string{"A": "b"}, Labels: []string{"l"}, Needs: []string{"n"},
-		Outputs: []runner.Output{{Name: "o", Path: "p", When: "always",
-			Image: true}}, Secrets: []string{"S"}, Priority: 1, Timeout: runner.Duration(time.Minute), AttemptLimit: 2, Retries: 1,
-		After: []string{"a"}, When: runner.OnFailure, AllowFailure: true, Cache: []string{"c"}, Image: "i",
+		Steps: []runs.Step{{Name: "s", Argv: []string{"a"}, Run: "b"}}, Env: map[string]string{"A": "b"}, Labels: []string{"l"}, Needs: []string{"n"},
+		Outputs: []runs.Output{{Name: "o", Path: "p", When: "always",
+			Image: true}}, Secrets: []string{"S"}, Priority: 1, Timeout: runs.Duration(time.Minute), AttemptLimit: 2, Retries: 1,
+		After: []string{"a"}, When: runs.OnFailure, AllowFailure: true, Cache: []string{"c"}, Image: "i",
 		Services: map[string]runs.Service{"db": {Image: "i", Port: 1, Env: map[string]string{"A": "b"}, Argv: []string{"a"}}},
 	}}}
 	// Require that the test's run sets every field, so that a new field cannot be forgotten in package

@@ -26,8 +26,8 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/deploy/deploytest"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	processes "github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
@@ -103,17 +103,17 @@ func (f *processFleet) settled() (owner *processes.Node, epoch fsm.Epoch, others
 	return owner, epoch, slices.DeleteFunc(f.Nodes(), func(n *processes.Node) bool { return n == owner })
 }
 
-func (f *processFleet) start(n *processes.Node) deploy.Target {
+func (f *processFleet) start(n *processes.Node) model.Target {
 	f.versions++
 	return f.api(n).apply(deploytest.Artifact(fmt.Sprint(f.versions)))
 }
 
-func (f *processFleet) conclude(n *processes.Node, t deploy.Target, want deploy.State, code string) deploy.Target {
+func (f *processFleet) conclude(n *processes.Node, t model.Target, want model.State, code string) model.Target {
 	f.t.Helper()
 	t = f.api(n).ended(t)
 	require.Equal(f.t, want, t.State, t.Cause)
 	require.EqualValues(f.t, code, t.Code, t.Cause)
-	if want == deploy.Live {
+	if want == model.Live {
 		f.live = fmt.Sprint(f.versions)
 	}
 	return t
@@ -131,10 +131,10 @@ func TestRealDaemonsDeployAtomicallyDespiteFailures(t *testing.T) {
 		}))
 	}
 	prove("three-node commit", func(t *testing.T, owner, odd, third *processes.Node) {
-		target := f.conclude(odd, f.start(odd), deploy.Live, "")
+		target := f.conclude(odd, f.start(odd), model.Live, "")
 		require.Equal(t, map[string]string{owner.Name: "committed", odd.Name: "committed", third.Name: "committed"}, outcomes(target))
 		require.Equal(t, owner.Name, target.Receipt.ExpectedNodes[0].Name, "the coordinator is the canary")
-		var order []deploy.Phase
+		var order []model.Phase
 		for _, s := range target.Deployment.Steps {
 			order = append(order, s.Phase)
 		}
@@ -142,23 +142,23 @@ func TestRealDaemonsDeployAtomicallyDespiteFailures(t *testing.T) {
 	})
 	prove("remote apply failure", func(t *testing.T, owner, odd, third *processes.Node) {
 		f.faults(odd).arm(t, "activate once")
-		target := f.conclude(owner, f.start(owner), deploy.Reverted, "apply_failed")
+		target := f.conclude(owner, f.start(owner), model.Reverted, "apply_failed")
 		require.Equal(t, map[string]string{owner.Name: "restored", odd.Name: "restored", third.Name: "restored"}, outcomes(target))
 		require.EqualValues(t, "passed", target.Receipt.Canary)
 	})
 	prove("unverified rollback", func(t *testing.T, owner, odd, third *processes.Node) {
 		f.faults(odd).arm(t, "activate")
-		target := f.conclude(owner, f.start(owner), deploy.Failed, "apply_failed")
+		target := f.conclude(owner, f.start(owner), model.Failed, "apply_failed")
 		require.Equal(t, "rollback_unverified", outcomes(target)[odd.Name])
 		f.api(third).runs(f.live)
 		require.False(t, f.api(odd).ready())
-		require.Contains(t, f.conclude(owner, f.start(owner), deploy.Refused, "precondition_failed").Cause, odd.Name+": rollback_unverified")
+		require.Contains(t, f.conclude(owner, f.start(owner), model.Refused, "precondition_failed").Cause, odd.Name+": rollback_unverified")
 		f.faults(odd).disarm(t, "activate")
 	})
 	prove("remote timeout", func(t *testing.T, owner, odd, _ *processes.Node) {
 		f.faults(odd).arm(t, "lose-reply apply")
 		f.faults(odd).arm(t, "timeout rollback")
-		target := f.conclude(owner, f.start(owner), deploy.Failed, "timeout")
+		target := f.conclude(owner, f.start(owner), model.Failed, "timeout")
 		require.False(t, *target.Receipt.RollbackVerified)
 		require.Equal(t, "unreachable", outcomes(target)[odd.Name])
 	})
@@ -169,20 +169,20 @@ func TestRealDaemonsDeployAtomicallyDespiteFailures(t *testing.T) {
 		require.NoError(t, odd.Kill())
 		require.NoError(t, odd.Resume(t.Context()))
 		await(t, "the membership shows the new process", func() bool {
-			return slices.ContainsFunc(ask[deploy.StatusDocument](f.api(owner), http.MethodGet, "/v1/deploy/status", nil).Nodes, func(n deploy.NodeStatus) bool {
+			return slices.ContainsFunc(ask[model.StatusDocument](f.api(owner), http.MethodGet, "/v1/deploy/status", nil).Nodes, func(n model.NodeStatus) bool {
 				return n.Name == odd.Name && n.Report != nil && n.Report.Incarnation == n.Incarnation
 			})
 		})
 		require.False(t, f.api(odd).ready(), "it boots fenced")
 		f.faults(owner).disarm(t, "hold commit")
-		require.Equal(t, "restarted", outcomes(f.conclude(owner, target, deploy.Failed, "membership_changed"))[odd.Name])
+		require.Equal(t, "restarted", outcomes(f.conclude(owner, target, model.Failed, "membership_changed"))[odd.Name])
 	})
 	for _, phase := range phases {
 		prove("coordinator paused in "+string(phase), func(t *testing.T, _, _, _ *processes.Node) {
 			owner, epoch, others := f.settled()
 			hold := "hold " + string(phase)
 			f.faults(owner).arm(t, hold)
-			if phase == deploy.PhaseRollback {
+			if phase == model.PhaseRollback {
 				f.faults(others[0]).arm(t, "error commit")
 			}
 			target := f.start(others[0])
@@ -191,7 +191,7 @@ func TestRealDaemonsDeployAtomicallyDespiteFailures(t *testing.T) {
 			f.faults(owner).disarm(t, hold)
 			target = f.api(others[0]).ended(target)
 			requireRecovered(t, target, phase, epoch, owner.Name)
-			if target.State == deploy.Live {
+			if target.State == model.Live {
 				f.live = fmt.Sprint(f.versions)
 			}
 			require.NoError(t, owner.Resume(t.Context()))
@@ -235,7 +235,7 @@ func TestRealDaemonLoadsTheLiveRevisionAtBootOrReportsWhyNot(t *testing.T) {
 	}
 
 	for range 3 {
-		f.conclude(owner, f.start(owner), deploy.Live, "")
+		f.conclude(owner, f.start(owner), model.Live, "")
 	}
 	caches(entry(2), entry(3)) // Only the live bundle and its predecessor are kept.
 

@@ -10,11 +10,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/deploy"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 // forget deletes a deployment request from the database, as if its commits had been lost.
-func (f *fleet) forget(target deploy.Target) {
+func (f *fleet) forget(target model.Target) {
 	_, err := f.sql.Exec(f.t.Context(), fmt.Sprintf(`
 		SET LOCAL session_replication_role = replica;
 		ALTER TABLE forge.deploy_receipts DISABLE TRIGGER deploy_receipts_immutable;
@@ -58,5 +58,5 @@ func recoveredDatabaseEndsALostTransaction(t *testing.T, f *fleet) {
 		require.Less(t, time.Since(began), tokenTTL, "no node waited for its token to expire")
 	}
 	owner, _, _ := f.settled()
-	require.Equal(t, deploy.Live, f.conclude(owner, f.start(owner)).State)
+	require.Equal(t, model.Live, f.conclude(owner, f.start(owner)).State)
 }

@@ -31,6 +31,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/deploy/deploytest"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/roles/deploy/provider"
 	processes "github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/scenario"
@@ -101,10 +102,10 @@ func (f rollingFleet) artifact(trailer string) (file, digest string) {
 }
 
 // newest is the newest deployment, from any daemon that answers.
-func (f rollingFleet) newest() (t deploy.Target) {
+func (f rollingFleet) newest() (t model.Target) {
 	await(f.t, "a daemon lists the deployments", func() bool {
 		return slices.ContainsFunc(f.Nodes(), func(n *processes.Node) bool {
-			var list deploy.ListDocument
+			var list model.ListDocument
 			if n.Call(f.t.Context(), http.MethodGet, "/v1/deployments", nil, &list) != nil {
 				return false
 			}
@@ -118,10 +119,10 @@ func (f rollingFleet) newest() (t deploy.Target) {
 // images waits for a healthy fleet with no drained node, and returns the digest of the binary that each node runs.
 func (f rollingFleet) images() (digests []string) {
 	f.settled()
-	var nodes []deploy.NodeStatus
+	var nodes []model.NodeStatus
 	await(f.t, "every node reports its image", func() bool { // Wait, because a new process must hash its executable before it can report it.
-		nodes = ask[deploy.StatusDocument](f.api(f.Nodes()[0]), http.MethodGet, "/v1/deploy/status", nil).Nodes
-		return !slices.ContainsFunc(nodes, func(n deploy.NodeStatus) bool { return n.Report == nil })
+		nodes = ask[model.StatusDocument](f.api(f.Nodes()[0]), http.MethodGet, "/v1/deploy/status", nil).Nodes
+		return !slices.ContainsFunc(nodes, func(n model.NodeStatus) bool { return n.Report == nil })
 	})
 	for _, n := range nodes {
 		digests = append(digests, n.Report.Image.Hex())
@@ -159,7 +160,7 @@ func (f rollingFleet) crash(n *processes.Node) {
 	require.NoError(f.t, n.Resume(f.t.Context()))
 }
 
-func actions(t deploy.Target, node string) (list []string) {
+func actions(t model.Target, node string) (list []string) {
 	for _, s := range t.RollingSteps {
 		if s.Name == node {
 			list = append(list, string(s.Action))
@@ -219,7 +220,7 @@ func TestRollingUpgradeResumesAfterAKillInEachStep(t *testing.T) {
 	for _, n := range f.Nodes() {
 		served.Go(func() { units.serve(t, n) })
 	}
-	f.conclude(f.Nodes()[0], f.start(f.Nodes()[0]), deploy.Live, "")
+	f.conclude(f.Nodes()[0], f.start(f.Nodes()[0]), model.Live, "")
 	file, digest := f.artifact("next")
 	require.Contains(t, f.cli("deploy plan "+file).succeeded(), "on 3 nodes, one at a time")
 	leader, _, _ := f.settled()
@@ -238,13 +239,13 @@ func TestRollingUpgradeResumesAfterAKillInEachStep(t *testing.T) {
 	first := f.newest().RollingSteps
 	require.Len(t, first, len(turn), "a pause holds the second node")
 	require.NotEqual(t, leader.Name, first[0].Name, "followers go first")
-	require.Len(t, slices.CompactFunc(slices.Clone(first), func(a, b deploy.RollingStep) bool { return a.Epoch == b.Epoch }), len(turn), "each step was stored by a new epoch")
-	require.Contains(t, f.conclude(leader, f.api(leader).apply(deploytest.Artifact("other")), deploy.Refused, "precondition_failed").Cause, "is in flight")
+	require.Len(t, slices.CompactFunc(slices.Clone(first), func(a, b model.RollingStep) bool { return a.Epoch == b.Epoch }), len(turn), "each step was stored by a new epoch")
+	require.Contains(t, f.conclude(leader, f.api(leader).apply(deploytest.Artifact("other")), model.Refused, "precondition_failed").Cause, "is in flight")
 
 	// While the second node is upgraded, kill the coordinator after the provider has restarted that node, but before the provider replies.
 	f.armAll("done")
 	units.update(func() { units.hold = true })
-	id := ask[deploy.StatusDocument](f.api(leader), http.MethodGet, "/v1/deploy/status", nil).Pending.ID
+	id := ask[model.StatusDocument](f.api(leader), http.MethodGet, "/v1/deploy/status", nil).Pending.ID
 	f.cli("deploy resume --no-wait").succeeded()
 	await(t, "the second restart", func() (done bool) {
 		units.update(func() { done = len(units.restarts) == 2 })
@@ -268,8 +269,8 @@ func TestRollingUpgradeResumesAfterAKillInEachStep(t *testing.T) {
 	require.Equal(t, last.Name, f.stoppedAt("drain").Name)
 	f.crash(last)
 
-	target := f.api(f.Nodes()[slices.IndexFunc(f.Nodes(), func(n *processes.Node) bool { return n != last })]).ended(deploy.Target{ID: id})
-	require.Equal(t, deploy.Live, target.State, target.Cause)
+	target := f.api(f.Nodes()[slices.IndexFunc(f.Nodes(), func(n *processes.Node) bool { return n != last })]).ended(model.Target{ID: id})
+	require.Equal(t, model.Live, target.State, target.Cause)
 	require.Equal(t, []string{digest, digest, digest}, f.images())
 	for _, n := range f.Nodes() {
 		require.Equal(t, turn, actions(target, n.Name))
@@ -289,7 +290,7 @@ func TestRollingUpgradeRestoresTheOldBinaryIfTheNewOneFails(t *testing.T) {
 		text := f.cli("deploy apply " + file).exited(cli.ExitFailed)
 		require.Contains(t, text, "FY-DEPLOY-015")
 		target := f.newest()
-		require.Equal(t, deploy.Failed, target.State)
+		require.Equal(t, model.Failed, target.State)
 		require.Contains(t, target.Cause, cause)
 		require.Equal(t, []string{"stage", "drain", "replace", "verify", "restore", "verify-restore", "undrain", "done"}, actions(target, target.RollingSteps[0].Name))
 		require.Len(t, target.RollingSteps, 8, "it stops at the first node")
@@ -310,7 +311,7 @@ func TestRollingUpgradeRestoresTheOldBinaryIfTheNewOneFails(t *testing.T) {
 	f.armAll("verify", "restore", "verify-restore")
 	f.cli("deploy apply --no-wait " + file).succeeded()
 	owner := f.stoppedAt("verify")
-	ask[deploy.Target](f.api(owner), http.MethodPost, "/v1/deployments/"+f.newest().ID+"/abort", nil)
+	ask[model.Target](f.api(owner), http.MethodPost, "/v1/deployments/"+f.newest().ID+"/abort", nil)
 	f.crash(owner)
 	f.crash(f.stoppedAt("restore"))
 	f.crash(f.stoppedAt("verify-restore"))

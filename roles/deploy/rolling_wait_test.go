@@ -17,13 +17,13 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/deploy"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	processes "github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
 // holdAt starts a rolling deployment of the given file, and makes the coordinator hang just after it records
 // the given action. Once the coordinator hangs, holdAt returns its daemon and the deployment request.
-func (f rollingFleet) holdAt(action, file string) (owner *processes.Node, target deploy.Target) {
+func (f rollingFleet) holdAt(action, file string) (owner *processes.Node, target model.Target) {
 	owner, _, _ = f.settled()
 	f.faults(owner).arm(f.t, "hold "+action)
 	f.cli("deploy apply --no-wait " + file).succeeded()
@@ -55,7 +55,7 @@ func (f rollingFleet) waitsForMaintenanceAndQuorum(t *testing.T, file, digest st
 	f.cli("cluster maintenance normal --yes").succeeded()
 
 	await(t, "the node runs the new image", func() bool {
-		return slices.ContainsFunc(ask[deploy.StatusDocument](a, http.MethodGet, "/v1/deploy/status", nil).Nodes, func(n deploy.NodeStatus) bool {
+		return slices.ContainsFunc(ask[model.StatusDocument](a, http.MethodGet, "/v1/deploy/status", nil).Nodes, func(n model.NodeStatus) bool {
 			return n.Report != nil && n.Report.Image.Hex() == digest && n.Report.Incarnation == n.Incarnation && n.Report.NotServing == ""
 		})
 	})
@@ -65,13 +65,13 @@ func (f rollingFleet) waitsForMaintenanceAndQuorum(t *testing.T, file, digest st
 	third := f.Nodes()[slices.IndexFunc(f.Nodes(), func(n *processes.Node) bool { return n != owner && n != replaced })]
 	require.NoError(t, third.Kill())
 	await(t, "the quorum cannot spare the node", func() bool { return runCLI(t, owner.Endpoint(), "cluster can-stop "+name).code != 0 })
-	ask[deploy.Target](a, http.MethodPost, "/v1/deployments/"+target.ID+"/abort", nil)
+	ask[model.Target](a, http.MethodPost, "/v1/deployments/"+target.ID+"/abort", nil)
 	f.faults(owner).disarm(t, "hold verify")
 	f.waits(owner, "once it can be stopped without losing the quorum")
 	require.Equal(t, pid, replaced.PID())
 
 	require.NoError(t, third.Resume(t.Context()))
-	target = f.conclude(owner, target, deploy.Failed, "aborted")
+	target = f.conclude(owner, target, model.Failed, "aborted")
 	require.Equal(t, "restored", outcomes(target)[name])
 }
 
@@ -89,5 +89,5 @@ func (f rollingFleet) leavesAnUnknownStepAlone(t *testing.T, file string) {
 	require.Equal(t, []string{"stage", "warm-up"}, actions(f.newest(), target.RollingSteps[0].Name))
 	// Aborting cannot roll the node back, because the node is at a deployment step that is unknown to this Forgeyard version.
 	require.Contains(t, f.cli("deploy abort").exited(1), "rollback was not confirmed")
-	require.Contains(t, f.conclude(owner, target, deploy.Failed, "aborted").Cause, "warm-up")
+	require.Contains(t, f.conclude(owner, target, model.Failed, "aborted").Cause, "warm-up")
 }

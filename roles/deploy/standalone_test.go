@@ -21,8 +21,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
-	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/deploy/deploytest"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
@@ -236,19 +236,19 @@ func TestPostgreSQLRejectsInvalidChangesToReceiptsAndDeploymentRequests(t *testi
 		return `INSERT INTO forge.deploy_targets (id, kind, revision, manifest_sha256, repository, source_sha, build_id, modules, requested_by)
 			VALUES (repeat('` + digit + `', 26), '` + kind + `', '', '', '', '', '', '{}', 'test'); `
 	}
-	move := func(from, to deploy.State) string {
+	move := func(from, to model.State) string {
 		return fmt.Sprintf("UPDATE forge.deploy_targets SET state = '%s' WHERE state = '%s'; ", to, from)
 	}
 	for cause, sql := range map[string]string{
-		"outside a fence":                   target("1", "modules") + move(deploy.Built, deploy.Deploying),
-		"cannot go from built to live":      fenced + target("1", "modules") + move(deploy.Built, deploy.Live),
-		"cannot go from built to deploying": fenced + target("1", "image") + move(deploy.Built, deploy.Deploying),
-		"one_in_flight":                     fenced + target("1", "modules") + target("2", "modules") + move(deploy.Built, deploy.Deploying),
-		"without a receipt":                 fenced + target("1", "modules") + move(deploy.Built, deploy.Deploying) + move(deploy.Deploying, deploy.Live),
+		"outside a fence":                   target("1", "modules") + move(model.Built, model.Deploying),
+		"cannot go from built to live":      fenced + target("1", "modules") + move(model.Built, model.Live),
+		"cannot go from built to deploying": fenced + target("1", "image") + move(model.Built, model.Deploying),
+		"one_in_flight":                     fenced + target("1", "modules") + target("2", "modules") + move(model.Built, model.Deploying),
+		"without a receipt":                 fenced + target("1", "modules") + move(model.Built, model.Deploying) + move(model.Deploying, model.Live),
 	} {
 		require.ErrorContains(t, s.exec(s.db.App, sql), cause)
 	}
-	require.Error(t, s.exec(s.db.App, fenced+move(deploy.Live, deploy.Failed)))
+	require.Error(t, s.exec(s.db.App, fenced+move(model.Live, model.Failed)))
 }
 
 func TestCommandsReportAMissingCoordinatorRole(t *testing.T) {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
@@ -18,13 +17,13 @@ func TestModulesReachAllDaemonsOrNone(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		owner, _, _ := f.settled()
 		target := f.conclude(owner, f.start(owner))
-		require.Equal(t, deploy.Live, target.State, target.Cause)
+		require.Equal(t, model.Live, target.State, target.Cause)
 
 		t.Log("one daemon cannot commit version 3, so all three return to version 2")
 		owner, _, others := f.settled()
 		f.faults(others[0]).arm(t, "error commit")
 		target = f.conclude(owner, f.start(owner))
-		require.Equal(t, deploy.Reverted, target.State, target.Cause)
+		require.Equal(t, model.Reverted, target.State, target.Cause)
 		require.Contains(t, target.Cause, others[0].Name)
 		require.Equal(t, map[string]string{"node-a": "restored", "node-b": "restored", "node-c": "restored"}, outcomes(target))
 		for _, n := range f.Nodes {
@@ -32,8 +31,8 @@ func TestModulesReachAllDaemonsOrNone(t *testing.T) {
 		}
 
 		t.Log("an operator rolls back to version 1")
-		target = f.api(owner).ended(ask[deploy.Target](f.api(owner), http.MethodPost, "/v1/deploy/rollback", nil))
-		require.Equal(t, deploy.Live, target.State, target.Cause)
+		target = f.api(owner).ended(ask[model.Target](f.api(owner), http.MethodPost, "/v1/deploy/rollback", nil))
+		require.Equal(t, model.Live, target.State, target.Cause)
 		for _, n := range f.Nodes {
 			f.api(n).runs("1")
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 const releasePageSQL = `
@@ -59,7 +60,7 @@ func (s *service) lostReleases(ctx context.Context) (model.LostReleases, error) 
 
 // lackingFiles returns the names of the releases that have a file missing from the artifact store.
 func lackingFiles(ctx context.Context, kept artifact.Kept, releases []release) (names []string, err error) {
-	var all []artifact.Digest
+	var all []artifactmodel.Digest
 	for _, r := range releases {
 		all = append(all, r.digests()...)
 	}
@@ -68,16 +69,16 @@ func lackingFiles(ctx context.Context, kept artifact.Kept, releases []release) (
 		return nil, err
 	}
 	for _, r := range releases {
-		if slices.ContainsFunc(r.digests(), func(d artifact.Digest) bool { _, found := stored[d]; return !found }) {
+		if slices.ContainsFunc(r.digests(), func(d artifactmodel.Digest) bool { _, found := stored[d]; return !found }) {
 			names = append(names, r.Name)
 		}
 	}
 	return names, nil
 }
 
-func (r release) digests() (digests []artifact.Digest) {
+func (r release) digests() (digests []artifactmodel.Digest) {
 	for _, text := range r.Digests {
-		if digest, malformed := artifact.ParseDigest(text); malformed == nil { // Skip text that is not a digest, because it refers to no blob.
+		if digest, malformed := artifactmodel.ParseDigest(text); malformed == nil { // Skip text that is not a digest, because it refers to no blob.
 			digests = append(digests, digest)
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/scope"
+	"github.com/forgeyard/forgeyard/roles/migration/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
@@ -48,7 +49,7 @@ func (s *System) Role() actors.RoleSpec {
 
 // records holds the state of the migration steps, as read from PostgreSQL.
 type records struct {
-	steps   map[string]Progress
+	steps   map[string]model.Progress
 	rolling bool // a rolling deployment is in flight
 }
 
@@ -89,7 +90,7 @@ func (s *System) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, 
 	}
 	step, found := s.next(r)
 	progress := r.steps[step.Name]
-	if !found || step.Kind == Contract && progress.RequestedBy == "" {
+	if !found || step.Kind == model.Contract && progress.RequestedBy == "" {
 		return idlePoll, s.scope().Release(ctx, g)
 	}
 	if len(s.obstacles(step, s.askMembers(ctx), r.rolling)) > 0 {
@@ -99,7 +100,7 @@ func (s *System) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, 
 		return 0, err
 	}
 	var err error
-	if step.Kind == Backfill {
+	if step.Kind == model.Backfill {
 		err = s.backfill(ctx, g, step, progress.LastKey)
 	} else if guard, refused := cluster.AwaitMaintenanceGuard(ctx, s.cfg.Coordination, time.Now, cluster.MigrateCluster, fsm.NodeID{}); refused != nil {
 		return 0, refused

@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/migrations"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/migration/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport"
 )
@@ -23,7 +24,7 @@ import (
 // Steps run in order, each once. Once a step has been shipped, every later Forgeyard version must keep listing it.
 type Step struct {
 	Name    string // lower-case letters, digits, dots, - and _; it never changes
-	Kind    Kind
+	Kind    model.Kind
 	Summary string
 
 	// SQL of a backfill is one data-modifying statement, run as the app role. It changes at most $2 rows whose key
@@ -56,9 +57,9 @@ func (s Step) check() error {
 	switch {
 	case !stepName.MatchString(s.Name):
 		return fmt.Errorf("the step's name does not match %s", stepName)
-	case s.Kind != Backfill && s.Kind != Contract || s.SQL == "" || s.BatchSize < 0:
-		return fmt.Errorf("the step needs SQL, the kind %s or %s, and a batch size that is not negative", Backfill, Contract)
-	case s.Floor != Floor{} && (s.Kind != Contract || s.Floor.Version < 1 || !slices.ContainsFunc(migrations.Modules(), reached)):
+	case s.Kind != model.Backfill && s.Kind != model.Contract || s.SQL == "" || s.BatchSize < 0:
+		return fmt.Errorf("the step needs SQL, the kind %s or %s, and a batch size that is not negative", model.Backfill, model.Contract)
+	case s.Floor != Floor{} && (s.Kind != model.Contract || s.Floor.Version < 1 || !slices.ContainsFunc(migrations.Modules(), reached)):
 		return fmt.Errorf("only a contract step may set Floor, and Floor must be a schema version that this binary knows")
 	}
 	return nil

@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/migration"
+	"github.com/forgeyard/forgeyard/roles/migration/model"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 	"github.com/forgeyard/forgeyard/testkit/sample"
@@ -31,11 +32,11 @@ const (
 
 // The backfill counts how often it updates each row, so that the test can detect a repeated batch.
 var (
-	backfill = migration.Step{Name: "widgets.copy", Kind: migration.Backfill, Summary: "copy old to new", BatchSize: 10, SQL: `
+	backfill = migration.Step{Name: "widgets.copy", Kind: model.Backfill, Summary: "copy old to new", BatchSize: 10, SQL: `
 		UPDATE forge.widgets SET new = old, visits = visits + 1, epoch = coordination.fenced_epoch()
 		 WHERE id IN (SELECT id FROM forge.widgets WHERE id > coalesce(nullif($1, '')::int, 0) ORDER BY id LIMIT $2) RETURNING id AS key`}
 	contract = migration.Step{
-		Name: "widgets.drop-old", Kind: migration.Contract, Summary: "drop the old column", SQL: `ALTER TABLE forge.widgets DROP COLUMN old`,
+		Name: "widgets.drop-old", Kind: model.Contract, Summary: "drop the old column", SQL: `ALTER TABLE forge.widgets DROP COLUMN old`,
 		Floor: migration.Floor{Module: "migration", Version: 1, Build: "v2"},
 	}
 )
@@ -95,8 +96,8 @@ func (f *fleet) count(query string) (n int) {
 	return n
 }
 
-func (f *fleet) step(n *bubble.Node, i int) migration.StepStatus {
-	var s migration.Status
+func (f *fleet) step(n *bubble.Node, i int) model.StepStatus {
+	var s model.Status
 	n.Call(http.MethodGet, "/v1/migrations", nil, &s)
 	return s.Steps[i]
 }
@@ -122,7 +123,7 @@ func TestBackfillResumesAfterKills(t *testing.T) {
 		require.Equal(t, rows, f.count("count(*) FROM forge.widgets WHERE visits = 1 AND new = old"))
 		require.GreaterOrEqual(t, f.count("count(DISTINCT epoch) FROM forge.widgets"), 3)
 		step := f.step(f.Nodes[0], 0)
-		require.Equal(t, migration.Done, step.State)
+		require.Equal(t, model.Done, step.State)
 		require.EqualValues(t, []int64{rows, rows / 10}, []int64{step.Rows, step.Batches})
 		require.Equal(t, 1, f.count("count(*) FROM forge.outbox WHERE kind = 'migration.finished'"))
 		f.Await("the scope is free", func() bool {
@@ -162,7 +163,7 @@ func TestDestructiveMigrationWaitsForOlderMembers(t *testing.T) {
 		f.upgraded.Store(older.Name, true)
 		require.NoError(t, older.Start(daemon.Start{}))
 		f.Await("the column is dropped", func() bool { return f.count(oldColumn) == 0 })
-		require.Equal(t, migration.Done, f.step(a, 0).State)
+		require.Equal(t, model.Done, f.step(a, 0).State)
 		require.Equal(t, 1, f.count("count(*) FROM coordination.schema_floor WHERE oldest_build = 'v2'"))
 	})
 }

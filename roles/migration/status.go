@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/migrations"
 	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/migration/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
@@ -24,7 +25,7 @@ const CodeFailing = "FY-MIGRATE-002"
 
 // Routes lists the routes.
 func (s *System) Routes() []access.Route {
-	serve := func(answer func(context.Context) (Status, error)) http.Handler {
+	serve := func(answer func(context.Context) (model.Status, error)) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			status, err := answer(r.Context())
 			if err != nil {
@@ -37,21 +38,21 @@ func (s *System) Routes() []access.Route {
 	return []access.Route{
 		{
 			Method: http.MethodGet, Pattern: "/v1/migrations", Permission: access.ClusterRead, Handler: serve(s.status),
-			Doc: &access.Doc{Summary: "Schema versions, backfills and contract steps", Response: access.JSONOf[Status]()},
+			Doc: &access.Doc{Summary: "Schema versions, backfills and contract steps", Response: access.JSONOf[model.Status]()},
 		},
 		{
 			Method: http.MethodPost, Pattern: "/v1/migrations/up", Permission: access.ClusterManage,
 			Activity: access.Write, Audit: "migration.up", Handler: serve(s.up),
-			Doc: &access.Doc{Summary: "Request the unfinished migration steps", Response: access.JSONOf[Status]()},
+			Doc: &access.Doc{Summary: "Request the unfinished migration steps", Response: access.JSONOf[model.Status]()},
 		},
 	}
 }
 
-func (s *System) status(ctx context.Context) (Status, error) {
-	status := Status{APIVersion: "forgeyard.dev/v1", Kind: "MigrationStatus"}
+func (s *System) status(ctx context.Context) (model.Status, error) {
+	status := model.Status{APIVersion: "forgeyard.dev/v1", Kind: "MigrationStatus"}
 	core := migrations.Module{Name: "core", Files: migrations.Sources()}
 	for _, m := range append([]migrations.Module{core}, migrations.Modules()...) {
-		schema, table := Schema{Module: m.Name, Build: m.Version()}, m.VersionTable()
+		schema, table := model.Schema{Module: m.Name, Build: m.Version()}, m.VersionTable()
 		if m.Name == core.Name {
 			table = migrations.VersionTable
 		}
@@ -68,7 +69,7 @@ func (s *System) status(ctx context.Context) (Status, error) {
 	return status, err
 }
 
-func (s *System) steps(ctx context.Context) ([]StepStatus, error) {
+func (s *System) steps(ctx context.Context) ([]model.StepStatus, error) {
 	var r records
 	if err := s.cfg.Store.QueryRow(ctx, recordsSQL).Scan(&r.steps, &r.rolling); err != nil {
 		return nil, err
@@ -78,9 +79,9 @@ func (s *System) steps(ctx context.Context) ([]StepStatus, error) {
 	if pending {
 		members = s.askMembers(ctx)
 	}
-	list := []StepStatus{}
+	list := []model.StepStatus{}
 	for _, step := range s.cfg.Steps {
-		row := StepStatus{Name: step.Name, Kind: step.Kind, Summary: step.Summary, SQL: step.SQL, Progress: r.steps[step.Name]}
+		row := model.StepStatus{Name: step.Name, Kind: step.Kind, Summary: step.Summary, SQL: step.SQL, Progress: r.steps[step.Name]}
 		if row.FinishedAt == nil {
 			row.BlockedBy = s.obstacles(step, members, r.rolling)
 			if s.cfg.Coordination.View().Role(fsm.MigrationCoordinator).Vacant() {
@@ -89,17 +90,17 @@ func (s *System) steps(ctx context.Context) ([]StepStatus, error) {
 		}
 		switch {
 		case row.FinishedAt != nil:
-			row.State = Done
+			row.State = model.Done
 		case len(row.BlockedBy) > 0:
-			row.State = Blocked
+			row.State = model.Blocked
 		case row.Error != "":
-			row.State = Failing
+			row.State = model.Failing
 		case step.Name != next.Name:
-			row.State = Queued
-		case step.Kind == Contract && row.RequestedBy == "":
-			row.State = Ready
+			row.State = model.Queued
+		case step.Kind == model.Contract && row.RequestedBy == "":
+			row.State = model.Ready
 		default:
-			row.State = Running
+			row.State = model.Running
 		}
 		list = append(list, row)
 	}
@@ -108,17 +109,17 @@ func (s *System) steps(ctx context.Context) ([]StepStatus, error) {
 
 // up requests all unfinished migration steps. If any step is blocked, it requests none. Otherwise a
 // request could stay pending, and drop data at an unexpected time.
-func (s *System) up(ctx context.Context) (Status, error) {
+func (s *System) up(ctx context.Context) (model.Status, error) {
 	status, err := s.status(ctx)
 	if err != nil {
 		return status, err
 	}
 	var names []string
 	for _, step := range status.Steps {
-		if step.State == Blocked {
+		if step.State == model.Blocked {
 			return status, ErrBlocked.Because("step %s is blocked: %s", step.Name, strings.Join(step.BlockedBy, "; "))
 		}
-		if step.State != Done {
+		if step.State != model.Done {
 			names = append(names, step.Name)
 		}
 	}
@@ -140,13 +141,13 @@ func (s *System) Findings(ctx context.Context) []health.Finding {
 			Code: ErrBlocked.Code, Severity: health.SeverityNote, Subject: step.Name, Summary: fmt.Sprintf("migration step %s is %s", step.Name, step.State),
 		}
 		switch step.State {
-		case Done:
+		case model.Done:
 			continue
-		case Blocked:
+		case model.Blocked:
 			f.Evidence, f.Fix = strings.Join(step.BlockedBy, "; "), "forgeyard migrate plan"
-		case Ready:
+		case model.Ready:
 			f.Fix = "forgeyard migrate up"
-		case Failing:
+		case model.Failing:
 			f.Code, f.Severity, f.Evidence, f.Fix = CodeFailing, health.SeverityWarning, step.Error, "forgeyard migrate plan"
 		default:
 			return nil

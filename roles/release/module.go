@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/module"
 	"github.com/forgeyard/forgeyard/roles/release/internal/notify"
+	"github.com/forgeyard/forgeyard/roles/release/internal/publish"
 	"github.com/forgeyard/forgeyard/roles/release/internal/shipment"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
@@ -134,7 +135,7 @@ func (all Destinations) add(p config.Publisher, transport http.RoundTripper, war
 	case config.S3Publisher:
 		all.Publishers[p.Name], err = S3(p.URL, keys, transport)
 	case config.WebhookPublisher:
-		all.Notifiers[p.Name], err = Webhook(p.URL, p.StatusURL, secret, transport)
+		all.Notifiers[p.Name], err = publish.NewWebhook(p.URL, p.StatusURL, secret, transport)
 		if warning, _ := model.CheckWebhookSecret(secret); warning != "" { // Ignore the error, which the function Webhook has already reported.
 			warn("webhook " + p.Name + ": " + warning)
 		}

@@ -109,9 +109,3 @@ func S3(url string, keys artifact.Credentials, transport http.RoundTripper) (mod
 	}
 	return p, nil
 }
-
-// Webhook returns a notifier that posts to url. Requests are signed with secret, following the Standard
-// Webhooks specification. statusURL may be empty. Any "{id}" in it is replaced by the webhook-id.
-func Webhook(url, statusURL, secret string, transport http.RoundTripper) (model.Notifier, error) {
-	return publish.NewWebhook(url, statusURL, secret, transport)
-}

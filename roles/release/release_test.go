@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/testkit/channels"
 	"github.com/forgeyard/forgeyard/testkit/sample"
@@ -41,7 +41,7 @@ func TestReleaseCanBePromotedApprovedAndRolledBack(t *testing.T) {
 	require.NoDirExists(t, s.path("downloads"))
 	require.Contains(t, s.ok("approve "+strings.ToLower(p.ID[:20])+" --wait --endpoint "+s.socket), "Published")
 
-	sums := fmt.Sprintf("%x  bin/app\n%x  empty\n", artifact.DigestOf([]byte("binary")).Bytes(), artifact.DigestOf(nil).Bytes())
+	sums := fmt.Sprintf("%x  bin/app\n%x  empty\n", artifactmodel.DigestOf([]byte("binary")).Bytes(), artifactmodel.DigestOf(nil).Bytes())
 	for name, content := range map[string]string{"bin/app": "binary", "empty": "", "SHA256SUMS": sums} {
 		require.Equal(t, content, s.read("downloads/app/1.0/"+name))
 		require.Equal(t, content, s.s3.Object("app/1.0/"+name))
@@ -244,7 +244,7 @@ func TestBadInputChangesNothing(t *testing.T) {
 	s := newStandalone(t, "")
 	s.create("1")
 	s.ok("channel set app/stable --publish downloads")
-	digest := artifact.DigestOf([]byte("content of 1"))
+	digest := artifactmodel.DigestOf([]byte("content of 1"))
 	files := func(names ...string) string {
 		for i, name := range names {
 			names[i] = fmt.Sprintf(`{"name":"%s","digest":"%s"}`, name, digest)
@@ -265,7 +265,7 @@ func TestBadInputChangesNothing(t *testing.T) {
 		{"/v1/releases", v2 + files("a", "a/b"), "both a file and the folder"},
 		{"/v1/releases", v2 + files("SHA256SUMS/a"), "both a file and the folder"},
 		{"/v1/releases", v2 + files(), "1 to 1000 files"},
-		{"/v1/releases", v2 + `"files":[{"name":"a","digest":"` + artifact.DigestOf(nil).String() + `"}]}`, "not been uploaded"},
+		{"/v1/releases", v2 + `"files":[{"name":"a","digest":"` + artifactmodel.DigestOf(nil).String() + `"}]}`, "not been uploaded"},
 		{"/v1/releases", v2 + `"files":[{"name":"a","mode":"4755","digest":"` + digest.String() + `"}]}`, "mode"},
 		{"/v1/releases", v2 + `"run":"01ARZ3NDEKTSV4RRFFQ69G5FAV"}`, "no run"},
 		{"/v1/release-files?digest=" + digest.String(), "other", "FY-CAS-009"},

@@ -9,7 +9,6 @@ import (
 
 // These types are aliases. They are documented in internal/agent and internal/journal.
 type (
-	Agent       = agent.Agent
 	AgentConfig = agent.AgentConfig
 	Entry       = journal.Entry
 	EntryKind   = journal.EntryKind
@@ -25,13 +24,8 @@ const (
 	StartsFile    = journal.StartsFile
 )
 
-// These are aliases for errors of package journal, which documents them.
-var (
-	ErrDirDamaged = journal.ErrDirDamaged
-)
-
 // NewAgent forwards to [agent.NewAgent].
-func NewAgent(cfg AgentConfig) (*Agent, error) { return agent.NewAgent(cfg) }
+func NewAgent(cfg AgentConfig) (*agent.Agent, error) { return agent.NewAgent(cfg) }
 
 // RemoveTree forwards to [agent.RemoveTree].
 func RemoveTree(dir string) error { return agent.RemoveTree(dir) }

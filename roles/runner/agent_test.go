@@ -14,6 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/gateway"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
@@ -24,17 +26,17 @@ func TestOfferedJobRunsAndItsResultIsStored(t *testing.T) {
 	p.daemon("d1")
 	dir := t.TempDir()
 	a := p.agent("a", dir, processes(), "d1")
-	lease := p.lease("a", func(j *runner.JobSpec) {
+	lease := p.lease("a", func(j *model.JobSpec) {
 		j.Argv, j.Env = []string{"sh", "-c", "echo out $GREETING $FORGEYARD_ATTEMPT; echo err >&2; pwd >&2; exit 3"}, map[string]string{"GREETING": "hello"}
 	})
 	p.awaitLeaseState(lease, "done")
 	run, err := runner.Get(t.Context(), p.store, one[string](p, `SELECT id FROM forge.runs`))
 	require.NoError(t, err)
-	require.Equal(t, runner.RunFailed, run.State)
-	require.Equal(t, runner.JobFailed, run.Jobs[0].State)
+	require.Equal(t, model.RunFailed, run.State)
+	require.Equal(t, model.JobFailed, run.Jobs[0].State)
 	require.Equal(t, "exit status 3", run.Jobs[0].Reason)
 	l := run.Jobs[0].Leases[0]
-	require.Equal(t, runner.Failed, l.Outcome)
+	require.Equal(t, model.Failed, l.Outcome)
 	require.Equal(t, 3, *l.ExitCode)
 	require.Contains(t, l.OutputTail, "out hello 1\nerr\n"+dir)
 	require.EqualValues(t, 7, l.Epoch)
@@ -131,7 +133,7 @@ func TestReconnectedAgentKeepsOnlyConfirmedLeases(t *testing.T) {
 
 // severable is a database connection that the test can cut.
 type severable struct {
-	runner.Database
+	gateway.Database
 	cut atomic.Bool
 }
 
@@ -180,7 +182,7 @@ func TestRestartedAgentStartsNothingTwice(t *testing.T) {
 	require.Len(t, entries(t, dir, runner.EntryFinish), 2)
 	// Simulate an agent that crashed after journaling the second job's success, but before writing the lease's final entry.
 	code := 0
-	appendEntry(t, dir, runner.Entry{What: runner.EntryFinish, Lease: heard, Job: "job", Attempt: 1, Outcome: runner.Succeeded, ExitCode: &code})
+	appendEntry(t, dir, runner.Entry{What: runner.EntryFinish, Lease: heard, Job: "job", Attempt: 1, Outcome: model.Succeeded, ExitCode: &code})
 	p.exec(`UPDATE forge.dispatch SET state = 'open'`) // Reopen the dispatches, so that the daemon offers the leases again.
 
 	p.daemon("d1")

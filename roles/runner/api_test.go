@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // An operator's changes to an agent are visible, audited and idempotent.
@@ -21,18 +21,18 @@ func TestAgentStateChangesAreVisibleAuditedAndIdempotent(t *testing.T) {
 	a := d.speak("a", "d1")
 	lease := d.lease("a", nil)
 	require.True(t, a.accept(lease))
-	var doc runner.AgentDocument
+	var doc model.AgentDocument
 	status, _ := d.call("GET", "/v1/agents/a", nil, &doc)
 	require.Equal(t, http.StatusOK, status)
-	require.Equal(t, []any{runner.AgentReady, "d1", 100, 1, lease}, []any{doc.State, doc.Node, doc.Slots, doc.Held, doc.Leases[0].ID})
+	require.Equal(t, []any{model.AgentReady, "d1", 100, 1, lease}, []any{doc.State, doc.Node, doc.Slots, doc.Held, doc.Leases[0].ID})
 	for _, c := range []struct {
 		act   string
-		state runner.AgentState
+		state model.AgentState
 	}{
-		{"drain", runner.AgentDraining}, {"drain", runner.AgentDraining}, {"quarantine", runner.AgentQuarantined},
-		{"release", runner.AgentDraining}, {"undrain", runner.AgentReady}, {"release", runner.AgentReady},
+		{"drain", model.AgentDraining}, {"drain", model.AgentDraining}, {"quarantine", model.AgentQuarantined},
+		{"release", model.AgentDraining}, {"undrain", model.AgentReady}, {"release", model.AgentReady},
 	} {
-		doc = runner.AgentDocument{}
+		doc = model.AgentDocument{}
 		status, _ := d.call("POST", "/v1/agents/a/"+c.act, strings.NewReader(`{"reason":"disk smells"}`), &doc)
 		require.Equal(t, http.StatusOK, status)
 		require.Equal(t, c.state, doc.State, c.act)
@@ -49,9 +49,9 @@ func TestAgentStateChangesAreVisibleAuditedAndIdempotent(t *testing.T) {
 
 	require.NoError(t, a.Close())
 	require.Eventually(t, func() bool {
-		var list runner.AgentListDocument
+		var list model.AgentListDocument
 		d.call("GET", "/v1/agents", nil, &list)
-		return len(list.Agents) == 1 && list.Agents[0].State == runner.AgentAway
+		return len(list.Agents) == 1 && list.Agents[0].State == model.AgentAway
 	}, soon, 5*time.Millisecond)
 }
 
@@ -84,8 +84,8 @@ func TestSubmissionBeyondTheQueueLimitIsRefused(t *testing.T) {
 func TestAPICancelsAJobOrAWholeRun(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
-	run := d.submit(runner.JobSpec{Name: "a"}, runner.JobSpec{Name: "b"})
-	var doc runner.RunDocument
+	run := d.submit(model.JobSpec{Name: "a"}, model.JobSpec{Name: "b"})
+	var doc model.RunDocument
 	status, _ := d.call("POST", "/v1/runs/"+run+"/cancel", strings.NewReader(`{"job":"a","reason":"typo"}`), &doc)
 	require.Equal(t, http.StatusOK, status)
 	require.NotNil(t, doc.Jobs[0].CancelledAt)
@@ -106,7 +106,7 @@ func TestAPICancelsAJobOrAWholeRun(t *testing.T) {
 func TestNotFoundErrorSuggestsTheListCommand(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
-	run := d.submit(runner.JobSpec{Name: "a"})
+	run := d.submit(model.JobSpec{Name: "a"})
 	const none = "01ARZ3NDEKTSV4RRFFQ69G5FAV"
 	for request, want := range map[string]string{
 		"GET /v1/runs/" + none:                           "forgeyard run list",

@@ -12,6 +12,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/runner/runnertest"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
@@ -29,10 +30,10 @@ func benchStore(b *testing.B) (*store.Store, *pgx.Conn) {
 	return s, super
 }
 
-func thousand(prefix string) runner.RunSpec {
-	spec := runner.RunSpec{Name: "bench"}
+func thousand(prefix string) model.RunSpec {
+	spec := model.RunSpec{Name: "bench"}
 	for i := range 1000 {
-		spec.Jobs = append(spec.Jobs, runner.JobSpec{Name: fmt.Sprint(prefix, i), Argv: []string{"true"}})
+		spec.Jobs = append(spec.Jobs, model.JobSpec{Name: fmt.Sprint(prefix, i), Argv: []string{"true"}})
 	}
 	return spec
 }
@@ -91,7 +92,7 @@ func BenchmarkComplete(b *testing.B) {
 		for id, l := range agents {
 			all.Go(func() {
 				for _, lease := range leases[id] {
-					if err := l.Send(b.Context(), runner.Message{Complete: &runner.Complete{Lease: lease, Outcome: runner.Succeeded}}); err != nil {
+					if err := l.Send(b.Context(), runner.Message{Complete: &runner.Complete{Lease: lease, Outcome: model.Succeeded}}); err != nil {
 						b.Error(err)
 					}
 				}

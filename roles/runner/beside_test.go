@@ -10,6 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // Two agents send a message about the same lease. Whichever comes first, the lease's owner gets its
@@ -33,22 +35,22 @@ func TestAgentCannotAffectAnotherAgentsLeaseInTheSameTransaction(t *testing.T) {
 		},
 		"heartbeat": {
 			func(l string) runner.Message {
-				return runner.Message{Beat: &runner.Beat{Seq: 1, Leases: []runner.Progress{{Lease: l, Bytes: 5}}}}
+				return runner.Message{Beat: &runner.Beat{Seq: 1, Leases: []wire.Progress{{Lease: l, Bytes: 5}}}}
 			},
 			func(s *scriptedAgent, l string) bool {
-				alive := await(s, func(m runner.Message) *runner.Pulse { return m.Pulse }).Alive
+				alive := await(s, func(m runner.Message) *wire.Pulse { return m.Pulse }).Alive
 				return len(alive) == 1 && alive[0] == l
 			},
 		},
 		"completion": {
 			func(l string) runner.Message {
-				return runner.Message{Complete: &runner.Complete{Lease: l, Outcome: runner.Succeeded}}
+				return runner.Message{Complete: &runner.Complete{Lease: l, Outcome: model.Succeeded}}
 			},
 			completed,
 		},
 		"release": {
 			func(l string) runner.Message {
-				return runner.Message{Release: &runner.Release{Lease: l, Reason: "because"}}
+				return runner.Message{Release: &wire.Release{Lease: l, Reason: "because"}}
 			},
 			completed,
 		},
@@ -64,7 +66,7 @@ func TestAgentCannotAffectAnotherAgentsLeaseInTheSameTransaction(t *testing.T) {
 				require.NoError(t, err)
 				_, err = tx.Exec(t.Context(), `SELECT FROM forge.leases WHERE id = $1::text::uuid FOR UPDATE`, held)
 				require.NoError(t, err)
-				owner.say(runner.Message{Release: &runner.Release{Lease: held}})
+				owner.say(runner.Message{Release: &wire.Release{Lease: held}})
 				p.waits()
 				first.say(kind.message(lease))
 				require.Eventually(t, func() bool { return d.Queued() == 1 }, soon, time.Millisecond)

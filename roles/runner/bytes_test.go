@@ -20,7 +20,12 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/gateway"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/runapi"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // storeDaemon is a daemon whose artifact store the test can make unavailable.
@@ -29,7 +34,7 @@ type storeDaemon struct {
 	dir    string // the store's directory
 	blobs  *outage
 	logs   *artifact.Logs
-	server *runner.Transfers
+	server *gateway.Transfers
 	http   *httptest.Server
 	topics chan string
 	wakes  atomic.Int64 // counts the notifications to log readers
@@ -48,7 +53,7 @@ func (o *outage) Put(ctx context.Context, r io.Reader, want artifact.Want) (arti
 	return o.Store.Put(ctx, r, want)
 }
 
-func (o *outage) Get(ctx context.Context, d artifact.Digest) (io.ReadCloser, int64, error) {
+func (o *outage) Get(ctx context.Context, d model.Digest) (io.ReadCloser, int64, error) {
 	if o.away.Load() || o.blind.Load() {
 		return nil, 0, artifact.ErrUnavailable
 	}
@@ -69,13 +74,15 @@ func newStoreDaemon(t *testing.T) *storeDaemon {
 	var wake func()
 	api := runner.NewAPI(runner.APIConfig{
 		Store: p.store, Blobs: d.blobs, Sources: artifact.Sources{Store: d.blobs}, Logs: d.logs, Audit: p.store.Audit(),
-		Notify: func(topic string) { d.topics <- topic }, Subscribe: func(_ string, f func()) { wake = f }, Limits: runner.QueueLimits{Queue: 5},
+		Notify: func(topic string) { d.topics <- topic }, Subscribe: func(_ string, f func()) { wake = f }, Limits: runapi.QueueLimits{Queue: 5},
 	})
 	logged := func() {
 		d.wakes.Add(1)
 		wake()
 	}
-	d.server = runner.NewTransfers(runner.TransfersConfig{Store: p.store, Blobs: d.blobs, Logs: d.logs, Logged: logged})
+	d.server = gateway.NewTransfers(gateway.TransfersConfig{
+		Store: p.store, Blobs: d.blobs, Logs: d.logs, Logged: logged,
+	})
 	sessions := runner.NewSessions(runner.SessionsConfig{Store: p.store, Node: "d1", Timing: quick, Transfers: d.server})
 	p.net.Start("d1", sessions)
 	mux := http.NewServeMux()
@@ -108,7 +115,7 @@ func (d *storeDaemon) call(method, path string, body io.Reader, into any) (int, 
 }
 
 // open begins a transfer as an agent.
-func (d *storeDaemon) open(agent string, what runner.Transfer) (runner.TransferStream, runner.Ready, error) {
+func (d *storeDaemon) open(agent string, what wire.Transfer) (wire.TransferStream, wire.Ready, error) {
 	d.Helper()
 	l, err := d.net.Dialer(agent).Dial(d.Context(), "d1")
 	require.NoError(d, err)
@@ -116,13 +123,13 @@ func (d *storeDaemon) open(agent string, what runner.Transfer) (runner.TransferS
 	f, err := l.Open(d.Context())
 	require.NoError(d, err)
 	d.Cleanup(f.Close)
-	return runner.OpenTransfer(d.Context(), f, what)
+	return wire.OpenTransfer(d.Context(), f, what)
 }
 
-func (d *storeDaemon) refused(agent string, what runner.Transfer, code string, retry bool) {
+func (d *storeDaemon) refused(agent string, what wire.Transfer, code string, retry bool) {
 	d.Helper()
 	_, _, err := d.open(agent, what)
-	var r *runner.Refused
+	var r *wire.Refused
 	require.ErrorAs(d, err, &r)
 	require.Equal(d, code, r.Code, r.Reason)
 	require.Equal(d, retry, r.Retry)
@@ -143,13 +150,13 @@ func tree(t *testing.T, files map[string]string) []byte {
 // keep uploads a job's output as an agent would.
 func (d *storeDaemon) keep(agent, lease, name, path string, bytes []byte, digest string) error {
 	d.Helper()
-	s, _, err := d.open(agent, runner.Transfer{Store: &runner.Store{Lease: lease, Name: name, Path: path, Size: int64(len(bytes)), Digest: digest}})
+	s, _, err := d.open(agent, wire.Transfer{Store: &wire.Store{Lease: lease, Name: name, Path: path, Size: int64(len(bytes)), Digest: digest}})
 	if err != nil {
 		return err
 	}
 	_, err = s.SendAll(d.Context(), strings.NewReader(string(bytes)))
 	require.NoError(d, err)
-	require.NoError(d, s.Send(d.Context(), runner.Frame{End: &runner.End{Size: int64(len(bytes)), Digest: digest}}))
+	require.NoError(d, s.Send(d.Context(), wire.Frame{End: &wire.End{Size: int64(len(bytes)), Digest: digest}}))
 	f, err := s.Receive(d.Context())
 	if err == nil {
 		require.NotNil(d, f.Done)
@@ -160,7 +167,7 @@ func (d *storeDaemon) keep(agent, lease, name, path string, bytes []byte, digest
 // fetch reads a blob as an agent would.
 func (d *storeDaemon) fetch(agent, lease, digest string) []byte {
 	d.Helper()
-	s, ready, err := d.open(agent, runner.Transfer{Fetch: &runner.Fetch{Lease: lease, Digest: digest}})
+	s, ready, err := d.open(agent, wire.Transfer{Fetch: &wire.Fetch{Lease: lease, Digest: digest}})
 	require.NoError(d, err)
 	b, err := io.ReadAll(s.Reader(d.Context()))
 	require.NoError(d, err)
@@ -175,10 +182,10 @@ func TestJobGetsItsSourceAndStoresArtifacts(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
 	source, output := tree(t, map[string]string{"main.go": "package main"}), tree(t, map[string]string{"prog": "binary"})
-	var up runner.SourceDocument
+	var up runs.SourceDocument
 	status, _ := d.call("POST", "/v1/sources", bytes.NewReader(source), &up)
 	require.Equal(t, http.StatusCreated, status)
-	require.Equal(t, []any{artifact.DigestOf(source).String(), int64(len(source)), 1}, []any{up.Digest, up.Size, up.Entries})
+	require.Equal(t, []any{model.DigestOf(source).String(), int64(len(source)), 1}, []any{up.Digest, up.Size, up.Entries})
 	var text string
 	status, _ = d.call("POST", "/v1/sources", strings.NewReader("no archive"), &text)
 	require.Equal(t, http.StatusUnprocessableEntity, status, text)
@@ -187,43 +194,43 @@ func TestJobGetsItsSourceAndStoresArtifacts(t *testing.T) {
 		return strings.NewReader(`{"name":"r","source":"` + source + `","jobs":[{"name":"build","argv":["x"],"outputs":[{"name":"bin","path":"out"}]},
  {"name":"test","needs":["build"],"steps":[{"name":"unit","argv":["y"]}]}]}`)
 	}
-	status, _ = d.call("POST", "/v1/runs", spec(artifact.DigestOf([]byte("?")).String()), &text)
+	status, _ = d.call("POST", "/v1/runs", spec(model.DigestOf([]byte("?")).String()), &text)
 	require.Equal(t, http.StatusUnprocessableEntity, status)
 	require.Contains(t, text, "FY-RUN-004")
-	var run runner.RunDocument
+	var run runs.RunDocument
 	status, _ = d.call("POST", "/v1/runs", spec(up.Digest), &run)
 	require.Equal(t, http.StatusCreated, status)
-	require.Equal(t, runner.Counts{Queued: 1, Blocked: 1}, run.Counts)
+	require.Equal(t, runs.Counts{Queued: 1, Blocked: 1}, run.Counts)
 
 	a := d.speak("a", "d1")
 	d.speak("b", "d1")
 	build := d.leaseJob(run.ID, "build", "a")
 	offer := await(a, offerOf)
 	require.Equal(t, up.Digest, offer.Source)
-	require.Equal(t, []runner.Output{{Name: "bin", Path: "out"}}, offer.Outputs)
+	require.Equal(t, []runs.Output{{Name: "bin", Path: "out"}}, offer.Outputs)
 	require.Empty(t, offer.Inputs)
 	require.True(t, a.answer(build))
 	require.Equal(t, source, d.fetch("a", build, up.Digest))
-	digest := artifact.DigestOf(output).String()
-	d.refused("b", runner.Transfer{Fetch: &runner.Fetch{Lease: build, Digest: up.Digest}}, "FY-RUN-005", false)
-	d.refused("a", runner.Transfer{Fetch: &runner.Fetch{Lease: build, Digest: digest}}, "FY-RUN-005", false)
-	d.refused("b", runner.Transfer{Store: &runner.Store{Lease: build, Name: "bin", Path: "out", Digest: digest}}, "FY-RUN-005", false)
-	d.refused("a", runner.Transfer{Store: &runner.Store{Lease: build, Name: "bin", Path: "elsewhere", Digest: digest}}, "FY-RUN-005", false)
-	d.refused("a", runner.Transfer{Store: &runner.Store{Lease: build, Name: "bin", Path: "out", Digest: digest, Size: runner.MaxStored + 1}}, "FY-CAS-008", false)
+	digest := model.DigestOf(output).String()
+	d.refused("b", wire.Transfer{Fetch: &wire.Fetch{Lease: build, Digest: up.Digest}}, "FY-RUN-005", false)
+	d.refused("a", wire.Transfer{Fetch: &wire.Fetch{Lease: build, Digest: digest}}, "FY-RUN-005", false)
+	d.refused("b", wire.Transfer{Store: &wire.Store{Lease: build, Name: "bin", Path: "out", Digest: digest}}, "FY-RUN-005", false)
+	d.refused("a", wire.Transfer{Store: &wire.Store{Lease: build, Name: "bin", Path: "elsewhere", Digest: digest}}, "FY-RUN-005", false)
+	d.refused("a", wire.Transfer{Store: &wire.Store{Lease: build, Name: "bin", Path: "out", Digest: digest, Size: gateway.MaxStored + 1}}, "FY-CAS-008", false)
 
 	d.blobs.away.Store(true)
-	d.refused("a", runner.Transfer{Fetch: &runner.Fetch{Lease: build, Digest: up.Digest}}, "FY-CAS-001", true)
-	require.Equal(t, []string{build}, a.beat(1, runner.Progress{Lease: build, Work: 1}).Alive, "links and leases go on without the store")
+	d.refused("a", wire.Transfer{Fetch: &wire.Fetch{Lease: build, Digest: up.Digest}}, "FY-CAS-001", true)
+	require.Equal(t, []string{build}, a.beat(1, wire.Progress{Lease: build, Work: 1}).Alive, "links and leases go on without the store")
 	d.blobs.away.Store(false)
 
 	require.ErrorContains(t, d.keep("a", build, "bin", "out", []byte("damaged"), digest), "FY-CAS-009")
 	require.NoError(t, d.keep("a", build, "bin", "out", output, digest))
 	require.NoError(t, d.keep("a", build, "bin", "out", output, digest), "a repeat is answered like the first")
 	require.ErrorContains(t, d.keep("a", build, "bin", "out", source, up.Digest), "FY-RUN-005", "another content is not")
-	var list runner.ArtifactListDocument
+	var list runs.ArtifactListDocument
 	d.call("GET", "/v1/runs/"+run.ID+"/artifacts", nil, &list)
 	require.Empty(t, list.Artifacts, "they count once the attempt has succeeded")
-	require.Equal(t, 1, a.complete(map[string]runner.Outcome{build: runner.Succeeded}))
+	require.Equal(t, 1, a.complete(map[string]runs.Outcome{build: runs.Succeeded}))
 	d.call("GET", "/v1/runs/"+run.ID+"/artifacts", nil, &list)
 	require.Len(t, list.Artifacts, 1)
 	require.Equal(t, []any{"build", "bin", "out", digest, int64(len(output)), 1}, []any{list.Artifacts[0].Job, list.Artifacts[0].Name, list.Artifacts[0].Path,
@@ -231,15 +238,15 @@ func TestJobGetsItsSourceAndStoresArtifacts(t *testing.T) {
 	status, header := d.call("GET", "/v1/runs/"+run.ID+"/jobs/build/artifacts/bin", nil, &text)
 	require.Equal(t, http.StatusOK, status)
 	require.Equal(t, string(output), text)
-	sum := artifact.DigestOf(output)
+	sum := model.DigestOf(output)
 	require.Equal(t, "sha-256=:"+base64.StdEncoding.EncodeToString(sum[:])+":", header.Get("Content-Digest"))
 	status, _ = d.call("GET", "/v1/runs/"+run.ID+"/jobs/test/artifacts/bin", nil, &text)
 	require.Equal(t, http.StatusNotFound, status)
 
-	d.refused("a", runner.Transfer{Fetch: &runner.Fetch{Lease: build, Digest: up.Digest}}, "FY-RUN-005", false)
+	d.refused("a", wire.Transfer{Fetch: &wire.Fetch{Lease: build, Digest: up.Digest}}, "FY-RUN-005", false)
 	test := d.leaseJob(run.ID, "test", "a")
 	offer = await(a, offerOf)
-	require.Equal(t, []runner.Input{{Job: "build", Name: "bin", Path: "out", Digest: digest}}, offer.Inputs)
+	require.Equal(t, []wire.Input{{Job: "build", Name: "bin", Path: "out", Digest: digest}}, offer.Inputs)
 	require.Equal(t, "unit", offer.Steps[0].Name)
 	require.Equal(t, output, d.fetch("a", test, digest))
 	status, _ = d.call("GET", "/v1/runs/"+run.ID, nil, &run)
@@ -261,19 +268,19 @@ func TestJobGetsItsSourceAndStoresArtifacts(t *testing.T) {
 // logs is an agent's log upload stream, which the test drives directly.
 type logs struct {
 	*storeDaemon
-	runner.TransferStream
+	wire.TransferStream
 }
 
 func (d *storeDaemon) logStream(agent, lease string) (logs, int64) {
 	d.Helper()
-	s, ready, err := d.open(agent, runner.Transfer{Log: &runner.Log{Lease: lease}})
+	s, ready, err := d.open(agent, wire.Transfer{Log: &wire.Log{Lease: lease}})
 	require.NoError(d, err)
 	return logs{d, s}, ready.Offset
 }
 
 func (l logs) write(at int64, text string) int64 {
 	l.Helper()
-	require.NoError(l, l.Send(l.Context(), runner.Frame{Chunk: &runner.Chunk{Offset: at, Data: []byte(text)}}))
+	require.NoError(l, l.Send(l.Context(), wire.Frame{Chunk: &wire.Chunk{Offset: at, Data: []byte(text)}}))
 	f, err := l.Receive(l.Context())
 	require.NoError(l, err)
 	return f.Ack.Offset
@@ -304,7 +311,7 @@ func TestClientFollowingALogGetsEachByteOnce(t *testing.T) {
 		}
 		rest = func() (string, error) {
 			b, err := io.ReadAll(answer.Body)
-			if answer.Trailer.Get(runner.LogShortTrailer) != "" {
+			if answer.Trailer.Get(runs.LogShortTrailer) != "" {
 				b = append(b, " (and more may come)"...)
 			}
 			return string(b), err
@@ -315,21 +322,21 @@ func TestClientFollowingALogGetsEachByteOnce(t *testing.T) {
 	require.Zero(t, at)
 	require.EqualValues(t, 5, first.write(0, "hello"))
 	next, rest, header := follow("?follow=true")
-	require.Equal(t, []string{"0", "1"}, []string{header.Get(runner.LogOffsetHeader), header.Get(runner.LogAttemptHeader)})
+	require.Equal(t, []string{"0", "1"}, []string{header.Get(runs.LogOffsetHeader), header.Get(runs.LogAttemptHeader)})
 	next("hello")
 	require.EqualValues(t, 7, first.write(3, "lo, "), "what is stored already is acknowledged and not stored again")
 	next(", ")
 	second, at := d.logStream("a", lease) // Simulate a stream to another daemon.
 	require.EqualValues(t, 7, at)
-	require.NoError(t, second.Send(t.Context(), runner.Frame{Chunk: &runner.Chunk{Offset: 9, Data: []byte("x")}}))
+	require.NoError(t, second.Send(t.Context(), wire.Frame{Chunk: &wire.Chunk{Offset: 9, Data: []byte("x")}}))
 	_, err := second.Receive(t.Context())
-	var gap *runner.Refused
+	var gap *wire.Refused
 	require.ErrorAs(t, err, &gap)
 	require.Equal(t, []any{"FY-LOG-001", true}, []any{gap.Code, gap.Retry})
 	a.logBytes = 12
-	require.Equal(t, 1, a.complete(map[string]runner.Outcome{lease: runner.Succeeded}))
+	require.Equal(t, 1, a.complete(map[string]runs.Outcome{lease: runs.Succeeded}))
 	require.EqualValues(t, 12, first.write(7, "world"), "the rest of a log follows its completion")
-	require.NoError(t, first.Send(t.Context(), runner.Frame{End: &runner.End{Size: 12}}))
+	require.NoError(t, first.Send(t.Context(), wire.Frame{End: &wire.End{Size: 12}}))
 	f, err := first.Receive(t.Context())
 	require.NoError(t, err)
 	require.NotNil(t, f.Done)
@@ -345,7 +352,7 @@ func TestClientFollowingALogGetsEachByteOnce(t *testing.T) {
 		status, _ := d.call("GET", path+query, nil, nil)
 		require.Equal(t, want, status, query)
 	}
-	d.refused("b", runner.Transfer{Log: &runner.Log{Lease: lease}}, "FY-RUN-005", false)
+	d.refused("b", wire.Transfer{Log: &wire.Log{Lease: lease}}, "FY-RUN-005", false)
 	d.blobs.away.Store(true)
 	status, _ = d.call("GET", path, nil, &whole)
 	require.Equal(t, http.StatusServiceUnavailable, status, whole)
@@ -360,7 +367,7 @@ func TestClientFollowingALogGetsEachByteOnce(t *testing.T) {
 	broken, brokenRest, _ := follow("?follow=true")
 	next("lost")
 	broken("lost")
-	require.Equal(t, 1, a.complete(map[string]runner.Outcome{lost: runner.Failed}))
+	require.Equal(t, 1, a.complete(map[string]runs.Outcome{lost: runs.Failed}))
 	d.exec(`UPDATE forge.leases SET ended_at = ended_at - interval '31 s' WHERE id = $1::text::uuid`, lost)
 	text, err = rest()
 	require.NoError(t, err)
@@ -368,7 +375,7 @@ func TestClientFollowingALogGetsEachByteOnce(t *testing.T) {
 	_, err = brokenRest()
 	require.NoError(t, err)
 	d.exec(`UPDATE forge.leases SET ended_at = ended_at - interval '1 h' WHERE id = $1::text::uuid`, lost)
-	d.refused("a", runner.Transfer{Log: &runner.Log{Lease: lost}}, "FY-RUN-005", false)
+	d.refused("a", wire.Transfer{Log: &wire.Log{Lease: lost}}, "FY-RUN-005", false)
 }
 
 // A client must not mistake a partial log for the whole one.

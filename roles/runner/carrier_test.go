@@ -16,7 +16,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // memoryStore serves the daemon's side of all transfers, and keeps blobs, outputs and logs in memory.
@@ -24,7 +27,7 @@ type memoryStore struct {
 	mu      sync.Mutex
 	down    bool
 	blobs   map[string][]byte
-	outputs map[string]runner.Store
+	outputs map[string]wire.Store
 	logs    map[string][]byte
 	final   map[string]bool
 	repeats int // chunks that did not begin where the log ends
@@ -36,7 +39,7 @@ type memoryStore struct {
 }
 
 func newMemoryStore() *memoryStore {
-	return &memoryStore{blobs: map[string][]byte{}, outputs: map[string]runner.Store{}, logs: map[string][]byte{}, final: map[string]bool{}}
+	return &memoryStore{blobs: map[string][]byte{}, outputs: map[string]wire.Store{}, logs: map[string][]byte{}, final: map[string]bool{}}
 }
 
 func (w *memoryStore) locked(f func()) {
@@ -59,19 +62,19 @@ func (w *memoryStore) keep(t *testing.T, files map[string]string) string {
 	var b bytes.Buffer
 	_, err := artifact.PackZstd(t.Context(), dir, nil, artifact.Limits{}, &b)
 	require.NoError(t, err)
-	digest := artifact.DigestOf(b.Bytes()).String()
+	digest := model.DigestOf(b.Bytes()).String()
 	w.locked(func() { w.blobs[digest] = b.Bytes() })
 	return digest
 }
 
 // ServeTransfer implements runner.TransferServer.
-func (w *memoryStore) ServeTransfer(ctx context.Context, _ string, open runner.Transfer, s runner.TransferStream) error {
+func (w *memoryStore) ServeTransfer(ctx context.Context, _ string, open wire.Transfer, s wire.TransferStream) error {
 	w.mu.Lock()
 	w.streams++
 	down := w.down
 	w.mu.Unlock()
 	if down {
-		return s.Send(ctx, runner.Frame{Refused: &runner.Refused{Code: "FY-CAS-001", Reason: "the artifact store cannot be reached", Retry: true}})
+		return s.Send(ctx, wire.Frame{Refused: &wire.Refused{Code: "FY-CAS-001", Reason: "the artifact store cannot be reached", Retry: true}})
 	}
 	switch {
 	case open.Fetch != nil:
@@ -82,24 +85,24 @@ func (w *memoryStore) ServeTransfer(ctx context.Context, _ string, open runner.T
 	return w.log(ctx, open.Log.Lease, s)
 }
 
-func (w *memoryStore) fetch(ctx context.Context, f runner.Fetch, s runner.TransferStream) error {
+func (w *memoryStore) fetch(ctx context.Context, f wire.Fetch, s wire.TransferStream) error {
 	w.mu.Lock()
 	b, ok := w.blobs[f.Digest]
 	w.mu.Unlock()
 	if !ok {
-		return s.Send(ctx, runner.Frame{Refused: &runner.Refused{Code: "FY-CAS-003", Reason: "no such blob"}})
+		return s.Send(ctx, wire.Frame{Refused: &wire.Refused{Code: "FY-CAS-003", Reason: "no such blob"}})
 	}
-	if err := s.Send(ctx, runner.Frame{Ready: &runner.Ready{Size: int64(len(b))}}); err != nil {
+	if err := s.Send(ctx, wire.Frame{Ready: &wire.Ready{Size: int64(len(b))}}); err != nil {
 		return err
 	}
 	if _, err := s.SendAll(ctx, bytes.NewReader(b)); err != nil {
 		return err
 	}
-	return s.Send(ctx, runner.Frame{End: &runner.End{}})
+	return s.Send(ctx, wire.Frame{End: &wire.End{}})
 }
 
-func (w *memoryStore) store(ctx context.Context, st runner.Store, s runner.TransferStream) error {
-	if err := s.Send(ctx, runner.Frame{Ready: &runner.Ready{}}); err != nil {
+func (w *memoryStore) store(ctx context.Context, st wire.Store, s wire.TransferStream) error {
+	if err := s.Send(ctx, wire.Frame{Ready: &wire.Ready{}}); err != nil {
 		return err
 	}
 	r := s.Reader(ctx)
@@ -107,7 +110,7 @@ func (w *memoryStore) store(ctx context.Context, st runner.Store, s runner.Trans
 	if err != nil {
 		return err
 	}
-	if digest := artifact.DigestOf(b).String(); digest != st.Digest || digest != r.End().Digest || int64(len(b)) != st.Size {
+	if digest := model.DigestOf(b).String(); digest != st.Digest || digest != r.End().Digest || int64(len(b)) != st.Size {
 		return errors.New("not what was promised")
 	}
 	var takes time.Duration
@@ -118,13 +121,13 @@ func (w *memoryStore) store(ctx context.Context, st runner.Store, s runner.Trans
 	})
 	<-time.After(takes)
 	w.locked(func() { w.blobs[st.Digest], w.outputs[st.Name] = b, st })
-	return s.Send(ctx, runner.Frame{Done: &runner.Done{}})
+	return s.Send(ctx, wire.Frame{Done: &wire.Done{}})
 }
 
-func (w *memoryStore) log(ctx context.Context, lease string, s runner.TransferStream) error {
+func (w *memoryStore) log(ctx context.Context, lease string, s wire.TransferStream) error {
 	var have int64
 	w.locked(func() { have = int64(len(w.logs[lease])) })
-	if err := s.Send(ctx, runner.Frame{Ready: &runner.Ready{Offset: have}}); err != nil {
+	if err := s.Send(ctx, wire.Frame{Ready: &wire.Ready{Offset: have}}); err != nil {
 		return err
 	}
 	for {
@@ -134,7 +137,7 @@ func (w *memoryStore) log(ctx context.Context, lease string, s runner.TransferSt
 			return err
 		case f.End != nil:
 			w.locked(func() { w.final[lease] = int64(len(w.logs[lease])) == f.End.Size })
-			return s.Send(ctx, runner.Frame{Done: &runner.Done{}})
+			return s.Send(ctx, wire.Frame{Done: &wire.Done{}})
 		}
 		var cut int
 		w.locked(func() {
@@ -151,7 +154,7 @@ func (w *memoryStore) log(ctx context.Context, lease string, s runner.TransferSt
 		if cut%2 == 1 {
 			return errors.New("cut before the acknowledgement")
 		}
-		if err := s.Send(ctx, runner.Frame{Ack: &runner.Ack{Offset: have}}); err != nil || cut > 0 {
+		if err := s.Send(ctx, wire.Frame{Ack: &wire.Ack{Offset: have}}); err != nil || cut > 0 {
 			return err
 		}
 	}
@@ -186,7 +189,7 @@ func carry(t *testing.T, dir string, w *memoryStore, ex runner.Executor, change 
 	ctx, cancel := context.WithCancel(context.Background())
 	var serving sync.WaitGroup
 	transfers := runner.NewSessions(runner.SessionsConfig{Transfers: w, Timing: quick}) // This Sessions value serves only transfer streams.
-	serve := func(f runner.Frames) {
+	serve := func(f wire.Frames) {
 		serving.Go(func() {
 			defer f.Close()
 			defer context.AfterFunc(ctx, f.Close)()
@@ -217,7 +220,7 @@ func (p *pumped) pump() {
 			return
 		}
 		if m.Beat != nil {
-			pulse := &runner.Pulse{Seq: m.Beat.Seq}
+			pulse := &wire.Pulse{Seq: m.Beat.Seq}
 			for _, l := range m.Beat.Leases {
 				pulse.Alive = append(pulse.Alive, l.Lease)
 			}
@@ -257,6 +260,6 @@ func completes(m runner.Message) *runner.Complete { return m.Complete }
 
 func shell(lease, script string) *runner.Offer {
 	o := order(lease, 1, 1)
-	o.Steps = []runner.Step{{Argv: []string{"sh", "-c", script}}}
+	o.Steps = []runs.Step{{Argv: []string{"sh", "-c", script}}}
 	return o
 }

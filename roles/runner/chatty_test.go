@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // Jobs that log continuously must not use up the agent's network streams, even with one such job per
@@ -41,14 +42,14 @@ func TestNoisyLogsDoNotStarveOtherTransfers(t *testing.T) {
 		<-time.After(5 * time.Second) // Let the log uploads occupy as many streams as they are allowed.
 		o := order("l1", 1, 1)
 		o.Source, o.Timeout = w.keep(t, map[string]string{"given": "content"}), time.Minute
-		o.Outputs = []runner.Output{{Name: "made", Path: "made"}}
+		o.Outputs = []model.Output{{Name: "made", Path: "made"}}
 		c.begin(o)
 		for {
 			m, err := c.Receive(t.Context())
 			require.NoError(t, err)
 			require.Nil(t, m.Release, "it waited for its input until its time limit")
 			if m.Complete != nil {
-				require.Equal(t, runner.Succeeded, m.Complete.Outcome, m.Complete.Reason)
+				require.Equal(t, model.Succeeded, m.Complete.Outcome, m.Complete.Reason)
 				break
 			}
 		}

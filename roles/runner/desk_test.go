@@ -12,6 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/runapi"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // scriptedAgent is the agent's side of a link, which the test drives directly.
@@ -73,7 +76,7 @@ func (s *scriptedAgent) answer(lease string) bool {
 }
 
 // complete reports outcomes, all sent before any answer is read, and returns how many were accepted.
-func (s *scriptedAgent) complete(of map[string]runner.Outcome) int {
+func (s *scriptedAgent) complete(of map[string]model.Outcome) int {
 	s.Helper()
 	for lease, o := range of {
 		s.say(runner.Message{Complete: &runner.Complete{Lease: lease, Outcome: o, Reason: "because", LogBytes: s.logBytes}})
@@ -87,18 +90,18 @@ func (s *scriptedAgent) complete(of map[string]runner.Outcome) int {
 	return n
 }
 
-func (s *scriptedAgent) beat(seq uint64, of ...runner.Progress) runner.Pulse {
+func (s *scriptedAgent) beat(seq uint64, of ...wire.Progress) wire.Pulse {
 	s.Helper()
 	s.say(runner.Message{Beat: &runner.Beat{Seq: seq, Leases: of}})
-	return *await(s, func(m runner.Message) *runner.Pulse { return m.Pulse })
+	return *await(s, func(m runner.Message) *wire.Pulse { return m.Pulse })
 }
 
-func (p *plane) submit(jobs ...runner.JobSpec) string {
+func (p *plane) submit(jobs ...model.JobSpec) string {
 	p.Helper()
 	for i := range jobs {
 		jobs[i].Argv = []string{"true"}
 	}
-	id, _, err := runner.Submit(p.Context(), p.store, runner.RunSpec{Name: "run", Jobs: jobs}, "")
+	id, _, err := runner.Submit(p.Context(), p.store, model.RunSpec{Name: "run", Jobs: jobs}, "")
 	require.NoError(p, err)
 	return id
 }
@@ -125,26 +128,26 @@ func TestCompletionUpdatesDependentJobsOnce(t *testing.T) {
 	p := newPlane(t)
 	p.daemon("d1")
 	s := p.speak("a", "d1")
-	run := p.submit(runner.JobSpec{Name: "all", Needs: []string{"x", "y", "z"}}, runner.JobSpec{Name: "x"}, runner.JobSpec{Name: "y"}, runner.JobSpec{Name: "z"},
-		runner.JobSpec{Name: "bad"}, runner.JobSpec{Name: "one", Needs: []string{"bad", "x"}}, runner.JobSpec{Name: "last", Needs: []string{"all"}})
+	run := p.submit(model.JobSpec{Name: "all", Needs: []string{"x", "y", "z"}}, model.JobSpec{Name: "x"}, model.JobSpec{Name: "y"}, model.JobSpec{Name: "z"},
+		model.JobSpec{Name: "bad"}, model.JobSpec{Name: "one", Needs: []string{"bad", "x"}}, model.JobSpec{Name: "last", Needs: []string{"all"}})
 	require.Equal(t, "blocked 3 0 ", p.stateOf(run, "all"))
 	x, y, z, bad := p.leaseJob(run, "x", "a"), p.leaseJob(run, "y", "a"), p.leaseJob(run, "z", "a"), p.leaseJob(run, "bad", "a")
 
-	require.Equal(t, 2, s.complete(map[string]runner.Outcome{x: runner.Succeeded, y: runner.Succeeded}))
+	require.Equal(t, 2, s.complete(map[string]model.Outcome{x: model.Succeeded, y: model.Succeeded}))
 	require.Equal(t, "blocked 1 0 ", p.stateOf(run, "all"))
 	require.Equal(t, "blocked 1 0 ", p.stateOf(run, "one"))
-	require.Equal(t, 1, s.complete(map[string]runner.Outcome{y: runner.Succeeded}), "a repeated completion is accepted")
+	require.Equal(t, 1, s.complete(map[string]model.Outcome{y: model.Succeeded}), "a repeated completion is accepted")
 	require.Equal(t, "blocked 1 0 ", p.stateOf(run, "all"), "and counts once")
-	require.Equal(t, 2, s.complete(map[string]runner.Outcome{z: runner.Succeeded, bad: runner.TimedOut}))
+	require.Equal(t, 2, s.complete(map[string]model.Outcome{z: model.Succeeded, bad: model.TimedOut}))
 	require.Equal(t, "blocked 0 0 ", p.stateOf(run, "all"))
 	require.Equal(t, "blocked -1 0 ", p.stateOf(run, "one"))
 	require.Equal(t, "blocked 1 0 ", p.stateOf(run, "last"))
 	require.Equal(t, "failed 0 1 because", p.stateOf(run, "bad"))
-	require.Zero(t, s.complete(map[string]runner.Outcome{"00000000-0000-0000-0000-00000000000a": runner.Succeeded}), "nobody's lease")
+	require.Zero(t, s.complete(map[string]model.Outcome{"00000000-0000-0000-0000-00000000000a": model.Succeeded}), "nobody's lease")
 
 	other := p.speak("b", "d1")
 	lease := p.leaseJob(run, "last", "a")
-	require.Zero(t, other.complete(map[string]runner.Outcome{lease: runner.Succeeded}), "another agent's lease")
+	require.Zero(t, other.complete(map[string]model.Outcome{lease: model.Succeeded}), "another agent's lease")
 	require.Equal(t, "leased 1 0 ", p.stateOf(run, "last"))
 }
 
@@ -154,15 +157,15 @@ func TestFailedJobIsRetriedWithGrowingBackoff(t *testing.T) {
 	p := newPlane(t)
 	p.daemon("d1")
 	s := p.speak("a", "d1")
-	run := p.submit(runner.JobSpec{Name: "flaky", Retries: 2}, runner.JobSpec{Name: "after", Needs: []string{"flaky"}})
+	run := p.submit(model.JobSpec{Name: "flaky", Retries: 2}, model.JobSpec{Name: "after", Needs: []string{"flaky"}})
 	for i, wait := range []time.Duration{time.Second, 2 * time.Second} {
-		require.Equal(t, 1, s.complete(map[string]runner.Outcome{p.leaseJob(run, "flaky", "a"): runner.Failed}))
+		require.Equal(t, 1, s.complete(map[string]model.Outcome{p.leaseJob(run, "flaky", "a"): model.Failed}))
 		require.Equal(t, fmt.Sprint("backoff 0 ", i+1, " because"), p.stateOf(run, "flaky"))
 		left := one[time.Duration](p, `SELECT not_before - coordination.clock() FROM forge.jobs WHERE run_id = $1 AND name = 'flaky'`, run)
 		require.InDelta(t, wait.Seconds(), left.Seconds(), 0.9)
 		require.Equal(t, "blocked 1 0 ", p.stateOf(run, "after"))
 	}
-	require.Equal(t, 1, s.complete(map[string]runner.Outcome{p.leaseJob(run, "flaky", "a"): runner.Errored}))
+	require.Equal(t, 1, s.complete(map[string]model.Outcome{p.leaseJob(run, "flaky", "a"): model.Errored}))
 	require.Equal(t, "failed 0 3 because", p.stateOf(run, "flaky"))
 	require.Equal(t, "blocked -1 0 ", p.stateOf(run, "after"))
 	require.True(t, one[bool](p, `SELECT not_before IS NULL AND finished_at IS NOT NULL FROM forge.jobs WHERE run_id = $1 AND name = 'flaky'`, run))
@@ -174,9 +177,9 @@ func TestCancellingARunStopsItsUnfinishedJobs(t *testing.T) {
 	p := newPlane(t)
 	p.daemon("d1")
 	s := p.speak("a", "d1")
-	run := p.submit(runner.JobSpec{Name: "runs", Retries: 3}, runner.JobSpec{Name: "offered"}, runner.JobSpec{Name: "queued"},
-		runner.JobSpec{Name: "blocked", Needs: []string{"runs"}}, runner.JobSpec{Name: "over"})
-	require.Equal(t, 1, s.complete(map[string]runner.Outcome{p.leaseJob(run, "over", "a"): runner.Succeeded}))
+	run := p.submit(model.JobSpec{Name: "runs", Retries: 3}, model.JobSpec{Name: "offered"}, model.JobSpec{Name: "queued"},
+		model.JobSpec{Name: "blocked", Needs: []string{"runs"}}, model.JobSpec{Name: "over"})
+	require.Equal(t, 1, s.complete(map[string]model.Outcome{p.leaseJob(run, "over", "a"): model.Succeeded}))
 	runs := p.leaseJob(run, "runs", "a")
 	require.True(t, s.accept(runs))
 	offered := p.leaseJob(run, "offered", "a")
@@ -188,7 +191,7 @@ func TestCancellingARunStopsItsUnfinishedJobs(t *testing.T) {
 	require.NoError(t, err)
 	done := make(chan int, 1)
 	go func() {
-		n, err := runner.CancelRun(t.Context(), p.store, run, "", "enough")
+		n, err := runapi.CancelRun(t.Context(), p.store, run, "", "enough")
 		if err != nil {
 			n = -1
 		}
@@ -198,26 +201,26 @@ func TestCancellingARunStopsItsUnfinishedJobs(t *testing.T) {
 	require.Empty(t, done, "what somebody holds is waited for")
 	require.NoError(t, tx.Commit(t.Context()))
 	require.Equal(t, 4, <-done)
-	n, err := runner.CancelRun(t.Context(), p.store, run, "", "again")
+	n, err := runapi.CancelRun(t.Context(), p.store, run, "", "again")
 	require.NoError(t, err)
 	require.Zero(t, n, "asking again changes nothing")
 	require.Equal(t, "queued 0 0 cancelled by anonymous: enough", p.stateOf(run, "queued"))
 	require.Equal(t, "succeeded 0 0 ", p.stateOf(run, "over"))
 
-	c := await(s, func(m runner.Message) *runner.CancelOrder { return m.Cancel })
+	c := await(s, func(m runner.Message) *wire.CancelOrder { return m.Cancel })
 	require.Equal(t, runs, c.Lease)
 	require.False(t, s.answer(runs), "an acceptance that was repeated, and overtaken by the cancel, starts nothing")
 	require.True(t, one[bool](p, `SELECT expires_at > coordination.clock() FROM forge.leases WHERE id = $1::text::uuid`, runs), "and ends no time of what runs")
 	require.False(t, s.answer(offered), "an offer that crossed the cancel is not started")
 	require.True(t, one[bool](p, `SELECT expires_at <= coordination.clock() FROM forge.leases WHERE id = $1::text::uuid`, offered), "and its time is over")
-	require.Equal(t, 1, s.complete(map[string]runner.Outcome{runs: runner.Failed}), "it failed by itself meanwhile")
+	require.Equal(t, 1, s.complete(map[string]model.Outcome{runs: model.Failed}), "it failed by itself meanwhile")
 	require.Equal(t, "cancelled 0 1 cancelled by anonymous: enough", p.stateOf(run, "runs"), "and is not repeated")
 	require.Equal(t, "blocked -1 0 cancelled by anonymous: enough", p.stateOf(run, "blocked"))
 
-	_, err = runner.CancelRun(t.Context(), p.store, run, "nothing", "")
+	_, err = runapi.CancelRun(t.Context(), p.store, run, "nothing", "")
 	require.ErrorContains(t, err, "no job")
-	second := p.submit(runner.JobSpec{Name: "a"}, runner.JobSpec{Name: "b"})
-	n, err = runner.CancelRun(t.Context(), p.store, second, "b", "")
+	second := p.submit(model.JobSpec{Name: "a"}, model.JobSpec{Name: "b"})
+	n, err = runapi.CancelRun(t.Context(), p.store, second, "b", "")
 	require.NoError(t, err)
 	require.Equal(t, 1, n, "one job alone")
 	require.Equal(t, "queued 0 0 ", p.stateOf(second, "a"))
@@ -237,14 +240,14 @@ func TestHeartbeatsDoNotExtendAStalledLease(t *testing.T) {
 		a.accept(lease)
 	}
 	require.Zero(t, one[int](p, `SELECT unaccepted FROM forge.agents`), "an acceptance starts the count again")
-	var pulse runner.Pulse
-	for seq := uint64(1); seq <= runner.StillBeats; seq++ {
+	var pulse wire.Pulse
+	for seq := uint64(1); seq <= wire.StillBeats; seq++ {
 		require.Less(t, len(pulse.Alive)%3, 1, "all are extended at first")
-		pulse = a.beat(seq, runner.Progress{Lease: stuck, Work: 7, Note: "waits"}, runner.Progress{Lease: lively, Work: seq}, runner.Progress{Lease: plain})
+		pulse = a.beat(seq, wire.Progress{Lease: stuck, Work: 7, Note: "waits"}, wire.Progress{Lease: lively, Work: seq}, wire.Progress{Lease: plain})
 	}
 	require.ElementsMatch(t, []string{lively, plain}, pulse.Alive)
 	require.Equal(t, "waits", one[string](p, `SELECT note FROM forge.leases WHERE id = $1::text::uuid`, stuck))
-	pulse = a.beat(9, runner.Progress{Lease: stuck, Work: 8})
+	pulse = a.beat(9, wire.Progress{Lease: stuck, Work: 8})
 	require.Equal(t, []string{stuck}, pulse.Alive, "it moves again in time")
 }
 
@@ -255,7 +258,7 @@ func TestAgentIsNotifiedWhenItIsDrained(t *testing.T) {
 	p.daemon("d1")
 	a := p.speak("a", "d1")
 	p.exec(`UPDATE forge.agents SET drain_requested_at = now()`)
-	drain := func(m runner.Message) *runner.Drain { return m.Drain }
+	drain := func(m runner.Message) *wire.Drain { return m.Drain }
 	require.True(t, await(a, drain).On)
 	p.exec(`UPDATE forge.agents SET drain_requested_at = NULL`)
 	require.False(t, await(a, drain).On)

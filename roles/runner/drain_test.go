@@ -15,9 +15,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/agent"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
-func releases(m runner.Message) *runner.Release { return m.Release }
+func releases(m runner.Message) *wire.Release { return m.Release }
 
 // A draining agent finishes its running jobs, and hands newly offered jobs back without starting them.
 func TestDrainingAgentStartsNoNewJob(t *testing.T) {
@@ -28,20 +31,20 @@ func TestDrainingAgentStartsNoNewJob(t *testing.T) {
 	require.Equal(t, runner.Accepted, hear(t, l, answerTo("l1")).Verdict)
 	say(t, l, runner.Message{Start: &runner.Start{Lease: "l1", Granted: true}})
 	require.Eventually(t, func() bool { return ex.starts("l1") == 1 }, soon, time.Millisecond)
-	say(t, l, runner.Message{Drain: &runner.Drain{On: true}})
+	say(t, l, runner.Message{Drain: &wire.Drain{On: true}})
 	say(t, l, runner.Message{Offer: order("l2", 1, 1)})
 	r := hear(t, l, releases)
-	require.Equal(t, runner.Release{Lease: "l2", Reason: "the agent is not accepting new jobs"}, r)
+	require.Equal(t, wire.Release{Lease: "l2", Reason: "the agent is not accepting new jobs"}, r)
 	ex.let()
 	require.Equal(t, "l1", hear(t, l, completes).Lease)
-	say(t, l, runner.Message{Drain: &runner.Drain{}})
+	say(t, l, runner.Message{Drain: &wire.Drain{}})
 	say(t, l, runner.Message{Offer: order("l2", 1, 1)})
 	require.Equal(t, runner.Accepted, hear(t, l, answerTo("l2")).Verdict)
 	require.Zero(t, ex.starts("l2"))
 }
 
 // graceful starts an agent that has a shutdown grace period, and connects it to a fake daemon that the test controls.
-func graceful(t *testing.T, ex runner.Executor) (l runner.Link, a *runner.Agent, shut context.CancelFunc, ended <-chan struct{}) {
+func graceful(t *testing.T, ex runner.Executor) (l runner.Link, a *agent.Agent, shut context.CancelFunc, ended <-chan struct{}) {
 	t.Helper()
 	s := scripted{t: t, links: make(chan runner.Link, 1)}
 	timing := quick
@@ -78,7 +81,7 @@ func TestStoppingAgentFinishesItsJobs(t *testing.T) {
 		say(t, l, runner.Message{Offer: order("l2", 1, 1)})
 		require.Equal(t, "l2", hear(t, l, releases).Lease)
 		ex.let()
-		require.Equal(t, runner.Succeeded, hear(t, l, completes).Outcome)
+		require.Equal(t, model.Succeeded, hear(t, l, completes).Outcome)
 		say(t, l, runner.Message{Completed: &runner.Completed{Lease: "l1", Accepted: true}})
 		<-over
 	})
@@ -89,7 +92,7 @@ func TestStoppingAgentFinishesItsJobs(t *testing.T) {
 		shut()
 		a.Hurry()
 		r := hear(t, l, releases)
-		require.Equal(t, runner.Release{Lease: "l1", Reason: "the agent is stopping", Started: true}, r)
+		require.Equal(t, wire.Release{Lease: "l1", Reason: "the agent is stopping", Started: true}, r)
 		<-over
 	})
 }
@@ -100,7 +103,7 @@ func TestProgressCounterStopsWhenTheSupervisorHangs(t *testing.T) {
 	c := carry(t, t.TempDir(), newMemoryStore(), processes())
 	c.begin(shell("l1", "echo $PPID > pids; exec sleep 300"))
 	work := func() uint64 {
-		return hear(t, c.Link, func(m runner.Message) *runner.Progress {
+		return hear(t, c.Link, func(m runner.Message) *wire.Progress {
 			if m.Beat == nil || len(m.Beat.Leases) == 0 {
 				return nil
 			}

@@ -14,7 +14,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/gateway"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // An upload that races with the completion of its lease waits for that transaction, and is then refused.
@@ -22,7 +26,7 @@ func TestOutputUploadIsRefusedAfterTheLeaseCompletes(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
 	d.speak("a", "d1")
-	lease := d.lease("a", func(j *runner.JobSpec) { j.Outputs = []runner.Output{{Name: "bin", Path: "out"}} })
+	lease := d.lease("a", func(j *model.JobSpec) { j.Outputs = []model.Output{{Name: "bin", Path: "out"}} })
 	completion, err := pgx.Connect(t.Context(), d.super.Config().ConnString())
 	require.NoError(t, err)
 	defer func() { require.NoError(t, completion.Close(context.WithoutCancel(t.Context()))) }()
@@ -33,7 +37,7 @@ func TestOutputUploadIsRefusedAfterTheLeaseCompletes(t *testing.T) {
 
 	bytes := tree(t, map[string]string{"prog": "binary"})
 	kept := make(chan error, 1)
-	go func() { kept <- d.keep("a", lease, "bin", "out", bytes, artifact.DigestOf(bytes).String()) }()
+	go func() { kept <- d.keep("a", lease, "bin", "out", bytes, artifactmodel.DigestOf(bytes).String()) }()
 	require.Eventually(t, func() bool {
 		return one[bool](d.plane, `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock' AND query LIKE '%forge.artifacts%')`)
 	}, soon, time.Millisecond, "it waits")
@@ -47,7 +51,7 @@ func TestOutputUploadIsRefusedAfterTheLeaseCompletes(t *testing.T) {
 func TestDaemonShutdownAbortsAWaitingLogRequest(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
-	run, _, err := runner.Submit(t.Context(), p.store, runner.RunSpec{Name: "run", Jobs: []runner.JobSpec{{Name: "job", Argv: []string{"true"}}}}, "")
+	run, _, err := runner.Submit(t.Context(), p.store, model.RunSpec{Name: "run", Jobs: []model.JobSpec{{Name: "job", Argv: []string{"true"}}}}, "")
 	require.NoError(t, err)
 	logs, err := artifact.NewLogs(nil, p.store)
 	require.NoError(t, err)
@@ -66,7 +70,7 @@ func TestDaemonShutdownAbortsAWaitingLogRequest(t *testing.T) {
 
 // stopping is a Database wrapper that stops the daemon right after a read.
 type stopping struct {
-	runner.Database
+	gateway.Database
 	stop func()
 }
 
@@ -77,11 +81,11 @@ func (s stopping) Batch(ctx context.Context, fill func(*pgx.Batch)) error {
 
 func TestPanickingTransferReleasesItsSlot(t *testing.T) {
 	t.Parallel()
-	s := runner.NewTransfers(runner.TransfersConfig{Store: panickingDatabase{}})
+	s := gateway.NewTransfers(gateway.TransfersConfig{Store: panickingDatabase{}})
 	lease := "00000000-0000-4000-8000-000000000000"
-	for range runner.MaxTransfers + 1 {
+	for range gateway.MaxTransfers + 1 {
 		require.PanicsWithValue(t, "database", func() {
-			_ = s.ServeTransfer(t.Context(), "a", runner.Transfer{Log: &runner.Log{Lease: lease}}, runner.TransferStream{})
+			_ = s.ServeTransfer(t.Context(), "a", wire.Transfer{Log: &wire.Log{Lease: lease}}, wire.TransferStream{})
 		})
 	}
 	r := prometheus.NewPedanticRegistry()

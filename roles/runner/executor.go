@@ -4,7 +4,6 @@ package runner
 
 import (
 	"context"
-	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
@@ -12,13 +11,10 @@ import (
 
 // Types that package executor defines and documents.
 type (
-	Containers   = executor.Containers
 	Executor     = executor.Executor
 	ExecutorFunc = executor.ExecutorFunc
 	Exit         = executor.Exit
-	Lifeline     = executor.Lifeline
 	Limits       = executor.Limits
-	Prestarted   = executor.Prestarted
 	Process      = executor.Process
 	Task         = executor.Task
 )
@@ -27,15 +23,12 @@ type (
 func Environment(t Task) []string { return executor.Environment(t) }
 
 // NewContainers forwards to [executor.NewContainers].
-func NewContainers(ctx context.Context, p Process, runtime, runArgs []string) (*Containers, error) {
+func NewContainers(ctx context.Context, p Process, runtime, runArgs []string) (*executor.Containers, error) {
 	return executor.NewContainers(ctx, p, runtime, runArgs)
 }
 
-// NewLifeline forwards to [executor.NewLifeline].
-func NewLifeline(deadline time.Time) *Lifeline { return executor.NewLifeline(deadline) }
-
 // NewPrestarted forwards to [executor.NewPrestarted].
-func NewPrestarted(p Process) *Prestarted { return executor.NewPrestarted(p) }
+func NewPrestarted(p Process) *executor.Prestarted { return executor.NewPrestarted(p) }
 
 // Supervise forwards to [supervisor.Supervise].
 func Supervise() error { return supervisor.Supervise() }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -35,15 +36,15 @@ func (d *storeDaemon) realAgent(id, secrets string) {
 }
 
 // finish runs a job on agent a and returns its run's path, the job and its log.
-func (d *storeDaemon) finish(job runner.JobSpec) (path string, j runner.Job, log string) {
+func (d *storeDaemon) finish(job model.JobSpec) (path string, j model.Job, log string) {
 	job.Name = "job"
-	lease := d.lease("a", func(j *runner.JobSpec) { *j = job })
+	lease := d.lease("a", func(j *model.JobSpec) { *j = job })
 	d.awaitLeaseState(lease, "done")
 	require.Eventually(d, func() bool {
 		return one[bool](d.plane, `SELECT log_final FROM forge.leases WHERE id = $1::text::uuid`, lease)
 	}, soon, 5*time.Millisecond)
 	path = "/v1/runs/" + one[string](d.plane, `SELECT run_id FROM forge.jobs j JOIN forge.leases l ON l.job_id = j.id WHERE l.id = $1::text::uuid`, lease)
-	var run runner.RunDocument
+	var run model.RunDocument
 	d.call("GET", path, nil, &run)
 	d.call("GET", path+"/jobs/job/logs", nil, &log)
 	return path, run.Jobs[0], log
@@ -51,7 +52,7 @@ func (d *storeDaemon) finish(job runner.JobSpec) (path string, j runner.Job, log
 
 // downloaded lists the files and links of all artifacts of a run.
 func (d *storeDaemon) downloaded(run string) (names []string) {
-	var list runner.ArtifactListDocument
+	var list model.ArtifactListDocument
 	d.call("GET", run+"/artifacts", nil, &list)
 	for _, x := range list.Artifacts {
 		var archive string
@@ -75,17 +76,17 @@ func TestJobGetsOnlyItsRequestedSecretsAndTheirValuesAreMasked(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(secrets, "TOKEN"), []byte("swordfish\r\n"), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(secrets, "OTHER"), []byte("unnamed"), 0o600))
 	d.realAgent("a", secrets)
-	_, j, log := d.finish(runner.JobSpec{
+	_, j, log := d.finish(model.JobSpec{
 		Secrets: []string{"TOKEN"}, Run: `echo "${#TOKEN} $TOKEN [$OTHER$FORGEYARD_JOB_SECRETS]"; ln -s /x "$TOKEN"; printf sword`,
-		Outputs: []runner.Output{{Name: "o", Path: "s*"}},
+		Outputs: []model.Output{{Name: "o", Path: "s*"}},
 	})
 	require.Contains(t, log, "9 *** []\nsword")
 	require.Contains(t, j.Reason, `"***" is a special file`)
 	require.Equal(t, []string{"TOKEN"}, j.Secrets)
 	require.NotContains(t, log+j.Leases[0].OutputTail+one[string](d.plane, `SELECT j::text || l::text FROM forge.jobs j, forge.leases l`), "swordfish")
 
-	_, j, _ = d.finish(runner.JobSpec{Secrets: []string{"ABSENT"}, Run: "true"})
-	require.Equal(t, runner.JobFailed, j.State)
+	_, j, _ = d.finish(model.JobSpec{Secrets: []string{"ABSENT"}, Run: "true"})
+	require.Equal(t, model.JobFailed, j.State)
 	require.Contains(t, j.Reason, "this agent has no secret ABSENT")
 }
 
@@ -98,16 +99,16 @@ func TestJobsWithNewFieldsGoOnlyToAgentsThatSupportThem(t *testing.T) {
 	d.realAgent("new", "")
 	d.realAgent("vault", t.TempDir())
 	for _, c := range []struct {
-		job  runner.JobSpec
+		job  model.JobSpec
 		fits string
 	}{
-		{runner.JobSpec{Outputs: []runner.Output{{Name: "o", Path: "./dist/", When: runner.OnSuccess}}}, "new old vault"},
-		{runner.JobSpec{Outputs: []runner.Output{{Name: "o", Path: "dist", When: runner.Always}}}, "new vault"},
-		{runner.JobSpec{Outputs: []runner.Output{{Name: "o", Path: "dist/*.js"}}}, "new vault"},
-		{runner.JobSpec{Secrets: []string{"TOKEN"}}, "vault"},
+		{model.JobSpec{Outputs: []model.Output{{Name: "o", Path: "./dist/", When: model.OnSuccess}}}, "new old vault"},
+		{model.JobSpec{Outputs: []model.Output{{Name: "o", Path: "dist", When: model.Always}}}, "new vault"},
+		{model.JobSpec{Outputs: []model.Output{{Name: "o", Path: "dist/*.js"}}}, "new vault"},
+		{model.JobSpec{Secrets: []string{"TOKEN"}}, "vault"},
 	} {
 		c.job.Name, c.job.Run = "job", "make"
-		run, _, err := runner.Submit(t.Context(), d.store, runner.RunSpec{Name: "r", Jobs: []runner.JobSpec{c.job}}, "")
+		run, _, err := runner.Submit(t.Context(), d.store, model.RunSpec{Name: "r", Jobs: []model.JobSpec{c.job}}, "")
 		require.NoError(t, err)
 		require.Equal(t, c.fits, one[string](d.plane, `SELECT string_agg(a.id, ' ' ORDER BY a.id) FROM forge.agents a, forge.jobs j WHERE j.run_id = $1 AND j.labels <@ a.labels`, run))
 		require.JSONEq(t, `[{"argv": ["/bin/sh", "-ec", "make"]}]`, one[string](d.plane, `SELECT steps::text FROM forge.jobs WHERE run_id = $1`, run))
@@ -119,25 +120,25 @@ func TestOutputsAreStoredOrTheLogSaysWhyNot(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
 	d.realAgent("a", "")
-	reports := []runner.Output{{Name: "absent", Path: "none", When: runner.Always}, {Name: "bin", Path: "bin"}, {Name: "report", Path: "report", When: runner.Always}}
-	at := func(path string) []runner.Output { return []runner.Output{{Name: "o", Path: path}} }
+	reports := []model.Output{{Name: "absent", Path: "none", When: model.Always}, {Name: "bin", Path: "bin"}, {Name: "report", Path: "report", When: model.Always}}
+	at := func(path string) []model.Output { return []model.Output{{Name: "o", Path: path}} }
 	for name, c := range map[string]struct {
-		job                runner.JobSpec
+		job                model.JobSpec
 		reason, files, log string
 	}{
-		"failed":    {runner.JobSpec{Run: "touch bin report; exit 3", Outputs: reports}, "exit status 3", "report", "absent is missing"},
-		"timed out": {runner.JobSpec{Run: "touch bin report; sleep 300", Outputs: reports, Timeout: runner.Duration(2 * time.Second)}, "time limit", "report", ""},
-		"pattern":   {runner.JobSpec{Run: "mkdir -p a/.b; touch x.xml a/.b/y.xml a/z.txt", Outputs: at("./**/*.xml")}, "", "a/.b/y.xml x.xml", ""},
-		"no match":  {runner.JobSpec{Run: "true", Outputs: at("dist/*")}, `nothing is at "dist/*"`, "", ""},
-		"brackets":  {runner.JobSpec{Run: "touch i '[id]'", Outputs: at("[id]")}, "", "[id]", ""},
-		"hidden":    {runner.JobSpec{Run: `mkdir -p o/.git; cd o; d=$(printf 'caf\351'); mkdir $d; touch .git/HEAD $d/f`, Outputs: at("o/")}, "", "o/.git/HEAD o/caf\xe9/f", ""},
-		"absolute":  {runner.JobSpec{Run: "mkdir o; ln -s /bin/sh o/python", Outputs: at("o")}, "", "", `leaves out special files, and links that are absolute or leave the working directory (1): ["o/python"]`},
-		"only link": {runner.JobSpec{Run: `mkdir real; ln -s "$PWD/real" o`, Outputs: at("o")}, "copy the files there instead", "", ""},
-		"dangling":  {runner.JobSpec{Run: "mkdir real; ln -s real o", Outputs: at("o")}, "", "o", "targets are not part of it"},
-		"too large": {runner.JobSpec{Run: "truncate -s 20G o", Outputs: at("o")}, "the limit is 2147483648", "", ""},
+		"failed":    {model.JobSpec{Run: "touch bin report; exit 3", Outputs: reports}, "exit status 3", "report", "absent is missing"},
+		"timed out": {model.JobSpec{Run: "touch bin report; sleep 300", Outputs: reports, Timeout: model.Duration(2 * time.Second)}, "time limit", "report", ""},
+		"pattern":   {model.JobSpec{Run: "mkdir -p a/.b; touch x.xml a/.b/y.xml a/z.txt", Outputs: at("./**/*.xml")}, "", "a/.b/y.xml x.xml", ""},
+		"no match":  {model.JobSpec{Run: "true", Outputs: at("dist/*")}, `nothing is at "dist/*"`, "", ""},
+		"brackets":  {model.JobSpec{Run: "touch i '[id]'", Outputs: at("[id]")}, "", "[id]", ""},
+		"hidden":    {model.JobSpec{Run: `mkdir -p o/.git; cd o; d=$(printf 'caf\351'); mkdir $d; touch .git/HEAD $d/f`, Outputs: at("o/")}, "", "o/.git/HEAD o/caf\xe9/f", ""},
+		"absolute":  {model.JobSpec{Run: "mkdir o; ln -s /bin/sh o/python", Outputs: at("o")}, "", "", `leaves out special files, and links that are absolute or leave the working directory (1): ["o/python"]`},
+		"only link": {model.JobSpec{Run: `mkdir real; ln -s "$PWD/real" o`, Outputs: at("o")}, "copy the files there instead", "", ""},
+		"dangling":  {model.JobSpec{Run: "mkdir real; ln -s real o", Outputs: at("o")}, "", "o", "targets are not part of it"},
+		"too large": {model.JobSpec{Run: "truncate -s 20G o", Outputs: at("o")}, "the limit is 2147483648", "", ""},
 	} {
 		run, j, log := d.finish(c.job)
-		require.Equal(t, c.reason == "", j.State == runner.JobSucceeded, "%s: %s", name, j.Reason)
+		require.Equal(t, c.reason == "", j.State == model.JobSucceeded, "%s: %s", name, j.Reason)
 		require.Contains(t, j.Reason, c.reason, name)
 		require.Equal(t, c.files, strings.Join(d.downloaded(run), " "), name)
 		require.Contains(t, log, c.log, name)
@@ -148,10 +149,10 @@ func TestExitStatusesFollowShellConventions(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
 	d.realAgent("a", "")
-	script := func(mode, argv0 string) []runner.Step {
-		return []runner.Step{{Run: "mkdir bin; echo exit 7 > bin/tool; chmod " + mode + " bin/tool"}, {Argv: []string{argv0}}}
+	script := func(mode, argv0 string) []model.Step {
+		return []model.Step{{Run: "mkdir bin; echo exit 7 > bin/tool; chmod " + mode + " bin/tool"}, {Argv: []string{argv0}}}
 	}
-	for want, job := range map[int]runner.JobSpec{
+	for want, job := range map[int]model.JobSpec{
 		143: {Run: "kill $$"},
 		127: {Argv: []string{"no-such-program"}},
 		126: {Steps: script("644", "bin/tool")},

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // Two daemons receive the same submission at the same moment. The database decides which is the first; the other answers with the same run.
@@ -17,7 +18,7 @@ func TestConcurrentDuplicateSubmissionsCreateOneRun(t *testing.T) {
 	t.Parallel()
 	t.Run("one key on two daemons", func(t *testing.T) {
 		p := newPlane(t)
-		spec := runner.RunSpec{Name: "r", Jobs: []runner.JobSpec{{Name: "j", Argv: []string{"true"}}}}
+		spec := model.RunSpec{Name: "r", Jobs: []model.JobSpec{{Name: "j", Argv: []string{"true"}}}}
 		const pairs = 50
 		for i := range pairs {
 			var ids [2]string

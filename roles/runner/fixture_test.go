@@ -22,6 +22,9 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/agent"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/gateway"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/runner/runnertest"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
@@ -121,13 +124,13 @@ func one[T any](p *plane, sql string, args ...any) T {
 }
 
 // lease submits one job and leases it to an agent; it returns the lease.
-func (p *plane) lease(agent string, change func(*runner.JobSpec)) string {
+func (p *plane) lease(agent string, change func(*model.JobSpec)) string {
 	p.Helper()
-	job := runner.JobSpec{Name: "job", Argv: []string{"true"}}
+	job := model.JobSpec{Name: "job", Argv: []string{"true"}}
 	if change != nil {
 		change(&job)
 	}
-	run, _, err := runner.Submit(p.Context(), p.store, runner.RunSpec{Name: "run", Jobs: []runner.JobSpec{job}}, "")
+	run, _, err := runner.Submit(p.Context(), p.store, model.RunSpec{Name: "run", Jobs: []model.JobSpec{job}}, "")
 	require.NoError(p, err)
 	p.fenced(`WITH j AS (UPDATE forge.jobs SET state = 'leased', attempt = attempt + 1 WHERE run_id = $1 RETURNING id, attempt),
  l AS (INSERT INTO forge.leases (job_id, attempt, agent_id, expires_at) SELECT id, attempt, $2, coordination.clock() + interval '20 s' FROM j RETURNING id, agent_id)
@@ -138,7 +141,7 @@ func (p *plane) lease(agent string, change func(*runner.JobSpec)) string {
 // daemon starts a daemon, with addr as both its address and its node ID.
 func (p *plane) daemon(addr string) *runner.Sessions { return p.daemonOver(addr, p.store) }
 
-func (p *plane) daemonOver(addr string, db runner.Database) *runner.Sessions {
+func (p *plane) daemonOver(addr string, db gateway.Database) *runner.Sessions {
 	s := runner.NewSessions(runner.SessionsConfig{Store: db, Node: addr, Timing: quick})
 	p.net.Start(addr, s)
 	return s
@@ -146,7 +149,7 @@ func (p *plane) daemonOver(addr string, db runner.Database) *runner.Sessions {
 
 // running is an agent that the test has started.
 type running struct {
-	*runner.Agent
+	*agent.Agent
 	dir   string
 	stop  func() // shuts the agent down gracefully
 	ended <-chan struct{}

@@ -9,26 +9,8 @@ import (
 
 // Types that package gateway defines and documents.
 type (
-	Blobs           = gateway.Blobs
-	Database        = gateway.Database
-	LogStore        = gateway.LogStore
-	Sessions        = gateway.Sessions
-	SessionsConfig  = gateway.SessionsConfig
-	Transfers       = gateway.Transfers
-	TransfersConfig = gateway.TransfersConfig
-)
-
-// Constants that package gateway defines and documents.
-const (
-	MaxStored    = gateway.MaxStored
-	MaxTransfers = gateway.MaxTransfers
-)
-
-// These errors are defined and documented in package gateway.
-var (
-	ErrLogFull        = gateway.ErrLogFull
-	ErrTransferBusy   = gateway.ErrTransferBusy
-	ErrTransferDenied = gateway.ErrTransferDenied
+	Sessions       = gateway.Sessions
+	SessionsConfig = gateway.SessionsConfig
 )
 
 // Attach forwards to [gateway.Attach].
@@ -36,6 +18,3 @@ func Attach(e *transport.Endpoint, s *Sessions) { gateway.Attach(e, s) }
 
 // NewSessions forwards to [gateway.NewSessions].
 func NewSessions(cfg SessionsConfig) *Sessions { return gateway.NewSessions(cfg) }
-
-// NewTransfers forwards to [gateway.NewTransfers].
-func NewTransfers(cfg TransfersConfig) *Transfers { return gateway.NewTransfers(cfg) }

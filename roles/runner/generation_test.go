@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
 // A lease that was accepted before a disaster recovery is not started afterwards, even if its Start was in flight. It
@@ -17,7 +18,7 @@ func TestAgentRefusesALeaseFromBeforeDisasterRecovery(t *testing.T) {
 	t.Parallel()
 	ex := newGate()
 	l, _, _ := script(t, t.TempDir(), ex, runner.Welcome{})
-	offer := func(lease string, generation int) runner.Verdict {
+	offer := func(lease string, generation int) wire.Verdict {
 		say(t, l, runner.Message{Offer: order(lease, generation, 1)})
 		return hear(t, l, answerTo(lease)).Verdict
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // The agent's upload timeout grows with the output's size, because a daemon starts storing an output only after
@@ -35,7 +36,7 @@ func TestUploadTimeoutGrowsWithTheSizeOfTheOutput(t *testing.T) {
 				w := newMemoryStore()
 				w.slow = c.slow
 				o := order("l1", 1, 1)
-				o.Outputs, o.Timeout = []runner.Output{{Name: "x", Path: "x"}}, time.Minute
+				o.Outputs, o.Timeout = []model.Output{{Name: "x", Path: "x"}}, time.Minute
 				carried := carry(t, t.TempDir(), w, runner.ExecutorFunc(func(_ context.Context, tk runner.Task, _ io.Writer) runner.Exit {
 					require.NoError(t, os.WriteFile(filepath.Join(tk.Dir, "x"), content, 0o600))
 					return exit(0)
@@ -45,7 +46,7 @@ func TestUploadTimeoutGrowsWithTheSizeOfTheOutput(t *testing.T) {
 					m, err := carried.Receive(t.Context())
 					require.NoError(t, err)
 					if m.Complete != nil {
-						require.Equal(t, runner.Succeeded, m.Complete.Outcome, m.Complete.Reason)
+						require.Equal(t, model.Succeeded, m.Complete.Outcome, m.Complete.Reason)
 						break
 					}
 				}

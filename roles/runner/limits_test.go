@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // A task that exceeds a limit is killed with all its processes, and reports the reason. Another task keeps running.
@@ -68,9 +69,9 @@ func TestHostileJobDoesNotAffectOtherJobs(t *testing.T) {
 		ended[done.Lease] = done
 		say(t, c.Link, runner.Message{Completed: &runner.Completed{Lease: done.Lease, Accepted: true}})
 	}
-	require.Equal(t, runner.Failed, ended["bomb"].Outcome)
+	require.Equal(t, model.Failed, ended["bomb"].Outcome)
 	require.Contains(t, ended["bomb"].Reason, "killed: more than 64 processes")
-	require.Equal(t, runner.Succeeded, ended["beside"].Outcome, ended["beside"].Reason)
+	require.Equal(t, model.Succeeded, ended["beside"].Outcome, ended["beside"].Reason)
 	require.Equal(t, "done\n", w.awaitFinalLog(t, "beside"))
 }
 

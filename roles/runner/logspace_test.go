@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // writer is an executor whose tasks write 600,000 bytes and end.
@@ -33,7 +34,7 @@ func wrote(c *carried, lease string) {
 		m, err := c.Receive(c.Context())
 		require.NoError(c, err)
 		if m.Complete != nil && m.Complete.Lease == lease {
-			require.Equal(c, runner.Succeeded, m.Complete.Outcome, "a log never holds up its job")
+			require.Equal(c, model.Succeeded, m.Complete.Outcome, "a log never holds up its job")
 			break
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/runnertest"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
@@ -74,7 +75,7 @@ func (p *peer) serve(l runner.Link) {
 			p.locked(func() { p.heard = append(p.heard, m) })
 			continue
 		}
-		pulse := &runner.Pulse{Seq: m.Beat.Seq}
+		pulse := &wire.Pulse{Seq: m.Beat.Seq}
 		p.locked(func() {
 			for _, of := range m.Beat.Leases {
 				if !p.gone[of.Lease] {
@@ -201,7 +202,7 @@ func (s *session) offer(t *rapid.T, lease string, generation, epoch int) {
 	refused, accepted := false, false
 	for _, m := range answers {
 		if a := m.Answer; a != nil && a.Lease == lease {
-			refused, accepted = refused || a.Verdict == runner.Reread, accepted || a.Verdict == runner.Accepted
+			refused, accepted = refused || a.Verdict == wire.Reread, accepted || a.Verdict == runner.Accepted
 		}
 	}
 	require.Equal(t, older, refused, "order %d/%d after %d/%d", generation, epoch, s.generation, s.mark)
@@ -317,7 +318,7 @@ func sessionMachine(t *rapid.T, done map[string]int) {
 		},
 		"a client cancels it": func(t *rapid.T) {
 			running(t, func(lease string) {
-				if s.peer.say(runner.Message{Cancel: &runner.CancelOrder{Lease: lease}}) {
+				if s.peer.say(runner.Message{Cancel: &wire.CancelOrder{Lease: lease}}) {
 					require.False(t, s.bench.has(lease), "%s runs on", lease)
 				}
 			})

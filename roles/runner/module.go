@@ -13,6 +13,8 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/module"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/gateway"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/runapi"
 	"github.com/forgeyard/forgeyard/transport"
 )
 
@@ -21,7 +23,7 @@ const beatsPerLease = 6
 
 // ModuleConfig holds the module's settings, and the dependencies that module.Host does not provide.
 type ModuleConfig struct {
-	Admit    Admit         // nil admits every run
+	Admit    runapi.Admit  // nil admits every run
 	LeaseTTL time.Duration // LeaseTTL must match the scheduler's. Zero selects the default.
 	// Patience is how long a Raft follower waits for a silent leader. Setting it lets agents switch away
 	// from a dead daemon early. If it is 0, they wait for their connection to time out.
@@ -54,7 +56,7 @@ func Module(host module.Host, cfg ModuleConfig) (module.Module, *API, error) {
 		if served.Images, err = artifact.KeptIn(host.Blobs); err != nil { // An embedding program's custom artifact store may not support images.
 			host.Logger.Warn("jobs cannot push images", "err", err)
 		}
-		transfers := NewTransfers(TransfersConfig{
+		transfers := gateway.NewTransfers(gateway.TransfersConfig{
 			Store: host.Store, Blobs: host.Blobs, Logs: logs, Logged: func() { bus.Notify(events.Logs) }, Logger: host.Logger,
 			Secrets: cfg.Secrets, Images: served.Images,
 		})

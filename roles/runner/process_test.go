@@ -19,12 +19,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/executor"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func task(t *testing.T, script string) runner.Task {
 	return runner.Task{
-		Lease: "l", Run: "r", Job: "j", Attempt: 2, Steps: []runner.Step{{Argv: []string{"sh", "-c", script}}},
+		Lease: "l", Run: "r", Job: "j", Attempt: 2, Steps: []model.Step{{Argv: []string{"sh", "-c", script}}},
 		Env: map[string]string{"OWN": "value"}, Dir: t.TempDir(),
 	}
 }
@@ -101,10 +103,10 @@ func TestStepsRunInOrderUntilOneFails(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
 	tk := task(t, "")
-	sh := func(name, script string) runner.Step {
-		return runner.Step{Name: name, Argv: []string{"sh", "-c", script}}
+	sh := func(name, script string) model.Step {
+		return model.Step{Name: name, Argv: []string{"sh", "-c", script}}
 	}
-	tk.Steps = []runner.Step{sh("make", "sleep 300 & echo $! > pids; echo one"), sh("test", "kill -0 $(cat pids) && echo two; exit 7"), sh("never", "echo three")}
+	tk.Steps = []model.Step{sh("make", "sleep 300 & echo $! > pids; echo one"), sh("test", "kill -0 $(cat pids) && echo two; exit 7"), sh("never", "echo three")}
 	x := processes().Run(t.Context(), tk, &out)
 	require.Equal(t, 7, *x.Code)
 	require.Equal(t, "test", x.Step)
@@ -227,12 +229,12 @@ func agentProcess(t *testing.T, script string, second ...string) (*exec.Cmd, str
 
 // playAgent is the main function of the process that agentProcess starts.
 func playAgent(dir string) {
-	steps := []runner.Step{{Argv: []string{"sh", "script"}}}
+	steps := []model.Step{{Argv: []string{"sh", "script"}}}
 	if _, err := os.Stat(filepath.Join(dir, next)); err == nil {
-		steps = []runner.Step{{Name: "first", Argv: steps[0].Argv}, {Name: "second", Argv: []string{"sh", next}}}
+		steps = []model.Step{{Name: "first", Argv: steps[0].Argv}, {Name: "second", Argv: []string{"sh", next}}}
 	}
 	end := processes().Run(context.Background(), runner.Task{
-		Steps: steps, Dir: dir, Life: runner.NewLifeline(time.Now().Add(5 * time.Second)),
+		Steps: steps, Dir: dir, Life: executor.NewLifeline(time.Now().Add(5 * time.Second)),
 	}, &bytes.Buffer{})
 	if !end.Late {
 		fmt.Fprintf(os.Stderr, "the task did not end at its deadline: %+v\n", end)

@@ -9,14 +9,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/runapi"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // When the output tails exceed the limit, those of failed attempts are kept first, and then the newest.
 func TestOutputTailsOfARunAreLimitedInSize(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
-	const tail, jobs = 64 << 10, runner.MaxTails/(64<<10) + 8
-	specs := make([]runner.JobSpec, jobs)
+	const tail, jobs = 64 << 10, runapi.MaxTails/(64<<10) + 8
+	specs := make([]model.JobSpec, jobs)
 	for i := range specs {
 		specs[i].Name = fmt.Sprintf("job-%02d", i)
 	}
@@ -38,7 +40,7 @@ func TestOutputTailsOfARunAreLimitedInSize(t *testing.T) {
 			require.Zero(t, n, "a tail is whole or missing")
 		}
 	}
-	require.Len(t, with, runner.MaxTails/tail)
+	require.Len(t, with, runapi.MaxTails/tail)
 	require.Equal(t, "job-00", with[0], "it failed, so it is what one looks for")
 	require.Equal(t, fmt.Sprintf("job-%02d", jobs-1), with[len(with)-1])
 	require.Equal(t, "job-09", with[1], "the oldest of the others go first")

@@ -12,13 +12,15 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/runner/runnertest"
 	"github.com/forgeyard/forgeyard/transport"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
 // served opens a socket for agents, and serves a daemon's sessions on it.
-func (p *plane) served(ca *pki.Authority, by runner.TransferServer) *transport.Endpoint {
+func (p *plane) served(ca *pki.Authority, by wire.TransferServer) *transport.Endpoint {
 	e := runnertest.Endpoint(p.T, ca, pki.Node(ca.Cluster(), cluster.NewNodeID()), pki.KindAgent)
 	s := runner.NewSessions(runner.SessionsConfig{Store: p.store, Node: e.Addr().String(), Transfers: by, Timing: quick})
 	runner.Attach(e, s)
@@ -55,7 +57,7 @@ func TestAgentRunsAJobAndChangesDaemonsOverQUIC(t *testing.T) {
 	}
 	require.Eventually(t, at(first), soon, 5*time.Millisecond)
 
-	lease := p.lease("builder-1", func(j *runner.JobSpec) { j.Argv = append(j.Argv, strings.Repeat("x", runner.MaxArgumentBytes-100)) })
+	lease := p.lease("builder-1", func(j *model.JobSpec) { j.Argv = append(j.Argv, strings.Repeat("x", model.MaxArgumentBytes-100)) })
 	require.Eventually(t, func() bool { return ex.starts(lease) == 1 }, soon, time.Millisecond)
 	require.NoError(t, first.Close())
 	require.Eventually(t, at(second), soon, 5*time.Millisecond)

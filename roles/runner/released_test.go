@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
 // A lease that an agent has given up stays active until the scheduler expires it. The agent does not list that
@@ -20,7 +21,7 @@ func TestReleasedLeaseIsNotOfferedAgain(t *testing.T) {
 	lost, given := p.lease("a", nil), p.lease("a", nil)
 	require.True(t, first.accept(lost)) // The agent never receives the Start message for this lease.
 	require.True(t, first.accept(given))
-	first.say(runner.Message{Release: &runner.Release{Lease: given, Reason: "its time is over", Started: true}})
+	first.say(runner.Message{Release: &wire.Release{Lease: given, Reason: "its time is over", Started: true}})
 	require.True(t, completed(first, given))
 	require.False(t, first.answer(given), "a stale offer is not granted")
 	require.NoError(t, first.Close())

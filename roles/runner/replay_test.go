@@ -19,7 +19,10 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/runapi"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // runsClient sends requests to the run API, and can act as different callers.
@@ -44,7 +47,7 @@ func (d runsClient) submit(caller, key, spec string) (status int, run string, an
 	r = r.WithContext(access.WithCaller(r.Context(), access.NewCaller(access.ByToken, caller, "jti", access.RunSubmit)))
 	w := httptest.NewRecorder()
 	d.mux.ServeHTTP(w, r)
-	var doc runner.RunDocument
+	var doc model.RunDocument
 	if w.Code < 300 {
 		require.NoError(d, json.Unmarshal(w.Body.Bytes(), &doc), w.Body.String())
 	}
@@ -55,7 +58,7 @@ func (d runsClient) submit(caller, key, spec string) (status int, run string, an
 // submission is refused. So is a changed one that reuses the idempotency key, but with a different error.
 func TestIdempotentResubmissionSucceedsEvenIfTheQueueIsFull(t *testing.T) {
 	t.Parallel()
-	d := newRunsClient(newPlane(t), runner.APIConfig{Limits: runner.QueueLimits{Queue: 2}})
+	d := newRunsClient(newPlane(t), runner.APIConfig{Limits: runapi.QueueLimits{Queue: 2}})
 	const spec = `{"name":"r","jobs":[{"name":"a","argv":["x"]},{"name":"b","argv":["x"]}]}`
 	status, first, _ := d.submit("ann", "k", spec)
 	require.Equal(t, http.StatusCreated, status)
@@ -132,8 +135,8 @@ func TestResubmissionFromAFreshCheckoutIsIdempotent(t *testing.T) {
 	blobs, err := artifact.Open(t.Context(), "file://"+t.TempDir(), cluster.NewClusterID(), artifact.Options{})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, blobs.Close()) })
-	d := newRunsClient(newPlane(t), runner.APIConfig{Blobs: blobs, Limits: runner.QueueLimits{Queue: 2}})
-	seen := map[artifact.Digest]bool{}
+	d := newRunsClient(newPlane(t), runner.APIConfig{Blobs: blobs, Limits: runapi.QueueLimits{Queue: 2}})
+	seen := map[artifactmodel.Digest]bool{}
 	checkout := func(name, content string, mode os.FileMode) (spec string) {
 		dir := t.TempDir()
 		file := filepath.Join(dir, name)

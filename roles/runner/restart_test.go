@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -47,7 +48,7 @@ func TestRestartedAgentWaitsForOldJobsToExit(t *testing.T) {
 	}
 	require.NoError(t, syscall.Flock(int(guard.Fd()), syscall.LOCK_UN))
 	l := s.accept(runner.Welcome{Keep: []string{lease}})
-	require.Equal(t, runner.Release{Lease: lease, Reason: "the agent exited while the job was running", Started: true}, hear(t, l, releases))
+	require.Equal(t, wire.Release{Lease: lease, Reason: "the agent exited while the job was running", Started: true}, hear(t, l, releases))
 	require.NoDirExists(t, filepath.Join(dir, "work", lease))
 	say(t, l, runner.Message{Completed: &runner.Completed{Lease: lease, Accepted: true}})
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 type api struct {
@@ -41,7 +42,7 @@ func TestAPISubmitsAndReturnsRuns(t *testing.T) {
 		a.mux.Handle(r.Method+" "+r.Pattern, r.Handler)
 	}
 	const spec = `{"name":"build","jobs":[{"name":"vet","argv":["go","vet"],"env":{"A":"b"},"timeout":"90s","labels":["linux","arm"],"priority":3},{"name":"test","argv":["true"]}]}`
-	decode := func(body string) (d runner.RunDocument) {
+	decode := func(body string) (d model.RunDocument) {
 		require.NoError(t, json.Unmarshal([]byte(body), &d), body)
 		return d
 	}
@@ -50,10 +51,10 @@ func TestAPISubmitsAndReturnsRuns(t *testing.T) {
 	require.Equal(t, http.StatusCreated, status, body)
 	first := decode(body)
 	require.Equal(t, []string{"forgeyard.dev/v1", "Run", "build", "running"}, []string{first.APIVersion, first.Kind, first.Name, string(first.State)})
-	require.Equal(t, runner.Counts{Queued: 2}, first.Counts)
+	require.Equal(t, model.Counts{Queued: 2}, first.Counts)
 	require.Equal(t, "vet", first.Jobs[0].Name)
 	require.Equal(t, []string{"arm", "linux"}, first.Jobs[0].Labels)
-	require.Equal(t, runner.DefaultAttemptLimit, first.Jobs[1].AttemptLimit)
+	require.Equal(t, model.DefaultAttemptLimit, first.Jobs[1].AttemptLimit)
 	require.Equal(t, 1, woken)
 
 	status, body = a.call("POST", "/v1/runs", spec, runner.IdempotencyHeader, "key-1")
@@ -69,7 +70,7 @@ func TestAPISubmitsAndReturnsRuns(t *testing.T) {
 	second := decode(body)
 	status, body = a.call("GET", "/v1/runs?limit=1", "")
 	require.Equal(t, http.StatusOK, status)
-	var list runner.RunListDocument
+	var list model.RunListDocument
 	require.NoError(t, json.Unmarshal([]byte(body), &list))
 	require.Len(t, list.Runs, 1)
 	require.Equal(t, second.ID, list.Runs[0].ID, "the newest first")
@@ -78,7 +79,7 @@ func TestAPISubmitsAndReturnsRuns(t *testing.T) {
 	require.Equal(t, second.ID, list.Next)
 	status, body = a.call("GET", "/v1/runs?limit=1&after="+list.Next, "")
 	require.Equal(t, http.StatusOK, status)
-	list = runner.RunListDocument{}
+	list = model.RunListDocument{}
 	require.NoError(t, json.Unmarshal([]byte(body), &list))
 	require.Equal(t, []string{first.ID, ""}, []string{list.Runs[0].ID, list.Next}, "the last page has no next one")
 
@@ -121,7 +122,7 @@ func TestInvalidSpecificationStoresNothing(t *testing.T) {
 		job(`"timeout":"-1s"`):                                                      "jobs[0].timeout",
 		job(`"timeout":"soon"`):                                                     "write a number and a unit",
 		job(`"attempt_limit":11`):                                                   "jobs[0].attempt_limit",
-		`{"name":"r","jobs":[{"name":"j","argv":["` + strings.Repeat("x", runner.MaxArgumentBytes+1) + `"]}]}`: "bytes; the limit is",
+		`{"name":"r","jobs":[{"name":"j","argv":["` + strings.Repeat("x", model.MaxArgumentBytes+1) + `"]}]}`: "bytes; the limit is",
 		job(`"argv":["y"]`): `the key \"argv\" appears twice`,
 	} {
 		status, answer := a.call("POST", "/v1/runs", body)

@@ -14,6 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/runner/runnertest"
 )
 
@@ -21,7 +23,7 @@ import (
 type scripted struct {
 	t      *testing.T
 	links  chan runner.Link
-	serve  func(runner.Frames)         // serves transfer streams; nil refuses them
+	serve  func(wire.Frames)           // serves transfer streams; nil refuses them
 	change []func(*runner.AgentConfig) // changes to the agents' configuration
 }
 
@@ -139,7 +141,7 @@ func answerTo(lease string) func(runner.Message) *runner.Answer {
 }
 
 func order(lease string, generation, epoch int) *runner.Offer {
-	return &runner.Offer{Lease: lease, Role: 1, Generation: fsmGeneration(generation), Epoch: fsmEpoch(epoch), Job: "job-" + lease, Attempt: 1, Timeout: time.Hour, Steps: []runner.Step{{Argv: []string{"x"}}}}
+	return &runner.Offer{Lease: lease, Role: 1, Generation: fsmGeneration(generation), Epoch: fsmEpoch(epoch), Job: "job-" + lease, Attempt: 1, Timeout: time.Hour, Steps: []model.Step{{Argv: []string{"x"}}}}
 }
 
 // The agent compares each offer's (generation, epoch) with the highest that it has seen. It accepts an
@@ -148,15 +150,15 @@ func TestAgentRefusesStaleEpochsEvenAfterARestart(t *testing.T) {
 	dir := t.TempDir()
 	ex := newGate()
 	l, _, stop := script(t, dir, ex, runner.Welcome{})
-	verdict := func(l runner.Link, lease string, generation, epoch int) runner.Verdict {
+	verdict := func(l runner.Link, lease string, generation, epoch int) wire.Verdict {
 		say(t, l, runner.Message{Offer: order(lease, generation, epoch)})
 		return hear(t, l, answerTo(lease)).Verdict
 	}
 	require.Equal(t, runner.Accepted, verdict(l, "l1", 1, 5))
-	require.Equal(t, runner.Reread, verdict(l, "l2", 1, 4))
+	require.Equal(t, wire.Reread, verdict(l, "l2", 1, 4))
 	require.Equal(t, runner.Accepted, verdict(l, "l2", 1, 5))
-	require.Equal(t, runner.Busy, verdict(l, "l3", 1, 6), "both slots are taken; the mark rises all the same")
-	require.Equal(t, runner.Reread, verdict(l, "l4", 1, 5))
+	require.Equal(t, wire.Busy, verdict(l, "l3", 1, 6), "both slots are taken; the mark rises all the same")
+	require.Equal(t, wire.Reread, verdict(l, "l4", 1, 5))
 	require.Equal(t, runner.Accepted, verdict(l, "l1", 1, 6), "a repeated order is accepted again and starts nothing")
 
 	// The agent must drop a running lease of an older generation, and keep one of the current generation.
@@ -164,15 +166,15 @@ func TestAgentRefusesStaleEpochsEvenAfterARestart(t *testing.T) {
 	say(t, l, runner.Message{Start: &runner.Start{Lease: "l1", Granted: true}})
 	require.Eventually(t, func() bool { return ex.starts("l1") == 1 }, soon, time.Millisecond)
 	require.Equal(t, runner.Accepted, verdict(l, "l5", 2, 1), "l2 had not begun and holds no slot any more")
-	require.Equal(t, "l1", hear(t, l, func(m runner.Message) *runner.Release { return m.Release }).Lease)
-	require.Equal(t, runner.Reread, verdict(l, "l6", 1, 99), "an older generation, whatever its epoch")
+	require.Equal(t, "l1", hear(t, l, func(m runner.Message) *wire.Release { return m.Release }).Lease)
+	require.Equal(t, wire.Reread, verdict(l, "l6", 1, 99), "an older generation, whatever its epoch")
 	stop()
 
 	l, _, _ = script(t, dir, ex, runner.Welcome{})
-	require.Equal(t, runner.Reread, verdict(l, "l7", 1, 99))
+	require.Equal(t, wire.Reread, verdict(l, "l7", 1, 99))
 	require.Equal(t, runner.Accepted, verdict(l, "l8", 2, 1))
 	say(t, l, runner.Message{Offer: order("l1", 2, 1)})
-	require.Equal(t, "l1", hear(t, l, func(m runner.Message) *runner.Release { return m.Release }).Lease, "started before: given up, not run")
+	require.Equal(t, "l1", hear(t, l, func(m runner.Message) *wire.Release { return m.Release }).Lease, "started before: given up, not run")
 	require.Equal(t, 1, ex.starts("l1"))
 }
 
@@ -195,7 +197,7 @@ func TestAgentKillsAJobBeforeItsLeaseExpires(t *testing.T) {
 		sent := time.Now()
 		b := hear(t, l, func(m runner.Message) *runner.Beat { return m.Beat })
 		if len(b.Leases) == 1 {
-			say(t, l, runner.Message{Pulse: &runner.Pulse{Seq: b.Seq, Alive: []string{"l1"}}})
+			say(t, l, runner.Message{Pulse: &wire.Pulse{Seq: b.Seq, Alive: []string{"l1"}}})
 			last = sent
 		}
 	}
@@ -206,7 +208,7 @@ func TestAgentKillsAJobBeforeItsLeaseExpires(t *testing.T) {
 	case <-time.After(soon):
 		require.Fail(t, "the job outlives its lease")
 	}
-	r := hear(t, l, func(m runner.Message) *runner.Release { return m.Release })
+	r := hear(t, l, func(m runner.Message) *wire.Release { return m.Release })
 	require.True(t, strings.Contains(r.Reason, "could not be extended"), r.Reason)
 }
 
@@ -227,8 +229,8 @@ func TestAgentKillsAJobWithAnUnconfirmedLease(t *testing.T) {
 		}
 		return nil
 	})
-	say(t, l, runner.Message{Pulse: &runner.Pulse{Seq: b.Seq, Alive: []string{"l2"}}})
-	release := func(m runner.Message) *runner.Release { return m.Release }
+	say(t, l, runner.Message{Pulse: &wire.Pulse{Seq: b.Seq, Alive: []string{"l2"}}})
+	release := func(m runner.Message) *wire.Release { return m.Release }
 	require.Equal(t, "l1", hear(t, l, release).Lease)
 	say(t, l, runner.Message{Completed: &runner.Completed{Lease: "l1"}})
 	require.NoError(t, l.Close())
@@ -248,7 +250,7 @@ func TestAgentResendsACompletionUntilTheDaemonReplies(t *testing.T) {
 	say(t, l, runner.Message{Start: &runner.Start{Lease: "l1", Granted: true}})
 	complete := func(m runner.Message) *runner.Complete { return m.Complete }
 	for range 2 {
-		require.Equal(t, runner.Succeeded, hear(t, l, complete).Outcome)
+		require.Equal(t, model.Succeeded, hear(t, l, complete).Outcome)
 	}
 	require.NoError(t, l.Close())
 	l = s.accept(runner.Welcome{Keep: []string{"l1"}})

@@ -12,6 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // logOf waits until a lease's log is final, and reads it from an offset as a client does.
@@ -29,7 +31,7 @@ func TestCompletionMessageIncludesASmallLog(t *testing.T) {
 	s := d.speak("a", "d1")
 	const text = "one\n\xff\x00two\n"
 	complete := func(lease string, whole bool) bool {
-		s.say(runner.Message{Complete: &runner.Complete{Lease: lease, Outcome: runner.Succeeded, Tail: []byte(text), LogBytes: int64(len(text)), WholeLog: whole}})
+		s.say(runner.Message{Complete: &runner.Complete{Lease: lease, Outcome: model.Succeeded, Tail: []byte(text), LogBytes: int64(len(text)), WholeLog: whole}})
 		c := await(s, func(m runner.Message) *runner.Completed { return m.Completed })
 		require.True(t, c.Accepted)
 		return c.LogStored
@@ -55,7 +57,7 @@ func TestJobCompletionWakesReadersOfAnEmptyLog(t *testing.T) {
 	t.Parallel()
 	d := newStoreDaemon(t)
 	s := d.speak("a", "d1")
-	s.say(runner.Message{Complete: &runner.Complete{Lease: d.lease("a", nil), Outcome: runner.Succeeded}})
+	s.say(runner.Message{Complete: &runner.Complete{Lease: d.lease("a", nil), Outcome: model.Succeeded}})
 	await(s, func(m runner.Message) *runner.Completed { return m.Completed })
 	require.Positive(t, d.wakes.Load())
 }
@@ -67,9 +69,9 @@ func TestAgentDeletesItsLocalLogFileOnceTheLogIsStored(t *testing.T) {
 		_, _ = io.WriteString(out, task.Steps[0].Argv[1])
 		return exit(0)
 	}), "d1")
-	for _, size := range []int{1, runner.MaxTail, runner.MaxTail + 1} {
+	for _, size := range []int{1, wire.MaxTail, wire.MaxTail + 1} {
 		text := strings.Repeat("x", size)
-		lease := d.lease("a", func(j *runner.JobSpec) { j.Argv = []string{"echo", text} })
+		lease := d.lease("a", func(j *model.JobSpec) { j.Argv = []string{"echo", text} })
 		require.Equal(t, text, d.logOf(lease, "0"))
 		require.Eventually(t, func() bool { return spooled(t, a.dir) == 0 }, soon, time.Millisecond)
 	}

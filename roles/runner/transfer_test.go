@@ -13,7 +13,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -25,11 +28,11 @@ func TestAttemptFetchesInputsAndStoresOutputsBeforeCompleting(t *testing.T) {
 	c := carry(t, t.TempDir(), w, processes())
 	o := shell("l1", `sh build.sh; cat out/needed out/own > out/result; echo $HOME > home; [ -d "$HOME" -a -d "$TMPDIR" ]`)
 	o.Source = w.keep(t, map[string]string{"build.sh": "echo own > out/own", "out/needed": "of the source\n"})
-	o.Inputs = []runner.Input{{Job: "before", Name: "thing", Path: "out", Digest: w.keep(t, map[string]string{"out/needed": "of the need\n"})}}
-	o.Outputs = []runner.Output{{Name: "all", Path: "out"}, {Name: "home", Path: "./home"}}
+	o.Inputs = []wire.Input{{Job: "before", Name: "thing", Path: "out", Digest: w.keep(t, map[string]string{"out/needed": "of the need\n"})}}
+	o.Outputs = []model.Output{{Name: "all", Path: "out"}, {Name: "home", Path: "./home"}}
 	c.begin(o)
 	done := c.ends()
-	require.Equal(t, runner.Succeeded, done.Outcome, done.Reason)
+	require.Equal(t, model.Succeeded, done.Outcome, done.Reason)
 	w.locked(func() {
 		require.Len(t, w.outputs, 2, "stored before the completion")
 		dest := filepath.Join(t.TempDir(), "again")
@@ -48,27 +51,27 @@ func TestAttemptFetchesInputsAndStoresOutputsBeforeCompleting(t *testing.T) {
 func TestBadInputOrOutputFailsTheAttemptWithAReason(t *testing.T) {
 	t.Parallel()
 	w := newMemoryStore()
-	garbage := artifact.DigestOf([]byte("no archive")).String()
+	garbage := artifactmodel.DigestOf([]byte("no archive")).String()
 	w.blobs[garbage] = []byte("no archive")
-	absent := artifact.DigestOf([]byte("absent")).String()
+	absent := artifactmodel.DigestOf([]byte("absent")).String()
 	c := carry(t, t.TempDir(), w, processes())
 	for i, k := range []struct {
 		change  func(*runner.Offer)
-		outcome runner.Outcome
+		outcome model.Outcome
 		reason  string
 	}{
-		{func(o *runner.Offer) { o.Outputs = []runner.Output{{Name: "report", Path: "report.xml"}} }, runner.Failed, `the declared output report is missing: nothing is at "report.xml"`},
-		{func(o *runner.Offer) { o.Outputs = []runner.Output{{Name: "shadow", Path: "../../../../etc/passwd"}} }, runner.Failed, "the declared output shadow cannot be kept"},
-		{func(o *runner.Offer) { o.Source = garbage }, runner.Errored, "its source cannot be unpacked"},
-		{func(o *runner.Offer) { o.Inputs = []runner.Input{{Job: "a", Name: "b", Digest: absent}} }, runner.Errored, "the output b of a cannot be fetched: FY-CAS-003"},
+		{func(o *runner.Offer) { o.Outputs = []model.Output{{Name: "report", Path: "report.xml"}} }, model.Failed, `the declared output report is missing: nothing is at "report.xml"`},
+		{func(o *runner.Offer) { o.Outputs = []model.Output{{Name: "shadow", Path: "../../../../etc/passwd"}} }, model.Failed, "the declared output shadow cannot be kept"},
+		{func(o *runner.Offer) { o.Source = garbage }, model.Errored, "its source cannot be unpacked"},
+		{func(o *runner.Offer) { o.Inputs = []wire.Input{{Job: "a", Name: "b", Digest: absent}} }, model.Errored, "the output b of a cannot be fetched: FY-CAS-003"},
 		{func(o *runner.Offer) {
 			o.Source = w.keep(t, map[string]string{"x": ""})
-			o.Inputs = []runner.Input{{Job: "a", Name: "b", Digest: w.keep(t, map[string]string{"x/y": ""})}}
-		}, runner.Errored, "x is a directory in one archive but not in another"},
+			o.Inputs = []wire.Input{{Job: "a", Name: "b", Digest: w.keep(t, map[string]string{"x/y": ""})}}
+		}, model.Errored, "x is a directory in one archive but not in another"},
 		{func(o *runner.Offer) { // Each archive is only a few kB when compressed. Unpacked, either fits within the disk limit, but not both.
 			o.Source = w.keep(t, map[string]string{"x": strings.Repeat("\x00", 40<<20)})
-			o.Inputs = []runner.Input{{Job: "a", Name: "b", Digest: w.keep(t, map[string]string{"y": strings.Repeat("\x00", 40<<20)})}}
-		}, runner.Errored, "the output b of a cannot be unpacked: FY-TAR-006"},
+			o.Inputs = []wire.Input{{Job: "a", Name: "b", Digest: w.keep(t, map[string]string{"y": strings.Repeat("\x00", 40<<20)})}}
+		}, model.Errored, "the output b of a cannot be unpacked: FY-TAR-006"},
 	} {
 		o := shell(fmt.Sprintf("l%d", i), "true")
 		k.change(o)
@@ -89,7 +92,7 @@ func TestAttemptWaitsForAnUnavailableStore(t *testing.T) {
 	waits.Source = w.keep(t, map[string]string{"file": "content\n"})
 	w.setDown(true)
 	c.begin(waits)
-	hear(t, c.Link, func(m runner.Message) *runner.Progress {
+	hear(t, c.Link, func(m runner.Message) *wire.Progress {
 		if m.Beat != nil {
 			for i, p := range m.Beat.Leases {
 				if strings.Contains(p.Note, "waiting for its source: FY-CAS-001") {
@@ -101,7 +104,7 @@ func TestAttemptWaitsForAnUnavailableStore(t *testing.T) {
 	})
 	w.setDown(false)
 	done := c.ends()
-	require.Equal(t, runner.Succeeded, done.Outcome, done.Reason)
+	require.Equal(t, model.Succeeded, done.Outcome, done.Reason)
 	require.Equal(t, "content\n", string(done.Tail))
 }
 
@@ -144,7 +147,7 @@ func TestTimeoutAndCancellationKillAJob(t *testing.T) {
 	slow.Timeout = 300 * time.Millisecond
 	c.begin(slow)
 	done := c.ends()
-	require.Equal(t, runner.TimedOut, done.Outcome, done.Reason)
+	require.Equal(t, model.TimedOut, done.Outcome, done.Reason)
 	say(t, c.Link, runner.Message{Completed: &runner.Completed{Lease: "l1", Accepted: true}})
 	c.begin(shell("l2", stubborn))
 	require.Eventually(t, func() bool {
@@ -152,11 +155,11 @@ func TestTimeoutAndCancellationKillAJob(t *testing.T) {
 		defer c.mu.Unlock()
 		return string(c.logs["l2"]) == "up\n"
 	}, soon, 5*time.Millisecond)
-	say(t, c.Link, runner.Message{Cancel: &runner.CancelOrder{Lease: "l2"}})
+	say(t, c.Link, runner.Message{Cancel: &wire.CancelOrder{Lease: "l2"}})
 	for done.Lease != "l2" {
 		done = c.ends()
 	}
-	require.Equal(t, runner.Cancelled, done.Outcome, done.Reason)
+	require.Equal(t, model.Cancelled, done.Outcome, done.Reason)
 }
 
 // Excessive output is truncated at the limit, and does not fail the job.
@@ -168,7 +171,7 @@ func TestExcessiveOutputIsTruncated(t *testing.T) {
 	o.LogLimit = 1 << 20
 	c.begin(o)
 	done := c.ends()
-	require.Equal(t, runner.Succeeded, done.Outcome)
+	require.Equal(t, model.Succeeded, done.Outcome)
 	require.True(t, strings.HasSuffix(string(done.Tail), "x\nthe end\n"))
 	log := w.awaitFinalLog(t, "l1")
 	require.Equal(t, strings.Repeat("x", 1<<20)+"\n== the log ends here: it is limited to 1048576 bytes, the rest of the output was dropped\n", log)

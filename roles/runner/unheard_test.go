@@ -15,12 +15,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/gateway"
 )
 
 // replyLosingDatabase is a database that commits every batch but drops some replies. For each distinct
 // sequence of SQL statements, it drops the first few.
 type replyLosingDatabase struct {
-	runner.Database
+	gateway.Database
 	each int // how many replies are lost for each distinct sequence of statements
 
 	mu   sync.Mutex

@@ -13,11 +13,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/gateway"
 )
 
 // flakyDatabase is a database that the test can make unavailable.
 type flakyDatabase struct {
-	runner.Database
+	gateway.Database
 	away   atomic.Bool
 	missed atomic.Int64
 }

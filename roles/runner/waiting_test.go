@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -27,16 +28,16 @@ func TestTransfersDoNotCountAgainstTheJobTimeout(t *testing.T) {
 	for name, c := range map[string]struct {
 		// before and after are the lengths of the artifact store's outages around the job's steps, and runs is how long the steps take.
 		before, after, runs time.Duration
-		outcome             runner.Outcome
+		outcome             model.Outcome
 		givenUp             bool
 		reason              string
 		ran                 int
 	}{
-		"input away for a while":  {before: 10 * time.Minute, runs: limit / 2, outcome: runner.Succeeded, ran: 1},
-		"output away for a while": {after: 10 * time.Minute, runs: limit / 2, outcome: runner.Succeeded, ran: 1},
+		"input away for a while":  {before: 10 * time.Minute, runs: limit / 2, outcome: model.Succeeded, ran: 1},
+		"output away for a while": {after: 10 * time.Minute, runs: limit / 2, outcome: model.Succeeded, ran: 1},
 		"input stays away":        {before: 3 * time.Hour, givenUp: true, reason: "its source cannot be fetched: FY-CAS-001"},
-		"output stays away":       {after: 3 * time.Hour, outcome: runner.Errored, reason: "the output x cannot be stored: FY-CAS-001", ran: 1},
-		"steps hang":              {runs: time.Hour, outcome: runner.TimedOut, reason: "time limit", ran: 1},
+		"output stays away":       {after: 3 * time.Hour, outcome: model.Errored, reason: "the output x cannot be stored: FY-CAS-001", ran: 1},
+		"steps hang":              {runs: time.Hour, outcome: model.TimedOut, reason: "time limit", ran: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -49,7 +50,7 @@ func TestTransfersDoNotCountAgainstTheJobTimeout(t *testing.T) {
 				}
 				o := order("l1", 1, 1)
 				o.Source, o.Timeout = w.keep(t, map[string]string{"main": "x"}), limit
-				o.Outputs = []runner.Output{{Name: "x", Path: "x"}}
+				o.Outputs = []model.Output{{Name: "x", Path: "x"}}
 				ran := 0
 				d := carry(t, t.TempDir(), w, runner.ExecutorFunc(func(ctx context.Context, tk runner.Task, _ io.Writer) runner.Exit {
 					ran++

@@ -9,6 +9,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/scheduler/model"
 )
 
 // flood stores n queued jobs of one run in a queue. The labels argument is an SQL expression over the job's number i.
@@ -35,7 +37,7 @@ func TestQueueStatisticsAggregateQueuesBeyondTheListLimit(t *testing.T) {
 	s := p.meter.survey.Load().Survey
 	require.Equal(t, 3*Listed+10+Listed+5, s.Depth)
 	require.Len(t, s.Queues, Listed)
-	require.Equal(t, QueueDepth{Queue: "many", Depth: 3 * Listed, OldestWait: s.OldestWait}, s.Queues[0])
+	require.Equal(t, model.QueueDepth{Queue: "many", Depth: 3 * Listed, OldestWait: s.OldestWait}, s.Queues[0])
 	require.Equal(t, []int{7, 7}, []int{s.MoreQueues.Count, s.MoreQueues.Depth})
 	require.Len(t, s.Labels, Listed)
 	require.Equal(t, 51, s.MoreLabels.Count)
@@ -67,9 +69,9 @@ func TestWaitExplanationCountsTheJobsAheadInTheQueue(t *testing.T) {
 	p.agent("a", 4, "other")
 	ahead := func(job int) (int, bool) {
 		t.Helper()
-		doc, err := Why(t.Context(), p.store, RoleState{Active: true}, run(9))
+		doc, err := Why(t.Context(), p.store, model.RoleState{Active: true}, run(9))
 		require.NoError(t, err)
-		require.Equal(t, WaitsForTurn, doc.Jobs[job].Reasons[0].Code)
+		require.Equal(t, model.WaitsForTurn, doc.Jobs[job].Reasons[0].Code)
 		require.Equal(t, doc.Jobs[job].Reasons[0].More, strings.Contains(doc.Jobs[job].Reasons[0].Message, "or more"))
 		return doc.Jobs[job].Reasons[0].Ahead, doc.Jobs[job].Reasons[0].More
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // LeaseBatch leases jobs in queue order, within the agents' capacity and labels. Nothing else creates a lease.
@@ -22,7 +23,7 @@ func TestLeaseBatchRespectsQueueOrderCapacityAndLabels(t *testing.T) {
 	g := p.lead()
 	require.Zero(t, p.batch(g), "nothing is queued and nobody is there")
 
-	p.submit(8, func(i int, j *runner.JobSpec) {
+	p.submit(8, func(i int, j *model.JobSpec) {
 		switch i {
 		case 0:
 			j.Labels = []string{"gpu"} // No agent has this label, and the job must not block the others.
@@ -80,7 +81,7 @@ func TestLeaseRecordsItsAgentEpochAndTimes(t *testing.T) {
 	doc, err := runner.Get(t.Context(), p.store, run)
 	require.NoError(t, err)
 	job := doc.Jobs[0]
-	require.Equal(t, runner.JobLeased, job.State)
+	require.Equal(t, model.JobLeased, job.State)
 	require.Equal(t, 1, job.Attempt)
 	require.Len(t, job.Leases, 1)
 	l := job.Leases[0]
@@ -88,7 +89,7 @@ func TestLeaseRecordsItsAgentEpochAndTimes(t *testing.T) {
 	require.Equal(t, "a", l.Agent)
 	require.Equal(t, g.Epoch(), l.Epoch)
 	require.Equal(t, g.Generation(), l.Generation)
-	require.Equal(t, runner.LeaseActive, l.State)
+	require.Equal(t, model.LeaseActive, l.State)
 	require.InDelta(t, 42*time.Second, l.ExpiresAt.Sub(l.LeasedAt), float64(time.Millisecond), "both are database time")
 	require.EqualValues(t, g.Epoch(), one[int64](p, `SELECT epoch FROM forge.dispatch`))
 }
@@ -204,7 +205,7 @@ func TestLeaseSurvivesFailover(t *testing.T) {
 	require.EqualValues(t, 1, p.complete(lease))
 	doc, err := runner.Get(t.Context(), p.store, run)
 	require.NoError(t, err)
-	require.Equal(t, runner.RunSucceeded, doc.State)
+	require.Equal(t, model.RunSucceeded, doc.State)
 	require.Equal(t, 1, doc.Jobs[0].Attempt)
 }
 

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forgeyard/forgeyard/roles/scheduler/model"
 )
 
 // queuesShown limits the number of distinct values of the metric label "queue". Further queues are summed under otherQueues.
@@ -86,7 +88,7 @@ func (f queueCollector) Collect(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
 	gauge(f.active, float64(s.Active))
-	var others QueueDepth
+	var others model.QueueDepth
 	for i, q := range s.Queues {
 		if i < queuesShown {
 			gauge(f.depth, float64(q.Depth), q.Queue)

@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/local"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
@@ -175,11 +176,11 @@ func (p *plane) agent(id string, slots int, labels ...string) {
 }
 
 // submit stores a run of n small jobs, each modified by change, and returns the run's id.
-func (p *plane) submit(n int, change func(i int, j *runner.JobSpec)) string {
+func (p *plane) submit(n int, change func(i int, j *model.JobSpec)) string {
 	p.Helper()
-	spec := runner.RunSpec{Name: "run"}
+	spec := model.RunSpec{Name: "run"}
 	for i := range n {
-		j := runner.JobSpec{Name: "job-" + strconv.Itoa(i), Argv: []string{"true"}}
+		j := model.JobSpec{Name: "job-" + strconv.Itoa(i), Argv: []string{"true"}}
 		if change != nil {
 			change(i, &j)
 		}

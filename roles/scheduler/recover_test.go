@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
@@ -184,7 +185,7 @@ func TestCancelledJobIsNotRequeuedWhenItsLeaseExpires(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	g := p.lead()
 	p.agent("a", 1)
-	run := p.submit(1, func(_ int, j *runner.JobSpec) { j.AttemptLimit = 3 })
+	run := p.submit(1, func(_ int, j *model.JobSpec) { j.AttemptLimit = 3 })
 	require.Equal(t, 1, p.batch(g))
 	lease := all[string](p, activeLeases)[0]
 	p.cancel(run)
@@ -192,9 +193,9 @@ func TestCancelledJobIsNotRequeuedWhenItsLeaseExpires(t *testing.T) {
 	p.expireNow(g)
 	doc, err := runner.Get(t.Context(), p.store, run)
 	require.NoError(t, err)
-	require.Equal(t, runner.JobCancelled, doc.Jobs[0].State)
+	require.Equal(t, model.JobCancelled, doc.Jobs[0].State)
 	require.Contains(t, doc.Jobs[0].Reason, "cancelled: agent a did not extend it in time")
-	require.Equal(t, runner.LeaseExpired, doc.Jobs[0].Leases[0].State)
+	require.Equal(t, model.LeaseExpired, doc.Jobs[0].Leases[0].State)
 	require.Zero(t, p.batch(g), "nothing is queued")
 }
 
@@ -204,7 +205,7 @@ func TestExpiredLeaseRequeuesItsJobUntilTheAttemptLimit(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour}) // Use a long tick, so that a slow test machine is never mistaken for an outage.
 	g := p.lead()
 	p.agent("a", 1)
-	run := p.submit(2, func(i int, j *runner.JobSpec) { j.AttemptLimit = 2 })
+	run := p.submit(2, func(i int, j *model.JobSpec) { j.AttemptLimit = 2 })
 	for attempt := 1; attempt <= 2; attempt++ {
 		require.Equal(t, 1, p.batch(g))
 		lease := all[string](p, activeLeases)[0]
@@ -220,11 +221,11 @@ func TestExpiredLeaseRequeuesItsJobUntilTheAttemptLimit(t *testing.T) {
 	doc, err := runner.Get(t.Context(), p.store, run)
 	require.NoError(t, err)
 	job := doc.Jobs[0]
-	require.Equal(t, runner.JobFailed, job.State)
+	require.Equal(t, model.JobFailed, job.State)
 	require.Equal(t, 2, job.Attempt)
 	require.Contains(t, job.Reason, "attempt 2 of 2: agent a did not extend it in time")
 	require.Equal(t, []int{1, 2}, []int{job.Leases[0].Attempt, job.Leases[1].Attempt})
-	require.Equal(t, runner.LeaseExpired, job.Leases[1].State)
+	require.Equal(t, model.LeaseExpired, job.Leases[1].State)
 	require.Equal(t, 1, p.batch(g))
 	require.Equal(t, "job-1", one[string](p, `SELECT name FROM forge.jobs WHERE state = 'leased'`))
 	_, err = p.super.Exec(t.Context(), `UPDATE forge.jobs SET attempt = attempt_limit + 1`)
@@ -274,7 +275,7 @@ func TestNewLeaderLeasesTheRemainingJobsInTheSameOrder(t *testing.T) {
 		p := newPlane(t, Config{BatchSize: 1, Tick: time.Hour})
 		g := p.lead()
 		p.agent("a", 1)
-		p.submit(9, func(i int, j *runner.JobSpec) { j.Priority = i % 3 })
+		p.submit(9, func(i int, j *model.JobSpec) { j.Priority = i % 3 })
 		for n := range 9 {
 			if failovers && n%2 == 1 {
 				g = p.lead()

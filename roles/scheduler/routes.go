@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/scheduler/model"
 )
 
 // Database is the part of roles/store that the routes need. They only read.
@@ -31,19 +32,19 @@ func Routes(db Database, authority Authority) []access.Route {
 	return []access.Route{
 		{
 			Method: http.MethodGet, Pattern: "/v1/runs/{id}/why", Permission: access.RunRead, Handler: whyHandler(db, authority),
-			Doc: &access.Doc{Summary: "Why a run's jobs wait", Response: access.JSONOf[WhyDocument]()},
+			Doc: &access.Doc{Summary: "Why a run's jobs wait", Response: access.JSONOf[model.WhyDocument]()},
 		},
 		{
 			Method: http.MethodGet, Pattern: "/v1/queues", Permission: access.RunRead, Handler: queuesHandler(surveyCache),
-			Doc: &access.Doc{Summary: "Count the jobs of each queue", Response: access.JSONOf[QueuesDocument]()},
+			Doc: &access.Doc{Summary: "Count the jobs of each queue", Response: access.JSONOf[model.QueuesDocument]()},
 		},
 	}
 }
 
 type unknownAuthority struct{}
 
-func (unknownAuthority) Scheduler() RoleState {
-	return RoleState{Reason: "this process does not take part in the cluster's coordination"}
+func (unknownAuthority) Scheduler() model.RoleState {
+	return model.RoleState{Reason: "this process does not take part in the cluster's coordination"}
 }
 
 func whyHandler(db Database, authority Authority) http.HandlerFunc {
@@ -64,7 +65,7 @@ func queuesHandler(b *surveyCache) http.HandlerFunc {
 			access.WriteError(w, err)
 			return
 		}
-		access.WriteJSON(w, http.StatusOK, QueuesDocument{APIVersion: apiVersion, Kind: "QueueList", Survey: found})
+		access.WriteJSON(w, http.StatusOK, model.QueuesDocument{APIVersion: apiVersion, Kind: "QueueList", Survey: found})
 	}
 }
 
@@ -75,20 +76,20 @@ type surveyCache struct {
 	now func() time.Time
 
 	mu    sync.Mutex // held while the query runs
-	last  Survey
+	last  model.Survey
 	fresh time.Time // when the cached result expires
 }
 
-func (b *surveyCache) read(ctx context.Context) (Survey, error) {
+func (b *surveyCache) read(ctx context.Context) (model.Survey, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	began := b.now()
 	if began.Before(b.fresh) {
 		return b.last, nil
 	}
-	var found Survey
+	var found model.Survey
 	if err := b.db.Batch(ctx, func(q *pgx.Batch) { queueSurvey(q, defaultAgentTTL, &found) }); err != nil {
-		return Survey{}, err
+		return model.Survey{}, err
 	}
 	b.last, b.fresh = found, b.now().Add(max(time.Second, surveyShare*b.now().Sub(began)))
 	return found, nil

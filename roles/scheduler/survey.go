@@ -12,7 +12,8 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/roles/scheduler/model"
 )
 
 // Listed limits how many queues and label sets the queue statistics list separately. Clients choose both freely, and
@@ -44,20 +45,20 @@ SELECT f.what, f.queue, f.labels, f.n::bigint, greatest(0, extract(epoch
 const activeSQL = `SELECT count(*) FROM forge.leases WHERE state = 'active'`
 
 // queueSurvey adds the queries for the queue statistics to the batch. They store their results in *out when the batch runs.
-func queueSurvey(b *pgx.Batch, agentTTL time.Duration, out *Survey) {
+func queueSurvey(b *pgx.Batch, agentTTL time.Duration, out *model.Survey) {
 	b.Queue(surveySQL, agentTTL, Listed).Query(func(rows pgx.Rows) error {
-		*out = Survey{Queues: []QueueDepth{}, Labels: []LabelDepth{}}
+		*out = model.Survey{Queues: []model.QueueDepth{}, Labels: []model.LabelDepth{}}
 		for rows.Next() {
 			var what, queue string
 			var labels []string
 			var seconds float64
-			var rest Rest
+			var rest model.Rest
 			var beyond bool
 			var agents, free int
 			if err := rows.Scan(&what, &queue, &labels, &rest.Depth, &seconds, &rest.Count, &beyond, &agents, &free); err != nil {
 				return err
 			}
-			rest.OldestWait = runner.Duration(time.Duration(seconds * float64(time.Second)).Round(time.Millisecond))
+			rest.OldestWait = runs.Duration(time.Duration(seconds * float64(time.Second)).Round(time.Millisecond))
 			if what == "queue" { // Compute the totals from the per-queue rows only. The other rows count the same jobs again.
 				out.Depth += rest.Depth
 				out.OldestWait = max(out.OldestWait, rest.OldestWait)
@@ -68,9 +69,9 @@ func queueSurvey(b *pgx.Batch, agentTTL time.Duration, out *Survey) {
 			case beyond:
 				out.MoreLabels = &rest
 			case what == "queue":
-				out.Queues = append(out.Queues, QueueDepth{Queue: queue, Depth: rest.Depth, OldestWait: rest.OldestWait})
+				out.Queues = append(out.Queues, model.QueueDepth{Queue: queue, Depth: rest.Depth, OldestWait: rest.OldestWait})
 			default:
-				out.Labels = append(out.Labels, LabelDepth{Labels: labels, Depth: rest.Depth, OldestWait: rest.OldestWait, Agents: agents, Free: free})
+				out.Labels = append(out.Labels, model.LabelDepth{Labels: labels, Depth: rest.Depth, OldestWait: rest.OldestWait, Agents: agents, Free: free})
 			}
 		}
 		return rows.Err()
@@ -85,7 +86,7 @@ const surveyShare = 50
 // guardedSurvey holds queue statistics and the guard under which they were read. They are exported as metrics only
 // while that guard is active.
 type guardedSurvey struct {
-	Survey
+	model.Survey
 	guard cluster.RoleGuard
 }
 
@@ -93,7 +94,7 @@ type guardedSurvey struct {
 // metrics stale. That way the role does not lose its epoch just because a long queue is slow to count.
 func (s *Scheduler) survey(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
 	began := time.Now()
-	var found Survey
+	var found model.Survey
 	err := s.cfg.Store.Batch(ctx, func(b *pgx.Batch) { queueSurvey(b, s.cfg.AgentTTL, &found) })
 	if err == nil {
 		s.meter.survey.Store(&guardedSurvey{Survey: found, guard: g})

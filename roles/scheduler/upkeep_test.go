@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // A daemon locks dispatch rows (job offers) first, and then their agent's row. The periodic cleanup locks agents' rows too, so waiting for a
@@ -19,7 +19,7 @@ func TestPeriodicCleanupSkipsLockedDispatchRows(t *testing.T) {
 	p := newPlane(t, Config{Tick: time.Hour})
 	old := p.lead()
 	p.agent("a", 3)
-	p.submit(3, func(_ int, j *runner.JobSpec) { j.AttemptLimit = 1 })
+	p.submit(3, func(_ int, j *model.JobSpec) { j.AttemptLimit = 1 })
 	require.Equal(t, 3, p.batch(old))
 	leases := all[string](p, activeLeases)
 	g := p.lead() // The new scheduler has not reconciled yet, so the undelivered dispatches still carry the old epoch.

@@ -11,11 +11,12 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/runner/model"
+	schedulermodel "github.com/forgeyard/forgeyard/roles/scheduler/model"
 )
 
 // Authority reports whether the SchedulerLeader is active, and if not, why.
 type Authority interface {
-	Scheduler() RoleState
+	Scheduler() schedulermodel.RoleState
 }
 
 // These constants limit the size and the cost of an explanation.
@@ -61,7 +62,7 @@ type situation struct {
 	states map[string]string // the state of every job of the run, by name
 	agents []agentRow
 	queues int // the number of other queues with waiting jobs
-	role   RoleState
+	role   schedulermodel.RoleState
 	group  groupPlace
 }
 
@@ -79,49 +80,49 @@ func (g groupPlace) message() string {
 }
 
 // explain returns, for each unfinished job of the run, the reasons why it is not running.
-func explain(s situation) []JobWhy {
-	out := make([]JobWhy, 0, len(s.jobs))
+func explain(s situation) []schedulermodel.JobWhy {
+	out := make([]schedulermodel.JobWhy, 0, len(s.jobs))
 	for _, j := range s.jobs {
-		out = append(out, JobWhy{Job: j.name, State: j.state, Labels: j.labels, Reasons: s.reasons(j)})
+		out = append(out, schedulermodel.JobWhy{Job: j.name, State: j.state, Labels: j.labels, Reasons: s.reasons(j)})
 	}
 	return out
 }
 
-func (s situation) reasons(j waiting) []Reason {
-	reasons := []Reason{}
-	add := func(r Reason, format string, args ...any) {
+func (s situation) reasons(j waiting) []schedulermodel.Reason {
+	reasons := []schedulermodel.Reason{}
+	add := func(r schedulermodel.Reason, format string, args ...any) {
 		r.Message = fmt.Sprintf(format, args...)
 		reasons = append(reasons, r)
 	}
 	if j.cancel {
-		add(Reason{Code: WaitsForCancel}, "its cancellation was requested")
+		add(schedulermodel.Reason{Code: schedulermodel.WaitsForCancel}, "its cancellation was requested")
 	}
 	switch j.state {
 	case "leased":
 		if !j.accepted {
-			add(Reason{Code: WaitsForAgent, Agents: []AgentFit{{Agent: j.leasedTo, State: "offered"}}}, "agent %s has not accepted it yet", j.leasedTo)
+			add(schedulermodel.Reason{Code: schedulermodel.WaitsForAgent, Agents: []schedulermodel.AgentFit{{Agent: j.leasedTo, State: "offered"}}}, "agent %s has not accepted it yet", j.leasedTo)
 		}
 		return reasons
 	case "blocked":
 		if j.held {
-			add(Reason{Code: WaitsForGroup, Ahead: s.group.ahead}, "%s", s.group.message())
+			add(schedulermodel.Reason{Code: schedulermodel.WaitsForGroup, Ahead: s.group.ahead}, "%s", s.group.message())
 		}
 		if needs := s.unfinished(j); !j.held || len(needs) > 0 {
-			add(Reason{Code: WaitsForNeeds, Needs: needs}, "%s", s.needsMessage(j))
+			add(schedulermodel.Reason{Code: schedulermodel.WaitsForNeeds, Needs: needs}, "%s", s.needsMessage(j))
 		}
 	case "backoff":
-		add(Reason{Code: WaitsForBackoff, Until: j.notBefore}, "its last attempt failed, and it will be retried later")
+		add(schedulermodel.Reason{Code: schedulermodel.WaitsForBackoff, Until: j.notBefore}, "its last attempt failed, and it will be retried later")
 	}
 	// The reasons below are added even if the job also waits for something else, such as a dependency. They are listed
 	// last, because they matter only once that wait is over.
 	if !s.role.Active {
-		add(Reason{Code: WaitsForScheduler}, "no scheduler is active: %s", cmp.Or(s.role.Reason, "the reason is not known to this daemon"))
+		add(schedulermodel.Reason{Code: schedulermodel.WaitsForScheduler}, "no scheduler is active: %s", cmp.Or(s.role.Reason, "the reason is not known to this daemon"))
 	}
 	if r, ok := s.placement(j); ok {
 		reasons = append(reasons, r)
 	}
 	if j.state == "queued" && len(reasons) == 0 {
-		add(Reason{Code: WaitsForTurn, Ahead: j.ahead, More: j.more, Queues: s.queues}, "an agent is free; %s", turnMessage(j, s.queues))
+		add(schedulermodel.Reason{Code: schedulermodel.WaitsForTurn, Ahead: j.ahead, More: j.more, Queues: s.queues}, "an agent is free; %s", turnMessage(j, s.queues))
 	}
 	return reasons
 }
@@ -134,11 +135,11 @@ func turnMessage(j waiting, queues int) string {
 	return fmt.Sprintf("jobs of its queue that come first: %s; other queues that take turns with it: %d", n, queues)
 }
 
-func (s situation) unfinished(j waiting) []NeedState {
-	var out []NeedState
+func (s situation) unfinished(j waiting) []schedulermodel.NeedState {
+	var out []schedulermodel.NeedState
 	for _, n := range j.needs {
 		if state := s.states[n]; state != "succeeded" {
-			out = append(out, NeedState{Job: n, State: state})
+			out = append(out, schedulermodel.NeedState{Job: n, State: state})
 		}
 	}
 	return out
@@ -165,8 +166,8 @@ func (s situation) needsMessage(j waiting) string {
 
 // placement returns the reason why no agent can take the job: either no agent has the job's labels, or
 // all that do are full. It returns false if an agent can take the job.
-func (s situation) placement(j waiting) (Reason, bool) {
-	var fitting, others []AgentFit
+func (s situation) placement(j waiting) (schedulermodel.Reason, bool) {
+	var fitting, others []schedulermodel.AgentFit
 	// The variable "trusted" counts the agents that refuse the job only because they are reserved for builds with secrets.
 	pool, trusted := model.PoolOf(j.labels), 0
 	for _, h := range s.agents {
@@ -178,13 +179,13 @@ func (s situation) placement(j waiting) (Reason, bool) {
 		case len(f.Missing) > 0:
 			others = append(others, f)
 		case f.State == agentFree:
-			return Reason{}, false
+			return schedulermodel.Reason{}, false
 		default:
 			fitting = append(fitting, f)
 		}
 	}
 	if len(fitting) > 0 {
-		slices.SortStableFunc(fitting, func(a, b AgentFit) int { return cmp.Compare(agentRank(a.State), agentRank(b.State)) })
+		slices.SortStableFunc(fitting, func(a, b schedulermodel.AgentFit) int { return cmp.Compare(agentRank(a.State), agentRank(b.State)) })
 		counts := map[string]int{}
 		for _, f := range fitting {
 			counts[f.State]++
@@ -199,11 +200,11 @@ func (s situation) placement(j waiting) (Reason, bool) {
 		if slices.Contains(j.labels, model.TrustedLabel) {
 			message = fmt.Sprintf("it waits for a trusted agent, such as %s, and none can take it now: ", fitting[0].Agent)
 		}
-		return Reason{Code: WaitsForCapacity, Agents: fitting[:min(len(fitting), agentsShown)], Message: message + strings.Join(parts, ", ")}, true
+		return schedulermodel.Reason{Code: schedulermodel.WaitsForCapacity, Agents: fitting[:min(len(fitting), agentsShown)], Message: message + strings.Join(parts, ", ")}, true
 	}
-	r := Reason{Code: WaitsForLabels}
+	r := schedulermodel.Reason{Code: schedulermodel.WaitsForLabels}
 	if len(s.agents) == 0 {
-		r.Code, r.Message = WaitsForCapacity, "the fleet has no agents"
+		r.Code, r.Message = schedulermodel.WaitsForCapacity, "the fleet has no agents"
 		return r, true
 	}
 	if others == nil && trusted > 0 {
@@ -217,7 +218,7 @@ func (s situation) placement(j waiting) (Reason, bool) {
 		}
 		return r, true
 	}
-	slices.SortStableFunc(others, func(a, b AgentFit) int {
+	slices.SortStableFunc(others, func(a, b schedulermodel.AgentFit) int {
 		return cmp.Or(cmp.Compare(len(a.Missing), len(b.Missing)), cmp.Compare(agentRank(a.State), agentRank(b.State)))
 	})
 	r.Agents = others[:min(len(others), agentsShown)]
@@ -226,7 +227,9 @@ func (s situation) placement(j waiting) (Reason, bool) {
 	if slices.Equal(others[0].Missing, []string{model.NoSecretsLabel}) {
 		r.Message = "its build has no right to secrets, and every matching agent holds secrets"
 	}
-	if old := slices.IndexFunc(others, func(f AgentFit) bool { return slices.Equal(f.Missing, []string{model.FeatureStoredSecrets}) }); old >= 0 {
+	if old := slices.IndexFunc(others, func(f schedulermodel.AgentFit) bool {
+		return slices.Equal(f.Missing, []string{model.FeatureStoredSecrets})
+	}); old >= 0 {
 		r.Message = "it names stored secrets, and the trusted agent " + others[old].Agent + " must be upgraded for that"
 	} else if slices.Contains(others[0].Missing, model.TrustedLabel) {
 		need := "its output is released or reaches a job with stored secrets"
@@ -253,8 +256,8 @@ func agentStates() []string {
 
 func agentRank(state string) int { return slices.Index(agentStates(), state) }
 
-func (h agentRow) fit(labels []string) AgentFit {
-	f := AgentFit{Agent: h.id, State: agentFree, Slots: h.slots, Held: h.held}
+func (h agentRow) fit(labels []string) schedulermodel.AgentFit {
+	f := schedulermodel.AgentFit{Agent: h.id, State: agentFree, Slots: h.slots, Held: h.held}
 	for _, l := range labels {
 		if !slices.Contains(h.labels, l) {
 			f.Missing = append(f.Missing, l)

@@ -11,6 +11,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/roles/scheduler/model"
 )
 
 // whyJobsSQL reads a run's unfinished jobs, and counts the queued jobs ahead of each. It groups jobs by queue and labels, and
@@ -64,9 +65,9 @@ SELECT coalesce((SELECT concurrency ->> 'group' FROM forge.runs WHERE id = $1), 
 
 // Why explains, for each unfinished job of a run, why it is not running. It returns access.ErrNoRun if there is no
 // such run.
-func Why(ctx context.Context, db Database, role RoleState, run string) (WhyDocument, error) {
+func Why(ctx context.Context, db Database, role model.RoleState, run string) (model.WhyDocument, error) {
 	if _, err := ulid.ParseStrict(run); err != nil {
-		return WhyDocument{}, access.ErrNoRun.Because("no run %.64q", run)
+		return model.WhyDocument{}, access.ErrNoRun.Because("no run %.64q", run)
 	}
 	s := situation{role: role, states: map[string]string{}}
 	var at time.Time
@@ -105,11 +106,11 @@ func Why(ctx context.Context, db Database, role RoleState, run string) (WhyDocum
 	})
 	switch {
 	case err != nil:
-		return WhyDocument{}, fmt.Errorf("read why run %s waits: %w", run, err)
+		return model.WhyDocument{}, fmt.Errorf("read why run %s waits: %w", run, err)
 	case !found:
-		return WhyDocument{}, access.ErrNoRun.Because("no run %q", run)
+		return model.WhyDocument{}, access.ErrNoRun.Because("no run %q", run)
 	}
-	return WhyDocument{
+	return model.WhyDocument{
 		APIVersion: apiVersion, Kind: "Why", Run: run, At: at, Scheduler: role, Jobs: explain(s), More: max(0, open-len(s.jobs)),
 	}, nil
 }

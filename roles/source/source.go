@@ -27,8 +27,6 @@ import (
 )
 
 type (
-	// Releases is the interface through which builds call the release subsystem.
-	Releases = guarded.ReleaseAPI
 	// Step names a point in the processing of a build at which tests can intervene.
 	Step = coordinator.Step
 )
@@ -52,7 +50,7 @@ type Config struct {
 	Runnable  bool          // whether this daemon is configured to run the role
 	PollOnly  bool          // disables the watching of local folders, which would stop a test's virtual time
 	Runs      *runner.API
-	Releases  Releases
+	Releases  guarded.ReleaseAPI
 	// ReadFile parses a build file. It defaults to runfile.ReadBuild.
 	ReadFile func(name string, r io.Reader) (model.File, error)
 	// WhyWaiting returns why a run's jobs wait, or "" if none does. The result noAgent is true if no agent can take one of them

@@ -6,6 +6,8 @@ import (
 	"context"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
 const channelsSQL = `
@@ -19,13 +21,13 @@ SELECT c.project, c.name, c.publishers, coalesce(c.version, ''), coalesce(p.id, 
  ORDER BY c.project, c.name`
 
 // Channels lists every channel.
-func (s *Store) Channels(ctx context.Context) ([]Channel, error) {
+func (s *Store) Channels(ctx context.Context) ([]model.ChannelPointer, error) {
 	return collectChannels(s.Query(ctx, channelsSQL))
 }
 
-func collectChannels(rows pgx.Rows, err error) ([]Channel, error) {
+func collectChannels(rows pgx.Rows, err error) ([]model.ChannelPointer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return pgx.CollectRows(rows, pgx.RowToStructByPos[Channel])
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[model.ChannelPointer])
 }

@@ -8,17 +8,20 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
 // Stored holds the highest generations and epochs of one role in the database. A zero Stamp means that there is none.
 type Stored struct {
-	Fence Stamp // Fence is the generation and epoch of the role's fence.
-	Rows  Stamp // Rows is the highest generation and epoch found in rows that the scheduler has written: its tick row, active leases and open job offers.
+	Fence model.CommitStamp // Fence is the generation and epoch of the role's fence.
+	// Rows is the highest generation and epoch found in rows that the scheduler has written: its tick row, active
+	// leases and open job offers.
+	Rows model.CommitStamp
 }
 
 // Highest returns the later of Fence and Rows.
-func (s Stored) Highest() Stamp {
+func (s Stored) Highest() model.CommitStamp {
 	if s.Rows.Above(s.Fence) {
 		return s.Rows
 	}
@@ -43,7 +46,7 @@ func (s *Store) HighestEpochs(ctx context.Context) (map[fsm.Role]Stored, error) 
 	}
 	stored := map[fsm.Role]Stored{}
 	var role fsm.Role
-	var at Stamp
+	var at model.CommitStamp
 	var fence bool
 	_, err = pgx.ForEachRow(rows, []any{&role, &at.Generation, &at.Epoch, &fence}, func() error {
 		known := stored[role]

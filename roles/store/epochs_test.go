@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
@@ -45,27 +46,33 @@ func TestHighestEpochsReturnsEachRolesHighestEpochInTheDatabase(t *testing.T) {
 	require.NoError(t, s.raise(t.Context(), other))
 	run(ended)
 	require.Equal(t, map[fsm.Role]Stored{
-		fsm.SchedulerLeader:    {Fence: Stamp{Generation: 1, Epoch: 5}, Rows: Stamp{Generation: 1, Epoch: 4}},
-		fsm.ReleaseCoordinator: {Fence: Stamp{Generation: 1, Epoch: 8}},
+		fsm.SchedulerLeader: {
+			Fence: model.CommitStamp{Generation: 1, Epoch: 5}, Rows: model.CommitStamp{Generation: 1, Epoch: 4},
+		},
+		fsm.ReleaseCoordinator: {Fence: model.CommitStamp{Generation: 1, Epoch: 8}},
 	}, stored())
 
 	// Write a row with a higher epoch than the fence into each table in turn, as a second fleet or a restored backup would.
 	for _, step := range []struct {
 		sql  string
-		want Stamp
+		want model.CommitStamp
 	}{
-		{"UPDATE forge.tick SET generation = 1, epoch = 6", Stamp{Generation: 1, Epoch: 6}},
-		{"UPDATE forge.dispatch SET epoch = 7, state = 'open', delivered_at = NULL WHERE epoch = 4", Stamp{Generation: 1, Epoch: 7}},
-		{"UPDATE forge.leases SET epoch = 9 WHERE state = 'active'", Stamp{Generation: 1, Epoch: 9}},
-		{"UPDATE forge.tick SET generation = 2, epoch = 1", Stamp{Generation: 2, Epoch: 1}},
+		{"UPDATE forge.tick SET generation = 1, epoch = 6", model.CommitStamp{Generation: 1, Epoch: 6}},
+		{
+			"UPDATE forge.dispatch SET epoch = 7, state = 'open', delivered_at = NULL WHERE epoch = 4",
+			model.CommitStamp{Generation: 1, Epoch: 7},
+		},
+		{"UPDATE forge.leases SET epoch = 9 WHERE state = 'active'", model.CommitStamp{Generation: 1, Epoch: 9}},
+		{"UPDATE forge.tick SET generation = 2, epoch = 1", model.CommitStamp{Generation: 2, Epoch: 1}},
 	} {
 		run(step.sql)
 		got := stored()[fsm.SchedulerLeader]
-		require.Equal(t, Stored{Fence: Stamp{Generation: 1, Epoch: 5}, Rows: step.want}, got, step.sql)
+		require.Equal(t, Stored{Fence: model.CommitStamp{Generation: 1, Epoch: 5}, Rows: step.want}, got, step.sql)
 		require.Equal(t, step.want, got.Highest())
 	}
 	require.NoError(t, s.raise(t.Context(), authority{role: 1, generation: 3, epoch: 1, owner: "c", incarnation: "c-1"}))
-	require.Equal(t, Stamp{Generation: 3, Epoch: 1}, stored()[fsm.SchedulerLeader].Highest(), "the generation is compared first")
+	require.Equal(t, model.CommitStamp{Generation: 3, Epoch: 1}, stored()[fsm.SchedulerLeader].Highest(),
+		"the generation is compared first")
 }
 
 func TestHighestEpochQuerySkipsFinishedRows(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/migrations"
 )
@@ -97,7 +98,7 @@ func (s *Store) unchecked(ctx context.Context, choose pgconn.ValidateConnectFunc
 }
 
 // Inspect describes the database, even one that fails the Store's safety checks.
-func (s *Store) Inspect(ctx context.Context) (in Inspection, err error) {
+func (s *Store) Inspect(ctx context.Context) (in model.DatabaseInspection, err error) {
 	var known Witnessed
 	if s.cfg.Witness != nil {
 		s.cfg.Witness.askPeers(ctx)
@@ -108,7 +109,10 @@ func (s *Store) Inspect(ctx context.Context) (in Inspection, err error) {
 		if err != nil {
 			return err
 		}
-		in = Inspection{Server: c.PgConn().Conn().RemoteAddr().String(), SystemIdentifier: sv.System, Timeline: sv.Timeline, Generation: sv.Generation}
+		in = model.DatabaseInspection{
+			Server: c.PgConn().Conn().RemoteAddr().String(), SystemIdentifier: sv.System, Timeline: sv.Timeline,
+			Generation: sv.Generation,
+		}
 		var foreignEvents bool
 		err = c.QueryRow(ctx, inspectSQL).
 			Scan(&in.Name, &in.UnfinishedJobs, &in.SomeJobs, &in.HighestFence.Generation, &in.HighestFence.Epoch, &in.HighestEpoch, &foreignEvents)

@@ -21,6 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/hosttest"
@@ -143,9 +144,9 @@ func (f *Fleet) identity(kind pki.Kind, id string) *pki.Identity {
 
 func (f *Fleet) join(n *Node) {
 	f.t.Helper()
-	var added membership.Added
+	var added model.Added
 	first := f.Nodes[0]
-	first.Call(http.MethodPost, "/v1/cluster/add", membership.AddRequest{Node: n.ID, Name: n.Name}, &added)
+	first.Call(http.MethodPost, "/v1/cluster/add", model.AddRequest{Node: n.ID, Name: n.Name}, &added)
 	require.NoError(f.t, n.Start(daemon.Start{Token: membership.Token(added.Token)}))
 	first.Await(n.Name+" is active", func(s health.ClusterStatus) bool {
 		for _, m := range s.Members {
@@ -155,7 +156,7 @@ func (f *Fleet) join(n *Node) {
 		}
 		return false
 	})
-	first.Call(http.MethodPost, "/v1/cluster/promote", membership.PromoteRequest{Node: n.Name}, nil)
+	first.Call(http.MethodPost, "/v1/cluster/promote", model.PromoteRequest{Node: n.Name}, nil)
 }
 
 // Isolate partitions the daemon from all other daemons. It can still reach agents and PostgreSQL.

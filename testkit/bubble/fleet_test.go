@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
@@ -43,10 +44,10 @@ func (s *starts) executor(took time.Duration) runner.Executor {
 	})
 }
 
-func run(name string, jobs int) runner.RunSpec {
-	spec := runner.RunSpec{Name: name}
+func run(name string, jobs int) model.RunSpec {
+	spec := model.RunSpec{Name: name}
 	for i := range jobs {
-		spec.Jobs = append(spec.Jobs, runner.JobSpec{Name: fmt.Sprintf("job-%03d", i), Argv: []string{"work"}})
+		spec.Jobs = append(spec.Jobs, model.JobSpec{Name: fmt.Sprintf("job-%03d", i), Argv: []string{"work"}})
 	}
 	return spec
 }
@@ -62,7 +63,7 @@ func TestIsolatedLeaderStopsItsRoleAndTheMajorityTakesOver(t *testing.T) {
 		f.StartAgent("agent-2", 4, ran.executor(300*time.Millisecond))
 
 		old, before := f.ActiveAbove(fsm.SchedulerLeader, 0, f.Nodes...)
-		var doc runner.RunDocument
+		var doc model.RunDocument
 		old.Call(http.MethodPost, "/v1/runs", run("isolated", 48), &doc)
 		f.awaitDone(f.Nodes[0], doc.ID, 20)
 

@@ -12,9 +12,10 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -24,7 +25,7 @@ func TestEachMaintenanceStateSuspendsTheRightWork(t *testing.T) {
 		n, ran := f.Nodes[0], &starts{count: map[string]int{}}
 		f.StartAgent("agent-1", 4, ran.executor(0))
 		set := func(state fsm.Maintenance) {
-			require.NoError(t, n.command("maintenance", admin.MaintenanceRequest{State: state, Reason: "test"}, nil))
+			require.NoError(t, n.command("maintenance", model.MaintenanceRequest{State: state, Reason: "test"}, nil))
 		}
 		for _, want := range []struct {
 			state                  fsm.Maintenance
@@ -34,14 +35,14 @@ func TestEachMaintenanceStateSuspendsTheRightWork(t *testing.T) {
 			{fsm.ReadOnly, false, false, true}, {fsm.FullMaintenance, false, false, false},
 		} {
 			set(fsm.NoScheduling)
-			var waiting runner.RunDocument
+			var waiting runs.RunDocument
 			n.Call(http.MethodPost, "/v1/runs", run("waiting", 1), &waiting)
 			before := ran.total()
 			set(want.state)
 			f.pass(3 * time.Second)
 			require.Equal(t, want.starts, ran.total() > before, "%s: jobs start", want.state)
 			require.Equal(t, want.active, len(n.Roles()) > 0, "%s: roles run", want.state)
-			var second runner.RunDocument
+			var second runs.RunDocument
 			if err := n.call(http.MethodPost, "/v1/runs", run("second", 1), &second); want.writes {
 				require.NoError(t, err)
 			} else {
@@ -52,27 +53,27 @@ func TestEachMaintenanceStateSuspendsTheRightWork(t *testing.T) {
 			f.awaitDone(n, waiting.ID, 1)
 			f.awaitDone(n, second.ID, 1)
 		}
-		for _, bad := range []admin.MaintenanceRequest{{State: fsm.ReadOnly}, {State: fsm.Normal, For: "1m"}, {State: fsm.ReadOnly, Reason: "x", For: "-1m"}} {
+		for _, bad := range []model.MaintenanceRequest{{State: fsm.ReadOnly}, {State: fsm.Normal, For: "1m"}, {State: fsm.ReadOnly, Reason: "x", For: "-1m"}} {
 			requireCode(t, n.command("maintenance", bad, nil), access.ErrBadRequest.Code)
 		}
 		stale := fsm.Epoch(1)
-		requireCode(t, n.command("maintenance", admin.MaintenanceRequest{State: fsm.Normal, ExpectedEpoch: &stale}, nil), admin.ErrConflict.Code)
+		requireCode(t, n.command("maintenance", model.MaintenanceRequest{State: fsm.Normal, ExpectedEpoch: &stale}, nil), admin.ErrConflict.Code)
 	})
 }
 
 func TestMaintenanceOutlivesRestartsAndExpires(t *testing.T) {
 	sample.Long(t)
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
-		state := func(n *Node) (m admin.Maintenance) {
+		state := func(n *Node) (m model.Maintenance) {
 			n.Call(http.MethodGet, "/v1/cluster/maintenance", nil, &m)
 			return m
 		}
 		follower, begun := f.except(f.Leader())[0], time.Now()
-		require.NoError(t, follower.command("maintenance", admin.MaintenanceRequest{State: fsm.ReadOnly, Reason: "database upgrade", For: "20s"}, nil))
+		require.NoError(t, follower.command("maintenance", model.MaintenanceRequest{State: fsm.ReadOnly, Reason: "database upgrade", For: "20s"}, nil))
 		set := state(follower)
 		require.Equal(t, []string{"ReadOnly", "database upgrade", "socket"}, []string{set.State.String(), set.Reason, set.By})
 
-		require.NoError(t, follower.command("transfer-leader", admin.Request{}, nil))
+		require.NoError(t, follower.command("transfer-leader", model.MemberRequest{}, nil))
 		for _, n := range f.Nodes {
 			n.Kill()
 		}
@@ -95,7 +96,7 @@ func TestLeaderWithARevokedCertificateIsDisconnected(t *testing.T) {
 		others := f.except(old)
 		revoke := func(n *Node) error {
 			list := []fsm.Revocation{{ID: pki.SerialOf(n.id.Leaf()), Expires: fsm.UnixMilli(n.id.Leaf().NotAfter.UnixMilli())}}
-			return others[0].command("revoke", admin.RevokeRequest{Certificates: list}, nil)
+			return others[0].command("revoke", model.RevokeRequest{Certificates: list}, nil)
 		}
 		require.NoError(t, revoke(old))
 		f.pass(5 * time.Second)

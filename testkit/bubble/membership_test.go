@@ -16,9 +16,10 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -52,7 +53,7 @@ func TestClusterGrowsAndShrinksDespiteLeaderFaults(t *testing.T) {
 				for voters := 2; voters <= 5; voters++ {
 					n := f.start(false)
 					f.awaitMember(n)
-					interrupted("promote", membership.PromoteRequest{Node: n.Name})
+					interrupted("promote", model.PromoteRequest{Node: n.Name})
 					f.requireVoters(voters)
 				}
 				for voters := 4; voters >= 3; voters-- {
@@ -80,7 +81,8 @@ func TestRemovedNodeIsRefusedAndCannotStartAnElection(t *testing.T) {
 		lost.Kill()
 		requireCode(t, other.command("remove", removal(leader, true), nil), "1 of 2 voters available")
 		requireCode(t, other.command("remove", removal(lost, false), nil), "unreachable and cannot be drained")
-		requireCode(t, other.command("remove", admin.Request{Node: lost.Name, Confirm: other.Name, Force: true}, nil), admin.ErrUnconfirmed.Code)
+		requireCode(t, other.command("remove", model.MemberRequest{Node: lost.Name, Confirm: other.Name, Force: true},
+			nil), admin.ErrUnconfirmed.Code)
 		require.NoError(t, other.command("remove", removal(lost, true), nil))
 		before := leader.Coordination().View()
 
@@ -97,7 +99,7 @@ func TestRemovedNodeIsRefusedAndCannotStartAnElection(t *testing.T) {
 			require.Equal(t, before.Members, v.Members, n.Name)
 		}
 		require.Less(t, lost.Coordination().View().Index, before.Index, "it received nothing")
-		requireCode(t, other.command("add", membership.AddRequest{Node: lost.ID}, nil), membership.ErrRemoved.Code)
+		requireCode(t, other.command("add", model.AddRequest{Node: lost.ID}, nil), membership.ErrRemoved.Code)
 	})
 }
 
@@ -140,7 +142,7 @@ func TestMembershipChangeFailsIfItsPlanIsOutdated(t *testing.T) {
 			if name == "drain" {
 				requireCode(t, errs[1], admin.ErrConflict.Code)
 			} else { // The second removal may also be refused as unsafe, because one voter is already drained.
-				requireCode(t, errs[1], admin.ErrConflict.Code, membership.ErrUnsafe.Code)
+				requireCode(t, errs[1], admin.ErrConflict.Code, model.ErrUnsafe.Code)
 			}
 		}
 		f.requireVoters(4)
@@ -152,8 +154,8 @@ func TestDrainLastsThroughRestartsAndElections(t *testing.T) {
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		drained := f.Leader()
 		_, epoch := f.ActiveAbove(fsm.SchedulerLeader, 0, drained)
-		var change admin.Change
-		require.NoError(t, drained.command("drain", admin.Request{Node: drained.Name}, &change))
+		var change model.Change
+		require.NoError(t, drained.command("drain", model.MemberRequest{Node: drained.Name}, &change))
 		require.Empty(t, drained.Roles())
 		require.Empty(t, change.Verdict.Warnings)
 		require.NotEqual(t, drained.Name, change.After.Leader)
@@ -161,8 +163,9 @@ func TestDrainLastsThroughRestartsAndElections(t *testing.T) {
 			require.Equal(t, change.After.Leader, owner.Node, owner.Role)
 		}
 		require.Greater(t, change.After.Roles[0].Epoch, epoch)
-		requireCode(t, drained.command("drain", admin.Request{Node: f.Leader().Name}, nil), membership.ErrUnsafe.Code)
-		requireCode(t, drained.command("transfer-leader", admin.Request{Node: drained.Name}, nil), "it is draining")
+		requireCode(t, drained.command("drain", model.MemberRequest{Node: f.Leader().Name}, nil), model.ErrUnsafe.Code)
+		requireCode(t, drained.command("transfer-leader", model.MemberRequest{Node: drained.Name}, nil),
+			"it is draining")
 
 		drained.Stop()
 		require.NoError(t, drained.Start(daemon.Start{}))
@@ -174,8 +177,8 @@ func TestDrainLastsThroughRestartsAndElections(t *testing.T) {
 			return f.Leader() != drained && f.Leader().Coordination().View().RaftTerm >= term+2
 		})
 
-		require.NoError(t, drained.command("undrain", admin.Request{Node: drained.Name}, nil))
-		require.NoError(t, drained.command("transfer-leader", admin.Request{Node: drained.Name}, nil))
+		require.NoError(t, drained.command("undrain", model.MemberRequest{Node: drained.Name}, nil))
+		require.NoError(t, drained.command("transfer-leader", model.MemberRequest{Node: drained.Name}, nil))
 		require.Equal(t, drained, f.Leader())
 		f.Await("it is ready", drained.ready)
 	})
@@ -186,7 +189,7 @@ func TestDrainedNodeNeverReportsReadyAfterARestart(t *testing.T) {
 	operate(t, 3, 1, func(t *testing.T, f *Fleet) {
 		drained := f.except(f.Leader())[0]
 		drained.Stop()
-		f.retryCommand("drain", admin.Request{Node: drained.Name, Force: true}, nil)
+		f.retryCommand("drain", model.MemberRequest{Node: drained.Name, Force: true}, nil)
 		f.Isolate(drained)
 		require.NoError(t, drained.Start(daemon.Start{}))
 		for range 10 {
@@ -195,7 +198,7 @@ func TestDrainedNodeNeverReportsReadyAfterARestart(t *testing.T) {
 		}
 		require.True(t, drained.Coordination().View().Initialised(), "it must have a view from its own disk")
 		f.Heal()
-		f.retryCommand("undrain", admin.Request{Node: drained.Name}, nil)
+		f.retryCommand("undrain", model.MemberRequest{Node: drained.Name}, nil)
 		f.Await("it is ready", drained.ready)
 	})
 }
@@ -206,8 +209,9 @@ func TestObserverServesTheAPIWithoutARaftLog(t *testing.T) {
 		observer := f.start(true)
 		f.awaitMember(observer)
 		require.False(t, f.Leader().Coordination().(admin.Raft).Suffrage().Contains(observer.ID))
-		requireCode(t, observer.command("promote", membership.PromoteRequest{Node: observer.Name}, nil), membership.ErrNotReady.Code)
-		requireCode(t, observer.command("transfer-leader", admin.Request{Node: observer.Name}, nil), "it has no vote")
+		requireCode(t, observer.command("promote", model.PromoteRequest{Node: observer.Name}, nil), membership.ErrNotReady.Code)
+		requireCode(t, observer.command("transfer-leader", model.MemberRequest{Node: observer.Name}, nil),
+			"it has no vote")
 
 		observer.Stop()
 		f.Leader().Kill()
@@ -215,7 +219,7 @@ func TestObserverServesTheAPIWithoutARaftLog(t *testing.T) {
 		f.awaitMember(observer)
 		require.Zero(t, observer.Coordination().(admin.Raft).LastIndex())
 		f.StartAgent("agent-1", 2, (&starts{count: map[string]int{}}).executor(0))
-		var doc runner.RunDocument
+		var doc runs.RunDocument
 		observer.Call(http.MethodPost, "/v1/runs", run("observed", 2), &doc)
 		f.awaitDone(observer, doc.ID, 2)
 		require.False(t, observer.Coordination().View().Stale(time.Now()))
@@ -233,7 +237,7 @@ func TestTrustCommandLetsALearnerFollowAnUnknownLeader(t *testing.T) {
 		f.awaitMember(sleeper)
 		sleeper.Stop()
 		successor := f.start(false)
-		f.retryCommand("promote", membership.PromoteRequest{Node: successor.Name}, nil)
+		f.retryCommand("promote", model.PromoteRequest{Node: successor.Name}, nil)
 		require.NoError(t, successor.command("remove", removal(founder, false), nil))
 		founder.Stop()
 
@@ -241,7 +245,7 @@ func TestTrustCommandLetsALearnerFollowAnUnknownLeader(t *testing.T) {
 		f.pass(10 * time.Second)
 		_, knows := sleeper.Coordination().View().Member(successor.ID)
 		require.False(t, knows)
-		require.NoError(t, sleeper.command("trust", membership.TrustRequest{Node: successor.ID}, nil))
+		require.NoError(t, sleeper.command("trust", model.TrustRequest{Node: successor.ID}, nil))
 		f.awaitMember(sleeper)
 		require.True(t, sleeper.Coordination().View().Tombstoned(founder.ID))
 	})
@@ -265,13 +269,13 @@ func TestDrainWaitsForRequestsInFlight(t *testing.T) {
 		}()
 		_, err = upload.Write([]byte(" "))
 		require.NoError(t, err)
-		var slow, finished admin.Change
-		require.NoError(t, f.Leader().command("drain", admin.Request{Node: busy.Name}, &slow))
+		var slow, finished model.Change
+		require.NoError(t, f.Leader().command("drain", model.MemberRequest{Node: busy.Name}, &slow))
 		require.Len(t, slow.Verdict.Warnings, 1)
 		require.Contains(t, slow.Verdict.Warnings[0], "still in flight")
 
 		time.AfterFunc(2*time.Second, func() { upload.CloseWithError(json.NewEncoder(upload).Encode(run("slow", 1))) })
-		require.NoError(t, busy.command("drain", admin.Request{Node: busy.Name}, &finished))
+		require.NoError(t, busy.command("drain", model.MemberRequest{Node: busy.Name}, &finished))
 		require.Empty(t, finished.Verdict.Warnings)
 		require.GreaterOrEqual(t, finished.TookMS, int64(1900))
 		require.Less(t, <-status, http.StatusMultipleChoices)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
@@ -56,8 +57,8 @@ func TestAdmittedNodeJoinsAfterARestartWithoutItsToken(t *testing.T) {
 		n := f.newNode(1, "node-b")
 		stranger := f.stranger(n.ID, n.cluster.String(), n.id)
 		f.Nodes = append(f.Nodes, n)
-		var added membership.Added
-		first.Call(http.MethodPost, "/v1/cluster/add", membership.AddRequest{Node: n.ID, Name: n.Name}, &added)
+		var added model.Added
+		first.Call(http.MethodPost, "/v1/cluster/add", model.AddRequest{Node: n.ID, Name: n.Name}, &added)
 		require.NoError(t, stranger.Redeem(t.Context(), membership.Token(added.Token)))
 
 		require.NoError(t, n.Start(daemon.Start{}))

@@ -18,9 +18,10 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
@@ -45,8 +46,8 @@ func (n *Node) ready() bool {
 	return status == http.StatusOK
 }
 
-func removal(n *Node, force bool) admin.Request {
-	return admin.Request{Node: n.ID.String(), Confirm: n.ID.String(), Force: force}
+func removal(n *Node, force bool) model.MemberRequest {
+	return model.MemberRequest{Node: n.ID.String(), Confirm: n.ID.String(), Force: force}
 }
 
 func (f *Fleet) running() []*Node {
@@ -70,8 +71,8 @@ func (f *Fleet) retryCommand(name string, req, resp any) {
 func (f *Fleet) start(observer bool) *Node {
 	f.t.Helper()
 	n := f.newNode(len(f.Nodes), "node-"+string(rune('a'+len(f.Nodes))))
-	var added membership.Added
-	f.retryCommand("add", membership.AddRequest{Node: n.ID, Name: n.Name, Observer: observer}, &added)
+	var added model.Added
+	f.retryCommand("add", model.AddRequest{Node: n.ID, Name: n.Name, Observer: observer}, &added)
 	f.Nodes = append(f.Nodes, n)
 	require.NoError(f.t, n.Start(daemon.Start{Token: membership.Token(added.Token)}))
 	return n
@@ -105,7 +106,7 @@ func (f *Fleet) load(t *testing.T, nodes ...*Node) (finish func()) {
 	var submitting sync.WaitGroup
 	submitting.Go(func() {
 		for i := 0; ctx.Err() == nil; i++ {
-			var doc runner.RunDocument
+			var doc runs.RunDocument
 			if _, err := nodes[i%len(nodes)].Ask(ctx, http.MethodPost, "/v1/runs", nil, run("load", 2), &doc); err == nil {
 				accepted = append(accepted, doc.ID)
 			}

@@ -15,11 +15,11 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forgeyard/forgeyard/cluster/health"
-	"github.com/forgeyard/forgeyard/cluster/membership"
+	clustermodel "github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 )
 
@@ -147,12 +147,12 @@ func (f *roughFleet) runJob(through *Node) {
 	f.t.Helper()
 	before := f.ran.total()
 	f.Await("the job is accepted", func() bool {
-		return through.call(http.MethodPost, "/v1/runs", run("job", 1), &runner.RunDocument{}) == nil
+		return through.call(http.MethodPost, "/v1/runs", run("job", 1), &model.RunDocument{}) == nil
 	})
 	f.Await("the job starts", func() bool { return f.ran.total() > before })
 }
 
-func (n *Node) canStop(other *Node) (v membership.Verdict) {
+func (n *Node) canStop(other *Node) (v clustermodel.Verdict) {
 	n.fleet.t.Helper()
 	n.Call(http.MethodGet, "/v1/cluster/whatif?lose="+other.Name, nil, &v)
 	return v

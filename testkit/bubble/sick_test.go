@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
@@ -65,8 +65,10 @@ func TestVoterWithAHungDiskDoesNotCountAsHealthy(t *testing.T) {
 			require.Contains(t, n.canStop(leader).Reason, hung.Name+" is unreachable or cannot store a vote", n.Name)
 			require.True(t, n.canStop(hung).Allowed, n.Name)
 		}
-		require.ErrorContains(t, leader.command("drain", admin.Request{Node: leader.Name}, nil), "cannot store a vote")
-		require.ErrorContains(t, leader.command("transfer-leader", admin.Request{Node: hung.Name}, nil), "has not finished")
+		require.ErrorContains(t, leader.command("drain", model.MemberRequest{Node: leader.Name}, nil),
+			"cannot store a vote")
+		require.ErrorContains(t, leader.command("transfer-leader", model.MemberRequest{Node: hung.Name}, nil),
+			"has not finished")
 
 		f.of(hung).fsync.set(0)
 		f.awaitHealthy()

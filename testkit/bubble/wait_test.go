@@ -12,7 +12,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/trace"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 type healthStatus = health.ClusterStatus
@@ -20,14 +20,14 @@ type healthStatus = health.ClusterStatus
 // awaitDone waits until a run has at least count finished jobs.
 func (f *Fleet) awaitDone(on *Node, id string, count int) {
 	f.t.Helper()
-	var doc runner.RunDocument
+	var doc model.RunDocument
 	defer func() {
 		if f.t.Failed() {
 			f.t.Logf("run %s: %d jobs were to be done, %d succeeded and %d failed", id, count, doc.Counts.Succeeded, doc.Counts.Failed)
 		}
 	}()
 	f.Await("jobs are done", func() bool {
-		doc = runner.RunDocument{}
+		doc = model.RunDocument{}
 		on.Call(http.MethodGet, "/v1/runs/"+id, struct{}{}, &doc)
 		return doc.Counts.Succeeded+doc.Counts.Failed >= count
 	})

@@ -14,7 +14,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
@@ -101,7 +101,7 @@ func (ch chain) check(dir string) error {
 		if err != nil {
 			return err
 		}
-		if artifact.DigestOf(content) != f.Digest {
+		if artifactmodel.DigestOf(content) != f.Digest {
 			return fmt.Errorf("file %s of %s is damaged", f.Name, current.Version)
 		}
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/history"
 )
@@ -94,7 +95,7 @@ func (c *client) submit(ctx context.Context, i int) bool {
 	}
 	c.note(key, history.Unknown)
 	for try := 0; ctx.Err() == nil; try++ {
-		var run runner.Run
+		var run model.Run
 		status, err := c.call(ctx, i+try, "/v1/runs", key.String(), Pipeline(i, source), &run)
 		switch {
 		case err == nil && history.Answered(status) == history.Acknowledged:

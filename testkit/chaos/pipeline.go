@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // JobsOfAPipeline is how many jobs Pipeline makes.
@@ -24,38 +24,38 @@ const (
 )
 
 // surviving is the maximum number of attempts for every job. A job can still succeed after injected faults have cost it nine attempts.
-const surviving = runner.MaxAttemptLimit
+const surviving = model.MaxAttemptLimit
 
 // Pipeline returns the specification of the i-th run. The run has a build job whose output passes through two more jobs. It also has
 // jobs with long logs, a job that fails at first, a job that always fails, a job that is skipped as a result, and many short jobs.
-func Pipeline(i int, source string) runner.RunSpec {
+func Pipeline(i int, source string) model.RunSpec {
 	built := Built(i)
-	spec := runner.RunSpec{Name: fmt.Sprintf("pipeline-%04d", i), Queue: fmt.Sprintf("queue-%d", i%4), Source: source}
-	add := func(name, script string, change func(*runner.JobSpec)) {
-		j := runner.JobSpec{
-			Name: name, Steps: []runner.Step{{Argv: []string{"sh", "-c", script}}},
-			Timeout: runner.Duration(10 * time.Minute), AttemptLimit: surviving,
+	spec := model.RunSpec{Name: fmt.Sprintf("pipeline-%04d", i), Queue: fmt.Sprintf("queue-%d", i%4), Source: source}
+	add := func(name, script string, change func(*model.JobSpec)) {
+		j := model.JobSpec{
+			Name: name, Steps: []model.Step{{Argv: []string{"sh", "-c", script}}},
+			Timeout: model.Duration(10 * time.Minute), AttemptLimit: surviving,
 		}
 		if change != nil {
 			change(&j)
 		}
 		spec.Jobs = append(spec.Jobs, j)
 	}
-	keep := func(j *runner.JobSpec) { j.Outputs = []runner.Output{{Name: BuildOutput, Path: "out/binary"}} }
+	keep := func(j *model.JobSpec) { j.Outputs = []model.Output{{Name: BuildOutput, Path: "out/binary"}} }
 	add(BuildJob, "mkdir out && sleep 0.3 && echo "+built+" >out/binary", keep)
-	add("test", `test "$(cat out/binary)" = `+built+" && echo tested >out/result", func(j *runner.JobSpec) {
+	add("test", `test "$(cat out/binary)" = `+built+" && echo tested >out/result", func(j *model.JobSpec) {
 		keep(j)
 		j.Needs = []string{BuildJob}
 	})
-	add("deploy", `test "$(cat out/binary)" = `+built, func(j *runner.JobSpec) { j.Needs = []string{"test"} })
+	add("deploy", `test "$(cat out/binary)" = `+built, func(j *model.JobSpec) { j.Needs = []string{"test"} })
 	for _, name := range []string{LinesJob, "lines-2"} {
 		add(name, fmt.Sprintf(`i=0; while [ $i -lt %d ]; do i=$((i+1)); echo "line $i"; [ $((i%%100)) -ne 0 ] || sleep 0.4; done`, LogLines), nil)
 	}
-	add("flaky", `test "$FORGEYARD_ATTEMPT" -gt 1`, func(j *runner.JobSpec) { j.Retries = 2 })
-	add("broken", "echo broken; exit 3", func(j *runner.JobSpec) { j.Retries = 1 })
-	add("after-broken", "echo never", func(j *runner.JobSpec) { j.Needs = []string{"broken"} })
+	add("flaky", `test "$FORGEYARD_ATTEMPT" -gt 1`, func(j *model.JobSpec) { j.Retries = 2 })
+	add("broken", "echo broken; exit 3", func(j *model.JobSpec) { j.Retries = 1 })
+	add("after-broken", "echo never", func(j *model.JobSpec) { j.Needs = []string{"broken"} })
 	for n := len(spec.Jobs); n < JobsOfAPipeline; n++ {
-		add(fmt.Sprintf("plain-%02d", n), fmt.Sprintf("echo plain; sleep 0.%d", 1+n%9), func(j *runner.JobSpec) { j.Priority = n % 3 })
+		add(fmt.Sprintf("plain-%02d", n), fmt.Sprintf("echo plain; sleep 0.%d", 1+n%9), func(j *model.JobSpec) { j.Priority = n % 3 })
 	}
 	if source != "" {
 		spec.Jobs[len(spec.Jobs)-1].Steps[0].Argv[2] = "test -f source.txt"

@@ -13,7 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/record"
 	"github.com/forgeyard/forgeyard/testkit/scenario"
@@ -129,7 +129,7 @@ func TestSoak(t *testing.T) {
 func submitSlowly(ctx context.Context, f *fleet.Fleet) (jobs int) {
 	for i := 0; ctx.Err() == nil; i++ {
 		spec := fleet.ShellRun(fmt.Sprintf("soak-%05d", i), soakRun, "echo some output; echo kept >kept; sleep 0.1")
-		spec.Jobs[0].Outputs = []runner.Output{{Name: "kept", Path: "kept"}}
+		spec.Jobs[0].Outputs = []model.Output{{Name: "kept", Path: "kept"}}
 		// A daemon that currently has a fault refuses the run. The next run goes to another daemon.
 		if _, err := f.Submit(ctx, i, spec); err == nil {
 			jobs += soakRun

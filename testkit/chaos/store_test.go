@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/record"
 	"github.com/forgeyard/forgeyard/testkit/scenario"
@@ -105,7 +105,7 @@ func withoutStore(t *testing.T, w *scenario.World, g *gateway, b Blow, i int) (j
 	}
 	idle := w.Accepted(t, i, fleet.ShellRun(fmt.Sprintf("no-bytes-%d", i), 1, "true"))
 	keep := fleet.ShellRun(fmt.Sprintf("bytes-%d", i), 1, "echo kept >kept")
-	keep.Jobs[0].Outputs, keep.Jobs[0].AttemptLimit = []runner.Output{{Name: "kept", Path: "kept"}}, surviving
+	keep.Jobs[0].Outputs, keep.Jobs[0].AttemptLimit = []model.Output{{Name: "kept", Path: "kept"}}, surviving
 	kept := w.Accepted(t, i, keep)
 
 	without = endsOrNoSlotIsFree(ctx, t, w, idle.ID)
@@ -119,10 +119,10 @@ func withoutStore(t *testing.T, w *scenario.World, g *gateway, b Blow, i int) (j
 	if victim != nil {
 		require.NoError(t, victim.Resume(ctx))
 	}
-	for _, run := range []runner.Run{idle, kept} {
+	for _, run := range []model.Run{idle, kept} {
 		ended, err := w.WaitRun(ctx, run.ID)
 		require.NoError(t, err)
-		require.Equal(t, runner.RunSucceeded, ended.State)
+		require.Equal(t, model.RunSucceeded, ended.State)
 	}
 	return 2, without
 }
@@ -132,9 +132,9 @@ func withoutStore(t *testing.T, w *scenario.World, g *gateway, b Blow, i int) (j
 func endsOrNoSlotIsFree(ctx context.Context, t *testing.T, w *scenario.World, run string) (ended bool) {
 	t.Helper()
 	for {
-		var state runner.JobState // the state of its only job
+		var state model.JobState // the state of its only job
 		require.NoError(t, w.Query(ctx, `SELECT state FROM forge.jobs WHERE run_id = $1`, []any{run}, &state))
-		if state == runner.JobSucceeded {
+		if state == model.JobSucceeded {
 			return true
 		}
 		var free int
@@ -152,13 +152,13 @@ func waitNote(ctx context.Context, t *testing.T, w *scenario.World, run string) 
 	t.Helper()
 	for {
 		for _, n := range w.Nodes() {
-			var doc runner.RunDocument
+			var doc model.RunDocument
 			if n.Call(ctx, http.MethodGet, "/v1/runs/"+run, nil, &doc) != nil {
 				continue
 			}
-			require.Equal(t, runner.RunRunning, doc.State, "a job kept its output without a store")
+			require.Equal(t, model.RunRunning, doc.State, "a job kept its output without a store")
 			for _, l := range doc.Jobs[0].Leases {
-				if l.State == runner.LeaseActive && strings.Contains(l.Note, "artifact store") {
+				if l.State == model.LeaseActive && strings.Contains(l.Note, "artifact store") {
 					return l.Note
 				}
 			}

@@ -12,7 +12,7 @@ import (
 	"slices"
 
 	"github.com/forgeyard/forgeyard/cluster/health"
-	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -39,8 +39,8 @@ func (f *Fleet) AddNode(ctx context.Context, observer bool) (*Node, error) {
 	f.mu.Lock()
 	f.nodes = append(f.nodes, n)
 	f.mu.Unlock()
-	var added membership.Added
-	if err := leader.call(ctx, http.MethodPost, "/v1/cluster/add", membership.AddRequest{Node: n.ID, Name: n.Name, Observer: observer}, &added); err != nil {
+	var added model.Added
+	if err := leader.call(ctx, http.MethodPost, "/v1/cluster/add", model.AddRequest{Node: n.ID, Name: n.Name, Observer: observer}, &added); err != nil {
 		return nil, fmt.Errorf("token for %s: %w", n.Name, err)
 	}
 	token := filepath.Join(n.dir, "join-token")

@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // callTimeout is the timeout of one API call.
@@ -176,27 +177,27 @@ func (f *Fleet) byID(id fsm.NodeID) *Node {
 }
 
 // ShellRun is a run of count jobs that each execute a shell script.
-func ShellRun(name string, count int, script string) runner.RunSpec {
-	spec := runner.RunSpec{Name: name}
+func ShellRun(name string, count int, script string) model.RunSpec {
+	spec := model.RunSpec{Name: name}
 	for i := range count {
-		spec.Jobs = append(spec.Jobs, runner.JobSpec{
-			Name: fmt.Sprintf("job-%04d", i+1), Argv: []string{"sh", "-c", script}, Timeout: runner.Duration(5 * time.Minute),
+		spec.Jobs = append(spec.Jobs, model.JobSpec{
+			Name: fmt.Sprintf("job-%04d", i+1), Argv: []string{"sh", "-c", script}, Timeout: model.Duration(5 * time.Minute),
 		})
 	}
 	return spec
 }
 
 // Submit sends a run to the i-th running daemon, modulo their number. Any daemon accepts runs.
-func (f *Fleet) Submit(ctx context.Context, i int, spec runner.RunSpec) (runner.Run, error) {
+func (f *Fleet) Submit(ctx context.Context, i int, spec model.RunSpec) (model.Run, error) {
 	return f.submit(ctx, i, nil, spec)
 }
 
 // SubmitKeyed is Submit under an idempotency key.
-func (f *Fleet) SubmitKeyed(ctx context.Context, i int, key string, spec runner.RunSpec) (runner.Run, error) {
+func (f *Fleet) SubmitKeyed(ctx context.Context, i int, key string, spec model.RunSpec) (model.Run, error) {
 	return f.submit(ctx, i, http.Header{runner.IdempotencyHeader: {key}}, spec)
 }
 
-func (f *Fleet) submit(ctx context.Context, i int, header http.Header, spec runner.RunSpec) (runner.Run, error) {
+func (f *Fleet) submit(ctx context.Context, i int, header http.Header, spec model.RunSpec) (model.Run, error) {
 	var up []*Node
 	for _, n := range f.Nodes() {
 		if n.State() == "running" {
@@ -204,9 +205,9 @@ func (f *Fleet) submit(ctx context.Context, i int, header http.Header, spec runn
 		}
 	}
 	if len(up) == 0 {
-		return runner.Run{}, fmt.Errorf("submit %s: no daemon runs", spec.Name)
+		return model.Run{}, fmt.Errorf("submit %s: no daemon runs", spec.Name)
 	}
-	var run runner.Run
+	var run model.Run
 	err := up[i%len(up)].send(ctx, http.MethodPost, "/v1/runs", header, spec, &run)
 	return run, err
 }

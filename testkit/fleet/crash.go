@@ -11,7 +11,7 @@ import (
 	"net/url"
 	"path/filepath"
 
-	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
 // CrashEnv is the environment setting that allows tests to crash a daemon's actors. Add it to Options.Env.
@@ -47,8 +47,8 @@ func (n *Node) Crash(ctx context.Context, path string) error {
 }
 
 // Actors asks the daemon for its actors and loops.
-func (n *Node) Actors(ctx context.Context) (actors.Forest, error) {
-	var f actors.Forest
+func (n *Node) Actors(ctx context.Context) (model.Forest, error) {
+	var f model.Forest
 	err := n.call(ctx, http.MethodGet, "/v1/cluster/actors", nil, &f)
 	return f, err
 }

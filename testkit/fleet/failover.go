@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // Failover holds the measurements from killing the leader once.
@@ -102,13 +102,13 @@ func (f *Fleet) watchCount(ctx context.Context, sql string, enough func(int) boo
 }
 
 // WaitRun follows a run, asking any daemon that answers, until it is over.
-func (f *Fleet) WaitRun(ctx context.Context, id string) (runner.Run, error) {
+func (f *Fleet) WaitRun(ctx context.Context, id string) (model.Run, error) {
 	var last error
 	for {
 		for _, n := range f.Nodes() {
-			var doc runner.RunDocument
+			var doc model.RunDocument
 			if last = n.call(ctx, http.MethodGet, "/v1/runs/"+id, nil, &doc); last == nil {
-				if doc.State != runner.RunRunning {
+				if doc.State != model.RunRunning {
 					return doc.Run, nil
 				}
 				break
@@ -116,7 +116,7 @@ func (f *Fleet) WaitRun(ctx context.Context, id string) (runner.Run, error) {
 		}
 		select {
 		case <-ctx.Done():
-			return runner.Run{}, fmt.Errorf("run %s has not finished: %w (%v)", id, ctx.Err(), last)
+			return model.Run{}, fmt.Errorf("run %s has not finished: %w (%v)", id, ctx.Err(), last)
 		case <-time.After(100 * time.Millisecond):
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/health"
-	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -58,8 +58,8 @@ func (f *Fleet) startOtherNodes(ctx context.Context) error {
 }
 
 func (f *Fleet) startJoiner(ctx context.Context, n *Node) error {
-	var added membership.Added
-	if err := f.nodes[0].postWithRetry(ctx, "/v1/cluster/add", membership.AddRequest{Node: n.ID, Name: n.Name}, &added); err != nil {
+	var added model.Added
+	if err := f.nodes[0].postWithRetry(ctx, "/v1/cluster/add", model.AddRequest{Node: n.ID, Name: n.Name}, &added); err != nil {
 		return fmt.Errorf("token for %s: %w", n.Name, err)
 	}
 	token := filepath.Join(n.dir, "join-token")
@@ -84,7 +84,7 @@ func (f *Fleet) promote(ctx context.Context, n *Node) error {
 		return n.ended()
 	}
 	for { // Promotion is idempotent, so it can also be retried after an unknown outcome.
-		err := f.nodes[0].postWithRetry(ctx, "/v1/cluster/promote", membership.PromoteRequest{Node: n.Name}, nil)
+		err := f.nodes[0].postWithRetry(ctx, "/v1/cluster/promote", model.PromoteRequest{Node: n.Name}, nil)
 		if err == nil || ctx.Err() != nil || !strings.Contains(err.Error(), `"retryable":true,"outcome_unknown":true`) {
 			return err
 		}

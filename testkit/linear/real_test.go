@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/local"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/testkit/history"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
@@ -138,7 +139,7 @@ func TestCheckerAcceptsARealHistoryAndRejectsATamperedOne(t *testing.T) {
 		_, err := conn.Exec(ctx, sql, args...)
 		require.NoError(t, err)
 	}
-	run, _, err := runner.Submit(ctx, s, runner.RunSpec{Name: "run", Jobs: []runner.JobSpec{{Name: "job", Argv: []string{"true"}}}}, "")
+	run, _, err := runner.Submit(ctx, s, model.RunSpec{Name: "run", Jobs: []model.JobSpec{{Name: "job", Argv: []string{"true"}}}}, "")
 	require.NoError(t, err)
 	for epoch := range 3 {
 		exec(`SELECT coordination.raise_fence(1::smallint, 1, $1, 'node', $2)`, epoch+5, fmt.Sprint("process ", epoch))

@@ -16,6 +16,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/runner/runnertest"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -80,7 +81,7 @@ func answer(ctx context.Context, link runner.Link, out chan<- runner.Message) {
 		case m.Offer != nil:
 			out <- runner.Message{Answer: &runner.Answer{Lease: m.Offer.Lease, Verdict: runner.Accepted}}
 		case m.Start != nil && m.Start.Granted:
-			out <- runner.Message{Complete: &runner.Complete{Lease: m.Start.Lease, Outcome: runner.Succeeded, ExitCode: &code}}
+			out <- runner.Message{Complete: &runner.Complete{Lease: m.Start.Lease, Outcome: model.Succeeded, ExitCode: &code}}
 		}
 	}
 }

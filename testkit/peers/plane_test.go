@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/local"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/testkit/postgres"
@@ -129,10 +130,10 @@ func (p *plane) lead(b *testing.B, backend *local.Backend) {
 }
 
 // thousand is a run of 1,000 jobs that do nothing.
-func thousand() runner.RunSpec {
-	spec := runner.RunSpec{Name: "nothing"}
+func thousand() model.RunSpec {
+	spec := model.RunSpec{Name: "nothing"}
 	for i := range 1000 {
-		spec.Jobs = append(spec.Jobs, runner.JobSpec{Name: fmt.Sprint("job-", i), Argv: []string{"true"}})
+		spec.Jobs = append(spec.Jobs, model.JobSpec{Name: fmt.Sprint("job-", i), Argv: []string{"true"}})
 	}
 	return spec
 }

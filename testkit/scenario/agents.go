@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
@@ -63,10 +63,10 @@ func CutAgent(t testing.TB, w *World, agent string) *CutOff {
 func (c *CutOff) Mend(t testing.TB, span time.Duration) {
 	c.goOn.open(t)
 	elapse(t, span-time.Since(c.since))
-	require.Equal(t, runner.JobLeased, c.w.job(t, c.run, "work").State, "a daemon received the job's result over a cut link")
+	require.Equal(t, model.JobLeased, c.w.job(t, c.run, "work").State, "a daemon received the job's result over a cut link")
 	require.Greater(t, c.w.Relay().Dropped(), c.dropped, "nothing was cut")
 	c.w.HealAgent(c.agent)
-	j := c.w.ended(t, c.run, runner.RunSucceeded).Jobs[0]
+	j := c.w.ended(t, c.run, model.RunSucceeded).Jobs[0]
 	require.Equal(t, 1, j.Attempt)
 	require.Equal(t, map[int]int{1: 1}, c.w.starts(t, j.ID))
 	require.Equal(t, "before\nafter\n", j.Leases[0].OutputTail)
@@ -74,7 +74,7 @@ func (c *CutOff) Mend(t testing.TB, span time.Duration) {
 }
 
 // hangs returns a job that never ends in its first attempt, and ends at once in the second.
-func (w *World) hangs(t testing.TB, name string) (job runner.JobSpec, marked string) {
+func (w *World) hangs(t testing.TB, name string) (job model.JobSpec, marked string) {
 	marked = w.place(t, name+".attempt")
 	return shell("work", w.alone(t, name, "[ $FORGEYARD_ATTEMPT = 1 ] || exit 0; touch "+marked+"; while :; do sleep 0.1; done")), marked
 }
@@ -90,20 +90,20 @@ func PauseAgent(t testing.TB, w *World) {
 	eventually(t, "the job runs", func() bool { return exists(marked) })
 	agent := w.agentNamed(t, name)
 	require.NoError(t, agent.Pause(ctx))
-	j := w.ended(t, run, runner.RunSucceeded).Jobs[0]
+	j := w.ended(t, run, model.RunSucceeded).Jobs[0]
 	require.NoError(t, agent.Resume())
 	require.Equal(t, 2, j.Attempt)
 	require.Len(t, j.Leases, 2)
-	require.Equal(t, runner.LeaseExpired, j.Leases[0].State)
+	require.Equal(t, model.LeaseExpired, j.Leases[0].State)
 	require.NotEqual(t, name, j.Leases[1].Agent)
 	require.False(t, j.Leases[1].LeasedAt.Before(j.Leases[0].ExpiresAt), "leased again before the lease was over")
 
 	again := w.submit(t, "awake", shell("work", "true", name))
-	w.ended(t, again, runner.RunSucceeded)
+	w.ended(t, again, model.RunSucceeded)
 	require.Equal(t, map[int]int{1: 1, 2: 1}, w.starts(t, j.ID))
 	after := w.job(t, run, "work")
 	require.Equal(t, 2, after.Attempt)
-	require.Equal(t, runner.LeaseExpired, after.Leases[0].State)
+	require.Equal(t, model.LeaseExpired, after.Leases[0].State)
 	t.Logf("%s was stopped; attempt 2 began %s after attempt 1", name, j.Leases[1].LeasedAt.Sub(j.Leases[0].LeasedAt).Round(time.Millisecond))
 }
 
@@ -117,7 +117,7 @@ func KillAgent(t testing.TB, w *World) {
 	agent := w.agentNamed(t, name)
 	require.NoError(t, agent.Kill())
 	require.NoError(t, agent.Start())
-	j := w.ended(t, run, runner.RunSucceeded).Jobs[0]
+	j := w.ended(t, run, model.RunSucceeded).Jobs[0]
 	require.Equal(t, 2, j.Attempt)
 	require.Equal(t, map[int]int{1: 1, 2: 1}, w.starts(t, j.ID))
 	t.Logf("%s was killed; attempt 2 began %s after attempt 1", name, j.Leases[1].LeasedAt.Sub(j.Leases[0].LeasedAt).Round(time.Millisecond))

@@ -12,7 +12,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
@@ -72,7 +72,7 @@ func (w *World) pausePostgres(t testing.TB, away time.Duration) (stayed bool) {
 func (w *World) submittedWithin(t testing.TB, n *fleet.Node, span time.Duration) bool {
 	ctx, done := context.WithTimeout(bounded(t), span)
 	defer done()
-	spec := runner.RunSpec{Name: "unheard", Jobs: []runner.JobSpec{shell("only", "true")}}
+	spec := model.RunSpec{Name: "unheard", Jobs: []model.JobSpec{shell("only", "true")}}
 	return n.Call(ctx, http.MethodPost, "/v1/runs", spec, nil) == nil
 }
 

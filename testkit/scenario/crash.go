@@ -9,26 +9,27 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
 // Kinds returns the kinds of actor that CrashActor accepts. Use CrashRoot for the root actor.
-func Kinds() []actors.Kind {
-	return []actors.Kind{
-		actors.KindWatcher, actors.KindRoleSupervisor, actors.KindRole,
-		actors.KindLeaderSupervisor, actors.KindLeader, actors.KindCoordination,
+func Kinds() []model.ActorKind {
+	return []model.ActorKind{
+		model.KindWatcher, model.KindRoleSupervisor, model.KindRole,
+		model.KindLeaderSupervisor, model.KindLeader, model.KindCoordination,
 	}
 }
 
 // CrashActor makes an actor of the given kind panic while jobs are running. It picks the daemon that owns the role,
 // or the leader for KindLeader. Afterwards the daemon must still be running and the role must be active. If the actor
 // belonged to the role, the role must have a new epoch, because its actors are never restarted under the same one.
-func CrashActor(t testing.TB, w *World, kind actors.Kind) {
+func CrashActor(t testing.TB, w *World, kind model.ActorKind) {
 	w.moreLeases(t, 10)
 	ctx := bounded(t)
 	victim, before := w.owner(t, 0)
-	if kind == actors.KindLeader {
+	if kind == model.KindLeader {
 		var err error
 		victim, err = w.Leader(ctx)
 		require.NoError(t, err)
@@ -36,7 +37,7 @@ func CrashActor(t testing.TB, w *World, kind actors.Kind) {
 	pid, panics := victim.PID(), panicked(t, victim)
 	crash(t, victim, kind)
 	eventually(t, "a panic of the "+string(kind), func() bool { return panicked(t, victim) > panics })
-	if kind == actors.KindRole {
+	if kind == model.KindRole {
 		step(t, victim, before, trace.Inactive)
 		w.owner(t, before)
 	}
@@ -53,7 +54,7 @@ func CrashRoot(t testing.TB, w *World) {
 	ctx := bounded(t)
 	victim, before := w.owner(t, 0)
 	died := now()
-	crash(t, victim, actors.KindRoot)
+	crash(t, victim, model.KindRoot)
 	code, err := victim.WaitExit(ctx)
 	require.NoError(t, err)
 	require.Equal(t, actors.ExitRootDied, code)
@@ -66,18 +67,18 @@ func CrashRoot(t testing.TB, w *World) {
 }
 
 // crash crashes a running actor of the given kind. It retries, because the actor may be restarting.
-func crash(t testing.TB, n *fleet.Node, kind actors.Kind) {
+func crash(t testing.TB, n *fleet.Node, kind model.ActorKind) {
 	t.Helper()
 	ctx := bounded(t)
 	eventually(t, n.Name+" has a living "+string(kind), func() bool {
 		forest, err := n.Actors(ctx)
 		if err != nil { // If the daemon has exited, an earlier request to crash its root actor worked, although no response arrived.
-			return kind == actors.KindRoot && n.State() != "running"
+			return kind == model.KindRoot && n.State() != "running"
 		}
 		for _, a := range forest.Actors {
 			if a.Kind == kind && (a.Role == 0 || a.Role == role) {
 				// A crash of the root makes the process exit, possibly before it has responded.
-				return n.Crash(ctx, a.Path) == nil || kind == actors.KindRoot && n.State() != "running"
+				return n.Crash(ctx, a.Path) == nil || kind == model.KindRoot && n.State() != "running"
 			}
 		}
 		return false

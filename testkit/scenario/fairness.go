@@ -14,8 +14,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
-	"github.com/forgeyard/forgeyard/roles/scheduler"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
+	schedulermodel "github.com/forgeyard/forgeyard/roles/scheduler/model"
 )
 
 // Flood checks that scheduling is fair. It overloads the queue "flood", and then submits a few jobs to the
@@ -23,19 +23,19 @@ import (
 // the leases that were already planned. After that, it may get at most one between any two of calm's.
 func Flood(t testing.TB, w *World, slots int) {
 	odd := []string{w.submitUnrunnable(t, "calm"), w.submitUnrunnable(t, "flood")}
-	flood := runner.RunSpec{Name: "flood", Queue: "flood"}
+	flood := model.RunSpec{Name: "flood", Queue: "flood"}
 	for i := range 8 * slots {
 		flood.Jobs = append(flood.Jobs, shell(fmt.Sprint("f", i), "sleep 0.05"))
 	}
 	many := w.submitSpec(t, flood)
 	require.NoError(t, w.waitLeasesOf(bounded(t), many, slots))
-	calm := runner.RunSpec{Name: "calm", Queue: "calm"}
+	calm := model.RunSpec{Name: "calm", Queue: "calm"}
 	for i := range slots {
 		calm.Jobs = append(calm.Jobs, shell(fmt.Sprint("c", i), "sleep 0.05"))
 	}
 	few := w.submitSpec(t, calm)
 	first := w.count(t, `SELECT count(*) FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE j.run_id = $1`, many)
-	w.ended(t, few, runner.RunSucceeded)
+	w.ended(t, few, model.RunSucceeded)
 	require.Positive(t, w.count(t, `SELECT count(*) FROM forge.jobs WHERE run_id = $1 AND state = 'queued'`, many), "the flood was over: it proves nothing")
 
 	var order []string
@@ -59,7 +59,7 @@ func Flood(t testing.TB, w *World, slots int) {
 	}
 	t.Logf("%d leases of the flood when the others came, %d when they got their first", first, before)
 	require.LessOrEqual(t, before-first, 2*slots, "the other queue waited for its first lease")
-	w.ended(t, many, runner.RunSucceeded)
+	w.ended(t, many, model.RunSucceeded)
 	for _, run := range odd {
 		w.cancelled(t, run)
 	}
@@ -68,7 +68,7 @@ func Flood(t testing.TB, w *World, slots int) {
 // submitUnrunnable submits jobs that no agent can run. They are the oldest in their queue.
 func (w *World) submitUnrunnable(t testing.TB, queue string) string {
 	t.Helper()
-	spec := runner.RunSpec{Name: "misfits", Queue: queue}
+	spec := model.RunSpec{Name: "misfits", Queue: queue}
 	for i := range 50 {
 		spec.Jobs = append(spec.Jobs, shell(fmt.Sprint("m", i), "true", "mainframe"))
 		spec.Jobs[i].Priority = 100
@@ -97,7 +97,7 @@ func (w *World) waitLeasesOf(ctx context.Context, run string, count int) error {
 // capacity, and retry backoff.
 func Why(t testing.TB, w *World, slots int) {
 	g := w.gate(t, "why")
-	var fill []runner.JobSpec
+	var fill []model.JobSpec
 	for i := range slots {
 		fill = append(fill, shell(fmt.Sprint("fill", i), g.wait()))
 	}
@@ -106,24 +106,24 @@ func Why(t testing.TB, w *World, slots int) {
 	after := shell("after", "true")
 	after.Needs = []string{"odd"}
 	run := w.submit(t, "why", shell("odd", "true", "mainframe"), shell("plain", "true"), after)
-	require.Contains(t, w.waitsFor(t, run, "odd", scheduler.WaitsForLabels).Message, "no agent carries mainframe")
-	require.Equal(t, []scheduler.NeedState{{Job: "odd", State: "queued"}}, w.waitsFor(t, run, "after", scheduler.WaitsForNeeds).Needs)
-	require.Contains(t, w.waitsFor(t, run, "plain", scheduler.WaitsForCapacity).Message, "busy")
+	require.Contains(t, w.waitsFor(t, run, "odd", schedulermodel.WaitsForLabels).Message, "no agent carries mainframe")
+	require.Equal(t, []schedulermodel.NeedState{{Job: "odd", State: "queued"}}, w.waitsFor(t, run, "after", schedulermodel.WaitsForNeeds).Needs)
+	require.Contains(t, w.waitsFor(t, run, "plain", schedulermodel.WaitsForCapacity).Message, "busy")
 	g.open(t)
-	w.ended(t, full, runner.RunSucceeded)
+	w.ended(t, full, model.RunSucceeded)
 
 	again := shell("again", "[ $FORGEYARD_ATTEMPT = 2 ]")
 	again.Retries = 1
 	repeated := w.submit(t, "repeated", again)
-	require.NotNil(t, w.waitsFor(t, repeated, "again", scheduler.WaitsForBackoff).Until)
-	w.ended(t, repeated, runner.RunSucceeded)
+	require.NotNil(t, w.waitsFor(t, repeated, "again", schedulermodel.WaitsForBackoff).Until)
+	w.ended(t, repeated, model.RunSucceeded)
 	w.cancelled(t, run)
 }
 
 // cancelled cancels a run and waits for it to finish.
 func (w *World) cancelled(t testing.TB, run string) {
 	t.Helper()
-	w.ask(t, http.MethodPost, "/v1/runs/"+run+"/cancel", runner.CancelRequest{}, nil)
+	w.ask(t, http.MethodPost, "/v1/runs/"+run+"/cancel", model.CancelRequest{}, nil)
 	_, err := w.WaitRun(bounded(t), run)
 	require.NoError(t, err)
 }
@@ -142,15 +142,15 @@ func WhyNobodySchedules(t testing.TB, w *World) {
 	}
 	var why string
 	eventually(t, "the lost quorum is blamed", func() bool {
-		why = w.waitsFor(t, run, "odd", scheduler.WaitsForScheduler).Message
+		why = w.waitsFor(t, run, "odd", schedulermodel.WaitsForScheduler).Message
 		return lostQuorum.MatchString(why)
 	})
 	t.Log(why)
-	w.ask(t, http.MethodPost, "/v1/runs/"+run+"/cancel", runner.CancelRequest{}, nil)
-	w.waitsFor(t, run, "odd", scheduler.WaitsForCancel)
+	w.ask(t, http.MethodPost, "/v1/runs/"+run+"/cancel", model.CancelRequest{}, nil)
+	w.waitsFor(t, run, "odd", schedulermodel.WaitsForCancel)
 	for _, n := range nodes[1:] {
 		require.NoError(t, n.Resume(ctx))
 	}
-	w.ended(t, run, runner.RunCancelled)
+	w.ended(t, run, model.RunCancelled)
 	w.waitAllHealthy(t, nodes[0])
 }

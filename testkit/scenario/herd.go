@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
@@ -29,7 +29,7 @@ func startJobSet(t testing.TB, w *World, name string, count int, held bool) *job
 	t.Helper()
 	mark := fmt.Sprintf("%s-%d", name, now())
 	h := &jobSet{w: w, agents: map[string]string{}, goOn: map[string]gate{}}
-	var jobs []runner.JobSpec
+	var jobs []model.JobSpec
 	for i := range count {
 		job := fmt.Sprint("work-", i)
 		own := mark + "-" + job
@@ -43,7 +43,7 @@ func startJobSet(t testing.TB, w *World, name string, count int, held bool) *job
 	h.run = w.submit(t, name, jobs...)
 	eventually(t, "each job has an agent", func() bool {
 		for _, j := range h.jobs(t) {
-			if l := j.Leases; len(l) == 1 && l[0].State == runner.LeaseActive && l[0].AcceptedAt != nil {
+			if l := j.Leases; len(l) == 1 && l[0].State == model.LeaseActive && l[0].AcceptedAt != nil {
 				h.agents[j.Name] = l[0].Agent
 			}
 		}
@@ -58,19 +58,19 @@ func (h *jobSet) begun(t testing.TB) {
 	t.Helper()
 	jobs := h.jobs(t)
 	eventually(t, "each job was started", func() bool {
-		return !slices.ContainsFunc(jobs, func(j runner.Job) bool { return h.w.starts(t, j.ID)[1] == 0 })
+		return !slices.ContainsFunc(jobs, func(j model.Job) bool { return h.w.starts(t, j.ID)[1] == 0 })
 	})
 }
 
-func (h *jobSet) jobs(t testing.TB) []runner.Job {
+func (h *jobSet) jobs(t testing.TB) []model.Job {
 	t.Helper()
-	var d runner.RunDocument
+	var d model.RunDocument
 	h.w.ask(t, http.MethodGet, "/v1/runs/"+h.run, nil, &d)
 	return d.Jobs
 }
 
 // job reads one of the jobs.
-func (h *jobSet) job(t testing.TB, name string) runner.Job {
+func (h *jobSet) job(t testing.TB, name string) model.Job {
 	t.Helper()
 	return h.w.job(t, h.run, name)
 }
@@ -80,7 +80,7 @@ func (h *jobSet) undisturbed(t testing.TB, name string) {
 	t.Helper()
 	eventually(t, "the log of "+name+" is whole", func() bool { return h.job(t, name).Leases[0].LogFinal })
 	j := h.job(t, name)
-	require.Equal(t, runner.JobSucceeded, j.State, j.Reason)
+	require.Equal(t, model.JobSucceeded, j.State, j.Reason)
 	require.Equal(t, 1, j.Attempt, "%s was repeated", name)
 	require.Equal(t, "before\nafter\n", j.Leases[0].OutputTail)
 	require.Equal(t, map[int]int{1: 1}, h.w.starts(t, j.ID), "starts of %s", name)
@@ -97,13 +97,13 @@ func CutAgents(t testing.TB, w *World, count int, span time.Duration) int {
 	}
 	elapse(t, span-time.Since(since))
 	for _, j := range h.jobs(t) {
-		require.Equal(t, runner.JobLeased, j.State, "a daemon heard of %s over a cut link", j.Name)
+		require.Equal(t, model.JobLeased, j.State, "a daemon heard of %s over a cut link", j.Name)
 	}
 	require.GreaterOrEqual(t, w.Relay().Dropped(), dropped+uint64(count), "not every agent was cut off")
 	for _, agent := range h.agents {
 		w.HealAgent(agent)
 	}
-	w.ended(t, h.run, runner.RunSucceeded)
+	w.ended(t, h.run, model.RunSucceeded)
 	for job := range h.agents {
 		h.undisturbed(t, job)
 	}
@@ -142,7 +142,7 @@ func KillDaemonsOfAgents(t testing.TB, w *World, count int) (hit int) {
 	for _, g := range h.goOn { // Let the remaining jobs finish. No kill hit their agents, because those happened to be reconnecting each time.
 		g.open(t)
 	}
-	w.ended(t, h.run, runner.RunSucceeded)
+	w.ended(t, h.run, model.RunSucceeded)
 	return hit
 }
 
@@ -183,20 +183,20 @@ func LoseLeases(t testing.TB, w *World, count int, span time.Duration, fault Age
 	for _, agent := range h.agents {
 		fault.Make(t, w, w.agentNamed(t, agent))
 	}
-	before := w.ended(t, h.run, runner.RunSucceeded).Jobs
+	before := w.ended(t, h.run, model.RunSucceeded).Jobs
 	elapse(t, span-time.Since(since))
 	for _, agent := range h.agents {
 		fault.Undo(t, w, w.agentNamed(t, agent))
 	}
-	var awake []runner.JobSpec
+	var awake []model.JobSpec
 	for job, agent := range h.agents {
 		awake = append(awake, shell("again-"+job, "true", agent))
 	}
-	w.ended(t, w.submit(t, "awake", awake...), runner.RunSucceeded)
+	w.ended(t, w.submit(t, "awake", awake...), model.RunSucceeded)
 	for i, j := range h.jobs(t) {
 		require.Equal(t, 2, j.Attempt, j.Name)
 		require.Len(t, j.Leases, 2)
-		require.Equal(t, runner.LeaseExpired, j.Leases[0].State, j.Name)
+		require.Equal(t, model.LeaseExpired, j.Leases[0].State, j.Name)
 		require.Equal(t, h.agents[j.Name], j.Leases[0].Agent)
 		require.NotContains(t, h.hit(), j.Leases[1].Agent, "%s was given to an agent that was not there", j.Name)
 		require.False(t, j.Leases[1].LeasedAt.Before(j.Leases[0].ExpiresAt), "%s was leased again before its lease was over", j.Name)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/disk"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/internal/product"
@@ -45,7 +45,7 @@ func StopOnHungStore(t testing.TB, w *World) {
 	require.NoError(t, victim.Resume(ctx))
 	w.waitAllHealthy(t, victim)
 	for _, run := range runs {
-		w.ended(t, run, runner.RunSucceeded)
+		w.ended(t, run, model.RunSucceeded)
 	}
 }
 

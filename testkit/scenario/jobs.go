@@ -14,7 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
-	"github.com/forgeyard/forgeyard/roles/scheduler"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
+	schedulermodel "github.com/forgeyard/forgeyard/roles/scheduler/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
@@ -46,24 +47,24 @@ func (g gate) open(t testing.TB) {
 func (g gate) wait() string { return "until [ -e " + string(g) + " ]; do sleep 0.05; done" }
 
 // shell returns a job that runs one shell script on an agent with the given labels.
-func shell(name, script string, labels ...string) runner.JobSpec {
-	return runner.JobSpec{Name: name, Argv: []string{"sh", "-c", script}, Labels: labels}
+func shell(name, script string, labels ...string) model.JobSpec {
+	return model.JobSpec{Name: name, Argv: []string{"sh", "-c", script}, Labels: labels}
 }
 
 // submit hands a run to any daemon.
-func (w *World) submit(t testing.TB, name string, jobs ...runner.JobSpec) string {
+func (w *World) submit(t testing.TB, name string, jobs ...model.JobSpec) string {
 	t.Helper()
-	return w.submitSpec(t, runner.RunSpec{Name: name, Jobs: jobs})
+	return w.submitSpec(t, model.RunSpec{Name: name, Jobs: jobs})
 }
 
-func (w *World) submitSpec(t testing.TB, spec runner.RunSpec) string {
+func (w *World) submitSpec(t testing.TB, spec model.RunSpec) string {
 	t.Helper()
 	return w.Accepted(t, 0, spec).ID
 }
 
 // Accepted submits a run to the i-th running daemon, and retries under the same key while the daemon is unavailable. A
 // daemon may refuse runs shortly after a PostgreSQL outage even though its status is healthy.
-func (w *World) Accepted(t testing.TB, i int, spec runner.RunSpec) runner.Run {
+func (w *World) Accepted(t testing.TB, i int, spec model.RunSpec) model.Run {
 	t.Helper()
 	ctx, key := bounded(t), uuid.New()
 	for {
@@ -95,11 +96,11 @@ func (w *World) running(t testing.TB) *fleet.Node {
 }
 
 // job reads one job of a run.
-func (w *World) job(t testing.TB, run, name string) runner.Job {
+func (w *World) job(t testing.TB, run, name string) model.Job {
 	t.Helper()
-	var d runner.RunDocument
+	var d model.RunDocument
 	w.ask(t, http.MethodGet, "/v1/runs/"+run, nil, &d)
-	i := slices.IndexFunc(d.Jobs, func(j runner.Job) bool { return j.Name == name })
+	i := slices.IndexFunc(d.Jobs, func(j model.Job) bool { return j.Name == name })
 	require.GreaterOrEqual(t, i, 0, "run %s has no job %s", run, name)
 	return d.Jobs[i]
 }
@@ -109,7 +110,7 @@ func (w *World) started(t testing.TB, run, name string) (agent string) {
 	t.Helper()
 	eventually(t, "job "+name+" runs", func() bool {
 		for _, l := range w.job(t, run, name).Leases {
-			if l.State == runner.LeaseActive && l.AcceptedAt != nil {
+			if l.State == model.LeaseActive && l.AcceptedAt != nil {
 				agent = l.Agent
 				return true
 			}
@@ -120,13 +121,13 @@ func (w *World) started(t testing.TB, run, name string) (agent string) {
 }
 
 // ended waits for the end of a run and returns it with its jobs.
-func (w *World) ended(t testing.TB, run string, want runner.RunState) runner.Run {
+func (w *World) ended(t testing.TB, run string, want model.RunState) model.Run {
 	t.Helper()
 	got, err := w.WaitRun(bounded(t), run)
 	require.NoError(t, err)
 	for _, j := range got.Jobs {
-		if want == runner.RunSucceeded {
-			require.Equal(t, runner.JobSucceeded, j.State, "%s: %s", j.Name, j.Reason)
+		if want == model.RunSucceeded {
+			require.Equal(t, model.JobSucceeded, j.State, "%s: %s", j.Name, j.Reason)
 		}
 	}
 	require.Equal(t, want, got.State)
@@ -134,10 +135,10 @@ func (w *World) ended(t testing.TB, run string, want runner.RunState) runner.Run
 }
 
 // waitsFor waits until a daemon reports the given reason why a job is waiting, and returns it.
-func (w *World) waitsFor(t testing.TB, run, job string, code scheduler.ReasonCode) (found scheduler.Reason) {
+func (w *World) waitsFor(t testing.TB, run, job string, code schedulermodel.ReasonCode) (found schedulermodel.Reason) {
 	t.Helper()
 	eventually(t, job+" waits for "+string(code), func() bool {
-		var why scheduler.WhyDocument
+		var why schedulermodel.WhyDocument
 		w.ask(t, http.MethodGet, "/v1/runs/"+run+"/why", nil, &why)
 		for _, j := range why.Jobs {
 			for _, r := range j.Reasons {

@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
-	"github.com/forgeyard/forgeyard/roles/scheduler"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
+	schedulermodel "github.com/forgeyard/forgeyard/roles/scheduler/model"
 )
 
 func contains(b []byte, text string) bool { return bytes.Contains(b, []byte(text)) }
@@ -29,13 +29,13 @@ sleep 600`)
 	agent := w.started(t, run, "tree")
 	const sleepers = 5
 	eventually(t, "the tree has grown", func() bool { return len(marked(t, word)) >= sleepers+2 })
-	w.ask(t, http.MethodPost, "/v1/runs/"+run+"/cancel", runner.CancelRequest{Reason: "no longer wanted"}, nil)
-	ended := w.ended(t, run, runner.RunCancelled).Jobs[0]
-	require.Equal(t, runner.Cancelled, ended.Leases[0].Outcome)
+	w.ask(t, http.MethodPost, "/v1/runs/"+run+"/cancel", model.CancelRequest{Reason: "no longer wanted"}, nil)
+	ended := w.ended(t, run, model.RunCancelled).Jobs[0]
+	require.Equal(t, model.Cancelled, ended.Leases[0].Outcome)
 	require.Contains(t, ended.Reason, "no longer wanted")
 	require.Empty(t, marked(t, word), "processes outlived the cancelled job")
 
-	w.ended(t, w.submit(t, "after-tree", shell("next", "true", agent)), runner.RunSucceeded)
+	w.ended(t, w.submit(t, "after-tree", shell("next", "true", agent)), model.RunSucceeded)
 }
 
 // RestAgent drains a busy agent and then quarantines it. Running jobs must finish, no new job may start there, and
@@ -47,16 +47,16 @@ func RestAgent(t testing.TB, w *World, agent string) {
 	for _, change := range []struct{ set, unset, state string }{{"drain", "undrain", "draining"}, {"quarantine", "release", "quarantined"}} {
 		w.ask(t, http.MethodPost, "/v1/agents/"+agent+"/"+change.set, map[string]string{"reason": "new disk"}, nil)
 		next := w.submit(t, "next", shell("next", "true", agent))
-		why := w.waitsFor(t, next, "next", scheduler.WaitsForCapacity)
+		why := w.waitsFor(t, next, "next", schedulermodel.WaitsForCapacity)
 		require.Len(t, why.Agents, 1)
 		require.Equal(t, agent, why.Agents[0].Agent)
 		require.Equal(t, change.state, why.Agents[0].State)
 		if change.set == "drain" {
 			g.open(t)
-			w.ended(t, running, runner.RunSucceeded)
+			w.ended(t, running, model.RunSucceeded)
 		}
-		require.Equal(t, runner.JobQueued, w.job(t, next, "next").State)
+		require.Equal(t, model.JobQueued, w.job(t, next, "next").State)
 		w.ask(t, http.MethodPost, "/v1/agents/"+agent+"/"+change.unset, nil, nil)
-		w.ended(t, next, runner.RunSucceeded)
+		w.ended(t, next, model.RunSucceeded)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
@@ -61,20 +61,20 @@ func StartPipeline(t testing.TB, w *World, word string) *Pipeline {
 	require.NoError(t, err)
 
 	p := &Pipeline{w: w, gates: map[string]gate{}, followers: map[string]*follower{}}
-	spec := runner.RunSpec{Name: word + "-run", Queue: word + "-queue", Source: digest}
+	spec := model.RunSpec{Name: word + "-run", Queue: word + "-queue", Source: digest}
 	for i, name := range pipelineJobs() {
 		p.gates[name] = w.gate(t, name)
-		j := runner.JobSpec{Name: name, Env: map[string]string{"WORD": word + "-env"}, Steps: []runner.Step{
+		j := model.JobSpec{Name: name, Env: map[string]string{"WORD": word + "-env"}, Steps: []model.Step{
 			{Name: word + "-step", Argv: []string{"sh", "say.sh", name, string(p.gates[name])}},
 		}}
 		switch name {
 		case "check":
-			j.Steps = append(j.Steps, runner.Step{Argv: []string{"sh", "-c", "echo $WORD; echo " + word + "-log"}})
+			j.Steps = append(j.Steps, model.Step{Argv: []string{"sh", "-c", "echo $WORD; echo " + word + "-log"}})
 		case "build":
-			j.Steps = append(j.Steps, runner.Step{Argv: []string{"sh", "make.sh"}})
-			j.Outputs = []runner.Output{{Name: "out", Path: "out"}}
+			j.Steps = append(j.Steps, model.Step{Argv: []string{"sh", "make.sh"}})
+			j.Outputs = []model.Output{{Name: "out", Path: "out"}}
 		case "test":
-			j.Steps = append(j.Steps, runner.Step{Argv: []string{"sh", "out/program"}}, runner.Step{Argv: []string{"sha256sum", "-c", "out/sums"}})
+			j.Steps = append(j.Steps, model.Step{Argv: []string{"sh", "out/program"}}, model.Step{Argv: []string{"sha256sum", "-c", "out/sums"}})
 		}
 		if i > 0 {
 			j.Needs = []string{pipelineJobs()[i-1]}
@@ -146,7 +146,7 @@ func (p *Pipeline) Let(t testing.TB, job string) {
 // must have printed each line once, exactly as the daemons serve it. Every daemon must serve the artifact of the "build" job.
 func (p *Pipeline) Check(t testing.TB) {
 	ctx := bounded(t)
-	run := p.w.ended(t, p.run, runner.RunSucceeded)
+	run := p.w.ended(t, p.run, model.RunSucceeded)
 	logs := map[string]string{}
 	for _, j := range run.Jobs {
 		require.Equal(t, 1, j.Attempt, "%s was repeated", j.Name)

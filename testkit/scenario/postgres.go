@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
@@ -58,7 +58,7 @@ func StopIdlePostgres(t testing.TB, w *World) {
 	w.restorePostgres(t)
 	_, after := w.owner(t, b.epoch)
 	require.Greater(t, after, b.epoch)
-	w.ended(t, w.submitSpec(t, fleet.ShellRun("after", 4, "true")), runner.RunSucceeded)
+	w.ended(t, w.submitSpec(t, fleet.ShellRun("after", 4, "true")), model.RunSucceeded)
 }
 
 // windows returns how many consecutive backoff periods (1 s, 2 s, 4 s and so on) begin within span.

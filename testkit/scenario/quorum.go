@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/health"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/history"
 )
@@ -43,7 +43,7 @@ func LoseQuorum(t testing.TB, w *World, running int) {
 	waiting, err := w.Submit(ctx, 1, fleet.ShellRun("waiting", running, "true"))
 	require.NoError(t, err, "a run is accepted without a quorum")
 	g.open(t)
-	w.ended(t, held.ID, runner.RunSucceeded)
+	w.ended(t, held.ID, model.RunSucceeded)
 	require.Zero(t, w.count(t, `SELECT count(*) FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE j.run_id = $1`, waiting.ID), "a job was leased without a quorum")
 	_, grants := w.moves(t, lost+int64(stopsWithin), now())
 	require.Zero(t, grants, "a role was granted without a quorum")
@@ -53,7 +53,7 @@ func LoseQuorum(t testing.TB, w *World, running int) {
 	})
 	require.NoError(t, w.MendAll())
 	w.owner(t, before)
-	w.ended(t, waiting.ID, runner.RunSucceeded)
+	w.ended(t, waiting.ID, model.RunSucceeded)
 	for _, n := range w.Nodes() {
 		w.waitAllHealthy(t, n)
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
@@ -91,7 +92,7 @@ func LoseCompletionReply(t testing.TB, w *World) {
 	n, before := w.loseReply(t, completeStatement)
 	run := w.submitSpec(t, fleet.ShellRun("completed", jobs, "true"))
 	w.waitReplyLost(t, n, before)
-	for _, j := range w.ended(t, run, runner.RunSucceeded).Jobs {
+	for _, j := range w.ended(t, run, model.RunSucceeded).Jobs {
 		require.Equal(t, 1, j.Attempt, "%s was repeated", j.Name)
 		require.Equal(t, map[int]int{1: 1}, w.starts(t, j.ID))
 	}
@@ -125,7 +126,7 @@ func (w *World) waitReplyLost(t testing.TB, n *fleet.Node, before uint64) {
 			return
 		}
 		require.NoError(t, bounded(t).Err())
-		w.ended(t, w.submitSpec(t, fleet.ShellRun(fmt.Sprint("more-", i), 8, "true")), runner.RunSucceeded)
+		w.ended(t, w.submitSpec(t, fleet.ShellRun(fmt.Sprint("more-", i), 8, "true")), model.RunSucceeded)
 	}
 }
 
@@ -136,11 +137,11 @@ func LoseSubmissionReply(t testing.TB, w *World) {
 	runs := func() int { return w.count(t, `SELECT count(*) FROM forge.runs WHERE idempotency_key = $1`, key) }
 	// First wait until every daemon accepts a run. After a PostgreSQL outage, a daemon refuses submissions for up to 2 s, until it has counted the queue again.
 	for i := range nodes {
-		w.ended(t, w.Accepted(t, i, fleet.ShellRun("before", 1, "true")).ID, runner.RunSucceeded)
+		w.ended(t, w.Accepted(t, i, fleet.ShellRun("before", 1, "true")).ID, model.RunSucceeded)
 	}
 	before := nodes[0].Proxy().LostReplies()
 	nodes[0].Proxy().LoseReply(fleet.Loss{SQL: submitStatement})
-	spec := runner.RunSpec{Name: key, Jobs: []runner.JobSpec{shell("only", "true")}}
+	spec := model.RunSpec{Name: key, Jobs: []model.JobSpec{shell("only", "true")}}
 	status, told := w.post(t, nodes[0], key, spec)
 	require.Equal(t, before+1, nodes[0].Proxy().LostReplies(), "no reply was lost; status %d", status)
 	require.Equal(t, 1, runs(), "the submission was not committed")
@@ -150,12 +151,12 @@ func LoseSubmissionReply(t testing.TB, w *World) {
 		require.Equal(t, told, run, "a daemon that read the truth read another one")
 	}
 	require.Equal(t, 1, runs(), "the submission was done twice")
-	w.ended(t, run, runner.RunSucceeded)
+	w.ended(t, run, model.RunSucceeded)
 	t.Logf("a submission's reply was lost: status %d, and %d when it was sent again", status, again)
 }
 
 // post submits a run with an idempotency key through one daemon. It returns the HTTP status and the run.
-func (w *World) post(t testing.TB, n *fleet.Node, key string, spec runner.RunSpec) (status int, run string) {
+func (w *World) post(t testing.TB, n *fleet.Node, key string, spec model.RunSpec) (status int, run string) {
 	t.Helper()
 	body, err := json.Marshal(spec)
 	require.NoError(t, err)
@@ -166,7 +167,7 @@ func (w *World) post(t testing.TB, n *fleet.Node, key string, spec runner.RunSpe
 	resp, err := http.DefaultClient.Do(req)
 	require.NoError(t, err)
 	defer resp.Body.Close()
-	var got runner.Run
+	var got model.Run
 	if resp.StatusCode < 300 {
 		require.NoError(t, json.NewDecoder(resp.Body).Decode(&got))
 	}

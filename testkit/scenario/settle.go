@@ -15,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/history"
 	"github.com/forgeyard/forgeyard/testkit/linear"
@@ -85,7 +86,7 @@ func (w *World) FillSlots(t testing.TB) (slots int) {
 		return len(held) == slots
 	})
 	goOn.open(t)
-	w.ended(t, run.ID, runner.RunSucceeded)
+	w.ended(t, run.ID, model.RunSucceeded)
 	require.Equal(t, slots, w.count(t, `SELECT count(*) FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE j.run_id = $1`, run.ID), "a slot lost its job")
 	return slots
 }

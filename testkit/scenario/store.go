@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // largeLog is a script whose log must go to the artifact store, because it is too large to be sent inline when the job completes.
@@ -22,12 +22,12 @@ func StoreAway(t testing.TB, w *World) {
 	ctx := bounded(t)
 	g := w.gate(t, "store")
 	build := shell("build", "echo 42 > answer")
-	build.Outputs = []runner.Output{{Name: "answer", Path: "answer"}}
+	build.Outputs = []model.Output{{Name: "answer", Path: "answer"}}
 	hold := shell("hold", g.wait())
 	use := shell("use", "cat answer")
 	use.Needs = []string{"build", "hold"}
 	run := w.submit(t, "bytes", build, hold, use)
-	eventually(t, "the artifact is stored", func() bool { return w.job(t, run, "build").State == runner.JobSucceeded })
+	eventually(t, "the artifact is stored", func() bool { return w.job(t, run, "build").State == model.JobSucceeded })
 	eventually(t, "its log is stored", func() bool { return w.job(t, run, "build").Leases[0].LogFinal })
 
 	store, away := filepath.Join(w.Dir(), "cas"), filepath.Join(w.Dir(), "cas.away")
@@ -42,13 +42,13 @@ func StoreAway(t testing.TB, w *World) {
 	})
 	require.Contains(t, note, "waiting for the output answer of build")
 	plain := w.submit(t, "plain", shell("plain", largeLog))
-	require.False(t, w.ended(t, plain, runner.RunSucceeded).Jobs[0].Leases[0].LogFinal, "a log was stored in a store that is away")
+	require.False(t, w.ended(t, plain, model.RunSucceeded).Jobs[0].Leases[0].LogFinal, "a log was stored in a store that is away")
 	_, err := w.Upload(ctx, t.TempDir())
 	require.ErrorContains(t, err, "FY-CAS-001")
-	require.Equal(t, runner.JobLeased, w.job(t, run, "use").State)
+	require.Equal(t, model.JobLeased, w.job(t, run, "use").State)
 
 	require.NoError(t, os.Rename(away, store))
-	done := w.ended(t, run, runner.RunSucceeded)
+	done := w.ended(t, run, model.RunSucceeded)
 	require.Equal(t, 1, done.Jobs[2].Attempt)
 	require.Equal(t, "42\n", done.Jobs[2].Leases[0].OutputTail)
 	eventually(t, "the log arrives", func() bool { return w.job(t, plain, "plain").Leases[0].LogFinal })
@@ -69,12 +69,12 @@ func Canary(t testing.TB, w *World, word string) {
 // NoEntries requires that a run with a log and an artifact adds nothing to the Raft log.
 func NoEntries(t testing.TB, w *World, word string) {
 	j := shell(word+"-job", "echo "+word+"-log; echo "+word+"-file > file")
-	j.Outputs = []runner.Output{{Name: "file", Path: "file"}}
+	j.Outputs = []model.Output{{Name: "file", Path: "file"}}
 	added := uint64(1)
 	// Try several times. On an overloaded test machine a role may fail over, which adds an unrelated Raft entry.
 	for try := 0; added > 0 && try < tries; try++ {
 		before := w.settledIndex(t)
-		w.ended(t, w.submit(t, word+"-quiet", j), runner.RunSucceeded)
+		w.ended(t, w.submit(t, word+"-quiet", j), model.RunSucceeded)
 		added = w.settledIndex(t) - before
 	}
 	require.Zero(t, added, "a run was proposed to Raft")

@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/history"
 )
@@ -55,11 +55,11 @@ func (w *World) Traffic(t testing.TB) (stop func()) {
 
 // Submit is like Fleet.Submit, but uses a new idempotency key and records the outcome, which Judge compares with the
 // database.
-func (w *World) Submit(ctx context.Context, i int, spec runner.RunSpec) (runner.Run, error) {
+func (w *World) Submit(ctx context.Context, i int, spec model.RunSpec) (model.Run, error) {
 	return w.submitAs(ctx, uuid.New(), i, spec)
 }
 
-func (w *World) submitAs(ctx context.Context, key uuid.UUID, i int, spec runner.RunSpec) (runner.Run, error) {
+func (w *World) submitAs(ctx context.Context, key uuid.UUID, i int, spec model.RunSpec) (model.Run, error) {
 	run, err := w.SubmitKeyed(ctx, i, key.String(), spec)
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/history"
@@ -27,8 +28,8 @@ func (w *world) replace(gone *bubble.Node) {
 	w.side.Go(func() {
 		var token membership.Token
 		w.until("token: "+n.Name, func(ctx context.Context, i int) error {
-			var added membership.Added
-			_, err := w.node(i).Ask(ctx, http.MethodPost, "/v1/cluster/add", nil, membership.AddRequest{Node: n.ID, Name: n.Name}, &added)
+			var added model.Added
+			_, err := w.node(i).Ask(ctx, http.MethodPost, "/v1/cluster/add", nil, model.AddRequest{Node: n.ID, Name: n.Name}, &added)
 			token = membership.Token(added.Token)
 			return err
 		})
@@ -41,7 +42,7 @@ func (w *world) replace(gone *bubble.Node) {
 			w.until("recorded as removed: "+gone.Name, func(ctx context.Context, _ int) error { return w.recordRemoved(ctx, gone.ID) })
 		}
 		promoted := w.until("promoted: "+n.Name, func(ctx context.Context, i int) error {
-			_, err := w.node(i).Ask(ctx, http.MethodPost, "/v1/cluster/promote", nil, membership.PromoteRequest{Node: n.ID.String()}, nil)
+			_, err := w.node(i).Ask(ctx, http.MethodPost, "/v1/cluster/promote", nil, model.PromoteRequest{Node: n.ID.String()}, nil)
 			return err
 		})
 		if promoted {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/internal/dbclock"
@@ -25,11 +26,11 @@ const (
 )
 
 // token asks one daemon after the other for a join token; "" when none gave one in time.
-func (w *world) token(ctx context.Context, node string, id membership.AddRequest) membership.Token {
+func (w *world) token(ctx context.Context, node string, id model.AddRequest) membership.Token {
 	ctx, cancel := context.WithTimeout(ctx, tokenTimeout)
 	defer cancel()
 	for i := 0; ctx.Err() == nil; i++ {
-		var added membership.Added
+		var added model.Added
 		if _, err := w.node(i).Ask(ctx, http.MethodPost, "/v1/cluster/add", nil, id, &added); err == nil {
 			return membership.Token(added.Token)
 		}
@@ -42,7 +43,7 @@ func (w *world) token(ctx context.Context, node string, id membership.AddRequest
 // raceForToken has three processes use one join token concurrently. The two "twins" have different certificates for the node
 // that the token was issued to, and at most one of them may succeed. The "thief" has another node's certificate, and must fail.
 func (w *world) raceForToken(ctx context.Context, twins [2]*bubble.Stranger, thief *bubble.Stranger) {
-	token := w.token(ctx, "twins", membership.AddRequest{Node: twins[0].ID})
+	token := w.token(ctx, "twins", model.AddRequest{Node: twins[0].ID})
 	if token == "" {
 		return
 	}
@@ -72,7 +73,7 @@ func decided(err error) bool { return err == nil || errors.Is(err, store.ErrToke
 // redeemExpired redeems an expired token.
 func (w *world) redeemExpired(ctx context.Context, late *bubble.Stranger) {
 	const life = time.Second
-	token := w.token(ctx, "late", membership.AddRequest{Node: late.ID, TTL: life.String()})
+	token := w.token(ctx, "late", model.AddRequest{Node: late.ID, TTL: life.String()})
 	if token == "" {
 		return
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/history"
 )
@@ -108,9 +109,9 @@ func (tr *traffic) fill(ctx context.Context, jobs int, each time.Duration) {
 	tr.mu.Lock()
 	key := tr.newKey()
 	tr.mu.Unlock()
-	spec := runner.RunSpec{Name: "fill"}
+	spec := model.RunSpec{Name: "fill"}
 	for n := range jobs {
-		spec.Jobs = append(spec.Jobs, runner.JobSpec{Name: fmt.Sprintf("job-%d", n), Argv: []string{fills, strconv.FormatInt(each.Milliseconds(), 10)}})
+		spec.Jobs = append(spec.Jobs, model.JobSpec{Name: fmt.Sprintf("job-%d", n), Argv: []string{fills, strconv.FormatInt(each.Milliseconds(), 10)}})
 	}
 	tr.submit(ctx, 0, key, spec)
 }
@@ -127,18 +128,18 @@ func (tr *traffic) newKey() (key uuid.UUID) {
 
 // next generates an idempotency key and a random run of one to three jobs. Each job may depend on the
 // previous one. On average, one job in four fails on its first attempt.
-func (tr *traffic) next(i int) (uuid.UUID, runner.RunSpec) {
+func (tr *traffic) next(i int) (uuid.UUID, model.RunSpec) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	key := tr.newKey()
-	spec := runner.RunSpec{Name: fmt.Sprintf("run-%d", i), Queue: fmt.Sprintf("queue-%d", i%2)}
+	spec := model.RunSpec{Name: fmt.Sprintf("run-%d", i), Queue: fmt.Sprintf("queue-%d", i%2)}
 	for n := range 1 + tr.rnd.IntN(3) {
 		program := works
 		if tr.rnd.IntN(4) == 0 {
 			program = failsFirst
 		}
-		job := runner.JobSpec{
-			Name: fmt.Sprintf("job-%d", n), Retries: 1, AttemptLimit: runner.MaxAttemptLimit,
+		job := model.JobSpec{
+			Name: fmt.Sprintf("job-%d", n), Retries: 1, AttemptLimit: model.MaxAttemptLimit,
 			Argv: []string{program, strconv.Itoa(50 + tr.rnd.IntN(int(workMost.Milliseconds())))},
 		}
 		if n > 0 && tr.rnd.IntN(2) == 0 {
@@ -150,10 +151,10 @@ func (tr *traffic) next(i int) (uuid.UUID, runner.RunSpec) {
 }
 
 // submit asks one daemon after the other until one accepts or refuses the run.
-func (tr *traffic) submit(ctx context.Context, i int, key uuid.UUID, spec runner.RunSpec) {
+func (tr *traffic) submit(ctx context.Context, i int, key uuid.UUID, spec model.RunSpec) {
 	header := http.Header{runner.IdempotencyHeader: {key.String()}}
 	for try := i; ctx.Err() == nil; try++ {
-		var run runner.RunDocument
+		var run model.RunDocument
 		asked := time.Now()
 		status, err := tr.node(try).Ask(ctx, http.MethodPost, "/v1/runs", header, spec, &run)
 		if took := time.Since(asked); took > slowAnswer {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
@@ -62,7 +62,7 @@ func send(c *client.Client, submit bool) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	if submit {
-		return c.Post(ctx, "/v1/runs", rand.Text(), fleet.ShellRun("request", 1, "true"), &runner.RunDocument{})
+		return c.Post(ctx, "/v1/runs", rand.Text(), fleet.ShellRun("request", 1, "true"), &model.RunDocument{})
 	}
-	return c.Get(ctx, "/v1/agents", nil, &runner.AgentListDocument{})
+	return c.Get(ctx, "/v1/agents", nil, &model.AgentListDocument{})
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/config"
-	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/deploy/deploytest"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
@@ -84,7 +84,7 @@ func artifactOf(version int) []byte { return deploytest.Artifact(strconv.Itoa(ve
 
 // deploy deploys the given version of the test policy module, waits for the result, and reports whether it went live.
 func (t *Traffic) deploy(version int) bool {
-	var target deploy.Target
+	var target model.Target
 	for n := version; target.ID == "" || !target.State.Final(); n++ {
 		switch {
 		case t.ctx.Err() != nil:
@@ -98,15 +98,15 @@ func (t *Traffic) deploy(version int) bool {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if target.State == deploy.Live {
+	if target.State == model.Live {
 		t.live = version
 	}
-	return target.State == deploy.Live
+	return target.State == model.Live
 }
 
 // version returns the version that the nth daemon's deployed module reports, or 0 if it does not answer.
 func (t *Traffic) version(n int) int {
-	var r deploy.HookResult
+	var r model.HookResult
 	t.call(n, http.MethodPost, deploytest.VersionHook, "", nil, &r)
 	version, _ := strconv.Atoi(r.Message)
 	return version
@@ -156,16 +156,16 @@ SELECT format('live target %s did not replace the live one before it', id) FROM 
 
 // Verdict returns the number of deployment requests in each state, and an error that lists every
 // violated invariant. Call it after Stop has returned true.
-func (t *Traffic) Verdict(ctx context.Context, c *pgx.Conn) (map[deploy.State]int, error) {
+func (t *Traffic) Verdict(ctx context.Context, c *pgx.Conn) (map[model.State]int, error) {
 	t.Wait()
 	rows, _ := c.Query(ctx, violationsSQL)
 	violations, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	for _, v := range violations {
 		err = errors.Join(err, errors.New(v))
 	}
-	counts, states := map[deploy.State]int{}, map[string]deploy.State{}
+	counts, states := map[model.State]int{}, map[string]model.State{}
 	var revision string
-	var state deploy.State
+	var state model.State
 	rows, _ = c.Query(ctx, `SELECT revision, state FROM forge.deploy_targets`)
 	_, failed := pgx.ForEachRow(rows, []any{&revision, &state}, func() error {
 		if states[revision] != "" {
@@ -176,7 +176,7 @@ func (t *Traffic) Verdict(ctx context.Context, c *pgx.Conn) (map[deploy.State]in
 		return nil
 	})
 	for version := range t.answered {
-		if state := states[deploytest.Revision(artifactOf(version))]; state != deploy.Live {
+		if state := states[deploytest.Revision(artifactOf(version))]; state != model.Live {
 			err = errors.Join(err, fmt.Errorf("the code of version %d answered, but its target is %s", version, state))
 		}
 	}

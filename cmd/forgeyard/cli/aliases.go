@@ -3,28 +3,21 @@
 package cli
 
 import (
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/runcmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
 // These types are defined and documented in the internal packages.
 type (
-	Event           = runcmd.Event
-	Fetched         = runcmd.Fetched
-	FetchedDocument = runcmd.FetchedDocument
-	IO              = shell.IO
-	LogLine         = runcmd.LogLine
+	IO = shell.IO
 )
 
 // Constants that the internal packages define and document.
 const (
-	ExitDegraded    = shell.ExitDegraded
 	ExitDenied      = shell.ExitDenied
 	ExitFailed      = shell.ExitFailed
 	ExitInterrupted = shell.ExitInterrupted
 	ExitOK          = shell.ExitOK
 	ExitRefused     = shell.ExitRefused
-	ExitUnhealthy   = shell.ExitUnhealthy
 	ExitUnknown     = shell.ExitUnknown
 	ExitUsage       = shell.ExitUsage
 )

@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/runcmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 func TestEventsCommandShowsOneRunsEvents(t *testing.T) {
@@ -58,7 +58,7 @@ func TestEventsResumeAfterDisconnects(t *testing.T) {
 		defer mu.Unlock()
 		run := waiting()
 		if left < cuts/2 { // Half of the disconnects happen during the run, and half after it.
-			run.State = runner.RunSucceeded
+			run.State = model.RunSucceeded
 		}
 		access.WriteJSON(w, http.StatusOK, run)
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // dead returns an address at which nobody listens. The port stays bound, so that the test's next server cannot get it.
@@ -164,7 +165,7 @@ func TestWriteRequestIsResentOnlyIfItHadNoEffect(t *testing.T) {
 		"POST /v1/runs": func(w http.ResponseWriter, r *http.Request) {
 			second++
 			require.Equal(t, "my-key", r.Header.Get(runner.IdempotencyHeader))
-			access.WriteJSON(w, http.StatusCreated, run(runner.RunRunning))
+			access.WriteJSON(w, http.StatusCreated, run(model.RunRunning))
 		},
 	}.serve(t)
 	lost := &cluster.Error{Kind: cluster.TransportFailure, Code: "FY-RAFT-007", Message: "no answer", OutcomeUnknown: true}

@@ -16,13 +16,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // screen holds the fake terminal of one CLI invocation, and the output that was written to it.
@@ -157,33 +157,34 @@ func noQuorum() health.ClusterStatus {
 	return s
 }
 
-func forest() actors.Forest {
-	return actors.Forest{APIVersion: shell.APIVersion, Kind: "ActorTree", ObservedAt: when(), Node: id(2), NodeName: "node-b", DeadLetters: 3, Actors: []actors.ActorInfo{
-		{Path: "root", Kind: actors.KindRoot, State: "running", StartedAt: when()},
-		{Path: "roles/SchedulerLeader/42", Kind: actors.KindRole, State: "running", Role: fsm.SchedulerLeader, Epoch: 42, GuardState: cluster.GuardActive,
-			MailboxDepth: 2, OldestMessageAge: 35 * time.Millisecond, Messages: 991, StartedAt: when(), LastScan: actors.Scan{Result: "12 active leases"}},
-		{Path: "roles/SchedulerLeader/42/lease", Kind: actors.KindLoop, State: "running", Role: fsm.SchedulerLeader, Epoch: 42, Restarts: 1,
+func forest() model.Forest {
+	return model.Forest{APIVersion: shell.APIVersion, Kind: "ActorTree", ObservedAt: when(), Node: id(2), NodeName: "node-b", DeadLetters: 3, Actors: []model.ActorInfo{
+		{Path: "root", Kind: model.KindRoot, State: "running", StartedAt: when()},
+		{Path: "roles/SchedulerLeader/42", Kind: model.KindRole, State: "running", Role: fsm.SchedulerLeader, Epoch: 42, GuardState: cluster.GuardActive,
+			MailboxDepth: 2, OldestMessageAge: 35 * time.Millisecond, Messages: 991, StartedAt: when(),
+			LastScan: model.ActorScan{Result: "12 active leases"}},
+		{Path: "roles/SchedulerLeader/42/lease", Kind: model.KindLoop, State: "running", Role: fsm.SchedulerLeader, Epoch: 42, Restarts: 1,
 			LastFailure: "panic: row 7", StartedAt: when()},
 	}}
 }
 
-func run(state runner.RunState) runner.RunDocument {
-	exit, took := 2, runner.Duration(1500*time.Millisecond)
-	d := runner.RunDocument{APIVersion: shell.APIVersion, Kind: "Run", Run: runner.Run{
-		ID: "01JDVW0000000000000000RUN1", Name: "build", State: state, SubmittedAt: when(), Counts: runner.Counts{Succeeded: 1, Failed: 1},
-		Jobs: []runner.Job{
-			{ID: "01JDVW0000000000000000JOB1", Name: "vet", Steps: []runner.Step{{Argv: []string{"go", "vet", "./..."}}}, State: runner.JobSucceeded, Attempt: 1, AttemptLimit: 3,
-				Leases: []runner.Lease{{ID: "01JDVW000000000000000LEAS1", Attempt: 1, Agent: "agent-1", Epoch: 41, State: runner.LeaseDone, Outcome: runner.Succeeded, ExitCode: new(int), Duration: &took}}},
-			{ID: "01JDVW0000000000000000JOB2", Name: "test", Steps: []runner.Step{{Argv: []string{"go", "test"}}}, State: runner.JobFailed, Attempt: 2, AttemptLimit: 3, Reason: "exit status 2",
-				Leases: []runner.Lease{{ID: "01JDVW000000000000000LEAS0", Attempt: 1, Agent: "agent-1", Epoch: 41, State: runner.LeaseExpired, EndedAt: later(time.Minute), Reason: "the lease expired"}, {ID: "01JDVW000000000000000LEAS2", Attempt: 2, Agent: "agent-2", Epoch: 42, State: runner.LeaseDone, Outcome: runner.Failed, ExitCode: &exit, Duration: &took,
+func run(state runs.RunState) runs.RunDocument {
+	exit, took := 2, runs.Duration(1500*time.Millisecond)
+	d := runs.RunDocument{APIVersion: shell.APIVersion, Kind: "Run", Run: runs.Run{
+		ID: "01JDVW0000000000000000RUN1", Name: "build", State: state, SubmittedAt: when(), Counts: runs.Counts{Succeeded: 1, Failed: 1},
+		Jobs: []runs.Job{
+			{ID: "01JDVW0000000000000000JOB1", Name: "vet", Steps: []runs.Step{{Argv: []string{"go", "vet", "./..."}}}, State: runs.JobSucceeded, Attempt: 1, AttemptLimit: 3,
+				Leases: []runs.Lease{{ID: "01JDVW000000000000000LEAS1", Attempt: 1, Agent: "agent-1", Epoch: 41, State: runs.LeaseDone, Outcome: runs.Succeeded, ExitCode: new(int), Duration: &took}}},
+			{ID: "01JDVW0000000000000000JOB2", Name: "test", Steps: []runs.Step{{Argv: []string{"go", "test"}}}, State: runs.JobFailed, Attempt: 2, AttemptLimit: 3, Reason: "exit status 2",
+				Leases: []runs.Lease{{ID: "01JDVW000000000000000LEAS0", Attempt: 1, Agent: "agent-1", Epoch: 41, State: runs.LeaseExpired, EndedAt: later(time.Minute), Reason: "the lease expired"}, {ID: "01JDVW000000000000000LEAS2", Attempt: 2, Agent: "agent-2", Epoch: 42, State: runs.LeaseDone, Outcome: runs.Failed, ExitCode: &exit, Duration: &took,
 					OutputTail: "--- FAIL: TestX\n\x1b[31mred\n"}}},
 		},
 	}}
 	switch state {
-	case runner.RunRunning:
-		d.Counts = runner.Counts{Queued: 1, Leased: 1}
-	case runner.RunSucceeded:
-		d.Counts, d.Jobs = runner.Counts{Succeeded: 1}, d.Jobs[:1]
+	case runs.RunRunning:
+		d.Counts = runs.Counts{Queued: 1, Leased: 1}
+	case runs.RunSucceeded:
+		d.Counts, d.Jobs = runs.Counts{Succeeded: 1}, d.Jobs[:1]
 	}
 	return d
 }

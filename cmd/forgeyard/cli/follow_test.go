@@ -19,20 +19,21 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 func TestRunSubmitSendsTheRunSpecification(t *testing.T) {
-	var got runner.RunSpec
+	var got model.RunSpec
 	url := fleet{"POST /v1/runs": func(w http.ResponseWriter, r *http.Request) {
 		require.NoError(t, access.ReadJSON(w, r, &got))
 		require.NotEmpty(t, r.Header.Get(runner.IdempotencyHeader))
-		access.WriteJSON(w, http.StatusCreated, run(runner.RunRunning))
+		access.WriteJSON(w, http.StatusCreated, run(model.RunRunning))
 	}}.serve(t)
 	s := invoke(t, []string{url}, nil, "run", "submit", "--label", "linux", "--env", "A=b=c", "--job-timeout", "90s", "--", "/usr/bin/go", "version", "--flag")
 	require.Zero(t, s.code, s.err.String())
 	require.Equal(t, "submitted run 01JDVW0000000000000000RUN1 (1 job)\nnext: forgeyard run show 01JDVW0000000000000000RUN1\n", s.out.String())
-	require.Equal(t, runner.RunSpec{Name: "go", Jobs: []runner.JobSpec{{
-		Name: "go", Argv: []string{"/usr/bin/go", "version", "--flag"}, Env: map[string]string{"A": "b=c"}, Labels: []string{"linux"}, Timeout: runner.Duration(90e9),
+	require.Equal(t, model.RunSpec{Name: "go", Jobs: []model.JobSpec{{
+		Name: "go", Argv: []string{"/usr/bin/go", "version", "--flag"}, Env: map[string]string{"A": "b=c"}, Labels: []string{"linux"}, Timeout: model.Duration(90e9),
 	}}}, got)
 
 	path := filepath.Join(t.TempDir(), "run.ron")
@@ -41,11 +42,11 @@ func TestRunSubmitSendsTheRunSpecification(t *testing.T) {
 		`{"name": "r", "jobs": [{"name": "j", "argv": ["go", "vet"], "timeout": "5m", "env": {"K": "v"}}]}`,
 	} {
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
-		want := runner.RunSpec{Name: "r", Jobs: []runner.JobSpec{{Name: "j", Argv: []string{"go", "vet"}, Env: map[string]string{"K": "v"}, Timeout: runner.Duration(300e9)}}}
-		got = runner.RunSpec{}
+		want := model.RunSpec{Name: "r", Jobs: []model.JobSpec{{Name: "j", Argv: []string{"go", "vet"}, Env: map[string]string{"K": "v"}, Timeout: model.Duration(300e9)}}}
+		got = model.RunSpec{}
 		require.Zero(t, invoke(t, []string{url}, nil, "run", "submit", path).code)
 		require.Equal(t, want, got)
-		got = runner.RunSpec{}
+		got = model.RunSpec{}
 		require.Zero(t, invoke(t, []string{url}, func(s *screen) { s.In = strings.NewReader(text) }, "run", "submit", "-").code)
 		require.Equal(t, want, got)
 	}
@@ -75,24 +76,24 @@ func answers(docs ...any) func(http.ResponseWriter, *http.Request) {
 
 func TestSubmitWaitExitsWithTheRunsResult(t *testing.T) {
 	t.Parallel()
-	for end, want := range map[runner.RunState]int{runner.RunSucceeded: shell.ExitOK, runner.RunFailed: shell.ExitFailed} {
+	for end, want := range map[model.RunState]int{model.RunSucceeded: shell.ExitOK, model.RunFailed: shell.ExitFailed} {
 		url := fleet{
-			"POST /v1/runs": run(runner.RunRunning),
+			"POST /v1/runs": run(model.RunRunning),
 			// The command keeps waiting through a failover.
-			"GET /v1/runs/01JDVW0000000000000000RUN1": answers(run(runner.RunRunning), cluster.ErrNoQuorum, run(end)),
+			"GET /v1/runs/01JDVW0000000000000000RUN1": answers(run(model.RunRunning), cluster.ErrNoQuorum, run(end)),
 		}.serve(t)
 		s := invoke(t, []string{url}, nil, "run", "submit", "--wait", "--", "true")
 		require.Equal(t, want, s.code, s.err.String())
 		require.True(t, strings.HasPrefix(s.err.String(), "run 01JDVW0000000000000000RUN1: 1 queued, 1 running, 0 done\n"), s.err.String())
 		require.True(t, strings.HasPrefix(s.out.String(), string(end)+"  build"), s.out.String())
-		if end == runner.RunFailed {
+		if end == model.RunFailed {
 			require.Contains(t, s.err.String(), "FY-CLI-007")
 		}
 	}
 }
 
 func TestWaitStopsOnAPermanentError(t *testing.T) {
-	url := fleet{"POST /v1/runs": run(runner.RunRunning)}.serve(t)
+	url := fleet{"POST /v1/runs": run(model.RunRunning)}.serve(t)
 	s := invoke(t, []string{url}, nil, "run", "submit", "--wait", "--", "true")
 	require.Equal(t, shell.ExitFailed, s.code)
 	require.Contains(t, s.err.String(), "FY-API-002")
@@ -100,8 +101,8 @@ func TestWaitStopsOnAPermanentError(t *testing.T) {
 
 func TestInterruptingSubmitWaitDoesNotCancelTheRun(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	url := fleet{"POST /v1/runs": run(runner.RunRunning), "GET /v1/runs/01JDVW0000000000000000RUN1": func(w http.ResponseWriter, _ *http.Request) {
-		access.WriteJSON(w, http.StatusOK, run(runner.RunRunning))
+	url := fleet{"POST /v1/runs": run(model.RunRunning), "GET /v1/runs/01JDVW0000000000000000RUN1": func(w http.ResponseWriter, _ *http.Request) {
+		access.WriteJSON(w, http.StatusOK, run(model.RunRunning))
 		cancel()
 	}}.serve(t)
 	s := &screen{}

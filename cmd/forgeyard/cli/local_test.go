@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/config"
-	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/codes"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/clustercmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
@@ -134,7 +134,7 @@ func TestVersionCommandPrintsTheVersion(t *testing.T) {
 
 func TestClusterAddPrintsTheNextStep(t *testing.T) {
 	node := fsm.NodeID{1, 15: 4}
-	f := fleet{"POST /v1/cluster/add": membership.Added{APIVersion: shell.APIVersion, Kind: "JoinToken", Node: node, Name: "node-d", Token: "fyj_secret", TTLSeconds: 900}}
+	f := fleet{"POST /v1/cluster/add": model.Added{APIVersion: shell.APIVersion, Kind: "JoinToken", Node: node, Name: "node-d", Token: "fyj_secret", TTLSeconds: 900}}
 	url := f.serve(t)
 	s := invoke(t, []string{url}, nil, "cluster", "add", node.String(), "--name", "node-d")
 	require.Zero(t, s.code, s.err.String())
@@ -156,7 +156,7 @@ func TestClusterAddPrintsTheNextStep(t *testing.T) {
 func TestPromoteAsksForConfirmationBeforeMakingASecondVoter(t *testing.T) {
 	single := healthy()
 	single.Quorum.VotersTotal, single.Members = 1, single.Members[:1]
-	f := fleet{"GET /v1/cluster/status": single, "POST /v1/cluster/promote": membership.Promoted{APIVersion: shell.APIVersion, Kind: "Promotion", Name: "node-b", Voters: 2}}
+	f := fleet{"GET /v1/cluster/status": single, "POST /v1/cluster/promote": model.Promoted{APIVersion: shell.APIVersion, Kind: "Promotion", Name: "node-b", Voters: 2}}
 	url := f.serve(t)
 	s := invoke(t, []string{url}, nil, "cluster", "promote", "node-b")
 	require.Equal(t, shell.ExitRefused, s.code, "nobody is there to ask")

@@ -11,12 +11,13 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/admin"
+	clustermodel "github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/fleetchoice"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
@@ -69,7 +70,7 @@ func (a *app) unconfirmed(ctx context.Context, authority fsm.CertificateID) (hos
 	}
 	agentList, err := shell.Call(ctx, a.App, (*client.Client).Agents)
 	for _, agent := range agentList.Agents {
-		if agent.State == runner.AgentAway {
+		if agent.State == model.AgentAway {
 			agents = append(agents, agent.ID)
 		}
 	}
@@ -78,7 +79,7 @@ func (a *app) unconfirmed(ctx context.Context, authority fsm.CertificateID) (hos
 
 // checkHosts refuses to retire the old CA until every host has connected with a new certificate. A host that is locked out would stop all of its
 // services that have volumes. An agent without a new certificate causes only a warning, because agents lose no data and this one may no longer exist.
-func (a *app) checkHosts(ctx context.Context, req admin.RotateRequest) error {
+func (a *app) checkHosts(ctx context.Context, req clustermodel.RotateRequest) error {
 	hosts, agents, err := a.unconfirmed(ctx, req.Rotation.To)
 	switch {
 	case err != nil && req.Force:
@@ -96,7 +97,7 @@ func (a *app) checkHosts(ctx context.Context, req admin.RotateRequest) error {
 
 // checkRotation performs a dry run of one step of a CA rotation. If the CA is part of a fleet folder, a failing check is
 // retried briefly, so that machines can reload their certificates. The error's hint then refers to the `fleet` commands.
-func (a *app) checkRotation(ctx context.Context, dir string, req admin.RotateRequest) (admin.Rotated, error) {
+func (a *app) checkRotation(ctx context.Context, dir string, req clustermodel.RotateRequest) (clustermodel.Rotated, error) {
 	req.DryRun = true
 	for deadline := time.Now().Add(reloadWait); ; {
 		doc, err := shell.Call1(ctx, a.App, (*client.Client).Rotate, req)
@@ -121,7 +122,7 @@ func (a *app) checkRotation(ctx context.Context, dir string, req admin.RotateReq
 
 // adviseFleetCommand returns the error for a refused CA rotation step, with a hint that names a
 // `forgeyard fleet` command. The daemon's own hint assumes a fleet that was set up by hand.
-func (a *app) adviseFleetCommand(ctx context.Context, problem access.Problem, req admin.RotateRequest) error {
+func (a *app) adviseFleetCommand(ctx context.Context, problem access.Problem, req clustermodel.RotateRequest) error {
 	refusal := admin.ErrRotation.Because("%s", problem.Message)
 	if req.Retire == 0 {
 		return refusal.Hinted("switch every machine on, and repeat this command after: forgeyard fleet apply")

@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -179,7 +179,7 @@ func holderOf(c *x509.Certificate) string {
 }
 
 func (a *app) pkiRevokeCommand() *cobra.Command {
-	var req admin.RevokeRequest
+	var req model.RevokeRequest
 	var dir, serial string
 	var yes bool
 	c := &cobra.Command{
@@ -200,7 +200,7 @@ func (a *app) pkiRevokeCommand() *cobra.Command {
 				}
 			}
 			req.Holder, req.Certificates = named.Holder, named.Certificates
-			var doc admin.Revoked
+			var doc model.Revoked
 			plan := req
 			plan.DryRun = true
 			if doc, err = shell.Call1(c.Context(), a.App, (*client.Client).Revoke, plan); err != nil {
@@ -227,14 +227,14 @@ func (a *app) pkiRevokeCommand() *cobra.Command {
 	return c
 }
 
-func cutsOff(doc admin.Revoked) string {
+func cutsOff(doc model.Revoked) string {
 	if len(doc.InUseBy) == 0 {
 		return ""
 	}
 	return " and cuts off " + strings.Join(doc.InUseBy, ", ")
 }
 
-func revokedResult(doc admin.Revoked, holder string) shell.Result {
+func revokedResult(doc model.Revoked, holder string) shell.Result {
 	return shell.Result{Doc: doc, Names: []string{holder}, Draw: func(p *shell.Painter) {
 		verb := "revoked"
 		if doc.DryRun {
@@ -254,7 +254,7 @@ func revokedResult(doc admin.Revoked, holder string) shell.Result {
 
 // revocation is a request to revoke certificates, with the cluster that issued them. The cluster is unknown if only a serial number was given.
 type revocation struct {
-	admin.RevokeRequest
+	model.RevokeRequest
 	cluster fsm.ClusterID
 }
 

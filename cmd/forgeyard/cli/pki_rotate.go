@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -39,7 +39,7 @@ func shortAuthority(id fsm.CertificateID) string {
 	return id.String()[:8]
 }
 
-func certificatesResult(doc admin.Certificates, wide bool) shell.Result {
+func certificatesResult(doc model.Certificates, wide bool) shell.Result {
 	r := shell.Result{Doc: doc}
 	var nodes, agents [][]shell.Cell
 	listed := map[fsm.CertificateID]bool{} // an agent may be connected to several daemons
@@ -107,7 +107,7 @@ func (a *app) pkiRotateCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.printRotation(admin.Rotated{APIVersion: shell.APIVersion, Kind: "Rotation", Rotation: rotationOf(r)},
+			return a.printRotation(model.Rotated{APIVersion: shell.APIVersion, Kind: "Rotation", Rotation: rotationOf(r)},
 				"ca.crt now holds the old authority %s and the new one %s",
 				dir, nextSteps{
 					byHand:       "copy " + filepath.Join(dir, pki.CAFile) + " to every node, agent, host and admin, and then run:",
@@ -184,7 +184,7 @@ func (a *app) switchAuthority(ctx context.Context, dir string, dry bool) error {
 	if err != nil {
 		return err
 	}
-	req := admin.RotateRequest{Rotation: rotationOf(r)}
+	req := model.RotateRequest{Rotation: rotationOf(r)}
 	doc, err := a.checkRotation(ctx, dir, req)
 	if err != nil {
 		return err
@@ -215,7 +215,7 @@ func (a *app) finishRotation(ctx context.Context, dir string, dry, force, yes bo
 			Message: "the new certificate authority does not sign certificates yet", Hint: "first run: forgeyard pki rotate switch --dir " + render.Path(dir),
 		}
 	}
-	req := admin.RotateRequest{Rotation: rotationOf(r), Retire: fsm.UnixMilli(r.From.NotAfter.UnixMilli()), Force: force}
+	req := model.RotateRequest{Rotation: rotationOf(r), Retire: fsm.UnixMilli(r.From.NotAfter.UnixMilli()), Force: force}
 	doc, err := a.checkRotation(ctx, dir, req)
 	if err != nil {
 		return err
@@ -241,7 +241,7 @@ func (a *app) finishRotation(ctx context.Context, dir string, dry, force, yes bo
 
 // printRotation prints the result of one step of a CA rotation. The `done` argument is the success
 // message, with format verbs for the old CA and the new CA.
-func (a *app) printRotation(doc admin.Rotated, done, dir string, next nextSteps) error {
+func (a *app) printRotation(doc model.Rotated, done, dir string, next nextSteps) error {
 	return a.Print(shell.Result{Doc: doc, Names: []string{"authority/" + doc.Rotation.To.String()}, Draw: func(p *shell.Painter) {
 		if doc.DryRun {
 			p.Line("dry run: the fleet is ready for this step")

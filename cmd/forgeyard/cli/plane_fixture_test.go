@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	"github.com/forgeyard/forgeyard/roles/artifact"
-	"github.com/forgeyard/forgeyard/roles/runner"
-	"github.com/forgeyard/forgeyard/roles/scheduler"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
+	schedulermodel "github.com/forgeyard/forgeyard/roles/scheduler/model"
 )
 
 const (
@@ -23,71 +23,71 @@ const (
 func later(d time.Duration) *time.Time { t := when().Add(d); return &t }
 
 // waiting returns a sample run with one finished job and two waiting jobs.
-func waiting() runner.RunDocument {
-	took := runner.Duration(61 * time.Second)
-	return runner.RunDocument{APIVersion: shell.APIVersion, Kind: "Run", Run: runner.Run{
-		ID: waitingRun, Name: "release", Queue: "nightly", Source: artifact.DigestOf(nil).String(), State: runner.RunRunning, SubmittedBy: "token:ci",
-		SubmittedAt: when(), Counts: runner.Counts{Blocked: 1, Queued: 1, Succeeded: 1},
-		Jobs: []runner.Job{
-			{ID: "01JDVW0000000000000000JOB3", Name: "build", Steps: []runner.Step{{Name: "make", Argv: []string{"make", "all"}}, {Argv: []string{"ls"}}},
-				State: runner.JobSucceeded, Attempt: 1, AttemptLimit: 3, Timeout: runner.Duration(time.Hour), Outputs: []runner.Output{{Name: "binary", Path: "bin/app"}},
-				Leases: []runner.Lease{{ID: "l1", Attempt: 1, Agent: "agent-1", Epoch: 41, State: runner.LeaseDone, Outcome: runner.Succeeded, ExitCode: new(int), Duration: &took,
+func waiting() model.RunDocument {
+	took := model.Duration(61 * time.Second)
+	return model.RunDocument{APIVersion: shell.APIVersion, Kind: "Run", Run: model.Run{
+		ID: waitingRun, Name: "release", Queue: "nightly", Source: artifactmodel.DigestOf(nil).String(), State: model.RunRunning, SubmittedBy: "token:ci",
+		SubmittedAt: when(), Counts: model.Counts{Blocked: 1, Queued: 1, Succeeded: 1},
+		Jobs: []model.Job{
+			{ID: "01JDVW0000000000000000JOB3", Name: "build", Steps: []model.Step{{Name: "make", Argv: []string{"make", "all"}}, {Argv: []string{"ls"}}},
+				State: model.JobSucceeded, Attempt: 1, AttemptLimit: 3, Timeout: model.Duration(time.Hour), Outputs: []model.Output{{Name: "binary", Path: "bin/app"}},
+				Leases: []model.Lease{{ID: "l1", Attempt: 1, Agent: "agent-1", Epoch: 41, State: model.LeaseDone, Outcome: model.Succeeded, ExitCode: new(int), Duration: &took,
 					LeasedAt: when(), EndedAt: later(time.Minute), LogBytes: 2048, LogFinal: true, Artifacts: artifacts()}}},
-			{ID: "01JDVW0000000000000000JOB4", Name: "test", Steps: []runner.Step{{Argv: []string{"make", "test"}}}, Labels: []string{"gpu", "linux"},
-				Needs: []string{"build"}, State: runner.JobQueued, AttemptLimit: 3, Timeout: runner.Duration(time.Hour)},
-			{ID: "01JDVW0000000000000000JOB5", Name: "deploy", Steps: []runner.Step{{Argv: []string{"make", "deploy"}}}, Needs: []string{"build", "test"},
-				State: runner.JobBlocked, AttemptLimit: 3, Timeout: runner.Duration(time.Hour)},
+			{ID: "01JDVW0000000000000000JOB4", Name: "test", Steps: []model.Step{{Argv: []string{"make", "test"}}}, Labels: []string{"gpu", "linux"},
+				Needs: []string{"build"}, State: model.JobQueued, AttemptLimit: 3, Timeout: model.Duration(time.Hour)},
+			{ID: "01JDVW0000000000000000JOB5", Name: "deploy", Steps: []model.Step{{Argv: []string{"make", "deploy"}}}, Needs: []string{"build", "test"},
+				State: model.JobBlocked, AttemptLimit: 3, Timeout: model.Duration(time.Hour)},
 		},
 	}}
 }
 
-func artifacts() []runner.Artifact {
-	return []runner.Artifact{{Job: "build", Name: "binary", Path: "bin/app", Digest: artifact.DigestOf(nil).String(), Size: 12_700_000, Attempt: 1, At: when()}}
+func artifacts() []model.Artifact {
+	return []model.Artifact{{Job: "build", Name: "binary", Path: "bin/app", Digest: artifactmodel.DigestOf(nil).String(), Size: 12_700_000, Attempt: 1, At: when()}}
 }
 
-func why() scheduler.WhyDocument {
-	return scheduler.WhyDocument{APIVersion: shell.APIVersion, Kind: "RunWhy", Run: waitingRun, At: when(), Scheduler: scheduler.RoleState{Active: true, Owner: "node-a"}, Jobs: []scheduler.JobWhy{
-		{Job: "test", State: "queued", Labels: []string{"gpu", "linux"}, Reasons: []scheduler.Reason{{Code: scheduler.WaitsForLabels,
+func why() schedulermodel.WhyDocument {
+	return schedulermodel.WhyDocument{APIVersion: shell.APIVersion, Kind: "RunWhy", Run: waitingRun, At: when(), Scheduler: schedulermodel.RoleState{Active: true, Owner: "node-a"}, Jobs: []schedulermodel.JobWhy{
+		{Job: "test", State: "queued", Labels: []string{"gpu", "linux"}, Reasons: []schedulermodel.Reason{{Code: schedulermodel.WaitsForLabels,
 			Message: "no agent carries gpu, linux; the closest, agent-1, lacks gpu",
-			Agents:  []scheduler.AgentFit{{Agent: "agent-1", State: "free", Missing: []string{"gpu"}, Slots: 2}}}}},
-		{Job: "deploy", State: "blocked", Reasons: []scheduler.Reason{
-			{Code: scheduler.WaitsForNeeds, Message: "it needs test (queued)", Needs: []scheduler.NeedState{{Job: "test", State: "queued"}}}}},
+			Agents:  []schedulermodel.AgentFit{{Agent: "agent-1", State: "free", Missing: []string{"gpu"}, Slots: 2}}}}},
+		{Job: "deploy", State: "blocked", Reasons: []schedulermodel.Reason{
+			{Code: schedulermodel.WaitsForNeeds, Message: "it needs test (queued)", Needs: []schedulermodel.NeedState{{Job: "test", State: "queued"}}}}},
 	}}
 }
 
-func agents() []runner.AgentInfo {
-	return []runner.AgentInfo{
-		{ID: "agent-1", State: runner.AgentReady, Node: id(1).String(), Slots: 2, Held: 1, Labels: []string{"linux"}, Build: "0.3.1", Session: "01JDVW0000000000000000SES1", FirstSeen: when(), LastSeen: when(),
-			Leases: []runner.AgentLease{{ID: "l2", Run: failedRun, Job: "test", Attempt: 2, LeasedAt: when(), AcceptedAt: later(0), ExpiresAt: *later(time.Minute)}}},
-		{ID: "agent-2", State: runner.AgentQuarantined, Slots: 2, Labels: []string{"gpu", "linux"}, Build: "0.3.1", Session: "01JDVW0000000000000000SES2", Unaccepted: 3,
+func agents() []model.AgentInfo {
+	return []model.AgentInfo{
+		{ID: "agent-1", State: model.AgentReady, Node: id(1).String(), Slots: 2, Held: 1, Labels: []string{"linux"}, Build: "0.3.1", Session: "01JDVW0000000000000000SES1", FirstSeen: when(), LastSeen: when(),
+			Leases: []model.AgentLease{{ID: "l2", Run: failedRun, Job: "test", Attempt: 2, LeasedAt: when(), AcceptedAt: later(0), ExpiresAt: *later(time.Minute)}}},
+		{ID: "agent-2", State: model.AgentQuarantined, Slots: 2, Labels: []string{"gpu", "linux"}, Build: "0.3.1", Session: "01JDVW0000000000000000SES2", Unaccepted: 3,
 			FirstSeen: when(), LastSeen: when(), QuarantinedAt: later(0), QuarantineReason: "3 leases in a row were not accepted"},
 	}
 }
 
-func queues() scheduler.QueuesDocument {
-	return scheduler.QueuesDocument{APIVersion: shell.APIVersion, Kind: "QueueList", Survey: scheduler.Survey{
-		Depth: 51, OldestWait: runner.Duration(250 * time.Second), Active: 3,
-		Queues:     []scheduler.QueueDepth{{Queue: "nightly", Depth: 40, OldestWait: runner.Duration(250 * time.Second)}, {Queue: "default", Depth: 11, OldestWait: runner.Duration(3 * time.Second)}},
-		Labels:     []scheduler.LabelDepth{{Labels: []string{}, Depth: 41, OldestWait: runner.Duration(250 * time.Second), Agents: 2, Free: 1}, {Labels: []string{"gpu"}, Depth: 1, OldestWait: runner.Duration(3 * time.Second)}},
-		MoreLabels: &scheduler.Rest{Count: 7, Depth: 9, OldestWait: runner.Duration(2 * time.Second)},
+func queues() schedulermodel.QueuesDocument {
+	return schedulermodel.QueuesDocument{APIVersion: shell.APIVersion, Kind: "QueueList", Survey: schedulermodel.Survey{
+		Depth: 51, OldestWait: model.Duration(250 * time.Second), Active: 3,
+		Queues:     []schedulermodel.QueueDepth{{Queue: "nightly", Depth: 40, OldestWait: model.Duration(250 * time.Second)}, {Queue: "default", Depth: 11, OldestWait: model.Duration(3 * time.Second)}},
+		Labels:     []schedulermodel.LabelDepth{{Labels: []string{}, Depth: 41, OldestWait: model.Duration(250 * time.Second), Agents: 2, Free: 1}, {Labels: []string{"gpu"}, Depth: 1, OldestWait: model.Duration(3 * time.Second)}},
+		MoreLabels: &schedulermodel.Rest{Count: 7, Depth: 9, OldestWait: model.Duration(2 * time.Second)},
 	}}
 }
 
 // plane returns a fake fleet that answers requests about runs, jobs and agents.
 func plane() fleet {
 	return fleet{
-		"GET /v1/runs": runner.RunListDocument{APIVersion: shell.APIVersion, Kind: "RunList", Next: failedRun,
-			Runs: []runner.Run{waiting().Run, run(runner.RunFailed).Run}},
-		"GET /v1/runs/" + failedRun:                 run(runner.RunFailed),
+		"GET /v1/runs": model.RunListDocument{APIVersion: shell.APIVersion, Kind: "RunList", Next: failedRun,
+			Runs: []model.Run{waiting().Run, run(model.RunFailed).Run}},
+		"GET /v1/runs/" + failedRun:                 run(model.RunFailed),
 		"GET /v1/runs/" + waitingRun:                waiting(),
 		"GET /v1/runs/" + waitingRun + "/why":       why(),
-		"GET /v1/runs/" + waitingRun + "/artifacts": runner.ArtifactListDocument{APIVersion: shell.APIVersion, Kind: "ArtifactList", Artifacts: artifacts()},
-		"GET /v1/agents":                            runner.AgentListDocument{APIVersion: shell.APIVersion, Kind: "AgentList", Agents: agents()},
-		"GET /v1/agents/agent-1":                    runner.AgentDocument{APIVersion: shell.APIVersion, Kind: "Agent", AgentInfo: agents()[0]},
+		"GET /v1/runs/" + waitingRun + "/artifacts": model.ArtifactListDocument{APIVersion: shell.APIVersion, Kind: "ArtifactList", Artifacts: artifacts()},
+		"GET /v1/agents":                            model.AgentListDocument{APIVersion: shell.APIVersion, Kind: "AgentList", Agents: agents()},
+		"GET /v1/agents/agent-1":                    model.AgentDocument{APIVersion: shell.APIVersion, Kind: "Agent", AgentInfo: agents()[0]},
 		"GET /v1/queues":                            queues(),
-		"GET /v1/gc": artifact.Collection{APIVersion: shell.APIVersion, Kind: "Collection", Node: id(1).String(), Finished: *later(time.Second), Last: &artifact.Report{At: when(), Blobs: 900, Bytes: 5 << 30, Garbage: 12,
+		"GET /v1/gc": artifactmodel.Collection{APIVersion: shell.APIVersion, Kind: "Collection", Node: id(1).String(), Finished: *later(time.Second), Last: &artifactmodel.Report{At: when(), Blobs: 900, Bytes: 5 << 30, Garbage: 12,
 			Deleted: 12, Reclaimed: 77 << 20, Leftovers: 1},
-			Retention: &artifact.Retention{Removed: map[string]int64{"runs": 40, "jobs": 123, "outbox": 9000, "collections": 0}, Passed: later(time.Minute)}},
+			Retention: &artifactmodel.Retention{Removed: map[string]int64{"runs": 40, "jobs": 123, "outbox": 9000, "collections": 0}, Passed: later(time.Minute)}},
 		"GET /v1/runs/" + failedRun + "/jobs/vet/logs":  log("vet: ok\n"),
 		"GET /v1/runs/" + failedRun + "/jobs/test/logs": log("\x1b[31mFAIL\x1b[0m TestX\x1b]0;evil\a\npanic: late\rend"),
 		"GET /v1/runs/" + waitingRun + "/events": func(w http.ResponseWriter, r *http.Request) {
@@ -109,8 +109,8 @@ func serveLog(w http.ResponseWriter, r *http.Request, text string, end int) {
 		http.Error(w, "offset", http.StatusBadRequest)
 		return
 	}
-	w.Header().Set(runner.LogOffsetHeader, r.URL.Query().Get("offset"))
-	w.Header().Set(runner.LogAttemptHeader, "1")
+	w.Header().Set(model.LogOffsetHeader, r.URL.Query().Get("offset"))
+	w.Header().Set(model.LogAttemptHeader, "1")
 	_, _ = strings.NewReader(text[offset:max(offset, end)]).WriteTo(w)
 }
 

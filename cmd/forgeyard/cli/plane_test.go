@@ -19,8 +19,9 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/runcmd"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/artifact"
-	"github.com/forgeyard/forgeyard/roles/runner"
-	"github.com/forgeyard/forgeyard/roles/scheduler"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
+	schedulermodel "github.com/forgeyard/forgeyard/roles/scheduler/model"
 )
 
 func TestRunsAreFoundByNameOrID(t *testing.T) {
@@ -49,7 +50,7 @@ func TestRunListRequestsResultsPageByPage(t *testing.T) {
 	var got string
 	f := fleet{"GET /v1/runs": func(w http.ResponseWriter, r *http.Request) {
 		got = r.URL.RawQuery
-		access.WriteJSON(w, http.StatusOK, runner.RunListDocument{Runs: []runner.Run{}, Next: failedRun})
+		access.WriteJSON(w, http.StatusOK, model.RunListDocument{Runs: []model.Run{}, Next: failedRun})
 	}}
 	s := invoke(t, []string{f.serve(t)}, nil, "run", "list", "--limit", "7", "--state", "failed", "--queue", "nightly", "--after", "run/"+waitingRun)
 	require.Zero(t, s.code, s.err.String())
@@ -58,7 +59,7 @@ func TestRunListRequestsResultsPageByPage(t *testing.T) {
 }
 
 func TestCancelCommandSendsItsRequest(t *testing.T) {
-	var got runner.CancelRequest
+	var got model.CancelRequest
 	var path string
 	f := plane()
 	cancel := func(w http.ResponseWriter, r *http.Request) {
@@ -69,7 +70,7 @@ func TestCancelCommandSendsItsRequest(t *testing.T) {
 	f["POST /v1/runs/"+waitingRun+"/cancel"] = cancel
 	s := invoke(t, []string{dead(t), f.serve(t)}, nil, "run", "cancel", "release", "test", "--reason", "wrong branch")
 	require.Zero(t, s.code, s.err.String())
-	require.Equal(t, runner.CancelRequest{Job: "test", Reason: "wrong branch"}, got)
+	require.Equal(t, model.CancelRequest{Job: "test", Reason: "wrong branch"}, got)
 	require.Equal(t, "/v1/runs/"+waitingRun+"/cancel", path)
 	require.Equal(t, "requested the cancellation of job test of run "+waitingRun+"\nit is running, 1 of 3 jobs have ended\nnext: forgeyard run show "+waitingRun+"\n", s.out.String())
 }
@@ -90,8 +91,8 @@ func packed(t *testing.T) []byte {
 func left(b []byte, serve func(http.ResponseWriter, *http.Request)) fleet {
 	f := plane()
 	x := artifacts()
-	x[0].Digest, x[0].Size = artifact.DigestOf(b).String(), int64(len(b))
-	f["GET /v1/runs/"+waitingRun+"/artifacts"] = runner.ArtifactListDocument{APIVersion: shell.APIVersion, Kind: "ArtifactList", Artifacts: x}
+	x[0].Digest, x[0].Size = artifactmodel.DigestOf(b).String(), int64(len(b))
+	f["GET /v1/runs/"+waitingRun+"/artifacts"] = model.ArtifactListDocument{APIVersion: shell.APIVersion, Kind: "ArtifactList", Artifacts: x}
 	f["GET /v1/runs/"+waitingRun+"/jobs/build/artifacts/binary"] = serve
 	return f
 }
@@ -153,25 +154,25 @@ func TestJobNamesAreEscapedToPreventPathTraversal(t *testing.T) {
 
 func TestRunWhyExplainsTheDelayAndSuggestsAFix(t *testing.T) {
 	until := when().Add(time.Minute)
-	reason := func(r scheduler.Reason) scheduler.WhyDocument {
-		return scheduler.WhyDocument{Run: waitingRun, At: when(), Scheduler: scheduler.RoleState{Active: r.Code != scheduler.WaitsForScheduler},
-			Jobs: []scheduler.JobWhy{{Job: "test", State: "queued", Reasons: []scheduler.Reason{r}}}}
+	reason := func(r schedulermodel.Reason) schedulermodel.WhyDocument {
+		return schedulermodel.WhyDocument{Run: waitingRun, At: when(), Scheduler: schedulermodel.RoleState{Active: r.Code != schedulermodel.WaitsForScheduler},
+			Jobs: []schedulermodel.JobWhy{{Job: "test", State: "queued", Reasons: []schedulermodel.Reason{r}}}}
 	}
-	agent := func(state string) []scheduler.AgentFit {
-		return []scheduler.AgentFit{{Agent: "agent-1", State: state, Slots: 2, Held: 2}}
+	agent := func(state string) []schedulermodel.AgentFit {
+		return []schedulermodel.AgentFit{{Agent: "agent-1", State: state, Slots: 2, Held: 2}}
 	}
 	for name, c := range map[string]struct {
-		r    scheduler.Reason
+		r    schedulermodel.Reason
 		want []string
 	}{
-		"scheduler":   {scheduler.Reason{Code: scheduler.WaitsForScheduler, Message: "no scheduler is active: no quorum"}, []string{"FAIL scheduler  no scheduler is active", "fix: check the scheduler's role"}},
-		"no agents":   {scheduler.Reason{Code: scheduler.WaitsForCapacity, Message: "the fleet has no agents"}, []string{"--   labels     nobody to ask", "FAIL capacity", "fix: start an agent"}},
-		"busy":        {scheduler.Reason{Code: scheduler.WaitsForCapacity, Message: "1 busy", Agents: agent("busy")}, []string{"wait capacity   1 busy", "agent-1  busy  2/2 slots"}},
-		"quarantined": {scheduler.Reason{Code: scheduler.WaitsForCapacity, Message: "1 quarantined", Agents: agent("quarantined")}, []string{"FAIL capacity", "fix: when agent-1 has been repaired: forgeyard agents release agent-1"}},
-		"draining":    {scheduler.Reason{Code: scheduler.WaitsForCapacity, Message: "1 draining", Agents: agent("draining")}, []string{"forgeyard agents undrain agent-1"}},
-		"away":        {scheduler.Reason{Code: scheduler.WaitsForCapacity, Message: "1 away", Agents: agent("away")}, []string{"forgeyard agents show agent-1"}},
-		"backoff":     {scheduler.Reason{Code: scheduler.WaitsForBackoff, Message: "repeated later", Until: &until}, []string{"wait backoff", "until 2026-11-29T10:03:11Z"}},
-		"turn":        {scheduler.Reason{Code: scheduler.WaitsForTurn, Message: "7 jobs come first"}, []string{"ok   capacity", "wait turn       7 jobs come first"}},
+		"scheduler":   {schedulermodel.Reason{Code: schedulermodel.WaitsForScheduler, Message: "no scheduler is active: no quorum"}, []string{"FAIL scheduler  no scheduler is active", "fix: check the scheduler's role"}},
+		"no agents":   {schedulermodel.Reason{Code: schedulermodel.WaitsForCapacity, Message: "the fleet has no agents"}, []string{"--   labels     nobody to ask", "FAIL capacity", "fix: start an agent"}},
+		"busy":        {schedulermodel.Reason{Code: schedulermodel.WaitsForCapacity, Message: "1 busy", Agents: agent("busy")}, []string{"wait capacity   1 busy", "agent-1  busy  2/2 slots"}},
+		"quarantined": {schedulermodel.Reason{Code: schedulermodel.WaitsForCapacity, Message: "1 quarantined", Agents: agent("quarantined")}, []string{"FAIL capacity", "fix: when agent-1 has been repaired: forgeyard agents release agent-1"}},
+		"draining":    {schedulermodel.Reason{Code: schedulermodel.WaitsForCapacity, Message: "1 draining", Agents: agent("draining")}, []string{"forgeyard agents undrain agent-1"}},
+		"away":        {schedulermodel.Reason{Code: schedulermodel.WaitsForCapacity, Message: "1 away", Agents: agent("away")}, []string{"forgeyard agents show agent-1"}},
+		"backoff":     {schedulermodel.Reason{Code: schedulermodel.WaitsForBackoff, Message: "repeated later", Until: &until}, []string{"wait backoff", "until 2026-11-29T10:03:11Z"}},
+		"turn":        {schedulermodel.Reason{Code: schedulermodel.WaitsForTurn, Message: "7 jobs come first"}, []string{"ok   capacity", "wait turn       7 jobs come first"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := plane()
@@ -186,21 +187,21 @@ func TestRunWhyExplainsTheDelayAndSuggestsAFix(t *testing.T) {
 	s := invoke(t, []string{plane().serve(t)}, nil, "run", "why", waitingRun, "build")
 	require.Equal(t, "job build is not waiting: it has succeeded\n", s.out.String())
 	f := plane()
-	f["GET /v1/runs/"+waitingRun+"/why"] = scheduler.WhyDocument{Run: waitingRun}
+	f["GET /v1/runs/"+waitingRun+"/why"] = schedulermodel.WhyDocument{Run: waitingRun}
 	s = invoke(t, []string{f.serve(t)}, nil, "run", "why", waitingRun)
 	require.Equal(t, "run "+waitingRun+" is not waiting: all its jobs have finished\n", s.out.String())
 }
 
 func TestAgentCommandsSendTheRequestedStateChange(t *testing.T) {
-	for act, state := range map[string]runner.AgentState{
-		"drain": runner.AgentDraining, "undrain": runner.AgentReady, "quarantine": runner.AgentQuarantined, "release": runner.AgentReady,
+	for act, state := range map[string]model.AgentState{
+		"drain": model.AgentDraining, "undrain": model.AgentReady, "quarantine": model.AgentQuarantined, "release": model.AgentReady,
 	} {
-		var got runner.AgentRequest
+		var got model.AgentRequest
 		f := fleet{"POST /v1/agents/agent-1/" + act: func(w http.ResponseWriter, r *http.Request) {
 			require.NoError(t, access.ReadJSON(w, r, &got))
 			x := agents()[0]
 			x.State = state
-			access.WriteJSON(w, http.StatusOK, runner.AgentDocument{APIVersion: shell.APIVersion, Kind: "Agent", AgentInfo: x})
+			access.WriteJSON(w, http.StatusOK, model.AgentDocument{APIVersion: shell.APIVersion, Kind: "Agent", AgentInfo: x})
 		}}
 		s := invoke(t, []string{f.serve(t)}, nil, "agents", act, "agent/agent-1", "--reason", "disk")
 		require.Zero(t, s.code, s.err.String())
@@ -212,11 +213,11 @@ func TestAgentCommandsSendTheRequestedStateChange(t *testing.T) {
 }
 
 func TestGCCommandRequestsACollection(t *testing.T) {
-	var got artifact.CollectRequest
+	var got artifactmodel.CollectRequest
 	f := fleet{"POST /v1/gc": func(w http.ResponseWriter, r *http.Request) {
 		require.NoError(t, access.ReadJSON(w, r, &got))
-		access.WriteJSON(w, http.StatusOK, artifact.Collection{Last: &artifact.Report{DryRun: got.DryRun, At: when(), Blobs: 9, Garbage: 3, Reclaimed: 2048}})
-	}, "GET /v1/gc": artifact.Collection{}}
+		access.WriteJSON(w, http.StatusOK, artifactmodel.Collection{Last: &artifactmodel.Report{DryRun: got.DryRun, At: when(), Blobs: 9, Garbage: 3, Reclaimed: 2048}})
+	}, "GET /v1/gc": artifactmodel.Collection{}}
 	s := invoke(t, []string{f.serve(t)}, nil, "gc", "run", "--dry-run")
 	require.Zero(t, s.code, s.err.String())
 	require.True(t, got.DryRun)

@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -80,7 +80,7 @@ func TestStatusListsRolesThatNoDaemonIsConfiguredToRun(t *testing.T) {
 // If a daemon does not run a role, its list of actors ends with the name of the daemon that does.
 func TestActorsCommandNamesTheDaemonThatRunsARole(t *testing.T) {
 	idle := forest()
-	idle.Actors = []actors.ActorInfo{{Path: "roles/SchedulerLeader", Kind: actors.KindRoleSupervisor, Role: fsm.SchedulerLeader, State: "running", StartedAt: when()}}
+	idle.Actors = []model.ActorInfo{{Path: "roles/SchedulerLeader", Kind: model.KindRoleSupervisor, Role: fsm.SchedulerLeader, State: "running", StartedAt: when()}}
 	owned := func(owner fsm.NodeID, name string) health.ClusterStatus {
 		s := degraded()
 		s.RoleRows[1].Owner, s.RoleRows[1].OwnerName = owner, name

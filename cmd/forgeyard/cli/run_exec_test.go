@@ -19,34 +19,36 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // one returns a run with a single job in the given state.
-func one(state runner.JobState, outcome runner.Outcome, exit int) runner.RunDocument {
-	d := run(runner.RunRunning)
+func one(state model.JobState, outcome model.Outcome, exit int) model.RunDocument {
+	d := run(model.RunRunning)
 	d.Jobs = d.Jobs[:1]
 	j := &d.Jobs[0]
 	j.State, j.Leases[0].Outcome, j.Leases[0].ExitCode = state, outcome, &exit
 	switch state {
-	case runner.JobSucceeded:
-		d.State, d.Counts = runner.RunSucceeded, runner.Counts{Succeeded: 1}
-	case runner.JobFailed:
-		d.State, d.Counts, j.Reason = runner.RunFailed, runner.Counts{Failed: 1}, "exit status"
-	case runner.JobCancelled:
-		d.State, d.Counts, j.Reason = runner.RunCancelled, runner.Counts{Cancelled: 1}, "cancelled: interrupted"
-	case runner.JobQueued:
-		j.Attempt, j.Leases, d.Counts = 0, nil, runner.Counts{Queued: 1}
+	case model.JobSucceeded:
+		d.State, d.Counts = model.RunSucceeded, model.Counts{Succeeded: 1}
+	case model.JobFailed:
+		d.State, d.Counts, j.Reason = model.RunFailed, model.Counts{Failed: 1}, "exit status"
+	case model.JobCancelled:
+		d.State, d.Counts, j.Reason = model.RunCancelled, model.Counts{Cancelled: 1}, "cancelled: interrupted"
+	case model.JobQueued:
+		j.Attempt, j.Leases, d.Counts = 0, nil, model.Counts{Queued: 1}
 	default:
-		d.Counts = runner.Counts{Leased: 1}
+		d.Counts = model.Counts{Leased: 1}
 	}
 	return d
 }
 
-func execution(end runner.RunDocument) fleet {
+func execution(end model.RunDocument) fleet {
 	return fleet{
-		"POST /v1/runs":                                one(runner.JobQueued, "", 0),
-		"GET /v1/runs/" + failedRun:                    answers(one(runner.JobLeased, "", 0), end),
+		"POST /v1/runs":                                one(model.JobQueued, "", 0),
+		"GET /v1/runs/" + failedRun:                    answers(one(model.JobLeased, "", 0), end),
 		"GET /v1/runs/" + failedRun + "/jobs/vet/logs": log("hello\n"),
 	}
 }
@@ -54,15 +56,15 @@ func execution(end runner.RunDocument) fleet {
 func TestExecExitsWithTheRemoteCommandsExitCode(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		end  runner.RunDocument
+		end  model.RunDocument
 		want int
 	}{
-		"succeeded":     {one(runner.JobSucceeded, runner.Succeeded, 0), 0},
-		"failed":        {one(runner.JobFailed, runner.Failed, 37), 37},
-		"out of range":  {one(runner.JobFailed, runner.Failed, 300), shell.ExitFailed},
-		"timed out":     {one(runner.JobFailed, runner.TimedOut, 137), shell.ExitFailed},
-		"not started":   {one(runner.JobFailed, runner.Errored, 0), shell.ExitFailed},
-		"was cancelled": {one(runner.JobCancelled, runner.Cancelled, 143), shell.ExitFailed},
+		"succeeded":     {one(model.JobSucceeded, model.Succeeded, 0), 0},
+		"failed":        {one(model.JobFailed, model.Failed, 37), 37},
+		"out of range":  {one(model.JobFailed, model.Failed, 300), shell.ExitFailed},
+		"timed out":     {one(model.JobFailed, model.TimedOut, 137), shell.ExitFailed},
+		"not started":   {one(model.JobFailed, model.Errored, 0), shell.ExitFailed},
+		"was cancelled": {one(model.JobCancelled, model.Cancelled, 143), shell.ExitFailed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -75,7 +77,7 @@ func TestExecExitsWithTheRemoteCommandsExitCode(t *testing.T) {
 }
 
 func TestExecPrintsTheOutputTailIfLogsAreUnavailable(t *testing.T) {
-	end := one(runner.JobSucceeded, runner.Succeeded, 0)
+	end := one(model.JobSucceeded, model.Succeeded, 0)
 	end.Jobs[0].Leases[0].OutputTail = "the tail\n"
 	f := execution(end)
 	f["GET /v1/runs/"+failedRun+"/jobs/vet/logs"] = runner.ErrNoArtifactStore
@@ -86,18 +88,18 @@ func TestExecPrintsTheOutputTailIfLogsAreUnavailable(t *testing.T) {
 }
 
 func TestRunExecSubmitsTheCommandAsAJob(t *testing.T) {
-	var got runner.RunSpec
-	f := execution(one(runner.JobSucceeded, runner.Succeeded, 0))
+	var got model.RunSpec
+	f := execution(one(model.JobSucceeded, model.Succeeded, 0))
 	f["POST /v1/runs"] = func(w http.ResponseWriter, r *http.Request) {
 		require.NoError(t, access.ReadJSON(w, r, &got))
-		access.WriteJSON(w, http.StatusCreated, one(runner.JobQueued, "", 0))
+		access.WriteJSON(w, http.StatusCreated, one(model.JobQueued, "", 0))
 	}
 	s := invoke(t, []string{f.serve(t)}, func(s *screen) { s.Environ = append(s.Environ, "HERE=there") },
 		"run", "exec", "--label", "gpu", "--queue", "nightly", "--env", "HERE", "--env", "A=b", "--artifact", "app=bin/app", "--", "vet")
 	require.Zero(t, s.code, s.err.String())
-	require.Equal(t, runner.RunSpec{Name: "vet", Queue: "nightly", Jobs: []runner.JobSpec{{
+	require.Equal(t, model.RunSpec{Name: "vet", Queue: "nightly", Jobs: []model.JobSpec{{
 		Name: "vet", Argv: []string{"vet"}, Labels: []string{"gpu"}, Env: map[string]string{"HERE": "there", "A": "b"},
-		Outputs: []runner.Output{{Name: "app", Path: "bin/app"}},
+		Outputs: []model.Output{{Name: "app", Path: "bin/app"}},
 	}}}, got)
 }
 
@@ -110,8 +112,8 @@ func TestCtrlCCancelsTheRun(t *testing.T) {
 	t.Parallel()
 	keys := make(presser, 2)
 	var mu sync.Mutex
-	var asked runner.CancelRequest
-	state := one(runner.JobLeased, "", 0)
+	var asked model.CancelRequest
+	state := one(model.JobLeased, "", 0)
 	f := execution(state)
 	f["GET /v1/runs/"+failedRun] = func(w http.ResponseWriter, _ *http.Request) {
 		mu.Lock()
@@ -126,12 +128,12 @@ func TestCtrlCCancelsTheRun(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		require.NoError(t, access.ReadJSON(w, r, &asked))
-		state = one(runner.JobCancelled, runner.Cancelled, 143)
+		state = one(model.JobCancelled, model.Cancelled, 143)
 		access.WriteJSON(w, http.StatusOK, state)
 	}
 	s := invoke(t, []string{f.serve(t)}, func(s *screen) { s.Interrupts = keys.deliver }, "run", "exec", "--", "vet")
 	require.Equal(t, shell.ExitInterrupted, s.code, s.err.String())
-	require.Equal(t, runner.CancelRequest{Reason: "interrupted"}, asked)
+	require.Equal(t, model.CancelRequest{Reason: "interrupted"}, asked)
 	require.Contains(t, s.err.String(), "cancelling run "+failedRun+"; press Ctrl-C again to stop waiting\n")
 	require.Contains(t, s.err.String(), "cancelled: interrupted\n")
 }
@@ -139,13 +141,13 @@ func TestCtrlCCancelsTheRun(t *testing.T) {
 func TestSecondCtrlCExitsWithoutWaitingForTheRun(t *testing.T) {
 	t.Parallel()
 	keys := make(presser, 2)
-	f := execution(one(runner.JobLeased, "", 0))
+	f := execution(one(model.JobLeased, "", 0))
 	f["GET /v1/runs/"+failedRun+"/jobs/vet/logs"] = func(w http.ResponseWriter, r *http.Request) {
 		keys <- os.Interrupt // Press Ctrl-C after the job's output has appeared.
 		serveLog(w, r, "hello\n", 6)
 	}
 	f["POST /v1/runs/"+failedRun+"/cancel"] = func(w http.ResponseWriter, _ *http.Request) {
-		access.WriteJSON(w, http.StatusOK, one(runner.JobLeased, "", 0))
+		access.WriteJSON(w, http.StatusOK, one(model.JobLeased, "", 0))
 		keys <- os.Interrupt
 	}
 	s := invoke(t, []string{f.serve(t)}, func(s *screen) { s.Interrupts = keys.deliver }, "run", "exec", "--", "vet")
@@ -169,7 +171,7 @@ func TestCtrlCDuringSubmissionSaysWhetherARunMayExist(t *testing.T) {
 		t.Run(where, func(t *testing.T) {
 			t.Parallel()
 			keys := make(presser, 2)
-			f := execution(one(runner.JobLeased, "", 0))
+			f := execution(one(model.JobLeased, "", 0))
 			f[c.route] = func(_ http.ResponseWriter, r *http.Request) {
 				_, _ = io.Copy(io.Discard, r.Body)
 				keys <- os.Interrupt
@@ -185,8 +187,8 @@ func TestCtrlCDuringSubmissionSaysWhetherARunMayExist(t *testing.T) {
 func TestSubmitWithFollowPrintsTheLogsOfAllJobs(t *testing.T) {
 	t.Parallel()
 	f := fleet{
-		"POST /v1/runs":                                 run(runner.RunRunning),
-		"GET /v1/runs/" + failedRun:                     answers(run(runner.RunRunning), run(runner.RunFailed)),
+		"POST /v1/runs":                                 run(model.RunRunning),
+		"GET /v1/runs/" + failedRun:                     answers(run(model.RunRunning), run(model.RunFailed)),
 		"GET /v1/runs/" + failedRun + "/jobs/vet/logs":  log("vet: ok\n"),
 		"GET /v1/runs/" + failedRun + "/jobs/test/logs": log("FAIL\n"),
 	}
@@ -198,14 +200,14 @@ func TestSubmitWithFollowPrintsTheLogsOfAllJobs(t *testing.T) {
 	require.Contains(t, s.err.String(), "failed  build  "+failedRun)
 	require.Contains(t, s.err.String(), "FY-CLI-007")
 
-	f["GET /v1/runs/"+failedRun] = run(runner.RunSucceeded)
+	f["GET /v1/runs/"+failedRun] = run(model.RunSucceeded)
 	s = invoke(t, []string{f.serve(t)}, nil, "run", "submit", path, "--follow", "-o", "json")
 	require.Zero(t, s.code, s.err.String())
 	lines := strings.Split(strings.TrimSpace(s.out.String()), "\n")
-	var last runner.RunDocument
+	var last model.RunDocument
 	require.NoError(t, json.Unmarshal([]byte(lines[len(lines)-1]), &last))
 	require.Equal(t, "Run", last.Kind, "the run follows its logs")
-	require.Equal(t, runner.RunSucceeded, last.State)
+	require.Equal(t, model.RunSucceeded, last.State)
 }
 
 func TestSubmitPacksAndUploadsTheSource(t *testing.T) {
@@ -216,7 +218,7 @@ func TestSubmitPacksAndUploadsTheSource(t *testing.T) {
 	}
 	require.NoError(t, os.Symlink("/etc/passwd", dir+"/out"))
 	unpacked := t.TempDir() + "/u"
-	var got runner.RunSpec
+	var got model.RunSpec
 	var uploads int
 	f := fleet{
 		"POST /v1/sources": func(w http.ResponseWriter, r *http.Request) {
@@ -227,11 +229,11 @@ func TestSubmitPacksAndUploadsTheSource(t *testing.T) {
 			require.NotEmpty(t, r.Header.Get("Content-Digest"))
 			_, err = artifact.UnpackZstd(context.Background(), strings.NewReader(string(b)), unpacked, artifact.Limits{})
 			require.NoError(t, err)
-			access.WriteJSON(w, http.StatusCreated, runner.SourceDocument{Digest: artifact.DigestOf(b).String(), Size: int64(len(b))})
+			access.WriteJSON(w, http.StatusCreated, model.SourceDocument{Digest: artifactmodel.DigestOf(b).String(), Size: int64(len(b))})
 		},
 		"POST /v1/runs": func(w http.ResponseWriter, r *http.Request) {
 			require.NoError(t, access.ReadJSON(w, r, &got))
-			access.WriteJSON(w, http.StatusCreated, run(runner.RunRunning))
+			access.WriteJSON(w, http.StatusCreated, run(model.RunRunning))
 		},
 	}
 	// The first daemon is lost in the middle of the upload.
@@ -241,7 +243,7 @@ func TestSubmitPacksAndUploadsTheSource(t *testing.T) {
 	require.Zero(t, s.code, s.err.String())
 	require.EqualValues(t, 1, lost.Load())
 	require.Equal(t, 1, uploads)
-	_, err := artifact.ParseDigest(got.Source)
+	_, err := artifactmodel.ParseDigest(got.Source)
 	require.NoError(t, err)
 	held, err := os.ReadDir(unpacked)
 	require.NoError(t, err)

@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 func TestLogsAreWrittenUnchangedToAPipe(t *testing.T) {
@@ -127,7 +128,7 @@ func TestLogsResumeAfterDisconnects(t *testing.T) {
 func TestLogResponseAtTheWrongOffsetIsAnError(t *testing.T) {
 	f := plane()
 	f["GET /v1/runs/"+failedRun+"/jobs/vet/logs"] = func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set(runner.LogOffsetHeader, "5")
+		w.Header().Set(model.LogOffsetHeader, "5")
 		_, _ = w.Write([]byte("x"))
 	}
 	s := invoke(t, []string{f.serve(t)}, nil, "run", "logs", failedRun, "vet")
@@ -139,9 +140,9 @@ func TestLogResponseAtTheWrongOffsetIsAnError(t *testing.T) {
 func TestIncompleteLogIsReported(t *testing.T) {
 	f := plane()
 	f["GET /v1/runs/"+failedRun+"/jobs/vet/logs"] = func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Trailer", runner.LogShortTrailer)
+		w.Header().Set("Trailer", model.LogShortTrailer)
 		serveLog(w, r, "some", 4)
-		w.Header().Set(runner.LogShortTrailer, "true")
+		w.Header().Set(model.LogShortTrailer, "true")
 	}
 	for _, follow := range []string{"--follow=false", "--follow"} {
 		s := invoke(t, []string{f.serve(t)}, nil, "run", "logs", failedRun, "vet", follow)
@@ -163,11 +164,11 @@ func TestRunLogsFailsImmediatelyWithoutAnArtifactStore(t *testing.T) {
 // When a job's next attempt starts, the command stops waiting for the log of the lost attempt.
 func TestFollowedLogSwitchesToTheJobsNextAttempt(t *testing.T) {
 	t.Parallel()
-	first, second := run(runner.RunRunning), run(runner.RunSucceeded)
+	first, second := run(model.RunRunning), run(model.RunSucceeded)
 	first.Jobs = first.Jobs[:1]
-	first.Jobs[0].State, first.Jobs[0].Attempt = runner.JobLeased, 1
+	first.Jobs[0].State, first.Jobs[0].Attempt = model.JobLeased, 1
 	second.Jobs[0].Attempt = 2
-	second.Counts, second.Jobs[0].FinishedAt = runner.Counts{Succeeded: 1}, later(9700*time.Millisecond)
+	second.Counts, second.Jobs[0].FinishedAt = model.Counts{Succeeded: 1}, later(9700*time.Millisecond)
 	f := plane()
 	f["GET /v1/runs/"+failedRun] = answers(first, first, second)
 	f["GET /v1/runs/"+failedRun+"/jobs/vet/logs"] = func(w http.ResponseWriter, r *http.Request) {
@@ -190,11 +191,11 @@ func TestFollowedLogSwitchesToTheJobsNextAttempt(t *testing.T) {
 // structured output format, the result is part of the output instead.
 func TestFollowedLogsEndWithTheRunsResult(t *testing.T) {
 	t.Parallel()
-	failed := run(runner.RunFailed)
+	failed := run(model.RunFailed)
 	failed.Jobs[0].FinishedAt, failed.Jobs[1].FinishedAt = later(time.Second), later(9700*time.Millisecond)
-	running := run(runner.RunRunning)
+	running := run(model.RunRunning)
 	for name, c := range map[string]struct {
-		run  runner.RunDocument
+		run  model.RunDocument
 		args string
 		want string
 	}{

@@ -23,7 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -66,7 +66,7 @@ func serveGuarded(t *testing.T) guarded {
 		Listen: l, Admin: admin, Private: granter.Routes(),
 		Access: server.Access{Identity: identity, Tokens: token.NewVerifier(ca.Cluster(), keys, time.Now)},
 		Routes: []access.Route{{Method: http.MethodGet, Pattern: "/v1/runs", Permission: access.RunRead, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			access.WriteJSON(w, http.StatusOK, runner.RunListDocument{APIVersion: shell.APIVersion, Kind: "RunList", Runs: []runner.Run{}})
+			access.WriteJSON(w, http.StatusOK, model.RunListDocument{APIVersion: shell.APIVersion, Kind: "RunList", Runs: []model.Run{}})
 		})}},
 	})
 	require.NoError(t, err)

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/forgeyard/forgeyard/cluster/features"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/fsm"
 )
 
@@ -34,13 +34,13 @@ func (a *app) versionCommand(version string) *cobra.Command {
 
 // BuildVersion describes this binary. The argument is the version set by the linker, and may end in "+COMMIT". If the linker set none, the
 // Go module's tag is used. Without a tag, it uses Forgeyard's own version number and the commit recorded by `go install` or `go build`.
-func BuildVersion(version string) server.Version {
+func BuildVersion(version string) model.Version {
 	info, _ := debug.ReadBuildInfo()
 	return describeBuild(version, info)
 }
 
-func describeBuild(version string, info *debug.BuildInfo) server.Version {
-	v := server.Version{Version: version, Go: runtime.Version()}
+func describeBuild(version string, info *debug.BuildInfo) model.Version {
+	v := model.Version{Version: version, Go: runtime.Version()}
 	if _, commit, ok := strings.Cut(version, "+"); ok {
 		v.Commit = commit
 	}
@@ -64,6 +64,6 @@ func describeBuild(version string, info *debug.BuildInfo) server.Version {
 	return v
 }
 
-func versionLine(v server.Version) string {
+func versionLine(v model.Version) string {
 	return fmt.Sprintf("forgeyard %s (%s, %s, %s/%s)", v.Version, v.Commit, v.Go, runtime.GOOS, runtime.GOARCH)
 }

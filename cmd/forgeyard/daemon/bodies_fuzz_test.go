@@ -16,13 +16,11 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/access/token"
-	"github.com/forgeyard/forgeyard/cluster/admin"
-	"github.com/forgeyard/forgeyard/cluster/membership"
 	documents "github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/release/model"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	secret "github.com/forgeyard/forgeyard/roles/secret/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/corpus"
@@ -30,8 +28,8 @@ import (
 
 // bodies returns an empty value of each body type, to decode into.
 func bodies() []any {
-	return []any{&runner.CancelRequest{}, &runner.AgentRequest{}, &membership.AddRequest{}, &membership.PromoteRequest{}, &token.Request{}, &artifact.CollectRequest{},
-		&admin.Request{}, &admin.RevokeRequest{}, &admin.RotateRequest{}, &membership.TrustRequest{},
+	return []any{&runs.CancelRequest{}, &runs.AgentRequest{}, &documents.AddRequest{}, &documents.PromoteRequest{}, &token.Request{}, &artifactmodel.CollectRequest{},
+		&documents.MemberRequest{}, &documents.RevokeRequest{}, &documents.RotateRequest{}, &documents.TrustRequest{},
 		&model.CreateRequest{}, &model.ChannelRequest{}, &model.PromoteRequest{}, &model.DeleteRequest{}, &model.PruneRequest{},
 		&documents.ServiceTokenRequest{}, &documents.LoginRequest{}, &documents.LogoutRequest{}, &documents.SessionRevokeRequest{},
 		&secret.SetRequest{}, &secret.RemoveRequest{}, &secret.RevertRequest{}, &secret.TrustRequest{},
@@ -41,8 +39,8 @@ func bodies() []any {
 // Every body either decodes to a value that survives a round trip, or is rejected as a bad request.
 func FuzzBodies(f *testing.F) {
 	for name, v := range map[string]any{
-		"cancel": runner.CancelRequest{Job: "vet", Reason: "too slow"}, "cancel all": runner.CancelRequest{}, "agent": runner.AgentRequest{Reason: "its disk fails"},
-		"add": membership.AddRequest{Node: fsm.NodeID{15: 1}, Name: "node-d", TTL: "15m"}, "promote": membership.PromoteRequest{Node: "node-d"}, "collect": artifact.CollectRequest{DryRun: true},
+		"cancel": runs.CancelRequest{Job: "vet", Reason: "too slow"}, "cancel all": runs.CancelRequest{}, "agent": runs.AgentRequest{Reason: "its disk fails"},
+		"add": documents.AddRequest{Node: fsm.NodeID{15: 1}, Name: "node-d", TTL: "15m"}, "promote": documents.PromoteRequest{Node: "node-d"}, "collect": artifactmodel.CollectRequest{DryRun: true},
 		"token": token.Request{KeyID: "k", Subject: "ci", Permissions: []access.Permission{access.RunSubmit, access.RunRead}, TTLSeconds: 3600},
 		// In nanoseconds, this number of seconds overflows 64 bits and wraps around to a little over a minute.
 		"a token of ages": token.Request{KeyID: "k", Subject: "ci", Permissions: []access.Permission{access.RunSubmit}, TTLSeconds: -9223372037},

@@ -33,6 +33,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/scheduler"
 	"github.com/forgeyard/forgeyard/roles/secret"
 	"github.com/forgeyard/forgeyard/roles/service"
@@ -153,7 +154,7 @@ func (b *moduleBuilder) addRoles(
 	// Package deploy must approve runs and promotions, but it also submits runs itself. These closures
 	// break that initialization cycle: they use the variable deploys, which is assigned later.
 	var deploys *deploy.System
-	admitRun := func(ctx context.Context, spec runner.RunSpec, store func(runner.RunSpec, string) error) error {
+	admitRun := func(ctx context.Context, spec runs.RunSpec, store func(runs.RunSpec, string) error) error {
 		return deploys.AdmitRun(ctx, spec, store)
 	}
 	admitPromotion := func(ctx context.Context, i model.Intent) (revision string, err error) {

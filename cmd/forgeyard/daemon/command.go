@@ -27,6 +27,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/asynclog"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/hangup"
@@ -49,16 +50,16 @@ const (
 )
 
 // Command returns the `forgeyard daemon` command.
-func Command(version server.Version) *cobra.Command { return CommandWith(version) }
+func Command(version model.Version) *cobra.Command { return CommandWith(version) }
 
 // CommandWith returns the `forgeyard daemon` command for a program that embeds the daemon with its own modules.
-func CommandWith(version server.Version, modules ...NewModule) *cobra.Command {
+func CommandWith(version model.Version, modules ...NewModule) *cobra.Command {
 	return CommandWithOutside(version, func(out *Outside) { out.Modules = modules })
 }
 
 // CommandWithOutside is like CommandWith, for a program that also provides publishers or a deployment Loader. It calls
 // adjust once, before the sockets are opened.
-func CommandWithOutside(version server.Version, adjust func(*Outside)) *cobra.Command {
+func CommandWithOutside(version model.Version, adjust func(*Outside)) *cobra.Command {
 	var file, tokenFile string
 	var bootstrap bool
 	cmd := &cobra.Command{

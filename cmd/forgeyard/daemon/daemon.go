@@ -12,7 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/roles/deploy"
-	"github.com/forgeyard/forgeyard/roles/scheduler"
+	"github.com/forgeyard/forgeyard/roles/scheduler/model"
 )
 
 // Daemon is one member of the fleet. Call Start once, and then Stop once.
@@ -146,7 +146,7 @@ func (d *Daemon) Failed() <-chan error { return d.life.failed }
 func (d *Daemon) Roles() []cluster.RoleStatus { return d.roles.service.Status() }
 
 // Scheduler reports whether any daemon schedules jobs now, and if not, why. Call it after Start has succeeded.
-func (d *Daemon) Scheduler() scheduler.RoleState { return d.roles.status.Scheduler() }
+func (d *Daemon) Scheduler() model.RoleState { return d.roles.status.Scheduler() }
 
 // Coordination returns the coordination backend, so that a test harness can propose commands.
 func (d *Daemon) Coordination() cluster.Backend { return d.engine }

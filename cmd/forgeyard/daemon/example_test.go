@@ -15,8 +15,8 @@ import (
 
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
@@ -48,7 +48,7 @@ func ExampleCommandWith() {
 	if err != nil {
 		log.Panic(err)
 	}
-	cmd := daemon.CommandWith(server.Version{Version: "example"}, greeter)
+	cmd := daemon.CommandWith(model.Version{Version: "example"}, greeter)
 	cmd.SetArgs([]string{"--config", config})
 	cmd.SetErr(io.Discard)
 	if err := cmd.ExecuteContext(ctx); err != nil && ctx.Err() == nil {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/firststart"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/dbrecovery"
@@ -108,7 +108,7 @@ func finishJoining(ctx context.Context, c *consensus, voter bool) error {
 	case !voter || m.Role != fsm.Learner:
 		return nil
 	}
-	_, err := c.members.Promote(ctx, membership.PromoteRequest{Node: c.self.Node.String()}, firstStartActor)
+	_, err := c.members.Promote(ctx, model.PromoteRequest{Node: c.self.Node.String()}, firstStartActor)
 	return err
 }
 

@@ -13,9 +13,9 @@ import (
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/cluster/trace"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/server"
 	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/migration"
 	"github.com/forgeyard/forgeyard/roles/release"
@@ -58,7 +58,7 @@ type Outside struct {
 	Exit   func(code int, reason string)
 	// Phase is called with the name of each component of the daemon, before that component starts or stops. It may be nil.
 	Phase   func(part string)
-	Version server.Version
+	Version model.Version
 
 	// ConfigWarnings are warnings about the configuration, which `forgeyard cluster doctor` shows.
 	ConfigWarnings []string

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/doctor"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recovery/commitwitness"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/scheduler"
+	"github.com/forgeyard/forgeyard/roles/scheduler/model"
 	"github.com/forgeyard/forgeyard/transport"
 )
 
@@ -61,19 +61,19 @@ func observe(c *consensus, commits *commitwitness.Witness, cfg health.Config) *f
 }
 
 // Scheduler reports whether any daemon is scheduling jobs now, and if not, why.
-func (s *fleetStatus) Scheduler() scheduler.RoleState {
+func (s *fleetStatus) Scheduler() model.RoleState {
 	status := health.Build(s.observer.Observe(s.ctx))
 	for _, row := range status.RoleRows {
 		if row.Role != fsm.SchedulerLeader {
 			continue
 		}
-		state := scheduler.RoleState{Active: row.Active == health.Yes, Owner: row.OwnerName, Reason: row.Why}
+		state := model.RoleState{Active: row.Active == health.Yes, Owner: row.OwnerName, Reason: row.Why}
 		if status.Headline == health.NoQuorum {
 			state.Active, state.Reason = false, strings.Join(status.Reasons, "; ")
 		}
 		return state
 	}
-	return scheduler.RoleState{Reason: "no node has ever been given the role"}
+	return model.RoleState{Reason: "no node has ever been given the role"}
 }
 
 // statusCalls sends the RPCs with which health.Observer queries other daemons.

@@ -16,7 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
@@ -58,7 +58,7 @@ func serveCrash(f *fleet.Fleet) http.HandlerFunc {
 			return
 		}
 		switch err := n.Crash(r.Context(), victim.Path); {
-		case victim.Kind == actors.KindRoot: // Ignore an error here: crashing the root actor may end the daemon before it responds.
+		case victim.Kind == model.KindRoot: // Ignore an error here: crashing the root actor may end the daemon before it responds.
 			fmt.Fprintf(w, "root of %s panics, which ends the daemon. Start it again: forgeyard dev resume %[1]s\n", n.Name)
 		case err != nil:
 			http.Error(w, err.Error(), http.StatusConflict)
@@ -69,7 +69,7 @@ func serveCrash(f *fleet.Fleet) http.HandlerFunc {
 }
 
 // findVictim returns the first actor that matches the pattern. It searches the named daemon or, if name is empty, all daemons, preferring the leader.
-func findVictim(ctx context.Context, f *fleet.Fleet, pattern, name string) (found *fleet.Node, victim actors.ActorInfo, err error) {
+func findVictim(ctx context.Context, f *fleet.Fleet, pattern, name string) (found *fleet.Node, victim model.ActorInfo, err error) {
 	nodes := f.Nodes()
 	if name != "" {
 		n, err := f.Node(name)
@@ -78,7 +78,7 @@ func findVictim(ctx context.Context, f *fleet.Fleet, pattern, name string) (foun
 		}
 		nodes = []*fleet.Node{n}
 	}
-	matches := func(i actors.ActorInfo) bool {
+	matches := func(i model.ActorInfo) bool {
 		matched, _ := path.Match(pattern, i.Path) // The error is ignored, so a malformed pattern matches nothing.
 		return matched || i.Path == pattern
 	}
@@ -90,7 +90,7 @@ func findVictim(ctx context.Context, f *fleet.Fleet, pattern, name string) (foun
 		}
 		tree, err := n.Actors(ctx)
 		unanswered = errors.Join(unanswered, err)
-		leads := slices.ContainsFunc(tree.Actors, func(i actors.ActorInfo) bool { return i.Kind == actors.KindLeader })
+		leads := slices.ContainsFunc(tree.Actors, func(i model.ActorInfo) bool { return i.Kind == model.KindLeader })
 		if i := slices.IndexFunc(tree.Actors, matches); i >= 0 && (found == nil || leads) {
 			found, victim = n, tree.Actors[i]
 		}

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/deploy/deploytest"
+	deploymodel "github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
@@ -200,7 +200,7 @@ func (d *demoRun) killAmidDeployment(ctx context.Context, v victim, n int) error
 	if err != nil {
 		return err
 	}
-	var t deploy.Target
+	var t deploymodel.Target
 	// The query waits until the deployment is past its canary phase. It also matches a deployment that finished without any coordinator starting it.
 	err = d.during(ctx, v, func(ctx context.Context) error {
 		return forgeyard(ctx, d.fleet, &t, "deploy", "apply", file, "--no-wait", "--idempotency-key", revision)
@@ -263,7 +263,7 @@ func (d *demoRun) converged(ctx context.Context) (revision string, err error) {
 		if revision == "" {
 			continue
 		}
-		var answer deploy.HookResult
+		var answer deploymodel.HookResult
 		if err := n.Call(ctx, http.MethodPost, deploytest.VersionHook, struct{}{}, &answer); err != nil {
 			return "", err
 		}

@@ -20,7 +20,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/examples"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
@@ -139,7 +139,7 @@ func (e *example) awaitBuild(ctx context.Context) (string, error) {
 		if e.build = list.Builds[0]; e.build.Run == "" {
 			return e.build.State.Final(), nil
 		}
-		var run runner.Run
+		var run runs.Run
 		err := e.get(ctx, "/v1/runs/"+e.build.Run, &run)
 		for _, j := range run.Jobs {
 			if j.State.Ended() && !told[j.Name] {
@@ -187,7 +187,7 @@ func (e *example) awaitRollout(ctx context.Context) (string, error) {
 }
 
 // took returns the duration of the job's last attempt.
-func took(j runner.Job) time.Duration {
+func took(j runs.Job) time.Duration {
 	if len(j.Leases) == 0 || j.Leases[len(j.Leases)-1].Duration == nil {
 		return 0
 	}
@@ -195,8 +195,8 @@ func took(j runner.Job) time.Duration {
 }
 
 // lastOutputLine is the last line of a failed job's output.
-func lastOutputLine(j runner.Job) string {
-	if j.State == runner.JobSucceeded || len(j.Leases) == 0 {
+func lastOutputLine(j runs.Job) string {
+	if j.State == runs.JobSucceeded || len(j.Leases) == 0 {
 		return j.Reason
 	}
 	lines := strings.Split(strings.TrimSpace(j.Leases[len(j.Leases)-1].OutputTail), "\n")

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
 // Metrics is a daemon's metrics registry. Labels hold only route patterns, methods and status codes, so callers cannot cause unbounded cardinality.
@@ -28,7 +29,7 @@ type Metrics struct {
 
 // NewMetrics returns a registry with the process, version and API metrics, plus the given collectors. Each
 // collector must finish within CollectTimeout. It is an error for two collectors to export the same metric.
-func NewMetrics(v Version, log *slog.Logger, more ...prometheus.Collector) (*Metrics, error) {
+func NewMetrics(v model.Version, log *slog.Logger, more ...prometheus.Collector) (*Metrics, error) {
 	m := &Metrics{
 		registry: prometheus.NewRegistry(),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{

@@ -17,13 +17,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
 func TestMetricsEndpointServesCollectors(t *testing.T) {
 	extra := prometheus.NewGauge(prometheus.GaugeOpts{Name: "forgeyard_extra", Help: "x"})
 	extra.Set(42)
 	_, base, _ := serve(t, Config{
-		Version: Version{Version: "1.2.3", Commit: "abc", Go: "go1.26"}, Collectors: []prometheus.Collector{extra},
+		Version: model.Version{Version: "1.2.3", Commit: "abc", Go: "go1.26"}, Collectors: []prometheus.Collector{extra},
 		Routes: []access.Route{
 			route("GET", "/v1/runs/{id}", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusAccepted) }),
 			route("GET", "/panic", func(http.ResponseWriter, *http.Request) { panic("x") }),
@@ -80,7 +81,7 @@ func TestSlowCollectorDoesNotBlockAMetricsScrape(t *testing.T) {
 		bad := &broken{slow{desc: prometheus.NewDesc("forgeyard_bad", "x", nil, nil)}}
 		lazy := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "forgeyard_lazy", Help: "x"}, func() float64 { <-release; return 1 })
 		good := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "forgeyard_good", Help: "x"}, func() float64 { return 5 })
-		m, err := NewMetrics(Version{}, slog.New(slog.DiscardHandler), hung, bad, lazy, good)
+		m, err := NewMetrics(model.Version{}, slog.New(slog.DiscardHandler), hung, bad, lazy, good)
 		require.NoError(t, err)
 		scrape := func() string {
 			families, err := m.registry.Gather()

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
 // These describe the routes' parameters in the API reference.
@@ -49,7 +50,7 @@ func (s *Server) own() []access.Route {
 		},
 		{
 			Method: http.MethodGet, Pattern: "/v1/version", Permission: access.ClusterRead, Handler: http.HandlerFunc(s.version),
-			Doc: &access.Doc{Summary: "The daemon's build", Response: access.JSONOf[Version]()},
+			Doc: &access.Doc{Summary: "The daemon's build", Response: access.JSONOf[model.Version]()},
 		},
 	}
 }

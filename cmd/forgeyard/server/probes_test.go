@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
 // Only the health probes work without authentication, and also /metrics if PublicMetrics is set.
@@ -55,7 +56,7 @@ func TestHealthProbesReflectReadinessChecks(t *testing.T) {
 		}
 		return nil
 	}})
-	_, base, admin := serve(t, Config{Ready: ready, Version: Version{Version: "1.2.3"}})
+	_, base, admin := serve(t, Config{Ready: ready, Version: model.Version{Version: "1.2.3"}})
 	get := func(path string) (int, string) {
 		resp, body := send(t, admin, "GET", "http://localhost"+path, nil)
 		return resp.StatusCode, body

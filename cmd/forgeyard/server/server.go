@@ -18,6 +18,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/visitor"
 	"github.com/forgeyard/forgeyard/fsm"
 )
@@ -61,7 +62,7 @@ type Config struct {
 	Private    []access.Route         // further routes, on the administration socket alone
 	Ready      *Checks                // the checks of /readyz; if nil, the server is always ready
 	Collectors []prometheus.Collector // further metrics for /metrics, each given CollectTimeout
-	Version    Version
+	Version    model.Version
 	MaxBody    int64 // the maximum size of a request body in bytes; 0 means access.MaxBody
 	Logger     *slog.Logger
 	Now        func() time.Time

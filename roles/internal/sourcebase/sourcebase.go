@@ -18,12 +18,13 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 const (
 	headerType = 'B'
-	fixedSize  = len(artifact.Digest{}) + 8
+	fixedSize  = len(model.Digest{}) + 8
 	maxHeader  = 128 << 20 // the size limit of a Header, enough for 100,000 paths of the maximum length
 	window     = 8 << 20   // the largest zstd window that an agent accepts
 	chunk      = 256 << 10
@@ -32,7 +33,7 @@ const (
 // Header names the base archive, and lists the entries to remove from it.
 // It is stored as the digest, the time in Unix seconds, and paths that each end with NUL.
 type Header struct {
-	Base    artifact.Digest
+	Base    model.Digest
 	Time    time.Time // the modification time of every file from the base
 	Removed []string  // the base's entries that were deleted or changed; folders have no trailing slash
 }
@@ -98,7 +99,7 @@ func readHeader(t *tar.Reader) (h Header, err error) {
 	if len(content) < fixedSize || first.Size > maxHeader {
 		return h, artifact.ErrArchive.Because("the header of the incremental source archive is too large: %d bytes", first.Size)
 	}
-	h.Base = artifact.Digest(content)
+	h.Base = model.Digest(content)
 	h.Time = time.Unix(int64(binary.BigEndian.Uint64(content[len(h.Base):])), 0)
 	for path := range bytes.FieldsFuncSeq(content[fixedSize:], func(r rune) bool { return r == 0 }) {
 		h.Removed = append(h.Removed, string(path))

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 // archive returns an archive of empty files with the given names. It begins with the header h, unless that is nil.
@@ -36,7 +37,7 @@ func archive(t testing.TB, h *Header, names ...string) []byte {
 
 func TestAssembleAppliesChangesToACachedSourceTree(t *testing.T) {
 	base := archive(t, nil, "stays", "gone/\xff", "becomes")
-	h := Header{Base: artifact.DigestOf(base), Time: time.Unix(2000, 0), Removed: []string{"becomes", "gone/\xff"}}
+	h := Header{Base: model.DigestOf(base), Time: time.Unix(2000, 0), Removed: []string{"becomes", "gone/\xff"}}
 	stored := archive(t, &h, "becomes/folder")
 	changes, err := Open(bytes.NewReader(stored))
 	require.NoError(t, err)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 )
 
 // RequireStall runs the function "run" as a service actor. That function must hang until "resume" is called.
@@ -33,7 +34,7 @@ func RequireStall(t *testing.T, backend cluster.Backend, run func(context.Contex
 	// stalled advances the actor tree's clock beyond every timeout, and reports whether the actor then counts as stalled.
 	stalled := func() bool {
 		ahead.Add(int64(time.Hour))
-		return slices.ContainsFunc(system.Tree(), func(row actors.ActorInfo) bool { return row.Path == "services/test"+suffix && row.StalledFor > 0 })
+		return slices.ContainsFunc(system.Tree(), func(row model.ActorInfo) bool { return row.Path == "services/test"+suffix && row.StalledFor > 0 })
 	}
 	func() {
 		defer resume()

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wiretest"
 )
 
@@ -76,11 +77,11 @@ func (d dialer) Dial(_ context.Context, addr string) (runner.Uplink, error) {
 	if err != nil {
 		return nil, err
 	}
-	return wiretest.Uplink{Link: runner.NewLink(f), OpenStream: func() (runner.Frames, error) { return d.open(addr) }}, nil
+	return wiretest.Uplink{Link: wire.NewLink(f), OpenStream: func() (wire.Frames, error) { return d.open(addr) }}, nil
 }
 
 // open opens a stream to the daemon and lets it serve the other end.
-func (d dialer) open(addr string) (runner.Frames, error) {
+func (d dialer) open(addr string) (wire.Frames, error) {
 	d.n.mu.Lock()
 	defer d.n.mu.Unlock()
 	to := d.n.daemons[addr]
@@ -97,6 +98,6 @@ func (d dialer) open(addr string) (runner.Frames, error) {
 
 // Pipe returns an in-memory connection between an agent and a daemon. Closing either end closes both.
 // The function serve handles the transfer streams that the agent opens. If it is nil, they are refused.
-func Pipe(serve func(runner.Frames)) (agent runner.Uplink, daemon runner.Link) {
+func Pipe(serve func(wire.Frames)) (agent runner.Uplink, daemon runner.Link) {
 	return wiretest.Pipe(serve)
 }

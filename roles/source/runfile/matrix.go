@@ -11,7 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
 	"github.com/forgeyard/forgeyard/roles/internal/yamlfile"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
@@ -208,8 +208,8 @@ func combinationsOf(matrix ron.Value) ([]combination, error) {
 		if err := matrix.Spend(0, original*len(entry)*referenceCost); err != nil {
 			return nil, err
 		}
-		if slices.ContainsFunc(all, func(c combination) bool { return len(c.settings) > runner.MaxVariables }) {
-			return nil, matrix.Errorf("matrix.include: a job may have at most %d variables", runner.MaxVariables)
+		if slices.ContainsFunc(all, func(c combination) bool { return len(c.settings) > model.MaxVariables }) {
+			return nil, matrix.Errorf("matrix.include: a job may have at most %d variables", model.MaxVariables)
 		}
 	}
 	if len(all) == 0 || len(all) > maxCombinations {
@@ -309,8 +309,8 @@ func settingOf(f ron.Field) (setting, error) {
 }
 
 // resolve replaces each dependency on a matrix by dependencies on its expanded jobs. It returns notes for the file's author.
-func (m matrices) resolve(file ron.Value, jobs []runner.JobSpec) (notes []string, err error) {
-	outputs := map[string][]runner.Output{}
+func (m matrices) resolve(file ron.Value, jobs []model.JobSpec) (notes []string, err error) {
+	outputs := map[string][]model.Output{}
 	for _, j := range jobs {
 		outputs[j.Name] = j.Expanded().Outputs
 	}
@@ -344,7 +344,7 @@ func (m matrices) resolve(file ron.Value, jobs []runner.JobSpec) (notes []string
 				}
 			}
 		}
-		if len(needs) > runner.MaxNeeds && len(j.Needs) <= runner.MaxNeeds { // The limit on needs applies only to dependencies that pass on outputs.
+		if len(needs) > model.MaxNeeds && len(j.Needs) <= model.MaxNeeds { // The limit on needs applies only to dependencies that pass on outputs.
 			needs = slices.DeleteFunc(needs, func(need string) bool {
 				if len(outputs[need]) == 0 {
 					j.After = append(j.After, need)
@@ -370,7 +370,7 @@ func (m matrices) members(names []string) (all []string) {
 }
 
 // sharedPath returns an output path that two of the jobs have in common, or "" if there is none.
-func sharedPath(jobs []string, outputs map[string][]runner.Output) string {
+func sharedPath(jobs []string, outputs map[string][]model.Output) string {
 	owner := map[string]string{}
 	for _, job := range jobs {
 		for _, o := range outputs[job] {

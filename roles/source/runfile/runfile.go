@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/roles/internal/yamlfile"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/transport/textfile"
 )
@@ -23,7 +23,7 @@ const MaxSize = ron.MaxSize
 
 // File is a parsed and validated run file, with notes for its author.
 type File struct {
-	Spec  runner.RunSpec
+	Spec  runs.RunSpec
 	Build model.File // the same run, plus the fields that only builds use
 	Notes []string
 }
@@ -115,13 +115,13 @@ func decode(path string, v ron.Value) (f File, err error) {
 // ZeroTimeout returns a note that explains what a timeout of 0 means.
 func ZeroTimeout(where string) string {
 	return fmt.Sprintf("%s: a timeout of 0 means the default of %dh, not unlimited; the longest is %dh",
-		where, runner.DefaultTimeout/time.Hour, runner.MaxTimeout/time.Hour)
+		where, runs.DefaultTimeout/time.Hour, runs.MaxTimeout/time.Hour)
 }
 
 // nameOf names a run after its file.
 func nameOf(path string) string {
 	name := strings.TrimSuffix(filepath.Base(path), filepath.Ext(path))
-	if name = strings.ToValidUTF8(name[:min(len(name), runner.MaxName)], ""); name == "" || path == "-" {
+	if name = strings.ToValidUTF8(name[:min(len(name), runs.MaxName)], ""); name == "" || path == "-" {
 		return "run"
 	}
 	return name

@@ -11,14 +11,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
 func TestEveryFileFormatParsesToTheSameRunSpecification(t *testing.T) {
-	want := runner.RunSpec{Name: "ci", Jobs: []runner.JobSpec{
-		{Name: "a", Argv: []string{"sleep", "1"}, Env: map[string]string{"PORT": "8080", "GO": "1.20", "CI": "true"}, Timeout: runner.Duration(24 * time.Hour), Retries: 2},
-		{Name: "b", Needs: []string{"a"}, Steps: []runner.Step{{Run: "make\nmake test\n"}}, Outputs: []runner.Output{{Name: "o", Path: "dist", When: runner.Always}}},
+	want := model.RunSpec{Name: "ci", Jobs: []model.JobSpec{
+		{Name: "a", Argv: []string{"sleep", "1"}, Env: map[string]string{"PORT": "8080", "GO": "1.20", "CI": "true"}, Timeout: model.Duration(24 * time.Hour), Retries: 2},
+		{Name: "b", Needs: []string{"a"}, Steps: []model.Step{{Run: "make\nmake test\n"}}, Outputs: []model.Output{{Name: "o", Path: "dist", When: model.Always}}},
 	}}.Normalized()
 	yaml := `x-base: &base {retries: 2, timeout: 5m}
 jobs:

@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/deploy"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 	"github.com/forgeyard/forgeyard/testkit/sample"
@@ -39,7 +40,7 @@ func TestDeploymentsSurviveKilledActors(t *testing.T) {
 				targets.Configure(cfg)
 			},
 			Outside: func(_ *bubble.Node, out *daemon.Outside) {
-				out.Deploy.Stored = func(context.Context, deploy.Phase) {
+				out.Deploy.Stored = func(context.Context, model.Phase) {
 					select {
 					case stored <- struct{}{}:
 					default:
@@ -79,7 +80,7 @@ func TestDeploymentsSurviveKilledActors(t *testing.T) {
 		counts, err := traffic.Verdict(t.Context(), c)
 		require.NoError(t, err)
 		t.Log(counts)
-		require.Greater(t, counts[deploy.Live], rounds/2)
+		require.Greater(t, counts[model.Live], rounds/2)
 		for _, n := range f.Nodes {
 			require.Empty(t, n.Ended())
 		}

@@ -24,6 +24,7 @@ import (
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/source"
@@ -119,7 +120,7 @@ func withBusyFleet(t *testing.T, size int, equip func(*daemon.Outside), test fun
 }
 
 // find returns the first entry of the actor tree whose path matches the pattern.
-func find(tree []actors.ActorInfo, pattern string) (row actors.ActorInfo, found bool) {
+func find(tree []model.ActorInfo, pattern string) (row model.ActorInfo, found bool) {
 	for _, row := range tree {
 		if matched, _ := path.Match(pattern, row.Path); matched {
 			return row, true
@@ -130,18 +131,18 @@ func find(tree []actors.ActorInfo, pattern string) (row actors.ActorInfo, found 
 
 // await waits until a running entry of the actor tree matches pattern. It returns that entry and the whole tree.
 // Stopped entries are ignored, because a worker that panicked after its last step stays listed for two minutes.
-func (d busyDaemon) await(pattern string) (row actors.ActorInfo, tree []actors.ActorInfo) {
+func (d busyDaemon) await(pattern string) (row model.ActorInfo, tree []model.ActorInfo) {
 	d.t.Helper()
 	d.Await(pattern+" runs", func() (found bool) {
 		tree = d.node.Actors().Tree()
-		row, found = find(slices.DeleteFunc(slices.Clone(tree), func(row actors.ActorInfo) bool { return !runs(row) }), pattern)
+		row, found = find(slices.DeleteFunc(slices.Clone(tree), func(row model.ActorInfo) bool { return !runs(row) }), pattern)
 		return found
 	})
 	return row, tree
 }
 
-func runs(row actors.ActorInfo) bool {
-	return row.State == "running" && (row.Kind != actors.KindRole || row.GuardState == cluster.GuardActive)
+func runs(row model.ActorInfo) bool {
+	return row.State == "running" && (row.Kind != model.KindRole || row.GuardState == cluster.GuardActive)
 }
 
 var epochInPath = regexp.MustCompile(`^(roles/\w+|leader)/\d+`)
@@ -151,12 +152,12 @@ var epochInPath = regexp.MustCompile(`^(roles/\w+|leader)/\d+`)
 func (d busyDaemon) victims() (patterns []string) {
 	sampled := map[string]bool{}
 	for _, row := range d.node.Actors().Tree() {
-		if row.Kind == actors.KindRoot || row.Kind == actors.KindWorker && row.Role != 0 {
+		if row.Kind == model.KindRoot || row.Kind == model.KindWorker && row.Role != 0 {
 			continue
 		}
 		// When only a sample of the actors is tested, pick one loop per role, and one actor of every other kind.
 		group := string(row.Kind)
-		if row.Kind == actors.KindLoop {
+		if row.Kind == model.KindLoop {
 			group += row.Role.String()
 		}
 		if !testing.Short() || !sampled[group] {
@@ -171,8 +172,8 @@ func (d busyDaemon) crash(pattern string) {
 	victim, before := d.await(pattern)
 	require.NoError(d.t, d.node.Actors().Crash(victim.Path))
 	d.Await("the tree shows the crash of "+victim.Path, func() bool {
-		return slices.ContainsFunc(d.node.Actors().Tree(), func(row actors.ActorInfo) bool {
-			if victim.Kind == actors.KindWorker && row.Path == victim.Parent && strings.Contains(row.LastFailure, "worker "+victim.Key+": panic") {
+		return slices.ContainsFunc(d.node.Actors().Tree(), func(row model.ActorInfo) bool {
+			if victim.Kind == model.KindWorker && row.Path == victim.Parent && strings.Contains(row.LastFailure, "worker "+victim.Key+": panic") {
 				return true
 			}
 			was, _ := find(before, row.Path)
@@ -248,7 +249,7 @@ func TestEveryGoroutineHasAnActor(t *testing.T) {
 			d.t.Errorf("%s has no actor. Make it a service, a loop or a worker:\n%s", name, stack)
 		}
 		for _, row := range d.node.Actors().Tree() {
-			if row.Kind == actors.KindLoop || row.Kind == actors.KindService || row.Kind == actors.KindWorker && row.Role == 0 && row.State == "running" {
+			if row.Kind == model.KindLoop || row.Kind == model.KindService || row.Kind == model.KindWorker && row.Role == 0 && row.State == "running" {
 				assert.True(d.t, labelled[row.Path], "no goroutine has the label %s", row.Path)
 			}
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	clustermodel "github.com/forgeyard/forgeyard/cluster/model"
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/deploy/deploytest"
 	deploy "github.com/forgeyard/forgeyard/roles/deploy/model"
@@ -32,7 +32,7 @@ func askRuns(w *world) {
 	require.Contains(w.t, log.String(), "hello")
 	w.ok(c.Outputs(ctx, w.run))
 	require.NoError(w.t, c.ReadOutput(ctx, w.run, "build", "app", func(r io.Reader) error { _, err := output.ReadFrom(r); return err }))
-	w.ok(c.UploadSource(ctx, artifact.DigestOf(output.Bytes()), bytes.NewReader(output.Bytes())))
+	w.ok(c.UploadSource(ctx, model.DigestOf(output.Bytes()), bytes.NewReader(output.Bytes())))
 
 	waiting := must(c.SubmitRun(ctx, "", runner.RunSpec{Name: "second", Jobs: []runner.JobSpec{{Name: "gpu", Run: "true", Labels: []string{"gpu"}}}}))(w)
 	w.ok(c.WhyRun(ctx, waiting.ID))
@@ -50,7 +50,7 @@ func askRuns(w *world) {
 	later.Past, later.After = true, cursor
 	require.NoError(w.t, c.Events(ctx, later))
 
-	w.ok(c.Collect(ctx, artifact.CollectRequest{}))
+	w.ok(c.Collect(ctx, model.CollectRequest{}))
 	w.ok(c.LastCollection(ctx))
 
 	w.ok(c.FleetBackup(ctx))
@@ -82,7 +82,7 @@ func askAgents(w *world) {
 
 func askReleases(w *world) {
 	c, ctx := w.api, w.ctx
-	file := must(c.UploadReleaseFile(ctx, artifact.DigestOf([]byte("notes")), strings.NewReader("notes")))(w)
+	file := must(c.UploadReleaseFile(ctx, model.DigestOf([]byte("notes")), strings.NewReader("notes")))(w)
 	for _, version := range []string{"1", "2", "3"} {
 		w.ok(c.CreateRelease(ctx, release.CreateRequest{Project: "app", Version: version, Run: w.run, Files: []release.File{{Name: "notes", Size: file.Size, Digest: file.Digest}}}))
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
@@ -23,12 +23,13 @@ import (
 // an old instance earlier. The metric "from-grant" is an upper bound: it starts at the first new grant, if that is earlier.
 func BenchmarkPlannedHandOver(b *testing.B) {
 	f := startFleet(b)
-	var changes []admin.Change
+	var changes []model.Change
 	for i := range 100 {
 		_, err := f.Submit(b.Context(), i, fleet.ShellRun("load", jobsArriving, jobScript))
 		require.NoError(b, err)
-		var c admin.Change
-		require.NoError(b, f.Nodes()[0].Call(b.Context(), http.MethodPost, "/v1/cluster/transfer-leader", admin.Request{}, &c))
+		var c model.Change
+		require.NoError(b, f.Nodes()[0].Call(b.Context(), http.MethodPost, "/v1/cluster/transfer-leader",
+			model.MemberRequest{}, &c))
 		require.Empty(b, c.Verdict.Warnings)
 		changes = append(changes, c)
 		<-time.After(300 * time.Millisecond) // Give every node time to report to the new leader.
@@ -45,7 +46,7 @@ func BenchmarkPlannedHandOver(b *testing.B) {
 			at[step{e.Kind, e.Epoch}] = e.Mono
 		}
 	}
-	times := func(kind trace.Kind, p admin.Placement) (out []int64) {
+	times := func(kind trace.Kind, p model.Placement) (out []int64) {
 		for _, owner := range p.Roles {
 			require.Contains(b, at, step{kind, owner.Epoch})
 			out = append(out, at[step{kind, owner.Epoch}])

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/runner/runnertest"
 )
 
@@ -63,7 +64,7 @@ func BenchmarkOfferToRunning(b *testing.B) {
 		<-pause.C
 		lease, at := fmt.Sprint("lease-", i), time.Now()
 		answer := exchange(runner.Message{Offer: &runner.Offer{
-			Lease: lease, Role: 1, Generation: 1, Epoch: 1, Timeout: time.Minute, Steps: []runner.Step{{Argv: []string{"date", "+%s%N"}}},
+			Lease: lease, Role: 1, Generation: 1, Epoch: 1, Timeout: time.Minute, Steps: []model.Step{{Argv: []string{"date", "+%s%N"}}},
 		}})
 		answered = append(answered, time.Since(at))
 		require.NotNil(b, answer.Answer)

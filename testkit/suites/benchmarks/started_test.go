@@ -16,6 +16,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/trace"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
@@ -31,7 +32,7 @@ func BenchmarkSubmitToStarted(b *testing.B) {
 		began := map[string]time.Time{} // when the submission of each job began
 		for i := range submissions {
 			ctx, cancel := context.WithTimeout(context.Background(), trialBound)
-			spec := runner.RunSpec{Name: "started", Jobs: []runner.JobSpec{{Name: "clock", Argv: []string{"date", "+%s%N"}}}}
+			spec := model.RunSpec{Name: "started", Jobs: []model.JobSpec{{Name: "clock", Argv: []string{"date", "+%s%N"}}}}
 			at := time.Now()
 			run, err := f.Submit(ctx, i, spec)
 			require.NoError(b, err)

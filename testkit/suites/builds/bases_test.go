@@ -21,7 +21,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
@@ -167,7 +167,7 @@ func (g *grove) bases() int { return g.count(`SELECT count(*) FROM forge.source_
 func (g *grove) blob(sql string, args ...any) string {
 	var digest []byte
 	require.NoError(g.t, g.sql.QueryRow(g.t.Context(), sql, args...).Scan(&digest))
-	hex := artifact.Digest(digest).Hex()
+	hex := artifactmodel.Digest(digest).Hex()
 	for file := range g.blobs() {
 		if strings.HasSuffix(file, hex[:2]+"/"+hex[2:]) {
 			return file

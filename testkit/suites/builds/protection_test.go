@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
 	"github.com/forgeyard/forgeyard/testkit/sample"
@@ -60,7 +61,7 @@ func TestReleaseIsBuiltOnTheTrustedAgent(t *testing.T) {
 		older := w.reaches(w.push(trunk, pushes.Files{buildFile: strings.Replace(releasing, "release:", beside, 1)}), model.Succeeded)
 		w.requireExposed(older, "repo set acme/shop --require-trusted")
 		w.grant(model.RightsRequest{RequireTrusted: new(true)})
-		w.via.Call(http.MethodPost, "/v1/builds/"+older.ID+"/rerun", runner.RerunRequest{Jobs: []string{"lint"}}, nil)
+		w.via.Call(http.MethodPost, "/v1/builds/"+older.ID+"/rerun", runs.RerunRequest{Jobs: []string{"lint"}}, nil)
 		again := w.reaches(older.Commit, model.Succeeded)
 		require.Equal(t, map[string]string{"lint": "plain", "build": "vault"}, w.agentsOf(again))
 		require.Empty(t, again.Warnings)

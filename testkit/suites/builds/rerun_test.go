@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
 	"github.com/forgeyard/forgeyard/testkit/sample"
@@ -40,7 +40,7 @@ release:
 		}
 
 		rerun := func(path string, jobs ...string) int {
-			status, _ := w.via.Ask(t.Context(), http.MethodPost, path+"/rerun", nil, runner.RerunRequest{Jobs: jobs}, nil)
+			status, _ := w.via.Ask(t.Context(), http.MethodPost, path+"/rerun", nil, runs.RerunRequest{Jobs: jobs}, nil)
 			return status
 		}
 		require.Equal(t, http.StatusConflict, rerun("/v1/runs/"+first.Run), "only the build has the repository's rights")

@@ -16,9 +16,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
+	clustermodel "github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/roles/source"
 	"github.com/forgeyard/forgeyard/roles/source/model"
@@ -41,7 +41,7 @@ func TestPanickingBuildWorkerBacksOffAndIsReported(t *testing.T) {
 		poisoned.Store(true)
 		_, epoch := w.ActiveAbove(role, 0, w.via)
 		first := w.push("refs/heads/poisoned", pushes.Files{buildFile: releasing})
-		row := func() (found actors.ActorInfo) {
+		row := func() (found clustermodel.ActorInfo) {
 			for _, row := range w.via.Actors().Tree() {
 				if row.Key == shop+"#1" {
 					found = row
@@ -93,7 +93,7 @@ func TestCommitStatusIsSentLaterIfItsReporterPanics(t *testing.T) {
 	inWorld(t, o, func(t *testing.T, w *world) { // When the test ends, inWorld checks that no commit status is still pending.
 		w.agent("agent", nil)
 		w.reaches(w.push(trunk, pushes.Files{buildFile: releasing}), model.Succeeded)
-		require.True(t, slices.ContainsFunc(w.via.Actors().Tree(), func(row actors.ActorInfo) bool {
+		require.True(t, slices.ContainsFunc(w.via.Actors().Tree(), func(row clustermodel.ActorInfo) bool {
 			return strings.HasSuffix(row.Path, "/report") && row.Restarts == 0 && row.LastFailure == "worker "+shop+": panic: after a status was sent"
 		}))
 	})

@@ -22,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 	"github.com/forgeyard/forgeyard/transport"
@@ -49,7 +50,7 @@ func (r *running) token(id fsm.NodeID) string {
 	r.t.Helper()
 	o := r.cli("cluster", "add", id.String())
 	require.Zero(r.t, o.code, o.stderr)
-	var added membership.Added
+	var added model.Added
 	require.NoError(r.t, json.Unmarshal([]byte(o.stdout), &added))
 	return added.Token
 }

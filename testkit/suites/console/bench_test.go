@@ -16,7 +16,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
 
@@ -101,8 +101,8 @@ func BenchmarkWork(b *testing.B) {
 	const trials = 5
 	s := start(b, fleet.Options{})
 	browser, runs := newBrowser(b), s.Nodes()[2].Endpoint()+"/console/runs/"
-	finish := func(jobs ...runner.JobSpec) (run runner.Run) {
-		id := s.submit(runner.RunSpec{Name: "bench", Jobs: jobs})
+	finish := func(jobs ...model.JobSpec) (run model.Run) {
+		id := s.submit(model.RunSpec{Name: "bench", Jobs: jobs})
 		require.Eventually(b, func() bool {
 			err := s.Nodes()[0].Call(b.Context(), http.MethodGet, "/v1/runs/"+id, nil, &run)
 			return err == nil && run.Counts.Open() == 0 && run.Jobs[0].Leases[0].LogFinal
@@ -120,8 +120,8 @@ func BenchmarkWork(b *testing.B) {
 	report(b, "log", opened)
 	report(b, "search", searched)
 
-	jobs := []runner.JobSpec{script("prepare", "true")}
-	for n := 2; n <= runner.MaxJobs; n++ {
+	jobs := []model.JobSpec{script("prepare", "true")}
+	for n := 2; n <= model.MaxJobs; n++ {
 		jobs = append(jobs, script(fmt.Sprint("shard-", n), fmt.Sprintf("echo shard; [ %d != 1900 ]", n), "prepare"))
 	}
 	page := runs + finish(jobs...).ID

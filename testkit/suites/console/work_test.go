@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/giteatest"
 )
 
@@ -30,14 +30,14 @@ func fetch(url string) string {
 	return string(body)
 }
 
-func (s *site) submit(spec runner.RunSpec) (id string) {
+func (s *site) submit(spec model.RunSpec) (id string) {
 	text, err := json.Marshal(spec)
 	require.NoError(s.t, err)
 	return strings.TrimPrefix(s.cli(s.socket(0), "run", "submit", s.file("run.json", text), "-o", "name"), "run/")
 }
 
-func script(name, text string, needs ...string) runner.JobSpec {
-	return runner.JobSpec{Name: name, Run: text, Needs: needs}
+func script(name, text string, needs ...string) model.JobSpec {
+	return model.JobSpec{Name: name, Run: text, Needs: needs}
 }
 
 func (m *team) releaseByHand(b *browser) {
@@ -182,7 +182,7 @@ func (m *team) liveLog(b *browser) {
 	job.Retries = 1
 	stuck := script("train", "true")
 	stuck.Labels = []string{"gpu"}
-	page := m.home + "runs/" + m.submit(runner.RunSpec{Name: "live", Jobs: []runner.JobSpec{job, stuck}})
+	page := m.home + "runs/" + m.submit(model.RunSpec{Name: "live", Jobs: []model.JobSpec{job, stuck}})
 	b.open(page + "?job=count")
 	b.await("#L1200", "1200")
 	require.NoError(b.t, os.WriteFile(gate+"1", nil, 0o600))
@@ -216,7 +216,7 @@ func (m *team) liveLog(b *browser) {
 	b.act("cancel-run", "2 of its 2 jobs have not ended")
 	b.await("#title", "cancelled")
 
-	b.open(m.home + "runs/" + m.submit(runner.RunSpec{Name: "twice", Jobs: []runner.JobSpec{script("one", "echo one"), script("two", "echo two")}}) + "?job=two")
+	b.open(m.home + "runs/" + m.submit(model.RunSpec{Name: "twice", Jobs: []model.JobSpec{script("one", "echo one"), script("two", "echo two")}}) + "?job=two")
 	b.click(`#job form[action$="/rerun-run"] button`)
 	b.await("form.card", "The job two is repeated")
 	b.confirm()
@@ -228,7 +228,7 @@ func (m *team) liveLog(b *browser) {
 
 // largeRun checks the console's page for a run with 500 jobs. Job 400 fails, and nearly all others stay queued because no agent has their label.
 func (m *team) largeRun(b *browser) {
-	jobs := []runner.JobSpec{script("prepare", "true")}
+	jobs := []model.JobSpec{script("prepare", "true")}
 	for n := 2; n <= 500; n++ {
 		job := script(fmt.Sprint("shard-", n), "echo compiling; echo 'main.go:3:7: undefined: total'; seq 100; exit 1", "prepare")
 		if n != 400 {
@@ -236,7 +236,7 @@ func (m *team) largeRun(b *browser) {
 		}
 		jobs = append(jobs, job)
 	}
-	page := m.home + "runs/" + m.submit(runner.RunSpec{Name: "shards", Jobs: jobs})
+	page := m.home + "runs/" + m.submit(model.RunSpec{Name: "shards", Jobs: jobs})
 	b.open(page)
 	b.await("#failures", "shard-400")
 	b.open(page)

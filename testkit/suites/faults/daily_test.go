@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
@@ -46,12 +46,12 @@ func (m team) submit(text string) string {
 	return m.id("run", "submit", m.file(text), "--env", "SHARED="+m.shared)
 }
 
-func (m team) ends(id string, want runner.RunState) (states map[string]string) {
+func (m team) ends(id string, want model.RunState) (states map[string]string) {
 	m.t.Helper()
-	var run runner.Run
+	var run model.Run
 	m.await("run "+id+" ends", func() bool {
 		text, exit := m.try("run", "show", id, "-o", "json")
-		return exit == 0 && json.Unmarshal([]byte(text), &run) == nil && run.State != runner.RunRunning
+		return exit == 0 && json.Unmarshal([]byte(text), &run) == nil && run.State != model.RunRunning
 	})
 	states = map[string]string{}
 	for _, j := range run.Jobs {
@@ -115,7 +115,7 @@ func TestFailoverPreservesMatrixRerunsAndConcurrencyGroups(t *testing.T) {
 	require.Equal(t, map[string]string{
 		"build": "succeeded", "test (pg, 1.20)": "succeeded", "test (pg, 1.26)": "succeeded", "test (lite, 1.26)": "failed",
 		"lint": "failed", "ship": "skipped", "collect": "succeeded", "alarm": "succeeded", "last": "succeeded",
-	}, m.ends(first, runner.RunFailed))
+	}, m.ends(first, model.RunFailed))
 	require.Len(t, strings.Fields(m.read("collected")), 3, "the failed job's report is handed over too")
 	shown := m.run("run", "show", first)
 	for _, want := range []string{"last output of test (lite, 1.26):\n  FAIL TestCart\n", "test (lite, 1.26)/report", "failed (allowed)", "run rerun " + first + " --failed", "took "} {
@@ -141,7 +141,7 @@ func TestFailoverPreservesMatrixRerunsAndConcurrencyGroups(t *testing.T) {
 	require.Equal(t, map[string]string{
 		"build": "succeeded, reused", "test (pg, 1.20)": "succeeded, reused", "test (pg, 1.26)": "succeeded, reused", "test (lite, 1.26)": "succeeded",
 		"lint": "failed", "ship": "succeeded", "collect": "succeeded", "alarm": "skipped", "last": "succeeded",
-	}, m.ends(again, runner.RunSucceeded))
+	}, m.ends(again, model.RunSucceeded))
 	require.Equal(t, "built\n", m.read("builds"))
 	require.Equal(t, "v1 lite\nv1 pg\nv1 pg\n", m.read("shipped"))
 	require.Equal(t, "alarm\n", m.read("alarms"))
@@ -153,17 +153,17 @@ func TestFailoverPreservesMatrixRerunsAndConcurrencyGroups(t *testing.T) {
 
 	require.Equal(t, "one+\n", m.read("order"), "the new scheduler has leased the rerun, and still holds the group")
 	m.touch("go-one")
-	m.ends(two, runner.RunSucceeded)
-	m.ends(three, runner.RunSucceeded)
+	m.ends(two, model.RunSucceeded)
+	m.ends(three, model.RunSucceeded)
 	require.Equal(t, "one+ one- two+ two- three+ three-", unwrapped(m.read("order")))
 
 	running, waiting := m.submit(grouped("old", "deploy")), m.submit(grouped("waiting", "deploy"))
 	m.await("the old run starts", func() bool { return strings.Contains(m.read("order"), "old+") })
 	m.touch("go-new")
 	newest := m.submit(grouped("new", "{group: deploy, cancel: true}"))
-	m.ends(newest, runner.RunSucceeded)
-	m.ends(running, runner.RunCancelled)
-	m.ends(waiting, runner.RunCancelled)
+	m.ends(newest, model.RunSucceeded)
+	m.ends(running, model.RunCancelled)
+	m.ends(waiting, model.RunCancelled)
 	require.True(t, strings.HasSuffix(unwrapped(m.read("order")), "three- old+ new+ new-"), m.read("order"))
 	m.expect(0, "superseded by run "+newest, "run", "show", running, "-o", "wide")
 

@@ -65,7 +65,7 @@ func (o operator) requireHeldBack(upgraded, old *fleet.Node, build string) {
 func (o operator) activate(n *fleet.Node) {
 	o.run("cluster", "activate", "--yes")
 	o.await("the newest feature version is active", func() bool {
-		var report features.Report
+		var report model.Versions
 		return n.Call(o.t.Context(), "GET", "/v1/cluster/versions", nil, &report) == nil && report.Active == fsm.LatestFeature()
 	})
 }

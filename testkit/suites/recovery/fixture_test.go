@@ -25,8 +25,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/health"
-	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/deploy/deploytest"
+	deploymodel "github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/internal/product"
@@ -255,7 +255,7 @@ func (s *site) deploy(version string) string {
 	resp, err := http.Post(s.Nodes()[0].Endpoint()+"/v1/deployments", "application/octet-stream", strings.NewReader(string(deploytest.Artifact(version))))
 	require.NoError(s.t, err)
 	defer resp.Body.Close()
-	var target deploy.Target
+	var target deploymodel.Target
 	require.NoError(s.t, json.NewDecoder(resp.Body).Decode(&target))
 	return target.ID
 }
@@ -275,7 +275,7 @@ func (s *site) promotion(id string) (p model.Promotion) {
 	return p
 }
 
-func (s *site) deployment(id string) (t deploy.Target) {
+func (s *site) deployment(id string) (t deploymodel.Target) {
 	s.t.Helper()
 	require.NotEmpty(s.t, id)
 	s.await("the end of the deployment", func() bool {
@@ -292,8 +292,8 @@ func (s *site) works(version string) {
 	s.await("a deployment goes live", func() bool {
 		t := s.deployment(s.deploy(version))
 		// The deployment may be refused while a node is still catching up.
-		require.Contains(s.t, []deploy.State{deploy.Live, deploy.Refused}, t.State, t.Cause)
-		return t.State == deploy.Live
+		require.Contains(s.t, []deploymodel.State{deploymodel.Live, deploymodel.Refused}, t.State, t.Cause)
+		return t.State == deploymodel.Live
 	})
 	require.NotEmpty(s.t, s.submit())
 	require.NoError(s.t, s.WaitTerminal(s.ctx()))

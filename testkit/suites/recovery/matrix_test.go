@@ -15,7 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/deploy"
+	deploymodel "github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
@@ -82,7 +82,7 @@ func TestLosingOneComponentStopsOnlyTheWorkThatNeedsIt(t *testing.T) {
 		require.NoError(t, os.Rename(cas, cas+".lost"))
 		promotion := s.promote("cas")
 		if id := s.deploy("cas"); id != "" {
-			require.NotEqual(t, deploy.Live, s.deployment(id).State)
+			require.NotEqual(t, deploymodel.Live, s.deployment(id).State)
 		}
 		leases := s.number("SELECT count(*) FROM forge.leases")
 		require.NotEmpty(t, s.submit())

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/roles/deploy"
+	deploymodel "github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 )
@@ -86,7 +86,7 @@ func TestQuorumIsRecoveredAfterLosingVoters(t *testing.T) {
 		require.EqualValues(t, i+2, s.number("SELECT min(generation) FROM coordination.fence"))
 		require.Equal(t, model.Published, s.promotion(promotion).State)
 		require.Equal(t, promotion, s.bucket.Pointer("app/stable").Promotion)
-		require.Contains(t, []deploy.State{deploy.Reverted, deploy.Failed}, s.deployment(deployment).State, "its commit was never recorded")
+		require.Contains(t, []deploymodel.State{deploymodel.Reverted, deploymodel.Failed}, s.deployment(deployment).State, "its commit was never recorded")
 		s.await("the audit record", func() bool {
 			return s.number("SELECT count(*) FROM coordination.audit WHERE action = 'cluster.recover_quorum' AND outcome = 'accepted'") == int64(i+1)
 		})

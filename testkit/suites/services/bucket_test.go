@@ -25,7 +25,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/internal/farbucket"
 	"github.com/forgeyard/forgeyard/testkit/miniotest"
@@ -89,7 +89,7 @@ func (m *bucketTeam) finishedLog(lines int) (run, job, text string) {
 	for i := range lines {
 		line := fmt.Sprintf("ok %s/test-%d\n", run, i)
 		frame := encoder.EncodeAll([]byte(line), nil)
-		d := artifact.DigestOf(frame)
+		d := model.DigestOf(frame)
 		starts, lengths, digests, text = append(starts, len(text)), append(lengths, len(line)), append(digests, d.Bytes()), text+line
 		puts.Go(func() error {
 			key := "fleet/blobs/sha256/" + d.Hex()[:2] + "/" + d.Hex()[2:] + "/COPY"

@@ -21,7 +21,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
@@ -96,7 +96,7 @@ var procsRunning = regexp.MustCompile(`procs_running (\d+)`)
 // leases measures scheduling latency by running one job at a time while `more` returns true. It returns each job's wait
 // from insertion to lease, in milliseconds. It also returns the mean number of other runnable threads on the machine.
 func (m *team) leases(more func(done int) bool) (waits []float64, runnable int) {
-	spec := runner.RunSpec{Name: "probe", Jobs: []runner.JobSpec{{Name: "probe", Argv: []string{"true"}}}}
+	spec := runs.RunSpec{Name: "probe", Jobs: []runs.JobSpec{{Name: "probe", Argv: []string{"true"}}}}
 	for more(len(waits)) {
 		run, err := m.Submit(m.t.Context(), len(waits), spec)
 		require.NoError(m.t, err)

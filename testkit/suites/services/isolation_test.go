@@ -12,8 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
+	clustermodel "github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/rollouts"
 	"github.com/forgeyard/forgeyard/testkit/sample"
@@ -36,7 +36,7 @@ func (w *world) failureOf(name string) string {
 }
 
 // row returns the entry of the actor tree whose path ends in suffix, or the zero value.
-func (w *world) row(suffix string) (found actors.ActorInfo) {
+func (w *world) row(suffix string) (found clustermodel.ActorInfo) {
 	for _, n := range w.Nodes {
 		for _, row := range n.Actors().Tree() {
 			if strings.HasSuffix(row.Path, suffix) {

@@ -16,7 +16,7 @@ import (
 	"sync"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/cluster/admin"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/signin"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -154,12 +154,16 @@ func (c *Console) act(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func changeMember(verb, back string, method func(*client.Client, context.Context, admin.Request) (admin.Change, error)) action {
+func changeMember(
+	verb, back string, method func(*client.Client, context.Context, model.MemberRequest) (model.Change, error),
+) action {
 	return func(v *visit, q *question, confirmed bool) *access.Problem {
 		q.Back = back
 		// The parse error is ignored, because only the form on the confirmation page sends the "config" field.
 		expected, _ := strconv.ParseUint(q.Fields.Get("config"), 10, 64)
-		req := admin.Request{Node: q.Fields.Get("node"), DryRun: !confirmed, ExpectedConfig: fsm.ConfigVersion(expected)}
+		req := model.MemberRequest{
+			Node: q.Fields.Get("node"), DryRun: !confirmed, ExpectedConfig: fsm.ConfigVersion(expected),
+		}
 		plan, err := method(v.console.api, v.request.Context(), req)
 		problem := problemOf(err)
 		if problem == nil && !confirmed && !plan.Verdict.Allowed && !plan.Already {
@@ -180,7 +184,7 @@ func changeMember(verb, back string, method func(*client.Client, context.Context
 
 func setMaintenance(v *visit, q *question, confirmed bool) *access.Problem {
 	q.Back = "/console/maintenance"
-	req := admin.MaintenanceRequest{DryRun: !confirmed}
+	req := model.MaintenanceRequest{DryRun: !confirmed}
 	if err := req.State.UnmarshalText([]byte(q.Fields.Get("state"))); err != nil {
 		return problemOf(access.ErrBadRequest.Because("choose a maintenance state"))
 	}

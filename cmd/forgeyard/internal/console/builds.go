@@ -10,7 +10,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/roles/client"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
@@ -23,7 +23,7 @@ type homePage struct {
 	Environments []service.Environment
 	Troubled     []service.Environment // running environments that have a problem
 	Machines     []machineCard
-	Runs         []runner.Run // unfinished runs
+	Runs         []runs.Run // unfinished runs
 }
 
 // home loads the start page. It omits what the user may not read, and items that wait for another user's action.
@@ -44,7 +44,7 @@ func (v *visit) home() any {
 		runsAsIntended := !slices.Contains([]string{"reverted", "rolled back", "behind", "degraded"}, environmentState(e))
 		return e.Outage() != nil || runsAsIntended && !hasProblem
 	})
-	page.Runs = readAllowed(v, with(api.Runs, client.RunFilter{State: runner.RunRunning, Page: client.Page{Limit: few}})).Runs
+	page.Runs = readAllowed(v, with(api.Runs, client.RunFilter{State: runs.RunRunning, Page: client.Page{Limit: few}})).Runs
 	page.Forks = slices.DeleteFunc(readAllowed(v, with(api.Builds, client.BuildFilter{State: model.Waiting, Page: client.Page{Limit: few}})).Builds,
 		func(b model.Build) bool { return !me.MayOn(access.BuildApprove, b.Repository) })
 	page.Promotions = slices.DeleteFunc(v.inFlight(readAllowed(v, with(api.Channels, "")).Channels), func(p release.Promotion) bool {

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/deploy"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 func (v *visit) deployments() any { return readWith(v, v.console.api.Deployments, client.Page{}) }
@@ -30,8 +30,8 @@ type phaseRow struct {
 }
 
 type deploymentPage struct {
-	deploy.Target
-	Phases []deploy.Phase
+	model.Target
+	Phases []model.Phase
 	Rows   []phaseRow
 }
 
@@ -43,17 +43,17 @@ func (v *visit) deployment() any {
 	if d == nil {
 		return page
 	}
-	page.Phases = []deploy.Phase{deploy.PhasePrepare, deploy.PhaseCanary, deploy.PhaseApply, deploy.PhaseVerify, deploy.PhaseCommit, deploy.PhaseFinalize}
-	reached := map[deploy.Phase]progress{}
-	var last deploy.Phase
+	page.Phases = []model.Phase{model.PhasePrepare, model.PhaseCanary, model.PhaseApply, model.PhaseVerify, model.PhaseCommit, model.PhaseFinalize}
+	reached := map[model.Phase]progress{}
+	var last model.Phase
 	for _, step := range d.Steps {
 		if slices.Contains(page.Phases, step.Phase) {
 			reached[step.Phase], last = passed, step.Phase
 		}
 	}
 	switch {
-	case page.State == deploy.Live:
-	case page.State.Final() || d.Phase == deploy.PhaseRollback:
+	case page.State == model.Live:
+	case page.State.Final() || d.Phase == model.PhaseRollback:
 		reached[last] = stopped
 	default:
 		reached[last] = underWay
@@ -62,7 +62,7 @@ func (v *visit) deployment() any {
 		row := phaseRow{Node: n.Name, Canary: i == 0}
 		for _, phase := range page.Phases {
 			cell := reached[phase]
-			if phase == deploy.PhaseCanary && !row.Canary || phase == deploy.PhaseApply && row.Canary {
+			if phase == model.PhaseCanary && !row.Canary || phase == model.PhaseApply && row.Canary {
 				cell = notReached
 			}
 			row.Cells = append(row.Cells, cell)

@@ -13,7 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -43,7 +43,7 @@ func TestRolloutPageShowsWarningsAndAFailureAfterGoingLive(t *testing.T) {
 }
 
 func TestRunPageDefaultsToAJobThatActuallyRan(t *testing.T) {
-	jobs := []*runner.Job{{Name: "notify", State: runner.JobSkipped}, {Name: "build", State: runner.JobSucceeded}}
+	jobs := []*runs.Job{{Name: "notify", State: runs.JobSkipped}, {Name: "build", State: runs.JobSucceeded}}
 	slices.SortStableFunc(jobs, byAttention)
 	var page runPage
 	page.choose(&visit{request: httptest.NewRequest(http.MethodGet, "/", nil)}, jobs)

@@ -8,8 +8,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/forgeyard/forgeyard/actors"
-	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/model"
@@ -145,13 +143,13 @@ func (v *visit) lag() any {
 
 // actorNode is an actor with its children.
 type actorNode struct {
-	actors.ActorInfo
+	model.ActorInfo
 	Name     string // the actor's path, relative to its parent
 	Children []*actorNode
 }
 
 func (v *visit) actors() any {
-	forest := read(v, func(ctx context.Context) (actors.Forest, error) { return v.console.api.Actors(ctx, "", -1) })
+	forest := read(v, func(ctx context.Context) (model.Forest, error) { return v.console.api.Actors(ctx, "", -1) })
 	top := &actorNode{}
 	byPath := map[string]*actorNode{"": top}
 	for _, a := range forest.Actors { // The list has each parent before its children.
@@ -163,14 +161,14 @@ func (v *visit) actors() any {
 		parent.Children, byPath[a.Path] = append(parent.Children, node), node
 	}
 	return struct {
-		actors.Forest
+		model.Forest
 		Roots []*actorNode
 	}{forest, top.Children}
 }
 
 func (v *visit) maintenance() any {
 	return struct {
-		Now     admin.Maintenance
+		Now     model.Maintenance
 		History history
 	}{read(v, v.console.api.Maintenance), v.history("maintenance", 20)}
 }

@@ -11,7 +11,7 @@ import (
 	"sync"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/joblog"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 const (
@@ -37,7 +37,7 @@ type leaseIndex struct {
 	index *joblog.Index
 }
 
-func (c *logIndexes) of(job *runner.Job, lease string) *joblog.Index {
+func (c *logIndexes) of(job *model.Job, lease string) *joblog.Index {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	found := leaseIndex{lease: lease}
@@ -81,7 +81,7 @@ type logPart struct {
 func (l logView) Earlier() int      { return max(1, l.First-logWindow) }
 func (l logView) Picked(n int) bool { return n >= l.PickFrom && n <= l.PickTo }
 
-func (v *visit) log(run string, job *runner.Job, attempt *runner.Lease) (l logView) {
+func (v *visit) log(run string, job *model.Job, attempt *model.Lease) (l logView) {
 	ctx, cancel := context.WithTimeout(v.request.Context(), slowTimeout)
 	defer cancel()
 	read := v.console.logSource(ctx, run, job.Name, attempt.Attempt)
@@ -104,7 +104,7 @@ func (v *visit) log(run string, job *runner.Job, attempt *runner.Lease) (l logVi
 		}
 	}
 	end := max(1, l.Lines-logWindow+1)
-	if attempt.Outcome != runner.Failed {
+	if attempt.Outcome != model.Failed {
 		l.Failure = 0
 	} else if l.Failure == 0 {
 		last, _ := l.Read(read, max(1, l.Lines-errorWindow+1), l.Lines) // The error is ignored here. It is reported when the lines to display are read.

@@ -12,12 +12,12 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/jobgraph"
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	source "github.com/forgeyard/forgeyard/roles/source/model"
 )
 
 func (v *visit) runs() any {
-	filter := client.RunFilter{State: runner.RunState(v.query("state")), Queue: v.query("queue"), Page: v.page()}
+	filter := client.RunFilter{State: model.RunState(v.query("state")), Queue: v.query("queue"), Page: v.page()}
 	if name := strings.TrimSpace(v.query("name")); name != "" {
 		filter.Name = "*" + name + "*"
 	}
@@ -31,9 +31,9 @@ const (
 )
 
 type runPage struct {
-	runner.Run
+	model.Run
 	Took     time.Duration
-	Failed   []*runner.Job // the failed jobs, up to failedListed
+	Failed   []*model.Job // the failed jobs, up to failedListed
 	Graph    jobgraph.Graph
 	Boxes    []jobBox // the graph's boxes with their labels
 	Rows     []jobRow
@@ -42,12 +42,12 @@ type runPage struct {
 	Page     int // the table's page number, from 0
 	Tallies  []tally
 	Waits    map[string]string // why a job waits, by name
-	Outputs  []runner.Artifact // the run's outputs, with those of Job first
+	Outputs  []model.Artifact  // the run's outputs, with those of Job first
 
 	Build *source.Build // the build that the run belongs to, if any
 
-	Job     *runner.Job   // the job whose log is shown
-	Attempt *runner.Lease // nil before the job's first attempt
+	Job     *model.Job   // the job whose log is shown
+	Attempt *model.Lease // nil before the job's first attempt
 	Log     logView
 }
 
@@ -57,7 +57,7 @@ type tally struct {
 }
 
 type jobRow struct {
-	*runner.Job
+	*model.Job
 	Took time.Duration
 	Bars []bar
 }
@@ -72,13 +72,13 @@ func (v *visit) run() any {
 }
 
 // attention returns the job states in the order in which a developer wants to see them, most urgent first.
-func attention() []runner.JobState {
-	return []runner.JobState{
-		runner.JobFailed, runner.JobLeased, runner.JobBackoff, runner.JobQueued, runner.JobCancelled, runner.JobBlocked, runner.JobSkipped, runner.JobSucceeded,
+func attention() []model.JobState {
+	return []model.JobState{
+		model.JobFailed, model.JobLeased, model.JobBackoff, model.JobQueued, model.JobCancelled, model.JobBlocked, model.JobSkipped, model.JobSucceeded,
 	}
 }
 
-func byAttention(a, b *runner.Job) int {
+func byAttention(a, b *model.Job) int {
 	order := cmp.Compare(slices.Index(attention(), a.State), slices.Index(attention(), b.State))
 	switch {
 	case a.FailsRun() == b.FailsRun():
@@ -95,7 +95,7 @@ func (v *visit) runOf(id string) runPage {
 		return page
 	}
 	now, end := v.console.cfg.Now(), page.SubmittedAt
-	var jobs []*runner.Job
+	var jobs []*model.Job
 	for i := range page.Jobs {
 		j := &page.Jobs[i]
 		jobs = append(jobs, j)
@@ -111,7 +111,7 @@ func (v *visit) runOf(id string) runPage {
 	for _, b := range page.Graph.Boxes {
 		page.Boxes = append(page.Boxes, label(b, page.Job, now))
 	}
-	if page.State == runner.RunRunning {
+	if page.State == model.RunRunning {
 		for _, j := range readWith(v, v.console.api.WhyRun, id).Jobs {
 			if len(j.Reasons) > 0 {
 				page.Waits[j.Job] = j.Reasons[0].Message
@@ -132,11 +132,11 @@ func (v *visit) runOf(id string) runPage {
 }
 
 // choose selects the job and attempt that the URL names. By default it selects the newest attempt of the most urgent job.
-func (p *runPage) choose(v *visit, sorted []*runner.Job) {
+func (p *runPage) choose(v *visit, sorted []*model.Job) {
 	asked := v.query("job")
-	i := slices.IndexFunc(sorted, func(j *runner.Job) bool { return j.Name == asked })
+	i := slices.IndexFunc(sorted, func(j *model.Job) bool { return j.Name == asked })
 	if i < 0 && !sorted[0].FailsRun() { // Prefer a job that was neither skipped nor reused.
-		p.Job = sorted[max(0, slices.IndexFunc(sorted, func(j *runner.Job) bool { return j.ReusedFrom == "" && j.State != runner.JobSkipped }))]
+		p.Job = sorted[max(0, slices.IndexFunc(sorted, func(j *model.Job) bool { return j.ReusedFrom == "" && j.State != model.JobSkipped }))]
 	} else {
 		p.Job = sorted[max(0, i)]
 	}
@@ -151,7 +151,7 @@ func (p *runPage) choose(v *visit, sorted []*runner.Job) {
 }
 
 // list fills in the job counts, the failed jobs and one page of the job table.
-func (p *runPage) list(sorted []*runner.Job, name, state string, page int, now time.Time) {
+func (p *runPage) list(sorted []*model.Job, name, state string, page int, now time.Time) {
 	p.Page = min(page, (len(sorted)-1)/jobsListed)
 	p.Skipped = p.Page * jobsListed
 	for _, j := range sorted {
@@ -159,7 +159,7 @@ func (p *runPage) list(sorted []*runner.Job, name, state string, page int, now t
 			p.Tallies = append(p.Tallies, tally{State: jobState(j.State)})
 		}
 		p.Tallies[len(p.Tallies)-1].Jobs++
-		if j.State == runner.JobFailed && len(p.Failed) < failedListed {
+		if j.State == model.JobFailed && len(p.Failed) < failedListed {
 			p.Failed = append(p.Failed, j)
 		}
 		if state != "" && state != jobState(j.State) || !strings.Contains(strings.ToLower(j.Name), strings.ToLower(name)) {
@@ -171,7 +171,7 @@ func (p *runPage) list(sorted []*runner.Job, name, state string, page int, now t
 	}
 }
 
-func (p *runPage) row(j *runner.Job, now time.Time) jobRow {
+func (p *runPage) row(j *model.Job, now time.Time) jobRow {
 	const narrowest = 0.8 // the minimum width of a bar, in percent
 	share := func(d time.Duration) float64 { return 100 * max(0, d.Seconds()) / max(p.Took.Seconds(), 0.001) }
 	row := jobRow{Job: j}
@@ -189,15 +189,15 @@ func (p *runPage) row(j *runner.Job, now time.Time) jobRow {
 
 type jobBox struct {
 	box
-	Jobs []*runner.Job
+	Jobs []*model.Job
 }
 
 // label returns a graph box with its labels. A box with several jobs gets the colour of the worst one.
-func label(place jobgraph.Box, selected *runner.Job, now time.Time) jobBox {
+func label(place jobgraph.Box, selected *model.Job, now time.Time) jobBox {
 	b := jobBox{box{X: place.X, Y: place.Y, Width: place.Width}, place.Jobs}
 	worst := slices.MinFunc(b.Jobs, byAttention)
 	b.Class, b.Title, b.Line, b.Note, b.Link = tone(string(worst.State)), clip(worst.Name, 17), describeJob(worst, now), worst.Name, worst.Name
-	if worst.State == runner.JobFailed && worst.AllowFailure {
+	if worst.State == model.JobFailed && worst.AllowFailure {
 		b.Class = "warn"
 	}
 	if worst == selected {
@@ -216,9 +216,9 @@ func label(place jobgraph.Box, selected *runner.Job, now time.Time) jobBox {
 	return b
 }
 
-func describeJob(j *runner.Job, now time.Time) string {
+func describeJob(j *model.Job, now time.Time) string {
 	switch {
-	case j.State == runner.JobFailed && j.AllowFailure:
+	case j.State == model.JobFailed && j.AllowFailure:
 		return "failed, allowed"
 	case j.ReusedFrom != "":
 		return jobState(j.State) + " earlier"
@@ -228,12 +228,12 @@ func describeJob(j *runner.Job, now time.Time) string {
 	return jobState(j.State) + ", " + duration(attemptTime(j.Leases[len(j.Leases)-1], now))
 }
 
-func attemptTime(l runner.Lease, now time.Time) time.Duration {
+func attemptTime(l model.Lease, now time.Time) time.Duration {
 	return max(0, cmp.Or(l.EndedAt, &now).Sub(l.LeasedAt))
 }
 
-func attemptState(l runner.Lease) string {
-	if l.State == runner.LeaseActive {
+func attemptState(l model.Lease) string {
+	if l.State == model.LeaseActive {
 		return "running"
 	}
 	return cmp.Or(string(l.Outcome), string(l.State))

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/joblog"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 	source "github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/transport/units"
@@ -29,7 +29,7 @@ func functions() template.FuncMap {
 		"environmentState": environmentState, "outcomeText": outcomeText, "hostState": hostState, "plain": joblog.Plain, "commit": source.ShortCommit,
 		"releaseName": releaseName, "releaseTitle": versionname.Title, "describeRelease": describeRelease,
 		"tabsOf": tabsOf,
-		"waited": func(d runner.Duration) string { return duration(time.Duration(d)) },
+		"waited": func(d model.Duration) string { return duration(time.Duration(d)) },
 		"words":  func(s string) []string { return strings.Fields(s) },
 		"lower":  func(s fmt.Stringer) string { return strings.ToLower(s.String()) },
 		"join":   func(list []string) string { return strings.Join(list, ", ") },
@@ -65,16 +65,16 @@ func tone(state string) string {
 	return "warn"
 }
 
-func jobState(s runner.JobState) string {
-	if s == runner.JobLeased {
+func jobState(s model.JobState) string {
+	if s == model.JobLeased {
 		return "running"
 	}
 	return string(s)
 }
 
-func runState(r runner.Run) string {
-	if c := r.Counts; r.State == runner.RunRunning && c.Queued+c.Blocked == c.Total() {
-		return string(runner.JobQueued)
+func runState(r model.Run) string {
+	if c := r.Counts; r.State == model.RunRunning && c.Queued+c.Blocked == c.Total() {
+		return string(model.JobQueued)
 	}
 	return string(r.State)
 }

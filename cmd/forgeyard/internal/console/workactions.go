@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 	"github.com/forgeyard/forgeyard/roles/client"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 	source "github.com/forgeyard/forgeyard/roles/source/model"
 )
@@ -53,7 +53,7 @@ func cancelRun(v *visit, q *question, confirmed bool) *access.Problem {
 		q.Back += "?job=" + url.QueryEscape(job)
 	}
 	if confirmed {
-		_, err := v.console.api.CancelRun(v.request.Context(), id, runner.CancelRequest{Job: job, Reason: q.Fields.Get("reason")})
+		_, err := v.console.api.CancelRun(v.request.Context(), id, model.CancelRequest{Job: job, Reason: q.Fields.Get("reason")})
 		return problemOf(err)
 	}
 	run, err := v.console.api.Run(v.request.Context(), id)
@@ -82,13 +82,13 @@ func changeBuild(title, effect string, method func(*client.Client, context.Conte
 }
 
 // rerunRequest reads from the form which jobs to repeat, and describes the effect.
-func (q *question) rerunRequest() (in runner.RerunRequest, effect string) {
+func (q *question) rerunRequest() (in model.RerunRequest, effect string) {
 	const rest = ". The other jobs keep their results and outputs."
 	switch job := q.Fields.Get("job"); {
 	case job != "":
-		return runner.RerunRequest{Jobs: []string{job}}, "The job " + job + " is repeated, with those that wait for it" + rest
+		return model.RerunRequest{Jobs: []string{job}}, "The job " + job + " is repeated, with those that wait for it" + rest
 	case q.Fields.Get("failed") != "":
-		return runner.RerunRequest{Failed: true}, "The jobs that did not succeed are repeated, with those that wait for them" + rest
+		return model.RerunRequest{Failed: true}, "The jobs that did not succeed are repeated, with those that wait for them" + rest
 	}
 	return in, "Every job is repeated."
 }
@@ -128,12 +128,12 @@ func startBuild(v *visit, q *question, confirmed bool) *access.Problem {
 	return problemOf(err)
 }
 
-func changeAgent(title, effect string, method func(*client.Client, context.Context, string, runner.AgentRequest) (runner.AgentDocument, error)) action {
+func changeAgent(title, effect string, method func(*client.Client, context.Context, string, model.AgentRequest) (model.AgentDocument, error)) action {
 	return func(v *visit, q *question, confirmed bool) *access.Problem {
 		id := q.Fields.Get("agent")
 		q.Back = pagePath("agents", id)
 		if confirmed {
-			_, err := method(v.console.api, v.request.Context(), id, runner.AgentRequest{})
+			_, err := method(v.console.api, v.request.Context(), id, model.AgentRequest{})
 			return problemOf(err)
 		}
 		a, err := v.console.api.Agent(v.request.Context(), id)

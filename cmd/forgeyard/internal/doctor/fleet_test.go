@@ -17,7 +17,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
-	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/fsm"
@@ -128,7 +127,7 @@ func TestAuditRecordsAreKeptOnDiskWhilePostgresIsDown(t *testing.T) {
 
 		_, err = super.Exec(t.Context(), "REVOKE INSERT ON coordination.audit FROM forgeyard_app")
 		require.NoError(t, err)
-		_, err = n.Ask(t.Context(), http.MethodPost, "/v1/cluster/promote", nil, membership.PromoteRequest{Node: "nobody"}, nil)
+		_, err = n.Ask(t.Context(), http.MethodPost, "/v1/cluster/promote", nil, model.PromoteRequest{Node: "nobody"}, nil)
 		require.Error(t, err)
 		n.Kill()
 		require.NoError(t, n.Start(daemon.Start{}))

@@ -20,7 +20,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/cluster/admin"
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/cluster/health"
@@ -33,6 +32,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/release"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
 	"github.com/forgeyard/forgeyard/testkit/sample"
@@ -128,8 +128,8 @@ func (w *watched) shows(code string) health.Finding {
 	return s.Findings[slices.IndexFunc(s.Findings, is)]
 }
 
-func (w *watched) submit(labels ...string) (run runner.Run) {
-	w.Nodes[0].Call(http.MethodPost, "/v1/runs", runner.RunSpec{Name: "run", Jobs: []runner.JobSpec{{Name: "job", Argv: []string{"true"}, Labels: labels}}}, &run)
+func (w *watched) submit(labels ...string) (run runs.Run) {
+	w.Nodes[0].Call(http.MethodPost, "/v1/runs", runs.RunSpec{Name: "run", Jobs: []runs.JobSpec{{Name: "job", Argv: []string{"true"}, Labels: labels}}}, &run)
 	return run
 }
 
@@ -217,7 +217,7 @@ func TestMembershipAndMaintenanceChangesEachEmitOneEvent(t *testing.T) {
 		}
 		want := told()
 		for _, step := range [][2]string{{"drain", "Draining"}, {"undrain", "Active"}, {"drain", "Draining"}, {"undrain", "Active"}} {
-			a.Call(http.MethodPost, "/v1/cluster/"+step[0], admin.Request{Node: c.Name}, nil)
+			a.Call(http.MethodPost, "/v1/cluster/"+step[0], clustermodel.MemberRequest{Node: c.Name}, nil)
 			want += " " + step[1]
 			w.Await("the events "+want, func() bool { return told() == want })
 		}
@@ -227,7 +227,7 @@ func TestMembershipAndMaintenanceChangesEachEmitOneEvent(t *testing.T) {
 		w.healthy()
 		require.Equal(t, want, told(), "a new leader repeats nothing")
 
-		a.Call(http.MethodPost, "/v1/cluster/maintenance", admin.MaintenanceRequest{State: fsm.NoScheduling, Reason: "test"}, nil)
+		a.Call(http.MethodPost, "/v1/cluster/maintenance", clustermodel.MaintenanceRequest{State: fsm.NoScheduling, Reason: "test"}, nil)
 		w.Await("its event", func() bool {
 			return w.value("SELECT count(*) FROM coordination.events WHERE kind = 'cluster.maintenance'") == "1"
 		})
@@ -235,7 +235,8 @@ func TestMembershipAndMaintenanceChangesEachEmitOneEvent(t *testing.T) {
 		w.exec(`UPDATE coordination.events SET data = data || '{"state": "ReadOnly"}' WHERE kind = 'cluster.maintenance'`)
 		require.Contains(t, w.text(a, "/v1/cluster/doctor"), "FY-REC-005")
 
-		a.Call(http.MethodPost, "/v1/cluster/remove", admin.Request{Node: c.ID.String(), Confirm: c.ID.String()}, nil)
+		a.Call(http.MethodPost, "/v1/cluster/remove",
+			clustermodel.MemberRequest{Node: c.ID.String(), Confirm: c.ID.String()}, nil)
 		w.Await("the removal's event", func() bool { return strings.HasSuffix(told(), " member.removed") })
 	})
 }

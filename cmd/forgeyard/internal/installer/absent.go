@@ -9,7 +9,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // WithoutAbsent lets a fleet-wide command skip machines that are switched off, by moving them from f.Machines to f.LeftOut. A machine
@@ -47,7 +47,7 @@ func (fleet Fleet) presence(ctx context.Context, m plan.Machine) (known, connect
 			}
 		default:
 			if agent, err := Call1(ctx, fleet, API.Agent, r.ID(fleet.Folder.NameOf(m.Host))); err == nil && agent.Session != "" {
-				known, connected = true, connected || agent.Node != "" && agent.State != runner.AgentAway
+				known, connected = true, connected || agent.Node != "" && agent.State != model.AgentAway
 			}
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	secret "github.com/forgeyard/forgeyard/roles/secret/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/pki"
@@ -45,10 +45,10 @@ type clusterAPI interface {
 }
 
 type agentAPI interface {
-	Agent(context.Context, string) (runner.AgentDocument, error)
-	DrainAgent(context.Context, string, runner.AgentRequest) (runner.AgentDocument, error)
-	UndrainAgent(context.Context, string, runner.AgentRequest) (runner.AgentDocument, error)
-	RemoveAgent(context.Context, string, runner.AgentRequest) (runner.AgentDocument, error)
+	Agent(context.Context, string) (runs.AgentDocument, error)
+	DrainAgent(context.Context, string, runs.AgentRequest) (runs.AgentDocument, error)
+	UndrainAgent(context.Context, string, runs.AgentRequest) (runs.AgentDocument, error)
+	RemoveAgent(context.Context, string, runs.AgentRequest) (runs.AgentDocument, error)
 	TrustAgent(context.Context, string, secret.TrustRequest) (secret.Trust, error)
 }
 

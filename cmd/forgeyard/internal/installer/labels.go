@@ -10,7 +10,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -36,8 +36,8 @@ func (fleet Fleet) Unlist(ctx context.Context, name string, r setup.Role) error 
 	err := envops.Until(ctx, forgetWithin, PollEvery, func() (_ bool, err error) {
 		switch r {
 		case setup.Agent, setup.TrustedAgent:
-			_, err = Call(ctx, fleet, fleet.Folder.Hosts, func(c API, ctx context.Context) (runner.AgentDocument, error) {
-				return c.RemoveAgent(ctx, r.ID(name), runner.AgentRequest{})
+			_, err = Call(ctx, fleet, fleet.Folder.Hosts, func(c API, ctx context.Context) (model.AgentDocument, error) {
+				return c.RemoveAgent(ctx, r.ID(name), model.AgentRequest{})
 			})
 		case setup.DeployHost:
 			_, err = Call1(ctx, fleet, API.RemoveHost, setup.Label(name))

@@ -31,7 +31,7 @@ import (
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/fleetbackup"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
@@ -292,7 +292,7 @@ func (w *memory) Members(context.Context) (list health.MemberList, err error) {
 	return list, err
 }
 
-func (w *memory) Agent(_ context.Context, id string) (agent runner.AgentDocument, _ error) {
+func (w *memory) Agent(_ context.Context, id string) (agent runs.AgentDocument, _ error) {
 	for _, m := range w.machines {
 		if m.name() == strings.TrimSuffix(id, "-trusted") {
 			agent.Node, agent.Session, agent.Trusted = "node", fmt.Sprint(m.starts), true
@@ -301,16 +301,16 @@ func (w *memory) Agent(_ context.Context, id string) (agent runner.AgentDocument
 	return agent, nil
 }
 
-func (w *memory) DrainAgent(ctx context.Context, id string, _ runner.AgentRequest) (runner.AgentDocument, error) {
-	return runner.AgentDocument{}, w.change(ctx, "drain "+id, func() {})
+func (w *memory) DrainAgent(ctx context.Context, id string, _ runs.AgentRequest) (runs.AgentDocument, error) {
+	return runs.AgentDocument{}, w.change(ctx, "drain "+id, func() {})
 }
 
-func (w *memory) UndrainAgent(context.Context, string, runner.AgentRequest) (runner.AgentDocument, error) {
-	return runner.AgentDocument{}, w.undrainErr
+func (w *memory) UndrainAgent(context.Context, string, runs.AgentRequest) (runs.AgentDocument, error) {
+	return runs.AgentDocument{}, w.undrainErr
 }
 
-func (*memory) RemoveAgent(context.Context, string, runner.AgentRequest) (runner.AgentDocument, error) {
-	return runner.AgentDocument{}, nil
+func (*memory) RemoveAgent(context.Context, string, runs.AgentRequest) (runs.AgentDocument, error) {
+	return runs.AgentDocument{}, nil
 }
 
 func (w *memory) Hosts(context.Context) (list service.HostList, _ error) {

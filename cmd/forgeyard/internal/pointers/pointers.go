@@ -10,10 +10,10 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
+	clustermodel "github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/release"
 	"github.com/forgeyard/forgeyard/roles/release/model"
-	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
@@ -58,14 +58,14 @@ func secret(ref config.SecretRef) (string, error) {
 
 // Pointer is the result of asking one publisher which release a channel points to.
 type Pointer struct {
-	Channel   store.Channel
+	Channel   clustermodel.ChannelPointer
 	Publisher string
 	Found     model.Pointer // zero when the publisher has none
 	Err       error
 }
 
 // Read asks the publishers of each release channel which version it points to. It returns when ctx is done, even if a file system hangs.
-func (all Publishers) Read(ctx context.Context, channels []store.Channel) (list []Pointer) {
+func (all Publishers) Read(ctx context.Context, channels []clustermodel.ChannelPointer) (list []Pointer) {
 	for _, c := range channels {
 		for _, name := range c.Publishers {
 			if all[name] != nil {

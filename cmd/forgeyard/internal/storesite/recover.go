@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/roles/artifact"
-	"github.com/forgeyard/forgeyard/roles/store"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 // Path is the API route for recovering the artifact store. GET returns the plan, and POST carries it out.
@@ -39,7 +39,8 @@ func (k *Keeper) plan(ctx context.Context, patience time.Duration) (p model.Stor
 	}
 	p = model.StoreRecovery{APIVersion: "forgeyard.dev/v1", Kind: "StoreRecovery", ClusterID: k.Self.Cluster, Node: k.Self.Name, Site: own.StoreSite}
 	surveyor := Surveyor{Cluster: k.Self.Cluster, URL: k.URL, Processes: k.Processes}
-	p.Store, err = surveyor.lookAtStore(ctx, store.Inspection{SystemIdentifier: own.System, Name: own.Database}, patience)
+	p.Store, err = surveyor.lookAtStore(ctx, model.DatabaseInspection{SystemIdentifier: own.System, Name: own.Database},
+		patience)
 	var cause *cluster.Error
 	// Use == here. errors.Is would also match an outage of the artifact store, which has the same error code as errEmpty.
 	if p.Empty = errors.As(err, &cause) && cause == errEmpty; p.Empty {
@@ -74,7 +75,7 @@ func (k *Keeper) Recover(ctx context.Context, req model.StoreRecoveryRequest) (m
 	}
 	// Call Stat only for its side effect of creating the directories of the artifact store's long-term
 	// area. Daemons that were running before the store was lost assume that those directories exist.
-	if _, err := kept.Stat(ctx, artifact.Digest{}); !errors.Is(err, artifact.ErrMissing) && err != nil {
+	if _, err := kept.Stat(ctx, artifactmodel.Digest{}); !errors.Is(err, artifact.ErrMissing) && err != nil {
 		return p, err
 	}
 	err = k.name(ctx, notes, p.Site, record{Highest: p.Store.Highest})

@@ -53,7 +53,7 @@ func (nonClaimingSite) MayDelete(context.Context) error { return ErrOtherSite }
 
 // Survey inspects the artifact store and the release publishers before a disaster recovery. It makes no lasting
 // change. One that does not respond yields a note instead of an error, because the disaster may have destroyed it.
-func (s Surveyor) Survey(ctx context.Context, db store.Inspection, patience time.Duration) model.StoreSurvey {
+func (s Surveyor) Survey(ctx context.Context, db model.DatabaseInspection, patience time.Duration) model.StoreSurvey {
 	timeout := patience + time.Second
 	if patience >= Patience {
 		timeout = 6 * patience
@@ -90,7 +90,9 @@ func (s Surveyor) Survey(ctx context.Context, db store.Inspection, patience time
 	return out
 }
 
-func (s Surveyor) lookAtStore(ctx context.Context, db store.Inspection, patience time.Duration) (out model.StoreSurvey, err error) {
+func (s Surveyor) lookAtStore(
+	ctx context.Context, db model.DatabaseInspection, patience time.Duration,
+) (out model.StoreSurvey, err error) {
 	if s.URL == "" {
 		return out, nil
 	}

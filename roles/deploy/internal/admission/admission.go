@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/guest"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
@@ -103,7 +103,7 @@ func call[Out any](ctx context.Context, m Modules, g *participant.Generation, mo
 // request mirrors guest.Request, except that Run is a runner.RunSpec instead of a guest.Run. Both have the same JSON encoding.
 type request struct {
 	Caller    string           `json:"caller"`
-	Run       *runner.RunSpec  `json:"run,omitempty"`
+	Run       *model.RunSpec   `json:"run,omitempty"`
 	Promotion *guest.Promotion `json:"promotion,omitempty"`
 }
 
@@ -137,7 +137,7 @@ func (m Modules) admit(ctx context.Context, g *participant.Generation, r request
 }
 
 // change applies an admission module's requested changes to a run, without modifying the run's original slices.
-func change(run *runner.RunSpec, d guest.Decision) error {
+func change(run *model.RunSpec, d guest.Decision) error {
 	if d.Queue == "" && len(d.Jobs) == 0 {
 		return nil
 	}
@@ -146,7 +146,7 @@ func change(run *runner.RunSpec, d guest.Decision) error {
 	}
 	run.Jobs = slices.Clone(run.Jobs)
 	for name, c := range d.Jobs {
-		i := slices.IndexFunc(run.Jobs, func(j runner.JobSpec) bool { return j.Name == name })
+		i := slices.IndexFunc(run.Jobs, func(j model.JobSpec) bool { return j.Name == name })
 		if i < 0 {
 			return fmt.Errorf("the policy module tried to change the job %.80q, but the run has no such job", name)
 		}
@@ -170,7 +170,7 @@ func change(run *runner.RunSpec, d guest.Decision) error {
 }
 
 // AdmitRun implements runner.Admit.
-func (m Modules) AdmitRun(ctx context.Context, spec runner.RunSpec, store func(admitted runner.RunSpec, revision string) error) error {
+func (m Modules) AdmitRun(ctx context.Context, spec model.RunSpec, store func(admitted model.RunSpec, revision string) error) error {
 	return m.pinned(ctx, bundle.AdmissionPrefix, func(ctx context.Context, g *participant.Generation) error {
 		admitted := spec
 		if err := m.admit(ctx, g, request{Run: &admitted}); err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/participant"
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
 
@@ -29,7 +29,7 @@ type Hooks struct {
 	Modules
 	// Secret returns a hook's HMAC secret, or nil if it has none.
 	Secret func(hook string) ([]byte, error)
-	Submit func(ctx context.Context, spec runner.RunSpec, key string) (id string, created bool, err error)
+	Submit func(ctx context.Context, spec runs.RunSpec, key string) (id string, created bool, err error)
 	Logger *slog.Logger
 
 	large chan struct{} // a semaphore that limits the large bodies in memory
@@ -64,9 +64,9 @@ func (h Hooks) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // response is the same as guest.Response, but holds the run as a runner.RunSpec.
 type response struct {
-	Status  int             `json:"status"`
-	Message string          `json:"message"`
-	Run     *runner.RunSpec `json:"run"`
+	Status  int           `json:"status"`
+	Message string        `json:"message"`
+	Run     *runs.RunSpec `json:"run"`
 }
 
 func (a response) check() error {

@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/coordinator"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/record"
@@ -156,7 +157,7 @@ func (a *API) apply(w http.ResponseWriter, r *http.Request) (d model.TargetDocum
 			return d, err
 		}
 	}
-	if _, err := a.cfg.Blobs.Put(r.Context(), bytes.NewReader(data), artifact.Want{Digest: artifact.DigestOf(data)}); err != nil {
+	if _, err := a.cfg.Blobs.Put(r.Context(), bytes.NewReader(data), artifact.Want{Digest: artifactmodel.DigestOf(data)}); err != nil {
 		return d, err
 	}
 	return a.promote(w, r, record.Request{Identity: candidate.Identity, Manifest: candidate.Manifest})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
@@ -48,7 +49,7 @@ func (a *API) checkImage(ctx context.Context, image bundle.Digest) error {
 	if err := mayReplaceDaemons(ctx); err != nil {
 		return err
 	}
-	digest, err := artifact.ParseDigest(string(image))
+	digest, err := artifactmodel.ParseDigest(string(image))
 	if err != nil {
 		return ErrArtifact.Because("the bundle is invalid: %v", err)
 	}

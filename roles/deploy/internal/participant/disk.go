@@ -15,7 +15,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
@@ -32,7 +32,7 @@ func cacheName(revision bundle.Digest) string { return revision.Hex() + cacheSuf
 
 // fetch returns the verified bundle, from the cache or else from the artifact store.
 func (n *Node) fetch(ctx context.Context, want bundle.Identity) (*bundle.Artifact, error) {
-	digest, err := artifact.ParseDigest(string(want.Revision))
+	digest, err := artifactmodel.ParseDigest(string(want.Revision))
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +58,7 @@ func (n *Node) fetch(ctx context.Context, want bundle.Identity) (*bundle.Artifac
 	return a, a.Identity.Expect(want)
 }
 
-func (n *Node) download(ctx context.Context, digest artifact.Digest) ([]byte, error) {
+func (n *Node) download(ctx context.Context, digest artifactmodel.Digest) ([]byte, error) {
 	if n.cfg.Blobs == nil {
 		return nil, errors.New("this daemon has no artifact store (cas.url)")
 	}

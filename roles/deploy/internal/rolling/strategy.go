@@ -14,7 +14,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/cluster/admin"
+	clustermodel "github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/coordinator"
@@ -34,8 +34,8 @@ const (
 // Operator is the part of admin.Operator that a rolling deployment uses.
 type Operator interface {
 	CheckStop(context.Context, fsm.NodeID) error
-	Drain(context.Context, admin.Request) (admin.Change, error)
-	Undrain(context.Context, admin.Request) (admin.Change, error)
+	Drain(context.Context, clustermodel.MemberRequest) (clustermodel.Change, error)
+	Undrain(context.Context, clustermodel.MemberRequest) (clustermodel.Change, error)
 }
 
 // Config holds the strategy's settings and dependencies.

@@ -21,9 +21,9 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/cluster/admin"
+	clustermodel "github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/deploy/internal/bundle"
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/roles/deploy/provider"
@@ -134,7 +134,7 @@ func (t turn) try(ctx context.Context) (next model.RollingStep, err error) {
 	if t.cfg.Provider == nil {
 		return next, providerError{errNoProvider}
 	}
-	request := admin.Request{Node: next.Node.String(), Reason: "rolling deployment " + t.target.ID}
+	request := clustermodel.MemberRequest{Node: next.Node.String(), Reason: "rolling deployment " + t.target.ID}
 	switch t.step.Action {
 	case model.Stage:
 		next.Action = model.Drain
@@ -215,7 +215,7 @@ func (t turn) stage(ctx context.Context) (previous bundle.Digest, err error) {
 }
 
 func (t turn) fetch(ctx context.Context, path string) error {
-	digest, err := artifact.ParseDigest(string(t.target.Image))
+	digest, err := artifactmodel.ParseDigest(string(t.target.Image))
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -56,7 +57,7 @@ type handler func(http.ResponseWriter, *http.Request) (int, any, error)
 
 // The parameters of the routes, for their descriptions.
 var (
-	digestParameter  = access.Query[artifact.Digest]("digest", "The file is refused unless it has this digest.")
+	digestParameter  = access.Query[artifactmodel.Digest]("digest", "The file is refused unless it has this digest.")
 	layerParameter   = access.Query[bool]("layer", "The file may be a layer of an image, so the daemon verifies it during the upload.")
 	projectParameter = access.Query[string]("project", "List only the entries of this project.")
 	limitParameter   = access.Query[int]("limit", "The most rows to return.")

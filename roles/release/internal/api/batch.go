@@ -9,6 +9,7 @@ import (
 	"io"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
@@ -23,7 +24,7 @@ type putFile = func(r io.Reader) (model.File, error)
 // each file, and returns once all submitted files are stored.
 func (a api) storeAll(ctx context.Context, produce func(putFile) error) error {
 	background := parallel.NewGroup(ctx, parallel.Requests)
-	begun := map[artifact.Digest]bool{}
+	begun := map[artifactmodel.Digest]bool{}
 	return background.Wait(produce(func(r io.Reader) (model.File, error) {
 		var start bytes.Buffer
 		switch _, err := io.CopyN(&start, r, bufferedBelow); {
@@ -33,7 +34,7 @@ func (a api) storeAll(ctx context.Context, produce func(putFile) error) error {
 		case !errors.Is(err, io.EOF):
 			return model.File{}, err
 		}
-		f := model.File{Digest: artifact.DigestOf(start.Bytes()), Size: int64(start.Len()), Mode: model.Regular}
+		f := model.File{Digest: artifactmodel.DigestOf(start.Bytes()), Size: int64(start.Len()), Mode: model.Regular}
 		if begun[f.Digest] {
 			return f, nil
 		}

@@ -17,7 +17,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/internal/imagefile"
 	"github.com/forgeyard/forgeyard/roles/release/model"
@@ -112,7 +112,7 @@ func pick(outputs []output, picks []model.Selection) (picked []output, err error
 // copyOutput copies the files of one job output into a release, and appends them to files. An output
 // that is a single file is added under its base name. For a directory, the files inside it are added.
 func (a api) copyOutput(ctx context.Context, o output, files []model.File, put putFile) ([]model.File, error) {
-	digest, err := artifact.DigestFromBytes(o.Digest)
+	digest, err := artifactmodel.DigestFromBytes(o.Digest)
 	if err != nil {
 		return nil, err
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cluster/config/yamlsyntax"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/container"
 	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
@@ -32,7 +33,7 @@ import (
 // pushedLayout returns the files of an image that a job pushed, in a folder named after the job's output. The blobs are already
 // in the artifact store's permanent area. The job's run protects them from garbage collection until the release refers to them.
 func (a api) pushedLayout(ctx context.Context, o output, index io.Reader, put putFile) (files []model.File, err error) {
-	add := func(name string, d artifact.Digest, size int64) {
+	add := func(name string, d artifactmodel.Digest, size int64) {
 		files = append(files, model.File{Name: path.Join(o.dir, o.Name, name), Digest: d, Size: size, Mode: model.Regular})
 	}
 	for name, body := range map[string]io.Reader{v1.ImageIndexFile: index, v1.ImageLayoutFile: strings.NewReader(container.LayoutMarker)} {
@@ -52,9 +53,9 @@ func (a api) pushedLayout(ctx context.Context, o output, index io.Reader, put pu
 	if len(digests) == 0 {
 		return nil, errRunDeleted
 	}
-	parsed := make([]artifact.Digest, len(digests))
+	parsed := make([]artifactmodel.Digest, len(digests))
 	for i, text := range digests {
-		if parsed[i], err = artifact.ParseDigest(text); err != nil {
+		if parsed[i], err = artifactmodel.ParseDigest(text); err != nil {
 			return nil, err
 		}
 	}

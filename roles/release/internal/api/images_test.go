@@ -20,6 +20,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
@@ -36,15 +37,15 @@ func TestUploadedLayerIsVerifiedWithoutADownload(t *testing.T) {
 	uploadAndDelete := func(content []byte) model.Layer {
 		_, _, err := a.upload(nil, httptest.NewRequest(http.MethodPost, "/?layer=true", bytes.NewReader(content)))
 		require.NoError(t, err)
-		gone, err := store.Delete(t.Context(), artifact.DigestOf(content), time.Now().Add(time.Hour))
+		gone, err := store.Delete(t.Context(), artifactmodel.DigestOf(content), time.Now().Add(time.Hour))
 		require.True(t, gone, err)
-		return model.Layer{Digest: artifact.DigestOf(content), DiffID: artifact.DigestOf(plain), MediaType: v1.MediaTypeImageLayerGzip}
+		return model.Layer{Digest: artifactmodel.DigestOf(content), DiffID: artifactmodel.DigestOf(plain), MediaType: v1.MediaTypeImageLayerGzip}
 	}
 	layer := uploadAndDelete(packed.Bytes())
 	require.NoError(t, a.verifyLayer(t.Context(), layer))
 
 	otherContent, otherType := layer, layer
-	otherContent.DiffID, otherType.MediaType = artifact.DigestOf(nil), v1.MediaTypeImageLayerZstd
+	otherContent.DiffID, otherType.MediaType = artifactmodel.DigestOf(nil), v1.MediaTypeImageLayerZstd
 	for name, doubtful := range map[string]model.Layer{
 		"other content": otherContent, "another compression": otherType,
 		"cut off": uploadAndDelete(packed.Bytes()[:packed.Len()-1]), "not compressed": uploadAndDelete(plain),

@@ -15,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/release/internal/imagefile"
@@ -23,21 +24,21 @@ import (
 
 // recentFiles indexes the files of a project's 20 newest releases. The zero value is empty.
 type recentFiles struct {
-	holders map[artifact.Digest]int64 // for each file, the sequence number of the newest release that contains it
-	layers  []model.Layer             // newest first
+	holders map[artifactmodel.Digest]int64 // for each file, the sequence number of the newest release that contains it
+	layers  []model.Layer                  // newest first
 }
 
 func (a api) recentFiles(ctx context.Context, project string) (recentFiles, error) {
 	var rows []struct {
 		Ordinal int64
-		Digests []artifact.Digest
+		Digests []artifactmodel.Digest
 		Layers  []model.Layer
 	}
 	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
 		query.Structs(b, &rows, `SELECT ordinal, jsonb_path_query_array(files, '$[*].digest'), coalesce(image->'layers', '[]')
 			FROM forge.releases WHERE project = $1 AND deleted_at IS NULL ORDER BY ordinal DESC LIMIT 20`, project)
 	})
-	recent := recentFiles{holders: map[artifact.Digest]int64{}}
+	recent := recentFiles{holders: map[artifactmodel.Digest]int64{}}
 	for _, row := range rows {
 		for _, d := range row.Digests {
 			recent.holders[d] = max(recent.holders[d], row.Ordinal)
@@ -67,15 +68,15 @@ const layersAtOnce = 8
 // protect returns each file's blob, and keeps the blobs from being garbage-collected before the new release
 // refers to them. Old blobs are rewritten, which restarts their grace period. A blob that a recent release
 // already contains is not rewritten. The caller must instead lock the recent release while inserting the new one.
-func (a api) protect(ctx context.Context, files []model.File, recent recentFiles) (map[artifact.Digest]artifact.Blob, error) {
+func (a api) protect(ctx context.Context, files []model.File, recent recentFiles) (map[artifactmodel.Digest]artifact.Blob, error) {
 	if len(files) == 0 {
 		return nil, nil
 	}
-	var digests []artifact.Digest
+	var digests []artifactmodel.Digest
 	for _, f := range files {
 		digests = append(digests, f.Digest)
 	}
-	var stored map[artifact.Digest]artifact.Blob
+	var stored map[artifactmodel.Digest]artifact.Blob
 	var now time.Time
 	err := parallel.All(ctx, func(ctx context.Context) (err error) {
 		stored, err = artifact.StatAll(ctx, a.Files, digests)

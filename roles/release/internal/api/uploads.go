@@ -11,6 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/release/internal/imagefile"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/transport/tasks"
@@ -25,29 +26,29 @@ const (
 
 // uploaded is what the daemon knows of a file's content.
 type uploaded struct {
-	content []byte          // content is nil for a file above maxDocument.
-	diffID  artifact.Digest // diffID is the digest of the uncompressed content. It is set only for a gzip-compressed layer.
+	content []byte               // content is nil for a file above maxDocument.
+	diffID  artifactmodel.Digest // diffID is the digest of the uncompressed content. It is set only for a gzip-compressed layer.
 }
 
 // recentUploads caches uploads by digest, so its entries never become stale. An entry does not prove that the store
 // still has the file. A nil *recentUploads is an empty cache.
 type recentUploads struct {
 	mu    sync.Mutex
-	files map[artifact.Digest]uploaded
+	files map[artifactmodel.Digest]uploaded
 	size  int
 }
 
-func (r *recentUploads) add(d artifact.Digest, file uploaded) {
+func (r *recentUploads) add(d artifactmodel.Digest, file uploaded) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.files == nil || r.size > maxRemembered {
-		r.files, r.size = map[artifact.Digest]uploaded{}, 0
+		r.files, r.size = map[artifactmodel.Digest]uploaded{}, 0
 	}
 	r.files[d] = file
 	r.size += cap(file.content) + entryOverhead
 }
 
-func (r *recentUploads) get(d artifact.Digest) uploaded {
+func (r *recentUploads) get(d artifactmodel.Digest) uploaded {
 	if r == nil {
 		return uploaded{}
 	}
@@ -87,7 +88,7 @@ func (a api) upload(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 }
 
 // putLayer stores an image layer, and decompresses it at the same time to compute its diffID. The diffID is zero if decompression fails.
-func (a api) putLayer(ctx context.Context, layer io.Reader, want artifact.Want) (blob artifact.Blob, diffID artifact.Digest, err error) {
+func (a api) putLayer(ctx context.Context, layer io.Reader, want artifact.Want) (blob artifact.Blob, diffID artifactmodel.Digest, err error) {
 	copied, copying := io.Pipe()
 	hashing := tasks.Children{Abort: func(err error) { copied.CloseWithError(err) }}
 	defer hashing.Wait()

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/parallel"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
@@ -101,7 +102,7 @@ func checksums(files []model.File) (_ model.File, sums []byte) {
 		}
 		sums = fmt.Appendf(sums, "%s  %s\n", hex.EncodeToString(f.Digest.Bytes()), f.Name)
 	}
-	return model.File{Name: model.Checksums, Size: int64(len(sums)), Digest: artifact.DigestOf(sums), Mode: model.Regular}, sums
+	return model.File{Name: model.Checksums, Size: int64(len(sums)), Digest: artifactmodel.DigestOf(sums), Mode: model.Regular}, sums
 }
 
 func (c *Coordinator) opener(f model.File) model.Opener {

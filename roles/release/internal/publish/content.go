@@ -8,7 +8,7 @@ import (
 	"encoding/json"
 	"io"
 
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
 
@@ -38,7 +38,7 @@ func sameContent(existing io.Reader, f model.File, where string) error {
 	if _, err := io.Copy(sum, existing); err != nil {
 		return err
 	}
-	if artifact.Digest(sum.Sum(nil)) != f.Digest {
+	if artifactmodel.Digest(sum.Sum(nil)) != f.Digest {
 		return model.Refusef("%s exists with other content", where)
 	}
 	return nil

@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/release/internal/signature"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/testkit/miniotest"
@@ -31,7 +32,7 @@ func pointer(version string) model.Pointer {
 }
 
 func putText(ctx context.Context, p model.Publisher, text string) error {
-	f := model.File{Name: "bin/a+b ü", Size: int64(len(text)), Digest: artifact.DigestOf([]byte(text)), Mode: model.Regular}
+	f := model.File{Name: "bin/a+b ü", Size: int64(len(text)), Digest: artifactmodel.DigestOf([]byte(text)), Mode: model.Regular}
 	return p.PutFile(ctx, "app", "1+build", f, func(context.Context) (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(text)), nil })
 }
 
@@ -70,7 +71,7 @@ func keepsTheContract(t *testing.T, publishers map[string]func(*testing.T) model
 			require.NoError(t, putText(ctx, p, "one"))
 			require.ErrorIs(t, putText(ctx, p, "two"), model.ErrRefused)
 			remove := func(text string) {
-				f := model.File{Name: "bin/a+b ü", Size: 3, Digest: artifact.DigestOf([]byte(text))}
+				f := model.File{Name: "bin/a+b ü", Size: 3, Digest: artifactmodel.DigestOf([]byte(text))}
 				require.NoError(t, p.(model.Remover).RemoveFile(ctx, "app", "1+build", f))
 			}
 			remove("two")

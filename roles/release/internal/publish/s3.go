@@ -22,6 +22,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/s3client"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
@@ -152,7 +153,7 @@ func (s *S3) SwapPointer(ctx context.Context, p model.Pointer, old model.Revisio
 
 func (s *S3) putJSON(ctx context.Context, key string, body []byte, c condition) error {
 	open := func(context.Context) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
-	f := model.File{Size: int64(len(body)), Digest: artifact.DigestOf(body)}
+	f := model.File{Size: int64(len(body)), Digest: artifactmodel.DigestOf(body)}
 	for attempt := 1; ; attempt++ {
 		err := s.put(ctx, key, f, open, c, minio.PutObjectOptions{ContentType: "application/json", CacheControl: "no-cache"})
 		// A write that got 429 was not applied, so it is safe to repeat.

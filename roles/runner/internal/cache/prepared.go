@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/prepared"
 )
@@ -17,13 +17,13 @@ const (
 	treeShare = 10
 )
 
-func treeKey(base artifact.Digest) string { return treePrefix + base.Hex()[:32-len(treePrefix)] }
+func treeKey(base model.Digest) string { return treePrefix + base.Hex()[:32-len(treePrefix)] }
 
 func (e *entry) isTree() bool { return strings.HasPrefix(e.Key, treePrefix) }
 
 // MakeRoomForTree tries to make room for another unpacked source tree, and reports whether it fits. It never evicts a cache or leaves jobs
 // short of disk space. It only moves trees of other base archives to the trash, oldest first, since they might never be needed again.
-func (s *Store) MakeRoomForTree(base artifact.Digest, bytes int64, trash string) (bool, error) {
+func (s *Store) MakeRoomForTree(base model.Digest, bytes int64, trash string) (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	free, err := supervisor.DiskFree(s.dir)
@@ -58,7 +58,7 @@ func (s *Store) MakeRoomForTree(base artifact.Digest, bytes int64, trash string)
 
 // PutTree moves an unpacked source tree into the cache. If the number of trees then exceeds the given
 // limit, the oldest are moved to the trash directory.
-func (s *Store) PutTree(base artifact.Digest, seal *prepared.Seal, dir, trash string, most int) error {
+func (s *Store) PutTree(base model.Digest, seal *prepared.Seal, dir, trash string, most int) error {
 	bytes, err := Size(dir)
 	if err != nil {
 		return err
@@ -79,7 +79,7 @@ func (s *Store) PutTree(base artifact.Digest, seal *prepared.Seal, dir, trash st
 
 // TakeTree moves an unpacked copy of the given base source tree from the cache to dest. It returns the
 // tree's checksum, or nil if the cache has no such copy.
-func (s *Store) TakeTree(base artifact.Digest, dest string) *prepared.Seal {
+func (s *Store) TakeTree(base model.Digest, dest string) *prepared.Seal {
 	taken, found := s.Take(treeKey(base), 0, dest)
 	if !found {
 		return nil

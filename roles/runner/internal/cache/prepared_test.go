@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/prepared"
 )
 
@@ -18,15 +18,15 @@ func TestPreparedSourceTreesUseOnlySpareCacheSpace(t *testing.T) {
 	dir, key := t.TempDir(), strings.Repeat("0", 32)
 	s := NewStore(dir, 4*BlockSize, 0)
 	putTree := func(base byte) {
-		require.NoError(t, s.PutTree(artifact.Digest{base}, &prepared.Seal{}, t.TempDir(), t.TempDir(), 2))
+		require.NoError(t, s.PutTree(model.Digest{base}, &prepared.Seal{}, t.TempDir(), t.TempDir(), 2))
 	}
 	makeRoom := func(base byte, bytes int64) bool {
-		made, err := s.MakeRoomForTree(artifact.Digest{base}, bytes, t.TempDir())
+		made, err := s.MakeRoomForTree(model.Digest{base}, bytes, t.TempDir())
 		require.NoError(t, err)
 		return made
 	}
 	hasTree := func(base byte) bool {
-		return s.TakeTree(artifact.Digest{base}, filepath.Join(t.TempDir(), "tree")) != nil
+		return s.TakeTree(model.Digest{base}, filepath.Join(t.TempDir(), "tree")) != nil
 	}
 
 	putTree(1)

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
@@ -66,8 +67,8 @@ WITH reserved AS (
 SELECT EXISTS (SELECT FROM made) OR EXISTS (SELECT FROM forge.artifacts x, l WHERE x.lease_id = l.id AND x.name = $3 AND x.digest = $5)`
 
 // imageBlob validates the lease and the digest in a request for an image's blob.
-func (t *Transfers) imageBlob(lease, digest string) (artifact.Digest, error) {
-	d, err := artifact.ParseDigest(digest)
+func (t *Transfers) imageBlob(lease, digest string) (artifactmodel.Digest, error) {
+	d, err := artifactmodel.ParseDigest(digest)
 	if err != nil || !validLease(lease) || t.cfg.Images == nil {
 		return d, ErrTransferDenied.Because("no such lease or digest")
 	}
@@ -159,7 +160,7 @@ type ImageBlob struct {
 }
 
 // ImageBlobs lists the blobs of a container image, given the digest of the job output that represents it.
-func ImageBlobs(ctx context.Context, db Database, image artifact.Digest) (blobs []ImageBlob, err error) {
+func ImageBlobs(ctx context.Context, db Database, image artifactmodel.Digest) (blobs []ImageBlob, err error) {
 	err = db.Batch(ctx, func(b *pgx.Batch) {
 		query.Structs(b, &blobs, `SELECT DISTINCT digest, size FROM forge.image_blobs WHERE image = $1 ORDER BY digest`, image.Bytes())
 	})

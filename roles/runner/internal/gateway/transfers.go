@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
@@ -50,8 +51,8 @@ type LogStore interface {
 // Blobs is the part of the artifact store that transfers and downloads use.
 type Blobs interface {
 	Put(ctx context.Context, r io.Reader, want artifact.Want) (artifact.Blob, error)
-	Get(ctx context.Context, d artifact.Digest) (io.ReadCloser, int64, error)
-	Stat(ctx context.Context, d artifact.Digest) (artifact.Blob, error)
+	Get(ctx context.Context, d artifactmodel.Digest) (io.ReadCloser, int64, error)
+	Stat(ctx context.Context, d artifactmodel.Digest) (artifact.Blob, error)
 	Now(ctx context.Context) (time.Time, error)
 }
 
@@ -214,7 +215,7 @@ func refusalOf(err error) *wire.Refused {
 
 // fetch sends a blob that the lease is allowed to read.
 func (t *Transfers) fetch(ctx context.Context, agent string, f wire.Fetch, s wire.TransferStream) error {
-	d, err := artifact.ParseDigest(f.Digest)
+	d, err := artifactmodel.ParseDigest(f.Digest)
 	if err != nil || !validLease(f.Lease) {
 		return ErrTransferDenied.Because("no such lease or digest")
 	}
@@ -225,7 +226,7 @@ func (t *Transfers) fetch(ctx context.Context, agent string, f wire.Fetch, s wir
 }
 
 // send reads the blob d from the given area of the artifact store, and streams it to the agent, starting at offset.
-func (t *Transfers) send(ctx context.Context, area artifact.Kept, d artifact.Digest, offset int64, s wire.TransferStream) error {
+func (t *Transfers) send(ctx context.Context, area artifact.Kept, d artifactmodel.Digest, offset int64, s wire.TransferStream) error {
 	r, size, err := area.Get(ctx, d)
 	if err != nil {
 		return err
@@ -315,7 +316,7 @@ SELECT EXISTS (SELECT FROM made) OR EXISTS (SELECT FROM forge.artifacts x, l WHE
 
 // store stores a declared output. It writes the blob before the row that refers to it.
 func (t *Transfers) store(ctx context.Context, agent string, o wire.Store, s wire.TransferStream) error {
-	want, err := artifact.ParseDigest(o.Digest)
+	want, err := artifactmodel.ParseDigest(o.Digest)
 	if err != nil || !validLease(o.Lease) || strings.ContainsRune(o.Name+o.Path, 0) {
 		return ErrTransferDenied.Because("no such lease or output")
 	}
@@ -339,7 +340,7 @@ func (t *Transfers) store(ctx context.Context, agent string, o wire.Store, s wir
 }
 
 // receive reads a blob from the agent, and stores it in the given part of the artifact store.
-func (t *Transfers) receive(ctx context.Context, area artifact.Kept, want artifact.Digest, o wire.Store, s wire.TransferStream) (artifact.Blob, error) {
+func (t *Transfers) receive(ctx context.Context, area artifact.Kept, want artifactmodel.Digest, o wire.Store, s wire.TransferStream) (artifact.Blob, error) {
 	put := func(ctx context.Context, r io.Reader) (artifact.Blob, error) {
 		b, err := area.Put(ctx, r, artifact.Want{Digest: want, Limit: max(o.Size, 1)})
 		t.metrics.bytes.WithLabelValues("store").Add(float64(b.Size))

@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/transfer"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wiretest"
@@ -42,7 +43,7 @@ func (o *oneBlob) Put(_ context.Context, r io.Reader, _ artifact.Want) (artifact
 	return artifact.Blob{}, err
 }
 
-func (o *oneBlob) Get(context.Context, artifact.Digest) (io.ReadCloser, int64, error) {
+func (o *oneBlob) Get(context.Context, model.Digest) (io.ReadCloser, int64, error) {
 	return io.NopCloser(bytes.NewReader(o.content)), int64(len(o.content)), nil
 }
 
@@ -81,8 +82,8 @@ func breakingDaemon(t *testing.T, store *oneBlob, silent bool) (wire.Uplink, err
 	transfers := NewTransfers(TransfersConfig{})
 	link, err := wiretest.Daemon(func(ctx context.Context, request wire.Transfer, s wire.TransferStream) {
 		if request.Fetch != nil {
-			_ = transfers.send(ctx, store, artifact.Digest{}, request.Fetch.Offset, s)
-		} else if _, err := transfers.receive(ctx, store, artifact.Digest{}, *request.StoreBlob, s); err == nil {
+			_ = transfers.send(ctx, store, model.Digest{}, request.Fetch.Offset, s)
+		} else if _, err := transfers.receive(ctx, store, model.Digest{}, *request.StoreBlob, s); err == nil {
 			_ = s.Send(ctx, wire.Frame{Done: &wire.Done{}})
 		}
 	}).Await(t.Context())

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
@@ -24,14 +25,14 @@ const (
 // are unchanged. Any other damage is detected by the next download. The zero value is ready to use.
 type verifiedBlobs struct {
 	mu    sync.Mutex
-	blobs map[artifact.Digest]artifact.Blob
+	blobs map[model.Digest]artifact.Blob
 }
 
 func (v *verifiedBlobs) add(b artifact.Blob) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.blobs == nil || len(v.blobs) >= maxVerified {
-		v.blobs = map[artifact.Digest]artifact.Blob{}
+		v.blobs = map[model.Digest]artifact.Blob{}
 	}
 	v.blobs[b.Digest] = b
 }
@@ -46,7 +47,7 @@ func (v *verifiedBlobs) has(b artifact.Blob) bool {
 }
 
 // stat returns a blob's metadata. It first reads the whole blob to verify it, unless this copy was verified before.
-func (v *verifiedBlobs) stat(ctx context.Context, area artifact.Kept, d artifact.Digest) (artifact.Blob, error) {
+func (v *verifiedBlobs) stat(ctx context.Context, area artifact.Kept, d model.Digest) (artifact.Blob, error) {
 	b, err := area.Stat(ctx, d)
 	if err != nil || v.has(b) {
 		return b, err

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 // oneLayer is a fake artifact store with one blob. Each read takes a second and returns the error in
@@ -24,9 +25,9 @@ type oneLayer struct {
 	gets int
 }
 
-func (l *oneLayer) Stat(context.Context, artifact.Digest) (artifact.Blob, error) { return l.blob, nil }
+func (l *oneLayer) Stat(context.Context, model.Digest) (artifact.Blob, error) { return l.blob, nil }
 
-func (l *oneLayer) Get(context.Context, artifact.Digest) (io.ReadCloser, int64, error) {
+func (l *oneLayer) Get(context.Context, model.Digest) (io.ReadCloser, int64, error) {
 	l.gets++
 	return io.NopCloser(l), l.blob.Size, nil
 }

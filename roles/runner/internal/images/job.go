@@ -18,7 +18,7 @@ import (
 	"github.com/opencontainers/image-spec/specs-go"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/outputs"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/registry"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
@@ -35,7 +35,7 @@ func UsedBy(o wire.Offer) bool {
 // Fleet transfers the blobs of one lease to and from the daemons.
 type Fleet interface {
 	registry.Store
-	Fetch(ctx context.Context, name string, d artifact.Digest, file string) error
+	Fetch(ctx context.Context, name string, d artifactmodel.Digest, file string) error
 }
 
 // Job is one job attempt's session with the agent's image registry. Call EndSteps first, then Pack for each image, and finally Close.
@@ -99,7 +99,7 @@ func (j *Job) name(output, tag string) {
 
 // fetchIndex fetches the index of a container image that another job has produced as an output.
 func fetchIndex(ctx context.Context, fleet Fleet, in wire.Input, file string) (v1.Descriptor, error) {
-	d, err := artifact.ParseDigest(in.Digest)
+	d, err := artifactmodel.ParseDigest(in.Digest)
 	if err != nil {
 		return v1.Descriptor{}, err
 	}
@@ -170,7 +170,7 @@ func (j *Job) Pack(ctx context.Context, out model.Output, file string, log io.Wr
 	}
 	index := v1.Index{Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: v1.MediaTypeImageIndex, Manifests: []v1.Descriptor{image}}
 	text, _ := json.Marshal(index) // The error is ignored, because strings and numbers can always be encoded.
-	output := wire.Store{Name: out.Name, Path: out.Path, Size: int64(len(text)), Digest: artifact.DigestOf(text).String(), Blobs: &blobs}
+	output := wire.Store{Name: out.Name, Path: out.Path, Size: int64(len(text)), Digest: artifactmodel.DigestOf(text).String(), Blobs: &blobs}
 	return output, os.WriteFile(file, text, 0o600)
 }
 

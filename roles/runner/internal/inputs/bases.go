@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/sourcebase"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/cache"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/transfer"
@@ -21,7 +22,7 @@ import (
 )
 
 // Fetch writes a verified blob to a file. name describes the blob in messages.
-type Fetch func(ctx context.Context, name string, d artifact.Digest, file string) error
+type Fetch func(ctx context.Context, name string, d model.Digest, file string) error
 
 // These are the paths in a workspace at which an archive is downloaded and unpacked, before its files move to the working directory.
 const (
@@ -52,7 +53,7 @@ func (u unpacking) unpackWhole(ctx context.Context) (artifact.Contents, error) {
 
 // unpackSource unpacks a job's source code into freshTree. The archive holds either the whole tree, or changes that must be applied to a base.
 func (u unpacking) unpackSource(ctx context.Context) (artifact.Contents, error) {
-	var base artifact.Digest
+	var base model.Digest
 	had, err := u.withChanges(func(changes *sourcebase.Changes) (artifact.Contents, error) {
 		base = changes.Base
 		return u.unpackOnPrepared(ctx, changes)
@@ -161,7 +162,7 @@ func (u unpacking) unpackOnBase(ctx context.Context, changes *sourcebase.Changes
 		if err := changes.Assemble(io.TeeReader(base, hash), whole); err != nil {
 			return err
 		}
-		if artifact.Digest(hash.Sum(nil)) != changes.Base {
+		if model.Digest(hash.Sum(nil)) != changes.Base {
 			return errors.New("the base source archive does not have the expected digest")
 		}
 		return nil

@@ -8,6 +8,7 @@ import (
 	"os"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/transfer"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/workspace"
@@ -38,7 +39,7 @@ func inputsOf(o wire.Offer) []inputArchive {
 func (u *Unpacker) Fill(ctx context.Context, w *workspace.Workspace, o wire.Offer, fetch Fetch) error {
 	left := u.cfg.Disk
 	for _, in := range inputsOf(o) {
-		d, err := artifact.ParseDigest(in.digest)
+		d, err := model.ParseDigest(in.digest)
 		if err == nil {
 			err = fetch(ctx, in.name, d, w.Path(archiveFile))
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/workspace"
 )
@@ -32,21 +33,21 @@ func TestJobInputsAreMergedIntoTheSourceTree(t *testing.T) {
 		"too large together":     {source: "a", input: "b", disk: 8, failure: "the output bin of build cannot be unpacked"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			archives := map[artifact.Digest][]byte{}
+			archives := map[model.Digest][]byte{}
 			pack := func(path, text string) string {
 				var archive bytes.Buffer
 				dir := t.TempDir()
 				require.NoError(t, os.CopyFS(dir, fstest.MapFS{path: {Data: []byte(text)}}))
 				_, err := artifact.PackZstd(t.Context(), dir, nil, artifact.Limits{}, &archive)
 				require.NoError(t, err)
-				d := artifact.DigestOf(archive.Bytes())
+				d := model.DigestOf(archive.Bytes())
 				archives[d] = archive.Bytes()
 				return d.String()
 			}
 			offer := wire.Offer{Source: pack(c.source, "source"), Inputs: []wire.Input{{Job: "build", Name: "bin", Digest: pack(c.input, "input")}, {Image: true}}}
 			w, err := workspace.NewManager(t.TempDir(), 1, os.RemoveAll, nil).Create(t.Context(), "l", "", false)
 			require.NoError(t, err)
-			err = New(Config{Disk: cmp.Or(c.disk, 1<<20)}).Fill(t.Context(), w, offer, func(_ context.Context, _ string, d artifact.Digest, file string) error {
+			err = New(Config{Disk: cmp.Or(c.disk, 1<<20)}).Fill(t.Context(), w, offer, func(_ context.Context, _ string, d model.Digest, file string) error {
 				return os.WriteFile(file, archives[d], 0o600)
 			})
 			if c.failure != "" {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/cache"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/prepared"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/transfer"
@@ -24,7 +25,7 @@ const spareDir = "spare"
 // prepareAfter is how long the agent must be idle before it unpacks a source tree in advance. It is longer than the gap between the jobs of a run.
 const prepareAfter = time.Second
 
-func baseKey(base artifact.Digest) string { return base.Hex()[:32] }
+func baseKey(base model.Digest) string { return base.Hex()[:32] }
 
 // Config holds the settings of an Unpacker.
 type Config struct {

@@ -6,13 +6,13 @@ import (
 	"context"
 	"sync"
 
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 // wantedTree is a request to unpack a base source archive ahead of the next job, because an earlier
 // job has used that archive. The field "bytes" is its approximate unpacked size.
 type wantedTree struct {
-	base  artifact.Digest
+	base  model.Digest
 	bytes int64
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/bmatcuk/doublestar/v4"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/transport/tasks"
@@ -66,7 +67,7 @@ func Pack(ctx context.Context, dir string, out model.Output, file string, log io
 	}
 	warn(log, out, "leaves out special files, and links that are absolute or leave the working directory", tree.Skipped)
 	warn(log, out, "has links whose targets are not part of it", tree.Dangling)
-	return wire.Store{Name: out.Name, Path: out.Path, Size: size, Digest: artifact.Digest(hash.Sum(nil)).String()}, nil
+	return wire.Store{Name: out.Name, Path: out.Path, Size: size, Digest: artifactmodel.Digest(hash.Sum(nil)).String()}, nil
 }
 
 // warn writes a warning about some paths of an output to the job's log.

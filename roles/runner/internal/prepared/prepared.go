@@ -15,18 +15,19 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/sourcebase"
 )
 
 // Seal records the checksum of a tree just after it was unpacked.
 type Seal struct {
-	base    artifact.Digest
-	tree    artifact.Digest
+	base    model.Digest
+	tree    model.Digest
 	folders map[string]bool // the folders that the base lists explicitly; the others are implied by their contents
 }
 
 // Unpack unpacks a base archive into dir, and returns the tree's checksum as a Seal. No job may run meanwhile.
-func Unpack(ctx context.Context, base io.Reader, digest artifact.Digest, dir string, most artifact.Limits) (*Seal, error) {
+func Unpack(ctx context.Context, base io.Reader, digest model.Digest, dir string, most artifact.Limits) (*Seal, error) {
 	s := &Seal{base: digest, folders: map[string]bool{}}
 	err := sourcebase.Pipe(func(plain io.Writer) error { return s.decompress(base, plain) }, func(plain io.Reader) error {
 		_, err := artifact.Unpack(ctx, plain, dir, most)
@@ -60,7 +61,7 @@ func (s *Seal) decompress(base io.Reader, plain io.Writer) error {
 	if _, err := io.Copy(buffered, z); err != nil {
 		return err
 	}
-	if artifact.Digest(hash.Sum(nil)) != s.base {
+	if model.Digest(hash.Sum(nil)) != s.base {
 		return errors.New("the base source archive does not have the expected digest")
 	}
 	return buffered.Flush()

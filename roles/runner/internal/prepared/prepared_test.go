@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/sourcebase"
 )
 
@@ -43,7 +44,7 @@ func base(t *testing.T) []byte {
 
 func sealed(t *testing.T) (*Seal, string, sourcebase.Header) {
 	packed, dir := base(t), filepath.Join(t.TempDir(), "tree")
-	h := sourcebase.Header{Base: artifact.DigestOf(packed), Time: time.Unix(1e9, 0)}
+	h := sourcebase.Header{Base: model.DigestOf(packed), Time: time.Unix(1e9, 0)}
 	seal, err := Unpack(t.Context(), bytes.NewReader(packed), h.Base, dir, artifact.Limits{})
 	require.NoError(t, err)
 	return seal, dir, h
@@ -103,6 +104,6 @@ func TestTamperingWithAPreparedSourceTreeIsDetected(t *testing.T) {
 }
 
 func TestUnpackRefusesABaseArchiveWithTheWrongDigest(t *testing.T) {
-	_, err := Unpack(t.Context(), bytes.NewReader(base(t)), artifact.Digest{1}, filepath.Join(t.TempDir(), "tree"), artifact.Limits{})
+	_, err := Unpack(t.Context(), bytes.NewReader(base(t)), model.Digest{1}, filepath.Join(t.TempDir(), "tree"), artifact.Limits{})
 	require.ErrorContains(t, err, "expected digest")
 }

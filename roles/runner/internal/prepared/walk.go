@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 )
 
 const chunk = 128 << 10
@@ -32,10 +33,10 @@ type walk struct {
 	left   artifact.Contents
 }
 
-func (w *walk) run(ctx context.Context, dir string) (artifact.Digest, error) {
+func (w *walk) run(ctx context.Context, dir string) (model.Digest, error) {
 	w.hash, w.buffer = sha256.New(), make([]byte, chunk)
 	_, err := w.folder(ctx, unix.AT_FDCWD, dir, "")
-	return artifact.Digest(w.hash.Sum(nil)), err
+	return model.Digest(w.hash.Sum(nil)), err
 }
 
 // open opens a file or folder, and hashes its metadata. It does not block on a named pipe.

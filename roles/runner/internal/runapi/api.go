@@ -12,6 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/gateway"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
@@ -34,7 +35,7 @@ var ErrNoArtifactStore = &access.Fault{
 
 // SourceStore stores the source archives that clients upload. artifact.Sources implements it.
 type SourceStore interface {
-	Put(ctx context.Context, r io.Reader, want artifact.Digest) (artifact.Source, error)
+	Put(ctx context.Context, r io.Reader, want artifactmodel.Digest) (artifact.Source, error)
 }
 
 // APIConfig holds the dependencies of the routes. All but Store may be zero.

@@ -16,7 +16,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/gateway"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
@@ -49,7 +49,7 @@ func (a *API) upload(w http.ResponseWriter, r *http.Request) error {
 
 // contentDigest returns the SHA-256 in a Content-Digest field (RFC 9530), or the zero digest if it has none. It ignores
 // other algorithms.
-func contentDigest(field string) (artifact.Digest, error) {
+func contentDigest(field string) (artifactmodel.Digest, error) {
 	for part := range strings.SplitSeq(field, ",") {
 		b64, ok := strings.CutPrefix(strings.TrimSpace(part), "sha-256=:")
 		if !ok {
@@ -57,15 +57,15 @@ func contentDigest(field string) (artifact.Digest, error) {
 		}
 		raw, err := base64.StdEncoding.DecodeString(strings.TrimSuffix(b64, ":"))
 		if err != nil {
-			return artifact.Digest{}, access.ErrBadRequest.Because("Content-Digest: %v", err)
+			return artifactmodel.Digest{}, access.ErrBadRequest.Because("Content-Digest: %v", err)
 		}
-		d, err := artifact.DigestFromBytes(raw)
+		d, err := artifactmodel.DigestFromBytes(raw)
 		if err != nil {
-			return artifact.Digest{}, access.ErrBadRequest.Because("Content-Digest: %v", err)
+			return artifactmodel.Digest{}, access.ErrBadRequest.Because("Content-Digest: %v", err)
 		}
 		return d, nil
 	}
-	return artifact.Digest{}, nil
+	return artifactmodel.Digest{}, nil
 }
 
 func (a *API) artifacts(w http.ResponseWriter, r *http.Request) error {
@@ -131,7 +131,7 @@ func (a *API) download(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return fmt.Errorf("read an output of run %s: %w", id, err)
 	}
-	d, err := artifact.DigestFromBytes(raw)
+	d, err := artifactmodel.DigestFromBytes(raw)
 	if err != nil {
 		return fmt.Errorf("read an output of run %s: %w", id, err)
 	}

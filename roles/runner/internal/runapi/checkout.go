@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
@@ -32,7 +33,7 @@ func (a *API) replayedFromOtherCheckout(ctx context.Context, spec model.RunSpec,
 	if id == "" || first.Source == "" {
 		return "", ErrKeyReused
 	}
-	var trees [2]artifact.Digest
+	var trees [2]artifactmodel.Digest
 	for i, source := range []string{first.Source, spec.Source} {
 		trees[i], err = a.treeDigest(ctx, source)
 		if errors.Is(err, artifact.ErrMissing) || errors.Is(err, artifact.ErrArchive) {
@@ -48,14 +49,14 @@ func (a *API) replayedFromOtherCheckout(ctx context.Context, spec model.RunSpec,
 	return id, nil
 }
 
-func (a *API) treeDigest(ctx context.Context, source string) (artifact.Digest, error) {
-	d, err := artifact.ParseDigest(source)
+func (a *API) treeDigest(ctx context.Context, source string) (artifactmodel.Digest, error) {
+	d, err := artifactmodel.ParseDigest(source)
 	if err != nil {
-		return artifact.Digest{}, ErrSpec.Because("source: %v", err)
+		return artifactmodel.Digest{}, ErrSpec.Because("source: %v", err)
 	}
 	body, _, err := a.cfg.Blobs.Get(ctx, d)
 	if err != nil {
-		return artifact.Digest{}, err
+		return artifactmodel.Digest{}, err
 	}
 	defer body.Close()
 	return artifact.TreeDigest(ctx, body)

@@ -16,7 +16,7 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/container"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/gateway"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
@@ -32,12 +32,12 @@ func (a *API) allowImages(spec model.RunSpec) error {
 
 // blobSource reads blobs by digest from one part of the artifact store.
 type blobSource interface {
-	Get(ctx context.Context, d artifact.Digest) (io.ReadCloser, int64, error)
+	Get(ctx context.Context, d artifactmodel.Digest) (io.ReadCloser, int64, error)
 }
 
 // downloadImage streams an image as an archived OCI layout. It builds the archive on the fly, so the response has no length or
 // digest. Each blob is verified while it is read, and the connection is aborted if one is damaged.
-func (a *API) downloadImage(w http.ResponseWriter, r *http.Request, name string, index artifact.Digest) error {
+func (a *API) downloadImage(w http.ResponseWriter, r *http.Request, name string, index artifactmodel.Digest) error {
 	if a.cfg.Images == nil {
 		return ErrNoArtifactStore
 	}
@@ -55,7 +55,7 @@ func (a *API) downloadImage(w http.ResponseWriter, r *http.Request, name string,
 	return nil
 }
 
-func (a *API) writeLayout(ctx context.Context, w io.Writer, dir string, index artifact.Digest, blobs []gateway.ImageBlob) error {
+func (a *API) writeLayout(ctx context.Context, w io.Writer, dir string, index artifactmodel.Digest, blobs []gateway.ImageBlob) error {
 	z, err := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1))
 	if err != nil {
 		return err
@@ -68,7 +68,7 @@ func (a *API) writeLayout(ctx context.Context, w io.Writer, dir string, index ar
 		}
 		return err
 	}
-	addBlob := func(name string, from blobSource, d artifact.Digest) error {
+	addBlob := func(name string, from blobSource, d artifactmodel.Digest) error {
 		body, size, err := from.Get(ctx, d)
 		if err != nil {
 			return err
@@ -79,8 +79,8 @@ func (a *API) writeLayout(ctx context.Context, w io.Writer, dir string, index ar
 	err = errors.Join(
 		add(v1.ImageLayoutFile, int64(len(container.LayoutMarker)), strings.NewReader(container.LayoutMarker)), addBlob(v1.ImageIndexFile, a.cfg.Blobs, index))
 	for i := 0; i < len(blobs) && err == nil; i++ {
-		var d artifact.Digest
-		if d, err = artifact.ParseDigest(blobs[i].Digest); err == nil {
+		var d artifactmodel.Digest
+		if d, err = artifactmodel.ParseDigest(blobs[i].Digest); err == nil {
 			err = addBlob(container.BlobPath(blobs[i].Digest), a.cfg.Images, d)
 		}
 	}

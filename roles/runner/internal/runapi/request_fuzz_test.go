@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
@@ -49,7 +49,7 @@ func FuzzFilter(f *testing.F) {
 }
 
 func FuzzContentDigest(f *testing.F) {
-	d := artifact.DigestOf([]byte("x"))
+	d := artifactmodel.DigestOf([]byte("x"))
 	b64 := base64.StdEncoding.EncodeToString(d.Bytes())
 	for name, s := range map[string]string{
 		"sha-256": "sha-256=:" + b64 + ":", "among others": "md5=:AA==:, sha-256=:" + b64 + ":", "another only": "sha-512=:AA==:", "nothing": "", "short": "sha-256=:AA==:", "not base64": "sha-256=:%%:",

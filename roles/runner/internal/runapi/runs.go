@@ -15,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
@@ -74,7 +75,7 @@ func (a *API) haveSource(ctx context.Context, source string) error {
 	if a.cfg.Blobs == nil {
 		return ErrNoArtifactStore
 	}
-	d, err := artifact.ParseDigest(source)
+	d, err := artifactmodel.ParseDigest(source)
 	if err != nil {
 		return ErrSpec.Because("source: %v", err)
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/gateway"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -95,7 +95,7 @@ func insertRun(
 	}
 	var source []byte // nil is stored as NULL, which means that the run has no source
 	if spec.Source != "" {
-		d, err := artifact.ParseDigest(spec.Source)
+		d, err := artifactmodel.ParseDigest(spec.Source)
 		if err != nil {
 			return "", false, ErrSpec.Because("source: %v", err)
 		}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/runner/internal/wire"
 )
 
@@ -74,7 +74,7 @@ func (c Client) retry(ctx context.Context, note string, request wire.Transfer, f
 }
 
 // Fetch downloads a job's source archive or one of its inputs to a file, and verifies it. The parameter name describes the download in messages.
-func (c Client) Fetch(ctx context.Context, name string, d artifact.Digest, file string) error {
+func (c Client) Fetch(ctx context.Context, name string, d model.Digest, file string) error {
 	request := wire.Transfer{Fetch: &wire.Fetch{Lease: c.Lease, Digest: d.String()}}
 	hash := sha256.New()
 	return c.retry(ctx, "waiting for "+name, request, func(ctx context.Context, stream Stream, stall time.Duration) error {
@@ -90,7 +90,7 @@ func (c Client) Fetch(ctx context.Context, name string, d artifact.Digest, file 
 		}
 		resuming := &resumingWriter{w: io.MultiWriter(f, hash), written: request.Fetch.Offset}
 		err = resuming.download(ctx, stream, stall, request.Fetch)
-		if err == nil && artifact.Digest(hash.Sum(nil)) != d {
+		if err == nil && model.Digest(hash.Sum(nil)) != d {
 			request.Fetch.Offset = 0 // Start over, because the corrupt bytes may have come from any earlier try.
 			err = errDigest
 		}

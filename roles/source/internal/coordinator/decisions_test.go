@@ -11,7 +11,6 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/source/internal/git"
 	"github.com/forgeyard/forgeyard/roles/source/model"
@@ -41,14 +40,14 @@ func TestChangedRefsAreDetected(t *testing.T) {
 }
 
 func TestBuildResultIsComputedFromTheStatesOfItsJobs(t *testing.T) {
-	passed, failed := job{Name: "lint", State: runner.JobSucceeded}, job{Name: "test", State: runner.JobFailed}
-	cancelled := job{Name: "image", State: runner.JobCancelled, Reason: "by operator"}
+	passed, failed := job{Name: "lint", State: runs.JobSucceeded}, job{Name: "test", State: runs.JobFailed}
+	cancelled := job{Name: "image", State: runs.JobCancelled, Reason: "by operator"}
 	for name, c := range map[string]struct {
 		jobs []job
 		want ending
 	}{
 		"all succeed":            {[]job{passed}, ending{state: model.Succeeded}},
-		"an allowed failure":     {[]job{passed, {State: runner.JobFailed, AllowFailure: true}}, ending{state: model.Succeeded}},
+		"an allowed failure":     {[]job{passed, {State: runs.JobFailed, AllowFailure: true}}, ending{state: model.Succeeded}},
 		"a cancelled job":        {[]job{cancelled, passed}, ending{model.Cancelled, "job image: by operator"}},
 		"a failure counts first": {[]job{failed, cancelled}, ending{model.Failed, "failed: test"}},
 		"no jobs":                {nil, ending{model.Failed, "its run is gone"}},
@@ -119,12 +118,12 @@ func TestJobResultMapsToACommitStatus(t *testing.T) {
 		passing bool
 		want    model.StatusState
 	}{
-		"succeeded":               {job{State: runner.JobSucceeded}, false, model.StatusSuccess},
-		"failed":                  {job{State: runner.JobFailed}, false, model.StatusFailure},
-		"allowed to fail":         {job{State: runner.JobFailed, AllowFailure: true}, true, model.StatusSuccess},
-		"skipped by a condition":  {job{State: runner.JobSkipped}, true, model.StatusSuccess},
-		"skipped after a failure": {job{State: runner.JobSkipped}, false, model.StatusError},
-		"cancelled":               {job{State: runner.JobCancelled}, true, model.StatusError},
+		"succeeded":               {job{State: runs.JobSucceeded}, false, model.StatusSuccess},
+		"failed":                  {job{State: runs.JobFailed}, false, model.StatusFailure},
+		"allowed to fail":         {job{State: runs.JobFailed, AllowFailure: true}, true, model.StatusSuccess},
+		"skipped by a condition":  {job{State: runs.JobSkipped}, true, model.StatusSuccess},
+		"skipped after a failure": {job{State: runs.JobSkipped}, false, model.StatusError},
+		"cancelled":               {job{State: runs.JobCancelled}, true, model.StatusError},
 	} {
 		assert.Equal(t, c.want, build{}.endedJobStatus(c.job, c.passing).State, name)
 	}

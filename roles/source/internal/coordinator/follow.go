@@ -14,7 +14,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
-	"github.com/forgeyard/forgeyard/roles/runner"
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -22,7 +21,7 @@ import (
 
 type job struct {
 	Name         string
-	State        runner.JobState
+	State        runs.JobState
 	Reason       string
 	AllowFailure bool
 }
@@ -85,9 +84,9 @@ func resultOf(jobs []job) ending {
 	result := ending{state: model.Succeeded}
 	for _, j := range jobs {
 		switch {
-		case j.State == runner.JobFailed && !j.AllowFailure:
+		case j.State == runs.JobFailed && !j.AllowFailure:
 			failed = append(failed, j.Name)
-		case j.State == runner.JobCancelled:
+		case j.State == runs.JobCancelled:
 			result = ending{model.Cancelled, fmt.Sprintf("job %s: %s", j.Name, j.Reason)}
 		}
 	}

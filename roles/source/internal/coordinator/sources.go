@@ -13,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/internal/sourcebase"
 	"github.com/forgeyard/forgeyard/roles/source/internal/forge"
@@ -42,7 +43,7 @@ SELECT id, digest, listing, spent FROM (SELECT * FROM forge.source_bases WHERE r
 // pack stores the commit's tree in the artifact store.
 func (c *Coordinator) pack(
 	ctx, calls context.Context, g cluster.RoleGuard, b build, f *forge.Forge, commit git.Commit, plan model.Plan,
-) (source artifact.Digest, warnings []string, err error) {
+) (source artifactmodel.Digest, warnings []string, err error) {
 	submodules := slices.DeleteFunc(append([]string{}, plan.Submodules...), func(name string) bool { return !slices.Contains(b.Rights.Submodules, name) })
 	row, base, err := c.findBase(ctx, calls, g, b, submodules)
 	if err != nil {
@@ -110,15 +111,15 @@ func (c *Coordinator) findBase(ctx, calls context.Context, g cluster.RoleGuard, 
 }
 
 func (c *Coordinator) readBase(ctx context.Context, row storedBase) (*git.Base, error) {
-	if _, err := c.Sources.Store.Stat(ctx, artifact.Digest(row.Digest)); err != nil {
+	if _, err := c.Sources.Store.Stat(ctx, artifactmodel.Digest(row.Digest)); err != nil {
 		return nil, err
 	}
-	listing, _, err := c.Sources.Store.Get(ctx, artifact.Digest(row.Listing))
+	listing, _, err := c.Sources.Store.Get(ctx, artifactmodel.Digest(row.Listing))
 	if err != nil {
 		return nil, err
 	}
 	defer listing.Close()
-	return git.ReadBase(artifact.Digest(row.Digest), listing)
+	return git.ReadBase(artifactmodel.Digest(row.Digest), listing)
 }
 
 // putBase uploads a source tree and its file list to the artifact store as a new base. It returns a database row for the base, which has no id yet.
@@ -132,16 +133,16 @@ func (c *Coordinator) putBase(ctx context.Context, tree *git.Tree) (storedBase, 
 }
 
 // putWhole stores the archive of a complete source tree, and returns its digest. It rejects an archive that an agent would refuse to unpack.
-func (c *Coordinator) putWhole(ctx context.Context, write func(io.Writer) error) (artifact.Digest, error) {
+func (c *Coordinator) putWhole(ctx context.Context, write func(io.Writer) error) (artifactmodel.Digest, error) {
 	var source artifact.Source
 	err := sourcebase.Pipe(write, func(r io.Reader) (err error) {
-		source, err = c.Sources.Put(ctx, r, artifact.Digest{})
+		source, err = c.Sources.Put(ctx, r, artifactmodel.Digest{})
 		return err
 	})
 	return source.Digest, err
 }
 
-func (c *Coordinator) put(ctx context.Context, write func(io.Writer) error) (artifact.Digest, error) {
+func (c *Coordinator) put(ctx context.Context, write func(io.Writer) error) (artifactmodel.Digest, error) {
 	var blob artifact.Blob
 	err := sourcebase.Pipe(write, func(r io.Reader) (err error) {
 		blob, err = c.Sources.Store.Put(ctx, r, artifact.Want{Limit: maxChanges})

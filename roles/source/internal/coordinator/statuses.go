@@ -12,7 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -49,13 +49,13 @@ func (b build) jobStatus(name string, state model.StatusState, text string) stat
 // fails the build. `passing` is true if no job has failed the build yet.
 func (b build) endedJobStatus(j job, passing bool) status {
 	switch {
-	case j.State == runner.JobSucceeded:
+	case j.State == runs.JobSucceeded:
 		return b.jobStatus(j.Name, model.StatusSuccess, "succeeded")
-	case j.State == runner.JobSkipped && passing:
+	case j.State == runs.JobSkipped && passing:
 		return b.jobStatus(j.Name, model.StatusSuccess, "skipped: "+j.Reason)
-	case j.State == runner.JobFailed && j.AllowFailure:
+	case j.State == runs.JobFailed && j.AllowFailure:
 		return b.jobStatus(j.Name, model.StatusSuccess, "failed, which is allowed: "+j.Reason)
-	case j.State == runner.JobFailed:
+	case j.State == runs.JobFailed:
 		return b.jobStatus(j.Name, model.StatusFailure, cmp.Or(j.Reason, "failed"))
 	}
 	return b.jobStatus(j.Name, model.StatusError, cmp.Or(j.Reason, string(j.State)))

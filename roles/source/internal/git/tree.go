@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/sourcebase"
 )
 
@@ -32,7 +33,7 @@ type PackOptions struct {
 
 // Base is a stored source tree with its file list. Later builds send only their changes to it.
 type Base struct {
-	Digest artifact.Digest
+	Digest model.Digest
 	files  map[string]entry // by path
 }
 
@@ -209,7 +210,7 @@ func (t *Tree) header(base *Base, at time.Time) sourcebase.Header {
 }
 
 // AsBase returns a Base that lists the tree's files. The digest identifies the stored archive that PackBase produced for this tree.
-func (t *Tree) AsBase(digest artifact.Digest) *Base {
+func (t *Tree) AsBase(digest model.Digest) *Base {
 	b := &Base{Digest: digest, files: make(map[string]entry, t.contents.Entries)}
 	for e := range t.entries {
 		b.files[e.path] = *e
@@ -234,7 +235,7 @@ func (t *Tree) WriteListing(w io.Writer) error {
 }
 
 // ReadBase reads the compressed file list of a base source tree.
-func ReadBase(digest artifact.Digest, listing io.Reader) (*Base, error) {
+func ReadBase(digest model.Digest, listing io.Reader) (*Base, error) {
 	z, err := sourcebase.Decompress(listing)
 	if err != nil {
 		return nil, err

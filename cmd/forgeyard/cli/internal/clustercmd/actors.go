@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -41,11 +41,11 @@ func (a *app) actorsCommand() *cobra.Command {
 
 // ownersElsewhere names the daemons that run the roles that are idle in the actor listing f. That takes a request for
 // the cluster's status. It returns nil if no role is idle, the output format is machine-readable, or the request fails.
-func (a *app) ownersElsewhere(ctx context.Context, f actors.Forest) []string {
+func (a *app) ownersElsewhere(ctx context.Context, f model.Forest) []string {
 	var idle []fsm.Role
 	for _, i := range f.Actors {
-		runsRole := func(x actors.ActorInfo) bool { return x.Kind == actors.KindRole && x.Role == i.Role }
-		if i.Kind == actors.KindRoleSupervisor && !slices.ContainsFunc(f.Actors, runsRole) {
+		runsRole := func(x model.ActorInfo) bool { return x.Kind == model.KindRole && x.Role == i.Role }
+		if i.Kind == model.KindRoleSupervisor && !slices.ContainsFunc(f.Actors, runsRole) {
 			idle = append(idle, i.Role)
 		}
 	}
@@ -77,7 +77,7 @@ func (a *app) addressOf(member string) string {
 	return "ADDRESS, the API or admin socket of " + member
 }
 
-func actorsResult(f actors.Forest, tree bool, hints []string) shell.Result {
+func actorsResult(f model.Forest, tree bool, hints []string) shell.Result {
 	var names []string
 	for _, i := range f.Actors {
 		names = append(names, "actor/"+i.Path)
@@ -96,7 +96,7 @@ func actorsResult(f actors.Forest, tree bool, hints []string) shell.Result {
 	}}
 }
 
-func drawActorTable(p *shell.Painter, f actors.Forest) {
+func drawActorTable(p *shell.Painter, f model.Forest) {
 	cols := []shell.Column{
 		{Head: "PATH"}, {Head: "KIND", Drop: 3}, {Head: "EPOCH"}, {Head: "GUARD"}, {Head: "STATE", Drop: 4}, {Head: "MAILBOX"},
 		{Head: "OLDEST", Drop: 2}, {Head: "RESTARTS"}, {Head: "LAST FAILURE", Drop: 1}, {Head: "MESSAGES", Wide: true},
@@ -112,14 +112,14 @@ func drawActorTable(p *shell.Painter, f actors.Forest) {
 	p.Table(cols, rows)
 }
 
-func epochText(i actors.ActorInfo) string {
+func epochText(i model.ActorInfo) string {
 	if i.Epoch == 0 {
 		return ""
 	}
 	return fmt.Sprint(uint64(i.Epoch))
 }
 
-func guardText(i actors.ActorInfo) string {
+func guardText(i model.ActorInfo) string {
 	if i.GuardState == cluster.GuardNone {
 		return ""
 	}

@@ -8,17 +8,17 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forgeyard/forgeyard/actors"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
 
-func drawActorTree(p *shell.Painter, f actors.Forest) {
-	listed, children := map[string]bool{}, map[string][]actors.ActorInfo{}
+func drawActorTree(p *shell.Painter, f model.Forest) {
+	listed, children := map[string]bool{}, map[string][]model.ActorInfo{}
 	for _, i := range f.Actors {
 		listed[i.Path], children[i.Parent] = true, append(children[i.Parent], i)
 	}
-	var draw func(i actors.ActorInfo, name, indent string)
-	draw = func(i actors.ActorInfo, name, indent string) {
+	var draw func(i model.ActorInfo, name, indent string)
+	draw = func(i model.ActorInfo, name, indent string) {
 		p.Line("%s", strings.TrimRight(name+"  "+actorNotes(i, f.ObservedAt), " "))
 		for n, child := range children[i.Path] {
 			branch, below := "├─ ", "│  "
@@ -35,14 +35,14 @@ func drawActorTree(p *shell.Painter, f actors.Forest) {
 	}
 }
 
-func actorNotes(i actors.ActorInfo, now time.Time) string {
+func actorNotes(i model.ActorInfo, now time.Time) string {
 	var notes []string
 	switch {
 	case i.State != "running":
 		notes = append(notes, i.State)
-	case i.Kind == actors.KindRole:
+	case i.Kind == model.KindRole:
 		notes = append(notes, "epoch "+epochText(i), cmp.Or(guardText(i), "starting"))
-	case i.Kind == actors.KindWorker:
+	case i.Kind == model.KindWorker:
 		notes = append(notes, "running for "+shell.Span(max(1, now.Sub(i.StartedAt).Milliseconds())))
 	}
 	if i.MailboxDepth > 0 {

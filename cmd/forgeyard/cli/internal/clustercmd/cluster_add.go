@@ -14,6 +14,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -42,7 +43,7 @@ func (a *app) addCommand() *cobra.Command {
 			} else if err == nil {
 				return shell.Usagef("delete it, or name a new file with --out", "%s exists, so no token was made", file)
 			}
-			req := membership.AddRequest{Node: node, Name: name, TTL: ttl.String(), Observer: observer}
+			req := model.AddRequest{Node: node, Name: name, TTL: ttl.String(), Observer: observer}
 			added, err := shell.Call1(c.Context(), a.App, (*client.Client).AddMember, req)
 			if err != nil {
 				return err
@@ -89,7 +90,7 @@ func NodeID(s string) (fsm.NodeID, error) {
 }
 
 // showToken prints the join token. If a file is given, it writes the token only to that file.
-func (a *app) showToken(added membership.Added, file string) error {
+func (a *app) showToken(added model.Added, file string) error {
 	where := "TOKEN-FILE"
 	if file != "" {
 		if err := writeSecret(file, added.Token); err != nil {
@@ -140,7 +141,7 @@ func (a *app) promoteCommand() *cobra.Command {
 					return err
 				}
 			}
-			p, err := shell.Call1(c.Context(), a.App, (*client.Client).PromoteMember, membership.PromoteRequest{Node: given[0]})
+			p, err := shell.Call1(c.Context(), a.App, (*client.Client).PromoteMember, model.PromoteRequest{Node: given[0]})
 			if err != nil {
 				return err
 			}
@@ -160,7 +161,7 @@ func isVoter(s health.ClusterStatus, node string) bool {
 	return false
 }
 
-func promoted(r membership.Promoted, before health.ClusterStatus) shell.Result {
+func promoted(r model.Promoted, before health.ClusterStatus) shell.Result {
 	return shell.Result{Doc: r, Names: []string{"member/" + r.Name}, Draw: func(p *shell.Painter) {
 		if r.Already {
 			p.Line("%s is a voter already; nothing was changed", r.Name)

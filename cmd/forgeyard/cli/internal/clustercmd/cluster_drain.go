@@ -11,8 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/forgeyard/forgeyard/cluster/admin"
-	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 )
@@ -27,12 +26,12 @@ func (a *app) operationCommands() []*cobra.Command {
 
 // fleetChange describes a command that changes a cluster member. Its texts are format strings that take the member's name.
 type fleetChange struct {
-	send                        shell.Method1[admin.Request, admin.Change]
+	send                        shell.Method1[model.MemberRequest, model.Change]
 	would, doing, done, already string
 	next                        string // what to do afterwards; may be empty
 	// confirm asks the user before the change, and may modify the request. If it is nil, no confirmation is needed.
-	confirm func(context.Context, admin.Change, *admin.Request) error
-	req     admin.Request
+	confirm func(context.Context, model.Change, *model.MemberRequest) error
+	req     model.MemberRequest
 }
 
 func (a *app) changeCommand(c *cobra.Command, f *fleetChange) *cobra.Command {
@@ -82,7 +81,7 @@ func (a *app) change(ctx context.Context, f *fleetChange) error {
 	return a.Print(f.result(done))
 }
 
-func (f *fleetChange) result(c admin.Change) shell.Result {
+func (f *fleetChange) result(c model.Change) shell.Result {
 	return shell.Result{Doc: c, Names: []string{"member/" + c.Name}, Draw: func(p *shell.Painter) {
 		switch {
 		case c.Already:
@@ -111,17 +110,17 @@ func (f *fleetChange) result(c admin.Change) shell.Result {
 	}}
 }
 
-func drawWarnings(p *shell.Painter, v membership.Verdict) {
+func drawWarnings(p *shell.Painter, v model.Verdict) {
 	for _, w := range v.Warnings {
 		p.Prose("warning: %s", w)
 	}
 }
 
-func quorumRow(label string, q membership.Quorum) []shell.Cell {
+func quorumRow(label string, q model.Quorum) []shell.Cell {
 	return shell.Cells(label, shell.Count(q.Voters), shell.Count(q.Available), shell.Count(q.Needed), shell.Count(q.CanLose))
 }
 
-func whatMoves(v membership.Verdict) string {
+func whatMoves(v model.Verdict) string {
 	var parts []string
 	if v.LeaderMoves {
 		parts = append(parts, "leadership")
@@ -135,11 +134,11 @@ func whatMoves(v membership.Verdict) string {
 	return strings.Join(parts, ", ")
 }
 
-func movedRows(c admin.Change) (rows [][]shell.Cell) {
+func movedRows(c model.Change) (rows [][]shell.Cell) {
 	if c.Before.Leader != c.After.Leader {
 		rows = append(rows, shell.Cells("leadership", c.Before.Leader, c.After.Leader))
 	}
-	owner := func(o admin.Owner) string {
+	owner := func(o model.Owner) string {
 		if o.Node == "" {
 			return "vacant"
 		}
@@ -156,7 +155,7 @@ func movedRows(c admin.Change) (rows [][]shell.Cell) {
 }
 
 // consequence describes the effect of a planned change in one sentence, for the confirmation prompt.
-func consequence(doing string, c admin.Change) string {
+func consequence(doing string, c model.Change) string {
 	q := c.Verdict.After
 	text := fmt.Sprintf(doing+" moves %s and leaves %d of %d voters available; the quorum needs %d", c.Name,
 		whatMoves(c.Verdict), q.Available, q.Voters, q.Needed)
@@ -166,7 +165,7 @@ func consequence(doing string, c admin.Change) string {
 // askFirst makes a change require confirmation, by y or --yes.
 func (a *app) askFirst(c *cobra.Command, f *fleetChange) *cobra.Command {
 	yes := c.Flags().Bool("yes", false, "do not ask")
-	f.confirm = func(ctx context.Context, plan admin.Change, _ *admin.Request) error {
+	f.confirm = func(ctx context.Context, plan model.Change, _ *model.MemberRequest) error {
 		return a.Confirm(ctx, *yes, consequence(f.doing, plan), "Go on?")
 	}
 	return a.changeCommand(c, f)
@@ -209,7 +208,7 @@ func (a *app) removeCommand() *cobra.Command {
 		send: (*client.Client).RemoveMember, would: "remove %s", doing: "removing %s", done: "removed %s", already: "%s was removed before",
 		next: "disable the service of %s; its daemon exits, and its id can never return",
 	}
-	f.confirm = func(ctx context.Context, plan admin.Change, req *admin.Request) (err error) {
+	f.confirm = func(ctx context.Context, plan model.Change, req *model.MemberRequest) (err error) {
 		if req.Confirm == "" {
 			req.Confirm, err = a.AskForName(ctx, consequence(f.doing, plan)+"; a removed node can never return", plan.Name)
 		}

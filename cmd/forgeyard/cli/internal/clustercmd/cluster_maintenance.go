@@ -11,8 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/forgeyard/forgeyard/cluster/admin"
-	"github.com/forgeyard/forgeyard/cluster/membership"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
@@ -50,7 +49,7 @@ func parseMaintenance(text string) (maintenanceState, error) {
 }
 
 func (a *app) maintenanceCommand() *cobra.Command {
-	var req admin.MaintenanceRequest
+	var req model.MaintenanceRequest
 	var duration time.Duration
 	var yes bool
 	c := &cobra.Command{
@@ -98,7 +97,7 @@ func (a *app) showMaintenance(ctx context.Context) error {
 	return a.Print(shell.Result{Doc: m, Names: []string{"maintenance/" + m.State.String()}, Draw: func(p *shell.Painter) { drawMaintenance(p, m) }})
 }
 
-func (a *app) setMaintenance(ctx context.Context, req admin.MaintenanceRequest, want maintenanceState, yes bool) error {
+func (a *app) setMaintenance(ctx context.Context, req model.MaintenanceRequest, want maintenanceState, yes bool) error {
 	plan := req
 	plan.DryRun = true
 	change, err := shell.Call1(ctx, a.App, (*client.Client).SetMaintenance, plan)
@@ -129,7 +128,7 @@ func dryRunPrefix(dry bool) string {
 	return ""
 }
 
-func drawMaintenance(p *shell.Painter, m admin.Maintenance) {
+func drawMaintenance(p *shell.Painter, m model.Maintenance) {
 	s, _ := parseMaintenance(m.State.String())
 	p.Line("state   %s: %s", m.State.String(), s.effect)
 	if m.Reason != "" {
@@ -152,7 +151,7 @@ func (a *app) activateCommand() *cobra.Command {
 		Long: "Activate the latest feature version once every member supports it. Older builds cannot run in the cluster\n" +
 			"afterwards. A new cluster starts with the latest version; an upgraded one never activates by itself.",
 		RunE: func(c *cobra.Command, _ []string) error {
-			doc, err := shell.Call1(c.Context(), a.App, (*client.Client).Activate, admin.ActivateRequest{DryRun: true})
+			doc, err := shell.Call1(c.Context(), a.App, (*client.Client).Activate, model.ActivateRequest{DryRun: true})
 			if err != nil {
 				return err
 			}
@@ -161,7 +160,7 @@ func (a *app) activateCommand() *cobra.Command {
 				if err := a.Confirm(c.Context(), yes, danger, "Activate it?"); err != nil {
 					return err
 				}
-				if doc, err = shell.Call1(c.Context(), a.App, (*client.Client).Activate, admin.ActivateRequest{}); err != nil {
+				if doc, err = shell.Call1(c.Context(), a.App, (*client.Client).Activate, model.ActivateRequest{}); err != nil {
 					return err
 				}
 			}
@@ -173,7 +172,7 @@ func (a *app) activateCommand() *cobra.Command {
 	return c
 }
 
-func activationResult(doc admin.Activation) shell.Result {
+func activationResult(doc model.Activation) shell.Result {
 	return shell.Result{Doc: doc, Names: []string{fmt.Sprintf("feature/%d", doc.After)}, Draw: func(p *shell.Painter) {
 		var rows [][]shell.Cell
 		for _, m := range doc.Members {
@@ -203,7 +202,7 @@ func (a *app) trustCommand() *cobra.Command {
 				return shell.Usagef("add --endpoint unix://PATH with the admin.socket of the node that logs FY-MEMBER-004",
 					"cluster trust changes only one node, and must be run through its administration socket")
 			}
-			doc, err := shell.Call1(c.Context(), a.App, (*client.Client).Trust, membership.TrustRequest{Node: node})
+			doc, err := shell.Call1(c.Context(), a.App, (*client.Client).Trust, model.TrustRequest{Node: node})
 			if err != nil {
 				return err
 			}

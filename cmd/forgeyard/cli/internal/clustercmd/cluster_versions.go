@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cluster/features"
+	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 )
@@ -44,14 +45,14 @@ func (a *app) versionsCommand() *cobra.Command {
 }
 
 // skew fetches the report on which Forgeyard versions the fleet runs. The report is empty if the request fails.
-func (a *app) skew(ctx context.Context) (r features.Report) {
+func (a *app) skew(ctx context.Context) (r model.Versions) {
 	if !a.Structured() {
 		r, _ = shell.Call(ctx, a.App, (*client.Client).Versions)
 	}
 	return r
 }
 
-func drawSkew(p *shell.Painter, r features.Report) {
+func drawSkew(p *shell.Painter, r model.Versions) {
 	builds := map[string]bool{}
 	for _, m := range r.Members {
 		builds[m.Build] = true

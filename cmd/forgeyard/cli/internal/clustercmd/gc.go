@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
@@ -52,7 +52,7 @@ func (a *app) gcRunCommand() *cobra.Command {
 			if !c.Flags().Changed("timeout") {
 				a.Timeout = gcTimeout
 			}
-			d, err := shell.Call1(c.Context(), a.App, (*client.Client).Collect, artifact.CollectRequest{DryRun: dry})
+			d, err := shell.Call1(c.Context(), a.App, (*client.Client).Collect, model.CollectRequest{DryRun: dry})
 			if err != nil {
 				return err
 			}
@@ -63,14 +63,14 @@ func (a *app) gcRunCommand() *cobra.Command {
 	return c
 }
 
-func gcResult(d artifact.Collection, node string) shell.Result {
+func gcResult(d model.Collection, node string) shell.Result {
 	return shell.Result{Doc: d, Names: []string{"gc/last"}, Draw: func(p *shell.Painter) {
 		drawCollection(p, d, node)
 		drawRetention(p, d.Retention)
 	}}
 }
 
-func drawCollection(p *shell.Painter, d artifact.Collection, node string) {
+func drawCollection(p *shell.Painter, d model.Collection, node string) {
 	r := d.Last
 	if r == nil {
 		p.Line("no collection has been recorded; start one: forgeyard gc run")
@@ -97,7 +97,7 @@ func drawCollection(p *shell.Painter, d artifact.Collection, node string) {
 }
 
 // drawRetention prints how many rows were deleted from each table, and omits unchanged tables.
-func drawRetention(p *shell.Painter, r *artifact.Retention) {
+func drawRetention(p *shell.Painter, r *model.Retention) {
 	if r == nil {
 		return
 	}

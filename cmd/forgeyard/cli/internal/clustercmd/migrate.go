@@ -17,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/migration"
+	"github.com/forgeyard/forgeyard/roles/migration/model"
 )
 
 const (
@@ -66,11 +67,11 @@ func (a *app) migrateCommand() *cobra.Command {
 	return c
 }
 
-func isBlocked(s migration.StepStatus) bool { return s.State == migration.Blocked }
+func isBlocked(s model.StepStatus) bool { return s.State == model.Blocked }
 
-func (a *app) pendingMigrations(ctx context.Context) (s migration.Status, err error) {
+func (a *app) pendingMigrations(ctx context.Context) (s model.Status, err error) {
 	s, err = shell.Call(ctx, a.App, (*client.Client).Migrations)
-	s.Steps = slices.DeleteFunc(s.Steps, func(step migration.StepStatus) bool { return step.State == migration.Done })
+	s.Steps = slices.DeleteFunc(s.Steps, func(step model.StepStatus) bool { return step.State == model.Done })
 	return s, err
 }
 
@@ -87,7 +88,7 @@ func (a *app) migrateUpCommand() *cobra.Command {
 			if len(s.Steps) == 0 {
 				return a.Print(migrationResult(s, drawMigrationPlan))
 			}
-			contracts := slices.ContainsFunc(s.Steps, func(step migration.StepStatus) bool { return step.Kind == migration.Contract })
+			contracts := slices.ContainsFunc(s.Steps, func(step model.StepStatus) bool { return step.Kind == model.Contract })
 			if contracts && !slices.ContainsFunc(s.Steps, isBlocked) {
 				if err := a.Confirm(c.Context(), yes, "a contract step cannot be undone, and older builds cannot run after it", "Run it?"); err != nil {
 					return err
@@ -109,7 +110,7 @@ func (a *app) migrateUpCommand() *cobra.Command {
 
 // followMigrations waits for the migrations. It tolerates a failover, during which a step is blocked and a daemon may
 // not answer.
-func (a *app) followMigrations(c *cobra.Command) (migration.Status, error) {
+func (a *app) followMigrations(c *cobra.Command) (model.Status, error) {
 	wait, began, shown := migrationWait, time.Now(), ""
 	if c.Flags().Changed("timeout") {
 		wait = a.Timeout
@@ -117,12 +118,12 @@ func (a *app) followMigrations(c *cobra.Command) (migration.Status, error) {
 	for {
 		s, err := shell.Call(c.Context(), a.App, (*client.Client).Migrations)
 		if err == nil {
-			i := slices.IndexFunc(s.Steps, func(step migration.StepStatus) bool { return step.State != migration.Done })
+			i := slices.IndexFunc(s.Steps, func(step model.StepStatus) bool { return step.State != model.Done })
 			if i < 0 {
 				return s, nil
 			}
 			step := s.Steps[i]
-			if step.State == migration.Failing && time.Since(began) > migrationRetry {
+			if step.State == model.Failing && time.Since(began) > migrationRetry {
 				return s, errMigrationFails.Because("step %s failed: %s", step.Name, step.Error)
 			}
 			if line := strings.Join(append([]string{step.Name + " is " + string(step.State)}, step.BlockedBy...), ": "); line != shown {
@@ -141,7 +142,7 @@ func (a *app) followMigrations(c *cobra.Command) (migration.Status, error) {
 	}
 }
 
-func migrationResult(s migration.Status, draw func(*shell.Painter, migration.Status)) shell.Result {
+func migrationResult(s model.Status, draw func(*shell.Painter, model.Status)) shell.Result {
 	var names []string
 	for _, step := range s.Steps {
 		names = append(names, "migration/"+step.Name)
@@ -149,7 +150,7 @@ func migrationResult(s migration.Status, draw func(*shell.Painter, migration.Sta
 	return shell.Result{Doc: s, Names: names, Draw: func(p *shell.Painter) { draw(p, s) }}
 }
 
-func drawMigrations(p *shell.Painter, s migration.Status) {
+func drawMigrations(p *shell.Painter, s model.Status) {
 	var rows [][]shell.Cell
 	for _, m := range s.Schemas {
 		rows = append(rows, shell.Cells(m.Module, shell.Amount(m.Database), shell.Amount(m.Build), cmp.Or(m.OldestBuild, "any")))
@@ -170,7 +171,7 @@ func drawMigrations(p *shell.Painter, s migration.Status) {
 	}
 }
 
-func drawObstacles(p *shell.Painter, step migration.StepStatus, prefix string) {
+func drawObstacles(p *shell.Painter, step model.StepStatus, prefix string) {
 	for _, obstacle := range step.BlockedBy {
 		p.Hanging(4, "  %s%s", prefix, obstacle)
 	}
@@ -179,7 +180,7 @@ func drawObstacles(p *shell.Painter, step migration.StepStatus, prefix string) {
 	}
 }
 
-func drawMigrationPlan(p *shell.Painter, s migration.Status) {
+func drawMigrationPlan(p *shell.Painter, s model.Status) {
 	if len(s.Steps) == 0 {
 		p.Line("nothing to do: no backfill or contract step is pending")
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
@@ -138,7 +138,7 @@ func (a *app) buildVerb(verb, short string, wait *bool, send shell.Method1[strin
 func (a *app) buildRerunCommand() *cobra.Command {
 	var wait bool
 	var key string
-	var which runner.RerunRequest
+	var which runs.RerunRequest
 	c := a.buildVerb("rerun", "Build a finished build's commit again, or only its failed jobs", &wait,
 		func(c *client.Client, ctx context.Context, id string) (model.Build, error) {
 			return c.RerunBuild(ctx, key, id, which)

@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/deploy"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
@@ -171,7 +172,7 @@ func (a *app) deployPlanCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			d, err := shell.Upload(c.Context(), a.App, func(c *client.Client, ctx context.Context) (deploy.PlanDocument, error) {
+			d, err := shell.Upload(c.Context(), a.App, func(c *client.Client, ctx context.Context) (model.PlanDocument, error) {
 				return c.PlanDeployment(ctx, data)
 			})
 			if err != nil {
@@ -187,7 +188,7 @@ func (a *app) deployPlanCommand() *cobra.Command {
 	return c
 }
 
-func planResult(d deploy.PlanDocument) shell.Result {
+func planResult(d model.PlanDocument) shell.Result {
 	return shell.Result{Doc: d, Names: []string{"artifact/" + string(d.Revision)}, Draw: func(p *shell.Painter) {
 		if d.Image != "" {
 			p.Line("image %s would be installed on %s, one at a time", d.Image.Short(), numberOf(d.Nodes, "node"))
@@ -220,7 +221,7 @@ func (a *app) deployApplyCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			d, err := shell.Upload(c.Context(), a.App, func(c *client.Client, ctx context.Context) (deploy.TargetDocument, error) {
+			d, err := shell.Upload(c.Context(), a.App, func(c *client.Client, ctx context.Context) (model.TargetDocument, error) {
 				return c.Deploy(ctx, key, data)
 			})
 			if err != nil {

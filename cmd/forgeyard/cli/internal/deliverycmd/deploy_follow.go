@@ -14,7 +14,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/deploy"
 	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
@@ -40,7 +39,7 @@ var (
 )
 
 func (a *app) deployRollbackCommand() *cobra.Command {
-	var request deploy.RollbackRequest
+	var request model.RollbackRequest
 	var force, yes, detach bool
 	c := &cobra.Command{
 		Use: "rollback", Short: "Deploy the revision that was live before", Args: shell.NoArguments,
@@ -93,7 +92,7 @@ func (a *app) deployAbortCommand() *cobra.Command {
 }
 
 // checkRolledBack fails if a node has not confirmed its rollback after an abort.
-func checkRolledBack(d deploy.TargetDocument) error {
+func checkRolledBack(d model.TargetDocument) error {
 	if d.Receipt == nil { // No node was changed.
 		return nil
 	}
@@ -114,7 +113,7 @@ func checkRolledBack(d deploy.TargetDocument) error {
 }
 
 // concludeDeployment waits for a newly requested deployment, prints its receipt, and turns every outcome other than live into an error.
-func (a *app) concludeDeployment(c *cobra.Command, d deploy.TargetDocument, detach bool) (err error) {
+func (a *app) concludeDeployment(c *cobra.Command, d model.TargetDocument, detach bool) (err error) {
 	if detach {
 		return a.Print(targetResult(d))
 	}
@@ -123,7 +122,7 @@ func (a *app) concludeDeployment(c *cobra.Command, d deploy.TargetDocument, deta
 	} else {
 		a.Note("deployment %s: revision %s, %s", d.ID, d.Revision.Short(), numberOf(len(d.Modules), "module"))
 	}
-	if d.State == deploy.Built && !d.Forced && d.Image == "" {
+	if d.State == model.Built && !d.Forced && d.Image == "" {
 		a.Note("  %-9s every node fetches, verifies and compiles the modules", "stage")
 	}
 	if d, err = a.followDeployment(c, d); err != nil {
@@ -135,9 +134,9 @@ func (a *app) concludeDeployment(c *cobra.Command, d deploy.TargetDocument, deta
 		}
 	}
 	switch d.State {
-	case deploy.Live:
+	case model.Live:
 		return nil
-	case deploy.Reverted, deploy.Failed:
+	case model.Reverted, model.Failed:
 		if d.Image != "" {
 			return errRollingFailed.Because("deployment %s failed: %s", d.ID, d.Cause)
 		}
@@ -147,7 +146,7 @@ func (a *app) concludeDeployment(c *cobra.Command, d deploy.TargetDocument, deta
 }
 
 // followDeployment prints each phase of a deployment as it is reached. It keeps polling through a failover, or the loss of the daemon that it polls.
-func (a *app) followDeployment(c *cobra.Command, d deploy.TargetDocument) (deploy.TargetDocument, error) {
+func (a *app) followDeployment(c *cobra.Command, d model.TargetDocument) (model.TargetDocument, error) {
 	wait, poll := deploymentWait, deploymentPoll
 	if d.Image != "" {
 		wait, poll = rollingWait, rollingPoll
@@ -168,7 +167,7 @@ func (a *app) followDeployment(c *cobra.Command, d deploy.TargetDocument) (deplo
 		}
 		// Wait for the finalize phase to finish, because only then are the nodes ready again. The wait has a
 		// timeout, in case the coordinator has died.
-		if d.State == deploy.Live && d.Deployment.Phase == deploy.PhaseFinalize {
+		if d.State == model.Live && d.Deployment.Phase == model.PhaseFinalize {
 			if finalizing.IsZero() {
 				finalizing = time.Now()
 			}
@@ -198,13 +197,13 @@ func (a *app) followDeployment(c *cobra.Command, d deploy.TargetDocument) (deplo
 	}
 }
 
-func (a *app) noteStep(t deploy.Target, i int) {
+func (a *app) noteStep(t model.Target, i int) {
 	d := t.Deployment
 	nodes := d.Nodes
 	switch d.Steps[i].Phase {
-	case deploy.PhaseCanary:
+	case model.PhaseCanary:
 		nodes = nodes[:1]
-	case deploy.PhaseApply:
+	case model.PhaseApply:
 		nodes = nodes[1:]
 	}
 	var names []string

@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/deploy"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 func (a *app) buildImage(binary, out, sourceSHA string) error {
@@ -119,7 +120,7 @@ func (a *app) inFlight(ctx context.Context, given []string) (string, error) {
 	return s.Pending.ID, nil
 }
 
-func (a *app) changeDeployment(ctx context.Context, given []string, send shell.Method1[string, deploy.TargetDocument]) (d deploy.TargetDocument, err error) {
+func (a *app) changeDeployment(ctx context.Context, given []string, send shell.Method1[string, model.TargetDocument]) (d model.TargetDocument, err error) {
 	id, err := a.inFlight(ctx, given)
 	if err == nil {
 		d, err = shell.Call1(ctx, a.App, send, id)
@@ -164,7 +165,7 @@ type rollingProgress struct {
 	waiting string
 }
 
-func (r *rollingProgress) note(a *app, t deploy.Target) {
+func (r *rollingProgress) note(a *app, t model.Target) {
 	for ; r.shown < len(t.RollingSteps); r.shown++ {
 		s := t.RollingSteps[r.shown]
 		if s.Cause != "" && t.RollingSteps[r.shown-1].Cause != s.Cause {
@@ -186,15 +187,15 @@ func (r *rollingProgress) note(a *app, t deploy.Target) {
 	}
 }
 
-func stepText(s deploy.RollingStep) string {
-	if s.Action == deploy.StepDone {
+func stepText(s model.RollingStep) string {
+	if s.Action == model.Done {
 		return string(s.Outcome)
 	}
 	return string(s.Action)
 }
 
 // drawRolling shows where each node of a rolling deployment stands.
-func drawRolling(p *shell.Painter, t deploy.Target) {
+func drawRolling(p *shell.Painter, t model.Target) {
 	if t.PausedBy != "" && !t.State.Final() {
 		p.Hanging(13, "  paused     by %s, before the next node; continue with: forgeyard deploy resume", t.PausedBy)
 	}
@@ -221,7 +222,7 @@ func drawRolling(p *shell.Painter, t deploy.Target) {
 		began = i + 1
 	}
 	for _, n := range t.Deployment.Nodes {
-		if !slices.ContainsFunc(t.RollingSteps, func(s deploy.RollingStep) bool { return s.Node == n.Node }) {
+		if !slices.ContainsFunc(t.RollingSteps, func(s model.RollingStep) bool { return s.Node == n.Node }) {
 			rows = append(rows, shell.Cells(n.Name, "untouched", "-", "-"))
 		}
 	}
@@ -230,7 +231,7 @@ func drawRolling(p *shell.Painter, t deploy.Target) {
 }
 
 // drawImages lists the binary that each daemon runs. Daemons report it only if a provider is configured.
-func drawImages(p *shell.Painter, d deploy.StatusDocument) {
+func drawImages(p *shell.Painter, d model.StatusDocument) {
 	var rows [][]shell.Cell
 	for _, n := range d.Nodes {
 		r := n.Report

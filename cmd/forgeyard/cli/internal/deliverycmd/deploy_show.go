@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/deploy"
+	"github.com/forgeyard/forgeyard/roles/deploy/model"
 )
 
 func (a *app) deployStatusCommand() *cobra.Command {
@@ -33,7 +33,7 @@ func (a *app) deployStatusCommand() *cobra.Command {
 	}
 }
 
-func drawDeployStatus(p *shell.Painter, d deploy.StatusDocument) {
+func drawDeployStatus(p *shell.Painter, d model.StatusDocument) {
 	if t := d.Live; t == nil {
 		p.Line("live         nothing was deployed yet")
 	} else {
@@ -95,7 +95,7 @@ func drawDeployStatus(p *shell.Painter, d deploy.StatusDocument) {
 	drawImages(p, d)
 }
 
-func (a *app) listDeployments(ctx context.Context, limit int, after string) (d deploy.ListDocument, err error) {
+func (a *app) listDeployments(ctx context.Context, limit int, after string) (d model.ListDocument, err error) {
 	return shell.Call1(ctx, a.App, (*client.Client).Deployments, shell.Page(limit, after))
 }
 
@@ -121,7 +121,7 @@ func (a *app) deployListCommand() *cobra.Command {
 	return c
 }
 
-func drawDeployments(p *shell.Painter, d deploy.ListDocument) {
+func drawDeployments(p *shell.Painter, d model.ListDocument) {
 	if len(d.Targets) == 0 {
 		p.Line("no deployments; start one with: forgeyard deploy apply BUNDLE")
 		return
@@ -149,11 +149,11 @@ func drawDeployments(p *shell.Painter, d deploy.ListDocument) {
 	}
 }
 
-func deployState(p *shell.Painter, s deploy.State) shell.Cell {
+func deployState(p *shell.Painter, s model.State) shell.Cell {
 	switch s {
-	case deploy.Live:
+	case model.Live:
 		return p.Good(string(s))
-	case deploy.Failed, deploy.Reverted, deploy.Refused:
+	case model.Failed, model.Reverted, model.Refused:
 		return p.Bad(string(s))
 	}
 	return p.Warn(string(s))
@@ -183,7 +183,7 @@ func (a *app) deployReceiptCommand() *cobra.Command {
 	}
 }
 
-func targetResult(d deploy.TargetDocument) shell.Result {
+func targetResult(d model.TargetDocument) shell.Result {
 	return shell.Result{Doc: d, Names: []string{"deploy/" + d.ID}, Draw: func(p *shell.Painter) {
 		p.Line("deployment %s: %s", d.ID, deployState(p, d.State))
 		if d.Image != "" {
@@ -206,7 +206,7 @@ func targetResult(d deploy.TargetDocument) shell.Result {
 	}}
 }
 
-func drawReceipt(p *shell.Painter, r deploy.Receipt) {
+func drawReceipt(p *shell.Painter, r model.Receipt) {
 	p.Hanging(13, "  changed    %s", listOrNone(r.Changed))
 	if r.Forced {
 		p.Line("  forced     no node was asked; see them converge: forgeyard deploy status")

@@ -11,7 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 func (a *app) agentsCommand() *cobra.Command {
@@ -43,18 +43,18 @@ func (a *app) agentsListCommand() *cobra.Command {
 	}
 }
 
-func drawAgents(p *shell.Painter, agents []runner.AgentInfo, nodes map[string]string) {
+func drawAgents(p *shell.Painter, agents []model.AgentInfo, nodes map[string]string) {
 	cols := []shell.Column{
 		{Head: "AGENT"}, {Head: "STATE"}, {Head: "BUSY"}, {Head: "NODE", Drop: 3}, {Head: "LABELS", Drop: 2}, {Head: "LAST SEEN", Drop: 4},
 		{Head: "REASON", Drop: 1}, {Head: "BUILD", Wide: true}, {Head: "UNACCEPTED", Wide: true},
 		{Head: "FIRST SEEN", Wide: true}, {Head: "SESSION", Wide: true},
 	}
 	var rows [][]shell.Cell
-	pools := slices.ContainsFunc(agents, func(x runner.AgentInfo) bool { return x.Pool != "" })
+	pools := slices.ContainsFunc(agents, func(x model.AgentInfo) bool { return x.Pool != "" })
 	if pools {
 		cols = slices.Insert(cols, 2, shell.Column{Head: "POOL"})
 	}
-	trust := slices.ContainsFunc(agents, func(x runner.AgentInfo) bool { return x.Trusted })
+	trust := slices.ContainsFunc(agents, func(x model.AgentInfo) bool { return x.Trusted })
 	if trust {
 		cols = slices.Insert(cols, 2, shell.Column{Head: "TRUSTED"})
 	}
@@ -73,11 +73,11 @@ func drawAgents(p *shell.Painter, agents []runner.AgentInfo, nodes map[string]st
 	p.Table(cols, rows)
 }
 
-func agentStateCell(p *shell.Painter, s runner.AgentState) shell.Cell {
+func agentStateCell(p *shell.Painter, s model.AgentState) shell.Cell {
 	switch s {
-	case runner.AgentReady:
+	case model.AgentReady:
 		return p.Good(string(s))
-	case runner.AgentQuarantined, runner.AgentAway:
+	case model.AgentQuarantined, model.AgentAway:
 		return p.Bad(string(s))
 	}
 	return p.Warn(string(s))
@@ -100,7 +100,7 @@ func (a *app) agentShowCommand() *cobra.Command {
 	}
 }
 
-func drawAgent(p *shell.Painter, x runner.AgentInfo, node string) {
+func drawAgent(p *shell.Painter, x model.AgentInfo, node string) {
 	p.Line("%s  %s  %d of %d slots in use", agentStateCell(p, x.State), x.ID, x.Held, x.Slots)
 	facts := [][2]string{
 		{"node", node}, {"pool", x.Pool}, {"trusted", map[bool]string{true: "yes, it gets stored secrets"}[x.Trusted]},
@@ -127,7 +127,7 @@ func drawAgent(p *shell.Painter, x runner.AgentInfo, node string) {
 }
 
 // agentActCommand makes a command that changes an agent. Each such request is idempotent.
-func (a *app) agentActCommand(act, short string, needsReason bool, send shell.Method2[string, runner.AgentRequest, runner.AgentDocument]) *cobra.Command {
+func (a *app) agentActCommand(act, short string, needsReason bool, send shell.Method2[string, model.AgentRequest, model.AgentDocument]) *cobra.Command {
 	var reason string
 	use := "AGENT"
 	if needsReason {
@@ -139,7 +139,7 @@ func (a *app) agentActCommand(act, short string, needsReason bool, send shell.Me
 			if needsReason && reason == "" {
 				return shell.Usagef("add --reason TEXT, so that others can see why the agent is idle", "%s needs a reason", act)
 			}
-			d, err := shell.Call2(c.Context(), a.App, send, agentID(given[0]), runner.AgentRequest{Reason: reason})
+			d, err := shell.Call2(c.Context(), a.App, send, agentID(given[0]), model.AgentRequest{Reason: reason})
 			if err != nil {
 				return err
 			}

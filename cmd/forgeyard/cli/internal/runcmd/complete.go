@@ -9,14 +9,14 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 func (a *app) completeRun(c *cobra.Command, given []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	if len(given) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	l := shell.Suggest(c, a.App, func(c *client.Client, ctx context.Context) (runner.RunListDocument, error) {
+	l := shell.Suggest(c, a.App, func(c *client.Client, ctx context.Context) (model.RunListDocument, error) {
 		return c.Runs(ctx, client.RunFilter{Page: client.Page{Limit: 50}})
 	})
 	if len(l.Runs) == 0 {
@@ -37,7 +37,7 @@ func (a *app) completeRunJob(c *cobra.Command, given []string, typed string) ([]
 	if len(given) > 1 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	d := shell.Suggest(c, a.App, func(c *client.Client, ctx context.Context) (runner.RunDocument, error) { return c.Run(ctx, given[0]) })
+	d := shell.Suggest(c, a.App, func(c *client.Client, ctx context.Context) (model.RunDocument, error) { return c.Run(ctx, given[0]) })
 	var out []cobra.Completion
 	for _, j := range d.Jobs {
 		out = append(out, cobra.CompletionWithDesc(shell.Clean(j.Name), string(j.State)))

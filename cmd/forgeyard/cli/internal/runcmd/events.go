@@ -19,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // Event is one event, as -o json and yaml give it: one document per event.
@@ -107,7 +107,7 @@ func (a *app) followEvents(ctx context.Context, c *client.Client, path, after, r
 		if err := a.event(e); err != nil {
 			return err
 		}
-		if state, ok := strings.CutPrefix(e.Kind, "job."); ok && runner.JobState(state).Ended() || e.Kind == resyncEvent {
+		if state, ok := strings.CutPrefix(e.Kind, "job."); ok && model.JobState(state).Ended() || e.Kind == resyncEvent {
 			return goOn()
 		}
 		return nil
@@ -145,7 +145,7 @@ func (a *app) pastEvents(ctx context.Context, c *client.Client, path, after stri
 
 func (a *app) hasEnded(ctx context.Context, run string) bool {
 	d, err := a.run(ctx, run)
-	return err == nil && d.State != runner.RunRunning
+	return err == nil && d.State != model.RunRunning
 }
 
 // event prints one event.

@@ -11,8 +11,8 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/runner"
-	"github.com/forgeyard/forgeyard/roles/scheduler"
+	runs "github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/roles/scheduler/model"
 )
 
 func (a *app) queuesCommand() *cobra.Command {
@@ -29,7 +29,7 @@ func (a *app) queuesCommand() *cobra.Command {
 	}
 }
 
-func queuesResult(d scheduler.QueuesDocument) shell.Result {
+func queuesResult(d model.QueuesDocument) shell.Result {
 	var names []string
 	for _, q := range d.Queues {
 		names = append(names, "queue/"+q.Queue)
@@ -72,11 +72,11 @@ func queuesResult(d scheduler.QueuesDocument) shell.Result {
 }
 
 // drawRest prints a summary of the entries that were omitted from a list.
-func drawRest(p *shell.Painter, r *scheduler.Rest, what string) {
+func drawRest(p *shell.Painter, r *model.Rest, what string) {
 	if r == nil {
 		return
 	}
 	p.Prose("and %d more %s: %d waiting, the oldest for %s", r.Count, what, r.Depth, waited(r.OldestWait))
 }
 
-func waited(d runner.Duration) string { return shell.Span(time.Duration(d).Milliseconds()) }
+func waited(d runs.Duration) string { return shell.Span(time.Duration(d).Milliseconds()) }

@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 func (a *app) runCommand() *cobra.Command {
@@ -26,12 +27,12 @@ func (a *app) runCommand() *cobra.Command {
 }
 
 // run fetches a run by its full ID.
-func (a *app) run(ctx context.Context, id string) (d runner.RunDocument, err error) {
+func (a *app) run(ctx context.Context, id string) (d model.RunDocument, err error) {
 	return shell.Call1(ctx, a.App, (*client.Client).Run, id)
 }
 
 // jobOf finds a job of a run by its name or id.
-func jobOf(d runner.RunDocument, given string) (runner.Job, error) {
+func jobOf(d model.RunDocument, given string) (model.Job, error) {
 	given = strings.TrimPrefix(given, "job/")
 	var all []string
 	for _, j := range d.Jobs {
@@ -40,11 +41,11 @@ func jobOf(d runner.RunDocument, given string) (runner.Job, error) {
 		}
 		all = append(all, j.Name)
 	}
-	return runner.Job{}, shell.Usagef("its jobs: "+strings.Join(all[:min(len(all), 20)], ", ")+shell.More(len(all)-20), "run %s has no job %q", d.ID, given)
+	return model.Job{}, shell.Usagef("its jobs: "+strings.Join(all[:min(len(all), 20)], ", ")+shell.More(len(all)-20), "run %s has no job %q", d.ID, given)
 }
 
 func runStates() []string {
-	return []string{string(runner.RunRunning), string(runner.RunSucceeded), string(runner.RunFailed), string(runner.RunCancelled)}
+	return []string{string(model.RunRunning), string(model.RunSucceeded), string(model.RunFailed), string(model.RunCancelled)}
 }
 
 func (a *app) runListCommand() *cobra.Command {
@@ -60,7 +61,7 @@ func (a *app) runListCommand() *cobra.Command {
 			if state != "" && !slices.Contains(runStates(), state) {
 				return shell.Usagef("choose one of "+strings.Join(runStates(), ", "), "unknown state %q", state)
 			}
-			filter := client.RunFilter{State: runner.RunState(state), Queue: queue, Name: name, Page: shell.Page(limit, strings.TrimPrefix(after, "run/"))}
+			filter := client.RunFilter{State: model.RunState(state), Queue: queue, Name: name, Page: shell.Page(limit, strings.TrimPrefix(after, "run/"))}
 			l, err := shell.Call1(c.Context(), a.App, (*client.Client).Runs, filter)
 			if err != nil {
 				return err
@@ -99,26 +100,26 @@ func commandLine(c *cobra.Command) string {
 }
 
 // shownState returns a run's state for display. A run is shown as waiting until one of its jobs has started.
-func shownState(r runner.Run) string {
-	if c := r.Counts; r.State == runner.RunRunning && c.Queued+c.Blocked == c.Total() {
-		return string(runner.JobQueued)
+func shownState(r model.Run) string {
+	if c := r.Counts; r.State == model.RunRunning && c.Queued+c.Blocked == c.Total() {
+		return string(model.JobQueued)
 	}
 	return string(r.State)
 }
 
 func runStateCell(p *shell.Painter, s string) shell.Cell {
 	switch s {
-	case string(runner.RunSucceeded):
+	case string(model.RunSucceeded):
 		return p.Good(s)
-	case string(runner.RunFailed), string(runner.RunCancelled), string(runner.JobSkipped):
+	case string(model.RunFailed), string(model.RunCancelled), string(model.JobSkipped):
 		return p.Bad(s)
-	case string(runner.JobQueued), string(runner.JobBlocked), string(runner.JobBackoff):
+	case string(model.JobQueued), string(model.JobBlocked), string(model.JobBackoff):
 		return p.Warn(s)
 	}
 	return shell.Plain(s)
 }
 
-func drawRuns(p *shell.Painter, runs []runner.Run) {
+func drawRuns(p *shell.Painter, runs []model.Run) {
 	cols := []shell.Column{
 		{Head: "ID"}, {Head: "NAME"}, {Head: "STATE"}, {Head: "DONE"}, {Head: "FAILED", Drop: 2}, {Head: "QUEUE", Drop: 4}, {Head: "SUBMITTED", Drop: 1},
 		{Head: "TOOK", Drop: 3},

@@ -19,13 +19,14 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // Fetched describes a downloaded job output, and the path to which it was written.
 type Fetched struct {
-	runner.Artifact
+	model.Artifact
 	To string `json:"to"`
 }
 
@@ -66,7 +67,7 @@ func (a *app) artifactsCommand() *cobra.Command {
 			if out == "" && file == "" {
 				return a.Print(artifactsResult(found))
 			}
-			doc, err := a.fetch(c.Context(), id, found, func(x runner.Artifact) string {
+			doc, err := a.fetch(c.Context(), id, found, func(x model.Artifact) string {
 				return filepath.Join(out, subdirectory(x, len(given)))
 			}, file)
 			if err != nil {
@@ -85,7 +86,7 @@ func (a *app) artifactsCommand() *cobra.Command {
 
 // subdirectory returns the folder below --out into which an output is downloaded. The path is
 // JOB/OUTPUT, without the parts that the user named on the command line.
-func subdirectory(x runner.Artifact, named int) string {
+func subdirectory(x model.Artifact, named int) string {
 	parts := []string{PlainName(x.Job), PlainName(x.Name)}
 	return filepath.Join(parts[min(named, 3)-1:]...)
 }
@@ -100,11 +101,11 @@ func PlainName(name string) string {
 }
 
 // artifactsOf lists a run's outputs. `named` may hold a job name, or a job name and an output name, to narrow the list.
-func (a *app) artifactsOf(ctx context.Context, run string, named []string) (l runner.ArtifactListDocument, err error) {
+func (a *app) artifactsOf(ctx context.Context, run string, named []string) (l model.ArtifactListDocument, err error) {
 	if l, err = shell.Call1(ctx, a.App, (*client.Client).Outputs, run); err != nil || len(named) == 0 {
 		return l, err
 	}
-	l.Artifacts = slices.DeleteFunc(l.Artifacts, func(x runner.Artifact) bool {
+	l.Artifacts = slices.DeleteFunc(l.Artifacts, func(x model.Artifact) bool {
 		if len(named) == 1 {
 			return x.Job != named[0] && x.Job+"/"+x.Name != named[0] // Also accept the form JOB/NAME, which `run show` prints.
 		}
@@ -116,7 +117,7 @@ func (a *app) artifactsOf(ctx context.Context, run string, named []string) (l ru
 	return l, nil
 }
 
-func artifactsResult(l runner.ArtifactListDocument) shell.Result {
+func artifactsResult(l model.ArtifactListDocument) shell.Result {
 	var names []string
 	for _, x := range l.Artifacts {
 		names = append(names, "artifact/"+x.Job+"/"+x.Name)
@@ -147,7 +148,7 @@ func fetchedResult(d FetchedDocument) shell.Result {
 }
 
 // fetch downloads job outputs. It verifies each one before writing any of it to the destination.
-func (a *app) fetch(ctx context.Context, run string, l runner.ArtifactListDocument, dir func(runner.Artifact) string, file string) (FetchedDocument, error) {
+func (a *app) fetch(ctx context.Context, run string, l model.ArtifactListDocument, dir func(model.Artifact) string, file string) (FetchedDocument, error) {
 	doc := FetchedDocument{APIVersion: shell.APIVersion, Kind: "ArtifactDownload", Run: run, Artifacts: []Fetched{}}
 	c, err := a.Client(ctx)
 	if err != nil {
@@ -166,7 +167,7 @@ func (a *app) fetch(ctx context.Context, run string, l runner.ArtifactListDocume
 	return doc, nil
 }
 
-func (a *app) fetchOne(ctx context.Context, c *client.Client, run string, x runner.Artifact, to string, unpack bool) (err error) {
+func (a *app) fetchOne(ctx context.Context, c *client.Client, run string, x model.Artifact, to string, unpack bool) (err error) {
 	where := filepath.Dir(to)
 	// Do not download next to a target directory that already exists, because its parent may be read-only.
 	// The target itself must stay empty, so use the system's temporary directory.
@@ -204,7 +205,7 @@ func (a *app) fetchOne(ctx context.Context, c *client.Client, run string, x runn
 
 // download writes an output to f and verifies it against the listing. If a daemon fails, it starts over at the next
 // one.
-func download(ctx context.Context, c *client.Client, run string, x runner.Artifact, f *os.File) error {
+func download(ctx context.Context, c *client.Client, run string, x model.Artifact, f *os.File) error {
 	return c.ReadOutput(ctx, run, x.Job, x.Name, func(r io.Reader) error {
 		if _, err := f.Seek(0, io.SeekStart); err != nil {
 			return err
@@ -222,7 +223,7 @@ func download(ctx context.Context, c *client.Client, run string, x runner.Artifa
 		if err != nil {
 			return err
 		}
-		if got := artifact.Digest(hash.Sum(nil)).String(); got != x.Digest {
+		if got := artifactmodel.Digest(hash.Sum(nil)).String(); got != x.Digest {
 			return artifact.ErrMismatch.Because("the download (%s) has the digest %s instead of %s", shell.BytesText(n), got, x.Digest)
 		}
 		return nil

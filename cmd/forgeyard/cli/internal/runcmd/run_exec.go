@@ -13,7 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 func (a *app) execCommand() *cobra.Command {
@@ -36,7 +36,7 @@ func (a *app) execCommand() *cobra.Command {
 				if !ok {
 					return shell.Usagef("for example --artifact app=bin/app", "--artifact %q is not NAME=PATH", kv)
 				}
-				spec.Jobs[0].Outputs = append(spec.Jobs[0].Outputs, runner.Output{Name: name, Path: path})
+				spec.Jobs[0].Outputs = append(spec.Jobs[0].Outputs, model.Output{Name: name, Path: path})
 			}
 			if err := a.complete(c, &spec, f); err != nil {
 				return err
@@ -53,7 +53,7 @@ func (a *app) execCommand() *cobra.Command {
 var errDetached = errors.New("detached")
 
 // exec submits a run of one job and follows it.
-func (a *app) exec(ctx context.Context, spec runner.RunSpec, f runFlags) error {
+func (a *app) exec(ctx context.Context, spec model.RunSpec, f runFlags) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -95,8 +95,8 @@ func (a *app) exec(ctx context.Context, spec runner.RunSpec, f runFlags) error {
 // submitUnlessPressed packs and uploads a run's files and submits the run, unless the user presses
 // Ctrl-C. If the run was submitted despite a Ctrl-C, the result `pressed` is true.
 func (a *app) submitUnlessPressed(
-	work context.Context, c *client.Client, presses <-chan os.Signal, spec runner.RunSpec, f runFlags,
-) (d runner.RunDocument, pressed bool, err error) {
+	work context.Context, c *client.Client, presses <-chan os.Signal, spec model.RunSpec, f runFlags,
+) (d model.RunDocument, pressed bool, err error) {
 	submitting, giveUp := context.WithCancel(work)
 	var wait sync.WaitGroup
 	wait.Go(func() {
@@ -119,8 +119,8 @@ func (a *app) submitUnlessPressed(
 }
 
 // execVerdict returns an error that makes this process exit with the remote command's exit status.
-func (a *app) execVerdict(d runner.RunDocument, interrupted bool) error {
-	if d.State == runner.RunSucceeded {
+func (a *app) execVerdict(d model.RunDocument, interrupted bool) error {
+	if d.State == model.RunSucceeded {
 		return nil
 	}
 	reason, code := string(d.State), shell.ExitFailed
@@ -130,11 +130,11 @@ func (a *app) execVerdict(d runner.RunDocument, interrupted bool) error {
 		if j.Reason != "" {
 			reason += ": " + j.Reason
 		}
-		if n := len(j.Leases); n > 0 && (j.Leases[n-1].Outcome == runner.Failed || j.Leases[n-1].Outcome == runner.Errored) && j.Leases[n-1].ExitCode != nil {
+		if n := len(j.Leases); n > 0 && (j.Leases[n-1].Outcome == model.Failed || j.Leases[n-1].Outcome == model.Errored) && j.Leases[n-1].ExitCode != nil {
 			code = *j.Leases[n-1].ExitCode
 		}
 	}
-	if interrupted && d.State == runner.RunCancelled {
+	if interrupted && d.State == model.RunCancelled {
 		code = shell.ExitInterrupted
 	}
 	if code <= 0 || code > 255 {
@@ -199,6 +199,6 @@ func (a *app) onPress(work context.Context, presses <-chan os.Signal, early bool
 }
 
 // cancelRun cancels a run or one of its jobs. It is idempotent.
-func (a *app) cancelRun(ctx context.Context, run, job, reason string) (d runner.RunDocument, err error) {
-	return shell.Call2(ctx, a.App, (*client.Client).CancelRun, run, runner.CancelRequest{Job: job, Reason: reason})
+func (a *app) cancelRun(ctx context.Context, run, job, reason string) (d model.RunDocument, err error) {
+	return shell.Call2(ctx, a.App, (*client.Client).CancelRun, run, model.CancelRequest{Job: job, Reason: reason})
 }

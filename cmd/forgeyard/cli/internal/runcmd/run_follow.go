@@ -11,7 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // progress reports a run's progress on standard error, without repeating itself.
@@ -26,7 +26,7 @@ type progress struct {
 }
 
 // tell prints what has changed. If nothing changes for a while, it prints why the run is waiting.
-func (p *progress) tell(ctx context.Context, d runner.RunDocument) {
+func (p *progress) tell(ctx context.Context, d model.RunDocument) {
 	c := d.Counts
 	now := fmt.Sprintf("run %s: %d queued, %d running, %d done", d.ID, c.Blocked+c.Queued+c.Backoff, c.Leased, c.Total()-c.Open())
 	if now != p.said {
@@ -62,9 +62,9 @@ func (a *app) waitsFor(ctx context.Context, run string) string {
 }
 
 // wait waits for a run to finish without showing its logs, and then prints it. Ctrl-C leaves the run running.
-func (a *app) wait(ctx context.Context, d runner.RunDocument) error {
+func (a *app) wait(ctx context.Context, d model.RunDocument) error {
 	tell, p := &progress{app: a}, envops.NewQuickPace()
-	for d.State == runner.RunRunning || d.State == "" {
+	for d.State == model.RunRunning || d.State == "" {
 		tell.tell(ctx, d)
 		t := time.NewTimer(p.Next)
 		select {
@@ -72,7 +72,7 @@ func (a *app) wait(ctx context.Context, d runner.RunDocument) error {
 		case <-t.C:
 		}
 		t.Stop()
-		var next runner.RunDocument
+		var next model.RunDocument
 		ok, err := p.Look(ctx, func() (err error) { next, err = a.run(ctx, d.ID); return err })
 		switch {
 		case ctx.Err() != nil:
@@ -91,17 +91,17 @@ func (a *app) wait(ctx context.Context, d runner.RunDocument) error {
 }
 
 // endOf returns the error for a finished run, or nil if the run succeeded.
-func endOf(d runner.RunDocument) error {
-	if d.State == runner.RunSucceeded {
+func endOf(d model.RunDocument) error {
+	if d.State == model.RunSucceeded {
 		return nil
 	}
 	return &shell.RunFailed{Message: ended(d)}
 }
 
 // ended summarizes a finished run in one sentence, with its duration and its jobs' results.
-func ended(d runner.RunDocument) string {
+func ended(d model.RunDocument) string {
 	text := fmt.Sprintf("run %s %s", d.ID, d.State)
-	if d.State == runner.RunCancelled {
+	if d.State == model.RunCancelled {
 		text = fmt.Sprintf("run %s was %s", d.ID, d.State)
 	}
 	var last time.Time
@@ -115,14 +115,14 @@ func ended(d runner.RunDocument) string {
 	}
 	if failed := failedText(d.Jobs); failed != "" {
 		text += ": " + failed + " failed"
-	} else if c := d.Counts; d.State != runner.RunSucceeded {
+	} else if c := d.Counts; d.State != model.RunSucceeded {
 		text += fmt.Sprintf(": %d of %d jobs did not succeed", c.Total()-c.Succeeded, c.Total())
 	}
 	return text
 }
 
 // followLogs streams the logs of a run, and then prints its result. The result goes to standard error, or to standard output for JSON and YAML.
-func (a *app) followLogs(ctx context.Context, d runner.RunDocument, jobs []string) error {
+func (a *app) followLogs(ctx context.Context, d model.RunDocument, jobs []string) error {
 	c, err := a.Client(ctx)
 	if err != nil {
 		return err

@@ -12,7 +12,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 func (a *app) logsCommand() *cobra.Command {
@@ -26,8 +26,8 @@ func (a *app) logsCommand() *cobra.Command {
 		Example:           "  forgeyard run logs 01JDVW build\n  forgeyard run logs -f 01JDVW\n  forgeyard run logs 01JDVW test --attempt 1 -o json",
 		ValidArgsFunction: a.completeRunJob,
 		RunE: func(c *cobra.Command, given []string) error {
-			if attempt < 0 || attempt > runner.MaxAttemptLimit || c.Flags().Changed("attempt") && attempt == 0 {
-				return shell.Usagef("for example --attempt 1", "--attempt must be between 1 and %d", runner.MaxAttemptLimit)
+			if attempt < 0 || attempt > model.MaxAttemptLimit || c.Flags().Changed("attempt") && attempt == 0 {
+				return shell.Usagef("for example --attempt 1", "--attempt must be between 1 and %d", model.MaxAttemptLimit)
 			}
 			if tail < 0 {
 				return shell.Usagef("for example --tail 50", "--tail must not be negative")
@@ -47,7 +47,7 @@ func (a *app) logsCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				jobs = []runner.Job{j}
+				jobs = []model.Job{j}
 			}
 			if a.Format == shell.FormatName {
 				return a.Print(shell.Result{Names: logNames(id, jobs)})
@@ -70,7 +70,7 @@ func (a *app) logsCommand() *cobra.Command {
 	return c
 }
 
-func logNames(run string, jobs []runner.Job) []string {
+func logNames(run string, jobs []model.Job) []string {
 	var names []string
 	for _, j := range jobs {
 		if j.Attempt > 0 {
@@ -80,7 +80,7 @@ func logNames(run string, jobs []runner.Job) []string {
 	return names
 }
 
-func namesOf(jobs []runner.Job) []string {
+func namesOf(jobs []model.Job) []string {
 	var names []string
 	for _, j := range jobs {
 		names = append(names, j.Name)
@@ -94,7 +94,7 @@ type attemptOf struct {
 }
 
 // tailStarts finds where the last lines of each job's log begin. Attempt 0 means each job's newest attempt.
-func (a *app) tailStarts(ctx context.Context, run string, jobs []runner.Job, attempt, lines int) (map[attemptOf]int64, error) {
+func (a *app) tailStarts(ctx context.Context, run string, jobs []model.Job, attempt, lines int) (map[attemptOf]int64, error) {
 	c, err := a.Client(ctx)
 	if err != nil {
 		return nil, err
@@ -137,7 +137,7 @@ func lastLines(ctx context.Context, c *client.Client, l client.Log, size int64, 
 }
 
 // showLogs prints the logs one after the other. If follow is set, it waits for each log to end.
-func (a *app) showLogs(ctx context.Context, run string, jobs []runner.Job, attempt int, follow bool, starts map[attemptOf]int64) error {
+func (a *app) showLogs(ctx context.Context, run string, jobs []model.Job, attempt int, follow bool, starts map[attemptOf]int64) error {
 	c, err := a.Client(ctx)
 	if err != nil {
 		return err
@@ -164,7 +164,7 @@ func (a *app) showLogs(ctx context.Context, run string, jobs []runner.Job, attem
 }
 
 // tailLogs streams the log of each job's newest attempt, and of any later attempts, until the jobs have ended.
-func (a *app) tailLogs(ctx context.Context, d runner.RunDocument, jobs []runner.Job, starts map[attemptOf]int64) error {
+func (a *app) tailLogs(ctx context.Context, d model.RunDocument, jobs []model.Job, starts map[attemptOf]int64) error {
 	c, err := a.Client(ctx)
 	if err != nil {
 		return err
@@ -180,7 +180,7 @@ func (a *app) tailLogs(ctx context.Context, d runner.RunDocument, jobs []runner.
 	if d, err = f.toEnd(ctx, d); err != nil || a.Structured() {
 		return err
 	}
-	if d.State == runner.RunRunning { // The selected job has ended, but others in the run have not.
+	if d.State == model.RunRunning { // The selected job has ended, but others in the run have not.
 		j, err := jobOf(d, f.job)
 		if err == nil {
 			a.Note("job %s of run %s %s; the run continues", j.Name, d.ID, j.State)

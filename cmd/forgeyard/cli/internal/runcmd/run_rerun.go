@@ -11,11 +11,11 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 func (a *app) rerunCommand() *cobra.Command {
-	var which runner.RerunRequest
+	var which model.RerunRequest
 	var key string
 	var after afterSubmission
 	c := &cobra.Command{
@@ -33,7 +33,7 @@ func (a *app) rerunCommand() *cobra.Command {
 				return err
 			}
 			key := cmp.Or(key, ulid.Make().String()) // Always use an idempotency key, so that a retry at another daemon does not run the jobs twice.
-			d, err := shell.Call(c.Context(), a.App, func(fleet *client.Client, ctx context.Context) (runner.RunDocument, error) {
+			d, err := shell.Call(c.Context(), a.App, func(fleet *client.Client, ctx context.Context) (model.RunDocument, error) {
 				return fleet.RerunRun(ctx, key, id, which)
 			})
 			if err != nil {

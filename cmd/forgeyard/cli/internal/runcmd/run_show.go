@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 func (a *app) runShowCommand() *cobra.Command {
@@ -30,7 +30,7 @@ func (a *app) runShowCommand() *cobra.Command {
 				return err
 			}
 			why := ""
-			if d.State == runner.RunRunning && d.Counts.Leased == 0 && !a.Structured() && a.Format != shell.FormatName {
+			if d.State == model.RunRunning && d.Counts.Leased == 0 && !a.Structured() && a.Format != shell.FormatName {
 				why = a.waitsFor(c.Context(), id)
 			}
 			return a.Print(runResult(d, why))
@@ -39,7 +39,7 @@ func (a *app) runShowCommand() *cobra.Command {
 }
 
 // runResult returns the CLI output for a run. The parameter "why" explains why the run is waiting, and may be empty.
-func runResult(d runner.RunDocument, why string) shell.Result {
+func runResult(d model.RunDocument, why string) shell.Result {
 	return shell.Result{Doc: d, Names: []string{"run/" + d.ID}, Draw: func(p *shell.Painter) {
 		drawRun(p, d.Run)
 		drawFailures(p, d.Run)
@@ -50,7 +50,7 @@ func runResult(d runner.RunDocument, why string) shell.Result {
 }
 
 // drawRun draws a run without its jobs' output.
-func drawRun(p *shell.Painter, r runner.Run) {
+func drawRun(p *shell.Painter, r model.Run) {
 	p.Line("%s  %s  %s  submitted %s", runStateCell(p, shownState(r)), r.Name, r.ID, shell.Stamp(r.SubmittedAt))
 	drawOrigin(p, r)
 	cols := []shell.Column{
@@ -74,7 +74,7 @@ func drawRun(p *shell.Painter, r runner.Run) {
 }
 
 // drawOrigin says where a run comes from, as far as that is known.
-func drawOrigin(p *shell.Painter, r runner.Run) {
+func drawOrigin(p *shell.Painter, r model.Run) {
 	var parts []string
 	if took := runTook(r); took != "" {
 		parts = append(parts, "took "+took)
@@ -102,8 +102,8 @@ func drawOrigin(p *shell.Painter, r runner.Run) {
 	}
 }
 
-func jobCell(p *shell.Painter, j runner.Job) []shell.Cell {
-	var l runner.Lease
+func jobCell(p *shell.Painter, j model.Job) []shell.Cell {
+	var l model.Lease
 	if n := len(j.Leases); n > 0 {
 		l = j.Leases[n-1]
 	}
@@ -114,7 +114,7 @@ func jobCell(p *shell.Painter, j runner.Job) []shell.Cell {
 		}
 	}
 	state, attempt, needs := runStateCell(p, string(j.State)), fmt.Sprintf("%d/%d", j.Attempt, j.AttemptLimit), strings.Join(j.Needs, ", ")
-	if j.State == runner.JobFailed && j.AllowFailure {
+	if j.State == model.JobFailed && j.AllowFailure {
 		state = p.Warn("failed (allowed)")
 	}
 	if j.ReusedFrom != "" {
@@ -128,21 +128,21 @@ func jobCell(p *shell.Painter, j runner.Job) []shell.Cell {
 		strconv.Itoa(j.Priority), time.Duration(j.Timeout).String(), strings.Join(j.Labels, ", "), command(j.Steps))...)
 }
 
-func epochOf(l runner.Lease) string {
+func epochOf(l model.Lease) string {
 	if l.Epoch == 0 {
 		return ""
 	}
 	return fmt.Sprint(uint64(l.Epoch))
 }
 
-func exitText(l runner.Lease) string {
+func exitText(l model.Lease) string {
 	if l.ExitCode == nil {
 		return ""
 	}
 	return strconv.Itoa(*l.ExitCode)
 }
 
-func tookText(l runner.Lease) string {
+func tookText(l model.Lease) string {
 	if l.Duration == nil {
 		return ""
 	}
@@ -150,7 +150,7 @@ func tookText(l runner.Lease) string {
 }
 
 // command formats a job's command on one line.
-func command(steps []runner.Step) string {
+func command(steps []model.Step) string {
 	var all []string
 	for _, s := range steps {
 		one := strings.Join(s.Argv, " ")
@@ -163,7 +163,7 @@ func command(steps []runner.Step) string {
 }
 
 // drawAttempts lists the attempts of each job that needed more than one. With -o wide it lists those of all jobs.
-func drawAttempts(p *shell.Painter, jobs []runner.Job) {
+func drawAttempts(p *shell.Painter, jobs []model.Job) {
 	cols := []shell.Column{
 		{Head: "ATTEMPT OF"}, {Head: "NO"}, {Head: "AGENT"}, {Head: "OUTCOME"}, {Head: "EXIT", Drop: 3}, {Head: "TOOK", Drop: 4},
 		{Head: "ENDED", Drop: 2}, {Head: "REASON", Drop: 1}, {Head: "LOG", Wide: true}, {Head: "EPOCH", Wide: true}, {Head: "LEASE", Wide: true},
@@ -194,15 +194,15 @@ func drawAttempts(p *shell.Painter, jobs []runner.Job) {
 }
 
 // drawOutputs lists the outputs of attempts that succeeded, and a failed job's outputs with `when: always`.
-func drawOutputs(p *shell.Painter, r runner.Run) {
+func drawOutputs(p *shell.Painter, r model.Run) {
 	var rows [][]shell.Cell
 	jobs := slices.Clone(r.Jobs)
-	slices.SortStableFunc(jobs, func(a, b runner.Job) int { return cmp.Compare(urgency(b), urgency(a)) })
+	slices.SortStableFunc(jobs, func(a, b model.Job) int { return cmp.Compare(urgency(b), urgency(a)) })
 	for _, j := range jobs {
 		for _, l := range j.Leases {
 			for _, x := range l.Artifacts {
-				always := slices.ContainsFunc(j.Outputs, func(o runner.Output) bool { return o.Name == x.Name && o.When == runner.Always })
-				if l.Outcome == runner.Succeeded || always && j.State == runner.JobFailed && l.Attempt == j.Attempt {
+				always := slices.ContainsFunc(j.Outputs, func(o model.Output) bool { return o.Name == x.Name && o.When == model.Always })
+				if l.Outcome == model.Succeeded || always && j.State == model.JobFailed && l.Attempt == j.Attempt {
 					rows = append(rows, shell.Cells(j.Name+"/"+x.Name, x.Path, shell.BytesText(x.Size), x.Digest))
 				}
 			}

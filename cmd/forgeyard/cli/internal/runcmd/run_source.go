@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/sourcefilter"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	"github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
@@ -51,7 +52,7 @@ func (a *app) uploadSource(ctx context.Context, c *client.Client, flags runFlags
 	a.NoteNames("warning: the targets of these links are left out: %s", packed.Dangling)
 	a.NoteNames("warning: --exclude matches nothing: %s", filter.Unused)
 	a.NoteNames("warning: uploading what git ignores: %s; --gitignore leaves it out", filter.Uploaded)
-	sum := artifact.Digest(hash.Sum(nil))
+	sum := model.Digest(hash.Sum(nil))
 	doc, err := c.UploadSource(ctx, sum, io.NewSectionReader(f, 0, size))
 	if err != nil {
 		return "", err

@@ -17,7 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/source/runfile"
 )
 
@@ -40,7 +40,7 @@ type runFlags struct {
 }
 
 func (f *runFlags) register(fl *pflag.FlagSet) {
-	fl.StringVar(&f.queue, "queue", "", "queue of the run; queues share the agents fairly (default \""+runner.DefaultQueue+"\")")
+	fl.StringVar(&f.queue, "queue", "", "queue of the run; queues share the agents fairly (default \""+model.DefaultQueue+"\")")
 	fl.StringVar(&f.source, "source", "", "pack this `directory`, without .git, upload it, and start each job in a copy of it")
 	fl.StringArrayVar(&f.exclude, "exclude", nil, "leave what matches this `pattern` out of --source; repeatable")
 	fl.BoolVar(&f.gitignore, "gitignore", false, "leave what git ignores out of --source")
@@ -121,7 +121,7 @@ func (s afterSubmission) check() error {
 
 // submitted handles a newly submitted run. Depending on s, it prints the run, waits for it, or follows
 // its logs. The parameter jobs names the jobs that will run.
-func (a *app) submitted(ctx context.Context, d runner.RunDocument, jobs []string, s afterSubmission) error {
+func (a *app) submitted(ctx context.Context, d model.RunDocument, jobs []string, s afterSubmission) error {
 	switch {
 	case s.follow:
 		a.Note("run %s", d.ID)
@@ -136,7 +136,7 @@ func (a *app) submitted(ctx context.Context, d runner.RunDocument, jobs []string
 }
 
 // submit uploads the source, if one is given, and submits the run.
-func (a *app) submit(ctx context.Context, c *client.Client, spec runner.RunSpec, f runFlags) (d runner.RunDocument, err error) {
+func (a *app) submit(ctx context.Context, c *client.Client, spec model.RunSpec, f runFlags) (d model.RunDocument, err error) {
 	if f.source != "" {
 		if spec.Source, err = a.uploadSource(ctx, c, f); err != nil {
 			if ctx.Err() != nil {
@@ -163,7 +163,7 @@ func (a *app) submit(ctx context.Context, c *client.Client, spec runner.RunSpec,
 }
 
 // spec builds the run's specification from a file, or from the command after --.
-func (a *app) spec(c *cobra.Command, f runFlags, given []string) (spec runner.RunSpec, err error) {
+func (a *app) spec(c *cobra.Command, f runFlags, given []string) (spec model.RunSpec, err error) {
 	switch dash := c.ArgsLenAtDash(); {
 	case dash == 0:
 		spec = f.command(given)
@@ -178,7 +178,7 @@ func (a *app) spec(c *cobra.Command, f runFlags, given []string) (spec runner.Ru
 		if len(given) != 1 {
 			return spec, shell.Usagef("put -- before a command: forgeyard run submit -- COMMAND", "one FILE is expected, %d given", len(given))
 		}
-		spec, err = shell.UntilInterrupted(c.Context(), func() (runner.RunSpec, error) { return a.readSpec(given[0]) })
+		spec, err = shell.UntilInterrupted(c.Context(), func() (model.RunSpec, error) { return a.readSpec(given[0]) })
 	}
 	if err != nil {
 		return spec, err
@@ -187,7 +187,7 @@ func (a *app) spec(c *cobra.Command, f runFlags, given []string) (spec runner.Ru
 }
 
 // complete applies the flags that concern the whole run, and validates the result.
-func (a *app) complete(c *cobra.Command, spec *runner.RunSpec, f runFlags) error {
+func (a *app) complete(c *cobra.Command, spec *model.RunSpec, f runFlags) error {
 	if f.source == "" && (f.gitignore || len(f.exclude) > 0) {
 		return shell.Usagef("add --source DIRECTORY", "--exclude and --gitignore filter a source, and none is given")
 	}
@@ -224,19 +224,19 @@ func (a *app) complete(c *cobra.Command, spec *runner.RunSpec, f runFlags) error
 }
 
 // command returns the spec of a run with a single job that executes argv.
-func (f runFlags) command(argv []string) runner.RunSpec {
-	job := runner.JobSpec{
+func (f runFlags) command(argv []string) model.RunSpec {
+	job := model.JobSpec{
 		Name: filepath.Base(argv[0]), Argv: argv, Labels: f.labels, Secrets: f.secrets, Priority: f.priority,
-		Timeout: runner.Duration(f.limit), AttemptLimit: f.attempts, Image: f.image, Cache: f.caches,
+		Timeout: model.Duration(f.limit), AttemptLimit: f.attempts, Image: f.image, Cache: f.caches,
 	}
 	name := f.name
 	if name == "" {
 		name = job.Name
 	}
-	return runner.RunSpec{Name: name, Jobs: []runner.JobSpec{job}}
+	return model.RunSpec{Name: name, Jobs: []model.JobSpec{job}}
 }
 
-func jobNames(spec runner.RunSpec) []string {
+func jobNames(spec model.RunSpec) []string {
 	var out []string
 	for _, j := range spec.Jobs {
 		out = append(out, j.Name)
@@ -247,7 +247,7 @@ func jobNames(spec runner.RunSpec) []string {
 // FileHint is the hint for a FILE argument that is not a file, and may have been meant as a command.
 const FileHint = "give the path of a file, or put -- before a command: forgeyard run submit -- COMMAND"
 
-func (a *app) readSpec(path string) (spec runner.RunSpec, err error) {
+func (a *app) readSpec(path string) (spec model.RunSpec, err error) {
 	in := a.IO.In
 	if path != "-" {
 		f, err := os.Open(userinput.Path(path))

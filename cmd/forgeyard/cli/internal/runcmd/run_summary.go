@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // These constants limit the summary. -o wide, -o json and `run logs` show everything.
@@ -23,25 +23,25 @@ const (
 )
 
 // urgency orders jobs by how much they need a person's attention; the lowest need it most.
-func urgency(j runner.Job) int {
-	if j.State == runner.JobFailed && j.AllowFailure {
+func urgency(j model.Job) int {
+	if j.State == model.JobFailed && j.AllowFailure {
 		return 1
 	}
-	return slices.Index([]runner.JobState{runner.JobFailed, "", runner.JobLeased, runner.JobBackoff, runner.JobCancelled}, j.State)
+	return slices.Index([]model.JobState{model.JobFailed, "", model.JobLeased, model.JobBackoff, model.JobCancelled}, j.State)
 }
 
 // shownJobs selects the jobs to list. For a small run, that is all of them. For a large run, it is only the failed, running and cancelled ones.
-func shownJobs(p *shell.Painter, jobs []runner.Job) []runner.Job {
+func shownJobs(p *shell.Painter, jobs []model.Job) []model.Job {
 	if p.Wide || len(jobs) <= allRowsUpTo {
 		return jobs
 	}
-	shown := slices.DeleteFunc(slices.Clone(jobs), func(j runner.Job) bool { return urgency(j) < 0 })
-	slices.SortStableFunc(shown, func(a, b runner.Job) int { return cmp.Compare(urgency(a), urgency(b)) })
+	shown := slices.DeleteFunc(slices.Clone(jobs), func(j model.Job) bool { return urgency(j) < 0 })
+	slices.SortStableFunc(shown, func(a, b model.Job) int { return cmp.Compare(urgency(a), urgency(b)) })
 	return shown[:min(len(shown), maxRows)]
 }
 
 // countsText formats a run's job counts, for example "500 jobs: 497 succeeded, 2 failed, 1 skipped".
-func countsText(c runner.Counts) string {
+func countsText(c model.Counts) string {
 	var parts []string
 	for _, n := range []struct {
 		count int
@@ -58,7 +58,7 @@ func countsText(c runner.Counts) string {
 }
 
 // failedText names the jobs that failed the run; "" if none did.
-func failedText(jobs []runner.Job) string {
+func failedText(jobs []model.Job) string {
 	var names []string
 	for _, j := range jobs {
 		if j.FailsRun() {
@@ -69,7 +69,7 @@ func failedText(jobs []runner.Job) string {
 }
 
 // runTook is the time from a run's submission to its end; "" while it has not ended.
-func runTook(r runner.Run) string {
+func runTook(r model.Run) string {
 	if r.FinishedAt == nil {
 		return ""
 	}
@@ -77,23 +77,23 @@ func runTook(r runner.Run) string {
 }
 
 // rerunHint is the command that repeats a run's failed jobs.
-func rerunHint(r runner.Run) string {
+func rerunHint(r model.Run) string {
 	if strings.HasPrefix(r.SubmittedBy, "repository:") {
 		return "forgeyard build rerun " + r.Name + " --failed"
 	}
 	return "forgeyard run rerun " + r.ID + " --failed"
 }
 
-func drawFailures(p *shell.Painter, r runner.Run) {
+func drawFailures(p *shell.Painter, r model.Run) {
 	drawTails(p, r.Jobs, r.ID)
-	if r.State == runner.RunFailed && len(r.Jobs) > 1 {
+	if r.State == model.RunFailed && len(r.Jobs) > 1 {
 		p.Line("")
 		p.Line("to repeat what failed: %s", rerunHint(r))
 	}
 }
 
 // drawTails prints the last output of the jobs that failed the run, or of the run's only job.
-func drawTails(p *shell.Painter, jobs []runner.Job, run string) {
+func drawTails(p *shell.Painter, jobs []model.Job, run string) {
 	shown := 0
 	for _, j := range jobs {
 		n := len(j.Leases)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 const (
@@ -40,7 +40,7 @@ type follower struct {
 	starts  map[attemptOf]int64 // the offset from which each attempt's log is shown, if it is not 0
 	printer *logPrinter
 	note    func(format string, args ...any) // prints a message for the user on standard error
-	watch   func(ctx context.Context, d runner.RunDocument)
+	watch   func(ctx context.Context, d model.RunDocument)
 
 	tails   map[string]*tail
 	running int
@@ -59,7 +59,7 @@ type tail struct {
 }
 
 // toEnd follows the run from the state d until its jobs finish, and returns the final state.
-func (f *follower) toEnd(ctx context.Context, d runner.RunDocument) (runner.RunDocument, error) {
+func (f *follower) toEnd(ctx context.Context, d model.RunDocument) (model.RunDocument, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	f.tails, f.ended = map[string]*tail{}, make(chan *tail)
 	defer func() {
@@ -88,7 +88,7 @@ func (f *follower) toEnd(ctx context.Context, d runner.RunDocument) (runner.RunD
 }
 
 // await waits until one of the followed logs ends, or until the run has been polled again.
-func (f *follower) await(ctx context.Context, p *envops.Pace) (*runner.RunDocument, error) {
+func (f *follower) await(ctx context.Context, p *envops.Pace) (*model.RunDocument, error) {
 	t := time.NewTimer(p.Next)
 	defer t.Stop()
 	select {
@@ -109,7 +109,7 @@ func (f *follower) await(ctx context.Context, p *envops.Pace) (*runner.RunDocume
 		return nil, nil
 	case <-t.C:
 	}
-	var d runner.RunDocument
+	var d model.RunDocument
 	ok, err := p.Look(ctx, func() (err error) { d, err = f.app.run(ctx, f.run); return err })
 	if !ok || err != nil {
 		return nil, err
@@ -117,19 +117,19 @@ func (f *follower) await(ctx context.Context, p *envops.Pace) (*runner.RunDocume
 	return &d, nil
 }
 
-func (f *follower) wanted(d runner.RunDocument) []runner.Job {
+func (f *follower) wanted(d model.RunDocument) []model.Job {
 	if f.job == "" && f.newest {
 		return d.Jobs
 	} else if f.job == "" { // When following a whole rerun, skip the logs of reused jobs, which the user has already seen.
-		return slices.DeleteFunc(slices.Clone(d.Jobs), func(j runner.Job) bool { return j.ReusedFrom != "" })
+		return slices.DeleteFunc(slices.Clone(d.Jobs), func(j model.Job) bool { return j.ReusedFrom != "" })
 	}
-	return slices.DeleteFunc(slices.Clone(d.Jobs), func(j runner.Job) bool { return j.Name != f.job })
+	return slices.DeleteFunc(slices.Clone(d.Jobs), func(j model.Job) bool { return j.Name != f.job })
 }
 
 // over reports whether every selected job has ended, and the logs of all its attempts have been shown.
-func (f *follower) over(d runner.RunDocument) bool {
+func (f *follower) over(d model.RunDocument) bool {
 	wanted := f.wanted(d)
-	if (f.job == "" || len(wanted) == 0) && d.State == runner.RunRunning {
+	if (f.job == "" || len(wanted) == 0) && d.State == model.RunRunning {
 		return false // This also covers a response with no jobs, which a daemon sends if it stored a new run but could not read it back.
 	}
 	for _, j := range wanted {
@@ -142,7 +142,7 @@ func (f *follower) over(d runner.RunDocument) bool {
 }
 
 // missed handles the jobs whose logs could not be read. For each, it prints the last part of the output, as reported by the agent.
-func (f *follower) missed(d runner.RunDocument) error {
+func (f *follower) missed(d model.RunDocument) error {
 	for _, j := range f.wanted(d) {
 		if t := f.tails[j.Name]; t == nil || !t.unread || len(j.Leases) == 0 {
 			continue
@@ -157,7 +157,7 @@ func (f *follower) missed(d runner.RunDocument) error {
 }
 
 // advance starts following each job that has a new log, and stops waiting for attempts that have been superseded.
-func (f *follower) advance(ctx context.Context, d runner.RunDocument) {
+func (f *follower) advance(ctx context.Context, d model.RunDocument) {
 	for _, j := range f.wanted(d) {
 		t := f.tails[j.Name]
 		if t == nil {

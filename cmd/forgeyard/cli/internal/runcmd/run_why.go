@@ -13,7 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
-	"github.com/forgeyard/forgeyard/roles/scheduler"
+	schedulermodel "github.com/forgeyard/forgeyard/roles/scheduler/model"
 )
 
 func (a *app) whyCommand() *cobra.Command {
@@ -39,7 +39,7 @@ func (a *app) whyCommand() *cobra.Command {
 }
 
 // whyJob prints the explanation for a single job. The daemon's response omits jobs that have ended.
-func (a *app) whyJob(c *cobra.Command, d scheduler.WhyDocument, name string) error {
+func (a *app) whyJob(c *cobra.Command, d schedulermodel.WhyDocument, name string) error {
 	run, err := a.run(c.Context(), d.Run)
 	if err != nil {
 		return err
@@ -48,7 +48,7 @@ func (a *app) whyJob(c *cobra.Command, d scheduler.WhyDocument, name string) err
 	if err != nil {
 		return err
 	}
-	d.Jobs = slices.DeleteFunc(d.Jobs, func(w scheduler.JobWhy) bool { return w.Job != j.Name })
+	d.Jobs = slices.DeleteFunc(d.Jobs, func(w schedulermodel.JobWhy) bool { return w.Job != j.Name })
 	d.More = 0
 	if len(d.Jobs) == 0 && j.State.Ended() && (a.Format == shell.FormatTable || a.Format == shell.FormatWide) {
 		return a.Print(shell.Result{Draw: func(p *shell.Painter) {
@@ -61,7 +61,7 @@ func (a *app) whyJob(c *cobra.Command, d scheduler.WhyDocument, name string) err
 	return a.Print(whyResult(d))
 }
 
-func whyResult(d scheduler.WhyDocument) shell.Result {
+func whyResult(d schedulermodel.WhyDocument) shell.Result {
 	var names []string
 	for _, j := range d.Jobs {
 		names = append(names, "job/"+j.Job)
@@ -88,31 +88,31 @@ func whyResult(d scheduler.WhyDocument) shell.Result {
 // link is one of the conditions that must hold before a job can start.
 type link struct {
 	name string
-	code scheduler.ReasonCode
+	code schedulermodel.ReasonCode
 	fine string // the text to print if the condition holds, if any
 }
 
 // links returns the chain of conditions that a job must meet, one after another, before it can start.
-func links(s scheduler.RoleState) []link {
+func links(s schedulermodel.RoleState) []link {
 	owner := s.Owner
 	if owner == "" {
 		owner = "a daemon"
 	}
 	return []link{
-		{"cancel", scheduler.WaitsForCancel, ""},
-		{"group", scheduler.WaitsForGroup, ""},
-		{"needs", scheduler.WaitsForNeeds, "none is open"},
-		{"backoff", scheduler.WaitsForBackoff, ""},
-		{"scheduler", scheduler.WaitsForScheduler, "active on " + owner},
-		{"labels", scheduler.WaitsForLabels, "an agent carries them"},
-		{"capacity", scheduler.WaitsForCapacity, "an agent is free"},
-		{"turn", scheduler.WaitsForTurn, ""},
-		{"agent", scheduler.WaitsForAgent, ""},
+		{"cancel", schedulermodel.WaitsForCancel, ""},
+		{"group", schedulermodel.WaitsForGroup, ""},
+		{"needs", schedulermodel.WaitsForNeeds, "none is open"},
+		{"backoff", schedulermodel.WaitsForBackoff, ""},
+		{"scheduler", schedulermodel.WaitsForScheduler, "active on " + owner},
+		{"labels", schedulermodel.WaitsForLabels, "an agent carries them"},
+		{"capacity", schedulermodel.WaitsForCapacity, "an agent is free"},
+		{"turn", schedulermodel.WaitsForTurn, ""},
+		{"agent", schedulermodel.WaitsForAgent, ""},
 	}
 }
 
 // drawWhy prints the conditions for one job to start, and whether each holds.
-func drawWhy(p *shell.Painter, j scheduler.JobWhy, s scheduler.RoleState) {
+func drawWhy(p *shell.Painter, j schedulermodel.JobWhy, s schedulermodel.RoleState) {
 	if len(j.Reasons) == 0 {
 		p.Line("job %s runs (%s)", j.Job, j.State)
 		return
@@ -136,7 +136,7 @@ func drawWhy(p *shell.Painter, j scheduler.JobWhy, s scheduler.RoleState) {
 	}
 }
 
-func reasonOf(j scheduler.JobWhy, code scheduler.ReasonCode) *scheduler.Reason {
+func reasonOf(j schedulermodel.JobWhy, code schedulermodel.ReasonCode) *schedulermodel.Reason {
 	for i := range j.Reasons {
 		if j.Reasons[i].Code == code {
 			return &j.Reasons[i]
@@ -147,12 +147,12 @@ func reasonOf(j scheduler.JobWhy, code scheduler.ReasonCode) *scheduler.Reason {
 
 // isIrrelevant reports whether the scheduling condition l can be ignored when explaining why job j is waiting.
 // Capacity is irrelevant if no agent has the job's labels. Labels are irrelevant if there are no agents.
-func (l link) isIrrelevant(j scheduler.JobWhy) bool {
+func (l link) isIrrelevant(j schedulermodel.JobWhy) bool {
 	switch l.code {
-	case scheduler.WaitsForCapacity:
-		return reasonOf(j, scheduler.WaitsForLabels) != nil
-	case scheduler.WaitsForLabels:
-		r := reasonOf(j, scheduler.WaitsForCapacity)
+	case schedulermodel.WaitsForCapacity:
+		return reasonOf(j, schedulermodel.WaitsForLabels) != nil
+	case schedulermodel.WaitsForLabels:
+		r := reasonOf(j, schedulermodel.WaitsForCapacity)
 		return r != nil && len(r.Agents) == 0
 	}
 	return false
@@ -163,24 +163,24 @@ func drawLink(p *shell.Painter, mark shell.Cell, name, text string) {
 }
 
 // waits reports whether r is a normal reason for a job to wait, as opposed to a problem that needs an operator.
-func waits(r scheduler.Reason) bool {
+func waits(r schedulermodel.Reason) bool {
 	switch r.Code {
-	case scheduler.WaitsForScheduler, scheduler.WaitsForLabels:
+	case schedulermodel.WaitsForScheduler, schedulermodel.WaitsForLabels:
 		return false
-	case scheduler.WaitsForCapacity:
-		return slices.ContainsFunc(r.Agents, func(f scheduler.AgentFit) bool { return f.State == "busy" })
+	case schedulermodel.WaitsForCapacity:
+		return slices.ContainsFunc(r.Agents, func(f schedulermodel.AgentFit) bool { return f.State == "busy" })
 	}
 	return true
 }
 
-func brokenMarkCell(p *shell.Painter, r scheduler.Reason) shell.Cell {
+func brokenMarkCell(p *shell.Painter, r schedulermodel.Reason) shell.Cell {
 	if waits(r) {
 		return p.Warn("wait")
 	}
 	return p.Bad("FAIL")
 }
 
-func drawEvidence(p *shell.Painter, r scheduler.Reason) {
+func drawEvidence(p *shell.Painter, r schedulermodel.Reason) {
 	if r.Until != nil {
 		p.Line("       until %s", shell.Stamp(*r.Until))
 	}
@@ -194,7 +194,7 @@ func drawEvidence(p *shell.Painter, r scheduler.Reason) {
 }
 
 // fixes returns advice for a waiting job.
-func fixes(j scheduler.JobWhy) []string {
+func fixes(j schedulermodel.JobWhy) []string {
 	var out []string
 	add := func(format string, args ...any) {
 		if s := fmt.Sprintf(format, args...); !slices.Contains(out, s) {
@@ -203,9 +203,9 @@ func fixes(j scheduler.JobWhy) []string {
 	}
 	for _, r := range j.Reasons {
 		switch r.Code {
-		case scheduler.WaitsForScheduler:
+		case schedulermodel.WaitsForScheduler:
 			add("check the scheduler's role: forgeyard cluster roles")
-		case scheduler.WaitsForLabels:
+		case schedulermodel.WaitsForLabels:
 			own, features := model.SplitFeatures(j.Labels)
 			if len(own) > 0 {
 				add("start an agent with the labels %s, or change the job's", strings.Join(own, ", "))
@@ -228,7 +228,7 @@ func fixes(j scheduler.JobWhy) []string {
 			if slices.Contains(features, model.FeatureOutputs) {
 				add("the job's outputs use a pattern or `when`, so it needs an agent of this version")
 			}
-		case scheduler.WaitsForCapacity:
+		case schedulermodel.WaitsForCapacity:
 			if len(r.Agents) == 0 {
 				add("start an agent: forgeyard agent --help")
 			}

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 const (
@@ -33,7 +33,7 @@ type Graph struct {
 // Box is a job, or a group of jobs.
 type Box struct {
 	X, Y, Width int
-	Jobs        []*runner.Job // one job, or all the jobs of a group
+	Jobs        []*model.Job // one job, or all the jobs of a group
 }
 
 // Edge is a line from one column of the graph to the next. Lane is set if the line continues across
@@ -56,7 +56,7 @@ func (e Edge) Path() string {
 // node is one cell in the drawing of the job graph. A node with jobs is drawn as a box. A node without
 // jobs reserves space (a lane) for an edge that crosses its column.
 type node struct {
-	jobs   []*runner.Job
+	jobs   []*model.Job
 	from   []*node
 	column int // -1 until it is known
 	y      int // the vertical position of the node's centre
@@ -70,11 +70,11 @@ func (n *node) height() int {
 }
 
 // Draw lays out the graph of all jobs. If there are too many, it includes only the selected job with its direct dependencies and dependents.
-func Draw(jobs []*runner.Job, selected *runner.Job) Graph {
+func Draw(jobs []*model.Job, selected *model.Job) Graph {
 	if columns := arrange(group(jobs, selected)); columns != nil {
 		return place(columns)
 	}
-	near := slices.DeleteFunc(slices.Clone(jobs), func(j *runner.Job) bool {
+	near := slices.DeleteFunc(slices.Clone(jobs), func(j *model.Job) bool {
 		return j != selected && !slices.Contains(j.Needs, selected.Name) && !slices.Contains(selected.Needs, j.Name)
 	})
 	g := place(arrange(group(near, selected)))
@@ -84,7 +84,7 @@ func Draw(jobs []*runner.Job, selected *runner.Job) Graph {
 
 // group groups the jobs into the boxes of the diagram. Jobs share a box only if they have the same
 // dependencies and dependents, so that each edge of the box applies to all of its jobs.
-func group(jobs []*runner.Job, selected *runner.Job) (nodes []*node) {
+func group(jobs []*model.Job, selected *model.Job) (nodes []*node) {
 	neededBy, nodeOf := map[string][]string{}, map[string]*node{}
 	for _, j := range jobs {
 		nodeOf[j.Name] = nil
@@ -92,7 +92,7 @@ func group(jobs []*runner.Job, selected *runner.Job) (nodes []*node) {
 			neededBy[need] = append(neededBy[need], j.Name)
 		}
 	}
-	needs := func(j *runner.Job) []string {
+	needs := func(j *model.Job) []string {
 		return slices.DeleteFunc(slices.Sorted(slices.Values(j.Needs)), func(name string) bool { _, drawn := nodeOf[name]; return !drawn })
 	}
 	keys, alike := make([]string, len(jobs)), map[string]int{}
@@ -103,10 +103,10 @@ func group(jobs []*runner.Job, selected *runner.Job) (nodes []*node) {
 	shared, failed := map[string]*node{}, map[string]int{}
 	for i, j := range jobs {
 		key := keys[i]
-		if j.State == runner.JobFailed {
+		if j.State == model.JobFailed {
 			failed[key]++
 		}
-		apart := alike[key] < leastGrouped || j == selected || j.State == runner.JobFailed && failed[key] <= failedApart
+		apart := alike[key] < leastGrouped || j == selected || j.State == model.JobFailed && failed[key] <= failedApart
 		n := shared[key]
 		if apart || n == nil {
 			n = &node{column: -1}
@@ -195,8 +195,8 @@ func place(columns [][]*node) (g Graph) {
 }
 
 // urgency returns a tie-breaking sort key for a box in the job graph. It is 0 if one of the box's jobs has failed, and 1 otherwise.
-func urgency(jobs []*runner.Job) int {
-	if slices.ContainsFunc(jobs, func(j *runner.Job) bool { return j.State == runner.JobFailed }) {
+func urgency(jobs []*model.Job) int {
+	if slices.ContainsFunc(jobs, func(j *model.Job) bool { return j.State == model.JobFailed }) {
 		return 0
 	}
 	return 1

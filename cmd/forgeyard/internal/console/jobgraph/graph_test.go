@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 // seen traces the drawn edges as a viewer would, and returns "NEED>JOB" for each dependency that they show.
@@ -45,10 +45,10 @@ func seen(t *testing.T, g Graph) (pairs []string) {
 func TestGraphShowsExactlyTheDependencies(t *testing.T) {
 	for seed := range uint64(200) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		var jobs []*runner.Job
+		var jobs []*model.Job
 		var want []string
 		for i := range 2 + random.IntN(30) {
-			j := &runner.Job{Name: fmt.Sprint("j", i), State: []runner.JobState{runner.JobFailed, runner.JobSucceeded}[random.IntN(2)]}
+			j := &model.Job{Name: fmt.Sprint("j", i), State: []model.JobState{model.JobFailed, model.JobSucceeded}[random.IntN(2)]}
 			for _, need := range jobs[:min(i, 1+int(seed%12))] {
 				if random.IntN(3) == 0 {
 					j.Needs, want = append(j.Needs, need.Name), append(want, need.Name+">"+j.Name)
@@ -62,9 +62,9 @@ func TestGraphShowsExactlyTheDependencies(t *testing.T) {
 }
 
 func TestLargeGraphShowsOnlyTheSelectedJobAndItsNeighbours(t *testing.T) {
-	jobs := []*runner.Job{{Name: "0"}}
+	jobs := []*model.Job{{Name: "0"}}
 	for i := 1; i < 2000; i++ {
-		jobs = append(jobs, &runner.Job{Name: fmt.Sprint(i), Needs: []string{fmt.Sprint(i - 1)}})
+		jobs = append(jobs, &model.Job{Name: fmt.Sprint(i), Needs: []string{fmt.Sprint(i - 1)}})
 	}
 	g := Draw(jobs, jobs[700])
 	require.Equal(t, "700", g.Around)

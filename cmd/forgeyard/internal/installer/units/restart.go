@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/runner"
+	"github.com/forgeyard/forgeyard/roles/runner/model"
 )
 
 const watchEvery = time.Second
@@ -101,9 +101,9 @@ func (u Control) spareDaemon(ctx context.Context, host string) (before Process, 
 // SpareAgent drains an agent and waits for its jobs to finish, so that a restart does not interrupt them.
 // The returned function lets the agent take jobs again, unless someone else had already drained it.
 func (u Control) SpareAgent(ctx context.Context, host string, r setup.Role) (before Process, undrain func() error, err error) {
-	id, why := r.ID(u.Fleet.Folder.NameOf(host)), runner.AgentRequest{Reason: "forgeyard fleet"}
-	send := func(ctx context.Context, method func(installer.API, context.Context, string, runner.AgentRequest) (runner.AgentDocument, error)) error {
-		_, err := installer.Call(ctx, u.Fleet, u.Fleet.Folder.Hosts, func(c installer.API, ctx context.Context) (runner.AgentDocument, error) {
+	id, why := r.ID(u.Fleet.Folder.NameOf(host)), model.AgentRequest{Reason: "forgeyard fleet"}
+	send := func(ctx context.Context, method func(installer.API, context.Context, string, model.AgentRequest) (model.AgentDocument, error)) error {
+		_, err := installer.Call(ctx, u.Fleet, u.Fleet.Folder.Hosts, func(c installer.API, ctx context.Context) (model.AgentDocument, error) {
 			return method(c, ctx, id, why)
 		})
 		return err
@@ -210,7 +210,7 @@ func (u Control) Ready(ctx context.Context, host string, r setup.Role, before Pr
 	switch r {
 	case setup.Agent, setup.TrustedAgent:
 		agent, err := installer.Call1(ctx, u.Fleet, installer.API.Agent, r.ID(u.Fleet.Folder.NameOf(host)))
-		if installer.IsMissing(err) || err == nil && (agent.Session == before.id || agent.Node == "" || agent.State == runner.AgentAway) {
+		if installer.IsMissing(err) || err == nil && (agent.Session == before.id || agent.Node == "" || agent.State == model.AgentAway) {
 			return errors.New("the agent has not connected; it needs UDP 7444 to the daemons")
 		}
 		return err

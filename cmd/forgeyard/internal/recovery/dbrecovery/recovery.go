@@ -81,7 +81,7 @@ func (r Recovery) plan(ctx context.Context, patience time.Duration) (model.Datab
 	case p.Reason != "":
 	case db.Generation != v.Generation:
 		p.Reason = fmt.Sprintf("the database is at generation %d and Raft at %d: a recovery was interrupted", db.Generation, v.Generation)
-	case db.HighestFence.Above(store.Stamp{Generation: v.Generation, Epoch: v.Epoch}) || db.HighestEpoch > v.Epoch:
+	case db.HighestFence.Above(model.CommitStamp{Generation: v.Generation, Epoch: v.Epoch}), db.HighestEpoch > v.Epoch:
 		p.Reason = fmt.Sprintf("the database has seen epoch %d, above Raft's %d", db.HighestEpoch, v.Epoch)
 	}
 	for _, x := range v.Releases {

@@ -15,10 +15,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cluster/model"
-	"github.com/forgeyard/forgeyard/cluster/raftnode"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/storesite"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport/pki"
 )
 
@@ -40,22 +38,22 @@ type Source struct {
 
 // Plan describes the state that a recovery has found, and what it will do or has done.
 type Plan struct {
-	APIVersion string            `json:"apiVersion"`
-	Kind       string            `json:"kind"`
-	ClusterID  fsm.ClusterID     `json:"cluster_id"`
-	Node       string            `json:"node"`
-	Source     string            `json:"source"`
-	Position   raftnode.Position `json:"position"` // Position is the Raft log position of the state being recovered.
-	Peers      []Peer            `json:"peers"`
-	Writers    []string          `json:"database_writers"` // nodes that write to PostgreSQL right now
-	Database   store.Inspection  `json:"database"`
-	Store      model.StoreSurvey `json:"store"`
-	From       fsm.Generation    `json:"from_generation"`
-	To         fsm.Generation    `json:"to_generation"`
-	Epoch      fsm.Epoch         `json:"epoch"` // Every epoch after the recovery is higher than this one.
-	Notes      []string          `json:"notes"`
-	Files      []string          `json:"files"`               // Files lists the files to set aside.
-	SetAside   string            `json:"set_aside,omitempty"` // SetAside is the directory to which the files were moved.
+	APIVersion string                   `json:"apiVersion"`
+	Kind       string                   `json:"kind"`
+	ClusterID  fsm.ClusterID            `json:"cluster_id"`
+	Node       string                   `json:"node"`
+	Source     string                   `json:"source"`
+	Position   model.Position           `json:"position"` // Position is the Raft log position of the state being recovered.
+	Peers      []Peer                   `json:"peers"`
+	Writers    []string                 `json:"database_writers"` // nodes that write to PostgreSQL right now
+	Database   model.DatabaseInspection `json:"database"`
+	Store      model.StoreSurvey        `json:"store"`
+	From       fsm.Generation           `json:"from_generation"`
+	To         fsm.Generation           `json:"to_generation"`
+	Epoch      fsm.Epoch                `json:"epoch"` // Every epoch after the recovery is higher than this one.
+	Notes      []string                 `json:"notes"`
+	Files      []string                 `json:"files"`               // Files lists the files to set aside.
+	SetAside   string                   `json:"set_aside,omitempty"` // SetAside is the directory to which the files were moved.
 
 	old, next *fsm.State
 }
@@ -151,7 +149,7 @@ func (s *Stopped) readSource(from Source, p *Plan) (own fsm.View, err error) {
 			return own, errSnapshot.Because("%s belongs to cluster %s, but this node's certificate belongs to cluster %s",
 				from.Snapshot, v.ClusterID, p.ClusterID)
 		}
-		p.Source, p.Position = "snapshot "+from.Snapshot, raftnode.Position{Term: v.Term, Index: v.Index}
+		p.Source, p.Position = "snapshot "+from.Snapshot, model.Position{Term: v.Term, Index: v.Index}
 	case unreadable != nil || !own.Initialised():
 		return own, errNoState.Wrap(unreadable, "%s holds no usable Raft state", s.files.Dir)
 	default:

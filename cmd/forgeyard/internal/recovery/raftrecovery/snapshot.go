@@ -62,7 +62,7 @@ func export(state *fsm.State) (model.SnapshotExport, error) {
 	content, err := state.EncodeSnapshot()
 	return model.SnapshotExport{
 		APIVersion: apiVersion, Kind: "Snapshot", ClusterID: v.ClusterID, Generation: v.Generation, Epoch: v.Epoch, Feature: v.Feature,
-		Position: raftnode.Position{Term: v.Term, Index: v.Index}, SHA256: digest(content), Content: content,
+		Position: model.Position{Term: v.Term, Index: v.Index}, SHA256: digest(content), Content: content,
 	}, err
 }
 

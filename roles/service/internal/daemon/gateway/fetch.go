@@ -8,6 +8,7 @@ import (
 	"io"
 
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -75,7 +76,7 @@ func (g *Gateway) open(ctx context.Context, host string, f wire.Fetch) (io.ReadC
 	if f.AsksForDomains() {
 		return g.openDomains(ctx, host, f.Environment)
 	}
-	digest, err := artifact.ParseDigest(f.Digest)
+	digest, err := artifactmodel.ParseDigest(f.Digest)
 	if err != nil || model.CheckName(f.Environment) != nil || f.Offset < 0 {
 		return nil, errNotAssigned
 	}

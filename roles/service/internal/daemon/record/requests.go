@@ -17,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
 	"github.com/forgeyard/forgeyard/roles/artifact"
+	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -89,7 +90,7 @@ func NoRelease(project, version string) error {
 const ReleaseDeleted = "FY303"
 
 func (r Releases) read(ctx context.Context, f model.File) ([]byte, error) {
-	digest, err := artifact.ParseDigest(f.Digest)
+	digest, err := artifactmodel.ParseDigest(f.Digest)
 	if err != nil {
 		return nil, err
 	}
