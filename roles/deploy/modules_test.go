@@ -92,15 +92,15 @@ func TestRunIsCheckedAgainWhenANewPolicyRevisionGoesLive(t *testing.T) {
 	newer := answering("admission.a", `{"queue":"new"}`)
 	var spec runs.RunSpec
 	require.NoError(t, json.Unmarshal([]byte(aRun), &spec))
-	runs := runner.NewAPI(runner.APIConfig{Store: s.host.Store, Admit: func(ctx context.Context, spec runs.RunSpec, store func(runs.RunSpec, string) error) error {
+	admit := func(ctx context.Context, spec runs.RunSpec, store func(runs.RunSpec, string) error) error {
 		return s.daemon.Deployments().AdmitRun(ctx, spec, func(admitted runs.RunSpec, revision string) error {
 			if revisions = append(revisions, revision); len(revisions) == 1 {
 				s.deploy(newer)
 			}
 			return store(admitted, revision)
 		})
-	}})
-	id, _, err := runs.Submit(t.Context(), spec, "")
+	}
+	id, _, err := runner.NewAPI(runner.APIConfig{Store: s.host.Store, Admit: admit}).Submit(t.Context(), spec, "")
 	require.NoError(t, err)
 	require.Len(t, revisions, 2)
 	require.Equal(t, "new", ask[runs.Run](s.api, http.MethodGet, "/v1/runs/"+id, nil).Queue)
