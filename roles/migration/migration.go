@@ -20,6 +20,12 @@ import (
 	"github.com/forgeyard/forgeyard/transport"
 )
 
+// These are the kinds of [Step].
+const (
+	Backfill = model.Backfill
+	Contract = model.Contract
+)
+
 // Step is one migration step: either a backfill, which updates rows, or a contract step, which drops old schema.
 // Steps run in order, each once. Once a step has been shipped, every later Forgeyard version must keep listing it.
 type Step struct {
