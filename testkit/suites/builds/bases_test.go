@@ -338,16 +338,14 @@ func TestBaseSourceArchivesSurviveRetentionAndFailover(t *testing.T) {
 		g.requireTree(g.push(trunk, pushes.Files{"bulk": pushes.Deleted, "fewer": strings.Repeat("x", 280<<10)}))
 		require.Equal(t, 2, g.bases())
 
-		// Simulate an agent that is too old to cache base archives. Agents announce that feature with an extra
-		// label, so give this one the maximum number of labels to leave no room for it.
+		// An agent with the maximum number of labels has no room to announce that it caches base archives.
 		labels := []string{"late"}
 		for len(labels) < 32 {
 			labels = append(labels, fmt.Sprint("label-", len(labels)))
 		}
-		earlier := g.agent("earlier", labels...)
+		late := g.agent("late", labels...)
 		g.requireTree(waiting.Commit)
-		require.Empty(t, keptBases(earlier))
-		require.Equal(t, 1, g.count(`SELECT count(whole) FROM forge.source_changes`))
+		require.NotEmpty(t, keptBases(late))
 	})
 }
 

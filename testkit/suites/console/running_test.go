@@ -124,7 +124,7 @@ func TestConsoleShowsARunningService(t *testing.T) {
 	b.await("main", "missing closing )")
 	b.open(page + "/log?log=requests&grep=/fail")
 	b.await("#log", "500 GET")
-	b.open(page + "?output=" + m.Hosts()[1].Name)
+	b.open(page + "/log?host=" + m.Hosts()[1].Name)
 	b.await("h1", "Log of the environment shop/staging")
 	m.Hosts()[1].Partition()
 	b.open(page + "/log?grep=coupons|listening")
