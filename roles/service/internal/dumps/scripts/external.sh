@@ -42,17 +42,17 @@ refuse_connection() {
 	interrupted "the server cannot be reached: $cause"
 }
 
-# check_session refuses a pooler that gives one backend to two sessions, or two backends to one.
+# check_session refuses a pooler that gives one backend to two sessions, or two backends to one. A busy pooler can pass
+# one round by chance, and pg_dump would then leave its empty search_path in one of the application's connections.
 check_session() {
-	pids=$(sql 2>&1 <<'END'
-SELECT pg_backend_pid();
-\! psql -XAtqw -c 'SELECT pg_backend_pid()' </dev/null
-SELECT pg_backend_pid();
-END
-	) || refuse_connection "$pids"
-	set -- $(printf '%s\n' "$pids" | grep -x '[0-9][0-9]*')
-	[ $# = 3 ] || refuse_connection "$pids"
-	[ "$1" = "$3" ] && [ "$1" != "$2" ] || refuse_pooler
+	pids=$(for _ in 1 2 3 4 5 6 7 8; do
+		printf '%s\n' 'SELECT pg_backend_pid();' 'SELECT pg_backend_pid();' \
+			'\! psql -XAtqw -c "SELECT -pg_backend_pid()" </dev/null' 'SELECT pg_backend_pid();'
+	done | sql 2>&1) || refuse_connection "$pids"
+	[ "$(printf '%s\n' "$pids" | grep -cx -e '-[0-9][0-9]*')" = 8 ] || refuse_connection "$pids"
+	own=$(printf '%s\n' "$pids" | grep -x '[0-9][0-9]*' | sort -u)
+	case $own in *[!0-9]*) refuse_pooler ;; esac
+	if printf '%s\n' "$pids" | grep -qx -e "-$own"; then refuse_pooler; fi
 }
 
 # leave_database makes a database the present one that is not ours, because no session can rename its own.
