@@ -4,17 +4,12 @@ package config
 
 import (
 	"errors"
-	"regexp"
 	"strings"
+
+	"github.com/forgeyard/forgeyard/cluster/config/pgurl"
 )
 
-var keywordForm = regexp.MustCompile(`^[a-z_]+\s*=`)
-
 const dsnHint = "write postgres://USER:PASSWORD@HOST:5432/DATABASE, or host=… user=… dbname=…"
-
-func isURL(dsn string) bool {
-	return strings.HasPrefix(dsn, "postgres://") || strings.HasPrefix(dsn, "postgresql://")
-}
 
 // checkDSN returns an error if dsn is not a connection string. The error never quotes dsn.
 func checkDSN(dsn string) error {
@@ -25,7 +20,7 @@ func checkDSN(dsn string) error {
 		return errors.New("has quotes inside the value; remove them")
 	case strings.HasPrefix(dsn, "jdbc:"):
 		return errors.New("is a JDBC URL; remove \"jdbc:\"")
-	case !isURL(dsn) && !keywordForm.MatchString(dsn):
+	case !pgurl.IsURL(dsn) && !pgurl.IsKeywords(dsn):
 		return errors.New("is not a PostgreSQL connection string")
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/cluster/config/pgurl"
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/transport/textfile"
@@ -166,7 +167,7 @@ func redact(dsn string) string {
 	if checkDSN(dsn) != nil {
 		return hidden
 	}
-	if !isURL(dsn) {
+	if !pgurl.IsURL(dsn) {
 		return keywordPassword.ReplaceAllString(dsn, "$1="+hidden)
 	}
 	u, err := url.Parse(dsn)

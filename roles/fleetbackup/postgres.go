@@ -10,7 +10,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net/url"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -23,6 +23,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/forgeyard/forgeyard/cluster/config/pgurl"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
@@ -94,12 +95,19 @@ func (f *toolFinder) onPath() []clientTools {
 	return []clientTools{{filepath.Dir(path), f.major}}
 }
 
-var libpqOption = regexp.MustCompile(`(?:[?&\s]|^)(sslmode|sslrootcert|sslcert|sslkey|sslsni|channel_binding|options)\s*=\s*('[^']*'|[^\s&]+)`)
-
 // libpqVariables translates a connection string into libpq's environment variables. Passing the string as an
 // argument would expose its password in the process list, and libpq would reject the options that only pgx knows.
 func libpqVariables(dsn string) (map[string]string, error) {
-	cfg, err := pgconn.ParseConfig(dsn)
+	given, err := pgurl.Parse(dsn)
+	if err != nil {
+		return nil, err
+	}
+	env, err := given.Variables()
+	if err != nil {
+		return nil, err
+	}
+	// The driver adds its defaults, and the files of passwords and services.
+	cfg, err := pgconn.ParseConfig(given.URL())
 	if err != nil {
 		return nil, err
 	}
@@ -109,27 +117,18 @@ func libpqVariables(dsn string) (map[string]string, error) {
 			hosts, ports = append(hosts, other.Host), append(ports, port)
 		}
 	}
-	env := map[string]string{
+	maps.Copy(env, map[string]string{
 		"PGHOST": strings.Join(hosts, ","), "PGPORT": strings.Join(ports, ","), "PGUSER": cfg.User, "PGPASSWORD": cfg.Password, "PGDATABASE": cfg.Database,
 		"PGTARGETSESSIONATTRS": "read-write", "PGCONNECT_TIMEOUT": "15",
+	})
+	if root := cmp.Or(given["sslrootcert"], os.Getenv("PGSSLROOTCERT")); root != "" {
+		given["sslrootcert"] = root
 	}
-	for _, m := range libpqOption.FindAllStringSubmatch(dsn, -1) {
-		value := strings.Trim(m[2], "'")
-		if unescaped, err := url.QueryUnescape(value); err == nil && strings.HasPrefix(dsn, "postgres") {
-			value = unescaped
-		}
-		env["PG"+strings.ToUpper(strings.ReplaceAll(m[1], "_", ""))] = value
+	if given.TrustsSystem() {
+		env["PGSSLMODE"] = given.Mode()
+		env["PGSSLROOTCERT"], err = pgurl.SystemAuthorities()
 	}
-	// pgx trusts the system's CAs by default, but libpq before version 16 must be given the path of the CA file.
-	if root := cmp.Or(env["PGSSLROOTCERT"], os.Getenv("PGSSLROOTCERT")); root == "system" || root == "" && strings.HasPrefix(env["PGSSLMODE"], "verify") {
-		env["PGSSLMODE"] = cmp.Or(env["PGSSLMODE"], "verify-full")
-		for _, bundle := range []string{"/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/certs/ca-certificates.crt"} {
-			if _, err := os.Stat(bundle); err == nil {
-				env["PGSSLROOTCERT"] = bundle
-			}
-		}
-	}
-	return env, nil
+	return env, err
 }
 
 // run runs a PostgreSQL client program, such as pg_restore. The returned error includes the program's standard error.

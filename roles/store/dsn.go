@@ -4,48 +4,36 @@ package store
 
 import (
 	"errors"
-	"regexp"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/forgeyard/forgeyard/cluster/config/pgurl"
 )
 
-var errMalformedDSN = errors.New("the connection string is malformed; " +
-	"in a URL, write special characters of the password as %40 for @, %2F for /, %23 for # and so on")
-
-// addressInName matches a database name that contains a host address, such as "word@db.example.org/shop". Such a name results from a URL whose password was
-// not escaped.
-var addressInName = regexp.MustCompile(`@.*[/:]`)
-
-// parseDSN is like pgxpool.ParseConfig, but rejects a URL whose password contains an unescaped @ or /. pgx
-// would mistake the rest of the password for the host or database name, and leak it in every connection error.
+// parseDSN is like pgxpool.ParseConfig, but obeys or refuses other drivers' parameters about TLS. It also rejects a URL
+// whose password contains an unescaped @ or /, the rest of which pgx would leak in every connection error.
 func parseDSN(dsn string) (*pgxpool.Config, error) {
-	cfg, err := pgxpool.ParseConfig(dsn)
+	if dsn == "" { // The driver then takes everything from libpq's variables.
+		return pgxpool.ParseConfig(dsn)
+	}
+	dsn, err := pgurl.Normalize(dsn)
 	if err != nil {
 		return nil, err
 	}
-	isURL := strings.HasPrefix(dsn, "postgres://") || strings.HasPrefix(dsn, "postgresql://")
-	misread := addressInName.MatchString(cfg.ConnConfig.Database)
-	for _, server := range append([]*pgconn.FallbackConfig{{Host: cfg.ConnConfig.Host}}, cfg.ConnConfig.Fallbacks...) {
-		isSocketDirectory := strings.HasPrefix(server.Host, "/")
-		misread = misread || !isSocketDirectory && strings.Contains(server.Host, "@")
-	}
-	if isURL && misread {
-		return nil, errMalformedDSN
-	}
-	return cfg, nil
+	return pgxpool.ParseConfig(dsn)
 }
 
 // CheckDSN returns an error if the driver cannot parse a connection string. The error contains no password.
 func CheckDSN(dsn string) error {
 	_, err := parseDSN(dsn)
-	if err == nil {
-		return nil
+	if _, isDrivers := errors.AsType[*pgconn.ParseConfigError](err); !isDrivers {
+		return err
 	}
 	// The driver's error quotes the connection string, and may quote parts of a malformed password.
 	if _, cause, ok := strings.Cut(err.Error(), "`: "); ok && !strings.ContainsAny(cause, "\"`") && !strings.Contains(cause, "port") {
 		return errors.New(cause)
 	}
-	return errMalformedDSN
+	return pgurl.ErrMalformed
 }

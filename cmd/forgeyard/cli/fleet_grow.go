@@ -135,6 +135,7 @@ func (f *fleetApp) checkGrowth(o *growFlags) (err error) {
 	}
 	if !o.Private.IsValid() {
 		o.Database.Admin = strings.TrimSpace(cmp.Or(o.Database.Admin, f.IO.Getenv(adminURLVariable)))
+		normalizeURLs(&o.Database.Admin)
 	}
 	balancers := services.Balancers{ProxyProtocol: o.Balancers}
 	_, invalid := balancers.ProxyProtocolRanges()

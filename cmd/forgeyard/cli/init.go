@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/config/pgurl"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
@@ -43,10 +44,21 @@ func databaseFlags(f *pflag.FlagSet, d *setup.Database) {
 
 func (a *app) checkDatabaseFlags(d *setup.Database) error {
 	d.Admin = strings.TrimSpace(cmp.Or(d.Admin, a.IO.Getenv(adminURLVariable)))
+	normalizeURLs(&d.Admin, &d.Owner, &d.App)
 	if (d.Owner == "") != (d.App == "") {
 		return shell.Usagef("give both", "--postgres-owner and --postgres-app must be given together")
 	}
 	return nil
+}
+
+// normalizeURLs rewrites the connection strings that our driver would not take as they are. It leaves an invalid one
+// to the step that first uses it, whose error says which one it is.
+func normalizeURLs(urls ...*string) {
+	for _, text := range urls {
+		if plain, err := pgurl.Normalize(*text); err == nil {
+			*text = plain
+		}
+	}
 }
 
 func setupError(err error) error {

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/cluster/config/pgurl"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
@@ -73,13 +74,15 @@ func (f Fleet) readURL(ctx context.Context, p installFacts) (url string, err err
 			return "", err
 		}
 	}
-	url = strings.TrimSpace(url)
-	isStored := slices.Contains(p.serverSecrets, name)
-	if strings.HasPrefix(url, "postgres://") || strings.HasPrefix(url, "postgresql://") || url == "" && isStored {
-		return url, nil
+	url = pgurl.Unwrap(url)
+	if url == "" && slices.Contains(p.serverSecrets, name) {
+		return "", nil
 	}
-	return "", errFiles.Because("%s needs a URL like postgres://ROLE:PASSWORD@HOST:PORT/DATABASE; nothing was changed",
-		p.Name).Hinted("repeat the command, and type it, or add %s to the file of the backup's secrets", name)
+	if _, err := pgurl.Parse(url); err != nil {
+		return "", errFiles.Because("the URL for %s cannot be used: %v; nothing was changed", p.Name, err).
+			Hinted("repeat the command, and type it, or add %s to the file of the backup's secrets", name)
+	}
+	return url, nil
 }
 
 // externalSteps gives the application the database only after a backup has shown that the URL works.

@@ -22,7 +22,7 @@ func (m *mover) createRole(ctx context.Context) error {
 	created.role = m.plan.Name
 	role := identifier(created.role)
 	err := m.target.exec(ctx, "", "CREATE ROLE "+role+" LOGIN CREATEDB", created.comment(),
-		"GRANT "+role+" TO CURRENT_USER")
+		pglogin.GrantToSelf(created.role))
 	if err != nil {
 		return fmt.Errorf("the role %s cannot be created: %w", created.role, err)
 	}
@@ -72,7 +72,7 @@ func (m *mover) createDatabase(ctx context.Context) (refusedSettings []string, e
 		}
 		m.openSchemas(ctx, conn)
 		refusedSettings = m.copySettings(ctx, conn)
-		return ctx.Err()
+		return m.keepMeanings(ctx, conn)
 	})
 	return refusedSettings, err
 }
@@ -169,6 +169,9 @@ func (m *mover) copySettings(ctx context.Context, conn *pgx.Conn) (refused []str
 	for _, setting := range m.plan.facts.source.Settings {
 		// FROM CURRENT takes the value as it is stored, so a list such as search_path needs no quoting.
 		name, value, _ := strings.Cut(setting, "=")
+		if _, isKept := m.plan.facts.source.Meanings[name]; isKept {
+			continue
+		}
 		err := exec(ctx, conn, fmt.Sprintf("SELECT set_config(%s, %s, true)", literal(name), literal(value)),
 			fmt.Sprintf("ALTER DATABASE %s SET %s FROM CURRENT", identifier(m.plan.Name), identifier(name)))
 		if err != nil {

@@ -79,7 +79,7 @@ func (m *mover) observe(ctx context.Context) (f facts, err error) {
 	if f.source, err = m.inspect(ctx, cmp.Or(m.Database, cmp.Or(f.namedDatabases()...))); err != nil {
 		return f, err
 	}
-	if f.server, err = m.target.inspect(ctx, f.record.role, f.source.Locale); err != nil {
+	if f.server, err = m.target.inspect(ctx, f.record.role, f.source); err != nil {
 		return f, err
 	}
 	if plan, refusal := decide(f); refusal == nil {

@@ -46,6 +46,8 @@ type Plan struct {
 	Bytes  int64  `json:"bytes,omitempty"`
 	// Stops lists the applications that do not serve during the copy.
 	Stops []string `json:"stops,omitempty"`
+	// Keeps describes the old settings, such as the time zone, that the database keeps against the new server's.
+	Keeps []string `json:"keeps,omitempty"`
 	// Secrets lists the secrets that get the new URL, by application.
 	Secrets  map[string][]string `json:"secrets,omitempty"`
 	Warnings []string            `json:"warnings,omitempty"`
@@ -74,6 +76,9 @@ func (p Plan) Lines() (lines []string) {
 			line += ", and is closed during the copy; a rehearsal comes first, while it serves"
 		}
 		lines = append(lines, line)
+	}
+	for _, setting := range p.Keeps {
+		lines = append(lines, "the database keeps its "+setting)
 	}
 	for _, warning := range p.Warnings {
 		lines = append(lines, "warning: "+warning)
@@ -108,7 +113,7 @@ func decide(f facts) (Plan, error) {
 	}
 	for _, part := range []func() error{
 		p.checkApplications, p.checkURLsWereRead, p.chooseName, p.checkSource, p.checkServer, p.chooseLocale,
-		p.checkRoom, p.chooseURLs,
+		p.compareMeanings, p.checkRoom, p.chooseURLs,
 	} {
 		if err := part(); err != nil {
 			return p, err

@@ -39,6 +39,7 @@ type source struct {
 	Settings       []string // NAME=VALUE of ALTER DATABASE and ALTER ROLE; a later one wins
 	Tuned          []string // the names of the settings of ALTER SYSTEM
 	Replication    []string
+	Meanings       meanings
 }
 
 type extension struct{ Name, Schema string }

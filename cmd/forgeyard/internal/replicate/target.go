@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/forgeyard/forgeyard/cluster/config/pgurl"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/recipe"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup/pglogin"
@@ -31,10 +32,14 @@ type target struct {
 }
 
 func newTarget(address, authorityFile string) (*target, error) {
-	u, err := url.Parse(strings.TrimSpace(address))
-	if err != nil || u.Scheme != "postgres" && u.Scheme != "postgresql" || u.User == nil {
+	login, err := pgurl.Parse(address)
+	if err != nil {
+		return nil, errRefused.Because("the URL of --postgres cannot be used: %v", err).Hinted("correct it")
+	}
+	u, err := url.Parse(login.URL())
+	if err != nil || u.User == nil {
 		return nil, errRefused.Because("--postgres is not like postgres://USER:PASSWORD@HOST:5432/postgres").
-			Hinted("in the password, write special characters as %%40, %%23 and so on")
+			Hinted("name the server and its administrator")
 	}
 	t, options := &target{admin: *u}, u.Query()
 	if file := cmp.Or(authorityFile, options.Get("sslrootcert")); file != "" && file != "system" {
@@ -151,7 +156,8 @@ type server struct {
 	HasICU     bool
 	Leftover   int64 // the size of an earlier attempt's database, which the rehearsal drops first
 	// locales maps the source's names of locales to this server's, if it has them.
-	locales map[string]string
+	locales  map[string]string
+	meanings meanings
 }
 
 const serverSQL = `
@@ -163,14 +169,17 @@ SELECT json_build_object('major', current_setting('server_version_num')::int / 1
 		WHERE datname = $1 AND has_database_privilege(oid, 'CONNECT')),
 	'hasICU', EXISTS (SELECT FROM pg_collation WHERE collprovider = 'i'))`
 
-func (t *target) inspect(ctx context.Context, leftover string, wanted locale) (s server, err error) {
+func (t *target) inspect(ctx context.Context, leftover string, old source) (s server, err error) {
 	err = t.with(ctx, "", func(conn *pgx.Conn) error {
 		if err := conn.QueryRow(ctx, serverSQL, leftover).Scan(&s); err != nil {
 			return err
 		}
 		_, s.Encrypted = conn.PgConn().Conn().(*tls.Conn)
+		if s.meanings, err = readMeanings(ctx, conn, old.Meanings); err != nil {
+			return err
+		}
 		s.locales = map[string]string{}
-		for _, name := range []string{wanted.Collate, wanted.Ctype} {
+		for _, name := range []string{old.Locale.Collate, old.Locale.Ctype} {
 			for _, spelling := range spellings(name) {
 				// Any role may set lc_time, and the server refuses a locale that its system lacks.
 				if exec(ctx, conn, "SELECT set_config('lc_time', "+literal(spelling)+", true)") == nil {

@@ -7,7 +7,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"net/url"
 	"path/filepath"
 	"strings"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/forgeyard/forgeyard/cluster/config"
+	"github.com/forgeyard/forgeyard/cluster/config/pgurl"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup/pglogin"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/migrations"
@@ -125,16 +125,12 @@ func (d Database) saveGenerated(db *database, dir string) error {
 
 // roleURL returns the administrator's URL with the user, password and database replaced. Options such as sslmode are kept.
 func (d Database) roleURL(role, password string) (string, error) {
-	u, err := url.Parse(d.Admin)
-	if err != nil || u.Scheme != "postgres" && u.Scheme != "postgresql" {
-		return "", errors.New("--postgres must be postgres://USER:PASSWORD@HOST:5432/postgres, with special characters written as %40, %23 and so on")
+	login, err := pgurl.Parse(d.Admin)
+	if err != nil {
+		return "", fmt.Errorf("--postgres: %w", err)
 	}
-	options := u.Query()
-	for _, key := range []string{"user", "password", "dbname"} {
-		options.Del(key)
-	}
-	u.User, u.Path, u.RawQuery = url.UserPassword(role, password), "/"+d.Name, strings.ReplaceAll(options.Encode(), "+", "%20")
-	return u.String(), nil
+	login["user"], login["password"], login["dbname"] = role, password, d.Name
+	return login.URL(), nil
 }
 
 func passwordOf(dsn string) string {
@@ -171,7 +167,7 @@ func (db *database) statements() ([]statement, error) {
 		role(app, db.app), role(owner, db.owner),
 		{sql: "GRANT " + app + " TO " + owner, done: "SELECT pg_has_role('" + owner + "', '" + app + "', 'USAGE')"},
 		// PostgreSQL lets a user create a database owned by a role only if the user is a member of that role.
-		{sql: "GRANT " + owner + " TO CURRENT_USER", done: created + " OR pg_has_role('" + owner + "', 'USAGE')"},
+		{sql: pglogin.GrantToSelf(owner), done: created + " OR pg_has_role('" + owner + "', 'USAGE')"},
 		// Use template0, because the server's default encoding may not be UTF8, and only template0 allows choosing a different one.
 		{sql: "CREATE DATABASE " + pgx.Identifier{cfg.Database}.Sanitize() + " OWNER " + owner + " ENCODING 'UTF8' TEMPLATE template0", done: created},
 	}, nil

@@ -6,14 +6,14 @@ package setup
 import (
 	"path/filepath"
 
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup/pglogin"
+	"github.com/forgeyard/forgeyard/cluster/config/pgurl"
 	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
 // keepFiles copies the files that a database role's connection string refers to into the fleet's folder. It returns the
 // connection string with the paths of the copies.
 func keepFiles(dir, role, dsn string) (string, error) {
-	return pglogin.MoveFiles(dsn, func(option, path string) (string, error) {
+	return pgurl.MoveFiles(dsn, func(option, path string) (string, error) {
 		kept := filepath.Join(dir, "postgres", role+"-"+option+".pem")
 		content, err := textfile.Read(path)
 		if err != nil {
@@ -38,7 +38,7 @@ func databaseFiles(dir, role string) (map[string][]byte, error) {
 		return nil, err
 	}
 	files := map[string][]byte{}
-	dsn, err = pglogin.MoveFiles(dsn, func(_, path string) (_ string, err error) {
+	dsn, err = pgurl.MoveFiles(dsn, func(_, path string) (_ string, err error) {
 		name := "postgres-" + filepath.Base(path)
 		files[name], err = textfile.Read(path)
 		return "/etc/forgeyard/" + name, err

@@ -4,13 +4,12 @@ package dumps
 
 import (
 	"crypto/sha256"
-	"errors"
 	"fmt"
-	"net/url"
 	"path"
 	"strconv"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/cluster/config/pgurl"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -27,87 +26,17 @@ type Database struct {
 	env     map[string]string
 }
 
-// parameters maps the parameters of a URL to libpq's variables. Others belong to some driver, and are ignored.
-var parameters = map[string]string{
-	"host": "PGHOST", "hostaddr": "PGHOSTADDR", "port": "PGPORT", "dbname": "PGDATABASE", "user": "PGUSER",
-	"password": "PGPASSWORD", "channel_binding": "PGCHANNELBINDING", "connect_timeout": "PGCONNECT_TIMEOUT",
-	"options": "PGOPTIONS", "sslmode": "PGSSLMODE", "sslnegotiation": "PGSSLNEGOTIATION", "sslcert": "PGSSLCERT",
-	"sslkey": "PGSSLKEY", "sslrootcert": "PGSSLROOTCERT", "sslcrl": "PGSSLCRL", "sslsni": "PGSSLSNI",
-	"ssl_min_protocol_version": "PGSSLMINPROTOCOLVERSION", "require_auth": "PGREQUIREAUTH",
-	"gssencmode": "PGGSSENCMODE", "target_session_attrs": "PGTARGETSESSIONATTRS",
-}
-
-// errURL never quotes the URL, because that has a password.
-var errURL = errors.New("it is not a URL like postgres://ROLE:PASSWORD@HOST:PORT/DATABASE, " +
-	"in which characters such as @, / and % in the password are percent-encoded")
-
-// Open returns the database that a URL names. The URL is split into variables, because libpq accepts a whole one only
-// as an argument, which every process could read.
+// Open returns the database that a URL names.
 func Open(s model.Service, x model.External, address string) (Database, error) {
-	env, err := parseURL(strings.TrimSpace(address))
+	login, err := pgurl.Parse(address)
+	var env map[string]string
+	if err == nil {
+		env, err = variables(login, x.Authority)
+	}
 	if err != nil {
 		return Database{}, fmt.Errorf("the secret %s cannot be used: %w", x.URLSecret, err)
 	}
-	// Linux limits each variable to 128 KiB, and a provider's bundle is larger.
-	const partSize = 100 << 10
-	for i, rest := 1, x.Authority; rest != ""; i++ {
-		n := min(len(rest), partSize)
-		env["AUTHORITY_"+strconv.Itoa(i)], rest = rest[:n], rest[n:]
-	}
-	env["STEM"] = stem(env["PGDATABASE"])
 	return Database{service: s, env: env}, nil
-}
-
-// parseURL does not use net/url for the whole URL, because libpq accepts a list of hosts with ports.
-func parseURL(address string) (map[string]string, error) {
-	scheme, rest, _ := strings.Cut(address, "://")
-	if scheme != "postgres" && scheme != "postgresql" {
-		return nil, errURL
-	}
-	login := ""
-	if at := strings.IndexAny(rest, "@/"); at >= 0 && rest[at] == '@' {
-		login, rest = rest[:at], rest[at+1:]
-	}
-	rest, query, _ := strings.Cut(rest, "?")
-	servers, name, _ := strings.Cut(rest, "/")
-	user, password, _ := strings.Cut(login, ":")
-	var hosts, ports []string
-	for server := range strings.SplitSeq(servers, ",") {
-		host, port := server, ""
-		if colon := strings.LastIndex(server, ":"); colon > strings.LastIndex(server, "]") {
-			host, port = server[:colon], server[colon+1:]
-		}
-		if strings.Contains(host+name, "@") || strings.Trim(port, "0123456789") != "" {
-			return nil, errURL
-		}
-		hosts, ports = append(hosts, strings.Trim(host, "[]")), append(ports, port)
-	}
-	env := map[string]string{
-		"PGHOST": strings.Join(hosts, ","), "PGPORT": strings.Join(ports, ","),
-		"PGDATABASE": name, "PGUSER": user, "PGPASSWORD": password,
-	}
-	for pair := range strings.SplitSeq(query, "&") {
-		key, value, _ := strings.Cut(pair, "=")
-		if variable, known := parameters[key]; known {
-			env[variable] = value
-		} else if pair == "ssl=true" && env["PGSSLMODE"] == "" {
-			env["PGSSLMODE"] = "require"
-		}
-	}
-	for variable, escaped := range env {
-		value, err := url.PathUnescape(escaped)
-		if err != nil || strings.ContainsAny(value, "\x00\n") {
-			return nil, errURL
-		}
-		env[variable] = value
-	}
-	if env["PGHOST"] == "" || env["PGUSER"] == "" {
-		return nil, errURL
-	}
-	if env["PGDATABASE"] == "" {
-		env["PGDATABASE"] = env["PGUSER"]
-	}
-	return env, nil
 }
 
 // stem returns the start of the names of the databases that a restore creates. PostgreSQL cuts a name at 63 bytes.

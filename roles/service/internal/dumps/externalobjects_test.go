@@ -96,8 +96,8 @@ func TestExternalRestoreRefusesAPreparedTransactionBeforeItLoads(t *testing.T) {
 func TestExternalURLWithAnotherDriversOptionIsRefusedAtOnce(t *testing.T) {
 	sample.Long(t)
 	m := newManaged(t)
-	m.open(m.url("shop") + "&sslmode=no-verify")
-	m.refuses(m.db.Check(false), "no-verify")
+	m.open(m.url("shop") + "&target_session_attrs=master")
+	m.refuses(m.db.Check(false), "master")
 }
 
 func TestCopyLoadsADumpWhoseLocaleItsImageLacks(t *testing.T) {

@@ -1,5 +1,7 @@
 # This script prints what the new server must offer, as the JSON of the type source. It changes nothing.
 
+unset PGTZ PGDATESTYLE # They would hide what the applications' sessions get.
+
 # The database postgres always exists, so it counts only if it has tables.
 tables=$(ask_source -d postgres -c 'SELECT count(*) FROM pg_stat_user_tables' 2>/dev/null || echo 0)
 ask_source -v main="$main" -v tables="$tables" <<'END'
@@ -19,6 +21,8 @@ SELECT json_build_object(
 	'settings', ARRAY(SELECT unnest(setconfig) FROM pg_db_role_setting
 		WHERE setdatabase IN (0, d.oid) AND setrole IN (0, (SELECT oid FROM pg_roles WHERE rolname = current_user))
 		ORDER BY setrole <> 0, setdatabase <> 0),
+	'meanings', (SELECT json_object_agg(name, setting) FROM pg_settings WHERE name IN ('TimeZone', 'DateStyle',
+		'IntervalStyle', 'timezone_abbreviations', 'default_text_search_config')),
 	'tuned', ARRAY(SELECT name FROM pg_file_settings WHERE sourcefile LIKE '%postgresql.auto.conf' ORDER BY 1),
 	'replication', ARRAY(SELECT 'the logical slot ' || slot_name FROM pg_replication_slots WHERE database = datname
 		UNION ALL SELECT 'the subscription ' || subname FROM pg_subscription WHERE subdbid = d.oid))

@@ -1,4 +1,4 @@
-// Package pglogin handles the parts of a login to PostgreSQL: the files that a connection string names, and password hashes.
+// Package pglogin handles the parts of a login to PostgreSQL: password hashes, and the wait for a standby.
 package pglogin
 
 import (
@@ -9,35 +9,10 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"net/url"
 	"regexp"
-	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 )
-
-var fileOption = regexp.MustCompile(`([?&\s]|^)(sslrootcert|sslcert|sslkey)\s*=\s*('[^']*'|[^\s&]+)`)
-
-// MoveFiles calls move for each file path in a connection string, and returns the string with the paths replaced by the results.
-func MoveFiles(dsn string, move func(option, path string) (string, error)) (moved string, err error) {
-	isURL := strings.HasPrefix(dsn, "postgres://") || strings.HasPrefix(dsn, "postgresql://")
-	moved = fileOption.ReplaceAllStringFunc(dsn, func(text string) string {
-		m := fileOption.FindStringSubmatch(text)
-		path := strings.Trim(m[3], "'")
-		if unescaped, err := url.QueryUnescape(path); isURL && err == nil {
-			path = unescaped
-		}
-		if path == "system" || path == "" || err != nil {
-			return text
-		}
-		path, err = move(m[2], path)
-		if isURL {
-			return m[1] + m[2] + "=" + strings.NewReplacer("%2F", "/", "+", "%20").Replace(url.QueryEscape(path))
-		}
-		return m[1] + m[2] + "='" + path + "'"
-	})
-	return moved, err
-}
 
 // ScramVerifier returns the hash that PostgreSQL stores for a password (RFC 5803). Sending the hash keeps the password from a DBA and from the server's log.
 func ScramVerifier(password string) string {
@@ -62,3 +37,9 @@ func RefusesHashes(err error) bool {
 }
 
 var plainPassword = regexp.MustCompile(`(?i)plain[ -]?text|(hashed|encrypted) password`)
+
+// GrantToSelf returns a statement that makes the session's role a member of another, whose name must need no quotes.
+// It names both roles, because GRANT with CURRENT_USER crashes some of Supabase's servers.
+func GrantToSelf(role string) string {
+	return "DO $$ BEGIN EXECUTE format('GRANT %I TO %I', '" + role + "', current_user); END $$"
+}

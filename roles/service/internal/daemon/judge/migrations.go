@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/cluster/config/pgurl"
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -159,7 +160,7 @@ var databaseSecret = lazyregexp.New(`(^|_)(DATABASE|DB|POSTGRES|POSTGRESQL|PG|DA
 // namesDatabaseServer reports whether a revision has a variable or a secret with which to reach a database server.
 func namesDatabaseServer(rev model.Revision) bool {
 	for _, value := range rev.Env {
-		if strings.HasPrefix(value, "postgres://") || strings.HasPrefix(value, "postgresql://") {
+		if pgurl.IsAnyURL(value) {
 			return true
 		}
 	}
