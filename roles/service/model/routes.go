@@ -4,6 +4,7 @@
 package model
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -87,6 +88,10 @@ func (s Settings) checkRoute(prefix, target string) error {
 	switch {
 	case twice && bare != prefix:
 		return fmt.Errorf("%s and %s are the same path; remove one", bare, prefix)
+	case strings.Contains(prefix, "/:") && target != NoRoute:
+		before, _, _ := strings.Cut(prefix, "/:")
+		return fmt.Errorf("%s has a placeholder, which would match only itself; a route includes all paths below it, "+
+			"so name the part before the placeholder, such as %s", prefix, cmp.Or(before, "/api"))
 	case reserved >= 0:
 		return fmt.Errorf("%s overlaps %s, which the proxy answers itself; name a path beside it",
 			prefix, reservedPaths[reserved])

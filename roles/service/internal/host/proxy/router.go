@@ -4,16 +4,19 @@ package proxy
 
 import (
 	"net/http"
+	"slices"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/access"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/exchange"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/paths"
 )
 
 // router handles the requests for the domains of an environment with routes. It never changes.
 type router struct {
-	owner   *environment
-	table   paths.Table
+	table paths.Table
+	// In these maps, "" stands for the owner. Its rules apply to every path, so it has an empty gate here.
 	targets map[string]http.Handler
+	gates   map[string]*access.Gate
 	refusal http.Handler
 }
 
@@ -23,30 +26,32 @@ func (p *Proxy) routing(owner *environment, routes map[string]string) http.Handl
 	if len(routes) == 0 {
 		return owner
 	}
-	r := &router{owner: owner, table: paths.NewTable(routes), targets: map[string]http.Handler{}}
+	r := &router{
+		table: paths.NewTable(routes), targets: map[string]http.Handler{"": owner}, gates: map[string]*access.Gate{"": {}},
+	}
 	r.refusal = owner.entrance(http.HandlerFunc(refuseAmbiguous), &owner.gate)
 	for _, name := range routes {
 		target := p.environment(name)
 		r.targets[name] = target.entrance(target.content, &owner.gate, &target.gate)
+		r.gates[name] = &target.gate
 	}
 	return r
 }
 
 func (r *router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
-	switch target, ok := r.table.Target(req); {
-	case !ok:
+	choice, ok := r.table.Choose(req)
+	hasOtherRules := func(other string) bool { return !r.gates[other].HasRulesOf(r.gates[choice.Target]) }
+	if !ok || slices.ContainsFunc(choice.IgnoringCase, hasOtherRules) {
 		r.refusal.ServeHTTP(w, req)
-	case target == "":
-		r.owner.ServeHTTP(w, req)
-	default:
-		r.targets[target].ServeHTTP(w, req)
+		return
 	}
+	r.targets[choice.Target].ServeHTTP(w, req)
 }
 
 func refuseAmbiguous(w http.ResponseWriter, _ *http.Request) {
 	x := exchange.Of(w)
 	x.Local = true
 	x.SkipCount()
-	http.Error(w, "this path is ambiguous; write it without dot segments, doubled slashes or needless escapes",
-		http.StatusBadRequest)
+	http.Error(w, "this path is ambiguous; check its case, "+
+		"and write it without dot segments, doubled slashes or needless escapes", http.StatusBadRequest)
 }

@@ -81,11 +81,24 @@ func TestAmbiguousPathsAreRefused(t *testing.T) {
 		"//api", "/./api", "/x/../api", "/%61pi", "/api%2Fx", "/api;x/y", `/api\x`, "/api#x", "/api%00",
 		"/api/../x", "/api/%2e%2E/x", "/api/..%2fx", "/api/%252e%252e/x", "/api/..;/x", `/api/..\x`, "/api/%5c..%5cx",
 		"/api//admin", "/api/%61dmin", "/api/x/../admin", "/api/a%2Fb/%2e%2e/%2e%2e/x", "/api/../x//../api/y",
+		"/api/a%2Fb/../..%2Finternal", "/api/a%252Fb/..%2F..%252Finternal", "/api/x%5Cy/../..%5Cinternal",
 		"/api/..#/api", "https://shop.test/api/../x", "/api/" + strings.Repeat(`%2e;\%255c`, 5000),
 	} {
 		require.Equal(t, http.StatusBadRequest, askShop(p, stranger, target, nil).Code, target)
 	}
 	require.Empty(t, p.TakeCounts(), "such requests are no errors of any environment")
+}
+
+func TestPathInAnotherCaseIsRefusedOnlyIfThatWouldAvoidARule(t *testing.T) {
+	p := routedShop(t, func(entries map[string]*routes.Entry) {
+		entries[admin].Rules = wire.Rules{Access: &wire.Access{Addresses: []string{office}}}
+	})
+	for target, want := range map[string]int{
+		"/api/ADMIN": http.StatusBadRequest, "/API/admin/users": http.StatusBadRequest,
+		"/api/%41dmin": http.StatusBadRequest, "/API/orders": http.StatusOK, "/api/ADMINISTRATOR": http.StatusOK,
+	} {
+		require.Equal(t, want, askShop(p, stranger, target, nil).Code, target)
+	}
 }
 
 func TestTargetWithoutAnHTTPProcessAnswers503(t *testing.T) {

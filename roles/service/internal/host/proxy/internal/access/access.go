@@ -97,6 +97,9 @@ func (gate *Gate) SetRules(rules wire.Rules) {
 	}
 }
 
+// HasRulesOf reports whether two gates enforce the same rules.
+func (gate *Gate) HasRulesOf(other *Gate) bool { return reflect.DeepEqual(gate.rules(), other.rules()) }
+
 func (gate *Gate) rules() wire.Rules {
 	if g := gate.guard.Load(); g != nil {
 		return g.Rules

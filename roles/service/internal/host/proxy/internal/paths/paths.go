@@ -26,29 +26,45 @@ func NewTable(targets map[string]string) Table {
 	return t
 }
 
-// Target returns the environment that serves a request, or "" for the owner of the domain. The result ok is false if
-// that depends on how the path is read.
-func (t Table) Target(req *http.Request) (target string, ok bool) {
+// Choice says which environment serves a request. The name "" stands for the owner of the domain.
+type Choice struct {
+	Target string
+	// IgnoringCase lists the other environments that a server which ignores case could take the path to belong to.
+	IgnoringCase []string
+}
+
+// Choose returns the environment that serves a request. The result ok is false if that depends on how the path is read.
+func (t Table) Choose(req *http.Request) (choice Choice, ok bool) {
 	raw := rawPath(req)
-	target = t.match(raw)
-	if isPlain(raw) {
-		return target, true
+	all, complete := []string{raw}, true
+	if !isPlain(raw) {
+		all, complete = readings(raw)
 	}
-	all, complete := readings(raw)
-	if !complete || slices.ContainsFunc(all, func(reading string) bool { return t.match(reading) != target }) {
-		return "", false
+	choice.Target = t.match(raw, Contains)
+	for _, reading := range all {
+		if t.match(reading, Contains) != choice.Target {
+			return Choice{}, false
+		}
+		if other := t.match(reading, containsIgnoringCase); other != choice.Target {
+			choice.IgnoringCase = append(choice.IgnoringCase, other)
+		}
 	}
-	return target, true
+	return choice, complete
 }
 
 // match returns the target of the longest route that contains the path.
-func (t Table) match(path string) string {
+func (t Table) match(path string, contains func(prefix, path string) bool) string {
 	for _, r := range t.routes {
-		if Contains(r.prefix, path) {
+		if contains(r.prefix, path) {
 			return r.target
 		}
 	}
 	return ""
+}
+
+func containsIgnoringCase(prefix, path string) bool {
+	n := len(prefix)
+	return len(path) >= n && strings.EqualFold(path[:n], prefix) && (len(path) == n || path[n] == '/')
 }
 
 // Contains reports whether path begins with the whole segments of prefix, which may end in a slash.

@@ -17,10 +17,11 @@ func isPlain(p string) bool {
 	return !strings.ContainsAny(p, `%\;#`) && !strings.Contains(p, "//") && !strings.Contains(p, "/.")
 }
 
-// steps lists what a server may do before it resolves dot segments. Each server does some of it, in this order.
+// steps lists what a server may do before it last resolves dot segments. Each server does some of it, in this order.
 var steps = []func(string) string{
 	cutOff, decodeDots, turnBackslashes, dropParameters,
-	decode, decode, // A second proxy, or a framework behind its server, decodes again.
+	resolveDots, path.Clean, decode, // A parser of URLs resolves the segments before anything decodes them.
+	resolveDots, path.Clean, decode, // A second proxy, or a framework behind its server, does both again.
 	cutOff, turnBackslashes, dropParameters,
 }
 
