@@ -3,6 +3,7 @@
 package proxy
 
 import (
+	"maps"
 	"net/http"
 	"slices"
 
@@ -27,13 +28,17 @@ func (p *Proxy) routing(owner *environment, routes map[string]string) http.Handl
 		return owner
 	}
 	r := &router{
-		table: paths.NewTable(routes), targets: map[string]http.Handler{"": owner}, gates: map[string]*access.Gate{"": {}},
+		table: paths.NewTable(routes), targets: map[string]http.Handler{}, gates: map[string]*access.Gate{"": {}},
 	}
 	r.refusal = owner.entrance(http.HandlerFunc(refuseAmbiguous), &owner.gate)
 	for _, name := range routes {
+		r.gates[name] = &p.environment(name).gate
+	}
+	all := slices.Collect(maps.Values(r.gates))
+	r.targets[""] = owner.entrance(access.HidePasswords(all, owner.content), &owner.gate)
+	for _, name := range routes {
 		target := p.environment(name)
-		r.targets[name] = target.entrance(target.content, &owner.gate, &target.gate)
-		r.gates[name] = &target.gate
+		r.targets[name] = target.entrance(access.HidePasswords(all, target.content), &owner.gate, &target.gate)
 	}
 	return r
 }

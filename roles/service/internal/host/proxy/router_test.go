@@ -140,6 +140,17 @@ func TestRulesOfOwnerAndTargetBothApply(t *testing.T) {
 			require.Equal(t, "private", answer.Header().Get("Cache-Control"), name)
 		}
 	}
+
+	t.Log("the other applications of the domain get neither that password, nor lose credentials of their own")
+	p := routedShop(t, func(e map[string]*routes.Entry) { e[admin].Rules = withPassword })
+	for target, process := range map[string]string{"/x": shop, "/api/x": api} {
+		for _, own := range []string{basic("team", "another"), basic("team", "another"), "Bearer x"} {
+			answer := askShop(p, stranger, target, http.Header{"Authorization": {own}})
+			require.Equal(t, process+" "+target+own, answer.Body.String())
+		}
+		answer := askShop(p, stranger, target, http.Header{"Authorization": {basic("anybody", password)}})
+		require.Equal(t, process+" "+target, answer.Body.String())
+	}
 }
 
 func TestRoutedRequestCountsOnlyForItsTarget(t *testing.T) {

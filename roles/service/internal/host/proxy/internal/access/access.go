@@ -4,16 +4,12 @@ package access
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"crypto/subtle"
 	"io"
 	"net"
 	"net/http"
 	"net/netip"
 	"reflect"
-	"slices"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -70,11 +66,7 @@ type guard struct {
 	wire.Rules
 	admitted, exempt []netip.Prefix // the addresses that the access rule admits, and those exempt from maintenance
 	replaced         chan struct{}
-
-	// verifying is a semaphore that allows one slow password verification at a time, so that wrong passwords cannot occupy more than one core.
-	verifying chan struct{}
-	// verified caches a fast hash of the password, once a visitor has entered it correctly. It is never written to disk.
-	verified atomic.Pointer[[sha256.Size]byte]
+	password         passwordChecker
 }
 
 // SetRules replaces the rules. Only one goroutine may call it.
@@ -84,7 +76,8 @@ func (gate *Gate) SetRules(rules wire.Rules) {
 	}
 	var next *guard
 	if rules != (wire.Rules{}) {
-		next = &guard{Rules: rules, replaced: make(chan struct{}), verifying: make(chan struct{}, 1)}
+		next = &guard{Rules: rules, replaced: make(chan struct{})}
+		next.password.verifying = make(chan struct{}, 1)
 		if a := rules.Access; a != nil {
 			next.admitted, _ = model.ParseRanges(a.Addresses) // The error is ignored, because an invalid list then admits nobody.
 		}
@@ -172,34 +165,4 @@ func (gate *Gate) AdmitsConnection(host Host, conn net.Conn, route *routes.Route
 		return false
 	}
 	return !g.Unknown && (g.Maintenance == nil || peer.in(g.exempt))
-}
-
-func (g *guard) hasPassword(req *http.Request) bool {
-	user, password, given := req.BasicAuth()
-	if !given || g.Access.Password.Hash == nil {
-		return false
-	}
-	quick := sha256.Sum256([]byte(g.Access.Password.Salt + password))
-	if g.verified.Load() == nil {
-		select {
-		case g.verifying <- struct{}{}:
-		case <-req.Context().Done():
-			return false
-		}
-		// Reject a password that contains a NUL. HMAC pads its key with zeros, so the correct password plus a trailing
-		// NUL would also match. Only one password is cached, so caching that variant would lock out the correct one.
-		if g.verified.Load() == nil && !strings.ContainsRune(password, 0) && g.Access.Password.Matches(password) {
-			g.verified.Store(&quick)
-		}
-		<-g.verifying
-	}
-	right := g.verified.Load()
-	return right != nil && subtle.ConstantTimeCompare(right[:], quick[:]) == 1 && (g.Access.User == "" || user == g.Access.User)
-}
-
-func dropBasicCredentials(h http.Header) {
-	h["Authorization"] = slices.DeleteFunc(h["Authorization"], func(value string) bool { return strings.HasPrefix(strings.ToLower(value), "basic ") })
-	if len(h["Authorization"]) == 0 {
-		delete(h, "Authorization")
-	}
 }
