@@ -29,7 +29,8 @@ func twoSites(t *testing.T) *Proxy {
 	dir := t.TempDir()
 	for _, name := range []string{
 		"shop/2/public/index.html", "shop/2/public/.env", "shop/2/public/docs/index.html", "shop/2/public/empty/a.txt", "shop/2/assets/new.js", "shop/2/private.txt",
-		"shop/1/assets/old.js", "blog/1/index.html", "blog/1/service.yaml",
+		"shop/1/assets/old-3f9a1c0e.js", "shop/1/assets/customers.csv",
+		"blog/1/index.html", "blog/1/service.yaml",
 	} {
 		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755))
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(name), 0o644))
@@ -64,7 +65,8 @@ func TestRequestReachesOnlyItsOwnSite(t *testing.T) {
 		{"shop.test", "SHOP.test.:443", "/", 200, "shop/2/public/index.html"},
 		{"shop.test", "www.shop.test", "/docs/", 200, "shop/2/public/docs/index.html"},
 		{"shop.test", "shop.test", "/docs", 301, ""},
-		{"shop.test", "shop.test", "/assets/old.js", 200, "shop/1/assets/old.js"},
+		{"shop.test", "shop.test", "/assets/old-3f9a1c0e.js", 200, "shop/1/assets/old-3f9a1c0e.js"},
+		{"shop.test", "shop.test", "/assets/customers.csv", 404, ""},
 		{"", "blog.shop.test", "/", 200, "blog/1/index.html"},
 		{"", "a.blog.shop.test", "/", 404, ""},
 		{"shop.test", "blog.shop.test", "/", 421, ""},

@@ -83,7 +83,10 @@ func (files Files) serve(w http.ResponseWriter, req *http.Request, route *routes
 		if !below || !fs.ValidPath(name) || isPrivate(m, name) {
 			continue
 		}
-		for _, revision := range m.Revisions {
+		for i, revision := range m.Revisions {
+			if i == 1 && !hasHash(name) {
+				break
+			}
 			if f, info, err := files.open(m, revision, name); err == nil {
 				defer f.Close()
 				setCacheControl(w.Header(), route.Settings.CacheControl, name)
