@@ -3,6 +3,8 @@
 package plan
 
 import (
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -25,4 +27,25 @@ func following(v model.Visitor, s model.Settings, follows bool) *model.Visitor {
 		}
 	}
 	return &v
+}
+
+// addRoutes records which paths of the public settings' domains reach this environment.
+func (p *Planner) addRoutes(v *model.Visitor, public model.Settings) {
+	if !v.FollowsRedirects {
+		return
+	}
+	var own, others []string
+	if public.Name != p.Name { // The domains are those of a route's owner.
+		others = append(others, "/")
+	}
+	for _, prefix := range slices.Sorted(maps.Keys(public.Routes)) {
+		if public.Routes[prefix] == p.Name {
+			own = append(own, prefix)
+		} else {
+			others = append(others, prefix)
+		}
+	}
+	if len(public.Routes) > 0 {
+		v.OwnPaths, v.OtherPaths = strings.Join(own, " "), strings.Join(others, " ")
+	}
 }

@@ -30,7 +30,9 @@ func (p *Planner) visitor(r *record.Rollout) *model.Visitor {
 		return p.visitorLike(*inherited)
 	}
 	public := p.snapshot.PublicSettings(p.Environment, "")
-	return following(visitorOf(public), public, mayFollowRedirects(r))
+	v := following(visitorOf(public), public, mayFollowRedirects(r))
+	p.addRoutes(v, public)
+	return v
 }
 
 // visitorLike returns a visitor of an earlier visitor's domain, or of the main domain if that one has been removed.
@@ -42,6 +44,7 @@ func (p *Planner) visitorLike(earlier model.Visitor) *model.Visitor {
 	}
 	// The application of a restart may not know a domain that was added since, so the list stays.
 	v.FollowsRedirects, v.OwnDomains = earlier.FollowsRedirects, earlier.OwnDomains
+	p.addRoutes(&v, public)
 	return &v
 }
 

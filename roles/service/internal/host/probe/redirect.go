@@ -82,7 +82,7 @@ func (p *httpProbe) ownPage(from answer) (_ *url.URL, isOwn bool) {
 	domains := strings.Fields(p.Visitor.OwnDomains)
 	isDomain := slices.Contains(domains, host) || slices.Contains(domains, model.Wildcard(host))
 	isSameSite := isDomain || host == from.page.Host
-	if !isWeb || !isSameSite {
+	if !isWeb || !isSameSite || isRoutedAway(p.Visitor, to.Path) {
 		return nil, false
 	}
 	page := &url.URL{
@@ -93,6 +93,20 @@ func (p *httpProbe) ownPage(from answer) (_ *url.URL, isOwn bool) {
 		page.Scheme = "https"
 	}
 	return page, true
+}
+
+// isRoutedAway reports whether a route gives a path to another environment.
+func isRoutedAway(v model.Visitor, path string) bool {
+	longest := func(prefixes string) (length int) {
+		for prefix := range strings.FieldsSeq(prefixes) {
+			prefix = strings.TrimSuffix(prefix, "/") + "/"
+			if strings.HasPrefix(path+"/", prefix) {
+				length = max(length, len(prefix))
+			}
+		}
+		return length
+	}
+	return longest(v.OtherPaths) > longest(v.OwnPaths)
 }
 
 // getPage asks the probed process for a page of one of its domains.

@@ -70,6 +70,22 @@ func follower() model.Visitor {
 	return model.Visitor{Domain: "shop.test", HTTPS: true, FollowsRedirects: true, OwnDomains: own}
 }
 
+func TestFrontPageCheckTreatsARoutedPathAsAnotherSite(t *testing.T) {
+	for _, c := range []struct {
+		own, others string
+		isAsked     bool
+	}{
+		{"", "/500", false}, {"", "/500/", false}, {"", "/50 /500/x", true},
+		{"/api", "/", false}, {"/500", "/", true},
+	} {
+		var s site
+		visitor := follower()
+		visitor.OwnPaths, visitor.OtherPaths = c.own, c.others
+		err := s.probe(t, "/500", visitor).run(t.Context())
+		require.Equal(t, c.isAsked, err != nil, "%+v: %v", c, err)
+	}
+}
+
 func TestFrontPageCheckFollowsRedirectsOnlyWithinItsOwnDomains(t *testing.T) {
 	for location, c := range map[string]struct{ asks, failure string }{
 		"/200?next=/a b":               {"https://shop.test/200?next=/a%20b", ""},
