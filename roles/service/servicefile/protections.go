@@ -21,8 +21,6 @@ type Protection struct {
 	IsSet func(model.Settings) bool
 	// Copy copies this protection's setting from one Settings value to another. If it is unset in `from`, it becomes unset in `to`.
 	Copy func(to *model.Settings, from model.Settings)
-	// AlwaysKept is true if even `env set` keeps the setting when a file omits it.
-	AlwaysKept bool
 	// omits reports whether the next settings fail to mention the stored protection. It is needed only for a field
 	// within another protection, and for one with several entries.
 	omits func(stored, next model.Settings) bool
@@ -70,7 +68,7 @@ func Protections() []Protection {
 		IsSet: func(s model.Settings) bool { return s.Background != nil && !*s.Background },
 		Copy:  func(to *model.Settings, from model.Settings) { to.Background = from.Background },
 	}, {
-		Field: "routes", Loss: "it gets the requests for all paths of its domains", AlwaysKept: true,
+		Field: "routes", Loss: "it gets the requests for all paths of its domains",
 		IsSet: func(s model.Settings) bool { return len(s.Routes) > 0 },
 		Copy:  copyRoutes,
 		omits: func(stored, next model.Settings) bool {

@@ -97,8 +97,7 @@ func TestOlderFileDoesNotTurnDrillsOff(t *testing.T) {
 		admin.exits(0, "keeping backup.drill, which the file omits", w.shipping(drilled, "--settings", older)...)
 		require.True(t, w.drillStatus().Scheduled)
 		admin.exits(0, "keeping backup.drill", "env", "set", older, "--keep-protections")
-		(&pipeline{w: w, typed: "n\n"}).exits(5, "Remove backup.drill?", "env", "set", older)
-		// The CLI of 0.10.0 drops the field when it sends back the settings that it has read.
+		// A client may drop the field when it sends back the settings that it has read.
 		w.set(func(s *model.Settings) { *s = w.environment().Settings; s.Backup.Drill = nil })
 		require.True(t, w.drillStatus().Scheduled)
 
@@ -106,7 +105,7 @@ func TestOlderFileDoesNotTurnDrillsOff(t *testing.T) {
 			says string
 			args []string
 		}{
-			{"no weekly restore", []string{"env", "set", older}},
+			{"no weekly restore", []string{"env", "set", withDrill("none")}},
 			{"are stored", []string{"env", "set", withDrill("false"), "--keep-protections"}},
 			{"removed backup.drill", w.shipping(drilled, "--settings", withDrill("none"))},
 		} {

@@ -73,24 +73,24 @@ func TestShipRemovesAnAccessRuleOnlyExplicitlyAndAfterTheWatch(t *testing.T) {
 	})
 }
 
-func TestEnvSetAsksBeforeItRemovesBackupAndFollowSettings(t *testing.T) {
+func TestEnvSetRemovesAProtectionOnlyWithNone(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		w.follow(w.withBackup())
 		admin, older, before := &pipeline{w: w, admin: true}, w.settingsFile(), w.environment().Settings
 		require.Contains(t, admin.exits(0, "has published", w.shipping(dumping, "--settings", older)...), "keeping backup")
-		admin.exits(0, "keeping follow", "env", "set", older, "--keep-protections")
-		(&pipeline{w: w, typed: "n\n"}).exits(5, "Remove backup, follow?", "env", "set", older)
+		admin.exits(0, "keeping follow", "env", "set", older)
+		unreading := w.withToken("writer", "--permission", "env.manage:shop")
+		unreading.try(t.Context(), "env", "set", older)
 		require.Equal(t, before, w.environment().Settings)
 
 		saved := w.fileWith(admin.exits(0, "", "env", "settings", production))
-		for _, operator := range []*pipeline{admin, {w: w, typed: "y\n"}} {
-			operator.exits(0, "no longer backed up", "env", "set", older)
-			require.Nil(t, w.environment().Settings.Backup)
-			admin.exits(0, "", "env", "set", saved)
-			require.Equal(t, before, w.environment().Settings)
-		}
+		admin.exits(0, "no longer backed up", "env", "set", w.settingsFile("backup: none"))
+		require.Nil(t, w.environment().Settings.Backup)
+		require.Equal(t, before.Follow, w.environment().Settings.Follow)
+		admin.exits(0, "", "env", "set", saved, "--keep-protections")
+		require.Equal(t, before, w.environment().Settings)
 	})
 }
 

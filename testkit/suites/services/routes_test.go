@@ -149,6 +149,11 @@ func TestRoutesThatCannotWorkAreRefused(t *testing.T) {
 		require.Contains(t, out, "also needs the permission env.manage")
 		operator.exits(0, "stored", w.ownerFile(apiRoute)...)
 		manager.exits(0, "stored", w.ownerFile(apiRoute, "env: {A: b}")...)
+		manager.exits(0, "", w.ownerFile(apiRoute, "access: {addresses: [203.0.113.7]}")...)
+		for _, opening := range []string{"access: none", "access: {addresses: [0.0.0.0/0]}"} {
+			manager.exits(7, "the rule also protects", w.ownerFile(apiRoute, opening)...)
+		}
+		operator.exits(0, "", w.ownerFile(apiRoute, "access: none")...)
 
 		const named = "domains: [other.example.org]\ntls: none"
 		refuses("do not chain", file("shop/other", named, "routes: {/shop: "+frontend+"}")...)

@@ -134,7 +134,7 @@ func (p installFacts) check() error {
 		return errMisfit.Because("%s has another port than %d, which the %s of %s names; nothing was changed",
 			p.Path, portOf(p.server.Settings.Listen), p.kind.variable, p.Application).
 			Hinted("put the port back. To change it, store the new URL in that secret, run the following, repeat the command, and restart the application:\n"+
-				"  forgeyard env set %s --keep-protections", shellPath(p.Path))
+				"  forgeyard env set %s", shellPath(p.Path))
 	case !p.hasPassword() && p.password == "":
 		return errFiles.Because("%s is missing; nothing was changed", p.passwordFile).
 			Hinted("write a new one:\n  %s", fmt.Sprintf(p.kind.update, p.Name, shellPath(p.Dir)))
@@ -174,7 +174,7 @@ type installer struct {
 func (i *installer) steps() []operation.Step {
 	i.report = Report{Environment: i.Name, Next: []Step{}}
 	steps := operation.Steps{{Name: "store-settings", Target: i.Name, Do: func(ctx context.Context) error {
-		return i.CLI.Run(ctx, "env", "set", "--keep-protections", "--", i.Path)
+		return i.CLI.Run(ctx, "env", "set", "--", i.Path)
 	}}}
 	if i.External != nil {
 		return append(steps, i.externalSteps()...)

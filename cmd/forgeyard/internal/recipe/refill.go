@@ -63,7 +63,7 @@ func (r *refiller) steps() (steps []operation.Step) {
 	}
 	for _, c := range r.copies {
 		steps = append(steps, r.step("store-secrets", c, r.storeCopySecrets), r.step("store-settings", c, func(ctx context.Context, c copyPlan) error {
-			return r.CLI.Run(ctx, "env", "set", "--keep-protections", "--", c.Path)
+			return r.CLI.Run(ctx, "env", "set", "--", c.Path)
 		}))
 	}
 	application := r.copies[len(r.copies)-1]

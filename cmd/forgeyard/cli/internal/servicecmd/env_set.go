@@ -5,7 +5,6 @@ package servicecmd
 import (
 	"context"
 	"os"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -40,8 +39,8 @@ func allProtections() string { return envsettings.Protections(servicefile.Protec
 // settingsSetter holds the flags of `forgeyard env set`.
 type settingsSetter struct {
 	*app
-	yes, keep bool
-	absent    uint
+	yes    bool
+	absent uint
 }
 
 func (a *app) envSetCommand() *cobra.Command {
@@ -52,9 +51,8 @@ func (a *app) envSetCommand() *cobra.Command {
 			"A running service gets them with its next deployment, and its domains, routes, access rule and " +
 			"backup at once. The command waits until every host has confirmed a route, an access rule or their " +
 			"removal.\n\n" +
-			"It names each protection (" + allProtections() + ") that it removes. " +
-			"In a terminal it asks first, unless the file sets that field to none. " +
-			"It keeps a route that the file omits; routes: {/api: none} removes one.",
+			"It keeps each protection (" + allProtections() + ") that the file omits, and each route. " +
+			"The value none removes one, as in access: none or routes: {/api: none}.",
 		RunE: func(c *cobra.Command, given []string) error {
 			file, err := a.readSettings(given[0])
 			if err != nil {
@@ -63,49 +61,46 @@ func (a *app) envSetCommand() *cobra.Command {
 			return s.set(c.Context(), file)
 		},
 	}
-	c.Flags().BoolVar(&s.keep, "keep-protections", false, "keep the protections that the file omits, as ship --settings does")
+	c.Flags().Bool("keep-protections", true, "keep the protections that the file omits; this is always done")
 	c.Flags().BoolVarP(&s.yes, "yes", "y", false, "do not ask")
 	return AbsentFlag(c, &s.absent)
 }
 
 func (s *settingsSetter) set(ctx context.Context, file servicefile.EnvironmentFile) error {
-	before, known, err := s.readBefore(ctx, file.Settings.Name)
-	if err != nil {
-		return err
+	before, readErr := shell.Call1(ctx, s.App, (*client.Client).Environment, file.Settings.Name)
+	isHidden, isDamaged := refusedAs(readErr, access.ErrDenied), refusedAs(readErr, model.ErrState)
+	if readErr != nil && !isHidden && !isDamaged && !refusedAs(readErr, model.ErrNoEnvironment) {
+		return readErr
 	}
 	store := envsettings.Store{API: s.App, Out: s.output()}
-	settings := file.Settings
 	omitted, removed := envsettings.MissingProtections(file, before)
-	isKept := func(p servicefile.Protection) bool { return s.keep || p.AlwaysKept }
-	kept := slices.DeleteFunc(slices.Clone(omitted), func(p servicefile.Protection) bool { return !isKept(p) })
-	if omitted = slices.DeleteFunc(omitted, isKept); len(kept) > 0 {
-		if settings, err = envsettings.WithProtections(settings, before.Settings, kept); err != nil {
+	if len(omitted) > 0 {
+		if _, err := envsettings.WithProtections(file.Settings, before.Settings, omitted); err != nil {
 			return err
 		}
-		store.NoteKept(kept)
+		store.NoteKept(omitted)
 	}
-	lost := slices.Concat(omitted, removed)
-	for _, p := range lost {
-		s.Note("warning: this removes %s from %s, so %s", p.Field, settings.Name, p.Loss)
-	}
-	if len(omitted) > 0 && s.IO.InTTY && s.IO.OutTTY && !s.NoInput {
-		danger := "the file omits " + omitted.String() + ", which --keep-protections would keep" + whereItRuns(before)
-		if err := s.Confirm(ctx, s.yes, danger, "Remove "+omitted.String()+"?"); err != nil {
-			return err
-		}
+	for _, p := range removed {
+		s.Note("warning: this removes %s from %s, so %s", p.Field, file.Settings.Name, p.Loss)
 	}
 	if warning := envsettings.OldPasswordWarning(before, file.Settings.Access); warning != "" {
 		if err := s.Confirm(ctx, s.yes, warning, "Is the backup's password still right?"); err != nil {
 			return err
 		}
 	}
-	replacesKept := envsettings.HostsKeepAccess(before) && (!s.keep || envsettings.StatesAccess(file))
+	replacesKept := envsettings.HostsKeepAccess(before) && envsettings.StatesAccess(file)
+	change := model.SettingsChange{Settings: file.Settings, Remove: removed.Fields(), ReplaceAccess: replacesKept}
 	var e model.Environment
-	if known {
-		change := model.SettingsChange{Settings: file.Settings, Remove: lost.Fields(), ReplaceAccess: replacesKept}
+	var err error
+	switch {
+	case isDamaged:
+		s.Note("warning: the stored settings are damaged, so any protection that the file omits is removed")
+		e, err = store.Replace(ctx, file.Settings)
+	case isHidden:
+		change.Remove = file.Removes
+		e, err = store.ChangeUnread(ctx, change)
+	default:
 		e, err = store.Change(ctx, before, change)
-	} else {
-		e, err = store.Replace(ctx, settings)
 	}
 	if err != nil {
 		return err
@@ -120,27 +115,7 @@ func (s *settingsSetter) set(ctx context.Context, file servicefile.EnvironmentFi
 			return err
 		}
 	}
-	if slices.Contains(file.Removes, "routes") && len(e.Settings.Routes) > 0 {
-		return &shell.Refusal{
-			Message: "the other settings are stored, but the routes remain, because they could not be read beforehand",
-			Hint:    "name each one in the file, like routes: {/api: none}",
-		}
-	}
 	return s.Print(environmentOutcome(e, "the settings of "+e.Name+" are stored"))
-}
-
-// readBefore returns the environment before the change, or the zero value if it is new. The environment is not known if the caller may not
-// read the environment or its database row is damaged, which `env set` can repair. If s.keep is set, those two cases are errors instead.
-func (s *settingsSetter) readBefore(ctx context.Context, name string) (e model.Environment, known bool, err error) {
-	e, err = shell.Call1(ctx, s.App, (*client.Client).Environment, name)
-	switch {
-	case refusedAs(err, model.ErrNoEnvironment):
-		return model.Environment{}, true, nil
-	case !s.keep && (refusedAs(err, access.ErrDenied) || refusedAs(err, model.ErrState)):
-		s.Note("warning: the present settings cannot be read, so any protection that the file omits is removed")
-		return model.Environment{}, false, nil
-	}
-	return e, true, err
 }
 
 // readSettings reads an environment's file, or standard input for "-".

@@ -56,7 +56,7 @@ func (s *shipFlags) explainOutdatedImage(err *ship.OutdatedImageError) error {
 	forward := "to ship a newer image: " + again + " --image IMAGE"
 	if s.Settings != nil {
 		forward = fmt.Sprintf("to apply only the settings: "+
-			"forgeyard env set %s --keep-protections && forgeyard env deploy %s --wait-for-watch",
+			"forgeyard env set %s && forgeyard env deploy %s --wait-for-watch",
 			s.flagValue("settings"), s.Environment)
 	}
 	if from.From == "" {

@@ -58,7 +58,7 @@ func changeEnvironment(ctx context.Context, f fleet, p plan, existing model.Envi
 		return &shell.Refusal{
 			Message: warning,
 			Hint: "if the password is unchanged, apply the file once: " +
-				"forgeyard env set FILE --keep-protections --yes",
+				"forgeyard env set FILE --yes",
 		}
 	}
 	// If a protection is to be removed later, even unchanged settings are sent. A user who may not store them is then

@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
@@ -34,6 +35,9 @@ func (a API) checkRoutes(ctx context.Context, next, stored model.Settings) (ends
 	if err := a.mayAddRoutes(ctx, next, stored); err != nil {
 		return "", err
 	}
+	if err := mayChangeOwnersRule(ctx, next, stored); err != nil {
+		return "", err
+	}
 	s, err := a.read(ctx, "")
 	if err != nil {
 		return "", err
@@ -48,6 +52,21 @@ func (a API) mayAddRoutes(ctx context.Context, next, stored model.Settings) erro
 		if target := next.Routes[prefix]; !access.CallerOf(ctx).MayOn(access.EnvManage, target) {
 			return access.ErrDenied.Because("routes: %s publishes %s, so it also needs the permission %s for it",
 				prefix, target, access.EnvManage)
+		}
+	}
+	return nil
+}
+
+// mayChangeOwnersRule returns an error if the caller changes the access rule that protects a target, and may not
+// publish that target.
+func mayChangeOwnersRule(ctx context.Context, next, stored model.Settings) error {
+	if stored.Access == nil || reflect.DeepEqual(stored.Access, next.Access) {
+		return nil
+	}
+	for _, target := range next.RouteTargets() {
+		if !access.CallerOf(ctx).MayOn(access.EnvManage, target) {
+			return access.ErrDenied.Because("access: the rule also protects %s, which a route leads to, "+
+				"so changing it needs the permission %s for that too", target, access.EnvManage)
 		}
 	}
 	return nil

@@ -1,5 +1,5 @@
 # Where the application runs. Keep this file in Git. To apply a change to the version that is live:
-#   forgeyard env set {{.SettingsFile}} --keep-protections && forgeyard env deploy {{.Environment}} --wait-for-watch
+#   forgeyard env set {{.SettingsFile}} && forgeyard env deploy {{.Environment}} --wait-for-watch
 # To apply it together with a new image:
 #   forgeyard ship {{.Environment}} --settings {{.SettingsFile}} --image IMAGE
 

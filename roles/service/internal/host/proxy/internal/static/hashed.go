@@ -23,12 +23,12 @@ var assetTypes = strings.Fields(".js .mjs .css .map .wasm .woff .woff2 .ttf .svg
 
 // hasHash reports whether a file's path contains a hash. A number, such as a date, is none.
 func hasHash(name string) bool {
-	for _, match := range hexHash.FindAllStringSubmatch(name, -1) {
+	for _, match := range hexHash().FindAllStringSubmatch(name, -1) {
 		if strings.ContainsAny(match[1], "abcdef") {
 			return true
 		}
 	}
-	match := shortHash.FindStringSubmatch(name)
+	match := shortHash().FindStringSubmatch(name)
 	if match == nil || !slices.Contains(assetTypes, path.Ext(name)) {
 		return false
 	}
