@@ -173,13 +173,12 @@ func TestSQLiteInAContainerIsBackedUpDrilledAndUndone(t *testing.T) {
 		m.rollout("restore", sound, "--yes")
 		require.Equal(t, "1\n", inside("sqlite3 /storage/idle 'SELECT id FROM notes'"))
 
-		t.Log("a drill finds damage in a snapshot of the stopped application")
+		t.Log("a broken upload fails nothing, but damage fails the backup of the stopped application")
+		inside("head -c 4096 /storage/idle >/storage/upload")
 		m.run("env", "backup", production)
+		m.run("env", "backup", production, "--drill")
 		m.run("env", "stop", production, "--yes", "--wait")
 		inside("yes | dd of=/storage/idle bs=1k seek=4 count=4 conv=notrunc")
-		m.run("env", "backup", production)
-		code, out := m.try("env", "backup", production, "--drill")
-		require.Equal(t, 1, code, out)
-		require.Contains(t, out, "damaged")
+		m.requireFailure("volumes/storage/idle is damaged")
 	})
 }

@@ -35,8 +35,6 @@ type Backups struct {
 	checkedAt time.Time
 	// shrunk is the warning, if any, that a backup is much smaller than before.
 	shrunk string
-	// unsound is true if the last backup has found an SQLite database of which it could make no sound copy.
-	unsound bool
 }
 
 // Run runs one of the tasks of model.Backup. It is safe for concurrent use.
@@ -156,7 +154,7 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 type taken struct {
 	snapshot restic.Snapshot
 	killed   string // killed explains that the service had to be killed, so the backup may lack its last writes. It is empty otherwise.
-	// databases is the number of SQLite databases that the snapshot has as copies.
+	// databases is the number of SQLite databases in the snapshot, without the damaged ones.
 	databases int
 }
 
@@ -177,13 +175,8 @@ func (b *Backups) take(ctx context.Context, repository restic.Repository, job ta
 		if killed := b.Runner.KilledSince(time.Time{}); killed != "" {
 			_, _ = fmt.Fprintf(job.Log, model.LogWarning+"the files may lack the last writes: %s\n", killed)
 		}
-		t, err = b.whilePaused(ctx, job, func(ctx context.Context) (restic.Snapshot, error) {
-			// A database that was damaged must not replace the last sound snapshot. An extra backup deletes none.
-			if b.unsound && !contents.Extra {
-				checked, err := b.copyLive(ctx, repository, job, contents)
-				return checked.snapshot, err
-			}
-			return repository.Backup(ctx, contents)
+		t, err = b.whilePaused(ctx, job, func(ctx context.Context) (taken, error) {
+			return b.backUpChecked(ctx, repository, job, contents, "")
 		})
 	case s.Backup.Stop:
 		t, err = b.copyWithStop(ctx, repository, job, contents)
@@ -211,8 +204,8 @@ func (b *Backups) copyWithStop(ctx context.Context, repository restic.Repository
 		if err != nil {
 			return taken{}, err
 		}
-		t, err := b.whilePaused(ctx, job, func(ctx context.Context) (restic.Snapshot, error) {
-			return repository.Backup(ctx, finalCopy(b.Folder, contents, first))
+		t, err := b.whilePaused(ctx, job, func(ctx context.Context) (taken, error) {
+			return b.backUpChecked(ctx, repository, job, finalCopy(b.Folder, contents, first), "")
 		})
 		if !errors.Is(err, restic.ErrLocked) || stops == maxStops {
 			return t, err

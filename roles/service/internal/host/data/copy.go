@@ -4,6 +4,7 @@
 package data
 
 import (
+	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -31,6 +32,14 @@ func volumePaths(names []string) (paths []string) {
 // that the live revision does not use, because a rollback may need them.
 func allPaths(f folder.Folder) []string {
 	return append(volumePaths(volumes.Names(f)), folder.DataName)
+}
+
+// presentPaths returns those of allPaths that exist. A download or a folder that was set aside may lack some.
+func presentPaths(f folder.Folder) []string {
+	return slices.DeleteFunc(allPaths(f), func(path string) bool {
+		_, err := os.Lstat(filepath.Join(string(f), path))
+		return err != nil
+	})
 }
 
 // finalCopy returns the settings for the second pass of a two-pass backup. The parameter "first" is the backup

@@ -13,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/sqlite"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -118,6 +119,13 @@ func (h *handover) copy(o wire.Handover, rev model.Revision, first restic.Snapsh
 			c.space = volumes.Space(r.Folder.Volumes()) + volumes.Space(r.Folder.Data())
 		}
 		c.err = r.withSettings(ctx, o.Rollout, func(ctx context.Context, settings wire.Repository) (err error) {
+			if o.Step == wire.Stopped {
+				check := sqlite.Job{Paths: contents.Paths}
+				if _, err := r.checkForBackup(ctx, settings, rev, check, io.Discard); err != nil {
+					return fmt.Errorf("%w%s; to move the data anyway, first run: forgeyard env backup %s --accept",
+						err, lastSound(settings), settings.Of)
+				}
+			}
 			if settings.Origin, err = r.continueHistory(ctx, settings, rev); err != nil {
 				return err
 			}

@@ -6,9 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
-	"slices"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
@@ -53,10 +51,7 @@ func (inVolumes) dumpCommand(job tasks.BackupJob) ([]string, map[string]string, 
 
 func (v inVolumes) discarded(_ context.Context, _ tasks.BackupJob, rollout string) (c restic.Contents, err error) {
 	aside := v.Folder.SetAside(rollout)
-	c.Paths = slices.DeleteFunc(allPaths(folder.Folder(aside)), func(path string) bool {
-		_, err := os.Lstat(filepath.Join(aside, path))
-		return err != nil
-	})
+	c.Paths = presentPaths(folder.Folder(aside))
 	if len(c.Paths) == 0 {
 		return c, fmt.Errorf("the folder %s is gone or empty", aside)
 	}

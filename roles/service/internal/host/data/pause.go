@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -34,7 +33,9 @@ type otherRevision struct{ model.Revision }
 func (r otherRevision) Error() string { return r.Version + " has gone live during the backup" }
 
 // whilePaused stops the service, and calls the function backUp once nothing uses the volumes. backUp's context is cancelled if a rollout needs the service.
-func (b *Backups) whilePaused(ctx context.Context, job tasks.BackupJob, backUp func(context.Context) (restic.Snapshot, error)) (t taken, err error) {
+func (b *Backups) whilePaused(
+	ctx context.Context, job tasks.BackupJob, backUp func(context.Context) (taken, error),
+) (t taken, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	p := &pause{cancel: cancel, granted: make(chan struct{})}
@@ -48,8 +49,9 @@ func (b *Backups) whilePaused(ctx context.Context, job tasks.BackupJob, backUp f
 	case <-ctx.Done():
 		return t, context.Cause(ctx)
 	}
-	t.killed = b.Runner.KilledSince(p.began)
-	t.snapshot, err = backUp(ctx)
+	killed := b.Runner.KilledSince(p.began)
+	t, err = backUp(ctx)
+	t.killed = killed
 	if !job.Stopped {
 		_, _ = fmt.Fprintf(job.Log, "== the service was stopped for %s\n", time.Since(p.began).Round(time.Millisecond))
 	}

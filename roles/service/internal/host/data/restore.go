@@ -49,6 +49,7 @@ func (r Restores) Fill(
 	if err != nil {
 		return nil, err
 	}
+	r.learnDatabases(ctx, o)
 	p := &Replacement{Snapshot: snapshot, rollout: o.ID, filler: fillerOf(snapshot)}
 	if o.Restore.LoadsAhead && p.filler.needsServer() {
 		if err := r.fillAhead(ctx, o, p, running, last); err != nil {

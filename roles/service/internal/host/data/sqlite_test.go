@@ -5,21 +5,40 @@
 package data
 
 import (
+	"os"
 	"os/exec"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-func TestOverwrittenDatabaseFailsBackupsUntilItIsAccepted(t *testing.T) {
+// withDatabase runs a test on a home whose volume has the sound database rows/db.
+func withDatabase(t *testing.T, steps model.BackupSteps, test func(*testing.T, *fixture)) {
 	if _, err := exec.LookPath("sqlite3"); err != nil {
 		sample.Unavailable(t, "sqlite3 is missing; make programs installs it")
 	}
-	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
-		require.NoError(t, exec.Command("sqlite3", f.dir.Volumes("rows/db"), "CREATE TABLE orders (id)").Run())
+	withHome(t, steps, func(t *testing.T, f *fixture) {
+		f.sql("rows/db", "CREATE TABLE orders (id INTEGER PRIMARY KEY AUTOINCREMENT)")
+		test(t, f)
+	})
+}
+
+func (f *fixture) sql(path, statements string) string {
+	out, err := exec.Command("sqlite3", f.dir.Volumes(path), statements).CombinedOutput()
+	require.NoError(f.t, err, "%s", out)
+	return strings.TrimSpace(string(out))
+}
+
+// cut leaves only the first page of a database.
+func (f *fixture) cut(path string) { require.NoError(f.t, os.Truncate(f.dir.Volumes(path), 4096)) }
+
+func TestOverwrittenDatabaseFailsBackupsUntilItIsAccepted(t *testing.T) {
+	withDatabase(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
 		sound := f.backUp()
 		require.Equal(t, 1, sound.SQLite)
 
@@ -35,5 +54,72 @@ func TestOverwrittenDatabaseFailsBackupsUntilItIsAccepted(t *testing.T) {
 		require.Len(t, f.backUp().Snapshots, 1, "the unsound snapshots are not listed")
 		f.settings.Sound = model.Snapshot{}
 		require.Zero(t, f.backUp().SQLite)
+	})
+}
+
+func TestOnlyADatabaseThatWasSoundFailsABackupOrAMove(t *testing.T) {
+	backUp := func(stopped bool) func(*fixture) string {
+		return func(f *fixture) string {
+			base := f.facts.Base
+			defer func() { f.facts.Base = base }()
+			if _, err := f.task(model.BackupTask, stopped); err != nil {
+				return err.Error()
+			}
+			return ""
+		}
+	}
+	move := func(f *fixture) string {
+		defer f.LeaveFleet()
+		f.Follow(&wire.Order{Handover: &wire.Handover{Rollout: "move", Step: wire.Stopped, Backup: true}}, "")
+		return f.settle().Handover.Failure
+	}
+	for name, c := range map[string]struct {
+		steps   model.BackupSteps
+		failure func(*fixture) string
+	}{
+		"running": {failure: backUp(false)}, "stopped": {failure: backUp(true)}, "move": {failure: move},
+		"stop: true": {model.BackupSteps{Stop: true}, backUp(false)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withDatabase(t, c.steps, func(t *testing.T, f *fixture) {
+				sound := f.backUp()
+				require.Equal(t, 1, sound.SQLite)
+				f.settings.Last = sound.Taken
+				f.sql("rows/upload", "CREATE TABLE tiles (n)")
+				f.cut("rows/upload")
+				require.Empty(t, c.failure(f))
+				f.settings.Last = f.backUp().Taken
+				_, err := f.task(model.BackupDrillTask, false)
+				require.NoError(t, err)
+
+				f.cut("rows/db")
+				for range 2 {
+					require.Regexp(t, "volumes/rows/db is damaged.*"+f.settings.Last.ID, c.failure(f))
+				}
+				repository := strings.TrimPrefix(f.settings.Repository, "rest:")
+				require.DirExists(t, repository+"/db/production/"+f.settings.Last.ID)
+			})
+		})
+	}
+}
+
+func TestNewHomeKnowsWhichDatabasesWereSound(t *testing.T) {
+	withDatabase(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
+		f.sql("rows/upload", "CREATE TABLE tiles (n)")
+		f.cut("rows/upload")
+		f.settings.Last = f.backUp().Taken
+		require.NoError(t, os.Remove(f.dir.Databases()))
+		o := wire.Rollout{ID: "restore", Candidate: *f.facts.Base, Restore: &wire.Restore{}}
+		_, err := f.Restores.Fill(t.Context(), o, f.settings.Last, nil, nil)
+		require.NoError(t, err)
+		f.cut("rows/db")
+		_, err = f.task(model.BackupTask, false)
+		require.ErrorContains(t, err, "volumes/rows/db is damaged")
+		require.NotContains(t, err.Error(), "upload")
+
+		t.Log("a host without a list assumes that every database was sound")
+		require.NoError(t, os.Remove(f.dir.Databases()))
+		_, err = f.task(model.BackupTask, false)
+		require.ErrorContains(t, err, "volumes/rows/db is damaged")
 	})
 }

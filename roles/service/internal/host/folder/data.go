@@ -33,7 +33,7 @@ func (f Folder) SetAside(rollout ...string) string {
 // Restic returns the folder for restic's cache and temporary files.
 func (f Folder) Restic(name ...string) string { return f.path("restic", filepath.Join(name...)) }
 
-// Databases returns the file that lists the SQLite databases of the last backup, separated by zero bytes.
+// Databases returns the file that lists the SQLite databases that have been sound, as a sqlite.List.
 func (f Folder) Databases() string { return f.Restic("databases") }
 
 // Copies returns the folder that holds the copies of SQLite databases while a backup runs.

@@ -12,7 +12,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/forgeyard/forgeyard/roles/internal/tail"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/confine"
@@ -36,10 +35,10 @@ func (m *Machine) SQLite(
 		return report, err
 	}
 	job.Program, _ = exec.LookPath("sqlite3") // The job reports a missing program for each database that it finds.
-	answer, complaint := tail.New(1<<20), tail.New(1000)
+	answer, complaint := tail.New(64<<20), tail.New(1000)
 	c := process.Command{
 		Dir: string(f), Folder: f, Started: func() {}, Env: podmanVariables(),
-		Attached: &process.Attachment{Input: strings.NewReader(""), Output: answer, Errors: complaint},
+		Attached: &process.Attachment{Input: bytes.NewReader(job.Known.Bytes()), Output: answer, Errors: complaint},
 	}
 	if a := (resticAccess{Folder: f, Image: image}); m.confines(a) {
 		c.Argv, err = confinedSQLite(a, job, user)

@@ -24,8 +24,10 @@ import (
 type verdict int
 
 const (
-	sound verdict = iota
+	sound      verdict = iota
+	soundPages         // this sqlite3 does not understand the schema, but the pages are sound
 	unchecked
+	damaged
 	failed
 	vanished
 )
@@ -37,23 +39,28 @@ const (
 	lockPatience = 30 * time.Second
 )
 
+// pageCheck needs nothing of the schema but the first page of each table and index.
+const pageCheck = "SELECT coalesce(min('a page of ' || name || ' cannot be read'), 'ok') FROM dbstat " +
+	"WHERE pagetype = 'corrupted'"
+
 // checks lists statements that print "ok" for a sound database, from the most thorough one to the one that needs least.
 // An application's own collation or function can make the first two impossible.
-var checks = []string{
-	"PRAGMA integrity_check(3)",
-	"PRAGMA quick_check(3)",
-	"SELECT coalesce(min('a page of ' || name || ' cannot be read'), 'ok') FROM dbstat WHERE pagetype = 'corrupted'",
-}
+var checks = []string{"PRAGMA integrity_check(3)", "PRAGMA quick_check(3)", pageCheck}
 
 // These patterns match messages of sqlite3, whose exit status differs between its versions.
 var (
 	lacksFeature = regexp.MustCompile(`no such (collation|function|module|tokenizer|table: dbstat)|unknown function`)
 	isDamage     = regexp.MustCompile(`malformed|not a database`)
 	isLocked     = regexp.MustCompile(`database is locked`)
+	// A schema is also "malformed" if a newer SQLite has written it. The message then ends with the parser's complaint.
+	refusesSchema = regexp.MustCompile(`malformed database schema \(.*\) - `)
+	breaksSchema  = regexp.MustCompile(`\) - (invalid rootpage|orphan index)`)
 )
 
+const lacksProgram = "needs the program sqlite3 on this host; install the package sqlite3"
+
 // handle copies or checks the database at a path. The cause completes a sentence that begins with that path.
-func (j Job) handle(ctx context.Context, path string) (_ verdict, cause string) {
+func (j Job) handle(ctx context.Context, path string, wasSound bool) (_ verdict, cause string) {
 	file := filepath.Join(j.Root, path)
 	info, err := os.Lstat(file)
 	switch {
@@ -61,10 +68,10 @@ func (j Job) handle(ctx context.Context, path string) (_ verdict, cause string) 
 		return vanished, ""
 	case err != nil:
 		return failed, "cannot be read: " + err.Error()
-	case j.Program == "":
-		return failed, "needs the program sqlite3 on this host; install the package sqlite3"
+	case j.Copies == "" && hasJournal(file):
+		return j.check(ctx, uri(file, "mode=rw"), info, wasSound)
 	case j.Copies == "":
-		return j.check(ctx, uri(file, "mode=rw"), info, checks)
+		return j.check(ctx, uri(file, "immutable=1"), info, wasSound)
 	}
 	copied := filepath.Join(j.Copies, draft)
 	defer os.Remove(copied)
@@ -72,11 +79,10 @@ func (j Job) handle(ctx context.Context, path string) (_ verdict, cause string) 
 		if _, absent := os.Lstat(file); errors.Is(absent, fs.ErrNotExist) {
 			return vanished, ""
 		}
-		return failed, explain(err)
+		return explain(err)
 	}
-	// A backup leaves the comparison of the indexes with their tables to the drill, because that takes far longer.
-	v, cause := j.check(ctx, uri(copied, "immutable=1"), info, checks[1:])
-	if v == failed {
+	v, cause := j.check(ctx, uri(copied, "immutable=1"), info, wasSound)
+	if v == damaged || v == failed {
 		return v, cause
 	}
 	target := filepath.Join(j.Copies, path)
@@ -85,29 +91,34 @@ func (j Job) handle(ctx context.Context, path string) (_ verdict, cause string) 
 		err = os.Rename(copied, target)
 	}
 	if err != nil {
-		return failed, explain(err)
+		return explain(err)
 	}
 	return v, cause
 }
 
-func explain(err error) string {
+// explain judges the error of a copy.
+func explain(err error) (verdict, string) {
 	switch said := err.Error(); {
 	case isDamage.MatchString(said):
-		return damaged(said)
+		return damagedBy(said)
 	case isLocked.MatchString(said):
-		return fmt.Sprintf("has been locked for %s; if the service never unlocks it, "+
+		return failed, fmt.Sprintf("has been locked for %s; if the service never unlocks it, "+
 			"add backup: {stop: true} to service.yaml", lockPatience)
 	}
-	return "cannot be copied: " + err.Error()
+	return failed, "cannot be copied: " + err.Error()
 }
 
-func damaged(detail string) string { return fmt.Sprintf("is damaged (%s)", detail) }
+func damagedBy(detail string) (verdict, string) {
+	return damaged, fmt.Sprintf("is damaged (%s)", detail)
+}
 
 // copy writes a consistent copy of a live database into a new file, which gets the database's owner.
 func (j Job) copy(ctx context.Context, file, copied string, info fs.FileInfo) error {
-	if free, err := supervisor.DiskFree(j.Copies); err == nil && free < info.Size()+j.Spare {
-		return fmt.Errorf("its copy needs %s of disk space, and the host has %s free",
-			units.Bytes(info.Size()+j.Spare), units.Bytes(free))
+	if err := j.checkRoom(j.Copies, info); err != nil {
+		return err
+	}
+	if err := copyBytes(file, copied, info); !errors.Is(err, errInUse) {
+		return err
 	}
 	// Outside of a transaction, the copy would begin again after each write, and a busy database would never be done.
 	// A reader needs mode=rw too, to create the -shm of an idle database, and to roll back after a crash.
@@ -116,8 +127,24 @@ func (j Job) copy(ctx context.Context, file, copied string, info fs.FileInfo) er
 	return err
 }
 
-// check runs the first of the statements that this sqlite3 can run on a database.
-func (j Job) check(ctx context.Context, database string, info fs.FileInfo, statements []string) (verdict, string) {
+// checkRoom returns an error if a copy of a file does not fit into a folder.
+func (j Job) checkRoom(dir string, file fs.FileInfo) error {
+	if free, err := supervisor.DiskFree(dir); err == nil && free < file.Size()+j.Spare {
+		return fmt.Errorf("its copy needs %s of disk space, and the host has %s free",
+			units.Bytes(file.Size()+j.Spare), units.Bytes(free))
+	}
+	return nil
+}
+
+// check runs the most thorough check that the job wants, and that this sqlite3 can run on a database.
+func (j Job) check(ctx context.Context, database string, info fs.FileInfo, wasSound bool) (verdict, string) {
+	if j.Program == "" {
+		return unchecked, "is unchecked, because that " + lacksProgram
+	}
+	statements := checks
+	if !j.Thorough {
+		statements = checks[1:]
+	}
 	var obstacle error
 	for _, statement := range statements {
 		// A row that has outlived its CHECK is no damage.
@@ -126,17 +153,40 @@ func (j Job) check(ctx context.Context, database string, info fs.FileInfo, state
 		case err == nil && said == "ok":
 			return sound, ""
 		case err == nil:
-			return failed, damaged(said)
+			return damagedBy(said)
+		case refusesSchema.MatchString(err.Error()) && !breaksSchema.MatchString(err.Error()):
+			return j.checkPages(ctx, database, info, err)
 		case isDamage.MatchString(err.Error()):
-			return failed, damaged(err.Error())
-		case !lacksFeature.MatchString(err.Error()):
+			return damagedBy(err.Error())
+		case !lacksFeature.MatchString(err.Error()) && wasSound:
 			return failed, "cannot be checked: " + err.Error()
 		}
-		if obstacle == nil {
-			obstacle = err
-		}
+		obstacle = cmp.Or(obstacle, err)
 	}
 	return unchecked, "cannot be checked with this host's sqlite3: " + obstacle.Error()
+}
+
+// checkPages checks a database whose schema this sqlite3 has refused. The other checks would report the pages of a
+// table that it does not understand as lost.
+func (j Job) checkPages(ctx context.Context, database string, info fs.FileInfo, refusal error) (verdict, string) {
+	const cause = "has a schema that this host's sqlite3 does not understand, so %s: %s"
+	_, complaint, _ := strings.Cut(refusal.Error(), ") - ")
+	switch said, err := j.withAnySchema(ctx, database, info, pageCheck); {
+	case err == nil && said == "ok":
+		return soundPages, fmt.Sprintf(cause, "only its pages are checked", complaint)
+	case err == nil:
+		return damagedBy(said)
+	case isDamage.MatchString(err.Error()) && !refusesSchema.MatchString(err.Error()):
+		return damagedBy(err.Error())
+	}
+	return unchecked, fmt.Sprintf(cause, "it is unchecked", complaint)
+}
+
+// withAnySchema is like sqlite3, but skips the parts of the schema that the program does not understand.
+func (j Job) withAnySchema(ctx context.Context, database string, of fs.FileInfo, commands ...string) (string, error) {
+	lenient := []string{".dbconfig defensive off", "PRAGMA writable_schema = ON"}
+	said, err := j.sqlite3(ctx, database, of, append(lenient, commands...)...)
+	return strings.TrimSpace(strings.TrimPrefix(said, "defensive off")), err
 }
 
 func uri(path, query string) string {
@@ -145,6 +195,9 @@ func uri(path, query string) string {
 
 // sqlite3 runs commands as the owner of a file, and returns the start of their output on one line.
 func (j Job) sqlite3(ctx context.Context, database string, of fs.FileInfo, commands ...string) (string, error) {
+	if j.Program == "" {
+		return "", errors.New("that " + lacksProgram)
+	}
 	args := append([]string{"-batch", "-bail", "-nofollow", "-init", os.DevNull, database}, commands...)
 	cmd := exec.CommandContext(ctx, j.Program, args...)
 	cmd.SysProcAttr = asOwnerOf(of)

@@ -9,7 +9,9 @@ package sqlite
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,12 +20,31 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/childmode"
 )
 
-const (
-	// maxListed limits the findings of a Report.
-	maxListed = 10
-	// maxKnown limits the total length of Report.Found, because the next job is a single argument of a command.
-	maxKnown = 16 << 10
-)
+// maxListed limits each list of findings in a Report.
+const maxListed = 10
+
+// List holds paths of databases. Its text, in JSON as Base64, separates them by zero bytes, because a file's name
+// need not be UTF-8.
+type List []string
+
+// ParseList is the inverse of [List.Bytes].
+func ParseList(text []byte) List {
+	return strings.FieldsFunc(string(text), func(r rune) bool { return r == 0 })
+}
+
+// Bytes returns the list's text.
+func (l List) Bytes() []byte { return []byte(strings.Join(l, "\x00")) }
+
+// MarshalJSON implements json.Marshaler.
+func (l List) MarshalJSON() ([]byte, error) { return json.Marshal(l.Bytes()) }
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (l *List) UnmarshalJSON(encoded []byte) error {
+	var text []byte
+	err := json.Unmarshal(encoded, &text)
+	*l = ParseList(text)
+	return err
+}
 
 // Job copies or checks all databases below some folders.
 type Job struct {
@@ -31,19 +52,25 @@ type Job struct {
 	Root    string   `json:"root"`
 	Paths   []string `json:"paths"` // the folders to search, relative to Root
 	// Copies is an empty folder, in which each sound copy gets the path that its database has below Root.
-	// If it is "", the job copies nothing, and checks the databases thoroughly.
+	// If it is "", the job copies nothing, and checks the databases in place. Nothing may then use them.
 	Copies string `json:"copies,omitempty"`
 	Spare  int64  `json:"spare,omitempty"` // the disk space, in bytes, that the copies must leave free
-	// Known is the Report.Found of an earlier job. These files count as databases even if damage has hit their header.
-	Known []string `json:"known,omitempty"`
+	// Thorough also compares the indexes with their tables, which takes far longer.
+	Thorough bool `json:"thorough,omitempty"`
+	// Known lists the databases that have been sound. Only their damage is a failure, and they count as databases even
+	// if it has hit their header. The helper reads this list from its input, because it may not fit into an argument.
+	Known List `json:"-"`
+	// Strict treats every database as one that has been sound.
+	Strict bool `json:"strict,omitempty"`
 }
 
-// Report is the result of a Job. Its lists name only the first few databases.
+// Report is the result of a Job. Its findings name only the first few databases.
 type Report struct {
 	Sound     int       `json:"sound"`               // the number of databases that were copied or checked
-	Unchecked []Finding `json:"unchecked,omitempty"` // databases that this sqlite3 can copy, but not check
+	Unchecked []Finding `json:"unchecked,omitempty"` // databases that this sqlite3 can copy, but not fully check
+	Broken    []Finding `json:"broken,omitempty"`    // damaged files that have never been sound; they have no copy
 	Failed    []Finding `json:"failed,omitempty"`
-	Found     []string  `json:"found,omitempty"` // the paths of the databases, sound or not
+	Known     List      `json:"known,omitempty"` // all databases that are sound or have been, for the next Job.Known
 }
 
 // Finding says what is wrong with a database.
@@ -65,25 +92,39 @@ func (j Job) Run(ctx context.Context) (r Report, err error) {
 		return r, err
 	}
 	databases, _ := Find(j.Root, j.Paths) // The error is ignored, because restic reports what cannot be read.
-	databases = append(databases, slices.DeleteFunc(slices.Clone(j.Known), j.isGone)...)
+	known := slices.DeleteFunc(slices.Sorted(slices.Values(j.Known)), j.isGone)
+	databases = append(databases, known...)
 	slices.Sort(databases)
-	room := maxKnown
 	for _, path := range slices.Compact(databases) {
-		room -= len(path)
-		if room >= 0 {
-			r.Found = append(r.Found, path)
-		}
-		verdict, cause := j.handle(ctx, path)
-		switch finding := (Finding{path, cause}); {
-		case verdict == sound:
-			r.Sound++
-		case verdict == unchecked && len(r.Unchecked) < maxListed:
-			r.Unchecked = append(r.Unchecked, finding)
-		case verdict == failed && len(r.Failed) < maxListed:
-			r.Failed = append(r.Failed, finding)
-		}
+		_, isKnown := slices.BinarySearch(known, path)
+		wasSound := isKnown || j.Strict
+		verdict, cause := j.handle(ctx, path, wasSound)
+		r.add(verdict, Finding{path, cause}, wasSound)
 	}
 	return r, context.Cause(ctx)
+}
+
+func (r *Report) add(v verdict, f Finding, wasSound bool) {
+	list := func(findings *[]Finding) {
+		if len(*findings) < maxListed {
+			*findings = append(*findings, f)
+		}
+	}
+	switch {
+	case v == vanished:
+		return
+	case v == sound:
+		r.Sound++
+	case v == soundPages, v == unchecked:
+		list(&r.Unchecked)
+	case v == damaged && !wasSound:
+		list(&r.Broken)
+	default:
+		list(&r.Failed)
+	}
+	if wasSound || v == sound || v == soundPages {
+		r.Known = append(r.Known, f.Path)
+	}
 }
 
 // isGone reports whether a known database is no longer a file with content in the job's folders.
@@ -99,6 +140,7 @@ func (j Job) isGone(path string) bool {
 }
 
 // Args returns the arguments with which Forgeyard's binary runs the job, and prints its Report as JSON.
+// The input must be the text of Job.Known.
 func (j Job) Args() []string {
 	text, _ := json.Marshal(j) // Marshal cannot fail for strings and numbers.
 	return []string{childmode.SQLiteArgument, string(text)}
@@ -110,7 +152,9 @@ func runAsHelper() int {
 	var j Job
 	var r Report
 	err := json.Unmarshal([]byte(os.Args[2]), &j)
-	if err == nil {
+	known, unread := io.ReadAll(os.Stdin)
+	if err = errors.Join(err, unread); err == nil {
+		j.Known = ParseList(known)
 		r, err = j.Run(context.Background())
 	}
 	if err == nil {

@@ -5,6 +5,9 @@
 package sqlite
 
 import (
+	"bufio"
+	"encoding/json"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -45,6 +48,8 @@ func redefine(name, statement string) string {
 		`"UPDATE sqlite_master SET sql = '` + statement + `' WHERE name = '` + name + `'"; `
 }
 
+var newerSchema = redefine("t", "CREATE TABLE t (a) WITH SYNTAX OF (THE FUTURE)")
+
 func TestOnlyDamageFailsACopyOrACheck(t *testing.T) {
 	ownCollation := redefine("t", "CREATE TABLE t (a COLLATE ours)")
 	for name, c := range map[string]struct {
@@ -58,11 +63,15 @@ func TestOnlyDamageFailsACopyOrACheck(t *testing.T) {
 		"an odd name":                   {`mv db "$(printf -- './-a\n\377?%%41#')"`, true, true},
 		"a damaged page":                {damage, false, false},
 		"damage and an own collation":   {ownCollation + damage, false, false},
-		"a truncated file":              {"truncate -s 4096 db", false, false},
-		"an index that lacks rows":      {redefine("i", "CREATE INDEX i ON t (a + 5)"), true, false},
+		"a table without its page": {`sqlite3 db '.dbconfig defensive off' 'PRAGMA writable_schema = ON' ` +
+			`'UPDATE sqlite_master SET rootpage = 900'`, false, false},
+		"damage and a newer schema": {newerSchema + damage, false, false},
+		"a truncated file":          {"truncate -s 4096 db", false, false},
+		"an index that lacks rows":  {redefine("i", "CREATE INDEX i ON t (a + 5)"), true, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			j := jobFor(t, create+c.script)
+			j.Strict = true
 			for _, want := range []bool{c.copies, c.isSound} {
 				r, err := j.Run(t.Context())
 				require.NoError(t, err)
@@ -73,7 +82,7 @@ func TestOnlyDamageFailsACopyOrACheck(t *testing.T) {
 				if j.Copies != "" {
 					require.Equal(t, want, shell(t, j.Copies, "find . -type f") != "")
 				}
-				j.Copies = ""
+				j.Copies, j.Thorough = "", true
 			}
 		})
 	}
@@ -87,7 +96,7 @@ func TestCopyAfterACrashHasOnlyTheCommittedRows(t *testing.T) {
 			mv ../db* .; test -s db-wal || test -s db-journal`)
 		r, err := j.Run(t.Context())
 		require.NoError(t, err)
-		require.Equal(t, Report{Sound: 1, Found: []string{"volume/db"}}, r)
+		require.Equal(t, Report{Sound: 1, Known: List{"volume/db"}}, r)
 		require.Equal(t, "3\n", shell(t, j.Copies, "sqlite3 volume/db 'SELECT count(*) FROM t'"))
 	}
 }
@@ -105,7 +114,7 @@ func TestCopySaysWhatTheHostLacks(t *testing.T) {
 		"install the package sqlite3": func(j *Job) { j.Program = "" },
 		"disk space":                  func(j *Job) { j.Spare = 1 << 60 },
 	} {
-		j := jobFor(t, create)
+		j := jobFor(t, create+": >db-journal")
 		lack(&j)
 		r, err := j.Run(t.Context())
 		require.NoError(t, err)
@@ -126,11 +135,86 @@ func TestKnownDatabaseIsDamagedIfItLosesItsHeader(t *testing.T) {
 		before, err := j.Run(t.Context())
 		require.NoError(t, err)
 		shell(t, j.Root, "cd volume; "+script)
-		j.Known, j.Copies = before.Found, t.TempDir()
+		j.Known, j.Copies = before.Known, t.TempDir()
 		after, err := j.Run(t.Context())
 		require.NoError(t, err)
 		require.Zero(t, after.Sound, script)
 		require.Equal(t, isDamaged, len(after.Failed) == 1, script)
-		require.Equal(t, isDamaged, len(after.Found) == 1, script)
+		require.Equal(t, isDamaged, len(after.Known) == 1, script)
 	}
+}
+
+func run(t *testing.T, j Job) Report {
+	r, err := j.Run(t.Context())
+	require.NoError(t, err)
+	return r
+}
+
+func TestUnusedDatabaseIsCopiedByteForByte(t *testing.T) {
+	for _, mode := range []string{"wal", "delete"} {
+		j := jobFor(t, create+"sqlite3 db 'PRAGMA journal_mode = "+mode+"'; chmod 640 db; touch -d 2020-01-01 db")
+		const describe = "cd volume; ls; cksum db; stat -c '%u:%g %a %y' db"
+		before := shell(t, j.Root, describe)
+		require.Equal(t, 1, run(t, j).Sound)
+		require.Equal(t, before, shell(t, j.Copies, describe))
+		require.Equal(t, before, shell(t, j.Root, describe))
+	}
+}
+
+func TestWriterWithoutAJournalCountsAsUse(t *testing.T) {
+	j := jobFor(t, create)
+	file := filepath.Join(j.Root, "volume/db")
+	writer := exec.Command(j.Program, file, "PRAGMA journal_mode = MEMORY; BEGIN EXCLUSIVE", ".shell echo locked; cat")
+	input, err := writer.StdinPipe()
+	require.NoError(t, err)
+	output, err := writer.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, writer.Start())
+	defer func() { require.NoError(t, errors.Join(input.Close(), writer.Wait())) }()
+	for lines := bufio.NewScanner(output); lines.Scan() && lines.Text() != "locked"; {
+	}
+	info, err := os.Stat(file)
+	require.NoError(t, err)
+	require.ErrorIs(t, copyBytes(file, filepath.Join(j.Copies, draft), info), errInUse)
+}
+
+func TestFileThatWasNeverSoundFailsNothing(t *testing.T) {
+	for _, script := range []string{
+		damage, "truncate -s 4096 db", damage + ": >db-journal",
+		`printf '\11' | dd of=db bs=1 seek=47 conv=notrunc`, // an unknown format of the schema
+	} {
+		j := jobFor(t, create+script)
+		for _, j.Copies = range []string{j.Copies, ""} {
+			r := run(t, j)
+			require.Empty(t, r.Failed, script)
+			require.Empty(t, r.Known, script)
+			require.Len(t, append(r.Broken, r.Unchecked...), 1, script)
+		}
+	}
+}
+
+func TestNewerSchemaIsNoDamage(t *testing.T) {
+	for _, journal := range []string{"", ": >db-journal"} {
+		j := jobFor(t, create+newerSchema+journal)
+		j.Strict, j.Thorough = true, true
+		r := run(t, j)
+		require.Empty(t, r.Failed)
+		require.Contains(t, r.Unchecked[0].Cause, "only its pages are checked")
+		require.NotRegexp(t, "damaged|malformed", r.Unchecked[0].Cause)
+		require.FileExists(t, filepath.Join(j.Copies, "volume/db"))
+	}
+}
+
+func TestUnusedDatabaseNeedsNoProgram(t *testing.T) {
+	j := jobFor(t, create)
+	j.Program = ""
+	require.Contains(t, run(t, j).Unchecked[0].Cause, "install the package sqlite3")
+	require.FileExists(t, filepath.Join(j.Copies, "volume/db"))
+}
+
+func TestReportKeepsNamesThatAreNotUTF8(t *testing.T) {
+	sent, received := Report{Known: List{"a\xff", "b\n"}}, Report{}
+	text, err := json.Marshal(sent)
+	require.NoError(t, errors.Join(err, json.Unmarshal(text, &received)))
+	require.Equal(t, sent, received)
 }
