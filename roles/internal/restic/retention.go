@@ -6,6 +6,7 @@
 package restic
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -17,6 +18,10 @@ import (
 // Keep is a retention policy. It says how many recent, hourly, daily, weekly, monthly and yearly snapshots
 // to keep. For each period, in UTC, the last snapshot is kept. The zero value keeps all snapshots.
 type Keep struct{ Last, Hourly, Daily, Weekly, Monthly, Yearly int }
+
+// defaultLast applies if Keep.Last is 0. A period keeps only its last snapshot, so a backup after a mistake would
+// otherwise replace the good one.
+const defaultLast = 10
 
 // Retention says which snapshots a backup may delete.
 type Retention struct {
@@ -134,7 +139,7 @@ func (k Keep) rules() []*rule {
 		return func(s Snapshot) string { return s.Time.Format(layout) }
 	}
 	return []*rule{
-		{left: k.Last, period: func(s Snapshot) string { return s.ID }},
+		{left: cmp.Or(k.Last, defaultLast), period: func(s Snapshot) string { return s.ID }},
 		{left: k.Hourly, period: byTime("2006-01-02 15")},
 		{left: k.Daily, period: byTime(time.DateOnly)},
 		{left: k.Weekly, period: func(s Snapshot) string { return fmt.Sprint(s.Time.ISOWeek()) }},

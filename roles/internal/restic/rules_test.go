@@ -126,10 +126,24 @@ func TestRetentionKeepsTheConfiguredNumberOfSnapshots(t *testing.T) {
 	for hour := range time.Duration(3 * 365 * 24) {
 		all = append(all, at(fmt.Sprint(hour), "", 0, -hour))
 	}
-	for keep, want := range map[Keep]int{{Last: 10, Hourly: 24}: 24, {Hourly: 24, Daily: 30}: 52, {Weekly: 4}: 4, {Monthly: 12}: 12, {Yearly: 9}: 5} {
+	for keep, want := range map[Keep]int{
+		{Last: 10, Hourly: 24}: 24, {Hourly: 24, Daily: 30}: 52,
+		{Last: 1, Weekly: 4}: 4, {Last: 1, Monthly: 12}: 12, {Last: 1, Yearly: 9}: 5,
+	} {
 		kept, _ := keep.split(all, never)
 		require.Len(t, kept, want, "%+v", keep)
 		_, expired := keep.split(kept, never)
 		require.Empty(t, expired, "a second run deletes nothing")
+	}
+}
+
+func TestLastTenSnapshotsStayIfKeepOmitsLast(t *testing.T) {
+	var all []Snapshot
+	for n := range 12 { // all in the same hour
+		all = append(all, at(fmt.Sprint(n), "", 0, 0))
+	}
+	for _, keep := range []Keep{{Hourly: 1}, {Daily: 1}, {Weekly: 1}, {Monthly: 1}, {Yearly: 1}} {
+		kept, _ := keep.split(all, func(Snapshot) bool { return false })
+		require.Equal(t, all[:10], kept, "%+v", keep)
 	}
 }
