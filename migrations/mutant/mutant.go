@@ -58,6 +58,7 @@ const (
 	RecoverySkipsMigration        Name = "recovery-skips-migration"         // a recovery does not run the migration that the restored data lacks
 	UndoTakesPreviousSnapshot     Name = "undo-takes-previous-snapshot"     // an undo after a reverted rollout goes one deployment too far
 	SwitchIgnoresOIDs             Name = "switch-ignores-oids"              // a switch renames another database
+	SwitchIgnoresGeneration       Name = "switch-ignores-generation"        // a switch passes another generation's id
 	UndoneImageShipsAgain         Name = "undone-image-ships-again"         // an edited service.yaml ships the image that was undone
 	VolumeDroppedByOmission       Name = "volume-dropped-by-omission"       // a service.yaml without a volume's line removes that volume
 
@@ -81,7 +82,7 @@ func Names() []Name {
 		ErrorSwallowed, GuardMissing,
 		TimersNeverGrow, HungVoterCounts,
 		RestoreContinuesOlderSnapshot, RecoverySkipsMigration, UndoTakesPreviousSnapshot, UndoneImageShipsAgain, VolumeDroppedByOmission,
-		SwitchIgnoresOIDs,
+		SwitchIgnoresOIDs, SwitchIgnoresGeneration,
 		UndoProbesWithoutDomain, UndoRestoresUnusedData, CancelHidesLoss, UndoClosesBeforeCheck,
 	}
 }

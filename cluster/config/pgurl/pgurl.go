@@ -197,10 +197,22 @@ func (p Parameters) dropEmpty() {
 // Database returns the name of the database, which defaults to that of the role.
 func (p Parameters) Database() string { return cmp.Or(p["dbname"], p["user"]) }
 
-// Address returns the servers and the database, without the login. It is the same for two URLs that differ only in
-// their login and options.
+// Address returns the servers and the database, as people are shown them.
 func (p Parameters) Address() string {
 	return strings.Join(p.servers(cmp.Or(p["hostaddr"], p["host"]), "5432"), ",") + "/" + p.Database()
+}
+
+// Route returns a text that two connection strings share only if they lead to the same database, whatever their role.
+// The map hosts has the addresses of names that only the caller can resolve.
+func (p Parameters) Route(hosts map[string]string) string {
+	resolved := maps.Clone(p)
+	resolved["host"] = cmp.Or(hosts[p["host"]], p["host"])
+	// A provider's gateway may choose the server by a suffix of the role, or by the options.
+	tenant := ""
+	if i := strings.IndexAny(p["user"], ".@"); i >= 0 {
+		tenant = p["user"][i:]
+	}
+	return strings.Join([]string{resolved.Address(), tenant, p["options"]}, "\n")
 }
 
 // servers pairs each of the hosts with its port.

@@ -2,18 +2,20 @@
 //
 // The URL's parameter host names a folder that stands for the server. Each of its subfolders is a database, with a file
 // for each row and the file .oid. The server cannot be reached while its folder has a file named down, and its
-// disk is full while it has one named full.
+// disk is full while it has one named full. A database has its id in the file .id, and a session while it has .session.
 
 package hosttest
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strconv"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
@@ -44,8 +46,8 @@ func (s databaseScript) run(ctx context.Context) error {
 		return err
 	}
 	switch name, args := s.Argv[3], s.Argv[5:]; {
-	case name == "dump" && len(args) > 1 && !hasRows(s.ours()):
-		return errExit1
+	case name == "identity":
+		return s.identify(args[0])
 	case name == "dump" && len(args) > 0:
 		return s.dump(s.database(args[0]))
 	case name == "dump":
@@ -123,6 +125,7 @@ func (s databaseScript) load(ctx context.Context) error {
 	oid := fmt.Sprint(2 + rand.Int32())
 	err := errors.Join(
 		s.dropSecond(), os.CopyFS(s.second(oid), os.DirFS(s.rows())),
+		os.RemoveAll(filepath.Join(s.second(oid), ".session")),
 		os.WriteFile(filepath.Join(s.second(oid), ".oid"), []byte(oid), 0o600),
 	)
 	for i := 0; i < loadSeconds && err == nil; i++ {
@@ -138,8 +141,48 @@ func (s databaseScript) rename(oldOID, newOID, aside string) error {
 	switch present := oidOf(s.ours()); {
 	case present == newOID:
 		return s.answer(true)
-	case present != oldOID || oidOf(s.second(newOID)) != newOID:
+	case present != oldOID || oidOf(s.second(newOID)) != newOID, s.isForeign():
 		return errExit1
 	}
+	if err := s.stamp(s.second(newOID)); err != nil {
+		return err
+	}
 	return errors.Join(os.Rename(s.ours(), s.database(aside)), os.Rename(s.second(newOID), s.ours()), s.answer(true))
+}
+
+func (s databaseScript) read(name string) string {
+	text, _ := os.ReadFile(filepath.Join(s.ours(), name)) // A missing file is empty.
+	return string(text)
+}
+
+func (s databaseScript) isForeign() bool {
+	id := s.read(".id")
+	return id != "" && dumps.ParseID(id).Owner != dumps.ParseID(s.Env["IDENTITY"]).Owner
+}
+
+func (s databaseScript) stamp(database string) error {
+	return os.WriteFile(filepath.Join(database, ".id"), []byte(s.Env["IDENTITY"]), 0o600)
+}
+
+// identify runs a function of the script about the database's identity. A link to a server's folder is its pooler.
+func (s databaseScript) identify(function string) error {
+	var server dumps.Instance
+	if oid, err := strconv.ParseUint(oidOf(s.ours()), 10, 32); err == nil {
+		server.OID = uint32(oid)
+		server.Started, _ = filepath.EvalSymlinks(s.Env["PGHOST"]) // The folder exists.
+	}
+	encoder := json.NewEncoder(s.Attached.Output)
+	switch {
+	case function == "inspect":
+		return encoder.Encode(dumps.Inspection{
+			Server: server, ID: s.read(".id"), HasTables: hasRows(s.ours()), IsOwner: server.OID != 0,
+		})
+	case server.OID == 0:
+		return errExit1
+	case function == "probe":
+		return encoder.Encode(server)
+	case function == "sessions":
+		return s.answer(s.read(".session"))
+	}
+	return s.stamp(s.ours())
 }

@@ -94,6 +94,9 @@ func (m *machine) Run(ctx context.Context, c hostprocess.Command) error {
 	if isDatabaseScript(c) {
 		return databaseScript{c, m.off}.run(ctx)
 	}
+	if len(c.Argv) == 0 {
+		return errors.New("start: a simulated image has no command")
+	}
 	if !slices.Contains([]string{"serve", "true", "false"}, c.Argv[0]) {
 		return fmt.Errorf("start: %q: executable file not found", c.Argv[0])
 	}

@@ -87,6 +87,9 @@ type RestoreRequest struct {
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
 	// IfEmpty restores a database elsewhere only if it is missing or has no tables; see [Rollout.Survived].
 	IfEmpty bool `json:"if_empty,omitempty"`
+	// TakeOver makes a database elsewhere this fleet's, although it has another id or sessions from elsewhere. It
+	// implies IfEmpty.
+	TakeOver bool `json:"take_over,omitempty"`
 }
 
 var snapshotID = lazyregexp.New(`^([0-9a-f]{8,64}|latest)?$`)

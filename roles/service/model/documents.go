@@ -173,6 +173,9 @@ type Rollout struct {
 	Snapshot string `json:"snapshot,omitempty"`
 	// Survived is true if a restore with IfEmpty was reverted because the database has tables.
 	Survived bool `json:"survived,omitempty"`
+	// Disputed is true if a restore was refused because its database elsewhere may be another fleet's, or not the one
+	// that an application uses.
+	Disputed bool `json:"disputed,omitempty"`
 	// SnapshotTime is when the snapshot of a restore was taken.
 	SnapshotTime time.Time `json:"snapshot_time,omitzero"`
 	// Backups lists the backups that the rollout took before its migration. For a rollback, it lists those taken
@@ -336,7 +339,7 @@ type Environment struct {
 	// Mismatch is set if restored data may not fit the version. It is omitted in lists.
 	Mismatch *Mismatch `json:"mismatch,omitempty"`
 	// AwaitsDatabase is true if no host may start the environment, because a recovery has not yet checked its database
-	// elsewhere.
+	// elsewhere, or has found that the live version or its URL may not fit. A rollback ends the latter.
 	AwaitsDatabase bool `json:"awaits_database,omitempty"`
 	// RunsUndone is true if the environment still runs a version that the undo of another has taken back. Once it is
 	// stopped, only a request that names the version starts it again. It is omitted in lists.

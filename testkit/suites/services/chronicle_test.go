@@ -88,6 +88,10 @@ func (c *chronicle) happen(e event) {
 		c.rollBackAfterFailure([]deed{shipCrashing, shipDying, shipHalfway}[e.choice%3])
 		return
 	}
+	if e.deed == strayStaging {
+		c.harmAndUndoStray(e.choice%2 == 1)
+		return
+	}
 	if e.deed == takeAdvice && c.works() {
 		c.pasteAdvice()
 	}
@@ -250,6 +254,32 @@ func (c *chronicle) stagingJob(kind versionKind, backupFirst string) []string {
 		shopStaging, stagingDatabase, backupFirst)))
 }
 
+// harmAndUndoStray runs an application that names production's database, and has the URL of another. If it strays late,
+// its migration has had a snapshot of production's.
+func (c *chronicle) harmAndUndoStray(straysLate bool) {
+	if !c.hasStaging {
+		c.hasStaging = true
+		c.createDatabase("staging")
+	}
+	ship := func(kind versionKind, database string) {
+		c.storeURL(shopStaging, c.urlOf(database))
+		version, _ := c.version(kind)
+		c.run(0, []string{
+			"ship", shopStaging, "--version", version, "--service", c.fileWith(fmt.Sprintf(
+				"image: 127.0.0.1:5000/shop:%s\nbefore: [true]\nrun: [serve]\n%s", version, withURL)),
+			"--settings", c.fileWith(fmt.Sprintf("{name: %s, hosts: web, uses: {db: %s}, "+
+				"rollout: {watch: 0s, backup_first: [%[2]s]}}", shopStaging, production)),
+		})
+	}
+	if straysLate {
+		ship(sound, "shop")
+		ship(harmful, "shop")
+	}
+	ship(harmful, "staging")
+	c.run(0, []string{"env", "restart", shopStaging, "--wait"})
+	c.run(0, []string{"env", "undo", shopStaging, "--yes"})
+}
+
 // cause breaks something, and returns the function that repairs it.
 func (c *chronicle) cause(e event) (repair func()) {
 	c.transcript = append(c.transcript, "# "+string(e.mishap))
@@ -265,6 +295,9 @@ func (c *chronicle) cause(e event) (repair func()) {
 	case failover:
 		c.fault.Go(func() { <-time.After(e.after); c.failOver(); <-time.After(recoveryTime) })
 		return func() {}
+	case rehearsal:
+		c.rehearseBeside()
+		return func() { c.admin.exits(0, "", takeOver()...) }
 	case fullDisk:
 		c.database.FillDisk(true)
 		return func() { c.database.FillDisk(false) }

@@ -173,9 +173,16 @@ func (c *chronicle) checkTolerance(before observation, r result) {
 	if before.mishap.isTolerated() && mustSucceed && r.code != 0 {
 		c.violates("the command has not outlasted the mishap %s", before.mishap)
 	}
+	if before.mishap == rehearsal && replacesData(before, r) {
+		c.violates("the command has replaced a database that a later generation had taken over")
+	}
 	if c.isElsewhere() && len(c.secondDatabases()) > 0 && c.status().Undoing == "" {
 		c.violates("a second database is left on the server")
 	}
+}
+
+func replacesData(before observation, r result) bool {
+	return r.code == 0 && (r.args[1] == "restore" || r.isUndo() && !before.plan.Done)
 }
 
 // noteUndos records the versions of the undos that have replaced data since the last call.

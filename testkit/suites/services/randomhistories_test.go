@@ -41,6 +41,9 @@ const (
 	deployWorker deed = "deploy-worker" // a second application on the database gets the live version
 	harmStaging  deed = "harm-staging"  // with an odd choice, its backup_first is copied from production
 	undoStaging  deed = "undo-staging"
+	// strayStaging gives staging production's uses and backup_first, and the URL of a database of its own. It then
+	// harms and undoes that.
+	strayStaging deed = "stray-staging"
 )
 
 // mishap is something that is broken while a command runs, and is repaired afterwards.
@@ -54,6 +57,7 @@ const (
 	machineOff  mishap = "machine-off"  // it is already off when the command begins
 	lostMachine mishap = "lost-machine" // it loses its power while the command runs
 	failover    mishap = "failover"     // the shop's database and the fleet's are away for a while
+	rehearsal   mishap = "rehearsal"    // a recovered copy of the fleet has taken the database over
 )
 
 // isTolerated reports whether an undo and a restore must succeed despite the mishap.
@@ -109,19 +113,20 @@ func badDayEvent(random *rand.Rand) event {
 	return e
 }
 
-// elsewhereEvent draws a bad day on three machines, amid their faults. Instead of a staging copy it has restores.
+// elsewhereEvent draws a bad day on three machines, amid their faults. Instead of a staging copy it has restores,
+// a rehearsal beside the living fleet, and an application whose URL leads elsewhere.
 func elsewhereEvent(random *rand.Rand) event {
 	e := badDayEvent(random)
 	switch e.deed {
 	case harmStaging:
-		e.deed = oneOf(random, shipHarmful, takeBackup)
+		e.deed = oneOf(random, shipHarmful, takeBackup, strayStaging, strayStaging)
 	case undoStaging:
 		e.deed = oneOf(random, undoNewest, restoreData)
 	}
 	switch {
-	case e.leaveAt != "", e.deed == deployWorker, random.IntN(3) == 0:
+	case e.leaveAt != "", e.deed == deployWorker, e.deed == strayStaging, random.IntN(3) == 0:
 	case e.deed == undoNewest, e.deed == undoFurther, e.deed == restoreData:
-		e.mishap = oneOf(random, machineOff, lostMachine, lostMachine, failover, failover)
+		e.mishap = oneOf(random, machineOff, lostMachine, lostMachine, failover, failover, rehearsal, rehearsal)
 		e.after = time.Duration(random.IntN(16_000)) * time.Millisecond // The load takes ten seconds.
 	case random.IntN(2) == 0:
 		e.mishap = machineOff
@@ -173,6 +178,16 @@ func TestRollbackAfterAFailedVersionLosesNothing(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		events := []event{{deed: shipSound}, {deed: failAndPanic, choice: 2}, {deed: takeAdvice}, {deed: failAndPanic}}
 		require.Empty(t, live(w.openShop(), events))
+	})
+}
+
+func TestNeitherARehearsalNorAStrayApplicationLosesOrders(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 3, func(t *testing.T, w *world) {
+		require.Empty(t, live(w.openShopElsewhere(), []event{
+			{deed: shipHarmful}, {deed: strayStaging}, {deed: strayStaging, choice: 1},
+			{deed: undoNewest, mishap: rehearsal}, {deed: restoreData, mishap: rehearsal}, {deed: undoNewest},
+		}))
 	})
 }
 

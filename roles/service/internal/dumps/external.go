@@ -23,6 +23,7 @@ const (
 // Database is a database elsewhere. Its commands need the variables of [Database.Env].
 type Database struct {
 	service model.Service
+	login   pgurl.Parameters
 	env     map[string]string
 }
 
@@ -36,7 +37,7 @@ func Open(s model.Service, x model.External, address string) (Database, error) {
 	if err != nil {
 		return Database{}, fmt.Errorf("the secret %s cannot be used: %w", x.URLSecret, err)
 	}
-	return Database{service: s, env: env}, nil
+	return Database{service: s, login: login, env: env}, nil
 }
 
 // stem returns the start of the names of the databases that a restore creates. PostgreSQL cuts a name at 63 bytes.
@@ -68,9 +69,6 @@ func (d Database) command(name string, args ...string) []string {
 
 // Dump returns the command that dumps the database in the format of backup: postgres.
 func (d Database) Dump() []string { return d.command("dump") }
-
-// DumpSurvivor is like Dump, but fails if the database has no tables.
-func (d Database) DumpSurvivor() []string { return d.command("dump", d.env["PGDATABASE"], "survivor") }
 
 // DumpAside is like Dump for the database that a restore has replaced.
 func (d Database) DumpAside(rollout string) []string { return d.command("dump", d.Aside(rollout)) }

@@ -196,13 +196,12 @@ func TestExternalSwitchLeavesAReplacedDatabaseAlone(t *testing.T) {
 func TestExternalRecoveryNeverReplacesTables(t *testing.T) {
 	sample.Long(t)
 	m := newManaged(t)
-	m.must(m.db.DumpSurvivor())
+	m.must(m.db.Dump())
 	before := m.sql("shop", properties)
 	out, code := m.exit(m.db.Check(true))
 	require.Equal(t, ExitSurvived, code, out)
 
 	m.sql("postgres", "DROP DATABASE shop; CREATE DATABASE shop OWNER shop")
-	m.refuses(m.db.DumpSurvivor(), "no tables")
 	step := m.load("RACED", true)
 	m.sql("shop", "CREATE TABLE meanwhile ()")
 	out, code = m.exit(m.db.Switch(step))

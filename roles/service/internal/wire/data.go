@@ -98,8 +98,8 @@ type Repository struct {
 
 	// Discarded makes a backup copy the folders that a restore has set aside, instead of the present data.
 	Discarded *Discarded `json:"discarded,omitempty"`
-	// Unjudged is true if nothing has looked at a database elsewhere since a recovery. It must then have tables.
-	Unjudged bool `json:"unjudged,omitempty"`
+	// Identity is set for a database elsewhere.
+	Identity *IdentityCheck `json:"identity,omitempty"`
 	// Restore is set for model.RestoreTask.
 	Restore *RestoreStep `json:"restore,omitempty"`
 }
@@ -186,6 +186,9 @@ type BackupResult struct {
 	Drill *model.Drill `json:"drill,omitempty"`
 	// The result of model.RestoreTask sets only Repository and this field.
 	Restore *RestoreOutcome `json:"restore,omitempty"`
+
+	// Identity may be added to the result of a backup, a drill or a load of a database elsewhere.
+	Identity *IdentityReport `json:"identity,omitempty"`
 }
 
 // HasRestic is the capability of a host on which a supported version of restic is installed. A host

@@ -22,6 +22,8 @@ type RestoreStep struct {
 	Snapshot string        `json:"snapshot,omitempty"` // "" means the newest complete one
 	IfEmpty  bool          `json:"if_empty,omitempty"` // leave a database alone that has tables
 	Loaded   Databases     `json:"loaded,omitzero"`    // the result of LoadDatabase
+	// Contents is the snapshot that LoadDatabase has loaded. The switch records it in the database's id.
+	Contents model.Snapshot `json:"contents,omitzero"`
 }
 
 // Databases identifies the two databases of a restore. The switch lies outside of the coordinator's fence, so it
@@ -31,10 +33,12 @@ type Databases struct {
 	New uint32 `json:"new,omitempty"`
 }
 
-// RestoreOutcome is the result of a RestoreStep. A step that has failed sets at most Interrupted and Survived.
+// RestoreOutcome is the result of a RestoreStep. A step that has failed sets at most the first three fields.
 type RestoreOutcome struct {
 	// Interrupted is true if the server could not be reached, or has restarted or failed over meanwhile.
 	Interrupted bool `json:"interrupted,omitempty"`
+	// Disputed is true if the check of the database's identity has refused the restore, before anything was created.
+	Disputed bool `json:"disputed,omitempty"`
 	// Survived is true if RestoreStep.IfEmpty has found tables.
 	Survived bool           `json:"survived,omitempty"`
 	Snapshot model.Snapshot `json:"snapshot,omitzero"`

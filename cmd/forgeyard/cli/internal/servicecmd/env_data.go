@@ -214,8 +214,11 @@ func (a *app) envRestoreCommand() *cobra.Command {
 				return err
 			}
 			warning := a.restoreLoss(c.Context(), name, in) + "; " + a.whatIsSetAside(c.Context(), name)
-			if in.IfEmpty {
+			if in.IfEmpty || in.TakeOver {
 				warning = "if the database has no tables, it is filled from a snapshot of " + cmp.Or(in.From, name)
+			}
+			if in.TakeOver {
+				warning = "this fleet's applications use the database, and no other fleet restores it; " + warning
 			}
 			if yes {
 				a.progress("%s", warning)
@@ -234,6 +237,9 @@ func (a *app) envRestoreCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if in.TakeOver && !flags.detach {
+				return a.awaitTakeOver(c, r)
+			}
 			return a.printRollout(c, r, !flags.detach, model.Live)
 		}),
 	}
@@ -242,6 +248,8 @@ func (a *app) envRestoreCommand() *cobra.Command {
 	c.Flags().StringVar(&in.Version, "version", "", "start this release (default: the one that is live or was live last, or else that of --from)")
 	c.Flags().BoolVar(&in.IfEmpty, "if-empty", false,
 		"for a database elsewhere: fail, and change nothing, if it has tables")
+	c.Flags().BoolVar(&in.TakeOver, "take-over", false,
+		"for a database elsewhere: make it this fleet's, and restore it only if it has no tables")
 	c.Flags().BoolVar(&skipBackup, "skip-backup", false, "back up neither the replaced data nor the restored data")
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask; this also confirms that a disconnected host with the old data is switched off")
 	flags.add(c)

@@ -4,6 +4,7 @@ package revive
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -59,7 +60,7 @@ func unrestoredNote(e service.Environment) string {
 	return ""
 }
 
-// restoreIfEmpty restores a database elsewhere, unless it has tables.
+// restoreIfEmpty has a database elsewhere judged, and restored if it is empty.
 func restoreIfEmpty(ctx context.Context, s installer.Session, r Revival) error {
 	e, err := s.AwaitStart(ctx, r.Environment, envops.IsServed)
 	if err != nil {
@@ -74,8 +75,10 @@ func restoreIfEmpty(ctx context.Context, s installer.Session, r Revival) error {
 	case err != nil:
 		return err
 	case rollout.Survived:
-		s.Note("%s: its database has tables, and stays as it is; to replace it by its newest backup: "+
+		s.Note("%s: its database has survived, and stays as it is; to replace it by its newest backup: "+
 			"forgeyard env restore %[1]s", r.Environment)
+	case rollout.Disputed:
+		return errors.New(rollout.Reason)
 	case rollout.State != service.Live:
 		return fmt.Errorf("%w; if the database has a new URL, store that for its application, and run: "+
 			"forgeyard secret set %s --env %s --restart",
@@ -84,4 +87,23 @@ func restoreIfEmpty(ctx context.Context, s installer.Session, r Revival) error {
 		s.Note("warning: %s: %s", r.Environment, rollout.Receipt.Warning)
 	}
 	return nil
+}
+
+// refit starts an application that the judgement of its database holds back, in the version that fits the data and with
+// its newest URL. It does so by a rollback, because any other rollout would first start the recovered instance.
+func refit(ctx context.Context, s installer.Session, name string) error {
+	e, err := s.Read(ctx, name)
+	if err != nil || !e.AwaitsDatabase || !envops.IsStarted(e) {
+		return err
+	}
+	version := e.Live.Version
+	if m := e.Mismatch; m != nil && m.TakenBack {
+		problem, _ := m.Explain(name)
+		if m.Fits == "" || m.FailedWatch {
+			return fmt.Errorf("%s; ship a fix of %s after you have run: forgeyard env stop %s", problem, version, name)
+		}
+		s.Note("%s: the migration of %s was taken back after this backup, so %s starts", name, version, m.Fits)
+		version = m.Fits
+	}
+	return s.Act(ctx, name, service.Rollback, service.RolloutRequest{Version: version})
 }

@@ -53,6 +53,7 @@ type Revival struct {
 	Snapshot string // Snapshot is what RestoreVolumes restores. It defaults to the newest one.
 	NewHome  bool   // NewHome is set if Host differs from the present home.
 	CatchUp  bool   // CatchUp is set if the environment may meet restored data that lacks its migration.
+	Refit    bool   // Refit is set if the environment uses a database elsewhere, whose judgement may hold it back.
 	Obstacle string // Obstacle, if set, explains why the environment cannot be started without the operator's decision.
 }
 
@@ -162,6 +163,7 @@ func (r *Recovery) add(e service.Environment, earlier []service.Environment, hos
 	isDown := e.HealthState() != service.Healthy
 	// An application may look healthy without its database, and still have the URL of a server that was lost.
 	usesExternal := slices.ContainsFunc(used, isExternal)
+	revival.Refit = usesExternal
 	switch {
 	case revival.Obstacle != "", slices.Contains(revival.Actions, RestoreVolumes):
 	// Redeploy to rerun the migration only if the settings are unchanged, because a rollout would also apply any pending changes to them.

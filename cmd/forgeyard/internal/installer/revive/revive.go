@@ -88,6 +88,11 @@ func reviveOne(ctx context.Context, s installer.Session, r Revival, restore stri
 	if r.Obstacle != "" {
 		return errors.New(r.Obstacle)
 	}
+	if r.Refit {
+		if err := refit(ctx, s, r.Environment); err != nil {
+			return err
+		}
+	}
 	for _, action := range r.Actions {
 		if err := take(ctx, s, r, action, restore); err != nil {
 			return err

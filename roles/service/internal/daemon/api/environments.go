@@ -81,7 +81,7 @@ func (p place) document() model.Environment {
 		doc.Undoing = p.Undo.Version
 	}
 	doc.LostUndo = p.LostUndo
-	doc.AwaitsDatabase = p.Awaited[p.Name] != ""
+	doc.AwaitsDatabase = p.Awaited.Has(p.Name)
 	doc.PasswordMissing = p.Settings.Access != nil && p.Settings.Access.PasswordSecret != "" && p.PasswordVersion == 0
 	domains := record.DigestOf(p.Domains)
 	for _, h := range p.Hosts {

@@ -75,7 +75,8 @@ func (a API) restore(w http.ResponseWriter, r *http.Request) (int, model.Rollout
 		}
 		return a.restoreRequest(ctx, p, cmp.Or(version, p.firstVersionFrom(source)), record.Restore{
 			Action: model.Restore, To: in.To, Of: source.Name, Backup: *source.Settings.Backup, Snapshot: in.Snapshot, OldHomeIsOff: in.OldHomeIsOff,
-			BacksUp: r.URL.Query().Get(backUpParameter) == "true", IfEmpty: in.IfEmpty,
+			BacksUp: r.URL.Query().Get(backUpParameter) == "true", IfEmpty: in.IfEmpty || in.TakeOver,
+			TakeOver: in.TakeOver,
 		})
 	})
 }
@@ -186,8 +187,8 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 		return request, a.completeExternalRestore(p, version, &t)
 	}
 	if t.IfEmpty {
-		return request, model.ErrExternal.Because("if_empty applies only to a database elsewhere").
-			Hinted("nothing was changed; leave that field out")
+		return request, model.ErrExternal.Because("if_empty and take_over apply only to a database elsewhere").
+			Hinted("nothing was changed; leave them out")
 	}
 	if t.To, err = p.chooseTarget(cmp.Or(t.To, p.Home.Host), request.Selector); err != nil {
 		return request, err

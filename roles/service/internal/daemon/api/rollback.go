@@ -51,7 +51,7 @@ func (a API) rollbackTarget(ctx context.Context, p place, version string) (recor
 			}
 		}
 		return record.Rollout{}, model.ErrState.Because("%s", missing).Hinted("see: forgeyard env history %s", p.Name)
-	case to[0].Revision.ID == p.Live.Revision.ID && len(p.Open()) == 0:
+	case to[0].Revision.ID == p.Live.Revision.ID && len(p.Open()) == 0 && p.Awaited[p.Name].Held == "":
 		return record.Rollout{}, model.ErrState.Because("%s is live in the environment %s already", version, p.Name).
 			Hinted("see: forgeyard env history %s", p.Name)
 	case p.RefuseOldServer(to[0].Revision) != nil:

@@ -72,7 +72,7 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 		if err := g.addMigrations(ctx, o.Task, claimed.Repository); err != nil {
 			return nil, err
 		}
-		if err := g.addJudgement(ctx, claimed.Repository); err != nil {
+		if err := g.addIdentity(ctx, environment, claimed.Repository); err != nil {
 			return nil, err
 		}
 		claimed.Repository.Extra = o.Request.Extra

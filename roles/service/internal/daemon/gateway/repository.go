@@ -64,6 +64,15 @@ func (g *Gateway) repositoryOfStep(
 		return nil, err
 	}
 	repository.Restore = &step
+	if err := g.addIdentity(ctx, environment, repository); err != nil {
+		return nil, err
+	}
+	if check := repository.Identity; check != nil {
+		check.TakeOver = restores[0].TakeOver
+		if undo := restores[0].Undo; undo != nil {
+			check.Undoing = undo.Environment
+		}
+	}
 	return repository, nil
 }
 
@@ -145,6 +154,9 @@ func storableData(r *wire.Report) (texts []*string) {
 			texts = append(texts, &b.Origin.Fleet, &b.Fork.Description, &b.Taken.DiscardedBy)
 			if d := b.Drill; d != nil {
 				texts = append(texts, &d.Snapshot.ID, &d.Snapshot.Version, &d.Snapshot.Migrations)
+			}
+			if b.Identity != nil {
+				texts = append(texts, storableIdentity(b.Identity)...)
 			}
 			if o := b.Restore; o != nil {
 				texts = append(texts, &o.Aside, &o.Warning, &o.Snapshot.ID, &o.Snapshot.Version)

@@ -10,9 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
-	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
 // withoutAwaiting returns the orders without those that would start an application which waits for its database. It
@@ -31,7 +29,7 @@ func (x *exchanger) withoutAwaiting(
 	if err := x.Store.Batch(ctx, awaited.Queue); err != nil {
 		return nil, err
 	}
-	starts = slices.DeleteFunc(starts, func(o record.Order) bool { return awaited[o.Environment] == "" })
+	starts = slices.DeleteFunc(starts, func(o record.Order) bool { return !awaited.Has(o.Environment) })
 	if len(starts) == 0 {
 		return orders, nil
 	}
@@ -56,14 +54,4 @@ func (x *exchanger) firstStarts(links map[string]*link, orders []record.Order) (
 		}
 	}
 	return starts
-}
-
-// addJudgement tells a backup whether it is the first look at a database elsewhere since a recovery.
-func (g *Gateway) addJudgement(ctx context.Context, r *wire.Repository) error {
-	if !r.Restored {
-		return nil
-	}
-	return g.Store.Batch(ctx, func(b *pgx.Batch) {
-		query.Row(b, &r.Unjudged, `SELECT $1 IN (`+record.UnjudgedSQL+`)`, r.Of)
-	})
 }

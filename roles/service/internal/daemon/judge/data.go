@@ -144,11 +144,26 @@ func (p Place) judgeBackups(j *Judgement) {
 		}
 		j.add(problem)
 	}
+	p.judgeIdentity(j)
 	if failed >= 0 {
 		j.Unsettled[TopicBackup] = true
 		j.add(Problem{
 			Code: CodeNoBackup, Detail: "the last backup did not succeed: " + p.Schedules[failed].Last.Reason,
 			Fix: "fix the cause, and try again: forgeyard env backup " + p.Name,
+		})
+	}
+}
+
+// judgeIdentity raises an alarm if the snapshots of a database elsewhere could not undo an application's migration.
+func (p Place) judgeIdentity(j *Judgement) {
+	found := p.LastBackup.Identity.Last
+	if problem := found.ForeignProblem(p.Name); problem != "" {
+		j.add(Problem{Code: CodeNoBackup, Topic: TopicBackup, About: "foreign", Detail: problem})
+	}
+	for _, stray := range found.Strays {
+		j.add(Problem{
+			Code: CodeNoBackup, Topic: TopicBackup, About: stray.Application, Detail: stray.Explain(p.Name),
+			Fix: "afterwards, check again: forgeyard env backup " + p.Name,
 		})
 	}
 }

@@ -93,7 +93,7 @@ func (p Place) hostProblem(h model.Host) Problem {
 		if !ordered && r.Serving != "" { // The host still runs the service, but gets no orders for this environment, so no rollout can update it.
 			return serviceFailure(CodeNotSwitched, "%s serves %s without the environment's labels, as after host remove or a restore", h.Name, r.Version)
 		}
-	case r.Serving == "" && p.Serves() && p.Awaited[p.Name] != "":
+	case r.Serving == "" && p.Serves() && p.Awaited.Has(p.Name):
 		return Problem{Code: CodeNotSwitched, Detail: h.Name + " waits: " + p.Awaited.Obstacle(p.Name)}
 	case r.Serving != p.Live.Instance && p.isCatchingUp(h.Name):
 		if p.settled() {

@@ -65,7 +65,7 @@ func (h History) Mismatch() *model.Mismatch {
 			continue
 		}
 		m := &model.Mismatch{Data: data, Version: served.Version, Behind: behind, Migration: l.top().version}
-		m.TakenBack = m.Behind && h.hadMigratedBy(served.Version, l.taken)
+		m.TakenBack = m.Behind && (l.chosen || h.hadMigratedBy(served.Version, l.taken))
 		m.Undone = m.Behind && slices.Contains(h.Undone, served.Version)
 		fits := func(r Run) bool {
 			return !h.lacks(l, r) && len(h.later(l, r.Version)) == 0 && !h.followsLost(l, r)

@@ -41,6 +41,9 @@ type Restore struct {
 	Data, From string // the environment whose data was replaced, and the one that took the snapshot
 	At         time.Time
 	Snapshot   model.Snapshot // 0.10.0 recorded only the id, and only if the user had named it
+	// Unrecorded is true if the restore followed the backup from which the fleet was recovered, and is known only from
+	// the id of a database elsewhere.
+	Unrecorded bool
 }
 
 // History holds what has happened to an application and its data, oldest first.
@@ -110,6 +113,7 @@ type ledger struct {
 	asLoaded bool        // whether no migration has begun since that restore
 	unknown  bool        // whether the snapshot's contents are not known
 	taken    time.Time   // when that snapshot was taken, unless it is another environment's
+	chosen   bool        // whether the team had chosen that snapshot before the fleet was recovered
 }
 
 func (l ledger) top() migration {
@@ -198,6 +202,7 @@ func (p *replay) migrate(i int) {
 func (p *replay) restore(r Restore) {
 	p.applied, p.unknown = p.contentsOf(r)
 	p.restored, p.asLoaded, p.taken = true, true, time.Time{}
+	p.chosen = r.Unrecorded
 	if r.From == r.Data {
 		p.taken = r.Snapshot.Time
 	}

@@ -29,8 +29,15 @@ SELECT id, version, state = 'live', EXISTS (SELECT FROM forge.rollouts u WHERE u
  ORDER BY ordinal DESC LIMIT 500`
 
 const restoresSQL = `
-SELECT environment, restore->>'of', finished_at, coalesce(progress->'restored', jsonb_build_object('id', restore->>'snapshot'))
-  FROM forge.rollouts WHERE environment = ANY ($1) AND state = 'live' AND restore->>'action' = 'restore' AND finished_at >= $2 ORDER BY finished_at`
+SELECT environment, restore->>'of', finished_at,
+       coalesce(progress->'restored', jsonb_build_object('id', restore->>'snapshot')), false
+  FROM forge.rollouts
+ WHERE environment = ANY ($1) AND state = 'live' AND restore->>'action' = 'restore' AND finished_at >= $2
+UNION ALL
+SELECT name, name, (found->>'at')::timestamptz, found->'contents', true
+  FROM forge.environments, jsonb_array_elements(last_backup->'identity'->'restores') found
+ WHERE name = ANY ($1) AND (found->>'at')::timestamptz >= $2
+ ORDER BY 3`
 
 const undoneSQL = `
 SELECT version FROM forge.environments e, jsonb_object_keys(e.undone) version

@@ -65,6 +65,7 @@ func (p *Planner) whyNoBackup(b model.MigrationBackup) string {
 		if b.Task == model.BackupTask && (e.NewestBackup() == nil || e.LastBackup.At.Before(run.RequestedAt)) {
 			return "its present repository has no new snapshot"
 		}
+		return e.LastBackup.Identity.Last.Refusal(e.Name, p.Name)
 	case run != nil && run.State.Final():
 		return fmt.Sprintf("its task %s has ended as %s: %s", b.Task, run.State, run.Reason)
 	case len(present)+len(absent) == 0:

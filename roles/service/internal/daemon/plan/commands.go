@@ -153,6 +153,7 @@ func (p *commandPlanner) judgeCommand(c *record.Command) bool {
 	case report.State == model.CommandSucceeded, report.State == model.CommandFailed, report.State == model.CommandLost && running,
 		report.State == model.CommandMissed && isDrill:
 		c.State, c.ExitCode, c.Reason, c.Log = report.State, report.ExitCode, report.Reason, report.Log
+		p.recordIdentity(report.Backup)
 		if report.Backup != nil && model.IsBackupTask(c.Task) && !isDrill {
 			p.recordBackup(*report.Backup, *c)
 		}

@@ -84,7 +84,7 @@ func (p *rolloutPlanner) awaitLoad(r *record.Rollout, steps record.RestoreSteps)
 	phase := r.Progress.Phase
 	switch reason := cmp.Or(p.givenUp(r), steps.Failure, p.undoFailure(r), p.backupFailure(r)); {
 	case reason != "":
-		r.Progress.Survived = steps.Survived
+		r.Progress.Survived, r.Progress.Disputed = steps.Survived, steps.Disputed
 		p.revert(r, failure{reason: reason})
 	case phase == model.Stage:
 		p.enter(r, model.Fetch)
@@ -149,6 +149,7 @@ func (p *commandPlanner) requestRestoreStep() {
 	p.commands.Backup = &p.LastBackup
 	step := wire.RestoreStep{
 		Rollout: r.ID, Action: action, Snapshot: r.Restore.Snapshot, IfEmpty: r.Restore.IfEmpty, Loaded: steps.Loaded,
+		Contents: steps.Snapshot,
 	}
 	p.commands.Added = append(p.commands.Added, record.Command{
 		Command: model.Command{ID: ulid.Make().String(), Task: model.RestoreTask, State: model.CommandWaiting},
@@ -184,11 +185,21 @@ func (p *commandPlanner) recordRestoreStep(c record.Command) {
 		steps.Dropped = true
 	case c.State == model.CommandSucceeded && outcome.Loaded.New != 0:
 		steps.Snapshot, steps.Loaded = outcome.Snapshot, outcome.Loaded
+	case outcome.Disputed: // A second database on that server may be another fleet's, so none is dropped.
+		steps.Failure, steps.Disputed, steps.Dropped = c.Reason, true, steps.Retries == 0
 	case steps.Action != wire.DropDatabase && (isRefused || steps.Retries+1 >= maxStepRuns):
 		steps.Failure, steps.Survived = cmp.Or(c.Reason, "its step has ended as "+string(c.State)), outcome.Survived
 	default:
 		steps.Retries++
 		steps.RetryCause, steps.RetryAt = c.Reason, p.now()
+	}
+}
+
+// recordIdentity stores what a task has found out about the identity of a database elsewhere.
+func (p *commandPlanner) recordIdentity(result *wire.BackupResult) {
+	if result != nil && result.Identity != nil {
+		p.LastBackup.Identity = p.LastBackup.Identity.After(*result.Identity, p.term.Generation, p.now())
+		p.commands.Backup = &p.LastBackup
 	}
 }
 

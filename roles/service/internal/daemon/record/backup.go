@@ -36,8 +36,9 @@ type LastBackup struct {
 	SQLite int `json:"sqlite,omitempty"`
 
 	AfterRestore AfterRestore `json:"after_restore,omitzero"`
-	// Restore is stored only for a database elsewhere.
-	Restore RestoreSteps `json:"restore,omitzero"`
+	// Restore and Identity are stored only for a database elsewhere.
+	Restore  RestoreSteps `json:"restore,omitzero"`
+	Identity Identity     `json:"identity,omitzero"`
 }
 
 // AfterRestore tracks the two backups that follow a home.Replacement: of the discarded data, and of the restored data.
@@ -63,7 +64,9 @@ const OwesBackupsSQL = `(home ? 'replaced' AND NOT coalesce(last_backup->'after_
 // In returns b if it describes the given backup repository, and otherwise an empty record for that repository.
 func (b LastBackup) In(repository string) LastBackup {
 	if b.Repository != repository {
-		return LastBackup{Repository: repository, AfterRestore: b.AfterRestore, Restore: b.Restore}
+		return LastBackup{
+			Repository: repository, AfterRestore: b.AfterRestore, Restore: b.Restore, Identity: b.Identity,
+		}
 	}
 	return b
 }

@@ -44,6 +44,7 @@ type RestoreSteps struct {
 	Aside    string         `json:"aside,omitempty"`
 	Dropped  bool           `json:"dropped,omitempty"`
 	Survived bool           `json:"survived,omitempty"`
+	Disputed bool           `json:"disputed,omitempty"`
 	Failure  string         `json:"failure,omitempty"` // why the load or the switch is not tried again
 	Warning  string         `json:"warning,omitempty"`
 }

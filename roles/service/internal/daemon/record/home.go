@@ -41,9 +41,10 @@ type Restore struct {
 	BacksUp bool `json:"backs_up,omitempty"`
 	// SavesDiscarded is true if that data is backed up after the restore has set it aside.
 	SavesDiscarded bool `json:"saves_discarded,omitempty"`
-	// External is true for a database elsewhere, which has no To. IfEmpty is explained in model.RestoreRequest.
+	// External is true for a database elsewhere, which has no To. model.RestoreRequest explains the other two.
 	External bool `json:"external,omitempty"`
 	IfEmpty  bool `json:"if_empty,omitempty"`
+	TakeOver bool `json:"take_over,omitempty"`
 	// The following fields record the environment's state when the restore was requested. The request becomes invalid if that state changes.
 	Live       string `json:"live,omitempty"`
 	Home       uint64 `json:"home,omitempty"`

@@ -112,6 +112,7 @@ type Progress struct {
 	Snapshot    string            `json:"snapshot,omitempty"`
 	Restored    model.Snapshot    `json:"restored,omitzero"`  // the facts of that snapshot
 	Survived    bool              `json:"survived,omitempty"` // see model.Rollout
+	Disputed    bool              `json:"disputed,omitempty"` // see model.Rollout
 }
 
 // BackupsTaken returns the backups that the rollout took before its migration. It returns nil until all of them have succeeded.
@@ -170,6 +171,7 @@ func (r Rollout) Document() model.Rollout {
 	if r.Restore != nil {
 		doc.To, doc.Snapshot = r.Restore.To, r.Progress.Snapshot
 		doc.SnapshotTime, doc.Survived = r.Progress.Restored.Time, r.Progress.Survived
+		doc.Disputed = r.Progress.Disputed
 	}
 	if r.State == model.Running {
 		doc.Phase = r.Progress.Phase

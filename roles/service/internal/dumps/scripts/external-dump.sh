@@ -1,12 +1,6 @@
-# This script dumps the one database, or the one named $2 that a restore has replaced. With $3, it must have tables.
+# This script dumps the one database, or the one named $2 that a restore has replaced.
 PGDATABASE=${2:-$ours}
 check_session
-
-# After a recovery, the dump of an empty database would become the snapshot that is restored.
-if [ -n "${3:-}" ]; then
-	found=$(value "SELECT count(*) FROM ($tables) found")
-	[ "$found" != 0 ] || fail "the database $ours has no tables since the recovery; fill it with env restore --if-empty"
-fi
 
 server=$(value "SELECT current_setting('server_version_num')::int / 10000")
 client=$(pg_dump --version | sed 's/^[^0-9]*\([0-9]*\).*/\1/')

@@ -28,7 +28,7 @@ require_oid() {
 		WHERE (SELECT coalesce(max(oid::bigint), 0) FROM pg_database WHERE datname = :'$1') <> $2 \\gexec"
 }
 
-# The OIDs are checked again after the renames, which hold the locks on both databases.
+# The OIDs and the id are checked again after the renames, which hold the locks on both databases.
 renames() {
 	echo "BEGIN; SET LOCAL lock_timeout = '20s';"
 	require_oid ours "$old"
@@ -36,14 +36,14 @@ renames() {
 	echo 'ALTER DATABASE :"second" RENAME TO :"ours";'
 	require_oid aside "$old"
 	require_oid ours "$new"
-	echo 'COMMIT;'
+	printf '%s\n' "${FENCE:-}" "${STAMP:-}" 'COMMIT;'
 }
 
 # A rename keeps new connections waiting, and gives the others five seconds to end.
 rename() {
 	(while [ -e "$work" ] && [ ! -e "$work/renamed" ]; do end_connections || :; sleep 0.1; done) >/dev/null &
 	renamed=0
-	renames | sql -v ours="$ours" -v second="$second" -v aside="$aside" || renamed=$?
+	renames | sql -v old="$old" -v ours="$ours" -v second="$second" -v aside="$aside" || renamed=$?
 	: >"$work/renamed"
 	wait
 	[ $renamed = 0 ] || fail 'the databases were not switched'
@@ -62,6 +62,7 @@ switch() {
 		second=$(value "SELECT datname $second_databases AND oid = $new")
 		[ -n "$second" ] || fail 'the loaded database is gone'
 		require_oid ours "$old" | sql -v ours="$ours"
+		printf '%s\n' "${FENCE:-}" | sql -v old="$old"
 		refuse_replication
 		if [ "$old" != 0 ]; then
 			[ "$if_empty" = false ] || refuse_survivor

@@ -37,8 +37,7 @@ type Backups struct {
 	shrunk string
 }
 
-// Run runs one of the tasks of model.Backup. It is safe for concurrent use.
-func (b *Backups) Run(ctx context.Context, job tasks.BackupJob) (result *wire.BackupResult, err error) {
+func (b *Backups) runTask(ctx context.Context, job tasks.BackupJob) (result *wire.BackupResult, err error) {
 	at := b.locationOf(job.Revision)
 	switch job.Task {
 	case model.BackupDrillTask:

@@ -53,9 +53,6 @@ func (e elsewhere) dumpCommand(job tasks.BackupJob) (argv []string, env map[stri
 	if discarded := job.Repository.Discarded; discarded != nil {
 		return db.DumpAside(discarded.Rollout), db.Env(), nil
 	}
-	if job.Repository.Unjudged {
-		return db.DumpSurvivor(), db.Env(), nil
-	}
 	return db.Dump(), db.Env(), nil
 }
 
@@ -90,7 +87,8 @@ func (e elsewhere) takeRestoreStep(ctx context.Context, job tasks.BackupJob) (*w
 	if err != nil {
 		return nil, err
 	}
-	s := restoreStep{Backups: e.Backups, RestoreStep: *job.Repository.Restore, job: job, db: db}
+	s := restoreStep{Backups: e.Backups, RestoreStep: *job.Repository.Restore, job: job}
+	s.db = db.As(dumps.ID{Owner: e.owner(job), Restore: s.Rollout, Contents: s.Contents})
 	var outcome wire.RestoreOutcome
 	switch s.Action {
 	case wire.LoadDatabase:
@@ -100,10 +98,16 @@ func (e elsewhere) takeRestoreStep(ctx context.Context, job tasks.BackupJob) (*w
 	default:
 		outcome, err = renameSwitch{s}.cancel(ctx)
 	}
-	if exit, exited := errors.AsType[process.ExitError](err); exited {
-		outcome.Interrupted, outcome.Survived = exit.Code == dumps.ExitInterrupted, exit.Code == dumps.ExitSurvived
+	if code := exitCodeOf(err); code != 0 {
+		outcome.Interrupted, outcome.Survived = code == dumps.ExitInterrupted, code == dumps.ExitSurvived
 	}
 	return &wire.BackupResult{Repository: job.Repository.Repository, Restore: &outcome}, err
+}
+
+// exitCodeOf returns the exit code of the command that an error is about, or 0.
+func exitCodeOf(err error) int {
+	exit, _ := errors.AsType[process.ExitError](err)
+	return exit.Code
 }
 
 // scriptError is a script's own account of its failure.

@@ -1,0 +1,145 @@
+// This file tells the host of a database elsewhere what the fleet expects of it, and which URLs its applications have.
+
+package gateway
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forgeyard/forgeyard/cluster/config/pgurl"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/internal/vault"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// maxApplications limits the applications that a host's report about a database names.
+const maxApplications = 256
+
+const expectedSQL = `
+SELECT e.name IN (` + record.UnjudgedSQL + `),
+       coalesce(greatest(e.last_backup->'identity'->'restores'->-1->>'rollout' COLLATE "C",
+         (SELECT max(id COLLATE "C") FROM forge.rollouts
+           WHERE environment = e.name AND state = 'live' AND restore ? 'external')), '')
+  FROM forge.environments e WHERE e.name = $1 AND e.settings ? 'external'`
+
+// usersSQL selects the database elsewhere $1 and its applications. The revision of each is the one that is about to
+// migrate, or else the one that was served last.
+const usersSQL = `
+SELECT app.name, r.instance, ` + record.RevisionSQL + ` - 'files',
+       r.state = 'live' AND r.id <> app.live,
+       EXISTS (SELECT FROM forge.host_reports p JOIN forge.hosts h ON h.name = p.host, coordination.cluster fleet
+                WHERE p.environment = app.name AND p.report->>'serving' <> '' AND forge.host_present(h)
+                  AND (p.report->'stamp'->>'generation')::bigint = fleet.generation)
+  FROM forge.environments db
+  JOIN forge.environments app ON db.settings ? 'external' AND (app.name = db.name OR ` + record.NamesDatabaseSQL + `)
+  JOIN forge.rollouts r ON r.id = coalesce(
+         (SELECT id FROM forge.rollouts WHERE environment = app.name AND finished_at IS NULL AND restore IS NULL
+             AND progress->>'phase' = $2 LIMIT 1), forge.last_served(app.name))
+ WHERE db.name = $1 AND r.instance IS NOT NULL ORDER BY app.name <> db.name, app.name`
+
+// user is a row of usersSQL.
+type user struct {
+	Name, Instance string
+	Revision       model.Revision
+	Stopped, Runs  bool
+}
+
+// addIdentity completes the settings of a task of a database elsewhere. It leaves those of any other environment alone.
+func (g *Gateway) addIdentity(ctx context.Context, environment string, r *wire.Repository) error {
+	var expected []struct {
+		Unjudged    bool
+		LastRestore string
+	}
+	var users []user
+	err := g.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Structs(b, &expected, expectedSQL, environment)
+		query.Structs(b, &users, usersSQL, environment, model.BackUp)
+	})
+	if err != nil || len(expected) == 0 {
+		return err
+	}
+	r.Identity = &wire.IdentityCheck{Unjudged: expected[0].Unjudged, LastRestore: expected[0].LastRestore}
+	route := ""
+	for _, u := range users {
+		isDatabase := u.Name == environment
+		a, err := g.describeUser(ctx, u, r.Identity.Unjudged && !isDatabase)
+		if err != nil {
+			return err
+		}
+		if x := u.Revision.External; isDatabase && x != nil {
+			if login, err := pgurl.Split(a.URLs[x.URLSecret]); err == nil {
+				route = login.Route(u.Revision.UsedHosts())
+			}
+		} else if !isDatabase {
+			a.URLs = leastOf(a.URLs, u.Revision.UsedHosts(), route)
+			r.Identity.Applications = append(r.Identity.Applications, a)
+		}
+	}
+	return nil
+}
+
+// describeUser returns the URLs that an environment runs with. If it is yet to start, those are the newest.
+func (g *Gateway) describeUser(ctx context.Context, u user, isUnjudged bool) (a wire.Application, err error) {
+	a = wire.Application{Name: u.Name, Addresses: u.Revision.Addresses, Runs: isUnjudged && u.Runs}
+	var secrets map[string]string
+	if g.Vault != nil {
+		if secrets, err = g.Vault.OfInstance(ctx, u.Name, u.Instance); err != nil {
+			return a, err
+		}
+	}
+	a.URLs = urlsIn(u.Revision.Env, secrets)
+	if willStart := u.Stopped || isUnjudged && !u.Runs; !willStart || g.Vault == nil {
+		return a, nil
+	}
+	secrets, err = g.Vault.Newest(ctx, vault.Scope{Kind: vault.Environment, Name: u.Name}, u.Revision.Service.Secrets)
+	newest := urlsIn(u.Revision.Env, secrets)
+	a.Renewed = isUnjudged && !maps.Equal(newest, a.URLs)
+	a.URLs = newest
+	return a, err
+}
+
+// urlsIn returns the variables and secrets that are connection strings of PostgreSQL.
+func urlsIn(variables, secrets map[string]string) map[string]string {
+	urls := map[string]string{}
+	maps.Copy(urls, variables)
+	maps.Copy(urls, secrets)
+	maps.DeleteFunc(urls, func(_, value string) bool {
+		login, err := pgurl.Split(value)
+		return err != nil || login["host"] == "" || !pgurl.IsAnyURL(pgurl.Unwrap(value)) && login["dbname"] == ""
+	})
+	return urls
+}
+
+// leastOf returns what the host needs of an application's URLs. It needs no password if one has the database's route.
+func leastOf(urls, hosts map[string]string, route string) map[string]string {
+	for _, name := range slices.Sorted(maps.Keys(urls)) {
+		if login, err := pgurl.Split(urls[name]); err == nil && login.Route(hosts) == route {
+			delete(login, "password")
+			delete(login, "sslpassword")
+			return map[string]string{name: login.URL()}
+		}
+	}
+	return urls
+}
+
+// storableIdentity is like storableData for the result of a check.
+func storableIdentity(r *wire.IdentityReport) []*string {
+	r.Strays, r.Held = r.Strays[:min(len(r.Strays), maxApplications)], r.Held[:min(len(r.Held), maxApplications)]
+	texts := []*string{&r.Foreign}
+	for i := range r.Strays {
+		texts = append(texts, &r.Strays[i].Application, &r.Strays[i].Why)
+	}
+	for i := range r.Held {
+		texts = append(texts, &r.Held[i])
+	}
+	if u := r.Unrecorded; u != nil {
+		u.Contents = model.Snapshot{Time: u.Contents.Time, Migrations: u.Contents.Migrations}
+		texts = append(texts, &u.Rollout, &u.Contents.Migrations)
+	}
+	return texts
+}
