@@ -35,6 +35,16 @@ type Application struct {
 	Renewed bool `json:"renewed,omitempty"`
 }
 
+// Waiting returns the applications that have not started since a recovery, because the database is unjudged.
+func (c IdentityCheck) Waiting() (names []string) {
+	for _, a := range c.Applications {
+		if c.Unjudged && !a.Runs {
+			names = append(names, a.Name)
+		}
+	}
+	return names
+}
+
 // IdentityReport is what a host has found in an IdentityCheck.
 type IdentityReport struct {
 	// Foreign describes the owner that the database names, if that is not this environment in this fleet.

@@ -3,10 +3,13 @@
 package revive
 
 import (
+	"context"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -50,4 +53,49 @@ func TestHealthyApplicationOfADatabaseElsewhereMayStillNeedARestart(t *testing.T
 	})
 	r := Recover([]service.Environment{application, database}, Hosts{}, setup.LastBackup{}, nil)
 	require.Equal(t, []RevivalAction{Retry}, r.Revivals[1].Actions)
+}
+
+// heldFleet has one environment, and records the rollouts that are requested.
+type heldFleet struct {
+	envops.API
+	environment service.Environment
+	requested   []string
+}
+
+func (f *heldFleet) Environment(context.Context, string) (service.Environment, error) {
+	return f.environment, nil
+}
+
+func (f *heldFleet) RequestRollout(
+	_ context.Context, _, _ string, action service.Action, in service.RolloutRequest,
+) (service.Rollout, error) {
+	f.requested = append(f.requested, string(action)+" "+in.Version)
+	return service.Rollout{}, nil
+}
+
+func (*heldFleet) Rollout(context.Context, string) (service.Rollout, error) {
+	return service.Rollout{State: service.Live}, nil
+}
+
+func TestHeldApplicationStartsInTheVersionThatFits(t *testing.T) {
+	for name, c := range map[string]struct {
+		mismatch *service.Mismatch
+		want     []string
+	}{
+		"a new URL":          {nil, []string{"rollback 2"}},
+		"an older snapshot":  {&service.Mismatch{Behind: true, Fits: "1"}, []string{"rollback 2"}},
+		"an undo":            {&service.Mismatch{Behind: true, TakenBack: true, Fits: "1"}, []string{"rollback 1"}},
+		"no version fits it": {&service.Mismatch{Behind: true, TakenBack: true}, nil},
+	} {
+		f := &heldFleet{environment: started(service.Settings{Name: "shop/production"})}
+		f.environment.Live.Version, f.environment.Mismatch = "2", c.mismatch
+		s := installer.Session{Fleet: envops.New(f, t.Logf)}
+		require.NoError(t, refit(t.Context(), s, "shop/production"))
+		require.Empty(t, f.requested, "an application that is not held is left alone")
+
+		f.environment.AwaitsDatabase = true
+		err := refit(t.Context(), s, "shop/production")
+		require.Equal(t, c.want == nil, err != nil, name)
+		require.Equal(t, c.want, f.requested, name)
+	}
 }

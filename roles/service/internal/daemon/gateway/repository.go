@@ -72,6 +72,9 @@ func (g *Gateway) repositoryOfStep(
 		if undo := restores[0].Undo; undo != nil {
 			check.Undoing = undo.Environment
 		}
+		if check.Unjudged { // The host compares them with the snapshot's.
+			return repository, g.addMigrations(ctx, model.BackupTask, repository)
+		}
 	}
 	return repository, nil
 }

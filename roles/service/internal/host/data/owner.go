@@ -28,10 +28,19 @@ func (b *Backups) Run(ctx context.Context, job tasks.BackupJob) (*wire.BackupRes
 	case job.Task == model.RestoreTask:
 		result = &wire.BackupResult{Repository: job.Repository.Repository, Restore: outcomeOf(err)}
 	}
-	if result != nil {
-		result.Identity = report
+	if result == nil || report == nil {
+		return result, err
 	}
+	if hasLoadedOtherMigrations(result.Restore, job) {
+		report.Held = job.Repository.Identity.Waiting()
+	}
+	result.Identity = report
 	return result, err
+}
+
+// hasLoadedOtherMigrations reports whether a snapshot has other migrations than the fleet takes the data to have.
+func hasLoadedOtherMigrations(o *wire.RestoreOutcome, job tasks.BackupJob) bool {
+	return o != nil && o.Loaded.New != 0 && o.Snapshot.Migrations != job.Repository.Migrations
 }
 
 // outcomeOf describes a step of a restore that the check has ended.

@@ -172,7 +172,7 @@ func (c Check) report(ctx context.Context, found dumps.Inspection) (report wire.
 		report.Unrecorded = &wire.UnrecordedRestore{Rollout: id.Restore, Contents: id.Contents}
 	}
 	for _, a := range c.Applications {
-		if c.Unjudged && !a.Runs && (a.Renewed || report.Unrecorded != nil) {
+		if slices.Contains(c.Waiting(), a.Name) && (a.Renewed || report.Unrecorded != nil) {
 			report.Held = append(report.Held, a.Name)
 		}
 	}
