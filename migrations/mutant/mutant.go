@@ -59,6 +59,7 @@ const (
 	UndoTakesPreviousSnapshot     Name = "undo-takes-previous-snapshot"     // an undo after a reverted rollout goes one deployment too far
 	SwitchIgnoresOIDs             Name = "switch-ignores-oids"              // a switch renames another database
 	SwitchIgnoresGeneration       Name = "switch-ignores-generation"        // a switch passes another generation's id
+	DrillLoadsAsSuperuser         Name = "drill-loads-as-superuser"         // a drill has more rights than the restore
 	UndoneImageShipsAgain         Name = "undone-image-ships-again"         // an edited service.yaml ships the image that was undone
 	VolumeDroppedByOmission       Name = "volume-dropped-by-omission"       // a service.yaml without a volume's line removes that volume
 
@@ -82,7 +83,7 @@ func Names() []Name {
 		ErrorSwallowed, GuardMissing,
 		TimersNeverGrow, HungVoterCounts,
 		RestoreContinuesOlderSnapshot, RecoverySkipsMigration, UndoTakesPreviousSnapshot, UndoneImageShipsAgain, VolumeDroppedByOmission,
-		SwitchIgnoresOIDs, SwitchIgnoresGeneration,
+		SwitchIgnoresOIDs, SwitchIgnoresGeneration, DrillLoadsAsSuperuser,
 		UndoProbesWithoutDomain, UndoRestoresUnusedData, CancelHidesLoss, UndoClosesBeforeCheck,
 	}
 }

@@ -151,6 +151,10 @@ func Catalog() []Case {
 			mutant.SwitchIgnoresGeneration, "a fleet from before a recovery replaces its successor's database",
 			Test{"roles/service/internal/dumps", "^TestSwitchIsRefusedForAnotherGeneration$"},
 		},
+		{
+			mutant.DrillLoadsAsSuperuser, "every drill passes, and no snapshot restores",
+			Test{"roles/service/internal/dumps", "^TestDrillFailsWhereTheRestoreWould$"},
+		},
 		{mutant.UndoProbesWithoutDomain, "an undo discards the data, and the old version is never healthy", badDays},
 		{mutant.UndoRestoresUnusedData, "an undo of staging discards production's orders", badDays},
 		{mutant.CancelHidesLoss, "a cancelled undo has discarded orders, and does not say so", badDays},

@@ -56,6 +56,8 @@ func (s databaseScript) run(ctx context.Context) error {
 		return hostprocess.ExitError{Code: dumps.ExitSurvived}
 	case args[0] == "check":
 		return nil
+	case args[0] == "rehearse":
+		return s.answer("{}")
 	case args[0] == "load":
 		return s.load(ctx)
 	case args[0] == "switch":

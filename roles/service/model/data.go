@@ -63,6 +63,8 @@ type Snapshot struct {
 	Dump    bool      `json:"dump,omitempty"`    // the snapshot holds a dump, which a restore loads
 	Version string    `json:"version,omitempty"` // the version that was live when the snapshot was taken
 	Bytes   int64     `json:"bytes,omitempty"`   // the total size of its files; 0 if unknown
+	// DatabaseBytes is what a database elsewhere took on its server, with its indexes. Only its last backups have it.
+	DatabaseBytes int64 `json:"database_bytes,omitempty"`
 	// Migrations names the newest migration of each application that the data contains, separated by spaces. Only a restore reports it.
 	Migrations string `json:"migrations,omitempty"`
 	// DiscardedBy names the restore that has replaced the data in this snapshot. Such a snapshot is restored only if

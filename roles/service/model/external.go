@@ -4,6 +4,7 @@
 package model
 
 import (
+	"cmp"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -90,9 +91,10 @@ func (s Service) checkExternalFits(settings Settings) error {
 }
 
 // RoomToLoad estimates the bytes that a server needs for the largest of some dumps, with its indexes.
+// For a dump whose database was not measured, it assumes twice the size of the dump.
 func RoomToLoad(dumps ...Snapshot) (bytes int64) {
 	for _, s := range dumps {
-		bytes = max(bytes, 2*s.Bytes)
+		bytes = max(bytes, cmp.Or(s.DatabaseBytes, 2*s.Bytes))
 	}
 	return bytes
 }

@@ -86,7 +86,7 @@ func (s *oneServer) addExternalDatabase(m *managedServer) {
 cp /srv/share/postgres.tar postgres
 sed -i 's/^image: postgres:.*/image: postgres.tar/; s/ \* \* \* \*"/` + distantHour() + `"/' postgres/*.yaml`)
 	s.run("echo '" + strings.Replace(m.url(), "=require", "=verify-full", 1) + "' | " + commands[1])
-	require.Contains(s.t, s.run(commands[2]), "has passed")
+	require.Contains(s.t, s.run("forgeyard env backup "+externalDatabase+" --drill"), "has passed")
 	backupFirst := s.manual("external-database", "Set it up", "yaml")
 	s.run("echo '" + strings.Replace(backupFirst, "{", "{watch: 2s, ", 1) + `' >>production.yaml
 forgeyard env set production.yaml`)

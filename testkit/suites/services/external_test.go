@@ -132,10 +132,12 @@ func TestDatabaseElsewhereHasDrillsAnUndoAndAStagingCopy(t *testing.T) {
 		checksName := "echo '" + strings.Replace(managedURL, "verify-ca", "verify-full", 1) + "' | "
 		require.Regexp(t, `does\s+not\s+match\s+host`, m.fails(checksName+"postgres/install.sh backup.env"))
 		m.admin("postgres", "ALTER ROLE shop NOCREATEDB")
-		said := m.sh("echo '" + managedURL + "' | postgres/install.sh backup.env")
+		said := m.fails("echo '" + managedURL + "' | postgres/install.sh backup.env")
 		t.Log(said)
 		require.Regexp(t, `ALTER\s+ROLE\s+shop\s+CREATEDB`, said)
 		m.admin("postgres", "ALTER ROLE shop CREATEDB")
+		require.Regexp(t, `CREATE\s+EXTENSION`, m.fails("postgres/install.sh backup.env"))
+		m.admin("shop_template", "CREATE EXTENSION pg_buffercache")
 		require.Contains(t, m.run("env", "backup", database, "--drill"), "the check has passed")
 		_, doctor = m.try("cluster", "doctor")
 		require.NotContains(t, doctor, "FY-SVC-076")
@@ -144,6 +146,7 @@ func TestDatabaseElsewhereHasDrillsAnUndoAndAStagingCopy(t *testing.T) {
 			"FY-SVC-075")
 
 		t.Log("an undo that needs an administrator leaves the site serving")
+		m.admin("shop_template", "DROP EXTENSION pg_buffercache")
 		m.sh("sed -i 's|watch: 0s|&, backup_first: [db/production]|' production.yaml")
 		m.ship("2", "UPDATE orders SET item = 'harmed'; INSERT INTO orders (item) VALUES ('discarded')")
 		said = m.fails("forgeyard env undo shop/production --yes")

@@ -105,14 +105,17 @@ func (i *installer) externalSteps() (steps operation.Steps) {
 	steps.Add("edit-file", i.Application, i.editApplicationFile)
 	steps.Add("add-use", i.Application, i.addUse)
 	steps.Add("backup-first", i.Application, i.adoptBackupFirst)
+	steps.Add("drill", i.Name, func(ctx context.Context) error {
+		i.Progress("%s: rehearsing a restore", i.Name)
+		return i.CLI.Run(ctx, "env", "backup", i.Name, "--drill")
+	})
 	steps.Add("report", i.Name, func(ctx context.Context) error {
 		e, err := i.ops().Read(ctx, i.Name)
 		if err != nil || lastBackup(e) == nil {
 			return err
 		}
-		i.report.tell("Prove that the image can load it", "forgeyard env backup "+i.Name+" --drill")
 		i.report.Version = e.Live.Version
-		i.report.Result = fmt.Sprintf("%s has the snapshot %s.", i.Name, lastBackup(e).Summary())
+		i.report.Result = fmt.Sprintf("%s has restored its snapshot %s in a drill.", i.Name, lastBackup(e).Summary())
 		return nil
 	})
 	return steps

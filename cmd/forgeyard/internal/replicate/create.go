@@ -50,7 +50,7 @@ func (m *mover) setPassword(ctx context.Context) (err error) {
 func (m *mover) createDatabase(ctx context.Context) (refusedSettings []string, err error) {
 	name, template := m.plan.Name, "template0"
 	err = m.target.with(ctx, "", func(conn *pgx.Conn) error {
-		if err := exec(ctx, conn, m.dropStatement()); err != nil {
+		if err := m.dropDatabase(ctx, conn); err != nil {
 			return err
 		}
 		if exists, err := hasDatabase(ctx, conn, templateOf(name)); err != nil {
@@ -64,6 +64,9 @@ func (m *mover) createDatabase(ctx context.Context) (refusedSettings []string, e
 		return nil, fmt.Errorf("the database %s cannot be created: %w", name, err)
 	}
 	err = m.target.with(ctx, name, func(conn *pgx.Conn) error {
+		if err := m.openPublicForRestores(ctx, conn); err != nil {
+			return err
+		}
 		m.openSchemas(ctx, conn)
 		for _, x := range m.plan.facts.source.Extensions {
 			if err := m.createExtension(ctx, conn, x); err != nil {
@@ -82,8 +85,14 @@ func hasDatabase(ctx context.Context, conn *pgx.Conn, name string) (exists bool,
 	return exists, err
 }
 
-func (m *mover) dropStatement() string {
-	return "DROP DATABASE IF EXISTS " + identifier(m.plan.Name) + " WITH (FORCE)"
+// dropDatabase does without FORCE, which only a superuser may use while autovacuum works in the database.
+func (m *mover) dropDatabase(ctx context.Context, conn *pgx.Conn) error {
+	_, err := conn.Exec(ctx, `SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+		WHERE datname = $1 AND pg_has_role(usesysid, 'USAGE')`, m.plan.Name)
+	if err != nil {
+		return err
+	}
+	return exec(ctx, conn, "DROP DATABASE IF EXISTS "+identifier(m.plan.Name))
 }
 
 // dropCopy frees the room of a failed attempt. Call it only after the plan was confirmed, and the old server serves.
@@ -91,7 +100,8 @@ func (m *mover) dropCopy(ctx context.Context) {
 	if m.record.role == "" || m.record.InUse {
 		return
 	}
-	if err := m.target.exec(ctx, "", m.dropStatement()); err != nil {
+	err := m.target.with(ctx, "", func(conn *pgx.Conn) error { return m.dropDatabase(ctx, conn) })
+	if err != nil {
 		why, _ := describe(err)
 		m.Note("warning: the unfinished copy %s stays on the new server: %s", m.plan.Name, why)
 	}
@@ -102,12 +112,24 @@ func (m *mover) createStatement(name, template string) string {
 		identifier(name), identifier(m.plan.Name), identifier(template), m.plan.localeOptions)
 }
 
+// openPublicForRestores creates the template if the schema public of each new database belongs to the provider,
+// because a restore has no administrator who could open it.
+func (m *mover) openPublicForRestores(ctx context.Context, conn *pgx.Conn) error {
+	var isClosed bool
+	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_namespace
+		WHERE nspname = 'public' AND NOT has_schema_privilege($1, oid, 'CREATE'))`, m.plan.Name).Scan(&isClosed)
+	if err != nil || !isClosed {
+		return err
+	}
+	return m.addToTemplate(ctx, "SELECT", "SELECT")
+}
+
 // openSchemas lets the role use what a provider or an extension owns: the schema public, an extension's own schemas,
 // and the tables of an extension whose rows a dump has.
 func (m *mover) openSchemas(ctx context.Context, conn *pgx.Conn) {
 	// The errors are ignored. The administrator may lack the right too, and the rehearsal shows whether that matters.
 	rows, _ := conn.Query(ctx, `
-		SELECT format('GRANT ALL ON SCHEMA %I TO %I', nspname, $1::text) FROM pg_namespace
+		SELECT format('GRANT ALL ON SCHEMA %I TO %I WITH GRANT OPTION', nspname, $1::text) FROM pg_namespace
 		 WHERE nspname !~ '^pg_' AND nspname <> 'information_schema' AND NOT has_schema_privilege($1, oid, 'CREATE')
 		   AND (nspname = 'public' OR oid IN (SELECT extnamespace FROM pg_extension))
 		UNION ALL SELECT format('GRANT ALL ON %s TO %I', unnest(extconfig)::regclass, $1::text) FROM pg_extension`,

@@ -119,7 +119,10 @@ type mover struct {
 	record   record
 	password string
 	closedAt time.Time
-	result   Result
+	// secondWay is true once the server has refused a plain copy. warned lists what the copies have warned of.
+	secondWay bool
+	warned    []string
+	result    Result
 }
 
 func (c Command) begin(ctx context.Context) (*mover, error) {

@@ -243,3 +243,40 @@ func TestApplicationsOwnDatabaseKeepsItsNameAndItsCollation(t *testing.T) {
 	assert.Contains(t, w.stored[shop][urlSecret], "/store?")
 	assert.NotNil(t, w.environments[shop].Maintenance)
 }
+
+func TestCopyTakesTheSecondWayOfTheLoader(t *testing.T) {
+	sample.Long(t)
+	w := newWorld(t, startServers(t))
+	w.onOld(`CREATE FUNCTION fold(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT lower($1)';
+		CREATE FUNCTION slug(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT fold($1)';
+		CREATE FUNCTION most() RETURNS int LANGUAGE sql AS 'SELECT 9';
+		CREATE TABLE items (name text, slug text GENERATED ALWAYS AS (slug(name)) STORED,
+			size int CONSTRAINT small CHECK (size < most()));
+		INSERT INTO items (name, size) VALUES ('Tea', 5); CREATE INDEX ON items (slug(name));
+		CREATE OR REPLACE FUNCTION most() RETURNS int LANGUAGE sql AS 'SELECT 2'`)
+	c, notes := w.command(false), ""
+	c.Note = func(format string, args ...any) { notes += fmt.Sprintf(format, args...) }
+	w.finish(c)
+	assert.Equal(t, "tea", w.onNew("shop", "SELECT slug FROM items"))
+	assert.Equal(t, 1, strings.Count(notes, "NOT VALID"), notes)
+}
+
+func TestMoveOpensTheProvidersSchemaPublicForLaterRestores(t *testing.T) {
+	sample.Long(t)
+	w := newWorld(t, startServers(t))
+	w.onNew("postgres", "CREATE ROLE administrators ROLE admin; ALTER DATABASE template0 ALLOW_CONNECTIONS true")
+	w.onNew("template0", "ALTER SCHEMA public OWNER TO administrators")
+	w.finish(w.command(false))
+	assert.Equal(t, "t", w.onNew("shop_template", "SELECT has_schema_privilege('shop', 'public', 'CREATE')"))
+}
+
+func TestMoveRefusesToLeaveAnEventTriggerBehind(t *testing.T) {
+	sample.Long(t)
+	w := newWorld(t, startServers(t))
+	w.onOld(`CREATE FUNCTION audit() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END';
+		CREATE EVENT TRIGGER audits ON ddl_command_end EXECUTE FUNCTION audit()`)
+	_, err := w.command(false).Run(t.Context())
+	require.ErrorIs(t, err, errFailed)
+	require.ErrorContains(t, err, "audits")
+	w.requireOpen()
+}

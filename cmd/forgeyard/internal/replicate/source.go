@@ -17,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/service/pgloader"
 )
 
 //go:embed scripts
@@ -44,8 +45,9 @@ type source struct {
 
 type extension struct{ Name, Schema string }
 
-func (m *mover) runScript(ctx context.Context, name, input string, args ...string) (string, error) {
-	var text []byte
+// runScript runs one of the scripts after the text `start`.
+func (m *mover) runScript(ctx context.Context, start, name, input string, args ...string) (string, error) {
+	text := []byte(start)
 	for _, part := range []string{"source", name} {
 		script, _ := scripts.ReadFile("scripts/" + part + ".sh") // The files are embedded.
 		text = append(text, script...)
@@ -55,7 +57,7 @@ func (m *mover) runScript(ctx context.Context, name, input string, args ...strin
 }
 
 func (m *mover) inspect(ctx context.Context, database string) (s source, err error) {
-	out, err := m.runScript(ctx, "inspect", "", database)
+	out, err := m.runScript(ctx, "", "inspect", "", database)
 	if err == nil {
 		err = json.Unmarshal([]byte(out), &s)
 	}
@@ -66,17 +68,39 @@ func (m *mover) inspect(ctx context.Context, database string) (s source, err err
 	return s, err
 }
 
-// copyRows copies the database into the empty one on the new server.
+// copyRows copies the database into the empty one on the new server. If that needs the loader's second way, it
+// empties the database again, and later copies take that way at once.
 func (m *mover) copyRows(ctx context.Context, isFinal bool) error {
+	lines, err := m.runCopy(ctx, isFinal)
+	if err == nil && slices.Equal(lines, []string{"again"}) {
+		m.secondWay = true
+		if err = m.emptyDatabase(ctx); err == nil {
+			lines, err = m.runCopy(ctx, isFinal)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	for _, warning := range lines[:len(lines)-1] {
+		if !slices.Contains(m.warned, warning) {
+			m.warned = append(m.warned, warning)
+			m.Note("warning: %s", warning)
+		}
+	}
+	return nil
+}
+
+// runCopy runs copy.sh, and returns the lines of its output.
+func (m *mover) runCopy(ctx context.Context, isFinal bool) ([]string, error) {
 	f := m.plan.facts
 	input := m.password + "\n" + m.plan.urls[m.Environment][urlSecret] + "\n" + m.target.authority
 	flags := []string{f.source.Database}
 	provesDump := !isFinal && f.server.Major <= f.source.Major
-	for _, flag := range []bool{isFinal, !m.WithoutRoles, f.server.Major < f.source.Major, provesDump} {
+	for _, flag := range []bool{isFinal, !m.WithoutRoles, m.secondWay, provesDump} {
 		flags = append(flags, strconv.FormatBool(flag))
 	}
-	_, err := m.runScript(ctx, "copy", input, flags...)
-	return err
+	out, err := m.runScript(ctx, pgloader.Script(), "copy", input, append(flags, m.plan.Name)...)
+	return strings.Split(strings.TrimSpace(out), "\n"), err
 }
 
 // cancelCopies stops a copy that an interrupted run has left on the host, and waits for its end.

@@ -164,6 +164,7 @@ func (w *world) exec(ctx context.Context, name, input string, argv ...string) (s
 	if w.dead || w.refuses("exec "+strings.Join(argv[min(3, len(argv)):], " ")) {
 		return "", errors.New("the command has not run")
 	}
+	require.NoError(w.t, model.ExecRequest{Run: argv}.Validate())
 	bin, err := postgres.Find()
 	require.NoError(w.t, err)
 	initdb, err := filepath.EvalSymlinks(bin.Initdb)

@@ -27,15 +27,25 @@ const ExternalFile = "database.sql"
 // command returns a command that runs one of the scripts of a service's kind. Its first argument is the folder of the dump.
 func command(s model.Service, name string, args ...string) []string {
 	kind := string(s.Backup.Kind)
-	// The kind has been validated, and each kind has these files.
-	shared, _ := scripts.ReadFile("scripts/" + kind + ".sh")
-	if s.Backup.Kind == model.BackupPostgres && name == "load" {
-		salvage, _ := scripts.ReadFile("scripts/postgres-salvage.sh")
-		shared = append(shared, salvage...)
+	parts := []string{kind}
+	if s.Backup.Kind == model.BackupPostgres {
+		parts = append(parts, "postgres-server", "postgres-standin")
 	}
-	script, _ := scripts.ReadFile("scripts/" + kind + "-" + name + ".sh")
-	return append([]string{"/bin/sh", "-ec", string(shared) + string(script), name, path.Clean(s.Volumes[model.DumpsVolume])}, args...)
+	script := join(append(parts, kind+"-"+name)...)
+	return append([]string{"/bin/sh", "-ec", script, name, path.Clean(s.Volumes[model.DumpsVolume])}, args...)
 }
+
+// join returns the text of some scripts.
+func join(names ...string) (text string) {
+	for _, name := range names {
+		script, _ := scripts.ReadFile("scripts/" + name + ".sh") // The files are embedded.
+		text += string(script)
+	}
+	return text
+}
+
+// Loader returns the start of a script that reaches its server through libpq's variables, with the loader.
+func Loader() string { return "external=true\n" + join("postgres") }
 
 func redisSocket(s model.Service) string {
 	return path.Join(s.Volumes[model.RedisVolume], "redis.sock")
@@ -59,7 +69,7 @@ func Files(s model.Service) []string {
 	case model.BackupPostgres:
 		return []string{
 			"contents", "contents.new", "databases", "db.dump", "db.dump.new", "db.dump.tables", "roles.sql",
-			"settings", "database.options", ExternalFile,
+			"settings", "database.options", "rights", ExternalFile,
 		}
 	case model.BackupRedis:
 		return []string{"dump.rdb"}

@@ -37,6 +37,9 @@ func Open(s model.Service, x model.External, address string) (Database, error) {
 	if err != nil {
 		return Database{}, fmt.Errorf("the secret %s cannot be used: %w", x.URLSecret, err)
 	}
+	if x.Disk != "" {
+		env["OWN_SERVER"] = "true"
+	}
 	return Database{service: s, login: login, env: env}, nil
 }
 
@@ -58,14 +61,11 @@ func (d Database) Aside(rollout string) string {
 }
 
 func (d Database) command(name string, args ...string) []string {
-	var text []byte
-	for _, part := range []string{"postgres", "external", "external-" + name} {
-		script, _ := scripts.ReadFile("scripts/" + part + ".sh") // The files are embedded.
-		text = append(text, script...)
-	}
 	dir := path.Clean(d.service.Volumes[model.DumpsVolume])
-	return append([]string{"/bin/sh", "-ec", "external=true\n" + string(text), name, dir}, args...)
+	return append([]string{"/bin/sh", "-ec", externalScript(name), name, dir}, args...)
 }
+
+func externalScript(name string) string { return Loader() + join("external", "external-"+name) }
 
 // Dump returns the command that dumps the database in the format of backup: postgres.
 func (d Database) Dump() []string { return d.command("dump") }
@@ -83,6 +83,16 @@ func (d Database) Load(ifEmpty bool) []string {
 	return d.command("load", "load", strconv.FormatBool(ifEmpty), strconv.Itoa(jobs(d.service)))
 }
 
+// Rehearse returns the command that restores the present database without its rows, and drops the result. It fails
+// with everything that an administrator must do before a restore. [ReadRehearsed] reads its output.
+func (d Database) Rehearse() []string { return d.command("load", "rehearse", "false") }
+
+// LoadAsStandIn is like [Load] for the drill of a database elsewhere. The new server gets the roles of a [Rehearsal]
+// from the command's standard input, and runs [Database.Load] as the role of the URL.
+func LoadAsStandIn(rev model.Revision, snapshot model.Snapshot) []string {
+	return append(Load(rev, snapshot), externalScript("load"))
+}
+
 // Switch returns the command that ends the connections, and renames both databases. [ReadSwitched] reads its output.
 func (d Database) Switch(step wire.RestoreStep) []string { return d.switchCommand("switch", step) }
 
@@ -95,13 +105,50 @@ func (d Database) switchCommand(action string, step wire.RestoreStep) []string {
 		fmt.Sprint(step.Loaded.Old), fmt.Sprint(step.Loaded.New), d.Aside(step.Rollout))
 }
 
-// splitResult splits a command's output into its warnings and its last line.
-func splitResult(output []byte) (warning, result string) {
+// splitLines splits a command's output into its warnings and its last line.
+func splitLines(output []byte) (warnings []string, result string) {
 	lines := strings.FieldsFunc(string(output), func(r rune) bool { return r == '\n' })
 	if len(lines) == 0 {
-		return "", ""
+		return nil, ""
 	}
-	return strings.Join(lines[:len(lines)-1], "; "), lines[len(lines)-1]
+	return lines[:len(lines)-1], lines[len(lines)-1]
+}
+
+// splitResult is like splitLines, but joins the warnings. It counts those for which a report has no room.
+func splitResult(output []byte) (warning, result string) {
+	const room = 900
+	warnings, result := splitLines(output)
+	n := len(warnings)
+	for n > 0 && len(strings.Join(warnings[:n], "; ")) > room {
+		n--
+	}
+	if more := len(warnings) - n; more > 0 {
+		warnings = append(warnings[:n], fmt.Sprintf("env logs has further warnings (%d)", more))
+	}
+	return strings.Join(warnings, "; "), result
+}
+
+// Rehearsal is what [Database.Rehearse] has found.
+type Rehearsal struct {
+	Warnings []string
+	// Roles describes the server's roles and their memberships, without passwords.
+	Roles []byte
+}
+
+// ReadRehearsed reads the output of [Database.Rehearse].
+func ReadRehearsed(output []byte) Rehearsal {
+	warnings, roles := splitLines(output)
+	return Rehearsal{Warnings: warnings, Roles: []byte(roles)}
+}
+
+// ReadSize returns the bytes that a database takes on its server, from the output of [Database.Dump], or 0.
+func ReadSize(output []string) (bytes int64) {
+	for _, line := range output {
+		if _, err := fmt.Sscanf(line, "== bytes on the server: %d", &bytes); err == nil {
+			break
+		}
+	}
+	return bytes
 }
 
 // ReadLoaded returns the OIDs and the warnings in the output of [Database.Load].

@@ -147,7 +147,7 @@ const (
 func TestExternalRestoreKeepsSettingsGrantsAndSequences(t *testing.T) {
 	sample.Long(t)
 	m := newManaged(t)
-	require.Empty(t, m.must(m.db.Dump()))
+	require.NotContains(t, m.must(m.db.Dump()), model.LogWarning)
 	require.NotContains(t, m.run("", "cat", "dumps/roles.sql"), "blog")
 	m.sql("shop", "ALTER DATABASE shop SET lock_timeout = '9s'")
 	before := m.sql("shop", properties)

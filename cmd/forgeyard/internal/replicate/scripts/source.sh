@@ -6,7 +6,7 @@ superuser=${POSTGRES_USER:-postgres}
 main=${POSTGRES_DB:-$superuser}
 database=${1:-$main}
 # Override what ALTER DATABASE or ALTER ROLE may have set for the application.
-overrides='-c client_min_messages=error -c statement_timeout=0 -c lock_timeout=0
+overrides='-c client_min_messages=error -c statement_timeout=0 -c lock_timeout=0 -c standard_conforming_strings=on
 	-c idle_in_transaction_session_timeout=0 -c default_transaction_read_only=off'
 
 fail() { echo "$*" >&2; exit 1; }

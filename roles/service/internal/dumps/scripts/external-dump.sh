@@ -46,16 +46,18 @@ refuse_dump() {
 	fail "the database $PGDATABASE cannot be dumped${statements:+; have an administrator run in it: $statements}"
 }
 
-rm -rf "$dir/contents" "$dir/db.dump.tables" "$dir/databases" "$dir/passwords" "$dir/settings"
+rm -rf "$dir/contents" "$dir/db.dump.tables" "$dir/databases" "$dir/passwords" "$dir/settings" "$dir/rights"
 list_roles >"$dir/roles.sql"
 dump_database "$dir/db.dump" || refuse_dump
 roles=$(list_roles)
 [ "$roles" = "$(cat "$dir/roles.sql")" ] || printf '%s\n' "$roles" >>"$dir/roles.sql"
 database_options "$PGDATABASE" >"$dir/database.options"
 database_statements "$PGDATABASE" >"$dir/database.sql"
+list_rights >"$dir/rights"
 printf 'db.dump %s\n' "$PGDATABASE" >"$dir/contents.new"
 mv "$dir/contents.new" "$dir/contents"
 
+value "SELECT '== bytes on the server: ' || pg_database_size(current_database())"
 statements=$(lacking_rights)
 [ -z "$statements" ] ||
-	echo "== warning: backups and drills work, but env restore and env undo will not until an administrator runs: $statements"
+	echo "== warning: backups work, but drills, env restore and env undo fail until an administrator runs: $statements"

@@ -8,13 +8,6 @@ is_switched() {
 	[ "$new" != 0 ] && [ "$present" = "$new" ]
 }
 
-end_connections() {
-	sql -c "DO \$\$ DECLARE backend int; BEGIN
-		FOR backend IN SELECT pid FROM pg_stat_activity WHERE datid IN ($old, $new) LOOP
-			BEGIN PERFORM pg_terminate_backend(backend); EXCEPTION WHEN insufficient_privilege THEN END;
-		END LOOP; END \$\$" 2>/dev/null
-}
-
 # carry_sequences FROM TO moves the sequences of one database forward to their positions in another.
 carry_sequences() {
 	key="md5(format('%I.%I', schemaname, sequencename))"
@@ -41,7 +34,10 @@ renames() {
 
 # A rename keeps new connections waiting, and gives the others five seconds to end.
 rename() {
-	(while [ -e "$work" ] && [ ! -e "$work/renamed" ]; do end_connections || :; sleep 0.1; done) >/dev/null &
+	while [ -e "$work" ] && [ ! -e "$work/renamed" ]; do
+		end_connections "$old, $new" || :
+		sleep 0.1
+	done >/dev/null &
 	renamed=0
 	renames | sql -v old="$old" -v ours="$ours" -v second="$second" -v aside="$aside" || renamed=$?
 	: >"$work/renamed"
@@ -49,17 +45,25 @@ rename() {
 	[ $renamed = 0 ] || fail 'the databases were not switched'
 }
 
+# A rename ends no session on a standby, and only the standby could. The fleet's own Patroni takes none there.
+mention_standbys() {
+	[ "$old" != 0 ] && [ -z "${OWN_SERVER:-}" ] || return 0
+	value "SELECT 'if an application reads from a replica of this server, restart it, because its open sessions there '
+		|| 'still see the replaced data' FROM pg_stat_replication JOIN pg_stat_activity USING (pid) WHERE datid IS NULL LIMIT 1"
+}
+
 # conclude carries the sequences over again, because numbers may have been drawn just before the rename.
 conclude() {
 	if [ "$old" != 0 ] && ! carry_sequences "$aside" "$ours" 2>"$work/refused"; then
 		echo "the sequences may give out discarded numbers again: $(one_line <"$work/refused")"
 	fi
+	mention_standbys || :
 	echo true
 }
 
 switch() {
 	if ! is_switched; then
-		second=$(value "SELECT datname $second_databases AND oid = $new")
+		second=$(value "SELECT datname $(second_databases) AND oid = $new")
 		[ -n "$second" ] || fail 'the loaded database is gone'
 		require_oid ours "$old" | sql -v ours="$ours"
 		printf '%s\n' "${FENCE:-}" | sql -v old="$old"

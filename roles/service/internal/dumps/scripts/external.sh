@@ -4,6 +4,7 @@
 # A dump has db.dump, db.dump.tables, roles.sql and contents, as postgres.sh describes them, and also:
 #   database.options    the encoding and the locale, as options of CREATE DATABASE
 #   database.sql        the settings and the grants of the database itself
+#   rights              what list_rights has printed; older dumps lack it
 ours=$PGDATABASE template=${STEM}_template
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -18,7 +19,7 @@ if [ -n "${AUTHORITY_1:-}" ]; then
 	case ${PGSSLMODE:-} in '' | allow | prefer) export PGSSLMODE=verify-ca ;; esac
 fi
 
-one_line() { tr -s '\n\t ' '   ' | cut -c1-600; }
+one_line() { tr -s '\n\t ' '   ' | cut -c1-900; }
 interrupted() { echo "error: $*" >&2; exit 75; }
 refuse_pooler() {
 	fail "the URL is that of a pooler that does not keep sessions apart, such as PgBouncer in transaction mode;" \
@@ -56,14 +57,17 @@ check_session() {
 }
 
 # leave_database makes a database the present one that is not ours, because no session can rename its own.
+# On a server that opens no other to the role, it creates an empty one for that.
 leave_database() {
-	for PGDATABASE in postgres template1 defaultdb; do
+	for PGDATABASE in postgres template1 defaultdb "${STEM}_maintenance"; do
 		[ "$PGDATABASE" != "$ours" ] || continue
 		if refusal=$(sql -c SELECT 2>&1); then return 0; fi
 		case $refusal in *'database "'*) ;; *) refuse_connection "$refusal" ;; esac
 	done
-	fail "the role must be able to connect to the database postgres, from which ours is renamed; have an" \
-		"administrator run: GRANT CONNECT ON DATABASE postgres TO \"$PGUSER\""
+	refusal=$(in_database "$ours" value "SELECT format('CREATE DATABASE %I TEMPLATE template0', :'stem' || '_maintenance')
+		\\gexec" 2>&1) && return
+	fail "the role needs another database than $ours, from which that is renamed; have an administrator run:" \
+		"ALTER ROLE \"$PGUSER\" CREATEDB ($(printf %s "$refusal" | one_line))"
 }
 
 # lacking_rights prints the statements that the role needs before it can create and rename databases.
@@ -121,7 +125,7 @@ attempt() {
 	status=$?
 	set -e
 	[ $status != 0 ] || return 0
-	cause=$(sed 's/^error: //' "$work/errors" | tail -n 6 | one_line)
+	cause=$(sed '/^== /d; s/^error: //' "$work/errors" | tail -n 6 | one_line)
 	[ "$(server_identity || :)" = "$identity" ] || interrupted "the server has restarted or failed over: $cause"
 	echo "error: $cause" >&2
 	[ $status = 76 ] || status=1
@@ -130,11 +134,27 @@ attempt() {
 
 oid_of_ours() { value "SELECT coalesce(max(oid::bigint), 0) FROM pg_database WHERE datname = :'ours'"; }
 
-# second_databases selects the databases into which this or an earlier restore has loaded.
-second_databases="FROM pg_database WHERE starts_with(datname, :'stem' || '_restoring_')
-	AND substr(datname, length(:'stem') + 12) ~ '^[0-9a-f]{12}\$' AND pg_has_role(datdba, 'USAGE')"
+# second_databases selects the databases into which a restore or a rehearsal has loaded. $purposes may narrow that.
+second_databases() {
+	echo "FROM pg_database WHERE starts_with(datname, :'stem' || '_') AND pg_has_role(datdba, 'USAGE')
+		AND substr(datname, length(:'stem') + 2) ~ '^(${purposes:-restoring|drilling})_[0-9a-f]{12}\$'"
+}
 
-drop_second_databases() { value "SELECT format('DROP DATABASE IF EXISTS %I WITH (FORCE)', datname) $second_databases \\gexec"; }
+# end_connections OIDS ends those sessions in the databases that the role may end.
+end_connections() {
+	sql -c "DO \$\$ DECLARE backend int; BEGIN
+		FOR backend IN SELECT pid FROM pg_stat_activity WHERE datid IN ($1) LOOP
+			BEGIN PERFORM pg_terminate_backend(backend); EXCEPTION WHEN insufficient_privilege THEN END;
+		END LOOP; END \$\$" 2>/dev/null
+}
+
+# WITH (FORCE) is refused while autovacuum works in the database, whereas a plain DROP ends autovacuum itself.
+drop_second_databases() {
+	oids=$(value "SELECT string_agg(oid::text, ', ') $(second_databases)")
+	[ -n "$oids" ] || return 0
+	end_connections "$oids"
+	value "SELECT format('DROP DATABASE IF EXISTS %I', datname) $(second_databases) \\gexec"
+}
 
 # refuse_survivor ends a recovery that would replace tables.
 refuse_survivor() {
@@ -144,11 +164,66 @@ refuse_survivor() {
 	exit 76
 }
 
-# refuse_replication ends a restore that would leave a subscriber or a publisher with the old database.
-refuse_replication() {
-	found=$(value "SELECT string_agg(what, ', ') FROM (
-		SELECT 'the logical slot ' || slot_name FROM pg_replication_slots WHERE database = :'ours'
-		UNION ALL SELECT 'the subscription ' || subname FROM pg_subscription
-			WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = :'ours')) found (what)")
-	[ -z "$found" ] || fail "the database $ours has $found, which would stay with the old data; drop that first"
+# replication_obstacle prints why a restore would leave a subscriber or a publisher with the old database, or nothing.
+replication_obstacle() {
+	value "SELECT format('the database %s has %s, which would stay with the old data', :'ours', string_agg(what, ', '))
+		FROM (SELECT 'the logical slot ' || slot_name FROM pg_replication_slots WHERE database = :'ours'
+			UNION ALL SELECT 'the subscription ' || subname FROM pg_subscription
+				WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = :'ours')) found (what) HAVING count(*) > 0"
 }
+
+refuse_replication() {
+	found=$(replication_obstacle)
+	[ -z "$found" ] || fail "$found; drop that first"
+}
+
+# rights_query prints a query for the owner and the grants of each object. Ownership is the privilege OWNER. Of an
+# extension's objects it has only the grants that were added, and the statement that creates the extension.
+rights_query() {
+	cat <<'END'
+WITH objects (class, id, part, field, kind, owner, acl, defaults) AS (
+	SELECT tableoid, oid, 0, '', CASE relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, relowner, relacl,
+			acldefault(CASE relkind WHEN 'S' THEN 's' ELSE 'r' END::"char", relowner)
+		FROM pg_class WHERE relkind IN ('r', 'p', 'v', 'm', 'f', 'S') AND oid >= 16384
+	UNION ALL SELECT c.tableoid, c.oid, attnum, attname::text, 'TABLE', relowner, attacl, NULL
+		FROM pg_attribute JOIN pg_class c ON c.oid = attrelid WHERE attacl IS NOT NULL AND c.oid >= 16384
+	UNION ALL SELECT tableoid, oid, 0, '', 'ROUTINE', proowner, proacl, acldefault('f', proowner)
+		FROM pg_proc WHERE oid >= 16384
+	UNION ALL SELECT tableoid, oid, 0, '', 'TYPE', typowner, typacl, acldefault('T', typowner)
+		FROM pg_type WHERE oid >= 16384
+	UNION ALL SELECT tableoid, oid, 0, '', 'SCHEMA', nspowner, nspacl, acldefault('n', nspowner)
+		FROM pg_namespace WHERE nspname !~ '^pg_' AND nspname <> 'information_schema'
+	UNION ALL SELECT tableoid, oid, 0, '', 'DATABASE', datdba, datacl, acldefault('d', datdba)
+		FROM pg_database WHERE datname = current_database()
+	UNION ALL SELECT 'pg_largeobject'::regclass::oid, oid, 0, '', 'LARGE OBJECT', lomowner, lomacl, NULL
+		FROM pg_largeobject_metadata
+	UNION ALL SELECT classid, objid, 0, '', NULL, refobjid, NULL, NULL FROM pg_shdepend
+		WHERE dbid = (SELECT oid FROM pg_database WHERE datname = current_database()) AND deptype = 'o'
+			AND classid = ANY ('{pg_statistic_ext, pg_collation, pg_operator, pg_ts_config, pg_ts_dict,
+				pg_publication, pg_foreign_server}'::regclass[])
+)
+SELECT id, coalesce(kind, upper(replace(type, ' object', ''))) AS kind,
+	CASE kind WHEN 'DATABASE' THEN '' ELSE identity END AS name, field,
+	CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END AS grantee, privilege, grantable,
+	CASE WHEN e.oid IS NULL THEN '' ELSE format('CREATE EXTENSION IF NOT EXISTS %I WITH SCHEMA %s CASCADE;',
+		extname, extnamespace::regnamespace) END AS extension
+FROM objects
+	LEFT JOIN pg_depend d ON (d.classid, d.objid, d.deptype) = (class, id, 'e')
+	LEFT JOIN pg_extension e ON e.oid = d.refobjid
+	LEFT JOIN pg_init_privs i ON (i.classoid, i.objoid, i.objsubid) = (class, id, part),
+	pg_identify_object(class, id, 0),
+	LATERAL (SELECT owner, 'OWNER', false WHERE part = 0
+		UNION ALL SELECT grantee, privilege_type, is_grantable FROM aclexplode(coalesce(acl, defaults))
+			WHERE e.oid IS NULL OR NOT coalesce(coalesce(initprivs, defaults)
+				@> makeaclitem(grantee, grantor, privilege_type, is_grantable), false)
+	) rights (grantee, privilege, grantable)
+WHERE coalesce(schema, '') !~ '^pg_temp' AND identity IS NOT NULL AND (class = 'pg_class'::regclass
+	OR NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (class, id, 'i')))
+END
+}
+
+list_rights() {
+	printf '%s\n' "$accept_any_name" 'SET jit = off;' \
+		"COPY (SELECT kind, name, field, grantee, privilege, grantable, extension FROM ($(rights_query)) r) TO STDOUT" | sql
+}
+

@@ -7,11 +7,6 @@ fi
 while IFS= read -r line; do
 	file=${line%% *} name=${line#* }
 	if is_of_elsewhere; then name=$PGDATABASE; fi
-	found=$(printf '%s\n' "$accept_any_name" "$tables" | in_database "$name" sql) ||
-		fail "the database $name is missing"
-	recorded=$(cat "$dir/$file.tables")
-	# Each restored table is listed twice, so a line that occurs once is a missing table.
-	missing=$(printf '%s\n' "$recorded" "$found" "$found" | LC_ALL=C sort | LC_ALL=C uniq -u | head -n 10 | tr '\n' ' ')
-	[ -z "${missing% }" ] || fail "the database $name lacks these tables: $missing"
+	check_tables "$name" "$dir/$file.tables"
 	printf 'the database %s has all its tables: %s\n' "$name" "$(LC_ALL=C grep -c . "$dir/$file.tables" || :)"
 done <"$dir/contents"

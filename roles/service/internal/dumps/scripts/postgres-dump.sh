@@ -37,7 +37,7 @@ COMMIT;
 END
 }
 
-rm -rf "$dir/contents" "$dir/db.dump.tables" "$dir/databases" "$dir/database.sql" "$dir/database.options"
+rm -rf "$dir/contents" "$dir/db.dump.tables" "$dir/databases" "$dir/database.sql" "$dir/database.options" "$dir/rights"
 mkdir "$dir/databases"
 sql -c "SELECT format('== warning: the database %I allows no connections, so it is not backed up', datname)
 	FROM pg_database WHERE NOT datallowconn AND datname <> 'template0'"

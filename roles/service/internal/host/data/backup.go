@@ -130,6 +130,7 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 		Shrunk: cmp.Or(b.shrunk, outcome.Shrunk), Oversized: job.Stopped, MayShrink: mayShrink,
 		SQLite: c.databases,
 	}
+	result.Taken.DatabaseBytes = c.databaseBytes
 	result.Snapshots, result.Older = describeNewest(outcome.Snapshots)
 	result.Origin, result.Fork = settings.Origin, outcome.Fork
 	if advice := wire.ForkAdvice(result.Fork, settings.Of); advice != "" {
@@ -155,6 +156,8 @@ type taken struct {
 	killed   string // killed explains that the service had to be killed, so the backup may lack its last writes. It is empty otherwise.
 	// databases is the number of SQLite databases in the snapshot, without the damaged ones.
 	databases int
+	// databaseBytes is explained in model.Snapshot.
+	databaseBytes int64
 }
 
 // take backs up the service's files and returns the restic snapshot. To get consistent files, it uses
@@ -180,12 +183,14 @@ func (b *Backups) take(ctx context.Context, repository restic.Repository, job ta
 	case s.Backup.Stop:
 		t, err = b.copyWithStop(ctx, repository, job, contents)
 	default:
+		var databaseBytes int64
 		if err = s.CheckCopyIsSafe(); err == nil && s.Backup.Dumps() {
-			err = b.dump(ctx, job, contents.Paths)
+			databaseBytes, err = b.dump(ctx, job, contents.Paths)
 		}
 		if err == nil {
 			t, err = b.copyLive(ctx, repository, job, contents)
 		}
+		t.databaseBytes = databaseBytes
 	}
 	if now, changed := errors.AsType[otherRevision](err); changed {
 		job.Revision, job.Stopped = now.Revision, false

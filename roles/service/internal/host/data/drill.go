@@ -26,10 +26,19 @@ const (
 	drillDownload = "drill"
 )
 
+// drillPlan is what a drill needs to know about the location of the data.
+type drillPlan struct {
+	rev      model.Revision // runs in the scratch folder
+	fillerOf func(model.Snapshot) filler
+	// unproved says why even a drill without a failure does not pass, or is "".
+	unproved tasks.Skipped
+}
+
 // drill is one run of the task model.BackupDrillTask.
 type drill struct {
 	scratch
 	job   tasks.BackupJob
+	plan  drillPlan
 	proof *model.DrillProof // what the steps so far have shown
 }
 
@@ -40,7 +49,6 @@ func (b *Backups) drill(ctx context.Context, job tasks.BackupJob, at location) (
 	if obstacle := job.Revision.Service.DrillObstacle(); obstacle != "" {
 		return result, tasks.Skipped(obstacle)
 	}
-	job.Revision = at.drillRevision(job.Revision)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	leave, err := b.Slot.enter(ctx, b.Folder.Environment(), cancel)
@@ -48,15 +56,23 @@ func (b *Backups) drill(ctx context.Context, job tasks.BackupJob, at location) (
 		return result, err
 	}
 	defer leave()
+	plan, err := at.planDrill(ctx, job)
+	if err != nil {
+		return result, err
+	}
+	job.Revision = plan.rev
 	s, release := b.openScratch(scratchJob{
 		name: job.Task, rev: job.Revision, log: job.Log, until: job.Until, spare: drillSpare, cancel: cancel,
 	})
 	defer release()
-	d := drill{scratch: s, job: job, proof: new(model.DrillProof)}
+	d := drill{scratch: s, job: job, plan: plan, proof: new(model.DrillProof)}
 	began, killsBefore := time.Now(), b.Machine.Memory().Kills
 	snapshot, err := d.run(ctx)
 	if err != nil {
 		return result, d.judge(ctx, err, killsBefore)
+	}
+	if plan.unproved != "" {
+		return result, plan.unproved
 	}
 	result.Drill = &model.Drill{Snapshot: snapshot, Took: model.Duration(time.Since(began)), Proof: d.proof}
 	return result, nil
@@ -143,7 +159,7 @@ func (d drill) download(ctx context.Context) (snapshot model.Snapshot, err error
 
 func (d drill) loadAndCheck(ctx context.Context, snapshot model.Snapshot) error {
 	rev := d.job.Revision
-	p := Replacement{Snapshot: snapshot, filler: fillerOf(snapshot)}
+	p := Replacement{Snapshot: snapshot, filler: d.plan.fillerOf(snapshot)}
 	if dumps.HasPasswords(rev.Service) {
 		p.server.passwords.source = dumps.FromSnapshot
 	}

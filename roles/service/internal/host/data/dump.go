@@ -33,15 +33,17 @@ const (
 func spareOf(free int64) int64 { return min(copySpare, free/2) }
 
 // dump runs the service's `dump` command. It fails if the command writes nothing into the folders that are backed up.
-func (b *Backups) dump(ctx context.Context, job tasks.BackupJob, paths []string) error {
+// It returns the bytes that the database takes on its server, or 0 if the command does not report them.
+func (b *Backups) dump(ctx context.Context, job tasks.BackupJob, paths []string) (databaseBytes int64, err error) {
 	s := job.Revision.Service
 	for _, warning := range pipes.Warnings(s.Backup) {
 		_, _ = fmt.Fprintf(job.Log, model.LogWarning+"%s\n", warning)
 	}
 	before := volumes.TakeInventory(b.Folder, paths)
-	if err := b.runDump(ctx, job, paths); err != nil {
+	var last output.Tail
+	if err := b.runDump(ctx, job, paths, &last); err != nil {
 		err = errors.Join(err, b.discardDump(context.WithoutCancel(ctx), s))
-		return fmt.Errorf("the dump has failed, so nothing was uploaded: %w", err)
+		return 0, fmt.Errorf("the dump has failed, so nothing was uploaded: %w", err)
 	}
 	switch after := volumes.TakeInventory(b.Folder, paths); {
 	case after.HasNewContent(before):
@@ -49,13 +51,13 @@ func (b *Backups) dump(ctx context.Context, job tasks.BackupJob, paths []string)
 		_, _ = fmt.Fprintln(job.Log, model.LogWarning+
 			"the keeper may not look into the volumes, so it cannot tell whether the dump has written anything")
 	default:
-		return fmt.Errorf("the dump has written nothing new into %s, so nothing was uploaded; "+
+		return 0, fmt.Errorf("the dump has written nothing new into %s, so nothing was uploaded; "+
 			"make backup.dump write to a file there, not to standard output", strings.Join(paths, " or "))
 	}
-	return nil
+	return dumps.ReadSize(last.Lines()), nil
 }
 
-func (b *Backups) runDump(ctx context.Context, job tasks.BackupJob, paths []string) error {
+func (b *Backups) runDump(ctx context.Context, job tasks.BackupJob, paths []string, last *output.Tail) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	for _, path := range paths { // Each volume may be a disk of its own.
@@ -72,14 +74,13 @@ func (b *Backups) runDump(ctx context.Context, job tasks.BackupJob, paths []stri
 		Purpose: process.Task, Name: job.Task, Argv: argv, Env: env, Until: job.Until, Started: func() {},
 		Copy: job.Log, Disposable: job.Revision.Service.Backup.Kind != "",
 	}
-	var last output.Tail
-	switch err := b.Runner.Run(ctx, job.Revision, command, &last); {
+	switch err := b.Runner.Run(ctx, job.Revision, command, last); {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	default:
-		return withOutput(err, &last)
+		return withOutput(err, last)
 	}
 }
 

@@ -5,10 +5,8 @@ package data
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -59,16 +57,8 @@ func (e elsewhere) dumpCommand(job tasks.BackupJob) (argv []string, env map[stri
 // discarded dumps the replaced database first.
 func (e elsewhere) discarded(ctx context.Context, job tasks.BackupJob, _ string) (restic.Contents, error) {
 	c := restic.Contents{Paths: volumePaths(job.Revision.Service.Backup.Copies()), Dump: true}
-	return c, e.dump(ctx, job, c.Paths)
-}
-
-// drillRevision returns a revision that runs a server. It does not get the URL.
-func (elsewhere) drillRevision(rev model.Revision) model.Revision {
-	env := map[string]string{"POSTGRES_PASSWORD": rand.Text()}
-	maps.Copy(env, rev.Env)
-	rev.External, rev.Service.Secrets, rev.Stored = nil, nil, model.StoredSecrets{}
-	rev.Env, rev.Listen = env, fmt.Sprint(":", cmp.Or(rev.Service.Port, scratchPort))
-	return rev
+	_, err := e.dump(ctx, job, c.Paths)
+	return c, err
 }
 
 // restoreStep is one run of model.RestoreTask.
@@ -119,7 +109,7 @@ type scriptError struct {
 func (e scriptError) Error() string { return cmp.Or(e.said, e.cause.Error()) }
 func (e scriptError) Unwrap() error { return e.cause }
 
-// run runs one of the database's commands, and returns its output.
+// run runs one of the database's commands, and returns its output, even after a failure.
 func (s restoreStep) run(ctx context.Context, argv []string) ([]byte, error) {
 	answer, complaint := tail.New(maxAnswer), tail.New(1000)
 	err := s.Runner.Run(ctx, s.job.Revision, process.Command{
@@ -133,7 +123,8 @@ func (s restoreStep) run(ctx context.Context, argv []string) ([]byte, error) {
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
 	}
-	return nil, scriptError{strings.TrimPrefix(strings.TrimSpace(string(complaint.Bytes())), "error: "), err}
+	said := strings.TrimPrefix(strings.TrimSpace(string(complaint.Bytes())), "error: ")
+	return answer.Bytes(), scriptError{said, err}
 }
 
 // load checks the server, downloads a snapshot in the place of the last dump, and fills and verifies a second database.

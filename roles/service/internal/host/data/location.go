@@ -24,8 +24,8 @@ type location interface {
 	dumpCommand(job tasks.BackupJob) (argv []string, env map[string]string, err error)
 	// discarded returns the files that hold the data which a restore has replaced.
 	discarded(ctx context.Context, job tasks.BackupJob, rollout string) (restic.Contents, error)
-	// drillRevision returns the revision that a drill runs in the scratch folder.
-	drillRevision(rev model.Revision) model.Revision
+	// planDrill says what a drill runs in the scratch folder. It fails if no restore could succeed at this location.
+	planDrill(ctx context.Context, job tasks.BackupJob) (drillPlan, error)
 	// takeRestoreStep runs model.RestoreTask. Its result says even after a failure whether it may be repeated.
 	takeRestoreStep(ctx context.Context, job tasks.BackupJob) (*wire.BackupResult, error)
 }
@@ -59,7 +59,9 @@ func (v inVolumes) discarded(_ context.Context, _ tasks.BackupJob, rollout strin
 	return c, err
 }
 
-func (inVolumes) drillRevision(rev model.Revision) model.Revision { return rev }
+func (inVolumes) planDrill(_ context.Context, job tasks.BackupJob) (drillPlan, error) {
+	return drillPlan{rev: job.Revision, fillerOf: fillerOf}, nil
+}
 
 func (inVolumes) takeRestoreStep(context.Context, tasks.BackupJob) (*wire.BackupResult, error) {
 	return nil, errNoRestoreStep
