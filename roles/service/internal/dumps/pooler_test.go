@@ -7,6 +7,7 @@ package dumps
 import (
 	"context"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -38,8 +39,8 @@ func (m *managed) startPooler(ignored string) string {
 		require.NoError(m.t, os.RemoveAll(dir))
 	})
 	require.Eventually(m.t, func() bool {
-		_, err := os.Stat(filepath.Join(dir, ".s.PGSQL.6432"))
-		return err == nil
+		conn, err := net.Dial("unix", filepath.Join(dir, ".s.PGSQL.6432"))
+		return err == nil && conn.Close() == nil
 	}, time.Minute, 20*time.Millisecond)
 	return "postgres://shop@/pooled?port=6432&host=" + dir
 }
