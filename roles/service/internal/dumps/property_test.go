@@ -193,7 +193,8 @@ func (m *managed) drillAndRestore(d drawnDatabase, standIn *server) {
 			refusal = drilled
 		}
 		t.Log(refusal)
-		m.follow(refusal) // One round is enough, because a refusal names everything.
+		m.follow(refusal)   // One round is enough, because a refusal names everything.
+		m.must(m.db.Dump()) // install.sh takes a new backup when it is repeated.
 		m.must(m.db.Rehearse())
 		drilled, passed = m.drillOn(standIn)
 		require.True(t, passed, drilled)

@@ -82,9 +82,8 @@ WITH lacking AS (
 		) AND EXISTS (SELECT FROM pg_roles l WHERE rolcanlogin AND NOT rolsuper AND NOT pg_has_role(l.oid, current_user, 'USAGE')
 			AND (pg_has_role(l.oid, r.oid, 'USAGE') OR pg_has_role(l.oid, r.oid, $to_become))))
 )
-SELECT concat_ws('; ', 'GRANT ' || (SELECT string_agg(oid::regrole::text, ', ' ORDER BY oid) FROM lacking
-			WHERE $to_become = 'SET' OR NOT pg_has_role(oid, 'MEMBER')) || format(' TO %I', rolname)
-			|| CASE $to_become WHEN 'SET' THEN ' WITH INHERIT TRUE, SET TRUE' ELSE '' END,
+SELECT concat_ws('; ', 'GRANT ' || (SELECT string_agg(oid::regrole::text, ', ' ORDER BY oid) FROM lacking)
+			|| format(' TO %I', rolname) || CASE $to_become WHEN 'SET' THEN ' WITH INHERIT TRUE, SET TRUE' ELSE '' END,
 		CASE WHEN $to_become = 'MEMBER' AND NOT rolinherit THEN format('ALTER ROLE %I INHERIT', rolname) END)
 	FROM pg_roles WHERE rolname = current_user AND EXISTS (SELECT FROM lacking);
 END
