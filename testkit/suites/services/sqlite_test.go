@@ -155,8 +155,15 @@ func TestSQLiteInAContainerIsBackedUpDrilledAndUndone(t *testing.T) {
 		m.sh("sed -i 's|watch: 0s|&, backup_first: [shop/production]|' production.yaml")
 		m.sh("forgeyard env set production.yaml")
 		sql("INSERT INTO orders VALUES (3)")
+		const ticket = "INSERT INTO tickets DEFAULT VALUES; SELECT group_concat(id) FROM tickets"
+		sql("CREATE TABLE tickets (id INTEGER PRIMARY KEY AUTOINCREMENT)")
 		deploy("2", "DROP TABLE notes; CREATE TABLE notes (id)")
+		sql(ticket)
+		const describeUpload = "stat -c '%n %u:%g %a %s' /storage/new /storage/new/photo"
+		upload := inside("mkdir /storage/new; echo photo >/storage/new/photo; " + describeUpload)
 		m.run("env", "undo", production, "--yes")
+		require.Equal(t, "2\n", sql(ticket))
+		require.Equal(t, upload, inside(describeUpload))
 		require.Equal(t, "1\n", inside("sqlite3 /storage/idle 'SELECT id FROM notes'"))
 		require.Equal(t, "1\n2\n3\n", sql("SELECT id FROM orders"))
 

@@ -41,6 +41,8 @@ type Restore struct {
 	// Prepared names an earlier rollout that has reached Ready with this snapshot. The host uses its files if it still
 	// has them; see Order.Prepared.
 	Prepared string `json:"prepared,omitempty"`
+	// KeepsNewFiles is set for an undo. If the snapshot has SQLite databases, the files that were added since stay.
+	KeepsNewFiles bool `json:"keeps_new_files,omitempty"`
 }
 
 // A second server, for a drill or a restore, needs at least ScratchMemory, and must leave SpareMemory to the services.

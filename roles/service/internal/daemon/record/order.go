@@ -128,7 +128,7 @@ func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 		if t := r.Restore; t != nil {
 			order.Rollout.Restore = &wire.Restore{
 				Snapshot: cmp.Or(w.Snapshot, t.Snapshot), Move: t.Action == model.Move,
-				LoadsAhead: t.LoadsAhead, Prepared: t.Prepared,
+				LoadsAhead: t.LoadsAhead, Prepared: t.Prepared, KeepsNewFiles: t.Undo != nil,
 			}
 		}
 	}

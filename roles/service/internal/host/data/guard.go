@@ -99,6 +99,7 @@ type Guard struct {
 	mark     useMark
 	handover handover
 	folders  folderSwitch
+	carrier  carrier
 
 	tracks bool   // whether to record which volumes have had files
 	used   bool   // whether a service process has run since the volumes were last scanned
@@ -110,7 +111,8 @@ func New(cfg Config) *Guard {
 	r := &repositories{Config: cfg}
 	return &Guard{
 		Backups: &Backups{repositories: r}, Restores: Restores{r}, handover: handover{repositories: r},
-		cfg: cfg, host: home.Host{Environment: cfg.Folder.Environment()}, file: recordFile{folder: cfg.Folder}, mark: useMark{path: cfg.Folder.InUse()},
+		carrier: carrier{repositories: r},
+		cfg:     cfg, host: home.Host{Environment: cfg.Folder.Environment()}, file: recordFile{folder: cfg.Folder}, mark: useMark{path: cfg.Folder.InUse()},
 		folders: folderSwitch{folder: cfg.Folder, loop: cfg.Loop},
 	}
 }
@@ -174,6 +176,9 @@ func (g *Guard) Advance(f Facts) (home.Permit, Effects) {
 	activity := f.Activity
 	// The environment is not idle while it has background jobs, because one of them may be a cancelled `load` command that has not exited yet.
 	activity.Idle = f.Idle && g.cfg.Loop.Jobs() == 0
+	if g.carrier.advance(activity.Restore, g.host.Permit(activity).Swap) {
+		activity.Idle = false
+	}
 	effects := g.folders.advance(&g.host, &g.file, activity)
 	if effects.FailRestore != "" {
 		activity.Restore = ""

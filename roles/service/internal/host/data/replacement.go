@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/sqlite"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -20,6 +21,9 @@ type Replacement struct {
 	filled   bool // whether a second server has been filled, and has got the passwords and the settings
 	server   serverState
 	warnings []string
+
+	databases sqlite.List // the sound SQLite databases in the download
+	carry     *carry      // nil if they keep nothing of the present data
 }
 
 // Warning returns what the user must know about the data so far, or "".
@@ -33,7 +37,7 @@ func (p *Replacement) NeedsFinish() bool {
 	if p == nil {
 		return false
 	}
-	return len(p.server.sequences) > 0 || !p.filled && needsFill(p.filler, p.server.passwords)
+	return p.carry != nil || len(p.server.sequences) > 0 || !p.filled && needsFill(p.filler, p.server.passwords)
 }
 
 func (p *Replacement) warn(text string) {
@@ -60,6 +64,9 @@ func (r Restores) takeOver(ctx context.Context, o wire.Rollout, p Replacement) (
 		return r.recordRestore(ctx, repository, settings, o.ID, p.Snapshot.ID)
 	}
 	if err := r.ofRollout(ctx, o.ID, o.Candidate.Revision, record); err != nil {
+		return nil, err
+	}
+	if err := r.planCarry(ctx, o, &p); err != nil {
 		return nil, err
 	}
 	r.last.Store(nil)

@@ -29,6 +29,8 @@ type repositories struct {
 	scratchMu sync.Mutex // held while the scratch folder is used or deleted
 	// last is the result of the last restore that has reached the step Ready, or nil.
 	last atomic.Pointer[Replacement]
+	// nextCarry is what the switch of that restore must wait for, or nil.
+	nextCarry atomic.Pointer[carry]
 }
 
 // lock takes the lock that every writer to a backup repository must hold. restic.Client relies on this

@@ -3,7 +3,8 @@
 //	check      choose the snapshot, and refuse what cannot succeed (check.go)
 //	fill       download it beside the live data, and let a [filler] make data of it (fill.go)
 //	verify     check that data in a second server, and give it what belongs to the present one (ahead.go)
-//	switch     put it in the place of the live data, by a [folderSwitch] or a [renameSwitch] (switch.go)
+//	switch     put it in the place of the live data, by a [folderSwitch] or a [renameSwitch] (switch.go);
+//	           SQLite first gets the live data's last numbers (carry.go)
 //	set aside  keep the replaced data, and back it up (discarded.go)
 //
 // The service runs until the switch. The keeper calls the methods below in their order, and the [Guard] switches
@@ -49,8 +50,11 @@ func (r Restores) Fill(
 	if err != nil {
 		return nil, err
 	}
-	r.learnDatabases(ctx, o)
 	p := &Replacement{Snapshot: snapshot, rollout: o.ID, filler: fillerOf(snapshot)}
+	p.databases = r.learnDatabases(ctx, o)
+	if err := r.planCarry(ctx, o, p); err != nil {
+		return nil, err
+	}
 	if o.Restore.LoadsAhead && p.filler.needsServer() {
 		if err := r.fillAhead(ctx, o, p, running, last); err != nil {
 			return nil, err
@@ -70,7 +74,10 @@ func (r Restores) Fill(
 func (r Restores) Finish(
 	ctx context.Context, rev model.Revision, p Replacement, last *output.Tail,
 ) (warning string, err error) {
-	if !p.filled {
+	if p.carry != nil {
+		p.warnings = append(p.warnings, p.carry.warnings...)
+	}
+	if !p.filled && needsFill(p.filler, p.server.passwords) {
 		if err := r.fillLate(ctx, rev, &p, last); err != nil {
 			return "", err
 		}

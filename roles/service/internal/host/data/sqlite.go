@@ -118,8 +118,8 @@ func (r *repositories) recordDatabases(list sqlite.List) {
 }
 
 // learnDatabases records the sound databases in a restore's download, so that a new home knows them before its first
-// backup.
-func (r Restores) learnDatabases(ctx context.Context, o wire.Rollout) {
+// backup. It returns them.
+func (r Restores) learnDatabases(ctx context.Context, o wire.Rollout) sqlite.List {
 	download := folder.Folder(r.Folder.Restoring(o.ID))
 	job := sqlite.Job{Root: string(download), Paths: presentPaths(download)}
 	var report sqlite.Report
@@ -127,13 +127,14 @@ func (r Restores) learnDatabases(ctx context.Context, o wire.Rollout) {
 		var err error
 		if report, err = r.runSQLite(ctx, o.Candidate.Revision, job, io.Discard); err != nil {
 			r.Logger.Warn("cannot check the restored SQLite databases", "err", err)
-			return
+			return nil
 		}
 	}
 	known, _ := knownDatabases(r.Folder)
 	known = append(known, report.Known...)
 	slices.Sort(known)
 	r.recordDatabases(slices.Compact(known))
+	return report.Known
 }
 
 // checkDatabases checks the databases that a drill has downloaded, and returns how many are sound.

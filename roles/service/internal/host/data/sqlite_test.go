@@ -123,3 +123,32 @@ func TestNewHomeKnowsWhichDatabasesWereSound(t *testing.T) {
 		require.ErrorContains(t, err, "volumes/rows/db is damaged")
 	})
 }
+
+func TestRestoreKeepsTheLastNumbersAndOnlyAnUndoKeepsNewFiles(t *testing.T) {
+	for _, isUndo := range []bool{false, true} {
+		withDatabase(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
+			const order = "INSERT INTO orders DEFAULT VALUES; SELECT group_concat(id) FROM orders"
+			f.sql("rows/db", order)
+			snapshot := f.backUp().Taken
+			o := wire.Rollout{ID: "check", Candidate: *f.facts.Base, Restore: &wire.Restore{KeepsNewFiles: isUndo}}
+			p, err := f.Restores.Fill(t.Context(), o, snapshot, nil, nil)
+			require.NoError(t, err)
+			if isUndo { // Its second rollout takes the download over.
+				o.ID, o.Restore.Prepared = "start", o.ID
+				p, err = f.Restores.Fill(t.Context(), o, snapshot, nil, nil)
+				require.NoError(t, err)
+			}
+			f.sql("rows/db", order)
+			f.write("rows/photo", "uploaded after the download")
+
+			f.facts.Restore = o.ID
+			f.settle()
+			require.Equal(t, "1,3", f.sql("rows/db", order))
+			_, err = os.Stat(f.dir.Volumes("rows/photo"))
+			require.Equal(t, isUndo, err == nil)
+			warning, err := f.Restores.Finish(t.Context(), o.Candidate.Revision, *p, nil)
+			require.NoError(t, err)
+			require.Empty(t, warning)
+		})
+	}
+}

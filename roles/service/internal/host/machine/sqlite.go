@@ -58,7 +58,7 @@ func confinedSQLite(a resticAccess, job sqlite.Job, user account) ([]string, err
 	spec := confine.Spec{Program: confine.OwnBinary, Hostname: "sqlite", Scratch: a.Folder.Restic("root")}
 	spec.Users, spec.Groups = resticIDs(user, a.Image != nil)
 	err := os.MkdirAll(spec.Scratch, 0o700)
-	for _, path := range job.Paths {
+	for _, path := range job.Folders() {
 		source := filepath.Join(job.Root, path)
 		spec.Mounts = append(spec.Mounts, confine.Mount{Source: source, Target: "/" + path, Writable: true})
 	}

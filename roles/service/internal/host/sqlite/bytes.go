@@ -67,10 +67,16 @@ func writeCopy(source *os.File, copied string, info fs.FileInfo) error {
 	return errors.Join(err, target.Close(), makeLike(copied, info), os.Chtimes(copied, time.Time{}, info.ModTime()))
 }
 
-// makeLike gives a file or a folder the mode in info. Root also gives it the owner.
-func makeLike(path string, info fs.FileInfo) (err error) {
-	if stat := info.Sys().(*syscall.Stat_t); os.Geteuid() == 0 {
-		err = os.Lchown(path, int(stat.Uid), int(stat.Gid))
+// makeLike gives a file or a folder the owner and the mode in info.
+func makeLike(path string, info fs.FileInfo) error {
+	return errors.Join(giveOwner(path, info), os.Chmod(path, info.Mode()))
+}
+
+// giveOwner gives a file the owner in info, if this process is root.
+func giveOwner(path string, info fs.FileInfo) error {
+	if os.Geteuid() != 0 {
+		return nil
 	}
-	return errors.Join(err, os.Chmod(path, info.Mode()))
+	stat := info.Sys().(*syscall.Stat_t)
+	return os.Lchown(path, int(stat.Uid), int(stat.Gid))
 }

@@ -61,7 +61,19 @@ type Job struct {
 	// if it has hit their header. The helper reads this list from its input, because it may not fit into an argument.
 	Known List `json:"-"`
 	// Strict treats every database as one that has been sound.
-	Strict bool `json:"strict,omitempty"`
+	Strict bool   `json:"strict,omitempty"`
+	Carry  *Carry `json:"carry,omitempty"`
+}
+
+// Folders returns the folders in which the job works, relative to Root.
+func (j Job) Folders() []string {
+	folders := slices.Clone(j.Paths)
+	if j.Carry != nil {
+		for _, path := range j.Paths {
+			folders = append(folders, filepath.Join(j.Carry.Into, path))
+		}
+	}
+	return folders
 }
 
 // Report is the result of a Job. Its findings name only the first few databases.
@@ -71,6 +83,10 @@ type Report struct {
 	Broken    []Finding `json:"broken,omitempty"`    // damaged files that have never been sound; they have no copy
 	Failed    []Finding `json:"failed,omitempty"`
 	Known     List      `json:"known,omitempty"` // all databases that are sound or have been, for the next Job.Known
+
+	// A job with a Carry sets only the following.
+	Kept     int      `json:"kept,omitempty"` // the number of new files and folders
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // Finding says what is wrong with a database.
@@ -90,6 +106,9 @@ func (j Job) Run(ctx context.Context) (r Report, err error) {
 	}
 	if err != nil {
 		return r, err
+	}
+	if j.Carry != nil {
+		return j.carry(ctx), context.Cause(ctx)
 	}
 	databases, _ := Find(j.Root, j.Paths) // The error is ignored, because restic reports what cannot be read.
 	known := slices.DeleteFunc(slices.Sorted(slices.Values(j.Known)), j.isGone)
