@@ -36,7 +36,8 @@ type Discarded struct {
 	Pending bool `json:"pending,omitempty"`
 }
 
-// SetAside is a folder on a host whose data the service no longer uses. It is never deleted automatically.
+// SetAside is a folder on a host whose data the service no longer uses. If it has been backed up, it is
+// deleted seven days later.
 type SetAside struct {
 	Host  string `json:"host,omitempty"`
 	Path  string `json:"path"`

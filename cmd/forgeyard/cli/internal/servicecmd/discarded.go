@@ -34,7 +34,8 @@ func describeDiscarded(all ...model.Discarded) (lines []string) {
 		switch f := d.Folder; {
 		case f == nil:
 		case d.Snapshot != "":
-			lines = append(lines, fmt.Sprintf("it also takes %s of disk on %s; to delete it there: sudo rm -r %s",
+			lines = append(lines, fmt.Sprintf(
+				"it also takes %s of disk on %s for seven days; to delete it there now: sudo rm -r %s",
 				render.Bytes(f.Bytes), f.Host, f.Path))
 		default:
 			lines = append(lines, fmt.Sprintf("the discarded data of %s takes %s on %s, in the folder %s",

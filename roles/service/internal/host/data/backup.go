@@ -121,9 +121,15 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 		// A record from before 0.7.0 names no sound backup, so compare with the size of the last one.
 		policy.Baseline = &settings.Last.Bytes
 	}
+	for _, saved := range savedFolders(b.Folder) { // A folder is deleted only while its snapshot exists.
+		policy.Pinned = append(policy.Pinned, saved.Snapshot)
+	}
 	outcome, err := restic.Conclude(ctx, repository, c.snapshot, policy)
 	if len(outcome.Snapshots) == 0 {
 		return nil, err
+	}
+	if err == nil && !policy.Wait && !settings.Extra && outcome.Shrunk == "" {
+		b.deleteSaved(ctx, job, outcome.Snapshots)
 	}
 	result := &wire.BackupResult{
 		Repository: settings.Repository, Taken: describe(c.snapshot), Took: time.Since(began),

@@ -160,3 +160,39 @@ func TestAcceptFlagClearsTheWarningAboutBackupsFromAnotherFleetCopy(t *testing.T
 		}
 	})
 }
+
+func TestFolderThatWasSetAsideIsDeletedAWeekAfterItsBackup(t *testing.T) {
+	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
+		f.settings.Origin = restic.Origin{Fleet: "ours", Generation: 1}
+		snapshots := map[string]string{}
+		for _, rollout := range []string{"saved", "lost", "unsaved"} {
+			require.NoError(t, os.CopyFS(f.dir.SetAside(rollout, "volumes"), os.DirFS(f.dir.Volumes())))
+			if rollout != "unsaved" {
+				f.settings.Discarded = &wire.Discarded{Rollout: rollout}
+				snapshots[rollout] = f.backUp().Taken.ID
+			}
+		}
+		f.settings.Discarded = nil
+		repository := filepath.Join(strings.TrimPrefix(f.settings.Repository, "rest:"), "db/production")
+		require.NoError(t, os.Remove(filepath.Join(repository, snapshots["lost"]+".json")))
+		remaining := func() (names []string) {
+			_, _ = f.task(model.BackupTask, false) // One of these backups is meant to fail.
+			for _, aside := range f.settle().SetAside {
+				names = append(names, filepath.Base(aside.Path))
+			}
+			return names
+		}
+		time.Sleep(asideStays - time.Hour)
+		require.Len(t, remaining(), 3)
+
+		time.Sleep(time.Hour)
+		f.reboot()
+		f.settings.Extra = true
+		require.Len(t, remaining(), 3, "the caller may not delete")
+		f.settings.Extra, f.settings.Damage = false, "a pack is missing"
+		require.Len(t, remaining(), 3, "the snapshot may be unreadable")
+		f.settings.Damage = ""
+		require.Equal(t, []string{"lost", "unsaved"}, remaining())
+		require.DirExists(t, filepath.Join(repository, snapshots["saved"]))
+	})
+}

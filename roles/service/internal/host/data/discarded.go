@@ -1,16 +1,34 @@
-// This file backs up the data that a restore has set aside.
+// This file backs up the data that a restore has set aside, and deletes its folder a week later.
 
 package data
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
+
+// asideStays is how long a folder that was set aside stays after its backup.
+const asideStays = 7 * 24 * time.Hour
+
+// savedFolder records that the repository has listed a complete snapshot of a folder that was set aside. It is a
+// stored format. A folder without such a record is never deleted.
+type savedFolder struct {
+	Rollout  string    `json:"rollout"`
+	Snapshot string    `json:"snapshot"`
+	At       time.Time `json:"at"`
+}
 
 func (b *Backups) backUpDiscarded(
 	ctx context.Context, repository restic.Repository, job tasks.BackupJob,
@@ -32,7 +50,51 @@ func (b *Backups) backUpDiscarded(
 	if len(outcome.Snapshots) == 0 {
 		return nil, err
 	}
+	if err := (savedFolder{Rollout: rollout, Snapshot: taken.ID, At: time.Now()}).write(b.Folder); err != nil {
+		b.Logger.Warn("cannot record the backup of the discarded data, so its folder stays", "err", err)
+	}
 	result := &wire.BackupResult{Repository: settings.Repository, Taken: describe(taken), Took: time.Since(began)}
 	result.Snapshots, result.Older = describeNewest(outcome.Snapshots)
 	return result, nil
+}
+
+// write stores the record, unless the data is a database elsewhere, which has no folder.
+func (s savedFolder) write(f folder.Folder) error {
+	if _, err := os.Lstat(f.SetAside(s.Rollout)); err != nil {
+		return nil
+	}
+	text, _ := json.Marshal(s) // Marshal cannot fail for strings and the present time.
+	return errors.Join(os.MkdirAll(f.SavedAside(), 0o700), atomicfile.Write(f.SavedAside(s.Rollout), text, 0o600))
+}
+
+// savedFolders returns the records that can be read.
+func savedFolders(f folder.Folder) (all []savedFolder) {
+	entries, _ := os.ReadDir(f.SavedAside()) // A missing folder counts as empty.
+	for _, entry := range entries {
+		var s savedFolder
+		text, err := os.ReadFile(f.SavedAside(entry.Name()))
+		if err == nil && json.Unmarshal(text, &s) == nil && s.Rollout == entry.Name() {
+			all = append(all, s)
+		}
+	}
+	return all
+}
+
+// deleteSaved deletes each folder whose backup is old enough, and is still among the listed snapshots.
+func (b *Backups) deleteSaved(ctx context.Context, job tasks.BackupJob, listed []restic.Snapshot) {
+	for _, s := range savedFolders(b.Folder) {
+		isItsBackup := func(snapshot restic.Snapshot) bool { return snapshot.Is(s.Snapshot) }
+		if time.Since(s.At) < asideStays || !slices.ContainsFunc(listed, isItsBackup) {
+			continue
+		}
+		dir := b.Folder.SetAside(s.Rollout)
+		err := b.Machine.RemoveRestored(ctx, dir)
+		if err == nil {
+			_, _ = fmt.Fprintf(job.Log, "== %s is deleted; its files are in the snapshot %.8s\n", dir, s.Snapshot)
+			err = os.Remove(b.Folder.SavedAside(s.Rollout))
+		}
+		if err != nil {
+			b.Logger.Warn("cannot delete the data that a restore has set aside", "err", err)
+		}
+	}
 }

@@ -25,9 +25,14 @@ func (f Folder) Restoring(rollout ...string) string {
 	return f.path("restoring", filepath.Join(rollout...))
 }
 
-// SetAside returns the folder that holds, for each restore, the old volumes and the old data folder. The keeper never deletes them.
+// SetAside returns the folder that holds, for each restore, the old volumes and the old data folder.
 func (f Folder) SetAside(rollout ...string) string {
 	return f.path("set-aside", filepath.Join(rollout...))
+}
+
+// SavedAside returns the folder that has a file for each part of SetAside that has been backed up.
+func (f Folder) SavedAside(rollout ...string) string {
+	return f.path("restic", "saved", filepath.Join(rollout...))
 }
 
 // Restic returns the folder for restic's cache and temporary files.
