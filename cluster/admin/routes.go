@@ -52,7 +52,9 @@ func (o *Operator) Routes() []access.Route {
 		command("revoke", access.ClusterManage, true, post(o.Revoke, noteRevocation),
 			&access.Doc{Summary: "Revoke certificates", Request: access.JSONOf[model.RevokeRequest](), Response: access.JSONOf[model.Revoked]()}),
 		command("rotate", access.ClusterManage, true, post(o.Rotate, noteRotation), &access.Doc{
-			Summary: "Perform one step of a certificate authority rotation", Request: access.JSONOf[model.RotateRequest](), Response: access.JSONOf[model.Rotated](),
+			Summary:  "Perform one step of a certificate authority rotation",
+			Request:  access.JSONOf[model.RotateRequest](),
+			Response: access.JSONOf[model.Rotated](),
 		}),
 		command("maintenance", access.ClusterMaintenance, false, post(maintain, noteMaintenance), &access.Doc{
 			Summary: "Set the maintenance state", Request: access.JSONOf[model.MaintenanceRequest](), Response: access.JSONOf[model.MaintenanceChange](),

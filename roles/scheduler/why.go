@@ -100,7 +100,10 @@ func (s situation) reasons(j waiting) []schedulermodel.Reason {
 	switch j.state {
 	case "leased":
 		if !j.accepted {
-			add(schedulermodel.Reason{Code: schedulermodel.WaitsForAgent, Agents: []schedulermodel.AgentFit{{Agent: j.leasedTo, State: "offered"}}}, "agent %s has not accepted it yet", j.leasedTo)
+			add(schedulermodel.Reason{
+				Code:   schedulermodel.WaitsForAgent,
+				Agents: []schedulermodel.AgentFit{{Agent: j.leasedTo, State: "offered"}},
+			}, "agent %s has not accepted it yet", j.leasedTo)
 		}
 		return reasons
 	case "blocked":
@@ -116,13 +119,15 @@ func (s situation) reasons(j waiting) []schedulermodel.Reason {
 	// The reasons below are added even if the job also waits for something else, such as a dependency. They are listed
 	// last, because they matter only once that wait is over.
 	if !s.role.Active {
-		add(schedulermodel.Reason{Code: schedulermodel.WaitsForScheduler}, "no scheduler is active: %s", cmp.Or(s.role.Reason, "the reason is not known to this daemon"))
+		add(schedulermodel.Reason{Code: schedulermodel.WaitsForScheduler}, "no scheduler is active: %s",
+			cmp.Or(s.role.Reason, "the reason is not known to this daemon"))
 	}
 	if r, ok := s.placement(j); ok {
 		reasons = append(reasons, r)
 	}
 	if j.state == "queued" && len(reasons) == 0 {
-		add(schedulermodel.Reason{Code: schedulermodel.WaitsForTurn, Ahead: j.ahead, More: j.more, Queues: s.queues}, "an agent is free; %s", turnMessage(j, s.queues))
+		add(schedulermodel.Reason{Code: schedulermodel.WaitsForTurn, Ahead: j.ahead, More: j.more, Queues: s.queues},
+			"an agent is free; %s", turnMessage(j, s.queues))
 	}
 	return reasons
 }
@@ -200,7 +205,10 @@ func (s situation) placement(j waiting) (schedulermodel.Reason, bool) {
 		if slices.Contains(j.labels, model.TrustedLabel) {
 			message = fmt.Sprintf("it waits for a trusted agent, such as %s, and none can take it now: ", fitting[0].Agent)
 		}
-		return schedulermodel.Reason{Code: schedulermodel.WaitsForCapacity, Agents: fitting[:min(len(fitting), agentsShown)], Message: message + strings.Join(parts, ", ")}, true
+		return schedulermodel.Reason{
+			Code: schedulermodel.WaitsForCapacity, Agents: fitting[:min(len(fitting), agentsShown)],
+			Message: message + strings.Join(parts, ", "),
+		}, true
 	}
 	r := schedulermodel.Reason{Code: schedulermodel.WaitsForLabels}
 	if len(s.agents) == 0 {
