@@ -4,7 +4,6 @@ package setup
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -88,7 +87,9 @@ func parsePatroni(text []byte) (p Patroni, err error) {
 		if _, isValid := errors.AsType[*yaml.TypeError](err); !isValid && err != nil {
 			return p, err
 		}
-		err = cmp.Or(err, errors.New("both are missing"))
+		if err == nil {
+			err = errors.New("both are missing")
+		}
 		return p, fmt.Errorf("it needs name and machines, and may have network, settings and extra: %w", err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.Settings)) {

@@ -161,7 +161,9 @@ func (j Job) check(ctx context.Context, database string, info fs.FileInfo, wasSo
 		case !lacksFeature.MatchString(err.Error()) && wasSound:
 			return failed, "cannot be checked: " + err.Error()
 		}
-		obstacle = cmp.Or(obstacle, err)
+		if obstacle == nil {
+			obstacle = err
+		}
 	}
 	return unchecked, "cannot be checked with this host's sqlite3: " + obstacle.Error()
 }
