@@ -300,7 +300,10 @@ func collectSchema(t *testing.T, p *plane) {
 		columns = append(columns, c)
 	}
 	require.NoError(t, rows.Err())
-	noBlob := []string{"deploy_targets.manifest", "fleet_backup.folder", "leases.output_tail", "promotions.request_digest", "runs.request_digest", "secret_versions.ciphertext"}
+	noBlob := []string{
+		"deploy_targets.manifest", "fleet_backup.folder", "leases.output_tail", "promotions.request_digest",
+		"read_attempts.digest", "runs.request_digest", "secret_versions.ciphertext",
+	}
 	marked := []string{"artifacts.digest", "log_chunks.digest", "runs.source", "source_bases.digest", "source_bases.listing", "source_changes.whole"}
 	// The garbage collector need not read the two columns named here, because a run or an output also refers to their blobs.
 	want := slices.Concat(noBlob, marked, []string{"source_changes.digest", "image_blobs.image"})

@@ -127,6 +127,9 @@ func TestOnlyChaosTestsThatCheckAllInvariantsRecordTheirDuration(t *testing.T) {
 		if dir == filepath.Join("..", "..", "testkit", "record") {
 			continue // Skip the tests of package record itself.
 		}
+		if filepath.Base(dir) == "sqlite" {
+			continue // Its Broken is a list of files.
+		}
 		for name := range folder {
 			if strings.HasPrefix(name, "Test") && calls(folder, name, "Broken") {
 				suites++
