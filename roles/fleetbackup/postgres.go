@@ -97,7 +97,11 @@ func (f *toolFinder) onPath() []clientTools {
 
 // libpqVariables translates a connection string into libpq's environment variables. Passing the string as an
 // argument would expose its password in the process list, and libpq would reject the options that only pgx knows.
+// The string is empty for a program that only reads a dump.
 func libpqVariables(dsn string) (map[string]string, error) {
+	if dsn == "" {
+		return nil, nil
+	}
 	given, err := pgurl.Parse(dsn)
 	if err != nil {
 		return nil, err
