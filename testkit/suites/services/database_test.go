@@ -171,7 +171,7 @@ func TestDatabaseGuideWorksAsWritten(t *testing.T) {
 		require.Equal(t, 1, code, out)
 		require.Contains(t, out, "unrecognized configuration parameter")
 		goesOn("a failed deployment")
-		m.run("env", "rollback", database, "--wait")
+		m.run("env", "rollback", database, "--to", "17.1", "--wait")
 		goesOn("a rollback")
 
 		open, err := pgx.Connect(t.Context(), url)

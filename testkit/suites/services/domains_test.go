@@ -159,7 +159,7 @@ func (m named) deploySite(version string) {
 	require.NoError(m.t, os.MkdirAll(filepath.Join(dir, "public", "assets"), 0o755))
 	for name, text := range map[string]string{
 		"service.yaml": "static: {/: public, /assets/: public/assets}\nhealth: {steady: 0s}", "public/index.html": "blog " + version,
-		"public/" + version + ".html": "page", "public/assets/" + version + ".js": "script " + version,
+		"public/" + version + ".html": "page", "public/assets/" + version + "-3f9a1c0e.js": "script " + version,
 	} {
 		require.NoError(m.t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
 	}
@@ -200,7 +200,7 @@ func TestThreeHostsServeDomainsWithAutomaticHTTPS(t *testing.T) {
 		}
 		require.Equal(t, "1.0.1 200 2 1", curl(fmt.Sprintf("http://shop.test:%d/?a=b", m.options.HTTPPort)))
 		require.Equal(t, "blog 2 200 2 0", curl(m.url("blog.test", "/")))
-		require.Equal(t, "script 1 200 2 0", curl(m.url("blog.test", "/assets/1.js")))
+		require.Equal(t, "script 1 200 2 0", curl(m.url("blog.test", "/assets/1-3f9a1c0e.js")))
 		require.Contains(t, curl(m.url("blog.test", "/1.html")), " 404 ")
 		require.Len(t, proxies(h), 1)
 		require.NotContains(t, proxies(h)[0], "Uid:\t0\t")
