@@ -77,9 +77,9 @@ func KeepCommand() *cobra.Command {
 	f.StringVar(&cfg.Name, "name", "", "what services get as FORGEYARD_HOST (default: the machine's name)")
 	f.BoolVar(&cfg.Users, "users", false, "run each environment as a user of its own; needs root")
 	f.StringVar(&cfg.TrustedProxies, "trusted-proxies", "",
-		"whose X-Forwarded-* headers count: a `list` of addresses, CIDR ranges and private, or none (default private, and over HTTPS only for the address)")
+		"whose X-Forwarded-* headers count: a `list` of addresses, CIDR ranges and private, or none (the default)")
 	f.StringVar(&cfg.ProxyProtocol, "proxy-protocol", "",
-		"`list` of the addresses and CIDR ranges of balancers that may use the PROXY protocol; --trusted-proxies then defaults to none")
+		"`list` of the addresses and CIDR ranges of balancers that may use the PROXY protocol")
 	f.StringVar(&cfg.ContainerRuntime, "container-runtime", "",
 		"`command` that runs images, with its global options (default: the one used last, or else podman or docker)")
 	f.StringVar(&cfg.ContainerArgs, "container-args", "", "further `options` of its run command, such as \"--memory 2g\"")

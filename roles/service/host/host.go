@@ -44,10 +44,10 @@ type KeeperConfig struct {
 	// PrivateAddress is the IP address at which other hosts reach this one. `listen: private:PORT` and `uses` need it; default: Bind.
 	PrivateAddress string
 	// TrustedProxies lists the proxies whose forwarding headers are trusted. It is a comma-separated list of addresses, CIDR ranges,
-	// "private" or "none". The default trusts private addresses, but on HTTPS connections only their X-Forwarded-For and X-Real-IP headers.
+	// "private" or "none". The default is "none".
 	TrustedProxies string
-	// ProxyProtocol lists the addresses and CIDR ranges from which the PROXY protocol is accepted, separated by commas. If it is
-	// set, TrustedProxies defaults to "none". The file model.BalancersFile in Dir overrides both, also while the keeper runs.
+	// ProxyProtocol lists the addresses and CIDR ranges from which the PROXY protocol is accepted, separated by commas.
+	// The file model.BalancersFile in Dir overrides both, also while the keeper runs.
 	ProxyProtocol string
 	// ContainerRuntime is podman or docker with its global options; default: whichever is installed, Podman first.
 	ContainerRuntime string

@@ -187,7 +187,7 @@ func TestProxyForwardsRequestsAndNeverRetriesAPost(t *testing.T) {
 	defer res.Body.Close()
 	text, err := io.ReadAll(res.Body)
 	require.NoError(t, err)
-	require.Equal(t, "shop.example a=1;b=2 203.0.113.7, 127.0.0.1 https shop.example\n", string(text))
+	require.Equal(t, "shop.example a=1;b=2 127.0.0.1 http shop.example\n", string(text))
 
 	require.Equal(t, "502 <nil>", m.call(http.MethodPost, "/crash", ""))
 	m.await("the restart", func(r wire.Report) bool { return r.Restarts == 1 && r.Healthy })

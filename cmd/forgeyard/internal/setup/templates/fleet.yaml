@@ -17,8 +17,8 @@ keeper_flags: []
 # The TCP balancers that tell the hosts each visitor's address with the PROXY protocol.
 # proxy_protocol: [10.0.0.2]
 
-# The peers whose X-Forwarded-* headers the hosts believe. Behind a TCP balancer without the PROXY protocol, write [none].
-# trusted_proxies: [private, 100.64.0.0/10]
+# The HTTP balancers whose X-Forwarded-* headers the hosts believe. Never list a TCP balancer.
+# trusted_proxies: [10.0.0.2]
 
 # How long a stopping host goes on serving, up to 10m. Set it if your balancer needs more than 15 s to remove a host.
 # balancer_wait: 90s

@@ -165,8 +165,11 @@ func TestProxyProtocolSetsTheClientAddressOnlyFromListedPeers(t *testing.T) {
 	}
 	s.trust("", "127.0.0.1")
 	require.Equal(t, "200 token.print", s.exchange(ports[0], headerV2+"GET "+challengePath+"token HTTP/1.1\r\nHost: www.shop.test\r\n\r\n"))
-	records := s.takeRecords()
-	require.Contains(t, string(records[0].Record.Requests), `"client":"192.168.7.7"`)
+	var requests []byte
+	for _, r := range s.takeRecords() {
+		requests = append(requests, r.Record.Requests...)
+	}
+	require.Contains(t, string(requests), `"client":"192.168.7.7"`)
 
 	for _, wrong := range []string{"private", "lb.example.org", "10.0.0.1:80", "0.0.0.0/0", "::/0"} {
 		err := s.host.Apply(routes.HostState{Balancers: model.Balancers{ProxyProtocol: []string{wrong}}})

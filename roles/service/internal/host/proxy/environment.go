@@ -4,8 +4,10 @@
 package proxy
 
 import (
+	"fmt"
 	"net"
 	"net/http"
+	"sync/atomic"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/access"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/compress"
@@ -27,6 +29,8 @@ type environment struct {
 	upstream *upstream.Upstream
 	content  http.Handler // the stages behind the access rules
 	handler  http.Handler
+
+	notedBalancer atomic.Bool // whether the output already names a balancer that is not listed
 }
 
 func newEnvironment(cfg Config, host *edge.Host, pending journal.Pending) *environment {
@@ -42,8 +46,13 @@ func newEnvironment(cfg Config, host *edge.Host, pending journal.Pending) *envir
 func (e *environment) entrance(next http.Handler, gates ...*access.Gate) http.Handler {
 	chain := logRequests(e.host, access.Handler(e.host, gates, next))
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		e.host.Trust().DropForged(req)
-		chain.ServeHTTP(exchange.Begin(w, req, e.upstream.Route(), e.journal))
+		x, req := exchange.Begin(w, req, e.upstream.Route(), e.journal)
+		x.UnlistedBalancer = e.host.Trust().DropForged(req)
+		if x.UnlistedBalancer && !e.notedBalancer.Swap(true) {
+			x.Note(fmt.Sprintf("ignored the forwarding headers of %s; if that is your balancer, list it under "+
+				"trusted_proxies in fleet.yaml", edge.AddressOf(req.RemoteAddr)))
+		}
+		chain.ServeHTTP(x, req)
 	})
 }
 

@@ -143,7 +143,7 @@ func TestAccessRulesApplyToEveryPortAndDomainOfASite(t *testing.T) {
 		require.Empty(t, h.TakeCounts(), "refusals are neither requests nor errors")
 		requests, notes := recorded(t, r)
 		require.Equal(t, status, requests[0].Status)
-		require.Empty(t, notes)
+		require.Len(t, notes, 1, "refusals are not noted, and the unlisted balancer only once")
 
 		require.Equal(t, "ready\n", visitFrom(h.Handler(routes.HTTPPort), stranger, "http://shop.test"+model.ReadyPath).Body.String())
 		require.Equal(t, "token.print", visitFrom(h.Handler(routes.HTTPPort), stranger, "http://shop.test"+challengePath+"token").Body.String())
@@ -191,6 +191,15 @@ func TestAccessRulesTrustOnlyConfiguredBalancers(t *testing.T) {
 		require.Equal(t, want, visitFrom(r, balancer, "/", "X-Forwarded-For", forwarded).Code, forwarded)
 	}
 	require.Equal(t, http.StatusForbidden, visitFrom(r, stranger, "/", "X-Forwarded-For", office).Code)
+
+	t.Log("a second balancer in the admitted range admits nobody, and the output names it or the first, once")
+	for _, header := range []string{"X-Forwarded-For", "X-Real-Ip", "Forwarded"} {
+		require.Equal(t, http.StatusForbidden, visitFrom(r, "10.9.9.9", "/", header, office).Code, header)
+	}
+	require.Equal(t, http.StatusOK, visitFrom(r, "10.9.9.9", "/").Code)
+	_, notes := recorded(t, r)
+	require.Len(t, notes, 1)
+	require.Contains(t, notes[0], "ignored the forwarding headers of "+balancer)
 }
 
 func TestMaintenancePageIsShownOnlyToVisitorsWhoPassTheAccessRule(t *testing.T) {

@@ -122,7 +122,8 @@ func TestRequestLogExplainsProxyGeneratedResponses(t *testing.T) {
 func TestRequestLogRecordsRequestsAndReportsDroppedEntries(t *testing.T) {
 	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.Header.Get("X-Request-Id")) }))
 	defer service.Close()
-	_, r := shopBehind(t, service.Listener.Addr().String(), nil)
+	p, r := shopBehind(t, service.Listener.Addr().String(), nil)
+	require.NoError(t, p.host.Apply(stateTrusting("private")))
 	id := visitWith(r, http.MethodGet, "http://shop.test/orders/%22?token=hidden", http.Header{"X-Forwarded-For": {"192.0.2.9, 198.51.100.7, 10.0.0.1"}}).Body.String()
 	visitWith(r, http.MethodGet, "/assets/new.js", http.Header{"X-Request-Id": {"\x1b[2J\"\\"}})
 	requests, _ := recorded(t, r)

@@ -286,7 +286,7 @@ func TestForwardingHeadersAreAcceptedOnlyFromTrustedPeers(t *testing.T) {
 		list, peer string
 		trusted    bool
 	}{
-		{"", "10.0.0.1", true}, {"", "203.0.113.9", false}, {"", "100.64.0.1", false}, {"none", "127.0.0.1", false},
+		{"", "10.0.0.1", false}, {"", "203.0.113.9", false}, {"", "100.64.0.1", false}, {"none", "127.0.0.1", false},
 		{"203.0.113.0/24", "203.0.113.9", true}, {"203.0.113.0/24", "10.0.0.1", false},
 		{"private, 100.64.0.1", "100.64.0.1", true}, {"private,2001:db8::/32", "2001:db8::1", true}, {"private,100.64.0.1", "10.0.0.1", true},
 	} {

@@ -27,24 +27,24 @@ func trusting(t *testing.T, list string, service *httptest.Server) http.Handler 
 	return p.Handler("shop/production")
 }
 
-func TestProxyIgnoresAForgedForwardedHostBehindATCPBalancer(t *testing.T) {
+func TestProxyPassesOnForwardingHeadersOnlyFromListedPeers(t *testing.T) {
 	received := make(chan http.Header, 1)
 	service := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { received <- r.Header }))
 	defer service.Close()
 	for _, c := range []struct {
 		list, scheme, peer string
-		// "address" says whether the headers that carry the client's address are trusted. "rest" says the same for the other forwarding headers.
-		address, rest bool
+		trusted            bool
 	}{
-		{"", "https", "10.0.0.1", true, false},
-		{"", "https", "127.0.0.1", true, false},
-		{"", "https", "203.0.113.9", false, false},
-		{"", "http", "10.0.0.1", true, true},
-		{"", "http", "203.0.113.9", false, false},
-		{"none", "https", "10.0.0.1", false, false},
-		{"10.0.0.1", "https", "10.0.0.1", true, true},
-		{"10.0.0.1", "https", "10.0.0.2", false, false},
-		{"private", "https", "10.0.0.2", true, true},
+		{"", "https", "10.0.0.1", false},
+		{"", "https", "127.0.0.1", false},
+		{"", "https", "203.0.113.9", false},
+		{"", "http", "10.0.0.1", false},
+		{"", "http", "203.0.113.9", false},
+		{"none", "https", "10.0.0.1", false},
+		{"10.0.0.1", "https", "10.0.0.1", true},
+		{"10.0.0.1", "http", "10.0.0.1", true},
+		{"10.0.0.1", "https", "10.0.0.2", false},
+		{"private", "https", "10.0.0.2", true},
 	} {
 		router := trusting(t, c.list, service)
 		req := httptest.NewRequest(http.MethodGet, c.scheme+"://shop.example/", nil)
@@ -59,15 +59,15 @@ func TestProxyIgnoresAForgedForwardedHostBehindATCPBalancer(t *testing.T) {
 		router.ServeHTTP(httptest.NewRecorder(), req)
 		got := <-received
 		for _, name := range rest {
-			require.Equal(t, c.rest, got.Get(name) == "sent", "%s in %+v", name, c)
+			require.Equal(t, c.trusted, got.Get(name) == "sent", "%s in %+v", name, c)
 		}
 		for _, name := range underscored {
 			require.Empty(t, got.Get(name), "%s in %+v", name, c)
 		}
 		require.Equal(t, "sent", got.Get("X_Other"))
-		require.Equal(t, c.address, got.Get("X-Real-IP") == "sent", "%+v", c)
-		require.Equal(t, map[bool]string{true: "sent, "}[c.address]+c.peer, got.Get("X-Forwarded-For"), "%+v", c)
-		if !c.rest {
+		require.Equal(t, c.trusted, got.Get("X-Real-IP") == "sent", "%+v", c)
+		require.Equal(t, map[bool]string{true: "sent, "}[c.trusted]+c.peer, got.Get("X-Forwarded-For"), "%+v", c)
+		if !c.trusted {
 			require.Equal(t, c.scheme+"://shop.example", got.Get("X-Forwarded-Proto")+"://"+got.Get("X-Forwarded-Host"), "%+v", c)
 		}
 	}

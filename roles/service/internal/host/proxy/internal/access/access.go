@@ -47,7 +47,7 @@ func Handler(host Host, gates []*Gate, next http.Handler) http.Handler {
 			if g == nil {
 				continue
 			}
-			if !g.admit(x, req, clientOf(host, req, x.Route)) {
+			if !g.admit(x, req, clientOf(host, req, x)) {
 				return
 			}
 			hasPassword = hasPassword || g.Access != nil && g.Access.Password != nil

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/edge"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/exchange"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/journal"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 )
@@ -38,9 +39,9 @@ func newClient(h Host, address netip.Addr, local net.Addr, route *routes.Route) 
 	return c
 }
 
-func clientOf(h Host, req *http.Request, route *routes.Route) client {
+func clientOf(h Host, req *http.Request, x *exchange.Exchange) client {
 	local, _ := req.Context().Value(http.LocalAddrContextKey).(net.Addr)
-	c := newClient(h, h.Trust().VisitorOf(req), local, route)
+	c := newClient(h, h.Trust().VisitorOf(req, x.UnlistedBalancer), local, x.Route)
 	// Never treat a forwarded request as coming from a local container. Its address belongs to another network, even if it looks local.
 	if req.Header["X-Forwarded-For"] != nil {
 		c.host = netip.Addr{}

@@ -55,8 +55,8 @@ func (h *Handler) SetDaemons(list []wire.Daemon) {
 
 func (h *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	trust := h.host.Trust()
-	trust.DropForged(req)
-	call := &call{daemons: h.daemons.Load(), visitor: trust.VisitorOf(req)}
+	unlisted := trust.DropForged(req)
+	call := &call{daemons: h.daemons.Load(), visitor: trust.VisitorOf(req, unlisted)}
 	if call.repeatable = req.ContentLength >= 0 && req.ContentLength <= maxBuffered; call.repeatable {
 		var body bytes.Buffer
 		if _, err := body.ReadFrom(req.Body); err != nil {

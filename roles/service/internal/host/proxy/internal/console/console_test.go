@@ -110,7 +110,11 @@ func TestDaemonReceivesOnlyTheVerifiedClientAddress(t *testing.T) {
 		"a forged mark":                 {header: http.Header{access.VisitorHeader: {"key 203.0.113.7"}}, want: "key 127.0.0.1"},
 		"the mark as a hop-by-hop name": {header: http.Header{"Connection": {access.VisitorHeader}}, want: "key 127.0.0.1"},
 		"a stranger's X-Forwarded-For": {
-			[]string{"192.0.2.1"}, http.Header{"X-Forwarded-For": {"203.0.113.7"}, "X-Real-Ip": {"203.0.113.7"}, "Forwarded": {"for=203.0.113.7"}}, "key 127.0.0.1",
+			[]string{"192.0.2.1"},
+			http.Header{
+				"X-Forwarded-For": {"203.0.113.7"}, "X-Real-Ip": {"203.0.113.7"}, "Forwarded": {"for=203.0.113.7"},
+			},
+			"key",
 		},
 		"a private peer that nobody has listed": {header: http.Header{"X-Forwarded-For": {"203.0.113.7"}}, want: "key"},
 		"a balancer after a forged entry":       {[]string{"127.0.0.1"}, http.Header{"X-Forwarded-For": {"192.0.2.9, 203.0.113.7"}}, "key 203.0.113.7"},

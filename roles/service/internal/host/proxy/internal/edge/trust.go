@@ -13,20 +13,16 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Trust specifies which peers the proxy treats as load balancers. The zero value trusts private and loopback addresses, with two
-// restrictions. They may not use the PROXY protocol. On TLS connections, the proxy believes only what they say about the visitor's address.
+// Trust specifies which peers the proxy treats as load balancers. The zero value trusts nobody.
 type Trust struct {
-	explicit   bool // true if an operator has listed the trusted peers
-	notPrivate bool
-	ranges     []netip.Prefix
-	senders    []netip.Prefix // the peers that may use the PROXY protocol
+	private bool // true if an operator has listed the word "private"
+	ranges  []netip.Prefix
+	senders []netip.Prefix // the peers that may use the PROXY protocol
 }
 
 // newTrust returns the Trust for the load balancer settings b, or an error for an invalid entry.
 func newTrust(b model.Balancers) (t Trust, err error) {
-	t = Trust{explicit: len(b.TrustedProxies) > 0}
-	// With the PROXY protocol, a private address may be that of a visitor, so private addresses are not trusted by default.
-	t.notPrivate = (t.explicit || len(b.ProxyProtocol) > 0) && !slices.Contains(b.TrustedProxies, "private")
+	t.private = slices.Contains(b.TrustedProxies, "private")
 	if t.ranges, err = b.TrustedRanges(); err != nil {
 		return t, err
 	}
@@ -36,14 +32,15 @@ func newTrust(b model.Balancers) (t Trust, err error) {
 
 // fromBalancer reports whether the request comes from a trusted balancer.
 func (t *Trust) fromBalancer(req *http.Request) bool {
-	peer, _ := netip.ParseAddrPort(req.RemoteAddr) // an invalid address is not trusted
-	return t.covers(peer.Addr())
+	return t.covers(AddressOf(req.RemoteAddr))
 }
 
 func (t *Trust) covers(ip netip.Addr) bool {
 	ip = ip.Unmap().WithZone("")
-	return !t.notPrivate && (ip.IsPrivate() || ip.IsLoopback()) || Contains(t.ranges, ip)
+	return t.private && isPrivate(ip) || Contains(t.ranges, ip)
 }
+
+func isPrivate(ip netip.Addr) bool { return ip.IsPrivate() || ip.IsLoopback() }
 
 // Contains reports whether one of the ranges contains ip.
 func Contains(ranges []netip.Prefix, ip netip.Addr) bool {
@@ -51,11 +48,13 @@ func Contains(ranges []netip.Prefix, ip netip.Addr) bool {
 }
 
 // DropForged removes forwarding headers, such as X-Forwarded-For, unless they come from a trusted load balancer.
-func (t *Trust) DropForged(req *http.Request) {
-	trustAddress := t.fromBalancer(req)
-	// For a TLS request, trust the remaining forwarding headers only if the peer is explicitly configured as a balancer. A private address is
-	// not enough, because the peer may be a TCP load balancer. That cannot edit encrypted requests, so the headers would be the visitor's own.
-	trustRest := trustAddress && (req.TLS == nil || t.explicit)
+//
+// It reports whether the request seems to be relayed by a balancer that nobody has listed: the peer has a private
+// address, and has named a visitor. Such a request must match no address of an access rule. Otherwise a rule that
+// admits the private network would admit every visitor of that balancer.
+func (t *Trust) DropForged(req *http.Request) (unlisted bool) {
+	peer := AddressOf(req.RemoteAddr)
+	trusted := t.covers(peer)
 	for name := range req.Header {
 		// Lower-case "x" and "f" need no check, because net/http has canonicalized the header names.
 		if !strings.HasPrefix(name, "X") && !strings.HasPrefix(name, "F") {
@@ -64,12 +63,10 @@ func (t *Trust) DropForged(req *http.Request) {
 		// Check names with underscores too. CGI, WSGI and Rack treat X_Forwarded_For as X-Forwarded-For, so a visitor
 		// could use that spelling to forge a header. Load balancers never produce such names, but most let them through.
 		spelled := strings.ReplaceAll(name, "_", "-")
-		var trusted bool
 		switch canonical := http.CanonicalHeaderKey(spelled); {
-		case canonical == "X-Forwarded-For", canonical == "X-Real-Ip":
-			trusted = trustAddress
-		case canonical == "Forwarded", strings.HasPrefix(canonical, "X-Forwarded-"):
-			trusted = trustRest
+		case canonical == "X-Forwarded-For", canonical == "X-Real-Ip", canonical == "Forwarded":
+			unlisted = unlisted || !trusted && isPrivate(peer)
+		case strings.HasPrefix(canonical, "X-Forwarded-"):
 		default:
 			continue
 		}
@@ -77,6 +74,7 @@ func (t *Trust) DropForged(req *http.Request) {
 			delete(req.Header, name)
 		}
 	}
+	return unlisted
 }
 
 // ClientOf returns the address of the request's real client. That is the last address in X-Forwarded-For that does
@@ -93,14 +91,10 @@ func (t *Trust) ClientOf(req *http.Request) string {
 	return client
 }
 
-// VisitorOf returns the client address to check against access rules, or the zero value if no address
-// can be trusted. Unlike ClientOf, it accepts X-Forwarded-For only from proxies that an operator has
-// listed. A private address is not enough, because a TCP load balancer passes forged headers on.
-func (t *Trust) VisitorOf(req *http.Request) netip.Addr {
-	if req.Header["X-Forwarded-For"] == nil {
-		return AddressOf(req.RemoteAddr)
-	}
-	if !t.explicit {
+// VisitorOf returns the client address to check against access rules, or the zero value if it is unknown. The argument
+// unlisted is the result of DropForged.
+func (t *Trust) VisitorOf(req *http.Request, unlisted bool) netip.Addr {
+	if unlisted {
 		return netip.Addr{}
 	}
 	return AddressOf(t.ClientOf(req))

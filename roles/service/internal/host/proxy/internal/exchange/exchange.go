@@ -34,6 +34,8 @@ type Exchange struct {
 	Local bool
 	// Private is set if the request had to pass an access rule or a maintenance rule. Shared HTTP caches must then not store the response.
 	Private bool
+	// UnlistedBalancer is set if the request seems to come through a balancer whose headers the proxy does not believe.
+	UnlistedBalancer bool
 
 	upload  *upload // nil if the request has no body
 	http1   bool
