@@ -36,6 +36,27 @@ func TestSequencesOnlyMoveForwardWithinTheirBounds(t *testing.T) {
 	require.Equal(t, "21", restored.sql("blog", "SELECT nextval('orders_id_seq')"))
 }
 
+func TestSequenceOfARenamedTableGivesNoNumberOutAgain(t *testing.T) {
+	sample.Long(t)
+	old := newServer(t, "secret")
+	old.sql("postgres", `
+		CREATE TABLE orders (id serial); CREATE TABLE visits (id serial); CREATE SEQUENCE unused;
+		CREATE SEQUENCE falling INCREMENT -1; CREATE DATABASE blog;`)
+	snapshot := old.dump(Dump(old.rev.Service))
+	old.sql("postgres", `
+		ALTER TABLE orders RENAME TO purchases; ALTER SEQUENCE orders_id_seq RENAME TO purchases_id_seq;
+		CREATE SCHEMA moved; ALTER SEQUENCE falling SET SCHEMA moved; CREATE SEQUENCE invoices START 9000;
+		SELECT setval('purchases_id_seq', 7), setval('visits_id_seq', 500), setval('moved.falling', -3),
+			nextval('invoices');`)
+	old.sql("blog", "CREATE SEQUENCE posts; SELECT setval('posts', 800)")
+
+	restored := newServer(t, "secret")
+	restored.restore(snapshot, FromSnapshot, "")
+	require.Empty(t, restored.run(old.run("", ListSequences()...), AdvanceSequences(restored.rev.Service)...))
+	require.Equal(t, "8|501|1|-4", restored.sql("postgres",
+		"SELECT nextval('orders_id_seq'), nextval('visits_id_seq'), nextval('unused'), nextval('falling')"))
+}
+
 func TestSettingsOfAlterSystemSurviveARestore(t *testing.T) {
 	sample.Long(t)
 	const values = "SELECT string_agg(name || '=' || setting, ' ' ORDER BY name) FROM pg_file_settings " +

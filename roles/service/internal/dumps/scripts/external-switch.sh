@@ -10,7 +10,7 @@ is_switched() {
 
 # carry_sequences FROM TO moves the sequences of one database forward to their positions in another.
 carry_sequences() {
-	key="md5(format('%I.%I', schemaname, sequencename))"
+	scope="''"
 	positions=$(in_database "$1" list_sequences) || return
 	[ -z "$positions" ] || in_database "$2" advance_sequences
 }

@@ -1,6 +1,6 @@
 # This script lists the positions of all sequences, or advances them to such a list. $2 says which; see server.go.
 # The list names each sequence by a hash, which needs no quoting and has no encoding.
-key="md5(format('%I.%I.%I', current_database(), schemaname, sequencename))"
+scope='current_database()'
 
 if [ "$2" = list ]; then
 	sql -c "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity

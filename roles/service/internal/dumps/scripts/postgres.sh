@@ -68,21 +68,32 @@ END
 	[ -e "$DUMP.tables" ]
 }
 
-# list_sequences prints the position of each sequence under $key. advance_sequences reads such a list from $positions.
-list_sequences() { sql -c "COPY (SELECT $key, last_value FROM pg_sequences WHERE last_value IS NOT NULL) TO STDOUT"; }
+# list_sequences prints the key, the kind and the position of each sequence. A rename changes the key, and keeps the
+# kind. Both begin with $scope, an SQL expression. advance_sequences reads such a list from $positions.
+sequence_key() { echo "md5(format('%s.%I.%I', $scope, schemaname, sequencename))"; }
+sequence_kind() { echo "left(md5(format('%s %s %s', $scope, start_value, increment_by)), 8)"; }
+list_sequences() { sql -c "COPY (SELECT $(sequence_key), $(sequence_kind), last_value FROM pg_sequences) TO STDOUT"; }
 
+# A sequence that the list lacks may have been renamed, so it takes the farthest position among the new ones of its kind.
 # A position beyond a sequence's bounds is left alone, because setting it to its bound would make every insert fail.
 advance_sequences() {
 	sql <<END
 $accept_any_name
-CREATE TEMP TABLE positions (key text, value bigint);
+CREATE TEMP TABLE positions (key text, kind text, value bigint);
 COPY positions FROM STDIN;
 $positions
 \\.
+CREATE TEMP TABLE restored AS SELECT *, $(sequence_key) AS key, $(sequence_kind) AS kind FROM pg_sequences;
+INSERT INTO positions
+	SELECT r.key, kind, CASE WHEN increment_by > 0 THEN max(value) ELSE min(value) END
+	FROM restored r JOIN positions p USING (kind)
+	WHERE r.key NOT IN (SELECT key FROM positions) AND p.key NOT IN (SELECT key FROM restored)
+		AND value BETWEEN min_value AND max_value
+	GROUP BY r.key, kind, increment_by;
 CREATE TEMP VIEW known AS
 	SELECT format('%I.%I', schemaname, sequencename) AS name, value, value BETWEEN min_value AND max_value AS fits,
 		CASE WHEN increment_by > 0 THEN '>=' ELSE '<=' END AS beyond
-	FROM pg_sequences JOIN positions ON key = $key;
+	FROM restored JOIN positions USING (key) WHERE value IS NOT NULL;
 SELECT 'these sequences were beyond their restored bounds, so they give out discarded numbers again: '
 	|| string_agg(name, ', ' ORDER BY name) FROM known WHERE NOT fits HAVING count(*) > 0;
 \\o /dev/null
