@@ -60,6 +60,8 @@ func (s databaseScript) run(ctx context.Context) error {
 		return s.answer("{}")
 	case args[0] == "load":
 		return s.load(ctx)
+	case args[0] == "expire":
+		return os.RemoveAll(s.database(args[4]))
 	case args[0] == "switch":
 		return s.rename(args[2], args[3], args[4])
 	default:

@@ -154,6 +154,27 @@ func TestUndoOutlastsAFailoverThatTakesTheFleetsDatabaseAway(t *testing.T) {
 	})
 }
 
+func TestReplacedDatabaseIsDroppedSevenDaysAfterItsBackup(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 3, func(t *testing.T, w *world) {
+		s := w.openShopElsewhere()
+		s.ship(harmful)
+		s.admin.exits(0, "keeps the discarded data for seven days", undo()...)
+		aside := filepath.Join(s.server, w.environment().Data.Discarded.Database)
+		backUpAfter := func(age string) {
+			w.exec(`SET LOCAL session_replication_role = replica;
+				UPDATE forge.environments SET last_backup = jsonb_set(last_backup, '{asides,0,at}',
+				to_jsonb(coordination.clock() - interval '` + age + `')) WHERE name = '` + production + `'`)
+			s.backUpDatabase()
+		}
+		backUpAfter("6 days 23 hours")
+		require.DirExists(t, aside)
+		backUpAfter("7 days")
+		require.NoDirExists(t, aside)
+		require.Zero(t, w.count(`SELECT count(*) FROM forge.environments WHERE last_backup ? 'asides'`))
+	})
+}
+
 func TestUndoElsewhereNamesTheRoomThatItNeedsAndChecksADiskThatItSees(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {

@@ -100,6 +100,11 @@ func (d Database) Switch(step wire.RestoreStep) []string { return d.switchComman
 // [ReadSwitched] reads its output.
 func (d Database) Drop(step wire.RestoreStep) []string { return d.switchCommand("drop", step) }
 
+// DropAside returns the command that deletes the database that a restore has replaced, if that still exists.
+func (d Database) DropAside(rollout string) []string {
+	return d.switchCommand("expire", wire.RestoreStep{Rollout: rollout})
+}
+
 func (d Database) switchCommand(action string, step wire.RestoreStep) []string {
 	return d.command("switch", action, strconv.FormatBool(step.IfEmpty),
 		fmt.Sprint(step.Loaded.Old), fmt.Sprint(step.Loaded.New), d.Aside(step.Rollout))

@@ -182,6 +182,22 @@ func TestExternalRestoreKeepsSettingsGrantsAndSequences(t *testing.T) {
 	require.Equal(t, "2", single.sql("postgres", "SELECT count(*) FROM orders"))
 }
 
+func TestExternalRestoreOutlastsARenamedSequenceAndDropsWhatItHasSetAside(t *testing.T) {
+	sample.Long(t)
+	m := newManaged(t)
+	m.must(m.db.Dump())
+	m.sql("shop", "ALTER SEQUENCE sales.orders_id_seq RENAME TO purchases_id_seq")
+	m.sql("shop", order+"('discarded')")
+	require.Equal(t, "true", m.must(m.db.Switch(m.load("FIRST", false))))
+	m.sql("shop", order+"('coffee')")
+	require.Equal(t, "1tea 3coffee", m.orders("shop"))
+
+	for range 2 {
+		m.must(m.db.DropAside("FIRST"))
+		require.Equal(t, "blog shop", m.databases())
+	}
+}
+
 func TestExternalSwitchLeavesAReplacedDatabaseAlone(t *testing.T) {
 	m := newManaged(t)
 	m.must(m.db.Dump())

@@ -100,6 +100,8 @@ type Repository struct {
 
 	// Discarded makes a backup copy the folders that a restore has set aside, instead of the present data.
 	Discarded *Discarded `json:"discarded,omitempty"`
+	// Expired lists the replaced databases elsewhere that a backup drops, provided that it finds their snapshots.
+	Expired []SavedAside `json:"expired,omitempty"`
 	// Identity is set for a database elsewhere.
 	Identity *IdentityCheck `json:"identity,omitempty"`
 	// Restore is set for model.RestoreTask.
@@ -179,6 +181,8 @@ type BackupResult struct {
 	SQLite int           `json:"sqlite,omitempty"`
 	Origin restic.Origin `json:"origin,omitzero"`
 	Fork   restic.Fork   `json:"fork,omitzero"`
+	// Dropped lists the rollouts of Repository.Expired whose databases are gone.
+	Dropped []string `json:"dropped,omitempty"`
 
 	// The result of a repository check sets only Repository and the following fields.
 	Checked bool   `json:"checked,omitempty"`

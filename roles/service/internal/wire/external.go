@@ -2,7 +2,11 @@
 
 package wire
 
-import "github.com/forgeyard/forgeyard/roles/service/model"
+import (
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
 
 // RestoreAction is what one run of model.RestoreTask does. Each may be repeated, or run late, without harm.
 type RestoreAction string
@@ -47,4 +51,14 @@ type RestoreOutcome struct {
 	Switched bool   `json:"switched,omitempty"`
 	Aside    string `json:"aside,omitempty"`
 	Warning  string `json:"warning,omitempty"`
+}
+
+// AsideStays is how long data that a restore has set aside stays after its backup.
+const AsideStays = 7 * 24 * time.Hour
+
+// SavedAside records that the repository has listed a complete snapshot of the database that a restore has replaced.
+type SavedAside struct {
+	Rollout  string    `json:"rollout"`
+	Snapshot string    `json:"snapshot"`
+	At       time.Time `json:"at"`
 }

@@ -28,8 +28,12 @@ func describeDiscarded(all ...model.Discarded) (lines []string) {
 				fmt.Sprintf("the discarded data of %s is in its snapshot %s", d.Environment, d.Snapshot))
 		}
 		if d.Database != "" {
-			lines = append(lines, fmt.Sprintf("the server of %s keeps the discarded data until you run there: "+
-				`DROP DATABASE "%s"`, d.Environment, strings.ReplaceAll(d.Database, `"`, `""`)))
+			until := "until you run there"
+			if d.Snapshot != "" {
+				until = "for seven days; to delete it now, run there"
+			}
+			lines = append(lines, fmt.Sprintf(`the server of %s keeps the discarded data %s: DROP DATABASE "%s"`,
+				d.Environment, until, strings.ReplaceAll(d.Database, `"`, `""`)))
 		}
 		switch f := d.Folder; {
 		case f == nil:

@@ -94,14 +94,17 @@ func (g *Gateway) repository(ctx context.Context, environment string, backup mod
 
 // historySQL selects an environment's last backup, and allocates a number for the next backup. The
 // number comes from the sequence forge.order_stamps, which never decreases within a generation.
-const historySQL = `SELECT coalesce((SELECT last_backup FROM forge.environments WHERE name = $1), '{}'), nextval('forge.order_stamps')`
+const historySQL = `
+SELECT coalesce((SELECT last_backup FROM forge.environments WHERE name = $1), '{}'), nextval('forge.order_stamps'),
+       coordination.clock()`
 
 // addHistory adds two things to r: what the database records about earlier backups, and the position of the next backup in the backup history.
 func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 	var last record.LastBackup
+	var now time.Time
 	view := g.View()
 	origin := restic.Origin{Fleet: view.ClusterID.String(), Generation: uint64(view.Generation)}
-	if err := g.Store.QueryRow(ctx, historySQL, r.Of).Scan(&last, &origin.Number); err != nil {
+	if err := g.Store.QueryRow(ctx, historySQL, r.Of).Scan(&last, &origin.Number, &now); err != nil {
 		return err
 	}
 	last = last.In(r.Repository)
@@ -114,6 +117,12 @@ func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 	// The snapshot that a drill has last restored may be the only one that loads.
 	if proven := last.Drills.Passed; proven != nil && (r.Drills() || last.Drills.Failure != "") {
 		r.Pinned = []string{proven.Snapshot.ID}
+	}
+	for _, aside := range last.Asides {
+		r.Pinned = append(r.Pinned, aside.Snapshot)
+		if now.Sub(aside.At) >= wire.AsideStays {
+			r.Expired = append(r.Expired, aside)
+		}
 	}
 	return nil
 }
@@ -155,6 +164,9 @@ func storableData(r *wire.Report) (texts []*string) {
 			b.Snapshots = b.Snapshots[:min(len(b.Snapshots), wire.MaxSnapshots)]
 			texts = append(texts, &b.Repository, &b.Taken.ID, &b.Taken.Version, &b.Taken.Migrations, &b.Shrunk, &b.Damage)
 			texts = append(texts, &b.Origin.Fleet, &b.Fork.Description, &b.Taken.DiscardedBy)
+			for i := range b.Dropped {
+				texts = append(texts, &b.Dropped[i])
+			}
 			if d := b.Drill; d != nil {
 				texts = append(texts, &d.Snapshot.ID, &d.Snapshot.Version, &d.Snapshot.Migrations)
 			}

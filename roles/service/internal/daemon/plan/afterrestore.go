@@ -108,5 +108,9 @@ func (p *commandPlanner) recordDiscardedSnapshot(result wire.BackupResult) {
 	if after := &p.LastBackup.AfterRestore; after.Rollout == result.Taken.DiscardedBy {
 		after.Snapshot = result.Taken.ID
 	}
+	if p.IsExternal() {
+		saved := wire.SavedAside{Rollout: result.Taken.DiscardedBy, Snapshot: result.Taken.ID, At: p.now()}
+		p.LastBackup.Asides = append(slices.Clip(p.LastBackup.Asides), saved)
+	}
 	p.commands.Backup, p.commands.Snapshots = &p.LastBackup, result.Snapshots
 }

@@ -5,6 +5,7 @@ package record
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
@@ -36,6 +37,8 @@ type LastBackup struct {
 	SQLite int `json:"sqlite,omitempty"`
 
 	AfterRestore AfterRestore `json:"after_restore,omitzero"`
+	// Asides lists the replaced databases that are still on the server.
+	Asides []wire.SavedAside `json:"asides,omitempty"`
 	// Restore and Identity are stored only for a database elsewhere.
 	Restore  RestoreSteps `json:"restore,omitzero"`
 	Identity Identity     `json:"identity,omitzero"`
@@ -79,6 +82,8 @@ func (b LastBackup) After(r wire.BackupResult, generation uint64, requested time
 		return b
 	}
 	b.Taken, b.Took, b.Older = r.Taken, r.Took, r.Older
+	isDropped := func(s wire.SavedAside) bool { return slices.Contains(r.Dropped, s.Rollout) }
+	b.Asides = slices.DeleteFunc(slices.Clone(b.Asides), isDropped)
 	b.Generation = generation
 	b.At = requested
 	b.Origin, b.Fork = r.Origin, r.Fork

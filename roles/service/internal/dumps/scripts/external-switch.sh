@@ -1,5 +1,5 @@
-# This script gives the second database the application's name, or drops it. $2 is switch or drop, and $3 is as in the
-# load. $4 and $5 are the OIDs of the old and the new database, and $6 is the name that the old one gets.
+# This script gives the second database the application's name, or drops it. $2 is switch, drop or expire, and $3 is as
+# in the load. $4 and $5 are the OIDs of the old and the new database, and $6 is the name that the old one gets.
 # It prints warnings, and then whether the new one has the name. It may be repeated, or run late.
 if_empty=$3 old=$4 new=$5 aside=$6
 
@@ -82,5 +82,8 @@ drop() {
 	drop_second_databases
 	if is_switched; then conclude; else echo false; fi
 }
+
+# expire deletes the database that a switch has set aside. It fails while somebody is connected to that.
+expire() { echo 'DROP DATABASE IF EXISTS :"aside"' | sql -v aside="$aside"; }
 
 attempt "$2"

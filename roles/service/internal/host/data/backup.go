@@ -128,13 +128,15 @@ func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job 
 	if len(outcome.Snapshots) == 0 {
 		return nil, err
 	}
+	var dropped []string
 	if err == nil && !policy.Wait && !settings.Extra && outcome.Shrunk == "" {
 		b.deleteSaved(ctx, job, outcome.Snapshots)
+		dropped = b.dropExpired(ctx, job, outcome.Snapshots)
 	}
 	result := &wire.BackupResult{
 		Repository: settings.Repository, Taken: describe(c.snapshot), Took: time.Since(began),
 		Shrunk: cmp.Or(b.shrunk, outcome.Shrunk), Oversized: job.Stopped, MayShrink: mayShrink,
-		SQLite: c.databases,
+		SQLite: c.databases, Dropped: dropped,
 	}
 	result.Taken.DatabaseBytes = c.databaseBytes
 	result.Snapshots, result.Older = describeNewest(outcome.Snapshots)

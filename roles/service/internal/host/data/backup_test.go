@@ -182,7 +182,7 @@ func TestFolderThatWasSetAsideIsDeletedAWeekAfterItsBackup(t *testing.T) {
 			}
 			return names
 		}
-		time.Sleep(asideStays - time.Hour)
+		time.Sleep(wire.AsideStays - time.Hour)
 		require.Len(t, remaining(), 3)
 
 		time.Sleep(time.Hour)

@@ -1,4 +1,4 @@
-// This file backs up the data that a restore has set aside, and deletes its folder a week later.
+// This file backs up the data that a restore has set aside, and deletes it a week later.
 
 package data
 
@@ -18,9 +18,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
-
-// asideStays is how long a folder that was set aside stays after its backup.
-const asideStays = 7 * 24 * time.Hour
 
 // savedFolder records that the repository has listed a complete snapshot of a folder that was set aside. It is a
 // stored format. A folder without such a record is never deleted.
@@ -84,7 +81,7 @@ func savedFolders(f folder.Folder) (all []savedFolder) {
 func (b *Backups) deleteSaved(ctx context.Context, job tasks.BackupJob, listed []restic.Snapshot) {
 	for _, s := range savedFolders(b.Folder) {
 		isItsBackup := func(snapshot restic.Snapshot) bool { return snapshot.Is(s.Snapshot) }
-		if time.Since(s.At) < asideStays || !slices.ContainsFunc(listed, isItsBackup) {
+		if time.Since(s.At) < wire.AsideStays || !slices.ContainsFunc(listed, isItsBackup) {
 			continue
 		}
 		dir := b.Folder.SetAside(s.Rollout)
@@ -97,4 +94,26 @@ func (b *Backups) deleteSaved(ctx context.Context, job tasks.BackupJob, listed [
 			b.Logger.Warn("cannot delete the data that a restore has set aside", "err", err)
 		}
 	}
+}
+
+// dropExpired is like deleteSaved for the replaced databases elsewhere. It returns the restores whose database is gone.
+func (b *Backups) dropExpired(ctx context.Context, job tasks.BackupJob, listed []restic.Snapshot) (dropped []string) {
+	for _, s := range job.Repository.Expired {
+		isItsBackup := func(snapshot restic.Snapshot) bool { return snapshot.Is(s.Snapshot) }
+		if job.Revision.External == nil || !slices.ContainsFunc(listed, isItsBackup) {
+			continue
+		}
+		db, err := elsewhere{b}.open(job.Revision)
+		if err == nil {
+			_, err = restoreStep{Backups: b, job: job, db: db}.run(ctx, db.DropAside(s.Rollout))
+		}
+		if err != nil {
+			_, _ = fmt.Fprintf(job.Log, "== the database that a restore has replaced stays for now: %v\n", err)
+			continue
+		}
+		_, _ = fmt.Fprintf(job.Log, "== the database %s is dropped; its rows are in the snapshot %.8s\n",
+			db.Aside(s.Rollout), s.Snapshot)
+		dropped = append(dropped, s.Rollout)
+	}
+	return dropped
 }
