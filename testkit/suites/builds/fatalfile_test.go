@@ -22,36 +22,48 @@ import (
 // readers holds each coordinator that begins to read a build file, until the test lets it continue.
 type readers struct {
 	held    atomic.Bool
-	arrived chan chan struct{}
+	arrived chan reader
+}
+
+// reader is a coordinator that waits in its read until resume is closed.
+type reader struct {
+	node   *bubble.Node
+	resume chan struct{}
 }
 
 func inWorldOfReaders(t *testing.T, test func(*testing.T, *world, *readers)) {
 	r := &readers{}
-	inWorld(t, options{size: 3, outside: func(out *daemon.Outside) {
+	inWorld(t, options{size: 3, outside: func(n *bubble.Node, out *daemon.Outside) {
 		out.Source.At = func(step source.Step) {
 			if step == "reading" && r.held.Load() {
 				resume := make(chan struct{})
-				r.arrived <- resume
+				r.arrived <- reader{n, resume}
 				<-resume
 			}
 		}
 	}}, func(t *testing.T, w *world) {
-		r.arrived = make(chan chan struct{}, 10)
+		r.arrived = make(chan reader, 10)
 		r.held.Store(true)
 		w.agent("agent", nil)
 		test(t, w, r)
 	})
 }
 
-// next waits until a coordinator is reading, and returns its daemon. Later requests go to another daemon.
+// next waits until the role's owner is reading, and returns its daemon. Later requests go to another daemon.
+// A reader whose daemon has lost the role meanwhile continues at once.
 func (r *readers) next(w *world) (owner *bubble.Node, others []*bubble.Node, resume func()) {
-	w.Await("a coordinator reads the file", func() bool { return len(r.arrived) > 0 })
-	held := <-r.arrived
-	others = slices.DeleteFunc(slices.Clone(w.Nodes), func(n *bubble.Node) bool { return !n.Running() })
-	owner, _ = w.ActiveAbove(role, 0, others...)
-	others = slices.DeleteFunc(others, func(n *bubble.Node) bool { return n == owner })
-	w.via = others[0]
-	return owner, others, func() { close(held) }
+	running := slices.DeleteFunc(slices.Clone(w.Nodes), func(n *bubble.Node) bool { return !n.Running() })
+	for {
+		w.Await("a coordinator reads the file", func() bool { return len(r.arrived) > 0 })
+		held := <-r.arrived
+		if owner, _ = w.ActiveAbove(role, 0, running...); owner != held.node {
+			close(held.resume)
+			continue
+		}
+		others = slices.DeleteFunc(running, func(n *bubble.Node) bool { return n == owner })
+		w.via = others[0]
+		return owner, others, func() { close(held.resume) }
+	}
 }
 
 func TestBuildWhoseFileMakesDaemonsExitFailsAndTheFleetGoesOn(t *testing.T) {
@@ -92,6 +104,7 @@ func TestOrdinaryFailoversWhileReadingDoNotFailABuild(t *testing.T) {
 					_, epoch := w.ActiveAbove(role, 0, owner)
 					if fault == "stopped" {
 						owner.Leave()
+						<-time.After(time.Second) // The stop has begun, so the reader cannot store its plan.
 						resume()
 						require.NoError(t, owner.Start(daemon.Start{}))
 						continue

@@ -22,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/daemon"
 	"github.com/forgeyard/forgeyard/roles/source"
 	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/internal/pushes"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
@@ -29,7 +30,7 @@ import (
 func TestPanickingBuildWorkerBacksOffAndIsReported(t *testing.T) {
 	sample.Long(t)
 	var poisoned atomic.Bool
-	o := options{outside: func(out *daemon.Outside) {
+	o := options{outside: func(_ *bubble.Node, out *daemon.Outside) {
 		out.Source.At = func(step source.Step) {
 			if step == "resolved" && poisoned.Load() && strings.Contains(labelOfGoroutine(), shop+"#1") {
 				panic("a poisoned build")
@@ -83,7 +84,7 @@ func TestPanickingBuildWorkerBacksOffAndIsReported(t *testing.T) {
 func TestCommitStatusIsSentLaterIfItsReporterPanics(t *testing.T) {
 	sample.Long(t)
 	var panicked atomic.Bool
-	o := options{outside: func(out *daemon.Outside) {
+	o := options{outside: func(_ *bubble.Node, out *daemon.Outside) {
 		out.Source.At = func(step source.Step) {
 			if step == "sent" && panicked.CompareAndSwap(false, true) {
 				panic("after a status was sent")

@@ -91,7 +91,7 @@ type options struct {
 	// These may be nil.
 	forge   func(*config.Forge)
 	config  func(*world, *config.Config)
-	outside func(*daemon.Outside)
+	outside func(*bubble.Node, *daemon.Outside)
 }
 
 // inWorld runs a test on a fleet that builds acme/shop, an empty repository. When the test ends, it checks that no commit status is still pending.
@@ -122,10 +122,10 @@ func inWorld(t *testing.T, o options, test func(*testing.T, *world)) {
 					o.config(w, cfg)
 				}
 			},
-			Outside: func(_ *bubble.Node, out *daemon.Outside) {
+			Outside: func(n *bubble.Node, out *daemon.Outside) {
 				out.Source = source.Options{Transport: w.forge, At: w.at, Limits: artifact.Limits{Entries: maxEntries}}
 				if o.outside != nil {
-					o.outside(out)
+					o.outside(n, out)
 				}
 			},
 		})
