@@ -59,6 +59,8 @@ type Fleet struct {
 	lost      []*Node // the nodes that were replaced after they lost their disks
 	Agents    []*Agent
 	Hosts     []*hosttest.Host
+
+	neighbours hosttest.Neighbours
 }
 
 // New starts a fleet with the given number of daemons. The first bootstraps the cluster, and the

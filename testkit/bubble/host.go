@@ -19,7 +19,7 @@ func (f *Fleet) StartHost(name string) *hosttest.Host {
 	cfg := hosttest.Config{
 		Dir: filepath.Join(f.dir, name), Identity: f.identity(pki.KindHost, name),
 		Network: f.Net, Address: fmt.Sprintf("10.1.%d.%d:7444", n/250, n%250+1),
-		Logger: slog.New(slog.NewTextHandler(f.opts.Log, nil)).With("on", name),
+		Logger: slog.New(slog.NewTextHandler(f.opts.Log, nil)).With("on", name), Neighbours: &f.neighbours,
 	}
 	for i := range f.Nodes {
 		cfg.Daemons = append(cfg.Daemons, f.Nodes[(n+i)%len(f.Nodes)].agents.String())

@@ -59,7 +59,7 @@ type Network interface {
 	Unplug(address string)
 }
 
-// Config configures a simulated host. All fields are required.
+// Config configures a simulated host. All fields but Neighbours are required.
 type Config struct {
 	Dir      string
 	Identity *pki.Identity // a host identity, whose id is the host's name
@@ -67,6 +67,8 @@ type Config struct {
 	Address  string
 	Daemons  []string // the addresses at which the daemons accept agents
 	Logger   *slog.Logger
+	// Neighbours connects the hosts that pass visitors to each other.
+	Neighbours *Neighbours
 }
 
 // Host is one simulated host. Call the methods that start and stop it from one goroutine; the others from any.
@@ -93,6 +95,9 @@ func Start(t testing.TB, cfg Config) *Host {
 	h := &Host{Name: cfg.Identity.Subject().ID, t: t, cfg: cfg, befores: map[string]int{}, tags: map[string]string{}}
 	h.StartKeeper()
 	h.StartLink()
+	if cfg.Neighbours != nil {
+		cfg.Neighbours.hosts.Store(privateAddress(cfg.Address), h)
+	}
 	return h
 }
 
@@ -272,12 +277,12 @@ func (h *Host) CheckReadiness() (status int) {
 
 // Send is like Request, but sends the given request. It returns nil if the port is closed.
 func (h *Host) Send(environment string, req *http.Request) *httptest.ResponseRecorder {
-	handler := h.booted().system.handler(environment)
-	if handler == nil {
+	server := h.booted().system.server(environment)
+	if server == nil {
 		return nil
 	}
 	w := httptest.NewRecorder()
-	handler.ServeHTTP(w, req)
+	server.handler.ServeHTTP(w, req)
 	return w
 }
 

@@ -43,7 +43,9 @@ func newMachine(h *Host) *machine {
 		host: h, off: make(chan struct{}), processes: map[string]*process{},
 		socket: newSocket(h.hidden),
 	}
-	m.system = &system{files: filepath.Join(h.cfg.Dir, "environments"), transport: m, addresses: map[int]string{}}
+	m.system = &system{
+		files: filepath.Join(h.cfg.Dir, "environments"), transport: m, host: h, addresses: map[int]string{},
+	}
 	m.front = front.New(m.system, h.cfg.Logger)
 	return m
 }

@@ -33,6 +33,7 @@ func (m *machine) Listen(name, address string) (ports.Port, error) {
 type system struct {
 	files     string
 	transport http.RoundTripper
+	host      *Host
 
 	mu        sync.Mutex
 	lastFD    int
@@ -69,11 +70,13 @@ func (s *system) StartProxy() (front.Process, error) {
 	}
 	theirOrders, orders := io.Pipe()
 	events, theirEvents := io.Pipe()
-	p := proxy.New(proxy.Config{Files: files, SecurePort: wire.UsualPorts().HTTPS, Transport: s.transport})
+	p := proxy.New(proxy.Config{
+		Files: files, SecurePort: wire.UsualPorts().HTTPS, Transport: s.transport, Dial: s.host.dial,
+	})
 	open := func(port routes.PortName) (proxy.Server, error) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		opened := &server{system: s, port: port, handler: p.Handler(port)}
+		opened := &server{system: s, port: port, proxy: p, handler: p.Handler(port)}
 		s.servers = append(s.servers, opened)
 		return opened, nil
 	}
@@ -82,22 +85,23 @@ func (s *system) StartProxy() (front.Process, error) {
 	return proxyProcess{orders, events, exited}, nil
 }
 
-// handler returns the handler of a port, or nil if the proxy does not serve that port.
-func (s *system) handler(port string) http.Handler {
+// server returns the server of a port, or nil if the proxy does not serve that port.
+func (s *system) server(port string) *server {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, open := range s.servers {
 		if string(open.port) == port {
-			return open.handler
+			return open
 		}
 	}
 	return nil
 }
 
-// server implements proxy.Server. It has no connections, because tests call its handler.
+// server implements proxy.Server. Tests call its handler, so its only connections are those of other hosts.
 type server struct {
 	system  *system
 	port    routes.PortName
+	proxy   *proxy.Proxy
 	handler http.Handler
 }
 

@@ -20,7 +20,7 @@ import (
 
 // Serves reports whether a client would reach a process of the environment through its public port.
 func (h *Host) Serves(environment string) bool {
-	return h.booted().system.handler(environment) != nil && len(h.Running(environment)) > 0
+	return h.booted().system.server(environment) != nil && len(h.Running(environment)) > 0
 }
 
 // prepareVolumes creates a command's volume folders, and carries out the argument copy=FROM:TO if the program has it.

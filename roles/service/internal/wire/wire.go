@@ -61,6 +61,9 @@ type ToHost struct {
 	// Peers holds the readiness of the other hosts. It is sent repeatedly while this host reports that one of its
 	// environments is not serving.
 	Peers *Peers `json:"peers,omitempty"`
+	// Directory replaces the host's table of the sites that run elsewhere. It is sent when a keeper's session begins,
+	// and after each change.
+	Directory *Directory `json:"directory,omitempty"`
 }
 
 // FromHost is a frame that a host sends to a daemon over the link.

@@ -40,6 +40,8 @@ type exchanger struct {
 	savedAt  time.Time                        // when the request counts were last saved
 	rollouts map[string]record.OrderedRollout // the rollouts that the most recently read orders refer to
 	suspects suspects
+	// whereabouts holds the facts of the directories that were sent last.
+	whereabouts whereabouts
 	// These fields hold the last errors of side operations, whose failure does not block the main
 	// transaction. refused comes from storing reports, and withheld from sending orders. unsavedCounts
 	// comes from saving request counts, and staleCounts from dropping the counts of deleted environments.
@@ -241,6 +243,7 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 	shared, apart := x.suspects.split(b.reports)
 	var orders []record.Order
 	var peers []peerRow
+	var where whereabouts
 	var holders []struct{ Host, Link string }
 	unreadable := map[string]error{} // by environment
 	err = x.Store.Batch(ctx, func(q *pgx.Batch) {
@@ -262,6 +265,7 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 		}
 		query.Structs(q, &holders, `SELECT name, coalesce(link, '') FROM forge.hosts WHERE name = ANY ($1)`, names)
 		record.QueueReadable(q, unreadable, "a host's order", &orders, record.OrdersSQL+`WHERE host = ANY ($1)`, names)
+		where.queue(q)
 	})
 	if err != nil {
 		x.suspects.add(shared, err)
@@ -297,6 +301,7 @@ func (x *exchanger) exchange(ctx context.Context) (busy bool, err error) {
 	if err == nil {
 		x.deliver(b.links, orders, unreadable)
 	}
+	x.deliverDirectories(b.links, where)
 	if b.needsPeers {
 		deliverPeers(b.links, peers)
 	}

@@ -98,18 +98,21 @@ type link struct {
 	asked        map[uint64]chan wire.Answer
 	lastAsk      uint64
 	readiness    linkReadiness
+	directory    *wire.Directory // the last one that was queued in the keeper's current session
 }
 
 // outdated reports whether the host's keeper is too old to get orders. Its link stays connected all the same, so that
 // its services keep running and can fetch their secrets. A keeper that is refused as revoked would stop them.
 func (l *link) outdated() bool { return l.answered && wire.IsOutdated(l.capabilities) }
 
-// send queues a frame. A newer order or list of peers replaces one that is still queued, so the queue of a slow host does not grow.
+// send queues a frame. A newer order, directory or list of peers replaces one that is still queued, so the queue of a
+// slow host does not grow.
 func (l *link) send(frame wire.ToHost) {
 	defer l.sending.Notify()
 	for i, waiting := range l.queue {
 		sameOrder := frame.Order != nil && waiting.Order != nil && waiting.Order.Environment == frame.Order.Environment
-		if sameOrder || frame.Peers != nil && waiting.Peers != nil {
+		bothDirectories := frame.Directory != nil && waiting.Directory != nil
+		if sameOrder || bothDirectories || frame.Peers != nil && waiting.Peers != nil {
 			l.queue[i] = frame
 			return
 		}
@@ -224,6 +227,7 @@ func (g *Gateway) update(change func()) {
 func (l *link) receive(frame wire.FromHost) error {
 	if frame.Keeper != nil {
 		l.capabilities, l.introduced, l.keeperNews = []string{}, true, true
+		l.directory = nil
 		for _, c := range frame.Keeper.Capabilities[:min(len(frame.Keeper.Capabilities), maxCapabilities)] {
 			l.capabilities = append(l.capabilities, store.Text(string(c), 64))
 		}

@@ -4,6 +4,7 @@ package domains
 
 import (
 	"fmt"
+	"log/slog"
 	"net"
 	"strconv"
 	"sync"
@@ -30,11 +31,14 @@ type Listeners struct {
 	Network ports.Network
 	Bind    string // an IP address; "": all
 	Ports   wire.Ports
+	Logger  *slog.Logger
 
 	mu     sync.Mutex
 	open   map[routes.PortName]ports.Port
 	users  map[string]portUser // by environment
 	closed bool
+	// warned is set once a port that only other hosts' sites need has failed to open.
+	warned bool
 }
 
 // portUser is an environment that needs the host's shared HTTP or HTTPS port, because it has domains.
@@ -95,7 +99,10 @@ func (l *Listeners) sync() (delayed []routes.PortName, err error) {
 	if l.open == nil {
 		l.open = map[routes.PortName]ports.Port{}
 	}
-	needed := l.Proxy.NeededPorts()
+	own, needed := l.Proxy.NeededPorts(), l.Proxy.RelayPorts()
+	for name, isNeeded := range own {
+		needed[name] = needed[name] || isNeeded
+	}
 	if l.closed {
 		clear(needed)
 	}
@@ -112,11 +119,15 @@ func (l *Listeners) sync() (delayed []routes.PortName, err error) {
 			delayed = append(delayed, name)
 		default:
 			p, failed := l.Network.Listen(string(name), net.JoinHostPort(l.Bind, strconv.Itoa(listener.port)))
-			if failed != nil {
-				err = fmt.Errorf("the port for the environment's domains cannot be opened: %w; free the port, or choose another with the keeper's --%s-port",
-					failed, name)
-			} else {
+			switch {
+			case failed == nil:
 				l.open[name] = p
+			case own[name]:
+				err = fmt.Errorf("the port for the environment's domains cannot be opened: %w; "+
+					"free the port, or choose another with the keeper's --%s-port", failed, name)
+			case !l.warned: // The host's own sites work without this port.
+				l.warned = true
+				l.Logger.Warn("this host cannot pass visitors to other hosts", "port", listener.port, "err", failed)
 			}
 		}
 	}

@@ -130,6 +130,27 @@ func (f *Front) SetBalancers(b model.Balancers) error {
 	return nil
 }
 
+// SetRelay replaces the table of the other hosts and their sites.
+func (f *Front) SetRelay(r routes.Relay) {
+	f.update(func(s *state) bool { return replace(&s.host.Relay, r) })
+}
+
+// RelayPorts reports which of the shared ports the other hosts' sites need. A host without a domain of its own needs
+// none, unless its directory says so.
+func (f *Front) RelayPorts() map[routes.PortName]bool {
+	hasDomains := f.NeededPorts()[routes.HTTPPort]
+	f.state.mu.Lock()
+	defer f.state.mu.Unlock()
+	needed, relay := map[routes.PortName]bool{}, f.state.host.Relay
+	for _, site := range relay.Sites {
+		if hasDomains || relay.Open {
+			needed[routes.HTTPPort] = true
+			needed[routes.HTTPSPort] = needed[routes.HTTPSPort] || site.Secure
+		}
+	}
+	return needed
+}
+
 // NeededPorts reports whether the current domains need the shared HTTP port and the shared HTTPS port.
 func (f *Front) NeededPorts() map[routes.PortName]bool {
 	f.state.mu.Lock()

@@ -23,6 +23,7 @@ func (h *host) capabilities() []wire.Capability {
 	if private := h.ports.Private(); len(private) > 0 {
 		all = append(all, wire.PrivateAddress(private[0]))
 	}
+	all = append(all, h.directory.Capabilities(h.addresses.current())...)
 	if version, err := h.Machine.ResticVersion(); err == nil {
 		all = append(all, wire.HasRestic)
 	} else if version != (restic.Version{}) {

@@ -79,6 +79,7 @@ type host struct {
 	ports     *ports.Host
 	addresses *addresses
 	listeners *domains.Listeners
+	directory *domains.Directory
 	readiness *readiness.Monitor
 	lookups   *revisions.Lookups
 	inherited *process.Inherited // inherited holds the processes that kept running while the keeper replaced its binary. It is nil after a normal start.

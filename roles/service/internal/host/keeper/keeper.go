@@ -31,7 +31,9 @@ func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 	cfg.Ports = cmp.Or(cfg.Ports, wire.UsualPorts())
 	h := &host{
 		Config: cfg, link: uplink.New(), ports: &ports.Host{Network: cfg.Machine, Bind: cfg.Bind},
-		listeners: &domains.Listeners{Proxy: cfg.Proxy, Network: cfg.Machine, Bind: cfg.Bind, Ports: cfg.Ports},
+		listeners: &domains.Listeners{
+			Proxy: cfg.Proxy, Network: cfg.Machine, Bind: cfg.Bind, Ports: cfg.Ports, Logger: cfg.Logger,
+		},
 		readiness: readiness.NewMonitor(cfg.Proxy, cfg.Logger),
 	}
 	defer h.readiness.Close()
@@ -50,6 +52,11 @@ func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 	work.Go(func() { <-ctx.Done(); _ = listener.Close() })
 
 	if err := all.startStored(); err != nil {
+		return err
+	}
+	// This comes after the stored environments are expected, or it would open the shared ports before they answer.
+	var err error
+	if h.directory, err = domains.OpenDirectory(cfg.Dir, h.listeners, cfg.Logger); err != nil {
 		return err
 	}
 	work.Go(func() { all.followRefusals(ctx) })

@@ -93,6 +93,9 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 		if m.Peers != nil {
 			s.readiness.SetPeers(*m.Peers)
 		}
+		if m.Directory != nil {
+			s.directory.Set(*m.Directory)
+		}
 		if m.Question != nil {
 			s.answer(ctx, session, *m.Question, &work, searching)
 		}

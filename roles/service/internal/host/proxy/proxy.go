@@ -6,6 +6,7 @@
 package proxy
 
 import (
+	"context"
 	"maps"
 	"net"
 	"net/http"
@@ -30,6 +31,8 @@ type Config struct {
 	SecurePort int
 	// Transport reaches the processes. It defaults to TCP connections.
 	Transport http.RoundTripper
+	// Dial connects to other hosts. It defaults to TCP connections.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 // Proxy serves the environments of one host. It is safe for concurrent use.
@@ -48,6 +51,9 @@ type Proxy struct {
 func New(cfg Config) *Proxy {
 	pending := make(journal.Pending, 1)
 	host := edge.NewHost(pending)
+	if cfg.Dial != nil {
+		host.Dial = cfg.Dial
+	}
 	return &Proxy{
 		cfg: cfg, pending: pending, host: host, sites: edge.NewSites(host, cfg.SecurePort), console: console.New(host),
 		environments: map[string]*environment{},
@@ -82,6 +88,7 @@ func (p *Proxy) Apply(table routes.Table) {
 		handler := p.routing(e, entry.Paths)
 		for _, domain := range entry.Domains {
 			site := edge.Site{Domain: domain, Environment: name, RedirectTo: entry.RedirectTo, Handler: handler}
+			site.Serves = entry.Version != "" || name == wire.ConsoleSite
 			if name == wire.ConsoleSite {
 				p.console.SetDaemons(domain.Daemons)
 				site.Handler = p.console

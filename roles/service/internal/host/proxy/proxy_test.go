@@ -196,8 +196,12 @@ func (v *visitor) do(seed uint64, x drawnExchange) (got string, err error) {
 }
 
 func TestRandomRequestsAndResponsesPassTheProxyUnchanged(t *testing.T) {
+	compareWithDirect(t, uint64(sample.Count(3_000, 20_000)), front)
+}
+
+// compareWithDirect sends random requests to a service, both directly and through the address that front returns.
+func compareWithDirect(t *testing.T, exchanges uint64, front func(t *testing.T, service string) string) {
 	const visitors = 16
-	exchanges := uint64(sample.Count(3_000, 20_000))
 	var received [visitors]chan string
 	service := rawService(t, func(conn net.Conn, req *http.Request) bool {
 		seed, _ := strconv.ParseUint(req.Header.Get("X-Seed"), 10, 64)

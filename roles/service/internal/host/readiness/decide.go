@@ -166,7 +166,8 @@ func hasNoMore(a, b map[string]damage) bool {
 }
 
 // replacedBy reports whether visitors would be better served by the given hosts than by this one. At least one environment must be healthier
-// there, and none less healthy. Environments that run only on this host are ignored, because they cannot be behind a shared load balancer.
+// there, and none less healthy. Environments that run only on this host are ignored, because the other hosts pass
+// their visitors to it even while it is out of the load balancer.
 func (f Facts) replacedBy(hosts []wire.Peer) (gains bool) {
 	for environment, state := range f.Copies {
 		if _, shared := best(environment, f.Peers.Others); !shared {

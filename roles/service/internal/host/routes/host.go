@@ -5,6 +5,7 @@ package routes
 import (
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -37,6 +38,13 @@ func (r Readiness) String() string {
 type HostState struct {
 	Readiness Readiness       `json:"readiness,omitempty"`
 	Balancers model.Balancers `json:"balancers,omitzero"`
+	Relay     Relay           `json:"relay,omitzero"`
+}
+
+// Relay is what the proxy needs to pass visitors to other hosts, and to accept theirs. The keeper stores its JSON.
+type Relay struct {
+	Key []byte `json:"key"` // this host's private X25519 key
+	wire.Directory
 }
 
 // BalancedFor is how long a host counts as being behind a balancer after a readiness check.

@@ -34,7 +34,7 @@ type Settings struct {
 // Order is a message from the keeper. The proxy acknowledges each one.
 type Order struct {
 	Seq   int64     `json:"seq"`
-	Table Table     `json:"table,omitempty"`
+	Table Table     `json:"table,omitzero"` // empty, and not nil, on a host that only passes visitors on
 	Host  HostState `json:"host,omitzero"`
 	// Ports lists the ports to serve. After this message, the keeper passes the listening socket of each new port, in the same order.
 	Ports  []Port `json:"ports,omitempty"`

@@ -8,11 +8,14 @@ import (
 	"bytes"
 	"errors"
 	"net"
+	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/pires/go-proxyproto"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/relay"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -29,18 +32,38 @@ func (l balancedListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if peer, ok := conn.RemoteAddr().(*net.TCPAddr); ok && Contains(l.host.Trust().senders, peer.AddrPort().Addr().Unmap().WithZone("")) {
-		conn = &proxiedConn{Conn: conn, host: l.host}
+	unlisted := !l.host.isSender(conn.RemoteAddr())
+	if !unlisted || l.port.Shared() && l.host.Relay().HasHosts() {
+		conn = &proxiedConn{Conn: conn, host: l.host, unlisted: unlisted}
 	}
 	return &checkedConn{Conn: conn, host: l.host, port: l.port}, nil
 }
 
-// proxiedConn is a connection from a peer that may use the PROXY protocol. The header is optional, because many balancers
-// send none with their checks.
+// isSender reports whether the setting proxy_protocol lets a peer state a visitor's address. A wide range does not
+// cover the fleet's own containers, which connect from a bridge of this host or from another host's address.
+func (h *Host) isSender(peer net.Addr) bool {
+	tcp, isTCP := peer.(*net.TCPAddr)
+	if !isTCP {
+		return false
+	}
+	ip := tcp.AddrPort().Addr().Unmap().WithZone("")
+	return slices.ContainsFunc(h.Trust().senders, func(listed netip.Prefix) bool {
+		if !listed.Contains(ip) || listed.IsSingleIP() {
+			return listed.Contains(ip)
+		}
+		isStrayContainer := h.HasContainer(ip) && !h.HasContainer(listed.Addr())
+		return !isStrayContainer && !h.Relay().IsHost(ip)
+	})
+}
+
+// proxiedConn is a connection that may begin with a PROXY header, from a balancer or from another host. The header is
+// optional, because many balancers send none with their checks.
 type proxiedConn struct {
 	net.Conn
 	host     *Host
-	relayed  bool // the PROXY header has supplied a client's address
+	unlisted bool         // the peer is no balancer, so only a header that a host has signed counts
+	sender   relay.Sender // the host that has passed the connection on, or ""
+	relayed  bool         // the PROXY header has supplied a client's address
 	once     sync.Once
 	visitor  net.Addr
 	buffered *bufio.Reader // holds the bytes that were read beyond the header
@@ -52,10 +75,16 @@ func (c *proxiedConn) readHeader() {
 	const bufferSize = 256 // the longest header of version 1 has 107 bytes
 	c.visitor, c.buffered = c.Conn.RemoteAddr(), bufio.NewReaderSize(c.Conn, bufferSize)
 	_ = c.SetReadDeadline(time.Now().Add(headerTimeout)) // The error is ignored, because in that case the read below fails too.
-	_, err := c.buffered.Peek(1)
+	defer c.SetReadDeadline(time.Time{})
+	first, err := c.buffered.Peek(1)
 	began := err == nil // Note whether any byte has arrived, because a load balancer's TCP health check sends nothing.
+	if began && c.unlisted && first[0] != proxyproto.SIGV2[0] {
+		return
+	}
 	header, err := proxyproto.Read(c.buffered)
-	_ = c.SetReadDeadline(time.Time{})
+	if err == nil {
+		err = c.verify(header)
+	}
 	switch {
 	case errors.Is(err, proxyproto.ErrNoProxyProtocol):
 	case err != nil:
@@ -71,6 +100,16 @@ func (c *proxiedConn) readHeader() {
 	}
 }
 
+// verify refuses a header whose sender may not state a visitor's address, and notes a sender that is a host.
+func (c *proxiedConn) verify(header *proxyproto.Header) error {
+	sender, claimsHost := c.host.Relay().Verify(header)
+	if sender == "" && (claimsHost || c.unlisted) {
+		return errors.New("the PROXY header comes neither from a balancer nor from a host")
+	}
+	c.sender = sender
+	return nil
+}
+
 // RemoteAddr returns the client address from the PROXY header, or else the address of the peer.
 func (c *proxiedConn) RemoteAddr() net.Addr {
 	c.once.Do(c.readHeader)
@@ -79,7 +118,11 @@ func (c *proxiedConn) RemoteAddr() net.Addr {
 
 // LocalAddr returns no address for a connection that a load balancer has relayed, because the client connected to the balancer and not to this port.
 func (c *proxiedConn) LocalAddr() net.Addr {
-	if c.once.Do(c.readHeader); c.relayed {
+	c.once.Do(c.readHeader)
+	switch {
+	case c.sender != "":
+		return c.sender
+	case c.relayed:
 		return &net.TCPAddr{}
 	}
 	return c.Conn.LocalAddr()

@@ -8,11 +8,13 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"reflect"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/journal"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/relay"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 )
 
@@ -22,6 +24,10 @@ type Host struct {
 	trust     atomic.Pointer[Trust]
 	bridges   bridges
 	readiness atomic.Int32
+	relay     atomic.Pointer[relay.Table]
+	relayed   routes.Relay // the source of the relay's table; only Apply uses it
+	// Dial connects to other hosts. It must not change after the first Apply.
+	Dial relay.Dialer
 
 	mu        sync.Mutex
 	visits    routes.Visits
@@ -30,7 +36,8 @@ type Host struct {
 
 // NewHost returns a host that is ready, and trusts the default peers (see Trust).
 func NewHost(pending journal.Pending) *Host {
-	h := &Host{pending: pending}
+	h := &Host{pending: pending, Dial: new(net.Dialer).DialContext}
+	h.relay.Store(&relay.Table{})
 	h.trust.Store(&Trust{})
 	return h
 }
@@ -43,8 +50,15 @@ func (h *Host) Apply(s routes.HostState) error {
 	}
 	h.trust.Store(&trust)
 	h.readiness.Store(int32(s.Readiness))
+	if !reflect.DeepEqual(s.Relay, h.relayed) {
+		h.relayed = s.Relay
+		h.relay.Store(relay.NewTable(s.Relay, h.Dial))
+	}
 	return nil
 }
+
+// Relay returns the present table of the other hosts and their sites.
+func (h *Host) Relay() *relay.Table { return h.relay.Load() }
 
 // Trust returns the peers that are trusted now.
 func (h *Host) Trust() *Trust { return h.trust.Load() }

@@ -44,10 +44,11 @@ type Service interface {
 func ServeSites(listener net.Listener, port routes.PortName, sites *Sites) *Server {
 	s := newServer(listener, sites.host, sites)
 	s.http.ReadHeaderTimeout, s.http.MaxHeaderBytes = headerTimeout, maxHeaderBytes
+	listener = balancedListener{listener, sites.host, port}
 	if port == routes.HTTPSPort {
-		s.http.TLSConfig = sites.tlsConfig()
+		s.http.TLSConfig, listener = sites.tlsConfig(&s.requests), helloListener{listener, sites.host}
 	}
-	go s.serve(balancedListener{listener, sites.host, port})
+	go s.serve(listener)
 	return s
 }
 
@@ -70,7 +71,8 @@ func newServer(listener net.Listener, host *Host, handler http.Handler) *Server 
 			}
 			s.requests.Add(1)
 			defer s.requests.Add(-1)
-			if (s.leaving.Load() || host.ShedsClients()) && req.Header.Get("Upgrade") == "" {
+			sheds := s.leaving.Load() || host.ShedsClients() || host.Relay().ComesThroughStoppingHost(req)
+			if sheds && req.Header.Get("Upgrade") == "" {
 				w.Header().Set("Connection", "close") // over HTTP/2, net/http turns this header into a GOAWAY
 			}
 			handler.ServeHTTP(w, req)

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/proxy/internal/relay"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -31,8 +32,11 @@ type Site struct {
 	// RedirectTo is the environment's main domain, if the others redirect to it.
 	RedirectTo string
 	Handler    http.Handler
+	// Serves is false while this host has no version of the environment, as the target of a move has until its switch.
+	Serves bool
 
 	certificate *tls.Certificate // nil until the domain has one
+	elsewhere   *relay.Site      // nil unless visitors are passed to another host
 }
 
 // names maps each domain to its site. It never changes once it is published.
@@ -46,7 +50,8 @@ func NewSites(host *Host, securePort int) *Sites {
 }
 
 // Replace replaces the set of served sites. If two sites have the same domain name, the one with the
-// later Since time is used. Replace must be called from only one goroutine.
+// later Since time is used. The names in the host's relay table are added, unless this host serves them.
+// Replace must be called from only one goroutine.
 func (ss *Sites) Replace(list []Site) {
 	before, all := *ss.names.Load(), names{}
 	for _, s := range list {
@@ -59,6 +64,14 @@ func (ss *Sites) Replace(list []Site) {
 			s.certificate = &pair
 		}
 		all[s.Name] = &s
+	}
+	for name, remote := range ss.host.Relay().Sites() {
+		if all[name] == nil {
+			all[name] = &Site{}
+		}
+		if !all[name].Serves {
+			all[name].elsewhere = remote
+		}
 	}
 	ss.names.Store(&all)
 }
@@ -73,14 +86,21 @@ func (n names) find(host string) *Site {
 	return n[model.Wildcard(name)]
 }
 
-// tlsConfig returns the configuration of HTTPSPort. An unknown name gets the alert unrecognized_name.
-func (ss *Sites) tlsConfig() *tls.Config {
-	return &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-		if s := ss.names.Load().find(hello.ServerName); s != nil {
-			return s.certificate, nil
-		}
-		return nil, nil
-	}}
+// tlsConfig returns the configuration of HTTPSPort. An unknown name gets the alert unrecognized_name. open counts the
+// connections that are passed to other hosts.
+func (ss *Sites) tlsConfig(open *atomic.Int64) *tls.Config {
+	return &tls.Config{
+		MinVersion: tls.VersionTLS12,
+		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+			return nil, ss.passTLS(hello, open)
+		},
+		GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+			if s := ss.names.Load().find(hello.ServerName); s != nil {
+				return s.certificate, nil
+			}
+			return nil, nil
+		},
+	}
 }
 
 const challengePath = "/.well-known/acme-challenge/"
@@ -93,12 +113,22 @@ func (ss *Sites) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	if ss.host.answer() == routes.Stopping {
-		ss.host.addVisits(routes.Visits{Requests: 1})
+		// A request that another host has passed on does not show that the balancer still uses this one.
+		if _, wasPassed := relay.SenderOf(req); !wasPassed {
+			ss.host.addVisits(routes.Visits{Requests: 1})
+		}
 	}
+	token, challenged := strings.CutPrefix(req.URL.Path, challengePath)
 	all := ss.names.Load()
 	s := all.find(req.Host)
+	if s == nil && challenged && ss.host.Relay().HasHosts() {
+		s = ss.awaitName(req)
+	}
 	if s == nil {
 		http.NotFound(w, req)
+		return
+	}
+	if s.elsewhere != nil && ss.passRequest(w, req, s) {
 		return
 	}
 	if req.TLS != nil {
@@ -109,7 +139,6 @@ func (ss *Sites) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 			return
 		}
 	}
-	token, challenged := strings.CutPrefix(req.URL.Path, challengePath)
 	secure := req.TLS != nil || ss.host.Trust().fromBalancer(req) && strings.EqualFold(req.Header.Get("X-Forwarded-Proto"), "https")
 	switch main := (*all)[s.RedirectTo]; {
 	case challenged && s.Thumbprint != "" && challengeToken.MatchString(token):
