@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -304,4 +305,27 @@ func TestExternalLoadMayBeRepeatedAfterTheServerWasLost(t *testing.T) {
 	require.Equal(t, ExitInterrupted, <-codes)
 	out, code := m.exit(m.db.Check(false))
 	require.Equal(t, ExitInterrupted, code, out)
+}
+
+func TestStatementOfAKilledClientEndsOnceTheDatabaseWasBackedUp(t *testing.T) {
+	sample.Long(t)
+	m := newManaged(t)
+	m.must(m.db.Dump())
+	migration := m.connect("shop").PgConn()
+	migration.Frontend().SendQuery(&pgproto3.Query{String: "UPDATE orders SET item = pg_sleep(600)::text"})
+	require.NoError(t, migration.Frontend().Flush())
+	awaitSleepers := func(count string) {
+		const query = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+		isReached := func() bool { return m.sql("postgres", query) == count }
+		require.Eventually(t, isReached, time.Minute, 50*time.Millisecond)
+	}
+	awaitSleepers("1")
+	require.NoError(t, migration.Conn().Close())
+	awaitSleepers("0")
+	require.Equal(t, "tea", m.sql("shop", "SELECT item FROM sales.orders"))
+
+	t.Log("an interval that somebody has chosen stays")
+	m.sql("shop", "ALTER DATABASE shop SET client_connection_check_interval = 0")
+	m.must(m.db.Dump())
+	require.Equal(t, "0", m.sql("shop", "SHOW client_connection_check_interval"))
 }

@@ -10,6 +10,12 @@ edit="image: postgres:$server"
 	fail "the server has PostgreSQL $server, which the pg_dump $client of the image cannot dump;" \
 		"write $edit in service.yaml, and repeat install.sh"
 
+# With this setting the server ends the statement of a client that is gone, such as an aborted migration. It would
+# otherwise go on, and commit. A backup precedes each migration, so that one has the setting. An interval that somebody
+# has chosen stays. The error is ignored, because a server on Windows and a role that is not the owner cannot set it.
+[ "$PGDATABASE" != "$ours" ] || value "SELECT format('ALTER DATABASE %I SET %I = 500', :'ours', name) FROM pg_settings
+	WHERE name = 'client_connection_check_interval' AND source = 'default' \\gexec" 2>/dev/null || :
+
 # list_roles prints statements that create the roles which this database names, so that a copy can load it.
 list_roles() {
 	sql <<'END'
