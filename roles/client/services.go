@@ -26,15 +26,15 @@ func (c *Client) ChangeEnvironment(ctx context.Context, in service.SettingsChang
 	return post[service.Environment](ctx, c, below("environments", in.Settings.Name)+"/settings", "", in)
 }
 
-// SetEnvironment creates an environment, or replaces all its settings, including the protections. Prefer [Client.ChangeEnvironment].
+// SetEnvironment is like [Client.ChangeEnvironment] for a change that removes no protection.
 func (c *Client) SetEnvironment(ctx context.Context, in service.Settings) (service.Environment, error) {
-	return post[service.Environment](ctx, c, v1("environments")+"?replace_backup_first=true&replace_drill=true", "", in)
+	return post[service.Environment](ctx, c, v1("environments"), "", in)
 }
 
 // ReplaceEnvironment is like SetEnvironment, but also overwrites an access rule on the hosts that is newer
 // than the database's. Hosts can have such a rule after the database was restored, and normally keep it.
 func (c *Client) ReplaceEnvironment(ctx context.Context, in service.Settings) (service.Environment, error) {
-	return post[service.Environment](ctx, c, v1("environments")+"?replace_access=true&replace_backup_first=true&replace_drill=true", "", in)
+	return post[service.Environment](ctx, c, v1("environments")+"?replace_access=true", "", in)
 }
 
 // DeleteEnvironment deletes a stopped environment.

@@ -42,6 +42,8 @@ func (a *app) recipeInstallCommand() *cobra.Command {
 	c.Flags().StringVar(&in.Dir, "dir", "", "the recipe's `directory`")
 	c.Flags().StringVar(&in.Application, "app", "", "the `environment` that gets the server's URL")
 	c.Flags().BoolVar(&in.SkipBackup, "skip-backup", false, "replace a running server without backing it up first")
+	c.Flags().BoolVar(&in.ReplaceURL, "replace-url", false,
+		"let the first installation replace a DATABASE_URL or REDIS_URL that the application has")
 	return c
 }
 

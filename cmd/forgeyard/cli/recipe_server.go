@@ -97,7 +97,6 @@ func (a *app) appRecipeCommand() *cobra.Command {
 		if r.Environment = environment; !flags.Changed("image") {
 			r.Image = path.Dir(environment) + ".tar"
 		}
-		r.Neighbours = recipe.FindNeighbours(".", recipeDir(c))
 		return r
 	})
 }
@@ -113,7 +112,7 @@ func (a *app) postgresRecipeCommand() *cobra.Command {
 	}
 	flags := c.Flags()
 	flags.StringVar(&r.Application, "app", "", "the `environment` that gets the secret DATABASE_URL")
-	flags.StringVar(&r.Repository, "backups", "", "restic `repository` in an S3 bucket, for the dumps")
+	flags.StringVar(&r.Repository, "backups", "", "restic `repository` in an S3 bucket, for the dumps, or none")
 	flags.IntVar(&r.Port, "port", 5432, "its `port` on the host; a second database there needs another")
 	flags.StringSliceVar(&r.Labels, "label", []string{serverLabel}, "`labels` of its host")
 	flags.BoolVar(&r.External, "external", false, "run no server, and reach a database elsewhere through its URL")
@@ -127,6 +126,12 @@ func (a *app) postgresRecipeCommand() *cobra.Command {
 	})
 	write := c.RunE
 	c.RunE = func(c *cobra.Command, given []string) (err error) {
+		if strings.EqualFold(r.Repository, "none") {
+			r.Repository = ""
+		} else if r.Repository == "" && !r.External && !isUpdate(c) {
+			return recipeUsage(c, errors.New("--backups: name a repository, or write none for a database that "+
+				"nothing saves"))
+		}
 		if flags.Changed("authority") && !r.External {
 			return recipeUsage(c, errors.New("--authority applies only to a database elsewhere; add --external"))
 		}

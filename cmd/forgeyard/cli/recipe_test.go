@@ -46,3 +46,21 @@ func TestRecipeUpdateFindsItsFolderAndKeepsItsFlags(t *testing.T) {
 		require.Contains(t, s.out.String(), "\n"+line+"\n")
 	}
 }
+
+func TestPostgresRecipeNeedsARepositoryOrNone(t *testing.T) {
+	t.Chdir(t.TempDir())
+	args := []string{"recipe", "postgres", "db/live", "--app", "shop/live"}
+	for _, more := range [][]string{nil, {"--backups", ""}, {"--backups", "none", "--external"}} {
+		s := invoke(t, nil, nil, append(args, more...)...)
+		require.Equal(t, shell.ExitUsage, s.code)
+		require.Contains(t, s.err.String(), "--backups")
+		require.NoDirExists(t, "postgres")
+	}
+	for _, more := range [][]string{{"--backups", "none"}, {"--update"}} {
+		s := invoke(t, nil, nil, append(args, more...)...)
+		require.Zero(t, s.code, s.err.String())
+	}
+	settings, err := os.ReadFile("postgres/environment.yaml")
+	require.NoError(t, err)
+	require.Contains(t, string(settings), "\n# backup:")
+}

@@ -40,8 +40,9 @@ func (p Policy) Backups() (backups []MigrationBackup) {
 
 func (p Policy) checkBackupFirst() error {
 	backups := p.Backups()
-	if p.BackupFirst != nil && (len(backups) == 0 || len(backups) > maxBackupsFirst) {
-		return fmt.Errorf("backup_first: name 1 to %d environments, like [db/production]; to remove the setting, write none", maxBackupsFirst)
+	if len(backups) > maxBackupsFirst {
+		return fmt.Errorf("backup_first: name 1 to %d environments, like [db/production], or write none",
+			maxBackupsFirst)
 	}
 	for i, b := range backups {
 		switch entry := (*p.BackupFirst)[i]; {

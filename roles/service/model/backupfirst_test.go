@@ -18,7 +18,6 @@ func TestBackupFirstSettingAcceptsEnvironmentsAndTasks(t *testing.T) {
 		entries []string
 		want    string
 	}{
-		{nil, "write none"},
 		{slices.Repeat([]string{"db/production"}, maxBackupsFirst+1), "1 to 8"},
 		{[]string{"db"}, "neither an environment"},
 		{[]string{"db/production:"}, "neither an environment"},

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"strings"
 )
 
@@ -31,6 +32,15 @@ func (s Settings) Counts(service Service) map[string]int {
 		}
 	}
 	return counts
+}
+
+// MayHoldOthersData reports whether the environment is marked as a copy, or has an access rule.
+func (s Settings) MayHoldOthersData() bool { return s.CopyOf != "" || s.Access != nil }
+
+// IsUnpublished reports whether only the fleet's own machines can reach the environment.
+func (s Settings) IsUnpublished() bool {
+	address, _ := netip.ParseAddrPort(s.Listen) // Any other form is not a loopback address.
+	return len(s.Domains) == 0 && (s.Listen == "" || ListensPrivately(s.Listen) || address.Addr().IsLoopback())
 }
 
 // NeedsBackup reports whether the environment's volumes hold data that exists nowhere else.

@@ -344,7 +344,10 @@ type Environment struct {
 	// RunsUndone is true if the environment still runs a version that the undo of another has taken back. Once it is
 	// stopped, only a request that names the version starts it again. It is omitted in lists.
 	RunsUndone bool `json:"runs_undone,omitempty"`
-	// Unprotected lists the databases that rollout.backup_first could name, if the environment migrates without that setting. It is omitted in lists.
+	// BackupsFirst lists the environments that are backed up before a migration, by rollout.backup_first or by default.
+	BackupsFirst []string `json:"backups_first,omitempty"`
+	// Unprotected lists the databases that rollout.backup_first could name, if neither that setting nor its default
+	// backs anything up before the environment's migration. It is omitted in lists.
 	Unprotected []string `json:"unprotected,omitempty"`
 	// SettingsDigest identifies Settings, for SettingsChange.Expect.
 	SettingsDigest string `json:"settings_digest,omitempty"`

@@ -34,6 +34,9 @@ var (
 		Status: http.StatusConflict, Code: "FY-SVC-054", Message: "the host that held the data (the old home) may still run the service",
 		Hint: "switch it off, and confirm that with old_home_is_off",
 	}
+	ErrExposed = &access.Fault{
+		Status: http.StatusConflict, Code: "FY-SVC-037", Message: "the restore would expose another environment's data",
+	}
 	ErrSettingsChanged = &access.Fault{Status: http.StatusConflict, Code: "FY-SVC-060", Message: "somebody else has changed the settings meanwhile"}
 	ErrRoute           = &access.Fault{
 		Status: http.StatusConflict, Code: "FY-SVC-036", Message: "a route and its target do not fit together",

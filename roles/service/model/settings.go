@@ -83,7 +83,8 @@ type Policy struct {
 	// DefaultWatch.
 	Watch *Duration `json:"watch,omitempty"`
 	// BackupFirst lists the environments to back up before the service's `before` command runs. An entry of the
-	// form ENV:TASK runs that task instead of a backup. The field is a pointer so that a Policy stays comparable.
+	// form ENV:TASK runs that task instead of a backup. An empty list turns the backups off. The default is each used
+	// PostgreSQL that has a backup, and the environment itself if its backups hold SQLite databases.
 	BackupFirst *[]string `json:"backup_first,omitempty"`
 }
 

@@ -3,6 +3,7 @@
 package servicefile
 
 import (
+	"encoding/json"
 	"io"
 	"reflect"
 	"slices"
@@ -36,6 +37,9 @@ func (p Protection) IsLost(stored, next model.Settings) bool {
 	return p.IsSet(stored) && reflect.ValueOf(mentioned).IsZero()
 }
 
+// backupFirstField is the one protection that is on by default, so that "none" must be stored: as an empty list.
+const backupFirstField = "rollout.backup_first"
+
 // Protections lists the environment settings that are dangerous to remove, such as `access` and `backup`.
 func Protections() []Protection {
 	return []Protection{{
@@ -56,8 +60,8 @@ func Protections() []Protection {
 		IsSet: func(s model.Settings) bool { return s.Follow != "" },
 		Copy:  func(to *model.Settings, from model.Settings) { to.Follow = from.Follow },
 	}, {
-		Field: "rollout.backup_first", Loss: "migrations run without a backup",
-		IsSet: func(s model.Settings) bool { return s.Rollout.BackupFirst != nil },
+		Field: backupFirstField, Loss: "migrations get only the backups that are the default",
+		IsSet: func(s model.Settings) bool { return len(s.Rollout.Backups()) > 0 },
 		Copy:  func(to *model.Settings, from model.Settings) { to.Rollout.BackupFirst = from.Rollout.BackupFirst },
 	}, {
 		Field: "copy_of", Loss: "its workers and scheduled tasks run, unless it has background: false",
@@ -117,7 +121,43 @@ func ReadEnvironmentFile(path string, r io.Reader) (file EnvironmentFile, err er
 		}
 		return checkAsWritten(v)
 	}, model.Settings.Validate)
+	file.KeepNone()
 	return file, err
+}
+
+// KeepNone turns the removal of a protection that is on by default into the setting that turns it off.
+func (f *EnvironmentFile) KeepNone() {
+	if slices.Contains(f.Removes, backupFirstField) {
+		f.Settings.Rollout.BackupFirst = &[]string{}
+	}
+}
+
+// JSONFields holds the fields of an environment's settings in JSON, before they are decoded.
+type JSONFields map[string]json.RawMessage
+
+// WithoutNone deletes the protections whose value is "none". It returns the JSON of the rest, and their paths.
+func (fields JSONFields) WithoutNone() (rest []byte, removes []string) {
+	for _, p := range Protections() {
+		if fields.deleteIfNone(p.Field) {
+			removes = append(removes, p.Field)
+		}
+	}
+	rest, _ = json.Marshal(fields) // The error is ignored, because each value has been valid JSON.
+	return rest, removes
+}
+
+func (fields JSONFields) deleteIfNone(path string) bool {
+	key, rest, nested := strings.Cut(path, ".")
+	var inner JSONFields
+	switch {
+	case !nested && strings.EqualFold(string(fields[key]), `"none"`):
+		delete(fields, key)
+	case nested && json.Unmarshal(fields[key], &inner) == nil && inner.deleteIfNone(rest):
+		fields[key], _ = json.Marshal(inner) // The error is ignored, because each value has been valid JSON.
+	default:
+		return false
+	}
+	return true
 }
 
 // deleteIfNone deletes the field at a path if its value is "none", and reports whether it did.

@@ -76,8 +76,6 @@ func (d *badDay) setUpSQLite() {
 		d.run(addDjangoSettings)
 	})
 	d.run(d.guide("Back up"))
-	d.run(`sed -i 's/^# rollout: {backup_first/rollout: {watch: 2s, backup_first/' production.yaml
-forgeyard env set production.yaml`)
 }
 
 // setUpElsewhere follows external-database.md for an application that already runs on a managed server.

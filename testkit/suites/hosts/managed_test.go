@@ -87,7 +87,6 @@ cp /srv/share/postgres.tar postgres
 sed -i 's/^image: postgres:.*/image: postgres.tar/; s/ \* \* \* \*"/` + distantHour() + `"/' postgres/*.yaml`)
 	s.run("echo '" + strings.Replace(m.url(), "=require", "=verify-full", 1) + "' | " + commands[1])
 	require.Contains(s.t, s.run("forgeyard env backup "+externalDatabase+" --drill"), "has passed")
-	backupFirst := s.manual("external-database", "Set it up", "yaml")
-	s.run("echo '" + strings.Replace(backupFirst, "{", "{watch: 2s, ", 1) + `' >>production.yaml
+	s.run(`echo 'rollout: {watch: 2s}' >>production.yaml
 forgeyard env set production.yaml`)
 }

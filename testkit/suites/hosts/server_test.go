@@ -226,9 +226,6 @@ func (s *oneServer) writeFiles(page string) {
 func (s *oneServer) runAppRecipe() {
 	s.run(commandsOf(s.guide("Deploy"))[0])
 	settings := s.inLab.Replace(s.run("cat production.yaml"))
-	if strings.Contains(settings, "\nrollout: {backup_first") {
-		settings = strings.NewReplacer("rollout: {watch: 2s}\n", "", "rollout: {backup_first", "rollout: {watch: 2s, backup_first").Replace(settings)
-	}
 	s.run("cat >production.yaml <<'E'\n" + settings + "E")
 }
 

@@ -84,7 +84,7 @@ func TestMajorUpgradeOfThePostgresRecipeLosesNoRow(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const application = "shop/web"
 		operator, dir := &pipeline{w: w, admin: true, typed: "y\n"}, t.TempDir()
-		operator.exits(0, "", "recipe", "postgres", production, "--app", application, "--dir", dir)
+		operator.exits(0, "", "recipe", "postgres", production, "--app", application, "--dir", dir, "--backups", "none")
 		w.startDatabase(dumping)
 		w.withBackup()
 		w.via.Call(http.MethodPost, "/v1/environments", model.Settings{Name: application, Hosts: []string{rollouts.Label}}, nil)

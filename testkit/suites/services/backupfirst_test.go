@@ -193,7 +193,7 @@ func TestPreRolloutBackupRequiresPermissionOnTheDatabase(t *testing.T) {
 		w.set(func(*model.Settings) {}) // Simulate a client that does not know rollout.backup_first, and so omits it.
 		require.NotNil(t, w.environment().Settings.Rollout.BackupFirst)
 		set(manager, "{backup_first: none}", 0, "")
-		require.Nil(t, w.environment().Settings.Rollout.BackupFirst)
+		require.Empty(t, w.environment().BackupsFirst)
 	})
 }
 
@@ -226,4 +226,40 @@ func checkUploadsFollowRows(t *testing.T, w *world, backupFirst ...string) {
 		WHERE (files.environment, rows.environment) = ($1, $2) AND files.state = 'succeeded'
 		AND files.request ? 'extra' AND rows.request ? 'extra' AND files.started_at >= rows.finished_at`,
 		storefront, production))
+}
+
+func TestUsedPostgreSQLIsBackedUpBeforeAMigrationByDefault(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.writeSecretKey()
+		password := map[string]string{"POSTGRES_PASSWORD": "of the server", "RESTIC_PASSWORD": "of the backups"}
+		request := stored.SetRequest{Scope: stored.Scope{Environment: production}, Values: password}
+		w.via.Call(http.MethodPost, "/v1/secrets", request, nil)
+		w.startDatabase(dumping + "\nsecrets: [POSTGRES_PASSWORD]")
+		w.label(w.Hosts[1].Name, model.LabelRequest{Add: []string{"web"}})
+		admin := &pipeline{w: w, admin: true}
+		set := func(rollout string) {
+			admin.exits(0, "stored", "env", "set", w.fileWith(
+				"{name: shop/web, hosts: web, listen: 8081, uses: {db: shop/production}, rollout: {"+rollout+"}}"))
+		}
+		set("watch: 0s")
+		require.Empty(t, w.ends(w.requestMigration(), model.Live).Backups, "the database has no backup")
+
+		backup := &model.Backup{Repository: "rest:" + t.TempDir(), Secrets: []string{"RESTIC_PASSWORD"}}
+		w.set(func(s *model.Settings) { s.Backup = backup })
+		w.runTask(model.BackupInitTask, model.CommandSucceeded)
+		w.writeRow(w.Hosts[0], "kept")
+		require.Equal(t, production, w.ends(w.requestMigration(), model.Live).Backups[0].Environment)
+		w.writeRow(w.Hosts[0], "discarded")
+		admin.exits(0, "on the data from before", "env", "undo", storefront, "--yes")
+		require.Equal(t, []string{"kept"}, rowsOn(w.Hosts[0]))
+
+		t.Log("none turns the backup off, and a file without it turns it on again")
+		set("watch: 0s, backup_first: none")
+		printed := admin.exits(0, "backup_first", "env", "settings", storefront)
+		admin.exits(0, "stored", "env", "set", w.fileWith(printed))
+		require.Empty(t, w.ends(w.requestMigration(), model.Live).Backups)
+		set("watch: 0s")
+		require.Len(t, w.ends(w.requestMigration(), model.Live).Backups, 1)
+	})
 }

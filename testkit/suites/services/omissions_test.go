@@ -170,3 +170,47 @@ func TestEnvHomeCommandWaitsUntilTheNewHostServes(t *testing.T) {
 		require.True(t, w.Hosts[1].Serves(production))
 	})
 }
+
+func TestYesDoesNotDeclareThatAnAbsentHomeIsOff(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.startDatabase(dumping)
+		w.withBackup()
+		w.runTask(model.BackupTask, model.CommandSucceeded)
+		w.giveLabel(w.Hosts[1])
+		w.Hosts[0].Stop()
+		w.awaitPresent(2)
+		script, declines := &pipeline{w: w, admin: true}, &pipeline{w: w, admin: true, typed: "n\n"}
+		restore := []string{"env", "restore", production, "--to", "web2", "--yes"}
+		for _, args := range [][]string{restore, {"env", "home", production, "web2", "--yes"}} {
+			script.exits(5, "--old-home-is-off", args...)
+			declines.exits(5, "Is it switched off", args...)
+		}
+		require.False(t, w.Hosts[1].Serves(production))
+		script.exits(0, "live", append(restore, "--old-home-is-off")...)
+		require.True(t, w.Hosts[1].Serves(production))
+	})
+}
+
+func TestDataIsNotRestoredIntoAnEnvironmentThatEverybodyMayVisit(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.startDatabase(dumping)
+		w.withBackup()
+		w.runTask(model.BackupTask, model.CommandSucceeded)
+		admin := &pipeline{w: w, admin: true}
+		w.label(w.Hosts[1].Name, model.LabelRequest{Add: []string{"trial"}})
+		restores := func(code int, want, settings string) {
+			t.Helper()
+			admin.exits(0, "stored", "env", "set", w.fileWith("{hosts: trial, name: "+settings+"}"))
+			admin.exits(code, want, "env", "restore", "shop/trial", "--from", production, "--yes")
+		}
+		const user = "shop/site, listen: 8090, uses: {db: shop/trial}"
+		restores(1, "shop/trial is neither a copy", "shop/trial, listen: 5433")
+		restores(0, "live", "shop/trial, listen: 'private:5433'")
+		restores(1, "shop/site, which uses shop/trial, is neither a copy", user)
+		restores(0, "live", user+", access: {addresses: [203.0.113.7]}")
+		restores(1, model.ErrExposed.Code, user+", access: none")
+		restores(0, "live", "shop/trial, listen: 'private:5433', copy_of: "+production)
+	})
+}

@@ -144,7 +144,11 @@ func (k *kitchen) survives(n int, args ...string) bool {
 // writeServer writes a recipe with a simulated server, and returns the command that installs it.
 func (k *kitchen) writeServer(kind, environment string, port int) []string {
 	dir, secret := strings.Replace(environment, "/", "-", 1), map[string]string{"postgres": "POSTGRES_PASSWORD", "redis": "REDISCLI_AUTH"}[kind]
-	k.cooks(0, kind, environment, "--app", blog, "--label", "blog", "--port", fmt.Sprint(port), "--dir", k.path(dir))
+	write := []string{kind, environment, "--app", blog, "--label", "blog", "--port", fmt.Sprint(port)}
+	if kind == "postgres" {
+		write = append(write, "--backups", "none")
+	}
+	k.cooks(0, append(write, "--dir", k.path(dir))...)
 	k.put(dir+"/service.yaml", "image: registry.test/"+kind+":1\nport: 1\nsecrets: ["+secret+"]\n"+
 		strings.Replace(dumping, "{rows: rows, dumps: dumps}", "{rows: /rows, dumps: /dumps}", 1))
 	appendTo(k.t, k.path(dir+"/environment.yaml"), "rollout: {watch: 0s}\n"+k.backup())
@@ -353,5 +357,20 @@ func TestPasswordChangeFinishesAfterAnInterruptionAtAnyStep(t *testing.T) {
 			k.requireURL(blog, "DATABASE_URL", "postgres://postgres:%s@db:5432/postgres", "db-live/secrets/password")
 			k.requireURL(blogDatabase, "POSTGRES_PASSWORD", "%s", "db-live/secrets/password")
 		}
+	})
+}
+
+func TestFirstInstallKeepsTheURLThatAnApplicationHas(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		k := w.newKitchen()
+		w.piping("postgres://db.example.org/blog").exits(0, "", "secret", "set", "DATABASE_URL", "--env", blog)
+		install := k.writeServer("postgres", blogDatabase, 5432)
+		before := k.exits(0, "DATABASE_URL", "secret", "list", "-o", "json")
+		require.Contains(t, k.cooks(1, install...), "--replace-url")
+		require.Equal(t, before, k.exits(0, "", "secret", "list", "-o", "json"))
+		require.Contains(t, k.cooks(0, append(install, "--replace-url")...), "replacing the secret DATABASE_URL")
+		require.NoFileExists(t, k.path("db-live/secrets/storing-url"))
+		k.cooks(0, install...)
 	})
 }

@@ -54,9 +54,29 @@ func TestDaemonKeepsOmittedProtections(t *testing.T) {
 		require.NotNil(t, kept.Access)
 		require.Empty(t, kept.Env)
 
-		t.Log("the route of 0.10.0 still replaces everything")
+		t.Log("the route that takes only the settings keeps them too, and removes one that is none")
+		admin.exits(0, production, "env", "home", production, "web1", "--yes")
+		const backup = "backup: {repository: 'rest:/backups', secrets: [RESTIC_PASSWORD]}"
+		admin.exits(0, production, "env", "set", w.settingsFile(backup))
+		kept = w.environment().Settings
 		w.via.Call(http.MethodPost, "/v1/environments", plain, nil)
-		require.Equal(t, plain, w.environment().Settings)
+		after := w.environment().Settings
+		require.NotNil(t, after.Backup)
+		require.NotNil(t, after.Access)
+		require.False(t, after.RunsBackground())
+
+		body := map[string]any{"name": production, "hosts": plain.Hosts, "listen": plain.Listen, "access": "none"}
+		body["rollout"] = map[string]string{"backup_first": "none"}
+		w.via.Call(http.MethodPost, "/v1/environments", body, nil)
+		after = w.environment().Settings
+		require.Nil(t, after.Access)
+		require.Equal(t, kept.Backup, after.Backup)
+		require.Equal(t, &[]string{}, after.Rollout.BackupFirst)
+
+		t.Log("the repair of damaged settings keeps what can be read")
+		w.exec(`UPDATE forge.environments SET settings = settings || '{"env": 7}'`)
+		admin.exits(0, production, "env", "set", w.settingsFile())
+		require.Equal(t, kept.Backup, w.environment().Settings.Backup)
 	})
 }
 

@@ -149,11 +149,7 @@ func TestSQLiteInAContainerIsBackedUpDrilledAndUndone(t *testing.T) {
 		require.Equal(t, files, inside(describe))
 		require.Equal(t, "1\n2\n", sql("SELECT id FROM orders"))
 
-		t.Log("doctor advises backup_first, with which a migration is undone")
-		_, doctor := m.try("cluster", "doctor")
-		require.Regexp(t, `backup_first:\s+\[shop/production\]`, doctor)
-		m.sh("sed -i 's|watch: 0s|&, backup_first: [shop/production]|' production.yaml")
-		m.sh("forgeyard env set production.yaml")
+		t.Log("a migration is backed up without any setting, and is undone")
 		sql("INSERT INTO orders VALUES (3)")
 		const ticket = "INSERT INTO tickets DEFAULT VALUES; SELECT group_concat(id) FROM tickets"
 		sql("CREATE TABLE tickets (id INTEGER PRIMARY KEY AUTOINCREMENT)")

@@ -135,11 +135,14 @@ func (w *world) label(host string, change model.LabelRequest) {
 	w.via.Call(http.MethodPost, "/v1/hosts/"+host+"/labels", change, nil)
 }
 
-// set stores the environment's basic settings, after the function change has modified them.
+// set stores the environment's basic settings, after the function change has modified them. It removes the
+// protections that they omit, except for backup_first, the drill and the routes.
 func (w *world) set(change func(*model.Settings)) {
 	s := model.Settings{Name: production, Hosts: []string{rollouts.Label}, Listen: ":8080", Rollout: model.Policy{Watch: new(model.Duration(5 * time.Second))}}
 	change(&s)
-	w.via.Call(http.MethodPost, "/v1/environments", s, nil)
+	omitted := []string{"access", "backup", "follow", "copy_of", "background"}
+	w.via.Call(http.MethodPost, "/v1/environments/"+s.Name+"/settings",
+		model.SettingsChange{Settings: s, Remove: omitted}, nil)
 }
 
 // release creates a release with the next version.

@@ -87,12 +87,12 @@ func (p *environmentPage) loadData(v *visit) {
 // migrationSnapshots names the version whose migration has followed a snapshot of one of the stores. The key is the
 // store's name, a space, and the snapshot's id.
 func (v *visit) migrationSnapshots(stores []dataStore) map[string]string {
-	isShown := func(b model.MigrationBackup) bool {
-		return slices.ContainsFunc(stores, func(s dataStore) bool { return s.Name == b.Environment })
+	isShown := func(name string) bool {
+		return slices.ContainsFunc(stores, func(s dataStore) bool { return s.Name == name })
 	}
 	versions := map[string]string{}
 	for _, e := range readAllowed(v, v.console.api.Environments).Environments {
-		if !slices.ContainsFunc(e.Settings.Rollout.Backups(), isShown) {
+		if !slices.ContainsFunc(e.BackupsFirst, isShown) {
 			continue
 		}
 		for _, r := range v.rollouts(e.Name, client.Page{Limit: backupsRead}).Rollouts {

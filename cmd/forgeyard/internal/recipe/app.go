@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"path"
 	"regexp"
-	"slices"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -35,9 +34,6 @@ type App struct {
 	Health string
 	// Database names the environment of the application's database, or is "". The application connects to it under the name "db".
 	Database string
-	// Neighbours holds the files of other environments that were found near the recipe's folder. They are
-	// used to check whether the environment named in Database is backed up.
-	Neighbours Neighbours
 	// Volumes have the form NAME=PATH.
 	Volumes []string
 	// Worker is the shell command of a second process, or "".
@@ -108,12 +104,6 @@ func checkDescription(folder string, r Recipe, repository string) error {
 
 // SettingsFile returns the name of the environment's file, such as production.yaml.
 func (a App) SettingsFile() string { return path.Base(a.Environment) + ".yaml" }
-
-// DatabaseHasBackup reports whether at least one settings file of the database's environment was found, and all such files configure a backup.
-func (a App) DatabaseHasBackup() bool {
-	files := a.Neighbours.named(a.Database)
-	return len(files) > 0 && !slices.ContainsFunc(files, func(f EnvironmentFile) bool { return f.Backup == nil })
-}
 
 // VolumePaths returns the path of each well-formed volume, by its name.
 func (a App) VolumePaths() map[string]string { return namedPaths(a.Volumes) }

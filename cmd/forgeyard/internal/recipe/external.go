@@ -136,7 +136,7 @@ func (i *installer) adoptBackupFirst(ctx context.Context) error {
 	}
 	old := slices.Index(entries, oldDumpTask)
 	switch {
-	case slices.Contains(entries, i.Name):
+	case len(entries) == 0, slices.Contains(entries, i.Name): // The default covers it, or the backups are off.
 		return nil
 	case old < 0 || len(i.Uses) == 0:
 		i.report.tell(fmt.Sprintf("To be able to undo a migration, name %s under rollout.backup_first in the file "+

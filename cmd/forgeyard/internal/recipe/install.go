@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
 // Installation has the arguments of `forgeyard recipe install`.
@@ -22,6 +24,7 @@ type Installation struct {
 	Application string
 	KeysFile    string // KeysFile has the secrets of the backup. It may be "".
 	SkipBackup  bool   // SkipBackup lets a running server be replaced without a backup.
+	ReplaceURL  bool   // ReplaceURL lets the first installation replace a URL that the application has.
 }
 
 // serverFolder is what the folder of a PostgreSQL or Redis recipe describes.
@@ -55,6 +58,7 @@ type installFacts struct {
 	keys                              map[string]string
 	server, application               model.Environment // the zero value if it does not exist
 	serverSecrets, applicationSecrets []string
+	wasInterrupted                    bool // whether an earlier run may have stored the URL, but not the password
 }
 
 // Install starts a data server, gives its URL to an application, and takes the first backup. It never changes a password that the fleet has.
@@ -78,6 +82,7 @@ func (f Fleet) observeInstallation(ctx context.Context, in Installation) (facts 
 	if facts.password, err = readPassword(facts.passwordFile); err != nil {
 		return facts, err
 	}
+	facts.wasInterrupted = exists(facts.markerFile())
 	if in.KeysFile != "" {
 		if facts.keys, err = f.CLI.ReadVariables(ctx, in.KeysFile); err != nil {
 			return facts, err
@@ -101,6 +106,9 @@ func (f Fleet) observeInstallation(ctx context.Context, in Installation) (facts 
 }
 
 func (p installFacts) script() string { return shellPath(filepath.Join(p.Dir, "install.sh")) }
+
+// markerFile exists from before the first installation stores the URL until it has stored the password.
+func (p installFacts) markerFile() string { return filepath.Join(p.Dir, secretsDir, "storing-url") }
 
 func (p installFacts) hasPassword() bool { return slices.Contains(p.serverSecrets, p.kind.secret) }
 
@@ -130,6 +138,10 @@ func (p installFacts) check() error {
 		return errMisfit.Because("%s is installed already, and %s has neither its %s nor an entry under uses; nothing was changed",
 			p.Name, p.Application, p.kind.variable).
 			Hinted("give that application a server of its own: write the recipe into another --dir, with another name and --port")
+	case !p.hasPassword() && p.hasURL() && !p.ReplaceURL && !p.wasInterrupted:
+		return errMisfit.Because("%s has a %s already, and would leave its data for an empty server; "+
+			"nothing was changed", p.Application, p.kind.variable).
+			Hinted("if that is intended, keep a copy of that URL, and repeat the command with --replace-url")
 	case p.server.Live != nil && p.hasURL() && portOf(p.Listen) != portOf(p.server.Settings.Listen):
 		return errMisfit.Because("%s has another port than %d, which the %s of %s names; nothing was changed",
 			p.Path, portOf(p.server.Settings.Listen), p.kind.variable, p.Application).
@@ -181,10 +193,16 @@ func (i *installer) steps() []operation.Step {
 	}
 	// The server keeps the password of its first start. That secret is stored last, so an interrupted run stores both again.
 	steps.AddIf(!i.hasPassword(), "store-url", i.Application, func(ctx context.Context) error {
+		if err := atomicfile.Write(i.markerFile(), nil, 0o600); err != nil {
+			return errFolder.Wrap(err, "%s cannot be written", i.markerFile())
+		}
 		return i.storeSecrets(ctx, i.Application, map[string]string{i.kind.variable: i.kind.url(i.Settings, i.kind.host, i.password)})
 	})
 	steps.AddIf(!i.hasPassword(), "store-password", i.Name, func(ctx context.Context) error {
 		return i.storeSecrets(ctx, i.Name, map[string]string{i.kind.secret: i.password})
+	})
+	steps.AddIf(!i.hasPassword() || i.wasInterrupted, "remove-marker", i.Name, func(context.Context) error {
+		return os.Remove(i.markerFile())
 	})
 	steps.AddIf(i.server.Live == nil, "choose-home", i.Name, i.chooseHome)
 	backsUpFirst := i.server.Live != nil && i.backup() != nil && !i.SkipBackup

@@ -158,14 +158,3 @@ func TestStagingRecipeRefusesBadInput(t *testing.T) {
 		assert.ErrorContains(t, err, want)
 	}
 }
-
-func TestAppRecipeAddsPreRolloutBackupsOnlyForBackedUpDatabases(t *testing.T) {
-	enterProject(t)
-	for database, want := range map[string]int{"db/production": 1, "redis/production": 0, "db/elsewhere": 0} {
-		a, dir := plainApp(), t.TempDir()
-		a.Database, a.Neighbours = database, FindNeighbours(".")
-		write(t, dir, a)
-		settings, _ := parse(t, dir, "production.yaml")
-		assert.Len(t, settings.Rollout.Backups(), want, database)
-	}
-}

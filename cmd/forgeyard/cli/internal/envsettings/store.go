@@ -51,16 +51,9 @@ func (s Store) warnOfOverriddenValues(ctx context.Context, before, after model.S
 	}
 }
 
-// ChangeUnread is like Change for a caller who may not read the stored settings.
+// ChangeUnread is like Change for a caller who cannot read the stored settings.
 func (s Store) ChangeUnread(ctx context.Context, change model.SettingsChange) (model.Environment, error) {
 	e, err := shell.Call1(ctx, s.API, (*client.Client).ChangeEnvironment, change)
-	s.warnOfBackupSources(e)
-	return e, err
-}
-
-// Replace replaces all settings, whatever is stored.
-func (s Store) Replace(ctx context.Context, settings model.Settings) (model.Environment, error) {
-	e, err := shell.Call1(ctx, s.API, (*client.Client).SetEnvironment, settings)
 	s.warnOfBackupSources(e)
 	return e, err
 }

@@ -181,18 +181,28 @@ func (f *restoreFlags) add(c *cobra.Command) {
 	c.Flags().StringVar(&f.key, "idempotency-key", "", "repeating the command with this key returns the same rollout")
 }
 
-// confirmingOldHome sends a request by calling the given function. If the host that holds the data is disconnected, it asks the user to confirm that this
-// host is off, and repeats the request.
-func confirmingOldHome[T any](ctx context.Context, a *app, yes bool, request func(off bool) (T, error)) (T, error) {
-	answer, err := request(false)
-	if refusal := (*client.Error)(nil); errors.As(err, &refusal) && refusal.Problem.Code == model.ErrOldHome.Code {
-		warning := refusal.Problem.Message + "; if it is on and cut off from the fleet, it goes on taking writes, and those are lost"
-		if err := a.Confirm(ctx, yes, warning, "Is it switched off, or permanently lost?"); err != nil {
-			return answer, err
-		}
-		return request(true)
+// oldHomeFlag adds the flag that declares an absent home to be off.
+func oldHomeFlag(c *cobra.Command, off *bool) {
+	c.Flags().BoolVar(off, "old-home-is-off", false, "confirm that the absent host with the old data is switched off")
+}
+
+// confirmingOldHome sends a request by calling the given function. If the host that holds the data is absent, and off
+// is false, it asks the user whether that host is off, and repeats the request. --yes does not answer that question.
+func confirmingOldHome[T any](ctx context.Context, a *app, off bool, request func(off bool) (T, error)) (T, error) {
+	answer, err := request(off)
+	refusal, refused := errors.AsType[*client.Error](err)
+	if !refused || refusal.Problem.Code != model.ErrOldHome.Code {
+		return answer, err
 	}
-	return answer, err
+	warning := refusal.Problem.Message + "; if it is on and cut off from the fleet, it goes on taking writes, " +
+		"and those are lost"
+	if !a.canAsk() {
+		return answer, &shell.Refusal{Message: warning, Hint: "switch it off, and add --old-home-is-off"}
+	}
+	if err := a.Confirm(ctx, false, warning, "Is it switched off, or permanently lost?"); err != nil {
+		return answer, err
+	}
+	return request(true)
 }
 
 func (a *app) envRestoreCommand() *cobra.Command {
@@ -230,7 +240,7 @@ func (a *app) envRestoreCommand() *cobra.Command {
 			if skipBackup {
 				restore = (*client.Client).RestoreEnvironment
 			}
-			r, err := confirmingOldHome(c.Context(), a, yes, func(off bool) (model.Rollout, error) {
+			r, err := confirmingOldHome(c.Context(), a, in.OldHomeIsOff, func(off bool) (model.Rollout, error) {
 				in.OldHomeIsOff = off
 				return shell.Call3(c.Context(), a.App, restore, flags.key, name, in)
 			})
@@ -251,7 +261,8 @@ func (a *app) envRestoreCommand() *cobra.Command {
 	c.Flags().BoolVar(&in.TakeOver, "take-over", false,
 		"for a database elsewhere: make it this fleet's, and restore it only if it has no tables")
 	c.Flags().BoolVar(&skipBackup, "skip-backup", false, "back up neither the replaced data nor the restored data")
-	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask; this also confirms that a disconnected host with the old data is switched off")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	oldHomeFlag(c, &in.OldHomeIsOff)
 	flags.add(c)
 	return c
 }
@@ -281,7 +292,7 @@ func (a *app) envMoveCommand() *cobra.Command {
 }
 
 func (a *app) envHomeCommand() *cobra.Command {
-	var yes bool
+	var yes, isOff bool
 	c := &cobra.Command{
 		Use: "home ENV HOST", Short: "Make a host the environment's home, without copying its data", Args: shell.Args(2, 2, "ENV HOST"),
 		Long: "Let a host run the service on the volumes that it has, which may be empty or outdated. The old home stops first, and keeps its volumes. " +
@@ -293,7 +304,7 @@ func (a *app) envHomeCommand() *cobra.Command {
 			if err := a.confirmFor(ctx, name, yes, warning, fmt.Sprintf("Make %s the home of %s?", in.Host, name)); err != nil {
 				return err
 			}
-			e, err := confirmingOldHome(ctx, a, yes, func(off bool) (model.Environment, error) {
+			e, err := confirmingOldHome(ctx, a, isOff, func(off bool) (model.Environment, error) {
 				in.OldHomeIsOff = off
 				return shell.Call2(ctx, a.App, (*client.Client).SetHome, name, in)
 			})
@@ -309,7 +320,8 @@ func (a *app) envHomeCommand() *cobra.Command {
 			return a.Print(environmentOutcome(e, in.Host+" is the home of "+name))
 		}),
 	}
-	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask; this also confirms that a disconnected host with the old data is switched off")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	oldHomeFlag(c, &isOff)
 	return c
 }
 

@@ -81,7 +81,8 @@ func (a *app) envDeployCommand() *cobra.Command {
 		Long:    "Deploy a release of the environment's project. Without VERSION, deploy the one that is live, or was until a stop, with the current settings.",
 		Example: "  forgeyard env deploy shop/production 1.4.0 --wait",
 	}, &in)
-	c.Flags().BoolVar(&in.SkipBackup, "skip-backup", false, "migrate without the backups of rollout.backup_first; the audit log records that")
+	c.Flags().BoolVar(&in.SkipBackup, "skip-backup", false,
+		"migrate without backing the database up first; the audit log records that")
 	dropVolumeFlag(c, &in.DropVolumes)
 	return c
 }

@@ -93,10 +93,7 @@ func (s *settingsSetter) set(ctx context.Context, file servicefile.EnvironmentFi
 	var e model.Environment
 	var err error
 	switch {
-	case isDamaged:
-		s.Note("warning: the stored settings are damaged, so any protection that the file omits is removed")
-		e, err = store.Replace(ctx, file.Settings)
-	case isHidden:
+	case isHidden, isDamaged:
 		change.Remove = file.Removes
 		e, err = store.ChangeUnread(ctx, change)
 	default:

@@ -32,6 +32,9 @@ func refuseEmpty(c *cobra.Command, flags ...string) error {
 	return nil
 }
 
+// canAsk reports whether a user is there to answer a question.
+func (a *app) canAsk() bool { return a.IO.InTTY && a.IO.OutTTY && !a.NoInput }
+
 // whereItRuns returns a suffix for a warning, which names an environment's hosts and the addresses of its site.
 func whereItRuns(e model.Environment) string {
 	var hosts []string

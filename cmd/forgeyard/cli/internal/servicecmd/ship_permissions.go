@@ -29,7 +29,7 @@ func ShipPermissions(ctx context.Context, a *shell.App, environment string) ([]s
 		ship.Limited(access.ReleaseRead, project),
 		ship.Limited(access.ReleaseCreate, project),
 	}
-	noteCannotUndo(a, e.Settings)
+	noteCannotUndo(a, e)
 	if e.Settings.Follow == "" {
 		return append(needed, ship.Limited(access.EnvDeploy, e.Name)), nil
 	}
@@ -45,15 +45,13 @@ func ShipPermissions(ctx context.Context, a *shell.App, environment string) ([]s
 }
 
 // noteCannotUndo says that a token which may ship a migration may not take it back, because that replaces data.
-func noteCannotUndo(a *shell.App, s model.Settings) {
+func noteCannotUndo(a *shell.App, e model.Environment) {
 	var needed []string
-	for _, b := range s.Rollout.Backups() {
-		if b.Task == model.BackupTask {
-			needed = append(needed, ship.Limited(access.EnvExec, b.Environment))
-		}
+	for _, name := range e.BackupsFirst {
+		needed = append(needed, ship.Limited(access.EnvExec, name))
 	}
 	if needed != nil {
 		a.Note("note: --ship allows a migration of %s, but not env undo, which also needs --permission %s",
-			s.Name, strings.Join(needed, ","))
+			e.Name, strings.Join(needed, ","))
 	}
 }

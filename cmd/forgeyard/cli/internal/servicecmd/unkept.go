@@ -27,7 +27,7 @@ func (a *app) askOrWarn(ctx context.Context, loss string, yes bool) error {
 	switch {
 	case loss == "" || yes:
 		return nil
-	case a.IO.InTTY && a.IO.OutTTY && !a.NoInput:
+	case a.canAsk():
 		return a.Confirm(ctx, false, loss, discardQuestion)
 	}
 	a.Note("warning: %s", loss)

@@ -75,11 +75,10 @@ func (a API) Routes() []access.Route {
 		get("/v1/environments", access.JSON(a.listEnvironments), access.Doc{Summary: "List environments", Response: access.JSONOf[model.EnvironmentList]()}),
 		get(environment, access.JSON(a.showEnvironment), access.Doc{Summary: "An environment, with what each host reports", Response: environmentDoc}),
 		manage("/v1/environments", "env.set", access.JSON(a.set), access.Doc{
-			Summary: "Replace all settings of an environment", Request: access.JSONOf[model.Settings](), Response: environmentDoc,
+			Summary: "Store an environment's settings; an omitted protection stays, and the value none removes it",
+			Request: access.JSONOf[model.Settings](), Response: environmentDoc,
 			Parameters: []access.Parameter{
 				access.Query[bool]("replace_access", "Replace the access rule that hosts kept after a database restore, even if the stored rule is unchanged."),
-				access.Query[bool]("replace_backup_first", "Remove rollout.backup_first if the settings lack it. By default it is kept."),
-				access.Query[bool]("replace_drill", "Remove backup.drill if the settings have a backup without it. By default it is kept."),
 			},
 		}),
 		manage(environment+"/settings", "env.set", access.JSON(a.changeSettings), access.Doc{

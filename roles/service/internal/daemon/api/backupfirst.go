@@ -49,7 +49,7 @@ func (a API) planBackups(ctx context.Context, p place, revision model.Revision) 
 	if len(revision.Service.Before) == 0 || p.Serves() && p.Live.Revision.ID == revision.ID {
 		return nil, nil
 	}
-	for _, b := range p.BackupsFirst(p.Settings.Rollout) {
+	for _, b := range p.BackupsFirst(p.EffectiveSettings().Rollout) {
 		if obstacle := a.backupObstacle(ctx, b); obstacle != "" {
 			problems = append(problems, fmt.Sprintf("rollout.backup_first: %s cannot be backed up: %s", b.Environment, obstacle))
 		} else {

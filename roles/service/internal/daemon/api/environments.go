@@ -72,6 +72,11 @@ func (p place) document() model.Environment {
 	doc.Tasks, doc.Domains, doc.Data = p.taskStatuses(), p.judged().DomainStates(), p.data()
 	doc.Maintenance, doc.SettingsDigest = p.Maintenance, digestOf(p.Settings)
 	doc.Routes = p.routes()
+	for _, b := range p.EffectiveSettings().Rollout.Backups() {
+		if b.Task == model.BackupTask {
+			doc.BackupsFirst = append(doc.BackupsFirst, b.Environment)
+		}
+	}
 	for _, h := range doc.Hosts {
 		for _, w := range p.Reports[h.Name].Warnings {
 			doc.Warnings = append(doc.Warnings, model.HostWarning{Host: h.Name, Code: string(w.Code), Text: w.Text, Uses: w.Uses})

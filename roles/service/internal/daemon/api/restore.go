@@ -182,6 +182,9 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 	if err != nil {
 		return request, err
 	}
+	if err := a.refuseExposure(ctx, p, revision, t.Of); err != nil {
+		return request, err
+	}
 	t.Live, t.Home, t.Generation = p.LiveID, p.Home.Number, uint64(a.View().Generation)
 	if p.IsExternal() {
 		return request, a.completeExternalRestore(p, version, &t)

@@ -3,11 +3,13 @@
 package api
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"slices"
 
@@ -50,35 +52,21 @@ func (a API) readSettings(ctx context.Context, name string) (s storedSettings, e
 	return s, err
 }
 
-// set replaces all settings, including most protections. It keeps the routes, backup_first and the drill if the request
-// omits them, unless a parameter says otherwise.
+// set is like changeSettings for a body that has only the settings. The value "none" removes a protection.
 func (a API) set(w http.ResponseWriter, r *http.Request) (int, model.Environment, error) {
-	var in model.Settings
-	if err := access.ReadJSON(w, r, &in); err != nil {
+	var fields servicefile.JSONFields
+	if err := access.ReadJSON(w, r, &fields); err != nil {
 		return 0, model.Environment{}, err
 	}
-	if err := in.Validate(); err != nil {
-		return 0, model.Environment{}, model.ErrInvalid.Because("%v", err)
+	var file servicefile.EnvironmentFile
+	body, removes := fields.WithoutNone()
+	r.Body, file.Removes = io.NopCloser(bytes.NewReader(body)), removes
+	if err := access.ReadJSON(w, r, &file.Settings); err != nil {
+		return 0, model.Environment{}, err
 	}
-	q := r.URL.Query()
-	options := settingsOptions{replaceAccess: q.Get("replace_access") == "true"}
-	return a.storeSettings(r, in.Name, options, func(stored storedSettings) (model.Settings, error) {
-		next := in
-		if in.Rollout.BackupFirst == nil && q.Get("replace_backup_first") != "true" {
-			next.Rollout.BackupFirst = stored.Rollout.BackupFirst
-		}
-		if in.Backup != nil && in.Backup.Drill == nil && stored.Backup.Drills() && q.Get("replace_drill") != "true" {
-			next.Backup = new(*in.Backup)
-			next.Backup.Drill = stored.Backup.Drill
-		}
-		if stored.damaged { // Half-decoded routes must not prevent the repair.
-			stored.Routes = nil
-		}
-		next.Routes = model.MergeRoutes(stored.Routes, in.Routes)
-		if err := next.Validate(); err != nil && len(next.Routes) > 0 {
-			return next, errUnfit(next.Name, err)
-		}
-		return next, nil
+	file.KeepNone()
+	return a.storeChange(r, file.Settings.Name, model.SettingsChange{
+		Settings: file.Settings, Remove: file.Removes, ReplaceAccess: r.URL.Query().Get("replace_access") == "true",
 	})
 }
 
@@ -88,12 +76,16 @@ func (a API) changeSettings(w http.ResponseWriter, r *http.Request) (int, model.
 	if err := access.ReadJSON(w, r, &in); err != nil {
 		return 0, model.Environment{}, err
 	}
-	if err := checkChange(in, nameOf(r)); err != nil {
+	return a.storeChange(r, nameOf(r), in)
+}
+
+func (a API) storeChange(r *http.Request, name string, in model.SettingsChange) (int, model.Environment, error) {
+	if err := checkChange(in, name); err != nil {
 		return 0, model.Environment{}, model.ErrInvalid.Because("%v", err)
 	}
 	options := settingsOptions{replaceAccess: in.ReplaceAccess, replicated: in.Replicated, dryRun: in.DryRun}
 	derive := func(stored storedSettings) (model.Settings, error) { return applyChange(in, stored) }
-	return a.storeSettings(r, nameOf(r), options, derive)
+	return a.storeSettings(r, name, options, derive)
 }
 
 func checkChange(in model.SettingsChange, environment string) error {
@@ -114,10 +106,11 @@ func checkChange(in model.SettingsChange, environment string) error {
 // applyChange returns the settings that result from a change.
 func applyChange(in model.SettingsChange, stored storedSettings) (model.Settings, error) {
 	next := in.Settings
-	if stored.damaged {
-		return next, model.ErrState.Because("the stored settings of %s cannot be read, so their protections cannot be kept", next.Name).
-			Hinted("replace them all with forgeyard env set")
+	if stored.damaged && in.Expect != nil {
+		return next, model.ErrState.Because("the stored settings of %s cannot be read", next.Name).
+			Hinted("replace them with forgeyard env set")
 	}
+	// In damaged settings, the fields that can still be decoded are kept. Validate refuses a half-decoded protection.
 	for _, p := range servicefile.Protections() {
 		if p.IsLost(stored.Settings, in.Settings) && !slices.Contains(in.Remove, p.Field) {
 			p.Copy(&next, stored.Settings)
@@ -128,7 +121,10 @@ func applyChange(in model.SettingsChange, stored storedSettings) (model.Settings
 	if now := stored.digest(); in.Expect != nil && *in.Expect != now && digestOf(next) != now {
 		return next, errSettingsChanged(next.Name)
 	}
-	if err := next.Validate(); err != nil {
+	if err := next.Validate(); err != nil && stored.damaged {
+		return next, model.ErrInvalid.Because("a stored protection of %s cannot be kept: %v", next.Name, err).
+			Hinted("write it into the file, or set it to none there")
+	} else if err != nil {
 		return next, errUnfit(next.Name, err)
 	}
 	return next, nil

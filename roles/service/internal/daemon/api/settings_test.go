@@ -15,6 +15,7 @@ func TestSettingsChangeKeepsProtectionsAndChecksItsPrecondition(t *testing.T) {
 	quiet, loud, portless := plain, plain, plain
 	quiet.Background, loud.Background, portless.Listen = new(false), new(true), ""
 	stored := storedSettings{Settings: quiet, text: new("")}
+	damaged := storedSettings{Settings: quiet, text: new(""), damaged: true}
 	type change = model.SettingsChange
 	for name, c := range map[string]struct {
 		in     change
@@ -32,7 +33,8 @@ func TestSettingsChangeKeepsProtectionsAndChecksItsPrecondition(t *testing.T) {
 		"changed meanwhile": {in: change{Settings: loud, Expect: new(digestOf(plain))}, stored: stored, err: model.ErrSettingsChanged},
 		"created meanwhile": {in: change{Settings: loud, Expect: new("")}, stored: stored, err: model.ErrSettingsChanged},
 		"deleted meanwhile": {in: change{Settings: loud, Expect: new(digestOf(quiet))}, err: model.ErrSettingsChanged},
-		"damaged":           {in: change{Settings: plain}, stored: storedSettings{text: new(""), damaged: true}, err: model.ErrState},
+		"damaged":           {in: change{Settings: plain}, stored: damaged, want: quiet},
+		"damaged meanwhile": {in: change{Settings: plain, Expect: new("")}, stored: damaged, err: model.ErrState},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := applyChange(c.in, c.stored)

@@ -33,7 +33,7 @@ func (a API) mismatch(ctx context.Context, p place) (*model.Mismatch, error) {
 	if r := p.Served; r.Action == model.Deploy && r.Instance == r.ID && len(r.Revision.Service.Before) > 0 && p.Serves() {
 		fitted = r.RequestedAt
 	}
-	return lineage.ReadMismatch(a.batch(ctx), p.Settings, fitted)
+	return lineage.ReadMismatch(a.batch(ctx), p.EffectiveSettings(), fitted)
 }
 
 func (a API) addMigrationFacts(ctx context.Context, doc *model.Environment, p place) (err error) {
@@ -51,9 +51,6 @@ func (a API) addMigrationFacts(ctx context.Context, doc *model.Environment, p pl
 	each, err := record.ReadEach(a.batch(ctx), slices.Compact(slices.Sorted(maps.Values(p.Settings.Uses))))
 	for _, used := range each {
 		doc.Unprotected = append(doc.Unprotected, judge.UnprotectedDatabases(used, p.Environment)...)
-	}
-	if len(doc.Unprotected) == 0 && p.HasSQLite() {
-		doc.Unprotected = []string{p.Name}
 	}
 	return err
 }
@@ -108,7 +105,7 @@ func (a API) planUndo(ctx context.Context, p place, to string) (model.UndoPlan, 
 		}
 		return a.completeUndo(ctx, p, p.Undo.UndoPlan)
 	}
-	h, err := lineage.Read(a.batch(ctx), p.Settings)
+	h, err := lineage.Read(a.batch(ctx), p.EffectiveSettings())
 	if err != nil {
 		return model.UndoPlan{}, err
 	}
@@ -167,7 +164,7 @@ func (a API) checkAdvisedRestore(
 	ctx context.Context, p place, plan model.UndoPlan, known []*record.Environment,
 ) (model.UndoPlan, error) {
 	isNotAdvised := func(b model.MigrationBackup) bool {
-		return b.Snapshot == "" || !slices.Contains(lineage.DataOf(p.Settings), b.Environment)
+		return b.Snapshot == "" || !slices.Contains(lineage.DataOf(p.EffectiveSettings()), b.Environment)
 	}
 	if refuseWrongBackup(&plan, p, known) || slices.ContainsFunc(plan.Backups, isNotAdvised) {
 		return plan, nil
@@ -183,7 +180,7 @@ func (a API) checkAdvisedRestore(
 // whether it did. A plan that is refused because the application has left that database keeps its obstacle.
 func refuseWrongBackup(plan *model.UndoPlan, p place, known []*record.Environment) bool {
 	wrong := judge.WrongBackup(p.Settings, plan.Backups, known)
-	if wrong == nil || plan.Obstacle != "" && !slices.Contains(lineage.DataOf(p.Settings), wrong.Named) {
+	if wrong == nil || plan.Obstacle != "" && !slices.Contains(lineage.DataOf(p.EffectiveSettings()), wrong.Named) {
 		return false
 	}
 	plan.Obstacle = fmt.Sprintf("the backup before the migration of %s is of %s, but %s uses %s",
@@ -266,7 +263,7 @@ func (a API) undoAfter(
 	if p.Undo != nil {
 		return nil, nil
 	}
-	h, err := lineage.Read(a.batch(ctx), p.Settings)
+	h, err := lineage.Read(a.batch(ctx), p.EffectiveSettings())
 	if err != nil || !h.HasMigratedSince(version) {
 		return nil, err
 	}
@@ -317,7 +314,7 @@ func (a API) addUndo(ctx context.Context, doc *model.Rollout, r record.Rollout, 
 	if inForce := r.ID == p.Served.ID && r.Action == model.Deploy; inForce || !r.State.Final() {
 		return nil
 	}
-	h, err := lineage.Read(a.batch(ctx), p.Settings)
+	h, err := lineage.Read(a.batch(ctx), p.EffectiveSettings())
 	doc.MigrationUndone = h.HasLost(doc.Backups[0].Version)
 	return err
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
 
-// CodeUnprotectedMigration is the code of the note that an environment lacks rollout.backup_first.
+// CodeUnprotectedMigration is the code of the note that a database needs an entry in rollout.backup_first.
 const CodeUnprotectedMigration = "FY-SVC-063"
 
 // CodeWrongBackup is the code of the warning that rollout.backup_first names another database than the used one.
@@ -55,13 +55,12 @@ func WrongBackup(s model.Settings, backups []model.MigrationBackup, known []*rec
 	return nil
 }
 
-// MigratesUnprotected reports whether an environment runs a migration without rollout.backup_first, on data that
-// another environment holds, or on its own SQLite.
+// MigratesUnprotected reports whether an environment that uses others runs a migration without a backup, although
+// nobody has turned that off. The default covers only PostgreSQL and SQLite.
 func MigratesUnprotected(e *record.Environment) bool {
-	s := e.Settings
+	s := e.EffectiveSettings()
 	migrates := e.Serves() && len(e.Live.Revision.Service.Before) > 0
-	hasDatabase := len(s.Uses) > 0 || e.HasSQLite()
-	return migrates && hasDatabase && s.Rollout.BackupFirst == nil && s.CopyOf == ""
+	return migrates && len(s.Uses) > 0 && s.Rollout.BackupFirst == nil && s.CopyOf == ""
 }
 
 // BackupFirstAdvice says how to protect an environment's migration, given the databases with a backup that it uses.
@@ -93,11 +92,7 @@ func Migrations(s record.Snapshot) (found []health.Finding) {
 				Summary: e.Name + " migrates a database that has no backup here, so it has no undo and no drill",
 			})
 		}
-		databases := UnprotectedDatabases(s, e)
-		if len(databases) == 0 && MigratesUnprotected(e) && e.HasSQLite() {
-			databases = []string{e.Name}
-		}
-		if len(databases) > 0 {
+		if databases := UnprotectedDatabases(s, e); len(databases) > 0 {
 			found = append(found, health.Finding{
 				Code: CodeUnprotectedMigration, Severity: health.SeverityNote,
 				Summary: e.Name + " migrates without a backup first, so env undo cannot take a migration back", Fix: BackupFirstAdvice(databases),
@@ -114,7 +109,11 @@ func UnprotectedDatabases(s record.Snapshot, e *record.Environment) (names []str
 	}
 	for _, used := range e.Settings.Uses {
 		if slices.ContainsFunc(s.Environments, func(other *record.Environment) bool {
-			return other.Name == used && other.Settings.Backup != nil && other.Served != nil && other.Served.Revision.Service.IsDatabase()
+			if other.Name != used || other.Settings.Backup == nil || other.Served == nil {
+				return false
+			}
+			service := other.Served.Revision.Service
+			return service.IsDatabase() && service.Backup.Kind != model.BackupRedis
 		}) {
 			names = append(names, used)
 		}

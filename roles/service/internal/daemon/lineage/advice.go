@@ -40,7 +40,7 @@ func (h History) explain(d decision) (problem, advice string) {
 		return "no stored version was live before the migration of " + d.Undoes[0], seeHistory
 	case notBackedUp:
 		return "no backup was taken before the migration of " + d.Undoes[0] +
-			", because rollout.backup_first was not set or was skipped", h.byHand(d)
+			", because it was skipped or turned off, or the database had no backup", h.byHand(d)
 	case backedUpByTask:
 		return fmt.Sprintf(
 			"the backup before the migration of %s was made by the task %s of %s at %s, so only you can restore it",

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -43,7 +44,7 @@ const undoneSQL = `
 SELECT version FROM forge.environments e, jsonb_object_keys(e.undone) version
  WHERE e.name = $1 AND forge.is_undone(e.name, version)`
 
-// Read reads the history of an application.
+// Read reads the history of an application. It needs the result of [record.Environment.EffectiveSettings].
 func Read(batch Batch, settings model.Settings) (History, error) {
 	h := History{Settings: settings}
 	err := batch(func(b *pgx.Batch) {
@@ -68,8 +69,9 @@ func ReadMismatch(batch Batch, settings model.Settings, fitted time.Time) (*mode
 // usersSQL selects the environments whose settings mention $1. It takes only the fields that this package needs.
 const usersSQL = `
 SELECT jsonb_build_object('name', name, 'uses', settings->'uses', 'copy_of', settings->'copy_of',
-                          'rollout', jsonb_build_object('backup_first', settings->'rollout'->'backup_first'))
-  FROM forge.environments WHERE NOT deleted AND strpos(settings::text, '"' || $1 || '"') > 0 ORDER BY name`
+                          'rollout', jsonb_build_object('backup_first',
+                            coalesce(settings->'rollout'->'backup_first', ` + record.DefaultBackupsSQL + `)))
+  FROM forge.environments e WHERE NOT deleted AND strpos(settings::text, '"' || $1 || '"') > 0 ORDER BY name`
 
 const (
 	// maxMarks limits the applications about which one snapshot has a mark. For the others, the snapshot's time decides.

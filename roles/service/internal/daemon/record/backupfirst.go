@@ -11,6 +11,28 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
+// DefaultBackupsSQL is the default of rollout.backup_first for the environment e, as a JSON array: each used PostgreSQL
+// that has a backup and a live version, and e itself if its last backup has copied SQLite databases. A server with its
+// own dump command is recognized by its password's name.
+const DefaultBackupsSQL = `(SELECT coalesce(jsonb_agg(name ORDER BY name), '[]') FROM (
+  SELECT db.name FROM jsonb_path_query(e.settings, '$.uses.*', '{}', true) used
+    JOIN forge.environments db ON db.name = used #>> '{}' AND NOT db.deleted AND db.settings ? 'backup'
+    JOIN forge.rollouts live ON live.id = db.live AND live.ordinal > db.since
+   WHERE db.settings ? 'external' OR live.revision @> '{"service": {"backup": {"kind": "postgres"}}}'
+      OR live.revision @> '{"service": {"protocol": "tcp", "secrets": ["POSTGRES_PASSWORD"], "volumes": {}}}'
+  UNION
+  SELECT e.name WHERE e.last_backup ? 'sqlite' AND e.last_backup->'repository' = e.settings->'backup'->'repository'
+) found)`
+
+// EffectiveSettings returns the settings with the default of rollout.backup_first filled in.
+func (e *Environment) EffectiveSettings() model.Settings {
+	s := e.Settings
+	if s.Rollout.BackupFirst == nil && len(e.DefaultBackups) > 0 {
+		s.Rollout.BackupFirst = new(e.DefaultBackups)
+	}
+	return s
+}
+
 // BackupSource is the state of one backup that a rollout waits for.
 type BackupSource struct {
 	Environment *Environment // the environment to back up; nil if it does not exist or cannot be read

@@ -42,6 +42,7 @@ type Environment struct {
 	Variables      Variables // the variables set by `env var`; never nil in a row that was read
 	Undo           *Undo     // nil unless an undo has begun and has not finished
 	LostUndo       string    // see model.Environment
+	DefaultBackups []string  // see DefaultBackupsSQL
 
 	Live *Rollout `db:"-"`
 	// Served is the rollout that the environment serves or last served. It equals Live, unless Live stopped the service,
@@ -164,7 +165,7 @@ SELECT e.name AS environment, e.settings, e.set_by, e.set_at, e.deleted, coalesc
        e.since, ` + publicationSQL + `, coalesce(e.home, '{}'), coalesce(e.home_request, '{}'), coalesce(e.last_backup, '{}'),
        e.maintenance, ` + PasswordVersionSQL + `, jsonb_build_object('access', e.access_edition, 'maintenance', e.maintenance_edition),
        coalesce((SELECT v.variables FROM forge.variables v WHERE v.environment = e.name), '{}'),
-       ` + UndoSQL + `, ` + lostUndoSQL + `
+       ` + UndoSQL + `, ` + lostUndoSQL + `, ` + DefaultBackupsSQL + `
   FROM forge.environments e
   LEFT JOIN forge.channels c ON (c.project, c.name) = (split_part(e.settings->>'follow', '/', 1), split_part(e.settings->>'follow', '/', 2))
  WHERE $1 IN ('', e.name) AND ($1 <> '' OR NOT e.deleted OR e.name IN (

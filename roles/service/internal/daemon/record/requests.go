@@ -189,7 +189,10 @@ func (e *Environment) dropsHealthCheck(next model.Revision) bool {
 // and last ran this revision, the rollout reuses the image digest, even if the tag now points elsewhere.
 func (e *Environment) DeployRequest(revision model.Revision) Request {
 	revision, overlay := e.Complete(revision)
-	r := Request{Environment: e.Name, Action: model.Deploy, Revision: &revision, Overlay: overlay, Selector: e.Settings.Hosts, Policy: e.Settings.Rollout}
+	r := Request{
+		Environment: e.Name, Action: model.Deploy, Revision: &revision, Overlay: overlay, Selector: e.Settings.Hosts,
+		Policy: e.EffectiveSettings().Rollout,
+	}
 	if e.Served != nil && e.Served.Revision.ID == revision.ID {
 		// e.Live.Instance is empty if the live rollout stopped the environment.
 		r.Instance, revision.ImageDigest = e.Live.Instance, e.Served.Revision.ImageDigest

@@ -17,14 +17,6 @@ domains: {{list .Domains}}
 
 # Its containers reach this environment under the host name db.
 uses: {db: {{.Database}}}
-
-{{if .DatabaseHasBackup -}}
-# That environment is backed up before each migration, so that the migration can be undone.
-rollout: {backup_first: [{{.Database}}]}
-{{- else -}}
-# If that environment has a backup, take one before each migration, so that the migration can be undone:
-# rollout: {backup_first: [{{.Database}}]}
-{{- end}}
 {{- end}}
 {{- if .Repository}}
 
@@ -35,9 +27,4 @@ backup:
   keep: {last: 10, hourly: 24, daily: 30}
   drill: true   # checks the newest snapshot each week, if it has SQLite databases
   secrets: [BACKUP_RESTIC_PASSWORD, BACKUP_AWS_ACCESS_KEY_ID, BACKUP_AWS_SECRET_ACCESS_KEY]
-{{- if not .Database}}
-
-# With SQLite, take a backup before each migration, so that the migration can be undone. Add this after the first backup:
-# rollout: {backup_first: [{{.Environment}}]}
-{{- end}}
 {{- end}}
