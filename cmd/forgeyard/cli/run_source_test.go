@@ -14,7 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/runner"
 )
 
-func TestSourceUploadWarnsAboutFilesThatGitIgnores(t *testing.T) {
+func TestSourceUploadLeavesOutFilesThatGitIgnores(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for _, name := range []string{".gitignore", ".env"} {
@@ -24,7 +24,8 @@ func TestSourceUploadWarnsAboutFilesThatGitIgnores(t *testing.T) {
 		return invoke(t, []string{fleet{}.serve(t)}, nil, "run", "submit", "--source", dir, flag, "--", "make").err.String()
 	}
 	require.Contains(t, said("--gitignore=false"), "warning: uploading what git ignores: .env")
-	for _, flag := range []string{"--gitignore", "--exclude=.env"} {
+	require.Contains(t, said("--name=plain"), "left out what git ignores: .env")
+	for _, flag := range []string{"--name=plain", "--gitignore", "--exclude=.env"} {
 		text := said(flag)
 		require.Contains(t, text, ": 1 entry")
 		require.NotContains(t, text, "warning")

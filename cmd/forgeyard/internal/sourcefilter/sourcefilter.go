@@ -25,6 +25,8 @@ type Filter struct {
 
 	// Uploaded lists the paths that git ignores but that the filter did not exclude. A directory is listed without its contents.
 	Uploaded []string
+	// LeftOut lists the paths that were excluded only because git ignores them.
+	LeftOut []string
 	// Unused lists the patterns that have matched nothing so far.
 	Unused []string
 }
@@ -60,7 +62,11 @@ func (f *Filter) Excludes(ctx context.Context, name string, dir bool) (bool, err
 			f.Unused = slices.DeleteFunc(f.Unused, func(given string) bool { return given == p.given })
 		}
 	}
-	if excluded || f.ignored[name] && f.gitignore {
+	if excluded {
+		return true, nil
+	}
+	if f.ignored[name] && f.gitignore {
+		f.LeftOut = append(f.LeftOut, name)
 		return true, nil
 	}
 	if n := len(f.Uploaded); f.ignored[name] && (n == 0 || !strings.HasPrefix(name, f.Uploaded[n-1]+"/")) {
@@ -78,13 +84,16 @@ func (f *Filter) has(dir, name string) bool {
 }
 
 // askGit asks git which files below a directory are ignored. Only git knows the global excludes, and which files are
-// tracked despite an ignore pattern. Without --gitignore, the result is used only for a warning, so errors are ignored.
+// tracked despite an ignore pattern. With --gitignore=false, the result is only for a warning, so errors are ignored.
 func (f *Filter) askGit(ctx context.Context, below string) error {
 	dir := filepath.Join(f.dir, below)
 	names, err := ignoredIn(ctx, dir)
 	// Outside a repository, or in a directory that the repository ignores entirely, apply only the directory's own .gitignore files.
 	if (err != nil && !f.has(below, ".git") || slices.Contains(names, "./")) && (f.gitignore || f.has(below, ".gitignore")) {
 		names, err = ignoredWithoutRepository(ctx, dir)
+	}
+	if errors.Is(err, exec.ErrNotFound) && !f.has(below, ".git") && !f.has(below, ".gitignore") {
+		return nil // A folder that has nothing to do with git needs none.
 	}
 	if err != nil && f.gitignore {
 		return fmt.Errorf("--gitignore: git failed in %s: %w", dir, err)

@@ -26,7 +26,8 @@ func (a *app) uploadSource(ctx context.Context, c *client.Client, flags runFlags
 	}
 	filter, err := sourcefilter.New(ctx, dir, flags.exclude, flags.gitignore)
 	if err != nil {
-		return "", shell.Usagef("--exclude takes patterns such as '*.log' or build/, and --gitignore needs git", "%s", err.Error())
+		return "", shell.Usagef("--exclude takes patterns like '*.log' or build/; without git, add --gitignore=false",
+			"%s", err.Error())
 	}
 	options := artifact.PackOptions{Modes: true, Times: true, Exclude: func(name string, isDir bool) (bool, error) {
 		return filter.Excludes(ctx, name, isDir)
@@ -49,9 +50,10 @@ func (a *app) uploadSource(ctx context.Context, c *client.Client, flags runFlags
 	}
 	a.Note("source %s: %d %s, %s, %s packed", dir, packed.Entries, shell.Entries(packed.Entries), shell.BytesText(packed.Bytes), shell.BytesText(size))
 	a.NoteNames("left out: %s", packed.Skipped)
+	a.NoteNames("left out what git ignores: %s; --gitignore=false uploads it", filter.LeftOut)
 	a.NoteNames("warning: the targets of these links are left out: %s", packed.Dangling)
 	a.NoteNames("warning: --exclude matches nothing: %s", filter.Unused)
-	a.NoteNames("warning: uploading what git ignores: %s; --gitignore leaves it out", filter.Uploaded)
+	a.NoteNames("warning: uploading what git ignores: %s", filter.Uploaded)
 	sum := model.Digest(hash.Sum(nil))
 	doc, err := c.UploadSource(ctx, sum, io.NewSectionReader(f, 0, size))
 	if err != nil {
@@ -68,7 +70,8 @@ type SourceLimit struct{ Left int64 }
 
 func (l *SourceLimit) Write(p []byte) (int, error) {
 	if l.Left -= int64(len(p)); l.Left < 0 {
-		return 0, artifact.ErrTooLarge.Because("the source is larger than %s when packed; leave files out with --exclude or --gitignore",
+		return 0, artifact.ErrTooLarge.Because(
+			"the source is larger than %s when packed; leave files out with --exclude",
 			shell.BytesText(runner.MaxSource))
 	}
 	return len(p), nil

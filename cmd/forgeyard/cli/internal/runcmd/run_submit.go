@@ -43,7 +43,7 @@ func (f *runFlags) register(fl *pflag.FlagSet) {
 	fl.StringVar(&f.queue, "queue", "", "queue of the run; queues share the agents fairly (default \""+model.DefaultQueue+"\")")
 	fl.StringVar(&f.source, "source", "", "pack this `directory`, without .git, upload it, and start each job in a copy of it")
 	fl.StringArrayVar(&f.exclude, "exclude", nil, "leave what matches this `pattern` out of --source; repeatable")
-	fl.BoolVar(&f.gitignore, "gitignore", false, "leave what git ignores out of --source")
+	fl.BoolVar(&f.gitignore, "gitignore", true, "leave what git ignores out of --source; false uploads it")
 	fl.StringArrayVar(&f.secrets, "secret", nil, "`name` of a secret on the agent, given to the command as a variable; repeatable")
 	fl.StringArrayVar(&f.env, "env", nil,
 		"NAME=VALUE for the command, or for the jobs of a file that do not set it; NAME alone takes the value from here; repeatable")
