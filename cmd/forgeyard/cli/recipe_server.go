@@ -73,6 +73,17 @@ func recipeUsage(c *cobra.Command, err error) error {
 	return shell.Usagef("for example: "+example, "%s", err.Error())
 }
 
+// repositoryOrNone returns the value of --backups, or "" for none. A new recipe that has data must have either.
+func repositoryOrNone(c *cobra.Command, value string, hasData bool) (string, error) {
+	if value == "" && hasData && !isUpdate(c) {
+		return "", recipeUsage(c, errors.New("--backups: name a repository, or write none for data that nothing saves"))
+	}
+	if strings.EqualFold(value, "none") {
+		return "", nil
+	}
+	return value, nil
+}
+
 func recipeDir(c *cobra.Command) string { return filepath.Clean(c.Flag("dir").Value.String()) }
 
 func (a *app) appRecipeCommand() *cobra.Command {
@@ -91,8 +102,12 @@ func (a *app) appRecipeCommand() *cobra.Command {
 	flags.StringVar(&r.Worker, "worker", "", "the `command` of a background process in the same image")
 	flags.StringArrayVar(&r.Static, "static", nil, "a folder of the image that the proxy serves, as `PREFIX=PATH`; repeat it for more")
 	flags.StringArrayVar(&r.Volumes, "volume", nil, "a folder that outlasts deployments, as `NAME=PATH`; repeat it for more")
-	flags.StringVar(&r.Repository, "backups", "", "restic `repository` in an S3 bucket, for the volumes")
+	flags.StringVar(&r.Repository, "backups", "", "restic `repository` in an S3 bucket, for the volumes, or none")
 	flags.StringSliceVar(&r.Labels, "label", []string{serverLabel}, "`labels` of its hosts")
+	c.PreRunE = func(c *cobra.Command, _ []string) (err error) {
+		r.Repository, err = repositoryOrNone(c, r.Repository, len(r.Volumes) > 0)
+		return err
+	}
 	return a.environmentRecipe(c, ".", func(environment string) checkedRecipe {
 		if r.Environment = environment; !flags.Changed("image") {
 			r.Image = path.Dir(environment) + ".tar"
@@ -126,11 +141,8 @@ func (a *app) postgresRecipeCommand() *cobra.Command {
 	})
 	write := c.RunE
 	c.RunE = func(c *cobra.Command, given []string) (err error) {
-		if strings.EqualFold(r.Repository, "none") {
-			r.Repository = ""
-		} else if r.Repository == "" && !r.External && !isUpdate(c) {
-			return recipeUsage(c, errors.New("--backups: name a repository, or write none for a database that "+
-				"nothing saves"))
+		if r.Repository, err = repositoryOrNone(c, r.Repository, !r.External); err != nil {
+			return err
 		}
 		if flags.Changed("authority") && !r.External {
 			return recipeUsage(c, errors.New("--authority applies only to a database elsewhere; add --external"))

@@ -64,3 +64,11 @@ func TestPostgresRecipeNeedsARepositoryOrNone(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, string(settings), "\n# backup:")
 }
+
+func TestAppRecipeWithAVolumeNeedsARepositoryOrNone(t *testing.T) {
+	t.Chdir(t.TempDir())
+	args := []string{"recipe", "app", "shop/live", "--domain", "shop.example.org", "--volume", "uploads=/uploads"}
+	require.Contains(t, invoke(t, nil, nil, args...).err.String(), "--backups: name a repository")
+	require.NoFileExists(t, "live.yaml")
+	require.Zero(t, invoke(t, nil, nil, append(args, "--backups", "none")...).code)
+}
