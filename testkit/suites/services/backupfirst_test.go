@@ -263,3 +263,26 @@ func TestUsedPostgreSQLIsBackedUpBeforeAMigrationByDefault(t *testing.T) {
 		require.Len(t, w.ends(w.requestMigration(), model.Live).Backups, 1)
 	})
 }
+
+func TestNoCopiedOrOlderFileEndsTheBackupOfADatabaseElsewhere(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShopElsewhere()
+		set := func(more string) {
+			s.admin.exits(0, "stored", "env", "set", w.fileWith("{name: shop/other, hosts: web, "+more+"}"))
+		}
+		set("uses: {db: " + production + "}, rollout: {backup_first: [" + storefront + "]}")
+		var r model.Rollout
+		request := model.RolloutRequest{Version: w.release("before: [true]\nrun: [serve]")}
+		w.via.Call(http.MethodPost, "/v1/environments/shop/other/deploy", request, &r)
+		require.Equal(t, 1, w.count(`SELECT count(*) FROM forge.rollouts
+			WHERE id = $1 AND policy->'backup_first' ? $2`, r.ID, production))
+
+		set("uses: {db: " + production + "}, rollout: {backup_first: none}")
+		set("uses: {db: " + production + "}")
+		set("env: {FILE: older}")
+		var e model.Environment
+		w.via.Call(http.MethodGet, "/v1/environments/shop/other", nil, &e)
+		require.Equal(t, []string{production}, e.BackupsFirst)
+	})
+}

@@ -6,6 +6,7 @@ package api
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
@@ -25,6 +26,26 @@ func (a API) checkBackupFirst(ctx context.Context, next, stored model.Policy) er
 	}
 	return nil
 }
+
+// keepBackupOfDatabaseElsewhere writes the default of rollout.backup_first into next, if next merely omits a database
+// elsewhere from uses. The application still reaches it by its URL, so an older file would end its protection.
+func (a API) keepBackupOfDatabaseElsewhere(ctx context.Context, next *model.Settings, stored model.Settings) error {
+	was, now := slices.Collect(maps.Values(stored.Uses)), slices.Collect(maps.Values(next.Uses))
+	isNew := func(name string) bool { return !slices.Contains(was, name) }
+	if next.Rollout.BackupFirst != nil || stored.Rollout.BackupFirst != nil || len(now) >= len(was) ||
+		slices.ContainsFunc(now, isNew) {
+		return nil
+	}
+	return a.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Row(b, &next.Rollout.BackupFirst, omittedDatabaseSQL, next.Name, append([]string{}, now...))
+	})
+}
+
+// omittedDatabaseSQL selects the default backups of $1 if they include a database elsewhere that is not among $2.
+const omittedDatabaseSQL = `
+SELECT (SELECT names FROM forge.environments e, LATERAL (SELECT ` + record.DefaultBackupsSQL + ` AS names) defaults
+         WHERE e.name = $1 AND EXISTS (
+           SELECT FROM forge.environments db WHERE names ? db.name AND db.settings ? 'external' AND db.name <> ALL ($2)))`
 
 // missingBackupSources returns the environments in rollout.backup_first that do not exist. It leaves out those that the caller may not back up.
 func (a API) missingBackupSources(ctx context.Context, policy model.Policy) (missing []string, err error) {

@@ -198,6 +198,9 @@ func (a API) swapSettings(ctx context.Context, name, by string, options settings
 		if err := a.checkSettings(ctx, next, stored.Settings, options); err != nil {
 			return err
 		}
+		if err := a.keepBackupOfDatabaseElsewhere(ctx, &next, stored.Settings); err != nil {
+			return err
+		}
 		routeEnds, err := a.checkRoutes(ctx, next, stored.Settings)
 		if err != nil || options.dryRun {
 			return err

@@ -57,7 +57,7 @@ func (a API) addMigrationFacts(ctx context.Context, doc *model.Environment, p pl
 
 // wrongBackup reads the used environments only if rollout.backup_first names one that is not among them.
 func (a API) wrongBackup(ctx context.Context, s model.Settings) (*model.WrongBackup, error) {
-	if judge.UnusedBackup(s, s.Rollout.Backups()) == "" {
+	if record.UnusedBackup(s, s.Rollout.Backups()) == "" {
 		return nil, nil
 	}
 	each, err := record.ReadEach(a.batch(ctx), slices.Sorted(maps.Values(s.Uses)))

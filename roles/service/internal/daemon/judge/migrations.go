@@ -24,21 +24,10 @@ const CodeWrongBackup = "FY-SVC-070"
 // CodeForeignDatabase is the code of the note that an application migrates a database which has no backup of ours.
 const CodeForeignDatabase = "FY-SVC-076"
 
-// UnusedBackup returns the first of the backed-up environments that the settings do not use, or "".
-func UnusedBackup(s model.Settings, backups []model.MigrationBackup) string {
-	used := slices.Collect(maps.Values(s.Uses))
-	for _, b := range backups {
-		if b.Task == model.BackupTask && b.Environment != s.Name && !slices.Contains(used, b.Environment) {
-			return b.Environment
-		}
-	}
-	return ""
-}
-
 // WrongBackup reports whether a database is backed up that the settings do not use, while they use one that is not
 // backed up. That happens when the file of one environment is copied for another. known must hold the used ones.
 func WrongBackup(s model.Settings, backups []model.MigrationBackup, known []*record.Environment) *model.WrongBackup {
-	named := UnusedBackup(s, backups)
+	named := record.UnusedBackup(s, backups)
 	if named == "" {
 		return nil
 	}

@@ -4,6 +4,8 @@ package record
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -31,6 +33,33 @@ func (e *Environment) EffectiveSettings() model.Settings {
 		s.Rollout.BackupFirst = new(e.DefaultBackups)
 	}
 	return s
+}
+
+// UnusedBackup returns the first of the backed-up environments that the settings do not use, or "".
+func UnusedBackup(s model.Settings, backups []model.MigrationBackup) string {
+	used := slices.Collect(maps.Values(s.Uses))
+	for _, b := range backups {
+		if b.Task == model.BackupTask && b.Environment != s.Name && !slices.Contains(used, b.Environment) {
+			return b.Environment
+		}
+	}
+	return ""
+}
+
+// rolloutPolicy returns the policy of a new deployment. If backup_first names an environment that is not used, it may
+// have been copied from another file, so the default backups are taken too.
+func (e *Environment) rolloutPolicy() model.Policy {
+	policy := e.EffectiveSettings().Rollout
+	if UnusedBackup(e.Settings, policy.Backups()) != "" {
+		entries := slices.Clone(*policy.BackupFirst)
+		for _, name := range e.DefaultBackups {
+			if !slices.Contains(entries, name) {
+				entries = append(entries, name)
+			}
+		}
+		policy.BackupFirst = &entries
+	}
+	return policy
 }
 
 // BackupSource is the state of one backup that a rollout waits for.

@@ -8,6 +8,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 
@@ -191,7 +192,7 @@ func (e *Environment) DeployRequest(revision model.Revision) Request {
 	revision, overlay := e.Complete(revision)
 	r := Request{
 		Environment: e.Name, Action: model.Deploy, Revision: &revision, Overlay: overlay, Selector: e.Settings.Hosts,
-		Policy: e.EffectiveSettings().Rollout,
+		Policy: e.rolloutPolicy(),
 	}
 	if e.Served != nil && e.Served.Revision.ID == revision.ID {
 		// e.Live.Instance is empty if the live rollout stopped the environment.
@@ -201,6 +202,21 @@ func (e *Environment) DeployRequest(revision model.Revision) Request {
 		}
 	}
 	return r
+}
+
+// UnkeptLoss describes the changed files in an image's VOLUME that a deployment or a restart would delete. It returns
+// "" if there are none. A rollback is never held up by them.
+func (e *Environment) UnkeptLoss(r Request) string {
+	if !e.Serves() || r.Action != model.Deploy && r.Action != model.Restart || r.Instance != "" || r.Restore != nil {
+		return ""
+	}
+	for _, host := range slices.Sorted(maps.Keys(e.Reports)) {
+		if _, changed := e.Reports[host].WarningOf(wire.WarnUnkeptChanged); changed && e.Selects(host) {
+			warning, _ := e.Reports[host].WarningOf(wire.WarnUnkeptVolume)
+			return model.UnkeptLoss(e.Name, warning)
+		}
+	}
+	return ""
 }
 
 // VolumesMissingFrom returns the volumes of the revision that was served last which another revision lacks.
