@@ -55,6 +55,10 @@ type Contained struct {
 	Health *HealthCommand `json:"health,omitempty"`
 	// Background is like Task.Background.
 	Background bool `json:"background,omitempty"`
+	// Confined makes the supervisor judge the container's connections; see Task.Outbound.
+	Confined bool `json:"confined,omitempty"`
+	// Unkept lists the folders whose files end with the container. The ContainedReport says whether they have changed.
+	Unkept []string `json:"unkept,omitempty"`
 }
 
 // contain returns the exit status of the container.
@@ -80,7 +84,13 @@ func contain() (int, error) {
 	if c.Background {
 		yieldToOthers()
 	}
+	if c.Confined {
+		if err := confineContainer(); err != nil {
+			return runtimeFailed, err
+		}
+	}
 	reports := startReporting(c.Volumes)
+	reports.watchUnkept(c.Unkept, c.Replace)
 	if c.Replace {
 		// Duplicate the descriptor without close-on-exec, so that its file lock survives the exec. HasFirstProcess checks that lock.
 		_, _ = syscall.Dup(int(command.Fd()))
@@ -133,6 +143,7 @@ func contain() (int, error) {
 			health.advance()
 		case <-poll:
 			reports.update()
+			reports.checkUnkept()
 		case <-orphaned:
 			_ = syscall.Kill(everybody, syscall.SIGKILL)
 			return 128 + int(syscall.SIGKILL), nil

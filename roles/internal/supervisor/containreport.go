@@ -40,6 +40,8 @@ type ContainedReport struct {
 	RecentlyKilled bool `json:"recently_killed"`
 	// Unwritable is the first volume that does not belong to the user who runs the command, or nil.
 	Unwritable *UnwritableVolume `json:"unwritable,omitempty"`
+	// Unkept is the state of the files in Contained.Unkept.
+	Unkept UnkeptState `json:"unkept,omitempty"`
 	// Health is the result of Contained.Health.
 	Health HealthReport `json:"health,omitzero"`
 }
@@ -70,6 +72,9 @@ type reporter struct {
 	report   ContainedReport
 	earlier  int // the kernel's count of out-of-memory kills at the start; it may be above 0 if the container has no cgroup of its own
 	lastKill time.Time
+
+	unkept      []string
+	firstSurvey survey
 }
 
 func startReporting(volumes []string) *reporter {

@@ -35,22 +35,31 @@ func (s *supervisor) release() bool {
 
 // receiveOutput receives the next task's pipe from the agent, and makes it standard output. It fails when the agent has no more tasks.
 func receiveOutput() error {
-	control := make([]byte, syscall.CmsgSpace(4))
-	_, n, _, _, err := syscall.Recvmsg(outputsFD, make([]byte, 1), control, 0)
-	for errors.Is(err, syscall.EINTR) {
-		_, n, _, _, err = syscall.Recvmsg(outputsFD, make([]byte, 1), control, 0)
-	}
+	fd, err := receiveDescriptor(outputsFD)
 	if err != nil {
 		return err
+	}
+	defer syscall.Close(fd)
+	return errors.Join(syscall.SetNonblock(fd, false), unix.Dup2(fd, syscall.Stdout))
+}
+
+// receiveDescriptor receives one file descriptor from a Unix socket.
+func receiveDescriptor(socket int) (int, error) {
+	control := make([]byte, syscall.CmsgSpace(4))
+	_, n, _, _, err := syscall.Recvmsg(socket, make([]byte, 1), control, 0)
+	for errors.Is(err, syscall.EINTR) {
+		_, n, _, _, err = syscall.Recvmsg(socket, make([]byte, 1), control, 0)
+	}
+	if err != nil {
+		return 0, err
 	}
 	messages, err := syscall.ParseSocketControlMessage(control[:n])
 	if err != nil || len(messages) != 1 {
-		return errors.New("the agent sent no output pipe")
+		return 0, errors.New("no file descriptor was sent")
 	}
 	fds, err := syscall.ParseUnixRights(&messages[0])
 	if err != nil {
-		return err
+		return 0, err
 	}
-	defer syscall.Close(fds[0])
-	return errors.Join(syscall.SetNonblock(fds[0], false), unix.Dup2(fds[0], syscall.Stdout))
+	return fds[0], nil
 }

@@ -58,6 +58,8 @@ type Task struct {
 	Terminal bool `json:"terminal,omitempty"`
 	// Background runs the steps at a low priority, and makes them the first to be killed for lack of memory. It excludes Again.
 	Background bool `json:"background,omitempty"`
+	// Outbound, if set, limits where the steps may connect. It excludes Again. A container needs Contained.Confined.
+	Outbound *Outbound `json:"outbound,omitempty"`
 	// Again marks the supervisor as reusable: it may stay alive for another Task after this one. It may also decline this Task; see End.
 	Again bool `json:"again,omitempty"`
 }
@@ -212,6 +214,11 @@ func (s *supervisor) prepare() error {
 	if s.task.Container != nil {
 		var err error
 		if s.client, err = newClient(s.task.Container); err != nil {
+			return err
+		}
+	}
+	if s.task.Outbound != nil {
+		if err := s.task.confine(); err != nil {
 			return err
 		}
 	}

@@ -13,6 +13,10 @@ import (
 
 func forbidNewPrivileges() error { return errors.ErrUnsupported }
 
+func (Task) confine() error { return errors.ErrUnsupported }
+
+func confineContainer() error { return errors.ErrUnsupported }
+
 func becomeSubreaper() error { return nil }
 
 func fork(start func() (int, error)) (int, error) { return start() }

@@ -22,6 +22,7 @@
 //	reject=NAME      exits with 1 before it listens, if that variable begins with "wrong"
 //	copy=FROM:TO     replaces the content of one volume by that of another
 //	declares=FOLDER  its image has this VOLUME
+//	writes-there     changes files in that VOLUME
 //	only-with=NAME   without this variable, only the first word has an effect
 //	only-on=HOST     on other hosts the words above have no effect, and false exits with 0
 //

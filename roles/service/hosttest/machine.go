@@ -125,6 +125,9 @@ func (m *machine) Run(ctx context.Context, c hostprocess.Command) error {
 	}
 	if folder := p.program["declares"]; folder != "" && c.Warn != nil {
 		wire.WarnOfUnkeptVolumes(c.Service, map[string]struct{}{folder: {}}, c.Warn)
+		if p.has("writes-there") {
+			c.Warn(wire.WarnUnkeptChanged, wire.UnkeptChanged)
+		}
 	}
 	_, _ = fmt.Fprintf(c.Output, "%s: started %s\n", strings.Join(c.Argv, " "), p.version)
 	if name := p.program["print"]; name != "" {

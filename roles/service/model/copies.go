@@ -34,6 +34,10 @@ func (s Settings) Counts(service Service) map[string]int {
 	return counts
 }
 
+// IsOffline reports whether the environment may connect only to those that it uses. A copy has its original's data, and
+// with it the addresses and credentials of webhooks and mail servers.
+func (s Settings) IsOffline() bool { return s.CopyOf != "" && !s.Outbound && s.External == nil }
+
 // MayHoldOthersData reports whether the environment is marked as a copy, or has an access rule.
 func (s Settings) MayHoldOthersData() bool { return s.CopyOf != "" || s.Access != nil }
 

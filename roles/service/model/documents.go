@@ -134,6 +134,8 @@ type RolloutRequest struct {
 	Absent  *int   `json:"absent,omitempty"` // how many disconnected hosts may be left out; overrides the environment's policy
 	// SkipBackup lets a rollout run its migration without first taking the backups that Policy.BackupFirst lists.
 	SkipBackup bool `json:"skip_backup,omitempty"`
+	// DiscardUnkept lets a deployment or a restart delete files that have changed in an image's VOLUME.
+	DiscardUnkept bool `json:"discard_unkept,omitempty"`
 	// DropVolumes names the volumes that a deployment may stop using although they have files. The files stay on the hosts.
 	// It is a pointer so that a RolloutRequest stays comparable.
 	DropVolumes *[]string `json:"drop_volumes,omitempty"`
@@ -222,6 +224,8 @@ type HostStatus struct {
 	HealthCommandFailed bool `json:"health_command_failed,omitempty"`
 	// Unkept warns that the image declares a VOLUME that is not persisted. Its files are lost whenever the container is replaced.
 	Unkept string `json:"unkept,omitempty"`
+	// UnkeptChanged is true if files have changed there.
+	UnkeptChanged bool `json:"unkept_changed,omitempty"`
 	// Unknown is set if it cannot be told whether the host is present; see [Host]. The other fields may be outdated.
 	Unknown bool `json:"unknown,omitempty"`
 	// Stopping is set while a connected host is shutting down in an orderly way.

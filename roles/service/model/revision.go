@@ -168,6 +168,9 @@ type Revision struct {
 	// External is set for a database elsewhere. The hosts then run no process.
 	External *External `json:"external,omitempty"`
 
+	// Offline lets the commands connect only to the environments in Uses.
+	Offline bool `json:"offline,omitempty"`
+
 	// ImageDigest is the digest of a registry's image, to which the release is bound. It is not part of ID.
 	ImageDigest string `json:"image_digest,omitempty"`
 

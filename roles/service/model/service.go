@@ -37,7 +37,7 @@ func NewRevision(version string, files []File, s Service, settings Settings) Rev
 	r := Revision{Project: settings.Project(), Version: version, Files: files, Service: s, Listen: settings.Listen, Env: settings.Env}
 	r.Count, r.Limits, r.Pull = settings.Counts(s), settings.Limits, s.Image != "" && !s.hasLayout(files)
 	r.Routed, r.RedirectTo, r.Uses = settings.Listen == "" && settings.Public(), settings.RedirectTo, settings.Uses
-	r.Ignored, r.Service.Ignored = s.Ignored, nil
+	r.Ignored, r.Service.Ignored, r.Offline = s.Ignored, nil, settings.IsOffline()
 	if x := settings.External; x != nil {
 		r.External, r.Service.Secrets = x, x.secrets(s.Secrets)
 		r.Service.Health.Steady = new(Duration)

@@ -45,6 +45,8 @@ type Settings struct {
 	// Background enables the service's workers and scheduled tasks. Setting it to false stops the
 	// schedules at once, and the workers at the next rollout. It defaults to true unless CopyOf is set.
 	Background *bool `json:"background,omitempty"`
+	// Outbound lets a copy connect to other destinations than the environments in Uses, from the next rollout on.
+	Outbound bool `json:"outbound,omitempty"`
 	// External makes the environment a database elsewhere. Once the environment has run, it cannot be removed, and only
 	// SettingsChange.Replicated can add it.
 	External *External `json:"external,omitempty"`

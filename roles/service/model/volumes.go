@@ -82,14 +82,17 @@ func (s Service) unkept(declared map[string]struct{}) (lost []string) {
 	return lost
 }
 
-// LosesData reports whether any of the image's declared VOLUME folders is not persisted by the
-// service. It ignores the usual folders for temporary files, caches and logs.
-func (s Service) LosesData(declared map[string]struct{}) bool {
+// UnkeptData returns those of the image's declared VOLUME folders that the service does not persist. It ignores the
+// usual folders for temporary files, caches and logs.
+func (s Service) UnkeptData(declared map[string]struct{}) []string {
 	scratch := []string{"/tmp", "/run", "/var/tmp", "/var/run", "/var/cache", "/var/log"}
-	return slices.ContainsFunc(s.unkept(declared), func(at string) bool {
-		return !slices.ContainsFunc(scratch, func(folder string) bool { return isBelow(at, folder) })
+	return slices.DeleteFunc(s.unkept(declared), func(at string) bool {
+		return slices.ContainsFunc(scratch, func(folder string) bool { return isBelow(at, folder) })
 	})
 }
+
+// LosesData reports whether UnkeptData returns any folder.
+func (s Service) LosesData(declared map[string]struct{}) bool { return len(s.UnkeptData(declared)) > 0 }
 
 // UnkeptVolumes returns a warning if a container image declares a VOLUME for which the service has no volume, and otherwise "".
 func (s Service) UnkeptVolumes(declared map[string]struct{}) string {

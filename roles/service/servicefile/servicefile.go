@@ -187,7 +187,8 @@ func loosenService(name string, v *ron.Value) error {
 		if text { // This is the shorthand `health: /up`.
 			v.Kind, v.Fields = ron.Map, []ron.Field{yamlfile.Field("http", *v)}
 		}
-	case "keep_alive", "single_page", "front_page", "request_log", "compress", "init", "home", "stop", "background", "size_varies", "drill":
+	case "keep_alive", "single_page", "front_page", "request_log", "compress", "init", "home", "stop", "background",
+		"size_varies", "drill", "outbound":
 		yamlfile.AsBool(v)
 	case "listen":
 		if yamlfile.WholeNumber.MatchString(v.Text) {

@@ -63,7 +63,12 @@ func TestContainerServicesFollowDockerSemantics(t *testing.T) {
 
 		t.Log("the keeper is killed while it fills a volume")
 		const kept = "volumes: {storage: /storage}\nargs: [kept]\n"
-		m.rollout("deploy", release("2", kept))
+		m.await("the host has seen the new files", func() bool {
+			return strings.Contains(m.run("env", "status", production, "-o", "json"), "unkept_changed")
+		})
+		refusal, said := m.try("env", "deploy", production, release("2", kept))
+		require.Equal(t, 5, refusal, said)
+		m.rollout("deploy", "2", "--yes")
 		partial := filepath.Join(dir, "volumes/.storage.filling")
 		m.await("the filling has begun", func() bool { _, err := os.Stat(partial); return err == nil })
 		require.NoError(t, h.Keeper.Kill())
@@ -72,7 +77,7 @@ func TestContainerServicesFollowDockerSemantics(t *testing.T) {
 		_ = os.WriteFile(filepath.Join(partial, "starts"), []byte("from th"), 0o644)
 		require.NoError(t, h.Keeper.Start())
 		m.await("the rollout has been reverted", func() bool { return m.holds(`SELECT finished_at IS NOT NULL FROM forge.rollouts WHERE version = '2'`) })
-		require.Empty(t, m.rollout("deploy", "2", "--wait").Receipt.Warning)
+		require.Empty(t, m.rollout("deploy", "2", "--wait", "--yes").Receipt.Warning)
 		require.Equal(t, "from the image\nkept 2\n", m.page("/starts"))
 		require.Equal(t, "1234 700\n", m.run("env", "exec", production, "--", "stat", "-c", "%u %a", "/storage/private"))
 

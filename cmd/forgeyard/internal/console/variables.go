@@ -193,7 +193,7 @@ func (f variableForm) offerChoices(refused string) {
 		f.warnOfUnkept(e)
 	}
 	if unkeptLoss(e) != "" || refused == model.ErrUnkept.Code || f.discard {
-		f.Choices = append(f.Choices, choice{Name: "discard", Label: "Delete the files in the VOLUME that is not kept", Required: true, Checked: f.discard})
+		f.Choices = append(f.Choices, discardChoice(f.discard))
 	}
 	rolling := e.Latest != nil && !e.Latest.State.Final()
 	watched := slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return h.Watching })

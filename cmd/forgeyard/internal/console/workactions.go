@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
@@ -254,7 +255,7 @@ func rollBackChannel(v *visit, q *question, confirmed bool) *access.Problem {
 func rollOut(what service.Action) action {
 	return func(v *visit, q *question, confirmed bool) *access.Problem {
 		ctx, api, name := v.request.Context(), v.console.api, q.Fields.Get("environment")
-		in := service.RolloutRequest{Version: q.Fields.Get("version")}
+		in := service.RolloutRequest{Version: q.Fields.Get("version"), DiscardUnkept: q.Fields.Has("discard")}
 		q.Back = pagePath("environments", name)
 		var plan service.Plan
 		var err error
@@ -293,7 +294,7 @@ func rollOut(what service.Action) action {
 			q.Warning = []string{"Left out, because they are away: " + strings.Join(plan.Absent, ", ")}
 		}
 		if e := readAllowed(v, with(api.Environment, name)); e.Live != nil && e.Live.Revision != plan.Revision {
-			q.warnOfUnkept(e)
+			q.askAboutUnkept(e)
 		}
 		project, _, _ := strings.Cut(name, "/")
 		for _, o := range failuresOf(v.wholeRelease(project, plan.Version)) {
@@ -320,7 +321,8 @@ func restartOrStop(what service.Action) action {
 			return problem
 		}
 		if confirmed {
-			_, err := v.console.api.RequestRollout(ctx, q.key(), name, what, service.RolloutRequest{})
+			in := service.RolloutRequest{DiscardUnkept: q.Fields.Has("discard")}
+			_, err := v.console.api.RequestRollout(ctx, q.key(), name, what, in)
 			return problemOf(err)
 		}
 		hosts, live := count(len(e.Hosts), "host"), v.versionName(name, e.Live.Version)
@@ -340,9 +342,22 @@ func restartOrStop(what service.Action) action {
 		if e.Changed {
 			q.Warning = []string{"A restart does not apply the changed settings. A deployment does."}
 		}
-		q.warnOfUnkept(e)
+		q.askAboutUnkept(e)
 		return nil
 	}
+}
+
+// askAboutUnkept warns of the files in an image's VOLUME, and needs a tick if they have changed.
+func (q *question) askAboutUnkept(e service.Environment) {
+	q.warnOfUnkept(e)
+	if slices.ContainsFunc(e.Hosts, func(h service.HostStatus) bool { return h.UnkeptChanged }) {
+		q.Choices = append(q.Choices, discardChoice(false))
+	}
+}
+
+func discardChoice(checked bool) choice {
+	const label = "Delete the files in the VOLUME that is not kept"
+	return choice{Name: "discard", Label: label, Required: true, Checked: checked}
 }
 
 func (q *question) warnOfUnkept(e service.Environment) {

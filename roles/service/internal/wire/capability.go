@@ -27,8 +27,11 @@ var floor = []Capability{
 	"followed-redirects", "prepared-restores", "external-databases", "routes", "single-page-except",
 }
 
+// CanConfine means that a keeper enforces model.Revision.Offline.
+const CanConfine Capability = "offline-copies"
+
 // feature13 lists the capabilities that feature version 13 added.
-var feature13 = []Capability{}
+var feature13 = []Capability{CanConfine}
 
 // Capabilities lists the features that the keeper in this binary supports.
 func Capabilities() []Capability { return slices.Concat(floor, feature13) }
@@ -46,7 +49,12 @@ func (c Capability) Feature() fsm.FeatureVersion {
 }
 
 // Needs lists what a keeper must be able to do, beyond the floor, to run a revision.
-func Needs(model.Revision) []Capability { return nil }
+func Needs(r model.Revision) (needs []Capability) {
+	if r.Offline {
+		needs = append(needs, CanConfine)
+	}
+	return needs
+}
 
 // Missing returns the capabilities that are needed but not listed in `has`.
 func Missing(has []string, needs ...Capability) (missing []string) {

@@ -30,6 +30,8 @@ const (
 	WarnUnwritable   WarningCode = "unwritable-volume"
 	WarnUnconverted  WarningCode = "unconverted-files"
 	WarnUnkeptVolume WarningCode = "unkept-volume"
+	// WarnUnkeptChanged means that files have changed in a folder that WarnUnkeptVolume names.
+	WarnUnkeptChanged WarningCode = "unkept-changed"
 	// WarnUnkeptScratch means that some of the image's VOLUME folders are not persisted, and that they hold only temporary files.
 	WarnUnkeptScratch WarningCode = "unkept-scratch"
 	WarnForcedStop    WarningCode = "forced-stop"
@@ -45,6 +47,9 @@ const (
 	SharedUser = "it runs with the same user id"
 	FewUsers   = "the host is running out of user ids for environments"
 )
+
+// UnkeptChanged is the text of WarnUnkeptChanged.
+const UnkeptChanged = "its containers may hold new files there, so a deployment needs --yes"
 
 // WarnOfUnkeptVolumes calls warn if a container image declares a VOLUME for which the service has no volume.
 func WarnOfUnkeptVolumes(s model.Service, declared map[string]struct{}, warn func(WarningCode, string)) {

@@ -47,12 +47,7 @@ func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.Ro
 		if c.Flags().Changed("absent") {
 			in.Absent = &absent
 		}
-		if err := a.confirmRollout(c.Context(), name, action, in.Version, yes); err != nil {
-			return err
-		}
-		r, err := shell.Call(c.Context(), a.App, func(c *client.Client, ctx context.Context) (model.Rollout, error) {
-			return c.RequestRollout(ctx, key, name, action, *in)
-		})
+		r, err := (&consent{a, yes}).requestRollout(c.Context(), key, name, action, *in)
 		if err != nil {
 			return err
 		}

@@ -3,12 +3,9 @@
 package servicecmd
 
 import (
-	"context"
-
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -16,12 +13,7 @@ import (
 // the rollout only in human-readable output, so that it cannot corrupt the calling command's JSON.
 func Restart(invocation *shell.App, c *cobra.Command, environment string) error {
 	a := &app{invocation}
-	if err := a.confirmRollout(c.Context(), environment, model.Restart, "", false); err != nil {
-		return err
-	}
-	r, err := shell.Call(c.Context(), a.App, func(c *client.Client, ctx context.Context) (model.Rollout, error) {
-		return c.RequestRollout(ctx, "", environment, model.Restart, model.RolloutRequest{})
-	})
+	r, err := (&consent{app: a}).requestRollout(c.Context(), "", environment, model.Restart, model.RolloutRequest{})
 	if err != nil {
 		return err
 	}

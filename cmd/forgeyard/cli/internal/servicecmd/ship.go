@@ -68,8 +68,10 @@ func (a *app) shipCommand() *cobra.Command {
 
 func (a *app) ship(c *cobra.Command, flags *shipFlags) error {
 	shipper := ship.Shipper{
-		API:       a.App,
-		User:      &shipUser{app: a, command: c, yes: flags.yes, migration: migrationLog{view: &rolloutView{app: a}}},
+		API: a.App,
+		User: &shipUser{
+			consent: consent{a, flags.yes}, command: c, migration: migrationLog{view: &rolloutView{app: a}},
+		},
 		Out:       a.output(),
 		Uploads:   releasefiles.OutputOf(a.App),
 		SkipSites: a.Transport != nil,
@@ -95,17 +97,9 @@ func (a *app) printRelease(environment string, r release.Release) error {
 
 // shipUser implements ship.User with the command's terminal.
 type shipUser struct {
-	*app
+	consent
 	command   *cobra.Command
-	yes       bool
 	migration migrationLog
-}
-
-func (u *shipUser) ConfirmLoss(ctx context.Context, loss string, strict bool) error {
-	if strict {
-		return u.Confirm(ctx, u.yes, loss, discardQuestion)
-	}
-	return u.askOrWarn(ctx, loss, u.yes)
 }
 
 func (u *shipUser) ShowMigration(ctx context.Context, r model.Rollout) { u.migration.show(ctx, r) }

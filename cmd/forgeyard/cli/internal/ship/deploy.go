@@ -17,8 +17,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// confirmLoss asks before new containers replace ones that have files outside their volumes. If the image is kept,
-// even a script must agree, because users do that to add a missing volume, and expect the files to move into it.
+// confirmLoss asks before new containers replace ones that have files outside their volumes. Even a script must agree
+// if those have changed, or if the image is kept. Users do that to add a missing volume, and expect the files to move
+// into it.
 func confirmLoss(ctx context.Context, user User, p plan, version string) error {
 	e := *p.existing
 	loss := envops.UnkeptLoss(e)
@@ -26,11 +27,11 @@ func confirmLoss(ctx context.Context, user User, p plan, version string) error {
 	if loss == "" || unchanged {
 		return nil
 	}
-	return user.ConfirmLoss(ctx, loss, p.KeepImage)
+	return user.ConfirmLoss(ctx, loss, p.KeepImage || envops.HasChangedUnkept(e))
 }
 
 // deploy returns the rollout of a release. It requests a new one unless an existing one can be joined.
-func deploy(ctx context.Context, f fleet, request Request, r Release) (model.Rollout, error) {
+func deploy(ctx context.Context, f fleet, user User, request Request, r Release) (model.Rollout, error) {
 	var e model.Environment
 	var history []model.Rollout
 	// The history is read first. A rollout that goes live between the two reads then appears in at least one of them.
@@ -55,9 +56,11 @@ func deploy(ctx context.Context, f fleet, request Request, r Release) (model.Rol
 		previous = history[0].ID
 	}
 	key := requestKey(f.environment, r.Version, previous)
-	return retrying(ctx, f, func(ctx context.Context) (model.Rollout, error) {
-		return shell.Call(ctx, f.API, func(c *client.Client, ctx context.Context) (model.Rollout, error) {
-			return c.RequestRollout(ctx, key, f.environment, model.Deploy, in)
+	return envops.RequestWithConsent(ctx, user, in, func(in model.RolloutRequest) (model.Rollout, error) {
+		return retrying(ctx, f, func(ctx context.Context) (model.Rollout, error) {
+			return shell.Call(ctx, f.API, func(c *client.Client, ctx context.Context) (model.Rollout, error) {
+				return c.RequestRollout(ctx, key, f.environment, model.Deploy, in)
+			})
 		})
 	})
 }

@@ -46,7 +46,7 @@ func steps(f fleet, user User, p plan, result *Result) []operation.Step {
 		if channel := followedChannel(settings); channel != "" {
 			rollout, err = promote(ctx, f, user, p.Request, result.Release, channel)
 		} else {
-			rollout, err = deploy(ctx, f, p.Request, result.Release)
+			rollout, err = deploy(ctx, f, user, p.Request, result.Release)
 		}
 		return err
 	})
@@ -100,9 +100,7 @@ type Shipper struct {
 
 // User is the person or the CI job that ships.
 type User interface {
-	// ConfirmLoss returns an error unless the described files may be deleted. Where nobody can be asked, it refuses
-	// if strict is true, and otherwise only warns.
-	ConfirmLoss(ctx context.Context, loss string, strict bool) error
+	envops.LossConfirmer
 	// ShowMigration shows the new output of a rollout's migration.
 	ShowMigration(ctx context.Context, r model.Rollout)
 	// Watch follows a rollout to the end of its watch period, as `env deploy --wait-for-watch` does. It returns an

@@ -46,6 +46,7 @@ func (p place) hostStatuses(in *record.Rollout) []model.HostStatus {
 			s.Exited, s.Remains, s.Current = r.Exited, r.Remains, r.Remains == ""
 		}
 		s.Unkept, _ = r.WarningOf(wire.WarnUnkeptVolume)
+		_, s.UnkeptChanged = r.WarningOf(wire.WarnUnkeptChanged)
 		s.Disk = model.FullestDisk(withoutContents(h.DisksOf(p.Name)))
 		s.Usage = h.Usage.Only(func(environment string) bool { return environment == p.Name })
 		if member && h.Present {
@@ -109,7 +110,7 @@ func (p place) document() model.Environment {
 			live.Revision.Routed != (p.Settings.Listen == "" && p.Settings.Public()) ||
 			!maps.Equal(live.Revision.Count, p.Settings.Counts(live.Revision.Service)) || !maps.Equal(live.Revision.Limits, p.Settings.Limits) ||
 			live.Revision.RedirectTo != p.Settings.RedirectTo || !maps.Equal(live.Revision.Uses, p.Settings.Uses) ||
-			!sameLabels(live.Selector, p.Settings.Hosts))
+			!sameLabels(live.Selector, p.Settings.Hosts) || live.Revision.Offline != p.Settings.IsOffline())
 	}
 	if latest != nil && latest != p.Live && latest.Ordinal > p.Since {
 		doc.Latest = new(latest.Document())

@@ -21,6 +21,10 @@ SELECT coalesce(min(app.name), '') FROM forge.environments app, forge.environmen
 // refuseExposure refuses to start a revision on the data of another environment, unless the target is a copy or has an
 // access rule. A database without a public port needs neither, as long as each environment that uses it has one.
 func (a API) refuseExposure(ctx context.Context, p place, revision model.Revision, source string) error {
+	if source != p.Name && p.Settings.IsOffline() && !revision.Offline && !revision.Service.IsDatabase() {
+		return model.ErrExposed.Because("the version that %s would start can still connect to other machines", p.Name).
+			Hinted("nothing was changed; add --version %s, which takes the present settings", revision.Version)
+	}
 	if source == p.Name || p.Settings.MayHoldOthersData() {
 		return nil
 	}

@@ -118,6 +118,9 @@ func (a API) tryToStore(r *http.Request, build builder, in model.RolloutRequest,
 	if refusal := p.CheckHiddenSecrets(request.Overlay); refusal != nil {
 		return "", refusal
 	}
+	if loss := p.UnkeptLoss(request); loss != "" && !in.DiscardUnkept {
+		return "", model.ErrUnkept.Because("%s", loss)
+	}
 	request.ID, request.By, request.Key, request.Summary = ulid.Make().String(), caller(r), key, summary
 	request.Policy.Absent = *cmp.Or(in.Absent, &request.Policy.Absent)
 	if in.SkipBackup {

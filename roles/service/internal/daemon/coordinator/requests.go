@@ -121,6 +121,9 @@ func (r *run) followRequest(ctx context.Context, g cluster.RoleGuard, e *record.
 		request.Refusal = fmt.Sprintf("%s was reverted before; %s", bad, again)
 	case bad != "":
 		request.Refusal = fmt.Sprintf("%s is the same commit as %s, which was rolled back; %s", e.Published, bad, e.AfterRollback())
+	case e.UnkeptLoss(request) != "":
+		request.Refusal = fmt.Sprintf("%s; to go on without them: forgeyard env deploy %s %s --yes",
+			e.UnkeptLoss(request), e.Name, e.Published)
 	}
 	return request, nil
 }

@@ -3,6 +3,7 @@
 package machine
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"path"
@@ -62,6 +63,17 @@ func (m *Machine) diagnose(c process.Command, user account, name string) (explai
 	}
 }
 
+// warnOfUnwatchedFiles assumes that an adopted container has changed files, unless its first process looks at them.
+func (m *Machine) warnOfUnwatchedFiles(ctx context.Context, c process.Command, name string) {
+	report := supervisor.ReadContainedReport(m.containers.folder(name, reportFile))
+	if c.Warn == nil || c.Image == nil || report.Unkept != "" {
+		return
+	}
+	if image, err := m.describe(ctx, *c.Image); err == nil && c.Service.LosesData(image.Config.Volumes) {
+		c.Warn(wire.WarnUnkeptChanged, wire.UnkeptChanged)
+	}
+}
+
 // update compares a container's status report with the previous one. It logs or warns about new events, such as an out-of-memory kill.
 func (d *diagnosis) update(next supervisor.ContainedReport) {
 	c, last := d.command, d.report
@@ -76,6 +88,9 @@ func (d *diagnosis) update(next supervisor.ContainedReport) {
 		} else if c.Note != nil {
 			c.Note(text)
 		}
+	}
+	if next.Unkept == supervisor.UnkeptChanged && last.Unkept != next.Unkept && c.Warn != nil {
+		c.Warn(wire.WarnUnkeptChanged, wire.UnkeptChanged)
 	}
 	if text := d.unwritableVolume(); last.Unwritable == nil && text != "" && c.Warn != nil {
 		c.Warn(wire.WarnUnwritable, text)

@@ -115,6 +115,7 @@ func (m *Machine) adopt(ctx context.Context, c process.Command, user account, s 
 	if s.Container == "" {
 		return m.follow(ctx, c, s, s.process())
 	}
+	m.warnOfUnwatchedFiles(ctx, c, s.Container)
 	explain := m.diagnose(c, user, s.Container)
 	err := explain(m.follow(ctx, c, s, s.process()))
 	r, failed := m.containers.runtime()

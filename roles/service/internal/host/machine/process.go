@@ -134,6 +134,10 @@ func (m *Machine) start(ctx context.Context, c process.Command, owner account, c
 		Dir: c.Dir, Guard: m.guard(), Deadline: math.MaxInt64, User: owner.credential, SignalMain: c.Service.Signal == model.SignalMain,
 		Background: c.Folder.IsScratch() && c.Image == nil,
 	}
+	if c.Offline {
+		const advice = "a copy reaches only what it uses, unless its file has outbound: true"
+		task.Outbound = &supervisor.Outbound{Allowed: c.Reachable, Advice: advice}
+	}
 	if c.Image != nil {
 		finish, failed := m.contain(ctx, c, owner, copying, &task)
 		if failed != nil {

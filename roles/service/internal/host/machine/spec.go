@@ -74,7 +74,10 @@ func addCommand(spec *container.Spec, c process.Command, image v1.ImageConfig) (
 		spec.Publish = []container.Port{{Outside: c.Publish, Inside: cmp.Or(c.ImagePort, c.Publish)}}
 	}
 	spec.Memory, spec.CPUs = c.Limits.Memory.Bytes(), c.Limits.CPUs.Count()
-	spec.Hosts = c.Hosts
+	spec.Hosts, inside.Confined = c.Hosts, c.Offline
+	if c.Purpose == process.Run {
+		inside.Unkept = c.Service.UnkeptData(image.Volumes)
+	}
 	spec.Isolated, inside.Background = c.Folder.IsScratch(), c.Folder.IsScratch()
 	spec.Interactive, spec.Terminal = c.Attached != nil, c.Attached != nil && c.Attached.Terminal != nil
 	return inside, nil

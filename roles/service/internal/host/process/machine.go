@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/netip"
 	"path/filepath"
 	"time"
 
@@ -79,6 +80,11 @@ type Command struct {
 	// description of what blocks the connection, or "" if nothing does. Blocked is never called after Run returns.
 	Uses    map[string]string
 	Blocked func(problem string, uses bool) // uses is false if only other destinations are blocked.
+
+	// Offline lets the command connect only to its own machine or container, and to Reachable. There the address
+	// 0.0.0.0 stands for every host.
+	Offline   bool
+	Reachable []netip.AddrPort
 
 	// UsedEnvironments lists the environments that the revision depends on. They must be stopped only after this command has stopped.
 	UsedEnvironments []string

@@ -93,6 +93,9 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 		}
 		return r.Machine.Run(ctx, c)
 	}
+	if rev.Offline {
+		c.Offline, c.Reachable = true, reachable(rev, privateIP, env)
+	}
 	if c.Disposable {
 		c.Grace = 0
 		return r.Machine.Run(ctx, c)

@@ -206,6 +206,7 @@ func (s *Set) ReportWorkers(r *wire.Report, serving *Unit, target *wire.Instance
 			countRestarts(w)
 			r.Restarts += w.Restarts()
 			r.Problem = cmp.Or(r.Problem, w.Problem())
+			reportUnkept(r, w)
 			if blocked == "" || w.status.CutOff && !cutOff {
 				blocked, cutOff = w.status.Blocked, w.status.CutOff
 			}
@@ -230,4 +231,14 @@ func (s *Set) ReportWorkers(r *wire.Report, serving *Unit, target *wire.Instance
 		}
 	}
 	r.Processes = strings.Join(counts, ", ")
+}
+
+// reportUnkept adds a worker's warnings about files that end with its container, unless the report has them.
+func reportUnkept(r *wire.Report, worker *Unit) {
+	for _, w := range worker.status.Warnings {
+		_, has := r.WarningOf(w.Code)
+		if !has && (w.Code == wire.WarnUnkeptVolume || w.Code == wire.WarnUnkeptChanged) {
+			r.Add(w)
+		}
+	}
 }
