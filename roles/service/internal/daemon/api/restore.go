@@ -209,6 +209,7 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 		t.BacksUp = t.BacksUp && p.backsUpOn(t.To)
 		t.SavesDiscarded = t.BacksUp
 	}
+	t.OldHomeIsOff = t.OldHomeIsOff || p.homeIsRemoved()
 	confirmed := t
 	confirmed.OldHomeIsOff = true
 	if obstacle := p.RestoreObstacle(p.Environment, confirmed, request.Selector, wire.Needs(revision)); obstacle != "" {
@@ -261,6 +262,12 @@ func (p place) chooseTarget(named string, labels []string) (string, error) {
 	return target, nil
 }
 
+// homeIsRemoved reports whether an operator has removed the home from the fleet, and so declared that it is gone.
+func (p place) homeIsRemoved() bool {
+	h := p.Host(p.Home.Host)
+	return p.HasHome() && !h.Present && h.LastSeen == nil
+}
+
 // requireOldHomeOff refuses to change the home host while the old home is disconnected, unless the caller has confirmed that the old home is powered off.
 func (p place) requireOldHomeOff(to string, confirmed bool) error {
 	if old := p.Home.Host; p.Waits(to) && !p.Host(old).Present && !confirmed {
@@ -291,7 +298,7 @@ func (a API) setHome(w http.ResponseWriter, r *http.Request) (int, model.Environ
 	if err := a.mayChangeHome(p); err != nil {
 		return 0, model.Environment{}, err
 	}
-	if err := p.requireOldHomeOff(in.Host, in.OldHomeIsOff); err != nil {
+	if err := p.requireOldHomeOff(in.Host, in.OldHomeIsOff || p.homeIsRemoved()); err != nil {
 		return 0, model.Environment{}, err
 	}
 	access.Describe(r.Context(), "environment/"+p.Name, fmt.Sprintf("from %s to %s", cmp.Or(p.Home.Host, "no host"), in.Host))
