@@ -188,7 +188,7 @@ func (a *app) spec(c *cobra.Command, f runFlags, given []string) (spec model.Run
 
 // complete applies the flags that concern the whole run, and validates the result.
 func (a *app) complete(c *cobra.Command, spec *model.RunSpec, f runFlags) error {
-	if f.source == "" && (f.gitignore || len(f.exclude) > 0) {
+	if f.source == "" && (c.Flags().Changed("gitignore") || len(f.exclude) > 0) {
 		return shell.Usagef("add --source DIRECTORY", "--exclude and --gitignore filter a source, and none is given")
 	}
 	if c.Flags().Changed("job-timeout") && f.limit == 0 {
