@@ -89,7 +89,9 @@ func (f *Filter) askGit(ctx context.Context, below string) error {
 	dir := filepath.Join(f.dir, below)
 	names, err := ignoredIn(ctx, dir)
 	// Outside a repository, or in a directory that the repository ignores entirely, apply only the directory's own .gitignore files.
-	if (err != nil && !f.has(below, ".git") || slices.Contains(names, "./")) && (f.gitignore || f.has(below, ".gitignore")) {
+	// So does a repository that git cannot read, unless it has a .gitignore, to which its index may hold exceptions.
+	needsIndex := f.has(below, ".git") && f.has(below, ".gitignore")
+	if (err != nil && !needsIndex || slices.Contains(names, "./")) && (f.gitignore || f.has(below, ".gitignore")) {
 		names, err = ignoredWithoutRepository(ctx, dir)
 	}
 	if errors.Is(err, exec.ErrNotFound) && !f.has(below, ".git") && !f.has(below, ".gitignore") {
