@@ -67,6 +67,7 @@ const (
 	UndoRestoresUnusedData  Name = "undo-restores-unused-data"  // an undo restores a database that is not under uses
 	CancelHidesLoss         Name = "cancel-hides-loss"          // a cancel after the switch reports no discarded data
 	UndoClosesBeforeCheck   Name = "undo-closes-before-check"   // the site closes before an undo has prepared
+	UndoLetsWorkerRun       Name = "undo-lets-worker-run"       // a worker writes while an undo prepares
 )
 
 // Names lists all the bugs that tests can inject on purpose.
@@ -84,6 +85,6 @@ func Names() []Name {
 		TimersNeverGrow, HungVoterCounts,
 		RestoreContinuesOlderSnapshot, RecoverySkipsMigration, UndoTakesPreviousSnapshot, UndoneImageShipsAgain, VolumeDroppedByOmission,
 		SwitchIgnoresOIDs, SwitchIgnoresGeneration, DrillLoadsAsSuperuser,
-		UndoProbesWithoutDomain, UndoRestoresUnusedData, CancelHidesLoss, UndoClosesBeforeCheck,
+		UndoProbesWithoutDomain, UndoRestoresUnusedData, CancelHidesLoss, UndoClosesBeforeCheck, UndoLetsWorkerRun,
 	}
 }

@@ -159,6 +159,10 @@ func Catalog() []Case {
 		{mutant.UndoRestoresUnusedData, "an undo of staging discards production's orders", badDays},
 		{mutant.CancelHidesLoss, "a cancelled undo has discarded orders, and does not say so", badDays},
 		{mutant.UndoClosesBeforeCheck, "an undo that cannot succeed closes the site", badDays},
+		{
+			mutant.UndoLetsWorkerRun, "a worker finishes jobs whose results an undo then discards",
+			Test{"testkit/suites/services", "^TestNoApplicationWritesWhatAnUndoOrARestoreDiscards$"},
+		},
 	}
 }
 

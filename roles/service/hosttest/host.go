@@ -270,6 +270,14 @@ func (h *Host) Visit(url string) (status int, version string) {
 	return h.get(string(routes.HTTPPort), url)
 }
 
+// Post is like Visit, but sends a request that writes. It returns status 0 if the port is closed.
+func (h *Host) Post(url string) (status int) {
+	if w := h.Send(string(routes.HTTPPort), httptest.NewRequest(http.MethodPost, url, nil)); w != nil {
+		return w.Code
+	}
+	return 0
+}
+
 // CheckReadiness does what a balancer's check does. It returns status 0 if the port is closed.
 func (h *Host) CheckReadiness() (status int) {
 	status, _ = h.Visit(model.ReadyPath)

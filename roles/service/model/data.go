@@ -71,6 +71,10 @@ type Snapshot struct {
 	// DiscardedBy names the restore that has replaced the data in this snapshot. Such a snapshot is restored only if
 	// it is named.
 	DiscardedBy string `json:"discarded_by,omitempty"`
+	// RequestedAt and StoredAt enclose the backup by the clock of the fleet's database, while Time is the host's.
+	// Only a list has them, and only for the backups whose end this fleet has recorded.
+	RequestedAt time.Time `json:"requested_at,omitzero"`
+	StoredAt    time.Time `json:"stored_at,omitzero"`
 }
 
 // SnapshotList lists the snapshots that the repository held after an environment's last backup, newest first.
@@ -93,6 +97,8 @@ type RestoreRequest struct {
 	// TakeOver makes a database elsewhere this fleet's, although it has another id or sessions from elsewhere. It
 	// implies IfEmpty.
 	TakeOver bool `json:"take_over,omitempty"`
+	// Absent is how many hosts of each application on the data may be absent, if that is more than its rollout.absent.
+	Absent int `json:"absent,omitempty"`
 }
 
 var snapshotID = lazyregexp.New(`^([0-9a-f]{8,64}|latest)?$`)
@@ -101,6 +107,9 @@ var snapshotID = lazyregexp.New(`^([0-9a-f]{8,64}|latest)?$`)
 func (r RestoreRequest) Validate() error {
 	if !snapshotID.MatchString(r.Snapshot) {
 		return ErrInvalid.Because("%.80q is not the id of a snapshot", r.Snapshot).Hinted("list them with: forgeyard env backup ENV --list")
+	}
+	if r.Absent < 0 {
+		return ErrInvalid.Because("the field `absent` must be 0 or more")
 	}
 	if r.From != "" {
 		return CheckName(r.From)

@@ -117,7 +117,7 @@ const (
 	Copy     Phase = "copy"     // the host that holds the data backs up its volumes while it keeps serving
 	Handover Phase = "handover" // In Handover the old host stops the service. For a move, it then backs up the changes made since the Copy phase.
 	Fetch    Phase = "fetch"    // the new host downloads the snapshot into a folder next to its volumes
-	Hold     Phase = "hold"     // the restore of an undo waits for the application to stop
+	Hold     Phase = "hold"     // a restore waits for the applications on its data to stop
 )
 
 // PhaseStart records when a phase began.
@@ -178,6 +178,8 @@ type Rollout struct {
 	// Disputed is true if a restore was refused because its database elsewhere may be another fleet's, or not the one
 	// that an application uses.
 	Disputed bool `json:"disputed,omitempty"`
+	// Closes lists the other environments that a restore closes to writes, and stops for its switch.
+	Closes []string `json:"closes,omitempty"`
 	// SnapshotTime is when the snapshot of a restore was taken.
 	SnapshotTime time.Time `json:"snapshot_time,omitzero"`
 	// Backups lists the backups that the rollout took before its migration. For a rollback, it lists those taken
@@ -335,6 +337,9 @@ type Environment struct {
 	PasswordMissing bool `json:"password_missing,omitempty"`
 	// Undoing is the version to which an unfinished undo returns.
 	Undoing string `json:"undoing,omitempty"`
+	// AwaitsData is true while the environment takes no writes, or is stopped, because an undo or a restore replaces
+	// data that it uses. It opens again by itself.
+	AwaitsData bool `json:"awaits_data,omitempty"`
 	// LostUndo is the version to which an undo was returning when the fleet was backed up. After a recovery or a move
 	// from that backup, the undo does not go on.
 	LostUndo string `json:"lost_undo,omitempty"`

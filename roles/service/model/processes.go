@@ -96,6 +96,23 @@ func (r Revision) On(h Host) Revision {
 	return r
 }
 
+// WithoutWorkers returns the revision with no copy of any process but the web process.
+func (r Revision) WithoutWorkers() Revision {
+	r.Service.Processes = maps.Clone(r.Service.Processes)
+	for name, p := range r.Service.Processes {
+		if name != Web {
+			p.Count = new(0)
+			r.Service.Processes[name] = p
+		}
+	}
+	return r
+}
+
+// ServesPages reports whether the proxy answers HTTP requests for the revision, from a process or from static files.
+func (r Revision) ServesPages() bool {
+	return (r.Kind() == HTTP || len(r.Service.Static) > 0) && r.Service.Protocol != ProtocolTCP
+}
+
 // withProcesses returns s with defaults filled in, and with the environment's process counts and limits applied. It also copies the
 // settings of the "web" process into the top-level fields of s, so that they are in the same place as in a single-process service.
 func (s Service) withProcesses(settings Settings) Service {

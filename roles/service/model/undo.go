@@ -52,16 +52,66 @@ type UndoPlan struct {
 	Absent []string `json:"absent,omitempty"`
 	// Discarded says where the data is that the undo has replaced.
 	Discarded []Discarded `json:"discarded,omitempty"`
+
+	// Migrates is true if the restored data lacks the migration of Version, so that the undo runs it.
+	Migrates bool `json:"migrates,omitempty"`
+	// Scheduled lists the environments that have no snapshot from just before the migration. Their entry in Backups is
+	// the last earlier one.
+	Scheduled []string `json:"scheduled,omitempty"`
+	// SQLite lists the restored environments with SQLite databases. They keep the files that were added since.
+	SQLite []string `json:"sqlite,omitempty"`
+	// Returns lists those of Others that cannot start again as they are.
+	Returns []Return `json:"returns,omitempty"`
+}
+
+// Return says how another application on the same data starts again after an undo.
+type Return struct {
+	Environment string `json:"environment"`
+	Version     string `json:"version"`
+	Migrates    bool   `json:"migrates,omitempty"` // whether the migration of Version runs again
+}
+
+// Subject names what loses its newer writes when the undo restores a backup.
+func (p UndoPlan) Subject(b MigrationBackup) string {
+	if slices.Contains(p.SQLite, b.Environment) {
+		return "the SQLite databases of " + b.Environment
+	}
+	return b.Environment
+}
+
+func (p UndoPlan) describe(b MigrationBackup) string {
+	since := b.At.UTC().Format(time.RFC3339)
+	effect := fmt.Sprintf("discards every write to %s since %s (snapshot %s)", b.Environment, since, b.Snapshot)
+	if slices.Contains(p.SQLite, b.Environment) {
+		effect = fmt.Sprintf("sets %s back to %s (snapshot %s), and keeps the files that were added since",
+			p.Subject(b), since, b.Snapshot)
+	}
+	if slices.Contains(p.Scheduled, b.Environment) {
+		effect += "; that is the last earlier snapshot, because there is none from just before the migration"
+	}
+	return effect
 }
 
 // Effects describes what the plan does, one sentence for each effect.
 func (p UndoPlan) Effects() []string {
 	effects := []string{fmt.Sprintf("takes back the migration of %s, and runs %s in %s", strings.Join(p.Undoes, " and "), p.Version, p.Environment)}
 	for _, b := range p.Backups {
-		effects = append(effects, fmt.Sprintf("discards every write to %s since %s (snapshot %s)", b.Environment, b.At.UTC().Format(time.RFC3339), b.Snapshot))
+		effects = append(effects, p.describe(b))
+	}
+	if p.Migrates {
+		effects = append(effects, "runs the migration of "+p.Version+" again, because that data lacks it")
 	}
 	if len(p.Others) > 0 {
-		effects = append(effects, "also discards the writes of "+strings.Join(p.Others, " and ")+" to that data")
+		effects = append(effects, "also discards the writes of "+strings.Join(p.Others, " and ")+
+			" to that data, and stops every application on it for the switch")
+	}
+	for _, r := range p.Returns {
+		if r.Migrates {
+			effects = append(effects, fmt.Sprintf("runs the migration of %s in %s again", r.Version, r.Environment))
+		} else {
+			effects = append(effects,
+				fmt.Sprintf("takes %s back to %s, which fits that data", r.Environment, r.Version))
+		}
 	}
 	if len(p.Kept) > 0 {
 		effects = append(effects, "leaves "+strings.Join(p.Kept, " and ")+
@@ -90,11 +140,11 @@ func (p UndoPlan) Order() string {
 
 func (p UndoPlan) order() string {
 	if len(p.LoadsLate) > 0 {
-		return "the site serves during the download, and is closed while " + strings.Join(p.LoadsLate, " and ") +
-			" loads its dump; the writes until it closes are discarded too"
+		return "the site refuses writes at once, shows its pages during the download, and is closed while " +
+			strings.Join(p.LoadsLate, " and ") + " loads its dump"
 	}
-	return "the site serves while the old data is prepared, and closes only for the switch; " +
-		"the writes until then are discarded too"
+	return "the site refuses writes at once, shows its pages while the old data is prepared, " +
+		"and closes only for the switch"
 }
 
 // Losses returns the backups to whose times the undo has really set data back.
@@ -120,6 +170,8 @@ type UndoProgress struct {
 	Waiting string    `json:"waiting,omitempty"` // what Phase waits for
 	Check   string    `json:"check,omitempty"`   // the rollout that puts the old version on the hosts beforehand
 	Stop    string    `json:"stop,omitempty"`    // the rollout that stops the application
+	// Checks names the rollout that is like Check, for each other application that starts again in another way.
+	Checks map[string]string `json:"checks,omitempty"`
 	// Replaced names the rollout that has replaced the data of an environment, by that environment's name.
 	Replaced    map[string]string `json:"replaced,omitempty"`
 	CancelledBy string            `json:"cancelled_by,omitempty"`
@@ -143,7 +195,7 @@ func (p UndoProgress) Activity() string {
 	case p.Closed:
 		return "the site is closed"
 	}
-	return "the site serves"
+	return "the site is read-only"
 }
 
 // UndoPhase is the stage that an undo is in.
@@ -151,9 +203,9 @@ type UndoPhase string
 
 // These are the phases of an undo. The first five follow each other, and any of them may be followed by UndoAborting.
 const (
-	UndoPreparing UndoPhase = "prepare" // the hosts get the old version and the old data, while the site serves
+	UndoPreparing UndoPhase = "prepare" // the hosts get the old version and the old data, while the site is read-only
 	UndoClosing   UndoPhase = "close"   // the hosts begin to show the maintenance page
-	UndoStopping  UndoPhase = "stop"    // the application exits
+	UndoStopping  UndoPhase = "stop"    // the applications on the data exit
 	UndoSwitching UndoPhase = "switch"  // the prepared data takes the place of the present data
 	UndoStarting  UndoPhase = "start"   // the old version starts
 	UndoAborting  UndoPhase = "abort"   // the undo's rollouts are reverted, as far as they can be
@@ -189,9 +241,9 @@ type UndoRequest struct {
 	// Migration is the field of that name in the plan that the user has confirmed. The request is refused if the plan is now another.
 	Migration  string `json:"migration"`
 	SkipBackup bool   `json:"skip_backup,omitempty"` // replace the present data without backing it up
-	// CloseFirst shows the maintenance page at once, so that no visitor writes what is about to be discarded.
+	// CloseFirst shows the maintenance page at once. Otherwise only writes are refused until the switch.
 	CloseFirst bool `json:"close_first,omitempty"`
-	// Absent is how many of the application's hosts may be absent. It defaults to the environment's rollout.absent.
+	// Absent is how many of each application's hosts may be absent. It defaults to the environment's rollout.absent.
 	Absent *int `json:"absent,omitempty"`
 }
 

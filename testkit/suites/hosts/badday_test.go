@@ -24,10 +24,6 @@ const (
 		"echo 'before: python manage.py migrate' >>service.yaml\n"
 	// harm is a migration that passes, and destroys what every order was about.
 	harm = "UPDATE shop_purchase SET reference = 'garbage'"
-
-	orderFromDjango = `case $(curl -sS -m 8 --cacert /srv/share/visitors.crt --resolve shop.example.org:443:10.0.0.$1 \
-      https://shop.example.org/cgi-bin/order?$n) in
-    stored*) outcome=stored ;; *'Down for maintenance'*) outcome=closed ;; esac`
 )
 
 // badDay is a server that runs Django, with a visitor who keeps ordering.
@@ -49,7 +45,7 @@ func TestOneBadDay(t *testing.T) {
 			d := &badDay{oneServer: newOneServer(newBareLab(t, operator, serverPackages))}
 			d.pack(debian(t, neighbours.DjangoPackages), neighbours.PackDjango(), djangoArchive)
 			setUp(d)
-			d.visitors = d.startVisitorsWith(1000, orderFromDjango)
+			d.visitors = d.startVisitorsWith(1000, orderAndRead)
 			discarded := d.undoHarm()
 			d.shipFix()
 			d.drillAndCopy(discarded)
@@ -115,6 +111,7 @@ func (d *badDay) undoHarm() (discarded string) {
 	saved := acknowledged(d.visitors.awaitMore())
 	d.buildDjango("harmful", harm)
 	d.run(shipImage)
+	d.failToPrepare()
 	highest := d.placeOrder("discarded")
 	d.undo(d.manual("bad-day", "A bad migration", "sh"), saved)
 	if d.hasPostgreSQL() {
@@ -132,6 +129,19 @@ func (d *badDay) undoHarm() (discarded string) {
 	said := d.undo(d.manual("first-month", "Undo the migration", "sh"), saved)
 	require.NotContains(d.t, d.orders(), "lost")
 	return regexp.MustCompile(`in its snapshot (\w+)`).FindStringSubmatch(said)[1]
+}
+
+// failToPrepare runs an undo whose snapshot cannot be read, and checks that orders work again.
+func (d *badDay) failToPrepare() {
+	secret := regexp.MustCompile(`\w*RESTIC_PASSWORD`).FindString(d.run("forgeyard env settings " + d.database))
+	store := " | forgeyard secret set " + secret + " --env " + d.database + "\n"
+	d.run("echo wrong" + store)
+	first := len(d.visitors.orders())
+	d.refuses("forgeyard env undo shop/production --yes", "nothing was changed")
+	for _, o := range d.visitors.awaitMore()[first:] {
+		require.True(d.t, o.stored || o.readOnly, o)
+	}
+	d.run("sed -n 's/^RESTIC_PASSWORD=//p' backup.env" + store)
 }
 
 // placeOrder returns the number that the database has given to a new order.
@@ -235,8 +245,12 @@ func (d *badDay) undo(command string, saved []string) (said string) {
 	require.Equal(d.t, "sound\n", d.outside.run(visit+"/up"))
 	require.NotContains(d.t, d.orders(), "garbage")
 	require.Subset(d.t, d.orders(), saved)
-	refused := failed(d.visitors.awaitMore()[first:])
-	require.NotEmpty(d.t, refused, "no visitor has seen the maintenance page")
-	require.Empty(d.t, slices.DeleteFunc(refused, func(o order) bool { return o.closed }))
+	during := d.visitors.awaitMore()[first:]
+	refused := failed(during)
+	require.True(d.t, slices.ContainsFunc(refused, func(o order) bool { return o.closed }), "the site has not closed")
+	require.True(d.t, refused[0].readOnly, "no page was shown while the undo prepared")
+	require.Empty(d.t, slices.DeleteFunc(slices.Clone(refused), func(o order) bool { return o.closed || o.readOnly }))
+	afterChecks := during[slices.Index(during, refused[0]):]
+	require.Subset(d.t, d.orders(), acknowledged(afterChecks))
 	return said
 }

@@ -33,7 +33,7 @@ func TestOneBadDayOnThreeMachines(t *testing.T) {
 	g.day.buildDjango("sound")
 	g.run(addDjangoSettings + shipImage)
 	g.backUp()
-	g.day.visitors = g.startVisitorsWith(1000, orderFromDjango)
+	g.day.visitors = g.startVisitorsWith(1000, orderAndRead)
 
 	g.refuseWrongMachines()
 	g.giveUp()

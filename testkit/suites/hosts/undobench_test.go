@@ -1,4 +1,5 @@
-// This file measures for how long the undo of a migration closes a site with 100 MB and with 1 GB of data.
+// This file measures for how long the undo of a migration leaves a site without writes, and without pages, with 100 MB
+// and with 1 GB of data.
 
 //go:build hosts
 
@@ -36,8 +37,8 @@ func undoneRows(b *testing.B) int {
 	return rows
 }
 
-// BenchmarkUndo compares the time for which `forgeyard env undo` keeps visitors out with the same steps by hand: a dump and a backup of the
-// harmed data, the download of the earlier dump, and pg_restore.
+// BenchmarkUndo compares the times for which `forgeyard env undo` refuses writes and pages with the same steps by hand:
+// a dump and a backup of the harmed data, the download of the earlier dump, and pg_restore.
 func BenchmarkUndo(b *testing.B) {
 	s := newOneServer(newBareLab(b, operator, serverPackages))
 	s.install()
@@ -61,7 +62,7 @@ func (s *oneServer) compareUndo(b *testing.B, psql, asOwner string) {
 	rows := undoneRows(b)
 	b.ReportMetric(0, "ns/op")
 	s.measureUndo(b, psql, "100MB", 1, rows/10)
-	closed := s.measureUndo(b, psql, "1GB", rows/10+1, rows)
+	noWrites, noPages := s.measureUndo(b, psql, "1GB", rows/10+1, rows)
 
 	prelude := byHandPrelude + `as() { ` + asOwner + `"$@"; }; `
 	s.root(s.shell, prelude+"restic -q init; as createdb harmed\n"+
@@ -71,16 +72,19 @@ func (s *oneServer) compareUndo(b *testing.B, psql, asOwner string) {
 as createdb undone; as pg_restore -d undone -1 <earlier/db.dump`)
 	byHand := time.Since(began)
 	b.ReportMetric(byHand.Seconds(), "s/by-hand-1GB")
-	b.ReportMetric(closed.Seconds()/byHand.Seconds(), "x-by-hand")
+	b.ReportMetric(noWrites.Seconds()/byHand.Seconds(), "no-writes-x-by-hand")
+	b.ReportMetric(noPages.Seconds()/byHand.Seconds(), "no-pages-x-by-hand")
 }
 
-// measureUndo adds rows, ships a migration, and undoes it. It returns for how long the site was closed.
-func (s *oneServer) measureUndo(b *testing.B, psql, size string, firstRow, lastRow int) time.Duration {
+// measureUndo adds rows, ships a migration, and undoes it. It returns for how long writes and pages were refused.
+func (s *oneServer) measureUndo(
+	b *testing.B, psql, size string, firstRow, lastRow int,
+) (noWrites, noPages time.Duration) {
 	s.run(psql + fmt.Sprintf(addEvents, firstRow, lastRow) + " -c CHECKPOINT" + `
 sed -i '/^before:/d' service.yaml; echo 'before: ["true", ` + size + `]' >>service.yaml
 forgeyard ship shop/production --keep-image`)
 	s.root(s.shell, "sync")
-	visitors := s.startVisitors(lastRow)
+	visitors := s.startVisitorsWith(lastRow, orderAndRead)
 	for len(visitors.orders()) < 40 {
 		visitors.awaitMore()
 	}
@@ -92,13 +96,16 @@ forgeyard ship shop/production --keep-image`)
 	require.Equal(b, fmt.Sprintln(lastRow), s.run(psql+"-Atc 'SELECT count(*) FROM events' 2>/dev/null"))
 
 	refused := failed(during)
-	closed := refused[len(refused)-1].ended.Sub(refused[0].began)
-	b.ReportMetric(closed.Seconds(), "s/closed-"+size)
-	b.ReportMetric(refused[0].began.Sub(began).Seconds(), "s/preparing-"+size)
+	shown := slices.DeleteFunc(slices.Clone(refused), func(o order) bool { return !o.readOnly })
+	closed := slices.DeleteFunc(slices.Clone(refused), func(o order) bool { return o.readOnly })
+	span := func(orders []order) time.Duration { return orders[len(orders)-1].ended.Sub(orders[0].began) }
+	noWrites, noPages = span(refused), span(closed)
+	b.ReportMetric(noWrites.Seconds(), "s/no-writes-"+size)
+	b.ReportMetric(noPages.Seconds(), "s/no-pages-"+size)
 	b.ReportMetric(whole.Seconds(), "s/whole-"+size)
 	b.ReportMetric(p99Milliseconds(atRest), "ms/p99-at-rest-"+size)
-	b.ReportMetric(p99Milliseconds(during[:slices.Index(during, refused[0])]), "ms/p99-preparing-"+size)
-	return closed
+	b.ReportMetric(p99Milliseconds(shown), "ms/p99-preparing-"+size)
+	return noWrites, noPages
 }
 
 func p99Milliseconds(orders []order) float64 {

@@ -28,6 +28,14 @@ done; wait; touch stopped) >/dev/null 2>&1 &`
 
 const orderFromScripts = `if ` + visit + `/cgi-bin/order?$n -m 8 --resolve shop.example.org:443:10.0.0.$1 | grep -q stored; then outcome=stored; fi`
 
+// orderAndRead orders with POST, as a form does, and reads a page if that is refused with 503 and Retry-After.
+const orderAndRead = `ask() { curl -sS -m 8 --cacert /srv/share/visitors.crt --resolve shop.example.org:443:10.0.0.$1 \
+      -w ' %{http_code} %header{retry-after}' $3 https://shop.example.org$2; }
+    case $(ask $1 /cgi-bin/order?$n -dn=$n) in
+    stored*) outcome=stored ;;
+    *'Down for maintenance'*' 503 '[1-9]*) case $(ask $1 /cgi-bin/orders) in
+      *' 200 ') outcome=read-only ;; *'Down for maintenance'*) outcome=closed ;; esac ;; esac`
+
 type visitors struct{ outside *lab }
 
 type order struct {
@@ -36,6 +44,7 @@ type order struct {
 	began, ended time.Time
 	stored       bool
 	closed       bool // closed is set if the visitor got the maintenance page.
+	readOnly     bool // readOnly is set if the order was refused, and a page was shown.
 }
 
 func (s *oneServer) startVisitors(firstID int) visitors {
@@ -76,7 +85,7 @@ func (v visitors) orders() (all []order) {
 		var outcome string
 		_, err := fmt.Sscan(line, &o.id, &o.host, &began, &ended, &outcome)
 		require.NoError(v.outside.t, err, line)
-		o.stored, o.closed = outcome == "stored", outcome == "closed"
+		o.stored, o.closed, o.readOnly = outcome == "stored", outcome == "closed", outcome == "read-only"
 		o.began, o.ended = time.UnixMilli(began), time.UnixMilli(ended)
 		all = append(all, o)
 	}

@@ -116,7 +116,7 @@ var onlyProcess = regexp.MustCompile(`run: (.*)\nhealth: (.*)`)
 
 func (d *day) push(service string) (version string) {
 	if d.whole {
-		service = onlyProcess.ReplaceAllString(service, "processes: {web: {run: $1, health: $2}, worker: {run: [serve], health: {steady: 200ms}}}") +
+		service = withWorker(service) +
 			"\ntasks: {bill: {run: [true, take=40s], cron: '* * * * *', timeout: 45s}}"
 	}
 	return d.world.push(service)

@@ -44,14 +44,13 @@ type chronicle struct {
 	warned             bool       // whether the team knows that code and data do not fit
 	advice             [][]string // the commands that were last advised
 	destructiveAdvice  [][]string // those that replace data, as they were printed
-	firstStep          []string   // a restore that was advised as the step before those commands, or nil
 	fault              sync.WaitGroup
+	hearsLate          bool // whether a fault may have kept the hosts from hearing of the last command at once
 }
 
 var (
 	commandAdvice = regexp.MustCompile(`(?m)forgeyard (env (?:undo|deploy|rollback|maintenance off) [^;()\n]*)$`)
 	dataAdvice    = regexp.MustCompile(`(?m)forgeyard (env (?:undo|restore) [^;()\n]*)$`)
-	restoreFirst  = regexp.MustCompile(`forgeyard (env restore \S+ \S+); then `)
 	knownBad      = regexp.MustCompile(fmt.Sprintf("%s|%s|%s|--drop-volume", notStarting, failsWatch, breaksOff))
 )
 
@@ -105,7 +104,9 @@ func (c *chronicle) happen(e event) {
 	case e.mishap != "":
 		before, repair := c.observe(args), c.cause(e)
 		before.mishap = e.mishap
+		c.hearsLate = (e.mishap == lostMachine || e.mishap == failover) && e.after < 2*time.Second
 		c.runAfter(before, 0, args)
+		c.hearsLate = false
 		repair()
 	case c.run(e.killAt, args) && e.repeat:
 		c.run(0, args)
@@ -151,11 +152,14 @@ func (c *chronicle) violates(format string, args ...any) {
 	}
 }
 
-// strictFile returns the service.yaml of a version that answers only to its own name. A sound one needs a secret.
+// strictFile returns the service.yaml of a version that answers only to its own name. A sound one needs a secret,
+// and a harmful one has a worker.
 func strictFile(kind versionKind, image string) string {
 	service := strings.Replace(serviceFile(kind, image), "[serve", "[serve, host=shop.localhost", 1)
 	if kind == sound {
 		service += "secrets: [MAIL_KEY]\n"
+	} else if kind == harmful {
+		service = withWorker(service)
 	}
 	return service
 }
@@ -223,8 +227,7 @@ func (c *chronicle) workerCommand() []string {
 		return nil
 	}
 	c.storeSecret(shopWorker, "MAIL_KEY")
-	c.admin.exits(0, "", "env", "set", c.fileWith("{name: "+shopWorker+", hosts: web, tls: none, rollout: {watch: 0s},"+
-		" domains: [shop.localhost.worker.localhost], uses: {db: "+production+"}}"))
+	c.addSecond()
 	return []string{"env", "deploy", shopWorker, version, "--wait"}
 }
 
@@ -377,7 +380,7 @@ func (c *chronicle) runAfter(before observation, killAt int, args []string) (kil
 	c.settle()
 	c.record(r)
 	c.noteRestore(r)
-	c.advice, c.firstStep = advisedCommands(r.out), slices.Concat(findCommands(restoreFirst, r.out)...)
+	c.advice = advisedCommands(r.out)
 	if r.isCancel() || before.overlaps { // The team has seen no advice, and so looks at the status.
 		_, status := c.admin.try(c.t.Context(), "env", "status", storefront)
 		c.transcript = append(c.transcript, "$ forgeyard env status\n"+status)
@@ -419,8 +422,6 @@ func (c *chronicle) recover() {
 		next := c.advised()
 		if next == nil {
 			next = undo()
-		} else if c.firstStep != nil {
-			c.run(0, append(c.firstStep, "--yes"))
 		}
 		c.run(0, next)
 	}

@@ -79,7 +79,7 @@ func TestConsoleUndoesAMigration(t *testing.T) {
 		progress := form.confirm("typed", storefront).page
 		require.Contains(t, progress, "Prepare the old version")
 		s.Await("the undo fetches the snapshot", held.reached.Load)
-		require.Contains(t, w.browse(shopPage, nil), "is in progress: the site serves")
+		require.Contains(t, w.browse(shopPage, nil), "is in progress: the site is read-only")
 		id := regexp.MustCompile(`name="undo" value="(\w+)"`).FindStringSubmatch(progress)[1]
 		consoleForm{w: w, action: "cancel-undo"}.send("environment", storefront, "undo", id).confirm()
 		close(held.resume)

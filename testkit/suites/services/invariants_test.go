@@ -117,11 +117,15 @@ func (c *chronicle) check(before observation, r result) {
 	c.checkNothingIsGone(r.args, r.code)
 }
 
-// checkOrders checks that only announced orders are lost, and that a cancel which comes too late reports the loss.
+// checkOrders checks that only announced orders are lost, that none was taken after that announcement, and that a
+// cancel which comes too late reports the loss.
 func (c *chronicle) checkOrders(r result) {
 	limit := time.Now()
 	if !c.mayLoseSince.IsZero() {
 		limit = c.mayLoseSince
+	}
+	if doomed := c.doomed(); len(doomed) > 0 && !c.hearsLate {
+		c.violates("these writes were acknowledged during an undo or a restore, which has discarded them: %v", doomed)
 	}
 	unannounced, all := c.lost(limit)
 	if len(unannounced) > 0 {

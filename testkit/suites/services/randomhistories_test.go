@@ -191,6 +191,15 @@ func TestNeitherARehearsalNorAStrayApplicationLosesOrders(t *testing.T) {
 	})
 }
 
+func TestNoApplicationWritesWhatAnUndoOrARestoreDiscards(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 3, func(t *testing.T, w *world) {
+		require.Empty(t, live(w.openShopElsewhere(), []event{
+			{deed: shipHarmful}, {deed: deployWorker}, {deed: takeBackup}, {deed: restoreData}, {deed: undoNewest},
+		}))
+	})
+}
+
 func checkHistories(t *testing.T, daemons int, open func(*world) *shop, draw func(*rand.Rand) event) {
 	// Shrinking tries hundreds of numbers for each event, and a history takes seconds. So it runs only those that
 	// omit events of the last failure, and each of them once.

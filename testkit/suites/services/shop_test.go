@@ -20,6 +20,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/hosttest"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/internal/dbclock"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
@@ -35,8 +36,9 @@ const (
 )
 
 const (
-	shopPath   = "/v1/environments/" + storefront
-	shopVolume = "volumes: {uploads: /uploads}\n"
+	shopPath     = "/v1/environments/" + storefront
+	workerDomain = "shop.localhost.worker.localhost"
+	shopVolume   = "volumes: {uploads: /uploads}\n"
 )
 
 // shop runs in storefront on the second host. Its database is the first host's volume rows, with a file for each order and each applied migration.
@@ -108,6 +110,12 @@ func (s *shop) settings(rollout string) string {
 func serviceFile(kind versionKind, version string) string {
 	run := map[versionKind]string{notStarting: ", exit-at-start", failsWatch: ", die-after=3s"}[kind]
 	return fmt.Sprintf("image: 127.0.0.1:5000/shop:%s\n%sbefore: [%t]\nrun: [serve%s]%s\n", version, shopVolume, kind != breaksOff, run, probed)
+}
+
+// withWorker adds a worker to a service.yaml.
+func withWorker(service string) string {
+	return onlyProcess.ReplaceAllString(service,
+		"processes: {web: {run: $1, health: $2}, worker: {run: [serve], health: {steady: 200ms}}}")
 }
 
 // version returns the name of a new version, and the command that ships it.
@@ -215,22 +223,66 @@ func (s *shop) schema() string {
 	return string(text)
 }
 
-func (s *shop) front() (status int, version string) {
-	host := s.web
+func (s *shop) frontHost() *hosttest.Host {
 	if s.isElsewhere() {
-		host = s.readyHost()
+		return s.readyHost()
 	}
-	return host.Visit("http://shop.localhost/")
+	return s.web
 }
 
+func (s *shop) front() (status int, version string) {
+	return s.frontHost().Visit("http://shop.localhost/")
+}
+
+// order reads a page, and writes through the site, through a second application, and through each worker that runs.
 func (s *shop) order(name string) {
 	status, _ := s.front()
-	stored := status == http.StatusOK && s.databaseAnswers() && os.WriteFile(s.row(name), nil, 0o600) == nil
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.statuses[status]++; stored {
+	s.statuses[status]++
+	s.mu.Unlock()
+	if s.frontHost().Post("http://shop.localhost/") == http.StatusOK {
+		s.store(name)
+	}
+	if s.frontHost().Post("http://"+workerDomain+"/") == http.StatusOK {
+		s.store(name + "-second")
+	}
+	isWorker := func(process string) bool { return strings.HasPrefix(process, "worker") }
+	for _, h := range s.Hosts {
+		if slices.ContainsFunc(slices.Concat(h.Processes(storefront), h.Processes(shopWorker)), isWorker) {
+			s.store(name + "-worker")
+			return
+		}
+	}
+}
+
+func (s *shop) store(name string) {
+	if s.databaseAnswers() && os.WriteFile(s.row(name), nil, 0o600) == nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
 		s.orders[name] = time.Now()
 	}
+}
+
+// doomed returns the missing orders that were acknowledged while the restore that has discarded them was under way. The
+// hosts get a moment to hear of it.
+func (s *shop) doomed() (names []string) {
+	var history model.RolloutList
+	s.via.Call(http.MethodGet, envPath+"/rollouts", nil, &history)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	present := s.orderFiles(storefront)
+	for _, r := range history.Rollouts {
+		if r.Action != model.Restore || r.State != model.Live {
+			continue
+		}
+		from, until := s.dbClock.Virtual(r.RequestedAt).Add(time.Second+dbclock.Step), s.dbClock.Virtual(*r.FinishedAt)
+		for name, at := range s.orders {
+			if at.After(from) && at.Before(until) && !slices.Contains(present, s.row(name)) {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
 }
 
 // lostBefore returns the orders that were acknowledged before a time and are missing. It forgets all missing orders.

@@ -167,10 +167,6 @@ func TestFailedUndoLeadsBackToAWorkingSite(t *testing.T) {
 		require.NotNil(t, s.status().Maintenance)
 		_, out := s.ship(sound)
 		require.Contains(t, out, "has proved nothing")
-
-		t.Log("without a snapshot, it says what remains to do")
-		s.admin.exits(0, "live", "env", "deploy", storefront, w.release(serviceFile(sound, "last")), "--skip-backup", "--wait")
-		s.admin.exits(1, "env rollback "+storefront+" --to sound3", undo()...)
 	})
 }
 
@@ -195,6 +191,7 @@ func TestShipRunsTheMigrationThatRestoredDataLacks(t *testing.T) {
 		s := w.openShop()
 		version, job := s.version(sound)
 		s.admin.exits(0, passed, job...)
+		s.admin.exits(0, storefront, "env", "stop", storefront, "--yes", "--wait") // So it keeps its version.
 		out := s.admin.exits(0, "lacks the migration of "+version, "env", "restore", production, "--yes")
 		require.Equal(t, [][]string{{"env", "deploy", storefront, version, "--wait"}, {"env", "rollback", storefront, "--to", "sound1", "--wait"}},
 			advisedCommands(out))
@@ -224,7 +221,7 @@ func TestEndOfMaintenanceWarnsOfDataThatMayNotFit(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		s := w.openShop()
-		version, _ := s.ship(sound)
+		const version = "sound1" // The only snapshot precedes its migration, so no version fits that.
 		s.admin.exits(0, storefront, "env", "maintenance", "on", storefront)
 		s.admin.exits(0, "live", "env", "restore", production, "--yes")
 		s.admin.exits(0, "warning: the data of "+production+" lacks the migration of "+version, "env", "maintenance", "off", storefront)

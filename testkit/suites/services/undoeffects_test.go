@@ -48,7 +48,6 @@ func TestRefusedUndoAdvisesNoRestoreOfADatabaseThatIsNotTheUsedOne(t *testing.T)
 		s.startBeside("shop/staging-db", "5433")
 		s.admin.exits(0, "lacks the migration of sound1", "env", "restore", production, "--yes")
 		s.ship(harmful)
-		s.admin.exits(1, "forgeyard env restore "+production, undo()...)
 		s.admin.exits(0, "stored", "env", "set", s.settingsUsing("db: shop/staging-db"))
 		out := s.admin.exits(1, "but "+storefront+" uses shop/staging-db", undo()...)
 		require.NotContains(t, out, "forgeyard env restore")
@@ -131,8 +130,8 @@ func TestVersionIsUndoneForEveryEnvironmentThatUsesTheData(t *testing.T) {
 		s.admin.exits(0, "live", "env", "deploy", worker, bad, "--wait")
 
 		out := s.admin.exits(0, "also discards the writes of "+worker, undo()...)
-		require.Equal(t, [][]string{{"env", "rollback", worker, "--to", "sound1", "--wait"}}, advisedCommands(out))
-		s.admin.exits(0, "live", advisedCommands(out)[0]...)
+		require.Contains(t, out, worker+" runs sound1")
+		require.Empty(t, advisedCommands(out))
 		s.admin.exits(1, "no earlier revision", "env", "rollback", worker)
 		var e model.Environment
 		w.via.Call(http.MethodGet, "/v1/environments/"+worker, nil, &e)

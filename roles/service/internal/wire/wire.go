@@ -138,7 +138,8 @@ type Order struct {
 	TrackVolumes bool `json:"track_volumes,omitempty"`
 	// Prepared names a rollout whose revision and download the host keeps after it has ended, because an undo is about
 	// to use them.
-	Prepared string `json:"prepared,omitempty"`
+	Prepared string  `json:"prepared,omitempty"`
+	Closure  Closure `json:"closure,omitzero"`
 }
 
 // Decision identifies the rollout that PostgreSQL has stored as live, with the instance that hosts should run.
@@ -230,6 +231,8 @@ type Report struct {
 	// or Remains describes what is still running.
 	Exited  bool   `json:"exited,omitempty"`
 	Remains string `json:"remains,omitempty"`
+	// WritesClosed is true once the proxy refuses writes, and the workers and commands have exited; see Closure.
+	WritesClosed bool `json:"writes_closed,omitempty"`
 
 	Processes string          `json:"processes,omitempty"` // the healthy and desired copies of each process, such as "web 1/1, worker 2/2"
 	Switching bool            `json:"switching,omitempty"` // true until every worker of the serving instance has stayed healthy for health.steady

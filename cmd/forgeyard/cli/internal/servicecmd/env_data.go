@@ -213,7 +213,8 @@ func (a *app) envRestoreCommand() *cobra.Command {
 		Use: "restore ENV [SNAPSHOT]", Short: "Replace the volumes by a backup, also on another host", Args: shell.Args(1, 2, "ENV [SNAPSHOT]"),
 		Long: "Fill new volumes from a snapshot, by default the newest, while the service runs. Then start the " +
 			"service on them. A dump is loaded beforehand if that is possible, and otherwise with the port closed. " +
-			"The old volumes are set aside and backed up. If a step fails, they serve again.",
+			"The old volumes are set aside and backed up. If a step fails, they serve again. The applications on " +
+			"that data refuse writes meanwhile, stop for the switch, and return with the version that fits.",
 		Example: "  forgeyard env restore db/production --to 10.0.0.32\n  forgeyard env restore db/staging --from db/production",
 		RunE: withEnv(func(c *cobra.Command, name string, snapshot []string) error {
 			if err := refuseEmpty(c, "to", "from", "version"); err != nil {
@@ -260,6 +261,8 @@ func (a *app) envRestoreCommand() *cobra.Command {
 		"for a database elsewhere: fail, and change nothing, if it has tables")
 	c.Flags().BoolVar(&in.TakeOver, "take-over", false,
 		"for a database elsewhere: make it this fleet's, and restore it only if it has no tables")
+	c.Flags().IntVar(&in.Absent, "absent", 0,
+		"go on although this `number` of an application's hosts is switched off (default: its rollout.absent)")
 	c.Flags().BoolVar(&skipBackup, "skip-backup", false, "back up neither the replaced data nor the restored data")
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
 	oldHomeFlag(c, &in.OldHomeIsOff)

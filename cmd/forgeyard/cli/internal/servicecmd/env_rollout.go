@@ -153,9 +153,10 @@ func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted 
 	if r, err = a.awaitRollout(c, r); err != nil {
 		return err
 	}
-	failure := judgeRollout(a.Names(), r, wanted)
+	failure, reopening := judgeRollout(a.Names(), r, wanted), a.awaitReopening(c.Context(), r.Closes)
 	if failure == nil {
 		a.noteAfterRollout(c.Context(), r)
+		failure = reopening
 	}
 	if err := a.Print(rolloutOutcome(r, failure != nil && r.State != model.Live)); err != nil {
 		return err

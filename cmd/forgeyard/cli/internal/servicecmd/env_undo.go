@@ -43,9 +43,10 @@ func (a *app) envUndoCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "undo ENV", Short: "Take back the newest migration, with its version and its data", Args: shell.Args(1, 1, "ENV"),
 		Long: "Go back to the version and the snapshots from before the newest migration, and discard every write " +
-			"since. It shows the plan, and asks. The fleet then prepares the old data while the site serves, closes " +
-			"the site only to switch, and backs up the discarded data afterwards. Until the switch, Ctrl-C gives the " +
-			"undo up. If the terminal is lost, the undo goes on; repeat the command to follow it.",
+			"since. It shows the plan, and asks. Every application on that data then refuses writes, and shows its " +
+			"pages while the fleet prepares the old data. They stop only for the switch, and the discarded data is " +
+			"backed up afterwards. Until the switch, Ctrl-C gives the undo up. If the terminal is lost, the undo " +
+			"goes on; repeat the command to follow it.",
 		Example: "  forgeyard env undo shop/production\n  forgeyard env undo shop/production --to 1.3.0",
 		RunE: withEnv(func(c *cobra.Command, name string, _ []string) (err error) {
 			if err := refuseEmpty(c, "to"); err != nil {
@@ -65,11 +66,11 @@ func (a *app) envUndoCommand() *cobra.Command {
 	flags.StringVar(&u.in.To, "to", "", "take back all migrations that have followed this `version`")
 	flags.BoolVar(&u.dryRun, "dry-run", false, "only show the plan")
 	flags.BoolVar(&u.in.CloseFirst, "close-first", false,
-		"show the maintenance page at once, so that visitors write nothing that is discarded")
+		"show the maintenance page at once, instead of refusing only writes")
 	flags.BoolVar(&u.in.SkipBackup, "skip-backup", false,
 		"do not back up the discarded data; its volumes are still set aside")
 	flags.IntVar(&absent, "absent", 0,
-		"go on although this `number` of the application's hosts is switched off (default: rollout.absent)")
+		"go on although this `number` of an application's hosts is switched off (default: rollout.absent)")
 	flags.BoolVar(&u.cancel, "cancel", false,
 		"give up an unfinished undo; unless it has replaced the data, the site serves as before")
 	flags.BoolVarP(&u.yes, "yes", "y", false, "do not ask")
@@ -144,7 +145,7 @@ func (u *undoer) show(plan model.UndoPlan) error {
 		u.Note("this %s", effect)
 	}
 	if plan.Progress == nil && !u.in.CloseFirst {
-		u.Note("%s; --close-first closes it at once", plan.Order())
+		u.Note("%s; --close-first closes its pages too", plan.Order())
 	}
 	return nil
 }
@@ -175,6 +176,11 @@ func (u *undoer) carryOut(ctx context.Context) error {
 	}
 	if err := u.follow(ctx); err != nil {
 		return err
+	}
+	if u.plan.Progress.Outcome == model.UndoFailed || u.plan.Progress.Outcome == model.UndoCancelled {
+		if err := u.awaitReopening(ctx, u.plan.Others); err != nil {
+			u.Note("warning: %v", err)
+		}
 	}
 	return u.failure()
 }
@@ -242,7 +248,9 @@ func (u *undoer) giveUp(ctx context.Context) error {
 // conclude waits for what follows an undo that is over, and prints the result.
 func (u *undoer) conclude(ctx context.Context) error {
 	e, err := envops.Await(ctx, u.progress, u.readEnvironment, u.confirmsRules())
+	var reopening error
 	if err == nil {
+		reopening = u.awaitReopening(ctx, u.plan.Others)
 		_, err = envops.Await(ctx, u.progress, u.refresh, func(plan model.UndoPlan) (bool, string, error) {
 			return backupsHaveEnded(plan.Discarded...)
 		})
@@ -256,7 +264,10 @@ func (u *undoer) conclude(ctx context.Context) error {
 			u.warnOfMismatch(ctx, other)
 		}
 	}
-	return u.print(func(p *shell.Painter) { u.drawOutcome(p, e) })
+	if err := u.print(func(p *shell.Painter) { u.drawOutcome(p, e) }); err != nil {
+		return err
+	}
+	return reopening
 }
 
 func (u *undoer) readEnvironment(ctx context.Context) (model.Environment, error) {

@@ -36,7 +36,8 @@ func undoStatus(p model.UndoProgress) string {
 // lossesOf says, for each environment, which writes an undo has discarded.
 func lossesOf(plan model.UndoPlan) (lines []string) {
 	for _, b := range plan.Losses() {
-		lines = append(lines, fmt.Sprintf("the writes to %s since %s are discarded", b.Environment, shell.Stamp(b.At)))
+		lines = append(lines,
+			fmt.Sprintf("the writes to %s since %s are discarded", plan.Subject(b), shell.Stamp(b.At)))
 	}
 	return lines
 }
@@ -87,7 +88,8 @@ func (u *undoer) noteInterruption(unsure error) {
 		u.Note("the undo is being given up; see: forgeyard env status %s", u.environment)
 	case p.Stopped:
 		for _, b := range u.plan.Backups {
-			u.Note("the switch has begun, and discards every write to %s since %s", b.Environment, shell.Stamp(b.At))
+			u.Note("the switch has begun, and discards every write to %s since %s",
+				u.plan.Subject(b), shell.Stamp(b.At))
 			u.Note("its present data is set aside; to see where: forgeyard env status %s", b.Environment)
 		}
 		u.Note("the undo goes on; to follow it: %s", again)

@@ -45,6 +45,9 @@ func mismatchFacts(names *versionname.Namer, e model.Environment) (facts [][2]st
 			names.Name(e.Name, e.Undoing))
 		return [][2]string{{"undo", unfinished + undoCommand(e.Name, "")}}
 	}
+	if e.AwaitsData {
+		return [][2]string{{"data", "it is being replaced, so " + e.Name + " takes no writes until that is over"}}
+	}
 	if e.LostUndo != "" {
 		facts = append(facts, [2]string{"undo", names.Prose(e.Name, envops.DescribeLostUndo(e))})
 	}

@@ -213,6 +213,9 @@ func (a API) exec(w http.ResponseWriter, r *http.Request) (int, model.Command, e
 		case len(present) == 0 && in.Host != "":
 			return "", model.ErrState.Because("%s is absent, or does not run the live revision of %s", in.Host, p.Name).
 				Hinted("see: forgeyard env status %s", p.Name)
+		case p.Closure != nil:
+			return "", model.ErrState.Because("%s runs no command while its data is being replaced", p.Name).
+				Hinted("see: forgeyard env status %s", p.Name)
 		case len(able) == 0:
 			return "", model.ErrState.Because("no connected host runs the live revision of %s", p.Name).Hinted("see: forgeyard env status %s", p.Name)
 		case len(others) >= maxExecs:

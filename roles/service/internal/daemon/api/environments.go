@@ -86,6 +86,7 @@ func (p place) document() model.Environment {
 	if p.Undo != nil {
 		doc.Undoing = p.Undo.Version
 	}
+	doc.AwaitsData = p.Closure != nil && p.Serves() || p.AwaitsReturn(p.Generation)
 	doc.LostUndo = p.LostUndo
 	doc.AwaitsDatabase = p.Awaited.Has(p.Name)
 	doc.PasswordMissing = p.Settings.Access != nil && p.Settings.Access.PasswordSecret != "" && p.PasswordVersion == 0

@@ -73,11 +73,20 @@ func (a API) restore(w http.ResponseWriter, r *http.Request) (int, model.Rollout
 		if err != nil {
 			return record.Request{}, err
 		}
-		return a.restoreRequest(ctx, p, cmp.Or(version, p.firstVersionFrom(source)), record.Restore{
+		if version == "" && source.Name == p.Name {
+			if version, err = a.versionFitting(ctx, p, in.Snapshot); err != nil {
+				return record.Request{}, err
+			}
+		}
+		request, err := a.restoreRequest(ctx, p, cmp.Or(version, p.firstVersionFrom(source)), record.Restore{
 			Action: model.Restore, To: in.To, Of: source.Name, Backup: *source.Settings.Backup, Snapshot: in.Snapshot, OldHomeIsOff: in.OldHomeIsOff,
 			BacksUp: r.URL.Query().Get(backUpParameter) == "true", IfEmpty: in.IfEmpty || in.TakeOver,
-			TakeOver: in.TakeOver,
+			TakeOver: in.TakeOver, Absent: in.Absent,
 		})
+		if err == nil {
+			err = a.closeForRestore(ctx, p, &request)
+		}
+		return request, err
 	})
 }
 

@@ -115,6 +115,9 @@ func (a API) tryToStore(r *http.Request, build builder, in model.RolloutRequest,
 	if err := p.refuseDuringUndo(); err != nil && request.Action != model.Stop {
 		return "", err
 	}
+	if err := p.refuseWhileClosed(r.Context()); err != nil && !p.takesWhileClosed(request) {
+		return "", err
+	}
 	if refusal := p.CheckHiddenSecrets(request.Overlay); refusal != nil {
 		return "", refusal
 	}

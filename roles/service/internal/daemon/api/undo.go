@@ -138,6 +138,9 @@ func (u *undoRequest) mayBeAbsent() int {
 // checkCanFinish looks for anything that would stop the undo after it has closed the site.
 func (u *undoRequest) checkCanFinish(ctx context.Context) error {
 	p := u.place
+	if err := p.refuseWhileClosed(ctx); err != nil {
+		return err
+	}
 	if len(p.Open()) > 0 {
 		return model.ErrNoUndo.Because("%s has a rollout in progress", p.Name).Hinted("wait for it, or: forgeyard env abort %s --wait", p.Name)
 	}
@@ -175,15 +178,76 @@ func (u *undoRequest) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	check.Action, check.Undoes, check.Policy.Absent = model.Restart, "", u.mayBeAbsent()
-	check.Undo = u.part()
-	check.Undo.Check = true
-	progress.Check, progress.Start = u.request(check), ""
+	if err := u.close(ctx, &check); err != nil {
+		return err
+	}
+	progress.Check, progress.Start = u.requestCheck(check), ""
 	progress.Phase, progress.Since = model.UndoPreparing, u.place.Now
 	progress.BeganAt = cmp.Or(progress.BeganAt, u.place.Now)
 	progress.Failure, progress.Log, progress.Waiting = "", nil, ""
-	u.next.CloseFirst, u.next.MayBeAbsent = u.in.CloseFirst, u.mayBeAbsent()
+	u.next.CloseFirst, u.next.MayBeAbsent = u.in.CloseFirst || !u.api.canClose(), u.mayBeAbsent()
 	u.next.Resumes = u.next.Resumes || progress.Closed
+	return nil
+}
+
+func (u *undoRequest) requestCheck(check record.Request) (id string) {
+	check.Action, check.Undoes, check.Policy.Absent = model.Restart, "", max(check.Policy.Absent, u.mayBeAbsent())
+	check.Undo = u.part()
+	check.Undo.Check = true
+	return u.request(check)
+}
+
+// close makes the undo close every application on its data, and requests the checks of the others. check is the
+// application's own.
+func (u *undoRequest) close(ctx context.Context, check *record.Request) error {
+	if !u.api.canClose() {
+		return nil
+	}
+	all, err := u.api.read(ctx, "")
+	if err != nil {
+		return err
+	}
+	if err := requireReadable(ctx, all, ""); err != nil {
+		return err
+	}
+	others := othersOf(u.next.UndoPlan, all)
+	if u.next.Returns, err = u.api.returnsOf(ctx, u.place, u.next.UndoPlan, others); err != nil {
+		return err
+	}
+	u.next.Closes, u.next.Released, u.next.Progress.Checks = []string{u.place.Name}, false, nil
+	for _, other := range others {
+		if err := u.closeOther(ctx, other); err != nil {
+			return err
+		}
+	}
+	if stop, needed := u.place.stopFirst(); needed {
+		stop.Undo, u.next.Resumes = u.part(), true
+		if id := u.request(stop); check.Restore != nil {
+			check.Restore.Live = id
+		}
+	}
+	return nil
+}
+
+func (u *undoRequest) closeOther(ctx context.Context, p place) error {
+	if err := p.checkCanStop(ctx, u.place.Name, u.mayBeAbsent()); err != nil {
+		return err
+	}
+	u.next.Closes = append(u.next.Closes, p.Name)
+	if stop, needed := p.stopFirst(); needed {
+		u.change.Requests = append(u.change.Requests, stop)
+	}
+	i := slices.IndexFunc(u.next.Returns, func(r model.Return) bool { return r.Environment == p.Name })
+	if i < 0 {
+		return nil
+	}
+	check, err := u.api.deploy(ctx, p, u.next.Returns[i].Version)
+	if err != nil {
+		return err
+	}
+	check.Instance, check.Selector, check.DroppedVolumes = "", p.Live.Selector, p.VolumesMissingFrom(*check.Revision)
+	check.Policy = model.Policy{Watch: new(model.Duration), Absent: p.Settings.Rollout.Absent}
+	u.next.Progress.Checks = withEntry(u.next.Progress.Checks, p.Name, u.requestCheck(check))
 	return nil
 }
 

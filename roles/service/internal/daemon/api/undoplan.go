@@ -114,7 +114,7 @@ func (a API) planUndo(ctx context.Context, p place, to string) (model.UndoPlan, 
 
 // completeUndo adds what the history does not say: who else uses the data, whether the snapshots and the release still exist, and the caller's permissions.
 func (a API) completeUndo(ctx context.Context, p place, plan model.UndoPlan) (model.UndoPlan, error) {
-	plan.Meta, plan.Others, plan.Lacks = meta("UndoPlan"), nil, nil
+	plan.Meta, plan.Others, plan.Returns, plan.Lacks = meta("UndoPlan"), nil, nil, nil
 	plan.Coordinated = true
 	if plan.Done && !p.Serves() {
 		plan.Done, plan.Obstacle = false, "the data has no migration to take back, but "+p.Name+" is stopped"
@@ -128,7 +128,8 @@ func (a API) completeUndo(ctx context.Context, p place, plan model.UndoPlan) (mo
 		return plan, err
 	}
 	if plan.Obstacle != "" {
-		return a.checkAdvisedRestore(ctx, p, plan, all.Environments)
+		refuseWrongBackup(&plan, p, all.Environments)
+		return plan, nil
 	}
 	need := func(permission access.Permission, environment string) {
 		if !access.CallerOf(ctx).MayOn(permission, environment) {
@@ -139,11 +140,20 @@ func (a API) completeUndo(ctx context.Context, p place, plan model.UndoPlan) (mo
 	for _, b := range plan.Backups {
 		need(access.EnvRead, b.Environment)
 		need(access.EnvExec, b.Environment)
-		for _, e := range all.Environments {
-			if e.Name != p.Name && !e.Deleted && slices.Contains(slices.Collect(maps.Values(e.Settings.Uses)), b.Environment) {
-				plan.Others = append(plan.Others, nameFor(ctx, e.Name))
-			}
+	}
+	others := othersOf(plan, all)
+	for _, other := range others {
+		name := nameFor(ctx, other.Name)
+		plan.Others = append(plan.Others, name)
+		if other.runs() && !access.CallerOf(ctx).MayOn(access.EnvDeploy, other.Name) {
+			plan.Lacks = append(plan.Lacks, fmt.Sprintf("%s:%s", access.EnvDeploy, name))
 		}
+	}
+	if plan.Returns, err = a.returnsOf(ctx, p, plan, others); err != nil {
+		return plan, err
+	}
+	for i, r := range plan.Returns {
+		plan.Returns[i].Environment = nameFor(ctx, r.Environment)
 	}
 	slices.Sort(plan.Others)
 	plan.Others = slices.Compact(plan.Others)
@@ -158,22 +168,31 @@ func (a API) completeUndo(ctx context.Context, p place, plan model.UndoPlan) (mo
 	return plan, err
 }
 
-// checkAdvisedRestore replaces the advice of a refused plan if restoring its backups by hand would discard data in
-// vain, or in the wrong database.
-func (a API) checkAdvisedRestore(
-	ctx context.Context, p place, plan model.UndoPlan, known []*record.Environment,
-) (model.UndoPlan, error) {
-	isNotAdvised := func(b model.MigrationBackup) bool {
-		return b.Snapshot == "" || !slices.Contains(lineage.DataOf(p.EffectiveSettings()), b.Environment)
+// othersOf returns the other applications on the data that an undo restores.
+func othersOf(plan model.UndoPlan, all record.Snapshot) []place {
+	var data []string
+	for _, b := range plan.Backups {
+		data = append(data, b.Environment)
 	}
-	if refuseWrongBackup(&plan, p, known) || slices.ContainsFunc(plan.Backups, isNotAdvised) {
-		return plan, nil
+	return slices.DeleteFunc(usersOf(all, data...), func(p place) bool { return p.Name == plan.Environment })
+}
+
+// returnsOf says how those of the other applications start again that cannot do so as they are.
+func (a API) returnsOf(ctx context.Context, p place, plan model.UndoPlan, others []place) ([]model.Return, error) {
+	var returns []model.Return
+	for _, other := range others {
+		if !other.runs() || p.Served == nil || !a.canClose() {
+			continue
+		}
+		h, err := lineage.Read(a.batch(ctx), other.EffectiveSettings())
+		if err != nil {
+			return nil, err
+		}
+		if r, changes := h.AfterUndo(plan, p.Served.Revision.Version); changes {
+			returns = append(returns, r)
+		}
 	}
-	obstacle, advice, err := a.undoObstacle(ctx, p, plan)
-	if obstacle != "" {
-		plan.Obstacle, plan.Advice = obstacle, advice
-	}
-	return plan, err
+	return returns, nil
 }
 
 // refuseWrongBackup gives a plan an obstacle if it names a backup of another application's database, and reports
@@ -201,6 +220,9 @@ func (a API) addCircumstances(ctx context.Context, plan *model.UndoPlan, p place
 		restored := slices.ContainsFunc(plan.Backups, func(b model.MigrationBackup) bool {
 			return b.Environment == e.Name
 		})
+		if restored && e.LastBackup.SQLite > 0 && plan.Progress == nil {
+			plan.SQLite = append(plan.SQLite, e.Name)
+		}
 		home := all.Host(e.Home.Host)
 		loadsAhead := e.MayLoadAhead(e.Served.Revision) && !lacksMemoryToLoad(home)
 		switch {

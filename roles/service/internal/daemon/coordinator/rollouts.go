@@ -98,6 +98,12 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 // database. For the second result, see plan.Step.MayContinue.
 func (r *run) plan(ctx context.Context, g cluster.RoleGuard, p *plan.Planner) (_ loop.Work, mayContinue bool) {
 	e := p.Environment
+	if p.WantsToStop() {
+		return func(ctx, _ context.Context) error { return r.requestNext(ctx, g, e, e.StopForClosure()) }, false
+	}
+	if p.WantsToReturn() {
+		return func(ctx, _ context.Context) error { return r.startAgain(ctx, g, e) }, false
+	}
 	if p.WantsRollback() {
 		return func(ctx, _ context.Context) error {
 			defer r.rolloutsWake.Notify()
@@ -191,8 +197,8 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step
 		return fmt.Errorf("store a step of the rollout: %w", err)
 	}
 	r.Bus.Notify(events.HostOrders)
-	if step.HomeChanged {
-		r.rolloutsWake.Notify() // Wake the rollout loop, because other environments may depend on this environment's address.
+	if step.HomeChanged || step.Receipt != nil && step.Receipt.Action == model.Restore {
+		r.rolloutsWake.Notify() // Other environments may depend on this one's address, or wait for its restore.
 	}
 	if step.Receipt != nil || step.Backups != nil || e.Running.RestoresExternal() {
 		r.tasksWake.Notify() // Wake the task loop, because the live revision may have different tasks, or a backup may need a host.

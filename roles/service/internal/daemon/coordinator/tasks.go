@@ -129,6 +129,15 @@ VALUES ($1, $2, $3, $4, $5, $6, $7, CASE WHEN $6 = 'missed' THEN coordination.cl
 	scheduleSQL = `
 INSERT INTO forge.task_schedules VALUES ($1, $2, $3, $4, $5, $6, $7)
 ON CONFLICT (environment, task) DO UPDATE SET (cron, zone, next_at, generation, unsure_until) = ($3, $4, $5, $6, $7)`
+	// lastBackupSQL keeps the times that only the coordinator knows, because a host lists the snapshots without them.
+	lastBackupSQL = `
+UPDATE forge.environments SET last_backup = $2, snapshots = coalesce((
+  SELECT jsonb_agg(jsonb_strip_nulls(jsonb_build_object('requested_at', known->'requested_at', 'stored_at', known->'stored_at'))
+                   || listed ORDER BY place)
+    FROM jsonb_array_elements($3) WITH ORDINALITY AS l (listed, place)
+    LEFT JOIN LATERAL (SELECT known FROM jsonb_array_elements(snapshots) known
+                        WHERE known->>'id' = listed->>'id' LIMIT 1) k ON true), snapshots)
+ WHERE name = $1`
 	// pruneCommandsSQL deletes the rows of old commands. It keeps each task's latest execution, whose result doctor reports. It also
 	// keeps a row until its scheduled time has passed. Otherwise a task that ran early because of a wrong clock would run again.
 	pruneCommandsSQL = `
@@ -157,7 +166,7 @@ func queueCommands(b *pgx.Batch, environment string, c plan.CommandChanges) {
 		b.Queue(scheduleSQL, environment, s.Task, s.Cron, s.Zone, s.NextAt, s.Generation, s.UnsureUntil)
 	}
 	if c.Backup != nil {
-		b.Queue(`UPDATE forge.environments SET last_backup = $2, snapshots = coalesce($3, snapshots) WHERE name = $1`, environment, c.Backup, c.Snapshots)
+		b.Queue(lastBackupSQL, environment, c.Backup, c.Snapshots)
 	}
 	if c.Removed != nil {
 		b.Queue(`DELETE FROM forge.task_schedules WHERE environment = $1 AND task = ANY ($2)`, environment, c.Removed)

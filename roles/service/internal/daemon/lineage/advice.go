@@ -2,10 +2,7 @@
 
 package lineage
 
-import (
-	"fmt"
-	"strings"
-)
+import "fmt"
 
 // explain returns the obstacle of a decision and the advice, or two empty strings.
 func (h History) explain(d decision) (problem, advice string) {
@@ -29,9 +26,6 @@ func (h History) explain(d decision) (problem, advice string) {
 	case cameWithSnapshot:
 		return "the migration of " + d.Undoes[0] +
 			" came with a snapshot, and this fleet has no record of the backup before it", seeHistory
-	case priorNeedsMigration:
-		return fmt.Sprintf("the data from before the migration of %s lacks the migration of %s, which was live then",
-			d.Undoes[0], d.Version), restoreAndMigrate(d)
 	case nothingFits:
 		return "no stored version fits the data from before the migration of " + d.Undoes[0],
 			fmt.Sprintf("to run the migration of %s on the present data: forgeyard env deploy %s %[1]s --wait",
@@ -39,8 +33,8 @@ func (h History) explain(d decision) (problem, advice string) {
 	case nothingWasLive:
 		return "no stored version was live before the migration of " + d.Undoes[0], seeHistory
 	case notBackedUp:
-		return "no backup was taken before the migration of " + d.Undoes[0] +
-			", because it was skipped or turned off, or the database had no backup", h.byHand(d)
+		return "no backup was taken before the migration of " + d.Undoes[0] + ", nor is there an earlier snapshot",
+			h.byHand(d)
 	case backedUpByTask:
 		return fmt.Sprintf(
 			"the backup before the migration of %s was made by the task %s of %s at %s, so only you can restore it",
@@ -77,24 +71,8 @@ func (h History) furtherUndo() (d decision, found bool) {
 	return d, i >= 0
 }
 
-// restoreAndMigrate returns the commands that take back a migration if the earlier version must run its own again.
-func restoreAndMigrate(d decision) string {
-	var restores []string
-	for _, b := range d.Backups {
-		restores = append(restores, "forgeyard env restore "+b.Environment+" "+b.Snapshot)
-	}
-	return fmt.Sprintf("to go back, restore that data, which discards the newer writes: %s; "+
-		"then ignore the advice of the restore, and run the migration of %s: forgeyard env deploy %s %[2]s --wait",
-		strings.Join(restores, "; "), d.Version, d.Environment)
-}
-
-// byHand returns the advice for data that Forgeyard cannot restore.
+// byHand returns the advice for data that Forgeyard cannot restore. The harmful version stops first.
 func (h History) byHand(d decision) string {
-	advice := "if the migration has harmed the data, close the site with env maintenance, " +
-		"and restore that data yourself"
-	if d.Version != h.served().Version {
-		advice += fmt.Sprintf("; then bring the old code back: forgeyard env rollback %s --to %s --wait",
-			d.Environment, d.Version)
-	}
-	return advice
+	return fmt.Sprintf("if the migration has harmed the data, stop the application with env stop, and restore that "+
+		"data yourself; then start the old code: forgeyard env rollback %s --to %s --wait", d.Environment, d.Version)
 }

@@ -95,8 +95,8 @@ func (h History) hadMigratedBy(version string, taken time.Time) bool {
 
 // followsLost reports whether a version without a migration of its own first went live after one whose migration the data lacks.
 func (h History) followsLost(l ledger, r Run) bool {
-	base := h.lastLive(h.firstLive(r.Version), func(other Run) bool { return other.HasBefore })
-	return !r.HasBefore && base >= 0 && h.lacks(l, h.Runs[base])
+	base := h.lastLive(h.firstLive(r.Version), h.needsMigration)
+	return !h.needsMigration(r) && base >= 0 && h.lacks(l, h.Runs[base])
 }
 
 // current returns the ledger from which an undo is planned: that of the first data that still contains the newest migration.

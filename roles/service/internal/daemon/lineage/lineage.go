@@ -3,6 +3,7 @@
 //
 // A migration is the first run of a version's `before` on that data. Another run of the same version, as after a stop or a
 // change of settings, is not a new one. Neither is a run of a version with the same image, files and `before`.
+// The history belongs to the data, so it also has the runs of the application's versions in other environments.
 // Each snapshot has a mark that names its newest migration, because the fleet's database may be older than the data
 // after a recovery.
 //
@@ -18,7 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// Run is a rollout of the application.
+// Run is a rollout of the application, or one that has migrated its data with the same version in another environment.
 type Run struct {
 	ID, Version string
 	Live        bool // whether it went live
@@ -27,7 +28,12 @@ type Run struct {
 	Phases      []model.PhaseStart
 	Backups     []model.MigrationBackup
 	Code        string // identifies the image, the other files and `before`; "" if the version has no known image
+	// Shared is set only for the run of another environment, and lists the data that both use. Such a run is not Live.
+	Shared []string
+	OfUndo bool // whether an undo has requested it
 }
+
+func (r Run) isOthers() bool { return len(r.Shared) > 0 }
 
 func (r Run) reached(phase model.Phase) (at time.Time, found bool) {
 	if i := slices.IndexFunc(r.Phases, func(p model.PhaseStart) bool { return p.Phase == phase }); i >= 0 {
@@ -52,6 +58,15 @@ type History struct {
 	Runs     []Run
 	Restores []Restore
 	Undone   []string // the versions that an undo has taken back, and that nobody has made live again
+	Listings []Listing
+}
+
+// Listing holds the snapshots of one environment's data.
+type Listing struct {
+	Data       string
+	Snapshots  []model.Snapshot // newest first
+	Complete   bool             // whether the repository has no older ones
+	IsDatabase bool             // whether it is a tcp service other than Redis, or the application's SQLite
 }
 
 // original returns the first version that had the same code as the given one, which may be that version itself.
@@ -133,7 +148,13 @@ func (l ledger) hasFinished(original string) bool {
 
 // lacks reports whether a restore has left the data without the migration that a run needs.
 func (h History) lacks(l ledger, r Run) bool {
-	return r.HasBefore && l.restored && !l.unknown && !l.hasFinished(h.original(r.Version))
+	return l.restored && !l.unknown && h.needsMigration(r) && !l.hasFinished(h.original(r.Version))
+}
+
+// needsMigration reports whether a run's version has a migration, even if only another environment runs that.
+func (h History) needsMigration(r Run) bool {
+	migrates := func(other Run) bool { return other.isOthers() && other.Version == r.Version }
+	return r.HasBefore || slices.ContainsFunc(h.Runs, migrates)
 }
 
 // withTop returns the migrations with the last one marked as finished or not. Slices of migrations are shared, so none is changed in place.
@@ -155,7 +176,7 @@ type replay struct {
 	ledger
 	data       string
 	moments    []moment
-	after      map[string][]migration // by the id of a migration
+	after      map[string][]migration // by the id of a run that has migrated
 	inSnapshot map[string][]migration // by the id of a snapshot that preceded a migration
 }
 
@@ -164,7 +185,7 @@ func (h History) ledgerOf(data string) ledger {
 	restores := slices.DeleteFunc(slices.Clone(h.Restores), func(r Restore) bool { return r.Data != data })
 	for i, r := range h.Runs {
 		began, migrates := r.reached(model.Before)
-		if !migrates {
+		if !migrates || r.isOthers() && !slices.Contains(r.Shared, data) {
 			continue
 		}
 		for ; len(restores) > 0 && !restores[0].At.After(began); restores = restores[1:] {
@@ -193,10 +214,13 @@ func (p *replay) migrate(i int) {
 		// A second attempt belongs to the first, whose snapshot has no part of the migration.
 		p.applied, p.newest = withTop(p.applied, finished), p.top()
 	default:
-		p.newest = migration{id: r.ID, version: r.Version, original: original, finished: finished, run: i}
-		p.applied, p.asLoaded = append(slices.Clip(p.applied), p.newest), false
-		p.after[r.ID] = p.applied
+		m := migration{id: r.ID, version: r.Version, original: original, finished: finished, run: i}
+		p.applied, p.asLoaded = append(slices.Clip(p.applied), m), false
+		if !r.OfUndo { // Otherwise a repetition of that undo would take this migration back too.
+			p.newest = m
+		}
 	}
+	p.after[r.ID] = p.applied
 }
 
 func (p *replay) restore(r Restore) {
@@ -216,7 +240,7 @@ func (p *replay) contentsOf(r Restore) (applied []migration, unknown bool) {
 		}
 		return nil, r.Snapshot.Time.IsZero()
 	}
-	if m, marked := p.readMark(r.Snapshot.Migrations, p.Settings.Name); marked {
+	if m, marked := p.newestMark(r.Snapshot.Migrations); marked {
 		switch {
 		case p.after[m.id] != nil:
 			return withTop(p.after[m.id], m.finished), false
@@ -236,6 +260,21 @@ func (p *replay) contentsOf(r Restore) (applied []migration, unknown bool) {
 		}
 	}
 	return applied, r.Snapshot.Time.IsZero()
+}
+
+// newestMark returns the application's mark, or that of another one which had already run a later of its versions.
+func (p *replay) newestMark(marks string) (newest migration, marked bool) {
+	newest, marked = p.readMark(marks, p.Settings.Name)
+	if marked && p.after[newest.id] == nil {
+		return newest, true
+	}
+	for mark := range strings.FieldsSeq(marks) {
+		environment, _, _ := strings.Cut(mark, ":")
+		if m, _ := p.readMark(mark, environment); len(p.after[m.id]) > len(p.after[newest.id]) {
+			newest, marked = m, true
+		}
+	}
+	return newest, marked
 }
 
 // Mark returns the word that a snapshot of the data records about this application, or "" if it has never migrated that data.

@@ -19,6 +19,7 @@ const application, database = "shop/production", "db/production"
 // tell builds a history from words of the form EVENT:NAME. The snapshot before a version's first migration has the version's name.
 func tell(story string, marked bool) History {
 	h := History{Settings: model.Settings{Name: application, Uses: map[string]string{"db": database}}}
+	h.Listings = []Listing{{Data: database, Complete: true, IsDatabase: true}}
 	snapshots := map[string]model.Snapshot{}
 	for i, word := range strings.Fields(story) {
 		event, name, _ := strings.Cut(word, ":")
@@ -29,9 +30,10 @@ func tell(story string, marked bool) History {
 			}
 			s := model.Snapshot{ID: id, Time: now}
 			if marked {
-				s.Migrations = "other/production:01:x " + h.Mark(database)
+				s.Migrations = "other/production:zz:x " + h.Mark(database)
 			}
 			snapshots[id] = s
+			h.Listings[0].Snapshots = slices.Insert(h.Listings[0].Snapshots, 0, s)
 			return id
 		}
 		event, dies := strings.CutSuffix(event, "-dying")
@@ -47,8 +49,13 @@ func tell(story string, marked bool) History {
 		case "forget": // The fleet's database is restored from before this version.
 			h.Runs = slices.DeleteFunc(h.Runs, func(r Run) bool { return r.Version == name })
 			continue
-		case "ship", "break", "revert":
-			r.Backups = []model.MigrationBackup{{Environment: database, Snapshot: backUp(), At: now}}
+		case "ship", "break", "revert", "other", "bare": // other is a second application; bare has no backup.
+			if event != "bare" {
+				r.Backups = []model.MigrationBackup{{Environment: database, Snapshot: backUp(), At: now}}
+			}
+			if event == "other" {
+				r.Live, r.Shared = false, []string{database}
+			}
 			r.Phases = []model.PhaseStart{{Phase: model.Before, At: now.Add(time.Second)}, {Phase: model.Canary, At: now.Add(2 * time.Second)}}
 		}
 		if event == "break" {
@@ -79,7 +86,7 @@ func TestUndoTakesTheSnapshotBeforeTheRightMigration(t *testing.T) {
 		{"ship:a ship:b backup:saved restore:b run:a restore:saved", "", "a on b"},
 		{"ship:a ship:b restore:b run:a ship:c", "b", "refused"},
 		{"ship:a ship:b restore:b ship:c run:b ship:d", "", "a on d, keeping [c]"},
-		{"ship:a restore:a ship:b run:a ship:c run:a", "", "refused"},
+		{"ship:a restore:a ship:b run:a ship:c run:a", "", "a on c, keeping [b]"},
 		{"ship:a restore:a ship:b run:a ship:c run:a", "b", "b on c"},
 		{"ship:a ship:b restore:b", "", "refused"},
 		{"ship:a ship:b restore:unrecorded", "a", "refused"},
@@ -89,6 +96,14 @@ func TestUndoTakesTheSnapshotBeforeTheRightMigration(t *testing.T) {
 		{"ship:a break:b break:b+", "", "a on b"},
 		{"ship:a ship:b ship:b+", "b", "refused"},
 		{"ship:a ship:a+", "", "refused"},
+		{"ship:a other:b ship:b", "", "a on b"},
+		{"ship:a other:b plain:b", "", "a on b"},
+		{"ship:a ship:b other:b", "", "a on b"},
+		{"ship:a other:b ship:b restore:b'", "", "a on b"},
+		{"ship:a other:b ship:b restore:b run:a", "", "done"},
+		{"ship:a backup:s bare:b backup:t", "", "a on s"},
+		{"ship:a backup:s restore:a ship:a bare:b", "", "a on a'"},
+		{"bare:a bare:b backup:s", "", "refused"},
 		{"ship:a", "", "refused"},
 		{"plain:a plain:b", "", "refused"},
 	} {
@@ -126,22 +141,58 @@ func TestUndoRefusesToRestoreADatabaseThatTheApplicationHasLeft(t *testing.T) {
 	require.Contains(t, h.PlanUndo("").Obstacle, database+", which is no longer under uses")
 }
 
-func TestRefusedUndoSaysHowToGoBackToAVersionThatLackedItsMigration(t *testing.T) {
-	for _, story := range []string{"ship:b", "ship:b run:a", "break:b", "break:b run:a"} {
-		plan := tell("ship:a restore:a "+story, true).PlanUndo("")
-		require.Contains(t, plan.Obstacle, "before the migration of b lacks the migration of a", story)
-		const steps = "env restore " + database + " b; then .* env deploy " + application + " a --wait$"
-		require.Regexp(t, steps, plan.Advice, story)
-		require.Nil(t, tell("ship:a restore:a "+story+" restore:b ship:a", true).Mismatch(), story)
+func TestUndoRunsTheMigrationThatTheEarlierDataLacks(t *testing.T) {
+	for _, story := range []string{
+		"ship:a restore:a ship:b", "ship:a restore:a ship:b run:a", "ship:a restore:a break:b", "ship:a bare:b",
+	} {
+		plan := tell(story, true).PlanUndo("")
+		require.Empty(t, plan.Obstacle, story)
+		require.Equal(t, "a", plan.Version, story)
+		require.True(t, plan.Migrates, story)
 	}
+	require.False(t, tell("ship:a backup:s bare:b", true).PlanUndo("").Migrates)
 }
 
-func TestRefusedUndoAdvisesNoVersionThatHasFailedOrWasUndone(t *testing.T) {
+func TestUndoMigratesForNoVersionThatHasFailedOrWasUndone(t *testing.T) {
 	undone := tell("ship:a restore:a ship:b", true)
 	undone.Undone = []string{"a"}
 	for _, h := range []History{undone, tell("ship-dying:a restore:a ship:b", true)} {
+		require.NotEmpty(t, h.PlanUndo("").Obstacle)
 		require.NotContains(t, h.PlanUndo("").Advice, "env deploy")
 	}
+}
+
+func TestUndoReplacesASnapshotThatIsGoneByAnEarlierOne(t *testing.T) {
+	h := tell("ship:a backup:s ship:b", true)
+	h.Listings[0].Snapshots = h.Listings[0].Snapshots[1:]
+	require.Equal(t, "s", h.PlanUndo("").Backups[0].Snapshot)
+}
+
+func TestPlanForSQLiteSaysThatNewerFilesStay(t *testing.T) {
+	plan := tell("ship:a ship:b", true).PlanUndo("")
+	plan.SQLite = []string{database}
+	require.Regexp(t, "^sets the SQLite databases .* keeps the files that were added since$", plan.Effects()[1])
+}
+
+func TestRestoreStartsAnOlderVersionOnlyIfTheDataLacksAMigration(t *testing.T) {
+	for story, want := range map[string]string{
+		"ship:a ship:b restore:b":                    "a",
+		"ship:a other:b plain:b restore:b":           "a",
+		"ship:a ship:b backup:s restore:s":           "",
+		"ship:a ship:b backup:s run:a restore:s":     "",
+		"ship:a ship-dying:b run:a ship:c restore:c": "",
+	} {
+		version, mayStay := tell(story, true).AfterRestore(time.Time{})
+		require.Equal(t, want, version, story)
+		require.True(t, mayStay, story)
+	}
+}
+
+func TestRestoreOfAQueueChangesNoVersion(t *testing.T) {
+	h := tell("ship:a ship:b restore:b", true)
+	h.Listings[0].IsDatabase = false
+	version, _ := h.AfterRestore(time.Time{})
+	require.Empty(t, version)
 }
 
 func TestRestoredDataIsComparedWithTheLiveVersion(t *testing.T) {

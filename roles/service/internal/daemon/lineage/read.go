@@ -17,17 +17,42 @@ import (
 // Batch runs statements in one transaction.
 type Batch func(fill func(*pgx.Batch)) error
 
+// runsSQL selects the rollouts of the environment $1, and those of its project that have migrated any of the data $2
+// with one of the same versions.
 const runsSQL = `
-SELECT id, version, state = 'live', EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.requested_by = 'watch'),
+WITH own AS (
+  SELECT id, version FROM forge.rollouts
+   WHERE environment = $1 AND ordinal > (SELECT since FROM forge.environments WHERE name = $1)
+     AND version IS NOT NULL AND state IN ('running', 'live', 'reverted', 'failed')
+   ORDER BY ordinal DESC LIMIT 500),
+others AS (
+  SELECT r.id, ARRAY(SELECT data FROM unnest($2::text[]) data WHERE data <> $1 AND used ? data) AS shared
+    FROM forge.environments e,
+         LATERAL (SELECT * FROM forge.rollouts WHERE environment = e.name ORDER BY ordinal DESC LIMIT 500) r,
+         coalesce(nullif(jsonb_path_query_array(r.revision, '$.uses.*'), '[]'),
+                  jsonb_path_query_array(r.progress, '$.backups[*].environment')) used
+   WHERE split_part(e.name, '/', 1) = split_part($1, '/', 1) AND e.name <> $1
+     AND r.version IN (SELECT version FROM own) AND r.progress->'phases' @> '[{"phase": "before"}]')
+SELECT id, version, state = 'live' AND shared IS NULL,
+       EXISTS (SELECT FROM forge.rollouts u WHERE u.undoes = r.id AND u.requested_by = 'watch'),
        coalesce(revision->'service' ? 'before', false), coalesce(progress->'phases', 'null'), coalesce(progress->'backups', 'null'),
        coalesce((SELECT coalesce(r.progress->>'image_digest', r.revision->>'image_digest', x.image->>'id') ||
                         md5((r.revision->'service'->>'before') ||
                             jsonb_path_query_array(x.files, '$[*] ? (@.name != "service.yaml").digest')::text)
-                   FROM forge.releases x WHERE x.ordinal = r.release_ordinal), '')
-  FROM forge.rollouts r
- WHERE environment = $1 AND ordinal > (SELECT since FROM forge.environments WHERE name = $1)
-   AND version IS NOT NULL AND state IN ('running', 'live', 'reverted', 'failed')
- ORDER BY ordinal DESC LIMIT 500`
+                   FROM forge.releases x WHERE x.ordinal = r.release_ordinal), ''),
+       shared, r.undo IS NOT NULL
+  FROM (SELECT id, NULL::text[] AS shared FROM own UNION ALL SELECT * FROM others WHERE shared <> '{}') chosen
+  JOIN forge.rollouts r USING (id)
+ ORDER BY ordinal DESC`
+
+const listingsSQL = `
+SELECT e.name, coalesce(e.snapshots, '[]'), NOT coalesce(e.last_backup ? 'older', false),
+       coalesce(service->>'protocol' = 'tcp' AND service->'backup'->>'kind' IS DISTINCT FROM 'redis', false)
+       OR e.name = $2 AND e.last_backup ? 'sqlite'
+  FROM forge.environments e LEFT JOIN LATERAL (
+         SELECT revision->'service' AS service FROM forge.rollouts WHERE id = forge.last_served(e.name)) served ON true
+ WHERE e.name = ANY ($1) AND NOT e.deleted AND e.settings->'backup'->>'repository' = e.last_backup->>'repository'
+ ORDER BY e.name`
 
 const restoresSQL = `
 SELECT environment, restore->>'of', finished_at,
@@ -48,8 +73,9 @@ SELECT version FROM forge.environments e, jsonb_object_keys(e.undone) version
 func Read(batch Batch, settings model.Settings) (History, error) {
 	h := History{Settings: settings}
 	err := batch(func(b *pgx.Batch) {
-		query.Structs(b, &h.Runs, runsSQL, settings.Name)
+		query.Structs(b, &h.Runs, runsSQL, settings.Name, DataOf(settings))
 		query.Structs(b, &h.Restores, restoresSQL, DataOf(settings), time.Time{})
+		query.Structs(b, &h.Listings, listingsSQL, DataOf(settings), settings.Name)
 		query.Column(b, &h.Undone, undoneSQL, settings.Name)
 	})
 	slices.Reverse(h.Runs)

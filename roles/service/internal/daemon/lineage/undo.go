@@ -13,20 +13,19 @@ import (
 type obstacle int
 
 const (
-	none                obstacle = iota
-	neverMigrated                // no stored rollout has run a migration
-	unknownContents              // the data comes from a snapshot whose migrations were not recorded
-	neverLive                    // the named version has never been live
-	alreadyBefore                // the data is older than the migration of the named version
-	onlyCodeIsNewer              // the data has no migration that followed the named version
-	dataIsBehind                 // the data has nothing to take back, and lacks the live version's migration
-	cameWithSnapshot             // the migration is known only from a snapshot's mark
-	priorNeedsMigration          // the earlier data lacks the migration of the version that was live then
-	nothingFits                  // no stored version fits the earlier data, and the present data does not fit either
-	nothingWasLive               // no stored version was live before the migration
-	notBackedUp                  // no backup was taken before the migration
-	backedUpByTask               // a task of the user's own has taken the backup
-	databaseAbandoned            // the application no longer uses the environment that was backed up
+	none              obstacle = iota
+	neverMigrated              // no stored rollout has run a migration
+	unknownContents            // the data comes from a snapshot whose migrations were not recorded
+	neverLive                  // the named version has never been live
+	alreadyBefore              // the data is older than the migration of the named version
+	onlyCodeIsNewer            // the data has no migration that followed the named version
+	dataIsBehind               // the data has nothing to take back, and lacks the live version's migration
+	cameWithSnapshot           // the migration is known only from a snapshot's mark
+	nothingFits                // no stored version fits the earlier data, and the present data does not fit either
+	nothingWasLive             // no stored version was live before the migration
+	notBackedUp                // no snapshot precedes the migration
+	backedUpByTask             // a task of the user's own has taken the backup
+	databaseAbandoned          // the application no longer uses the environment that was backed up
 )
 
 // decision is an undo's plan without its sentences.
@@ -77,15 +76,26 @@ func (h History) decideUndo(to string) decision {
 		return d.refused(cameWithSnapshot)
 	}
 	l.applied = l.applied[:l.index(first.id)]
+	prior := h.lastLive(len(h.Runs), func(r Run) bool { return r.Version == to })
 	if to == "" {
-		prior := h.lastLive(first.run, func(r Run) bool { return h.precedes(r, first) && !h.lacks(l, r) })
-		if prior < 0 {
-			return h.withoutFittingVersion(d, first)
+		if prior = h.priorOf(first, l); prior < 0 {
+			return h.withoutPriorVersion(d)
 		}
 		d.Version = h.Runs[prior].Version
 	}
-	d.Remains, d.Backups = versionsOf(h.later(l, d.Version)), h.Runs[first.run].Backups
+	d.Remains = versionsOf(h.later(l, d.Version))
+	d.Backups, d.Scheduled = h.backupsBefore(first)
+	d.Migrates = h.lacks(l, h.Runs[prior]) || len(d.Scheduled) > 0 && h.after(d.Backups).lacksAnywhere(h.Runs[prior])
 	return h.checkBackups(d)
+}
+
+// priorOf returns the index of the run to which the undo of a migration returns, or -1. It prefers one whose own
+// migration the earlier data contains.
+func (h History) priorOf(m migration, earlier ledger) int {
+	if i := h.lastLive(m.run, func(r Run) bool { return h.precedes(r, m) && !h.lacks(earlier, r) }); i >= 0 {
+		return i
+	}
+	return h.lastLive(m.run, func(r Run) bool { return h.precedes(r, m) && r.HasBefore && h.mayReturn(r) })
 }
 
 // precedes reports whether an earlier live run has code to which an undo of the migration could return.
@@ -93,19 +103,8 @@ func (h History) precedes(r Run, m migration) bool {
 	return h.original(r.Version) != m.original && !h.wasRolledBack(r, m.run)
 }
 
-// withoutFittingVersion refuses to take back a migration, because no version is known to start on the data from before
-// it. An undo runs no migration, so it could fail after closing the site.
-func (h History) withoutFittingVersion(d decision, first migration) decision {
-	prior := h.lastLive(first.run, func(r Run) bool {
-		return h.precedes(r, first) && !r.FailedWatch && !slices.Contains(h.Undone, r.Version)
-	})
-	if prior >= 0 {
-		byHand := d
-		byHand.Version, byHand.Backups = h.Runs[prior].Version, h.Runs[first.run].Backups
-		if h.checkBackups(byHand).obstacle == none {
-			return byHand.refused(priorNeedsMigration)
-		}
-	}
+// withoutPriorVersion refuses to take back a migration, because no version can start on the data from before it.
+func (h History) withoutPriorVersion(d decision) decision {
 	if h.lacks(h.current(), h.served()) {
 		return d.refused(nothingFits)
 	}

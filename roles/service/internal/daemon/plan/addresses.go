@@ -91,7 +91,7 @@ func (p *Planner) addressesInPlace(host string) string {
 // AddressRestart returns a request to restart the service if the address of an environment that it uses has changed. The
 // restart skips absent hosts. It has no canary and no watch period, because rolling back to the old addresses would not help.
 func (p *Planner) AddressRestart() (_ record.Request, due bool) {
-	if p.newAddresses() == nil || p.term.Gated || p.Deleted {
+	if p.newAddresses() == nil || p.term.Gated || p.Deleted || p.IsClosedByOther() {
 		return record.Request{}, false
 	}
 	if len(p.Open()) > 0 || p.Holder() != "" || p.watched() {

@@ -74,6 +74,9 @@ func (p admission) obstacle(r *record.Rollout) (obstacle string, absent bool) {
 	if awaited := p.snapshot.Awaited.Obstacle(p.Name); awaited != "" {
 		return awaited, false
 	}
+	if p.IsClosedByOther() && !r.IsCheck() && r.Action != model.Restore {
+		return "an undo or a restore is replacing its data", false
+	}
 	_, unknownAddress := p.addresses(r)
 	if t := r.Restore; t != nil {
 		obstacle = cmp.Or(p.snapshot.RestoreObstacle(p.Environment, *t, r.Selector, r.Needs()), unknownAddress)

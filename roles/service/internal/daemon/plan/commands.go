@@ -87,7 +87,12 @@ func (p *commandPlanner) recordBackup(result wire.BackupResult, c record.Command
 	if result.Checked {
 		return
 	}
-	p.commands.Snapshots = result.Snapshots
+	p.commands.Snapshots = slices.Clone(result.Snapshots)
+	for i, s := range result.Snapshots {
+		if s.ID == result.Taken.ID {
+			p.commands.Snapshots[i].RequestedAt, p.commands.Snapshots[i].StoredAt = c.RequestedAt, p.now()
+		}
+	}
 	if !result.Oversized {
 		p.LastBackup.SQLite = result.SQLite
 	}

@@ -3,7 +3,7 @@
 //
 //	phase   step    next
 //	fetch   load    hold or apply; revert if it fails
-//	hold    none    apply, once the undo has stopped the application
+//	hold    none    apply, once the applications have stopped
 //	apply   switch  live; after a failure or an abort, the step drop decides between live and revert
 //	revert  drop    reverted
 //
@@ -82,7 +82,7 @@ func (p *rolloutPlanner) noteRetry(r *record.Rollout, steps record.RestoreSteps,
 
 func (p *rolloutPlanner) awaitLoad(r *record.Rollout, steps record.RestoreSteps) {
 	phase := r.Progress.Phase
-	switch reason := cmp.Or(p.givenUp(r), steps.Failure, p.undoFailure(r), p.backupFailure(r)); {
+	switch reason := cmp.Or(p.givenUp(r), steps.Failure, p.undoFailure(r), p.holdFailure(r), p.backupFailure(r)); {
 	case reason != "":
 		r.Progress.Survived, r.Progress.Disputed = steps.Survived, steps.Disputed
 		p.revert(r, failure{reason: reason})

@@ -32,6 +32,7 @@ func (p orderPlanner) orders() (stamp []Order, done []string) {
 		wanted, member := p.wanted(h)
 		if member {
 			wanted.Domains, wanted.Rules = domains, rules
+			wanted.Closure = p.closureOn(h)
 			wanted.HasEditions, wanted.Editions = true, p.RuleEditions()
 		}
 		old, ordered := p.Orders[h.Name]
@@ -65,6 +66,8 @@ func (p orderPlanner) wanted(h model.Host) (w record.Wanted, member bool) {
 	}
 	if p.Undo != nil {
 		w.Prepared = p.Undo.Progress.Check
+	} else if p.Closure != nil {
+		w.Prepared = p.Closure.Check
 	}
 	if p.Home.Number > 0 {
 		w.Home = p.Home.For(h.Name)

@@ -51,7 +51,7 @@ var restorePhases = []phase{
 	{name: model.Stage, step: model.Staged, slow: true},
 	{name: model.Prepare, step: model.Prepared},
 	{name: model.Fetch, step: model.Ready, slow: true, begin: noteChosenSnapshot},
-	{name: model.Hold, step: model.Ready, needed: (*record.Rollout).PartOfUndo},
+	{name: model.Hold, step: model.Ready, needed: holds},
 	{name: model.BackUp, step: model.Ready, needed: backsUpFirst},
 	{name: model.Handover, step: model.Prepared, oldHome: wire.Stopped, slow: true, needed: leavesHost},
 	{name: model.Apply, step: model.Applied, slow: true, begin: startNewHome},
@@ -63,7 +63,7 @@ var restorePhases = []phase{
 var externalPhases = []phase{
 	{name: model.Stage},
 	{name: model.Fetch},
-	{name: model.Hold, needed: (*record.Rollout).PartOfUndo},
+	{name: model.Hold, needed: holds},
 	{name: model.BackUp, needed: backsUpFirst},
 	{name: model.Apply},
 }

@@ -112,7 +112,7 @@ func (p *Planner) Step() Step {
 // WantsToFollow reports whether it is time to request a rollout of the release that the environment's channel points to.
 func (p *Planner) WantsToFollow() bool {
 	due, _ := p.Course(p.now())
-	return due && !p.term.Gated && p.Undo == nil
+	return due && !p.term.Gated && p.Undo == nil && p.Closure == nil
 }
 
 func (p *Planner) now() time.Time { return p.snapshot.Now }

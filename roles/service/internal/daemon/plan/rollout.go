@@ -162,7 +162,7 @@ func (p *rolloutPlanner) failure(r *record.Rollout) failure {
 			ofFleet.reason = fmt.Sprintf("%s has been absent for %s", h, record.TokenTTL)
 		}
 	}
-	ofFleet.reason = cmp.Or(ofFleet.reason, p.undoFailure(r), p.backupFailure(r))
+	ofFleet.reason = cmp.Or(ofFleet.reason, p.undoFailure(r), p.holdFailure(r), p.backupFailure(r))
 	if ofFleet.reason == "" && p.yieldsToDeployment(r) {
 		ofFleet.reason = "a deployment was requested meanwhile, and goes first; repeat the change of variables"
 	}

@@ -15,8 +15,17 @@ import (
 const holdTime = 2 * time.Hour
 
 func (p *Planner) awaitsApplication(r *record.Rollout) bool {
-	return r.Progress.Phase == model.Hold && (r.IsCheck() || !p.snapshot.Undos[r.UndoPart().ID].Stopped)
+	switch {
+	case r.Progress.Phase != model.Hold:
+		return false
+	case !r.PartOfUndo():
+		return p.awaitedUser(r) != ""
+	}
+	return r.IsCheck() || !p.snapshot.Undos[r.UndoPart().ID].Stopped
 }
+
+// holds reports whether a restore waits for applications to stop before its switch.
+func holds(r *record.Rollout) bool { return r.PartOfUndo() || len(r.StoppedUsers()) > 0 }
 
 // undoFailure returns why a rollout of an undo must revert, or "".
 func (p *Planner) undoFailure(r *record.Rollout) string {

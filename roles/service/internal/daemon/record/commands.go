@@ -18,7 +18,8 @@ import (
 // BySchedule is the requester that is recorded for the scheduled runs of a task.
 const BySchedule = "schedule"
 
-// ByRestore is the requester that is recorded for the backups that follow a restore.
+// ByRestore is the requester that is recorded for the backups that follow a restore, and for the stop and the start of
+// the other applications on its data.
 const ByRestore = "restore"
 
 // Command is a row of forge.commands without its log.
@@ -139,7 +140,8 @@ func (s Snapshot) Adopted(e *Environment) []model.Host {
 // Runners lists the hosts that could start a task now. If task is "", it lists those that could start a command of `env exec`.
 func (s Snapshot) Runners(e *Environment, task string) (names []string) {
 	lacksHome := model.IsBackupTask(task) && !e.HasHome() && !e.IsExternal()
-	if lacksHome || e.Restoring() && task != model.RestoreTask {
+	isClosed := e.Closure != nil && !model.IsBackupTask(task)
+	if lacksHome || isClosed || e.Restoring() && task != model.RestoreTask {
 		return nil
 	}
 	t := e.Tasks()[task]

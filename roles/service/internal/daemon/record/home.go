@@ -45,6 +45,9 @@ type Restore struct {
 	External bool `json:"external,omitempty"`
 	IfEmpty  bool `json:"if_empty,omitempty"`
 	TakeOver bool `json:"take_over,omitempty"`
+	// Closes lists the environments that take no writes until the restore is over. It needs feature version 13.
+	Closes []string `json:"closes,omitempty"`
+	Absent int      `json:"absent,omitempty"` // see model.RestoreRequest
 	// The following fields record the environment's state when the restore was requested. The request becomes invalid if that state changes.
 	Live       string `json:"live,omitempty"`
 	Home       uint64 `json:"home,omitempty"`

@@ -47,7 +47,8 @@ type Wanted struct {
 	HasEditions bool          `json:"has_editions,omitempty"`
 	Editions    wire.Editions `json:"editions,omitzero"`
 
-	Prepared string `json:"prepared,omitempty"` // see wire.Order
+	Prepared string       `json:"prepared,omitempty"` // see wire.Order
+	Closure  wire.Closure `json:"closure,omitzero"`
 }
 
 // Order is a row of forge.host_orders, which holds the desired state of one environment on one host.
@@ -104,7 +105,7 @@ func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 	w := o.Wanted
 	order := &wire.Order{Environment: o.Environment, Stamp: o.Stamp, Leave: w.Leave, Lease: w.Lease, Live: wire.Decision{ID: w.Live, Number: w.Number}}
 	order.Commands, order.Domains, order.TrackVolumes = strings.Fields(w.Commands), w.Domains, w.TrackVolumes
-	order.Prepared = w.Prepared
+	order.Prepared, order.Closure = w.Prepared, w.Closure
 	order.Rules = w.Rules
 	if w.HasEditions {
 		order.Editions = &w.Editions

@@ -44,7 +44,8 @@ type Environment struct {
 	LostUndo       string    // see model.Environment
 	DefaultBackups []string  // see DefaultBackupsSQL
 
-	Live *Rollout `db:"-"`
+	Closure *Closure `db:"-"` // nil unless data that the environment uses is about to be replaced
+	Live    *Rollout `db:"-"`
 	// Served is the rollout that the environment serves or last served. It equals Live, unless Live stopped the service,
 	// in which case it is the rollout before that. Rollouts of a deleted environment with the same name do not count.
 	Served    *Rollout               `db:"-"`
@@ -137,6 +138,7 @@ type Snapshot struct {
 	UsedStates    map[string]*Environment       // the environments that a failing rollout depends on, by name
 	BackupSources map[string]BackupSource       // keyed by the id of the command that takes the backup
 	Undos         map[string]model.UndoProgress // the undos that rollouts and backups wait for, by id
+	Closed        map[string]*Environment       // the applications whose stop a restore waits for, by name
 	Awaited       Awaited
 
 	// In a snapshot of one environment, routeOwners names the environments that route to it. routeEnds holds those,
@@ -205,6 +207,9 @@ func Read(batch func(func(*pgx.Batch)) error, name string) (Snapshot, error) {
 	if err == nil {
 		err = s.readUndos(batch)
 	}
+	if err == nil {
+		err = s.readClosed(batch)
+	}
 	return s, err
 }
 
@@ -215,6 +220,7 @@ func readEnvironments(batch func(func(*pgx.Batch)) error, name string) (s Snapsh
 	var reports []Report
 	var commands commandRows
 	var domains []Domain
+	var closers []closer
 	err = batch(func(b *pgx.Batch) {
 		s.Unreadable = map[string]error{}
 		r := reader{b, name, s.Unreadable}
@@ -229,6 +235,7 @@ func readEnvironments(batch func(func(*pgx.Batch)) error, name string) (s Snapsh
 		queueRows(r, "a rollout", &rollouts, pgx.RowToStructByPos[Rollout], currentRolloutsSQL)
 		queueRows(r, "a host's order", &orders, pgx.RowToStructByPos[Order], OrdersSQL+`WHERE $1 IN ('', environment)`)
 		commands.queue(r)
+		query.Structs(b, &closers, closersSQL)
 		query.Rows(b, &s.Hosts, func(row pgx.CollectableRow) (h model.Host, err error) {
 			err = row.Scan(&h.Name, &h.Labels, &h.Present, &h.KeeperError, &h.Node, &h.Build, &h.LastSeen, &h.Capabilities, &h.Disks, &h.Stopping)
 			return h, err
@@ -275,6 +282,7 @@ func readEnvironments(batch func(func(*pgx.Batch)) error, name string) (s Snapsh
 	}
 	for _, e := range s.Environments {
 		e.NoteSelected(s.Hosts)
+		e.noteClosure(closers)
 	}
 	return s, err
 }

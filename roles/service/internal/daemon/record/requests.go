@@ -126,6 +126,8 @@ type Request struct {
 	// Unless makes the request conditional: it is dropped if a rollout with a higher ordinal exists. The
 	// caller sets it to the ordinal of the newest rollout that it has seen.
 	Unless *int64
+	// First holds requests that are stored before this one, also for other environments.
+	First []Request
 }
 
 // storedRevision is a revision together with a digest of its files, so that the coordinator need not read the list of files.
@@ -149,6 +151,9 @@ SELECT $1, e.name, $3, split_part(e.name, '/', 1), x.revision->>'version', CASE 
 // Queue adds the SQL that inserts the request to b. Nothing is inserted if the environment has been deleted. The
 // SQL locks the environment's row, so that an environment's requests commit in the order of their sequence numbers.
 func (r Request) Queue(b *pgx.Batch) {
+	for _, first := range r.First {
+		first.Queue(b)
+	}
 	var revision *storedRevision
 	if r.Revision != nil {
 		revision = &storedRevision{*r.Revision, model.FilesDigest(r.Revision.Files), r.Overlay}

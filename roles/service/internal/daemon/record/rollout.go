@@ -171,7 +171,7 @@ func (r Rollout) Document() model.Rollout {
 	if r.Restore != nil {
 		doc.To, doc.Snapshot = r.Restore.To, r.Progress.Snapshot
 		doc.SnapshotTime, doc.Survived = r.Progress.Restored.Time, r.Progress.Survived
-		doc.Disputed = r.Progress.Disputed
+		doc.Disputed, doc.Closes = r.Progress.Disputed, r.StoppedUsers()
 	}
 	if r.State == model.Running {
 		doc.Phase = r.Progress.Phase

@@ -21,12 +21,18 @@ type Undo struct {
 	MayBeAbsent int  `json:"may_be_absent,omitempty"` // the number of the application's hosts that it does not wait for
 	// Resumes is true if the undo has stopped the application, so that giving the undo up starts it again.
 	Resumes bool `json:"resumes,omitempty"`
+
+	// Closes lists the environments that take no writes, the application included. It needs feature version 13.
+	Closes []string `json:"closes,omitempty"`
+	// Released is true once all data is replaced, so that the other applications start again.
+	Released bool `json:"released,omitempty"`
 }
 
 // Clone returns a copy whose progress can be changed.
 func (u Undo) Clone() *Undo {
 	u.Progress = new(*u.Progress)
 	u.Progress.Restores, u.Progress.Replaced = maps.Clone(u.Progress.Restores), maps.Clone(u.Progress.Replaced)
+	u.Progress.Checks = maps.Clone(u.Progress.Checks)
 	return &u
 }
 

@@ -11,7 +11,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
-	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -20,11 +19,13 @@ type Facts struct {
 	record.Snapshot // has the hosts and the time
 	Application     *record.Environment
 	Data            map[string]*record.Environment // the other environments that are restored, by name
+	Others          []*record.Environment          // the other applications on that data
 	Rollouts        map[string]record.Rollout      // the undo's rollouts, by id
 }
 
 func rolloutsOf(p *model.UndoProgress) []string {
 	ids := append(slices.Sorted(maps.Values(p.Restores)), p.Check, p.Stop, p.Start)
+	ids = append(ids, slices.Sorted(maps.Values(p.Checks))...)
 	return slices.DeleteFunc(ids, func(id string) bool { return id == "" })
 }
 
@@ -41,14 +42,19 @@ func Read(batch func(func(*pgx.Batch)) error, u *record.Undo) (Facts, error) {
 	for _, r := range rollouts {
 		f.Rollouts[r.ID] = r
 	}
-	for _, name := range append(slices.Sorted(maps.Keys(u.Progress.Restores)), u.Environment) {
+	others := slices.DeleteFunc(slices.Clone(u.Closes), func(name string) bool { return name == u.Environment })
+	for _, name := range slices.Concat(others, slices.Sorted(maps.Keys(u.Progress.Restores)), []string{u.Environment}) {
 		if f.Snapshot, err = record.Read(batch, name); err != nil {
 			return f, err
 		}
 		if len(f.Environments) == 0 {
 			return f, fmt.Errorf("the environment %s cannot be read: %v", name, f.Unreadable[name])
 		}
-		f.Data[name] = f.Environments[0]
+		if slices.Contains(others, name) {
+			f.Others = append(f.Others, f.Environments[0])
+		} else {
+			f.Data[name] = f.Environments[0]
+		}
 	}
 	f.Application = f.Data[u.Environment]
 	delete(f.Data, u.Environment)
@@ -67,11 +73,6 @@ func hasFailed(r record.Rollout) bool {
 	return r.State.Final() && r.State != model.Live || r.Progress.Phase == model.Revert || r.AbortedBy != ""
 }
 
-// hasAdopted reports whether a host runs what the environment's live rollout says.
-func hasAdopted(e *record.Environment, r wire.Report) bool {
-	return r.Decision == e.LiveID && r.Serving == e.Live.Instance && !r.Switching
-}
-
 // unhealthy describes the first present host that does not serve an environment's live rollout, or returns "".
 // The result gaveUp is true if that host has stopped trying.
 func (f Facts) unhealthy(e *record.Environment) (what string, gaveUp bool) {
@@ -81,7 +82,7 @@ func (f Facts) unhealthy(e *record.Environment) (what string, gaveUp bool) {
 	}
 	for _, host := range present {
 		r, order := e.Reports[host], e.Orders[host]
-		if hasAdopted(e, r) && r.Healthy {
+		if e.HasAdopted(r) && r.Healthy {
 			continue
 		}
 		what = fmt.Sprintf("%s %s to become healthy on %s", e.Name, e.Live.Revision.Version, host)

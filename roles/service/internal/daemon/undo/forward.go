@@ -13,9 +13,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// margin is added to the time that a service's own settings allow for stopping or starting it.
-const margin = 2 * time.Minute
-
 // restores returns the rollouts that restore other environments than the application, in the order of their names.
 func (s *step) restores() (all []record.Rollout) {
 	for _, name := range slices.Sorted(maps.Keys(s.progress.Restores)) {
@@ -58,13 +55,27 @@ func (s *step) giveUpOnFailure(rollouts ...record.Rollout) bool {
 	return false
 }
 
+// prepared returns the rollouts that must be held before anything stops.
+func (s *step) prepared() []record.Rollout {
+	all := append(s.restores(), s.rollout(s.progress.Check))
+	for _, name := range slices.Sorted(maps.Keys(s.progress.Checks)) {
+		r := s.rollout(s.progress.Checks[name])
+		r.Environment = name
+		all = append(all, r)
+	}
+	return all
+}
+
 func (s *step) awaitPreparation() string {
-	if s.undo.CloseFirst {
+	if s.undo.CloseFirst || s.undo.Resumes && !s.Application.Serves() {
 		s.closeSite()
 	}
-	prepared := append(s.restores(), s.rollout(s.progress.Check))
+	prepared := s.prepared()
 	if s.giveUpOnFailure(prepared...) {
 		return ""
+	}
+	if what := s.awaitedClosure(); what != "" {
+		return what
 	}
 	for _, r := range prepared {
 		if !r.Document().HasDownloaded() {
@@ -89,7 +100,7 @@ func (s *step) closeSite() {
 }
 
 func (s *step) awaitMaintenance() string {
-	if s.giveUpOnFailure(append(s.restores(), s.rollout(s.progress.Check))...) {
+	if s.giveUpOnFailure(s.prepared()...) {
 		return ""
 	}
 	for _, h := range s.Hosts {
@@ -103,12 +114,16 @@ func (s *step) awaitMaintenance() string {
 func (s *step) stopApplication() {
 	e := s.Application
 	s.undo.Resumes = s.undo.Resumes || e.Serves()
-	s.change.Abort = append(s.change.Abort, s.progress.Check)
+	s.change.Abort = append(slices.Sorted(maps.Values(s.progress.Checks)), s.progress.Check)
 	s.progress.Stop = s.request(record.Request{Environment: e.Name, Action: model.Stop, Selector: e.Live.Selector})
 }
 
 func (s *step) stopLimit() time.Duration {
-	return 2*time.Duration(s.Application.Served.Revision.Service.Drain) + margin
+	limit := s.Application.StopTime()
+	for _, e := range s.Others {
+		limit = max(limit, e.StopTime())
+	}
+	return limit
 }
 
 func (s *step) awaitExit() string {
@@ -116,25 +131,14 @@ func (s *step) awaitExit() string {
 	if s.giveUpOnFailure(append(s.restores(), stop)...) {
 		return ""
 	}
-	if stop.State != model.Live || e.Serves() {
+	if stop.State != model.Live {
 		return e.Name + " to stop"
 	}
-	var absent []string
-	for _, h := range s.Hosts {
-		r := e.Reports[h.Name]
-		exited := r.Remains == "" && (hasAdopted(e, r) || !e.Member(h) && r.Serving == "")
-		switch {
-		case exited || !e.Selects(h.Name):
-		case !h.Present:
-			absent = append(absent, h.Name)
-		default:
-			return fmt.Sprintf("%s of %s to exit on %s", cmp.Or(r.Remains, "the service"), e.Name, h.Name)
-		}
+	what := s.AwaitedExit(e, s.undo.MayBeAbsent)
+	for _, other := range s.Others {
+		what = cmp.Or(what, s.AwaitedExitOfUser(other, s.undo.MayBeAbsent))
 	}
-	if len(absent) > s.undo.MayBeAbsent {
-		return record.Names(absent) + " to come back and confirm the stop"
-	}
-	return ""
+	return what
 }
 
 func (s *step) releaseRestores() { s.progress.Stopped = true }
@@ -156,16 +160,15 @@ func (s *step) awaitRestores() string {
 		if r.RestoresExternal() { // Its server has not restarted.
 			continue
 		}
-		if what, _ := s.unhealthy(s.Data[r.Environment]); what != "" && s.Now.Sub(*r.FinishedAt) < margin {
+		if what, _ := s.unhealthy(s.Data[r.Environment]); what != "" && s.Now.Sub(*r.FinishedAt) < record.StopMargin {
 			return what
 		}
 	}
 	return ""
 }
 
-// startOldVersion requests the revision that the check has put on the hosts. A rollback or a restore runs no migration.
-func (s *step) startOldVersion() {
-	e, check := s.Application, s.rollout(s.progress.Check)
+// startFrom returns the request that starts the revision which a check has put on the hosts. It runs no migration.
+func startFrom(e *record.Environment, check record.Rollout) record.Request {
 	r := record.Request{
 		Environment: e.Name, Action: model.Rollback, From: check.ID, Selector: check.Selector,
 		Policy: model.Policy{Watch: new(model.Duration)}, DroppedVolumes: check.DroppedVolumes,
@@ -173,17 +176,38 @@ func (s *step) startOldVersion() {
 	if e.Served.Revision.Version != check.Revision.Version {
 		r.Undoes = e.Served.ID
 	}
+	return r
+}
+
+// migrateFrom is like startFrom, but runs the revision's migration first.
+func migrateFrom(e *record.Environment, check record.Rollout) record.Request {
+	r := startFrom(e, check)
+	r.Action, r.Policy.Absent = model.Deploy, check.Policy.Absent
+	return r
+}
+
+func (s *step) startOldVersion() {
+	e, check := s.Application, s.rollout(s.progress.Check)
+	r := startFrom(e, check)
 	if check.Restore != nil {
 		restore := *check.Restore
 		restore.Prepared, restore.Live = check.ID, e.LiveID
 		r.Action, r.Restore = model.Restart, &restore
+	} else {
+		s.releaseOthers()
+		if s.undo.Migrates {
+			r = migrateFrom(e, check)
+		}
 	}
 	s.progress.Start = s.request(r)
 }
 
 func (s *step) startLimit() time.Duration {
 	service := s.Application.Served.Revision.Service
-	limit := time.Duration(service.Health.Within) + margin
+	limit := time.Duration(service.Health.Within) + record.StopMargin
+	if s.undo.Migrates {
+		limit += time.Duration(service.Timeout)
+	}
 	if start := s.Rollouts[s.progress.Start]; start.Restore != nil && start.State != model.Live {
 		limit += start.Restore.Backup.TimeLimit()
 	}
@@ -201,6 +225,11 @@ func (s *step) awaitOldVersion() string {
 	if !e.Serves() {
 		s.giveUp(e.Name + " was stopped by " + e.Live.RequestedBy)
 		return ""
+	}
+	s.releaseOthers()
+	if s.undo.Migrates && start.Restore != nil { // The migration needs the restored volumes.
+		s.progress.Start = s.request(migrateFrom(e, s.rollout(s.progress.Check)))
+		return e.Name + " to run its migration"
 	}
 	what, gaveUp := s.unhealthy(e)
 	if gaveUp {

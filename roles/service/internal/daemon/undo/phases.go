@@ -2,7 +2,9 @@
 //
 // The API begins an undo by requesting a restore of each database, and a rollout that only puts the old version on the
 // application's hosts. All of them wait in their phase Hold, so whatever can fail or takes long has happened before the
-// site closes. The DeploymentCoordinator then calls [Advance] until the undo is over:
+// site closes. Meanwhile no application on the data takes writes; see [record.Closure].
+//
+// The DeploymentCoordinator then calls [Advance] until the undo is over:
 //
 //	prepare ─▶ close ─▶ stop ─▶ switch ─▶ start ─▶ finished
 //	   └─────────┴────────┴────────┴────────┴─▶ abort ─┬▶ resume ─▶ cancelled or failed   (no data was replaced)

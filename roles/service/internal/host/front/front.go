@@ -166,7 +166,7 @@ func (f *Front) publish() error {
 		}
 	}
 	for _, p := range f.former { // Proxies from before an upgrade get each route change too, because they still serve open connections.
-		table := o.Table
+		table := o.Table.WithClosedInMaintenance()
 		if p.ignoresRules {
 			table = table.WithoutGuarded()
 		}

@@ -104,6 +104,11 @@ func (f *Front) SetRules(environment string, rules wire.Rules) {
 	f.update(func(s *state) bool { return replace(&s.environment(environment).entry.Rules, rules) })
 }
 
+// SetClosed changes which of an environment's requests are refused because its data is about to be replaced.
+func (f *Front) SetClosed(environment string, closed routes.Closed) {
+	f.update(func(s *state) bool { return replace(&s.environment(environment).entry.Closed, closed) })
+}
+
 // SetDomains replaces an environment's domains and their routes in one step. The caller must not change them later.
 func (f *Front) SetDomains(environment string, domains wire.Domains) {
 	f.update(func(s *state) bool {

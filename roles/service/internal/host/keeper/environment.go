@@ -22,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/readiness"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/revisions"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/routes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/rules"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/secrets"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
@@ -61,7 +62,8 @@ type environment struct {
 	order  *wire.Order // nil until this keeper has received its first order
 	boot   boot
 	health healthHistory
-	resend bool // true if the keeper has refused a wire.Order, and must therefore send its report again
+	closed routes.Closed // what the proxy refuses because of the closure
+	resend bool          // true if the keeper has refused a wire.Order, and must therefore send its report again
 }
 
 func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder) *environment {
@@ -181,7 +183,7 @@ func (e *environment) accept(o wire.Order, cluster string) {
 	holds := e.decision.outdates(o.Live) || e.decision.Number > 0 && e.data.Host().Record.Outdates(o.Home)
 	e.acceptRules(o, holds)
 	e.Stamp, e.Cluster, e.Holds, e.Leaving = o.Stamp, cmp.Or(cluster, e.Cluster), holds, o.Leave && !holds
-	e.order = &o
+	e.order, e.Closure = &o, o.Closure
 	e.boot.ordersArrived()
 	if e.Leaving {
 		o.Live, o.Rollout = wire.Decision{}, nil
@@ -269,6 +271,7 @@ func (e *environment) reconcile() {
 	e.serving.report(&r, e.intent())
 	e.reportRefusals(&r)
 	e.reportStop(&r)
+	e.reportClosure(&r)
 	e.data.Report(&r, e.Cluster, e.decision.Base)
 	r.Domains, r.DomainProblem = e.domains.Report()
 	r.Rules, r.Problem = e.rules.Enforced(), cmp.Or(r.Problem, e.rules.Problem())
@@ -308,6 +311,7 @@ func (e *environment) pass() {
 	e.orderFirstStart()
 	in := e.intent()
 	e.followStartup(in)
+	e.applyClosure(in)
 	if e.serving.arrange(in) {
 		e.rollout.noteSwitch()
 	}
@@ -323,6 +327,9 @@ func (e *environment) intent() intent {
 	in := e.unrestrictedIntent().within(e.data.Permit())
 	if e.boot.awaitsUsed() {
 		in.booting, in.converging = true, nil
+	}
+	if e.Closure.Writes {
+		return in.withoutWorkers()
 	}
 	return in
 }

@@ -37,6 +37,8 @@ type serving struct {
 	undoError   error // the error of the last `deactivate` command
 	delaysPorts bool  // delaysPorts is true while the keeper waits for the service to respond before it opens new ports.
 	unlinked    bool  // the symlink `current` is known not to exist
+	// pagePort is a `listen` setting whose port shows the maintenance page, and so is open without a process.
+	pagePort string
 }
 
 // plan combines the instances that should run with those that are running now.
@@ -69,9 +71,12 @@ func (s *serving) arrange(in intent) (switched bool) {
 		}
 	}
 	if in.closed {
-		s.ports.Retain(nil, nil)
+		s.ports.Retain(map[string]bool{s.pagePort: true}, nil)
 	} else {
 		s.openPorts(target, in.move)
+	}
+	if s.pagePort != "" {
+		_ = s.ports.Open(s.pagePort, routes.ExitGrace) // A port that cannot be opened takes no write either.
 	}
 	if s.delaysPorts && listens(in.base) {
 		s.ports.Reserve(in.base.Revision.Listen)
@@ -141,6 +146,7 @@ func (s *serving) openPorts(target *wire.Instance, move *ports.Move) {
 	if listens(target) {
 		needed[target.Revision.Listen] = true
 	}
+	needed[s.pagePort] = true
 	s.ports.Retain(needed, move)
 	for u := range s.processes.Units() {
 		problem := ""

@@ -42,6 +42,7 @@ type authority struct {
 	Rules   string     `json:"rules,omitempty"` // the digest of the access and maintenance rules that the host must have before it serves
 
 	NewestRules rules.Newest `json:"newest_rules,omitzero"`
+	Closure     wire.Closure `json:"closure,omitzero"`
 }
 
 // adopted records which rollout this host most recently accepted as the live one.

@@ -1,5 +1,6 @@
 // This file builds the chain of stages through which an environment's requests pass. In order, they are the choice by
-// path (router.go), the request log, access rules and maintenance, compression, retries, static files and the process.
+// path (router.go), the request log, access rules and maintenance, the closure, compression, retries, static files and
+// the process.
 
 package proxy
 
@@ -26,6 +27,7 @@ type environment struct {
 	host     *edge.Host
 	journal  *journal.Journal
 	gate     access.Gate
+	closure  *access.Closure
 	upstream *upstream.Upstream
 	content  http.Handler // the stages behind the access rules
 	handler  http.Handler
@@ -36,7 +38,8 @@ type environment struct {
 func newEnvironment(cfg Config, host *edge.Host, pending journal.Pending) *environment {
 	e, files := &environment{host: host, journal: &journal.Journal{Pending: pending}}, static.Files{Root: cfg.Files}
 	e.upstream = upstream.New(upstream.Config{Host: host, Journal: e.journal, ErrorPage: files.SendErrorPage, Transport: cfg.Transport})
-	e.content = compress.Handler(e.upstream.Retrying(files.Handler(e.upstream)))
+	e.closure = access.NewClosure(&e.gate)
+	e.content = e.closure.Handler(compress.Handler(e.upstream.Retrying(files.Handler(e.upstream))))
 	e.handler = e.entrance(e.content, &e.gate)
 	return e
 }
@@ -61,6 +64,7 @@ func (e *environment) apply(entry routes.Entry) {
 	if entry.Rules != (wire.Rules{}) {
 		e.gate.SetRules(entry.Rules)
 	}
+	e.closure.Set(entry.Closed)
 	e.upstream.Set(entry.Backend, entry.Route)
 	e.gate.SetRules(entry.Rules)
 }

@@ -29,8 +29,22 @@ type Entry struct {
 	Domains []wire.Domain `json:"domains,omitempty"`
 	Rules   wire.Rules    `json:"rules,omitzero"`
 	// Paths maps path prefixes of Domains to the environments that serve them; it is the setting `routes`.
-	Paths map[string]string `json:"paths,omitempty"`
+	Paths  map[string]string `json:"paths,omitempty"`
+	Closed Closed            `json:"closed,omitempty"`
 }
+
+// Closed says which requests an environment refuses while its data is about to be replaced.
+type Closed string
+
+// These are the values of Closed.
+const (
+	Open           Closed = ""
+	ClosedToWrites Closed = "writes"
+	ClosedToAll    Closed = "all"
+)
+
+// ClosedRetryAfter is when a client should repeat a request that was refused because of Entry.Closed.
+const ClosedRetryAfter = 30 * time.Second
 
 // Route holds the proxy settings of the revision that is serving requests.
 type Route struct {
@@ -63,6 +77,18 @@ func (t Table) WithoutGuarded() Table {
 	for name, e := range t {
 		if e.Rules != (wire.Rules{}) {
 			e = Entry{Domains: e.Domains}
+		}
+		safe[name] = e
+	}
+	return safe
+}
+
+// WithClosedInMaintenance returns a table that is safe for an inherited proxy, which may ignore Entry.Closed.
+func (t Table) WithClosedInMaintenance() Table {
+	safe := Table{}
+	for name, e := range t {
+		if e.Closed != Open {
+			e.Rules.Maintenance = &wire.Maintenance{RetryAfter: ClosedRetryAfter}
 		}
 		safe[name] = e
 	}

@@ -258,6 +258,15 @@ func (s *Set) StopAll(why error) {
 	})
 }
 
+// StopWriters is like StopAll, but lets the backup tasks go on.
+func (s *Set) StopWriters(by string) {
+	for id, c := range s.commands {
+		if c.claimed != nil && !model.IsBackupTask(c.claimed.Task) && !s.cancel(id, by) {
+			s.cfg.Loop.WakeAt(time.Now().Add(100 * time.Millisecond)) // It is about to start or to end.
+		}
+	}
+}
+
 // Reports lists the commands that are running, and the first few of those that have finished.
 func (s *Set) Reports() (reports []wire.CommandReport) {
 	for _, id := range slices.Sorted(maps.Keys(s.commands)) {

@@ -132,13 +132,17 @@ func (g *guard) admit(w *exchange.Exchange, req *http.Request, visitor client) b
 		visitor.countRefusal(w.Journal)
 		refuse(w, http.StatusUnauthorized, "text/plain", "This site needs a password.\n")
 	case m != nil && !visitor.in(g.exempt):
-		w.Header().Set("Retry-After", strconv.Itoa(int(max(time.Second, m.RetryAfter)/time.Second)))
-		refuse(w, http.StatusServiceUnavailable, "text/html", cmp.Or(m.Page, defaultMaintenancePage))
+		showMaintenance(w, *m)
 	default:
 		w.Private = true
 		return true
 	}
 	return false
+}
+
+func showMaintenance(w *exchange.Exchange, m wire.Maintenance) {
+	w.Header().Set("Retry-After", strconv.Itoa(int(max(time.Second, m.RetryAfter)/time.Second)))
+	refuse(w, http.StatusServiceUnavailable, "text/html", cmp.Or(m.Page, defaultMaintenancePage))
 }
 
 // refuse sends a response that appears in the request log, but is left out of the request and error counts.

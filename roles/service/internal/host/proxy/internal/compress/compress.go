@@ -27,6 +27,7 @@ func Handler(next http.Handler) http.Handler {
 		}
 		c := newCompressor(x.ResponseWriter, req)
 		defer c.release()
+		defer func(plain http.ResponseWriter) { x.ResponseWriter = plain }(x.ResponseWriter)
 		x.ResponseWriter = c
 		next.ServeHTTP(w, req)
 		// Abort the response if the file has shrunk or cannot be read.

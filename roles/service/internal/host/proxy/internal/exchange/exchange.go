@@ -86,6 +86,9 @@ func Of(w http.ResponseWriter) *Exchange { return w.(*Exchange) }
 // Status returns the status of the answer.
 func (x *Exchange) Status() int { return x.status }
 
+// IsAnswered reports whether the header of the answer has been sent.
+func (x *Exchange) IsAnswered() bool { return x.status != statusClientGone }
+
 // Written returns the number of bytes of the body so far, before compression.
 func (x *Exchange) Written() int64 { return x.written }
 

@@ -1,0 +1,98 @@
+// This file chooses the snapshots that an undo restores.
+
+package lineage
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// backupsBefore returns the backups that precede a migration. Where one is missing, it takes the last earlier snapshot,
+// and names its environment in scheduled.
+func (h History) backupsBefore(m migration) (backups []model.MigrationBackup, scheduled []string) {
+	began, _ := h.Runs[m.run].reached(model.Before)
+	for _, b := range h.recordedBefore(m) {
+		if !h.isListed(b) {
+			if s, found := h.lastSnapshot(b.Environment, began); found {
+				b = model.MigrationBackup{
+					Environment: b.Environment, Task: model.BackupTask, Version: m.version,
+					At: beganAt(s), Snapshot: s.ID,
+				}
+				scheduled = append(scheduled, b.Environment)
+			} else if b.Task == "" {
+				return nil, nil
+			}
+		}
+		backups = append(backups, b)
+	}
+	return backups, scheduled
+}
+
+// recordedBefore returns the backups that were taken for a migration. Data that needs one and has none gets an entry
+// without a task.
+func (h History) recordedBefore(m migration) []model.MigrationBackup {
+	first := h.Runs[m.run]
+	backups := slices.Clone(first.Backups)
+	if first.isOthers() {
+		isShared := func(b model.MigrationBackup) bool { return slices.Contains(first.Shared, b.Environment) }
+		backups = slices.DeleteFunc(backups, func(b model.MigrationBackup) bool { return !isShared(b) })
+		// The rest of the data was migrated only by the application's own run.
+		isOwn := func(r Run) bool { return !r.isOthers() && r.Version == m.version && len(r.Backups) > 0 }
+		if i := slices.IndexFunc(h.Runs[m.run:], isOwn); i >= 0 {
+			backups = append(backups, slices.DeleteFunc(slices.Clone(h.Runs[m.run+i].Backups), isShared)...)
+		}
+	} else if len(backups) > 0 {
+		return backups
+	}
+	for _, l := range h.Listings {
+		isOf := func(b model.MigrationBackup) bool { return b.Environment == l.Data }
+		if h.isMigrated(l.Data) && !slices.ContainsFunc(backups, isOf) {
+			backups = append(backups, model.MigrationBackup{Environment: l.Data})
+		}
+	}
+	return backups
+}
+
+// isMigrated reports whether the application's migrations are known to change some of its data. That excludes a queue
+// and its uploads, which [DataOf] only guesses.
+func (h History) isMigrated(data string) bool {
+	isOf := func(b model.MigrationBackup) bool { return b.Environment == data }
+	return h.listingOf(data).IsDatabase || slices.ContainsFunc(h.Settings.Rollout.Backups(), isOf)
+}
+
+func (h History) listingOf(data string) Listing {
+	if i := slices.IndexFunc(h.Listings, func(l Listing) bool { return l.Data == data }); i >= 0 {
+		return h.Listings[i]
+	}
+	return Listing{}
+}
+
+// isListed reports whether a backup has a snapshot that may still exist.
+func (h History) isListed(b model.MigrationBackup) bool {
+	l, isIts := h.listingOf(b.Environment), func(s model.Snapshot) bool { return s.ID == b.Snapshot }
+	return b.Snapshot != "" && (!l.Complete || slices.ContainsFunc(l.Snapshots, isIts))
+}
+
+// lastSnapshot returns the newest snapshot from before a time. It takes none from before an earlier restore, because
+// that would bring back what the team has discarded.
+func (h History) lastSnapshot(data string, before time.Time) (model.Snapshot, bool) {
+	var restored Restore
+	for _, r := range h.Restores {
+		if r.Data == data && r.At.Before(before) {
+			restored = r
+		}
+	}
+	for _, s := range h.listingOf(data).Snapshots {
+		isOfThisData := s.DiscardedBy == "" && beganAt(s).After(restored.At) || s.ID == restored.Snapshot.ID
+		if isOfThisData && cmp.Or(s.StoredAt, s.Time).Before(before) {
+			return s, true
+		}
+	}
+	return model.Snapshot{}, false
+}
+
+// beganAt returns the time up to which a snapshot has every write. It prefers the clock that the rollouts use.
+func beganAt(s model.Snapshot) time.Time { return cmp.Or(s.RequestedAt, s.Time) }
