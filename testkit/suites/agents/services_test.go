@@ -34,7 +34,8 @@ func importServers(t *testing.T, p podman) {
 bin=$(dirname "$(readlink -f "$1")"); version=$(basename "$(dirname "$bin")"); mkdir -p root/etc root/tmp; chmod 1777 root/tmp; tar -xf plain.tar -C root
 echo postgres:x:999:999::/tmp:/bin/sh >root/etc/passwd
 cp -L --parents "$bin/postgres" "$bin/initdb" "$bin"/../lib/plpgsql.so "$bin"/../lib/dict_snowball.so $(ldd "$bin/postgres" "$bin/initdb" | grep -o '[[:space:]]/[^ :]*' | sort -u) root
-cp -rL --parents "/usr/share/postgresql/$version" root; mkdir -p root/usr/share/zoneinfo; cp /usr/share/zoneinfo/UTC root/usr/share/zoneinfo
+find "/usr/share/postgresql/$version" ! -type d ! -name 'postgis*' -exec cp --parents -L -t root {} +
+mkdir -p root/usr/share/zoneinfo; cp /usr/share/zoneinfo/UTC root/usr/share/zoneinfo
 printf '%s\n' "$bin/initdb -D /tmp/data -A trust --no-sync --no-locale -U \$POSTGRES_USER" 'echo host all all all trust >>/tmp/data/pg_hba.conf' \
   "exec $bin/postgres -D /tmp/data -k /tmp -h '*' -c jit=off" >root/start
 chmod -R a+rX root; tar -cf postgres.tar -C root .`, "sh", bin.Postgres)

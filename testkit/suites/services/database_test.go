@@ -50,7 +50,9 @@ func postgresImage(t testing.TB, rt *runtimes.Runtime, programs ...string) strin
 	require.NoError(t, os.WriteFile(script, []byte(startPostgres), 0o755))
 	rt.ImportBase(t, fmt.Sprintf(`
 		programs="$(cd %s; realpath postgres initdb psql pg_dump pg_restore ../lib/plpgsql.so ../lib/dict_snowball.so ../lib/citext.so) /usr/bin/flock /usr/bin/setpriv %s"
-		cp --parents -rL $programs $(ldd $programs | grep -o '/[^ ]* (' | cut -d' ' -f1 | sort -u) /usr/share/postgresql/[0-9]* /usr/share/zoneinfo/UTC .
+		cp --parents -rL $programs $(ldd $programs | grep -o '/[^ ]* (' | cut -d' ' -f1 | sort -u) /usr/share/zoneinfo/UTC .
+		# PostGIS has hundreds of links to its script for upgrades, whose copies would take gigabytes.
+		find /usr/share/postgresql/[0-9]* ! -type d ! -name 'postgis*--*--*' -exec cp --parents -L -t . {} +
 		cp %s start; mkdir -p etc run/postgresql var/lib/postgresql; ln -s /run var/run
 		printf 'root:x:0:0::/:/bin/sh\npostgres:x:999:999::/tmp:/bin/sh\n' >etc/passwd; printf 'root:x:0:\npostgres:x:999:\n' >etc/group`, bin, strings.Join(programs, " "), script))
 	return rt.Build(t, "localhost/postgres", "ENV PATH="+bin+":/bin PGDATA=/var/lib/postgresql/data\nVOLUME /var/lib/postgresql/data\nSTOPSIGNAL SIGINT\n"+
