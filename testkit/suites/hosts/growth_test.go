@@ -126,7 +126,8 @@ func (g grownDay) replicateDespiteAKill() {
 	orders := g.day.visitors.awaitMore()
 	require.Subset(g.t, g.day.orders(), acknowledged(orders))
 	require.NotEmpty(g.t, failed(orders), "no visitor has seen the maintenance page")
-	require.Empty(g.t, slices.DeleteFunc(failed(orders), func(o order) bool { return o.closed }))
+	// The site may open between a visitor's order and her next request.
+	require.Empty(g.t, slices.DeleteFunc(failed(orders), func(o order) bool { return o.closed || o.readOnly }))
 	g.run("forgeyard gc run; forgeyard ship shop/production --settings production.yaml")
 	g.requireServing("sound", allMachines...)
 }

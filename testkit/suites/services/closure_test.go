@@ -224,6 +224,40 @@ func TestApplicationWithItsOwnDataRefusesWritesDuringItsRestore(t *testing.T) {
 	})
 }
 
+func TestWorkerWithItsOwnDataStopsForARestoreAndAnUndoThatMigrates(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		const worker = "run: [serve]\nhealth: {steady: 500ms}\nvolumes: {rows: rows}"
+		admin, host := &pipeline{w: w, admin: true}, w.Hosts[0]
+		w.startDatabase(good + "\nvolumes: {rows: rows}")
+		withBackup := w.withBackup()
+		w.set(func(s *model.Settings) {
+			withBackup(s)
+			s.Listen, s.Rollout.BackupFirst = "", &[]string{production}
+		})
+		w.writeRow(host, "kept")
+		deploy := func(service string) (version string) {
+			version = w.release(service)
+			admin.exits(0, "live", "env", "deploy", production, version, "--skip-backup", "--wait-for-watch")
+			return version
+		}
+		deploy(worker)
+		w.runTask(model.BackupTask, model.CommandSucceeded)
+		admin.exits(0, "live", "env", "restore", production, "--yes")
+		first := deploy(worker + "\nbefore: [true]")
+		deploy(worker + "\nbefore: [true, second]")
+		w.writeRow(host, "discarded")
+		admin.exits(0, "runs the migration of "+first+" again", "env", "undo", production, "--yes")
+		require.Equal(t, []string{"kept"}, rowsOn(host))
+		require.Equal(t, []string{first}, host.Running(production))
+		require.Nil(t, w.environment().Mismatch)
+		const earlyStopsSQL = `SELECT count(*) FROM forge.rollouts stop JOIN forge.rollouts next
+			ON next.ordinal = stop.ordinal + 1 AND next.restore IS NOT NULL AND NOT next.restore ? 'prepared'
+			WHERE stop.action = 'stop'`
+		require.Equal(t, 2, w.count(earlyStopsSQL), "it has stopped before each download")
+	})
+}
+
 func TestStoppedEnvironmentShowsTheMaintenancePageOnItsPort(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		admin, answers := &pipeline{w: w, admin: true}, func(want int) {

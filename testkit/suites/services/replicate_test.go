@@ -202,7 +202,7 @@ func TestReplicateMovesTheDatabaseWhileVisitorsWrite(t *testing.T) {
 	}, runtimes.Podman)
 }
 
-func TestReplicateRefusesAWorkerThatRunsAnUndoneVersion(t *testing.T) {
+func TestUndoTakesAWorkerBackSoThatReplicateCanFollow(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		m := newReplicatingTeam(t, rt, 1)
 		m.shipOrderingShop("1", "CREATE TABLE IF NOT EXISTS orders (id serial PRIMARY KEY, item text)")
@@ -215,9 +215,7 @@ func TestReplicateRefusesAWorkerThatRunsAnUndoneVersion(t *testing.T) {
 		m.shipOrderingShop("2", "CREATE TABLE IF NOT EXISTS coupons ()")
 		m.sh("forgeyard env deploy shop/worker 2 --wait; forgeyard env undo shop/production --yes")
 
-		const advice = "forgeyard env rollback shop/worker --to 1 --wait"
-		require.Contains(t, m.fails(replicateCommand+" --yes"), advice)
-		require.Nil(t, m.status(production).Maintenance)
-		m.sh(advice + "; " + replicateCommand + " --dry-run")
+		require.Equal(t, "1", m.status("shop/worker").Live.Version)
+		m.sh(replicateCommand + " --dry-run")
 	}, runtimes.Podman)
 }
