@@ -80,6 +80,7 @@ func archiveFor(p setup.Patroni, host string) ([]byte, error) {
 	}
 	if _, isMember := p.Machines[host]; isMember {
 		files["server.pem"], files["restart.conf"] = []byte(secrets.Server), data.render("restart.conf")
+		files["renew-slot.sh"] = data.render("renew-slot.sh")
 		if files["config.yml"], err = data.configuration(p.Extra); err != nil {
 			return nil, err
 		}

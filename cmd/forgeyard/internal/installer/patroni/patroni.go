@@ -248,6 +248,9 @@ func (c Cluster) shareSettings(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := edit(changeOfTimers(c.Patroni, v.shared)); err != nil {
+		return err
+	}
 	change, needed := changeOfParameters(c.Patroni, v.shared)
 	if len(change.PostgreSQL.Parameters) > 0 {
 		c.Fleet.Note("PostgreSQL takes its new settings within ten seconds; " +

@@ -107,6 +107,54 @@ func TestUpdateBringsANewDefaultToAnExistingCluster(t *testing.T) {
 	require.Equal(t, []string{"share-settings"}, namesOf(p))
 }
 
+// withExtra returns the facts of a healthy cluster whose folder has these extra settings.
+func withExtra(t *testing.T, extra string) facts {
+	f := factsOf(t, whole, whole, whole)
+	f.View = viewOf(f.Patroni.Addresses()...)
+	f.View.shared = firstSettings(f.Patroni)
+	node, err := parseMapping([]byte(extra))
+	require.NoError(t, err)
+	f.Patroni.Extra = *node
+	return f
+}
+
+func TestTimersReachNewAndExistingClusters(t *testing.T) {
+	const usual = "20 5 5 15 0"
+	values := func(t timers) string {
+		return fmt.Sprintf("%s %s %s %s %s", t.TTL, t.LoopWait, t.RetryTimeout, t.StartTimeout, t.StopTimeout)
+	}
+	require.Equal(t, usual, values(firstSettings(described(t, 3)).timers))
+	require.Equal(t, "40 5 5 15 0", values(firstSettings(withExtra(t, "ttl: 40").Patroni).timers))
+	for name, c := range map[string]struct{ extra, have, want string }{
+		"a cluster without timers": {"{}", "{}", usual},
+		"the folder's":             {"{ttl: '30', retry_timeout: 10}", "{ttl: 20, retry_timeout: 5}", "30 5 10 15 0"},
+		"deleted from the folder":  {"{}", "{ttl: 60, forgeyard_timers: ttl}", usual},
+		"set with patronictl":      {"{}", "{loop_wait: 10, retry_timeout: 10}", "30 10 10 15 0"},
+	} {
+		f := withExtra(t, c.extra)
+		f.View.shared.timers = timers{}
+		require.NoError(t, yaml.Unmarshal([]byte(c.have), &f.View.shared))
+		p, err := planUpdate(f)
+		require.NoError(t, err, name)
+		require.Equal(t, []string{"share-settings"}, namesOf(p), name)
+		change, _ := changeOfTimers(f.Patroni, f.View.shared)
+		require.Equal(t, c.want, values(change.timers), name)
+		_, again := changeOfTimers(f.Patroni, change)
+		require.False(t, again, name)
+	}
+}
+
+func TestExtraSettingThatCannotTakeEffectIsRefused(t *testing.T) {
+	for extra, named := range map[string]string{
+		"ttl: 10": "at least 20", "ttl: 20s": "whole number", "retry_timeout: 10": "ttl must be at least 25",
+		"synchronous_mode: off": "synchronous_mode", "bootstrap: {dcs: {ttl: 30}}": "ttl",
+	} {
+		_, err := planUpdate(withExtra(t, extra))
+		require.ErrorIs(t, err, ErrCluster)
+		require.ErrorContains(t, err, named)
+	}
+}
+
 func TestSharedSettingsFollowTheFolder(t *testing.T) {
 	var have shared
 	require.NoError(t, yaml.Unmarshal([]byte(`

@@ -57,6 +57,10 @@ func (p *plan) configure(nodes []node) {
 
 // planUpdate brings files and settings up to date. It changes no membership, and restarts nothing.
 func planUpdate(f facts) (p plan, _ error) {
+	if _, err := timersOf(f.Patroni); err != nil {
+		return p, ErrCluster.Because("%s: extra: %v", f.Patroni.File(), err).
+			Hinted("correct that file, and repeat the command; Patroni was not changed")
+	}
 	var present []node
 	for _, n := range f.Nodes {
 		switch {
@@ -70,9 +74,11 @@ func planUpdate(f facts) (p plan, _ error) {
 		}
 	}
 	p.configure(present)
+	_, newParameters := changeOfParameters(f.Patroni, f.View.shared)
+	_, newTimers := changeOfTimers(f.Patroni, f.View.shared)
 	if f.View.Primary() == "" {
 		p.Notes = append(p.Notes, "PostgreSQL's settings were not compared, because Patroni reports no primary")
-	} else if _, needed := changeOfParameters(f.Patroni, f.View.shared); needed {
+	} else if newParameters || newTimers {
 		p.add(share, node{})
 	}
 	if slices.ContainsFunc(f.View.servers, func(s server) bool { return s.PendingRestart != "" }) {

@@ -12,6 +12,8 @@ import (
 
 // shared is Patroni's dynamic configuration, or a change of it. In a change, a nil value deletes an entry.
 type shared struct {
+	timers `yaml:",inline"`
+
 	// With quorum, a commit waits for one standby, so a failover loses no acknowledged row. With Strict, writes
 	// wait while there is no standby.
 	Mode   string `json:"synchronous_mode,omitempty" yaml:"synchronous_mode"`
@@ -56,6 +58,7 @@ func slotName(address string) string { return strings.ReplaceAll(address, ".", "
 // firstSettings returns the settings with which a new cluster begins.
 func firstSettings(p setup.Patroni) shared {
 	s := shared{Failsafe: true, SlotsTTL: new(0), Slots: map[string]*slot{}}
+	s.timers, _ = timersOf(p) // planUpdate reports the problem.
 	s.Mode, s.Strict = "quorum", new(len(p.Machines) > 2)
 	if len(p.Machines) == 1 {
 		s.Mode = "off"

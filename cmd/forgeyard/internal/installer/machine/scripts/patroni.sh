@@ -50,6 +50,7 @@ configure) # configure STAMP: installs the files of the archive on standard inpu
 		put ca.crt root 644 /etc/etcd/ca.crt
 		put server.pem etcd 600 /etc/etcd/server.pem # etcd reads it for each connection.
 		put server.pem postgres 600 /etc/patroni/server.pem
+		put renew-slot.sh root 644 /etc/patroni/renew-slot.sh
 		put config.yml postgres 600 /etc/patroni/config.yml
 		for unit in etcd patroni; do put restart.conf root 644 /etc/systemd/system/$unit.service.d/restart.conf; done
 	fi
@@ -98,7 +99,7 @@ erase) # erase AUTHORITY: removes the cluster with its data, if its authority ha
 		/etc/systemd/system/patroni.service.d/restart.conf
 	[ ! -e /etc/default/etcd ] || : >/etc/default/etcd
 	systemctl daemon-reload
-	cd /etc/patroni
-	rm -f config.yml server.pem haproxy.cfg haproxy.loaded forgeyard.sum ca.crt
+	cd /etc/patroni || exit
+	rm -f config.yml renew-slot.sh server.pem haproxy.cfg haproxy.loaded forgeyard.sum ca.crt
 	;;
 esac

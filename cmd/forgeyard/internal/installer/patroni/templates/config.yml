@@ -29,6 +29,7 @@ postgresql:
   bin_dir: /usr/lib/postgresql/17/bin
   # Otherwise a new standby waits up to five minutes for a checkpoint.
   basebackup: {checkpoint: fast}
+  callbacks: {on_start: sh /etc/patroni/renew-slot.sh}
   authentication:
     superuser: {username: postgres, password: "{{.Secrets.Superuser}}"}
     replication: {username: replicator, password: "{{.Secrets.Replication}}"}
