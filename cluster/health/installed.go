@@ -13,6 +13,10 @@ func (s *ClusterStatus) adviseFleetCommands() {
 		replacements := []string{"forgeyard cluster add --help", "forgeyard fleet add daemon MACHINE"}
 		for _, m := range s.Members {
 			if machine, _, err := net.SplitHostPort(string(m.Endpoint)); err == nil && m.Name == f.Subject {
+				if f.Code == CodeUnreachable && len(s.Members) > 2 {
+					replacements = append(replacements,
+						"forgeyard cluster remove --force "+m.Name, "forgeyard fleet replace "+machine)
+				}
 				replacements = append(replacements,
 					"start its daemon with the join token", "install it: forgeyard fleet apply",
 					"forgeyard cluster remove --force "+m.Name, "forgeyard fleet remove "+machine+" --lost",

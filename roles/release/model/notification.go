@@ -63,7 +63,7 @@ type Notification struct {
 	// AlarmOpen is set in good news about an environment if another of its alarms is open when the message is delivered.
 	AlarmOpen bool `json:"alarm_open,omitempty"`
 
-	// These fields are set if the notification is about a disk.
+	// These fields are set if the notification is about a disk, or about a host that several environments have lost.
 	Host         string   `json:"host,omitempty"`
 	Disk         string   `json:"disk,omitempty"`         // the path of a folder on the disk
 	Environments []string `json:"environments,omitempty"` // the live environments that depend on the disk

@@ -129,6 +129,6 @@ func TestDoctorTailorsLostDaemonAdviceToTheInstallMethod(t *testing.T) {
 	w.health.View.Members[1].Endpoint = "[fd00::12]:7443"
 	require.Contains(t, alarmsOf(w.input()).Active[0].Fix, "forgeyard cluster remove --force b")
 	w.health.Installed = true
-	require.Contains(t, alarmsOf(w.input()).Active[0].Fix, "forgeyard fleet remove fd00::12 --lost")
+	require.Contains(t, alarmsOf(w.input()).Active[0].Fix, "forgeyard fleet replace fd00::12")
 	require.NotContains(t, w.input().Status.Findings[0].Fix, "cluster remove")
 }

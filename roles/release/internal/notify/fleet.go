@@ -57,13 +57,19 @@ func (e *examinations) step(ctx context.Context, g cluster.RoleGuard) (time.Dura
 		return confirmEvery, loop.Tolerated(err)
 	}
 	var told []alarm
-	if err := e.Host.Store.Fenced(ctx, g, func(b *pgx.Batch) { query.Structs(b, &told, `SELECT finding, told_at FROM forge.fleet_alarms`) }); err != nil {
+	var lost []string
+	err := e.Host.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		query.Structs(b, &told, `SELECT finding, told_at FROM forge.fleet_alarms`)
+		query.Column(b, &lost, lostHostsSQL)
+	})
+	if err != nil {
 		return confirmEvery, loop.Tolerated(fmt.Errorf("read the fleet's alarms: %w", err))
 	}
 	found, now := e.Doctor.Alarms(ctx), e.Host.Now()
 	for i, f := range found.Active {
 		found.Active[i] = storable(f)
 	}
+	found.Active = withoutSequels(found.Active, told, lost, e.Host.Coordination.View().Members)
 	var news alarmNews
 	news, e.pending = e.pending.advance(found, told, now)
 	if len(news.raised)+len(news.ended)+len(news.forgotten) > 0 {

@@ -54,6 +54,12 @@ func headline(n model.Notification) string {
 	}
 	finding := inert(n.Summary, maxCause) + " " + inert(n.Code, maxName)
 	switch {
+	case n.Kind == model.HostLost && n.Host != "" && n.Down:
+		return "🔴 The host " + inert(n.Host, maxName) + " is absent, and " + subject + " is DOWN"
+	case n.Kind == model.HostLost && n.Host != "":
+		return "🔴 The host " + inert(n.Host, maxName) + " is absent"
+	case n.Kind == model.HostMended && n.Host != "":
+		return "🟢 The environments have recovered from the loss of " + inert(n.Host, maxName)
 	case n.Down:
 		return "🔴 The environment " + subject + " is DOWN"
 	case n.Kind == model.DiskLow && n.Host != "":

@@ -51,7 +51,9 @@ func (n Notifier) Loop() actors.Loop {
 const messageSQL = `n.message || jsonb_build_object('id', n.id, 'at', n.at)`
 
 const freshSQL = `
-SELECT ordinal, ` + messageSQL + `, EXISTS (SELECT FROM forge.environments e WHERE e.name = n.message->>'subject' AND e.settings ? 'copy_of')
+SELECT ordinal, ` + messageSQL + `, EXISTS (SELECT FROM forge.environments e WHERE e.name = n.message->>'subject' AND e.settings ? 'copy_of'),
+       n.message->>'kind' = 'environment.restored' AND EXISTS (` + sharedLossesSQL + `
+         AND a.subject = 'running/' || (n.message->>'subject') || ' hosts')
   FROM forge.notifications n WHERE NOT dispatched ORDER BY ordinal LIMIT 100`
 
 // versionTitlesSQL selects the titles of the versions that the notification n mentions, as an object by version. A
@@ -79,6 +81,8 @@ type stored struct {
 type unsent struct {
 	stored
 	AboutCopy bool // whether its subject is a staging copy
+	// EndsLoss is true for a restore after the loss of a host, which the notification of that loss's end names.
+	EndsLoss bool
 }
 
 type delivery struct {
@@ -128,7 +132,8 @@ func (n Notifier) queueDeliveries(b *pgx.Batch, fresh []unsent) {
 	for _, s := range fresh {
 		b.Queue(`UPDATE forge.notifications SET dispatched = true WHERE ordinal = $1`, s.Ordinal)
 		for _, r := range n.Receivers {
-			if r.wants(s.Message) && !(s.AboutCopy && r.isChat() && isRoutine(s.Message.Kind)) {
+			isNoise := s.EndsLoss || s.AboutCopy && isRoutine(s.Message.Kind)
+			if r.wants(s.Message) && !(isNoise && r.isChat()) {
 				b.Queue(`INSERT INTO forge.notification_deliveries (notification, receiver) VALUES ($1, $2) ON CONFLICT DO NOTHING`, s.Ordinal, r.Name)
 			}
 		}

@@ -86,9 +86,9 @@ func (r Receiver) wants(n model.Notification) bool {
 	if strings.HasPrefix(string(n.Kind), "fleet.") {
 		return r.WantsFleet()
 	}
-	// Send disk notifications to the receivers of fleet notifications too. They replace the fleet-level
-	// warnings about a daemon or an artifact store on the same disk.
-	if n.Disk != "" {
+	// Send notifications about a whole host or its disk to the receivers of fleet notifications too. They replace the
+	// fleet-level warnings about a daemon or an artifact store on that machine.
+	if n.Host+n.Disk != "" {
 		return r.WantsFleet() || slices.ContainsFunc(n.Environments, func(name string) bool { return matches(r.Projects, path.Dir(name)) })
 	}
 	unfiltered := len(r.Repositories)+len(r.Projects) == 0 && !r.Fleet

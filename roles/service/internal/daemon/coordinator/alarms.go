@@ -42,6 +42,10 @@ type alarm struct {
 	// closed. It also holds each cause that was reported since the alarm opened. It is stored in the table
 	// forge.conditions.
 	told []string
+	// fellows lists the keys of the other environments' alarms about the same lost host.
+	fellows []string
+	// followsFromLoss is true while the environment, or one that it uses, is down because a host is lost.
+	followsFromLoss bool
 }
 
 const (
@@ -83,6 +87,7 @@ func alarmsOf(s record.Snapshot, counts []record.RequestCount, told map[string]s
 			add(p.Topic, p)
 		}
 	}
+	markLosses(all)
 	return all
 }
 
@@ -113,6 +118,8 @@ func (a alarm) changes() (changes []string) {
 	switch open := len(a.told) > 0; {
 	case a.topic == judge.TopicService && a.Changing:
 		return nil
+	case !open && a.followsFromLoss:
+		return nil
 	case !open:
 		return []string{opens}
 	case len(a.problems) == 0 && !a.Unsettled[a.topic]:
@@ -121,7 +128,9 @@ func (a alarm) changes() (changes []string) {
 		return nil
 	}
 	for _, p := range a.problems {
-		if !a.knows(p) {
+		// The steps of a replacement give an environment that is down further problems, which are no news.
+		isSequel := a.fellows != nil && slices.Contains(a.told, causeDown) && p.Code != judge.CodeAbsent
+		if !a.knows(p) && !isSequel {
 			changes = append(changes, causeOf(p))
 		}
 	}
@@ -188,6 +197,7 @@ func (a *alarms) news(all map[string]alarm, now time.Time) (subjects []string) {
 		}
 	}
 	a.judgedAt, a.since = now, since
+	subjects = slices.DeleteFunc(subjects, func(subject string) bool { return a.awaitsFellows(all, subject, now) })
 	slices.Sort(subjects)
 	return slices.Compact(subjects)
 }
@@ -223,9 +233,12 @@ func (r *run) raiseAlarms(ctx context.Context, g cluster.RoleGuard, s record.Sna
 	}
 	return r.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(`UPDATE forge.conditions SET trouble = '' WHERE subject = ANY ($1)`, gone)
+		var changed []alarm
 		for _, subject := range news {
-			m := all[subject].message(s)
-			b.Queue(tellSQL, subject, all[subject].trouble(m))
+			changed = append(changed, all[subject])
+			b.Queue(tellSQL, subject, all[subject].trouble(all[subject].message(s)))
+		}
+		for _, m := range messagesFor(changed, s, r.View().Members) {
 			m.queue(b)
 		}
 	})
