@@ -286,6 +286,9 @@ func (f *fleetApp) apply(ctx context.Context, named []string, more setup.Fleet, 
 	if err == nil { // A new host needs HAProxy before its labels start an application.
 		err = f.updatePatroni(ctx)
 	}
+	if err == nil && len(named) == 0 && f.leftOut == nil {
+		err = f.completeAddresses(ctx)
+	}
 	if err == nil && len(labels) > 0 {
 		var notes []string
 		notes, err = installer.Label(ctx, in, more.DeployHosts, labels)
@@ -306,6 +309,14 @@ func (f *fleetApp) updatePatroni(ctx context.Context) error {
 		return err
 	}
 	return f.growing(in).UpdatePatroni(ctx)
+}
+
+func (f *fleetApp) completeAddresses(ctx context.Context) error {
+	in, _, err := f.open(nil)
+	if err != nil {
+		return err
+	}
+	return f.growing(in).CompleteAddresses(ctx)
 }
 
 func (f *fleetApp) addCommand() *cobra.Command {

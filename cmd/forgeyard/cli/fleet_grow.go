@@ -71,8 +71,8 @@ func (f *fleetApp) growCommand() *cobra.Command {
 		},
 	}
 	flags := c.Flags()
-	flags.StringVar(&o.private, "private", "", "install Patroni in this private `network` of all machines, "+
-		"such as 10.0.0.0/24")
+	flags.StringVar(&o.private, "private", "", "the private `network` of all machines, such as 10.0.0.0/24; "+
+		"without --postgres, Patroni is installed in it")
 	flags.StringVar(&o.Database.Admin, "postgres", "", "`URL` of a managed server's user with CREATEROLE and "+
 		"CREATEDB, which is not stored (default $"+adminURLVariable+")")
 	flags.StringVar(&o.Database.Name, "database", "", "`name` of the fleet's database on that server "+
@@ -84,7 +84,6 @@ func (f *fleetApp) growCommand() *cobra.Command {
 	flags.BoolVar(&o.dryRun, "dry-run", false, "only check the machines, and show the plan")
 	flags.BoolVar(&o.cancel, "cancel", false, "give up an unfinished growth, and remove its Patroni")
 	flags.BoolVarP(&o.yes, "yes", "y", false, "do not ask")
-	c.MarkFlagsMutuallyExclusive("private", "postgres")
 	c.MarkFlagsMutuallyExclusive("cancel", "dry-run")
 	return c
 }
@@ -134,9 +133,10 @@ func (f *fleetApp) checkGrowth(o *growFlags) (err error) {
 		return err
 	}
 	if !o.Private.IsValid() {
-		o.Database.Admin = strings.TrimSpace(cmp.Or(o.Database.Admin, f.IO.Getenv(adminURLVariable)))
-		normalizeURLs(&o.Database.Admin)
+		o.Database.Admin = cmp.Or(o.Database.Admin, f.IO.Getenv(adminURLVariable))
 	}
+	o.Database.Admin = strings.TrimSpace(o.Database.Admin)
+	normalizeURLs(&o.Database.Admin)
 	balancers := services.Balancers{ProxyProtocol: o.Balancers}
 	_, invalid := balancers.ProxyProtocolRanges()
 	if err := errors.Join(invalid, balancers.CheckPrefixLengths()); err != nil {

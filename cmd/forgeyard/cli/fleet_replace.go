@@ -5,6 +5,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -25,7 +26,8 @@ func (f *fleetApp) replaceCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "replace MACHINE [NEW]", Short: "Remove a lost machine, and install its successor",
 		Long: "Remove a lost machine from the fleet, and revoke its certificates. Give its successor what it had: " +
-			"the standby of Patroni, the daemon, the host and the labels. The successor is an empty machine with " +
+			"the standby of Patroni, the daemon, the host, the labels, and the newest backup of each volume. " +
+			"The successor is an empty machine with " +
 			"the same name, or NEW. It refuses while the lost machine still answers, or if the others lack a quorum.",
 		Example: "  forgeyard fleet replace server.example.org\n" +
 			"  forgeyard fleet replace server.example.org fourth.example.org",
@@ -62,7 +64,8 @@ func (f *fleetApp) replace(ctx context.Context, lost, successor string, dryRun, 
 		return err
 	}
 	doc := successionDocument{shell.APIVersion, "FleetReplacement", done}
-	return f.printLines(doc, []string{successor}, append(done.Notes, "replaced: "+successor+" is in service"))
+	lines := slices.Concat(done.Notes, done.Data, []string{"replaced: " + successor + " is in service"})
+	return f.printLines(doc, []string{successor}, lines)
 }
 
 func describeSuccession(s grow.Succession) []string {
@@ -77,5 +80,5 @@ func describeSuccession(s grow.Succession) []string {
 		"the lost " + s.Lost + " leaves the fleet permanently, and its certificates are revoked",
 		"the empty " + s.Successor + " gets " + strings.Join(gets, ", "),
 	}
-	return append(lines, s.Notes...)
+	return slices.Concat(lines, s.Data, s.Notes)
 }

@@ -215,6 +215,19 @@ func TestReplacementIsRefusedWhileItCouldSplitTheFleet(t *testing.T) {
 	})
 }
 
+func TestFleetThatHasGrownWithLocalAddressesGetsPrivateOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGrowing(t)
+		require.NoError(t, g.grow(t.Context()))
+		for _, host := range []string{"a", "b", "c"} {
+			edit(t, g.dir, "fleet.yaml", host+": patroni", host+": local")
+		}
+		require.NoError(t, g.apply(t.Context(), g.dir))
+		require.NoError(t, new(g.command()).CompleteAddresses(t.Context()))
+		g.requireGrown("a", "b", "c")
+	})
+}
+
 func TestOlderCopyOfTheFolderCannotTakeASettingOfPostgreSQLBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGrowing(t)

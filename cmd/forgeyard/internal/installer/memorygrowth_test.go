@@ -338,5 +338,12 @@ func (g *growing) requireGrown(hosts ...string) {
 		require.True(g.t, n.isRunning && g.etcd[n.address], host)
 		require.Contains(g.t, string(login), n.address+":5440")
 		require.Equal(g.t, []string{"env=production"}, g.labels[host])
+		require.Contains(g.t, contentOfKeeperUnit(g.t, folder, host), "FORGEYARD_PRIVATE_ADDRESS="+n.address+"\n")
 	}
+}
+
+func contentOfKeeperUnit(t *testing.T, folder setup.Fleet, host string) string {
+	text, err := os.ReadFile(filepath.Join(folder.HostDir(host), string(setup.KeeperUnit)))
+	require.NoError(t, err)
+	return string(text)
 }

@@ -20,18 +20,49 @@ import (
 // containers.
 const localAddress = "local"
 
+// patroniAddress is the value in private_addresses that selects the machine's address in the fleet's Patroni. It
+// therefore follows a replacement or a restore. A machine that is no member gets a local address.
+const patroniAddress = "patroni"
+
 // privateAddress returns the host's entry in private_addresses, or else the address by which the fleet knows the machine if that is
 // a private IP address. Otherwise it returns "", so that a database never listens on a public address by accident.
 func (f Fleet) privateAddress(host string) string {
 	switch address, err := netip.ParseAddr(host); {
 	case f.privateAddresses[host] == localAddress:
 		return services.LocalAddress
+	case f.SharesPatroniAddress(host):
+		p, _ := f.Patroni()
+		return cmp.Or(p.Machines[host], netip.MustParseAddr(services.LocalAddress)).String()
 	case f.privateAddresses[host] != "":
 		return f.privateAddresses[host]
 	case err == nil && (address.IsPrivate() || sharedRange.Contains(address)):
 		return address.String()
 	}
 	return ""
+}
+
+// SharesPatroniAddress reports whether a host's private address is the one that it has in Patroni.
+func (f Fleet) SharesPatroniAddress(host string) bool {
+	return f.privateAddresses[host] == patroniAddress
+}
+
+// LacksPrivateAddress reports whether the folder gives a host no address at which other machines reach it.
+func (f Fleet) LacksPrivateAddress(host string) bool {
+	return !f.hasAddressFlag() && (f.privateAddresses[host] == localAddress || f.privateAddress(host) == "")
+}
+
+// GivePrivateAddresses writes the addresses of hosts into fleet.yaml.
+func (f Fleet) GivePrivateAddresses(addresses map[string]netip.Addr) error {
+	p, _ := f.Patroni()
+	return editDescription(f.Dir, func(top *yaml.Node) {
+		for _, host := range slices.Sorted(maps.Keys(addresses)) {
+			entry := valueOf(valueOf(top, "private_addresses", yaml.MappingNode), host, yaml.ScalarNode)
+			entry.Value = addresses[host].String()
+			if addresses[host] == p.Machines[host] {
+				entry.Value = patroniAddress
+			}
+		}
+	})
 }
 
 // PrivateAddress returns the private IP address to configure for this machine's keeper, or "" if there is none.
@@ -81,7 +112,7 @@ func (d description) checkPrivateAddresses() error {
 		switch address, err := netip.ParseAddr(d.PrivateAddresses[host]); {
 		case !slices.Contains(d.DeployHosts, host):
 			return fmt.Errorf("private_addresses names %q, which is not listed under deploy_hosts", host)
-		case d.PrivateAddresses[host] == localAddress:
+		case d.PrivateAddresses[host] == localAddress, d.PrivateAddresses[host] == patroniAddress:
 		case err != nil || address.IsUnspecified():
 			return fmt.Errorf("private_addresses: give %s one IP address without a port or a prefix length, or the word %s", host, localAddress)
 		case owners[address] != "":

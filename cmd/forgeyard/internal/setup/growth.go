@@ -39,6 +39,10 @@ type Replacement struct {
 	Roles     []Role     `json:"roles"`
 	Labels    []string   `json:"labels,omitempty"`
 	Homes     []string   `json:"homes,omitempty"` // Homes lists the environments whose volumes are lost.
+	// HostName is the name by which the daemons know the lost machine.
+	HostName string `json:"host_name,omitempty"`
+	// SharesAddress is true if the successor's services listen on its address in Patroni.
+	SharesAddress bool `json:"shares_address,omitempty"`
 	// Abandoned lists earlier successors, which may have become members of Patroni.
 	Abandoned []string `json:"abandoned,omitempty"`
 	// Description is fleet.yaml from before the removal, which deletes the machine's settings.
@@ -175,9 +179,9 @@ func (f Fleet) Reinstate(r Replacement) (bool, error) {
 	return true, f.renameInDescription(r.Lost, r.Successor)
 }
 
-// ListenAddress returns the private address that fleet.yaml gives a host. It is invalid for a local one.
+// ListenAddress returns the private address that fleet.yaml gives a host. It is invalid for a word.
 func (f Fleet) ListenAddress(host string) netip.Addr {
-	address, _ := netip.ParseAddr(f.privateAddresses[host]) // The word local is no address.
+	address, _ := netip.ParseAddr(f.privateAddresses[host]) // The words local and patroni are no addresses.
 	return address
 }
 

@@ -166,8 +166,10 @@ func (f Fleet) keepDropped() error {
 // SuccessorNotes returns warnings for an operator who replaces a host with a new machine. They list
 // the host's settings that may not suit the new machine.
 func (f Fleet) SuccessorNotes(host string) []string {
-	if address := f.privateAddresses[host]; address != "" && address != localAddress {
-		return []string{"it needs the address " + address + ", or another entry under private_addresses in fleet.yaml"}
+	if address := f.ListenAddress(host); address.IsValid() {
+		return []string{
+			"it needs the address " + address.String() + ", or another entry under private_addresses in fleet.yaml",
+		}
 	}
 	return nil
 }

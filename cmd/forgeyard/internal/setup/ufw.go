@@ -9,8 +9,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	services "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 // containerNetwork describes how a server's containers reach the private ports.
@@ -47,10 +45,10 @@ func (f Fleet) MissingUfwRules(ctx context.Context) []string {
 // isUfwActive reads the output of iptables -S. A disabled ufw leaves its first chains behind, but not the jump to the user's rules.
 func isUfwActive(listing string) bool { return strings.Contains(listing, " -j ufw-user-input\n") }
 
-// ContainerRules returns the commands that let a host's containers reach its local address, and other machines.
+// ContainerRules returns the commands that let a host's containers reach one of its addresses, and other machines.
 // The listing has the policies and the user's rules, as iptables -S prints them.
-func ContainerRules(listing string, usesDocker bool) []string {
-	n := containerNetwork{bridge: "podman0", docker: usesDocker, private: netip.MustParseAddr(services.LocalAddress)}
+func ContainerRules(listing string, usesDocker bool, address netip.Addr) []string {
+	n := containerNetwork{bridge: "podman0", docker: usesDocker, private: address}
 	if usesDocker {
 		n.bridge = "docker0"
 	}

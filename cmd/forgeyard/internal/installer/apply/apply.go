@@ -89,6 +89,12 @@ func (c Command) ApplyAll(ctx context.Context, more setup.Fleet) ([]string, erro
 	})
 }
 
+// Amend edits the fleet folder, and applies the result to every machine.
+func (c Command) Amend(ctx context.Context, change func(setup.Fleet) error) error {
+	_, err := c.applyChange(ctx, nil, change)
+	return err
+}
+
 // Move changes machines' addresses according to a map from old to new, and updates all other machines.
 func (c Command) Move(ctx context.Context, addresses map[string]string) error {
 	_, err := c.applyChange(ctx, slices.Sorted(maps.Values(addresses)), func(f setup.Fleet) error {

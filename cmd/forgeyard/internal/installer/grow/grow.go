@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"slices"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/apply"
@@ -26,7 +27,7 @@ type Command struct {
 // Options are the operator's choices for a growth.
 type Options struct {
 	Machines  []string
-	Private   netip.Prefix   // Private is the network in which Patroni runs, if the fleet gets one.
+	Private   netip.Prefix   // Private is the machines' private network. Without Database, Patroni runs in it.
 	Database  setup.Database // Database names a managed server instead.
 	Store     string
 	Balancers []string
@@ -96,6 +97,7 @@ func (g *grower) steps(p Plan) []operation.Step {
 	})
 	steps.Add("add-machines", "", g.addMachines)
 	steps.Add("update-proxies", "", g.UpdatePatroni)
+	steps.Add("give-addresses", "", g.addressHosts)
 	steps.Add("spread", "", g.spread)
 	steps.Add("back-up", "", g.backUp)
 	return steps
@@ -233,6 +235,22 @@ func (g *grower) addMachines(ctx context.Context) error {
 		return err
 	}
 	return g.reopen()
+}
+
+func (g *grower) addressHosts(ctx context.Context) error {
+	addresses := g.plan.needs.Addresses
+	if p, exists := g.Fleet.Folder.Patroni(); exists { // A repeated command may have surveyed no machine.
+		addresses = p.Machines
+	}
+	if err := g.giveAddresses(ctx, addresses); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(g.Fleet.Folder.DeployHosts, g.Fleet.Folder.LacksPrivateAddress) {
+		g.outcome.Notes = append(g.outcome.Notes, "some hosts have no private address, so the others cannot reach "+
+			"their Redis, or pass on the visitors of a site that runs only there; repeat the command with --postgres "+
+			"and --private, or list them under private_addresses in fleet.yaml")
+	}
+	return nil
 }
 
 func (g *grower) spread(ctx context.Context) (err error) {

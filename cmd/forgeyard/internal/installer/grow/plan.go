@@ -113,13 +113,16 @@ func (f facts) checkChoices() error {
 // needs returns what the machines must offer. The verdict has those that lack a private address.
 func (f facts) needs() (n survey.Needs, v survey.Verdict) {
 	n = survey.Needs{PostgreSQL: max(f.Placement.Version, f.Placement.Target.Version), Data: f.Placement.Bytes}
-	if !f.usesPatroni() {
-		if f.Placement.Address != "" {
-			n.Outside = []string{f.Placement.Address}
-		}
+	if !f.usesPatroni() && f.Placement.Address != "" {
+		n.Outside = []string{f.Placement.Address}
+	}
+	if !f.usesPatroni() && !f.Private.IsValid() {
 		return n, v
 	}
-	n.Patroni, n.Network, n.Authority = map[string]netip.Addr{}, f.network(), f.Authority
+	n.Addresses, n.Network = map[string]netip.Addr{}, f.network()
+	if f.usesPatroni() {
+		n.Patroni, n.Authority = n.Addresses, f.Authority
+	}
 	for _, member := range f.Patroni.Hosts() {
 		if f.HasPatroni && !slices.Contains(f.all(), member) {
 			v.Refuse(member, "it is a member of Patroni, and has no daemon. Name it too; if it is lost, "+
@@ -135,10 +138,10 @@ func (f facts) needs() (n survey.Needs, v survey.Verdict) {
 				"and restore the fleet on a new machine with --private")
 		case err != nil:
 			v.Refuse(m.Host, err.Error())
-		case slices.Contains(slices.Collect(maps.Values(n.Patroni)), address):
+		case slices.Contains(slices.Collect(maps.Values(n.Addresses)), address):
 			v.Refuse(m.Host, fmt.Sprintf("another of the names has its private address %s too", address))
 		}
-		n.Patroni[m.Host] = address
+		n.Addresses[m.Host] = address
 	}
 	return n, v
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
@@ -66,10 +67,12 @@ func (r *replacer) steps(s Succession) []operation.Step {
 	})
 	steps.Add("add-machine", "", r.add)
 	steps.Add("update-proxies", "", r.UpdatePatroni)
+	steps.Add("give-address", "", func(ctx context.Context) error { return r.giveAddresses(ctx, s.needs.Addresses) })
 	steps.AddIf(s.Labels != nil, "label", "", func(ctx context.Context) error {
 		_, err := installer.Label(ctx, r.Fleet, []string{s.Successor}, s.Labels)
 		return err
 	})
+	steps.AddIf(r.record.Homes != nil, "restore-homes", "", r.restoreHomes)
 	steps.AddIf(s.Labels != nil, "await-environments", "", r.awaitEnvironments)
 	steps.AddIf(r.Fleet.Folder.Backup().HasRecoveryFile(), "back-up", "", r.takeBackup)
 	steps.Add("end-replacement", "", func(context.Context) error { return r.Fleet.Folder.EndReplacement() })
@@ -143,12 +146,14 @@ func (r *replacer) awaitEnvironments(ctx context.Context) error {
 func (r *replacer) observe(ctx context.Context, lost, successor string) (l loss, err error) {
 	folder := r.Fleet.Folder
 	l = loss{Listed: folder.Machines(), ListenAddress: folder.ListenAddress(lost)}
-	l.HostName = r.Fleet.HostName(successor)
+	l.Now = time.Now()
 	earlier, err := folder.Replacement()
 	if err != nil {
 		return l, err
 	}
 	wanted := setup.Replacement{Lost: lost, Successor: successor, Roles: folder.Installed(lost)}
+	wanted.HostName = r.Fleet.HostName(lost)
+	wanted.SharesAddress = !folder.LacksPrivateAddress(lost) || !slices.Contains(l.Listed, lost)
 	if err := l.resume(earlier, wanted); err != nil {
 		return l, err
 	}
@@ -232,7 +237,11 @@ func (r *replacer) askFleet(ctx context.Context, l *loss, others []string) error
 	}
 	environments, unlisted := installer.Call(ctx, r.Fleet, others, installer.API.Environments)
 	for _, e := range environments.Environments {
-		if e.Data != nil && e.Data.Home == name && !slices.Contains(l.Record.Homes, e.Name) {
+		if e.Data == nil || e.Data.Home != name {
+			continue
+		}
+		l.Homeless = append(l.Homeless, e)
+		if !slices.Contains(l.Record.Homes, e.Name) {
 			l.Record.Homes = append(l.Record.Homes, e.Name)
 		}
 	}

@@ -9,11 +9,13 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/forgeyard/forgeyard/cluster"
 	fleetplan "github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/plan"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/survey"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 var errReplace = &cluster.Error{
@@ -27,10 +29,13 @@ type loss struct {
 	IsBegun bool
 	// IsNewcomer reports that no earlier attempt has accepted the successor.
 	IsNewcomer bool
-	HostName   string   // HostName is the name by which the daemons will know it.
 	Listed     []string // Listed lists the folder's machines.
 	// ListenAddress is the private address that fleet.yaml gives the lost machine.
 	ListenAddress netip.Addr
+
+	// Homeless lists the environments whose home is the lost machine, unless that has left the fleet already.
+	Homeless []service.Environment
+	Now      time.Time
 
 	Answers         []string // Answers lists the parts of the lost machine that still answer.
 	Voters, Healthy int      // Healthy counts the voters on the other machines that answer.
@@ -52,6 +57,8 @@ type Succession struct {
 	Labels    []string   `json:"labels,omitempty"`
 	Packages  []string   `json:"packages,omitempty"`
 	Notes     []string   `json:"notes,omitempty"`
+	// Data says what happens to the volumes that were on the lost machine, or in a result, what has happened.
+	Data []string `json:"data,omitempty"`
 
 	loss  loss
 	needs survey.Needs
@@ -115,6 +122,9 @@ func (l loss) needs() (n survey.Needs, v survey.Verdict) {
 		v.Refuse(m.Host, fmt.Sprintf("another machine has its private address %s", address))
 	}
 	n.Patroni[m.Host] = address
+	if l.Record.SharesAddress {
+		n.Addresses = map[string]netip.Addr{m.Host: address}
+	}
 	return n, v
 }
 
@@ -148,9 +158,12 @@ func decideSuccession(l loss) (Succession, error) {
 	v.Problems = append(addresses.Problems, v.Problems...)
 	v.Refuse(s.Successor, newcomerProblems(l.successor(), l.Surveyed[0], l.Record.Removed && !l.IsNewcomer)...)
 	s.Address, s.Packages, s.Notes = s.needs.Patroni[s.Successor], l.successor().Lacks(s.needs), v.Notes
-	for _, name := range l.Record.Homes {
-		s.Notes = append(s.Notes, fmt.Sprintf("the volumes of %s were on the lost machine; "+
-			"afterwards, bring their last backup back: forgeyard env restore %[1]s --to %[2]s", name, l.HostName))
+	for _, e := range l.Homeless {
+		s.Data = append(s.Data, describeFate(e, l.Now))
+	}
+	if l.Homeless == nil && l.Record.Homes != nil {
+		s.Data = []string{"these get their newest snapshot, or empty volumes if they have no backup, " +
+			"unless they run again already: " + strings.Join(l.Record.Homes, ", ")}
 	}
 	return s, v.Err()
 }

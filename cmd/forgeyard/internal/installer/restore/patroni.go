@@ -40,7 +40,7 @@ func (r *Restore) surveyPatroni(ctx context.Context) (machines []survey.Machine,
 		hosts = r.fleet.Folder.Hosts
 	}
 	p.Network = cmp.Or(r.opts.Private, p.Network)
-	n.Network, n.Patroni = p.Network, map[string]netip.Addr{}
+	n.Network, n.Patroni, n.Addresses = p.Network, map[string]netip.Addr{}, map[string]netip.Addr{}
 	machines = survey.Look(ctx, r.fleet, hosts)
 	var addresses survey.Verdict
 	for _, m := range machines {
@@ -53,6 +53,9 @@ func (r *Restore) surveyPatroni(ctx context.Context) (machines []survey.Machine,
 			addresses.Refuse(m.Host, err.Error()+", or name another network with --private")
 		}
 		n.Patroni[m.Host] = address
+		if r.fleet.Folder.SharesPatroniAddress(m.Host) && address.String() != services.LocalAddress {
+			n.Addresses[m.Host] = address
+		}
 	}
 	v := survey.Judge(machines, n, survey.Knock(ctx, r.fleet, machines, n))
 	v.Problems = append(addresses.Problems, v.Problems...)

@@ -201,12 +201,17 @@ func (f fleet) stay(e service.Environment, visiting []string) (s Stay, stays boo
 	return s, true
 }
 
-// reaches reports whether e may use another environment from other hosts. Their firewalls may forbid that even on a
-// private network, so the user must have asked for it with home: false.
+// HasLocalAddress reports whether only the host itself and its containers reach its private ports.
+func HasLocalAddress(h service.Host) bool {
+	return slices.Contains(h.Capabilities, "private-address="+service.LocalAddress)
+}
+
+// reaches reports whether e may use another environment from other hosts. An application waits for a PostgreSQL that
+// is yet to be replicated, unless the user has asked otherwise with home: false.
 func (f fleet) reaches(e, used service.Environment) bool {
-	isLocal := slices.Contains(f.first.Capabilities, "private-address="+service.LocalAddress)
 	isRouted := slices.Contains(e.Settings.RouteTargets(), used.Name)
-	return e.Settings.HomeIsOff() && service.ListensPrivately(used.Settings.Listen) && !isLocal && !isRouted
+	waits := needsReplication(used) && !e.Settings.HomeIsOff()
+	return service.ListensPrivately(used.Settings.Listen) && !HasLocalAddress(f.first) && !isRouted && !waits
 }
 
 func (f fleet) adviseOnNeeded(e service.Environment, s Stay) string {
@@ -216,9 +221,8 @@ func (f fleet) adviseOnNeeded(e service.Environment, s Stay) string {
 		return ""
 	case e.Settings.HomeIsOff():
 		return "remove home: false from its file, so that the other environments can spread"
-	case slices.Contains(needed.Secrets, "REDISCLI_AUTH"):
-		return "to run it on all hosts, store the URL of a managed Redis as its REDIS_URL, remove " + s.Needed +
-			" from its uses, and add home: false"
+	case service.ListensPrivately(needed.Settings.Listen) && HasLocalAddress(f.first):
+		return "to run it on all hosts, list their addresses under private_addresses in fleet.yaml, and add home: false"
 	}
 	return "once that runs on all hosts, add home: false to its file"
 }

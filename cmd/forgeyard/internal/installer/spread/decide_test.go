@@ -105,7 +105,7 @@ func TestNoEnvironmentSpreadsToAHostOnWhichItWouldBreak(t *testing.T) {
 			"label second third; pin shop; stay redis:volume shop:needs:redis; replicate db"},
 		"Redis and home false": {grown, all{redis, environment("shop", uses("redis"), withoutHome)},
 			"stay redis:volume; block shop:needs:redis"},
-		"Redis on a private network": {private, all{redis, environment("shop", uses("redis"), withoutHome)},
+		"Redis on a private network": {private, all{redis, environment("shop", uses("redis"))},
 			"label second; all shop; stay redis:volume"},
 		"a staging copy": {grown, all{stagingDB, environment("shop", uses("db"), copied)},
 			"label second third; pin shop; stay db:volume shop:needs:db"},

@@ -36,7 +36,9 @@ var patroniPackages = []string{
 type Needs struct {
 	// Patroni maps each machine that runs Patroni to its private address.
 	Patroni map[string]netip.Addr
-	Network netip.Prefix // Network is the source that the rules for Patroni admit, if it is known.
+	// Addresses maps hosts to the private addresses at which the other hosts and all containers reach their services.
+	Addresses map[string]netip.Addr
+	Network   netip.Prefix // Network is the source that the rules for private addresses admit, if it is known.
 	// Authority is the digest of the CA certificate of the fleet's own Patroni, which a machine may have already.
 	Authority string
 	// PostgreSQL is the major version of the server that has the fleet's database.

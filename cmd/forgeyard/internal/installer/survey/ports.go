@@ -3,6 +3,7 @@
 package survey
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -92,16 +93,26 @@ func targetsOf(from Machine, machines []Machine, n Needs) (targets []string) {
 		for _, p := range publicPorts {
 			targets = append(targets, p.at(to.Host))
 		}
-		for _, p := range privatePorts {
-			if address := n.Patroni[to.Host]; address.IsValid() {
-				targets = append(targets, p.at(address.String()))
-			}
+		address, ports := n.privatePortsOf(to.Host)
+		for _, p := range ports {
+			targets = append(targets, p.at(address.String()))
 		}
 	}
 	for _, address := range n.Outside {
 		targets = append(targets, outsideTarget(address))
 	}
 	return targets
+}
+
+// privatePortsOf returns a machine's private address, and the ports that the others must reach there.
+func (n Needs) privatePortsOf(host string) (address netip.Addr, ports []port) {
+	if n.Addresses[host].IsValid() { // The hosts pass visitors to each other.
+		ports = append(ports, visitorPorts...)
+	}
+	if n.Patroni[host].IsValid() {
+		ports = append(ports, privatePorts...)
+	}
+	return cmp.Or(n.Patroni[host], n.Addresses[host]), ports
 }
 
 // closed lists the ports of an address that some other machine has not reached, and names one such machine.
@@ -191,12 +202,16 @@ func (v *Verdict) checkPublicPorts(m Machine, replies Replies) {
 }
 
 func (v *Verdict) checkPrivatePorts(m Machine, n Needs, replies Replies) {
-	address := n.Patroni[m.Host]
-	if !address.IsValid() {
-		return
-	}
-	closed, from := replies.closed(m, address.String(), privatePorts)
+	address, ports := n.privatePortsOf(m.Host)
+	closed, from := replies.closed(m, address.String(), ports)
 	byUfw, otherwise := m.split(closed)
+	if n.Addresses[m.Host].IsValid() {
+		// One rule admits all these ports. If ufw has it already, something else blocks those that are closed.
+		byUfw, otherwise = nil, closed
+		if m.networkRules(n) != nil {
+			otherwise = nil
+		}
+	}
 	if byUfw != nil {
 		for _, source := range n.sources(address) {
 			rule := fmt.Sprintf("sudo ufw allow from %s to any port %s proto tcp", source, numbersOf(byUfw, "tcp"))
@@ -225,9 +240,7 @@ func (n Needs) sources(own netip.Addr) (sources []string) {
 func (v *Verdict) checkPorts(m Machine, n Needs, replies Replies) {
 	v.checkPublicPorts(m, replies)
 	v.checkPrivatePorts(m, n, replies)
-	if m.Ufw != nil {
-		v.addRules(m.Host, setup.ContainerRules(strings.Join(m.Ufw, "\n"), m.UsesDocker)...)
-	}
+	v.addRules(m.Host, m.ServiceRules(n)...)
 	for _, address := range n.Outside {
 		if replies[m.Host][outsideTarget(address)] != Answers {
 			v.Refuse(m.Host, fmt.Sprintf("it does not reach %s; admit this machine there", address))

@@ -94,6 +94,26 @@ func judge(facts, target string, reply Reply, n Needs) Verdict {
 	return Judge(machines, n, replies)
 }
 
+func TestHostsPrivateAddressNeedsRulesForAllItsPorts(t *testing.T) {
+	needs := needsPatroni
+	needs.Addresses = needs.Patroni
+	const ufw = `ufw -P INPUT DROP
+ufw -A ufw-user-input -d 198.18.0.1/32 -i podman0 -p tcp -j ACCEPT
+ufw -A ufw-user-input -s 10.0.0.0/25 -p tcp -j ACCEPT
+`
+	v := judge(ufw, "/10.0.0.2/", Silent, needs)
+	require.Empty(t, v.Problems)
+	require.Equal(t, []Rules{{"b", []string{
+		"sudo ufw allow from 10.0.0.0/24 to 10.0.0.2 proto tcp", "sudo ufw allow in on podman0 to 10.0.0.2 proto tcp",
+	}}}, v.Firewall)
+
+	const complete = ufw + `ufw -A ufw-user-input -s 10.0.0.0/24 -d 10.0.0.2/32 -p tcp -j ACCEPT
+ufw -A ufw-user-input -d 10.0.0.2/32 -i podman0 -p tcp -j ACCEPT
+`
+	require.NoError(t, judge(complete, "no port", Silent, needs).Err())
+	require.ErrorContains(t, judge(complete, "/10.0.0.2/443", Silent, needs).Err(), "TCP 443 of its private address")
+}
+
 func TestClosedPortsAreExplained(t *testing.T) {
 	const ufw = `ufw -P INPUT DROP
 ufw -P FORWARD DROP

@@ -25,6 +25,7 @@ keeper_flags: []
 
 # Where listen: private:PORT opens a port, for each of deploy_hosts that is not listed by a private IP address, such as
 # {db.example.org: 10.0.0.31}. With the word local, only that machine and its containers reach the port.
+# The word patroni stands for the address that the machine has in Patroni.
 private_addresses: {}
 
 # How long new certificates last, from 90 days to five years. fleet apply and fleet upgrade renew those past half of their life.
