@@ -38,11 +38,11 @@ func (p *Plan) compareMeanings() error {
 
 // keepMeanings stores all the old values with the database, because the administrator's session need not show the
 // server's defaults, and because a restore then takes them to any other server.
-func (m *mover) keepMeanings(ctx context.Context, conn *pgx.Conn) error {
-	old := m.plan.facts.source.Meanings
+func (d *newDatabase) keepMeanings(ctx context.Context, conn *pgx.Conn) error {
+	old := d.plan.facts.source.Meanings
 	for _, name := range slices.Sorted(maps.Keys(old)) {
 		err := exec(ctx, conn, fmt.Sprintf("ALTER DATABASE %s SET %s TO %s",
-			identifier(m.plan.Name), identifier(name), literal(old[name])))
+			identifier(d.plan.Name), identifier(name), literal(old[name])))
 		if err != nil {
 			return errFailed.Because("the new server refuses the old one's %s, %s: %v", name, old[name], err).
 				Hinted("give the old database an equivalent value with ALTER DATABASE, and repeat the command")

@@ -42,24 +42,24 @@ type application struct {
 	readFailure error
 }
 
-func (m *mover) observe(ctx context.Context) (f facts, err error) {
-	f = facts{Options: m.Options, admin: m.target.admin, authority: m.target.authority}
-	if m.Patroni != nil {
-		if f.proxy, err = url.Parse(m.Patroni.ApplicationURL("role", "")); err != nil {
+func (s *session) observe(ctx context.Context) (f facts, err error) {
+	f = facts{Options: s.Options, admin: s.target.admin, authority: s.target.authority}
+	if s.Patroni != nil {
+		if f.proxy, err = url.Parse(s.Patroni.ApplicationURL("role", "")); err != nil {
 			return f, err
 		}
 	}
-	if f.database, err = m.fleet.Read(ctx, m.Environment); err != nil {
+	if f.database, err = s.fleet.Read(ctx, s.Environment); err != nil {
 		return f, err
 	}
-	if err := m.readRecord(ctx); err != nil {
+	if err := s.readRecord(ctx); err != nil {
 		return f, err
 	}
-	f.record = m.record
+	f.record = s.record
 	if f.database.Settings.External != nil {
-		all, err := m.fleet.List(ctx)
+		all, err := s.fleet.List(ctx)
 		for _, e := range all {
-			if envops.Uses(e, m.Environment) {
+			if envops.Uses(e, s.Environment) {
 				f.applications = append(f.applications, application{Environment: e})
 			}
 		}
@@ -68,28 +68,28 @@ func (m *mover) observe(ctx context.Context) (f facts, err error) {
 	if f.checkDatabase() != nil { // The plan needs nothing else.
 		return f, nil
 	}
-	if f.applications, err = m.observeApplications(ctx, f.database); err != nil {
+	if f.applications, err = s.observeApplications(ctx, f.database); err != nil {
 		return f, err
 	}
-	hosts, err := envops.Ask(ctx, m.API.Hosts)
+	hosts, err := envops.Ask(ctx, s.API.Hosts)
 	if err != nil {
 		return f, err
 	}
 	f.hosts = hosts.Hosts
-	if f.source, err = m.inspect(ctx, cmp.Or(m.Database, cmp.Or(f.namedDatabases()...))); err != nil {
+	if f.source, err = s.old.inspect(ctx, cmp.Or(s.Database, cmp.Or(f.namedDatabases()...))); err != nil {
 		return f, err
 	}
-	if f.server, err = m.target.inspect(ctx, f.record.role, f.source); err != nil {
+	if f.server, err = s.target.inspect(ctx, f.record.role, f.source); err != nil {
 		return f, err
 	}
 	if plan, refusal := decide(f); refusal == nil {
-		err = m.askDaemon(ctx, plan)
+		err = s.askDaemon(ctx, plan)
 	}
 	return f, err
 }
 
-func (m *mover) observeApplications(ctx context.Context, database model.Environment) (found []application, err error) {
-	all, err := m.fleet.List(ctx)
+func (s *session) observeApplications(ctx context.Context, database model.Environment) (found []application, err error) {
+	all, err := s.fleet.List(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -98,23 +98,23 @@ func (m *mover) observeApplications(ctx context.Context, database model.Environm
 			continue
 		}
 		var a application
-		if a.Environment, err = m.fleet.Read(ctx, e.Name); err != nil {
+		if a.Environment, err = s.fleet.Read(ctx, e.Name); err != nil {
 			return nil, err
 		}
 		list, err := envops.Ask(ctx, func(ctx context.Context) (secrets.List, error) {
-			return m.API.Secrets(ctx, secrets.Scope{Environment: e.Name})
+			return s.API.Secrets(ctx, secrets.Scope{Environment: e.Name})
 		})
 		if err != nil {
 			return nil, err
 		}
-		for _, s := range list.Secrets {
-			a.stored = append(a.stored, s.Name)
+		for _, secret := range list.Secrets {
+			a.stored = append(a.stored, secret.Name)
 		}
 		if a.Live != nil {
 			if a.Secrets == nil { // A stopped environment does not say which of its secrets it gets.
 				a.Secrets = a.stored
 			}
-			if urls, err := m.readURLs(ctx, a.Environment, database); err == nil {
+			if urls, err := s.old.readURLs(ctx, a.Environment, database); err == nil {
 				a.urls = urls
 			} else if !errors.Is(err, ErrNoProgram) {
 				a.readFailure = err
@@ -144,17 +144,17 @@ func databaseOf(u *url.URL) string {
 }
 
 // askDaemon makes sure that the daemon would accept the switch, and the requests that follow it.
-func (m *mover) askDaemon(ctx context.Context, p Plan) error {
+func (s *session) askDaemon(ctx context.Context, p Plan) error {
 	change := p.change(p.facts.database)
 	change.DryRun = true
 	if _, err := envops.Ask(ctx, func(ctx context.Context) (model.Environment, error) {
-		return m.API.ChangeEnvironment(ctx, change)
+		return s.API.ChangeEnvironment(ctx, change)
 	}); err != nil {
 		return err
 	}
-	if m.Version != "" {
+	if s.Version != "" {
 		if _, err := envops.Ask(ctx, func(ctx context.Context) (model.Plan, error) {
-			return m.API.PlanRollout(ctx, m.Environment, model.RolloutRequest{Version: m.Version})
+			return s.API.PlanRollout(ctx, s.Environment, model.RolloutRequest{Version: s.Version})
 		}); err != nil {
 			return err
 		}
@@ -162,7 +162,7 @@ func (m *mover) askDaemon(ctx context.Context, p Plan) error {
 	for _, name := range slices.Sorted(maps.Keys(p.urls)) {
 		request := model.VariableRequest{Secrets: p.urls[name], DiscardUnkept: true, DryRun: true}
 		if _, err := envops.Ask(ctx, func(ctx context.Context) (model.VariableChange, error) {
-			return m.API.ChangeVariables(ctx, rand.Text(), name, request)
+			return s.API.ChangeVariables(ctx, rand.Text(), name, request)
 		}); err != nil {
 			return err
 		}

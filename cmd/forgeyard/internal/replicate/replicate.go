@@ -20,7 +20,6 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
-	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/health"
@@ -109,23 +108,16 @@ type Result struct {
 	Snapshot *model.Snapshot  `json:"snapshot,omitempty"`
 }
 
-// mover holds the state of a run.
-type mover struct {
+// session holds what all parts of a run share: the ways to the fleet and to both servers, and the stored record.
+type session struct {
 	Command
 	fleet  envops.Fleet
+	old    oldServer
 	target *target
-	plan   Plan
-	// record is what the new server has stored.
-	record   record
-	password string
-	closedAt time.Time
-	// secondWay is true once the server has refused a plain copy. warned lists what the copies have warned of.
-	secondWay bool
-	warned    []string
-	result    Result
+	record record
 }
 
-func (c Command) begin(ctx context.Context) (*mover, error) {
+func (c Command) begin(ctx context.Context) (*session, error) {
 	if c.Name != "" && !validName.MatchString(c.Name) {
 		return nil, errRefused.Because("--name: %.70q cannot name a role and its database", c.Name).
 			Hinted("use up to 36 lower-case letters, digits and underscores")
@@ -134,84 +126,86 @@ func (c Command) begin(ctx context.Context) (*mover, error) {
 		return nil, errRefused.Because("--app-options is no query of a URL, or has a password").
 			Hinted("write it like sslmode=verify-full&sslrootcert=/etc/db.crt")
 	}
-	m := &mover{Command: c, fleet: envops.New(c.API, c.Progress)}
+	fleet := envops.New(c.API, c.Progress)
+	s := &session{Command: c, fleet: fleet, old: oldServer{c, fleet}}
 	status, err := envops.Ask(ctx, c.API.ClusterStatus)
 	if err != nil {
 		return nil, err
 	}
-	m.record = record{Cluster: status.ClusterID.String(), Environment: c.Environment}
-	m.target, err = newTarget(c.AdminURL, c.AuthorityFile)
-	return m, err
-}
-
-func (m *mover) operation() operation.Operation[facts, Plan] {
-	return operation.Operation[facts, Plan]{
-		Observe: m.observe, Plan: decide, Confirm: m.Confirm, Steps: m.steps,
-		Note: func(format string, args ...any) { m.Note("warning: "+format, args...) },
-	}
+	s.record = record{Cluster: status.ClusterID.String(), Environment: c.Environment}
+	s.target, err = newTarget(c.AdminURL, c.AuthorityFile)
+	return s, err
 }
 
 // Decide returns the plan, and changes nothing.
 func (c Command) Decide(ctx context.Context) (Plan, error) {
-	m, err := c.begin(ctx)
+	s, err := c.begin(ctx)
 	if err != nil {
 		return Plan{}, err
 	}
-	return m.operation().Decide(ctx)
+	return operation.Operation[facts, Plan]{Observe: s.observe, Plan: decide}.Decide(ctx)
 }
 
 // Run moves the database, or finishes an interrupted run.
-func (c Command) Run(ctx context.Context) (Result, error) {
-	m, err := c.begin(ctx)
+func (c Command) Run(ctx context.Context) (result Result, err error) {
+	s, err := c.begin(ctx)
 	if err != nil {
-		return Result{}, err
+		return result, err
 	}
-	unlock, err := m.target.lock(ctx, m.record)
+	unlock, err := s.target.lock(ctx, s.record)
 	if err != nil {
-		return Result{}, m.explainUnreachable(ctx, err)
+		return result, s.explainUnreachable(ctx, err)
 	}
 	defer unlock()
 	// A run that was killed before its switch has left the site closed, and perhaps the old server stopped.
-	if err := m.readRecord(ctx); err != nil {
-		return Result{}, err
+	if err := s.readRecord(ctx); err != nil {
+		return result, err
 	}
-	if _, err := m.giveUp(ctx); err != nil {
-		return Result{}, err
+	sites := &sites{session: s}
+	if _, err := sites.giveUp(ctx); err != nil {
+		return result, err
 	}
-	if err := m.operation().Run(ctx); err != nil {
-		return m.result, m.fail(ctx, err)
+	var db *newDatabase // db stays nil until a plan is confirmed.
+	err = operation.Operation[facts, Plan]{
+		Observe: s.observe, Plan: decide, Confirm: c.Confirm,
+		Steps: func(p Plan) []operation.Step {
+			db, result.Plan = &newDatabase{session: s, plan: p}, p
+			return steps(db, sites, &result)
+		},
+		Note: func(format string, args ...any) { c.Note("warning: "+format, args...) },
+	}.Run(ctx)
+	result.Closed = model.Duration(sites.closedFor)
+	if err != nil && db != nil {
+		return result, fail(ctx, db, sites, err)
 	}
-	return m.result, nil
+	return result, err
 }
 
 // fail lets the old database serve again unless the switch has happened, and says which of the two is the case.
-func (m *mover) fail(ctx context.Context, cause error) error {
-	if m.plan.Environment == "" { // No step has begun.
-		return cause
-	}
+func fail(ctx context.Context, db *newDatabase, sites *sites, cause error) error {
 	detached, cancel := context.WithTimeout(context.WithoutCancel(ctx), envops.StartLimit)
 	defer cancel()
-	switched, err := m.giveUp(detached)
+	hasSwitched, err := sites.giveUp(detached)
 	var failure *access.Fault
 	switch why, hint := describe(cause); {
 	case err != nil:
 		again, _ := describe(err)
 		failure = errFailed.Because("%s; the site may still be closed: %s", why, again).
 			Hinted("repeat the command, which first starts what it has stopped")
-	case switched:
-		failure = errUnfinished.Because("%s now is the database on the new server, but %s", m.Environment, why)
+	case hasSwitched:
+		failure = errUnfinished.Because("%s now is the database on the new server, but %s", db.Environment, why)
 		failure = failure.Hinted("%s", withRepeat(hint))
 	default:
-		m.dropCopy(detached)
+		db.dropCopy(detached)
 		failure = errFailed.Because("the old database serves as before, because %s", why).Hinted("%s", withRepeat(hint))
 	}
 	if ctx.Err() == nil {
 		return failure
 	}
-	if switched || err != nil {
-		m.Note("the move is not finished, and the site may be closed; repeat the command")
+	if hasSwitched || err != nil {
+		db.Note("the move is not finished, and the site may be closed; repeat the command")
 	} else {
-		m.Note("the old database serves as before")
+		db.Note("the old database serves as before")
 	}
 	return ctx.Err()
 }
@@ -228,4 +222,15 @@ func withRepeat(hint string) string {
 		return "correct the cause, and repeat the command"
 	}
 	return hint
+}
+
+// explainUnreachable adds how to open the site by hand, if a killed run may have left it closed.
+func (s *session) explainUnreachable(ctx context.Context, cause error) error {
+	e, err := s.fleet.Read(ctx, s.Environment)
+	if err != nil || e.Maintenance == nil || e.Settings.External != nil || !errors.Is(cause, errRefused) {
+		return cause
+	}
+	why, _ := describe(cause)
+	return errRefused.Because("%s", why).Hinted("to give an interrupted move up, start each stopped environment with " +
+		"env deploy, the database first, and end its maintenance with env maintenance off; see: forgeyard env list")
 }

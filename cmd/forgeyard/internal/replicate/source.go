@@ -1,4 +1,4 @@
-// This file runs the scripts that inspect and copy the old database, and finds the applications' URLs of it.
+// This file runs the scripts that inspect the old database, and finds the applications' URLs of it.
 
 package replicate
 
@@ -11,13 +11,11 @@ import (
 	"net"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
-	"github.com/forgeyard/forgeyard/roles/service/pgloader"
 )
 
 //go:embed scripts
@@ -45,68 +43,44 @@ type source struct {
 
 type extension struct{ Name, Schema string }
 
+// showURL prints "NAME URL" if the variable NAME has a URL with one of the hosts. It leaves out the password.
+const showURL = `v=${%[1]s:-}; login=${v#*://}
+case ${v##*@}/ in %[2]s) printf '%%s\n' "%[1]s ${v%%%%://*}://${login%%%%[:@]*}@${v##*@}" ;; esac
+`
+
+// oldServer runs programs in the database's environment, and in those of its applications.
+type oldServer struct {
+	Command
+	fleet envops.Fleet
+}
+
 // runScript runs one of the scripts after the text `start`.
-func (m *mover) runScript(ctx context.Context, start, name, input string, args ...string) (string, error) {
+func (o oldServer) runScript(ctx context.Context, start, name, input string, args ...string) (string, error) {
 	text := []byte(start)
 	for _, part := range []string{"source", name} {
 		script, _ := scripts.ReadFile("scripts/" + part + ".sh") // The files are embedded.
 		text = append(text, script...)
 	}
 	argv := append([]string{"sh", "-c", string(text), "forgeyard-replicate-" + name}, args...)
-	return m.Exec(ctx, m.Environment, input, argv...)
+	return o.Exec(ctx, o.Environment, input, argv...)
 }
 
-func (m *mover) inspect(ctx context.Context, database string) (s source, err error) {
-	out, err := m.runScript(ctx, "", "inspect", "", database)
+func (o oldServer) inspect(ctx context.Context, database string) (s source, err error) {
+	out, err := o.runScript(ctx, "", "inspect", "", database)
 	if err == nil {
 		err = json.Unmarshal([]byte(out), &s)
 	}
 	if err != nil && ctx.Err() == nil {
-		return s, errRefused.Because("%s cannot be inspected: %s", m.Environment, envops.Explain(err)).
-			Hinted("nothing was changed; see: forgeyard env status %s", m.Environment)
+		return s, errRefused.Because("%s cannot be inspected: %s", o.Environment, envops.Explain(err)).
+			Hinted("nothing was changed; see: forgeyard env status %s", o.Environment)
 	}
 	return s, err
 }
 
-// copyRows copies the database into the empty one on the new server. If that needs the loader's second way, it
-// empties the database again, and later copies take that way at once.
-func (m *mover) copyRows(ctx context.Context, isFinal bool) error {
-	lines, err := m.runCopy(ctx, isFinal)
-	if err == nil && slices.Equal(lines, []string{"again"}) {
-		m.secondWay = true
-		if err = m.emptyDatabase(ctx); err == nil {
-			lines, err = m.runCopy(ctx, isFinal)
-		}
-	}
-	if err != nil {
-		return err
-	}
-	for _, warning := range lines[:len(lines)-1] {
-		if !slices.Contains(m.warned, warning) {
-			m.warned = append(m.warned, warning)
-			m.Note("warning: %s", warning)
-		}
-	}
-	return nil
-}
-
-// runCopy runs copy.sh, and returns the lines of its output.
-func (m *mover) runCopy(ctx context.Context, isFinal bool) ([]string, error) {
-	f := m.plan.facts
-	input := m.password + "\n" + m.plan.urls[m.Environment][urlSecret] + "\n" + m.target.authority
-	flags := []string{f.source.Database}
-	provesDump := !isFinal && f.server.Major <= f.source.Major
-	for _, flag := range []bool{isFinal, !m.WithoutRoles, m.secondWay, provesDump} {
-		flags = append(flags, strconv.FormatBool(flag))
-	}
-	out, err := m.runScript(ctx, pgloader.Script(), "copy", input, append(flags, m.plan.Name)...)
-	return strings.Split(strings.TrimSpace(out), "\n"), err
-}
-
 // cancelCopies stops a copy that an interrupted run has left on the host, and waits for its end.
-func (m *mover) cancelCopies(ctx context.Context) error {
+func (o oldServer) cancelCopies(ctx context.Context) error {
 	list, err := envops.Ask(ctx, func(ctx context.Context) (model.CommandList, error) {
-		return m.API.Commands(ctx, m.Environment, "", client.Page{Limit: 100})
+		return o.API.Commands(ctx, o.Environment, "", client.Page{Limit: 100})
 	})
 	if err != nil {
 		return err
@@ -116,22 +90,17 @@ func (m *mover) cancelCopies(ctx context.Context) error {
 			continue
 		}
 		// The error is ignored, because the copy may just have ended, and the wait shows that.
-		_, _ = m.API.CancelCommand(ctx, m.Environment, c.ID)
-		if _, err := m.fleet.AwaitCommand(ctx, m.Environment, c.ID); err != nil {
+		_, _ = o.API.CancelCommand(ctx, o.Environment, c.ID)
+		if _, err := o.fleet.AwaitCommand(ctx, o.Environment, c.ID); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// showURL prints "NAME URL" if the variable NAME has a URL with one of the hosts. It leaves out the password.
-const showURL = `v=${%[1]s:-}; login=${v#*://}
-case ${v##*@}/ in %[2]s) printf '%%s\n' "%[1]s ${v%%%%://*}://${login%%%%[:@]*}@${v##*@}" ;; esac
-`
-
 // readURLs returns those of an application's secrets that hold a URL of the old server, without their passwords.
 // The API reveals no secret, so this needs sh in the application's image.
-func (m *mover) readURLs(ctx context.Context, e, database model.Environment) (map[string]*url.URL, error) {
+func (o oldServer) readURLs(ctx context.Context, e, database model.Environment) (map[string]*url.URL, error) {
 	_, port, _ := net.SplitHostPort(database.Settings.Listen) // The settings are valid.
 	patterns := []string{model.LocalAddress + ":" + port + `[/?]*`}
 	for _, host := range slices.Sorted(maps.Keys(e.Settings.Uses)) {
@@ -143,7 +112,7 @@ func (m *mover) readURLs(ctx context.Context, e, database model.Environment) (ma
 	for _, name := range e.Secrets {
 		script += fmt.Sprintf(showURL, name, strings.Join(patterns, "|"))
 	}
-	out, err := m.Exec(ctx, e.Name, "", "sh", "-c", script)
+	out, err := o.Exec(ctx, e.Name, "", "sh", "-c", script)
 	found := map[string]*url.URL{}
 	for line := range strings.Lines(out) {
 		name, text, _ := strings.Cut(strings.TrimSpace(line), " ")
