@@ -44,7 +44,11 @@ func (c *Client) DeleteEnvironment(ctx context.Context, name string) (service.En
 
 // BeginEnvironmentMaintenance makes the environment's hosts answer visitors with a maintenance page.
 func (c *Client) BeginEnvironmentMaintenance(ctx context.Context, name string, in service.MaintenanceRequest) (service.Environment, error) {
-	return postOnce[service.Environment](ctx, c, below("environments", name)+"/maintenance/on", in)
+	path := below("environments", name) + "/maintenance/on"
+	if in.Moves != "" {
+		path += "?" + query("moves", in.Moves).Encode()
+	}
+	return postOnce[service.Environment](ctx, c, path, in)
 }
 
 // AmendEnvironmentMaintenance is like BeginEnvironmentMaintenance, but preserves some settings if the

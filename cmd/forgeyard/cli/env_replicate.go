@@ -210,7 +210,7 @@ func (r *replication) backUpFleet(ctx context.Context, api *client.Client) {
 	state, err := shell.Call(ctx, r.App, (*client.Client).FleetBackup)
 	if err == nil && state.Repository != "" {
 		if _, err := api.RequestFleetBackup(ctx, model.FleetBackupRequest{}); err != nil {
-			r.Note("warning: the fleet's backup does not know of the move yet: %v; run: forgeyard fleet backup", err)
+			r.Note("warning: the fleet's backup lacks the new database: %v; run: forgeyard fleet backup", err)
 		}
 	}
 }

@@ -41,6 +41,7 @@ func (a *app) recipeInstallCommand() *cobra.Command {
 	}
 	c.Flags().StringVar(&in.Dir, "dir", "", "the recipe's `directory`")
 	c.Flags().StringVar(&in.Application, "app", "", "the `environment` that gets the server's URL")
+	c.Flags().BoolVar(&in.Patroni, "patroni", false, "create the database in the fleet's Patroni, unless it has a URL")
 	c.Flags().BoolVar(&in.SkipBackup, "skip-backup", false, "replace a running server without backing it up first")
 	c.Flags().BoolVar(&in.ReplaceURL, "replace-url", false,
 		"let the first installation replace a DATABASE_URL or REDIS_URL that the application has")
@@ -128,6 +129,7 @@ func (a *app) operate(ctx context.Context, run func(recipe.Fleet) (recipe.Report
 		return err
 	}
 	f := recipe.Fleet{API: api, CLI: subcommands{a}, Say: a.Note, Progress: func(string, ...any) {}}
+	f.CreateDatabase = a.createInPatroni
 	if a.IO.OutTTY && !a.Structured() {
 		f.Progress = a.Note
 	}

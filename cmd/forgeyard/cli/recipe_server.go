@@ -121,7 +121,8 @@ func (a *app) postgresRecipeCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "postgres ENV", Short: "Write the files for PostgreSQL on one server, or elsewhere",
 		Long: "Write the files for PostgreSQL in a container on one host, with hourly dumps into a bucket, " +
-			"and a script that starts it and gives its URL to an application. With --external, the files are for " +
+			"and a script that starts it and gives its URL to an application. Beside the folder of a fleet with " +
+			"Patroni, the script creates the database there instead. With --external, the files are for " +
 			"the backups, drills and restores of one database on a server that the fleet does not run.",
 		Example: "  forgeyard recipe postgres db/production --app shop/production \\\n      --backups s3:https://s3.example.org/backups/db",
 	}
@@ -132,8 +133,13 @@ func (a *app) postgresRecipeCommand() *cobra.Command {
 	flags.StringSliceVar(&r.Labels, "label", []string{serverLabel}, "`labels` of its host")
 	flags.BoolVar(&r.External, "external", false, "run no server, and reach a database elsewhere through its URL")
 	authority := flags.String("authority", "", "with --external, a PEM `file` of the server's certificate authority")
+	container := flags.Bool("container", false, "run a server of its own, even if the fleet has Patroni")
 	c.MarkFlagsMutuallyExclusive("external", "port")
+	c.MarkFlagsMutuallyExclusive("external", "container")
 	a.storeRecipe(c, "postgres", &r, func() checkedRecipe {
+		if r.Patroni {
+			return recipe.PatroniPostgres(r)
+		}
 		if r.External {
 			return recipe.ExternalPostgres(r)
 		}
@@ -143,6 +149,9 @@ func (a *app) postgresRecipeCommand() *cobra.Command {
 	c.RunE = func(c *cobra.Command, given []string) (err error) {
 		if r.Repository, err = repositoryOrNone(c, r.Repository, !r.External); err != nil {
 			return err
+		}
+		if wantsServer := *container || flags.Changed("port"); !isUpdate(c) && !r.External && !wantsServer {
+			r.Patroni = a.hasPatroni()
 		}
 		if flags.Changed("authority") && !r.External {
 			return recipeUsage(c, errors.New("--authority applies only to a database elsewhere; add --external"))

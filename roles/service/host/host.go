@@ -20,6 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/keeper"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/link"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/machine"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/slowqueries"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport"
@@ -122,6 +123,7 @@ func Keep(ctx context.Context, cfg KeeperConfig) error {
 	return keeper.Keep(context.WithoutCancel(ctx), keeper.Config{
 		Host: cfg.Name, Dir: dir, Secrets: secrets, Bind: cfg.Bind, Private: private, Ports: ports, LogSize: logSize,
 		Proxy: m.Proxy(), Machine: m, Succession: m, Replace: cfg.Replace, Stop: ctx.Done(), Logger: cfg.Logger,
+		WatchQueries: slowqueries.Watch,
 	}, listener)
 }
 

@@ -17,6 +17,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/front"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/probe"
 	hostprocess "github.com/forgeyard/forgeyard/roles/service/internal/host/process"
@@ -93,6 +94,9 @@ type process struct {
 var errExit1, errKilled = hostprocess.ExitError{Code: 1}, hostprocess.ExitError{Code: 137, Signal: "killed"}
 
 func (m *machine) Run(ctx context.Context, c hostprocess.Command) error {
+	if i := slices.Index(c.Argv, dumps.ClientName); i >= 0 { // That script only runs its arguments.
+		c.Argv = c.Argv[i+1:]
+	}
 	if isDatabaseScript(c) {
 		return databaseScript{c, m.off}.run(ctx)
 	}

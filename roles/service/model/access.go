@@ -114,6 +114,8 @@ type MaintenanceRequest struct {
 	Allow      []string `json:"allow,omitempty"`       // the IP addresses and CIDR ranges that still reach the application
 	RetryAfter Duration `json:"retry_after,omitempty"` // the value of the header Retry-After; defaults to five minutes
 	Reason     string   `json:"reason,omitempty"`      // a note for the operators; visitors do not see it
+	// Moves is sent as a parameter of the URL, which the daemons of the previous release ignore. See Maintenance.
+	Moves string `json:"-"`
 }
 
 // Validate returns an error if the request is invalid. The error begins with the field's name.
@@ -140,4 +142,6 @@ type Maintenance struct {
 	Allow      []string  `json:"allow,omitempty"` // the client addresses that bypass the maintenance page
 	RetryAfter Duration  `json:"retry_after"`
 	PageDigest string    `json:"page_digest,omitempty"` // the SHA-256 of the custom maintenance page; absent with the default page
+	// Moves names the database that env replicate is moving, if that command has begun the maintenance.
+	Moves string `json:"moves,omitempty"`
 }

@@ -113,7 +113,8 @@ func (m *threeMachines) prepareMachine(host int) {
 }
 
 func (m *threeMachines) openPorts(host int) {
-	m.root(host, m.inLab.Replace(m.manual("reference/three-machines", "Ports", "sh")))
+	rules := m.manual("reference/three-machines", "Ports", "sh")
+	m.root(host, m.inLab.Replace(strings.ReplaceAll(rules, "to 10.0.0.12", "to "+privateAddressOf(host))))
 }
 
 // destroy cuts a machine's power, and deletes its disk.

@@ -151,17 +151,22 @@ func (f Fleet) SetHome(ctx context.Context, name string, in service.HomeRequest)
 
 // SetMaintenance turns an environment's maintenance page on, or off if reason is "". It waits until the hosts have applied the change.
 func (f Fleet) SetMaintenance(ctx context.Context, name, reason string) error {
+	return f.RequestMaintenance(ctx, name, service.MaintenanceRequest{Reason: reason})
+}
+
+// RequestMaintenance is like SetMaintenance, with all fields of the request.
+func (f Fleet) RequestMaintenance(ctx context.Context, name string, in service.MaintenanceRequest) error {
 	_, err := Ask(ctx, func(ctx context.Context) (service.Environment, error) {
-		if reason == "" {
+		if in.Reason == "" {
 			return f.api.EndEnvironmentMaintenance(ctx, name)
 		}
-		return f.api.BeginEnvironmentMaintenance(ctx, name, service.MaintenanceRequest{Reason: reason})
+		return f.api.BeginEnvironmentMaintenance(ctx, name, in)
 	})
 	if err != nil {
 		return err
 	}
 	e, err := f.AwaitRules(ctx, name)
-	if err == nil && reason != "" && !ShowsMaintenancePage(e) {
+	if err == nil && in.Reason != "" && !ShowsMaintenancePage(e) {
 		return errors.New("somebody has ended its maintenance meanwhile")
 	}
 	return err

@@ -87,6 +87,7 @@ func (f Fleet) readURL(ctx context.Context, p installFacts) (url string, err err
 
 // externalSteps gives the application the database only after a backup has shown that the URL works.
 func (i *installer) externalSteps() (steps operation.Steps) {
+	steps.AddIf(i.createsDatabase(), "create-database", i.Name, i.createDatabase)
 	steps.AddIf(i.url != "", "store-url", i.Name, func(ctx context.Context) error {
 		return i.storeSecrets(ctx, i.Name, map[string]string{i.External.URLSecret: i.url})
 	})

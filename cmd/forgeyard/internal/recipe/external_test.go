@@ -59,6 +59,32 @@ func TestAdoptionReplacesTheOldTaskInTheApplicationsFile(t *testing.T) {
 	require.Equal(t, start+"database/production\"]}\r\n", string(read(t, filepath.Dir(name), "production.yaml")))
 }
 
+func TestDatabaseInPatroniIsCreatedOnceAndReplacesNoURLUnasked(t *testing.T) {
+	dir := t.TempDir()
+	r := PatroniPostgres{
+		Environment: "db/blog", Application: "blog/production", Labels: []string{"env=production"},
+		Repository: "s3:https://s3.example.org/backups/db",
+	}
+	require.NoError(t, r.Check())
+	write(t, dir, r)
+	found, err := StoreIn(dir, r.Environment)
+	require.NoError(t, err)
+	require.True(t, found.Patroni, "--update keeps the kind of the folder")
+
+	facts := installFacts{Installation: Installation{Application: r.Application, Patroni: true}}
+	facts.serverFolder, err = readServerFolder(dir)
+	require.NoError(t, err)
+	facts.application.Name, facts.serverSecrets = r.Application, facts.Backup.Secrets
+	require.NoError(t, facts.check())
+	require.True(t, facts.createsDatabase())
+
+	facts.applicationSecrets = []string{"DATABASE_URL"}
+	require.ErrorIs(t, facts.check(), errMisfit)
+	facts.serverSecrets = append([]string{"DATABASE_URL"}, facts.serverSecrets...)
+	require.NoError(t, facts.check())
+	require.False(t, facts.createsDatabase())
+}
+
 func TestAuthorityIsReadFromAnyPEMFileWithoutItsKey(t *testing.T) {
 	dir := t.TempDir()
 	withKey, err := pgcert.NewAuthority("shop", time.Now())

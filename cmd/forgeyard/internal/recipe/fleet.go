@@ -46,6 +46,8 @@ type Fleet struct {
 	Say envops.Note
 	// Progress prints the step that begins. Only a person who is waiting needs to see that.
 	Progress envops.Note
+	// CreateDatabase creates an application's database in the fleet's Patroni, and returns its URL. It may be repeated.
+	CreateDatabase func(ctx context.Context, environment, application string) (url string, err error)
 }
 
 // Report is the result of an operation.

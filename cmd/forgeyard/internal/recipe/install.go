@@ -24,6 +24,7 @@ type Installation struct {
 	Application string
 	KeysFile    string // KeysFile has the secrets of the backup. It may be "".
 	SkipBackup  bool   // SkipBackup lets a running server be replaced without a backup.
+	Patroni     bool   // Patroni lets the first installation of a database elsewhere create it in the fleet's Patroni.
 	ReplaceURL  bool   // ReplaceURL lets the first installation replace a URL that the application has.
 }
 
@@ -99,7 +100,7 @@ func (f Fleet) observeInstallation(ctx context.Context, in Installation) (facts 
 	if facts.serverSecrets, err = f.storedSecrets(ctx, facts.Name); err == nil {
 		facts.applicationSecrets, err = f.storedSecrets(ctx, in.Application)
 	}
-	if err == nil && facts.External != nil && facts.needsURL() && facts.check() == nil {
+	if err == nil && facts.External != nil && !in.Patroni && facts.needsURL() && facts.check() == nil {
 		facts.url, err = f.readURL(ctx, facts)
 	}
 	return facts, err
@@ -123,6 +124,7 @@ func (p installFacts) backup() *model.Backup {
 }
 
 func (p installFacts) check() error {
+	isFirst := p.createsDatabase() || p.External == nil && !p.hasPassword()
 	switch used := p.application.Settings.Uses[redisKind.host]; {
 	case p.Application == p.Name:
 		return errFiles.Because("%s describes the application %s itself; nothing was changed", p.Path, p.Name)
@@ -133,15 +135,15 @@ func (p installFacts) check() error {
 		return errMisfit.Because("%s already uses %s under the name redis; nothing was changed", p.Application, used)
 	case p.External != nil && p.backup() == nil:
 		return errFiles.Because("%s has no backup; nothing was changed", p.Path).Hinted("add one to that file")
+	case isFirst && p.hasURL() && !p.ReplaceURL && !p.wasInterrupted:
+		return errMisfit.Because("%s has a %s already, and would leave its data for an empty server; "+
+			"nothing was changed", p.Application, p.kind.variable).
+			Hinted("if that is intended, keep a copy of that URL, and repeat the command with --replace-url")
 	case p.External != nil:
 	case p.hasPassword() && !p.hasURL() && !envops.Uses(p.application, p.Name):
 		return errMisfit.Because("%s is installed already, and %s has neither its %s nor an entry under uses; nothing was changed",
 			p.Name, p.Application, p.kind.variable).
 			Hinted("give that application a server of its own: write the recipe into another --dir, with another name and --port")
-	case !p.hasPassword() && p.hasURL() && !p.ReplaceURL && !p.wasInterrupted:
-		return errMisfit.Because("%s has a %s already, and would leave its data for an empty server; "+
-			"nothing was changed", p.Application, p.kind.variable).
-			Hinted("if that is intended, keep a copy of that URL, and repeat the command with --replace-url")
 	case p.server.Live != nil && p.hasURL() && portOf(p.Listen) != portOf(p.server.Settings.Listen):
 		return errMisfit.Because("%s has another port than %d, which the %s of %s names; nothing was changed",
 			p.Path, portOf(p.server.Settings.Listen), p.kind.variable, p.Application).

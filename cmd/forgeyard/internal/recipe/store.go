@@ -21,6 +21,8 @@ type Store struct {
 	// External is true for a database elsewhere. Authority may then hold the certificates that its server's comes from.
 	External  bool
 	Authority string
+	// Patroni is true for a database that the installation creates in the fleet's Patroni.
+	Patroni bool
 	// present is the repository that the folder already has. Its user may have chosen another kind than S3.
 	present string
 	// presentSecrets names the backup's secrets in that folder. An update keeps them, because the fleet stores the

@@ -141,6 +141,7 @@ func StoreIn(dir, environment string) (Store, error) {
 	if x := e.External; x != nil {
 		s.External, s.Authority = true, strings.TrimSpace(x.Authority)
 	}
+	s.Patroni = findIn(patroniFlag, filepath.Join(dir, "install.sh")) != ""
 	if e.Backup != nil {
 		s.Repository, s.present = e.Backup.Repository, e.Backup.Repository
 		s.presentSecrets = e.Backup.Secrets

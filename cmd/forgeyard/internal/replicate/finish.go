@@ -25,14 +25,15 @@ func (f *finisher) startBackups(ctx context.Context) error {
 	if err == nil && envops.IsStopped(e) {
 		_, err = f.fleet.AwaitStop(ctx, f.Environment)
 	}
-	if err == nil && e.Maintenance != nil {
-		err = f.fleet.SetMaintenance(ctx, f.Environment, "")
-	}
 	if err == nil && (envops.IsStopped(e) || f.Version != "" && f.Version != e.Live.Version) {
 		err = f.fleet.Act(ctx, f.Environment, model.Deploy, model.RolloutRequest{Version: f.Version})
 	}
 	if err == nil {
 		err = f.sites.startOne(ctx, f.Environment)
+	}
+	// The maintenance ends last, because it is what shows doctor that the move is unfinished.
+	if err == nil && e.Maintenance != nil {
+		err = f.fleet.SetMaintenance(ctx, f.Environment, "")
 	}
 	if err != nil {
 		return fmt.Errorf("its backups have not started: %s", envops.Explain(err))

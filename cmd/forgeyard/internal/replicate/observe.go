@@ -88,7 +88,9 @@ func (s *session) observe(ctx context.Context) (f facts, err error) {
 	return f, err
 }
 
-func (s *session) observeApplications(ctx context.Context, database model.Environment) (found []application, err error) {
+func (s *session) observeApplications(
+	ctx context.Context, database model.Environment,
+) (found []application, err error) {
 	all, err := s.fleet.List(ctx)
 	if err != nil {
 		return nil, err

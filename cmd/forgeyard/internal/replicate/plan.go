@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -201,7 +200,7 @@ func (p *Plan) chooseName() error {
 	f := p.facts
 	usual := f.source.Database
 	if usual == "postgres" || !validName.MatchString(usual) {
-		usual = regexp.MustCompile(`[^a-z0-9_]`).ReplaceAllString(f.applications[0].Settings.Project(), "_")
+		usual = identifierOf(f.applications[0].Settings.Project())
 	}
 	p.Name = cmp.Or(f.Name, f.record.role, usual)
 	const another = "choose another name with --name"
@@ -241,6 +240,10 @@ func (p *Plan) checkSource() error {
 			s.Database, "besides %s, the old server has these databases: %s", s.Database, others)
 	case others != "":
 		p.warn("these databases are left behind, and get no further backup: %s", others)
+	}
+	if len(s.Unlogged) > 0 {
+		p.warn("a failover empties these unlogged tables; if their rows matter, first run ALTER TABLE … SET LOGGED: %s",
+			strings.Join(s.Unlogged, ", "))
 	}
 	if len(s.Tuned) > 0 {
 		p.warn("the new server does not get these settings of ALTER SYSTEM: %s", strings.Join(s.Tuned, ", "))

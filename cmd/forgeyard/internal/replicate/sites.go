@@ -154,7 +154,7 @@ func (s *sites) giveUp(ctx context.Context) (hasSwitched bool, err error) {
 
 func (s *sites) setMaintenance(ctx context.Context, names []string, reason string) error {
 	return envops.InTurns(ctx, envops.Independent(names), func(i int) error {
-		return s.fleet.SetMaintenance(ctx, names[i], reason)
+		return s.fleet.RequestMaintenance(ctx, names[i], model.MaintenanceRequest{Reason: reason, Moves: s.Environment})
 	})
 }
 

@@ -37,6 +37,7 @@ type source struct {
 	Extensions     []extension
 	Settings       []string // NAME=VALUE of ALTER DATABASE and ALTER ROLE; a later one wins
 	Tuned          []string // the names of the settings of ALTER SYSTEM
+	Unlogged       []string // the names of the unlogged tables
 	Replication    []string
 	Meanings       meanings
 }

@@ -266,6 +266,7 @@ func (w *world) ChangeEnvironment(_ context.Context, in model.SettingsChange) (m
 func (w *world) BeginEnvironmentMaintenance(
 	_ context.Context, name string, in model.MaintenanceRequest,
 ) (model.Environment, error) {
+	require.Contains(w.t, w.environments, in.Moves, "doctor must be able to name the move")
 	begin := func() { w.environments[name].Maintenance = &model.Maintenance{Reason: in.Reason} }
 	return model.Environment{}, w.change("close "+name, begin)
 }

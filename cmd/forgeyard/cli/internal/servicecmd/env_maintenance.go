@@ -145,10 +145,14 @@ func maintenanceFacts(e model.Environment) [][2]string {
 	if m == nil {
 		return nil
 	}
+	end := "forgeyard env maintenance off " + e.Name
+	if m.Moves != "" {
+		end = "finish the move, unless its command still runs: forgeyard env replicate " + m.Moves
+	}
 	return [][2]string{
 		{"maintenance", strings.TrimSuffix("begun "+deliverycmd.Since(m.Since)+" by "+m.By+": "+m.Reason, ": ")},
 		{"allowed", strings.Join(m.Allow, ", ")},
-		{"to end it", "forgeyard env maintenance off " + e.Name},
+		{"to end it", end},
 	}
 }
 

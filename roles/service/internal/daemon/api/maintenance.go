@@ -26,7 +26,10 @@ func (a API) maintenanceRoutes(environment string) []access.Route {
 			Audit: "env.maintenance.on", Handler: access.JSON(a.beginMaintenance),
 			Doc: &access.Doc{
 				Summary: "Answer an environment's visitors with a maintenance page", Request: access.JSONOf[model.MaintenanceRequest](), Response: doc,
-				Parameters: []access.Parameter{access.Query[string]("keep", "Comma-separated fields to keep from the maintenance in progress.")},
+				Parameters: []access.Parameter{
+					access.Query[string]("keep", "Comma-separated fields to keep from the maintenance in progress."),
+					access.Query[string]("moves", "The database that env replicate is moving during this maintenance."),
+				},
 			},
 		},
 		{
@@ -55,6 +58,9 @@ func (a API) beginMaintenance(w http.ResponseWriter, r *http.Request) (int, mode
 			Hinted("to stop its processes: forgeyard env stop %s", p.Name)
 	}
 	m := model.Maintenance{By: caller(r), Reason: in.Reason, Allow: in.Allow, RetryAfter: cmp.Or(in.RetryAfter, model.Duration(model.DefaultRetryAfter))}
+	if m.Moves = r.URL.Query().Get("moves"); m.Moves != "" && model.CheckName(m.Moves) != nil {
+		return 0, model.Environment{}, model.ErrInvalid.Because("moves: %.80q is not an environment", m.Moves)
+	}
 	if in.Page != "" {
 		m.PageDigest = fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(in.Page)))
 	}
@@ -82,7 +88,7 @@ func keepFields(m, inProgress *model.Maintenance, fields string) error {
 		case "retry_after":
 			m.RetryAfter = from.RetryAfter
 		case "reason":
-			m.Reason = from.Reason
+			m.Reason, m.Moves = from.Reason, from.Moves
 		default:
 			return model.ErrInvalid.Because("keep: %.40q is not page, allow, retry_after or reason", field)
 		}

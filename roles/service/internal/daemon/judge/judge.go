@@ -101,6 +101,7 @@ func (p Place) Judge(counts []record.RequestCount) Judgement {
 	p.judgeHosts(&j)
 	p.judgeDomains(&j)
 	p.judgeWork(&j)
+	p.judgeMove(&j)
 	if p.live() {
 		p.judgeAvailability(&j)
 		p.judgeRequests(&j, counts)
@@ -114,6 +115,17 @@ func (p Place) Judge(counts []record.RequestCount) Judgement {
 }
 
 func (p Place) live() bool { return !p.Deleted && p.Serves() }
+
+// judgeMove reports the maintenance of env replicate. The fleet cannot tell whether that command was killed.
+func (p Place) judgeMove(j *Judgement) {
+	if m := p.Maintenance; m != nil && m.Moves != "" && !p.Deleted {
+		j.add(Problem{
+			Code: CodeMoving, About: m.Moves,
+			Detail: fmt.Sprintf("%s began to move %s at %s", m.By, m.Moves, m.Since.UTC().Format(timeLayout)),
+			Fix:    "unless that command still runs, repeat it with its flags: forgeyard env replicate " + m.Moves,
+		})
+	}
+}
 
 // urgency returns the sort key of a problem. A lower value is more urgent.
 func (p Problem) urgency() int {

@@ -32,6 +32,8 @@ type Config struct {
 	LogSize int64 // the size limit of each log in bytes; 0 selects the default
 	Machine Machine
 	Logger  *slog.Logger
+	// WatchQueries reports the slow queries of a database until ctx is done. It may be nil.
+	WatchQueries func(ctx context.Context, url string, report func(text string))
 	// Succession upgrades the keeper in place by executing its binary again. A signal on the field Replace
 	// triggers the upgrade. Both fields may be nil.
 	Succession Succession

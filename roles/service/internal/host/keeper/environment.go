@@ -52,6 +52,7 @@ type environment struct {
 	domains   *domains.Set
 	rules     *rules.Set
 	tasks     *tasks.Set
+	queries   *queryLog
 	rollout   *rollout
 	decision  *decision
 	serving   *serving
@@ -89,8 +90,9 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 		Slot: &h.drills, Secrets: e.secrets,
 	})
 	steps := &steps{revisions: e.revisions, runner: runner, restores: e.data.Restores}
+	e.queries = &queryLog{runner: runner, watch: h.WatchQueries}
 	e.tasks = tasks.NewSet(tasks.Config{
-		Environment: name, Loop: loop, Daemon: h.link, Runner: runner, Backups: e.data.Backups,
+		Environment: name, Loop: loop, Daemon: h.link, Runner: clientRunner{runner}, Backups: e.data.Backups,
 		Stage: func(ctx context.Context, rev model.Revision) error { return steps.stage(rev, nil, true)(ctx).err },
 	})
 	public := h.ports.NewSet(name, loop)
@@ -134,9 +136,11 @@ func (e *environment) run(inherited bool, awaitClients func(*environment)) {
 	}
 	e.publishDependencies()
 	defer e.shutDown(awaitClients, e.recorder.start())
+	defer e.queries.stop()
 	for e.loop.Next() {
 		if e.order != nil || e.Stamp != (wire.Stamp{}) {
 			e.reconcile()
+			e.queries.follow(e.decision.Base)
 		}
 	}
 }
