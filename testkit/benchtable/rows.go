@@ -176,6 +176,8 @@ var rows = []row{
 	{"TLS handshakes passed on", metric{"PassedHTTPSBesideHAProxy", "passed-handshakes/s"}, "/s", goal{}},
 	{"  HAProxy in TCP mode", metric{"PassedHTTPSBesideHAProxy", "haproxy-handshakes/s"}, "/s", goal{}},
 	{"  ratio", metric{"PassedHTTPSBesideHAProxy", "handshakes-x-haproxy"}, "x", goal{least: 0.9}},
+	{"no writes after the primary's power cut, worst", metric{"PowerCutOfThePrimary", "worst-s"}, " s", goal{most: 25}},
+	{"  failovers in an hour under load", metric{"HourUnderLoad", "failovers"}, "", goal{most: 0.5}},
 	{"env set to a certificate on 3 hosts, beyond the authority", metric{"Certificate", "certificate-p50-ms"}, " ms", goal{most: 2000}},
 	{"env deploy to live on three hosts, p50", metric{"Rollout", "live-p50-ms"}, " ms", goal{most: 500}},
 	{"  first to last host switched", metric{"Rollout", "spread-p50-ms"}, " ms", goal{most: 50}},

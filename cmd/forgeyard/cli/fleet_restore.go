@@ -82,7 +82,11 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 					"for a drill, add --dry-run", "--postgres is needed")
 			}
 			err = f.explainSurvey(err)
-			if !daemonsRun || !o.OnThisServer || c.Context().Err() != nil {
+			if !daemonsRun || c.Context().Err() != nil {
+				return err
+			}
+			if !o.OnThisServer {
+				f.rememberOwnFleet(c.Context(), in)
 				return err
 			}
 			// The restored daemons are running, so save the fleet for later commands even if an environment failed to restore.
@@ -117,6 +121,16 @@ func (f *fleetApp) restoreCommand() *cobra.Command {
 	c.MarkFlagsMutuallyExclusive("data", "folder-only")
 	c.MarkFlagsMutuallyExclusive("cas", "folder-only")
 	return f.overwriteFlag(c)
+}
+
+// rememberOwnFleet makes a restored fleet the default if this machine is one of its daemons. Any other machine keeps
+// its default, because the restore may be a rehearsal.
+func (f *fleetApp) rememberOwnFleet(ctx context.Context, in installer.Fleet) {
+	folder, err := setup.Open(in.Folder.Dir)
+	isThisMachine := func(host string) bool { return in.IsThisMachine(ctx, host) }
+	if err == nil && slices.ContainsFunc(folder.Hosts, isThisMachine) {
+		f.rememberFleet(folder.Dir)
+	}
 }
 
 func (f *fleetApp) checkRestore(ctx context.Context, o *restoreFlags, file string) (err error) {

@@ -56,3 +56,21 @@ func TestLostMachineIsOneMessageAndItsReplacementAnother(t *testing.T) {
 		require.Len(t, w.inbox.about("hook.test", string(release.EnvironmentRestored)), 1)
 	})
 }
+
+func TestChatDoesNotHearOfEachRestoreOfARecovery(t *testing.T) {
+	sample.Long(t)
+	inWorldWith(t, 1, withReceivers(t), func(t *testing.T, w *world) {
+		w.startDatabase(dumping)
+		w.withBackup()
+		w.writeRow(w.Hosts[0], "backed-up")
+		w.runTask(model.BackupTask, model.CommandSucceeded)
+		w.exec(`INSERT INTO forge.notifications (id, message) VALUES ('recovery', '{"kind": "fleet.restored"}')`)
+		for range 2 {
+			w.ends(w.restore(model.RestoreRequest{}), model.Live)
+		}
+		w.Await("the webhook hears of both", func() bool { return len(w.inbox.about("hook.test", production)) == 2 })
+		w.Await("the chat hears of the second", func() bool { return len(w.inbox.about("chat.test", production)) > 0 })
+		<-time.After(10 * time.Second)
+		require.Len(t, w.inbox.about("chat.test", production), 1)
+	})
+}

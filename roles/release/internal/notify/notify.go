@@ -52,8 +52,7 @@ const messageSQL = `n.message || jsonb_build_object('id', n.id, 'at', n.at)`
 
 const freshSQL = `
 SELECT ordinal, ` + messageSQL + `, EXISTS (SELECT FROM forge.environments e WHERE e.name = n.message->>'subject' AND e.settings ? 'copy_of'),
-       n.message->>'kind' = 'environment.restored' AND EXISTS (` + sharedLossesSQL + `
-         AND a.subject = 'running/' || (n.message->>'subject') || ' hosts')
+       ` + coveredRestoreSQL + `
   FROM forge.notifications n WHERE NOT dispatched ORDER BY ordinal LIMIT 100`
 
 // versionTitlesSQL selects the titles of the versions that the notification n mentions, as an object by version. A
@@ -81,8 +80,7 @@ type stored struct {
 type unsent struct {
 	stored
 	AboutCopy bool // whether its subject is a staging copy
-	// EndsLoss is true for a restore after the loss of a host, which the notification of that loss's end names.
-	EndsLoss bool
+	IsCovered bool // see coveredRestoreSQL
 }
 
 type delivery struct {
@@ -132,7 +130,7 @@ func (n Notifier) queueDeliveries(b *pgx.Batch, fresh []unsent) {
 	for _, s := range fresh {
 		b.Queue(`UPDATE forge.notifications SET dispatched = true WHERE ordinal = $1`, s.Ordinal)
 		for _, r := range n.Receivers {
-			isNoise := s.EndsLoss || s.AboutCopy && isRoutine(s.Message.Kind)
+			isNoise := s.IsCovered || s.AboutCopy && isRoutine(s.Message.Kind)
 			if r.wants(s.Message) && !(isNoise && r.isChat()) {
 				b.Queue(`INSERT INTO forge.notification_deliveries (notification, receiver) VALUES ($1, $2) ON CONFLICT DO NOTHING`, s.Ordinal, r.Name)
 			}
