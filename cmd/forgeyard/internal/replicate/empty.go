@@ -59,7 +59,7 @@ func (e Empty) Create(ctx context.Context) (url string, err error) {
 // createRole returns the role that was created for this environment, which its comment shows. A new one gets the first
 // name that no role and no database has.
 func (e Empty) createRole(ctx context.Context, conn *pgx.Conn) (string, error) {
-	comment := "forgeyard recipe postgres " + e.Environment + " for " + e.Application
+	comment := "the database " + e.Environment + " of " + e.Application
 	var own string
 	var taken []string
 	err := conn.QueryRow(ctx, `

@@ -44,7 +44,7 @@ func watch(ctx context.Context, url string, report func(text string)) error {
 	}
 	// A session in the database itself would keep a restore from renaming it.
 	config.Database, config.ConnectTimeout = "postgres", answerWithin
-	config.RuntimeParams["application_name"] = "forgeyard slow queries"
+	config.RuntimeParams["application_name"] = "forgeyard-slow-queries"
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if err != nil {
 		return err
@@ -53,7 +53,7 @@ func watch(ctx context.Context, url string, report func(text string)) error {
 	var isOurTurn bool
 	limited, cancel := context.WithTimeout(ctx, answerWithin)
 	defer cancel()
-	const lock = `SELECT pg_try_advisory_lock(hashtextextended('forgeyard slow queries ' || $1, 0))`
+	const lock = `SELECT pg_try_advisory_lock(hashtextextended('forgeyard-slow-queries ' || $1, 0))`
 	if err := conn.QueryRow(limited, lock, login.Database()).Scan(&isOurTurn); err != nil || !isOurTurn {
 		return err
 	}

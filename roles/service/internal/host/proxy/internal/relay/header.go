@@ -30,7 +30,7 @@ func sharedSecret(own *ecdh.PrivateKey, other []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return hkdf.Key(sha256.New, shared, nil, "forgeyard relay", sha256.Size)
+	return hkdf.Key(sha256.New, shared, nil, "forgeyard-relay", sha256.Size)
 }
 
 // sign covers the sender's key too, so that a header is not valid in the opposite direction.
