@@ -30,7 +30,7 @@ const orderFromScripts = `if ` + visit + `/cgi-bin/order?$n -m 8 --resolve shop.
 
 // orderAndRead orders with POST, as a form does, and reads a page if that is refused with 503 and Retry-After.
 const orderAndRead = `ask() { curl -sS -m 8 --cacert /srv/share/visitors.crt --resolve shop.example.org:443:10.0.0.$1 \
-      -w ' %{http_code} %header{retry-after}' $3 https://shop.example.org$2; }
+      -w ' %{http_code} %header{retry-after}' "${@:3}" https://shop.example.org$2; }
     case $(ask $1 /cgi-bin/order?$n -dn=$n) in
     stored*) outcome=stored ;;
     *'Down for maintenance'*' 503 '[1-9]*) case $(ask $1 /cgi-bin/orders) in
