@@ -63,6 +63,9 @@ const (
 	UndoneImageShipsAgain         Name = "undone-image-ships-again"         // an edited service.yaml ships the image that was undone
 	VolumeDroppedByOmission       Name = "volume-dropped-by-omission"       // a service.yaml without a volume's line removes that volume
 
+	LogConfirmedBeforeUpload Name = "log-confirmed-before-upload" // the server frees a log that the bucket lacks
+	LogGapUnchecked          Name = "log-gap-unchecked"           // a restore is planned across a missing piece
+
 	UndoProbesWithoutDomain Name = "undo-probes-without-domain" // the old version is probed at its address
 	UndoRestoresUnusedData  Name = "undo-restores-unused-data"  // an undo restores a database that is not under uses
 	CancelHidesLoss         Name = "cancel-hides-loss"          // a cancel after the switch reports no discarded data
@@ -85,6 +88,7 @@ func Names() []Name {
 		TimersNeverGrow, HungVoterCounts,
 		RestoreContinuesOlderSnapshot, RecoverySkipsMigration, UndoTakesPreviousSnapshot, UndoneImageShipsAgain, VolumeDroppedByOmission,
 		SwitchIgnoresOIDs, SwitchIgnoresGeneration, DrillLoadsAsSuperuser,
+		LogConfirmedBeforeUpload, LogGapUnchecked,
 		UndoProbesWithoutDomain, UndoRestoresUnusedData, CancelHidesLoss, UndoClosesBeforeCheck, UndoLetsWorkerRun,
 	}
 }

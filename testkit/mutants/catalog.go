@@ -155,6 +155,14 @@ func Catalog() []Case {
 			mutant.DrillLoadsAsSuperuser, "every drill passes, and no snapshot restores",
 			Test{"roles/service/internal/dumps", "^TestDrillFailsWhereTheRestoreWould$"},
 		},
+		{
+			mutant.LogConfirmedBeforeUpload, "a receiver that is killed while the bucket is away loses commits",
+			Test{"roles/internal/pglog", "^TestServerKeepsWhatTheBucketHasNotTaken$"},
+		},
+		{
+			mutant.LogGapUnchecked, "a moment after a missing piece is offered",
+			Test{"roles/internal/pglog", "^TestMissingPieceIsNamedWithTheMomentsThatRemain$"},
+		},
 		{mutant.UndoProbesWithoutDomain, "an undo discards the data, and the old version is never healthy", badDays},
 		{mutant.UndoRestoresUnusedData, "an undo of staging discards production's orders", badDays},
 		{mutant.CancelHidesLoss, "a cancelled undo has discarded orders, and does not say so", badDays},

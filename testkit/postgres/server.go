@@ -42,6 +42,8 @@ type Options struct {
 	LogFile string   // defaults to Dir/postgres.log
 	Remove  bool     // remove Dir when the server exits, even if this process is killed
 	Extra   []string // further settings, "name=value"
+	// Binaries selects another installation than the one that Find returns.
+	Binaries Binaries
 }
 
 // Server is a running server. Its methods are safe for concurrent use.
@@ -60,9 +62,12 @@ type Server struct {
 
 // Start runs initdb if necessary, starts the server and returns once it answers. It returns ErrNotInstalled if there are no binaries.
 func Start(ctx context.Context, o Options) (*Server, error) {
-	bin, err := Find()
-	if err != nil {
-		return nil, err
+	bin := o.Binaries
+	if bin == (Binaries{}) {
+		var err error
+		if bin, err = Find(); err != nil {
+			return nil, err
+		}
 	}
 	if !filepath.IsAbs(o.Dir) {
 		return nil, fmt.Errorf("the server's directory %q is not absolute", o.Dir)

@@ -1,0 +1,276 @@
+// This file provides a real server with a receiver, a bucket that can fail, and the restore of a target.
+
+package pglog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/postgres"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+)
+
+// fault is how a bucket answers a put.
+type fault int32
+
+const (
+	works fault = iota
+	refuses
+	hangs
+	losesItsAnswer // It stores the object, and reports an error.
+)
+
+type faultyStore struct {
+	Store
+	fault  atomic.Int32
+	failed atomic.Int64
+}
+
+func (s *faultyStore) set(f fault) { s.fault.Store(int32(f)) }
+
+func (s *faultyStore) Put(ctx context.Context, name string, content []byte) error {
+	f := fault(s.fault.Load())
+	if f == works {
+		return s.Store.Put(ctx, name, content)
+	}
+	s.failed.Add(1)
+	for fault(s.fault.Load()) == hangs && backoff.Sleep(ctx, 10*time.Millisecond) == nil {
+	}
+	if f == losesItsAnswer {
+		_ = s.Store.Put(ctx, name, content) // The caller must cope with either outcome.
+	}
+	return errors.New("the bucket is away")
+}
+
+// site is a server with a table of orders, and its backup.
+type site struct {
+	t       *testing.T
+	bin     postgres.Binaries
+	dir     string
+	pg      *postgres.Server
+	store   *faultyStore
+	history History
+	bases   []Base // from new to old; an id is the path of a tar file
+	orders  int
+
+	affordable atomic.Int64
+	receiver   *Receiver
+	ended      chan error
+	cancel     func()
+}
+
+func newSite(t *testing.T, bin postgres.Binaries, store Store) *site {
+	s := &site{t: t, bin: bin, dir: newFolder(t), store: &faultyStore{Store: store}}
+	s.start()
+	s.exec("CREATE TABLE orders (id int)")
+	s.begin()
+	return s
+}
+
+// newFolder returns a folder that the server's user can reach.
+func newFolder(t *testing.T) string {
+	dir, err := os.MkdirTemp("", "pglog")
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
+	return dir
+}
+
+func (s *site) launch() (err error) {
+	// A base needs whole pages in the log, and a commit must be in the log when it is acknowledged.
+	settings := append(postgres.Replicable(), "full_page_writes=on", "synchronous_commit=on", "max_connections=20")
+	s.pg, err = postgres.Start(s.t.Context(), postgres.Options{Dir: s.dir, Extra: settings, Binaries: s.bin})
+	if pg := s.pg; err == nil {
+		s.t.Cleanup(func() { _ = pg.Kill() }) // The test may have stopped it.
+	}
+	return err
+}
+
+func (s *site) start() { require.NoError(s.t, s.launch()) }
+
+func (s *site) server() Server {
+	config, err := pgx.ParseConfig(s.pg.DSN(postgres.Superuser, "postgres"))
+	require.NoError(s.t, err)
+	return Server{config}
+}
+
+func (s *site) exec(statements ...string) {
+	s.t.Helper()
+	require.NoError(s.t, s.server().session(s.t.Context(), func(conn *pgx.Conn) error {
+		for _, statement := range append([]string{"SET search_path = public"}, statements...) {
+			if _, err := conn.Exec(s.t.Context(), statement); err != nil {
+				return err
+			}
+		}
+		return nil
+	}))
+}
+
+func (s *site) value(query string) (value string) {
+	s.t.Helper()
+	require.NoError(s.t, s.server().session(s.t.Context(), func(conn *pgx.Conn) error {
+		return conn.QueryRow(s.t.Context(), "SELECT coalesce(("+query+")::text, '')").Scan(&value)
+	}))
+	return value
+}
+
+// order commits one more order, and returns a moment after it.
+func (s *site) order() time.Time {
+	s.orders++
+	s.exec(fmt.Sprintf("INSERT INTO orders VALUES (%d)", s.orders))
+	return time.Now()
+}
+
+func (s *site) requireOrders(n int) {
+	s.t.Helper()
+	const query = "SELECT count(DISTINCT id) || ' ' || count(*) || ' ' || coalesce(max(id), 0) FROM public.orders"
+	require.Equal(s.t, fmt.Sprint(n, n, n), s.value(query))
+}
+
+// recycle makes the server delete every file of its log that no slot keeps.
+func (s *site) recycle() {
+	s.exec("SELECT pg_current_xact_id()", "SELECT pg_switch_wal()", "SELECT pg_current_xact_id()", "CHECKPOINT")
+}
+
+// begin starts a history with its first base.
+func (s *site) begin() {
+	var err error
+	s.history, err = s.server().Begin(s.t.Context())
+	require.NoError(s.t, err)
+	s.affordable.Store(1 << 40)
+	s.receive()
+	s.takeBase()
+}
+
+// receive starts a receiver that knows nothing of the earlier ones.
+func (s *site) receive() {
+	ctx, cancel := context.WithCancel(s.t.Context())
+	r, ended, done := &Receiver{
+		Server: s.server(), History: s.history, Changed: func() {},
+		Open:    func(context.Context) (Store, error) { return s.store, nil },
+		Affords: func(bytes int64) bool { return bytes <= s.affordable.Load() },
+	}, make(chan error, 1), make(chan struct{})
+	s.receiver, s.ended, s.cancel = r, ended, func() { cancel(); <-done }
+	s.t.Cleanup(s.cancel)
+	go func() {
+		defer close(done)
+		ended <- r.Run(ctx)
+	}()
+}
+
+func (s *site) await(what string, condition func() bool) {
+	s.t.Helper()
+	require.Eventually(s.t, condition, 2*time.Minute, 10*time.Millisecond, what)
+}
+
+func (s *site) awaitStored(p Position) {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
+	defer cancel()
+	require.NoError(s.t, s.receiver.Await(ctx, p))
+}
+
+// flush returns once the bucket has every order.
+func (s *site) flush() Target {
+	s.t.Helper()
+	p, err := s.server().Mark(s.t.Context(), "")
+	require.NoError(s.t, err)
+	s.awaitStored(p)
+	return Target{History: s.history.ID, Position: p}
+}
+
+func (s *site) archive(file string, exclusions ...string) error {
+	args := []string{"-cf", file, "-C", s.dir, "--warning=no-file-changed", "--warning=no-file-removed"}
+	for _, pattern := range exclusions {
+		args = append(args, "--exclude", pattern)
+	}
+	tar := exec.Command("tar", append(args, "data")...)
+	if said, _ := tar.CombinedOutput(); tar.ProcessState.ExitCode() > 1 { // 1 says that a file has changed.
+		return errors.New(string(said))
+	}
+	return nil
+}
+
+func (s *site) takeBase() {
+	s.t.Helper()
+	base := Base{ID: filepath.Join(s.t.TempDir(), "base.tar"), History: s.history.ID}
+	end, err := s.server().TakeBase(s.t.Context(), s.store.Store, s.history, func(f Files) error {
+		base.Start = f.Start
+		return s.archive(base.ID, Exclusions()...)
+	})
+	require.NoError(s.t, err)
+	s.bases = slices.Insert(s.bases, 0, base)
+	s.awaitStored(end)
+}
+
+func (s *site) choose(target Target) (Plan, error) {
+	return Choose(s.t.Context(), s.store, s.bases, target)
+}
+
+// extract returns a stopped site with the files of an archive.
+func (s *site) extract(file string) *site {
+	restored := &site{t: s.t, bin: s.bin, dir: newFolder(s.t), store: s.store, bases: slices.Clone(s.bases)}
+	said, err := exec.Command("tar", "-xf", file, "-C", restored.dir).CombinedOutput()
+	require.NoError(s.t, err, "%s", said)
+	return restored
+}
+
+// unpack returns a stopped site that replays a plan when it starts.
+func (s *site) unpack(p Plan) (*site, Replay, error) {
+	restored := s.extract(p.Base.ID)
+	argv := UnpackCommand(filepath.Join(restored.dir, "data"))
+	script := exec.Command(argv[0], argv[1:]...)
+	script.Env = []string{"PATH=" + filepath.Dir(s.bin.Postgres) + ":" + os.Getenv("PATH")}
+	input, err := script.StdinPipe()
+	require.NoError(s.t, err)
+	script.Stdout, script.Stderr = io.Discard, os.Stderr
+	require.NoError(s.t, script.Start())
+	replay, err := p.Unpack(s.t.Context(), s.history, input)
+	return restored, replay, errors.Join(err, input.Close(), script.Wait())
+}
+
+func (s *site) restore(target Target) (*site, Replay) {
+	s.t.Helper()
+	p, err := s.choose(target)
+	require.NoError(s.t, err)
+	restored, replay, err := s.unpack(p)
+	require.NoError(s.t, err)
+	restored.start()
+	return restored, replay
+}
+
+// requireRestores requires that a target has exactly the first n orders.
+func (s *site) requireRestores(target Target, n int) Replay {
+	s.t.Helper()
+	restored, replay := s.restore(target)
+	restored.requireOrders(n)
+	require.Equal(s.t, "false", restored.value("pg_is_in_recovery()"))
+	require.NotContains(s.t, restored.value("pg_read_file('postgresql.auto.conf')"), "recovery")
+	require.NoError(s.t, errors.Join(restored.pg.Kill(), os.RemoveAll(restored.dir)))
+	return replay
+}
+
+// stored returns the pieces of the site's history that have content.
+func (s *site) stored() []object {
+	all, err := shelf{s.store, s.history.ID}.list(s.t.Context(), pieces, 0, nil)
+	require.NoError(s.t, err)
+	return slices.DeleteFunc(all, func(o object) bool { return o.size() == 0 })
+}
+
+// pathOf returns the name of the first piece that reaches a position.
+func (s *site) pathOf(p Position) string {
+	all := s.stored()
+	return shelf{s.store, s.history.ID}.path(pieces,
+		all[slices.IndexFunc(all, func(o object) bool { return o.end >= p })])
+}

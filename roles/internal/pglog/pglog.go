@@ -1,0 +1,60 @@
+// Package pglog keeps the write-ahead log of a PostgreSQL server in a bucket, so that any moment can be restored.
+//
+// A [History] is the log of one server from one position on. A [Receiver] streams it through a replication slot, and
+// confirms a position only when the [Store] has it. So the server is the only spool. [Server.TakeBase] frames a copy
+// of the server's files, which the caller stores. [Choose] finds the base and the pieces for a [Target], and
+// [Plan.Unpack] gives them to PostgreSQL, which replays them.
+//
+// The names in the store are a stored format. Positions have 16 hexadecimal digits, and times are in UTC.
+//
+//	HISTORY/log/END-START-TIME    the log from START to END, compressed with zstd and encrypted with age. All that was
+//	                              acknowledged by TIME lies before END. An empty piece only states that.
+//	HISTORY/bases/END-START-TIME  the backup_label of a base, in the same format. The base needs the log from START,
+//	                              and is consistent at END, which the server has reached at TIME.
+//
+// No object is ever replaced by other content. Pieces may overlap, because an upload can arrive after it was given up.
+package pglog
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pglogrepl"
+)
+
+// Position is an offset in a server's log.
+type Position = pglogrepl.LSN
+
+// History identifies a log. A server that has been restored, or whose log has a gap, begins a new one.
+// It is a stored format.
+type History struct {
+	ID          string   `json:"id"`
+	Key         string   `json:"key"`    // the age identity that opens its objects
+	System      string   `json:"system"` // the server's system identifier
+	Timeline    int32    `json:"timeline"`
+	SegmentSize Position `json:"segment_size"`
+	Start       Position `json:"start"` // the position of its first byte
+}
+
+// IsValid reports whether a history that was read from a file has a size of segments that PostgreSQL allows.
+func (h History) IsValid() bool { return h.SegmentSize >= 1<<20 && h.SegmentSize <= 1<<30 }
+
+// slotPrefix begins the name of each history's slot.
+const slotPrefix = "forgeyard_log_"
+
+func (h History) slot() string { return slotPrefix + h.ID }
+
+// segmentOf returns the start of the log's file that has a position.
+func (h History) segmentOf(p Position) Position { return p - p%h.SegmentSize }
+
+// segmentName returns PostgreSQL's name for the file that has a position.
+func (h History) segmentName(p Position) string {
+	return fmt.Sprintf("%08X%08X%08X", h.Timeline, uint32(p>>32), uint32(p)/uint32(h.SegmentSize))
+}
+
+var (
+	// ErrBroken says that a history cannot be continued. The log must begin again from a new base.
+	ErrBroken = errors.New("the log must begin again from a new base")
+	// ErrDamaged says that a stored object is missing or unreadable, so that a retry cannot help.
+	ErrDamaged = errors.New("the stored log is damaged")
+)

@@ -1,0 +1,237 @@
+// This file has the statements that begin a history, frame a base and mark a point. Each opens its own connection.
+
+package pglog
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"strings"
+	"time"
+
+	"filippo.io/age"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// Server is a PostgreSQL server of version 13 or later.
+type Server struct {
+	// Config logs in as a superuser. It must come from pgx.ParseConfig.
+	Config *pgx.ConnConfig
+}
+
+// sessionSettings override what ALTER DATABASE or ALTER ROLE may have set for the application.
+var sessionSettings = map[string]string{
+	"application_name": "forgeyard-log", "role": "none", "search_path": "pg_catalog", "client_encoding": "UTF8",
+	"statement_timeout": "0", "lock_timeout": "0", "default_transaction_read_only": "off",
+	"synchronous_commit": "local",
+}
+
+// connectTimeout limits the start of a session.
+const connectTimeout = 10 * time.Second
+
+func (s Server) config() *pgx.ConnConfig {
+	c := s.Config.Copy()
+	c.ConnectTimeout, c.DefaultQueryExecMode = connectTimeout, pgx.QueryExecModeExec
+	maps.Copy(c.RuntimeParams, sessionSettings)
+	return c
+}
+
+// session calls f with a connection to the server's usual database.
+func (s Server) session(ctx context.Context, f func(*pgx.Conn) error) error {
+	conn, err := pgx.ConnectConfig(ctx, s.config())
+	if refusal, ok := errors.AsType[*pgconn.ConnectError](err); ok { // Its own text repeats the address and the user.
+		return fmt.Errorf("the server cannot be reached: %w", refusal.Unwrap())
+	}
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx)
+	return f(conn)
+}
+
+// Begin starts a new history, and drops the slots of all earlier ones.
+func (s Server) Begin(ctx context.Context) (History, error) {
+	identity, err := age.GenerateX25519Identity()
+	if err != nil {
+		return History{}, err
+	}
+	h := History{ID: strings.ToLower(rand.Text()[:8]), Key: identity.String()}
+	err = s.session(ctx, func(conn *pgx.Conn) error {
+		if err := errors.Join(checkSettings(ctx, conn), dropSlots(ctx, conn)); err != nil {
+			return err
+		}
+		const createSQL = `
+SELECT lsn::text, system_identifier::text, ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int,
+       (SELECT setting::bigint FROM pg_settings WHERE name = 'wal_segment_size')
+  FROM pg_create_physical_replication_slot($1, true), pg_control_system()`
+		var size uint64
+		if err := conn.QueryRow(ctx, createSQL, h.slot()).Scan(&h.Start, &h.System, &h.Timeline, &size); err != nil {
+			return err
+		}
+		h.SegmentSize = Position(size)
+		h.Start = h.segmentOf(h.Start)
+		return nil
+	})
+	return h, err
+}
+
+// checkSettings returns an error if the server cannot stream its log, or if its commits would wait for the bucket.
+func checkSettings(ctx context.Context, conn *pgx.Conn) error {
+	const refusalSQL = `
+SELECT CASE WHEN pg_is_in_recovery() THEN 'the server is a standby'
+  WHEN current_setting('max_wal_senders') = '0' OR current_setting('max_replication_slots') = '0'
+    THEN 'the server cannot stream its log; remove its settings wal_level, max_wal_senders and max_replication_slots'
+  WHEN strpos(current_setting('synchronous_standby_names'), '*') > 0
+    THEN 'commits would wait for the bucket; name the standbys in synchronous_standby_names, in place of *'
+  ELSE '' END`
+	var refusal string
+	if err := conn.QueryRow(ctx, refusalSQL).Scan(&refusal); err != nil || refusal == "" {
+		return err
+	}
+	return errors.New(refusal)
+}
+
+// DropSlots frees the log that the server keeps for any history.
+func (s Server) DropSlots(ctx context.Context) error {
+	return s.session(ctx, func(conn *pgx.Conn) error { return dropSlots(ctx, conn) })
+}
+
+// dropSlots waits for the session of a receiver that has just disconnected.
+func dropSlots(ctx context.Context, conn *pgx.Conn) error {
+	const dropSQL = `
+DO $$ DECLARE s record; BEGIN
+  FOR s IN SELECT slot_name FROM pg_replication_slots WHERE starts_with(slot_name, '` + slotPrefix + `') LOOP
+    FOR try IN 1..100 LOOP
+      PERFORM pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = s.slot_name AND active;
+      EXIT WHEN NOT FOUND;
+      PERFORM pg_sleep(0.05);
+    END LOOP;
+    PERFORM pg_drop_replication_slot(s.slot_name);
+  END LOOP;
+END $$`
+	_, err := conn.Exec(ctx, dropSQL)
+	return err
+}
+
+// slotState says which part of its log a server keeps for a history.
+type slotState struct{ kept, flushed Position }
+
+// inspect returns [ErrBroken] unless the server still has the history's slot, with its log.
+func (s Server) inspect(ctx context.Context, h History) (slot slotState, err error) {
+	const slotSQL = `
+SELECT restart_lsn::text, pg_current_wal_flush_lsn()::text FROM pg_replication_slots
+ WHERE slot_name = $1 AND restart_lsn IS NOT NULL AND wal_status <> 'lost'
+   AND starts_with(pg_walfile_name(pg_current_wal_lsn()), $2)`
+	err = s.session(ctx, func(conn *pgx.Conn) error {
+		if err := checkSettings(ctx, conn); err != nil {
+			return err
+		}
+		return conn.QueryRow(ctx, slotSQL, h.slot(), fmt.Sprintf("%08X", h.Timeline)).Scan(&slot.kept, &slot.flushed)
+	})
+	if errors.Is(err, pgx.ErrNoRows) {
+		return slot, fmt.Errorf("%w, because the server was restored or has lost its slot", ErrBroken)
+	}
+	return slot, err
+}
+
+// Files describes a server's files for a base.
+type Files struct {
+	Start     Position // the base needs the log from here on
+	Directory string   // the server's data directory, as it sees it
+	Bytes     int64    // the size of its databases
+}
+
+// Exclusions returns patterns for the files that a base must leave out, at any depth.
+func Exclusions() []string {
+	return []string{
+		strings.Repeat("[0-9A-F]", 24), "pg_wal/archive_status/*", "pg_replslot/*", "pg_stat_tmp/*", "pg_dynshmem/*",
+		"postmaster.pid", "postmaster.opts", "pg_internal.init*", "pgsql_tmp", ".s.PGSQL.*",
+	}
+}
+
+// TakeBase calls copyFiles, which must copy the running server's files without the [Exclusions]. It then stores the
+// label that makes this copy a base, and returns the position that the log must reach before it can be restored.
+func (s Server) TakeBase(ctx context.Context, store Store, h History, copyFiles func(Files) error) (Position, error) {
+	var label string
+	var base object
+	err := s.session(ctx, func(conn *pgx.Conn) error {
+		const factsSQL = `
+SELECT current_setting('server_version_num')::int, current_setting('data_directory'),
+       (SELECT sum(pg_database_size(oid))::bigint FROM pg_database),
+       (SELECT count(set_config(name, '0', false)) FROM pg_settings WHERE name = 'idle_session_timeout')`
+		var files Files
+		var version int
+		if err := conn.QueryRow(ctx, factsSQL).Scan(&version, &files.Directory, &files.Bytes, nil); err != nil {
+			return err
+		}
+		start, stop := "pg_backup_start('forgeyard', true)", "pg_backup_stop(false)"
+		if version < 150000 {
+			start, stop = "pg_start_backup('forgeyard', true, false)", "pg_stop_backup(false, false)"
+		}
+		if err := conn.QueryRow(ctx, "SELECT "+start+"::text").Scan(&files.Start); err != nil {
+			return err
+		}
+		files.Start = h.segmentOf(files.Start)
+		if err := copyFiles(files); err != nil {
+			return err
+		}
+		base.start = files.Start
+		stopSQL := "SELECT lsn::text, labelfile, clock_timestamp() FROM " + stop
+		return conn.QueryRow(ctx, stopSQL).Scan(&base.end, &label, &base.time)
+	})
+	if err != nil {
+		return 0, err
+	}
+	return base.end, shelf{store, h.ID}.put(ctx, h.Key, labels, base, []byte(label))
+}
+
+// notePrefix marks the records of the log that [Server.Mark] has written.
+const notePrefix = "forgeyard"
+
+// Mark returns a position that follows every commit so far. It writes a note into the log, which [Replay] returns.
+func (s Server) Mark(ctx context.Context, note string) (p Position, err error) {
+	err = s.session(ctx, func(conn *pgx.Conn) error {
+		// The commit of this transaction makes the server flush the asynchronous ones too.
+		const noteSQL = "SELECT pg_logical_emit_message(true, $1, $2::text)"
+		if _, err := conn.Exec(ctx, noteSQL, notePrefix, note); err != nil {
+			return err
+		}
+		return conn.QueryRow(ctx, "SELECT pg_current_wal_flush_lsn()::text").Scan(&p)
+	})
+	return p, err
+}
+
+// Unlogged returns some of the tables whose rows the log lacks, as DATABASE.SCHEMA.TABLE.
+func (s Server) Unlogged(ctx context.Context) (tables []string, err error) {
+	const (
+		databasesSQL = `SELECT datname::text FROM pg_database
+ WHERE datallowconn AND datconnlimit <> -2 AND NOT datistemplate ORDER BY 1`
+		tablesSQL = `SELECT format('%I.%s', current_database(), oid::regclass) FROM pg_class
+ WHERE relpersistence = 'u' AND relkind = 'r' ORDER BY 1 LIMIT 10`
+	)
+	column := func(of Server, query string) (values []string, err error) {
+		err = of.session(ctx, func(conn *pgx.Conn) error {
+			rows, _ := conn.Query(ctx, query) // CollectRows returns the error.
+			values, err = pgx.CollectRows(rows, pgx.RowTo[string])
+			return err
+		})
+		return values, err
+	}
+	databases, err := column(s, databasesSQL)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range databases {
+		other := Server{s.Config.Copy()}
+		other.Config.Database = name
+		found, err := column(other, tablesSQL)
+		if err != nil {
+			return nil, err
+		}
+		tables = append(tables, found...)
+	}
+	return tables, nil
+}

@@ -1,0 +1,300 @@
+// This file implements one connection of a receiver: it reads the log, stores it in pieces, and confirms them.
+
+package pglog
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+)
+
+const (
+	// pieceEvery is the least time between two pieces of a busy server. The rest of MaxLoss is left for the upload.
+	pieceEvery = 3 * time.Second
+	// markEvery is how often an empty piece states that an idle server's log is still complete.
+	markEvery = time.Minute
+	// gatherTime is the pause in which the messages of a busy server collect, which saves a wake-up for each commit.
+	gatherTime = 25 * time.Millisecond
+	// pingEvery is how often a silent server is asked for its time. After silenceLimit the connection is given up.
+	pingEvery, silenceLimit = 5 * time.Second, 20 * time.Second
+	// hangUpAfter is how long the connection stays open during an upload, because a shutdown waits for it.
+	hangUpAfter = 4 * time.Second
+	// requestLimit limits a request to the store.
+	requestLimit = 2 * time.Minute
+	// overlap is how many bytes of the stored log are compared with the server's before a stream continues it.
+	overlap = 64 << 10
+)
+
+var errClosed = errors.New("the server has shut down")
+
+// tail is the end of the stored log. Its zero value is unknown.
+type tail struct {
+	end   Position
+	bytes []byte // the last ones, at most overlap
+}
+
+// instant says that the server had flushed its log up to a position, and no further, at a time of its own clock.
+type instant struct {
+	end  Position
+	time time.Time
+}
+
+// stream is one attempt of a receiver.
+type stream struct {
+	*Receiver
+	tail  *tail
+	shelf shelf
+	conn  *pgconn.PgConn
+
+	expected []byte // the stored bytes that the server has yet to repeat
+	unstored []byte // the bytes that follow the tail
+
+	flushed    Position  // the highest position that the server is known to have
+	next       instant   // an instant that lies beyond the received bytes, or zero
+	completeAt time.Time // the time of the last instant that does not
+	hurried    bool      // the server waits for a confirmation
+
+	storedAt, pieceAt, heardAt, pingedAt time.Time // by our own clock; pieceAt leaves out the empty pieces
+}
+
+// run always returns an error.
+func (s *stream) run(ctx context.Context) error {
+	slot, err := s.Server.inspect(ctx, s.History)
+	if err != nil {
+		return err
+	}
+	s.update(func(status *Status) { status.Closed = false })
+	if err := s.connect(ctx, slot); err != nil {
+		return err
+	}
+	hangUp := func() { _ = s.conn.Conn().Close() } // The next read reports it.
+	defer hangUp()
+	defer context.AfterFunc(ctx, hangUp)()
+	for s.heardAt = time.Now(); ; {
+		if err := s.receive(); err != nil {
+			return err
+		}
+		if s.isDue() {
+			if err := s.store(ctx, hangUp); err != nil {
+				return err
+			}
+			s.hurried = true
+		}
+		if err := s.confirm(); err != nil {
+			return err
+		}
+	}
+}
+
+// connect starts the stream a little before the end of the stored log.
+func (s *stream) connect(ctx context.Context, slot slotState) error {
+	ctx, cancel := context.WithTimeout(ctx, requestLimit)
+	defer cancel()
+	store, err := s.Open(ctx)
+	if err != nil {
+		return err
+	}
+	s.shelf, s.flushed = shelf{store, s.History.ID}, slot.flushed
+	if s.tail.end == 0 {
+		if *s.tail, err = s.findTail(ctx, slot); err != nil {
+			return err
+		}
+	}
+	oldest := s.History.segmentOf(slot.kept)
+	if slot.flushed < s.tail.end || s.tail.end < oldest {
+		return errDiverged
+	}
+	repeated := min(Position(len(s.tail.bytes)), s.tail.end-oldest)
+	s.expected = s.tail.bytes[Position(len(s.tail.bytes))-repeated:]
+	config := &s.Server.config().Config
+	config.RuntimeParams = map[string]string{"application_name": "forgeyard-log", "replication": "true"}
+	if s.conn, err = pgconn.ConnectConfig(ctx, config); err != nil {
+		return err
+	}
+	options := pglogrepl.StartReplicationOptions{Mode: pglogrepl.PhysicalReplication, Timeline: s.History.Timeline}
+	if err := pglogrepl.StartReplication(ctx, s.conn, s.History.slot(), s.tail.end-repeated, options); err != nil {
+		return errors.Join(err, s.conn.Conn().Close())
+	}
+	return nil
+}
+
+var errDiverged = fmt.Errorf("%w, because the server's log does not continue the stored one", ErrBroken)
+
+// findTail reads the end of the stored log. That may be later than the slot, which a crash sets back.
+func (s *stream) findTail(ctx context.Context, slot slotState) (tail, error) {
+	found, err := s.shelf.list(ctx, pieces, slot.kept, nil)
+	if err != nil {
+		return tail{}, err
+	}
+	found = slices.DeleteFunc(found, func(o object) bool { return o.size() == 0 })
+	if len(found) == 0 && s.History.segmentOf(slot.kept) == s.History.Start {
+		return tail{end: s.History.Start}, nil
+	}
+	if len(found) == 0 {
+		return tail{}, fmt.Errorf("%w, because the bucket has lost its last pieces", ErrBroken)
+	}
+	last := found[len(found)-1]
+	content, err := s.shelf.get(ctx, s.History.Key, pieces, last)
+	if errors.Is(err, ErrDamaged) {
+		return tail{}, fmt.Errorf("%w, because %w", ErrBroken, err)
+	}
+	if err != nil {
+		return tail{}, err
+	}
+	return tail{last.end, lastBytes(content)}, nil
+}
+
+func lastBytes(content []byte) []byte { return bytes.Clone(content[max(0, len(content)-overlap):]) }
+
+// received returns the position of the next byte that the server sends.
+func (s *stream) received() Position {
+	return s.tail.end - Position(len(s.expected)) + Position(len(s.unstored))
+}
+
+// receive waits briefly for a message of the server, and handles it.
+func (s *stream) receive() error {
+	patience := time.Second
+	if len(s.unstored) > 0 || s.storedAt.IsZero() {
+		patience = gatherTime
+	}
+	isCaughtUp := s.conn.Frontend().ReadBufferLen() == 0 && s.received() >= s.flushed
+	if isCaughtUp && len(s.unstored) > 0 {
+		time.Sleep(gatherTime)
+	}
+	if err := s.conn.Conn().SetReadDeadline(time.Now().Add(patience)); err != nil {
+		return err
+	}
+	message, err := s.conn.ReceiveMessage(context.Background())
+	if pgconn.Timeout(err) && time.Since(s.heardAt) < silenceLimit {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("the server's stream has ended: %w", err)
+	}
+	s.heardAt = time.Now()
+	switch m := message.(type) {
+	case *pgproto3.CopyData:
+		return s.handle(m.Data)
+	case *pgproto3.ErrorResponse:
+		return pgconn.ErrorResponseToPgError(m)
+	case *pgproto3.CommandComplete: // The server sends it only after we have confirmed its last checkpoint.
+		s.update(func(status *Status) { status.Closed = len(s.unstored) == 0 })
+		return errClosed
+	}
+	return nil
+}
+
+func (s *stream) handle(message []byte) error {
+	if len(message) > 0 && message[0] == pglogrepl.PrimaryKeepaliveMessageByteID {
+		m, err := pglogrepl.ParsePrimaryKeepaliveMessage(message[1:])
+		s.hurried = s.hurried || m.ReplyRequested
+		s.learn(m.ServerWALEnd, m.ServerTime)
+		return err
+	}
+	m, err := pglogrepl.ParseXLogData(message[min(1, len(message)):])
+	if err != nil {
+		return err
+	}
+	if m.WALStart != s.received() {
+		return fmt.Errorf("the server has sent the position %s in place of %s", m.WALStart, s.received())
+	}
+	repeated := min(len(s.expected), len(m.WALData))
+	if !bytes.Equal(s.expected[:repeated], m.WALData[:repeated]) {
+		return errDiverged
+	}
+	s.expected = s.expected[repeated:]
+	s.unstored = append(s.unstored, m.WALData[repeated:]...)
+	s.learn(m.ServerWALEnd, m.ServerTime)
+	return nil
+}
+
+// learn takes note of what a message says about the server's progress. It waits for one instant at a time, so that
+// completeAt advances even if the stream never catches up.
+func (s *stream) learn(end Position, at time.Time) {
+	s.flushed = max(s.flushed, end)
+	if s.next.time.IsZero() || s.flushed <= s.received() {
+		s.next = instant{s.flushed, at}
+	}
+	if s.next.end <= s.received() {
+		s.completeAt, s.next = s.next.time, instant{}
+	}
+}
+
+// isDue reports whether a piece must be stored now.
+func (s *stream) isDue() bool {
+	switch {
+	case len(s.expected) > 0:
+		return false
+	case len(s.unstored) == 0:
+		return !s.completeAt.IsZero() && time.Since(s.storedAt) >= markEvery
+	case len(s.unstored) >= maxPiece, s.isAwaited(s.tail.end, s.received()):
+		return true
+	}
+	// Bytes that the server has announced arrive at once, and belong into the same piece.
+	return s.hurried || s.next.time.IsZero() && time.Since(s.pieceAt) >= pieceEvery
+}
+
+// store uploads the bytes that have arrived since the last piece.
+func (s *stream) store(ctx context.Context, hangUp func()) error {
+	ctx, cancel := context.WithTimeout(ctx, requestLimit)
+	defer cancel()
+	late := time.AfterFunc(MaxLoss-pieceEvery, func() { s.update(func(status *Status) { status.Current = false }) })
+	defer late.Stop()
+	defer time.AfterFunc(hangUpAfter, hangUp).Stop()
+	began, piece := time.Now(), object{s.tail.end, s.received(), s.completeAt}
+	if piece.time.IsZero() {
+		piece.time = time.Unix(0, 0)
+	}
+	if err := s.shelf.put(ctx, s.History.Key, pieces, piece, s.unstored); err != nil {
+		return err
+	}
+	s.storedAt, s.heardAt = began, time.Now()
+	if piece.size() > 0 {
+		*s.tail, s.pieceAt = tail{piece.end, lastBytes(s.unstored)}, began
+	}
+	if s.unstored = s.unstored[:0]; piece.size() < int64(cap(s.unstored))/4 {
+		s.unstored = nil // Free the buffer of a burst.
+	}
+	late.Stop()
+	s.update(func(status *Status) {
+		status.Stored, status.Problem = piece.end, ""
+		status.Current = s.keepsUp()
+		if s.completeAt.After(status.SafeUntil) {
+			status.SafeUntil = s.completeAt
+		}
+	})
+	return nil
+}
+
+// keepsUp reports, after an upload, whether no commit waits for longer than MaxLoss. An idle server's last message may
+// be older than that.
+func (s *stream) keepsUp() bool {
+	limit := MaxLoss
+	if s.pieceAt.Before(s.storedAt) {
+		limit += pingEvery
+	}
+	return time.Since(s.completeAt) < limit
+}
+
+// confirm tells the server what the store has, if it waits for that or has been silent.
+func (s *stream) confirm() error {
+	isSilent := time.Since(s.heardAt) >= pingEvery || s.completeAt.IsZero()
+	pings := isSilent && time.Since(s.pingedAt) >= pingEvery
+	if !s.hurried && !pings {
+		return nil
+	}
+	if pings {
+		s.pingedAt = time.Now()
+	}
+	s.hurried = false
+	stored := s.tail.end - Position(len(s.expected))
+	update := pglogrepl.StandbyStatusUpdate{WALWritePosition: stored, ReplyRequested: pings}
+	return pglogrepl.SendStandbyStatusUpdate(context.Background(), s.conn, update)
+}
