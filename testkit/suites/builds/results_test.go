@@ -110,7 +110,8 @@ type staged struct {
 
 func inStagedWorld(t *testing.T, size int, test func(*testing.T, *staged)) {
 	r := &receivers{}
-	o := options{size: size, outside: func(_ *bubble.Node, out *daemon.Outside) { out.Receivers = r }, config: func(w *world, cfg *config.Config) {
+	outside := func(_ *bubble.Node, out *daemon.Outside) { out.Receivers = r }
+	o := options{size: size, outside: outside, config: func(w *world, cfg *config.Config) {
 		cfg.Roles = append(cfg.Roles, fsm.DeploymentCoordinator)
 		cfg.Notify.Receivers = []config.Receiver{
 			{Kind: config.SlackReceiver, Name: "chat", URL: "http://chat/services/a-token", Repositories: []string{"acme/*"}},
