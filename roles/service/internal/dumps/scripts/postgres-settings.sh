@@ -19,7 +19,7 @@ if [ "$3" = true ]; then
 elif [ -e "$dir/settings" ] && has_contents; then
 	settings=$(cat "$dir/settings")
 else
-	exit
+	exit 0
 fi
 found=$(printf '%s\n' "$settings" | names | tr '\n' ' ')
 if [ "$2 $3" = 'reload false' ]; then
