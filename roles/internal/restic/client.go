@@ -78,6 +78,9 @@ func (c Client) Backup(ctx context.Context, contents Contents) (Snapshot, error)
 	} else if contents.Parent != "" {
 		args = append(args, "--parent", contents.Parent)
 	}
+	for _, pattern := range contents.Exclude {
+		args = append(args, "--exclude", pattern)
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	output := &backupOutput{log: c.Log, progressed: func() {}}
@@ -111,7 +114,7 @@ func (c Client) Backup(ctx context.Context, contents Contents) (Snapshot, error)
 	}
 	return Snapshot{
 		ID: output.id, Time: began.UTC(), Origin: c.Origin, Version: contents.Version, Dump: contents.Dump, Extra: contents.Extra, Bytes: output.bytes,
-		DiscardedBy: contents.DiscardedBy,
+		DiscardedBy: contents.DiscardedBy, Base: contents.Base,
 	}, nil
 }
 
@@ -148,7 +151,10 @@ func (c Client) listByTags(ctx context.Context) (l Listing, err error) {
 		_, _ = io.Copy(io.Discard, answer) // drain the output, or restic would block on the pipe
 	})
 	said, err := c.once(ctx, Call{
-		Args:   []string{"snapshots", "--no-lock", "--host", c.Of, "--tag", completeTag, "--tag", partialTag, "--json", "--quiet"},
+		Args: []string{
+			"snapshots", "--no-lock", "--host", c.Of, "--tag", completeTag, "--tag", partialTag, "--tag", baseTag,
+			"--json", "--quiet",
+		},
 		Output: output, Errors: &lineWriter{each: func(string) { shorten() }},
 	})
 	_ = output.Close() // Closing this pipe never fails.

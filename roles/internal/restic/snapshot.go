@@ -17,6 +17,8 @@ import (
 const (
 	completeTag  = "forgeyard"
 	partialTag   = "forgeyard-partial"
+	baseTag      = "forgeyard-base"
+	logTag       = "log"
 	dumpTag      = "dump"
 	extraTag     = "extra"
 	unsoundTag   = "unsound"
@@ -52,6 +54,7 @@ type Snapshot struct {
 	// Migrations holds the values of the migration tags, separated by spaces.
 	Migrations string
 	Unsound    bool // see Contents.Unsound
+	Base       Base
 }
 
 // ShortID returns the id as restic prints it.
@@ -72,7 +75,7 @@ func newestFirst(a, b Snapshot) int {
 
 // Listing holds a restic repository's snapshots of one backup target, such as an environment, in no particular order.
 type Listing struct {
-	Complete, Partial []Snapshot
+	Complete, Partial, Bases []Snapshot
 	// Unreadable is restic's error message if it could not read a snapshot. The snapshot may belong to any backup target in the repository.
 	Unreadable string
 }
@@ -105,6 +108,8 @@ func (c Contents) tags(o Origin) string {
 	tags := []string{completeTag, versionTag + "=" + c.Version}
 	if c.Partial {
 		tags[0] = partialTag
+	} else if c.Base != (Base{}) {
+		tags = []string{baseTag, tags[1], c.Base.tag()}
 	} else if c.Dump {
 		tags = append(tags, dumpTag)
 	}
@@ -155,6 +160,8 @@ func readListing(r io.Reader) (l Listing, err error) {
 		s.readTags(entry.Tags)
 		if slices.Contains(entry.Tags, completeTag) {
 			l.Complete = append(l.Complete, s)
+		} else if s.Base != (Base{}) && !slices.Contains(entry.Tags, partialTag) {
+			l.Bases = append(l.Bases, s)
 		} else {
 			l.Partial = append(l.Partial, s)
 		}
@@ -168,6 +175,8 @@ func (s *Snapshot) readTags(tags []string) {
 		switch name, value, _ := strings.Cut(tag, "="); name {
 		case dumpTag:
 			s.Dump = true
+		case logTag:
+			s.Base = parseBase(value)
 		case extraTag:
 			s.Extra = true
 		case unsoundTag:

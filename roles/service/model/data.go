@@ -55,15 +55,19 @@ type BackupStatus struct {
 	Fork string `json:"fork,omitempty"`
 	// Drill is absent if the service has no load command, and no drill was requested.
 	Drill *DrillStatus `json:"drill,omitempty"`
+	// Log is present for a service with backup: postgres.
+	Log *LogStatus `json:"log,omitempty"`
 }
 
 // Snapshot is one complete backup in a repository.
 type Snapshot struct {
-	ID      string    `json:"id"` // restic's short id
+	ID      string    `json:"id"` // restic's short id, or the id of a moment
 	Time    time.Time `json:"time"`
 	Dump    bool      `json:"dump,omitempty"`    // the snapshot holds a dump, which a restore loads
 	Version string    `json:"version,omitempty"` // the version that was live when the snapshot was taken
 	Bytes   int64     `json:"bytes,omitempty"`   // the total size of its files; 0 if unknown
+	// LastCommit is the time of the last commit in a restored moment, unless that precedes its base.
+	LastCommit time.Time `json:"last_commit,omitzero"`
 	// DatabaseBytes is what a database elsewhere took on its server, with its indexes. Only its last backups have it.
 	DatabaseBytes int64 `json:"database_bytes,omitempty"`
 	// Migrations names the newest migration of each application that the data contains, separated by spaces. Only a restore reports it.
@@ -86,10 +90,12 @@ type SnapshotList struct {
 
 // RestoreRequest is the request body of `env restore`.
 type RestoreRequest struct {
-	Snapshot string `json:"snapshot,omitempty"` // defaults to the newest complete snapshot
-	To       string `json:"to,omitempty"`       // the target host; defaults to the one that holds the environment's data now
-	From     string `json:"from,omitempty"`     // the environment whose backup is restored; defaults to this one
-	Version  string `json:"version,omitempty"`  // the release to start; defaults to the one that is live, or was live last
+	// Snapshot defaults to the newest complete one, and to the end of the log if the target lacks the data.
+	// A moment of a PostgreSQL is given in UTC, like 20270105T143920Z.
+	Snapshot string `json:"snapshot,omitempty"`
+	To       string `json:"to,omitempty"`      // the target host; defaults to the one that holds the environment's data now
+	From     string `json:"from,omitempty"`    // the environment whose backup is restored; defaults to this one
+	Version  string `json:"version,omitempty"` // the release to start; defaults to the one that is live, or was live last
 	// OldHomeIsOff is the user's confirmation that the environment's old home, which is disconnected, no longer runs the service.
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
 	// IfEmpty restores a database elsewhere only if it is missing or has no tables; see [Rollout.Survived].
@@ -105,7 +111,7 @@ var snapshotID = lazyregexp.New(`^([0-9a-f]{8,64}|latest)?$`)
 
 // Validate returns an error if the request is invalid.
 func (r RestoreRequest) Validate() error {
-	if !snapshotID.MatchString(r.Snapshot) {
+	if !snapshotID.MatchString(r.Snapshot) && !IsMoment(r.Snapshot) {
 		return ErrInvalid.Because("%.80q is not the id of a snapshot", r.Snapshot).Hinted("list them with: forgeyard env backup ENV --list")
 	}
 	if r.Absent < 0 {
@@ -144,5 +150,9 @@ func (s Service) VolumeNames() []string { return names(s.Volumes) }
 
 // Summary describes the snapshot in one line.
 func (s Snapshot) Summary() string {
-	return fmt.Sprintf("%s of %s", s.ID, s.Time.UTC().Format("2006-01-02 15:04:05 UTC"))
+	text := fmt.Sprintf("%s of %s", s.ID, s.Time.UTC().Format("2006-01-02 15:04:05 UTC"))
+	if !s.LastCommit.IsZero() {
+		text += ", last commit at " + s.LastCommit.UTC().Format("2006-01-02 15:04:05.000 UTC")
+	}
+	return text
 }

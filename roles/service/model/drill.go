@@ -24,7 +24,9 @@ type DrillProof struct {
 	SQLite  int  `json:"sqlite,omitempty"`  // the number of SQLite databases that are sound
 	Started bool `json:"started,omitempty"` // the service has started on the data
 	Loaded  bool `json:"loaded,omitempty"`  // the dump was loaded
-	Checked bool `json:"checked,omitempty"` // the check of the backup's kind, or the service's own, has passed
+	// Replayed is true if the newest base and its whole log were restored too, up to the start of that replay.
+	Replayed bool `json:"replayed,omitempty"`
+	Checked  bool `json:"checked,omitempty"` // the check of the backup's kind, or the service's own, has passed
 }
 
 // Summary says in a few words what a drill has proved.
@@ -41,6 +43,9 @@ func (p DrillProof) Summary() string {
 	}
 	if p.Loaded {
 		steps = append(steps, "the dump was loaded")
+	}
+	if p.Replayed {
+		steps = append(steps, "the log was replayed to its end")
 	}
 	if p.Checked {
 		steps = append(steps, "the check has passed")

@@ -37,11 +37,12 @@ type drillTeam struct {
 	damaged        atomic.Bool // whether the bucket returns its packs with a wrong byte
 	image, service string      // service lacks its backup
 	password       string
+	bucket         miniotest.Bucket
 }
 
 func newDrillTeam(t testing.TB, rt *runtimes.Runtime, fsync bool, libraries ...string) *drillTeam {
 	m := &drillTeam{password: "first"}
-	bucket := miniotest.New(t, func(r *http.Response) error {
+	m.bucket = miniotest.New(t, func(r *http.Response) error {
 		if !m.damaged.Load() || r.Request.Method != http.MethodGet || !strings.Contains(r.Request.URL.Path, "/data/") {
 			return nil
 		}
@@ -54,7 +55,8 @@ func newDrillTeam(t testing.TB, rt *runtimes.Runtime, fsync bool, libraries ...s
 		return err
 	})
 	m.team = newTeam(t, fleet.Options{Nodes: 1, Hosts: 1, Fsync: fsync, Secrets: true, KeeperFlags: []string{"--users", "--container-runtime", rt.Program()}}, "")
-	m.repository, m.folder = "s3:"+m.useBucket(bucket)+"/db", filepath.Join(m.Hosts()[0].Dir(), "environments", production)
+	m.repository, m.folder = "s3:"+m.useBucket(m.bucket)+"/db", filepath.Join(m.Hosts()[0].Dir(), "environments",
+		production)
 	m.setBackup(m.repository, "")
 	m.sh(`sed -i 's/last: 1}/last: 20}/' production.yaml
 		printf '\nlisten: 127.0.0.1:5432\nenv: {POSTGRES_INITDB_ARGS: --auth-host=scram-sha-256}' >>production.yaml; forgeyard env set production.yaml

@@ -19,6 +19,10 @@ func Analyze(s model.Service) [][]string {
 	return [][]string{command(s, "analyze")}
 }
 
+// AwaitReplay returns a command that waits until the server with a system identifier has replayed its log. It prints
+// warnings.
+func AwaitReplay(s model.Service, system string) []string { return command(s, "replay", system) }
+
 // ListSettings returns a command that prints a running server's file of the settings of ALTER SYSTEM.
 func ListSettings() []string { return command(anyServer, "settings", "list") }
 

@@ -31,7 +31,7 @@ var floor = []Capability{
 const CanConfine Capability = "offline-copies"
 
 // feature13 lists the capabilities that feature version 13 added.
-var feature13 = []Capability{CanConfine, ClosesWrites}
+var feature13 = []Capability{CanConfine, ClosesWrites, KeepsLog}
 
 // Capabilities lists the features that the keeper in this binary supports.
 func Capabilities() []Capability { return slices.Concat(floor, feature13) }

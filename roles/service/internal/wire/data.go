@@ -32,7 +32,7 @@ type Home struct {
 // To reach the step Applied, it stops the service, swaps the volumes, starts the candidate with its port closed, and loads any dump.
 // The swap becomes final when the host receives a Home that names this rollout. Otherwise the host puts the old volumes back.
 type Restore struct {
-	Snapshot string `json:"snapshot,omitempty"` // the id of the snapshot; "" means the newest complete one
+	Snapshot string `json:"snapshot,omitempty"` // the id of a snapshot or a moment; "" means the newest
 	// Move is true if the data is being moved from another host. Snapshot is then empty until the rollout
 	// reaches the step Ready, because the old host has to take the snapshot first.
 	Move bool `json:"move,omitempty"`
@@ -43,6 +43,8 @@ type Restore struct {
 	Prepared string `json:"prepared,omitempty"`
 	// KeepsNewFiles is set for an undo. If the snapshot has SQLite databases, the files that were added since stay.
 	KeepsNewFiles bool `json:"keeps_new_files,omitempty"`
+	// EndOfLog makes the end of a PostgreSQL's log take the place of the newest snapshot, because the data is lost.
+	EndOfLog bool `json:"end_of_log,omitempty"`
 }
 
 // A second server, for a drill or a restore, needs at least ScratchMemory, and must leave SpareMemory to the services.
@@ -97,6 +99,10 @@ type Repository struct {
 	// The following are set for a backup.
 	Migrations string   `json:"migrations,omitempty"` // the marks that the snapshot gets; see model.Snapshot
 	Pinned     []string `json:"pinned,omitempty"`     // the snapshots that an undo may need, and the last one that a drill has restored
+
+	// These are set for model.BackupPointTask: the time by the database's clock, and the mark of the next migration.
+	Now  time.Time `json:"now,omitzero"`
+	Note string    `json:"note,omitempty"`
 
 	// Discarded makes a backup copy the folders that a restore has set aside, instead of the present data.
 	Discarded *Discarded `json:"discarded,omitempty"`
@@ -192,6 +198,9 @@ type BackupResult struct {
 	Drill *model.Drill `json:"drill,omitempty"`
 	// The result of model.RestoreTask sets only Repository and this field.
 	Restore *RestoreOutcome `json:"restore,omitempty"`
+
+	// Log may be added to the result of a backup. A base or a restore point sets only Repository and this field.
+	Log *LogResult `json:"log,omitempty"`
 
 	// Identity may be added to the result of a backup, a drill or a load of a database elsewhere.
 	Identity *IdentityReport `json:"identity,omitempty"`

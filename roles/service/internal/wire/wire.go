@@ -134,6 +134,8 @@ type Order struct {
 
 	Home     *Home     `json:"home,omitempty"` // the host that holds the data; nil if the environment has never had a home
 	Handover *Handover `json:"handover,omitempty"`
+	// Log is the repository in which the home stores the log of its PostgreSQL, or "".
+	Log string `json:"log,omitempty"`
 	// TrackVolumes lets the home host record which of its volumes have ever contained files.
 	TrackVolumes bool `json:"track_volumes,omitempty"`
 	// Prepared names a rollout whose revision and download the host keeps after it has ended, because an undo is about
@@ -254,6 +256,7 @@ type Report struct {
 	Handover     *HandoverReport  `json:"handover,omitempty"`
 	VolumesSince time.Time        `json:"volumes_since,omitzero"` // when the host first had volumes of the environment
 	SetAside     []model.SetAside `json:"set_aside,omitempty"`
+	StoredLog    *LogReport       `json:"stored_log,omitempty"` // set if the order has a Log
 
 	// Rollout is the id of the last rollout that the host has received. It and the following fields keep their values after the rollout has finished.
 	Rollout string     `json:"rollout,omitempty"`

@@ -144,6 +144,7 @@ func (a *app) listSnapshots(ctx context.Context, name string) error {
 	if l.Older > 0 {
 		defer a.Note("%d older snapshots are not shown; list them with: restic -r REPOSITORY snapshots --host %s --tag forgeyard", l.Older, name)
 	}
+	defer a.noteMoments(ctx, name)
 	var names []string
 	var rows [][]shell.Cell
 	for _, s := range l.Snapshots {
@@ -209,18 +210,25 @@ func (a *app) envRestoreCommand() *cobra.Command {
 	var in model.RestoreRequest
 	var flags restoreFlags
 	var yes, skipBackup bool
+	var at string
 	c := &cobra.Command{
 		Use: "restore ENV [SNAPSHOT]", Short: "Replace the volumes by a backup, also on another host", Args: shell.Args(1, 2, "ENV [SNAPSHOT]"),
 		Long: "Fill new volumes from a snapshot, by default the newest, while the service runs. Then start the " +
 			"service on them. A dump is loaded beforehand if that is possible, and otherwise with the port closed. " +
 			"The old volumes are set aside and backed up. If a step fails, they serve again. The applications on " +
-			"that data refuse writes meanwhile, stop for the switch, and return with the version that fits.",
-		Example: "  forgeyard env restore db/production --to 10.0.0.32\n  forgeyard env restore db/staging --from db/production",
+			"that data refuse writes meanwhile, stop for the switch, and return with the version that fits. " +
+			"With --at, a PostgreSQL goes back to any moment of the last seven days.",
+		Example: "  forgeyard env restore db/production --to 10.0.0.32\n" +
+			"  forgeyard env restore db/production --at '2027-01-05 14:39:20'\n" +
+			"  forgeyard env restore db/staging --from db/production --at 14:39",
 		RunE: withEnv(func(c *cobra.Command, name string, snapshot []string) error {
-			if err := refuseEmpty(c, "to", "from", "version"); err != nil {
+			if err := refuseEmpty(c, "to", "from", "version", "at"); err != nil {
 				return err
 			}
 			in.Snapshot, in.To = shell.First(snapshot), hostName(in.To)
+			if err := setMoment(&in, at); err != nil {
+				return err
+			}
 			if err := in.Validate(); err != nil {
 				return err
 			}
@@ -255,6 +263,8 @@ func (a *app) envRestoreCommand() *cobra.Command {
 		}),
 	}
 	c.Flags().StringVar(&in.To, "to", "", "restore on this `host`, which then holds the data (default: the host that holds it now)")
+	c.Flags().StringVar(&at, "at", "",
+		"restore a PostgreSQL as it was at this `time`; its zone defaults to this computer's, and its date to today")
 	c.Flags().StringVar(&in.From, "from", "", "take the backup of this `environment`")
 	c.Flags().StringVar(&in.Version, "version", "", "start this release (default: the one that is live or was live last, or else that of --from)")
 	c.Flags().BoolVar(&in.IfEmpty, "if-empty", false,
@@ -377,6 +387,9 @@ func dataFacts(d *model.Data) (facts [][2]string) {
 	}
 	if b := d.Backup; b != nil && b.Drill != nil {
 		facts = append(facts, [2]string{"drill", b.Drill.Summary(deliverycmd.Since)})
+	}
+	if b := d.Backup; b != nil {
+		facts = append(facts, logFacts(b.Log)...)
 	}
 	for _, aside := range d.SetAside {
 		facts = append(facts, [2]string{"set aside", fmt.Sprintf("%s on %s: %s", render.Bytes(aside.Bytes), aside.Host, aside.Path)})

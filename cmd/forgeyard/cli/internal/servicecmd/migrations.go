@@ -67,10 +67,16 @@ func mismatchFacts(names *versionname.Namer, e model.Environment) (facts [][2]st
 
 // restoreLoss says what a restore discards. After a recovery, the repository may have snapshots that the fleet has not recorded.
 func (a *app) restoreLoss(ctx context.Context, name string, in model.RestoreRequest) string {
+	if m, isMoment := model.ParseMoment(in.Snapshot); isMoment {
+		return a.momentLoss(ctx, name, cmp.Or(in.From, name), m)
+	}
 	source, named := cmp.Or(in.From, name), in.Snapshot != "" && in.Snapshot != "latest"
 	which := "the newest snapshot"
 	if named {
 		which = "the snapshot " + in.Snapshot
+	}
+	if !named && source == name && a.takesEndOfLog(ctx, name, in.To) {
+		return "the data goes back to the end of the stored log of " + name + ", or else to its newest snapshot"
 	}
 	loss := fmt.Sprintf("the data goes back to %s of %s", which, source)
 	list, _ := shell.Call1(ctx, a.App, (*client.Client).BackupSnapshots, source) // Without the list, the time is not known.

@@ -21,7 +21,9 @@ func backupFacts(names *versionname.Namer, r model.Rollout) (facts [][2]string) 
 	}
 	for _, b := range r.Backups {
 		what := "snapshot " + b.Snapshot
-		if b.Snapshot == "" {
+		if model.IsMoment(b.Snapshot) {
+			what = "restore point " + b.Snapshot
+		} else if b.Snapshot == "" {
 			what = "task " + b.Task
 		}
 		facts = append(facts, [2]string{"backup", fmt.Sprintf("%s, %s of %s", b.Environment, what, shell.Stamp(b.At))})

@@ -130,7 +130,8 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 		return 0, model.Command{}, access.ErrDenied.Because("the task %s lets the fleet delete backups, so running it also needs the permission %s",
 			task, access.EnvExec)
 	}
-	return a.requestCommand(r, task, record.CommandRequest{Extra: task == model.BackupTask && !mayDelete}, func(p place) (string, error) {
+	isExtra := (task == model.BackupTask || task == model.BackupBaseTask) && !mayDelete
+	return a.requestCommand(r, task, record.CommandRequest{Extra: isExtra}, func(p place) (string, error) {
 		if model.IsBackupTask(task) && p.Settings.Backup == nil {
 			return "", errNoBackup(p.Name)
 		}
@@ -141,6 +142,10 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 		if task == model.RestoreTask {
 			return "", model.ErrExternal.Because("only a restore runs the task %s", task).
 				Hinted("see: forgeyard env restore --help")
+		}
+		if task == model.BackupPointTask {
+			return "", model.ErrState.Because("only a deployment runs the task %s", task).
+				Hinted("any moment can be restored without it; see: forgeyard env restore --help")
 		}
 		if task == model.BackupDrillTask {
 			if err := a.refuseDrill(p); err != nil {
@@ -379,7 +384,8 @@ func (a API) commandInput(w http.ResponseWriter, r *http.Request) (int, model.Co
 func (p place) taskStatuses() (tasks []model.TaskStatus) {
 	live := p.Tasks()
 	for _, name := range slices.Sorted(maps.Keys(live)) {
-		if name == model.BackupInitTask || name == model.BackupAcceptTask { // Do not list these tasks, because only the flags of `env backup` start them.
+		// Do not list these tasks, because only the flags of `env backup` and deployments start them.
+		if name == model.BackupInitTask || name == model.BackupAcceptTask || name == model.BackupPointTask {
 			continue
 		}
 		var s record.Schedule

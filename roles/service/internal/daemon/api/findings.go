@@ -110,6 +110,8 @@ func (Gauges) Describe(out chan<- *prometheus.Desc) {
 	out <- expiryMetric
 	out <- diskFreeMetric
 	out <- diskSizeMetric
+	out <- logSafeMetric
+	out <- logOldestMetric
 	out <- drillTimeMetric
 	out <- drillDurationMetric
 	describeUsage(out)
@@ -129,6 +131,7 @@ func (g Gauges) Collect(out chan<- prometheus.Metric) {
 	collectExpiry(s, out)
 	collectDisks(s, out)
 	collectDrills(s, out)
+	collectLogs(s, out)
 	collectUsage(s, out)
 	present := 0
 	for code, cases := range problems.Counts() {

@@ -70,6 +70,9 @@ func (a API) restore(w http.ResponseWriter, r *http.Request) (int, model.Rollout
 	summary := fmt.Sprintf("restore %s %s to %s from %s %s", nameOf(r), in.Snapshot, in.To, in.From, in.Version)
 	return a.requestOnce(r, summary, model.RolloutRequest{Version: in.Version}, func(ctx context.Context, p place, version string) (record.Request, error) {
 		source, err := a.backupSource(ctx, p, in.From)
+		if err == nil {
+			err = a.checkMoment(ctx, source, in.Snapshot)
+		}
 		if err != nil {
 			return record.Request{}, err
 		}
@@ -214,7 +217,7 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 			Hinted("write listen: %s:%s in the environment's file, run env set, and then %s", model.PrivateAddress, port, next)
 	}
 	if t.Action == model.Restore {
-		t.LoadsAhead = p.MayLoadAhead(revision)
+		t.LoadsAhead, t.EndOfLog = p.MayLoadAhead(revision), a.wantsEndOfLog(p, t, revision)
 		t.BacksUp = t.BacksUp && p.backsUpOn(t.To)
 		t.SavesDiscarded = t.BacksUp
 	}
@@ -320,6 +323,8 @@ func (a API) setHome(w http.ResponseWriter, r *http.Request) (int, model.Environ
 	return http.StatusAccepted, doc, err
 }
 
+const snapshotsSQL = `SELECT coalesce(snapshots, '[]') FROM forge.environments WHERE name = $1`
+
 func (a API) snapshots(_ http.ResponseWriter, r *http.Request) (int, model.SnapshotList, error) {
 	list := model.SnapshotList{Meta: meta("SnapshotList"), Snapshots: []model.Snapshot{}}
 	p, err := a.find(r.Context(), nameOf(r))
@@ -330,7 +335,7 @@ func (a API) snapshots(_ http.ResponseWriter, r *http.Request) (int, model.Snaps
 	case p.NewestBackup() != nil:
 		list.Older = p.LastBackup.Older
 		err = a.Store.Batch(r.Context(), func(b *pgx.Batch) {
-			query.Row(b, &list.Snapshots, `SELECT coalesce(snapshots, '[]') FROM forge.environments WHERE name = $1`, p.Name)
+			query.Row(b, &list.Snapshots, snapshotsSQL, p.Name)
 		})
 		for i, s := range list.Snapshots {
 			if s.ID == p.LastBackup.Taken.ID { // Use the recorded size of the last backup, because restic 0.14 lists no snapshot sizes.

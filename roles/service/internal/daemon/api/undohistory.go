@@ -65,11 +65,14 @@ func (a API) listUndos(_ http.ResponseWriter, r *http.Request) (int, model.UndoL
 	return http.StatusOK, list, err
 }
 
-// discardedSQL selects the snapshot of environment $1 whose data the restore $2 has replaced. A restore that 0.11.0 has
-// stored names it among its own backups.
+// discardedSQL selects the snapshot of environment $1 whose data the restore $2 has replaced, or the moment,
+// whose id has a T. A restore that 0.11.0 has stored names it among its own backups.
 const discardedSQL = `
 SELECT coalesce((SELECT s->>'id' FROM forge.environments, jsonb_array_elements(snapshots) s
                   WHERE name = $1 AND s->>'discarded_by' = $2 LIMIT 1),
+                (SELECT last_backup->'after_restore'->>'snapshot' FROM forge.environments
+                  WHERE name = $1 AND last_backup->'after_restore'->>'rollout' = $2
+                    AND strpos(last_backup->'after_restore'->>'snapshot', 'T') > 0),
                 (SELECT progress->'backups'->0->>'snapshot' FROM forge.rollouts WHERE id = $2), '')`
 
 const restoreWarningSQL = `

@@ -252,16 +252,29 @@ const snapshotListedSQL = `
 SELECT EXISTS (SELECT FROM forge.environments WHERE name = $1 AND NOT deleted AND settings ? 'backup'
                   AND (last_backup ? 'older' OR snapshots @> jsonb_build_array(jsonb_build_object('id', $2::text))))`
 
+const logSpansSQL = `
+SELECT coalesce((SELECT last_backup->'log'->'spans' FROM forge.environments
+                  WHERE name = $1 AND NOT deleted AND settings ? 'backup'), '[]')`
+
 func (a API) undoObstacle(ctx context.Context, p place, plan model.UndoPlan) (obstacle, advice string, err error) {
-	listed := make([]bool, len(plan.Backups))
+	listed, spans := make([]bool, len(plan.Backups)), make([][]wire.LogSpan, len(plan.Backups))
 	var released bool
 	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
 		for i, backup := range plan.Backups {
-			query.Row(b, &listed[i], snapshotListedSQL, backup.Environment, backup.Snapshot)
+			if model.IsMoment(backup.Snapshot) {
+				query.Row(b, &spans[i], logSpansSQL, backup.Environment)
+			} else {
+				query.Row(b, &listed[i], snapshotListedSQL, backup.Environment, backup.Snapshot)
+			}
 		}
 		query.Row(b, &released, `SELECT EXISTS (SELECT FROM forge.releases WHERE (project, version) = ($1, $2) AND deleted_at IS NULL)`,
 			p.Settings.Project(), plan.Version)
 	})
+	for i, backup := range plan.Backups {
+		if point, isPoint := model.ParseMoment(backup.Snapshot); isPoint {
+			listed[i] = wire.MayHave(spans[i], point)
+		}
+	}
 	switch gone := slices.Index(listed, false); {
 	case err != nil:
 	case p.Holder() != "":

@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/lineage"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/plan"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -180,7 +181,11 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step
 		}
 		// Mark a rollout's backups as Extra. Retention counts those separately, so that frequent rollouts cannot displace the scheduled backups.
 		for _, x := range step.Backups {
-			b.Queue(record.RequestBackupSQL, x.Command, x.Environment, x.Task, record.CommandRequest{Extra: x.Task == model.BackupTask}, e.Running.RequestedBy)
+			request := record.CommandRequest{Extra: model.IsBackupTask(x.Task)}
+			if x.Task == model.BackupPointTask {
+				request.Note = lineage.MarkOf(e.Name, e.Running.ID, x.Version, false)
+			}
+			b.Queue(record.RequestBackupSQL, x.Command, x.Environment, x.Task, request, e.Running.RequestedBy)
 		}
 		if step.Orders != nil {
 			b.Queue(stampSQL, e.Name, step.Orders)

@@ -39,6 +39,7 @@ SELECT name, CASE WHEN deleted THEN '' ELSE coalesce(live, '') || coalesce(setti
        name IN (SELECT environment FROM forge.commands WHERE finished_at IS NULL
                 UNION ALL SELECT environment FROM forge.task_schedules WHERE next_at <= (SELECT coordination.clock()))
        OR name IN (` + record.RestoresExternalSQL + `)
+       OR ` + record.BaseDueSQL + `
        OR ` + record.OwesBackupsSQL + ` IS TRUE
   FROM forge.environments WHERE NOT deleted OR name IN (
        SELECT environment FROM forge.task_schedules UNION ALL SELECT environment FROM forge.commands WHERE finished_at IS NULL)`

@@ -4,9 +4,7 @@
 package gateway
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"io"
 
@@ -68,7 +66,7 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 		if claimed.Repository, err = g.repository(ctx, environment, *o.Backup); err != nil {
 			return nil, err
 		}
-		claimed.Repository.Discarded = o.Request.Discarded
+		claimed.Repository.Discarded, claimed.Repository.Note = o.Request.Discarded, o.Request.Note
 		if err := g.addMigrations(ctx, o.Task, claimed.Repository); err != nil {
 			return nil, err
 		}
@@ -81,7 +79,7 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 			// problem.
 			claimed.Repository.Keep = model.Keep{}
 		}
-		claimed.Timeout = o.Backup.Tasks()[o.Task].Timeout
+		claimed.Timeout = o.Backup.TasksWithLog()[o.Task].Timeout
 	} else if o.Task != "" {
 		claimed.Timeout = o.Revision.Service.Tasks[o.Task].Timeout
 	}
@@ -100,8 +98,7 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 		return nil, errNotAssigned
 	}
 	g.Bus.Notify(events.Rollouts)
-	text, err := json.Marshal(claimed)
-	return io.NopCloser(bytes.NewReader(text)), err
+	return openJSON(claimed)
 }
 
 // maxCommandReports limits how many reports of commands are stored for one host and environment.

@@ -70,6 +70,12 @@ func (g *Gateway) open(ctx context.Context, host string, f wire.Fetch) (io.ReadC
 	if rollout, ok := f.RepositoryOf(); ok {
 		return g.openRepository(ctx, host, f.Environment, rollout)
 	}
+	if rollout, at, ok := f.MigrationsOf(); ok {
+		return g.openMigrations(ctx, host, f.Environment, rollout, at)
+	}
+	if f.AsksForLog() {
+		return g.openLog(ctx, host, f.Environment)
+	}
 	if f.AsksForRules() {
 		return g.openRules(ctx, host, f.Environment)
 	}

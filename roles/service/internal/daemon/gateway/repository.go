@@ -1,5 +1,5 @@
 // This file sends a host the location and credentials of a backup repository. A host gets them only if
-// it has been assigned a backup, or if its current order includes restoring or moving data.
+// it has been assigned a backup, or if its current order includes a log, or restoring or moving data.
 
 package gateway
 
@@ -27,22 +27,36 @@ const assignedRestoreSQL = `
 SELECT r.restore FROM forge.host_orders o JOIN forge.rollouts r ON r.id IN (o.wanted->>'rollout', o.wanted->'handover'->>'rollout')
  WHERE (o.host, o.environment, r.environment, r.id) = ($1, $2, $2, $3) AND r.restore IS NOT NULL`
 
-func (g *Gateway) openRepository(ctx context.Context, host, environment, rollout string) (io.ReadCloser, error) {
+// assignedRestore returns a restore or a move in which a host takes part.
+func (g *Gateway) assignedRestore(ctx context.Context, host, environment, rollout string) (record.Restore, error) {
 	var restores []record.Restore
 	err := g.Store.Batch(ctx, func(b *pgx.Batch) {
 		query.Column(b, &restores, assignedRestoreSQL, host, store.Text(environment, 256), store.Text(rollout, 64))
 	})
 	if err != nil {
-		return nil, err
+		return record.Restore{}, err
 	}
 	if len(restores) == 0 {
-		return nil, errNotAssigned
+		return record.Restore{}, errNotAssigned
 	}
-	repository, err := g.repository(ctx, restores[0].Of, restores[0].Backup)
+	return restores[0], nil
+}
+
+func (g *Gateway) openRepository(ctx context.Context, host, environment, rollout string) (io.ReadCloser, error) {
+	restore, err := g.assignedRestore(ctx, host, environment, rollout)
 	if err != nil {
 		return nil, err
 	}
-	text, err := json.Marshal(repository)
+	repository, err := g.repository(ctx, restore.Of, restore.Backup)
+	if err != nil {
+		return nil, err
+	}
+	return openJSON(repository)
+}
+
+// openJSON returns an answer as the body of a fetch.
+func openJSON[T any](answer T) (io.ReadCloser, error) {
+	text, err := json.Marshal(answer)
 	return io.NopCloser(bytes.NewReader(text)), err
 }
 
@@ -107,7 +121,7 @@ func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 	if err := g.Store.QueryRow(ctx, historySQL, r.Of).Scan(&last, &origin.Number, &now); err != nil {
 		return err
 	}
-	last = last.In(r.Repository)
+	last, r.Now = last.In(r.Repository), now
 	r.Last, r.Doubts, r.Restored = last.Taken, last.Doubts, max(last.Generation, uint64(fsm.FirstGeneration)) != origin.Generation
 	r.Origin = origin
 	r.Histories = true
@@ -129,7 +143,7 @@ func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 
 // addMigrations tells a backup which migrations its data contains, and which snapshots an undo may need.
 func (g *Gateway) addMigrations(ctx context.Context, task string, r *wire.Repository) (err error) {
-	if task != model.BackupTask {
+	if task != model.BackupTask && task != model.BackupBaseTask && task != model.BackupPointTask {
 		return nil
 	}
 	batch := func(fill func(*pgx.Batch)) error { return g.Store.Batch(ctx, fill) }
@@ -155,6 +169,9 @@ func storableData(r *wire.Report) (texts []*string) {
 	if h := r.Handover; h != nil {
 		texts = append(texts, &h.Rollout, (*string)(&h.Step), &h.Snapshot, &h.Failure)
 	}
+	if l := r.StoredLog; l != nil {
+		texts = append(texts, &l.History, &l.Problem, &l.BaseProblem)
+	}
 	r.SetAside = r.SetAside[:min(len(r.SetAside), wire.MaxSetAside)]
 	for i := range r.SetAside {
 		texts = append(texts, &r.SetAside[i].Host, &r.SetAside[i].Path)
@@ -169,6 +186,9 @@ func storableData(r *wire.Report) (texts []*string) {
 			}
 			if d := b.Drill; d != nil {
 				texts = append(texts, &d.Snapshot.ID, &d.Snapshot.Version, &d.Snapshot.Migrations)
+			}
+			if b.Log != nil {
+				texts = append(texts, storableLog(b.Log)...)
 			}
 			if b.Identity != nil {
 				texts = append(texts, storableIdentity(b.Identity)...)

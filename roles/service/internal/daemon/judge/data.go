@@ -145,6 +145,7 @@ func (p Place) judgeBackups(j *Judgement) {
 		j.add(problem)
 	}
 	p.judgeIdentity(j)
+	p.judgeLog(j)
 	if failed >= 0 {
 		j.Unsettled[TopicBackup] = true
 		j.add(Problem{

@@ -159,7 +159,9 @@ func (p Place) judgeWork(j *Judgement) {
 		j.add(Problem{Code: CodeBehind, Detail: behind})
 	}
 	for _, t := range p.Schedules {
-		if hasFailed(t) && t.Task != model.BackupDrillTask { // judgeDrills covers that task.
+		// judgeDrills, judgeLog and the rollout that has asked for a restore point cover these tasks.
+		covered := []string{model.BackupDrillTask, model.BackupBaseTask, model.BackupPointTask}
+		if hasFailed(t) && !slices.Contains(covered, t.Task) {
 			j.add(Problem{Code: CodeTask, About: t.Task, Detail: fmt.Sprintf("%s: %s: %s", t.Task, t.Last.State, t.Last.Reason)})
 		}
 	}

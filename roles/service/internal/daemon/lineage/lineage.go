@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -67,6 +68,7 @@ type Listing struct {
 	Snapshots  []model.Snapshot // newest first
 	Complete   bool             // whether the repository has no older ones
 	IsDatabase bool             // whether it is a tcp service other than Redis, or the application's SQLite
+	Spans      []wire.LogSpan   // the periods of its log
 }
 
 // original returns the first version that had the same code as the given one, which may be that version itself.
@@ -86,6 +88,10 @@ func (h History) before(t time.Time) History {
 		began, migrates := r.reached(model.Before)
 		return migrates && !began.Before(t)
 	})
+	isLater := func(p model.PhaseStart) bool { return p.At.After(t) }
+	for i := range h.Runs { // A moment may lie within a migration.
+		h.Runs[i].Phases = slices.DeleteFunc(slices.Clone(h.Runs[i].Phases), isLater)
+	}
 	return h
 }
 
@@ -251,7 +257,11 @@ func (p *replay) contentsOf(r Restore) (applied []migration, unknown bool) {
 		return []migration{m}, false
 	}
 	// The snapshot precedes the first migration, or is from 0.10.0, which wrote no marks.
-	if applied, found := p.inSnapshot[fmt.Sprintf("%.8s", r.Snapshot.ID)]; found {
+	id := r.Snapshot.ID
+	if !model.IsMoment(id) {
+		id = fmt.Sprintf("%.8s", id)
+	}
+	if applied, found := p.inSnapshot[id]; found {
 		return applied, false
 	}
 	for _, m := range p.moments {
@@ -284,8 +294,13 @@ func (h History) Mark(data string) string {
 	if m.id == "" {
 		return ""
 	}
-	mark := h.Settings.Name + ":" + m.id + ":" + m.version
-	if !m.finished {
+	return MarkOf(h.Settings.Name, m.id, m.version, m.finished)
+}
+
+// MarkOf returns the mark of the migration that a rollout of an environment runs.
+func MarkOf(environment, rollout, version string, finished bool) string {
+	mark := environment + ":" + rollout + ":" + version
+	if !finished {
 		mark += ":unfinished"
 	}
 	return mark

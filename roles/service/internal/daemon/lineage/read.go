@@ -48,7 +48,8 @@ SELECT id, version, state = 'live' AND shared IS NULL,
 const listingsSQL = `
 SELECT e.name, coalesce(e.snapshots, '[]'), NOT coalesce(e.last_backup ? 'older', false),
        coalesce(service->>'protocol' = 'tcp' AND service->'backup'->>'kind' IS DISTINCT FROM 'redis', false)
-       OR e.name = $2 AND e.last_backup ? 'sqlite'
+       OR e.name = $2 AND e.last_backup ? 'sqlite',
+       coalesce(e.last_backup->'log'->'spans', '[]')
   FROM forge.environments e LEFT JOIN LATERAL (
          SELECT revision->'service' AS service FROM forge.rollouts WHERE id = forge.last_served(e.name)) served ON true
  WHERE e.name = ANY ($1) AND NOT e.deleted AND e.settings->'backup'->>'repository' = e.last_backup->>'repository'

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -73,6 +74,9 @@ func (h History) listingOf(data string) Listing {
 // isListed reports whether a backup has a snapshot that may still exist.
 func (h History) isListed(b model.MigrationBackup) bool {
 	l, isIts := h.listingOf(b.Environment), func(s model.Snapshot) bool { return s.ID == b.Snapshot }
+	if point, isPoint := model.ParseMoment(b.Snapshot); isPoint {
+		return wire.MayHave(l.Spans, point)
+	}
 	return b.Snapshot != "" && (!l.Complete || slices.ContainsFunc(l.Snapshots, isIts))
 }
 

@@ -62,7 +62,7 @@ func (p *Planner) whyNoBackup(b model.MigrationBackup) string {
 	switch {
 	case run != nil && run.State == model.CommandSucceeded:
 		// The newest backup need not be the one that this rollout requested. A later one is just as good, because the migration has not begun.
-		if b.Task == model.BackupTask && (e.NewestBackup() == nil || e.LastBackup.At.Before(run.RequestedAt)) {
+		if id, at := e.NewestRestorable(); b.Task == model.BackupTask && (id == "" || at.Before(run.RequestedAt)) {
 			return "its present repository has no new snapshot"
 		}
 		return e.LastBackup.Identity.Last.Refusal(e.Name, p.Name)
@@ -84,13 +84,14 @@ func (p *rolloutPlanner) awaitBackups(r *record.Rollout) (waits bool) {
 		switch source := p.snapshot.BackupSources[b.Command]; {
 		case source.Run == nil && p.isOfOwnVolumes(b) && p.awaitsOtherBackups(r): // Rows refer to files.
 			waits = true
-		case source.Run == nil && source.Environment.OpenStart(b.Task) == nil:
+		case source.Run == nil && source.Environment.OpenStart(taskFor(r, b, source.Environment)) == nil:
+			b.Task = taskFor(r, b, source.Environment)
 			p.backups = append(p.backups, b)
 			waits = true
 		case source.Run == nil || !source.Run.State.Final():
 			waits = true
 		case b.Task == model.BackupTask:
-			taken[i].At, taken[i].Snapshot = source.Environment.LastBackup.At, source.Environment.LastBackup.Taken.ID
+			taken[i].Snapshot, taken[i].At = source.Environment.NewestRestorable()
 		default:
 			taken[i].At = source.Run.RequestedAt
 		}

@@ -75,8 +75,9 @@ func (p *Planner) CommandChanges() CommandChanges {
 
 // recordBackup stores the result of a backup, or of a check of the backup repository.
 func (p *commandPlanner) recordBackup(result wire.BackupResult, c record.Command) {
+	p.recordLog(result, c)
 	switch {
-	case result.Restore != nil:
+	case result.Restore != nil, result.Taken.ID == "" && !result.Checked:
 		return
 	case result.Taken.DiscardedBy != "":
 		p.recordDiscardedSnapshot(result)
@@ -134,6 +135,7 @@ func (p *commandPlanner) plan() {
 	}
 	p.requestRestoreStep()
 	p.followRestore()
+	p.requestBase()
 	p.scheduleDrill()
 }
 

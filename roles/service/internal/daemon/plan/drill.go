@@ -15,12 +15,17 @@ import (
 
 // scheduleDrill adds a drill if one is due, unless a rollout or another task of the backup is in progress.
 func (p *commandPlanner) scheduleDrill() {
-	usesRepository := func(c record.Command) bool { return model.IsBackupTask(c.Task) && !c.State.Final() }
-	busy := p.Running != nil || slices.ContainsFunc(p.Commands, usesRepository) || slices.ContainsFunc(p.commands.Added, usesRepository)
-	if !busy && !p.OwesBackups() && p.DrillDue(p.now()) {
+	if !p.usesRepository() && p.DrillDue(p.now()) {
 		drill := model.Command{ID: ulid.Make().String(), Task: model.BackupDrillTask, DueAt: new(p.now()), State: model.CommandWaiting}
 		p.commands.Added = append(p.commands.Added, record.Command{Command: drill})
 	}
+}
+
+// usesRepository reports whether a rollout or a task of the backup is in progress, or is about to be requested.
+func (p *commandPlanner) usesRepository() bool {
+	isOpen := func(c record.Command) bool { return model.IsBackupTask(c.Task) && !c.State.Final() }
+	hasTask := slices.ContainsFunc(p.Commands, isOpen) || slices.ContainsFunc(p.commands.Added, isOpen)
+	return p.Running != nil || hasTask || p.OwesBackups()
 }
 
 // recordDrill stores the outcome of a drill that has just ended.

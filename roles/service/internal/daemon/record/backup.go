@@ -32,6 +32,7 @@ type LastBackup struct {
 
 	Method string `json:"method,omitempty"` // the BackupMethod of the revision that took the snapshot Taken; "" if unknown
 	Drills Drills `json:"drills,omitzero"`
+	Log    Log    `json:"log,omitzero"`
 
 	// SQLite is the number of SQLite databases that a backup has last copied.
 	SQLite int `json:"sqlite,omitempty"`

@@ -39,6 +39,8 @@ type CommandRequest struct {
 	Extra bool `json:"extra,omitempty"`
 	// Discarded is set for the backup of the data that a restore has replaced.
 	Discarded *wire.Discarded `json:"discarded,omitempty"`
+	// Note is set for model.BackupPointTask; see wire.Repository.
+	Note string `json:"note,omitempty"`
 	// Restore is set for model.RestoreTask.
 	Restore *wire.RestoreStep `json:"restore,omitempty"`
 }
@@ -99,7 +101,9 @@ func (e *Environment) Tasks() map[string]model.Task {
 	}
 	tasks := map[string]model.Task{}
 	maps.Copy(tasks, e.Served.Revision.Service.Tasks)
-	if e.Settings.Backup != nil {
+	if e.KeepsLog() {
+		maps.Copy(tasks, e.Settings.Backup.TasksWithLog())
+	} else if e.Settings.Backup != nil {
 		maps.Copy(tasks, e.Settings.Backup.Tasks())
 	}
 	if e.Running.RestoresExternal() {

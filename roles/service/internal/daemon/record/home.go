@@ -33,9 +33,10 @@ type Restore struct {
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
 	// Undo is set if the restore is part of an undo. It then waits for the application to stop.
 	Undo *UndoPart `json:"undo,omitempty"`
-	// LoadsAhead and Prepared are explained in wire.Restore.
+	// LoadsAhead, Prepared and EndOfLog are explained in wire.Restore.
 	LoadsAhead bool   `json:"loads_ahead,omitempty"`
 	Prepared   string `json:"prepared,omitempty"`
+	EndOfLog   bool   `json:"end_of_log,omitempty"`
 	// BacksUp is true if the restored data is backed up at once. The restore must replace data that this fleet backs
 	// up, on the host that has it.
 	BacksUp bool `json:"backs_up,omitempty"`
@@ -227,6 +228,9 @@ func (s Snapshot) RestoreObstacle(e *Environment, t Restore, labels []string, ne
 			old.Name, e.Name, t.To)
 	case leaves && !old.Present && !t.OldHomeIsOff:
 		return fmt.Sprintf("%s is absent, and may still run the service; switch it off, and confirm that", old.Name)
+	}
+	if t.NeedsLog(e) && !wire.Can(to, wire.KeepsLog) {
+		return s.Incapable([]string{t.To}, []wire.Capability{wire.KeepsLog})
 	}
 	return s.Incapable(hosts, needs)
 }

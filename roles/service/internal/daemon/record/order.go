@@ -38,6 +38,8 @@ type Wanted struct {
 	TrackVolumes bool   `json:"track_volumes,omitempty"`
 	Addresses    string `json:"addresses,omitempty"` // NAME=ADDRESS pairs that override the addresses stored in the live instance
 
+	Log string `json:"log,omitempty"` // see wire.Order
+
 	// LeftOut is true if the host is excluded from the live rollout's watch period.
 	LeftOut bool `json:"left_out,omitempty"`
 	// Rules is the digest of the environment's access and maintenance rules.
@@ -106,7 +108,7 @@ func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 	order := &wire.Order{Environment: o.Environment, Stamp: o.Stamp, Leave: w.Leave, Lease: w.Lease, Live: wire.Decision{ID: w.Live, Number: w.Number}}
 	order.Commands, order.Domains, order.TrackVolumes = strings.Fields(w.Commands), w.Domains, w.TrackVolumes
 	order.Prepared, order.Closure = w.Prepared, w.Closure
-	order.Rules = w.Rules
+	order.Rules, order.Log = w.Rules, w.Log
 	if w.HasEditions {
 		order.Editions = &w.Editions
 	}
@@ -129,6 +131,7 @@ func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 		if t := r.Restore; t != nil {
 			order.Rollout.Restore = &wire.Restore{
 				Snapshot: cmp.Or(w.Snapshot, t.Snapshot), Move: t.Action == model.Move,
+				EndOfLog:   t.EndOfLog,
 				LoadsAhead: t.LoadsAhead, Prepared: t.Prepared, KeepsNewFiles: t.Undo != nil,
 			}
 		}

@@ -18,8 +18,8 @@ await_server() {
 	tries=0
 	until refusal=$(in_database template1 sql -c 'SELECT' 2>&1); do
 		case $refusal in
-		*'the database system is'*) sleep 1 ;;
-		*) if [ $((tries += 1)) -le 10 ]; then sleep 1; else fail "$refusal"; fi ;;
+		*'the database system is'*) sleep 0.2 ;;
+		*) if [ $((tries += 1)) -le 50 ]; then sleep 0.2; else fail "$refusal"; fi ;;
 		esac
 	done
 }

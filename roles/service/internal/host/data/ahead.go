@@ -37,13 +37,15 @@ func (r Restores) fillAhead(
 			"free some space, or restore on another host", lack)
 	}
 	*p = downloaded
-	p.warn("the dump was loaded only after the service had stopped, because a second server did not fit: " +
-		lack.Error())
+	late := "the dump was loaded"
+	if !p.Snapshot.Dump {
+		late = "the log was replayed"
+	}
+	p.warn(late + " only after the service had stopped, because a second server did not fit: " + lack.Error())
 	if _, missing := os.Lstat(r.Folder.Restoring(o.ID)); missing == nil {
 		return nil
 	}
-	_, err = r.fetch(ctx, o, p.Snapshot)
-	return err
+	return r.fetchInto(ctx, o, p.Snapshot, p)
 }
 
 // fillInScratch moves the download into the scratch folder, fills a server there, and moves the result back.
@@ -106,13 +108,19 @@ func (s scratch) fillAndVerify(
 	builtIn := s.rev.Service
 	builtIn.Backup.Check = nil // The service's own check may expect recent data.
 	var settingsFile string
-	err := s.whileServing(ctx, func(ctx context.Context) error {
+	checks, first, isFilled := append(dumps.Checks(builtIn, p.Snapshot), dumps.Analyze(builtIn)...), s, false
+	_, replays := p.filler.(fromReplay)
+	if replays { // PostgreSQL checks a replay itself, and the log has the statistics.
+		checks, first = nil, s.forReplay()
+	}
+	err := first.whileServing(ctx, func(ctx context.Context) error {
 		warning, err := p.filler.fill(ctx, s.Restores, s.rev, last)
 		if err != nil {
 			return err
 		}
+		isFilled = true
 		p.warn(warning)
-		if err := s.check(ctx, append(dumps.Checks(builtIn, p.Snapshot), dumps.Analyze(builtIn)...)); err != nil {
+		if err := s.check(ctx, checks); err != nil {
 			return err
 		}
 		if p.server, err = readServer(ctx); err != nil {
@@ -125,6 +133,9 @@ func (s scratch) fillAndVerify(
 		p.warn(warning)
 		return err
 	})
+	if err != nil && replays && !isFilled {
+		return unreplayable{err}
+	}
 	if err != nil || settingsFile == "" {
 		return err
 	}

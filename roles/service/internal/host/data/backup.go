@@ -44,6 +44,12 @@ func (b *Backups) runTask(ctx context.Context, job tasks.BackupJob) (result *wir
 		return b.drill(ctx, job, at)
 	case model.RestoreTask:
 		return at.takeRestoreStep(ctx, job)
+	case model.BackupPointTask: // It does not wait for a backup that is running.
+		if result, err = b.markPoint(ctx, job); err == nil || ctx.Err() != nil {
+			return result, err
+		}
+		_, _ = fmt.Fprintf(job.Log, "== a dump takes the place of the restore point: %v\n", err)
+		job.Task = model.BackupTask
 	}
 	job.Stopped = job.Stopped && at.stopsWithEnvironment()
 	began := time.Now()
@@ -56,7 +62,7 @@ func (b *Backups) runTask(ctx context.Context, job tasks.BackupJob) (result *wir
 	if b.checkedAt.After(began) || job.Repository.Origin.Fleet == "" {
 		job.Repository.Damage = b.damage
 	}
-	if job.Task == model.BackupTask {
+	if job.Task == model.BackupTask || job.Task == model.BackupBaseTask {
 		if job.Repository.Origin, err = b.continueHistory(ctx, job.Repository, job.Revision); err != nil {
 			return nil, err
 		}
@@ -68,6 +74,9 @@ func (b *Backups) runTask(ctx context.Context, job tasks.BackupJob) (result *wir
 		switch job.Task {
 		case model.BackupInitTask:
 			return repository.Init(ctx)
+		case model.BackupBaseTask:
+			result, err = b.runBase(ctx, repository, job)
+			return err
 		case model.BackupCheckTask: // after a failed check, read all data, because a sample could miss the damage
 			return repository.Check(ctx, job.Repository.Damage != "")
 		}
@@ -75,7 +84,7 @@ func (b *Backups) runTask(ctx context.Context, job tasks.BackupJob) (result *wir
 			result, err = b.backUpDiscarded(ctx, repository, job)
 			return err
 		}
-		result, err = b.backUp(ctx, repository, job)
+		result, err = b.backUpWithBase(ctx, repository, job)
 		return err
 	})
 	sound := err == nil || errors.Is(err, restic.ErrNotFreed)

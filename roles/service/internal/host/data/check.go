@@ -9,38 +9,67 @@ import (
 	"fmt"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
-// choose returns the snapshot of a restore. For a move, it only shows that the repository can be read.
+// choose returns the snapshot or the moment of a restore. For a move, it only shows that the repository can be read.
 func (r Restores) choose(ctx context.Context, o wire.Rollout) (model.Snapshot, error) {
-	var chosen restic.Snapshot
-	err := r.ofRollout(ctx, o.ID, o.Candidate.Revision, func(ctx context.Context, repository restic.Repository, settings wire.Repository) error {
+	var c choice
+	rev := o.Candidate.Revision
+	err := r.ofRollout(ctx, o.ID, rev, func(ctx context.Context, repository restic.Repository, settings wire.Repository) error {
 		listing, err := repository.List(ctx)
 		if err != nil || o.Restore.Move {
 			return err
 		}
-		if chosen, err = chooseSnapshot(listing, o.Restore.Snapshot, settings); err != nil {
+		if named, isMoment := model.ParseMoment(o.Restore.Snapshot); isMoment {
+			c.moment, err = r.chooseMoment(ctx, listing, settings, rev, named)
 			return err
 		}
-		if err := checkFits(describe(chosen), o.Candidate.Revision, o.Restore.Snapshot != ""); err != nil {
+		s, err := chooseFitting(ctx, repository, listing, o, settings)
+		if err != nil {
 			return err
 		}
-		if chosen.Is(settings.Last.ID) { // restic 0.14 lists no sizes, so use the recorded size instead of running restic again
-			chosen.Bytes = cmp.Or(chosen.Bytes, settings.Last.Bytes)
-		}
-		if o.Restore.Snapshot == "" && !o.Candidate.Revision.Service.Backup.MayShrink() {
-			if err := checkNotShrunk(ctx, repository, &chosen, settings); err != nil {
-				return err
+		c.instead = describeWithMigrations(s)
+		if o.Restore.EndOfLog {
+			if c, err = r.chooseEnd(ctx, listing, settings, s); err != nil || c.moment != nil {
+				return c.explain(err)
 			}
 		}
-		return r.checkSpace(ctx, repository, chosen, o.Candidate.Revision.Service)
+		return r.checkSpace(ctx, repository, s, rev.Service)
 	})
-	described := describe(chosen)
-	described.Migrations = chosen.Migrations
-	return described, err
+	c.rollout = o.ID
+	r.choice.Store(&c)
+	return c.snapshot(), err
+}
+
+// chooseFitting returns the snapshot that a restore names, or the newest, unless that is in doubt.
+func chooseFitting(
+	ctx context.Context, repository restic.Repository, listing restic.Listing, o wire.Rollout, settings wire.Repository,
+) (restic.Snapshot, error) {
+	chosen, err := chooseSnapshot(listing, o.Restore.Snapshot, settings)
+	if err != nil {
+		return chosen, err
+	}
+	if err := checkFits(describe(chosen), o.Candidate.Revision, o.Restore.Snapshot != ""); err != nil {
+		return chosen, err
+	}
+	// restic 0.14 lists no sizes, so use the recorded size instead of running restic again
+	if chosen.Is(settings.Last.ID) {
+		chosen.Bytes = cmp.Or(chosen.Bytes, settings.Last.Bytes)
+	}
+	if o.Restore.Snapshot == "" && !o.Candidate.Revision.Service.Backup.MayShrink() {
+		err = checkNotShrunk(ctx, repository, &chosen, settings)
+	}
+	return chosen, err
+}
+
+func describeWithMigrations(s restic.Snapshot) model.Snapshot {
+	described := describe(s)
+	described.Migrations = s.Migrations
+	return described
 }
 
 // chooseSnapshot returns the snapshot with the given id, or the newest snapshot if id is "".
@@ -123,6 +152,10 @@ func (r Restores) checkSpace(
 	if least, err := repository.LeastSpace(ctx, s.ID, s.Bytes); err != nil || least+spareSpace <= free {
 		return err
 	}
-	return fmt.Errorf("the snapshot %s has %s, and the disk of %s has only %s free; free some space, or restore on another host",
-		s.ShortID(), units.Bytes(s.Bytes), r.Folder, units.Bytes(free))
+	return errNoRoom(s.ShortID(), s.Bytes, r.Folder, free)
+}
+
+func errNoRoom(id string, bytes int64, f folder.Folder, free int64) error {
+	return fmt.Errorf("the snapshot %s has %s, and the disk of %s has only %s free; "+
+		"free some space, or restore on another host", id, units.Bytes(bytes), f, units.Bytes(free))
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
 )
 
@@ -32,6 +33,10 @@ func (b *Backups) backUpDiscarded(
 ) (*wire.BackupResult, error) {
 	settings, began := job.Repository, time.Now()
 	rollout := filepath.Base(settings.Discarded.Rollout)
+	if end, found := b.discardedInLog(ctx, repository, job, rollout); found {
+		b.recordSaved(rollout, end.ID)
+		return &wire.BackupResult{Repository: settings.Repository, Taken: end, Took: time.Since(began)}, nil
+	}
 	contents, err := b.locationOf(job.Revision).discarded(ctx, job, rollout)
 	if err != nil {
 		return nil, err
@@ -47,12 +52,34 @@ func (b *Backups) backUpDiscarded(
 	if len(outcome.Snapshots) == 0 {
 		return nil, err
 	}
-	if err := (savedFolder{Rollout: rollout, Snapshot: taken.ID, At: time.Now()}).write(b.Folder); err != nil {
-		b.Logger.Warn("cannot record the backup of the discarded data, so its folder stays", "err", err)
-	}
+	b.recordSaved(rollout, taken.ID)
 	result := &wire.BackupResult{Repository: settings.Repository, Taken: describe(taken), Took: time.Since(began)}
 	result.Snapshots, result.Older = describeNewest(outcome.Snapshots)
 	return result, nil
+}
+
+// discardedInLog returns the end of the log that has all of the discarded data, if the bucket has such a log.
+func (b *Backups) discardedInLog(
+	ctx context.Context, repository restic.Repository, job tasks.BackupJob, rollout string,
+) (end model.Snapshot, found bool) {
+	target, found := b.log.replacedBy(rollout)
+	if !found {
+		return end, false
+	}
+	target.Time = job.Repository.Discarded.At
+	listing, err := repository.List(ctx)
+	if err == nil {
+		_, err = b.planMoment(ctx, listing, job.Repository, job.Repository.Origin, target)
+	}
+	end = describeTarget(target, job.Repository.Discarded.Version)
+	end.DiscardedBy = rollout
+	return end, err == nil
+}
+
+func (b *Backups) recordSaved(rollout, snapshot string) {
+	if err := (savedFolder{Rollout: rollout, Snapshot: snapshot, At: time.Now()}).write(b.Folder); err != nil {
+		b.Logger.Warn("cannot record the backup of the discarded data, so its folder stays", "err", err)
+	}
 }
 
 // write stores the record, unless the data is a database elsewhere, which has no folder.
@@ -77,17 +104,18 @@ func savedFolders(f folder.Folder) (all []savedFolder) {
 	return all
 }
 
-// deleteSaved deletes each folder whose backup is old enough, and is still among the listed snapshots.
+// deleteSaved deletes each folder whose backup is old enough, and is a moment or still among the listed snapshots.
 func (b *Backups) deleteSaved(ctx context.Context, job tasks.BackupJob, listed []restic.Snapshot) {
 	for _, s := range savedFolders(b.Folder) {
 		isItsBackup := func(snapshot restic.Snapshot) bool { return snapshot.Is(s.Snapshot) }
-		if time.Since(s.At) < wire.AsideStays || !slices.ContainsFunc(listed, isItsBackup) {
+		isSaved := model.IsMoment(s.Snapshot) || slices.ContainsFunc(listed, isItsBackup)
+		if time.Since(s.At) < wire.AsideStays || !isSaved {
 			continue
 		}
 		dir := b.Folder.SetAside(s.Rollout)
 		err := b.Machine.RemoveRestored(ctx, dir)
 		if err == nil {
-			_, _ = fmt.Fprintf(job.Log, "== %s is deleted; its files are in the snapshot %.8s\n", dir, s.Snapshot)
+			_, _ = fmt.Fprintf(job.Log, "== %s is deleted, seven days after its backup %s\n", dir, s.Snapshot)
 			err = os.Remove(b.Folder.SavedAside(s.Rollout))
 		}
 		if err != nil {

@@ -28,6 +28,26 @@ const (
 	watchSpaceEvery = 200 * time.Millisecond
 )
 
+// fetchInto downloads what Check has chosen, and describes it in p.
+func (r Restores) fetchInto(ctx context.Context, o wire.Rollout, chosen model.Snapshot, p *Replacement) (err error) {
+	if !model.IsMoment(chosen.ID) {
+		p.Snapshot, err = r.fetch(ctx, o, chosen)
+		p.filler = fillerOf(p.Snapshot)
+		return err
+	}
+	m := r.choiceOf(o.ID).moment
+	if m == nil { // The check has relied on the files of an earlier rollout, or an earlier keeper has made it.
+		if chosen, err = r.choose(ctx, o); err != nil {
+			return err
+		}
+		return r.fetchInto(ctx, o, chosen, p)
+	}
+	result, err := r.fetchMoment(ctx, o, m)
+	p.Snapshot, p.filler = result.snapshot, result.filler
+	p.warn(result.warning)
+	return err
+}
+
 // fetch downloads the snapshot that Check has returned, or that of a move, and returns it.
 func (r Restores) fetch(ctx context.Context, o wire.Rollout, chosen model.Snapshot) (model.Snapshot, error) {
 	rev, dir := o.Candidate.Revision, r.Folder.Restoring(o.ID)

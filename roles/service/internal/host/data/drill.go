@@ -1,4 +1,5 @@
 // This file implements the drill, which restores the newest snapshot into a scratch folder, starts the live revision there, and checks it.
+// It then does the same with the log of a PostgreSQL.
 //
 // It calls the steps of a real restore, in the [scratch] folder.
 
@@ -7,6 +8,7 @@ package data
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
@@ -61,20 +63,37 @@ func (b *Backups) drill(ctx context.Context, job tasks.BackupJob, at location) (
 		return result, err
 	}
 	job.Revision = plan.rev
-	s, release := b.openScratch(scratchJob{
-		name: job.Task, rev: job.Revision, log: job.Log, until: job.Until, spare: drillSpare, cancel: cancel,
+	began, proof := time.Now(), new(model.DrillProof)
+	inScratch := func(steps func(drill) error) error {
+		s, release := b.openScratch(scratchJob{
+			name: job.Task, rev: job.Revision, log: job.Log, until: job.Until, spare: drillSpare, cancel: cancel,
+		})
+		defer release()
+		d, killsBefore := drill{scratch: s, job: job, plan: plan, proof: proof}, b.Machine.Memory().Kills
+		err := d.prepare(ctx)
+		if err == nil {
+			err = steps(d)
+		}
+		if err != nil {
+			return d.judge(ctx, err, killsBefore)
+		}
+		return nil
+	}
+	var snapshot model.Snapshot
+	err = inScratch(func(d drill) (err error) {
+		snapshot, err = d.run(ctx)
+		return err
 	})
-	defer release()
-	d := drill{scratch: s, job: job, plan: plan, proof: new(model.DrillProof)}
-	began, killsBefore := time.Now(), b.Machine.Memory().Kills
-	snapshot, err := d.run(ctx)
+	if err == nil && b.log.keeps(job.Repository.Backup) {
+		err = inScratch(func(d drill) error { return d.replay(ctx, b.log) })
+	}
 	if err != nil {
-		return result, d.judge(ctx, err, killsBefore)
+		return result, err
 	}
 	if plan.unproved != "" {
 		return result, plan.unproved
 	}
-	result.Drill = &model.Drill{Snapshot: snapshot, Took: model.Duration(time.Since(began)), Proof: d.proof}
+	result.Drill = &model.Drill{Snapshot: snapshot, Took: model.Duration(time.Since(began)), Proof: proof}
 	return result, nil
 }
 
@@ -92,14 +111,62 @@ func (d drill) judge(ctx context.Context, err error, killsBefore int) error {
 	return err
 }
 
-func (d drill) run(ctx context.Context) (snapshot model.Snapshot, err error) {
+func (d drill) prepare(ctx context.Context) error {
 	if err := d.lack(0, wire.ScratchMemory); err != nil {
-		return snapshot, err
+		return err
 	}
 	d.Loop.Go(func() { d.watchRoom(ctx) })
 	if err := d.createScratch(); err != nil {
-		return snapshot, tasks.Skipped("its folder cannot be created: " + err.Error())
+		return tasks.Skipped("its folder cannot be created: " + err.Error())
 	}
+	return nil
+}
+
+// replay restores the log from its newest base up to the present.
+func (d drill) replay(ctx context.Context, log *follower) error {
+	stream, err := log.withBase()
+	if err != nil { // That has an alarm of its own if it lasts.
+		warn(d.job.Log, "the log was not replayed: %v", err)
+		return nil
+	}
+	marking, cancel := context.WithTimeout(ctx, catchUpLimit)
+	defer cancel()
+	target, err := stream.mark(marking, "")
+	if stream.ctx.Err() != nil {
+		return tasks.Skipped("the server has stopped before its log was replayed")
+	}
+	if err != nil {
+		return fmt.Errorf("the log does not reach the present: %w", err)
+	}
+	target.Time = time.Now()
+	var files laid
+	settings, rev := d.job.Repository, d.job.Revision
+	err = d.use(settings, rev, model.BackupDrillTask, d.job.Log, func(repository restic.Repository) error {
+		listing, err := repository.List(ctx)
+		if err != nil {
+			return err
+		}
+		m, err := d.planMoment(ctx, listing, settings, settings.Recorded, target)
+		if err != nil {
+			return fmt.Errorf("the log does not reach the present: %w", err)
+		}
+		if err := d.lack(needs(m.Snapshot, rev.Service, 0)); err != nil {
+			return err
+		}
+		files, err = d.lay(ctx, repository, m)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	d.plan.fillerOf = func(model.Snapshot) filler { return files.filler }
+	check := func(ctx context.Context) error { return d.loadAndCheck(ctx, files.snapshot) }
+	err = d.forReplay().whileServing(ctx, check)
+	d.proof.Replayed = err == nil
+	return err
+}
+
+func (d drill) run(ctx context.Context) (snapshot model.Snapshot, err error) {
 	// restic reads without a lock, so a backup or a check may delete a file meanwhile. Only a second failure counts.
 	if snapshot, err = d.download(ctx); err != nil && ctx.Err() == nil && !errors.As(err, new(tasks.Skipped)) {
 		d.note("the download is repeated: %v", err)

@@ -34,7 +34,7 @@ type filler interface {
 	fill(ctx context.Context, r Restores, rev model.Revision, last *output.Tail) (warnings string, err error)
 }
 
-// fillerOf chooses the filler of a snapshot.
+// fillerOf chooses the filler of a snapshot. That of a moment is known only after its download; see [laid].
 func fillerOf(s model.Snapshot) filler {
 	if s.Dump {
 		return fromDump{s}
@@ -111,11 +111,17 @@ func loadCommand(rev model.Revision, argv []string, limit time.Duration) process
 
 // ask runs a command of a revision with the given input, and returns its output. Neither reaches a log.
 func (r *repositories) ask(ctx context.Context, rev model.Revision, argv []string, input []byte, limit time.Duration) ([]byte, error) {
+	return r.askWith(ctx, rev, argv, bytes.NewReader(input), limit)
+}
+
+func (r *repositories) askWith(
+	ctx context.Context, rev model.Revision, argv []string, input io.Reader, limit time.Duration,
+) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	answer, complaint := tail.New(maxAnswer), tail.New(1000)
 	c := loadCommand(rev, argv, limit)
-	c.Copy, c.Attached = io.Discard, &process.Attachment{Input: bytes.NewReader(input), Output: answer, Errors: complaint}
+	c.Copy, c.Attached = io.Discard, &process.Attachment{Input: input, Output: answer, Errors: complaint}
 	if err := r.Runner.Run(ctx, rev, c, new(output.Tail)); err != nil {
 		return nil, fmt.Errorf("%w: %s", err, bytes.TrimSpace(complaint.Bytes()))
 	}

@@ -70,7 +70,8 @@ func withHome(t *testing.T, steps model.BackupSteps, test func(*testing.T, *fixt
 		log := output.NewLog(f.dir.Output(), output.Limits{DiskFree: func(string) (int64, error) { return 1 << 40, nil }})
 		t.Cleanup(func() { f.loop.Wait(); log.Close() })
 		f.Guard = New(Config{
-			Folder: f.dir, Loop: f.loop, Machine: f, Daemon: daemon{f}, Runner: f, Files: secrets.Files(t.TempDir()), Output: log,
+			Folder: f.dir, Loop: f.loop, Machine: f, Daemon: daemon{fixture: f}, Runner: f,
+			Files: secrets.Files(t.TempDir()), Output: log,
 			Logger: slog.New(slog.DiscardHandler), Save: func() error { return nil }, Slot: new(DrillSlot),
 		})
 		f.Load(Stored{}, false)
@@ -169,7 +170,11 @@ func (f *fixture) Repository(a restic.Access, dir folder.Folder, _ *process.Imag
 	return watched{restictest.Repository{Access: a, Source: string(dir)}, f}, nil
 }
 
-type daemon struct{ *fixture }
+// daemon answers only the requests that need no log.
+type daemon struct {
+	Daemon
+	*fixture
+}
 
 func (d daemon) Repository(context.Context, string, string) (wire.Repository, error) {
 	return d.settings, nil

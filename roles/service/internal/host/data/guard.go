@@ -62,6 +62,8 @@ type Machine interface {
 // Daemon fetches the backup repository's settings from a daemon. A host needs them to restore an environment's data, or to move it between hosts.
 type Daemon interface {
 	Repository(ctx context.Context, environment, rollout string) (wire.Repository, error)
+	Log(ctx context.Context, environment string) (wire.Repository, error)
+	Migrations(ctx context.Context, environment, rollout string, at time.Time) (wire.Migrations, error)
 }
 
 // Runner runs a service's dump commands, and reports whether any of its processes was killed. See process.Runner.
@@ -109,6 +111,7 @@ type Guard struct {
 // New returns a Guard, which lets no process use the volumes until Advance has been called.
 func New(cfg Config) *Guard {
 	r := &repositories{Config: cfg}
+	r.log = &follower{Config: cfg, open: r.openOwnLog}
 	return &Guard{
 		Backups: &Backups{repositories: r}, Restores: Restores{r}, handover: handover{repositories: r},
 		carrier: carrier{repositories: r},
@@ -128,6 +131,7 @@ type Stored struct {
 func (g *Guard) Load(s Stored, running bool) {
 	g.mark.load()
 	g.Backups.sweepScratch()
+	g.Backups.log.load()
 	h := &g.host
 	h.Stop, h.Generation, g.used = s.Stop, s.Generation, running
 	var err error
@@ -152,12 +156,14 @@ func (g *Guard) Permit() home.Permit { return g.permit }
 func (g *Guard) Follow(o *wire.Order, cluster string) (barred bool) {
 	g.tracks = o.TrackVolumes
 	g.handover.follow(o.Handover)
+	g.Backups.log.follow(o.Log)
 	return g.host.Follow(o, cluster)
 }
 
 // LeaveFleet is called when the host changes fleets. It cancels any handover of the data to another host that the previous fleet ordered.
 func (g *Guard) LeaveFleet() {
 	g.host.Stop = home.Stop{}
+	g.Backups.log.follow("")
 	g.handover.follow(nil)
 }
 
@@ -179,6 +185,9 @@ func (g *Guard) Advance(f Facts) (home.Permit, Effects) {
 	if g.carrier.advance(activity.Restore, g.host.Permit(activity).Swap) {
 		activity.Idle = false
 	}
+	if g.host.Permit(activity).Swap == home.SwapBegin {
+		g.Backups.log.noteSwap(activity.Restore)
+	}
 	effects := g.folders.advance(&g.host, &g.file, activity)
 	if effects.FailRestore != "" {
 		activity.Restore = ""
@@ -186,6 +195,7 @@ func (g *Guard) Advance(f Facts) (home.Permit, Effects) {
 	g.host.Paused = g.Backups.advance(f)
 	g.permit = g.host.Permit(activity)
 	g.handover.advance(f, g.permit.Refusal)
+	g.Backups.log.advance(f, g.permit.Runs == home.Service)
 	return g.permit, effects
 }
 
@@ -250,6 +260,7 @@ func (g *Guard) Save() error {
 
 // Close records the final state of the volumes. All of the service's processes must have exited.
 func (g *Guard) Close(base *wire.Instance) {
+	g.Backups.log.close()
 	g.surveyVolumes(Facts{Base: base, Activity: home.Activity{Idle: true}})
 	if err := g.file.save(g.host.Record); err != nil {
 		g.cfg.Logger.Warn("cannot record the state of the volumes", "err", err)
@@ -293,4 +304,5 @@ func (g *Guard) Report(r *wire.Report, cluster string, base *wire.Instance) {
 		r.FilledVolumes = new(strings.Join(slices.DeleteFunc(volumes.Names(g.cfg.Folder), empty), " "))
 	}
 	g.Backups.report(r, base)
+	r.StoredLog = g.Backups.log.report()
 }

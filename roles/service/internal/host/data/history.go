@@ -84,6 +84,9 @@ func (r *repositories) recordRestore(ctx context.Context, repository restic.Repo
 	if settings.Of != r.Folder.Environment() || !settings.Origin.Begins(settings.Recorded) {
 		return nil
 	}
+	if m := r.choiceOf(rollout).moment; m != nil {
+		return r.history.update(r.Folder, func(h *history) { h.Restored, h.Rollout = m.origin, rollout })
+	}
 	listing, err := repository.List(ctx)
 	if err != nil {
 		return err

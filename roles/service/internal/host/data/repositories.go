@@ -1,4 +1,4 @@
-// This file opens the restic repository for backups. The repository's credentials are passed only to restic.
+// This file opens the restic repository for backups. Its credentials reach no process of the service.
 
 package data
 
@@ -31,6 +31,9 @@ type repositories struct {
 	last atomic.Pointer[Replacement]
 	// nextCarry is what the switch of that restore must wait for, or nil.
 	nextCarry atomic.Pointer[carry]
+	// choice is what the last restore has chosen, or nil.
+	choice atomic.Pointer[choice]
+	log    *follower // nil in a scratch folder
 }
 
 // lock takes the lock that every writer to a backup repository must hold. restic.Client relies on this
@@ -42,13 +45,9 @@ func (r *repositories) lock(ctx context.Context) (unlock func(), err error) {
 // use opens a restic repository and calls f with it. The output of restic goes to the given writer and to the
 // environment's log, with secrets masked. The parameter "name" labels those lines in the environment's log.
 func (r *repositories) use(settings wire.Repository, rev model.Revision, name string, log io.Writer, f func(restic.Repository) error) error {
-	variables := map[string]string{}
-	for _, secret := range settings.Secrets {
-		value, err := r.Files.ReadOr(settings.Of, secret, settings.Values[secret])
-		if err != nil {
-			return err
-		}
-		variables[model.ResticVariable(secret)] = value
+	variables, err := r.variables(settings)
+	if err != nil {
+		return err
 	}
 	lines := r.Output.Writer(output.Source(rev.Version, name), new(output.Tail))
 	masker := masking.NewMasker(io.MultiWriter(lines, log), variables)
@@ -65,6 +64,19 @@ func (r *repositories) use(settings wire.Repository, rev model.Revision, name st
 		return maskedError{masker.Hide(err.Error()), err}
 	}
 	return nil
+}
+
+// variables returns a repository's secrets under restic's names.
+func (r *repositories) variables(settings wire.Repository) (map[string]string, error) {
+	variables := map[string]string{}
+	for _, secret := range settings.Secrets {
+		value, err := r.Files.ReadOr(settings.Of, secret, settings.Values[secret])
+		if err != nil {
+			return nil, err
+		}
+		variables[model.ResticVariable(secret)] = value
+	}
+	return variables, nil
 }
 
 type maskedError struct {

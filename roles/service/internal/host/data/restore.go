@@ -1,7 +1,7 @@
 // This file is the sequence of a restore, and of the arriving end of a move.
 //
-//	check      choose the snapshot, and refuse what cannot succeed (check.go)
-//	fill       download it beside the live data, and let a [filler] make data of it (fill.go)
+//	check      choose the snapshot or the moment, and refuse what cannot succeed (check.go, moment.go)
+//	fill       download it beside the live data, and let a [filler] make data of it (fill.go, replay.go)
 //	verify     check that data in a second server, and give it what belongs to the present one (ahead.go)
 //	switch     put it in the place of the live data, by a [folderSwitch] or a [renameSwitch] (switch.go);
 //	           SQLite first gets the live data's last numbers (carry.go)
@@ -43,15 +43,35 @@ func (r Restores) Fill(
 	ctx context.Context, o wire.Rollout, chosen model.Snapshot, running *model.Revision, last *output.Tail,
 ) (*Replacement, error) {
 	defer r.Slot.Preempt(ctx, "a restore")()
+	defer r.log.expectSwap(ctx, o.ID)
 	if earlier := r.earlier(o); earlier != nil {
 		return r.takeOver(ctx, o, *earlier)
 	}
-	snapshot, err := r.fetch(ctx, o, chosen)
+	for {
+		p, err := r.fillChosen(ctx, o, chosen, running, last)
+		if err == nil {
+			return p, nil
+		}
+		next, ok := r.fallBack(ctx, o, err)
+		if !ok {
+			return nil, next.explain(err)
+		}
+		chosen = next.snapshot()
+	}
+}
+
+func (r Restores) fillChosen(
+	ctx context.Context, o wire.Rollout, chosen model.Snapshot, running *model.Revision, last *output.Tail,
+) (*Replacement, error) {
+	p := &Replacement{rollout: o.ID}
+	p.warn(r.choiceOf(o.ID).warning)
+	err := r.fetchInto(ctx, o, chosen, p)
 	if err != nil {
 		return nil, err
 	}
-	p := &Replacement{Snapshot: snapshot, rollout: o.ID, filler: fillerOf(snapshot)}
-	p.databases = r.learnDatabases(ctx, o)
+	if !model.IsMoment(p.Snapshot.ID) {
+		p.databases = r.learnDatabases(ctx, o)
+	}
 	if err := r.planCarry(ctx, o, p); err != nil {
 		return nil, err
 	}
@@ -61,7 +81,7 @@ func (r Restores) Fill(
 		}
 	}
 	if !p.filled {
-		if p.server, err = r.readServer(ctx, o, snapshot, running); err != nil {
+		if p.server, err = r.readServer(ctx, o, p.Snapshot, running); err != nil {
 			return nil, err
 		}
 	}

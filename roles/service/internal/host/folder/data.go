@@ -38,6 +38,12 @@ func (f Folder) SavedAside(rollout ...string) string {
 // Restic returns the folder for restic's cache and temporary files.
 func (f Folder) Restic(name ...string) string { return f.path("restic", filepath.Join(name...)) }
 
+// Log returns the file that names the history of a PostgreSQL's log, and has its key.
+func (f Folder) Log() string { return f.Restic("log.json") }
+
+// BaseName is the folder, relative to a Folder, in which a base of that log has its key.
+const BaseName = "restic/log"
+
 // Databases returns the file that lists the SQLite databases that have been sound, as a sqlite.List.
 func (f Folder) Databases() string { return f.Restic("databases") }
 

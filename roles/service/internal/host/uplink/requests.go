@@ -60,6 +60,16 @@ func (l *Link) Repository(ctx context.Context, environment, rollout string) (wir
 	return request[wire.Repository](ctx, l, wire.FetchRepository(environment, rollout), maxSecrets)
 }
 
+// Log returns the repository in which the host is to store an environment's log, with its secrets.
+func (l *Link) Log(ctx context.Context, environment string) (wire.Repository, error) {
+	return request[wire.Repository](ctx, l, wire.FetchLog(environment), maxSecrets)
+}
+
+// Migrations returns what the fleet knows about the migrations of the moment that a rollout restores.
+func (l *Link) Migrations(ctx context.Context, environment, rollout string, at time.Time) (wire.Migrations, error) {
+	return request[wire.Migrations](ctx, l, wire.FetchMigrations(environment, rollout, at), maxRules)
+}
+
 // request sends a request to the daemon and decodes the answer. If the link is down, it waits until ctx is done.
 func request[T any](ctx context.Context, l *Link, f wire.Fetch, limit int64) (T, error) {
 	var answer, none T

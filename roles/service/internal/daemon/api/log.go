@@ -1,0 +1,92 @@
+// This file refuses moments that no log can restore, and exports the metrics of the log.
+
+package api
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
+	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// checkMoment returns an error if an id names a moment that the source cannot have. The host checks the log itself.
+func (a API) checkMoment(ctx context.Context, source place, id string) error {
+	m, isMoment := model.ParseMoment(id)
+	if !isMoment {
+		return nil
+	}
+	if m.Time.After(source.Now.Add(pglog.MaxLoss)) {
+		return model.ErrInvalid.Because("the moment %s has not come yet", id).Hinted("check its date and its time zone")
+	}
+	hasNeverRun := source.Served == nil && !source.IsExternal() && source.Settings.Backup.TakesLog()
+	if source.MayKeepLog() || hasNeverRun {
+		return record.RequireFeature(a.View(), []wire.Capability{wire.KeepsLog})
+	}
+	var snapshots []model.Snapshot
+	err := a.Store.Batch(ctx, func(b *pgx.Batch) { query.Row(b, &snapshots, snapshotsSQL, source.Name) })
+	if err != nil {
+		return err
+	}
+	cause := "only backup: postgres with an s3: repository stores one"
+	if source.IsExternal() {
+		cause = "that of a database elsewhere belongs to its server"
+	}
+	return model.ErrState.Because("%s has no log that could restore a moment, because %s", source.Name, cause).
+		Hinted("%s", adviseNearest(snapshots, m))
+}
+
+// adviseNearest names the snapshots on both sides of a moment. The list is ordered from new to old.
+func adviseNearest(snapshots []model.Snapshot, m model.Moment) string {
+	snapshots = slices.DeleteFunc(snapshots, func(s model.Snapshot) bool { return s.DiscardedBy != "" })
+	before := slices.IndexFunc(snapshots, func(s model.Snapshot) bool { return !s.Time.After(m.Time) })
+	if before < 0 {
+		before = len(snapshots)
+	}
+	var nearest []string
+	if before < len(snapshots) {
+		nearest = append(nearest, "the last before it is "+snapshots[before].Summary())
+	}
+	if before > 0 {
+		nearest = append(nearest, "the first after it is "+snapshots[before-1].Summary())
+	}
+	return strings.Join(append([]string{"name a snapshot in place of the moment"}, nearest...), "; ")
+}
+
+// wantsEndOfLog reports whether a restore that names no snapshot takes the end of the log. It does so if the data is
+// not on the target, because on a host that has it, that would only bring back the present state.
+func (a API) wantsEndOfLog(p place, t record.Restore, revision model.Revision) bool {
+	isOfLostData := t.Action == model.Restore && t.Snapshot == "" && t.Of == p.Name && !p.backsUpOn(t.To)
+	return isOfLostData && revision.Service.HasLog() && t.Backup.TakesLog() && wire.Can(p.Host(t.To), wire.KeepsLog)
+}
+
+var (
+	logSafeMetric = prometheus.NewDesc("forgeyard_service_log_safe_timestamp_seconds",
+		"Up to when the bucket has every commit of a PostgreSQL, or 0; only on the coordinator.",
+		[]string{"environment"}, nil)
+	logOldestMetric = prometheus.NewDesc("forgeyard_service_log_oldest_timestamp_seconds",
+		"The first moment of a PostgreSQL that can be restored; only on the coordinator.",
+		[]string{"environment"}, nil)
+)
+
+func collectLogs(s record.Snapshot, out chan<- prometheus.Metric) {
+	for _, e := range s.Environments {
+		if !e.KeepsLog() {
+			continue
+		}
+		status := s.LogStatus(e)
+		safe := float64(max(0, status.SafeUntil.Unix()))
+		out <- prometheus.MustNewConstMetric(logSafeMetric, prometheus.GaugeValue, safe, e.Name)
+		if len(status.Spans) > 0 {
+			oldest := float64(status.Spans[0].From.Unix())
+			out <- prometheus.MustNewConstMetric(logOldestMetric, prometheus.GaugeValue, oldest, e.Name)
+		}
+	}
+}

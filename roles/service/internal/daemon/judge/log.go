@@ -1,0 +1,33 @@
+// This file raises the alarms of a PostgreSQL's log.
+
+package judge
+
+import (
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// logPatience is how long the log may be behind before that is a problem. Its notification follows a minute later.
+const logPatience = 4 * time.Minute
+
+// judgeLog reports a log that stays behind, and a base that has failed. An absent home has an alarm of its own.
+func (p Place) judgeLog(j *Judgement) {
+	report := p.LogReport()
+	if !p.Serves() || p.NewestBackup() == nil || !p.Host(p.Home.Host).Present {
+		return
+	}
+	problem := Problem{Code: CodeNoBackup, Topic: TopicBackup}
+	switch {
+	case !report.BehindSince.IsZero() && p.Now.Sub(report.BehindSince) >= logPatience:
+		stamp := func(t time.Time) string { return t.UTC().Format(time.DateTime + " UTC") }
+		problem.About, problem.Detail = "log", "the continuous backup is "+p.LogStatus(p.Environment).Summary(stamp)
+		problem.Fix = "fix the cause; the log then catches up by itself"
+	case report.Current && report.BaseProblem != "":
+		problem.About, problem.Detail = "base", "the log has no new base, so its replay grows: "+report.BaseProblem
+		problem.Fix = "fix the cause, and try again: forgeyard env tasks " + p.Name + " --run " + model.BackupBaseTask
+	default:
+		return
+	}
+	j.add(problem)
+}

@@ -1,0 +1,71 @@
+// This file tests what the fleet says about the log of a PostgreSQL.
+
+package judge
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+func loggedPlace(now time.Time, report wire.LogReport) Place {
+	const repository = "s3:https://s3.example.org/backups/db"
+	e := &record.Environment{Name: "db/production"}
+	e.Settings.Backup, e.Home.Host = &model.Backup{Repository: repository}, "a"
+	e.Live = &record.Rollout{Instance: "i"}
+	e.Live.Revision.Service = model.Service{Image: "postgres", Backup: model.BackupSteps{Kind: model.BackupPostgres}}
+	e.Served = e.Live
+	e.Orders = map[string]record.Order{"a": {Wanted: record.Wanted{Log: repository}}}
+	e.Reports = map[string]wire.Report{"a": {StoredLog: &report}}
+	e.LastBackup = record.LastBackup{Repository: repository, Taken: model.Snapshot{ID: "dump"}}
+	e.LastBackup.Log.Spans = []wire.LogSpan{
+		{History: "old", Span: model.Span{From: now.Add(-9 * time.Hour), To: now.Add(-8 * time.Hour)}},
+		{History: "new", Span: model.Span{From: now.Add(-7 * time.Hour), To: now.Add(-6 * time.Hour)}},
+	}
+	home := model.Host{Name: "a", Present: true, LastSeen: &now, Capabilities: []string{string(wire.KeepsLog)}}
+	return Place{e, record.Snapshot{Now: now, Hosts: []model.Host{home}}}
+}
+
+func TestLogIsSafeOnlyAsFarAsItsHomeHasSaid(t *testing.T) {
+	now := time.Date(2027, 1, 5, 14, 0, 0, 0, time.UTC)
+	p := loggedPlace(now, wire.LogReport{History: "new", Current: true})
+	status := p.LogStatus(p.Environment)
+	require.True(t, status.Current && p.TakesPoints())
+	require.Equal(t, now.Add(-5*time.Second), status.SafeUntil)
+	require.Equal(t, []time.Time{now.Add(-8 * time.Hour), status.SafeUntil},
+		[]time.Time{status.Spans[0].To, status.Spans[1].To})
+
+	p.LastBackup.Drills.Failure = "a piece is missing"
+	require.False(t, p.TakesPoints(), "a migration then gets a dump")
+
+	p.Now, p.Hosts[0].Present = now.Add(time.Hour), false
+	status = p.LogStatus(p.Environment)
+	require.False(t, status.Current)
+	require.Equal(t, now.Add(-5*time.Second), status.SafeUntil, "an absent home stores nothing")
+
+	p.Orders["a"] = record.Order{Wanted: p.Orders["a"].Wanted, Stamp: wire.Stamp{Generation: 2}}
+	require.Equal(t, now.Add(-6*time.Hour), p.LogStatus(p.Environment).SafeUntil, "the report precedes a recovery")
+}
+
+func TestLogRaisesAnAlarmOnceItStaysBehind(t *testing.T) {
+	now := time.Now()
+	problems := func(report wire.LogReport) []Problem {
+		var j Judgement
+		loggedPlace(now, report).judgeLog(&j)
+		return j.Problems
+	}
+	away := wire.LogReport{History: "new", BehindSince: now.Add(-3 * time.Minute), Problem: "the bucket is away"}
+	require.Empty(t, problems(away))
+	away.BehindSince = now.Add(-logPatience)
+	require.Len(t, problems(away), 1)
+	require.Equal(t, TopicBackup, problems(away)[0].Topic)
+	require.Contains(t, problems(away)[0].Detail, away.Problem)
+
+	require.Empty(t, problems(wire.LogReport{History: "new", Current: true}))
+	require.Len(t, problems(wire.LogReport{History: "new", Current: true, BaseProblem: "restic has failed"}), 1)
+}

@@ -1,0 +1,54 @@
+// This file orders the log of a PostgreSQL, requests its bases, and records what its tasks have found.
+
+package plan
+
+import (
+	"github.com/oklog/ulid/v2"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// logOn returns the repository in which a host is to store the log, or "".
+func (p *Planner) logOn(h model.Host) string {
+	isAble := wire.Can(h, wire.KeepsLog) && p.term.Feature >= wire.KeepsLog.Feature()
+	if !isAble || !p.MayKeepLog() || p.Home.Host != h.Name {
+		return ""
+	}
+	return p.Settings.Backup.Repository
+}
+
+// requestBase answers each of the home's requests for a base once. It waits for the first backup, which shows that the
+// repository exists.
+func (p *commandPlanner) requestBase() {
+	due := p.LogReport().BaseDue
+	if due.IsZero() || p.NewestBackup() == nil || due.Equal(p.LastBackup.Log.Answered) || p.usesRepository() {
+		return
+	}
+	p.LastBackup.Log.Answered, p.commands.Backup = due, &p.LastBackup
+	if p.LastBackup.Generation != p.term.Generation { // Only a snapshot shows that a recovered fleet has a history.
+		p.addBackup(record.CommandRequest{Extra: true})
+		return
+	}
+	base := model.Command{
+		ID: ulid.Make().String(), Task: model.BackupBaseTask, DueAt: new(p.now()), State: model.CommandWaiting,
+	}
+	p.commands.Added = append(p.commands.Added, record.Command{Command: base})
+}
+
+// recordLog stores the part of a task's result that concerns the log.
+func (p *commandPlanner) recordLog(result wire.BackupResult, c record.Command) {
+	if result.Log != nil {
+		p.LastBackup = p.LastBackup.In(result.Repository)
+		p.LastBackup.Log, p.commands.Backup = p.LastBackup.Log.After(*result.Log, c.RequestedAt), &p.LastBackup
+	}
+}
+
+// taskFor returns the task that takes one of a rollout's backups.
+func taskFor(r *record.Rollout, b model.MigrationBackup, source *record.Environment) string {
+	if b.Task == model.BackupTask && r.Restore == nil && source.TakesPoints() {
+		return model.BackupPointTask
+	}
+	return b.Task
+}

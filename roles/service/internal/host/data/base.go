@@ -1,0 +1,285 @@
+// This file takes the bases and the restore points of a PostgreSQL's log, and deletes those that have expired.
+
+package data
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/atomicfile"
+	"github.com/forgeyard/forgeyard/transport/units"
+)
+
+const (
+	// pointLimit is how long a restore point waits for the bucket before a dump is taken instead.
+	pointLimit = 10 * time.Second
+	// catchUpLimit is how long a base or a drill waits for the bucket.
+	catchUpLimit = 10 * time.Minute
+	// baseFile is the file of a base that has its baseFacts.
+	baseFile = "base.json"
+)
+
+// baseFacts is what a replay must know about a base. It is a stored format.
+type baseFacts struct {
+	pglog.History
+	Directory    string `json:"directory"` // the server's data directory, inside its container
+	Architecture string `json:"architecture"`
+	// The following start the server again. Image is "" if it was among the files of the release.
+	Image   string            `json:"image,omitempty"`
+	Digest  string            `json:"digest,omitempty"`
+	Run     []string          `json:"run,omitempty"`
+	Args    []string          `json:"args,omitempty"`
+	Volumes map[string]string `json:"volumes"`
+}
+
+// openLog returns the bucket that has an environment's logs.
+func (r *repositories) openLog(settings wire.Repository) (pglog.Store, error) {
+	variables, err := r.variables(settings)
+	if err != nil {
+		return nil, err
+	}
+	return pglog.OpenBucket(settings.Repository, variables, settings.Of)
+}
+
+// openOwnLog asks a daemon for the secrets of the host's own log.
+func (r *repositories) openOwnLog(ctx context.Context) (pglog.Store, error) {
+	settings, err := r.Daemon.Log(ctx, r.Folder.Environment())
+	if err != nil {
+		return nil, fmt.Errorf("the secrets of the backup cannot be fetched: %w", err)
+	}
+	return r.openLog(settings)
+}
+
+func warn(log io.Writer, format string, args ...any) {
+	_, _ = fmt.Fprintf(log, model.LogWarning+format+"\n", args...)
+}
+
+// backUpWithBase takes a backup, and a base if one is due. A base that fails has an alarm of its own.
+func (b *Backups) backUpWithBase(
+	ctx context.Context, repository restic.Repository, job tasks.BackupJob,
+) (result *wire.BackupResult, err error) {
+	if job.Stopped || !b.log.keeps(job.Repository.Backup) {
+		return b.backUp(ctx, repository, job)
+	}
+	var found wire.LogResult
+	takeBase := func() {
+		if !b.log.needsBase(baseEvery) {
+			return
+		}
+		var err error
+		if found.Spans, err = b.takeBase(ctx, repository, job); err != nil {
+			warn(job.Log, "%v", err)
+		}
+	}
+	// The base comes first, because no write is safe without one. But after a recovery, only a snapshot shows to the
+	// next recovery that this fleet has a history.
+	if !job.Repository.Restored {
+		takeBase()
+	}
+	if result, err = b.backUp(ctx, repository, job); result != nil && job.Repository.Restored {
+		takeBase()
+	}
+	if result == nil {
+		result = &wire.BackupResult{Repository: job.Repository.Repository}
+	}
+	return b.withLogResult(ctx, result, found), err
+}
+
+// runBase runs model.BackupBaseTask.
+func (b *Backups) runBase(
+	ctx context.Context, repository restic.Repository, job tasks.BackupJob,
+) (*wire.BackupResult, error) {
+	if !b.log.keeps(job.Repository.Backup) {
+		return nil, errors.New("a base needs a running server whose log is stored")
+	}
+	spans, err := b.takeBase(ctx, repository, job)
+	result := &wire.BackupResult{Repository: job.Repository.Repository}
+	return b.withLogResult(ctx, result, wire.LogResult{Spans: spans}), err
+}
+
+// withLogResult adds what a task has found to its result, unless the log has no base.
+func (b *Backups) withLogResult(ctx context.Context, r *wire.BackupResult, found wire.LogResult) *wire.BackupResult {
+	if job, err := b.log.withBase(); err == nil {
+		found.Unlogged, _ = job.receiver.Server.Unlogged(ctx) // A restore point and a replay ask again.
+		found.Unlogged, r.Log = found.Unlogged[:min(len(found.Unlogged), wire.MaxUnlogged)], &found
+	}
+	return r
+}
+
+// takeBase returns the periods that can be restored afterwards.
+func (b *Backups) takeBase(
+	ctx context.Context, repository restic.Repository, job tasks.BackupJob,
+) (spans []wire.LogSpan, err error) {
+	var history string
+	var base lastBase
+	var snapshot restic.Snapshot
+	store, err := b.openLog(job.Repository)
+	var listing restic.Listing
+	if err == nil { // This also keeps a log from beginning beside a repository that does not exist.
+		listing, err = repository.List(ctx)
+	}
+	var stream *logJob
+	if err == nil {
+		stream, err = b.log.continueOrBegin(ctx)
+	}
+	if err == nil {
+		history = stream.history
+		snapshot, base, err = b.copyServer(ctx, repository, job, store, stream)
+	}
+	if err := b.log.concludeBase(history, base, err); err != nil {
+		return nil, fmt.Errorf("the base of the log has failed: %w", err)
+	}
+	_, _ = fmt.Fprintf(job.Log, "== the log has a new base, %s\n", units.Bytes(base.Bytes))
+	listing.Bases = append(listing.Bases, snapshot)
+	if err := expireLog(ctx, repository, store, &listing, job.Repository); err != nil {
+		warn(job.Log, "the log of more than seven days ago was not deleted: %v", err)
+	}
+	found, err := pglog.Survey(ctx, store, basesOf(listing.BasesOf(snapshot.Origin)))
+	for _, s := range found[max(0, len(found)-wire.MaxSpans):] {
+		spans = append(spans, wire.LogSpan{Span: model.Span{From: s.From, To: s.To}, History: s.History})
+	}
+	return spans, err
+}
+
+// copyServer lets restic read the running server's volumes, so a base needs no room on the disk.
+func (b *Backups) copyServer(
+	ctx context.Context, repository restic.Repository, job tasks.BackupJob, store pglog.Store, stream *logJob,
+) (snapshot restic.Snapshot, base lastBase, err error) {
+	rev, history := job.Revision, stream.receiver.History
+	base.End, err = stream.receiver.Server.TakeBase(ctx, store, history, func(files pglog.Files) error {
+		if err := b.writeFacts(rev, history, files); err != nil {
+			return err
+		}
+		isDumps := func(name string) bool { return name == model.DumpsVolume }
+		base.Bytes = files.Bytes
+		snapshot, err = repository.Backup(ctx, restic.Contents{
+			Paths:   append(volumePaths(slices.DeleteFunc(rev.Service.VolumeNames(), isDumps)), folder.BaseName),
+			Exclude: pglog.Exclusions(), Reread: true, Version: rev.Version, Migrations: job.Repository.Migrations,
+			Base: restic.Base{History: history.ID, Start: uint64(files.Start), Bytes: files.Bytes},
+		})
+		return err
+	})
+	if err != nil {
+		return snapshot, base, err
+	}
+	base.At = time.Now().UTC()
+	ctx, cancel := context.WithTimeout(ctx, catchUpLimit)
+	defer cancel()
+	return snapshot, base, stream.await(ctx, base.End)
+}
+
+// writeFacts writes a file that restic can read. Only the keeper may enter the folder above it.
+func (b *Backups) writeFacts(rev model.Revision, history pglog.History, files pglog.Files) error {
+	s := rev.Service
+	facts := baseFacts{
+		History: history, Directory: files.Directory, Architecture: runtime.GOARCH,
+		Run: s.Run, Args: s.Args, Volumes: s.Volumes,
+	}
+	if rev.Pull {
+		facts.Image, facts.Digest = s.Image, rev.ImageDigest
+	}
+	text, _ := json.Marshal(facts) // Marshal cannot fail for strings and numbers.
+	dir := filepath.Join(string(b.Folder), folder.BaseName)
+	if err := errors.Join(os.MkdirAll(dir, 0o755), os.Chmod(dir, 0o755)); err != nil {
+		return err
+	}
+	return atomicfile.Write(path.Join(dir, baseFile), text, 0o644)
+}
+
+func baseOf(s restic.Snapshot) pglog.Base {
+	return pglog.Base{ID: s.ID, History: s.Base.History, Start: pglog.Position(s.Base.Start)}
+}
+
+func basesOf(snapshots []restic.Snapshot) (bases []pglog.Base) {
+	for _, s := range snapshots {
+		bases = append(bases, baseOf(s))
+	}
+	return bases
+}
+
+// expireLog deletes old bases with their log, unless the caller may not delete or the backups are in doubt.
+func expireLog(
+	ctx context.Context, repository restic.Repository, store pglog.Store, listing *restic.Listing,
+	settings wire.Repository,
+) error {
+	if settings.Extra || settings.Problem(settings.Of) != "" || listing.Unreadable != "" {
+		return nil
+	}
+	origin := settings.Origin
+	isForked := len(listing.ForkOf(origin).Heads) > 0
+	expiry := pglog.Expiry{Store: store, Cutoff: time.Now().Add(-pglog.Retention), Bases: map[pglog.Base]pglog.Owner{}}
+	for _, s := range listing.Bases {
+		owner := pglog.Stranger
+		if s.Origin.SharesHistory(origin) {
+			owner = pglog.Self
+		} else if origin.Owns(s) && !isForked {
+			owner = pglog.Ancestor
+		}
+		expiry.Bases[baseOf(s)] = owner
+	}
+	expiry.Forget = func(bases []pglog.Base) error {
+		var expired, kept []restic.Snapshot
+		for _, s := range listing.Bases {
+			if slices.Contains(bases, baseOf(s)) {
+				expired = append(expired, s)
+			} else {
+				kept = append(kept, s)
+			}
+		}
+		err := repository.Forget(ctx, expired)
+		if err == nil {
+			listing.Bases = kept
+		}
+		return err
+	}
+	return expiry.Run(ctx)
+}
+
+// mark returns a position that the bucket has, after every commit so far.
+func (j *logJob) mark(ctx context.Context, note string) (pglog.Target, error) {
+	position, err := j.receiver.Server.Mark(ctx, note)
+	if err == nil {
+		err = j.await(ctx, position)
+	}
+	return pglog.Target{History: j.history, Position: position}, err
+}
+
+// markPoint runs model.BackupPointTask. It fails if only a dump can restore the present data.
+func (b *Backups) markPoint(ctx context.Context, job tasks.BackupJob) (*wire.BackupResult, error) {
+	ctx, cancel := context.WithTimeout(ctx, pointLimit)
+	defer cancel()
+	stream, err := b.log.withBase()
+	if err != nil {
+		return nil, err
+	}
+	tables, err := stream.receiver.Server.Unlogged(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if len(tables) > 0 {
+		return nil, fmt.Errorf("the log lacks the rows of the unlogged table %s", tables[0])
+	}
+	target, err := stream.mark(ctx, job.Repository.Note)
+	if err != nil {
+		return nil, err
+	}
+	target.Time = job.Repository.Now
+	point := describeTarget(target, job.Revision.Version)
+	_, _ = fmt.Fprintf(job.Log, "== the restore point is %s\n", point.ID)
+	return &wire.BackupResult{Repository: job.Repository.Repository, Log: &wire.LogResult{Point: point}}, nil
+}

@@ -1,0 +1,219 @@
+// This file chooses the base and the log that restore a moment.
+
+package data
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// idleLog is by how much the end of an idle server's log may precede a snapshot that has nothing more.
+const idleLog = 2 * time.Minute
+
+// moment is a plan to restore one.
+type moment struct {
+	model.Snapshot
+	plan pglog.Plan
+	base restic.Snapshot
+	// origin is the newest snapshot from which the restored data descends.
+	origin restic.Origin
+}
+
+// choice is what the check of a restore has chosen.
+type choice struct {
+	rollout string
+	moment  *moment // may be nil
+	// instead is the snapshot that is restored without a moment. It is zero if the user has named the moment.
+	instead model.Snapshot
+	warning string
+}
+
+func describeTarget(t pglog.Target, version string) model.Snapshot {
+	at := t.Time.UTC().Truncate(time.Microsecond)
+	id := model.Moment{Time: at, History: t.History, Position: uint64(t.Position)}.ID()
+	return model.Snapshot{ID: id, Time: at, Version: version}
+}
+
+func targetOf(m model.Moment) pglog.Target {
+	return pglog.Target{Time: m.Time, History: m.History, Position: pglog.Position(m.Position)}
+}
+
+// planMoment plans a target from the bases of an origin. A position may also be in the history of another.
+func (r *repositories) planMoment(
+	ctx context.Context, listing restic.Listing, settings wire.Repository, origin restic.Origin, target pglog.Target,
+) (*moment, error) {
+	store, err := r.openLog(settings)
+	if err != nil {
+		return nil, err
+	}
+	bases := listing.BasesOf(origin)
+	isOfTarget := func(s restic.Snapshot) bool { return s.Base.History == target.History }
+	if i := slices.IndexFunc(listing.Bases, isOfTarget); i >= 0 {
+		bases = listing.BasesOf(listing.Head(listing.Bases[i].Origin))
+	}
+	plan, err := pglog.Choose(ctx, store, basesOf(bases), target)
+	if err != nil {
+		return nil, err
+	}
+	base := bases[slices.IndexFunc(bases, func(s restic.Snapshot) bool { return s.ID == plan.Base.ID })]
+	m := &moment{Snapshot: describeTarget(plan.Target, base.Version), plan: plan, base: base, origin: base.Origin}
+	m.Bytes = base.Base.Bytes + plan.Bytes()
+	return m, nil
+}
+
+// ownOrigin returns the origin whose log a time refers to.
+func ownOrigin(listing restic.Listing, settings wire.Repository) (restic.Origin, error) {
+	if settings.Recorded.Fleet != "" && !settings.Restored {
+		return settings.Recorded, nil
+	}
+	newest, err := chooseSnapshot(listing, "", settings)
+	if err != nil && settings.Recorded.Fleet != "" {
+		return settings.Recorded, nil
+	}
+	return newest.Origin, err
+}
+
+// chooseMoment plans the restore of a moment that was named.
+func (r Restores) chooseMoment(
+	ctx context.Context, listing restic.Listing, settings wire.Repository, rev model.Revision, named model.Moment,
+) (*moment, error) {
+	if !rev.Service.HasLog() {
+		return nil, fmt.Errorf("a moment needs backup: postgres, which version %s lacks; add --version", rev.Version)
+	}
+	origin, err := ownOrigin(listing, settings)
+	if err != nil && named.History == "" {
+		return nil, err
+	}
+	m, err := r.planMoment(ctx, listing, settings, origin, targetOf(named))
+	if err != nil {
+		return nil, fmt.Errorf("the moment %s cannot be restored: %w", named.ID(), err)
+	}
+	return m, r.checkRoomFor(m)
+}
+
+func (r Restores) checkRoomFor(m *moment) error {
+	free, err := r.Machine.DiskFree(string(r.Folder))
+	if err == nil && m.Bytes+spareSpace > free {
+		return errNoRoom(m.ID, m.Bytes, r.Folder, free)
+	}
+	return err
+}
+
+// chooseEnd plans the restore of the end of the log, unless the newest snapshot is at least as good.
+func (r Restores) chooseEnd(
+	ctx context.Context, listing restic.Listing, settings wire.Repository, newest restic.Snapshot,
+) (c choice, err error) {
+	c.instead = describeWithMigrations(newest)
+	if len(listing.BasesOf(newest.Origin)) == 0 {
+		return c, nil
+	}
+	m, err := r.planMoment(ctx, listing, settings, newest.Origin, pglog.Target{})
+	if unreachable, ok := errors.AsType[pglog.Unreachable](err); ok {
+		return c.without(unreachable.Cause), nil
+	}
+	if err != nil {
+		return c, err
+	}
+	m.origin = listing.Head(m.origin)
+	switch gap := m.plan.Gap; {
+	case newest.Time.After(m.Time) && (gap != "" || newest.Dump && newest.Time.Sub(m.Time) > idleLog):
+		return c.without(cmp.Or(gap, "the stored log ends at "+m.ID)), nil
+	case newest.Time.After(m.Time): // The server was idle or stopped.
+		return c, nil
+	case gap != "":
+		c.warning = "the end of the log cannot be had, so later writes are lost: " + gap
+	}
+	c.moment = m
+	return c, r.checkRoomFor(m)
+}
+
+// without returns the choice of the newest snapshot in place of the log.
+func (c choice) without(cause string) choice {
+	c.moment = nil
+	c.warning = fmt.Sprintf("the end of the log cannot be had, so the writes after the snapshot %s are lost: %s",
+		c.instead.Summary(), cause)
+	return c
+}
+
+// snapshot returns what the choice restores.
+func (c choice) snapshot() model.Snapshot {
+	if c.moment != nil {
+		return c.moment.Snapshot
+	}
+	return c.instead
+}
+
+// explain adds the way around the log to the failure of a restore that has wanted its end.
+func (c choice) explain(failure error) error {
+	if failure == nil || c.moment == nil || c.instead.ID == "" {
+		return failure
+	}
+	return fmt.Errorf("%w; to do without the log, name the snapshot %s", failure, c.instead.Summary())
+}
+
+// choiceOf returns what the check of a rollout has chosen, or a zero choice.
+func (r *repositories) choiceOf(rollout string) choice {
+	if c := r.choice.Load(); c != nil && c.rollout == rollout {
+		return *c
+	}
+	return choice{}
+}
+
+// fallBack chooses the next best after the end of the log has proved unusable. It returns false if the failure may
+// pass, or if the user has named the moment.
+func (r Restores) fallBack(ctx context.Context, o wire.Rollout, failure error) (_ choice, ok bool) {
+	c := r.choiceOf(o.ID)
+	damage, isDamage := errors.AsType[pglog.Damage](failure)
+	isPermanent := ctx.Err() == nil && (isDamage || errors.As(failure, new(unreplayable)))
+	if c.moment == nil || c.instead.ID == "" || !isPermanent {
+		return c, false
+	}
+	next := c.without(failure.Error())
+	if sound := damage.Sound; sound.Time.After(c.instead.Time) && sound.Position < c.moment.plan.Target.Position {
+		err := r.ofRollout(ctx, o.ID, o.Candidate.Revision, func(
+			ctx context.Context, _ restic.Repository, settings wire.Repository,
+		) (err error) {
+			listing := restic.Listing{Bases: []restic.Snapshot{c.moment.base}}
+			next.moment, err = r.planMoment(ctx, listing, settings, c.moment.origin, sound)
+			return err
+		})
+		if err != nil {
+			return c, false
+		}
+		next.moment.origin = c.moment.origin
+		next.warning = "the end of the log cannot be had, so later writes are lost: " + failure.Error()
+	}
+	r.choice.Store(&next)
+	return next, true
+}
+
+// migrationsOf returns the marks of a moment. The fleet knows them, unless it has been recovered from a backup that
+// is older than a restore or a migration in the log.
+func migrationsOf(known wire.Migrations, isRecovered bool, base restic.Snapshot, notes []string) string {
+	if !isRecovered {
+		return known.Marks
+	}
+	marks := strings.Fields(known.Marks)
+	if !slices.Contains(known.Histories, base.Base.History) {
+		marks = strings.Fields(base.Migrations)
+	}
+	for _, mark := range slices.Concat(strings.Fields(base.Migrations), notes) {
+		fields := strings.Split(mark, ":")
+		if len(fields) < 3 || fields[1] <= known.Newest || strings.ContainsAny(mark, " \n") {
+			continue
+		}
+		isOfApplication := func(other string) bool { return strings.HasPrefix(other, fields[0]+":") }
+		marks = append(slices.DeleteFunc(marks, isOfApplication), mark)
+	}
+	return strings.Join(marks, " ")
+}

@@ -1,0 +1,111 @@
+// This file defines the continuous backup of PostgreSQL: its status, and the moments that it can restore.
+
+package model
+
+import (
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// These tasks exist only in an environment that keeps a log.
+const (
+	// BackupBaseTask copies the server's files, on which the log is replayed. BackupTask does that too if one is due.
+	BackupBaseTask = "@backup-base"
+	// BackupPointTask marks a restore point before a migration. It takes a backup instead if the log cannot serve.
+	BackupPointTask = "@backup-point"
+)
+
+// TasksWithLog returns the built-in backup tasks of an environment that keeps a log.
+func (b Backup) TasksWithLog() map[string]Task {
+	tasks, onRequest := b.Tasks(), Task{Timeout: Duration(b.TimeLimit())}
+	tasks[BackupBaseTask], tasks[BackupPointTask] = onRequest, onRequest
+	return tasks
+}
+
+// HasLog reports whether the service is a PostgreSQL whose log can be stored.
+func (s Service) HasLog() bool { return s.Backup.Kind == BackupPostgres && s.Image != "" }
+
+// TakesLog reports whether the repository is in a bucket, where the log can be stored beside it.
+func (b Backup) TakesLog() bool { return strings.HasPrefix(b.Repository, "s3:") }
+
+// Moment is a state of a database that its log can restore. Its id is accepted wherever that of a snapshot is.
+type Moment struct {
+	Time time.Time
+	// History and Position name an exact place in the log. Without them, the moment has the commits up to Time.
+	History  string
+	Position uint64
+}
+
+const momentLayout = "20060102T150405.999999Z"
+
+var momentID = regexp.MustCompile(`^(\d{8}T\d{6}(?:\.\d{1,6})?Z)(?:-([a-z0-9]{1,16})-([0-9a-f]{1,16}))?$`)
+
+// ID returns the moment's id, such as 20270105T143920Z or 20270105T143920.25Z-k3x7qa2m-1a2b3c4. It is a stored format.
+func (m Moment) ID() string {
+	id := m.Time.UTC().Format(momentLayout)
+	if m.History != "" {
+		id += fmt.Sprintf("-%s-%x", m.History, m.Position)
+	}
+	return id
+}
+
+// ParseMoment reads the id of a moment. It returns false for any other text, such as the id of a snapshot.
+func ParseMoment(id string) (m Moment, ok bool) {
+	parts := momentID.FindStringSubmatch(id)
+	if parts == nil {
+		return m, false
+	}
+	at, err := time.Parse(momentLayout, parts[1])
+	position, _ := strconv.ParseUint(parts[3], 16, 64) // It is 0 for a moment without one.
+	return Moment{at, parts[2], position}, err == nil
+}
+
+// IsMoment reports whether an id is that of a [Moment].
+func IsMoment(id string) bool {
+	_, ok := ParseMoment(id)
+	return ok
+}
+
+// Span is a period of which any moment can be restored.
+type Span struct {
+	From time.Time `json:"from"`
+	To   time.Time `json:"to"`
+}
+
+// LogStatus is the state of the continuous backup of a PostgreSQL.
+type LogStatus struct {
+	// Current is true while the log is stored within five seconds.
+	Current bool `json:"current,omitempty"`
+	// SafeUntil is the time up to which the bucket has every commit. It is absent until the log has a base.
+	SafeUntil time.Time `json:"safe_until,omitzero"`
+	Spans     []Span    `json:"spans,omitempty"` // from old to new
+	// Unlogged names some of the tables that are empty after the restore of a moment.
+	Unlogged []string `json:"unlogged,omitempty"`
+	// IsLost is true if the home lacks the data, so that a restore takes the end of the log.
+	IsLost bool `json:"lost,omitempty"`
+	// Problem says why the log is off or behind.
+	Problem string `json:"problem,omitempty"`
+}
+
+// Summary says in one line up to which moment the data is safe. `stamp` formats a time.
+func (s LogStatus) Summary(stamp func(time.Time) string) string {
+	switch {
+	case s.Current:
+		return "safe up to " + stamp(s.SafeUntil) + ", and stored within five seconds"
+	case s.SafeUntil.IsZero():
+		return "none: " + s.Problem
+	}
+	return "safe only up to " + stamp(s.SafeUntil) + ": " + s.Problem
+}
+
+// Restorable says in one line which moments can be restored, or returns "".
+func (s LogStatus) Restorable(stamp func(time.Time) string) string {
+	var spans []string
+	for _, span := range s.Spans {
+		spans = append(spans, "from "+stamp(span.From)+" to "+stamp(span.To))
+	}
+	return strings.Join(spans, ", and ")
+}
