@@ -80,7 +80,7 @@ func TestOutageNotificationSuggestsAWorkingRestoreCommand(t *testing.T) {
 		}
 
 		_, command, _ := strings.Cut(outage.Fix, "forgeyard ")
-		operator.exits(0, "", strings.Fields(command+" --yes")...)
+		operator.exits(0, "", strings.Fields(command+" --yes --old-home-is-off")...)
 		heard := w.hears(release.HostLost, release.EnvironmentRestored, release.HostMended)
 		require.Regexp(t, "has restored the snapshot .+ on web2", heard[release.EnvironmentRestored].Cause)
 		require.Equal(t, "still absent, or removed: web1", heard[release.HostMended].Cause)
