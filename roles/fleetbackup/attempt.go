@@ -25,6 +25,9 @@ const credentialsName = "repository"
 
 var retention = restic.Keep{Last: 10, Hourly: 24, Daily: 14, Weekly: 8, Monthly: 6}
 
+// extraRetention applies to the backups of changes, which are counted apart from the others.
+var extraRetention = restic.Keep{Last: 10}
+
 // attempt is one run of the fleet's backup, which holds the backup lease in PostgreSQL.
 type attempt struct {
 	*service
@@ -63,7 +66,9 @@ func (a *attempt) run(ctx context.Context) error {
 		return err
 	}
 	// If the restic repository was damaged, read all files again. The repair may have dropped the data of unchanged files.
-	taken, err := repo.Backup(ctx, restic.Contents{Paths: paths, Version: a.cfg.Build, Reread: a.row.Results.Damage != ""})
+	taken, err := repo.Backup(ctx, restic.Contents{
+		Paths: paths, Version: a.cfg.Build, Reread: a.row.Results.Damage != "", Extra: a.row.isExtra(),
+	})
 	if err != nil {
 		return err
 	}
@@ -127,13 +132,16 @@ func (a *attempt) measure(ctx context.Context, m manifest) (size measures, err e
 // conclude completes a backup after restic has taken it. It confirms the new backup, and checks the restic
 // repository if a check is due. It then deletes old backups, unless there is any sign of damage or data loss.
 func (r *results) conclude(ctx context.Context, repo restic.Repository, claimed row, taken restic.Snapshot, size measures) error {
-	unchecked := r.check(ctx, repo, claimed)
+	var unchecked error
+	if !taken.Extra {
+		unchecked = r.check(ctx, repo, claimed)
+	}
 	doubt := cmp.Or(r.Damage, r.loss(size))
 	// A zero Baseline disables the check for a backup that has shrunk, because pruning legitimately shrinks
 	// the artifact store. Files missing from the artifact store are reported separately, as lost releases.
 	policy := restic.Retention{Baseline: new(int64), Wait: doubt != "" || unchecked != nil}
 	if !claimed.KeepAll {
-		policy.Keep = retention
+		policy.Keep, policy.Extras = retention, extraRetention
 	}
 	outcome, err := restic.Conclude(ctx, repo, taken, policy)
 	if len(outcome.Snapshots) == 0 {

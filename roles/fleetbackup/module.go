@@ -1,8 +1,7 @@
 // Package fleetbackup writes and reads the snapshots from which `forgeyard fleet restore` brings a whole fleet back.
 //
-// Each hour one daemon dumps PostgreSQL, exports Raft's state, and lets restic copy both with the artifact store. A
-// snapshot
-// has the host name "fleet" and these files, which are a stored format:
+// Each hour, and soon after a change, one daemon dumps PostgreSQL, exports Raft's state, and lets restic copy both with
+// the artifact store. A snapshot has the host name "fleet" and these files, which are a stored format:
 //
 //	state/manifest.json  the digests of the other files in state, and what a restore checks
 //	state/database.dump  pg_dump's custom format
@@ -37,6 +36,7 @@ import (
 const (
 	interval      = time.Hour
 	retryInterval = 10 * time.Minute
+	changeRetry   = time.Minute // replaces retryInterval after the backup of a change
 	timeLimit     = 12 * time.Hour
 	pollInterval  = 10 * time.Second
 	leaseTime     = 30 * time.Second
@@ -67,6 +67,8 @@ type service struct {
 	restic restic.Program
 	tools  toolFinder
 
+	changes pendingChanges // Only the backup loop accesses it.
+
 	last   atomic.Pointer[time.Time] // last caches the time of the newest snapshot.
 	binary fileInfo                  // binary describes the copy of the Forgeyard binary in the work folder. Only the backup loop accesses it.
 }
@@ -87,7 +89,7 @@ func (s *service) loop(ctx context.Context) error {
 	for {
 		view := s.host.Coordination.View()
 		if writable, _ := s.host.Store.Writable(); writable && !view.Stale(s.host.Now()) {
-			actors.Report(ctx, s.backUpIfDue(ctx, len(view.Members) > 1))
+			actors.Report(ctx, s.backUpIfDue(ctx, len(view.Members) > 1, (*attempt).run))
 		}
 		select {
 		case <-ctx.Done():
@@ -114,23 +116,38 @@ func (s *service) read(ctx context.Context) (row, error) {
 	return r, err
 }
 
-// backUpIfDue takes a backup if one is due. A failed backup is recorded in the database for doctor to
-// report. Only errors that cannot be recorded are returned.
-func (s *service) backUpIfDue(ctx context.Context, hasPeers bool) error {
+// claimIfDue takes the lease if the schedule, a request or a change calls for a backup. Otherwise it returns the zero
+// row. The backup will contain the returned edition.
+func (s *service) claimIfDue(ctx context.Context, hasPeers bool) (_ row, edition string, _ error) {
 	r, err := s.read(ctx)
-	if err != nil || !r.due() {
-		return err
+	if err != nil || r.Repository == "" || r.Moved {
+		return row{}, "", err
+	}
+	if edition, err = s.table.edition(ctx); err != nil {
+		return row{}, "", err
+	}
+	now := s.host.Now()
+	if changed := s.changes.observe(r, edition, now, 0); !changed && !r.due() {
+		return row{}, "", nil
 	}
 	var delay time.Duration
 	retriesOwnFailure := r.Node == s.host.Self.Name && r.Results.Problem != "" && r.Requested == r.Served
 	if hasPeers && (retriesOwnFailure || s.unable(r) != "") {
 		delay = handicap
 	}
-	if r, err = s.table.claim(ctx, s.host.Self.Name, delay); err != nil || r.Repository == "" {
+	r, err = s.table.claim(ctx, s.host.Self.Name, delay, s.changes.observe(r, edition, now, delay), r.Attempt)
+	return r, edition, err
+}
+
+// backUpIfDue takes a backup if one is due. A failed backup is recorded in the database for doctor to
+// report. Only errors that cannot be recorded are returned.
+func (s *service) backUpIfDue(ctx context.Context, hasPeers bool, run func(*attempt, context.Context) error) error {
+	r, edition, err := s.claimIfDue(ctx, hasPeers)
+	if err != nil || r.Repository == "" {
 		return err
 	}
 	a := attempt{service: s, row: r, results: r.Results.before(r.Options)}
-	failure := s.underLease(ctx, r.Attempt, a.run)
+	failure := s.underLease(ctx, r.Attempt, func(ctx context.Context) error { return run(&a, ctx) })
 
 	storing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
@@ -143,6 +160,10 @@ func (s *service) backUpIfDue(ctx context.Context, hasPeers bool) error {
 		// The backup failed, so keep the previous results. That includes any warning of data loss, even if the operator asked to accept the loss.
 		a.results = r.Results
 		a.results.Problem, next = fmt.Sprintf("%s: %v", s.host.Self.Name, failure), retryInterval
+	}
+	a.results.Edition = edition // After a failure too, because the schedule repeats the attempt.
+	if failure != nil && r.isExtra() {
+		next = changeRetry
 	}
 	if a.results.Problem != "" {
 		s.host.Logger.Warn("the fleet's backup has failed", "error", a.results.Problem)

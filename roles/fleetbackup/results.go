@@ -49,6 +49,8 @@ type results struct {
 	// The following fields are stored only if the cluster's feature version is at least 8.
 	Origin restic.Origin `json:"origin,omitzero"` // Origin identifies the fleet and the backup history of the last backup attempt.
 	Fork   string        `json:"fork,omitempty"`  // describes the diverging backup histories in the repository, if any
+
+	Edition string `json:"edition,omitempty"` // the result of table.edition before the last attempt
 }
 
 // measures holds statistics of one fleet backup, such as its size. They are used to detect a loss of data.

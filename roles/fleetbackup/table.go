@@ -34,6 +34,10 @@ type row struct {
 
 func (r row) due() bool { return r.Due && !r.Running && !r.Moved }
 
+// isExtra reports whether a claimed backup is only for a change. Such a backup deletes nothing, checks nothing and
+// postpones no scheduled one, so it could not tell whether a problem is over.
+func (r row) isExtra() bool { return !r.Due && r.Results.Problem == "" }
+
 // runningSQL and dueAtSQL ignore a time that is too far in the future, because it must have been written before the clock was set back.
 const (
 	siteSQL    = `(coordination.system_identifier() || '/' || current_database())`
@@ -69,11 +73,12 @@ func (t table) read(ctx context.Context) (row, error) {
 }
 
 // claim starts a backup attempt by taking the backup lease in the database. It does so only if no
-// attempt is running, and the backup is overdue by at least delay.
-func (t table) claim(ctx context.Context, node string, delay time.Duration) (row, error) {
+// attempt is running, and the backup is overdue by at least delay, or the fleet has changed since the attempt `last`.
+func (t table) claim(ctx context.Context, node string, delay time.Duration, changed bool, last int64) (row, error) {
 	return t.query(ctx, `UPDATE forge.fleet_backup SET attempt = attempt + 1, token = $1, node = $2, lease_until = coordination.clock() + $3::interval
-		WHERE repository <> '' AND `+dueAtSQL+` + $4::interval <= coordination.clock() AND NOT `+runningSQL+`
-		RETURNING`+columnsSQL, rand.Text(), node, leaseTime, delay)
+		WHERE repository <> '' AND (`+dueAtSQL+` + $4::interval <= coordination.clock() OR $5 AND attempt = $6)
+		  AND NOT `+runningSQL+`
+		RETURNING`+columnsSQL, rand.Text(), node, leaseTime, delay, changed, last)
 }
 
 // updateHeld updates the row in forge.fleet_backup, provided that the given backup attempt still holds the lease. Otherwise it returns errLeaseLost.
@@ -105,7 +110,9 @@ func (t table) finish(ctx context.Context, claimed row, r results, next time.Dur
 	r.Problem, r.Damage = store.Text(r.Problem, maxProblem), store.Text(r.Damage, maxProblem)
 	return t.updateHeld(ctx, claimed.Attempt, `lease_until = NULL, served = $2, results = CASE WHEN repository = $3 THEN $4::jsonb ELSE results END,
 		options = CASE WHEN requested = $2 THEN '{}' ELSE options END,
-		due_at = coordination.clock() + CASE WHEN requested = $2 THEN $5::interval ELSE '0' END`, claimed.Requested, claimed.Repository, r, next)
+		due_at = least(CASE WHEN $6 THEN due_at END,
+		               coordination.clock() + CASE WHEN requested = $2 THEN $5::interval ELSE '0' END)`,
+		claimed.Requested, claimed.Repository, r, next, claimed.isExtra())
 }
 
 const maxProblem = 2000 // the length limit of a stored problem, in bytes

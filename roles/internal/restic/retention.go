@@ -26,6 +26,8 @@ const defaultLast = 10
 // Retention says which snapshots a backup may delete.
 type Retention struct {
 	Keep Keep
+	// Extras takes the place of Keep for the extra snapshots, unless it is zero.
+	Extras Keep
 	// Baseline is the reference size for detecting a backup that has shrunk suspiciously. It is the size
 	// of the last snapshot that looked normal. If it is nil, the previous snapshot's size is used.
 	Baseline *int64
@@ -65,7 +67,7 @@ func Conclude(ctx context.Context, r Repository, taken Snapshot, policy Retentio
 			justDiscarded := s.DiscardedBy != "" && taken.Time.Sub(s.Time) < discardedStays
 			return justDiscarded || slices.ContainsFunc(policy.Pinned, s.Is) || outcome.mayBeNeededElsewhere(s)
 		}
-		kept, expired := policy.Keep.split(outcome.Snapshots, protected)
+		kept, expired := policy.split(outcome.Snapshots, protected)
 		if err = r.Forget(ctx, append(expired, taken.Origin.own(listing.Partial)...)); err == nil {
 			outcome.Snapshots = kept
 		}
@@ -150,8 +152,8 @@ func (k Keep) rules() []*rule {
 
 // split divides backups, sorted newest first, into those to keep and those to delete. It always keeps the newest, and any for which
 // "protected" returns true. Like restic 0.16 and later, it also keeps the oldest if a retention rule has found fewer backups than it may keep.
-func (k Keep) split(snapshots []Snapshot, protected func(Snapshot) bool) (kept, expired []Snapshot) {
-	ordinary, extra := k.rules(), k.rules()
+func (p Retention) split(snapshots []Snapshot, protected func(Snapshot) bool) (kept, expired []Snapshot) {
+	ordinary, extra := p.Keep.rules(), cmp.Or(p.Extras, p.Keep).rules()
 	for i, s := range snapshots {
 		rules, stays := ordinary, i == 0 || protected(s)
 		if s.Extra {

@@ -130,9 +130,9 @@ func TestRetentionKeepsTheConfiguredNumberOfSnapshots(t *testing.T) {
 		{Last: 10, Hourly: 24}: 24, {Hourly: 24, Daily: 30}: 52,
 		{Last: 1, Weekly: 4}: 4, {Last: 1, Monthly: 12}: 12, {Last: 1, Yearly: 9}: 5,
 	} {
-		kept, _ := keep.split(all, never)
+		kept, _ := Retention{Keep: keep}.split(all, never)
 		require.Len(t, kept, want, "%+v", keep)
-		_, expired := keep.split(kept, never)
+		_, expired := Retention{Keep: keep}.split(kept, never)
 		require.Empty(t, expired, "a second run deletes nothing")
 	}
 }
@@ -143,7 +143,7 @@ func TestLastTenSnapshotsStayIfKeepOmitsLast(t *testing.T) {
 		all = append(all, at(fmt.Sprint(n), "", 0, 0))
 	}
 	for _, keep := range []Keep{{Hourly: 1}, {Daily: 1}, {Weekly: 1}, {Monthly: 1}, {Yearly: 1}} {
-		kept, _ := keep.split(all, func(Snapshot) bool { return false })
+		kept, _ := Retention{Keep: keep}.split(all, func(Snapshot) bool { return false })
 		require.Equal(t, all[:10], kept, "%+v", keep)
 	}
 }
