@@ -5,6 +5,7 @@ package model
 import (
 	"fmt"
 	"slices"
+	"time"
 )
 
 // Mismatch says that restored data has other migrations than the version that uses it.
@@ -21,10 +22,20 @@ type Mismatch struct {
 	TakenBack bool `json:"taken_back,omitempty"`
 	// Undone is true if an undo has taken Version back, perhaps in another environment with the same data.
 	Undone bool `json:"undone,omitempty"`
+	// NewerSince is when the data was restored, if the fleet was recovered from a backup that precedes Migration.
+	NewerSince time.Time `json:"newer_since,omitzero"`
 }
 
 // Explain describes the mismatch of an environment. Each way out is a sentence that ends in a command.
 func (m Mismatch) Explain(environment string) (problem string, ways []string) {
+	if !m.NewerSince.IsZero() {
+		problem = fmt.Sprintf("the data of %s has the migration of %s, which is newer than the fleet's backup, "+
+			"so it may not fit %s in %s", m.Data, m.Migration, m.Version, environment)
+		return problem, []string{
+			fmt.Sprintf("ship %s again, or a later version", m.Migration),
+			fmt.Sprintf("to run %s on that data: forgeyard env rollback %s --to %[1]s --wait", m.Version, environment),
+		}
+	}
 	if m.Undone {
 		problem = fmt.Sprintf("the migration of %s was undone in %s, so that data may not fit %s",
 			m.Version, m.Data, environment)

@@ -4,6 +4,7 @@ package revive
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 
@@ -65,6 +66,11 @@ func requestRestore(ctx context.Context, s installer.Session, r Revival, version
 func restoreThroughOlderVersion(ctx context.Context, s installer.Session, r Revival, failure error) error {
 	e, err := s.Read(ctx, r.Environment)
 	m := e.Mismatch
+	if err == nil && hasNewerData(e) {
+		problem, _ := m.Explain(r.Environment)
+		return fmt.Errorf("%w; %s; create the release %s again, and run: %s --version %[3]s",
+			failure, problem, m.Migration, r.command(RestoreVolumes))
+	}
 	if err != nil || m == nil || !m.Behind || m.Fits == "" {
 		return failure
 	}
@@ -88,6 +94,12 @@ func reviveOne(ctx context.Context, s installer.Session, r Revival, restore stri
 	if r.Obstacle != "" {
 		return errors.New(r.Obstacle)
 	}
+	restoresVolumes := slices.Contains(r.Actions, RestoreVolumes)
+	if r.CatchUp && !restoresVolumes {
+		if err := stopOnNewerData(ctx, s, r.Environment); err != nil {
+			return err
+		}
+	}
 	if r.Refit {
 		if err := refit(ctx, s, r.Environment); err != nil {
 			return err
@@ -95,6 +107,11 @@ func reviveOne(ctx context.Context, s installer.Session, r Revival, restore stri
 	}
 	for _, action := range r.Actions {
 		if err := take(ctx, s, r, action, restore); err != nil {
+			return err
+		}
+	}
+	if r.CatchUp && restoresVolumes { // A restore starts the application, and the next version needs those volumes too.
+		if err := stopOnNewerData(ctx, s, r.Environment); err != nil {
 			return err
 		}
 	}

@@ -67,6 +67,9 @@ func (h History) Mismatch() *model.Mismatch {
 		m := &model.Mismatch{Data: data, Version: served.Version, Behind: behind, Migration: l.top().version}
 		m.TakenBack = m.Behind && (l.chosen || h.hadMigratedBy(served.Version, l.taken))
 		m.Undone = m.Behind && slices.Contains(h.Undone, served.Version)
+		if !behind && l.top().run == unrecorded {
+			m.NewerSince = h.restoredFromItself(data)
+		}
 		fits := func(r Run) bool {
 			return !h.lacks(l, r) && len(h.later(l, r.Version)) == 0 && !h.followsLost(l, r)
 		}
@@ -78,6 +81,18 @@ func (h History) Mismatch() *model.Mismatch {
 		return m
 	}
 	return nil
+}
+
+// restoredFromItself returns the time of the last restore of some data, or zero if that took another's snapshot.
+func (h History) restoredFromItself(data string) (at time.Time) {
+	for _, r := range h.Restores {
+		if r.Data == data && r.From == data {
+			at = r.At
+		} else if r.Data == data {
+			at = time.Time{}
+		}
+	}
+	return at
 }
 
 // hadMigratedBy reports whether the last migration of a version had finished well before a snapshot was taken. The margin

@@ -205,13 +205,20 @@ func TestRestoredDataIsComparedWithTheLiveVersion(t *testing.T) {
 		"ship:a ship:b restore:b backup:s restore:s":        {Data: database, Version: "b", Behind: true, Migration: "a", Fits: "a", TakenBack: true},
 		"ship:a ship:b restore:b backup:s ship:b restore:s": {Data: database, Version: "b", Behind: true, Migration: "a", Fits: "a"},
 		"ship:a ship:b backup:s run:a restore:s":            {Data: database, Version: "a", Migration: "b", Fits: "b"},
-		"ship:a ship:b backup:s forget:b restore:s":         {Data: database, Version: "a", Migration: "b"},
 		"ship:a ship-dying:b run:a ship:c restore:c":        {Data: database, Version: "c", Behind: true, Migration: "b", Fits: "b", FailedWatch: true},
 		"ship:a plain-dying:b ship:c restore:c":             {Data: database, Version: "c", Behind: true, Migration: "a", Fits: "a"},
 		"ship:a ship-dying:b ship:b ship:c restore:c":       {Data: database, Version: "c", Behind: true, Migration: "b", Fits: "b"},
 	} {
 		require.Equal(t, want, tell(story, true).Mismatch(), story)
 	}
+}
+
+func TestDataIsNewerThanARecoveredFleetUntilItsVersionIsShippedAgain(t *testing.T) {
+	const story = "ship:a ship:b backup:s forget:b restore:s"
+	h := tell(story, true)
+	want := &model.Mismatch{Data: database, Version: "a", Migration: "b", NewerSince: h.Restores[0].At}
+	require.Equal(t, want, h.Mismatch())
+	require.Nil(t, tell(story+" ship:b", true).Mismatch())
 }
 
 func TestDataWithTheMigrationOfAFailedVersionNeedsAFix(t *testing.T) {
