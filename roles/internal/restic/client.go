@@ -114,7 +114,7 @@ func (c Client) Backup(ctx context.Context, contents Contents) (Snapshot, error)
 	}
 	return Snapshot{
 		ID: output.id, Time: began.UTC(), Origin: c.Origin, Version: contents.Version, Dump: contents.Dump, Extra: contents.Extra, Bytes: output.bytes,
-		DiscardedBy: contents.DiscardedBy, Base: contents.Base,
+		DiscardedBy: contents.DiscardedBy, Base: contents.Base, Interim: contents.Interim,
 	}, nil
 }
 
@@ -129,7 +129,8 @@ func (c Client) List(ctx context.Context) (Listing, error) {
 		return l, err
 	}
 	ids, err := c.incompleteIDs()
-	l.Complete = slices.DeleteFunc(l.Complete, func(s Snapshot) bool { return slices.ContainsFunc(ids, s.Is) })
+	isIncomplete := func(s Snapshot) bool { return slices.ContainsFunc(ids, s.Is) }
+	l.Complete, l.Interim = slices.DeleteFunc(l.Complete, isIncomplete), slices.DeleteFunc(l.Interim, isIncomplete)
 	return l, err
 }
 
@@ -153,7 +154,7 @@ func (c Client) listByTags(ctx context.Context) (l Listing, err error) {
 	said, err := c.once(ctx, Call{
 		Args: []string{
 			"snapshots", "--no-lock", "--host", c.Of, "--tag", completeTag, "--tag", partialTag, "--tag", baseTag,
-			"--json", "--quiet",
+			"--tag", interimTag, "--json", "--quiet",
 		},
 		Output: output, Errors: &lineWriter{each: func(string) { shorten() }},
 	})

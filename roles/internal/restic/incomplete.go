@@ -62,7 +62,7 @@ func (c Client) retag(ctx context.Context, ids []string) error {
 		return err
 	}
 	tagged, err := c.listByTags(ctx)
-	for _, s := range tagged.Complete {
+	for _, s := range slices.Concat(tagged.Complete, tagged.Interim) {
 		if slices.ContainsFunc(ids, s.Is) {
 			return fmt.Errorf("restic has not changed the snapshot's tag: %s", said.last)
 		}

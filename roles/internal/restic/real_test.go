@@ -104,3 +104,17 @@ func TestClientReadsProgressSizesAndDamageFromRealRestic(t *testing.T) {
 		require.ErrorIs(t, c.Check(ctx, false), ErrDamaged)
 	})
 }
+
+func TestRealInterimSnapshotIsListedApart(t *testing.T) {
+	withEachRestic(t, func(t *testing.T, c Client) {
+		ctx := t.Context()
+		c.Origin.Number++
+		taken, err := c.Backup(ctx, Contents{Paths: []string{"rows"}, Version: "1", Interim: true})
+		require.NoError(t, err)
+		l, err := c.List(ctx)
+		require.NoError(t, err)
+		require.Empty(t, l.Complete)
+		require.Empty(t, l.Partial)
+		require.Equal(t, taken.ShortID(), l.NewestSince(Snapshot{Origin: ours}).ShortID())
+	})
+}

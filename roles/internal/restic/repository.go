@@ -11,6 +11,7 @@
 //	forgeyard          the snapshot is complete
 //	forgeyard-partial  the snapshot is incomplete, or only makes the next one quicker
 //	forgeyard-base     the snapshot is a base of a PostgreSQL's log (from feature version 13)
+//	forgeyard-interim  the snapshot is complete, and lies between two backups (from feature version 13)
 //	log=H:START:BYTES  the history of that log, the position from which the base needs it, and the databases' size
 //	dump               a restore must load the snapshot
 //	version=VERSION    the version that was live
@@ -91,6 +92,8 @@ type Contents struct {
 	Copies string
 	// Unsound marks a snapshot that has a database for which no sound copy could be made. A restore must name it.
 	Unsound bool
+	// Interim makes the snapshot an interim one.
+	Interim bool
 	// Base makes the snapshot a base of a log. Exclude has patterns for the files that it leaves out, at any depth.
 	Base    Base
 	Exclude []string

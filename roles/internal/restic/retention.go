@@ -48,12 +48,9 @@ type Outcome struct {
 // Conclude checks that the restic repository really contains the backup that was just taken, and then
 // applies the retention policy. The Outcome is valid even if there is an error.
 func Conclude(ctx context.Context, r Repository, taken Snapshot, policy Retention) (Outcome, error) {
-	listing, err := r.List(ctx)
+	listing, err := confirm(ctx, r, taken)
 	if err != nil {
-		return Outcome{}, fmt.Errorf("cannot confirm that the snapshot %s is in the backup repository: %w", taken.ShortID(), err)
-	}
-	if _, found := listing.Find(taken.ID); !found {
-		return Outcome{}, fmt.Errorf("restic has reported the snapshot %s, but the repository does not have it", taken.ShortID())
+		return Outcome{}, err
 	}
 	origin := taken.Origin
 	earlier := matching(listing.Complete, func(s Snapshot) bool { return !s.Is(taken.ID) && (origin.Owns(s) || origin.mayDescendFrom(s)) })
@@ -68,7 +65,8 @@ func Conclude(ctx context.Context, r Repository, taken Snapshot, policy Retentio
 			return justDiscarded || slices.ContainsFunc(policy.Pinned, s.Is) || outcome.mayBeNeededElsewhere(s)
 		}
 		kept, expired := policy.split(outcome.Snapshots, protected)
-		if err = r.Forget(ctx, append(expired, taken.Origin.own(listing.Partial)...)); err == nil {
+		expired = slices.Concat(expired, taken.Origin.own(listing.Partial), listing.expiredInterims(taken))
+		if err = r.Forget(ctx, expired); err == nil {
 			outcome.Snapshots = kept
 		}
 	}

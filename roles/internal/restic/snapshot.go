@@ -18,6 +18,7 @@ const (
 	completeTag  = "forgeyard"
 	partialTag   = "forgeyard-partial"
 	baseTag      = "forgeyard-base"
+	interimTag   = "forgeyard-interim"
 	logTag       = "log"
 	dumpTag      = "dump"
 	extraTag     = "extra"
@@ -55,6 +56,7 @@ type Snapshot struct {
 	Migrations string
 	Unsound    bool // see Contents.Unsound
 	Base       Base
+	Interim    bool
 }
 
 // ShortID returns the id as restic prints it.
@@ -75,15 +77,16 @@ func newestFirst(a, b Snapshot) int {
 
 // Listing holds a restic repository's snapshots of one backup target, such as an environment, in no particular order.
 type Listing struct {
-	Complete, Partial, Bases []Snapshot
+	Complete, Partial, Bases, Interim []Snapshot
 	// Unreadable is restic's error message if it could not read a snapshot. The snapshot may belong to any backup target in the repository.
 	Unreadable string
 }
 
-// Find returns the complete snapshot with an id.
+// Find returns the complete or interim snapshot with an id.
 func (l Listing) Find(id string) (Snapshot, bool) {
-	if i := slices.IndexFunc(l.Complete, func(s Snapshot) bool { return s.Is(id) }); i >= 0 {
-		return l.Complete[i], true
+	all := slices.Concat(l.Complete, l.Interim)
+	if i := slices.IndexFunc(all, func(s Snapshot) bool { return s.Is(id) }); i >= 0 {
+		return all[i], true
 	}
 	return Snapshot{}, false
 }
@@ -110,6 +113,8 @@ func (c Contents) tags(o Origin) string {
 		tags[0] = partialTag
 	} else if c.Base != (Base{}) {
 		tags = []string{baseTag, tags[1], c.Base.tag()}
+	} else if c.Interim {
+		tags[0] = interimTag
 	} else if c.Dump {
 		tags = append(tags, dumpTag)
 	}
@@ -162,6 +167,9 @@ func readListing(r io.Reader) (l Listing, err error) {
 			l.Complete = append(l.Complete, s)
 		} else if s.Base != (Base{}) && !slices.Contains(entry.Tags, partialTag) {
 			l.Bases = append(l.Bases, s)
+		} else if slices.Contains(entry.Tags, interimTag) && !slices.Contains(entry.Tags, partialTag) {
+			s.Interim = true
+			l.Interim = append(l.Interim, s)
 		} else {
 			l.Partial = append(l.Partial, s)
 		}

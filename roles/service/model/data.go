@@ -55,6 +55,8 @@ type BackupStatus struct {
 	Fork string `json:"fork,omitempty"`
 	// Drill is absent if the service has no load command, and no drill was requested.
 	Drill *DrillStatus `json:"drill,omitempty"`
+	// Interim is the last interim snapshot of volumes that have changed since Last.
+	Interim *Snapshot `json:"interim,omitempty"`
 	// Log is present for a service with backup: postgres.
 	Log *LogStatus `json:"log,omitempty"`
 }

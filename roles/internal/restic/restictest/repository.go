@@ -50,6 +50,7 @@ func (r Repository) Backup(ctx context.Context, c restic.Contents) (restic.Snaps
 	now := time.Now().UTC()
 	s := restic.Snapshot{ID: fmt.Sprintf("%08x", uint32(now.UnixMilli())), Time: now, Origin: r.Origin, Dump: c.Dump, Extra: c.Extra, Version: c.Version}
 	s.Move, s.Migrations, s.Unsound, s.DiscardedBy = c.Move, c.Migrations, c.Unsound, c.DiscardedBy
+	s.Interim = c.Interim
 	var err error
 	for _, path := range c.Paths {
 		source := os.DirFS(filepath.Join(r.Source, c.Root, path))
@@ -88,6 +89,8 @@ func (r Repository) List(ctx context.Context) (l restic.Listing, err error) {
 		var s restic.Snapshot
 		if text, err := os.ReadFile(file); err != nil || json.Unmarshal(text, &s) != nil {
 			l.Unreadable = filepath.Base(file)
+		} else if s.Interim {
+			l.Interim = append(l.Interim, s)
 		} else {
 			l.Complete = append(l.Complete, s)
 		}

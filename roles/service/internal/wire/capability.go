@@ -30,8 +30,11 @@ var floor = []Capability{
 // CanConfine means that a keeper enforces model.Revision.Offline.
 const CanConfine Capability = "offline-copies"
 
+// TakesInterims means that a keeper takes and restores interim snapshots.
+const TakesInterims Capability = "interim-backups"
+
 // feature13 lists the capabilities that feature version 13 added.
-var feature13 = []Capability{CanConfine, ClosesWrites, KeepsLog}
+var feature13 = []Capability{CanConfine, ClosesWrites, KeepsLog, TakesInterims}
 
 // Capabilities lists the features that the keeper in this binary supports.
 func Capabilities() []Capability { return slices.Concat(floor, feature13) }

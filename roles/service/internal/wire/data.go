@@ -45,6 +45,8 @@ type Restore struct {
 	KeepsNewFiles bool `json:"keeps_new_files,omitempty"`
 	// EndOfLog makes the end of a PostgreSQL's log take the place of the newest snapshot, because the data is lost.
 	EndOfLog bool `json:"end_of_log,omitempty"`
+	// LastInterim does the same with the last interim snapshot.
+	LastInterim bool `json:"last_interim,omitempty"`
 }
 
 // A second server, for a drill or a restore, needs at least ScratchMemory, and must leave SpareMemory to the services.
@@ -198,6 +200,9 @@ type BackupResult struct {
 	Drill *model.Drill `json:"drill,omitempty"`
 	// The result of model.RestoreTask sets only Repository and this field.
 	Restore *RestoreOutcome `json:"restore,omitempty"`
+
+	// The result of an interim backup sets only Repository and this field.
+	Interim *model.Snapshot `json:"interim,omitempty"`
 
 	// Log may be added to the result of a backup. A base or a restore point sets only Repository and this field.
 	Log *LogResult `json:"log,omitempty"`

@@ -136,6 +136,8 @@ type Order struct {
 	Handover *Handover `json:"handover,omitempty"`
 	// Log is the repository in which the home stores the log of its PostgreSQL, or "".
 	Log string `json:"log,omitempty"`
+	// Interims makes the home watch its volumes, and ask for an interim backup when they have changed.
+	Interims bool `json:"interims,omitempty"`
 	// TrackVolumes lets the home host record which of its volumes have ever contained files.
 	TrackVolumes bool `json:"track_volumes,omitempty"`
 	// Prepared names a rollout whose revision and download the host keeps after it has ended, because an undo is about
@@ -257,6 +259,8 @@ type Report struct {
 	VolumesSince time.Time        `json:"volumes_since,omitzero"` // when the host first had volumes of the environment
 	SetAside     []model.SetAside `json:"set_aside,omitempty"`
 	StoredLog    *LogReport       `json:"stored_log,omitempty"` // set if the order has a Log
+	// InterimDue is set while the host wants an interim backup. It gets a new value for each request.
+	InterimDue time.Time `json:"interim_due,omitzero"`
 
 	// Rollout is the id of the last rollout that the host has received. It and the following fields keep their values after the rollout has finished.
 	Rollout string     `json:"rollout,omitempty"`

@@ -382,6 +382,10 @@ func dataFacts(d *model.Data) (facts [][2]string) {
 	} else if b != nil {
 		facts = append(facts, [2]string{"backup", "none yet in " + b.Repository})
 	}
+	if b := d.Backup; b != nil && b.Interim != nil {
+		taken := deliverycmd.Since(b.Interim.Time)
+		facts = append(facts, [2]string{"changes", taken + ", interim snapshot " + b.Interim.ID})
+	}
 	if b := d.Backup; b != nil && b.Last != nil && b.Last.DatabaseBytes > 0 {
 		facts = append(facts, [2]string{"size", render.Bytes(b.Last.DatabaseBytes) + " on its server at that backup"})
 	}

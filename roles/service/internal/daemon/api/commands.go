@@ -143,6 +143,10 @@ func (a API) runTask(_ http.ResponseWriter, r *http.Request) (int, model.Command
 			return "", model.ErrExternal.Because("only a restore runs the task %s", task).
 				Hinted("see: forgeyard env restore --help")
 		}
+		if task == model.BackupInterimTask {
+			return "", model.ErrState.Because("only a change of the volumes runs the task %s", task).
+				Hinted("take a backup now: forgeyard env backup %s", p.Name)
+		}
 		if task == model.BackupPointTask {
 			return "", model.ErrState.Because("only a deployment runs the task %s", task).
 				Hinted("any moment can be restored without it; see: forgeyard env restore --help")
@@ -265,8 +269,9 @@ func (a API) listCommands(_ http.ResponseWriter, r *http.Request) (int, model.Co
 	var rows []record.Command
 	err = a.Store.Batch(r.Context(), func(b *pgx.Batch) {
 		query.Column(b, &rows, `SELECT `+record.CommandJSON+` FROM forge.commands c
-			WHERE environment = $1 AND $2 IN ('', task) AND ordinal < $3 ORDER BY ordinal DESC LIMIT $4`,
-			p.Name, store.Text(r.URL.Query().Get("task"), 64), before, limit+1)
+			WHERE environment = $1 AND $2 IN ('', task) AND ordinal < $3
+			  AND ($2 = task OR task <> $5 OR state = 'failed') ORDER BY ordinal DESC LIMIT $4`,
+			p.Name, store.Text(r.URL.Query().Get("task"), 64), before, limit+1, model.BackupInterimTask)
 	})
 	if len(rows) > limit {
 		rows, list.Next = rows[:limit], strconv.FormatInt(rows[limit-1].Ordinal, 10)

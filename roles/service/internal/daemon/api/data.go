@@ -75,6 +75,7 @@ func (p place) data() *model.Data {
 	if b := p.Settings.Backup; b != nil {
 		d.Backup = &model.BackupStatus{Repository: b.ShownRepository(), Last: p.NewestBackup(), Overdue: p.BackupOverdue(p.Now) != ""}
 		d.Backup.Fork = wire.ForkAdvice(p.LastBackup.In(b.Repository).Fork, p.Name)
+		d.Backup.Interim = p.NewestInterim()
 		d.Backup.Drill, d.Backup.Log = p.DrillStatus(), p.LogStatus(p.Environment)
 		if b.Drills() && p.Served != nil {
 			d.Notes = append(d.Notes, p.Served.Revision.Service.DrillObstacle())

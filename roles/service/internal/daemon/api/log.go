@@ -60,11 +60,16 @@ func adviseNearest(snapshots []model.Snapshot, m model.Moment) string {
 	return strings.Join(append([]string{"name a snapshot in place of the moment"}, nearest...), "; ")
 }
 
-// wantsEndOfLog reports whether a restore that names no snapshot takes the end of the log. It does so if the data is
-// not on the target, because on a host that has it, that would only bring back the present state.
+// wantsLatestWrites reports whether a restore that names no snapshot takes what has followed the last backup. It does
+// so if the data is not on the target, because on a host that has it, that would only bring back the present state.
+func (p place) wantsLatestWrites(t record.Restore) bool {
+	return t.Action == model.Restore && t.Snapshot == "" && t.Of == p.Name && !p.backsUpOn(t.To)
+}
+
+// wantsEndOfLog reports whether a restore takes the end of the log.
 func (a API) wantsEndOfLog(p place, t record.Restore, revision model.Revision) bool {
-	isOfLostData := t.Action == model.Restore && t.Snapshot == "" && t.Of == p.Name && !p.backsUpOn(t.To)
-	return isOfLostData && revision.Service.HasLog() && t.Backup.TakesLog() && wire.Can(p.Host(t.To), wire.KeepsLog)
+	mayHaveLog := revision.Service.HasLog() && t.Backup.TakesLog()
+	return p.wantsLatestWrites(t) && mayHaveLog && wire.Can(p.Host(t.To), wire.KeepsLog)
 }
 
 var (

@@ -218,6 +218,7 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 	}
 	if t.Action == model.Restore {
 		t.LoadsAhead, t.EndOfLog = p.MayLoadAhead(revision), a.wantsEndOfLog(p, t, revision)
+		t.LastInterim = p.wantsLatestWrites(t) && revision.Service.AllowsInterims()
 		t.BacksUp = t.BacksUp && p.backsUpOn(t.To)
 		t.SavesDiscarded = t.BacksUp
 	}

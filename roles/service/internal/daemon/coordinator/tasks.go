@@ -40,6 +40,7 @@ SELECT name, CASE WHEN deleted THEN '' ELSE coalesce(live, '') || coalesce(setti
                 UNION ALL SELECT environment FROM forge.task_schedules WHERE next_at <= (SELECT coordination.clock()))
        OR name IN (` + record.RestoresExternalSQL + `)
        OR ` + record.BaseDueSQL + `
+       OR ` + record.InterimDueSQL + ` IS TRUE
        OR ` + record.OwesBackupsSQL + ` IS TRUE
   FROM forge.environments WHERE NOT deleted OR name IN (
        SELECT environment FROM forge.task_schedules UNION ALL SELECT environment FROM forge.commands WHERE finished_at IS NULL)`

@@ -80,6 +80,9 @@ func (g *Gateway) openGrant(ctx context.Context, host, environment string, claim
 			claimed.Repository.Keep = model.Keep{}
 		}
 		claimed.Timeout = o.Backup.TasksWithLog()[o.Task].Timeout
+		if o.Task == model.BackupInterimTask {
+			claimed.Timeout = model.Duration(o.Backup.TimeLimit())
+		}
 	} else if o.Task != "" {
 		claimed.Timeout = o.Revision.Service.Tasks[o.Task].Timeout
 	}

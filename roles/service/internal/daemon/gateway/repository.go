@@ -8,6 +8,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -143,7 +144,8 @@ func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 
 // addMigrations tells a backup which migrations its data contains, and which snapshots an undo may need.
 func (g *Gateway) addMigrations(ctx context.Context, task string, r *wire.Repository) (err error) {
-	if task != model.BackupTask && task != model.BackupBaseTask && task != model.BackupPointTask {
+	copiers := []string{model.BackupTask, model.BackupInterimTask, model.BackupBaseTask, model.BackupPointTask}
+	if !slices.Contains(copiers, task) {
 		return nil
 	}
 	batch := func(fill func(*pgx.Batch)) error { return g.Store.Batch(ctx, fill) }
@@ -186,6 +188,9 @@ func storableData(r *wire.Report) (texts []*string) {
 			}
 			if d := b.Drill; d != nil {
 				texts = append(texts, &d.Snapshot.ID, &d.Snapshot.Version, &d.Snapshot.Migrations)
+			}
+			if s := b.Interim; s != nil {
+				texts = append(texts, &s.ID, &s.Version, &s.Migrations, &s.DiscardedBy)
 			}
 			if b.Log != nil {
 				texts = append(texts, storableLog(b.Log)...)

@@ -161,6 +161,9 @@ func (p Place) judgeWork(j *Judgement) {
 	for _, t := range p.Schedules {
 		// judgeDrills, judgeLog and the rollout that has asked for a restore point cover these tasks.
 		covered := []string{model.BackupDrillTask, model.BackupBaseTask, model.BackupPointTask}
+		if t.Task == model.BackupInterimTask && hasFailed(t) && t.Last.State != model.CommandFailed {
+			continue // The home asks for another.
+		}
 		if hasFailed(t) && !slices.Contains(covered, t.Task) {
 			j.add(Problem{Code: CodeTask, About: t.Task, Detail: fmt.Sprintf("%s: %s: %s", t.Task, t.Last.State, t.Last.Reason)})
 		}

@@ -76,6 +76,7 @@ func (p *Planner) CommandChanges() CommandChanges {
 // recordBackup stores the result of a backup, or of a check of the backup repository.
 func (p *commandPlanner) recordBackup(result wire.BackupResult, c record.Command) {
 	p.recordLog(result, c)
+	p.recordInterim(result)
 	switch {
 	case result.Restore != nil, result.Taken.ID == "" && !result.Checked:
 		return
@@ -137,6 +138,7 @@ func (p *commandPlanner) plan() {
 	p.followRestore()
 	p.requestBase()
 	p.scheduleDrill()
+	p.requestInterim()
 }
 
 // restored reports whether the database has been restored from a backup since the task's schedule was

@@ -3,8 +3,6 @@
 package plan
 
 import (
-	"github.com/oklog/ulid/v2"
-
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -27,14 +25,7 @@ func (p *commandPlanner) requestBase() {
 		return
 	}
 	p.LastBackup.Log.Answered, p.commands.Backup = due, &p.LastBackup
-	if p.LastBackup.Generation != p.term.Generation { // Only a snapshot shows that a recovered fleet has a history.
-		p.addBackup(record.CommandRequest{Extra: true})
-		return
-	}
-	base := model.Command{
-		ID: ulid.Make().String(), Task: model.BackupBaseTask, DueAt: new(p.now()), State: model.CommandWaiting,
-	}
-	p.commands.Added = append(p.commands.Added, record.Command{Command: base})
+	p.addForHome(model.BackupBaseTask)
 }
 
 // recordLog stores the part of a task's result that concerns the log.

@@ -71,7 +71,7 @@ func (p orderPlanner) wanted(h model.Host) (w record.Wanted, member bool) {
 	}
 	if p.Home.Number > 0 {
 		w.Home = p.Home.For(h.Name)
-		w.TrackVolumes, w.Log = w.Home.Here, p.logOn(h)
+		w.TrackVolumes, w.Log, w.Interims = w.Home.Here, p.logOn(h), p.watchesChanges(h)
 	}
 	if w.Commands != "" && !p.Serves() && p.Served != nil && !p.Deleted {
 		w.Dormant = p.Served.ID

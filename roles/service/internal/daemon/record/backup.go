@@ -34,6 +34,10 @@ type LastBackup struct {
 	Drills Drills `json:"drills,omitzero"`
 	Log    Log    `json:"log,omitzero"`
 
+	Interim model.Snapshot `json:"interim,omitzero"` // the last interim snapshot
+	// InterimAnswered is the last wire.Report.InterimDue for which a task was requested.
+	InterimAnswered time.Time `json:"interim_answered,omitzero"`
+
 	// SQLite is the number of SQLite databases that a backup has last copied.
 	SQLite int `json:"sqlite,omitempty"`
 

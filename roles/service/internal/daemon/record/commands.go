@@ -106,6 +106,9 @@ func (e *Environment) Tasks() map[string]model.Task {
 	} else if e.Settings.Backup != nil {
 		maps.Copy(tasks, e.Settings.Backup.Tasks())
 	}
+	if e.TakesInterims() {
+		tasks[model.BackupInterimTask] = model.Task{Timeout: model.Duration(e.Settings.Backup.TimeLimit())}
+	}
 	if e.Running.RestoresExternal() {
 		tasks[model.RestoreTask] = model.Task{Timeout: model.Duration(e.Running.Restore.Backup.TimeLimit())}
 	}

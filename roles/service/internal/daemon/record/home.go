@@ -33,10 +33,11 @@ type Restore struct {
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
 	// Undo is set if the restore is part of an undo. It then waits for the application to stop.
 	Undo *UndoPart `json:"undo,omitempty"`
-	// LoadsAhead, Prepared and EndOfLog are explained in wire.Restore.
-	LoadsAhead bool   `json:"loads_ahead,omitempty"`
-	Prepared   string `json:"prepared,omitempty"`
-	EndOfLog   bool   `json:"end_of_log,omitempty"`
+	// LoadsAhead, Prepared, EndOfLog and LastInterim are explained in wire.Restore.
+	LoadsAhead  bool   `json:"loads_ahead,omitempty"`
+	Prepared    string `json:"prepared,omitempty"`
+	EndOfLog    bool   `json:"end_of_log,omitempty"`
+	LastInterim bool   `json:"last_interim,omitempty"`
 	// BacksUp is true if the restored data is backed up at once. The restore must replace data that this fleet backs
 	// up, on the host that has it.
 	BacksUp bool `json:"backs_up,omitempty"`

@@ -38,7 +38,8 @@ type Wanted struct {
 	TrackVolumes bool   `json:"track_volumes,omitempty"`
 	Addresses    string `json:"addresses,omitempty"` // NAME=ADDRESS pairs that override the addresses stored in the live instance
 
-	Log string `json:"log,omitempty"` // see wire.Order
+	Log      string `json:"log,omitempty"`      // see wire.Order
+	Interims bool   `json:"interims,omitempty"` // see wire.Order
 
 	// LeftOut is true if the host is excluded from the live rollout's watch period.
 	LeftOut bool `json:"left_out,omitempty"`
@@ -108,7 +109,7 @@ func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 	order := &wire.Order{Environment: o.Environment, Stamp: o.Stamp, Leave: w.Leave, Lease: w.Lease, Live: wire.Decision{ID: w.Live, Number: w.Number}}
 	order.Commands, order.Domains, order.TrackVolumes = strings.Fields(w.Commands), w.Domains, w.TrackVolumes
 	order.Prepared, order.Closure = w.Prepared, w.Closure
-	order.Rules, order.Log = w.Rules, w.Log
+	order.Rules, order.Log, order.Interims = w.Rules, w.Log, w.Interims
 	if w.HasEditions {
 		order.Editions = &w.Editions
 	}
@@ -131,7 +132,7 @@ func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 		if t := r.Restore; t != nil {
 			order.Rollout.Restore = &wire.Restore{
 				Snapshot: cmp.Or(w.Snapshot, t.Snapshot), Move: t.Action == model.Move,
-				EndOfLog:   t.EndOfLog,
+				EndOfLog: t.EndOfLog, LastInterim: t.LastInterim,
 				LoadsAhead: t.LoadsAhead, Prepared: t.Prepared, KeepsNewFiles: t.Undo != nil,
 			}
 		}

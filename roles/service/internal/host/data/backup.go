@@ -27,7 +27,8 @@ const (
 // Backups implements tasks.Backups.
 type Backups struct {
 	*repositories
-	pause *pause // only the environment's event loop may access it
+	pause   *pause // only the environment's event loop may access it
+	changes *changeWatch
 
 	// The following fields are guarded by the mutex in the embedded *repositories.
 	rereadAt  time.Time
@@ -62,7 +63,7 @@ func (b *Backups) runTask(ctx context.Context, job tasks.BackupJob) (result *wir
 	if b.checkedAt.After(began) || job.Repository.Origin.Fleet == "" {
 		job.Repository.Damage = b.damage
 	}
-	if job.Task == model.BackupTask || job.Task == model.BackupBaseTask {
+	if job.Task == model.BackupTask || job.Task == model.BackupBaseTask || job.Task == model.BackupInterimTask {
 		if job.Repository.Origin, err = b.continueHistory(ctx, job.Repository, job.Revision); err != nil {
 			return nil, err
 		}
@@ -76,6 +77,9 @@ func (b *Backups) runTask(ctx context.Context, job tasks.BackupJob) (result *wir
 			return repository.Init(ctx)
 		case model.BackupBaseTask:
 			result, err = b.runBase(ctx, repository, job)
+			return err
+		case model.BackupInterimTask:
+			result, err = b.backUpChanges(ctx, repository, job)
 			return err
 		case model.BackupCheckTask: // after a failed check, read all data, because a sample could miss the damage
 			return repository.Check(ctx, job.Repository.Damage != "")
@@ -104,7 +108,9 @@ func (b *Backups) runTask(ctx context.Context, job tasks.BackupJob) (result *wir
 func (b *Backups) backUp(ctx context.Context, repository restic.Repository, job tasks.BackupJob) (*wire.BackupResult, error) {
 	settings, began := job.Repository, time.Now()
 	reread := time.Since(b.rereadAt) >= rereadEvery || settings.Damage != ""
+	end := b.changes.begin(ctx, job)
 	c, err := b.take(ctx, repository, job, reread)
+	end(err == nil)
 	if err != nil {
 		// Make the next backup read all files again. restic might otherwise skip files by comparing them with this failed backup's partial snapshot.
 		b.rereadAt = time.Time{}
@@ -177,17 +183,23 @@ type taken struct {
 	databaseBytes int64
 }
 
+// backupPaths returns the folders that the backup of a running service copies.
+func backupPaths(s model.Service) []string {
+	if copied := s.Backup.Copies(); len(copied) > 0 {
+		return volumePaths(copied)
+	}
+	return append(volumePaths(s.VolumeNames()), folder.DataName)
+}
+
 // take backs up the service's files and returns the restic snapshot. To get consistent files, it uses
 // the method configured in service.yaml, such as a dump.
 func (b *Backups) take(ctx context.Context, repository restic.Repository, job tasks.BackupJob, reread bool) (t taken, err error) {
 	s := job.Revision.Service
 	contents := restic.Contents{
-		Version: job.Revision.Version, Paths: append(volumePaths(s.VolumeNames()), folder.DataName), Extra: job.Repository.Extra, Reread: reread,
+		Version: job.Revision.Version, Paths: backupPaths(s), Extra: job.Repository.Extra, Reread: reread,
 		Migrations: job.Repository.Migrations,
 	}
-	if copied := s.Backup.Copies(); len(copied) > 0 {
-		contents.Paths, contents.Dump = volumePaths(copied), s.Backup.Loads()
-	}
+	contents.Dump = len(s.Backup.Copies()) > 0 && s.Backup.Loads()
 	switch {
 	case job.Stopped: // the stopped service cannot produce a dump, but its files do not change and can be copied as they are
 		contents.Paths, contents.Dump, contents.Reread = allPaths(b.Folder), false, true

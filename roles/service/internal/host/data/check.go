@@ -53,6 +53,9 @@ func chooseFitting(
 	if err != nil {
 		return chosen, err
 	}
+	if o.Restore.LastInterim {
+		chosen = listing.NewestSince(chosen)
+	}
 	if err := checkFits(describe(chosen), o.Candidate.Revision, o.Restore.Snapshot != ""); err != nil {
 		return chosen, err
 	}
@@ -104,7 +107,8 @@ func checkNotShrunk(ctx context.Context, repository restic.Repository, newest *r
 		return nil // The earlier snapshot is small. 0.10.0 recorded a warning even then.
 	}
 	shrunk := settings.Shrunk
-	if forgotten := settings.Restored && !newest.Is(settings.Last.ID); forgotten && settings.Sound.ID != "" && newest.Dump == settings.Sound.Dump {
+	unjudged := newest.Interim || settings.Restored && !newest.Is(settings.Last.ID)
+	if unjudged && settings.Sound.ID != "" && newest.Dump == settings.Sound.Dump {
 		if newest.Bytes == 0 {
 			newest.Bytes, err = repository.Size(ctx, newest.ID)
 		}

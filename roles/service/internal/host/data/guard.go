@@ -113,7 +113,8 @@ func New(cfg Config) *Guard {
 	r := &repositories{Config: cfg}
 	r.log = &follower{Config: cfg, open: r.openOwnLog}
 	return &Guard{
-		Backups: &Backups{repositories: r}, Restores: Restores{r}, handover: handover{repositories: r},
+		Backups:  &Backups{repositories: r, changes: &changeWatch{Config: cfg}},
+		Restores: Restores{r}, handover: handover{repositories: r},
 		carrier: carrier{repositories: r},
 		cfg:     cfg, host: home.Host{Environment: cfg.Folder.Environment()}, file: recordFile{folder: cfg.Folder}, mark: useMark{path: cfg.Folder.InUse()},
 		folders: folderSwitch{folder: cfg.Folder, loop: cfg.Loop},
@@ -157,6 +158,7 @@ func (g *Guard) Follow(o *wire.Order, cluster string) (barred bool) {
 	g.tracks = o.TrackVolumes
 	g.handover.follow(o.Handover)
 	g.Backups.log.follow(o.Log)
+	g.Backups.changes.follow(o.Interims)
 	return g.host.Follow(o, cluster)
 }
 
@@ -164,6 +166,7 @@ func (g *Guard) Follow(o *wire.Order, cluster string) (barred bool) {
 func (g *Guard) LeaveFleet() {
 	g.host.Stop = home.Stop{}
 	g.Backups.log.follow("")
+	g.Backups.changes.follow(false)
 	g.handover.follow(nil)
 }
 
@@ -196,6 +199,7 @@ func (g *Guard) Advance(f Facts) (home.Permit, Effects) {
 	g.permit = g.host.Permit(activity)
 	g.handover.advance(f, g.permit.Refusal)
 	g.Backups.log.advance(f, g.permit.Runs == home.Service)
+	g.Backups.changes.advance(f, g.permit.Runs == home.Service)
 	return g.permit, effects
 }
 
@@ -304,5 +308,5 @@ func (g *Guard) Report(r *wire.Report, cluster string, base *wire.Instance) {
 		r.FilledVolumes = new(strings.Join(slices.DeleteFunc(volumes.Names(g.cfg.Folder), empty), " "))
 	}
 	g.Backups.report(r, base)
-	r.StoredLog = g.Backups.log.report()
+	r.StoredLog, r.InterimDue = g.Backups.log.report(), g.Backups.changes.report()
 }

@@ -44,6 +44,9 @@ func (f Folder) Log() string { return f.Restic("log.json") }
 // BaseName is the folder, relative to a Folder, in which a base of that log has its key.
 const BaseName = "restic/log"
 
+// Fingerprint returns the file with a digest of the files that the last backup has stored.
+func (f Folder) Fingerprint() string { return f.Restic("fingerprint") }
+
 // Databases returns the file that lists the SQLite databases that have been sound, as a sqlite.List.
 func (f Folder) Databases() string { return f.Restic("databases") }
 
