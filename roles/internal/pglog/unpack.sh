@@ -7,10 +7,14 @@ mv pg_wal/backup_label .
 touch postgresql.auto.conf recovery.signal
 cp postgresql.auto.conf postgresql.auto.conf.kept
 # A hot standby would refuse to replay the log of a server with higher limits, such as max_connections.
+# The memory of the original may not fit beside it, or on another machine.
 # The target is the last file of the input, so an input that was cut off fails here.
 cat - pg_wal/target >>postgresql.auto.conf <<'END'
 
 hot_standby = off
+shared_buffers = 128MB
+huge_pages = off
+archive_mode = off
 restore_command = 'exit 1'
 recovery_end_command = 'mv postgresql.auto.conf.kept postgresql.auto.conf'
 recovery_target_action = 'promote'

@@ -18,6 +18,9 @@ if [ "$3" = true ]; then
 	settings=$(cat)
 elif [ -e "$dir/settings" ] && has_contents; then
 	settings=$(cat "$dir/settings")
+elif [ "$2" = write ]; then # A server's own files have their settings, which may not fit this machine either.
+	await_server
+	settings=$(list_settings)
 else
 	exit 0
 fi
