@@ -56,7 +56,29 @@ func (m *drillTeam) order(id int) string {
 }
 
 func (m *drillTeam) orders() string {
-	return m.sql("postgres", "SELECT string_agg(id::text, ' ' ORDER BY id) FROM orders")
+	return m.sql("postgres", listOrders)
+}
+
+func (m *drillTeam) setStaging() {
+	m.run("env", "set", m.write("staging.yaml",
+		"{name: shop/staging, hosts: [env=production], listen: '127.0.0.1:5433', rollout: {watch: 0s}}"))
+	m.sh("printf of-staging | forgeyard secret set POSTGRES_PASSWORD --env shop/staging")
+}
+
+// migrating is an application of the team's PostgreSQL.
+const migrating = "app/production"
+
+func (m *drillTeam) setApplication() {
+	m.run("env", "set", m.write("app.yaml", "{name: "+migrating+", hosts: [env=production], "+
+		"rollout: {watch: 0s, backup_first: ["+production+"]}}"))
+}
+
+// migrate deploys a version of that application.
+func (m *drillTeam) migrate(version, statement string) string {
+	service := fmt.Sprintf("{before: [psql, '%s', -c, '%s'], processes: {work: {run: sleep 600}}}",
+		m.url("postgres:first", "postgres"), statement)
+	m.run("release", "create", "app", version, "--file", m.write("service.yaml", service))
+	return m.run("env", "deploy", migrating, version, "--wait")
 }
 
 // section returns the shell commands under a heading of a guide.
@@ -88,9 +110,7 @@ func TestContinuousBackupGuideWorksAsWritten(t *testing.T) {
 		m.order(3)
 
 		t.Log("a wrong DELETE is repaired through a copy, and no later order is lost")
-		m.run("env", "set", m.write("staging.yaml",
-			"{name: shop/staging, hosts: [env=production], listen: '127.0.0.1:5433', rollout: {watch: 0s}}"))
-		m.sh("printf of-staging | forgeyard secret set POSTGRES_PASSWORD --env shop/staging")
+		m.setStaging()
 		names := strings.NewReplacer("db/", "shop/", "14:39", before)
 		t.Log(m.sh(names.Replace(section(t, "bad-day.md", "Deleted data"))))
 		require.Equal(t, "1 2 3", m.orders())
@@ -136,22 +156,14 @@ func TestContinuousBackupGuideWorksAsWritten(t *testing.T) {
 func TestMigrationGetsARestorePointAndIsUndoneByAReplay(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		m := newLoggedTeam(t, rt)
-		const app = "app/production"
-		m.run("env", "set", m.write("app.yaml", "{name: "+app+", hosts: [env=production], "+
-			"rollout: {watch: 0s, backup_first: ["+production+"]}}"))
-		deploy := func(version, migration string) string {
-			service := fmt.Sprintf("{before: [psql, '%s', -c, '%s'], processes: {work: {run: sleep 600}}}",
-				m.url("postgres:first", "postgres"), migration)
-			m.run("release", "create", "app", version, "--file", m.write("service.yaml", service))
-			return m.run("env", "deploy", app, version, "--wait")
-		}
-		deploy("1", "SELECT")
+		m.setApplication()
+		m.migrate("1", "SELECT")
 		m.order(1)
 		last := m.data().Backup.Last.ID
-		require.Contains(t, deploy("2", "DELETE FROM orders"), "restore point")
+		require.Contains(t, m.migrate("2", "DELETE FROM orders"), "restore point")
 		require.Equal(t, last, m.data().Backup.Last.ID, "no dump was taken")
 		m.order(2)
-		t.Log(m.run("env", "undo", app, "--yes"))
+		t.Log(m.run("env", "undo", migrating, "--yes"))
 		require.Equal(t, "1", m.orders())
 		m.awaitLog()
 
@@ -160,7 +172,7 @@ func TestMigrationGetsARestorePointAndIsUndoneByAReplay(t *testing.T) {
 		require.Equal(t, "2", m.orders())
 		m.awaitLog()
 		m.sql("postgres", "CREATE UNLOGGED TABLE sessions AS SELECT 1")
-		require.NotContains(t, deploy("3", "DELETE FROM sessions"), "restore point")
+		require.NotContains(t, m.migrate("3", "DELETE FROM sessions"), "restore point")
 		said := m.run("env", "restore", production, "--at", m.order(3), "--yes")
 		require.Regexp(t, `(?s)postgres.public.sessions.*postgres.public.sessions`, said, "the plan and the result")
 	}, runtimes.Podman)

@@ -29,6 +29,9 @@ func (r Restores) choose(ctx context.Context, o wire.Rollout) (model.Snapshot, e
 			return err
 		}
 		s, err := chooseFitting(ctx, repository, listing, o, settings)
+		if o.Restore.EndOfLog && errors.Is(err, restic.ErrForked) {
+			return fmt.Errorf("%w%s", err, r.adviseEnds(ctx, listing, settings))
+		}
 		if err != nil {
 			return err
 		}

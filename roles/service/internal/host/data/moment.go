@@ -137,6 +137,24 @@ func (r Restores) chooseEnd(
 	return c, r.checkRoomFor(m)
 }
 
+// adviseEnds names the end of the log of each history of backups, as the end of an error. It returns "" without any.
+func (r Restores) adviseEnds(ctx context.Context, listing restic.Listing, settings wire.Repository) string {
+	var ends []string
+	for i, base := range listing.Bases {
+		isOfSameFleet := func(other restic.Snapshot) bool { return other.Origin.SharesHistory(base.Origin) }
+		if slices.IndexFunc(listing.Bases, isOfSameFleet) < i {
+			continue
+		}
+		if m, err := r.planMoment(ctx, listing, settings, base.Origin, pglog.Target{}); err == nil {
+			ends = append(ends, fmt.Sprintf("%s (generation %d)", m.ID, base.Origin.Generation))
+		}
+	}
+	if len(ends) == 0 {
+		return ""
+	}
+	return "; to lose no write, name the end of that history's log instead: " + strings.Join(ends, " or ")
+}
+
 // without returns the choice of the newest snapshot in place of the log.
 func (c choice) without(cause string) choice {
 	c.moment = nil
