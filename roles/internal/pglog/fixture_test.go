@@ -56,7 +56,7 @@ func (s *faultyStore) Put(ctx context.Context, name string, content []byte) erro
 
 // site is a server with a table of orders, and its backup.
 type site struct {
-	t       *testing.T
+	t       testing.TB
 	bin     postgres.Binaries
 	dir     string
 	pg      *postgres.Server
@@ -71,7 +71,7 @@ type site struct {
 	cancel     func()
 }
 
-func newSite(t *testing.T, bin postgres.Binaries, store Store) *site {
+func newSite(t testing.TB, bin postgres.Binaries, store Store) *site {
 	s := &site{t: t, bin: bin, dir: newFolder(t), store: &faultyStore{Store: store}}
 	s.start()
 	s.exec("CREATE TABLE orders (id int)")
@@ -80,7 +80,7 @@ func newSite(t *testing.T, bin postgres.Binaries, store Store) *site {
 }
 
 // newFolder returns a folder that the server's user can reach.
-func newFolder(t *testing.T) string {
+func newFolder(t testing.TB) string {
 	dir, err := os.MkdirTemp("", "pglog")
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })

@@ -15,7 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
 
-func newBucket(t *testing.T) Store {
+func newBucket(t testing.TB) Store {
 	backend := s3mem.New()
 	require.NoError(t, backend.CreateBucket("backups"))
 	server := httptest.NewServer(gofakes3.New(backend).Server())

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -21,17 +22,28 @@ import (
 var newest string
 
 func TestMain(m *testing.M) {
-	cache, _ := os.UserCacheDir() // Without it the copy fails, which each test reports.
-	if dir, err := os.MkdirTemp("", "newest"); err == nil {
+	dir, err := os.MkdirTemp("/tmp", "")
+	if err == nil && copyNewest(dir) == nil {
 		newest = dir
-		_ = exec.Command("cp", "-a", filepath.Join(cache, "forgeyard/conda/pg_restore")+"/.", dir).Run()
 	}
 	m.Run()
 	miniotest.Stop()
-	_ = os.RemoveAll(newest) // Only a temporary folder would stay.
+	_ = os.RemoveAll(dir) // Only a temporary folder would stay.
 }
 
-func newBucket(t *testing.T) Store {
+// copyNewest also replaces the path of the installation in its programs, as conda itself does.
+func copyNewest(dir string) error {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		return err
+	}
+	source := filepath.Join(cache, "forgeyard/conda/pg_restore")
+	padded := dir + strings.Repeat("/", max(0, len(source)-len(dir)))
+	const script = `cp -a "$0/." "$1"; chmod 755 "$1"; sed -i "s|$0|$1|g" "$1/bin/postgres" "$1/bin/initdb"`
+	return exec.Command("sh", "-ec", script, source, padded).Run()
+}
+
+func newBucket(t testing.TB) Store {
 	bucket := miniotest.New(t, nil)
 	keys := map[string]string{"AWS_ACCESS_KEY_ID": miniotest.AccessKey, "AWS_SECRET_ACCESS_KEY": miniotest.SecretKey}
 	store, err := OpenBucket("s3:"+bucket.Client.EndpointURL().String()+"/"+bucket.Name+"/db", keys, "db/production")
@@ -44,7 +56,7 @@ func onEachServer(t *testing.T, test func(*testing.T, *site)) {
 	installed, err := postgres.Find()
 	require.NoError(t, err)
 	other := postgres.Binaries{Postgres: newest + "/bin/postgres", Initdb: newest + "/bin/initdb"}
-	if _, err := os.Stat(other.Postgres); err != nil {
+	if newest == "" {
 		sample.Unavailable(t, "conda-forge's PostgreSQL is missing; make programs installs it")
 	}
 	t.Run("installed", func(t *testing.T) { test(t, newSite(t, installed, newBucket(t))) })
