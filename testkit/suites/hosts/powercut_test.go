@@ -1,0 +1,54 @@
+// This file cuts the power of a server while a visitor orders, and recovers it without any backup by hand.
+
+//go:build hosts
+
+package hosts
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestLostServerCostsFiveSecondsOfOrders(t *testing.T) {
+	s := newOneServer(newBareLab(t, operator, serverPackages))
+	s.install()
+	s.backUp()
+	s.root(outside, s.build("second")+
+		"cd /srv/share; podman save -q -o second.tar localhost/shop:ci; chmod 644 second.tar")
+	s.run("cp /srv/share/second.tar shop.tar; forgeyard ship shop/production --image shop.tar")
+	shipped := time.Now()
+	visitors := s.startVisitors(1000)
+	for time.Since(shipped) < 150*time.Second { // The test is about these two minutes.
+		visitors.awaitMore()
+	}
+	cut := time.Now()
+	s.powerOff(s.shell)
+	placed := visitors.stop()
+
+	s.lab = s.at(3)
+	s.boot(s.shell)
+	s.bringPackage()
+	s.prepare()
+	t.Log(s.run("tar -xf " + savedFiles + "\n" + s.guide("When the server is lost")))
+	require.Equal(t, "second\n", s.outside.run(visit+"/up"))
+
+	olderThan := func(age time.Duration) (ids []string) {
+		for _, o := range placed {
+			if o.stored && cut.Sub(o.ended) > age {
+				ids = append(ids, o.id)
+			}
+		}
+		require.NotEmpty(t, ids)
+		return ids
+	}
+	const list = "forgeyard env exec db/production -- psql -U postgres -Atc 'TABLE orders' 2>/dev/null"
+	rows := strings.Fields(s.run(list))
+	withUploads := strings.Fields(s.outside.run(visit + "/cgi-bin/orders"))
+	t.Logf("%d orders were acknowledged; %d are back, %d with their uploads",
+		len(acknowledged(placed)), len(rows), len(withUploads))
+	require.Subset(t, rows, olderThan(5*time.Second))
+	require.Subset(t, withUploads, olderThan(2*time.Minute))
+}
