@@ -79,7 +79,7 @@ programs: git tutorial
 		+ newuidmap uidmap + /usr/lib/podman/netavark netavark + /usr/lib/podman/aardvark-dns aardvark-dns + dockerd docker.io \
 		+ ip iproute2 + iptables iptables + busybox busybox-static + skopeo skopeo + gunicorn gunicorn + rsyslogd rsyslog \
 		+ docker-registry docker-registry + /usr/lib/python3/dist-packages/grpc/__init__.py python3-grpcio + restic restic + age age \
-		+ jq jq + strace strace + redis-cli redis-tools + sqlite3 sqlite3 \
+		+ zstd zstd + jq jq + strace strace + redis-cli redis-tools + sqlite3 sqlite3 \
 		+ "$$(set -- /usr/share/postgresql/*/extension/postgis.control; echo "$$1")" postgresql-postgis postgresql-postgis-scripts
 	@.ci/ensure-conda restic restic also
 	@.ci/ensure-conda pg_restore 'postgresql>=17' also
@@ -169,6 +169,7 @@ bench: build postgres programs labtools ## the benchmarks, ending in one table (
 	@.ci/bench --check $(ROWS)
 	@.ci/ensure-conda rclone rclone
 	@.ci/ensure-conda caddy caddy
+	@.ci/ensure-program pgbackrest pgbackrest
 	$(WITHPG) .ci/bench $(ROWS)
 
 fuzz: ## every fuzz target for FUZZ_TIME each

@@ -7,6 +7,7 @@ package hosts
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"os"
 	"slices"
@@ -15,6 +16,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 const (
@@ -80,9 +83,12 @@ as createdb undone; as pg_restore -d undone -1 <earlier/db.dump`)
 func (s *oneServer) measureUndo(
 	b *testing.B, psql, size string, firstRow, lastRow int,
 ) (noWrites, noPages time.Duration) {
-	s.run(psql + fmt.Sprintf(addEvents, firstRow, lastRow) + " -c CHECKPOINT" + `
-sed -i '/^before:/d' service.yaml; echo 'before: ["true", ` + size + `]' >>service.yaml
+	s.run(psql + fmt.Sprintf(addEvents, firstRow, lastRow) + " -c CHECKPOINT")
+	// So large a load is followed by a new base. A database elsewhere has neither that nor the field.
+	s.await(`! forgeyard env status db/production -o json | tr -d ' \n' | grep -E '"open"|"log":\{"(safe|spans|prob)'`)
+	s.run(`sed -i '/^before:/d' service.yaml; echo 'before: ["true", ` + size + `]' >>service.yaml
 forgeyard ship shop/production --keep-image`)
+	b.ReportMetric(s.waitForBackup().Seconds(), "s/backup-first-"+size)
 	s.root(s.shell, "sync")
 	visitors := s.startVisitorsWith(lastRow, orderAndRead)
 	for len(visitors.orders()) < 40 {
@@ -106,6 +112,16 @@ forgeyard ship shop/production --keep-image`)
 	b.ReportMetric(p99Milliseconds(atRest), "ms/p99-at-rest-"+size)
 	b.ReportMetric(p99Milliseconds(shown), "ms/p99-preparing-"+size)
 	return noWrites, noPages
+}
+
+// waitForBackup returns how long the last deployment has waited for the backup before its migration.
+func (s *oneServer) waitForBackup() time.Duration {
+	var e model.Environment
+	require.NoError(s.t, json.Unmarshal([]byte(s.run("forgeyard env status shop/production -o json")), &e))
+	phases := e.Live.Phases
+	i := slices.IndexFunc(phases, func(p model.PhaseStart) bool { return p.Phase == model.BackUp })
+	require.GreaterOrEqual(s.t, i, 0, phases)
+	return phases[i+1].At.Sub(phases[i].At)
 }
 
 func p99Milliseconds(orders []order) float64 {

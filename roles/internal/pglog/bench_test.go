@@ -1,0 +1,85 @@
+//go:build e2e
+
+// This file measures the replay of many pieces, and the receiver's memory while the bucket is away.
+
+package pglog
+
+import (
+	"context"
+	"io"
+	"runtime"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/testkit/postgres"
+)
+
+// farStore answers each download 25 ms later.
+type farStore struct{ Store }
+
+func (s farStore) Get(ctx context.Context, name string) ([]byte, error) {
+	<-time.After(25 * time.Millisecond)
+	return s.Store.Get(ctx, name)
+}
+
+func newMeasuredSite(b *testing.B) *site {
+	bin, err := postgres.Find()
+	require.NoError(b, err)
+	b.ReportMetric(0, "ns/op")
+	return newSite(b, bin, newBucket(b))
+}
+
+// BenchmarkPieces cuts one log into as many pieces as a busy hour has, and into ten times as many.
+func BenchmarkPieces(b *testing.B) {
+	s := newMeasuredSite(b)
+	s.exec("INSERT INTO orders SELECT generate_series(1, 300000)")
+	end := s.flush()
+	s.cancel()
+	p, err := s.choose(end)
+	require.NoError(b, err)
+	var log []byte
+	require.NoError(b, p.download(b.Context(), s.history.Key, func(piece object, content []byte) error {
+		log = append(log[:max(0, int(piece.start)-int(p.chain.pieces[0].start))], content...)
+		return nil
+	}))
+	label, err := p.shelf.get(b.Context(), s.history.Key, labels, p.label)
+	require.NoError(b, err)
+	for name, count := range map[string]int{"hour-s": 1200, "ten-hours-s": 12000} {
+		store, at := newBucket(b), p.chain.pieces[0].start
+		into := shelf{store, s.history.ID}
+		require.NoError(b, into.put(b.Context(), s.history.Key, labels, p.label, label))
+		for content := range slices.Chunk(log, len(log)/count+1) {
+			piece := object{at, at + Position(len(content)), time.Now()}
+			require.NoError(b, into.put(b.Context(), s.history.Key, pieces, piece, content))
+			at = piece.end
+		}
+		began := time.Now()
+		cut, err := Choose(b.Context(), farStore{store}, s.bases, end)
+		require.NoError(b, err)
+		_, err = cut.Unpack(b.Context(), s.history, io.Discard)
+		require.NoError(b, err)
+		b.ReportMetric(time.Since(began).Seconds(), name)
+	}
+}
+
+// BenchmarkAbsentBucket reports the live heap after 30 MB of log that the bucket has refused, and after 300 MB.
+func BenchmarkAbsentBucket(b *testing.B) {
+	s := newMeasuredSite(b)
+	s.store.set(refuses)
+	for i, name := range []string{"first-MiB", "tenfold-MiB"} {
+		for range 1 + 8*i {
+			s.exec("INSERT INTO orders SELECT generate_series(1, 500000)")
+		}
+		var peak uint64
+		for failed := s.store.failed.Load(); s.store.failed.Load() < failed+3; {
+			var stats runtime.MemStats
+			runtime.GC()
+			runtime.ReadMemStats(&stats)
+			peak = max(peak, stats.HeapAlloc)
+		}
+		b.ReportMetric(float64(peak)/(1<<20), name)
+	}
+}

@@ -1,0 +1,197 @@
+//go:build e2e
+
+// This file compares the continuous backup with Debian's pgBackRest, on the same writes and a bucket 25 ms away.
+
+package services
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/internal/farbucket"
+	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
+	"github.com/forgeyard/forgeyard/testkit/miniotest"
+	"github.com/forgeyard/forgeyard/testkit/postgres"
+)
+
+// busyRate is the number of pgbench's transactions in each second of a busy hour.
+const busyRate = 20
+
+// logMeter records the uploads of one program's log.
+type logMeter struct {
+	bucket http.Handler
+	folder string // a part of their paths
+
+	mu    sync.Mutex
+	bytes int64
+	last  time.Time     // when the last upload began
+	worst time.Duration // the longest time from the start of an upload to the end of the next
+}
+
+func (m *logMeter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	began := time.Now()
+	m.bucket.ServeHTTP(w, r)
+	if r.Method != http.MethodPut || !strings.Contains(r.URL.Path, m.folder) {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.bytes += r.ContentLength; !m.last.IsZero() {
+		m.worst = max(m.worst, time.Since(m.last))
+	}
+	m.last = began
+}
+
+// take returns the figures since the last call.
+func (m *logMeter) take() (bytes int64, worst time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	bytes, worst = m.bytes, m.worst
+	m.bytes, m.worst, m.last = 0, 0, time.Time{}
+	return bytes, worst
+}
+
+// backRest is a PostgreSQL outside of a container that archives its log with pgBackRest.
+type backRest struct {
+	*drillTeam
+	server *postgres.Server
+	dir    string
+}
+
+func startBackRest(b *testing.B, m *drillTeam, port string) backRest {
+	dir, err := os.MkdirTemp("", "backrest")
+	require.NoError(b, err)
+	p := backRest{drillTeam: m, dir: dir}
+	require.NoError(b, os.Chmod(dir, 0o777))
+	require.NoError(b, os.WriteFile(filepath.Join(dir, "conf"), fmt.Appendf(nil, `[global]
+repo1-type=s3
+repo1-path=/backrest
+repo1-s3-bucket=%s
+repo1-s3-endpoint=127.0.0.1
+repo1-storage-port=%s
+repo1-storage-verify-tls=n
+repo1-s3-uri-style=path
+repo1-s3-region=us-east-1
+repo1-s3-key=%s
+repo1-s3-key-secret=%s
+repo1-cipher-type=aes-256-cbc
+repo1-cipher-pass=only-for-backrest
+repo1-bundle=y
+compress-type=zst
+process-max=2
+start-fast=y
+log-level-file=off
+lock-path=%[5]s/lock
+[db]
+pg1-path=%[5]s/data
+pg1-socket-path=%[5]s
+`, m.bucket.Name, port, miniotest.AccessKey, miniotest.SecretKey, dir), 0o644))
+	p.start(b)
+	return p
+}
+
+func (p *backRest) command() string { return "pgbackrest --config " + p.dir + "/conf --stanza db " }
+
+func (p *backRest) run(args string) { p.sh("runuser -u postgres -- " + p.command() + args) }
+
+func (p *backRest) start(b *testing.B) {
+	settings := append(postgres.Replicable(), "shared_buffers=16MB", "max_connections=100", "hot_standby=off",
+		"archive_mode=on", "archive_timeout=60", "archive_command="+p.command()+"archive-push %p")
+	var err error
+	p.server, err = postgres.Start(b.Context(), postgres.Options{Dir: p.dir, Fsync: true, Extra: settings})
+	require.NoError(b, err)
+}
+
+// BenchmarkContinuousBackup has 1 GB of pgbench's rows. FORGEYARD_BENCH_SCALE lowers that for a trial.
+// It measures each kind of hour for two minutes.
+func BenchmarkContinuousBackup(b *testing.B) {
+	runtimes.EachBenchmark(b, func(b *testing.B, rt *runtimes.Runtime) {
+		const period = 2 * time.Minute
+		m, scale := newDrillTeam(b, rt, true), cmp.Or(os.Getenv("FORGEYARD_BENCH_SCALE"), "68")
+		far := farbucket.New(b, m.bucket.Client.EndpointURL().Host, farbucket.Behavior{Delay: 25 * time.Millisecond})
+		ours, theirs := &logMeter{bucket: far, folder: "/log/"}, &logMeter{bucket: far, folder: "/archive/"}
+		plain, secure := httptest.NewServer(ours), httptest.NewTLSServer(theirs) // pgBackRest needs TLS.
+		b.Cleanup(plain.Close)
+		b.Cleanup(secure.Close)
+		m.sh("sed -i 's|" + m.repository + "|s3:" + plain.URL + "/" + m.bucket.Name + "/db|' production.yaml; " +
+			"forgeyard env set production.yaml")
+		m.deployWith("1", "backup: postgres")
+		peer := startBackRest(b, m, secure.URL[strings.LastIndex(secure.URL, ":")+1:])
+		b.Cleanup(func() { require.NoError(b, peer.server.Stop(context.Background())) })
+		peer.run("stanza-create")
+		own := m.url("postgres:first", "postgres")
+		onBoth := func(command string) {
+			peers := peer.server.DSN(postgres.Superuser, "postgres")
+			m.sh(fmt.Sprintf("%s %s & %[1]s '%[3]s'; wait $!", command, own, peers))
+		}
+		onBoth("pgbench -q -i -s " + scale)
+		onBoth("psql -c CHECKPOINT")
+		rate := func() float64 {
+			m.sh("psql -c CHECKPOINT " + own + "; sync")
+			said := m.sh("pgbench -n -c 4 -T 20 " + own)
+			tps, err := strconv.ParseFloat(regexp.MustCompile(`tps = ([\d.]+)`).FindStringSubmatch(said)[1], 64)
+			require.NoError(b, err)
+			return tps
+		}
+		peer.run("check") // It waits until the log of the rows is archived.
+		rate()            // The first run fills the caches.
+		without := rate()
+		m.snapshot("--init")
+		m.awaitLog()
+		b.ReportMetric(rate()/without, "pgbench-x-without")
+		m.awaitLog()
+		m.run("env", "tasks", production, "--run", model.BackupBaseTask, "--wait")
+		peer.run("backup --type full")
+
+		measure := func(hour, command string) {
+			ours.take()
+			theirs.take()
+			onBoth(command)
+			for name, meter := range map[string]*logMeter{"": ours, "backrest-": theirs} {
+				bytes, worst := meter.take()
+				b.ReportMetric(float64(bytes)*float64(time.Hour/period)/1e6, name+hour+"-MB")
+				if hour == "busy" {
+					b.ReportMetric(worst.Seconds(), name+"loss-s")
+				}
+			}
+		}
+		seconds := int(period.Seconds()) + 2
+		measure("quiet", fmt.Sprintf(`sh -c 'for _ in 1 2 3 4; do pgbench -n -t 1 "$0"; sleep %d.5; done'`, seconds/4))
+		measure("busy", fmt.Sprintf("pgbench -n --random-seed 1 -R %d -T %d", busyRate, seconds))
+
+		onBoth(fmt.Sprintf("pgbench -n --random-seed 2 -c 4 -t %d", busyRate*(3600-seconds)/4))
+		const count = "SELECT count(*) FROM pgbench_history"
+		rows, at := m.sql("postgres", count), m.sql("postgres", "SELECT now()")
+		m.sql("postgres", "CREATE TABLE later ()")
+		peer.run("check")
+		m.awaitLog()
+		m.setStaging()
+		m.sh("sync")
+		began := time.Now()
+		m.run("env", "restore", "shop/staging", "--from", production, "--at", at, "--yes")
+		b.ReportMetric(time.Since(began).Seconds(), "restore-s")
+		const staging = "postgres://postgres:of-staging@127.0.0.1:5433/postgres"
+		require.Equal(b, rows+"\n", m.sh("psql -Atc '"+count+"' "+staging))
+
+		require.NoError(b, peer.server.Kill())
+		m.sh("rm -r " + peer.dir + "/data; sync")
+		began = time.Now()
+		peer.run("restore")
+		peer.start(b)
+		b.ReportMetric(time.Since(began).Seconds(), "backrest-restore-s")
+	}, runtimes.Podman)
+}
