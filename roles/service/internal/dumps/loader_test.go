@@ -33,8 +33,8 @@ ALTER TABLE sales.orders OWNER TO web;
 	const kept = `SELECT string_agg(concat_ws(' ', relname, relowner::regrole, relacl), ', ' ORDER BY relname),
 			(SELECT nspacl FROM pg_namespace WHERE nspname = 'sales'), (TABLE totals)
 		FROM pg_class WHERE oid >= 16384 AND relkind IN ('r', 'S', 'm') AND relname <> 'report'`
+	m.must(m.db.Dump()) // A backup adds a setting to the database.
 	before := m.sql("shop", kept+";"+properties)
-	m.must(m.db.Dump())
 	warning := m.restore("R")
 	require.Equal(t, before, m.sql("shop", kept+";"+properties))
 	for _, object := range []string{"public.report of analyst", "public.monitoring()", "sales.items"} {

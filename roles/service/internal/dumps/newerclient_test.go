@@ -27,8 +27,8 @@ func TestExternalRestoreWorksWithNewerPrograms(t *testing.T) {
 		return append([]string{"/bin/sh", "-c", `PATH=$0:$PATH exec "$@"`, programs}, argv...)
 	}
 	m := newManaged(t)
-	before := m.sql("shop", properties)
 	m.must(newer(m.db.Dump()))
+	before := m.sql("shop", properties)
 	m.sql("shop", order+"('discarded')")
 	loaded, warning, err := ReadLoaded([]byte(m.must(newer(m.db.Load(false)))))
 	require.NoError(t, err)
