@@ -32,9 +32,9 @@ func TestActorStatusReportsAFailingGatewayQueryUntilItSucceeds(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const path = "services/host-links"
-		w.deploy() // the deployment causes request counts, which make the gateway look for deleted environments
+		w.deploy()
 		w.exec(`ALTER TABLE forge.environments RENAME deleted TO hidden`)
-		w.awaitFailure(path, "read which environments are deleted")
+		w.awaitFailure(path, "deleted does not exist")
 		w.exec(`ALTER TABLE forge.environments RENAME hidden TO deleted`)
 		w.Await("the streak ends", func() bool { return w.row(path).Failures == 0 })
 	})
