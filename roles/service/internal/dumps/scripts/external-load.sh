@@ -142,8 +142,10 @@ CREATE TEMP VIEW lost AS
 			EXCEPT SELECT kind, name, field, grantee, privilege, grantable FROM held) m
 		JOIN held o ON (o.kind, o.name, o.privilege) = (m.kind, m.name, 'OWNER')
 		JOIN pg_roles l ON rolcanlogin AND NOT rolsuper,
-		LATERAL (SELECT CASE WHEN m.grantee = 'PUBLIC' OR pg_has_role(l.oid, to_regrole(m.grantee), 'USAGE') THEN l.oid
-			WHEN pg_has_role(l.oid, to_regrole(m.grantee), $to_become) THEN to_regrole(m.grantee)::oid END) acts (actor)
+		LATERAL (VALUES
+			(CASE WHEN m.grantee = 'PUBLIC' OR pg_has_role(l.oid, to_regrole(m.grantee), 'USAGE') THEN l.oid END),
+			(CASE WHEN pg_has_role(l.oid, to_regrole(m.grantee), $to_become) THEN to_regrole(m.grantee)::oid END)
+		) acts (actor)
 	WHERE actor IS NOT NULL
 		AND (m.field = '' OR EXISTS (SELECT FROM pg_attribute WHERE (attrelid, attname) = (o.id, m.field)))
 		AND NOT EXISTS (SELECT FROM held h WHERE (h.kind, h.name, h.privilege) = (m.kind, m.name, m.privilege)
