@@ -7,6 +7,7 @@ package hosts
 
 import (
 	"fmt"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -147,6 +148,7 @@ func longestGap(orders []order) (longest time.Duration) {
 }
 
 // BenchmarkHourUnderLoad counts the failovers while pgbench writes for an hour. Each begins a new timeline.
+// FORGEYARD_LOAD_RATE limits the transactions a second.
 func BenchmarkHourUnderLoad(b *testing.B) {
 	m := growBehindBalancer(b)
 	timeline := func() (n float64) {
@@ -155,9 +157,13 @@ func BenchmarkHourUnderLoad(b *testing.B) {
 		require.NoError(b, err)
 		return n
 	}
+	load := "pgbench -c 8 -T 3600"
+	if rate := os.Getenv("FORGEYARD_LOAD_RATE"); rate != "" {
+		load += " -R " + rate
+	}
 	before := timeline()
 	m.run(m.variables + `pgbench -q -i -s 10 "$direct"
-(pgbench -c 8 -T 3600 "$direct"; touch loaded) >pgbench.log 2>&1 &`)
+(` + load + ` "$direct"; touch loaded) >pgbench.log 2>&1 &`)
 	for range 7 { // The lab stops a script after 15 minutes.
 		m.run("while ((SECONDS < 600)) && test ! -e loaded; do sleep 5; done")
 	}
