@@ -32,7 +32,9 @@ func TestLostServerCostsFiveSecondsOfOrders(t *testing.T) {
 	s.boot(s.shell)
 	s.bringPackage()
 	s.prepare()
-	t.Log(s.run("tar -xf " + savedFiles + "\n" + s.guide("When the server is lost")))
+	s.root(outside, ": >/srv/hook")
+	said := s.run("tar -xf " + savedFiles + "\n" + s.guide("When the server is lost"))
+	require.NotRegexp(t, `(?i)\b(error|fail|warning|cannot|FY-)`, said)
 	require.Equal(t, "second\n", s.outside.run(visit+"/up"))
 
 	olderThan := func(age time.Duration) (ids []string) {
@@ -51,4 +53,9 @@ func TestLostServerCostsFiveSecondsOfOrders(t *testing.T) {
 		len(acknowledged(placed)), len(rows), len(withUploads))
 	require.Subset(t, rows, olderThan(5*time.Second))
 	require.Subset(t, withUploads, olderThan(2*time.Minute))
+
+	t.Log("the chat hears only of the result")
+	s.outside.awaitFor(3*time.Minute, "grep 'was restored or recovered' /srv/hook")
+	s.run("forgeyard cluster doctor")
+	require.Equal(t, 1, strings.Count(s.outside.run("cat /srv/hook"), "\n"))
 }

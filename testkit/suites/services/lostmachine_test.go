@@ -57,20 +57,36 @@ func TestLostMachineIsOneMessageAndItsReplacementAnother(t *testing.T) {
 	})
 }
 
-func TestChatDoesNotHearOfEachRestoreOfARecovery(t *testing.T) {
+func TestChatHearsOnlyTheResultOfARecovery(t *testing.T) {
 	sample.Long(t)
 	inWorldWith(t, 1, withReceivers(t), func(t *testing.T, w *world) {
+		home, successor := w.Hosts[0], w.Hosts[1]
 		w.startDatabase(dumping)
 		w.withBackup()
-		w.writeRow(w.Hosts[0], "backed-up")
+		w.writeRow(home, "backed-up")
 		w.runTask(model.BackupTask, model.CommandSucceeded)
-		w.exec(`INSERT INTO forge.notifications (id, message) VALUES ('recovery', '{"kind": "fleet.restored"}')`)
-		for range 2 {
-			w.ends(w.restore(model.RestoreRequest{}), model.Live)
+		chat := func() []string { return w.inbox.about("chat.test", "") }
+		beginRecovery := func() {
+			w.exec(`INSERT INTO forge.notifications (id, message)
+				VALUES (gen_random_uuid(), '{"kind": "fleet.restored"}')`)
 		}
-		w.Await("the webhook hears of both", func() bool { return len(w.inbox.about("hook.test", production)) == 2 })
-		w.Await("the chat hears of the second", func() bool { return len(w.inbox.about("chat.test", production)) > 0 })
-		<-time.After(10 * time.Second)
-		require.Len(t, w.inbox.about("chat.test", production), 1)
+
+		w.giveLabel(successor)
+		home.Stop()
+		beginRecovery()
+		<-time.After(150 * time.Second) // This is longer than an alarm takes.
+		w.ends(w.restore(model.RestoreRequest{To: successor.Name, OldHomeIsOff: true}), model.Live)
+		require.Empty(t, chat())
+		<-time.After(3 * time.Minute)
+		require.Len(t, chat(), 1)
+		require.Contains(t, chat()[0], "was restored or recovered")
+		require.Len(t, w.inbox.about("hook.test", string(release.EnvironmentRestored)), 1)
+
+		t.Log("what a recovery leaves down is an alarm")
+		successor.Stop()
+		beginRecovery()
+		<-time.After(5 * time.Minute)
+		require.Len(t, chat(), 3)
+		require.Contains(t, chat()[2], "DOWN")
 	})
 }

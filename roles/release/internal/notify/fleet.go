@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/internal/outcome"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/module"
 	"github.com/forgeyard/forgeyard/roles/release/model"
@@ -58,12 +59,18 @@ func (e *examinations) step(ctx context.Context, g cluster.RoleGuard) (time.Dura
 	}
 	var told []alarm
 	var lost []string
+	var isRecovering bool
 	err := e.Host.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		query.Structs(b, &told, `SELECT finding, told_at FROM forge.fleet_alarms`)
 		query.Column(b, &lost, lostHostsSQL)
+		query.Row(b, &isRecovering, `SELECT `+outcome.RecoveringSQL)
 	})
 	if err != nil {
 		return confirmEvery, loop.Tolerated(fmt.Errorf("read the fleet's alarms: %w", err))
+	}
+	if isRecovering {
+		e.pending = nil
+		return confirmEvery, nil
 	}
 	found, now := e.Doctor.Alarms(ctx), e.Host.Now()
 	for i, f := range found.Active {

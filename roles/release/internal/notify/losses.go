@@ -25,16 +25,10 @@ SELECT c.subject, split_part(cause, ':', 2) AS host FROM forge.conditions c, str
 const sharedLossesSQL = `
 SELECT FROM (` + lossesSQL + `) a JOIN (` + lossesSQL + `) b USING (host) WHERE a.subject <> b.subject`
 
-// coveredRestoreSQL is true if the notification n announces a restore that another one covers. That is the end of a
-// host's loss, or else the fleet's recovery, for each environment's first restore within the hour after it.
+// coveredRestoreSQL is true if the notification n announces a restore that the end of a host's loss will cover.
 const coveredRestoreSQL = `
-n.message->>'kind' = 'environment.restored' AND (
-  EXISTS (` + sharedLossesSQL + ` AND a.subject = 'running/' || (n.message->>'subject') || ' hosts')
-  OR EXISTS (SELECT FROM forge.notifications f
-              WHERE f.message->>'kind' = 'fleet.restored' AND f.at BETWEEN n.at - interval '1 hour' AND n.at
-                AND NOT EXISTS (SELECT FROM forge.notifications r WHERE r.ordinal > f.ordinal AND r.ordinal < n.ordinal
-                                   AND r.message->>'kind' = 'environment.restored'
-                                   AND r.message->>'subject' = n.message->>'subject')))`
+n.message->>'kind' = 'environment.restored'
+  AND EXISTS (` + sharedLossesSQL + ` AND a.subject = 'running/' || (n.message->>'subject') || ' hosts')`
 
 // lostHostsSQL selects the hosts whose loss has been reported for several environments together, or is about to be.
 const lostHostsSQL = `

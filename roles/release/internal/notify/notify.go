@@ -52,7 +52,7 @@ const messageSQL = `n.message || jsonb_build_object('id', n.id, 'at', n.at)`
 
 const freshSQL = `
 SELECT ordinal, ` + messageSQL + `, EXISTS (SELECT FROM forge.environments e WHERE e.name = n.message->>'subject' AND e.settings ? 'copy_of'),
-       ` + coveredRestoreSQL + `
+       ` + coveredRestoreSQL + `, ` + unfinishedRecoverySQL + `
   FROM forge.notifications n WHERE NOT dispatched ORDER BY ordinal LIMIT 100`
 
 // versionTitlesSQL selects the titles of the versions that the notification n mentions, as an object by version. A
@@ -80,7 +80,9 @@ type stored struct {
 type unsent struct {
 	stored
 	AboutCopy bool // whether its subject is a staging copy
-	IsCovered bool // see coveredRestoreSQL
+	IsCovered bool // see coveredRestoreSQL and coverSettled
+	// IsUnfinished is the result of unfinishedRecoverySQL.
+	IsUnfinished bool
 }
 
 type delivery struct {
@@ -114,7 +116,7 @@ func (n Notifier) step(ctx context.Context, g cluster.RoleGuard, pool *loop.Pool
 	if err != nil {
 		return 0, fmt.Errorf("scan notifications: %w", err)
 	}
-	if len(fresh) > 0 {
+	if fresh = ready(fresh); len(fresh) > 0 {
 		return 0, n.Store.Fenced(ctx, g, func(b *pgx.Batch) { n.queueDeliveries(b, fresh) })
 	}
 	for _, d := range due {

@@ -172,6 +172,9 @@ func (u Control) watch(ctx context.Context, host string, unit setup.Unit) error 
 	return nil
 }
 
+// usualStart is how long a start may take before its errors are shown. Until then they tend to pass by themselves.
+const usualStart = 45 * time.Second
+
 // Await waits until the restarted process for role r on host is ready. It fails at once if one of the role's systemd units exits.
 func (u Control) Await(ctx context.Context, host string, r setup.Role, before Process) error {
 	var watched, told time.Time
@@ -192,7 +195,11 @@ func (u Control) Await(ctx context.Context, host string, r setup.Role, before Pr
 		watched = time.Now()
 		if unready != nil && time.Since(began) > 5*time.Second && time.Since(told) > 15*time.Second {
 			told = time.Now()
-			u.Fleet.Note("%s: waiting: %v", host, unready)
+			if time.Since(began) < usualStart {
+				u.Fleet.Note("%s: waiting for %s to become ready", host, r.MainUnit())
+			} else {
+				u.Fleet.Note("%s: waiting: %v", host, unready)
+			}
 		}
 		return false, unready
 	})

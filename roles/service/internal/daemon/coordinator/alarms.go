@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/roles/internal/outcome"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -213,12 +214,18 @@ func (r *run) raiseAlarms(ctx context.Context, g cluster.RoleGuard, s record.Sna
 	}
 	var told map[string]string
 	var counts []record.RequestCount
+	var isRecovering bool
 	err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		query.Row(b, &told, record.OpenAlarmsSQL)
 		query.Structs(b, &counts, record.ErringCountsSQL)
+		query.Row(b, &isRecovering, `SELECT `+outcome.RecoveringSQL)
 	})
 	if err != nil {
 		return fmt.Errorf("read the stored alarms of running services: %w", err)
+	}
+	if isRecovering { // The environments are down until the recovery has restored them.
+		r.alarms = alarms{judgedAt: s.Now}
+		return nil
 	}
 	s.Generation = uint64(g.Generation())
 	all := alarmsOf(s, counts, told)
