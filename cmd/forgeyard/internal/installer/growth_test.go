@@ -17,6 +17,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/apply"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -260,6 +261,24 @@ func TestMachineThatWasRemovedByHandGetsItsStandbyBack(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestReplacementRestoresTheVolumesOfAMachineThatWasRemovedByHand(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGrowing(t)
+		require.NoError(t, g.grow(t.Context()))
+		g.loseMachine("c")
+		require.NoError(t, apply.Command{Fleet: g.command().Fleet, Database: g}.Remove(t.Context(), "c", true))
+		g.rent("c", "10.0.0.3")
+		g.environments = []service.Environment{{
+			Name: "blog/live", Data: &service.Data{Home: "c"}, Live: &service.Rollout{Action: service.Deploy},
+			Settings: service.Settings{Backup: &service.Backup{}},
+		}}
+		plan, err := g.command().PlanReplacement(t.Context(), "c", "c")
+		require.NoError(t, err)
+		require.Len(t, plan.Data, 1)
+		require.Contains(t, plan.Data[0], "blog/live is restored")
+	})
 }
 
 func TestGrowthLeavesAHostThatItDoesNotNameWithoutLabels(t *testing.T) {

@@ -44,6 +44,8 @@ type patroniNode struct {
 
 // growing is a fleet of the one server "a". The machines "b" and "c" are empty.
 type growing struct {
+	environments []service.Environment
+
 	*memory
 	dir      string
 	nodes    map[string]*patroniNode
@@ -300,8 +302,8 @@ func (*growing) Versions(context.Context) (model.Versions, error) {
 	return model.Versions{Active: fsm.Feature12}, nil
 }
 
-func (*growing) Environments(context.Context) (list service.EnvironmentList, _ error) {
-	return list, nil
+func (g *growing) Environments(context.Context) (service.EnvironmentList, error) {
+	return service.EnvironmentList{Environments: g.environments}, nil
 }
 
 func (g *growing) Hosts(context.Context) (list service.HostList, _ error) {

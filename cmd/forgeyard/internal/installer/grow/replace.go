@@ -205,7 +205,6 @@ func (r *replacer) askFleet(ctx context.Context, l *loss, others []string) error
 		return nil
 	}
 	lost := l.Record.Lost
-	isPresent := !l.Record.Removed && slices.Contains(l.Listed, lost)
 	list, _ := installer.Call(ctx, r.Fleet, others, installer.API.Members)
 	for _, m := range list.Members {
 		if m.Role == fsm.Voter && m.State != fsm.Removed {
@@ -215,15 +214,20 @@ func (r *replacer) askFleet(ctx context.Context, l *loss, others []string) error
 			}
 		}
 	}
-	if !isPresent {
+	if l.Record.Removed {
 		return nil
-	}
-	if row, _, _ := r.Fleet.Member(ctx, lost, others); row.Health == health.MemberHealthy {
-		l.Answers = append(l.Answers, "daemon")
 	}
 	asked := r.Fleet
 	asked.Folder.Hosts = others
 	name := r.Fleet.HostName(lost)
+	// A machine that forgeyard fleet remove has taken out is still the home of its environments.
+	unlisted := l.noteHomes(ctx, asked, name)
+	if !slices.Contains(l.Listed, lost) {
+		return unlisted
+	}
+	if row, _, _ := r.Fleet.Member(ctx, lost, others); row.Health == health.MemberHealthy {
+		l.Answers = append(l.Answers, "daemon")
+	}
 	link, unlinked := asked.Link(ctx, name)
 	if link.Present {
 		l.Answers = append(l.Answers, "host")
@@ -235,7 +239,12 @@ func (r *replacer) askFleet(ctx context.Context, l *loss, others []string) error
 	if len(link.Labels) > 0 {
 		l.Record.Labels = link.Labels
 	}
-	environments, unlisted := installer.Call(ctx, r.Fleet, others, installer.API.Environments)
+	return errors.Join(unlinked, unlisted)
+}
+
+// noteHomes adds the environments whose home is the given host.
+func (l *loss) noteHomes(ctx context.Context, fleet installer.Fleet, name string) error {
+	environments, err := installer.Call(ctx, fleet, fleet.Folder.Hosts, installer.API.Environments)
 	for _, e := range environments.Environments {
 		if e.Data == nil || e.Data.Home != name {
 			continue
@@ -245,5 +254,5 @@ func (r *replacer) askFleet(ctx context.Context, l *loss, others []string) error
 			l.Record.Homes = append(l.Record.Homes, e.Name)
 		}
 	}
-	return errors.Join(unlinked, unlisted)
+	return err
 }

@@ -33,7 +33,7 @@ type loss struct {
 	// ListenAddress is the private address that fleet.yaml gives the lost machine.
 	ListenAddress netip.Addr
 
-	// Homeless lists the environments whose home is the lost machine, unless that has left the fleet already.
+	// Homeless lists the environments whose home is the lost machine, unless an earlier attempt has removed it.
 	Homeless []service.Environment
 	Now      time.Time
 
