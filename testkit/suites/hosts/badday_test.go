@@ -128,7 +128,7 @@ func (d *badDay) undoHarm() (discarded string) {
 	d.placeOrder("lost")
 	said := d.undo(d.manual("first-month", "Undo the migration", "sh"), saved)
 	require.NotContains(d.t, d.orders(), "lost")
-	return regexp.MustCompile(`in its snapshot (\w+)`).FindStringSubmatch(said)[1]
+	return regexp.MustCompile(`in its snapshot ([\w.-]+)`).FindStringSubmatch(said)[1]
 }
 
 // failToPrepare runs an undo whose snapshot cannot be read, and checks that orders work again.

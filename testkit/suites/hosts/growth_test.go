@@ -177,7 +177,7 @@ func (g grownDay) undoAnotherHarm() (discarded string) {
 	require.Equal(g.t, "fixed\n", g.outside.run(visit+"/up"))
 	require.Subset(g.t, g.day.orders(), saved)
 	require.NotContains(g.t, g.day.orders(), "lost")
-	return regexp.MustCompile(`in\s+its\s+snapshot\s+(\w+)`).FindStringSubmatch(said)[1]
+	return regexp.MustCompile(`in\s+its\s+snapshot\s+([\w.-]+)`).FindStringSubmatch(said)[1]
 }
 
 // recoverOnto loses all machines, and follows the guide on empty ones with nothing but the recovery file.
