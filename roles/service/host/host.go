@@ -123,7 +123,7 @@ func Keep(ctx context.Context, cfg KeeperConfig) error {
 	return keeper.Keep(context.WithoutCancel(ctx), keeper.Config{
 		Host: cfg.Name, Dir: dir, Secrets: secrets, Bind: cfg.Bind, Private: private, Ports: ports, LogSize: logSize,
 		Proxy: m.Proxy(), Machine: m, Succession: m, Replace: cfg.Replace, Stop: ctx.Done(), Logger: cfg.Logger,
-		WatchQueries: slowqueries.Watch,
+		WatchQueries: slowqueries.Watch, Dial: new(net.Dialer).DialContext,
 	}, listener)
 }
 

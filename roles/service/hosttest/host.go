@@ -159,7 +159,7 @@ func (h *Host) StartKeeper() {
 	go func() {
 		err := keeper.Keep(ctx, keeper.Config{
 			Host: h.Name, Dir: h.cfg.Dir, Secrets: filepath.Join(h.cfg.Dir, "secrets"), Machine: m, Logger: h.cfg.Logger,
-			Private: privateAddress(h.cfg.Address), Stop: stop, Proxy: m.front,
+			Private: privateAddress(h.cfg.Address), Stop: stop, Proxy: m.front, Dial: h.dial,
 		}, m.socket)
 		m.front.Close()
 		done <- err

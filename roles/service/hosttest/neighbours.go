@@ -14,7 +14,12 @@ import (
 // Neighbours is the private network of some hosts. Partitions do not affect it. Its zero value is ready for use.
 type Neighbours struct {
 	hosts sync.Map // maps an IP address to its *Host
+	// walled holds each *Host whose firewall refuses the others.
+	walled sync.Map
 }
+
+// RefuseNeighbours turns a firewall on or off that keeps the other hosts from this one's ports.
+func (h *Host) RefuseNeighbours(refuses bool) { h.cfg.Neighbours.walled.Store(h, refuses) }
 
 // dial connects to the HTTP port of another host, which serves the connection with its real proxy.
 func (h *Host) dial(_ context.Context, _, address string) (net.Conn, error) {
@@ -26,7 +31,7 @@ func (h *Host) dial(_ context.Context, _, address string) (net.Conn, error) {
 		return nil, syscall.EHOSTUNREACH
 	}
 	server := other.(*Host).booted().system.server(string(routes.HTTPPort))
-	if server == nil {
+	if walled, _ := h.cfg.Neighbours.walled.Load(other); server == nil || walled == true {
 		return nil, syscall.ECONNREFUSED
 	}
 	ours, theirs := net.Pipe()

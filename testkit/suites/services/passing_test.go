@@ -38,6 +38,16 @@ func TestEveryHostAnswersASiteThatHasAHome(t *testing.T) {
 		w.servedBy(first)
 		w.awaitVisits(served, w.Hosts...)
 
+		t.Log("doctor finds a firewall between the hosts")
+		<-time.After(time.Minute)
+		require.Zero(t, w.finding("FY-SVC-084"))
+		require.Zero(t, w.finding("FY-SVC-085"))
+		first.RefuseNeighbours(true)
+		require.Contains(t, w.finds("FY-SVC-084").Evidence, "does not reach "+first.Name)
+		first.RefuseNeighbours(false)
+		<-time.After(30 * time.Second)
+		require.Zero(t, w.finding("FY-SVC-084"))
+
 		t.Log("the table outlasts a reboot without a daemon")
 		third.Stop()
 		third.StartKeeper()

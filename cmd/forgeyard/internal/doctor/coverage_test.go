@@ -122,6 +122,8 @@ var coverage = map[string]struct {
 	"FY-SVC-023":     {warning, model.HostLost, "HostAbsent", ""},
 	"FY-SVC-024":     {warning, "", "RolloutWaiting", requested},
 	"FY-SVC-083":     {warning, "", "", "the maintenance that the move has begun has its own message"},
+	"FY-SVC-084":     {warning, "", "", "no visitor may ever arrive at that host"},
+	"FY-SVC-085":     {note, "", "", advice},
 	"FY-SVC-025":     {warning, "", "", "the rollout that was reverted or rolled back has its own message"},
 	"FY-SVC-026":     {warning, "", "", advice},
 	"FY-SVC-079":     {failure, model.FleetFailing, otherFinding, ""},

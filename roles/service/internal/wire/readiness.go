@@ -2,7 +2,10 @@
 
 package wire
 
-import "time"
+import (
+	"net/netip"
+	"time"
+)
 
 // CopyState is the state of an environment on one host. It applies to environments that should be running, and
 // that have a domain or are the target of a route.
@@ -25,6 +28,14 @@ type Readiness struct {
 	Stopping bool `json:"stopping,omitempty"`
 	// Claim is non-empty while the host intends to take itself out of the load balancer. It is a random id that is new for each such attempt.
 	Claim string `json:"claim,omitempty"`
+	// Unreached lists the ports to which the host cannot pass visitors. Only doctor reads it.
+	Unreached []HostPort `json:"unreached,omitempty"`
+}
+
+// HostPort is the HTTP or HTTPS port of another host.
+type HostPort struct {
+	Host    string         `json:"host"`
+	Address netip.AddrPort `json:"address"`
 }
 
 // NeedsPeers reports whether the host's answer to a load balancer's check can depend on the state of the other hosts.

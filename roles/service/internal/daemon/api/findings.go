@@ -54,7 +54,7 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 	if !ok {
 		return nil
 	}
-	found = judge.OutdatedKeepers(s)
+	found = append(judge.OutdatedKeepers(s), a.passingFindings(ctx, s)...)
 	// Report single points of failure only with three or more daemons. A smaller fleet is not meant to survive the loss of a machine.
 	if len(a.View().Members) >= 3 {
 		found = append(found, judge.SinglePoints(s)...)

@@ -4,6 +4,7 @@
 package gateway
 
 import (
+	"net/netip"
 	"reflect"
 	"time"
 
@@ -49,7 +50,12 @@ func storableReadiness(r wire.Readiness) *wire.Readiness {
 			copies[environment] = wire.CopyState(store.Text(string(state), 16))
 		}
 	}
-	return &wire.Readiness{Copies: copies, Unready: r.Unready, Stopping: r.Stopping, Claim: store.Text(r.Claim, 64)}
+	stored := &wire.Readiness{Copies: copies, Unready: r.Unready, Stopping: r.Stopping, Claim: store.Text(r.Claim, 64)}
+	for _, port := range r.Unreached[:min(len(r.Unreached), maxPeers)] {
+		address := netip.AddrPortFrom(port.Address.Addr().WithZone(""), port.Address.Port())
+		stored.Unreached = append(stored.Unreached, wire.HostPort{Host: store.Text(port.Host, 255), Address: address})
+	}
+	return stored
 }
 
 type peerRow struct {
@@ -59,7 +65,8 @@ type peerRow struct {
 }
 
 const peersSQL = `
-SELECT name, readiness, NOT (forge.host_present(h) AND readiness_link IS NOT DISTINCT FROM link) AS absent
+SELECT name, readiness - 'unreached',
+       NOT (forge.host_present(h) AND readiness_link IS NOT DISTINCT FROM link) AS absent
   FROM forge.hosts h WHERE readiness ? 'copies' ORDER BY absent, name`
 
 // deliverPeers tells each connected host about the readiness of its peers, if the host needs to know. The caller must hold the mutex.

@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 )
 
-// Config configures a keeper. The first three fields, Proxy, Machine and Logger are required.
+// Config configures a keeper. The first three fields, Proxy, Machine, Logger and Dial are required.
 type Config struct {
 	Host    string     // the host's name
 	Dir     string     // the absolute path of the keeper's folder
@@ -32,6 +32,8 @@ type Config struct {
 	LogSize int64 // the size limit of each log in bytes; 0 selects the default
 	Machine Machine
 	Logger  *slog.Logger
+	// Dial connects to other hosts.
+	Dial domains.Dialer
 	// WatchQueries reports the slow queries of a database until ctx is done. It may be nil.
 	WatchQueries func(ctx context.Context, url string, report func(text string))
 	// Succession upgrades the keeper in place by executing its binary again. A signal on the field Replace

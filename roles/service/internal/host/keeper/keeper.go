@@ -59,6 +59,7 @@ func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 	if h.directory, err = domains.OpenDirectory(cfg.Dir, h.listeners, cfg.Logger); err != nil {
 		return err
 	}
+	work.Go(func() { h.directory.WatchReach(ctx, cfg.Dial, h.readiness.SetUnreached) })
 	work.Go(func() { all.followRefusals(ctx) })
 	replaceable, forbidReplacing := context.WithCancel(ctx)
 	defer forbidReplacing()

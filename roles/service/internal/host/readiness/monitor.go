@@ -31,6 +31,7 @@ type Monitor struct {
 	mu        sync.Mutex
 	copies    map[string]wire.CopyState // the states that the environments report
 	missing   map[string][]string       // the targets that this host lacks, by the owner of their routes
+	unreached []wire.HostPort
 	facts     Facts
 	answer    routes.Readiness
 	heardAt   time.Time   // when facts.Peers arrived
@@ -78,6 +79,16 @@ func (m *Monitor) SetMissingTargets(owner string, targets []string) {
 	if !slices.Equal(m.missing[owner], targets) {
 		m.missing[owner] = targets
 		m.followCopies()
+	}
+}
+
+// SetUnreached records the ports to which this host cannot pass visitors. They are published, and change no answer.
+func (m *Monitor) SetUnreached(ports []wire.HostPort) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !slices.Equal(m.unreached, ports) {
+		m.unreached = ports
+		m.decide()
 	}
 }
 
@@ -144,7 +155,7 @@ func (m *Monitor) decide() {
 		m.log.Info("the host's readiness has changed", "answer", m.answer.String(), "copies", maps.Clone(m.facts.Copies))
 	}
 	now := wire.Readiness{
-		Copies: maps.Clone(m.facts.Copies), Claim: m.facts.Claim,
+		Copies: maps.Clone(m.facts.Copies), Claim: m.facts.Claim, Unreached: m.unreached,
 		Unready: m.answer == routes.Starting || m.answer == routes.Stopping, Stopping: m.facts.Stopping,
 	}
 	if !reflect.DeepEqual(now, m.published) {
