@@ -68,9 +68,9 @@ func TestClusterOfRealProcessesGrowsAndShrinks(t *testing.T) {
 	w.Settle(t, 100)
 }
 
-// runbook returns the commands of the first code block under a heading of docs/reference/by-hand.md, with its variables expanded.
+// runbook returns the commands of the first code block under a heading of docs/lost-machine.md, with its variables expanded.
 func runbook(t *testing.T, heading string, vars map[string]string) (commands [][]string) {
-	text, err := os.ReadFile("../../../docs/reference/by-hand.md")
+	text, err := os.ReadFile("../../../docs/lost-machine.md")
 	require.NoError(t, err)
 	_, section, found := strings.Cut(string(text), "# "+heading+"\n")
 	require.True(t, found, heading)
@@ -97,7 +97,7 @@ func TestRunbookReplacesADeadVoter(t *testing.T) {
 	require.NoError(t, os.Mkdir(filepath.Join(w.Dir(), "node-new"), 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(w.Dir(), "node-new", "forgeyard.ron"), []byte(renamed.Replace(string(config))), 0o600))
 	vars := map[string]string{"NODE": "node-c", "CONFIG": "node-new/forgeyard.ron", "PKI": "pki", "NEW": "node-new/identity"}
-	for _, args := range runbook(t, "Replace a node", vars) {
+	for _, args := range runbook(t, "Replace a node by hand", vars) {
 		switch {
 		case args[1] == "reset": // The manual says to skip this step on a new machine.
 		case args[0] == "daemon":

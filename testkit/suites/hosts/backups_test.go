@@ -1,4 +1,4 @@
-// This file follows the guide "Backups and lost hosts": an application and its PostgreSQL, in containers, come back on
+// This file follows the guide "Backups": an application and its PostgreSQL, in containers, come back on
 // another host.
 
 //go:build hosts
@@ -114,7 +114,7 @@ forgeyard env deploy shop/production 1 --wait; forgeyard env deploy shop/staging
 	t.Log("the host is destroyed")
 	l.powerOff(web)
 	l.await("forgeyard host list | grep 10.0.0.31 | grep absent")
-	recovery := guide("backups", "When a host is lost", "sh")
+	recovery := guide("lost-machine", "Restore on another host", "sh")
 	require.LessOrEqual(t, strings.Count(recovery, "\n"), 4)
 	l.run(recovery + listData)
 	rows, uploads := strings.Fields(l.run("cat rows")), l.run("cat uploads")

@@ -151,7 +151,7 @@ func (g grownDay) replace() {
 	g.t.Log("an empty machine with another private address replaces the lost one")
 	g.rentMachine(13, emptyMachine)
 	g.attach(13, privateAddressOf(113))
-	replace := strings.Replace(g.commands("Replace a machine"), serverName, machineNames[13], 1)
+	replace := g.replacement(13)
 	first := len(g.day.visitors.orders())
 	g.addPrintedRules(replace)
 	g.killAt(replace, "joining etcd")

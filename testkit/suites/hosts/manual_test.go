@@ -193,7 +193,7 @@ func replace(l *lab) {
 	l.refuses("forgeyard fleet apply 10.0.0.13", "10.0.0.13")
 	// Retry, because the command skips an unreachable machine only after the daemons have lost contact with it too.
 	l.await(`forgeyard fleet apply --absent 1 >applied 2>&1 && tr -s ' \n' ' ' <applied | grep '10.0.0.13 is left out'`)
-	l.run(l.manual("operations", "Replace a node", "sh"))
+	l.run(l.manual("lost-machine", "Replace only a daemon", "sh"))
 	l.await(healthy)
 	_, image := l.process(14, daemonUnit)
 	require.Equal(l.t, strings.Fields(l.run("sha256sum new/forgeyard"))[0], image)

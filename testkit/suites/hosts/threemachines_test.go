@@ -127,7 +127,17 @@ var asksFirst = regexp.MustCompile(`forgeyard (fleet grow|fleet replace|env repl
 
 // commands returns the commands under a heading of the guide, with their questions answered.
 func (m *threeMachines) commands(heading string) string {
-	return asksFirst.ReplaceAllString(m.inLab.Replace(m.manual("availability", heading, "sh")), "${0}--yes ")
+	return m.answered(m.manual("availability", heading, "sh"))
+}
+
+func (m *threeMachines) answered(commands string) string {
+	return asksFirst.ReplaceAllString(m.inLab.Replace(commands), "${0}--yes ")
+}
+
+// replacement returns the manual's command that replaces a machine.
+func (m *threeMachines) replacement(host int) string {
+	command := m.answered(m.manual("lost-machine", "Replace a machine", "sh"))
+	return strings.Replace(command, serverName, machineNames[host], 1)
 }
 
 func (m *threeMachines) follow(heading string) string { return m.run(m.commands(heading)) }

@@ -142,7 +142,7 @@ func (s *site) follow(heading string) (out string) {
 // replaceSteps runs part of the manual's procedure for replacing a node. "first" and "last" are inclusive step numbers, starting at 1.
 func (s *site) replaceSteps(first, last int) {
 	s.t.Helper()
-	for _, line := range s.commands("reference/by-hand.md", "Replace a node")[first-1 : last] {
+	for _, line := range s.commands("lost-machine.md", "Replace a node by hand")[first-1 : last] {
 		s.t.Log(s.run(line))
 	}
 }

@@ -1,6 +1,7 @@
 //go:build e2e
 
-// This file runs the files and commands of docs/application.md on three hosts with Podman, and then tests faults of the application's containers.
+// This file runs the example of an image in docs/builds.md on three hosts with Podman, and then tests faults of the
+// application's containers.
 
 package services
 
@@ -59,8 +60,22 @@ var guideBlock = regexp.MustCompile("(?s)```(yaml|sh)\n(?:# (\\S+)\n)?(.*?)```")
 func guide(t testing.TB, name string) (files map[string]string, lines []string) {
 	page, err := os.ReadFile("../../../docs/" + name)
 	require.NoError(t, err)
+	return guideBlocks(string(page))
+}
+
+// imageGuide is like guide for the example of an image in docs/builds.md.
+func imageGuide(t testing.TB) (files map[string]string, lines []string) {
+	page, err := os.ReadFile("../../../docs/builds.md")
+	require.NoError(t, err)
+	_, example, found := strings.Cut(string(page), "\n## An image from git push to HTTPS\n")
+	require.True(t, found)
+	example, _, _ = strings.Cut(example, "\n## ")
+	return guideBlocks(example)
+}
+
+func guideBlocks(text string) (files map[string]string, lines []string) {
 	files = map[string]string{}
-	for _, block := range guideBlock.FindAllStringSubmatch(string(page), -1) {
+	for _, block := range guideBlock.FindAllStringSubmatch(text, -1) {
 		if block[1] == "yaml" {
 			files[block[2]] = block[3]
 		} else {
@@ -114,7 +129,7 @@ func TestApplicationGuideWorksAsWritten(t *testing.T) {
 	registry := startRegistry(t)
 	builder, hosts := newPodman(t, registry).importBase(t, withGunicorn), newPodman(t, registry).forHosts(t)
 	m := newTeam(t, fleet.Options{Git: true, Secrets: true, HTTPPort: unusedPort(t), HTTPSPort: unusedPort(t)}, "")
-	files, lines := guide(t, "application.md")
+	files, lines := imageGuide(t)
 	_, port, _ := net.SplitHostPort(m.addresses[0])
 	m.write("production.yaml", strings.Replace(files["production.yaml"], "example.org", "localhost", 1)+"rollout: {watch: 1s}\nlisten: "+port)
 	m.write("database-url.txt", password)

@@ -21,7 +21,8 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
 )
 
-// imageShop is a test repository that is built as docs/application.md describes. It is deployed to a host with its own image store.
+// imageShop is a test repository that is built as docs/builds.md describes. It is deployed to a host with its own
+// image store.
 type imageShop struct {
 	*team
 	agent, host *runtimes.Runtime
@@ -42,7 +43,7 @@ func newImageShop(t testing.TB, rt *runtimes.Runtime, opts fleet.Options, more, 
 	settings, err := os.ReadFile(filepath.Join(s.dir, "production.yaml"))
 	require.NoError(t, err)
 	s.run("env", "set", s.write("production.yaml", string(settings)+"\nfollow: shop/stable"))
-	ofGuide, _ := guide(t, "application.md")
+	ofGuide, _ := imageGuide(t)
 	s.files = pushes.Files{
 		".forgeyard.yaml": strings.Replace(strings.ReplaceAll(ofGuide[".forgeyard.yaml"], "podman", rt.Program()), "release:", jobs+"release:", 1),
 		"service.yaml":    "image: image\nhealth: {http: /, steady: 0s}\ndrain: 1s",
