@@ -68,7 +68,8 @@ func TestClusterOfRealProcessesGrowsAndShrinks(t *testing.T) {
 	w.Settle(t, 100)
 }
 
-// runbook returns the commands of the first code block under a heading of docs/lost-machine.md, with its variables expanded.
+// runbook returns the commands of the first code block under a heading of docs/lost-machine.md, with its
+// variables expanded.
 func runbook(t *testing.T, heading string, vars map[string]string) (commands [][]string) {
 	text, err := os.ReadFile("../../../docs/lost-machine.md")
 	require.NoError(t, err)

@@ -76,8 +76,9 @@ func TestChatHearsOnlyTheResultOfARecovery(t *testing.T) {
 		beginRecovery()
 		<-time.After(150 * time.Second) // This is longer than an alarm takes.
 		w.ends(w.restore(model.RestoreRequest{To: successor.Name, OldHomeIsOff: true}), model.Live)
-		require.Empty(t, chat())
-		<-time.After(3 * time.Minute)
+		<-time.After(45 * time.Second)
+		require.Empty(t, chat(), "the restore has prolonged the recovery")
+		<-time.After(2 * time.Minute)
 		require.Len(t, chat(), 1)
 		require.Contains(t, chat()[0], "was restored or recovered")
 		require.Len(t, w.inbox.about("hook.test", string(release.EnvironmentRestored)), 1)

@@ -17,7 +17,7 @@ CASE WHEN n.message->>'kind' = 'fleet.restored' AND n.at BETWEEN coordination.cl
      THEN EXISTS (SELECT FROM forge.environments WHERE NOT deleted) AND coordination.clock() < (
        SELECT coalesce(max(coalesce(r.finished_at, coordination.clock())) + interval '1 minute',
                        n.at + interval '3 minutes')
-         FROM forge.rollouts r WHERE r.action = 'restore' AND r.requested_at > n.at)
+         FROM forge.rollouts r WHERE r.restore IS NOT NULL AND coalesce(r.finished_at, 'infinity') > n.at)
      ELSE false END`
 
 // remedies maps each failure that a transaction announces to the kind of notification that ends it.
