@@ -5,6 +5,7 @@
 package hosts
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -58,4 +59,18 @@ func TestLostServerCostsFiveSecondsOfOrders(t *testing.T) {
 	s.outside.awaitFor(3*time.Minute, "grep 'was restored or recovered' /srv/hook")
 	s.run("forgeyard cluster doctor")
 	require.Equal(t, 1, strings.Count(s.outside.run("cat /srv/hook"), "\n"))
+
+	s.repairDeletion()
+}
+
+// repairDeletion gets a deleted row back as bad-day.md says, in a fleet that has no staging copy yet.
+func (s *oneServer) repairDeletion() {
+	const psql = "forgeyard env exec db/production -- psql -U postgres -Atc "
+	s.run(psql + "'INSERT INTO orders VALUES (7)'")
+	moment := strings.TrimSpace(s.run("sleep 1; date +%T; sleep 1")) // The manual's times have whole seconds.
+	s.run(psql + "'DELETE FROM orders'; " + psql + "'INSERT INTO orders VALUES (8)'")
+	makeCopy := regexp.MustCompile("first run `(.+?)`, and then `(.+?)`").FindStringSubmatch(s.page("bad-day"))
+	s.run(makeCopy[1] + "\n" + makeCopy[2])
+	s.run(strings.Replace(s.manual("bad-day", "Deleted data", "sh"), "14:39", moment, 1))
+	require.Subset(s.t, strings.Fields(s.run(psql+"'TABLE orders' 2>/dev/null")), []string{"1", "7", "8"})
 }
