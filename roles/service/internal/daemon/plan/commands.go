@@ -200,6 +200,8 @@ func (p *commandPlanner) judgeCommand(c *record.Command) bool {
 		c.State, c.Reason = model.CommandMissed, "the database was restored, and "+p.mayRunUnrecorded(c.Task, task)+" may still be running the task"
 	case waited > taskPatience:
 		c.State, c.Reason = model.CommandMissed, fmt.Sprintf("no host could start it within %s", taskPatience)
+	case p.awaitsTurn(*c):
+		return false
 	default:
 		return p.offer(c, task)
 	}
