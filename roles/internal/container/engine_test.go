@@ -61,10 +61,10 @@ func TestContainerRuntimeReportsLimitsThatItCannotEnforce(t *testing.T) {
 	}
 }
 
-func TestIsolatedContainerAsksForNoCPUShareThatTheMachineLacks(t *testing.T) {
+func TestBackgroundContainerAsksForNoCPUShareThatTheMachineLacks(t *testing.T) {
 	command := func(controllers string) []string {
 		r := Runtime{engine: podmanEngine(`{"host": {"cgroupVersion": "v2", "cgroupControllers": [`+controllers+`]}}`, false)}
-		return r.RunCommand(Spec{Image: "localhost/db", Isolated: true})
+		return r.RunCommand(Spec{Image: "localhost/db", Background: true})
 	}
 	require.Contains(t, command(`"cpu", "pids"`), "--cpu-shares")
 	require.NotContains(t, command(`"pids"`), "--cpu-shares")

@@ -58,8 +58,10 @@ type Spec struct {
 	Network string
 	// Join names a container whose network this one shares. The operator's options about networks are then left out.
 	Join string
-	// Isolated gives the container no network, whatever the operator's options say, and a small share of a busy processor.
+	// Isolated gives the container no network, whatever the operator's options say.
 	Isolated bool
+	// Background gives it only a small share of a busy processor.
+	Background bool
 
 	Interactive bool // standard input stays connected
 	Terminal    bool
@@ -180,7 +182,7 @@ func (r *Runtime) RunCommand(s Spec) []string {
 	// These limits come after the operator's options, and so override them. The operator's limits thus act as defaults for containers without their own.
 	add(s.Memory != 0, "--memory", strconv.FormatInt(s.Memory, 10), "--memory-swap", strconv.FormatInt(s.Memory, 10))
 	add(s.SharedMemory != 0 && !r.operatorSets("--ipc"), "--shm-size", strconv.FormatInt(s.SharedMemory, 10))
-	add(s.Isolated && r.Enforces(CPU), "--cpu-shares", "256")                                            // The default is 1024.
+	add(s.Background && r.Enforces(CPU), "--cpu-shares", "256")                                          // The default is 1024.
 	add(s.CPUs != 0, "--cpus", strconv.FormatFloat(min(s.CPUs, float64(runtime.NumCPU())), 'f', -1, 64)) // Docker rejects more CPUs than exist.
 	return slices.Concat(r.argv, args, []string{Qualified(s.Image)}, s.Args)
 }

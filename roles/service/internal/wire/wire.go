@@ -168,6 +168,9 @@ type Decision struct {
 	// LeftOut is true if this host takes no part in the watch that follows the rollout. If the host has
 	// already rolled back on its own, it returns to the live instance.
 	LeftOut bool `json:"left_out,omitempty"`
+	// Proven is true if an undo returns to a version that has served before. The site is closed meanwhile, so the host
+	// does not wait for health.steady of a process whose port it probes.
+	Proven bool `json:"proven,omitempty"`
 }
 
 // MinRequests is the number of requests needed before an error rate is evaluated.
@@ -189,6 +192,7 @@ type Rollout struct {
 	// Prepared until the step Committed, on the host's monotonic clock. Only an order with a higher Stamp restarts the timer.
 	TokenTTL time.Duration `json:"token_ttl"`
 	Restore  *Restore      `json:"restore,omitempty"`
+	Proven   bool          `json:"proven,omitempty"` // see Decision
 	// OtherPorts lists the ports of other environments. The host fails to stage the candidate if its variables or secrets refer to one of them.
 	OtherPorts []OtherPort `json:"other_ports,omitempty"`
 }

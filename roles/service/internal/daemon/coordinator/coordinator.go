@@ -9,6 +9,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -57,6 +58,7 @@ type Coordinator struct {
 	rolloutsWake, tasksWake *loop.Wake
 	rollouts                *prometheus.CounterVec
 	reader                  *attempt.Reader
+	changes                 atomic.Uint64 // counts the events that may let an undo go on
 }
 
 // New returns a coordinator. Its loops run only with the guard of the coordinator's role.
@@ -68,9 +70,15 @@ func New(cfg Config) *Coordinator {
 	for _, state := range []model.State{model.Live, model.Reverted, model.Failed, model.Refused} {
 		c.rollouts.WithLabelValues(string(state))
 	}
-	cfg.Bus.Subscribe(events.Rollouts, c.rolloutsWake.Notify)
+	cfg.Bus.Subscribe(events.Rollouts, c.noteChange)
 	cfg.Bus.Subscribe(events.Rollouts, c.tasksWake.Notify)
 	return c
+}
+
+// noteChange wakes the rollout loop, and makes it read the unfinished undos again.
+func (c *Coordinator) noteChange() {
+	c.changes.Add(1)
+	c.rolloutsWake.Notify()
 }
 
 // Collector returns the coordinator's metric.
@@ -83,7 +91,8 @@ func (c *Coordinator) Loops() []actors.Loop {
 	}
 	return []actors.Loop{
 		loop.WithPool(config("rollouts", c.rolloutsWake, 2*time.Millisecond), func(pool *loop.Pool[key]) loop.Step {
-			return (&run{Coordinator: c, workers: newWorkers("rollouts", c.Store, pool)}).step
+			workers := newWorkers("rollouts", c.Store, pool)
+			return (&run{Coordinator: c, workers: workers, undos: map[string]undoReading{}}).step
 		}),
 		loop.WithPool(config("tasks", c.tasksWake, 20*time.Millisecond), func(pool *loop.Pool[key]) loop.Step {
 			return (&taskRun{Coordinator: c, workers: newWorkers("tasks", c.Store, pool)}).step

@@ -26,7 +26,8 @@ type run struct {
 	workers *workers
 	clock   loop.Clock
 	focus   focus
-	used    bool // true once the loop has seen an environment or a public domain name for the console
+	undos   map[string]undoReading // by application
+	used    bool                   // true once the loop has seen an environment or a public domain name for the console
 
 	// Each of the following fields belongs to one worker. While that worker runs, nothing else may use the field.
 	prunedAt time.Time
@@ -39,7 +40,7 @@ const redialTime = 5 * time.Second
 const usedSQL = `SELECT EXISTS (SELECT FROM forge.environments) OR EXISTS (SELECT FROM forge.domains) OR EXISTS (SELECT FROM forge.host_orders)`
 
 func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration, err error) {
-	view := r.View()
+	view, changes := r.View(), r.changes.Load()
 	fenced := func(fill func(*pgx.Batch)) error { return r.Store.Fenced(ctx, g, fill) }
 	if r.used = r.used || r.ConsoleName != ""; !r.used {
 		if err := fenced(func(b *pgx.Batch) { query.Row(b, &r.used, usedSQL) }); err != nil || !r.used {
@@ -63,12 +64,11 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 		r.workers.failUnreadable(ctx, s)
 		for _, p := range planners(g, view, s, r.clock.Since()) {
 			inFlight := p.Running != nil || p.Waiting != nil
-			if inFlight {
+			if inFlight && !awaitsData(p.Running) {
 				next = busyPoll
 			}
 			if p.Undo.IsCoordinated() {
-				next = busyPoll
-				r.startUndoStep(ctx, g, p.Undo)
+				r.startUndoStep(ctx, g, p.Undo, changes)
 			}
 			mayContinue := false
 			r.workers.Plan(ctx, key{environment: p.Name}, inFlight, func() (work loop.Work) {
@@ -93,6 +93,12 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 		r.workers.Start(ctx, k, func(ctx, _ context.Context) error { return r.prune(ctx, g, s) })
 	}
 	return next, nil
+}
+
+// awaitsData reports whether a rollout waits for a download or for an undo. That takes long, and its end wakes the loop.
+// The rollout may be nil.
+func awaitsData(r *record.Rollout) bool {
+	return r != nil && (r.Progress.Phase == model.Fetch || r.Progress.Phase == model.Hold && r.PartOfUndo())
 }
 
 // plan returns the work for an environment's next step, or nil if nothing needs to be written to the
@@ -209,6 +215,9 @@ func (r *run) storeStep(ctx context.Context, g cluster.RoleGuard, step plan.Step
 		r.tasksWake.Notify() // Wake the task loop, because the live revision may have different tasks, or a backup may need a host.
 	}
 	for _, x := range step.Rollouts {
+		if x.PartOfUndo() {
+			r.noteChange()
+		}
 		if x.State.Final() {
 			r.rollouts.WithLabelValues(string(x.State)).Inc()
 			r.Logger.Info("a rollout has finished", "environment", e.Name, "rollout", x.ID,

@@ -115,7 +115,7 @@ func (r *taskRun) storeCommands(ctx context.Context, g cluster.RoleGuard, enviro
 	if err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) { queueCommands(b, environment, changes) }); err != nil {
 		return fmt.Errorf("store a change to tasks: %w", err)
 	}
-	r.rolloutsWake.Notify()
+	r.noteChange()
 	r.Bus.Notify(events.Happens)
 	return nil
 }

@@ -5,6 +5,8 @@ package coordinator
 import (
 	"context"
 	"fmt"
+	"maps"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -17,10 +19,22 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// startUndoStep lets a worker advance an undo, unless it is still doing so.
-func (r *run) startUndoStep(ctx context.Context, g cluster.RoleGuard, u *record.Undo) {
+// undoReading says when the facts of an undo were last read.
+type undoReading struct {
+	changes uint64
+	at      time.Time
+}
+
+// startUndoStep lets a worker advance an undo, unless it is still doing so. Its facts take many statements to read, so
+// without an event they are read only once in each polling interval.
+func (r *run) startUndoStep(ctx context.Context, g cluster.RoleGuard, u *record.Undo, changes uint64) {
+	maps.DeleteFunc(r.undos, func(_ string, last undoReading) bool { return time.Since(last.at) >= poll })
+	if last, found := r.undos[u.Environment]; found && last.changes == changes {
+		return
+	}
 	term := undo.Term{Generation: uint64(g.Generation()), Since: r.clock.Since()}
 	r.workers.Plan(ctx, key{environment: u.Environment, job: "undo"}, false, func() loop.Work {
+		r.undos[u.Environment] = undoReading{changes, time.Now()}
 		return func(ctx, _ context.Context) error { return r.advanceUndo(ctx, g, u, term) }
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -66,6 +67,9 @@ func (p orderPlanner) wanted(h model.Host) (w record.Wanted, member bool) {
 	}
 	if p.Undo != nil {
 		w.Prepared = p.Undo.Progress.Check
+		if p.term.Feature >= fsm.Feature13 {
+			w.Proven = p.Undo.Progress.Start
+		}
 	} else if p.Closure != nil {
 		w.Prepared = p.Closure.Check
 	}

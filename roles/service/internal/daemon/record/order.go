@@ -52,6 +52,8 @@ type Wanted struct {
 
 	Prepared string       `json:"prepared,omitempty"` // see wire.Order
 	Closure  wire.Closure `json:"closure,omitzero"`
+	// Proven is the rollout with which an unfinished undo starts the old version; see wire.Decision.
+	Proven string `json:"proven,omitempty"`
 }
 
 // Order is a row of forge.host_orders, which holds the desired state of one environment on one host.
@@ -117,6 +119,7 @@ func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 	if live := rollouts[w.Live]; w.Runs && live.Revision != nil {
 		order.Live.Instance = &wire.Instance{ID: live.Instance, Revision: live.Revision.On(host)}
 		order.Live.Watch, order.Live.MaxErrors = live.Policy.WatchTime(), live.Policy.ErrorShare()
+		order.Live.Proven = w.Live == w.Proven
 		if w.LeftOut {
 			order.Live.LeftOut, order.Live.Watch = true, 0
 		}
@@ -128,6 +131,7 @@ func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 		order.Rollout = &wire.Rollout{
 			ID: r.ID, Candidate: wire.Instance{ID: r.Instance, Revision: r.Revision.On(host)}, Step: w.Step, Before: w.Before, Traffic: w.Traffic,
 			MaxErrors: r.Policy.ErrorShare(), TokenTTL: w.tokenTTL(r), OtherPorts: r.OtherPorts,
+			Proven: r.ID == w.Proven,
 		}
 		if t := r.Restore; t != nil {
 			order.Rollout.Restore = &wire.Restore{

@@ -19,6 +19,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // fillAhead fills a second server. If the host lacks the memory for one, it leaves the download as it was, and Finish
@@ -126,11 +127,15 @@ func (s scratch) fillAndVerify(
 		if p.server, err = readServer(ctx); err != nil {
 			return err
 		}
-		if settingsFile, err = s.writeSettings(ctx, s.rev, p.server); err != nil {
+		written := tasks.Async(func() (err error) {
+			settingsFile, err = s.writeSettings(ctx, s.rev, p.server)
 			return err
-		}
+		})
 		warning, err = s.setPasswords(ctx, s.rev, p.Snapshot, p.server.passwords)
 		p.warn(warning)
+		if unwritten := <-written; unwritten != nil {
+			return unwritten
+		}
 		return err
 	})
 	if err != nil && replays && !isFilled {

@@ -149,6 +149,7 @@ func (b *Backups) takeBase(
 	if err := expireLog(ctx, repository, store, &listing, job.Repository); err != nil {
 		warn(job.Log, "the log of more than seven days ago was not deleted: %v", err)
 	}
+	b.bases.Store(&knownBases{job.Repository.Repository, job.Repository.Of, listing})
 	found, err := pglog.Survey(ctx, store, basesOf(listing.BasesOf(snapshot.Origin)))
 	for _, s := range found[max(0, len(found)-wire.MaxSpans):] {
 		spans = append(spans, wire.LogSpan{Span: model.Span{From: s.From, To: s.To}, History: s.History})

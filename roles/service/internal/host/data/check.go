@@ -20,7 +20,7 @@ func (r Restores) choose(ctx context.Context, o wire.Rollout) (model.Snapshot, e
 	var c choice
 	rev := o.Candidate.Revision
 	err := r.ofRollout(ctx, o.ID, rev, func(ctx context.Context, repository restic.Repository, settings wire.Repository) error {
-		listing, err := repository.List(ctx)
+		listing, err := r.listFor(ctx, repository, settings, o.Restore.Snapshot)
 		if err != nil || o.Restore.Move {
 			return err
 		}

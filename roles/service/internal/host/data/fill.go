@@ -121,6 +121,7 @@ func (r *repositories) askWith(
 	defer cancel()
 	answer, complaint := tail.New(maxAnswer), tail.New(1000)
 	c := loadCommand(rev, argv, limit)
+	c.Isolated = true // Our scripts reach their server through its socket.
 	c.Copy, c.Attached = io.Discard, &process.Attachment{Input: input, Output: answer, Errors: complaint}
 	if err := r.Runner.Run(ctx, rev, c, new(output.Tail)); err != nil {
 		return nil, fmt.Errorf("%w: %s", err, bytes.TrimSpace(complaint.Bytes()))

@@ -29,6 +29,28 @@ type moment struct {
 	origin restic.Origin
 }
 
+// knownBases is the listing of one environment's repository after a base.
+type knownBases struct {
+	repository, of string
+	listing        restic.Listing
+}
+
+// listFor lists the repository for a restore. That of a restore point needs only the bases of its history. No other
+// host adds to those, so one that remembers them saves a run of restic. It forgets them, so that a second attempt
+// notices a base that somebody has deleted.
+func (r Restores) listFor(
+	ctx context.Context, repository restic.Repository, settings wire.Repository, snapshot string,
+) (restic.Listing, error) {
+	named, _ := model.ParseMoment(snapshot)
+	isOfPoint := func(s restic.Snapshot) bool { return s.Base.History == named.History }
+	known := r.bases.Swap(nil)
+	isSame := known != nil && known.repository == settings.Repository && known.of == settings.Of
+	if isSame && named.History != "" && slices.ContainsFunc(known.listing.Bases, isOfPoint) {
+		return known.listing, nil
+	}
+	return repository.List(ctx)
+}
+
 // choice is what the check of a restore has chosen.
 type choice struct {
 	rollout string

@@ -27,9 +27,6 @@ func (r Restores) readPasswords(
 	ctx context.Context, o wire.Rollout, chosen model.Snapshot, running *model.Revision,
 ) (p passwords, err error) {
 	rev := o.Candidate.Revision
-	if o.Restore.Move || !dumps.HasPasswords(rev.Service) {
-		return p, nil
-	}
 	err = r.ofRollout(ctx, o.ID, rev, func(ctx context.Context, repository restic.Repository, settings wire.Repository) error {
 		if settings.Of != r.Folder.Environment() {
 			p.source = dumps.FromSecret

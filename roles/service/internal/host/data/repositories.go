@@ -33,7 +33,9 @@ type repositories struct {
 	nextCarry atomic.Pointer[carry]
 	// choice is what the last restore has chosen, or nil.
 	choice atomic.Pointer[choice]
-	log    *follower // nil in a scratch folder
+	// bases is what the repository had after this keeper's last base, or nil.
+	bases atomic.Pointer[knownBases]
+	log   *follower // nil in a scratch folder
 }
 
 // lock takes the lock that every writer to a backup repository must hold. restic.Client relies on this

@@ -11,6 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // sequenceLimit is how long a restore waits for the sequences of a server whose port it has closed.
@@ -30,7 +31,19 @@ type serverState struct {
 func (r Restores) readServer(
 	ctx context.Context, o wire.Rollout, chosen model.Snapshot, running *model.Revision,
 ) (s serverState, err error) {
-	if s.passwords, err = r.readPasswords(ctx, o, chosen, running); err != nil || s.passwords.source == "" {
+	if o.Restore.Move || !dumps.HasPasswords(o.Candidate.Revision.Service) {
+		return s, nil
+	}
+	var settings []byte
+	listed := tasks.Async(func() (err error) {
+		if running != nil {
+			settings, err = r.ask(ctx, *running, dumps.ListSettings(), nil, askLimit)
+		}
+		return err
+	})
+	s.passwords, err = r.readPasswords(ctx, o, chosen, running)
+	unlisted := <-listed
+	if err != nil {
 		return s, err
 	}
 	s.awaitsSequences = s.passwords.source == dumps.FromServer
@@ -40,8 +53,8 @@ func (r Restores) readServer(
 	if running == nil || s.passwords.source == dumps.FromSnapshot {
 		return s, nil
 	}
-	if s.settings, err = r.ask(ctx, *running, dumps.ListSettings(), nil, askLimit); err != nil {
-		r.Output.Note(running.Version, "the server cannot list the settings of ALTER SYSTEM: "+err.Error())
+	if s.settings = settings; unlisted != nil {
+		r.Output.Note(running.Version, "the server cannot list the settings of ALTER SYSTEM: "+unlisted.Error())
 	}
 	return s, nil
 }

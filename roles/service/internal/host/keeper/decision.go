@@ -189,6 +189,9 @@ func (d *decision) converge(p plan) {
 	}
 	u := d.processes.Unit(want.ID)
 	if u != nil {
+		if c.decision.Proven && isHTTP(want) {
+			u.SkipSteady()
+		}
 		steady := u.Status().Steady || p.serving == &u.Instance && u.Status().WasSteady
 		// Switch the traffic to the new web process first, and replace the workers afterwards, so that
 		// draining the old workers never delays the traffic.

@@ -233,14 +233,15 @@ func (r *rollout) advance(live adopted, permit home.Permit) {
 		if u == nil || !r.passesTrial(u) { // If the candidate is not running yet, serving.arrange is about to start it.
 			return
 		}
+		// A filled server has already run on these files, and the site may be closed meanwhile.
+		if r.attempt.prepared.IsFilled() || o.Proven && isHTTP(&o.Candidate) {
+			u.SkipSteady()
+		}
 		candidate = u.Status()
 	}
 	rev := o.Candidate.Revision
 	// Our load for PostgreSQL waits for its server by itself, so it may begin at once. Its result is taken only when the server is steady.
 	if r.attempt.job == nil && r.progress.Snapshot.Dump && rev.Service.Backup.Kind == model.BackupPostgres {
-		candidate.Steady = candidate.Healthy
-	}
-	if r.attempt.prepared.IsFilled() { // It has already run on these files, and the site may be closed meanwhile.
 		candidate.Steady = candidate.Healthy
 	}
 	switch step := nextStep(r.progress.Step, o.Step, candidate, r.processes.WorkersAre(&o.Candidate, process.IsSteady)); {

@@ -78,7 +78,8 @@ func addCommand(spec *container.Spec, c process.Command, image v1.ImageConfig) (
 	if c.Purpose == process.Run {
 		inside.Unkept = c.Service.UnkeptData(image.Volumes)
 	}
-	spec.Isolated, inside.Background = c.Folder.IsScratch(), c.Folder.IsScratch()
+	spec.Isolated = c.Isolated || c.Folder.IsScratch()
+	spec.Background, inside.Background = c.Folder.IsScratch(), c.Folder.IsScratch()
 	spec.Interactive, spec.Terminal = c.Attached != nil, c.Attached != nil && c.Attached.Terminal != nil
 	return inside, nil
 }

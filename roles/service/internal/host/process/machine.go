@@ -56,6 +56,8 @@ type Command struct {
 	Disposable bool
 	// KeepsFiles gives a command in a scratch folder its time to stop, because its files are used afterwards.
 	KeepsFiles bool
+	// Isolated gives a container no network, whose set-up takes longer than a short command does.
+	Isolated bool
 	// Until is the deadline at which all of the command's processes are killed, even if the keeper hangs. Zero means no deadline.
 	Until   time.Time
 	Warn    func(wire.WarningCode, string) // receives what the operator should know about a long-running process; it may be nil

@@ -86,8 +86,10 @@ func (r *Runner) Run(ctx context.Context, rev model.Revision, c Command, last *o
 		a.Output, a.Errors = io.MultiWriter(a.Output, out), io.MultiWriter(a.Errors, errs)
 	}
 	c.Note = func(text string) { r.Output.Note(output.Source(rev.Version, c.Name), text) }
-	if c.Folder.IsScratch() {
+	if c.Isolated || c.Folder.IsScratch() {
 		c.Hosts, c.Uses, c.UsedEnvironments = nil, nil, nil
+	}
+	if c.Folder.IsScratch() {
 		if !c.KeepsFiles {
 			c.Grace = 0
 		}

@@ -108,6 +108,14 @@ func (u *Unit) SetPortError(problem string) {
 	}
 }
 
+// SkipSteady lets a healthy process count as steady at once.
+func (u *Unit) SkipSteady() {
+	if s := &u.status; s.Healthy && !s.Steady {
+		s.Steady, s.WasSteady = true, true
+		u.cfg.Loop.Again()
+	}
+}
+
 // Hurry restarts the process now if the unit is waiting out a backoff.
 func (u *Unit) Hurry() {
 	select {
