@@ -182,7 +182,8 @@ func (r *Runtime) RunCommand(s Spec) []string {
 	// These limits come after the operator's options, and so override them. The operator's limits thus act as defaults for containers without their own.
 	add(s.Memory != 0, "--memory", strconv.FormatInt(s.Memory, 10), "--memory-swap", strconv.FormatInt(s.Memory, 10))
 	add(s.SharedMemory != 0 && !r.operatorSets("--ipc"), "--shm-size", strconv.FormatInt(s.SharedMemory, 10))
-	add(s.Background && r.Enforces(CPU), "--cpu-shares", "256")                                          // The default is 1024.
+	// The default share is 1024.
+	add(s.Background && r.Enforces(CPU), "--cpu-shares", "256")
 	add(s.CPUs != 0, "--cpus", strconv.FormatFloat(min(s.CPUs, float64(runtime.NumCPU())), 'f', -1, 64)) // Docker rejects more CPUs than exist.
 	return slices.Concat(r.argv, args, []string{Qualified(s.Image)}, s.Args)
 }

@@ -95,8 +95,8 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 	return next, nil
 }
 
-// awaitsData reports whether a rollout waits for a download or for an undo. That takes long, and its end wakes the loop.
-// The rollout may be nil.
+// awaitsData reports whether a rollout waits for a download or for an undo. That takes long, and its end wakes the
+// loop. The rollout may be nil.
 func awaitsData(r *record.Rollout) bool {
 	return r != nil && (r.Progress.Phase == model.Fetch || r.Progress.Phase == model.Hold && r.PartOfUndo())
 }
