@@ -12,6 +12,10 @@ import (
 // InNetworkOf returns errors.ErrUnsupported.
 func InNetworkOf(int, func()) error { return errors.ErrUnsupported }
 
+func addressesLike(netip.Addr) []interfaceAddress { return nil }
+
+func nameOf(uint32) string { return "" }
+
 type tunnel struct{}
 
 func openTunnel() (*tunnel, error) { return nil, errors.ErrUnsupported }

@@ -161,14 +161,16 @@ func SourceFor(address netip.Addr) netip.Addr {
 // InterfaceOf finds the network interface whose subnet contains the given address, and returns its name and its
 // own address. It prefers an interface that has exactly the given address. The name is "" if there is no match.
 func InterfaceOf(address netip.Addr) (name string, own netip.Prefix) {
-	interfaces, _ := net.Interfaces() // The error is ignored, so in that case no interface is found.
-	for _, i := range interfaces {
-		networks, _ := i.Addrs()
-		for _, network := range networks {
-			if prefix, err := netip.ParsePrefix(network.String()); err == nil && prefix.Contains(address) && own.Addr() != address {
-				name, own = i.Name, prefix
-			}
+	for _, a := range addressesLike(address) {
+		if a.prefix.Contains(address) && own.Addr() != address {
+			name, own = nameOf(a.index), a.prefix
 		}
 	}
 	return name, own
+}
+
+// interfaceAddress is an address of the network interface with an index.
+type interfaceAddress struct {
+	index  uint32
+	prefix netip.Prefix
 }
