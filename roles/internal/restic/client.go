@@ -85,7 +85,7 @@ func (c Client) Backup(ctx context.Context, contents Contents) (Snapshot, error)
 	defer cancel(nil)
 	output := &backupOutput{log: c.Log, progressed: func() {}}
 	call, run := Call{Args: append(args, contents.Paths...), Read: contents.Paths, Output: &lineWriter{each: output.add}}, c.run
-	call.Copies = contents.Copies
+	call.Copies, call.SidecarNames = contents.Copies, contents.SidecarNames
 	call.Root = contents.Root
 	if contents.Urgent {
 		stall := time.AfterFunc(stallPatience, func() { cancel(errStalled) })

@@ -3,11 +3,16 @@
 package restic
 
 import (
+	"fmt"
+	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
 )
 
 func TestPatternMatchesItsPathLiterally(t *testing.T) {
@@ -31,4 +36,52 @@ func TestRestoreMustNameAnUnsoundSnapshot(t *testing.T) {
 		_, err := Listing{Complete: []Snapshot{sound, unsound}}.Choose(e)
 		require.ErrorContains(t, err, "the last sound one is aaaaaaaa")
 	}
+}
+
+func exclusionsOf(t *testing.T, databases, sidecarNames []string) []string {
+	copies := t.TempDir()
+	for _, path := range databases {
+		require.NoError(t, os.MkdirAll(filepath.Join(copies, filepath.Dir(path)), 0o700))
+		require.NoError(t, os.WriteFile(filepath.Join(copies, path), nil, 0o600))
+	}
+	text, err := Exclusions(copies, sidecarNames)
+	require.NoError(t, err)
+	return strings.Split(strings.TrimSpace(string(text)), "\n")
+}
+
+func TestSimilarDatabasesShareTheirExclusions(t *testing.T) {
+	var databases []string
+	for n := range 100 {
+		databases = append(databases, fmt.Sprintf("volumes/a/tenant%d.db", n), fmt.Sprintf("volumes/a/%d/main", n))
+	}
+	patterns := exclusionsOf(t, databases, []string{"volumes/a/tenant1.db-wal", "volumes/a/travel-journal"})
+	require.ElementsMatch(t, []string{
+		"volumes/a/tenant*.db-wal", "volumes/a/tenant*.db-shm", "volumes/a/tenant*.db-journal",
+		"volumes/a/*/main-wal", "volumes/a/*/main-shm", "volumes/a/*/main-journal",
+	}, patterns)
+}
+
+func TestExclusionsLeaveOutEverySidecarAndNothingElse(t *testing.T) {
+	word := rapid.StringOfN(rapid.SampledFrom([]rune("abé*[")), 1, 4, -1)
+	path := rapid.Custom(func(t *rapid.T) string {
+		dir := rapid.SampledFrom([]string{"", "x/", "y/", "x/v/"}).Draw(t, "folder")
+		return "v/" + dir + "t" + word.Draw(t, "name") + rapid.SampledFrom([]string{"", ".db", ".db"}).Draw(t, "end")
+	})
+	rapid.Check(t, func(r *rapid.T) {
+		paths := rapid.SliceOfNDistinct(path, 30, 60, rapid.ID).Draw(r, "paths")
+		split := len(paths) - rapid.IntRange(0, 3).Draw(r, "strangers")
+		var names []string
+		for _, path := range paths {
+			names = append(names, path+rapid.SampledFrom(Sidecars()).Draw(r, "suffix"))
+		}
+		patterns := exclusionsOf(t, paths[:split], names)
+		for i, name := range names {
+			isLeftOut := slices.ContainsFunc(patterns, func(pattern string) bool {
+				matches, err := filepath.Match(pattern, name)
+				require.NoError(r, err)
+				return matches
+			})
+			require.Equal(r, i < split, isLeftOut, "%s with %q", name, patterns)
+		}
+	})
 }

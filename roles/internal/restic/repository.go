@@ -90,6 +90,8 @@ type Contents struct {
 	// Copies is a folder with copies of SQLite databases, each at the path that its original has among Paths.
 	// The snapshot has them in place of the originals, and lacks their Sidecars. It may be "".
 	Copies string
+	// SidecarNames lists all files and folders among Paths for which HasSidecarName is true. It is set with Copies.
+	SidecarNames []string
 	// Unsound marks a snapshot that has a database for which no sound copy could be made. A restore must name it.
 	Unsound bool
 	// Interim makes the snapshot an interim one.

@@ -26,6 +26,7 @@ type Call struct {
 	Env            map[string]string // the repository's address and secrets
 	Read           []string          // the folders that restic backs up
 	Copies         string            // Contents.Copies; Client.Run shows them to restic, and adds the Exclusions
+	SidecarNames   []string          // see Contents
 	Root           string            // Contents.Root
 	Target         string            // the folder that restic restores into; Client.Run adds the --target option
 	Output, Errors io.Writer

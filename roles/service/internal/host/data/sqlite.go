@@ -45,7 +45,7 @@ func (b *Backups) backUpChecked(
 	}
 	t.databases = report.Sound + len(report.Unchecked)
 	if t.databases > 0 && copies != "" {
-		contents.Copies = copies
+		contents.Copies, contents.SidecarNames = copies, report.SidecarNames
 		_, _ = fmt.Fprintf(job.Log, "== SQLite databases that were copied: %d\n", t.databases)
 	}
 	if problem != nil { // It is extra, so that it takes no sound snapshot's place when old ones are deleted again.

@@ -121,7 +121,7 @@ func (m *Machine) runRestic(ctx context.Context, program string, a resticAccess,
 		}
 	}
 	if call.Copies != "" {
-		patterns, err := restic.Exclusions(call.Copies)
+		patterns, err := restic.Exclusions(call.Copies, call.SidecarNames)
 		if err == nil {
 			err = atomicfile.Write(a.Folder.Restic(exclusionsName), patterns, 0o644)
 		}

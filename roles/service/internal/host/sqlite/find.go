@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"syscall"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
 )
 
 const (
@@ -21,18 +23,23 @@ const (
 // Find returns the databases below some folders, sorted. All paths are relative to root. It goes on after an error,
 // and returns the first one that a deleted file has not caused.
 func Find(root string, paths []string) ([]string, error) {
-	var f finder
+	f := find(root, paths)
+	return f.found, f.err
+}
+
+func find(root string, paths []string) (f finder) {
 	for _, path := range paths {
 		dir, err := os.OpenRoot(filepath.Join(root, path))
 		f.search(dir, path, err)
 	}
 	slices.Sort(f.found)
-	return f.found, f.err
+	return f
 }
 
 type finder struct {
-	found []string
-	err   error
+	found        []string
+	sidecarNames []string // see Report
+	err          error
 }
 
 // failed records an error, and reports whether there is one.
@@ -57,6 +64,9 @@ func (f *finder) search(dir *os.Root, path string, err error) {
 	for {
 		entries, err := listing.Readdir(1000)
 		for _, entry := range entries {
+			if restic.HasSidecarName(entry.Name()) {
+				f.sidecarNames = append(f.sidecarNames, filepath.Join(path, entry.Name()))
+			}
 			switch name := entry.Name(); {
 			case entry.IsDir():
 				child, err := dir.OpenRoot(name)

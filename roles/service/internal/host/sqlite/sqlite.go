@@ -83,6 +83,8 @@ type Report struct {
 	Broken    []Finding `json:"broken,omitempty"`    // damaged files that have never been sound; they have no copy
 	Failed    []Finding `json:"failed,omitempty"`
 	Known     List      `json:"known,omitempty"` // all databases that are sound or have been, for the next Job.Known
+	// SidecarNames is restic.Contents.SidecarNames, for a job that makes copies.
+	SidecarNames List `json:"sidecar_names,omitempty"`
 
 	// A job with a Carry sets only the following.
 	Kept     int      `json:"kept,omitempty"` // the number of new files and folders
@@ -110,9 +112,12 @@ func (j Job) Run(ctx context.Context) (r Report, err error) {
 	if j.Carry != nil {
 		return j.carry(ctx), context.Cause(ctx)
 	}
-	databases, _ := Find(j.Root, j.Paths) // The error is ignored, because restic reports what cannot be read.
+	files := find(j.Root, j.Paths) // Its error is ignored, because restic reports what cannot be read.
+	if j.Copies != "" {
+		r.SidecarNames = files.sidecarNames
+	}
 	known := slices.DeleteFunc(slices.Sorted(slices.Values(j.Known)), j.isGone)
-	databases = append(databases, known...)
+	databases := append(files.found, known...)
 	slices.Sort(databases)
 	for _, path := range slices.Compact(databases) {
 		_, isKnown := slices.BinarySearch(known, path)
