@@ -110,6 +110,7 @@ func (a *app) tree(deps Deps) *cobra.Command {
 	shell.Add(root, "Processes:", deps.Dev, deps.Demo, a.standaloneCommand(deps), deps.Daemon, deps.Agent)
 	shell.Add(root, "", a.explainCommand(), a.versionCommand(deps.Version))
 	acceptUsualForms(root)
+	servicecmd.CompleteNames(a.App, root)
 	fitHelp(root, a.IO.Width)
 	return root
 }
