@@ -95,7 +95,7 @@ forgeyard ship shop/production --keep-image`)
 		visitors.awaitMore()
 	}
 	atRest, began := visitors.orders(), time.Now()
-	s.run("forgeyard env undo shop/production --yes")
+	result := s.run("forgeyard env undo shop/production --yes -o json 2>/dev/null")
 	whole := time.Since(began)
 	visitors.awaitMore()
 	during := visitors.stop()[len(atRest):]
@@ -108,6 +108,10 @@ forgeyard ship shop/production --keep-image`)
 	noWrites, noPages = span(refused), span(closed)
 	b.ReportMetric(noWrites.Seconds(), "s/no-writes-"+size)
 	b.ReportMetric(noPages.Seconds(), "s/no-pages-"+size)
+	var undone model.UndoPlan
+	require.NoError(b, json.Unmarshal([]byte(result), &undone))
+	start := undone.Progress.FinishedAt.Sub(undone.Progress.Since) // The last phase starts the application.
+	b.ReportMetric((noPages - start).Seconds(), "s/switch-"+size)
 	b.ReportMetric(whole.Seconds(), "s/whole-"+size)
 	b.ReportMetric(p99Milliseconds(atRest), "ms/p99-at-rest-"+size)
 	b.ReportMetric(p99Milliseconds(shown), "ms/p99-preparing-"+size)
