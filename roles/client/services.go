@@ -150,15 +150,8 @@ func (c *Client) FollowServiceLog(ctx context.Context, environment, host, after 
 // SearchServiceLog returns one page of the lines in a host's log that match q. The search covers only the last "lines" matches, or all if that
 // is 0. Pass "" as "after" for the first page, and the previous page's Next for each later one. If host is "", the result only lists the hosts.
 func (c *Client) SearchServiceLog(ctx context.Context, environment, host string, q service.LogQuery, lines int, after string) (service.Logs, error) {
-	in := query("paged", "true", "host", host, "lines", strconv.Itoa(lines), "after", after, "grep", q.Grep, "process", q.Process)
-	for name, at := range map[string]time.Time{"since": q.Since, "until": q.Until} {
-		if !at.IsZero() {
-			in.Set(name, at.Format(time.RFC3339Nano))
-		}
-	}
-	if q.Requests {
-		in.Set("requests", "true")
-	}
+	in := logParameters(host, q, lines, after)
+	in.Set("paged", "true")
 	return get[service.Logs](ctx, c, below("environments", environment)+"/logs", in)
 }
 

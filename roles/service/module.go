@@ -123,6 +123,7 @@ func New(host module.Host, cfg ModuleConfig) (m module.Module, coordinated Coord
 	routes := api.API{
 		Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Runnable: cfg.Runnable, Logger: host.Logger,
 		CheckShipment: cfg.CheckShipment,
+		AwaitLog:      links.AwaitLog,
 		ReadLog:       links.Logs, CheckSecrets: links.CheckSecrets, Stream: links.Stream, Transfer: links.Transfer, LookUpImage: links.LookUpImage,
 		Node: host.Self.Node.String(), Reports: &cluster.Hints{}, Console: cfg.Console.Name,
 	}

@@ -109,9 +109,10 @@ func SplitLogLine(line string) (at, version, process, text string) {
 
 // Lines parses Text into its lines.
 func (h HostLog) Lines() (lines []LogLine) {
+	lines = slices.Grow(lines, strings.Count(h.Text, "\n"))
 	for text := range strings.Lines(h.Text) {
 		l := LogLine{Host: h.Host}
-		if r := new(Request); text[0] == '{' && json.Unmarshal([]byte(text), r) == nil {
+		if r := parseRequest(text); r != nil {
 			l.Time, l.Version, l.Request = r.Time, r.Version, r
 		} else {
 			l.Time, l.Version, l.Process, l.Text = SplitLogLine(strings.TrimRight(text, "\r\n"))
@@ -121,10 +122,25 @@ func (h HostLog) Lines() (lines []LogLine) {
 	return lines
 }
 
+// parseRequest returns nil unless a line is one of the request log.
+func parseRequest(line string) *Request {
+	if line[0] != '{' {
+		return nil
+	}
+	var r Request
+	if json.Unmarshal([]byte(line), &r) != nil {
+		return nil
+	}
+	return &r
+}
+
 // String formats the line for display, without its host.
 func (l LogLine) String() string {
 	if r := l.Request; r != nil {
 		return fmt.Sprintf("%s %s %d %s %s%s %dB %.1fms %s %s", l.Time, l.Version, r.Status, r.Method, r.Host, r.Path, r.Bytes, r.Millis, r.Client, r.ID)
+	}
+	if l.Time != "" && l.Version != "" && l.Process != "" { // One allocation is enough for these.
+		return l.Time + " " + l.Version + " " + l.Process + " " + l.Text
 	}
 	return strings.TrimSpace(l.Time+" "+l.Version+" "+l.Process) + " " + l.Text
 }

@@ -46,6 +46,11 @@ func askEnvironments(w *world) {
 		conclude(request(model.Deploy, version))
 	}
 	w.ok(c.FollowServiceLog(ctx, name, host.Name, must(c.ServiceLogs(ctx, name, host.Name, 10))(w).Hosts[0].Next))
+	readers, _, err := c.LogReaders(ctx, client.LogSearch{Environment: name})
+	require.NoError(w.t, err)
+	readers[0].Stream(ctx, false)
+	require.NotEmpty(w.t, must(readers[0].Next(ctx))(w).Text)
+	require.True(w.t, readers[0].IsStreaming())
 	task := must(c.RunTask(ctx, "", name, "tidy"))(w)
 	w.Await("the task ends", func() bool { return must(c.Command(ctx, name, task.ID))(w).State == model.CommandSucceeded })
 	exec := must(c.Exec(ctx, "", name, model.ExecRequest{Run: []string{"true"}, Input: true}))(w)

@@ -3,7 +3,11 @@
 
 package wire
 
-import "github.com/forgeyard/forgeyard/roles/service/model"
+import (
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
 
 // Request is a LogRequest, a SecretCheck, an ImageLookup or a StreamRequest.
 type Request interface {
@@ -19,11 +23,17 @@ type LogRequest struct {
 	// Query, if set, turns the request into a search that returns one page of matching lines. The Lines
 	// field then limits the search to that many of the newest matches, where 0 means no limit.
 	Query *model.LogQuery
+	// Wait asks for no lines. The keeper answers with More once the log has any behind After, and else after LogWait.
+	// A keeper or a daemon that does not know this field answers with a page at once.
+	Wait bool
 }
+
+// LogWait is how long a keeper holds a LogRequest with Wait. A daemon relays a request for only a little longer.
+const LogWait = 8 * time.Second
 
 // Encode implements Request.
 func (r LogRequest) Encode(environment string) EncodedRequest {
-	return EncodedRequest{Environment: environment, Lines: r.Lines, After: r.After, Query: r.Query}
+	return EncodedRequest{Environment: environment, Lines: r.Lines, After: r.After, Query: r.Query, Wait: r.Wait}
 }
 
 // SecretCheck asks a host which of the named secrets it cannot provide to the service. The answer has one line for each such secret.
@@ -60,6 +70,7 @@ type EncodedRequest struct {
 	Secrets     []string        `json:"secrets,omitempty" cbor:"Secrets,omitempty"`
 	After       string          `json:"after,omitempty" cbor:"After,omitempty"`
 	Query       *model.LogQuery `json:"query,omitempty" cbor:"Query,omitempty"`
+	Wait        bool            `json:"wait,omitempty" cbor:"Wait,omitempty"`
 	Stream      *StreamRequest  `json:"stream,omitempty" cbor:"Stream,omitempty"`
 	Lookup      *ImageLookup    `json:"lookup,omitempty" cbor:"Lookup,omitempty"`
 }
@@ -74,7 +85,7 @@ func (e EncodedRequest) Decode() Request {
 	case len(e.Secrets) > 0:
 		return SecretCheck{Names: e.Secrets}
 	}
-	return LogRequest{Lines: e.Lines, After: e.After, Query: e.Query}
+	return LogRequest{Lines: e.Lines, After: e.After, Query: e.Query, Wait: e.Wait}
 }
 
 // Question is a request to a keeper. The Answer carries the same ID. The host's link process uses ID 0 as a ping, which every keeper answers.

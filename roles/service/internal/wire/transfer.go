@@ -1,5 +1,5 @@
-// This file defines transfers, which carry large amounts of a command's input or output, as plain bytes on a stream of
-// their own.
+// This file defines transfers, which carry large amounts of a command's input or output or of a log, as plain bytes
+// on a stream of their own.
 //
 // A daemon sends a ToHost with a Transfer id. The link opens a stream with that id, reads a Transfer from it, and
 // connects the stream to the keeper. A transfer may break off at any byte, or never begin, as with an earlier link or
@@ -16,7 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
-// Transfer asks for a command's output, or gives it input.
+// Transfer asks for a command's output or for a log, or gives a command input.
 type Transfer struct {
 	Environment string `json:"environment"`
 	Command     string `json:"command"`
@@ -27,6 +27,8 @@ type Transfer struct {
 	// After is used if Size is 0, which requests output. The keeper sends the chunks from this sequence
 	// number on, in the format of model.Chunk.WriteTo.
 	After int64 `json:"after,omitempty"`
+	// Log is set in place of Command. The keeper sends the remaining pages of that search; see model.ReadLogPage.
+	Log *EncodedRequest `json:"log,omitempty"`
 }
 
 // Transferred reports how many bytes of input a command has consumed in total.

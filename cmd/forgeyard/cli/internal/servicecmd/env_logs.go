@@ -8,7 +8,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -26,8 +25,9 @@ import (
 )
 
 const (
+	// followEvery is how often `env logs --follow` asks for a log that it cannot stream.
 	followEvery = 500 * time.Millisecond
-	// hostsEvery is how often `env logs --follow` checks for new hosts.
+	// hostsEvery is the least time between two of its checks for new hosts.
 	hostsEvery = 3 * time.Second
 )
 
@@ -114,8 +114,10 @@ func (p *logPrinter) line(l model.LogLine) error {
 	if p.Structured() {
 		return json.NewEncoder(p.out).Encode(l)
 	}
-	_, err := fmt.Fprintf(p.out, "%s | %s\n", shell.Clean(l.Host), render.CleanLog(l.String(), p.colour))
-	return err
+	for _, part := range []string{render.CleanLog(l.Host, false), " | ", render.CleanLog(l.String(), p.colour)} {
+		_, _ = p.out.WriteString(part) // The next write returns the same error.
+	}
+	return p.out.WriteByte('\n')
 }
 
 // trouble says why a host's lines are missing or incomplete.
@@ -136,10 +138,15 @@ func (a *app) showLogs(ctx context.Context, search client.LogSearch, follow, byD
 	if err != nil {
 		return err
 	}
-	p := &logPrinter{app: a, out: bufio.NewWriter(a.IO.Out), colour: a.Painter().Colour}
+	p := &logPrinter{app: a, out: bufio.NewWriterSize(a.IO.Out, 64<<10), colour: a.Painter().Colour}
 	readers, omitted, err := api.LogReaders(ctx, search)
 	if err != nil {
 		return err
+	}
+	ctx, stopStreams := context.WithCancel(ctx)
+	defer stopStreams()
+	for _, r := range readers {
+		r.Stream(ctx, follow)
 	}
 	if omitted > 0 {
 		a.Note("%d more hosts are left out; name a host to read its log", omitted)
@@ -238,12 +245,14 @@ func (p *logPrinter) follow(
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	var followed []string
+	isNew := func(host string) bool { return !slices.Contains(followed, host) && cmp.Or(search.Host, host) == host }
 	err := envops.Repeat(ctx, func() (_ bool, err error) {
 		for _, r := range readers {
 			if slices.Contains(followed, r.Host) {
 				continue
 			}
 			followed = append(followed, r.Host)
+			r.Stream(ctx, true)
 			following.Go(func() {
 				defer stop()
 				followHost(ctx, r, func(h model.HostLog) error {
@@ -254,6 +263,7 @@ func (p *logPrinter) follow(
 			})
 		}
 		if err = backoff.Sleep(ctx, hostsEvery); err == nil {
+			api.AwaitLogHost(ctx, search.Environment, isNew)
 			readers, _, err = api.LogReaders(ctx, search)
 		}
 		return false, err
@@ -275,7 +285,7 @@ func followHost(ctx context.Context, r *client.LogReader, show func(model.HostLo
 			}
 			trouble = h.Error
 		}
-		if !h.More && len(h.Text) < 32<<10 {
+		if !r.IsStreaming() && !h.More && len(h.Text) < 32<<10 {
 			_ = backoff.Sleep(ctx, followEvery) // The error is ignored, because the loop's condition checks ctx.
 		}
 	}

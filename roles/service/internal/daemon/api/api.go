@@ -40,6 +40,8 @@ type API struct {
 	Console  string       // the console's public name in this daemon's configuration, or ""
 	ReadLog  func(ctx context.Context, host model.Host, environment string, query *model.LogQuery, lines int, after string) model.HostLog
 	Stream   func(ctx context.Context, host model.Host, environment string, r wire.StreamRequest) (wire.StreamAnswer, error)
+	// AwaitLog reports whether a log may have lines behind a cursor, after waiting a few seconds for them.
+	AwaitLog func(ctx context.Context, host model.Host, environment string, requests bool, after string) bool
 	// CheckShipment returns an error if a shipment must not deploy the version. It may be nil.
 	CheckShipment func(ctx context.Context, s model.Shipment, version string) error
 	// Transfer connects to the host's keeper, and passes the connection to the callback.
@@ -92,6 +94,7 @@ func (a API) Routes() []access.Route {
 				access.Query[bool]("rollback", "Plan a rollback instead."),
 			}}),
 		get(environment+"/logs", access.JSON(a.logs), logsDoc()),
+		a.logStreamRoute(environment),
 		get(environment+"/rollouts", access.JSON(a.history),
 			access.Doc{Summary: "List rollouts, newest first", Response: access.JSONOf[model.RolloutList](), Parameters: []access.Parameter{
 				access.Query[int]("limit", "The size of a page, up to 500."), access.Query[string]("after", "The field next of the previous page."),

@@ -18,6 +18,7 @@ import (
 // These are the limits of one request for logs.
 const (
 	maxLogHosts = 10
+	maxCursor   = 64
 	// logTimeout is how long to wait for a host's logs. It is shorter than the 3 s after which a client
 	// tries another daemon, so that the client learns which host did not answer.
 	logTimeout = 2500 * time.Millisecond
@@ -25,24 +26,17 @@ const (
 
 func (a API) logs(_ http.ResponseWriter, r *http.Request) (int, model.Logs, error) {
 	logs, only := model.Logs{Meta: meta("Logs")}, r.URL.Query().Get("host")
-	query, lines, err := logQuery(r)
-	after := store.Text(r.URL.Query().Get("after"), 64)
+	query, lines, err := logQuery(r, r.URL.Query().Get("paged") == "true")
+	after := store.Text(r.URL.Query().Get("after"), maxCursor)
 	if after != "" && only == "" {
 		err = model.ErrInvalid.Because("after: each host has its own position in the log, so give the parameter `host` too")
 	}
 	if err != nil {
 		return 0, logs, err
 	}
-	p, err := a.find(r.Context(), nameOf(r))
+	hosts, err := a.logHosts(r.Context(), nameOf(r), only)
 	if err != nil {
 		return 0, logs, err
-	}
-	hosts := slices.DeleteFunc(p.Hosts, func(h model.Host) bool {
-		report, reported := p.Reports[h.Name]
-		return !reported || report.Left || only != "" && h.Name != only
-	})
-	if only != "" && len(hosts) == 0 {
-		return 0, logs, model.ErrNoHost.Because("no host named %.80s has run %s", only, p.Name)
 	}
 	// A paged query must name a host, because each host has its own log cursor. If it names none, return only the list of hosts.
 	if query != nil && only == "" {
@@ -58,31 +52,52 @@ func (a API) logs(_ http.ResponseWriter, r *http.Request) (int, model.Logs, erro
 	defer cancel()
 	var asking tasks.Children
 	for i := range logs.Hosts {
-		asking.Go(func() { logs.Hosts[i] = a.ReadLog(ctx, hosts[i], p.Name, query, lines, after) })
+		asking.Go(func() { logs.Hosts[i] = a.ReadLog(ctx, hosts[i], nameOf(r), query, lines, after) })
 	}
 	asking.Wait()
 	return http.StatusOK, logs, nil
 }
 
+// logHosts returns the hosts that have a log of an environment, or only the named one.
+func (a API) logHosts(ctx context.Context, environment, only string) ([]model.Host, error) {
+	p, err := a.find(ctx, environment)
+	if err != nil {
+		return nil, err
+	}
+	hosts := slices.DeleteFunc(p.Hosts, func(h model.Host) bool {
+		report, reported := p.Reports[h.Name]
+		return !reported || report.Left || only != "" && h.Name != only
+	})
+	if only != "" && len(hosts) == 0 {
+		return nil, model.ErrNoHost.Because("no host named %.80s has run %s", only, p.Name)
+	}
+	return hosts, nil
+}
+
 func logsDoc() access.Doc {
 	return access.Doc{Summary: "The last lines of a service's output, or a page of a search",
-		Response: access.JSONOf[model.Logs](), Parameters: []access.Parameter{
+		Response: access.JSONOf[model.Logs](), Parameters: append([]access.Parameter{
 			access.Query[string]("host", "Only this host."),
 			access.Query[int]("lines",
 				"How many of each host's last lines to return. Without paged: up to 2000, and as many as fit into 128 KiB. With paged, 0 means all."),
 			access.Query[string]("after", "With host: the field next of the previous response, after which the lines continue."),
 			access.Query[bool]("paged",
 				"Answer in pages; repeat the request with after while more is set. Without host, only list the hosts. The parameters below need it."),
-			access.Query[bool]("requests", "Read the request log, and not the output."),
-			access.Query[string]("since", "Only lines from this time on, in RFC 3339."),
-			access.Query[string]("until", "Only lines up to this time."),
-			access.Query[string]("grep", "Only lines whose text matches this regular expression."),
-			access.Query[string]("process", "Only the lines of this process or task."),
-		}}
+		}, logQueryParameters()...)}
+}
+
+func logQueryParameters() []access.Parameter {
+	return []access.Parameter{
+		access.Query[bool]("requests", "Read the request log, and not the output."),
+		access.Query[string]("since", "Only lines from this time on, in RFC 3339."),
+		access.Query[string]("until", "Only lines up to this time."),
+		access.Query[string]("grep", "Only lines whose text matches this regular expression."),
+		access.Query[string]("process", "Only the lines of this process or task."),
+	}
 }
 
 // logQuery returns a nil query for a request that does not use pagination.
-func logQuery(r *http.Request) (query *model.LogQuery, lines int, err error) {
+func logQuery(r *http.Request, paged bool) (query *model.LogQuery, lines int, err error) {
 	in := r.URL.Query()
 	q := model.LogQuery{Requests: in.Get("requests") == "true", Grep: in.Get("grep"), Process: in.Get("process")}
 	for name, to := range map[string]*time.Time{"since": &q.Since, "until": &q.Until} {
@@ -93,7 +108,7 @@ func logQuery(r *http.Request) (query *model.LogQuery, lines int, err error) {
 	if err := q.Validate(); err != nil {
 		return nil, 0, model.ErrInvalid.Because("%v", err)
 	}
-	if in.Get("paged") == "true" {
+	if paged {
 		lines, err = number(r, "lines", 100, math.MaxInt32)
 		return &q, lines, err
 	}

@@ -55,6 +55,7 @@ type Gateway struct {
 	wake      *loop.Wake
 	entry     atomic.Pointer[actors.Entry] // the entry of Gateway.Run in the actor tree; each host's link is listed as a worker below it
 	transfers sync.Map                     // maps a host name and a transfer id to an awaitedTransfer
+	logWaits  sync.Map                     // maps a logEnd to its *logWait
 
 	mu    sync.Mutex
 	links map[string]*link // by host

@@ -38,6 +38,40 @@ func (g *Gateway) Logs(ctx context.Context, host model.Host, environment string,
 	return g.route(ctx, host, environment, wire.LogRequest{Query: query, Lines: lines, After: after}).HostLog
 }
 
+// logEnd identifies the end of one log on one host.
+type logEnd struct {
+	host, node, environment, after string
+	requests                       bool
+}
+
+// logWait is a request with wire.LogRequest.Wait that the followers of a log share.
+type logWait struct {
+	done    chan struct{}
+	mayHave bool // valid once done
+}
+
+// AwaitLog reports whether a log may have lines behind the cursor `after`. It waits for up to wire.LogWait. The
+// followers of one log share one request, because each occupies a stream to the host's daemon.
+func (g *Gateway) AwaitLog(ctx context.Context, host model.Host, environment string, requests bool, after string) bool {
+	end, own := logEnd{host.Name, host.Node, environment, after, requests}, &logWait{done: make(chan struct{})}
+	if found, isShared := g.logWaits.LoadOrStore(end, own); isShared {
+		select {
+		case <-found.(*logWait).done:
+			return found.(*logWait).mayHave
+		case <-ctx.Done():
+			return true
+		}
+	}
+	defer close(own.done)
+	defer g.logWaits.Delete(end)
+	ctx, cancel := context.WithTimeout(ctx, frameTimeout)
+	defer cancel()
+	r := wire.LogRequest{Query: &model.LogQuery{Requests: requests}, After: after, Wait: true}
+	answer := g.route(ctx, host, environment, r)
+	own.mayHave = answer.More || answer.Next != after
+	return own.mayHave
+}
+
 // Stream exchanges input or output with a command of `env exec`.
 func (g *Gateway) Stream(ctx context.Context, host model.Host, environment string, r wire.StreamRequest) (wire.StreamAnswer, error) {
 	reply := g.route(ctx, host, environment, r)

@@ -101,7 +101,7 @@ func (g *Gateway) transferHere(ctx context.Context, host string, t wire.Transfer
 		}
 		return use(wire.NewByteStream(ctx, s))
 	case <-time.After(transferOpening):
-		return errors.New("the host did not open the data stream for env exec in time")
+		return errors.New("the host did not open the data stream in time")
 	case <-ctx.Done():
 		return ctx.Err()
 	}

@@ -75,11 +75,12 @@ func Keep(ctx context.Context, cfg Config, listener net.Listener) error {
 			cancel()
 		}
 	})
+	searching := make(chan struct{}, maxSearches)
 	for {
 		conn, err := listener.Accept()
 		switch {
 		case err == nil:
-			work.Go(func() { server{h, all}.serve(ctx, conn) })
+			work.Go(func() { server{h, all, searching}.serve(ctx, conn) })
 		case ctx.Err() != nil:
 			return nil
 		case errors.Is(err, net.ErrClosed):

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/local"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/secrets"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -20,13 +19,11 @@ import (
 // trafficEvery is how often the keeper sends its request counts to the daemon.
 const trafficEvery = 5 * time.Second
 
-// maxSearches is how many searches of logs run at once, so that readers cannot starve the services of CPU.
-const maxSearches = 2
-
 // server is the keeper's server for the connections that the link opens.
 type server struct {
 	*host
 	environments *environments
+	searching    chan struct{} // has an element for each running search of a log
 }
 
 // serve handles one connection from the host's link process. If the connection carries a session or a transfer, serve
@@ -67,7 +64,6 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 	work.Go(func() { s.sendTraffic(ctx, session) })
 	work.Go(func() { s.sendReadiness(ctx, session) })
 	work.Go(func() { s.sendNewCapabilities(ctx, session, capabilities) })
-	searching := make(chan struct{}, maxSearches)
 	for heard := time.Now(); ; heard = time.Now() {
 		m, err := local.Receive[wire.ToHost](conn)
 		// After a long silence, the buffered messages may be stale, so drop the session. The next session sends the current desired state.
@@ -97,14 +93,14 @@ func (s server) serveSession(ctx context.Context, conn *local.Conn, opening loca
 			s.directory.Set(*m.Directory)
 		}
 		if m.Question != nil {
-			s.answer(ctx, session, *m.Question, &work, searching)
+			s.answer(ctx, session, *m.Question, &work)
 		}
 	}
 }
 
 // answer handles a request from a daemon. Streams, lookups and searches run in their own goroutines, tracked by
 // the given WaitGroup. That way they delay neither updates of the desired state nor the link's pings.
-func (s server) answer(ctx context.Context, session *uplink.Session, q wire.Question, work *sync.WaitGroup, searching chan struct{}) {
+func (s server) answer(ctx context.Context, session *uplink.Session, q wire.Question, work *sync.WaitGroup) {
 	send := func(a wire.Answer) {
 		a.ID = q.ID
 		s.link.Send(session, wire.FromHost{Answer: &a})
@@ -118,16 +114,10 @@ func (s server) answer(ctx context.Context, session *uplink.Session, q wire.Ques
 		send(s.checkSecrets(q.Environment, r))
 	case wire.LogRequest:
 		if r.Query == nil {
-			send(s.logs(q.Environment, r))
+			send(s.logs(ctx, q.Environment, r))
 			return
 		}
-		work.Go(func() {
-			searching <- struct{}{}
-			defer func() { <-searching }()
-			if ctx.Err() == nil {
-				send(s.logs(q.Environment, r))
-			}
-		})
+		work.Go(func() { send(s.logs(ctx, q.Environment, r)) })
 	}
 }
 
@@ -145,7 +135,9 @@ func (s server) serveTransfer(ctx context.Context, conn *local.Conn, request jso
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
 	var t wire.Transfer
 	err := json.Unmarshal(request, &t)
-	if e := s.environments.find(t.Environment); err == nil && e != nil {
+	if e := s.environments.find(t.Environment); err == nil && e != nil && t.Log != nil {
+		err = s.sendLog(ctx, e, *t.Log, conn)
+	} else if err == nil && e != nil {
 		err = e.tasks.Transfer(ctx, t, conn)
 	}
 	if err != nil {
@@ -167,27 +159,6 @@ func (s server) checkSecrets(environment string, r wire.SecretCheck) (answer wir
 		}
 	}
 	return answer
-}
-
-func (s server) logs(environment string, r wire.LogRequest) wire.Answer {
-	e := s.environments.find(environment)
-	if e == nil {
-		return unknownEnvironment(environment)
-	}
-	var page output.Page
-	var err error
-	switch {
-	case r.Query == nil:
-		page, err = e.output.Read(r.Lines, r.After)
-	case r.Query.Requests:
-		page, err = e.requests.Search(*r.Query, r.Lines, r.After)
-	default:
-		page, err = e.output.Search(*r.Query, r.Lines, r.After)
-	}
-	if err != nil {
-		return wire.Answer{Error: err.Error()}
-	}
-	return wire.Answer{Text: page.Text, Next: page.Next, Paged: r.Query != nil, More: page.More, Note: page.Note}
 }
 
 // sendTraffic passes the counts of requests to the daemon. While the link is down, the counts accumulate.

@@ -1,4 +1,4 @@
-// This file relays a transfer (the bulk input or output of `env exec`) between a daemon and the keeper.
+// This file relays a transfer (the bulk input or output of `env exec`, or a long log) between a daemon and the keeper.
 
 package link
 

@@ -48,9 +48,10 @@ type Log struct {
 	present   segment
 	began     int64 // the position of the log's end when this keeper opened it
 	open      *os.File
-	unchecked int64     // the bytes written since the last check of the free space
-	fullUntil time.Time // until this time, lines are dropped without checking the disk again
-	dropped   int       // the number of dropped lines
+	unchecked int64         // the bytes written since the last check of the free space
+	fullUntil time.Time     // until this time, lines are dropped without checking the disk again
+	grown     chan struct{} // closed by the next write; nil while nobody waits
+	dropped   int           // the number of dropped lines
 }
 
 // segment is the part of the log that one file holds.
@@ -118,7 +119,27 @@ func (l *Log) write(lines []byte) bool {
 		return false
 	}
 	l.present.size += int64(len(lines))
+	if l.grown != nil {
+		close(l.grown)
+		l.grown = nil
+	}
 	return true
+}
+
+// grownFrom returns a channel that is closed once the log does not end at a position.
+func (l *Log) grownFrom(end int64) <-chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.load()
+	if l.present.end() != end {
+		grown := make(chan struct{})
+		close(grown)
+		return grown
+	}
+	if l.grown == nil {
+		l.grown = make(chan struct{})
+	}
+	return l.grown
 }
 
 func (l *Log) rotate() {

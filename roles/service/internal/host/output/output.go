@@ -26,19 +26,39 @@ const (
 	bufferSize, bufferedWait = 4 << 10, time.Minute
 )
 
-var (
-	// colours matches the escape sequences that set a colour or a style, and those that grep, gcc and tput send with them.
-	colours = regexp.MustCompile(`\x1b(\[[0-9;:]*m|\[0?K|\(B)`)
-	// unfinishedColour matches an incomplete colour escape sequence at the end of a text.
-	unfinishedColour = regexp.MustCompile(`\x1b(\[[0-9;:]{0,64}|\()?$`)
-)
+// unfinishedColour matches an incomplete colour escape sequence at the end of a text.
+var unfinishedColour = regexp.MustCompile(`\x1b(\[[0-9;:]{0,64}|\()?$`)
 
 // withoutColours returns the line's visible text, without colour codes.
 func withoutColours(line string) string {
-	if !strings.Contains(line, "\x1b") {
+	if strings.IndexByte(line, escape) < 0 {
 		return line
 	}
-	return colours.ReplaceAllString(line, "")
+	visible := make([]byte, 0, len(line))
+	for {
+		text, rest, found := strings.Cut(line, string(escape))
+		if visible = append(visible, text...); !found {
+			return string(visible)
+		}
+		if line = behindColour(rest); len(line) == len(rest) {
+			visible = append(visible, escape)
+		}
+	}
+}
+
+// behindColour takes the text behind an escape. It removes the rest of a sequence that sets a colour or a style, or
+// that grep, gcc and tput send with those.
+func behindColour(text string) string {
+	for _, companion := range []string{"[K", "[0K", "(B"} {
+		if rest, found := strings.CutPrefix(text, companion); found {
+			return rest
+		}
+	}
+	numbers, isControl := strings.CutPrefix(text, "[")
+	if rest, isStyle := strings.CutPrefix(strings.TrimLeft(numbers, "0123456789;:"), "m"); isControl && isStyle {
+		return rest
+	}
+	return text
 }
 
 // wholeLength returns the length of text without an incomplete UTF-8 character or colour escape sequence at its end.

@@ -60,7 +60,7 @@ func TestGrepIgnoresColours(t *testing.T) {
 		for pattern, want := range map[string]bool{"^ERROR: failed$": true, "31": false} {
 			f, err := newFilter(model.LogQuery{Grep: pattern})
 			require.NoError(t, err)
-			require.Equal(t, want, f.matches(linePrefix("1")+line+"\n"), "%q in %q", pattern, line)
+			require.Equal(t, want, f.matches([]byte(linePrefix("1")+line+"\n")), "%q in %q", pattern, line)
 		}
 	}
 }

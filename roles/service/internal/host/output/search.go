@@ -8,11 +8,14 @@ package output
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"fmt"
 	"math"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -22,9 +25,11 @@ const (
 	// blockSize is how much is read at once. It is more than the longest line.
 	blockSize = 256 << 10
 	// scanBytes and scanTime limit one call of Search, so that it returns long before the daemon's request times out.
-	scanBytes, scanTime = 16 << 20, 500 * time.Millisecond
+	scanBytes, scanTime = 256 << 20, 500 * time.Millisecond
 	// disorder is how far out of order a search expects a log's timestamps to be at most. Timestamps go backwards when the clock is corrected.
 	disorder = time.Minute
+	// allLines is the number of lines that a search without a limit wants.
+	allLines = math.MaxInt32
 )
 
 // Page is a part of a search's result.
@@ -50,6 +55,7 @@ type filter struct {
 	model.LogQuery
 	since, until, stopAt string
 	grep                 *regexp.Regexp
+	sieve                sieve
 }
 
 func newFilter(q model.LogQuery) (f filter, err error) {
@@ -62,20 +68,24 @@ func newFilter(q model.LogQuery) (f filter, err error) {
 	}
 	if q.Grep != "" {
 		f.grep, err = regexp.Compile(q.Grep)
+		f.sieve = newSieve(q.Grep)
 	}
 	return f, err
 }
 
-func timeOf(line string) string {
-	line = strings.TrimPrefix(line, `{"time":"`)
+func timeOf(line []byte) []byte {
+	line = bytes.TrimPrefix(line, []byte(`{"time":"`))
 	return line[:min(len(line), len(model.LogTime))]
 }
 
-func (f filter) matches(line string) bool {
-	if at := timeOf(line); at < f.since || f.until != "" && at > f.until {
+func (f *filter) matches(line []byte) bool {
+	if at := timeOf(line); string(at) < f.since || f.until != "" && string(at) > f.until {
 		return false
 	}
-	process, text := "", strings.TrimSuffix(line, "\n")
+	if f.grep == nil && f.Process == "" {
+		return true
+	}
+	process, text := "", strings.TrimSuffix(string(line), "\n")
 	if !f.Requests {
 		_, _, process, text = model.SplitLogLine(text)
 	}
@@ -88,11 +98,16 @@ func (f filter) matches(line string) bool {
 // Search returns the next page of the last n lines that match a query, or of all matching lines if n is 0.
 // The parameter after is "" for the first page, and then the Next of the previous page.
 func (l *Log) Search(q model.LogQuery, n int, after string) (Page, error) {
+	return l.SearchUpTo(wire.MaxLogBytes, q, n, after)
+}
+
+// SearchUpTo is like Search with pages of so many bytes.
+func (l *Log) SearchUpTo(pageSize int, q model.LogQuery, n int, after string) (Page, error) {
 	f, err := newFilter(q)
 	if err != nil {
 		return Page{}, err
 	}
-	s := search{snapshot: l.snapshot(), filter: f, deadline: time.Now().Add(scanTime)}
+	s := search{snapshot: l.snapshot(), filter: f, deadline: time.Now().Add(scanTime), pageSize: pageSize}
 	defer s.close()
 	if after == "" {
 		s.begin(n)
@@ -105,9 +120,24 @@ func (l *Log) Search(q model.LogQuery, n int, after string) (Page, error) {
 	if s.wanted == 0 {
 		err = s.forwards()
 	}
-	s.page.Text, s.page.Next = strings.ToValidUTF8(s.text.String(), "?"), s.cursor.String()
+	s.page.Text, s.page.Next = s.text.String(), s.cursor.String()
+	if !utf8.ValidString(s.page.Text) { // This check is ten times as quick as the repair.
+		s.page.Text = strings.ToValidUTF8(s.page.Text, "?")
+	}
 	s.page.More = s.cursor.end != 0 || s.at < s.snapshot.end() && after != "" && s.spent()
 	return s.page, err
+}
+
+// Await waits until the log has lines behind the cursor `after`, and reports whether it has.
+func (l *Log) Await(ctx context.Context, after string) bool {
+	var at int64
+	_, _ = fmt.Sscanf(after, "%x.", &at) // A malformed cursor is at no end, and Search then starts over.
+	select {
+	case <-l.grownFrom(at):
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }
 
 // Read returns the log lines that follow the cursor `after`. If the cursor is empty, it returns the
@@ -140,8 +170,11 @@ type search struct {
 	filter
 	cursor
 	deadline time.Time
+	pageSize int
 	scanned  int
-	fit      bool // fit stops a backward search once the matching lines fill one page of results.
+	block    []byte // the buffer of read
+	starts   []int  // the buffer of candidates
+	fit      bool   // fit stops a backward search once the matching lines fill one page of results.
 	text     strings.Builder
 	full     bool
 	page     Page
@@ -151,9 +184,10 @@ func (s *search) spent() bool {
 	return s.full || s.scanned >= scanBytes || time.Now().After(s.deadline)
 }
 
-// read returns a part of one segment.
+// read returns a part of one segment, which is valid until the next call.
 func (s *search) read(i int, from, to int64) ([]byte, error) {
-	block := make([]byte, to-from)
+	s.block = slices.Grow(s.block[:0], int(to-from))
+	block := s.block[:to-from]
 	s.scanned += len(block)
 	if _, err := s.files[i].ReadAt(block, from-s.segments[i].start); err != nil {
 		return nil, fmt.Errorf("a file of the log was changed by another program: %w", err)
@@ -184,28 +218,49 @@ func (s *search) backwards() error {
 		if cut := bytes.IndexByte(block, '\n') + 1; from > part.start && cut < len(block) { // Skip the first line, because its start is missing.
 			block = block[cut:]
 		}
-		for rest := string(block); rest != "" && s.wanted > 0; {
-			line := rest[strings.LastIndexByte(rest[:len(rest)-1], '\n')+1:]
-			rest, s.at, first = rest[:len(rest)-len(line)], s.at-int64(len(line)), timeOf(line)
-			switch {
-			case first < s.stopAt, s.fit && s.cursor.end-s.at > wire.MaxLogBytes:
-				s.turn()
-			case !s.matches(line):
-			case s.wanted == 1:
-				s.oldest = s.at
-				s.turn()
-			default:
-				s.oldest, s.wanted = s.at, s.wanted-1
-			}
+		first = string(timeOf(block[:endOfLine(block, 0)]))
+		s.countBack(block)
+		if s.wanted > 0 && first < s.stopAt {
+			s.turn()
 		}
 	}
 	return nil
 }
 
+// candidates returns the offsets of the lines in a block that may match. They are valid until the next call.
+func (s *search) candidates(block []byte) []int {
+	s.starts = s.sieve.lines(s.starts[:0], block)
+	return s.starts
+}
+
+// countBack counts the matches in the block that ends at the cursor, and turns the search once it has enough.
+func (s *search) countBack(block []byte) {
+	base := s.at - int64(len(block))
+	if s.at = base; s.wanted == allLines && !s.fit { // Only the way forwards needs to look at the lines.
+		s.oldest = base
+		return
+	}
+	for _, start := range slices.Backward(s.candidates(block)) {
+		line, at := block[start:endOfLine(block, start)], base+int64(start)
+		if string(timeOf(line)) < s.stopAt || s.fit && s.cursor.end-at > wire.MaxLogBytes {
+			s.turn()
+			return
+		}
+		if !s.matches(line) {
+			continue
+		}
+		s.oldest = at
+		if s.wanted--; s.wanted == 0 {
+			s.turn()
+			return
+		}
+	}
+}
+
 // begin positions the cursor at the end of the log, to search backwards for the last n matching lines, or for all if n is 0.
 func (s *search) begin(n int) {
 	end := s.snapshot.end()
-	s.cursor = cursor{at: end, wanted: int64(cmp.Or(n, math.MaxInt32)), oldest: end, end: end}
+	s.cursor = cursor{at: end, wanted: int64(cmp.Or(n, allLines)), oldest: end, end: end}
 }
 
 // turn ends the backward search, and starts reading forwards from the oldest match.
@@ -233,18 +288,29 @@ func (s *search) forwards() error {
 		if whole := bytes.LastIndexByte(block, '\n') + 1; whole > 0 {
 			block = block[:whole]
 		}
-		for line := range strings.Lines(string(block)) {
-			if s.matches(line) && len(line) < wire.MaxLogBytes {
-				if s.full = s.text.Len()+len(line) > wire.MaxLogBytes; s.full {
-					break
-				}
-				s.text.WriteString(strings.TrimSuffix(line, "\n") + "\n")
-			}
-			s.at += int64(len(line))
-		}
+		s.at += int64(s.collect(block))
 	}
 	if s.at >= limit {
 		s.cursor.end = 0
 	}
 	return nil
+}
+
+// collect adds the matches in a block to the page, and returns how many bytes it has dealt with.
+func (s *search) collect(block []byte) int {
+	for _, start := range s.candidates(block) {
+		line := block[start:endOfLine(block, start)]
+		if len(line) >= wire.MaxLogBytes || !s.matches(line) {
+			continue
+		}
+		if s.full = s.text.Len()+len(line) > s.pageSize; s.full {
+			return start
+		}
+		if s.text.Len() == 0 && s.sieve == nil {
+			s.text.Grow(int(min(int64(s.pageSize), s.snapshot.end()-s.at)))
+		}
+		s.text.Write(bytes.TrimSuffix(line, []byte("\n")))
+		s.text.WriteByte('\n')
+	}
+	return len(block)
 }
