@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	// maxWords limits a sieve, because each word takes its own pass over the log.
-	maxWords = 32
+	// maxWords and maxForms limit a sieve, because each form of a word's rarest letter takes a pass over the log.
+	maxWords, maxForms = 32, 10
 	// sampleSize is how many bytes of a block are counted to find the rare ones.
 	sampleSize = 2 << 10
 	escape     = '\x1b'
 )
 
-// A word is a sequence of letters. Each letter lists its possible encodings, such as "k", "K" and Kelvin's sign.
+// A word is a sequence of letters. Each letter lists its possible forms, such as "k" and "K", or the digits.
 type word [][]string
 
 // A sieve lists words, of which every match of an expression contains one. The nil sieve lets every line pass.
@@ -36,11 +36,10 @@ func newSieve(expression string) sieve {
 }
 
 func sieveOf(re *syntax.Regexp) (s sieve) {
+	if w := wordOf(re); w != nil {
+		return sieve{w}
+	}
 	switch re.Op {
-	case syntax.OpLiteral:
-		if !slices.Contains(re.Rune, utf8.RuneError) && !slices.ContainsFunc(re.Rune, isInvalid) {
-			return sieve{wordOf(re.Rune, re.Flags&syntax.FoldCase != 0)}
-		}
 	case syntax.OpCapture, syntax.OpPlus:
 		return sieveOf(re.Sub[0])
 	case syntax.OpRepeat:
@@ -48,8 +47,15 @@ func sieveOf(re *syntax.Regexp) (s sieve) {
 			return sieveOf(re.Sub[0])
 		}
 	case syntax.OpConcat:
+		var run word // of the last parts that are words
 		for _, part := range re.Sub {
-			if next := sieveOf(part); next.shortest() > s.shortest() {
+			w := wordOf(part)
+			run = slices.Concat(run, w)
+			next := sieve{run}
+			if w == nil {
+				run, next = nil, sieveOf(part)
+			}
+			if next.shortest() > s.shortest() {
 				s = next
 			}
 		}
@@ -64,17 +70,39 @@ func sieveOf(re *syntax.Regexp) (s sieve) {
 	return s
 }
 
-func isInvalid(r rune) bool { return !utf8.ValidRune(r) }
-
-func wordOf(runes []rune, ignoresCase bool) (w word) {
-	for _, r := range runes {
-		forms := []string{string(r)}
-		for other := unicode.SimpleFold(r); ignoresCase && other != r; other = unicode.SimpleFold(other) {
-			forms = append(forms, string(other))
+// wordOf returns nil unless every match of an expression is a word, such as those of "GET", "[45]" or "[0-9]{3}".
+func wordOf(re *syntax.Regexp) (w word) {
+	switch re.Op {
+	case syntax.OpLiteral:
+		for _, r := range re.Rune {
+			forms := []string{string(r)}
+			for other := unicode.SimpleFold(r); re.Flags&syntax.FoldCase != 0 && other != r; {
+				forms, other = append(forms, string(other)), unicode.SimpleFold(other)
+			}
+			w = append(w, forms)
 		}
-		w = append(w, forms)
+	case syntax.OpCharClass:
+		var forms []string
+		for bounds := range slices.Chunk(re.Rune, 2) {
+			for r := bounds[0]; r <= bounds[1] && len(forms) <= maxForms; r++ {
+				forms = append(forms, string(r))
+			}
+		}
+		w = word{forms}
+	case syntax.OpRepeat:
+		if re.Min == re.Max && re.Min > 0 {
+			w = slices.Repeat(wordOf(re.Sub[0]), re.Min)
+		}
+	}
+	if len(w) == 0 || slices.ContainsFunc(w, isUnusable) {
+		return nil
 	}
 	return w
+}
+
+// isUnusable reports whether a letter has too many forms, or the one that an expression sees in any invalid byte.
+func isUnusable(forms []string) bool {
+	return len(forms) == 0 || len(forms) > maxForms || slices.Contains(forms, string(utf8.RuneError))
 }
 
 func (s sieve) shortest() (letters int) {

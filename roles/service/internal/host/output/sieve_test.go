@@ -42,7 +42,9 @@ func drawExpression(t *rapid.T, depth int) string {
 	case 6:
 		return "(?:" + part() + "|)"
 	}
-	others := []string{".", "^", "$", `\b`, "[aA]", "[^k]", `\d`, `\x1b`, `\n`, `\x{d800}`}
+	others := []string{
+		".", "^", "$", `\b`, "[aA]", "[^k]", `\d`, "[aké]", "[m ]{2}", `\x1b`, `\n`, `\x{d800}`,
+	}
 	return rapid.SampledFrom(others).Draw(t, "other")
 }
 
@@ -83,6 +85,7 @@ func TestSieveLetsOnlyLinesWithOneOfItsWordsPass(t *testing.T) {
 	block := []byte("ready\nTimeOut\nan error\nti\x1b[1mmeout\nfatal\n")
 	for expression, want := range map[string][]int{
 		"(?i)timeout": {6, 23}, "fatal|panic": {35}, `\d+ panic$`: nil, "r?": {0, 6, 14, 23, 35},
+		`[lf]a[rt]`: {35},
 	} {
 		require.Equal(t, want, newSieve(expression).lines(nil, block), expression)
 	}
