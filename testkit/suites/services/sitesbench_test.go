@@ -196,7 +196,12 @@ func BenchmarkSQLiteExclusions(b *testing.B) {
 		}
 		s.sh(backup(""))
 		s.rest()
-		reportBeside(b, "restic", s.measure(3, backup(" --exclude-file restic/exclusions")), s.measure(3, backup("")))
+		var with, without cost
+		for round := range 4 {
+			inTurns(round, func() { with.cpu += s.measure(1, backup(" --exclude-file restic/exclusions")).cpu / 4 },
+				func() { without.cpu += s.measure(1, backup("")).cpu / 4 })
+		}
+		reportBeside(b, "restic", with, without)
 		b.ReportMetric(s.measure(1, "forgeyard env backup tenants/production").cpu.Seconds(), "backup-cpu-s")
 	})
 }

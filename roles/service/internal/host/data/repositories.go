@@ -15,6 +15,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/sqlite"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -33,6 +34,8 @@ type repositories struct {
 	nextCarry atomic.Pointer[carry]
 	// choice is what the last restore has chosen, or nil.
 	choice atomic.Pointer[choice]
+	// digests is sqlite.Report.Digests of the last backup, or nil.
+	digests atomic.Pointer[sqlite.List]
 	// bases is what the repository had after this keeper's last base, or nil.
 	bases atomic.Pointer[knownBases]
 	log   *follower // nil in a scratch folder

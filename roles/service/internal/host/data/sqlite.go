@@ -85,7 +85,18 @@ func (r *repositories) checkForBackup(
 	if hasReport && (!hasList || !slices.Equal(known, report.Known)) {
 		r.recordDatabases(report.Known)
 	}
+	if hasReport {
+		r.digests.Store(&report.Digests)
+	}
 	return report, err
+}
+
+// soundDigests returns those of the last backup. The first one after a restart of the keeper checks every database.
+func (r *repositories) soundDigests() sqlite.List {
+	if digests := r.digests.Load(); digests != nil {
+		return *digests
+	}
+	return nil
 }
 
 // prepareCopies creates the folder for a job's copies, if it makes any.
@@ -161,6 +172,7 @@ func (r *repositories) runSQLite(
 	ctx context.Context, rev model.Revision, job sqlite.Job, log io.Writer,
 ) (sqlite.Report, error) {
 	job.Root = cmp.Or(job.Root, string(r.Folder))
+	job.Digests = r.soundDigests()
 	report, err := r.Machine.SQLite(ctx, r.Folder, process.ImageOf(r.Folder, rev), job)
 	if err != nil {
 		return report, fmt.Errorf("the helper for SQLite has failed: %w", err)

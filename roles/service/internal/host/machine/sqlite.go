@@ -38,7 +38,7 @@ func (m *Machine) SQLite(
 	answer, complaint := tail.New(64<<20), tail.New(1000)
 	c := process.Command{
 		Dir: string(f), Folder: f, Started: func() {}, Env: podmanVariables(),
-		Attached: &process.Attachment{Input: bytes.NewReader(job.Known.Bytes()), Output: answer, Errors: complaint},
+		Attached: &process.Attachment{Input: bytes.NewReader(job.Input()), Output: answer, Errors: complaint},
 	}
 	if a := (resticAccess{Folder: f, Image: image}); m.confines(a) {
 		c.Argv, err = confinedSQLite(a, job, user)

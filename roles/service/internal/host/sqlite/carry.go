@@ -73,7 +73,7 @@ func (j Job) carry(ctx context.Context) (r Report) {
 func (j Job) advance(ctx context.Context, path string) error {
 	restored := filepath.Join(j.Root, j.Carry.Into, path)
 	info, err := os.Lstat(restored)
-	if err != nil {
+	if err != nil || areSame(restored, filepath.Join(j.Root, path)) {
 		return err
 	}
 	old := strings.ReplaceAll(uri(filepath.Join(j.Root, path), "mode=rw"), "'", "''")

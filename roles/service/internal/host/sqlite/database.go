@@ -60,7 +60,7 @@ var (
 const lacksProgram = "needs the program sqlite3 on this host; install the package sqlite3"
 
 // handle copies or checks the database at a path. The cause completes a sentence that begins with that path.
-func (j Job) handle(ctx context.Context, path string, wasSound bool) (_ verdict, cause string) {
+func (j Job) handle(ctx context.Context, path string, wasSound bool, r *Report) (_ verdict, cause string) {
 	file := filepath.Join(j.Root, path)
 	info, err := os.Lstat(file)
 	switch {
@@ -71,7 +71,7 @@ func (j Job) handle(ctx context.Context, path string, wasSound bool) (_ verdict,
 	case j.Copies == "" && hasJournal(file):
 		return j.check(ctx, uri(file, "mode=rw"), info, wasSound)
 	case j.Copies == "":
-		return j.check(ctx, uri(file, "immutable=1"), info, wasSound)
+		return j.checkUnused(ctx, file, info, wasSound, r)
 	}
 	copied := filepath.Join(j.Copies, draft)
 	defer os.Remove(copied)
@@ -81,7 +81,7 @@ func (j Job) handle(ctx context.Context, path string, wasSound bool) (_ verdict,
 		}
 		return explain(err)
 	}
-	v, cause := j.check(ctx, uri(copied, "immutable=1"), info, wasSound)
+	v, cause := j.checkUnused(ctx, copied, info, wasSound, r)
 	if v == damaged || v == failed {
 		return v, cause
 	}

@@ -11,7 +11,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -60,6 +59,8 @@ type Job struct {
 	// Known lists the databases that have been sound. Only their damage is a failure, and they count as databases even
 	// if it has hit their header. The helper reads this list from its input, because it may not fit into an argument.
 	Known List `json:"-"`
+	// Digests is Report.Digests of an earlier job. It is in the input too.
+	Digests List `json:"-"`
 	// Strict treats every database as one that has been sound.
 	Strict bool   `json:"strict,omitempty"`
 	Carry  *Carry `json:"carry,omitempty"`
@@ -83,6 +84,8 @@ type Report struct {
 	Broken    []Finding `json:"broken,omitempty"`    // damaged files that have never been sound; they have no copy
 	Failed    []Finding `json:"failed,omitempty"`
 	Known     List      `json:"known,omitempty"` // all databases that are sound or have been, for the next Job.Known
+	// Digests identifies the contents of the small databases that are sound. It is sorted.
+	Digests List `json:"digests,omitempty"`
 	// SidecarNames is restic.Contents.SidecarNames, for a job that makes copies.
 	SidecarNames List `json:"sidecar_names,omitempty"`
 
@@ -122,9 +125,10 @@ func (j Job) Run(ctx context.Context) (r Report, err error) {
 	for _, path := range slices.Compact(databases) {
 		_, isKnown := slices.BinarySearch(known, path)
 		wasSound := isKnown || j.Strict
-		verdict, cause := j.handle(ctx, path, wasSound)
+		verdict, cause := j.handle(ctx, path, wasSound, &r)
 		r.add(verdict, Finding{path, cause}, wasSound)
 	}
+	slices.Sort(r.Digests)
 	return r, context.Cause(ctx)
 }
 
@@ -164,10 +168,16 @@ func (j Job) isGone(path string) bool {
 }
 
 // Args returns the arguments with which Forgeyard's binary runs the job, and prints its Report as JSON.
-// The input must be the text of Job.Known.
+// Its input must be Job.Input.
 func (j Job) Args() []string {
 	text, _ := json.Marshal(j) // Marshal cannot fail for strings and numbers.
 	return []string{childmode.SQLiteArgument, string(text)}
+}
+
+// Input returns the lists that may not fit into an argument.
+func (j Job) Input() []byte {
+	text, _ := json.Marshal([]List{j.Known, j.Digests}) // Marshal cannot fail for strings.
+	return text
 }
 
 func init() { childmode.SQLite.Enter(runAsHelper) }
@@ -176,9 +186,8 @@ func runAsHelper() int {
 	var j Job
 	var r Report
 	err := json.Unmarshal([]byte(os.Args[2]), &j)
-	known, unread := io.ReadAll(os.Stdin)
+	unread := json.NewDecoder(os.Stdin).Decode(&[]*List{&j.Known, &j.Digests})
 	if err = errors.Join(err, unread); err == nil {
-		j.Known = ParseList(known)
 		r, err = j.Run(context.Background())
 	}
 	if err == nil {

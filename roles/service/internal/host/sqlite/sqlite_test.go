@@ -96,6 +96,7 @@ func TestCopyAfterACrashHasOnlyTheCommittedRows(t *testing.T) {
 			mv ../db* .; test -s db-wal || test -s db-journal`)
 		r, err := j.Run(t.Context())
 		require.NoError(t, err)
+		r.Digests, r.SidecarNames = nil, nil
 		require.Equal(t, Report{Sound: 1, Known: List{"volume/db"}}, r)
 		require.Equal(t, "3\n", shell(t, j.Copies, "sqlite3 volume/db 'SELECT count(*) FROM t'"))
 	}
@@ -217,4 +218,28 @@ func TestReportKeepsNamesThatAreNotUTF8(t *testing.T) {
 	text, err := json.Marshal(sent)
 	require.NoError(t, errors.Join(err, json.Unmarshal(text, &received)))
 	require.Equal(t, sent, received)
+}
+
+func TestUnchangedDatabaseIsNotCheckedAgainButAChangedOneIs(t *testing.T) {
+	j := jobFor(t, create+"cp db other; sqlite3 other 'INSERT INTO t VALUES (3)'")
+	first, err := j.Run(t.Context())
+	require.NoError(t, err)
+	require.Len(t, first.Digests, 2)
+
+	without := j
+	without.Known, without.Digests, without.Program = first.Known, first.Digests, "/bin/false"
+	second, err := without.Run(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, first, second, "sqlite3 is not needed")
+	without.Thorough = true
+	drill, err := without.Run(t.Context())
+	require.NoError(t, err)
+	require.Len(t, drill.Failed, 2, "a drill runs it")
+
+	shell(t, j.Root, "cd volume; touch -r db time; "+damage+"touch -r time db")
+	j.Known, j.Digests = first.Known, first.Digests
+	third, err := j.Run(t.Context())
+	require.NoError(t, err)
+	require.Len(t, third.Failed, 1)
+	require.Len(t, third.Digests, 1)
 }
