@@ -97,7 +97,7 @@ func askEnvironments(w *world) {
 	require.NotEmpty(w.t, must(c.PlanUndo(ctx, name, ""))(w).Obstacle)
 	w.ok(c.Undo(ctx, name, model.UndoRequest{Step: model.UndoCancel}))
 	require.Empty(w.t, must(c.Undos(ctx, name))(w).Undos)
-	_, err := c.UndoByID(ctx, name, "unknown")
+	_, err = c.UndoByID(ctx, name, "unknown")
 	require.ErrorContains(w.t, err, "has no undo unknown")
 	w.ok(c.SetHome(ctx, name, model.HomeRequest{Host: host.Name}))
 	conclude(request(model.Stop, ""))
