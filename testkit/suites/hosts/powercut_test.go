@@ -58,7 +58,7 @@ func TestLostServerCostsFiveSecondsOfOrders(t *testing.T) {
 	t.Log("the chat hears only of the result")
 	s.outside.awaitFor(3*time.Minute, "grep 'was restored or recovered' /srv/hook")
 	s.run("forgeyard cluster doctor")
-	require.Equal(t, 1, strings.Count(s.outside.run("cat /srv/hook"), "\n"))
+	require.Equal(t, 1, strings.Count(s.outside.run("cat /srv/hook"), `{"text"`))
 
 	s.repairDeletion()
 }
