@@ -44,6 +44,7 @@ func TestThreeMachinesActAsOne(t *testing.T) {
 	t.Parallel()
 	m := growBehindBalancer(t)
 	m.root(outside, "sed -i 's/ blog.example.org/& staging.example.org/' /etc/hosts")
+	m.root(m.shell, "echo "+addressOf(outside)+" blog.example.org staging.example.org >>/etc/hosts")
 	m.addRedis()
 	m.addBlog()
 	m.run("forgeyard recipe staging shop/staging --from production.yaml --domain staging.example.org\n" +
@@ -85,7 +86,7 @@ podman save -q -o redis.tar localhost/redis; chmod 644 *.tar`)
 // addBlog uses only the commands that the guide for one server has for an application with uploads and a database.
 func (m *threeMachines) addBlog() {
 	m.run(m.inLab.Replace(`mkdir blog; cp /srv/share/first.tar blog/blog.tar
-forgeyard ship blog/production --image blog/blog.tar --domain blog.example.org
+(cd blog; forgeyard ship blog/production --image blog.tar --domain blog.example.org)
 forgeyard recipe postgres blogdb/production --app blog/production --dir blog/postgres \
     --backups s3:https://s3.example.org/backups/blogdb
 `) + asLabRecipe("blog/postgres", "postgres") + m.inLab.Replace(`blog/postgres/install.sh backup.env
