@@ -53,12 +53,16 @@ http {
 
 // rate keeps 32 clients busy for 1.5 s, and returns their requests a second.
 func rate(b *testing.B, t *http.Transport, url string) float64 {
+	return rateOver(b, 1500*time.Millisecond, t, url)
+}
+
+func rateOver(b *testing.B, period time.Duration, t *http.Transport, url string) float64 {
 	var answered, failed atomic.Int64
 	var clients sync.WaitGroup
 	began, c := time.Now(), &http.Client{Transport: t}
 	for range 32 {
 		clients.Go(func() {
-			for time.Since(began) < 1500*time.Millisecond {
+			for time.Since(began) < period {
 				if _, err := get(c, url); err != nil {
 					failed.Add(1)
 				}

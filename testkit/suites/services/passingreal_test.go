@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -71,9 +72,13 @@ func BenchmarkPassedHTTPSBesideHAProxy(b *testing.B) {
 		for _, t := range []*http.Transport{passed, direct} {
 			t.DisableKeepAlives, t.MaxIdleConnsPerHost = unit == "handshakes", 32
 		}
-		rounds := make([][3]float64, 5)
+		const period = 300 * time.Millisecond // In a short round, all three meet the same speed of the machine.
+		rounds := make([][3]float64, 25)
 		for i := range rounds {
-			rounds[i] = [3]float64{rate(b, passed, ours), rate(b, passed, theirs), rate(b, direct, ours)}
+			rounds[i] = [3]float64{
+				rateOver(b, period, passed, ours), rateOver(b, period, passed, theirs),
+				rateOver(b, period, direct, ours),
+			}
 		}
 		slices.SortFunc(rounds, func(x, y [3]float64) int { return int(1e6 * (x[0]/x[1] - y[0]/y[1])) })
 		median := rounds[len(rounds)/2]
