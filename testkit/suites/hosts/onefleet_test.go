@@ -48,7 +48,7 @@ func TestThreeMachinesActAsOne(t *testing.T) {
 	m.addRedis()
 	m.addBlog()
 	m.run("forgeyard recipe staging shop/staging --from production.yaml --domain staging.example.org\n" +
-		"staging/refill.sh")
+		"echo MAIL_KEY=for-tests >staging/secrets/shop-staging.env; staging/refill.sh")
 	m.requireEveryNameOnEveryMachine()
 
 	t.Log("the machine with Redis and the blog is lost")
