@@ -39,6 +39,26 @@ func TestDatabaseStartsOnOneOfSeveralHostsAndSeparateCopiesKeepRunning(t *testin
 	})
 }
 
+func TestFirstVolumeWithABackupGetsAHomeOnSeveralHosts(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		const image = "image: 127.0.0.1:5000/blog:1\nrun: [serve]\n"
+		require.Len(t, w.try(image, model.Live).Receipt.Hosts, len(w.Hosts))
+		w.writeSecretKey()
+		w.storePassword("the right password")
+		w.set(func(s *model.Settings) {
+			s.Backup = &model.Backup{
+				Repository: "rest:" + t.TempDir(), Cron: "0 * * * *", Secrets: []string{"RESTIC_PASSWORD"},
+			}
+		})
+		require.Len(t, w.servers(), len(w.Hosts))
+		w.try(image+"volumes: {uploads: /uploads}", model.Live)
+		w.servedBy(w.Hosts[0])
+		require.Equal(t, w.Hosts[0].Name, w.environment().Data.Home)
+		require.Zero(t, w.finding("FY-SVC-050"))
+	})
+}
+
 func TestChangingHostLabelsDoesNotMoveADatabase(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

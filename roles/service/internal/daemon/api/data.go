@@ -237,7 +237,7 @@ func (a API) checkDataSettings(ctx context.Context, settings model.Settings, opt
 			return model.ErrState.Because("version %s: %v", r.Revision.Version, err).Hinted("nothing was changed")
 		}
 	}
-	if !old.Serves() || old.HasHome() || old.IsExternal() {
+	if !old.Serves() || old.HasHome() || old.IsExternal() || old.ServesNoData() {
 		return nil
 	}
 	if hosts := slices.Concat(s.Select(old.Live.Selector)); len(hosts) > 1 {

@@ -27,7 +27,8 @@ func (p Place) HomeProblem() string {
 	case p.Served == nil:
 	case p.HasHome():
 		return cmp.Or(p.Doubt(p.Generation), p.HomeObstacle(p.Environment, p.Labels()))
-	case p.LacksHome(p.Served.Revision.Service) && len(p.Copies(p.Environment)) > 1:
+	case p.Served.Revision.Service.IsDatabase() && p.LacksHome(p.Served.Revision.Service) &&
+		len(p.Copies(p.Environment)) > 1:
 		return fmt.Sprintf("%s each have a separate copy of the data; choose the one to keep, which stops the others: "+
 			"forgeyard env home %s HOST; if that is intended, set home: false",
 			strings.Join(p.Copies(p.Environment), ", "), p.Name)

@@ -85,19 +85,28 @@ func (s Snapshot) Copies(e *Environment) (hosts []string) {
 
 // LacksHome reports whether a service needs a home in this environment, which has none.
 func (e *Environment) LacksHome(service model.Service) bool {
-	return service.IsDatabase() && !e.HasHome() && !e.Settings.HomeIsOff() && !e.IsExternal()
+	needsOne := service.IsDatabase() || len(service.Volumes) > 0 && e.Settings.Backup != nil
+	return needsOne && !e.HasHome() && !e.Settings.HomeIsOff() && !e.IsExternal()
+}
+
+// ServesNoData reports whether the hosts run an image without volumes, so that any of them can become the home.
+func (e *Environment) ServesNoData() bool {
+	return e.Served != nil && e.Served.Revision.Service.Image != "" && len(e.Served.Revision.Service.Volumes) == 0
 }
 
 // FirstHome returns the host that must become the home before a rollout of a service begins, because it would
-// otherwise start a separate database on each host with the labels. It returns no host if several have run the
-// service, because that choice stops the others. If their volumes would be new, it returns an obstacle instead.
+// otherwise give each host with the labels separate data. It returns no host if several have run the service, because
+// that choice stops the others; if a database's volumes would be new, it returns an obstacle instead. The exception is
+// an environment with a backup, whose settings ask for one host, while no host has data.
 func (s Snapshot) FirstHome(e *Environment, service model.Service, labels []string) (host, obstacle string) {
 	present, absent := s.PlaceRollout(e, labels)
 	if !e.LacksHome(service) || len(present)+len(absent) < 2 {
 		return "", ""
 	}
 	switch copies := s.Copies(e); {
-	case len(copies) > 1 && (e.Served == nil || e.Served.Revision.Service.IsDatabase()):
+	case len(copies) > 1 && e.Settings.Backup != nil && e.ServesNoData() && len(present) > 0:
+		host = present[0]
+	case len(copies) > 1 && (e.Served == nil || e.Served.Revision.Service.IsDatabase() || !service.IsDatabase()):
 	case len(copies) > 1:
 		obstacle = fmt.Sprintf("a tcp service with volumes runs on one host, and %s run %s; "+
 			"choose: forgeyard env home %[2]s HOST; or set home: false", Names(copies), e.Name)
