@@ -281,7 +281,7 @@ func (r *refiller) conclude(ctx context.Context, c copyPlan) error {
 	}
 	if home := homeOf(fleet[c.Name]); home != "" && home != r.pointedAt && len(c.original.Hosts) > 1 {
 		r.report.tell(c.Name + " runs only on " + home + ", beside its database. " +
-			"Point its name at that machine, and not at a balancer")
+			"Hosts in the same private network pass its visitors there")
 	}
 	r.report.Result = r.result(fleet[c.Name].Settings)
 	return nil
