@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -162,4 +163,14 @@ func TestHostThatIsCatchingUpCausesNoNotification(t *testing.T) {
 	}
 	reports["web2"] = wire.Report{Problem: "2 is not downloaded and started after 15m0s"}
 	require.Contains(t, w.messagesAfter(7), "web2 serves nothing: 2 is not downloaded")
+}
+
+func TestReplacementIsAdvisedForAHostThatHasDiedWithItsDaemon(t *testing.T) {
+	members := []fsm.Member{{Name: "a"}, {Name: "b"}, {Name: "c"}}
+	advice := func(h model.Host) string {
+		return adviseReplacement([]string{"a"}, record.Snapshot{Hosts: []model.Host{h}}, members)
+	}
+	require.Contains(t, advice(model.Host{Name: "a"}), "forgeyard fleet replace a")
+	require.Contains(t, advice(model.Host{Name: "a", Node: "a"}), "forgeyard fleet replace a")
+	require.Empty(t, advice(model.Host{Name: "a", Node: "b", KeeperError: "no keeper"}))
 }

@@ -161,7 +161,9 @@ func messageAboutLoss(group []alarm, s record.Snapshot) message {
 func adviseReplacement(hosts []string, s record.Snapshot, members []fsm.Member) string {
 	members = slices.DeleteFunc(slices.Clone(members), func(m fsm.Member) bool { return m.State == fsm.Removed })
 	for _, m := range members {
-		isSilent := !s.Host(m.Name).Present && s.Host(m.Name).Node == ""
+		// A host stays linked to a daemon that has died with it, so only a keeper's error shows that its link lives.
+		h := s.Host(m.Name)
+		isSilent := !h.Present && (h.Node == "" || h.KeeperError == "")
 		if len(members) > 2 && slices.Contains(hosts, m.Name) && isSilent {
 			return fmt.Sprintf("switch %s on again; if it is lost, give its name to an empty machine, "+
 				"and run: forgeyard fleet replace %[1]s", m.Name)
