@@ -148,7 +148,7 @@ END`, url, from+1, to))
 }
 
 func (s *sizedServer) growJob(_, to int) {
-	s.sh(fmt.Sprintf(`forgeyard run submit -o name -- seq -f 'line %%.0f of the output of a test' %d >run
+	s.sh(fmt.Sprintf(`forgeyard run submit -o name -- seq -f 'line %%.0f of the output of a test' %d | cut -d/ -f2 >run
 		forgeyard run logs $(cat run) --follow >/dev/null`, to))
 }
 

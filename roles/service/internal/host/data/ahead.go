@@ -102,9 +102,9 @@ func (r Restores) loadSpare() int64 {
 }
 
 // fillAndVerify fills the server, checks it, and gives it what belongs to the one that it replaces. It asks for that
-// only after the fill, which may take hours.
+// only after the fill, which may take hours, unless that is a short replay.
 func (s scratch) fillAndVerify(
-	ctx context.Context, p *Replacement, last *output.Tail, readServer func(context.Context) (serverState, error),
+	ctx context.Context, p *Replacement, last *output.Tail, readServer serverReader,
 ) error {
 	builtIn := s.rev.Service
 	builtIn.Backup.Check = nil // The service's own check may expect recent data.
@@ -113,6 +113,9 @@ func (s scratch) fillAndVerify(
 	_, replays := p.filler.(fromReplay)
 	if replays { // PostgreSQL checks a replay itself, and the log has the statistics.
 		checks, first = nil, s.forReplay()
+		var stop func()
+		readServer, stop = readEarly(ctx, readServer)
+		defer stop()
 	}
 	err := first.whileServing(ctx, func(ctx context.Context) error {
 		warning, err := p.filler.fill(ctx, s.Restores, s.rev, last)

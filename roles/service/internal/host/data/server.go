@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
@@ -25,6 +26,29 @@ type serverState struct {
 	// so that is the last thing that the old server does.
 	awaitsSequences bool
 	sequences       []byte
+}
+
+// A serverReader asks the server that a restore replaces.
+type serverReader func(context.Context) (serverState, error)
+
+// readEarly starts to ask a server now. The returned reader takes those answers unless they are no longer fresh.
+func readEarly(ctx context.Context, read serverReader) (_ serverReader, stop func()) {
+	const fresh = 5 * time.Second
+	ctx, cancel := context.WithCancel(ctx)
+	var early serverState
+	var answered time.Time
+	result := tasks.Async(func() (err error) {
+		early, err = read(ctx)
+		answered = time.Now()
+		return err
+	})
+	await := sync.OnceValue(func() error { return <-result })
+	return func(ctx context.Context) (serverState, error) {
+		if await() == nil && time.Since(answered) < fresh {
+			return early, nil
+		}
+		return read(ctx)
+	}, func() { cancel(); _ = await() }
 }
 
 // readServer asks the running server, if there is one. `running` is its revision, or nil.
