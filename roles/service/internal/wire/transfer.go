@@ -27,7 +27,7 @@ type Transfer struct {
 	// After is used if Size is 0, which requests output. The keeper sends the chunks from this sequence
 	// number on, in the format of model.Chunk.WriteTo.
 	After int64 `json:"after,omitempty"`
-	// Log is set in place of Command. The keeper sends the remaining pages of that search; see model.ReadLogPage.
+	// Log is set in place of Command. The keeper sends the remaining pages of that search, compressed with S2.
 	Log *EncodedRequest `json:"log,omitempty"`
 }
 

@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/klauspost/compress/s2"
+
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -111,7 +113,7 @@ func (s *logStream) relayPages(ctx context.Context) (gotAny, goesOn bool) {
 	goesOn = true
 	t := wire.Transfer{Environment: s.environment, Log: new(s.request.Encode(s.environment))}
 	err := s.Transfer(ctx, s.host, t, func(keeper io.ReadWriter) error {
-		for in := bufio.NewReaderSize(keeper, 64<<10); goesOn && s.last.More; gotAny = true {
+		for in := bufio.NewReaderSize(s2.NewReader(keeper), 64<<10); goesOn && s.last.More; gotAny = true {
 			page, err := model.ReadLogPage(in)
 			if err != nil {
 				return err

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"io"
 
+	"github.com/klauspost/compress/s2"
+
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -54,16 +56,21 @@ func (s server) search(ctx context.Context, e *environment, r wire.LogRequest, p
 	}
 }
 
-// sendLog writes the remaining pages of a search.
+// sendLog writes the remaining pages of a search. Compressing a log costs less than carrying it over QUIC.
 func (s server) sendLog(ctx context.Context, e *environment, request wire.EncodedRequest, to io.Writer) error {
 	r, isLog := request.Decode().(wire.LogRequest)
 	if !isLog || r.Query == nil {
 		return errors.New("the transfer has no search")
 	}
+	compressed := s2.NewWriter(to, s2.WriterConcurrency(1))
 	for {
 		page, err := s.search(ctx, e, r, model.MaxLogPage)
 		if err == nil {
-			_, err = model.HostLog{Text: page.Text, Next: page.Next, More: page.More, Note: page.Note}.WriteTo(to)
+			sent := model.HostLog{Text: page.Text, Next: page.Next, More: page.More, Note: page.Note}
+			_, err = sent.WriteTo(compressed)
+		}
+		if err == nil {
+			err = compressed.Flush()
 		}
 		if err != nil || !page.More {
 			return err

@@ -144,6 +144,9 @@ func (w word) rarest(counts *[256]int) (index int) {
 		for _, form := range forms {
 			cost += counts[form[len(form)-1]]
 		}
+		if i == len(w)-1 { // No next letter rules its hits out quickly.
+			cost *= 4
+		}
 		if i == 0 || cost < least {
 			index, least = i, cost
 		}
@@ -155,12 +158,15 @@ func (w word) rarest(counts *[256]int) (index int) {
 // the word, so a line with one needs only that form's last byte.
 func (w word) lines(starts []int, block []byte, letter int, form string) []int {
 	nextColour := -1 // the offset of the first escape in the line of the last hit or behind it
+	mayFollow := w[letter+1:].firstBytes()
 	for at := 0; ; {
 		i := bytes.IndexByte(block[at:], form[len(form)-1])
 		if i < 0 {
 			return starts
 		}
-		at += i + 1
+		if at += i + 1; at < len(block) && !mayFollow[block[at]] {
+			continue
+		}
 		isWhole := w[:letter+1].ends(block[:at]) && w[letter+1:].begins(block[at:])
 		if !isWhole && nextColour == len(block) {
 			continue
@@ -176,6 +182,21 @@ func (w word) lines(starts []int, block []byte, letter int, form string) []int {
 			starts, at = append(starts, start), end
 		}
 	}
+}
+
+// firstBytes marks the bytes with which a word may begin, including that of a colour code.
+func (w word) firstBytes() (marked [256]bool) {
+	if len(w) == 0 {
+		for b := range marked {
+			marked[b] = true
+		}
+		return marked
+	}
+	for _, form := range w[0] {
+		marked[form[0]] = true
+	}
+	marked[escape] = true
+	return marked
 }
 
 func (w word) begins(text []byte) bool {
