@@ -130,7 +130,7 @@ func reportBeside(b *testing.B, name string, ours, theirs cost) {
 	b.ReportMetric(ours.cpu.Seconds()/theirs.cpu.Seconds(), name+"-x-by-hand")
 }
 
-// BenchmarkLogs searches and reads a million lines beside grep, and follows a silent log beside a fleet at rest.
+// BenchmarkLogs searches and reads a million lines beside grep and sed.
 func BenchmarkLogs(b *testing.B) {
 	onSizedServer(b, func(b *testing.B, s *sizedServer) {
 		const logs = "forgeyard env logs talk/production "
@@ -147,7 +147,15 @@ func BenchmarkLogs(b *testing.B) {
 		require.Equal(b, "1000000\n", s.sh(logs+"--since 1h | grep -c completed"))
 		ours := s.measure(3, logs+"--since 1h | cat")
 		reportBeside(b, "since", ours, s.measure(3, "sed 's/^/host | /'"+files+" | cat"))
+	})
+}
 
+// BenchmarkLogFollowers compares a fleet with 200 followers of a silent log with the same fleet at rest.
+func BenchmarkLogFollowers(b *testing.B) {
+	onSizedServer(b, func(b *testing.B, s *sizedServer) {
+		s.startSite("talk", "")
+		s.printLines("talk", 100_000)
+		s.rest()
 		const followers, period = 200, 20 * time.Second
 		b.ReportMetric(growth(period, s.transactions), "rest-transactions/s")
 		ctx, stop := context.WithCancel(b.Context())
