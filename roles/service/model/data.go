@@ -32,8 +32,8 @@ type Discarded struct {
 	Database string `json:"database,omitempty"`
 	// Warning says what the restore could not carry over from that data, or from its snapshot. Only an undo sets it.
 	Warning string `json:"warning,omitempty"`
-	// Pending is true until the backups of the discarded and of the restored data have ended. For the restored data,
-	// the base of a new log is enough.
+	// Pending is true until the backups of the discarded and of the restored data have ended. After an undo, the
+	// base of a new log is enough for the restored data.
 	Pending bool `json:"pending,omitempty"`
 }
 

@@ -122,7 +122,8 @@ func (p place) discardedBy(rollout string) model.Discarded {
 	if after := p.LastBackup.AfterRestore; after.Rollout == rollout {
 		d.Snapshot, d.Failure = after.Snapshot, after.Failure
 		if open := p.OpenStart(model.BackupTask); open != nil && open.ID == after.Restored {
-			d.Pending = !p.LogReport().Current
+			isUndo := p.Home.Replaced != nil && p.Home.Replaced.UndoOf != ""
+			d.Pending = !isUndo || !p.LogReport().Current
 		}
 	}
 	return d
