@@ -49,12 +49,12 @@ func BenchmarkPieces(b *testing.B) {
 	require.NoError(b, err)
 	for name, count := range map[string]int{"hour-s": 1200, "ten-hours-s": 12000} {
 		store, at := newBucket(b), p.chain.pieces[0].start
-		into := shelf{store, s.history.ID}
+		into := shelf{store: store, history: s.history.ID}
 		require.NoError(b, into.put(b.Context(), s.history.Key, labels, p.label, label))
 		for content := range slices.Chunk(log, len(log)/count+1) {
-			piece := object{at, at + Position(len(content)), time.Now()}
-			require.NoError(b, into.put(b.Context(), s.history.Key, pieces, piece, content))
-			at = piece.end
+			next := piece(at, at+Position(len(content)), time.Now())
+			require.NoError(b, into.put(b.Context(), s.history.Key, pieces, next, content))
+			at = next.end
 		}
 		began := time.Now()
 		cut, err := Choose(b.Context(), farStore{store}, s.bases, end)

@@ -34,8 +34,9 @@ func (t Target) isEnd() bool { return t.History == "" && t.Time.IsZero() }
 
 // Span is a period of which any moment can be restored.
 type Span struct {
-	History  string
-	From, To time.Time
+	History string    `json:"history"`
+	From    time.Time `json:"from"`
+	To      time.Time `json:"to"`
 }
 
 func (s Span) String() string { return formatTime(s.From) + " to " + formatTime(s.To) }
@@ -63,9 +64,7 @@ func chainOf(all []object, from Position) chain {
 		if p.end > c.end {
 			c.pieces, c.end = append(c.pieces, p), p.end
 		}
-		if p.time.After(c.time) {
-			c.time = p.time
-		}
+		c.time = latest(c.time, p.completeAt())
 	}
 	return c
 }
@@ -110,17 +109,21 @@ func (u Unreachable) Error() string {
 	return u.Cause + "; these moments can be restored: " + strings.Join(spans, ", and ")
 }
 
-// catalog lists the labels of each history once.
+// catalog lists the timelines and the labels of each history once.
 type catalog struct {
-	store  Store
-	labels map[string][]object
+	store   Store
+	shelves map[string]shelf
+	labels  map[string][]object
 }
 
-// labelOf returns the label of a base, and false if that was never finished.
+// labelOf returns the label of a base, and false if that was never finished or is void.
 func (c *catalog) labelOf(ctx context.Context, b Base) (label object, found bool, err error) {
 	all, listed := c.labels[b.History]
 	if !listed {
-		if all, err = (shelf{c.store, b.History}).list(ctx, labels, 0, nil); err != nil {
+		if c.shelves[b.History], err = openShelf(ctx, c.store, b.History); err != nil {
+			return label, false, err
+		}
+		if all, err = c.shelves[b.History].list(ctx, labels, 0, nil); err != nil {
 			return label, false, err
 		}
 		c.labels[b.History] = all
@@ -132,7 +135,9 @@ func (c *catalog) labelOf(ctx context.Context, b Base) (label object, found bool
 	return all[i], true, nil
 }
 
-func newCatalog(store Store) *catalog { return &catalog{store, map[string][]object{}} }
+func newCatalog(store Store) *catalog {
+	return &catalog{store, map[string]shelf{}, map[string][]object{}}
+}
 
 // Choose plans the restore of a target from the first base that precedes it. The bases must be ordered from new to
 // old. If the target is so recent that a receiver is about to store it, Choose waits for that. It returns an
@@ -151,7 +156,7 @@ func Choose(ctx context.Context, store Store, bases []Base, t Target) (Plan, err
 		if !found || !t.follows(b, label) {
 			continue
 		}
-		p := Plan{Base: b, Target: t, Gap: skipped, shelf: shelf{store, b.History}, label: label}
+		p := Plan{Base: b, Target: t, Gap: skipped, shelf: c.shelves[b.History], label: label}
 		if err := p.link(ctx); err != nil {
 			return Plan{}, err
 		}
@@ -211,6 +216,9 @@ func (p *Plan) link(ctx context.Context) error {
 		if err := backoff.Sleep(ctx, time.Second); err != nil {
 			return err
 		}
+		if p.shelf, err = openShelf(ctx, p.shelf.store, p.shelf.history); err != nil {
+			return err
+		}
 	}
 }
 
@@ -219,7 +227,7 @@ func (t Target) isCoveredBy(piece object) bool {
 	if t.History != "" {
 		return piece.end >= t.Position
 	}
-	return !t.isEnd() && piece.time.After(t.Time.Add(commitTime))
+	return !t.isEnd() && piece.completeAt().After(t.Time.Add(commitTime))
 }
 
 func (p Plan) reachesTarget() bool {
@@ -251,7 +259,7 @@ func (c *catalog) survey(ctx context.Context, bases []Base) (spans []Span, err e
 	for _, b := range slices.Backward(bases) {
 		label, found, err := c.labelOf(ctx, b)
 		if _, listed := logs[b.History]; found && !listed {
-			logs[b.History], err = shelf{c.store, b.History}.list(ctx, pieces, label.start, nil)
+			logs[b.History], err = c.shelves[b.History].list(ctx, pieces, label.start, nil)
 		}
 		if err != nil {
 			return nil, err

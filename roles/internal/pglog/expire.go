@@ -42,7 +42,7 @@ func (e Expiry) Run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		s := shelf{e.Store, history}
+		s := shelf{store: e.Store, history: history}
 		keepFrom, err := e.firstNeeded(ctx, s)
 		if err != nil {
 			return err
@@ -52,7 +52,11 @@ func (e Expiry) Run(ctx context.Context) error {
 				bases = append(bases, b)
 			}
 		}
-		for _, k := range []kind{labels, pieces} {
+		kinds := []kind{labels, pieces}
+		if keepFrom == everything {
+			kinds = append(kinds, branches)
+		}
+		for _, k := range kinds {
 			expired, err := s.list(ctx, k, 0, func(o object) bool { return o.end > keepFrom })
 			if err != nil {
 				return err

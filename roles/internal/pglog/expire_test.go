@@ -10,6 +10,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+func piece(start, end Position, at time.Time) object {
+	return object{start: start, end: end, time: at, timeline: firstTimeline}
+}
+
 func TestExpiryKeepsAWeekAndTheHistoriesOfOthers(t *testing.T) {
 	store, today := newBucket(t), time.Date(2027, 1, 31, 0, 0, 0, 0, time.UTC)
 	day := func(n int) time.Time { return today.AddDate(0, 0, n-30) }
@@ -17,10 +21,10 @@ func TestExpiryKeepsAWeekAndTheHistoriesOfOthers(t *testing.T) {
 	// write stores a piece for each day, and a base for every third.
 	write := func(history string, from, to int, owner Owner) {
 		for n := from; n <= to; n++ {
-			s, start := shelf{store, history}, Position(100*n)
-			require.NoError(t, s.put(t.Context(), "", pieces, object{start, start + 100, day(n + 1)}, nil))
+			s, start := shelf{store: store, history: history}, Position(100*n)
+			require.NoError(t, s.put(t.Context(), "", pieces, piece(start, start+100, day(n+1)), nil))
 			if (n-from)%3 == 0 {
-				require.NoError(t, s.put(t.Context(), "", labels, object{start, start + 10, day(n)}, nil))
+				require.NoError(t, s.put(t.Context(), "", labels, piece(start, start+10, day(n)), nil))
 				e.Bases[Base{History: history, Start: start}] = owner
 			}
 		}
@@ -30,8 +34,9 @@ func TestExpiryKeepsAWeekAndTheHistoriesOfOthers(t *testing.T) {
 	write("lost", 1, 9, Ancestor)
 	write("original", 1, 29, Ancestor)
 	write("rehearsal", 1, 2, Stranger)
-	require.NoError(t, shelf{store, "failed"}.put(t.Context(), "", pieces, object{0, 1, day(1)}, nil))
-	require.NoError(t, shelf{store, "beginning"}.put(t.Context(), "", pieces, object{0, 1, time.Unix(0, 0)}, nil))
+	for history, at := range map[string]time.Time{"failed": day(1), "beginning": noTime} {
+		require.NoError(t, shelf{store: store, history: history}.put(t.Context(), "", pieces, piece(0, 1, at), nil))
+	}
 	e.Forget = func(bases []Base) error {
 		for _, b := range bases {
 			delete(e.Bases, b)
@@ -43,7 +48,7 @@ func TestExpiryKeepsAWeekAndTheHistoriesOfOthers(t *testing.T) {
 	left, bases := map[string]int{}, map[string]int{}
 	for history, err := range store.List(t.Context(), "", "") {
 		require.NoError(t, err)
-		found, err := shelf{store, history}.list(t.Context(), pieces, 0, nil)
+		found, err := shelf{store: store, history: history}.list(t.Context(), pieces, 0, nil)
 		require.NoError(t, err)
 		if len(found) > 0 {
 			left[history] = len(found)
@@ -87,8 +92,8 @@ func TestChainCoversExactlyTheBytesBeforeTheFirstGap(t *testing.T) {
 }
 
 func TestOnlyOurOwnNamesAreObjects(t *testing.T) {
-	o := object{0x1000000, 0x1_0000_00A8, time.Date(2027, 1, 5, 14, 39, 20, 5000, time.UTC)}
-	require.Equal(t, "00000001000000A8-0000000001000000-20270105T143920.000005Z", o.name())
+	o := piece(0x1000000, 0x1_0000_00A8, time.Date(2027, 1, 5, 14, 39, 20, 5000, time.UTC))
+	require.Equal(t, "00000001000000A8-0000000001000000-20270105T143920.000005Z-1", o.name())
 	parsed, ok := parseObject(o.name())
 	require.True(t, ok)
 	require.Equal(t, o, parsed)

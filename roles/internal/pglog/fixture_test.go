@@ -64,6 +64,7 @@ type site struct {
 	history History
 	bases   []Base // from new to old; an id is the path of a tar file
 	orders  int
+	shared  bool
 
 	affordable atomic.Int64
 	receiver   *Receiver
@@ -87,10 +88,14 @@ func newFolder(t testing.TB) string {
 	return dir
 }
 
-func (s *site) launch() (err error) {
+func (s *site) options() postgres.Options {
 	// A base needs whole pages in the log, and a commit must be in the log when it is acknowledged.
 	settings := append(postgres.Replicable(), "full_page_writes=on", "synchronous_commit=on", "max_connections=20")
-	s.pg, err = postgres.Start(s.t.Context(), postgres.Options{Dir: s.dir, Extra: settings, Binaries: s.bin})
+	return postgres.Options{Dir: s.dir, Extra: settings, Binaries: s.bin}
+}
+
+func (s *site) launch() (err error) {
+	s.pg, err = postgres.Start(s.t.Context(), s.options())
 	if pg := s.pg; err == nil {
 		s.t.Cleanup(func() { _ = pg.Kill() }) // The test may have stopped it.
 	}
@@ -102,7 +107,7 @@ func (s *site) start() { require.NoError(s.t, s.launch()) }
 func (s *site) server() Server {
 	config, err := pgx.ParseConfig(s.pg.DSN(postgres.Superuser, "postgres"))
 	require.NoError(s.t, err)
-	return Server{config}
+	return Server{Config: config, Shared: s.shared}
 }
 
 func (s *site) exec(statements ...string) {
@@ -156,9 +161,10 @@ func (s *site) begin() {
 // receive starts a receiver that knows nothing of the earlier ones.
 func (s *site) receive() {
 	ctx, cancel := context.WithCancel(s.t.Context())
+	store := s.store
 	r, ended, done := &Receiver{
 		Server: s.server(), History: s.history, Changed: func() {},
-		Open:    func(context.Context) (Store, error) { return s.store, nil },
+		Open:    func(context.Context) (Store, error) { return store, nil },
 		Affords: func(bytes int64) bool { return bytes <= s.affordable.Load() },
 	}, make(chan error, 1), make(chan struct{})
 	s.receiver, s.ended, s.cancel = r, ended, func() { cancel(); <-done }
@@ -191,11 +197,11 @@ func (s *site) flush() Target {
 }
 
 func (s *site) archive(file string, exclusions ...string) error {
-	args := []string{"-cf", file, "-C", s.dir, "--warning=no-file-changed", "--warning=no-file-removed"}
+	args := []string{"-cf", file, "-C", s.dir + "/data", "--warning=no-file-changed", "--warning=no-file-removed"}
 	for _, pattern := range exclusions {
 		args = append(args, "--exclude", pattern)
 	}
-	tar := exec.Command("tar", append(args, "data")...)
+	tar := exec.Command("tar", append(args, ".")...)
 	if said, _ := tar.CombinedOutput(); tar.ProcessState.ExitCode() > 1 { // 1 says that a file has changed.
 		return errors.New(string(said))
 	}
@@ -205,10 +211,20 @@ func (s *site) archive(file string, exclusions ...string) error {
 func (s *site) takeBase() {
 	s.t.Helper()
 	base := Base{ID: filepath.Join(s.t.TempDir(), "base.tar"), History: s.history.ID}
-	end, err := s.server().TakeBase(s.t.Context(), s.store.Store, s.history, func(f Files) error {
-		base.Start = f.Start
-		return s.archive(base.ID, Exclusions()...)
-	})
+	var end Position
+	var err error
+	if s.shared {
+		end, err = s.server().StreamBase(s.t.Context(), s.store.Store, s.history, func(f Files, tar io.Reader) error {
+			base.Start = f.Start
+			content, err := io.ReadAll(tar)
+			return errors.Join(err, os.WriteFile(base.ID, content, 0o600))
+		})
+	} else {
+		end, err = s.server().TakeBase(s.t.Context(), s.store.Store, s.history, func(f Files) error {
+			base.Start = f.Start
+			return s.archive(base.ID, Exclusions()...)
+		})
+	}
 	require.NoError(s.t, err)
 	s.bases = slices.Insert(s.bases, 0, base)
 	s.awaitStored(end)
@@ -221,7 +237,8 @@ func (s *site) choose(target Target) (Plan, error) {
 // extract returns a stopped site with the files of an archive.
 func (s *site) extract(file string) *site {
 	restored := &site{t: s.t, bin: s.bin, dir: newFolder(s.t), store: s.store, bases: slices.Clone(s.bases)}
-	said, err := exec.Command("tar", "-xf", file, "-C", restored.dir).CombinedOutput()
+	const script = `mkdir -m 700 "$0/data" && tar -xf "$1" -C "$0/data" && chown --reference="$0/data/base" "$0/data"`
+	said, err := exec.Command("sh", "-c", script, restored.dir, file).CombinedOutput()
 	require.NoError(s.t, err, "%s", said)
 	return restored
 }
@@ -263,7 +280,7 @@ func (s *site) requireRestores(target Target, n int) Replay {
 
 // stored returns the pieces of the site's history that have content.
 func (s *site) stored() []object {
-	all, err := shelf{s.store, s.history.ID}.list(s.t.Context(), pieces, 0, nil)
+	all, err := shelf{store: s.store, history: s.history.ID}.list(s.t.Context(), pieces, 0, nil)
 	require.NoError(s.t, err)
 	return slices.DeleteFunc(all, func(o object) bool { return o.size() == 0 })
 }
@@ -271,6 +288,6 @@ func (s *site) stored() []object {
 // pathOf returns the name of the first piece that reaches a position.
 func (s *site) pathOf(p Position) string {
 	all := s.stored()
-	return shelf{s.store, s.history.ID}.path(pieces,
+	return shelf{store: s.store, history: s.history.ID}.path(pieces,
 		all[slices.IndexFunc(all, func(o object) bool { return o.end >= p })])
 }

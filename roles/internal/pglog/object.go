@@ -26,18 +26,33 @@ const timeLayout = "20060102T150405.000000Z"
 type kind string
 
 const (
-	pieces kind = "log"
-	labels kind = "bases"
+	pieces   kind = "log"
+	labels   kind = "bases"
+	branches kind = "timelines"
 )
 
-// object is a piece of the log, or the label of a base. The package comment explains its fields.
+// object is a piece of the log, the label of a base, or the start of a timeline. The package comment explains its
+// fields.
 type object struct {
 	start, end Position
 	time       time.Time
+	timeline   int32
+	superseded bool // whether it is the last piece of a timeline that has ended
 }
 
+// completeAt returns the time by which nothing was acknowledged that follows a piece.
+func (o object) completeAt() time.Time {
+	if o.superseded {
+		return noTime
+	}
+	return o.time
+}
+
+// noTime is the time of an object that says nothing about what was acknowledged.
+var noTime = time.Unix(0, 0).UTC()
+
 func (o object) name() string {
-	return fmt.Sprintf("%016X-%016X-%s", uint64(o.end), uint64(o.start), o.time.UTC().Format(timeLayout))
+	return fmt.Sprintf("%016X-%016X-%s-%d", uint64(o.end), uint64(o.start), o.time.UTC().Format(timeLayout), o.timeline)
 }
 
 func (o object) size() int64 { return int64(o.end - o.start) }
@@ -45,11 +60,11 @@ func (o object) size() int64 { return int64(o.end - o.start) }
 func parseObject(name string) (o object, ok bool) {
 	var end, start uint64
 	var at string
-	if _, err := fmt.Sscanf(name, "%16X-%16X-%s", &end, &start, &at); err != nil || start > end {
+	if _, err := fmt.Sscanf(name, "%16X-%16X-%23s-%d", &end, &start, &at, &o.timeline); err != nil || start > end {
 		return o, false
 	}
 	parsed, err := time.Parse(timeLayout, at)
-	o = object{Position(start), Position(end), parsed}
+	o.start, o.end, o.time = Position(start), Position(end), parsed
 	return o, err == nil && o.name() == name
 }
 
@@ -57,6 +72,15 @@ func parseObject(name string) (o object, ok bool) {
 type shelf struct {
 	store   Store
 	history string
+	// lineage hides the objects that are void. Without one, all are listed.
+	lineage lineage
+}
+
+// openShelf returns a shelf with the lineage that is stored.
+func openShelf(ctx context.Context, store Store, history string) (s shelf, err error) {
+	s = shelf{store: store, history: history}
+	s.lineage, err = s.list(ctx, branches, 0, nil)
+	return s, err
 }
 
 func (s shelf) path(k kind, o object) string { return path.Join(s.history, string(k), o.name()) }
@@ -70,25 +94,50 @@ func (s shelf) list(ctx context.Context, k kind, from Position, until func(objec
 			return nil, fmt.Errorf("the bucket cannot be listed: %w", err)
 		}
 		o, ok := parseObject(name)
-		if ok && until != nil && until(o) {
+		limit := s.lineage.endOf(o.timeline)
+		if !ok || o.end > limit {
+			continue
+		}
+		if o.end == limit && k == pieces { // A former primary may state its time after another has taken commits.
+			o.superseded = true
+		}
+		if until != nil && until(o) {
 			break
 		}
-		if ok {
-			found = append(found, o)
-		}
+		found = append(found, o)
 	}
 	return found, nil
 }
 
+// Content between these sizes gets zstd's best level, which saves a fifth. It needs 30 ms for a megabyte, which a busy
+// server cannot spare, and 35 MB of memory, which an idle one need not hold.
+const bestFrom, bestUpTo = 32 << 10, 2 << 20
+
 var (
-	encoder = sync.OnceValues(func() (*zstd.Encoder, error) {
-		return zstd.NewWriter(nil,
-			zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(1<<20))
-	})
+	usualEncoders, bestEncoders = encodersOf(zstd.SpeedDefault), encodersOf(zstd.SpeedBestCompression)
+
 	decoder = sync.OnceValues(func() (*zstd.Decoder, error) {
 		return zstd.NewReader(nil, zstd.WithDecoderMaxMemory(2*maxPiece))
 	})
 )
+
+func encodersOf(level zstd.EncoderLevel) *sync.Pool {
+	return &sync.Pool{New: func() any {
+		encoder, _ := zstd.NewWriter(nil, // The options are valid.
+			zstd.WithEncoderLevel(level), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(1<<20))
+		return encoder
+	}}
+}
+
+func compress(content []byte) []byte {
+	pool := usualEncoders
+	if bestFrom <= len(content) && len(content) <= bestUpTo {
+		pool = bestEncoders
+	}
+	encoder := pool.Get().(*zstd.Encoder)
+	defer pool.Put(encoder)
+	return encoder.EncodeAll(content, make([]byte, 0, len(content)/4))
+}
 
 // put stores an object. One without content is stored as an empty file.
 func (s shelf) put(ctx context.Context, key string, k kind, o object, content []byte) (err error) {
@@ -123,16 +172,12 @@ func seal(key string, content []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	compressor, err := encoder()
-	if err != nil {
-		return nil, err
-	}
 	var sealed bytes.Buffer
 	w, err := age.Encrypt(&sealed, identity.Recipient())
 	if err != nil {
 		return nil, err
 	}
-	_, err = w.Write(compressor.EncodeAll(content, nil))
+	_, err = w.Write(compress(content))
 	if err := errors.Join(err, w.Close()); err != nil {
 		return nil, err
 	}

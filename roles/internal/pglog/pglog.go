@@ -1,18 +1,22 @@
 // Package pglog keeps the write-ahead log of a PostgreSQL server in a bucket, so that any moment can be restored.
 //
-// A [History] is the log of one server from one position on. A [Receiver] streams it through a replication slot, and
-// confirms a position only when the [Store] has it. So the server is the only spool. [Server.TakeBase] frames a copy
+// A [History] is the log of one server from one position on. A [Receiver] streams it, and advances a replication slot
+// only as far as the [Store] has the log. So the server is the only spool. [Server.TakeBase] frames a copy
 // of the server's files, which the caller stores. [Choose] finds the base and the pieces for a [Target], and
 // [Plan.Unpack] gives them to PostgreSQL, which replays them.
 //
-// The names in the store are a stored format. Positions have 16 hexadecimal digits, and times are in UTC.
+// The names in the store are a stored format: HISTORY/KIND/END-START-TIME-TIMELINE. Positions have 16 hexadecimal
+// digits, and times are in UTC. Each object is compressed with zstd and encrypted with age. These are the kinds:
 //
-//	HISTORY/log/END-START-TIME    the log from START to END, compressed with zstd and encrypted with age. All that was
-//	                              acknowledged by TIME lies before END. An empty piece only states that.
-//	HISTORY/bases/END-START-TIME  the backup_label of a base, in the same format. The base needs the log from START,
-//	                              and is consistent at END, which the server has reached at TIME.
+//	log        the log from START to END. All that was acknowledged by TIME lies before END. An empty piece only
+//	           states that.
+//	bases      the backup_label of a base. The base needs the log from START, and is consistent at END, which the
+//	           server has reached at TIME.
+//	timelines  the history file of a timeline that begins at START, which equals END. The objects of earlier timelines
+//	           that end after it are void.
 //
-// No object is ever replaced by other content. Pieces may overlap, because an upload can arrive after it was given up.
+// No object is ever replaced by other content. Pieces may overlap, because an upload can arrive after it was given up,
+// or from a receiver that has been replaced.
 package pglog
 
 import (
@@ -29,9 +33,9 @@ type Position = pglogrepl.LSN
 // It is a stored format.
 type History struct {
 	ID          string   `json:"id"`
-	Key         string   `json:"key"`    // the age identity that opens its objects
-	System      string   `json:"system"` // the server's system identifier
-	Timeline    int32    `json:"timeline"`
+	Key         string   `json:"key"`      // the age identity that opens its objects
+	System      string   `json:"system"`   // the server's system identifier
+	Timeline    int32    `json:"timeline"` // the first one
 	SegmentSize Position `json:"segment_size"`
 	Start       Position `json:"start"` // the position of its first byte
 }
@@ -39,17 +43,12 @@ type History struct {
 // IsValid reports whether a history that was read from a file has a size of segments that PostgreSQL allows.
 func (h History) IsValid() bool { return h.SegmentSize >= 1<<20 && h.SegmentSize <= 1<<30 }
 
-// slotPrefix begins the name of each history's slot.
-const slotPrefix = "forgeyard_log_"
-
-func (h History) slot() string { return slotPrefix + h.ID }
-
 // segmentOf returns the start of the log's file that has a position.
 func (h History) segmentOf(p Position) Position { return p - p%h.SegmentSize }
 
 // segmentName returns PostgreSQL's name for the file that has a position.
-func (h History) segmentName(p Position) string {
-	return fmt.Sprintf("%08X%08X%08X", h.Timeline, uint32(p>>32), uint32(p)/uint32(h.SegmentSize))
+func (h History) segmentName(timeline int32, p Position) string {
+	return fmt.Sprintf("%08X%08X%08X", timeline, uint32(p>>32), uint32(p)/uint32(h.SegmentSize))
 }
 
 var (

@@ -35,7 +35,8 @@ type Receiver struct {
 	History History
 	// Open returns the store. It is called again after each failure, so that new credentials take effect.
 	Open func(context.Context) (Store, error)
-	// Affords reports whether the server's disk can afford to keep so many bytes of the log.
+	// Affords reports whether the server's disk can afford to keep so many bytes of the log. It is nil for a server
+	// that bounds its slots itself.
 	Affords func(bytes int64) bool
 	// Changed is called when Current, Closed or Problem has changed. It must not block.
 	Changed func()
@@ -53,13 +54,18 @@ func (r *Receiver) Run(ctx context.Context) error {
 	var watching tasks.Children
 	defer watching.Wait()
 	defer cancel(nil)
-	watching.Go(func() { r.watchDisk(ctx, cancel) })
+	if r.Affords != nil {
+		watching.Go(func() { r.watchDisk(ctx, cancel) })
+	}
 	var end tail
 	for pause := (backoff.Pause{First: 50 * time.Millisecond, Limit: 2 * time.Second}); ; {
 		s := stream{Receiver: r, tail: &end}
 		err := s.run(ctx)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
+		}
+		if errors.Is(err, errNextTimeline) {
+			continue
 		}
 		r.update(func(status *Status) { status.Current, status.Problem = false, err.Error() })
 		if errors.Is(err, ErrBroken) {

@@ -109,14 +109,29 @@ func TestShutdownStoresTheRestOrGoesOnWithoutTheBucket(t *testing.T) {
 	})
 }
 
-func TestCommitsNeverWaitForTheBucket(t *testing.T) {
+func TestReceiverIsNeverASynchronousStandby(t *testing.T) {
 	sample.Long(t)
 	onEachServer(t, func(t *testing.T, s *site) {
 		require.NoError(t, s.pg.Configure(t.Context(), "synchronous_standby_names", "*"))
 		s.await("the setting applies",
 			func() bool { return s.value("current_setting('synchronous_standby_names')") == "*" })
-		_, err := s.server().Begin(t.Context())
-		require.ErrorContains(t, err, "synchronous_standby_names")
+		s.order()
+		s.flush()
+		s.await("the server has a confirmation",
+			func() bool {
+				return s.value("SELECT bool_or(write_lsn IS NOT NULL) FROM pg_stat_replication") == "true"
+			})
+		require.Equal(t, "async", s.value("SELECT string_agg(sync_state, '') FROM pg_stat_replication"))
+	})
+}
+
+func TestSlotFollowsTheBucket(t *testing.T) {
+	sample.Long(t)
+	onEachServer(t, func(t *testing.T, s *site) {
+		s.recycle()
+		stored := s.history.segmentOf(s.flush().Position)
+		kept := fmt.Sprintf("SELECT restart_lsn >= '%s' FROM pg_replication_slots", stored)
+		s.await("the server may delete what is stored", func() bool { s.flush(); return s.value(kept) == "true" })
 	})
 }
 

@@ -18,8 +18,20 @@ import (
 
 // Server is a PostgreSQL server of version 13 or later.
 type Server struct {
-	// Config logs in as a superuser. It must come from pgx.ParseConfig.
+	// Config must come from pgx.ParseConfig. It logs in as a superuser, or into a shared server with REPLICATION.
 	Config *pgx.ConnConfig
+	// Shared is true for the primary of a cluster that keeps [SharedSlot] on each member. Its log outlasts a failover.
+	Shared bool
+}
+
+// slotPrefix begins the name of a history's slot on a server that is not shared.
+const slotPrefix = SharedSlot + "_"
+
+func (s Server) slot(h History) string {
+	if s.Shared {
+		return SharedSlot
+	}
+	return slotPrefix + h.ID
 }
 
 // sessionSettings override what ALTER DATABASE or ALTER ROLE may have set for the application.
@@ -52,7 +64,17 @@ func (s Server) session(ctx context.Context, f func(*pgx.Conn) error) error {
 	return f(conn)
 }
 
-// Begin starts a new history, and drops the slots of all earlier ones.
+// replicate opens a connection that speaks the replication protocol.
+func (s Server) replicate(ctx context.Context) (*pgconn.PgConn, error) {
+	config := &s.config().Config
+	config.RuntimeParams = map[string]string{"application_name": "forgeyard-log", "replication": "true"}
+	return pgconn.ConnectConfig(ctx, config)
+}
+
+// timelineSQL selects a primary's timeline. Its control file has that only after a checkpoint.
+const timelineSQL = "('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int"
+
+// Begin starts a new history. Unless the server is shared, it replaces the slots of all earlier ones.
 func (s Server) Begin(ctx context.Context) (History, error) {
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
@@ -60,15 +82,23 @@ func (s Server) Begin(ctx context.Context) (History, error) {
 	}
 	h := History{ID: strings.ToLower(rand.Text()[:8]), Key: identity.String()}
 	err = s.session(ctx, func(conn *pgx.Conn) error {
-		if err := errors.Join(checkSettings(ctx, conn), dropSlots(ctx, conn)); err != nil {
+		if err := checkSettings(ctx, conn); err != nil {
 			return err
 		}
-		const createSQL = `
-SELECT lsn::text, system_identifier::text, ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int,
+		if !s.Shared {
+			if err := dropSlots(ctx, conn); err != nil {
+				return err
+			}
+			if _, err := conn.Exec(ctx, "SELECT pg_create_physical_replication_slot($1, true)", s.slot(h)); err != nil {
+				return err
+			}
+		}
+		const factsSQL = `
+SELECT pg_current_wal_flush_lsn()::text, system_identifier::text, ` + timelineSQL + `,
        (SELECT setting::bigint FROM pg_settings WHERE name = 'wal_segment_size')
-  FROM pg_create_physical_replication_slot($1, true), pg_control_system()`
+  FROM pg_control_system()`
 		var size uint64
-		if err := conn.QueryRow(ctx, createSQL, h.slot()).Scan(&h.Start, &h.System, &h.Timeline, &size); err != nil {
+		if err := conn.QueryRow(ctx, factsSQL).Scan(&h.Start, &h.System, &h.Timeline, &size); err != nil {
 			return err
 		}
 		h.SegmentSize = Position(size)
@@ -78,14 +108,12 @@ SELECT lsn::text, system_identifier::text, ('x' || left(pg_walfile_name(pg_curre
 	return h, err
 }
 
-// checkSettings returns an error if the server cannot stream its log, or if its commits would wait for the bucket.
+// checkSettings returns an error if the server cannot stream its log.
 func checkSettings(ctx context.Context, conn *pgx.Conn) error {
 	const refusalSQL = `
 SELECT CASE WHEN pg_is_in_recovery() THEN 'the server is a standby'
   WHEN current_setting('max_wal_senders') = '0' OR current_setting('max_replication_slots') = '0'
     THEN 'the server cannot stream its log; remove its settings wal_level, max_wal_senders and max_replication_slots'
-  WHEN strpos(current_setting('synchronous_standby_names'), '*') > 0
-    THEN 'commits would wait for the bucket; name the standbys in synchronous_standby_names, in place of *'
   ELSE '' END`
 	var refusal string
 	if err := conn.QueryRow(ctx, refusalSQL).Scan(&refusal); err != nil || refusal == "" {
@@ -99,37 +127,43 @@ func (s Server) DropSlots(ctx context.Context) error {
 	return s.session(ctx, func(conn *pgx.Conn) error { return dropSlots(ctx, conn) })
 }
 
-// dropSlots waits for the session of a receiver that has just disconnected.
 func dropSlots(ctx context.Context, conn *pgx.Conn) error {
 	const dropSQL = `
-DO $$ DECLARE s record; BEGIN
-  FOR s IN SELECT slot_name FROM pg_replication_slots WHERE starts_with(slot_name, '` + slotPrefix + `') LOOP
-    FOR try IN 1..100 LOOP
-      PERFORM pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = s.slot_name AND active;
-      EXIT WHEN NOT FOUND;
-      PERFORM pg_sleep(0.05);
-    END LOOP;
-    PERFORM pg_drop_replication_slot(s.slot_name);
-  END LOOP;
-END $$`
-	_, err := conn.Exec(ctx, dropSQL)
+SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE starts_with(slot_name, $1)`
+	_, err := conn.Exec(ctx, dropSQL, slotPrefix)
 	return err
 }
 
-// slotState says which part of its log a server keeps for a history.
-type slotState struct{ kept, flushed Position }
+// advance lets the server delete its log before a position.
+func (s Server) advance(ctx context.Context, h History, to Position) error {
+	const advanceSQL = `
+SELECT pg_replication_slot_advance(slot_name, $2::pg_lsn) FROM pg_replication_slots
+ WHERE slot_name = $1 AND restart_lsn < $2::pg_lsn`
+	return s.session(ctx, func(conn *pgx.Conn) error {
+		_, err := conn.Exec(ctx, advanceSQL, s.slot(h), to.String())
+		return err
+	})
+}
 
-// inspect returns [ErrBroken] unless the server still has the history's slot, with its log.
+// slotState says which part of its log a server keeps for a history.
+type slotState struct {
+	kept, flushed Position
+	timeline      int32
+}
+
+// inspect returns [ErrBroken] unless the server still is that of the history. Patroni creates a lost slot again.
 func (s Server) inspect(ctx context.Context, h History) (slot slotState, err error) {
 	const slotSQL = `
-SELECT restart_lsn::text, pg_current_wal_flush_lsn()::text FROM pg_replication_slots
- WHERE slot_name = $1 AND restart_lsn IS NOT NULL AND wal_status <> 'lost'
-   AND starts_with(pg_walfile_name(pg_current_wal_lsn()), $2)`
+SELECT coalesce(restart_lsn, flushed)::text, flushed::text, timeline
+  FROM pg_control_system(), pg_current_wal_flush_lsn() flushed, (SELECT ` + timelineSQL + `) t (timeline)
+  LEFT JOIN pg_replication_slots ON slot_name = $1 AND wal_status <> 'lost'
+ WHERE system_identifier::text = $2 AND ($3::bool OR restart_lsn IS NOT NULL AND timeline = $4::int)`
 	err = s.session(ctx, func(conn *pgx.Conn) error {
 		if err := checkSettings(ctx, conn); err != nil {
 			return err
 		}
-		return conn.QueryRow(ctx, slotSQL, h.slot(), fmt.Sprintf("%08X", h.Timeline)).Scan(&slot.kept, &slot.flushed)
+		row := conn.QueryRow(ctx, slotSQL, s.slot(h), h.System, s.Shared, h.Timeline)
+		return row.Scan(&slot.kept, &slot.flushed, &slot.timeline)
 	})
 	if errors.Is(err, pgx.ErrNoRows) {
 		return slot, fmt.Errorf("%w, because the server was restored or has lost its slot", ErrBroken)
@@ -178,14 +212,14 @@ SELECT current_setting('server_version_num')::int, current_setting('data_directo
 		if err := copyFiles(files); err != nil {
 			return err
 		}
-		base.start = files.Start
+		base.start, base.timeline = files.Start, h.Timeline
 		stopSQL := "SELECT lsn::text, labelfile, clock_timestamp() FROM " + stop
 		return conn.QueryRow(ctx, stopSQL).Scan(&base.end, &label, &base.time)
 	})
 	if err != nil {
 		return 0, err
 	}
-	return base.end, shelf{store, h.ID}.put(ctx, h.Key, labels, base, []byte(label))
+	return base.end, shelf{store: store, history: h.ID}.put(ctx, h.Key, labels, base, []byte(label))
 }
 
 // notePrefix marks the records of the log that [Server.Mark] has written.
@@ -206,32 +240,36 @@ func (s Server) Mark(ctx context.Context, note string) (p Position, err error) {
 
 // Unlogged returns some of the tables whose rows the log lacks, as DATABASE.SCHEMA.TABLE.
 func (s Server) Unlogged(ctx context.Context) (tables []string, err error) {
-	const (
-		databasesSQL = `SELECT datname::text FROM pg_database
+	const databasesSQL = `SELECT datname::text FROM pg_database
  WHERE datallowconn AND datconnlimit <> -2 AND NOT datistemplate ORDER BY 1`
-		tablesSQL = `SELECT format('%I.%s', current_database(), oid::regclass) FROM pg_class
- WHERE relpersistence = 'u' AND relkind = 'r' ORDER BY 1 LIMIT 10`
-	)
-	column := func(of Server, query string) (values []string, err error) {
-		err = of.session(ctx, func(conn *pgx.Conn) error {
-			rows, _ := conn.Query(ctx, query) // CollectRows returns the error.
-			values, err = pgx.CollectRows(rows, pgx.RowTo[string])
-			return err
-		})
-		return values, err
-	}
-	databases, err := column(s, databasesSQL)
+	databases, err := s.column(ctx, databasesSQL)
 	if err != nil {
 		return nil, err
 	}
 	for _, name := range databases {
-		other := Server{s.Config.Copy()}
-		other.Config.Database = name
-		found, err := column(other, tablesSQL)
+		found, err := s.UnloggedIn(ctx, name)
 		if err != nil {
 			return nil, err
 		}
 		tables = append(tables, found...)
 	}
 	return tables, nil
+}
+
+// UnloggedIn is like Unlogged for one database.
+func (s Server) UnloggedIn(ctx context.Context, database string) ([]string, error) {
+	const tablesSQL = `SELECT format('%I.%s', current_database(), oid::regclass) FROM pg_class
+ WHERE relpersistence = 'u' AND relkind = 'r' ORDER BY 1 LIMIT 10`
+	s.Config = s.Config.Copy()
+	s.Config.Database = database
+	return s.column(ctx, tablesSQL)
+}
+
+func (s Server) column(ctx context.Context, query string) (values []string, err error) {
+	err = s.session(ctx, func(conn *pgx.Conn) error {
+		rows, _ := conn.Query(ctx, query) // CollectRows returns the error.
+		values, err = pgx.CollectRows(rows, pgx.RowTo[string])
+		return err
+	})
+	return values, err
 }

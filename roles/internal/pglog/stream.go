@@ -1,10 +1,14 @@
 // This file implements one connection of a receiver: it reads the log, stores it in pieces, and confirms them.
+//
+// The connection uses no slot, and reports no position as flushed. So PostgreSQL never takes it for a synchronous
+// standby, and the session of a machine that has died does not keep its successor out.
 
 package pglog
 
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -30,14 +34,20 @@ const (
 	requestLimit = 2 * time.Minute
 	// overlap is how many bytes of the stored log are compared with the server's before a stream continues it.
 	overlap = 64 << 10
+	// undefinedFile is PostgreSQL's code for a part of the log that it has deleted.
+	undefinedFile = "58P01"
 )
 
-var errClosed = errors.New("the server has shut down")
+var (
+	errClosed       = errors.New("the server has shut down")
+	errNextTimeline = errors.New("the timeline has ended")
+)
 
 // tail is the end of the stored log. Its zero value is unknown.
 type tail struct {
-	end   Position
-	bytes []byte // the last ones, at most overlap
+	end      Position
+	timeline int32
+	bytes    []byte // the last ones, at most overlap
 }
 
 // instant says that the server had flushed its log up to a position, and no further, at a time of its own clock.
@@ -49,9 +59,12 @@ type instant struct {
 // stream is one attempt of a receiver.
 type stream struct {
 	*Receiver
-	tail  *tail
-	shelf shelf
-	conn  *pgconn.PgConn
+	server Server
+	tail   *tail
+	shelf  shelf
+	conn   *pgconn.PgConn
+	until  Position // where the timeline ends, or everything
+	kept   Position // the slot's position
 
 	expected []byte // the stored bytes that the server has yet to repeat
 	unstored []byte // the bytes that follow the tail
@@ -65,8 +78,11 @@ type stream struct {
 }
 
 // run always returns an error.
-func (s *stream) run(ctx context.Context) error {
-	slot, err := s.Server.inspect(ctx, s.History)
+func (s *stream) run(ctx context.Context) (err error) {
+	if s.server, err = s.Server.primary(ctx); err != nil {
+		return err
+	}
+	slot, err := s.server.inspect(ctx, s.History)
 	if err != nil {
 		return err
 	}
@@ -81,6 +97,9 @@ func (s *stream) run(ctx context.Context) error {
 		if err := s.receive(); err != nil {
 			return err
 		}
+		if s.received() == s.until && len(s.unstored) == 0 {
+			return errNextTimeline
+		}
 		if s.isDue() {
 			if err := s.store(ctx, hangUp); err != nil {
 				return err
@@ -94,53 +113,58 @@ func (s *stream) run(ctx context.Context) error {
 }
 
 // connect starts the stream a little before the end of the stored log.
-func (s *stream) connect(ctx context.Context, slot slotState) error {
+func (s *stream) connect(ctx context.Context, slot slotState) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestLimit)
 	defer cancel()
 	store, err := s.Open(ctx)
 	if err != nil {
 		return err
 	}
-	s.shelf, s.flushed = shelf{store, s.History.ID}, slot.flushed
-	if s.tail.end == 0 {
-		if *s.tail, err = s.findTail(ctx, slot); err != nil {
-			return err
-		}
-	}
-	oldest := s.History.segmentOf(slot.kept)
-	if slot.flushed < s.tail.end || s.tail.end < oldest {
-		return errDiverged
-	}
-	repeated := min(Position(len(s.tail.bytes)), s.tail.end-oldest)
-	s.expected = s.tail.bytes[Position(len(s.tail.bytes))-repeated:]
-	config := &s.Server.config().Config
-	config.RuntimeParams = map[string]string{"application_name": "forgeyard-log", "replication": "true"}
-	if s.conn, err = pgconn.ConnectConfig(ctx, config); err != nil {
+	s.shelf, s.flushed, s.kept = shelf{store: store, history: s.History.ID}, slot.flushed, slot.kept
+	if s.conn, err = s.server.replicate(ctx); err != nil {
 		return err
 	}
-	options := pglogrepl.StartReplicationOptions{Mode: pglogrepl.PhysicalReplication, Timeline: s.History.Timeline}
-	if err := pglogrepl.StartReplication(ctx, s.conn, s.History.slot(), s.tail.end-repeated, options); err != nil {
-		return errors.Join(err, s.conn.Conn().Close())
+	defer func() {
+		if err != nil {
+			_ = s.conn.Conn().Close() // The first error is the cause.
+		}
+	}()
+	branch, err := s.follow(ctx, slot.timeline)
+	if err != nil {
+		return err
 	}
-	return nil
+	if slot.flushed < s.tail.end {
+		return errDiverged
+	}
+	oldest := s.History.segmentOf(max(min(slot.kept, s.tail.end), branch.start))
+	repeated := min(Position(len(s.tail.bytes)), s.tail.end-oldest)
+	s.expected = s.tail.bytes[Position(len(s.tail.bytes))-repeated:]
+	start := fmt.Sprintf("START_REPLICATION PHYSICAL %s TIMELINE %d", s.tail.end-repeated, s.tail.timeline)
+	s.conn.Frontend().SendQuery(&pgproto3.Query{String: start})
+	return s.conn.Frontend().Flush()
 }
 
 var errDiverged = fmt.Errorf("%w, because the server's log does not continue the stored one", ErrBroken)
 
-// findTail reads the end of the stored log. That may be later than the slot, which a crash sets back.
-func (s *stream) findTail(ctx context.Context, slot slotState) (tail, error) {
-	found, err := s.shelf.list(ctx, pieces, slot.kept, nil)
-	if err != nil {
-		return tail{}, err
+// findTail reads the end of the stored log. That is usually after the slot, unless the slot has been created again.
+func (s *stream) findTail(ctx context.Context, valid lineage) (tail, error) {
+	view := shelf{s.shelf.store, s.shelf.history, valid}
+	for back := Position(0); ; back = max(2*back, s.History.SegmentSize) {
+		from := s.kept - min(back, s.kept)
+		found, err := view.list(ctx, pieces, from, nil)
+		if err != nil {
+			return tail{}, err
+		}
+		if found = slices.DeleteFunc(found, func(o object) bool { return o.size() == 0 }); len(found) > 0 {
+			return s.readTail(ctx, found[len(found)-1])
+		}
+		if from <= s.History.Start {
+			return tail{end: s.History.Start}, nil
+		}
 	}
-	found = slices.DeleteFunc(found, func(o object) bool { return o.size() == 0 })
-	if len(found) == 0 && s.History.segmentOf(slot.kept) == s.History.Start {
-		return tail{end: s.History.Start}, nil
-	}
-	if len(found) == 0 {
-		return tail{}, fmt.Errorf("%w, because the bucket has lost its last pieces", ErrBroken)
-	}
-	last := found[len(found)-1]
+}
+
+func (s *stream) readTail(ctx context.Context, last object) (tail, error) {
 	content, err := s.shelf.get(ctx, s.History.Key, pieces, last)
 	if errors.Is(err, ErrDamaged) {
 		return tail{}, fmt.Errorf("%w, because %w", ErrBroken, err)
@@ -148,7 +172,7 @@ func (s *stream) findTail(ctx context.Context, slot slotState) (tail, error) {
 	if err != nil {
 		return tail{}, err
 	}
-	return tail{last.end, lastBytes(content)}, nil
+	return tail{last.end, last.timeline, lastBytes(content)}, nil
 }
 
 func lastBytes(content []byte) []byte { return bytes.Clone(content[max(0, len(content)-overlap):]) }
@@ -183,6 +207,9 @@ func (s *stream) receive() error {
 	case *pgproto3.CopyData:
 		return s.handle(m.Data)
 	case *pgproto3.ErrorResponse:
+		if m.Code == undefinedFile {
+			return fmt.Errorf("%w, because the server no longer has what the bucket lacks", ErrBroken)
+		}
 		return pgconn.ErrorResponseToPgError(m)
 	case *pgproto3.CommandComplete: // The server sends it only after we have confirmed its last checkpoint.
 		s.update(func(status *Status) { status.Closed = len(s.unstored) == 0 })
@@ -218,6 +245,9 @@ func (s *stream) handle(message []byte) error {
 // learn takes note of what a message says about the server's progress. It waits for one instant at a time, so that
 // completeAt advances even if the stream never catches up.
 func (s *stream) learn(end Position, at time.Time) {
+	if s.until != everything { // The server then names the end of that timeline, and not of its log.
+		return
+	}
 	s.flushed = max(s.flushed, end)
 	if s.next.time.IsZero() || s.flushed <= s.received() {
 		s.next = instant{s.flushed, at}
@@ -234,7 +264,7 @@ func (s *stream) isDue() bool {
 		return false
 	case len(s.unstored) == 0:
 		return !s.completeAt.IsZero() && time.Since(s.storedAt) >= markEvery
-	case len(s.unstored) >= maxPiece, s.isAwaited(s.tail.end, s.received()):
+	case len(s.unstored) >= maxPiece, s.received() == s.until, s.isAwaited(s.tail.end, s.received()):
 		return true
 	}
 	// Bytes that the server has announced arrive at once, and belong into the same piece.
@@ -248,16 +278,14 @@ func (s *stream) store(ctx context.Context, hangUp func()) error {
 	late := time.AfterFunc(MaxLoss-pieceEvery, func() { s.update(func(status *Status) { status.Current = false }) })
 	defer late.Stop()
 	defer time.AfterFunc(hangUpAfter, hangUp).Stop()
-	began, piece := time.Now(), object{s.tail.end, s.received(), s.completeAt}
-	if piece.time.IsZero() {
-		piece.time = time.Unix(0, 0)
-	}
+	began := time.Now()
+	piece := object{start: s.tail.end, end: s.received(), time: latest(s.completeAt, noTime), timeline: s.tail.timeline}
 	if err := s.shelf.put(ctx, s.History.Key, pieces, piece, s.unstored); err != nil {
 		return err
 	}
 	s.storedAt, s.heardAt = began, time.Now()
 	if piece.size() > 0 {
-		*s.tail, s.pieceAt = tail{piece.end, lastBytes(s.unstored)}, began
+		*s.tail, s.pieceAt = tail{piece.end, piece.timeline, lastBytes(s.unstored)}, began
 	}
 	if s.unstored = s.unstored[:0]; piece.size() < int64(cap(s.unstored))/4 {
 		s.unstored = nil // Free the buffer of a burst.
@@ -270,7 +298,17 @@ func (s *stream) store(ctx context.Context, hangUp func()) error {
 			status.SafeUntil = s.completeAt
 		}
 	})
+	s.release(ctx)
 	return nil
+}
+
+// release lets the server delete the files of its log that the store has. After a failure, the next piece tries again.
+func (s *stream) release(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	if s.History.segmentOf(s.tail.end) > s.kept && s.server.advance(ctx, s.History, s.tail.end) == nil {
+		s.kept = s.tail.end
+	}
 }
 
 // keepsUp reports, after an upload, whether no commit waits for longer than MaxLoss. An idle server's last message may
@@ -294,7 +332,18 @@ func (s *stream) confirm() error {
 		s.pingedAt = time.Now()
 	}
 	s.hurried = false
-	stored := s.tail.end - Position(len(s.expected))
-	update := pglogrepl.StandbyStatusUpdate{WALWritePosition: stored, ReplyRequested: pings}
-	return pglogrepl.SendStandbyStatusUpdate(context.Background(), s.conn, update)
+	return s.conn.Frontend().SendUnbufferedEncodedCopyData(statusUpdate(s.tail.end-Position(len(s.expected)), pings))
+}
+
+// statusUpdate encodes a message that reports a position as written, and none as flushed. pglogrepl cannot do that.
+func statusUpdate(written Position, wantsReply bool) []byte {
+	const length, flags = 34, 33
+	body := make([]byte, length)
+	body[0] = pglogrepl.StandbyStatusUpdateByteID
+	binary.BigEndian.PutUint64(body[1:], uint64(written))
+	if wantsReply {
+		body[flags] = 1
+	}
+	message, _ := (&pgproto3.CopyData{Data: body}).Encode(nil) // It fails only for a gigabyte.
+	return message
 }

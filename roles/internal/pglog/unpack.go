@@ -63,7 +63,10 @@ func (p Plan) Unpack(ctx context.Context, h History, out io.Writer) (Replay, err
 	if err := u.write("backup_label", label); err != nil {
 		return Replay{}, err
 	}
-	err = p.download(ctx, h.Key, u.add)
+	timeline, err := u.writeHistory(ctx)
+	if err == nil {
+		err = p.download(ctx, h.Key, u.add)
+	}
 	if err == nil {
 		err = u.finishSegment()
 	}
@@ -76,6 +79,7 @@ func (p Plan) Unpack(ctx context.Context, h History, out io.Writer) (Replay, err
 	if u.lastCommit >= p.label.end {
 		target = fmt.Sprintf("recovery_target_lsn = '%s'\n", u.lastCommit)
 	}
+	target += fmt.Sprintf("recovery_target_timeline = '%d'\n", timeline)
 	return u.replay, errors.Join(u.write("target", []byte(target)), u.archive.Close())
 }
 
@@ -142,7 +146,23 @@ func (u *unpacker) write(name string, content []byte) error {
 	return err
 }
 
+// writeHistory writes the file that leads PostgreSQL to the newest timeline, and returns that.
+func (u *unpacker) writeHistory(ctx context.Context) (timeline int32, err error) {
+	newest := u.shelf.lineage.at(everything)
+	if newest.timeline == firstTimeline {
+		return firstTimeline, nil
+	}
+	content, err := u.shelf.get(ctx, u.history.Key, branches, newest)
+	if err != nil {
+		return 0, err
+	}
+	return newest.timeline, u.write(fmt.Sprintf("%08X.history", newest.timeline), content)
+}
+
 func (u *unpacker) add(piece object, content []byte) error {
+	if piece.timeline > u.shelf.lineage.at(piece.start).timeline {
+		return fmt.Errorf("%w: the start of the timeline %d is missing", ErrDamaged, piece.timeline)
+	}
 	content = content[u.start+Position(len(u.segment))-piece.start:]
 	for len(content) > 0 {
 		n := min(len(content), int(u.history.SegmentSize)-len(u.segment))
@@ -155,7 +175,7 @@ func (u *unpacker) add(piece object, content []byte) error {
 		}
 	}
 	if piece.end >= u.label.end {
-		u.sound = Target{Time: latest(piece.time, u.label.time), History: u.history.ID, Position: piece.end}
+		u.sound = Target{Time: latest(piece.completeAt(), u.label.time), History: u.history.ID, Position: piece.end}
 	}
 	return nil
 }
@@ -170,7 +190,8 @@ func (u *unpacker) finishSegment() error {
 			return err
 		}
 		padded := append(u.segment, make([]byte, int(u.history.SegmentSize)-len(u.segment))...)
-		if err := u.write(u.history.segmentName(u.start), padded); err != nil {
+		last := u.shelf.lineage.at(u.start + u.history.SegmentSize - 1)
+		if err := u.write(u.history.segmentName(last.timeline, u.start), padded); err != nil {
 			return err
 		}
 	}

@@ -18,7 +18,6 @@ archive_mode = off
 restore_command = 'exit 1'
 recovery_end_command = 'mv postgresql.auto.conf.kept postgresql.auto.conf'
 recovery_target_action = 'promote'
-recovery_target_timeline = 'current'
 recovery_target_inclusive = on
 recovery_target_time = ''
 recovery_target_name = ''

@@ -5,6 +5,7 @@ package restic
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -31,6 +32,13 @@ func parseBase(value string) (b Base) {
 
 // BasesOf returns the bases of an origin's history and of its ancestors, newest first.
 func (l Listing) BasesOf(o Origin) []Snapshot { return o.own(l.Bases) }
+
+// LineOf is like BasesOf, but also has the bases that an ancestor has taken after the branch.
+func (l Listing) LineOf(o Origin) []Snapshot {
+	return matching(l.Bases, func(s Snapshot) bool {
+		return s.Origin.Fleet == o.Fleet && slices.ContainsFunc(o.After.With(o.point()), s.Origin.point().sameHistory)
+	})
+}
 
 // Head returns the origin of the newest snapshot or base in the same history as o.
 func (l Listing) Head(o Origin) Origin {

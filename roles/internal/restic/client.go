@@ -87,6 +87,10 @@ func (c Client) Backup(ctx context.Context, contents Contents) (Snapshot, error)
 	call, run := Call{Args: append(args, contents.Paths...), Read: contents.Paths, Output: &lineWriter{each: output.add}}, c.run
 	call.Copies, call.SidecarNames = contents.Copies, contents.SidecarNames
 	call.Root = contents.Root
+	if contents.Input != nil { // A second run would lack what the first has read.
+		call.Args = append(args, "--stdin", "--stdin-filename", contents.Paths[0])
+		call.Input, run = contents.Input, c.once
+	}
 	if contents.Urgent {
 		stall := time.AfterFunc(stallPatience, func() { cancel(errStalled) })
 		defer stall.Stop()
@@ -114,7 +118,7 @@ func (c Client) Backup(ctx context.Context, contents Contents) (Snapshot, error)
 	}
 	return Snapshot{
 		ID: output.id, Time: began.UTC(), Origin: c.Origin, Version: contents.Version, Dump: contents.Dump, Extra: contents.Extra, Bytes: output.bytes,
-		DiscardedBy: contents.DiscardedBy, Base: contents.Base, Interim: contents.Interim,
+		DiscardedBy: contents.DiscardedBy, Base: contents.Base, Interim: contents.Interim, Database: contents.Database,
 	}, nil
 }
 
@@ -244,6 +248,12 @@ func (c Client) Check(ctx context.Context, readAll bool) error {
 // ReadFile implements Repository.
 func (c Client) ReadFile(ctx context.Context, id, path string) ([]byte, error) {
 	return c.ask(ctx, "dump", id, "/"+path)
+}
+
+// CopyFile writes a file of any size to w. The path is like those of Contents.Paths.
+func (c Client) CopyFile(ctx context.Context, id, path string, w io.Writer) error {
+	_, err := c.once(ctx, Call{Args: []string{"dump", id, "/" + path, "--no-lock", "--quiet"}, Output: w})
+	return err
 }
 
 // Restore implements Repository. It takes no lock, so the lock of a machine that has died cannot delay it.

@@ -14,6 +14,7 @@
 //	forgeyard-interim  the snapshot is complete, and lies between two backups (from feature version 13)
 //	log=H:START:BYTES  the history of that log, the position from which the base needs it, and the databases' size
 //	dump               a restore must load the snapshot
+//	database=SYS:NAME  the system identifier of a server elsewhere, and the dumped database's name in hexadecimal
 //	version=VERSION    the version that was live
 //	fleet=ID           the cluster that took the snapshot (from feature version 7)
 //	sequence=G.N       its place among that cluster's snapshots (from feature version 7)
@@ -30,6 +31,7 @@ package restic
 import (
 	"context"
 	"errors"
+	"io"
 )
 
 // Repository gives access to the restic backups of one subject, which is the thing being backed up,
@@ -99,4 +101,8 @@ type Contents struct {
 	// Base makes the snapshot a base of a log. Exclude has patterns for the files that it leaves out, at any depth.
 	Base    Base
 	Exclude []string
+	// Input, if set, is the content of the only file in Paths. The backup then does not wait for a lock.
+	Input io.Reader
+	// Database says where a dump of a database elsewhere was taken.
+	Database string
 }

@@ -29,6 +29,7 @@ type Call struct {
 	SidecarNames   []string          // see Contents
 	Root           string            // Contents.Root
 	Target         string            // the folder that restic restores into; Client.Run adds the --target option
+	Input          io.Reader         // Contents.Input
 	Output, Errors io.Writer
 	// Judge takes the error from running restic, and returns nil if the run still counts as successful. An
 	// implementation of Run that does further work after a success must use Judge to decide that.

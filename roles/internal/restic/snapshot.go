@@ -21,6 +21,7 @@ const (
 	interimTag   = "forgeyard-interim"
 	logTag       = "log"
 	dumpTag      = "dump"
+	databaseTag  = "database"
 	extraTag     = "extra"
 	unsoundTag   = "unsound"
 	migrationTag = "migration"
@@ -57,6 +58,7 @@ type Snapshot struct {
 	Unsound    bool // see Contents.Unsound
 	Base       Base
 	Interim    bool
+	Database   string // see Contents.Database
 }
 
 // ShortID returns the id as restic prints it.
@@ -134,6 +136,9 @@ func (c Contents) tags(o Origin) string {
 			tags = append(tags, extraTag)
 		}
 	}
+	if c.Database != "" {
+		tags = append(tags, databaseTag+"="+c.Database)
+	}
 	if c.Unsound {
 		tags = append(tags, unsoundTag)
 	}
@@ -183,6 +188,8 @@ func (s *Snapshot) readTags(tags []string) {
 		switch name, value, _ := strings.Cut(tag, "="); name {
 		case dumpTag:
 			s.Dump = true
+		case databaseTag:
+			s.Database = value
 		case logTag:
 			s.Base = parseBase(value)
 		case extraTag:

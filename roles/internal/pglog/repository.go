@@ -1,0 +1,82 @@
+// This file keeps the bases of a log among the snapshots of a restic repository, and says when the next is due.
+
+package pglog
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+)
+
+const (
+	// BaseEvery is the age from which a base is replaced.
+	BaseEvery = 23 * time.Hour
+	// SmallLog is the size of a log, in bytes, that needs no new base.
+	SmallLog = 64 << 20
+)
+
+// LastBase describes the newest base of a history. It is zero without one, and it is a stored format.
+type LastBase struct {
+	End   Position  `json:"end"`
+	At    time.Time `json:"at"`
+	Bytes int64     `json:"bytes"`
+}
+
+// IsDue reports whether the base is missing, older than `age`, or smaller than the log up to a position.
+func (b LastBase) IsDue(stored Position, age time.Duration) bool {
+	return b.End == 0 || time.Since(b.At).Abs() >= age || int64(stored)-int64(b.End) > max(b.Bytes, SmallLog)
+}
+
+// Tag returns what marks a snapshot as the base with these files.
+func (f Files) Tag(h History) restic.Base {
+	return restic.Base{History: h.ID, Start: uint64(f.Start), Bytes: f.Bytes}
+}
+
+func baseOf(s restic.Snapshot) Base {
+	return Base{ID: s.ID, History: s.Base.History, Start: Position(s.Base.Start)}
+}
+
+// BasesOf describes the snapshots of bases.
+func BasesOf(snapshots []restic.Snapshot) (bases []Base) {
+	for _, s := range snapshots {
+		bases = append(bases, baseOf(s))
+	}
+	return bases
+}
+
+// Expire deletes the old bases of an origin with their log, also from the listing. It does nothing if the listing is
+// incomplete.
+func Expire(ctx context.Context, r restic.Repository, store Store, listing *restic.Listing, own restic.Origin) error {
+	if listing.Unreadable != "" {
+		return nil
+	}
+	isForked := len(listing.ForkOf(own).Heads) > 0
+	expiry := Expiry{Store: store, Cutoff: time.Now().Add(-Retention), Bases: map[Base]Owner{}}
+	for _, s := range listing.Bases {
+		owner := Stranger
+		if s.Origin.SharesHistory(own) {
+			owner = Self
+		} else if own.Owns(s) && !isForked {
+			owner = Ancestor
+		}
+		expiry.Bases[baseOf(s)] = owner
+	}
+	expiry.Forget = func(bases []Base) error {
+		var expired, kept []restic.Snapshot
+		for _, s := range listing.Bases {
+			if slices.Contains(bases, baseOf(s)) {
+				expired = append(expired, s)
+			} else {
+				kept = append(kept, s)
+			}
+		}
+		err := r.Forget(ctx, expired)
+		if err == nil {
+			listing.Bases = kept
+		}
+		return err
+	}
+	return expiry.Run(ctx)
+}
