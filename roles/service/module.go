@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/module"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/api"
@@ -45,6 +46,7 @@ type ModuleConfig struct {
 	Vault     *vault.Vault  // holds stored secrets; if nil, hosts get none
 	ACME      config.ACME
 	Console   Console
+	FleetLog  pglog.Shared // restores moments of the databases in the fleet's Patroni; may be nil
 	// ReadService parses service.yaml. It defaults to servicefile.ReadService.
 	ReadService func(name string, r io.Reader, check func(model.Service) error) (model.Service, error)
 	// CheckShipment returns an error if a request of forgeyard ship must not deploy the version. If it is nil, only the client checks that.
@@ -114,6 +116,7 @@ func New(host module.Host, cfg ModuleConfig) (m module.Module, coordinated Coord
 	})
 	links := gateway.New(gateway.Config{
 		Store: host.Store, Files: releases.Files, Vault: cfg.Vault, View: view, Bus: host.Bus, Node: host.Self.Node, Peers: host.Endpoint, Logger: host.Logger,
+		FleetLog: cfg.FleetLog,
 	})
 	rollouts := coordinator.New(coordinator.Config{
 		Store: host.Store, View: view, Bus: host.Bus, Releases: releases, Retention: cfg.Retention, Before: cfg.Before, Logger: host.Logger,
@@ -128,7 +131,7 @@ func New(host module.Host, cfg ModuleConfig) (m module.Module, coordinated Coord
 		Node: host.Self.Node.String(), Reports: &cluster.Hints{}, Console: cfg.Console.Name,
 	}
 	host.Bus.Subscribe(events.Rollouts, routes.Reports.Notify)
-	routes.ACME, routes.Vault = cfg.ACME.Directory != "", cfg.Vault
+	routes.ACME, routes.Vault, routes.FleetLog = cfg.ACME.Directory != "", cfg.Vault, cfg.FleetLog
 	coordinated.placement = routes.Placement
 	services := []actors.Service{{Name: "host-links", Run: links.Run}}
 	if cfg.Console.Name != "" {

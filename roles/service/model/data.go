@@ -73,6 +73,9 @@ type Snapshot struct {
 	LastCommit time.Time `json:"last_commit,omitzero"`
 	// DatabaseBytes is what a database elsewhere took on its server, with its indexes. Only its last backups have it.
 	DatabaseBytes int64 `json:"database_bytes,omitempty"`
+	// Database says where the dump of a database elsewhere was taken: the server's system identifier, a colon, and
+	// the database's name in hexadecimal. It is absent if the server does not tell that.
+	Database string `json:"database,omitempty"`
 	// Migrations names the newest migration of each application that the data contains, separated by spaces. Only a restore reports it.
 	Migrations string `json:"migrations,omitempty"`
 	// DiscardedBy names the restore that has replaced the data in this snapshot. Such a snapshot is restored only if

@@ -146,3 +146,14 @@ func TestRoomIsTheSizeOfTheDatabaseOnItsServer(t *testing.T) {
 	require.NoError(t, err)
 	require.InEpsilon(t, real, model.RoomToLoad(model.Snapshot{Bytes: 5000, DatabaseBytes: size}), 0.1)
 }
+
+func TestDumpNamesItsServerUnlessThatRefuses(t *testing.T) {
+	sample.Long(t)
+	m := newManaged(t)
+	origin, ok := ParseOrigin(ReadOrigin(strings.Split(m.must(m.db.Dump()), "\n")))
+	require.True(t, ok)
+	require.Equal(t, Origin{m.sql("postgres", "SELECT system_identifier FROM pg_control_system()"), "shop"}, origin)
+
+	m.sql("shop", "REVOKE EXECUTE ON FUNCTION pg_catalog.pg_control_system() FROM PUBLIC")
+	require.Empty(t, ReadOrigin(strings.Split(m.must(m.db.Dump()), "\n")))
+}

@@ -110,6 +110,8 @@ type Repository struct {
 	Discarded *Discarded `json:"discarded,omitempty"`
 	// Expired lists the replaced databases elsewhere that a backup drops, provided that it finds their snapshots.
 	Expired []SavedAside `json:"expired,omitempty"`
+	// Replays is true if the daemons answer a [Replay].
+	Replays bool `json:"replays,omitempty"`
 	// Identity is set for a database elsewhere.
 	Identity *IdentityCheck `json:"identity,omitempty"`
 	// Restore is set for model.RestoreTask.

@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
@@ -32,7 +33,8 @@ type API struct {
 	Bus      *events.Bus
 	Reports  *cluster.Hints // notified when a host has reported, on any daemon
 	Releases record.Releases
-	Node     string // this daemon's id
+	Node     string       // this daemon's id
+	FleetLog pglog.Shared // may be nil
 	Logger   *slog.Logger
 	Runnable bool         // true if this daemon is configured to run the DeploymentCoordinator role
 	ACME     bool         // true if an ACME account is configured for this daemon

@@ -173,6 +173,11 @@ func (a API) environment(ctx context.Context, name string) (int, model.Environme
 	}
 	doc.Health = p.judged().Judge(counts).Document(alarms)
 	doc.LastHour = record.LastHour(counts, p.Now)
+	if doc.Data != nil && doc.Data.Backup != nil {
+		if doc.Data.Backup.Log, err = a.logStatus(ctx, p.Snapshot, p.Environment); err != nil {
+			return 0, doc, err
+		}
+	}
 	if err := a.addMigrationFacts(ctx, &doc, p); err != nil {
 		return 0, doc, err
 	}

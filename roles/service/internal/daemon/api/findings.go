@@ -131,7 +131,7 @@ func (g Gauges) Collect(out chan<- prometheus.Metric) {
 	collectExpiry(s, out)
 	collectDisks(s, out)
 	collectDrills(s, out)
-	collectLogs(s, out)
+	g.collectLogs(ctx, s, out)
 	collectUsage(s, out)
 	present := 0
 	for code, cases := range problems.Counts() {

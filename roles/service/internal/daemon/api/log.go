@@ -26,18 +26,24 @@ func (a API) checkMoment(ctx context.Context, source place, id string) error {
 	if m.Time.After(source.Now.Add(pglog.MaxLoss)) {
 		return model.ErrInvalid.Because("the moment %s has not come yet", id).Hinted("check its date and its time zone")
 	}
+	_, database, err := a.fleetLogOf(ctx, source.Environment)
+	if err != nil {
+		return err
+	}
+	wasServer := source.IsExternal() && slices.ContainsFunc(source.LastBackup.Log.Spans,
+		func(s wire.LogSpan) bool { return !m.Time.Before(s.From) }) && m.Time.Before(source.LastBackup.Log.Left)
 	hasNeverRun := source.Served == nil && !source.IsExternal() && source.Settings.Backup.TakesLog()
-	if source.MayKeepLog() || hasNeverRun {
+	if source.MayKeepLog() || hasNeverRun || database != "" || wasServer {
 		return record.RequireFeature(a.View(), []wire.Capability{wire.KeepsLog})
 	}
 	var snapshots []model.Snapshot
-	err := a.Store.Batch(ctx, func(b *pgx.Batch) { query.Row(b, &snapshots, snapshotsSQL, source.Name) })
+	err = a.Store.Batch(ctx, func(b *pgx.Batch) { query.Row(b, &snapshots, snapshotsSQL, source.Name) })
 	if err != nil {
 		return err
 	}
 	cause := "only backup: postgres with an s3: repository stores one"
 	if source.IsExternal() {
-		cause = "that of a database elsewhere belongs to its server"
+		cause = "its last backup was not of the fleet's Patroni, and another server's log is its provider's"
 	}
 	return model.ErrState.Because("%s has no log that could restore a moment, because %s", source.Name, cause).
 		Hinted("%s", adviseNearest(snapshots, m))
@@ -81,12 +87,15 @@ var (
 		[]string{"environment"}, nil)
 )
 
-func collectLogs(s record.Snapshot, out chan<- prometheus.Metric) {
+func (a API) collectLogs(ctx context.Context, s record.Snapshot, out chan<- prometheus.Metric) {
 	for _, e := range s.Environments {
-		if !e.KeepsLog() {
+		if !e.KeepsLog() && (!e.IsExternal() || e.Deleted) {
 			continue
 		}
-		status := s.LogStatus(e)
+		status, err := a.logStatus(ctx, s, e)
+		if err != nil || status == nil {
+			continue
+		}
 		safe := float64(max(0, status.SafeUntil.Unix()))
 		out <- prometheus.MustNewConstMetric(logSafeMetric, prometheus.GaugeValue, safe, e.Name)
 		if len(status.Spans) > 0 {

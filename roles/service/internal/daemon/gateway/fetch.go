@@ -30,6 +30,9 @@ SELECT EXISTS (
 var errNotAssigned = errors.New("the requested file is not part of any revision assigned to this host")
 
 func (g *Gateway) serveFetch(ctx context.Context, host string, f wire.Fetch, s *transport.Stream) error {
+	if ask, ok := f.ReplayOf(); ok {
+		return g.serveReplay(ctx, host, f, ask, s)
+	}
 	body, err := g.open(ctx, host, f)
 	if err != nil {
 		lasting := errors.Is(err, errNotAssigned) || errors.Is(err, artifact.ErrMissing) || errors.Is(err, io.EOF) ||
@@ -44,10 +47,7 @@ func (g *Gateway) serveFetch(ctx context.Context, host string, f wire.Fetch, s *
 	for {
 		n, readErr := io.ReadFull(body, chunk)
 		if n > 0 {
-			sending, cancel := context.WithTimeout(ctx, 6*frameTimeout)
-			err := s.WriteFrame(sending, chunk[:n])
-			cancel()
-			if err != nil {
+			if _, err := (frames{ctx, s}).Write(chunk[:n]); err != nil {
 				return err
 			}
 		}

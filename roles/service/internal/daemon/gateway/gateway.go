@@ -22,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/artifact"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -46,6 +47,8 @@ type Config struct {
 	Node   fsm.NodeID
 	Peers  *transport.Endpoint // reaches the other daemons; nil in standalone mode
 	Logger *slog.Logger
+
+	FleetLog pglog.Shared // may be nil
 }
 
 // Gateway holds the links of the hosts that are connected to this daemon.

@@ -50,7 +50,7 @@ SELECT coalesce(max(id COLLATE "C"), '') FROM forge.rollouts WHERE progress->'ph
 func (g *Gateway) openMigrations(
 	ctx context.Context, host, environment, rollout string, at time.Time,
 ) (io.ReadCloser, error) {
-	restore, err := g.assignedRestore(ctx, host, environment, rollout)
+	source, err := g.sourceOf(ctx, host, environment, rollout)
 	if err != nil {
 		return nil, err
 	}
@@ -59,15 +59,15 @@ func (g *Gateway) openMigrations(
 	batch := func(fill func(*pgx.Batch)) error { return g.Store.Batch(ctx, fill) }
 	err = batch(func(b *pgx.Batch) {
 		query.Row(b, &known.Newest, newestMigrationSQL)
-		query.Row(b, &log, recordedLogSQL, restore.Of)
+		query.Row(b, &log, recordedLogSQL, source)
 	})
 	if err != nil {
 		return nil, err
 	}
 	known.Histories = log.Histories()
-	if known.Marks, err = lineage.ReadMarks(batch, restore.Of, at); err != nil {
+	if known.Marks, err = lineage.ReadMarks(batch, source, at); err != nil {
 		g.Logger.Warn("cannot read which migrations a moment contains, so its time will decide that",
-			"environment", restore.Of, "err", err)
+			"environment", source, "err", err)
 	}
 	return openJSON(known)
 }
@@ -82,5 +82,5 @@ func storableLog(r *wire.LogResult) (texts []*string) {
 	for i := range r.Unlogged {
 		texts = append(texts, &r.Unlogged[i])
 	}
-	return append(texts, &r.Point.ID, &r.Point.Version, &r.Point.Migrations, &r.Point.DiscardedBy)
+	return append(texts, &r.Point.ID, &r.Point.Version, &r.Point.Migrations, &r.Point.DiscardedBy, &r.Point.Database)
 }

@@ -125,7 +125,7 @@ func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 	last, r.Now = last.In(r.Repository), now
 	r.Last, r.Doubts, r.Restored = last.Taken, last.Doubts, max(last.Generation, uint64(fsm.FirstGeneration)) != origin.Generation
 	r.Origin = origin
-	r.Histories = true
+	r.Histories, r.Replays = true, view.Feature >= fsm.Feature13
 	r.Recorded = last.Origin
 	// An operator's acceptance of the restic repository's backup history no longer applies after the fleet has been restored from a backup.
 	r.Overrule = last.Overrule && !r.Restored
@@ -182,15 +182,15 @@ func storableData(r *wire.Report) (texts []*string) {
 		if b := c.Backup; b != nil {
 			b.Snapshots = b.Snapshots[:min(len(b.Snapshots), wire.MaxSnapshots)]
 			texts = append(texts, &b.Repository, &b.Taken.ID, &b.Taken.Version, &b.Taken.Migrations, &b.Shrunk, &b.Damage)
-			texts = append(texts, &b.Origin.Fleet, &b.Fork.Description, &b.Taken.DiscardedBy)
+			texts = append(texts, &b.Origin.Fleet, &b.Fork.Description, &b.Taken.DiscardedBy, &b.Taken.Database)
 			for i := range b.Dropped {
 				texts = append(texts, &b.Dropped[i])
 			}
 			if d := b.Drill; d != nil {
-				texts = append(texts, &d.Snapshot.ID, &d.Snapshot.Version, &d.Snapshot.Migrations)
+				texts = append(texts, &d.Snapshot.ID, &d.Snapshot.Version, &d.Snapshot.Migrations, &d.Snapshot.Database)
 			}
 			if s := b.Interim; s != nil {
-				texts = append(texts, &s.ID, &s.Version, &s.Migrations, &s.DiscardedBy)
+				texts = append(texts, &s.ID, &s.Version, &s.Migrations, &s.DiscardedBy, &s.Database)
 			}
 			if b.Log != nil {
 				texts = append(texts, storableLog(b.Log)...)
@@ -200,17 +200,17 @@ func storableData(r *wire.Report) (texts []*string) {
 			}
 			if o := b.Restore; o != nil {
 				texts = append(texts, &o.Aside, &o.Warning, &o.Snapshot.ID, &o.Snapshot.Version)
-				texts = append(texts, &o.Snapshot.Migrations, &o.Snapshot.DiscardedBy)
+				texts = append(texts, &o.Snapshot.Migrations, &o.Snapshot.DiscardedBy, &o.Snapshot.Database)
 			}
 			for _, points := range []*restic.Points{&b.Origin.After, &b.Origin.Overrules, &b.Fork.Heads} {
 				*points = (*points)[:min(len(*points), restic.MaxPoints)]
 			}
 			for i := range b.Snapshots {
 				texts = append(texts, &b.Snapshots[i].ID, &b.Snapshots[i].Version, &b.Snapshots[i].Migrations)
-				texts = append(texts, &b.Snapshots[i].DiscardedBy)
+				texts = append(texts, &b.Snapshots[i].DiscardedBy, &b.Snapshots[i].Database)
 			}
 		}
 	}
-	texts = append(texts, &r.Restored.DiscardedBy)
+	texts = append(texts, &r.Restored.DiscardedBy, &r.Restored.Database)
 	return append(texts, &r.Snapshot, &r.Refusal, &r.Restored.ID, &r.Restored.Version, &r.Restored.Migrations)
 }

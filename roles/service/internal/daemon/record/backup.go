@@ -86,6 +86,9 @@ func (b LastBackup) After(r wire.BackupResult, generation uint64, requested time
 		b.Damage = r.Damage
 		return b
 	}
+	if r.Taken.Database != "" && b.Log.Left.IsZero() {
+		b.Log.Left = r.Taken.Time
+	}
 	b.Taken, b.Took, b.Older = r.Taken, r.Took, r.Older
 	isDropped := func(s wire.SavedAside) bool { return slices.Contains(r.Dropped, s.Rollout) }
 	b.Asides = slices.DeleteFunc(slices.Clone(b.Asides), isDropped)

@@ -19,6 +19,8 @@ type Log struct {
 	// Point is the last restore point, and PointAt the time at which it was requested.
 	Point   model.Snapshot `json:"point,omitzero"`
 	PointAt time.Time      `json:"point_at,omitzero"`
+	// Left is the time of the first backup that was taken elsewhere. The log of Spans has ended shortly before.
+	Left time.Time `json:"left,omitzero"`
 	// Answered is the last wire.LogReport.BaseDue for which a task was requested.
 	Answered time.Time `json:"answered,omitzero"`
 }

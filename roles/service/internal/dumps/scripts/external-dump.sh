@@ -64,6 +64,9 @@ printf 'db.dump %s\n' "$PGDATABASE" >"$dir/contents.new"
 mv "$dir/contents.new" "$dir/contents"
 
 value "SELECT '== bytes on the server: ' || pg_database_size(current_database())"
+# The error is ignored, because only the fleet's own server must tell this.
+value "SELECT '== database: ' || system_identifier || ':' || encode(convert_to(current_database(), 'UTF8'), 'hex')
+	FROM pg_control_system()" 2>/dev/null || :
 statements=$(lacking_rights)
 [ -z "$statements" ] ||
 	echo "== warning: backups work, but drills, env restore and env undo fail until an administrator runs: $statements"

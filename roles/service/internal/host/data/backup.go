@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -82,6 +83,7 @@ func (b *Backups) runTask(ctx context.Context, job tasks.BackupJob) (result *wir
 			result, err = b.backUpChanges(ctx, repository, job)
 			return err
 		case model.BackupCheckTask: // after a failed check, read all data, because a sample could miss the damage
+			b.expireOwnLog(ctx, repository, job)
 			return repository.Check(ctx, job.Repository.Damage != "")
 		}
 		if job.Repository.Discarded != nil {
@@ -212,14 +214,17 @@ func (b *Backups) take(ctx context.Context, repository restic.Repository, job ta
 	case s.Backup.Stop:
 		t, err = b.copyWithStop(ctx, repository, job, contents)
 	default:
-		var databaseBytes int64
+		var said []string
 		if err = s.CheckCopyIsSafe(); err == nil && s.Backup.Dumps() {
-			databaseBytes, err = b.dump(ctx, job, contents.Paths)
+			said, err = b.dump(ctx, job, contents.Paths)
+		}
+		if job.Revision.External != nil {
+			contents.Database = dumps.ReadOrigin(said)
 		}
 		if err == nil {
 			t, err = b.copyLive(ctx, repository, job, contents)
 		}
-		t.databaseBytes = databaseBytes
+		t.databaseBytes = dumps.ReadSize(said)
 	}
 	if now, changed := errors.AsType[otherRevision](err); changed {
 		job.Revision, job.Stopped = now.Revision, false

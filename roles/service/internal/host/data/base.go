@@ -78,7 +78,7 @@ func (b *Backups) backUpWithBase(
 	}
 	var found wire.LogResult
 	takeBase := func() {
-		if !b.log.needsBase(baseEvery) {
+		if !b.log.needsBase(pglog.BaseEvery) {
 			return
 		}
 		var err error
@@ -126,7 +126,7 @@ func (b *Backups) takeBase(
 	ctx context.Context, repository restic.Repository, job tasks.BackupJob,
 ) (spans []wire.LogSpan, err error) {
 	var history string
-	var base lastBase
+	var base pglog.LastBase
 	var snapshot restic.Snapshot
 	store, err := b.openLog(job.Repository)
 	var listing restic.Listing
@@ -150,7 +150,7 @@ func (b *Backups) takeBase(
 		warn(job.Log, "the log of more than seven days ago was not deleted: %v", err)
 	}
 	b.bases.Store(&knownBases{job.Repository.Repository, job.Repository.Of, listing})
-	found, err := pglog.Survey(ctx, store, basesOf(listing.BasesOf(snapshot.Origin)))
+	found, err := pglog.Survey(ctx, store, pglog.BasesOf(listing.BasesOf(snapshot.Origin)))
 	for _, s := range found[max(0, len(found)-wire.MaxSpans):] {
 		spans = append(spans, wire.LogSpan{Span: model.Span{From: s.From, To: s.To}, History: s.History})
 	}
@@ -160,7 +160,7 @@ func (b *Backups) takeBase(
 // copyServer lets restic read the running server's volumes, so a base needs no room on the disk.
 func (b *Backups) copyServer(
 	ctx context.Context, repository restic.Repository, job tasks.BackupJob, store pglog.Store, stream *logJob,
-) (snapshot restic.Snapshot, base lastBase, err error) {
+) (snapshot restic.Snapshot, base pglog.LastBase, err error) {
 	rev, history := job.Revision, stream.receiver.History
 	base.End, err = stream.receiver.Server.TakeBase(ctx, store, history, func(files pglog.Files) error {
 		if err := b.writeFacts(rev, history, files); err != nil {
@@ -171,7 +171,7 @@ func (b *Backups) copyServer(
 		snapshot, err = repository.Backup(ctx, restic.Contents{
 			Paths:   append(volumePaths(slices.DeleteFunc(rev.Service.VolumeNames(), isDumps)), folder.BaseName),
 			Exclude: pglog.Exclusions(), Reread: true, Version: rev.Version, Migrations: job.Repository.Migrations,
-			Base: restic.Base{History: history.ID, Start: uint64(files.Start), Bytes: files.Bytes},
+			Base: files.Tag(history),
 		})
 		return err
 	})
@@ -202,53 +202,15 @@ func (b *Backups) writeFacts(rev model.Revision, history pglog.History, files pg
 	return atomicfile.Write(path.Join(dir, baseFile), text, 0o644)
 }
 
-func baseOf(s restic.Snapshot) pglog.Base {
-	return pglog.Base{ID: s.ID, History: s.Base.History, Start: pglog.Position(s.Base.Start)}
-}
-
-func basesOf(snapshots []restic.Snapshot) (bases []pglog.Base) {
-	for _, s := range snapshots {
-		bases = append(bases, baseOf(s))
-	}
-	return bases
-}
-
 // expireLog deletes old bases with their log, unless the caller may not delete or the backups are in doubt.
 func expireLog(
 	ctx context.Context, repository restic.Repository, store pglog.Store, listing *restic.Listing,
 	settings wire.Repository,
 ) error {
-	if settings.Extra || settings.Problem(settings.Of) != "" || listing.Unreadable != "" {
+	if settings.Extra || settings.Problem(settings.Of) != "" {
 		return nil
 	}
-	origin := settings.Origin
-	isForked := len(listing.ForkOf(origin).Heads) > 0
-	expiry := pglog.Expiry{Store: store, Cutoff: time.Now().Add(-pglog.Retention), Bases: map[pglog.Base]pglog.Owner{}}
-	for _, s := range listing.Bases {
-		owner := pglog.Stranger
-		if s.Origin.SharesHistory(origin) {
-			owner = pglog.Self
-		} else if origin.Owns(s) && !isForked {
-			owner = pglog.Ancestor
-		}
-		expiry.Bases[baseOf(s)] = owner
-	}
-	expiry.Forget = func(bases []pglog.Base) error {
-		var expired, kept []restic.Snapshot
-		for _, s := range listing.Bases {
-			if slices.Contains(bases, baseOf(s)) {
-				expired = append(expired, s)
-			} else {
-				kept = append(kept, s)
-			}
-		}
-		err := repository.Forget(ctx, expired)
-		if err == nil {
-			listing.Bases = kept
-		}
-		return err
-	}
-	return expiry.Run(ctx)
+	return pglog.Expire(ctx, repository, store, listing, settings.Origin)
 }
 
 // mark returns a position that the bucket has, after every commit so far.

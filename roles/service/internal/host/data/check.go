@@ -25,7 +25,7 @@ func (r Restores) choose(ctx context.Context, o wire.Rollout) (model.Snapshot, e
 			return err
 		}
 		if named, isMoment := model.ParseMoment(o.Restore.Snapshot); isMoment {
-			c.moment, err = r.chooseMoment(ctx, listing, settings, rev, named)
+			c.moment, err = r.chooseMoment(ctx, listing, settings, o, named)
 			return err
 		}
 		s, err := chooseFitting(ctx, repository, listing, o, settings)

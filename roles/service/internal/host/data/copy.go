@@ -56,6 +56,7 @@ func finalCopy(f folder.Folder, c restic.Contents, first restic.Snapshot) restic
 func describe(s restic.Snapshot) model.Snapshot {
 	return model.Snapshot{
 		ID: s.ShortID(), Time: s.Time, Dump: s.Dump, Version: s.Version, Bytes: s.Bytes, DiscardedBy: s.DiscardedBy,
+		Database: s.Database,
 	}
 }
 

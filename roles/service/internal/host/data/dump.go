@@ -33,8 +33,8 @@ const (
 func spareOf(free int64) int64 { return min(copySpare, free/2) }
 
 // dump runs the service's `dump` command. It fails if the command writes nothing into the folders that are backed up.
-// It returns the bytes that the database takes on its server, or 0 if the command does not report them.
-func (b *Backups) dump(ctx context.Context, job tasks.BackupJob, paths []string) (databaseBytes int64, err error) {
+// It returns the end of the command's output.
+func (b *Backups) dump(ctx context.Context, job tasks.BackupJob, paths []string) (said []string, err error) {
 	s := job.Revision.Service
 	for _, warning := range pipes.Warnings(s.Backup) {
 		_, _ = fmt.Fprintf(job.Log, model.LogWarning+"%s\n", warning)
@@ -43,7 +43,7 @@ func (b *Backups) dump(ctx context.Context, job tasks.BackupJob, paths []string)
 	var last output.Tail
 	if err := b.runDump(ctx, job, paths, &last); err != nil {
 		err = errors.Join(err, b.discardDump(context.WithoutCancel(ctx), s))
-		return 0, fmt.Errorf("the dump has failed, so nothing was uploaded: %w", err)
+		return nil, fmt.Errorf("the dump has failed, so nothing was uploaded: %w", err)
 	}
 	switch after := volumes.TakeInventory(b.Folder, paths); {
 	case after.HasNewContent(before):
@@ -51,10 +51,10 @@ func (b *Backups) dump(ctx context.Context, job tasks.BackupJob, paths []string)
 		_, _ = fmt.Fprintln(job.Log, model.LogWarning+
 			"the keeper may not look into the volumes, so it cannot tell whether the dump has written anything")
 	default:
-		return 0, fmt.Errorf("the dump has written nothing new into %s, so nothing was uploaded; "+
+		return nil, fmt.Errorf("the dump has written nothing new into %s, so nothing was uploaded; "+
 			"make backup.dump write to a file there, not to standard output", strings.Join(paths, " or "))
 	}
-	return dumps.ReadSize(last.Lines()), nil
+	return last.Lines(), nil
 }
 
 func (b *Backups) runDump(ctx context.Context, job tasks.BackupJob, paths []string, last *output.Tail) error {

@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
@@ -91,6 +92,7 @@ func (e elsewhere) takeRestoreStep(ctx context.Context, job tasks.BackupJob) (*w
 	if code := exitCodeOf(err); code != 0 {
 		outcome.Interrupted, outcome.Survived = code == dumps.ExitInterrupted, code == dumps.ExitSurvived
 	}
+	outcome.Interrupted = outcome.Interrupted || errors.Is(err, uplink.ErrLost)
 	return &wire.BackupResult{Repository: job.Repository.Repository, Restore: &outcome}, err
 }
 
@@ -145,11 +147,12 @@ func (s restoreStep) load(ctx context.Context) (outcome wire.RestoreOutcome, err
 			}
 		}
 	}()
+	var files laid
 	err = s.use(s.job.Repository, s.job.Revision, s.job.Task, s.job.Log, func(r restic.Repository) (err error) {
-		outcome.Snapshot, err = s.download(ctx, r)
+		files, err = s.download(ctx, r)
 		return err
 	})
-	if err != nil {
+	if outcome.Snapshot = files.snapshot; err != nil {
 		return outcome, err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -160,40 +163,63 @@ func (s restoreStep) load(ctx context.Context) (outcome wire.RestoreOutcome, err
 		return outcome, err
 	}
 	outcome.Loaded, outcome.Warning, err = dumps.ReadLoaded(said)
+	outcome.Warning = strings.Trim(files.warning+"; "+outcome.Warning, "; ")
 	return outcome, err
 }
 
-func (s restoreStep) download(ctx context.Context, repository restic.Repository) (model.Snapshot, error) {
-	chosen, err := s.choose(ctx, repository)
+// download puts the dump of the snapshot or of the moment into the volume.
+func (s restoreStep) download(ctx context.Context, repository restic.Repository) (files laid, err error) {
+	settings := s.job.Repository
+	listing, err := repository.List(ctx)
 	if err != nil {
-		return model.Snapshot{}, err
+		return files, err
 	}
-	snapshot, restores := describe(chosen), Restores{s.repositories}
-	snapshot.Migrations = chosen.Migrations
+	if named, isMoment := model.ParseMoment(s.Snapshot); isMoment {
+		m, err := s.planNamed(ctx, listing, settings, s.Rollout, named)
+		if err != nil {
+			return files, err
+		}
+		return s.downloadMoment(ctx, repository, m)
+	}
+	chosen, err := s.choose(ctx, repository, listing)
+	if err == nil {
+		err = s.recordRestore(ctx, repository, settings, s.Rollout, chosen.ID)
+	}
+	if err != nil {
+		return files, err
+	}
+	snapshot := describeWithMigrations(chosen)
+	if s.Snapshot == "" && settings.Restored && settings.Replays && snapshot.Database != "" {
+		if files, err = s.downloadEnd(ctx, repository, snapshot); err != nil || files.snapshot.ID != "" {
+			return files, err
+		}
+	}
+	files.snapshot = snapshot
+	return files, s.downloadSnapshot(ctx, repository, snapshot, chosen.ID)
+}
+
+func (s restoreStep) downloadSnapshot(
+	ctx context.Context, repository restic.Repository, snapshot model.Snapshot, id string,
+) error {
 	if err := s.checkServerDisk(model.RoomToLoad(snapshot)); err != nil {
-		return snapshot, err
-	}
-	if err := s.recordRestore(ctx, repository, s.job.Repository, s.Rollout, chosen.ID); err != nil {
-		return snapshot, err
+		return err
 	}
 	dir, volume := s.Folder.Restoring(s.Rollout), s.Folder.Volumes(model.DumpsVolume)
 	if err := s.Machine.RemoveRestored(ctx, volume); err != nil {
-		return snapshot, err
+		return err
 	}
-	if err := restores.downloadInto(ctx, repository, chosen.ID, dir); err != nil {
-		return snapshot, err
+	if err := (Restores{s.repositories}).downloadInto(ctx, repository, id, dir); err != nil {
+		return err
 	}
 	if err := checkDownload(dir, snapshot, s.job.Revision.Service, false); err != nil {
-		return snapshot, err
+		return err
 	}
-	return snapshot, os.Rename(filepath.Join(dir, folder.VolumesName, model.DumpsVolume), volume)
+	return os.Rename(filepath.Join(dir, folder.VolumesName, model.DumpsVolume), volume)
 }
 
-func (s restoreStep) choose(ctx context.Context, repository restic.Repository) (chosen restic.Snapshot, err error) {
-	listing, err := repository.List(ctx)
-	if err != nil {
-		return chosen, err
-	}
+func (s restoreStep) choose(
+	ctx context.Context, repository restic.Repository, listing restic.Listing,
+) (chosen restic.Snapshot, err error) {
 	if chosen, err = chooseSnapshot(listing, s.Snapshot, s.job.Repository); err != nil {
 		return chosen, err
 	}

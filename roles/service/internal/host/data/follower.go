@@ -23,25 +23,17 @@ import (
 )
 
 const (
-	// baseEvery is the age from which a backup takes a new base. From baseLate on, the host asks for one by itself.
-	baseEvery, baseLate = 23 * time.Hour, 25 * time.Hour
-	// smallLog is the size of a log, in bytes, that needs no new base and is always kept for the bucket.
-	smallLog = 64 << 20
+	// baseLate is the age from which the host asks for a base by itself. A backup takes one from pglog.BaseEvery on.
+	baseLate = 25 * time.Hour
 	// baseRetry is the longest pause after a base that has failed, or that the coordinator has not started.
 	baseRetry = 5 * time.Minute
 )
 
 // logState is the content of log.json, which is a stored format.
 type logState struct {
-	Repository string        `json:"repository,omitempty"`
-	History    pglog.History `json:"history,omitzero"`
-	Base       lastBase      `json:"base,omitzero"`
-}
-
-type lastBase struct {
-	End   pglog.Position `json:"end"`
-	At    time.Time      `json:"at"`
-	Bytes int64          `json:"bytes"`
+	Repository string         `json:"repository,omitempty"`
+	History    pglog.History  `json:"history,omitzero"`
+	Base       pglog.LastBase `json:"base,omitzero"`
 }
 
 func (s logState) hasBase() bool { return s.Base.End != 0 }
@@ -193,7 +185,7 @@ func (f *follower) steer() {
 // affords lets the log take half of the room that the disk had when the bucket went away.
 func (f *follower) affords(bytes int64) bool {
 	free, err := f.Machine.DiskFree(f.Folder.Volumes())
-	return err != nil || bytes <= max(free, smallLog)
+	return err != nil || bytes <= max(free, pglog.SmallLog)
 }
 
 func (f *follower) receive(job *logJob) {
@@ -307,9 +299,7 @@ func (f *follower) needsBase(age time.Duration) bool {
 }
 
 func (f *follower) isBaseDue(age time.Duration) bool {
-	base := f.state.Base
-	outgrown := int64(f.noteProgress().Stored)-int64(base.End) > max(base.Bytes, smallLog)
-	return !f.state.hasBase() || time.Since(base.At).Abs() >= age || outgrown
+	return f.state.Base.IsDue(f.noteProgress().Stored, age)
 }
 
 // continueOrBegin returns the running job of the present history. Without one, it begins a history.
@@ -354,7 +344,7 @@ func (f *follower) begin(ctx context.Context) error {
 }
 
 // concludeBase records the outcome of an attempt to take a base of a history, which is "" if none has begun.
-func (f *follower) concludeBase(history string, base lastBase, err error) error {
+func (f *follower) concludeBase(history string, base pglog.LastBase, err error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	defer f.Loop.Wake()

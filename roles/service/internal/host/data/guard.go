@@ -12,6 +12,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"slices"
@@ -64,6 +65,7 @@ type Daemon interface {
 	Repository(ctx context.Context, environment, rollout string) (wire.Repository, error)
 	Log(ctx context.Context, environment string) (wire.Repository, error)
 	Migrations(ctx context.Context, environment, rollout string, at time.Time) (wire.Migrations, error)
+	Replay(ctx context.Context, environment string, ask wire.Replay) (io.ReadCloser, error)
 }
 
 // Runner runs a service's dump commands, and reports whether any of its processes was killed. See process.Runner.

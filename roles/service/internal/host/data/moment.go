@@ -27,6 +27,8 @@ type moment struct {
 	base restic.Snapshot
 	// origin is the newest snapshot from which the restored data descends.
 	origin restic.Origin
+	// replay is set, in place of the fields above, if the moment is in the fleet's log.
+	replay *wire.Replay
 }
 
 // knownBases is the listing of one environment's repository after a base.
@@ -83,7 +85,7 @@ func (r *repositories) planMoment(
 	if i := slices.IndexFunc(listing.Bases, isOfTarget); i >= 0 {
 		bases = listing.BasesOf(listing.Head(listing.Bases[i].Origin))
 	}
-	plan, err := pglog.Choose(ctx, store, basesOf(bases), target)
+	plan, err := pglog.Choose(ctx, store, pglog.BasesOf(bases), target)
 	if err != nil {
 		return nil, err
 	}
@@ -107,18 +109,14 @@ func ownOrigin(listing restic.Listing, settings wire.Repository) (restic.Origin,
 
 // chooseMoment plans the restore of a moment that was named.
 func (r Restores) chooseMoment(
-	ctx context.Context, listing restic.Listing, settings wire.Repository, rev model.Revision, named model.Moment,
+	ctx context.Context, listing restic.Listing, settings wire.Repository, o wire.Rollout, named model.Moment,
 ) (*moment, error) {
-	if !rev.Service.HasLog() {
+	if rev := o.Candidate.Revision; !rev.Service.HasLog() {
 		return nil, fmt.Errorf("a moment needs backup: postgres, which version %s lacks; add --version", rev.Version)
 	}
-	origin, err := ownOrigin(listing, settings)
-	if err != nil && named.History == "" {
-		return nil, err
-	}
-	m, err := r.planMoment(ctx, listing, settings, origin, targetOf(named))
+	m, err := r.planNamed(ctx, listing, settings, o.ID, named)
 	if err != nil {
-		return nil, fmt.Errorf("the moment %s cannot be restored: %w", named.ID(), err)
+		return nil, err
 	}
 	return m, r.checkRoomFor(m)
 }

@@ -73,7 +73,7 @@ func (r Restores) fetchMoment(ctx context.Context, o wire.Rollout, m *moment) (r
 		if err := r.recordRestore(ctx, repository, settings, o.ID, m.ID); err != nil {
 			return err
 		}
-		if result, err = s.lay(ctx, repository, m); err != nil {
+		if result, err = s.lay(ctx, repository, m); err != nil || m.replay != nil {
 			return err
 		}
 		known, err := r.Daemon.Migrations(ctx, r.Folder.Environment(), o.ID, m.Time)
@@ -99,6 +99,9 @@ func (r Restores) fetchMoment(ctx context.Context, o wire.Rollout, m *moment) (r
 // lay puts a moment into the empty scratch folder. If the service's server cannot use the base's files, the base's
 // own server replays the log, and leaves a dump.
 func (s scratch) lay(ctx context.Context, repository restic.Repository, m *moment) (result laid, err error) {
+	if m.replay != nil {
+		return s.receive(ctx, m)
+	}
 	facts, err := s.downloadBase(ctx, repository, m)
 	if err != nil {
 		return result, err
@@ -118,7 +121,7 @@ func (s scratch) lay(ctx context.Context, repository restic.Repository, m *momen
 	}
 	result = laid{snapshot: m.Snapshot, filler: fromReplay{facts.System}, notes: replay.Notes}
 	result.snapshot.LastCommit = replay.LastCommit
-	if !isOtherVersion && facts.Architecture == runtime.GOARCH {
+	if !isOtherVersion && facts.Architecture == runtime.GOARCH && !s.needsDump {
 		return result, nil
 	}
 	if result.warning, err = s.dumpReplay(ctx, result.filler); err != nil {
@@ -196,16 +199,20 @@ func (s scratch) dumpReplay(ctx context.Context, replay filler) (warning string,
 		if warning, err = replay.fill(ctx, s.Restores, s.rev, nil); err != nil {
 			return err
 		}
-		s.note("dumping, because the base is of another major version or processor")
+		s.note("dumping, because the target cannot use the base's files")
 		_, err = s.ask(ctx, s.rev, dumps.Dump(s.rev.Service), nil, loadLimit)
 		return err
 	})
+	return warning, errors.Join(err, s.keepOnlyDump(ctx))
+}
+
+func (s scratch) keepOnlyDump(ctx context.Context) (err error) {
 	for _, name := range volumes.Names(s.Folder) {
 		if name != model.DumpsVolume {
 			err = errors.Join(err, s.Machine.RemoveRestored(ctx, s.Folder.Volumes(name)))
 		}
 	}
-	return warning, err
+	return err
 }
 
 // forReplay returns s without the service's health check, which fails for as long as a replay takes.

@@ -48,6 +48,7 @@ type scratchJob struct {
 	spare int64 // the disk space that it leaves to the live services
 	// keepsFiles is true if the files are used afterwards, so that the service must stop cleanly.
 	keepsFiles bool
+	needsDump  bool                    // whether a moment must end as a dump
 	cancel     context.CancelCauseFunc // is called with a shortage before the live services lack room
 }
 

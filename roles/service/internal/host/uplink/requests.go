@@ -70,6 +70,35 @@ func (l *Link) Migrations(ctx context.Context, environment, rollout string, at t
 	return request[wire.Migrations](ctx, l, wire.FetchMigrations(environment, rollout, at), maxRules)
 }
 
+// Replay returns a daemon's answer to a request for a moment of the fleet's log.
+func (l *Link) Replay(ctx context.Context, environment string, ask wire.Replay) (io.ReadCloser, error) {
+	d, err := l.Fetch(ctx, ask.Fetch(environment))
+	if err != nil {
+		return nil, err
+	}
+	body := watched{d, context.AfterFunc(ctx, func() { _ = d.Conn.Close() })}
+	if d.Answer.Error != "" {
+		return nil, errors.Join(Refusal{Reason: d.Answer.Error, Temporary: d.Answer.Retry}, body.Close())
+	}
+	return body, nil
+}
+
+// watched is a download that fails once it has stalled.
+type watched struct {
+	Delivery
+	release func() bool
+}
+
+func (w watched) Read(p []byte) (int, error) {
+	_ = w.Conn.SetReadDeadline(time.Now().Add(Stall)) // Read reports a closed connection.
+	return w.Conn.Read(p)
+}
+
+func (w watched) Close() error {
+	w.release()
+	return w.Conn.Close()
+}
+
 // request sends a request to the daemon and decodes the answer. If the link is down, it waits until ctx is done.
 func request[T any](ctx context.Context, l *Link, f wire.Fetch, limit int64) (T, error) {
 	var answer, none T

@@ -1,0 +1,54 @@
+// This file defines how a host gets one database out of the log of the fleet's Patroni, which a daemon replays.
+//
+// The daemon answers with lines of JSON, of which each is a [ReplayLine]. After the one with the snapshot follows a
+// gzip stream with a tar file of the dump.
+
+package wire
+
+import (
+	"encoding/json"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Replay is a host's request for a dump of the database that a restore or a drill is about.
+type Replay struct {
+	Rollout  string    `json:"rollout,omitempty"` // "" for a drill
+	Database string    `json:"database"`          // see model.Snapshot
+	Time     time.Time `json:"time,omitzero"`     // zero for a drill, which gets the present
+	Recovers bool      `json:"recovers,omitempty"`
+}
+
+const replayPrefix = "replay:"
+
+// Fetch returns the request in the form of a download.
+func (r Replay) Fetch(environment string) Fetch {
+	text, _ := json.Marshal(r) // Marshal cannot fail for strings and a moment's time.
+	return Fetch{Environment: environment, Digest: replayPrefix + string(text)}
+}
+
+// ReplayOf reports in ok whether f is the result of [Replay.Fetch].
+func (f Fetch) ReplayOf() (r Replay, ok bool) {
+	text, ok := strings.CutPrefix(f.Digest, replayPrefix)
+	return r, ok && json.Unmarshal([]byte(text), &r) == nil
+}
+
+// ReplayFailure says what the host can do about a replay that has failed.
+type ReplayFailure string
+
+// These are the kinds of failure.
+const (
+	NotLogged   ReplayFailure = "not_logged"  // the database is on another server, or the log is off
+	Unreachable ReplayFailure = "unreachable" // the log does not have the database at that moment
+	Unfinished  ReplayFailure = "unfinished"  // another attempt may succeed
+)
+
+// ReplayLine is one line of the answer. An empty one only shows that the daemon is still at work.
+type ReplayLine struct {
+	Note     string         `json:"note,omitempty"` // the progress, or the cause of a failure
+	Failure  ReplayFailure  `json:"failure,omitempty"`
+	Snapshot model.Snapshot `json:"snapshot,omitzero"`
+	Warning  string         `json:"warning,omitempty"`
+}
