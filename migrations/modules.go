@@ -66,6 +66,7 @@ var moduleFolders = []string{
 	"undo",
 	"drills",
 	"attempts",
+	"fleetlog",
 }
 
 // Modules lists this binary's migration modules, in the order in which they are applied.

@@ -187,15 +187,19 @@ func (r *results) check(ctx context.Context, repo restic.Repository, claimed row
 }
 
 func (a *attempt) openRepository(ctx context.Context) (restic.Client, error) {
-	stored, err := a.vault.Newest(ctx, credentialsScope, []string{credentialsName})
+	repo, err := a.storedRepository(ctx)
 	if err != nil {
 		return restic.Client{}, err
 	}
-	var repo Repository
-	if json.Unmarshal([]byte(stored[credentialsName]), &repo) != nil {
-		return restic.Client{}, errors.New("the backup repository's credentials are lost; give them again: " + setUpCommand)
-	}
 	return repo.client(&a.restic, a.workDir())
+}
+
+func (s *service) storedRepository(ctx context.Context) (repo Repository, err error) {
+	stored, err := s.vault.Newest(ctx, credentialsScope, []string{credentialsName})
+	if err == nil && json.Unmarshal([]byte(stored[credentialsName]), &repo) != nil {
+		err = errors.New("the backup repository's credentials are lost; give them again: " + setUpCommand)
+	}
+	return repo, err
 }
 
 // fenced wraps a restic repository. It refuses to delete snapshots once another backup attempt has taken over the backup lease.

@@ -14,6 +14,8 @@
 // A lease in PostgreSQL excludes other backups, and the deletions of garbage collection. An exclusive scope of Raft
 // would
 // stay with a daemon that has died until a person removed that daemon, and the fleet would take no backup meanwhile.
+//
+// If the fleet's database shares Patroni with those of the applications, the repository also gets that server's log.
 package fleetbackup
 
 import (
@@ -26,6 +28,8 @@ import (
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/module"
@@ -67,25 +71,44 @@ type service struct {
 	restic restic.Program
 	tools  toolFinder
 
+	wakeLog   *loop.Wake
+	replaying chan struct{} // has an element during a replay
+
 	changes pendingChanges // Only the backup loop accesses it.
 
 	last   atomic.Pointer[time.Time] // last caches the time of the newest snapshot.
 	binary fileInfo                  // binary describes the copy of the Forgeyard binary in the work folder. Only the backup loop accesses it.
 }
 
-// Module creates the daemon module for fleet backups. The returned lastBackup function gives the time
-// of the newest backup, or the zero time, without blocking.
-func Module(host module.Host, cfg Config) (m module.Module, lastBackup func() time.Time) {
-	s := &service{host: host, cfg: cfg, table: table{host.Store}, vault: &vault.Vault{Store: host.Store, Refs: cfg.Keys}, wake: make(chan struct{}, 1)}
+// Parts is what the rest of a daemon needs of the fleet's backup.
+type Parts struct {
+	// LastBackup returns the time of the newest backup, or the zero time, without blocking.
+	LastBackup func() time.Time
+	// Log replays the log of the fleet's Patroni. Loops receive it, and belong to the DeploymentCoordinator.
+	Log   pglog.Shared
+	Loops []actors.Loop
+}
+
+// Module creates the daemon module for fleet backups.
+func Module(host module.Host, cfg Config) (m module.Module, parts Parts) {
+	s := &service{
+		host: host, cfg: cfg, table: table{host.Store}, vault: &vault.Vault{Store: host.Store, Refs: cfg.Keys},
+		wake: make(chan struct{}, 1), wakeLog: loop.NewWake(), replaying: make(chan struct{}, 1),
+	}
 	s.last.Store(new(time.Time))
 	m = module.Module{Name: "fleet-backup", Routes: s.routes()}
+	parts = Parts{LastBackup: func() time.Time { return *s.last.Load() }, Log: s}
 	if cfg.Export != nil {
 		m.Findings, m.Services = s.findings, []actors.Service{{Name: "fleet-backup", Run: s.loop}}
+		parts.Loops = []actors.Loop{s.logLoop()}
 	}
-	return m, func() time.Time { return *s.last.Load() }
+	return m, parts
 }
 
 func (s *service) loop(ctx context.Context) error {
+	if leave, err := s.enterReplay(ctx); err == nil { // A daemon that was killed has left its files.
+		leave()
+	}
 	for {
 		view := s.host.Coordination.View()
 		if writable, _ := s.host.Store.Writable(); writable && !view.Stale(s.host.Now()) {
@@ -168,6 +191,7 @@ func (s *service) backUpIfDue(ctx context.Context, hasPeers bool, run func(*atte
 	if a.results.Problem != "" {
 		s.host.Logger.Warn("the fleet's backup has failed", "error", a.results.Problem)
 	}
+	defer s.wakeLog.Notify()
 	defer s.wakeUp() // Check again afterwards, because another daemon may have received a request for a backup meanwhile.
 	return s.table.finish(storing, r, a.results, next)
 }

@@ -47,8 +47,13 @@ func majorIn(text string) int {
 	return major
 }
 
-// find looks for a suitable pg_dump and pg_restore on the PATH and in the folders of Debian's and Red Hat's packages.
+// find returns a suitable pg_dump and pg_restore.
 func (f *toolFinder) find(least, server int) (clientTools, error) {
+	return chooseTools(f.installed(), least, server)
+}
+
+// installed looks on the PATH, and in the folders of Debian's and Red Hat's packages.
+func (f *toolFinder) installed() []clientTools {
 	installed := f.onPath()
 	for _, pattern := range []string{"/usr/lib/postgresql/*/bin/pg_dump", "/usr/pgsql-*/bin/pg_dump"} {
 		paths, _ := filepath.Glob(pattern) // Glob cannot fail, because the pattern is well-formed.
@@ -56,7 +61,7 @@ func (f *toolFinder) find(least, server int) (clientTools, error) {
 			installed = append(installed, clientTools{filepath.Dir(path), majorIn(path)})
 		}
 	}
-	return chooseTools(installed, least, server)
+	return installed
 }
 
 // chooseTools picks the installed pg_dump and pg_restore whose major version is closest to the

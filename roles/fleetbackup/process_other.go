@@ -7,3 +7,5 @@ package fleetbackup
 import "syscall"
 
 func endsWithParent() *syscall.SysProcAttr { return nil }
+
+func notAsRoot() *syscall.SysProcAttr { return nil }

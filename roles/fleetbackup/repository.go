@@ -3,6 +3,7 @@
 package fleetbackup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -71,7 +72,7 @@ func (r Repository) client(program *restic.Program, dir string) (restic.Client, 
 		}
 		call.Env["RESTIC_CACHE_DIR"], call.Env["TMPDIR"] = cache, cache
 		cmd := exec.CommandContext(ctx, path, call.Args...)
-		cmd.Dir, cmd.Stdout, cmd.Stderr = dir, call.Output, call.Errors
+		cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr = dir, call.Input, call.Output, call.Errors
 		return runProgram(cmd, call.Env)
 	}
 	access := restic.Access{Address: r.Address, Secrets: r.Secrets, Of: snapshotHost, InitCommand: setUpCommand, Log: io.Discard}
@@ -89,7 +90,7 @@ func runProgram(cmd *exec.Cmd, env map[string]string) error {
 	for name, value := range env {
 		cmd.Env = append(cmd.Env, name+"="+value)
 	}
-	cmd.SysProcAttr, cmd.WaitDelay = endsWithParent(), 3*time.Second
+	cmd.SysProcAttr, cmd.WaitDelay = cmp.Or(cmd.SysProcAttr, endsWithParent()), 3*time.Second
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	runtime.LockOSThread() // stay on this thread, because the child gets its parent-death signal as soon as the starting thread exits
 	defer runtime.UnlockOSThread()

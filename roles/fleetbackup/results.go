@@ -151,6 +151,11 @@ func (s *service) findings(ctx context.Context) (found []health.Finding) {
 	if f, failing := r.finding(); failing {
 		found = append(found, f)
 	}
+	if log, err := s.table.readLog(ctx); err == nil {
+		if f, failing := log.finding(); failing {
+			found = append(found, f)
+		}
+	}
 	if r.Results.Fork != "" {
 		found = append(found, health.Finding{
 			Code: codeFork, Severity: health.SeverityWarning, Summary: "the fleet's backups have more than one history",

@@ -122,7 +122,7 @@ func (s *service) switchOff(ctx context.Context) (row, error) {
 	if err != nil {
 		return r, err
 	}
-	_, err = s.vault.Remove(ctx, credentialsScope, []string{credentialsName})
+	_, err = s.vault.Remove(ctx, credentialsScope, []string{credentialsName, logKeyName})
 	return r, err
 }
 

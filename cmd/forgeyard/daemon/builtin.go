@@ -92,9 +92,9 @@ func makeModules(ctx context.Context, in moduleInputs) (builtins, error) {
 	m, secrets := secret.Module(host, b.cfg.Secrets.Keys)
 	b.set.add(m)
 	b.addRecovery(host, secrets)
-	lastBackup := b.addBackup(host)
+	backup := b.addBackup(host)
 	node := b.addOperations(host)
-	deploys, err := b.addRoles(ctx, host, secrets, node.Operator, examiner)
+	deploys, err := b.addRoles(ctx, host, secrets, node.Operator, examiner, backup)
 	if err != nil {
 		return builtins{}, err
 	}
@@ -103,7 +103,7 @@ func makeModules(ctx context.Context, in moduleInputs) (builtins, error) {
 	}
 	return builtins{
 		all: b.set.modules, serviceTokens: tokens, examiner: examiner, console: pages, operations: node, deploys: deploys, configWarnings: b.warnings,
-		lastBackup: lastBackup,
+		lastBackup: backup.LastBackup,
 	}, nil
 }
 
@@ -148,6 +148,7 @@ func (b *moduleBuilder) addOperations(host Host) *nodeadmin.Node {
 // connected here.
 func (b *moduleBuilder) addRoles(
 	ctx context.Context, host Host, secrets *secret.Secrets, operator *admin.Operator, examiner *doctor.Examiner,
+	backup fleetbackup.Parts,
 ) (*deploy.System, error) {
 	runnable := func(r fsm.Role) bool { return slices.Contains(b.cfg.Roles, r) }
 
@@ -183,7 +184,7 @@ func (b *moduleBuilder) addRoles(
 
 	m, rollouts, err := service.New(host, service.ModuleConfig{
 		Options: b.out.Service, Vault: secrets.Vault, ACME: b.cfg.ACME, Retention: b.cfg.Retention.Runs, Runnable: runnable(fsm.DeploymentCoordinator),
-		Console: b.consoleTarget(b.auth.access), CheckShipment: release.ShipmentCheck(host),
+		Console: b.consoleTarget(b.auth.access), CheckShipment: release.ShipmentCheck(host), FleetLog: backup.Log,
 	})
 	if err != nil {
 		return nil, err
@@ -203,6 +204,7 @@ func (b *moduleBuilder) addRoles(
 		return nil, err
 	}
 	rollouts.AddTo(m.Role)
+	m.Role.Loops = append(m.Role.Loops, backup.Loops...)
 	b.set.add(m)
 
 	m, err = source.Module(host, source.Config{
@@ -265,7 +267,7 @@ func (b *moduleBuilder) addRecovery(host Host, secrets *secret.Secrets) {
 }
 
 // addBackup adds the fleet's own backup.
-func (b *moduleBuilder) addBackup(host Host) (lastBackup func() time.Time) {
+func (b *moduleBuilder) addBackup(host Host) fleetbackup.Parts {
 	settings := doctor.SettingsOf(b.cfg)
 	cfg := fleetbackup.Config{
 		Owner: b.cfg.Postgres.Owner, Keys: b.cfg.Secrets.Keys, StoreDir: settings.StoreDir, Installed: settings.Installed, Build: b.out.Version.Version,
@@ -275,9 +277,9 @@ func (b *moduleBuilder) addBackup(host Host) (lastBackup func() time.Time) {
 			return raftrecovery.Export(ctx, node, host.Now)
 		}
 	}
-	m, lastBackup := fleetbackup.Module(host, cfg)
+	m, parts := fleetbackup.Module(host, cfg)
 	b.set.add(m)
-	return lastBackup
+	return parts
 }
 
 // warnOfConfig logs a warning about the configuration, and keeps it for `forgeyard cluster doctor` to show.

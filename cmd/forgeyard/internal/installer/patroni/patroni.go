@@ -25,6 +25,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup/pglogin"
+	"github.com/forgeyard/forgeyard/migrations"
 )
 
 const (
@@ -78,6 +79,8 @@ func (c Cluster) Pending(ctx context.Context) (notes []string, err error) {
 		switch s.Name {
 		case configure:
 			notes = append(notes, s.Node.Host+" gets new files for Patroni and HAProxy")
+		case allowLog:
+			notes = append(notes, "the fleet's backup gets Patroni's log, so that any moment can be restored")
 		case share:
 			notes = append(notes, "PostgreSQL gets the settings of "+c.Patroni.File())
 		}
@@ -159,6 +162,8 @@ func (c Cluster) do(ctx context.Context, s step) error {
 		return c.awaitStandbys(ctx)
 	case share:
 		return c.shareSettings(ctx)
+	case allowLog:
+		return c.AllowLog(ctx)
 	}
 	return fmt.Errorf("unknown step: %s", s.Name)
 }
@@ -251,6 +256,9 @@ func (c Cluster) shareSettings(ctx context.Context) error {
 	if err := edit(changeOfTimers(c.Patroni, v.shared)); err != nil {
 		return err
 	}
+	if err := edit(changeOfLog(v.shared)); err != nil {
+		return err
+	}
 	change, needed := changeOfParameters(c.Patroni, v.shared)
 	if len(change.PostgreSQL.Parameters) > 0 {
 		c.Fleet.Note("PostgreSQL takes its new settings within ten seconds; " +
@@ -271,10 +279,19 @@ func (c Cluster) CreateLogins(ctx context.Context) error {
 		fmt.Fprintf(&sql, "DO $do$ BEGIN CREATE ROLE %s LOGIN PASSWORD '%s'; "+
 			"EXCEPTION WHEN duplicate_object THEN NULL; END $do$;\nALTER ROLE %[1]s CREATEDB;\n", role, verifier)
 	}
+	return c.onPrimary(ctx, sql.String())
+}
+
+// AllowLog lets the daemons stream the log into the fleet's backup.
+func (c Cluster) AllowLog(ctx context.Context) error {
+	return c.onPrimary(ctx, "ALTER ROLE "+migrations.OwnerRole+" REPLICATION")
+}
+
+func (c Cluster) onPrimary(ctx context.Context, sql string) error {
 	primary := c.View(ctx, c.Patroni.Hosts()).Primary()
 	for host, address := range c.Patroni.Machines {
 		if address.String() == primary {
-			return c.change(ctx, host, strings.NewReader(sql.String()), "sql", strconv.Itoa(setup.PatroniPort))
+			return c.change(ctx, host, strings.NewReader(sql), "sql", strconv.Itoa(setup.PatroniPort))
 		}
 	}
 	return errors.Join(ctx.Err(), ErrCluster.Because("no server is the primary"))

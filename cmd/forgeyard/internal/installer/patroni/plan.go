@@ -29,6 +29,7 @@ const (
 	startPatroni  operation.Name = "start-patroni"
 	awaitStandbys operation.Name = "await-standbys"
 	share         operation.Name = "share-settings"
+	allowLog      operation.Name = "allow-log"
 )
 
 type step struct {
@@ -76,10 +77,16 @@ func planUpdate(f facts) (p plan, _ error) {
 	p.configure(present)
 	_, newParameters := changeOfParameters(f.Patroni, f.View.shared)
 	_, newTimers := changeOfTimers(f.Patroni, f.View.shared)
+	_, newSlot := changeOfLog(f.View.shared)
 	if f.View.Primary() == "" {
 		p.Notes = append(p.Notes, "PostgreSQL's settings were not compared, because Patroni reports no primary")
-	} else if newParameters || newTimers {
-		p.add(share, node{})
+	} else {
+		if slices.ContainsFunc(present, func(n node) bool { return n.has("barred-owner") }) {
+			p.add(allowLog, node{})
+		}
+		if newParameters || newTimers || newSlot {
+			p.add(share, node{})
+		}
 	}
 	if slices.ContainsFunc(f.View.servers, func(s server) bool { return s.PendingRestart != "" }) {
 		p.Notes = append(p.Notes, restartNote)

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/roles/fleetbackup"
 )
 
 // shared is Patroni's dynamic configuration, or a change of it. In a change, a nil value deletes an entry.
@@ -21,7 +22,7 @@ type shared struct {
 	// Failsafe lets the primary serve while etcd is down, as long as it reaches all standbys.
 	Failsafe bool `json:"failsafe_mode,omitempty" yaml:"-"`
 	// Slots keep the WAL that a machine misses while it is off, so that it catches up by itself. They replace
-	// those that Patroni would drop after SlotsTTL.
+	// those that Patroni would drop after SlotsTTL. One more keeps what the fleet's backup has not stored yet.
 	Slots    map[string]*slot `json:"slots,omitempty" yaml:"slots"`
 	SlotsTTL *int             `json:"member_slots_ttl,omitempty" yaml:"-"`
 
@@ -55,9 +56,16 @@ var defaultParameters = map[string]string{
 
 func slotName(address string) string { return strings.ReplaceAll(address, ".", "_") }
 
+func logSlot() map[string]*slot { return map[string]*slot{fleetbackup.LogSlot: {Type: "physical"}} }
+
+// changeOfLog returns the change that makes each member keep the log for the fleet's backup.
+func changeOfLog(have shared) (change shared, needed bool) {
+	return shared{Slots: logSlot()}, have.Slots[fleetbackup.LogSlot] == nil
+}
+
 // firstSettings returns the settings with which a new cluster begins.
 func firstSettings(p setup.Patroni) shared {
-	s := shared{Failsafe: true, SlotsTTL: new(0), Slots: map[string]*slot{}}
+	s := shared{Failsafe: true, SlotsTTL: new(0), Slots: logSlot()}
 	s.timers, _ = timersOf(p) // planUpdate reports the problem.
 	s.Mode, s.Strict = "quorum", new(len(p.Machines) > 2)
 	if len(p.Machines) == 1 {

@@ -34,10 +34,12 @@ func (r *Restore) remainingSteps() (steps []operation.Step) {
 		{"place-folder", setup.Confirmed, r.commitFolder},
 		{"install-patroni", setup.DaemonsRun, r.installPatroni},
 		{"restore-data", setup.DaemonsRun, r.restoreData},
+		{"allow-log", setup.DaemonsRun, func(ctx context.Context) error { return r.cluster().AllowLog(ctx) }},
 		{"set-aside", setup.DaemonsRun, r.setAside},
 		{"install-daemons", setup.DaemonsRun, r.installDaemons},
 	} {
-		if r.progress.Phase < s.until && (s.name != "install-patroni" || r.usesPatroni()) {
+		needsPatroni := s.name == "install-patroni" || s.name == "allow-log"
+		if r.progress.Phase < s.until && (!needsPatroni || r.usesPatroni()) {
 			steps = append(steps, operation.Step{Name: s.name, Do: s.do})
 		}
 	}

@@ -44,6 +44,8 @@ postgresql:
 {{- range .Addresses}}
     - hostssl replication replicator {{.}}/32 scram-sha-256
 {{- end}}
+    # A daemon stores the log in the fleet's backup.
+    - hostssl replication forgeyard_owner all scram-sha-256
     - hostssl all postgres,replicator,forgeyard_owner,forgeyard_app all scram-sha-256
 {{- else}}
     - hostssl all,replication postgres,replicator,forgeyard_owner,forgeyard_app all scram-sha-256

@@ -1,0 +1,111 @@
+// This file defines the stored state of the continuous backup of Patroni, and what others learn from it.
+
+package fleetbackup
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/cluster/health"
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
+)
+
+// LogSlot is the slot that each member of Patroni must keep. The owner of the fleet's database needs REPLICATION too.
+const LogSlot = pglog.SharedSlot
+
+const (
+	// logSilence is the age from which the stored state no longer proves that the log is current.
+	logSilence = 3 * logEvery
+	// logPatience is how long the log may be behind before that is a failure. Its notification follows a minute later.
+	logPatience = 4 * time.Minute
+	maxSpans    = 50
+)
+
+// logState is the content of forge.fleet_log, which is a stored format.
+type logState struct {
+	pglog.SharedState
+	Repository string         `json:"repository,omitempty"`
+	Generation uint64         `json:"generation,omitempty"`
+	History    pglog.History  `json:"history,omitzero"` // without its key
+	Base       pglog.LastBase `json:"base,omitzero"`
+
+	SeenAt      time.Time `json:"seen_at,omitzero"`      // when the coordinator has written this
+	BehindSince time.Time `json:"behind_since,omitzero"` // zero while the log is current or off
+	BaseProblem string    `json:"base_problem,omitempty"`
+}
+
+// logRow is the stored state, with what the server says about itself.
+type logRow struct {
+	State   logState
+	System  string
+	HasSlot bool
+	Now     time.Time
+}
+
+func (t table) readLog(ctx context.Context) (r logRow, err error) {
+	const logSQL = `
+SELECT coalesce((SELECT state FROM forge.fleet_log), '{}'), coordination.system_identifier()::text,
+       EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1), coordination.clock()`
+	err = t.db.QueryRow(ctx, logSQL, pglog.SharedSlot).Scan(&r.State, &r.System, &r.HasSlot, &r.Now)
+	return r, err
+}
+
+// isShared reports whether the server is the fleet's Patroni. That lacks the slot while it creates a lost one again.
+func (r logRow) isShared() bool { return r.HasSlot || slices.Contains(r.State.Systems, r.System) }
+
+// proved returns the state, without a claim that the coordinator has not renewed.
+func (r logRow) proved() logState {
+	s := r.State
+	if s.History.ID != "" && r.Now.Sub(s.SeenAt) > logSilence {
+		s.Current, s.Problem, s.BehindSince = false, "no daemon receives it", cmp.Or(s.BehindSince, s.SeenAt)
+	}
+	return s
+}
+
+// endHistory forgets the present history. Its moments can still be restored.
+func (s *logState) endHistory() {
+	s.History, s.Base, s.HasBase, s.Current = pglog.History{}, pglog.LastBase{}, false, false
+}
+
+// note takes over how far the receiver has come.
+func (s *logState) note(status pglog.Status) {
+	s.HasBase = s.Base.End != 0
+	s.Current = status.Current && s.HasBase
+	if last := len(s.Spans) - 1; s.HasBase && last >= 0 && s.Spans[last].History == s.History.ID {
+		if status.SafeUntil.After(s.Spans[last].To) {
+			s.Spans[last].To = status.SafeUntil.UTC()
+		}
+		s.SafeUntil = s.Spans[last].To
+	}
+	switch {
+	case s.Current:
+		s.Problem = ""
+	case !s.HasBase:
+		s.Problem = cmp.Or(s.BaseProblem, status.Problem, "its first base is being taken")
+	default:
+		s.Problem = cmp.Or(status.Problem, "it is catching up")
+	}
+}
+
+// State implements pglog.Shared.
+func (s *service) State(ctx context.Context) (pglog.SharedState, error) {
+	r, err := s.table.readLog(ctx)
+	return r.proved().SharedState, err
+}
+
+// finding reports a log that stays behind, and a base that has failed.
+func (r logRow) finding() (f health.Finding, found bool) {
+	f = health.Finding{Code: codeFailing, Severity: health.SeverityFailure, Subject: "the log of Patroni"}
+	switch s := r.proved(); {
+	case !r.isShared():
+	case !s.BehindSince.IsZero() && r.Now.Sub(s.BehindSince) >= logPatience:
+		f.Summary, f.Evidence = "the continuous backup of Patroni is behind", s.Problem
+		f.Fix = "fix the cause; the log then catches up by itself"
+	case s.Current && s.BaseProblem != "":
+		f.Summary, f.Evidence = "the log of Patroni has no new base, so its replay grows", s.BaseProblem
+		f.Fix = "fix the cause; the base is tried again within five minutes"
+	}
+	return f, f.Summary != ""
+}

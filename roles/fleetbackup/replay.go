@@ -1,0 +1,179 @@
+// This file chooses what a replay of the fleet's log needs, and lays it into a scratch folder.
+
+package fleetbackup
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+const (
+	// replaySpare is the disk space that a replay leaves to Patroni and to Raft.
+	replaySpare = 1 << 30
+	// watchSpaceEvery is how often a replay measures it.
+	watchSpaceEvery = 200 * time.Millisecond
+)
+
+func (s *service) replayDir() string { return filepath.Join(s.workDir(), "replay") }
+
+// enterReplay waits until no other replay runs on this daemon. The returned function deletes the scratch folder.
+func (s *service) enterReplay(ctx context.Context) (leave func(), err error) {
+	select {
+	case s.replaying <- struct{}{}:
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	return func() {
+		if err := os.RemoveAll(s.replayDir()); err != nil {
+			s.host.Logger.Warn("cannot delete the files of a replay", "error", err)
+		}
+		<-s.replaying
+	}, nil
+}
+
+// replayer carries out one request.
+type replayer struct {
+	*service
+	pglog.Request
+	client restic.Client
+	store  pglog.Store
+	use    func(context.Context, pglog.Scratch) error
+}
+
+// Replay implements pglog.Shared.
+func (s *service) Replay(
+	ctx context.Context, request pglog.Request, use func(context.Context, pglog.Scratch) error,
+) error {
+	backup, err := s.table.read(ctx)
+	if err != nil {
+		return err
+	}
+	if !strings.HasPrefix(backup.Repository, "s3:") {
+		return pglog.ErrNotLogged
+	}
+	leave, err := s.enterReplay(ctx)
+	if err != nil {
+		return err
+	}
+	defer leave()
+	r := replayer{service: s, Request: request, use: use}
+	repo, err := s.storedRepository(ctx)
+	if err != nil {
+		return err
+	}
+	if r.client, err = repo.client(&s.restic, s.replayDir()); err != nil {
+		return err
+	}
+	if r.store, err = s.openLog(ctx); err != nil {
+		return err
+	}
+	listing, err := r.client.List(ctx)
+	if err != nil {
+		return err
+	}
+	bases := listing.LineOf(backup.Results.Origin)
+	if request.Recovers {
+		return r.recover(ctx, bases)
+	}
+	return r.replay(ctx, bases, pglog.Target{Time: request.Time}, "")
+}
+
+// recover replays the end of the log of each earlier generation, from new to old, until one has the database.
+func (r replayer) recover(ctx context.Context, bases []restic.Snapshot) error {
+	present := uint64(r.host.Coordination.View().Generation)
+	bases = slices.DeleteFunc(bases, func(s restic.Snapshot) bool { return s.Origin.Generation >= present })
+	failure := pglog.ErrNotLogged
+	for len(bases) > 0 {
+		isOlder := func(s restic.Snapshot) bool { return !s.Origin.SharesHistory(bases[0].Origin) }
+		n := slices.IndexFunc(bases, isOlder)
+		if n < 0 {
+			n = len(bases)
+		}
+		failure = r.replay(ctx, bases[:n], pglog.Target{}, "")
+		if damage, ok := errors.AsType[pglog.Damage](failure); ok && damage.Sound.History != "" {
+			failure = r.replay(ctx, bases[:n], damage.Sound, damage.Error())
+		}
+		if !errors.Is(failure, pglog.ErrNoDatabase) {
+			break
+		}
+		bases = bases[n:]
+	}
+	return failure
+}
+
+// replay restores a target. `damage` says why that is not the end of the log, or is "".
+func (r replayer) replay(ctx context.Context, bases []restic.Snapshot, target pglog.Target, damage string) error {
+	if len(bases) == 0 {
+		return pglog.ErrNotLogged
+	}
+	plan, err := pglog.Choose(ctx, r.store, pglog.BasesOf(bases), target)
+	if err != nil {
+		return err
+	}
+	if plan.Target.Time.Before(r.Time) {
+		return pglog.Unreachable{Cause: "the stored log ends at " + plan.Target.Time.UTC().Format(time.DateTime+" UTC")}
+	}
+	base := bases[slices.IndexFunc(bases, func(s restic.Snapshot) bool { return s.ID == plan.Base.ID })]
+	server := scratchServer{dir: filepath.Join(r.replayDir(), "server")}
+	if err := errors.Join(os.RemoveAll(server.dir), os.MkdirAll(server.data(), 0o700)); err != nil {
+		return err
+	}
+	if err := needSpace(server.dir, base.Base.Bytes+plan.Bytes()+replaySpare); err != nil {
+		return err
+	}
+	var watching tasks.Children
+	defer watching.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	watching.Go(func() {
+		for backoff.Sleep(ctx, watchSpaceEvery) == nil {
+			if err := needSpace(server.dir, replaySpare); err != nil {
+				cancel(err)
+			}
+		}
+	})
+	scratch := pglog.Scratch{Time: plan.Target.Time, Warning: damage + plan.Gap}
+	if err = r.lay(ctx, &server, base, plan); err == nil {
+		r.Note("replaying the log on " + r.host.Self.Name)
+		err = server.whileServing(ctx, scratch, r.use)
+	}
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+// lay writes a base and its log into the server's data directory.
+func (r replayer) lay(ctx context.Context, server *scratchServer, base restic.Snapshot, plan pglog.Plan) error {
+	r.Note(fmt.Sprintf("downloading the base %s of the fleet's log", base.ShortID()))
+	err := server.feed(ctx, []string{"tar", "-xof", "-", "-C", server.data()}, func(w io.Writer) error {
+		return r.client.CopyFile(ctx, base.ID, baseFile, w)
+	})
+	if err != nil {
+		return err
+	}
+	text, err := os.ReadFile(filepath.Join(server.data(), factsFile))
+	if err != nil || json.Unmarshal(text, &server.facts) != nil || !server.facts.IsValid() {
+		return pglog.Unreachable{Cause: fmt.Sprintf("the base %s lacks its key", base.ShortID())}
+	}
+	if err := server.findPrograms(&r.tools); err != nil {
+		return fmt.Errorf("%s: %w", r.host.Self.Name, err)
+	}
+	return server.feed(ctx, pglog.UnpackCommand(server.data()), func(w io.Writer) error {
+		_, err := plan.Unpack(ctx, server.facts.History, w)
+		return err
+	})
+}
