@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/testkit/postgres"
@@ -107,6 +108,10 @@ func (s *site) start() { require.NoError(s.t, s.launch()) }
 func (s *site) server() Server {
 	config, err := pgx.ParseConfig(s.pg.DSN(postgres.Superuser, "postgres"))
 	require.NoError(s.t, err)
+	if s.shared { // A fleet's URL names all members, of which the first may be off.
+		config.Fallbacks = []*pgconn.FallbackConfig{{Host: config.Host, Port: config.Port}}
+		config.Host, config.ValidateConnect = s.dir+"/off", pgconn.ValidateConnectTargetSessionAttrsReadWrite
+	}
 	return Server{Config: config, Shared: s.shared}
 }
 

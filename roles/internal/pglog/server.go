@@ -68,6 +68,7 @@ func (s Server) session(ctx context.Context, f func(*pgx.Conn) error) error {
 func (s Server) replicate(ctx context.Context) (*pgconn.PgConn, error) {
 	config := &s.config().Config
 	config.RuntimeParams = map[string]string{"application_name": "forgeyard-log", "replication": "true"}
+	config.ValidateConnect = nil // Its query is not part of that protocol. The caller has found the primary.
 	return pgconn.ConnectConfig(ctx, config)
 }
 
