@@ -41,10 +41,7 @@ func (a API) logStatus(ctx context.Context, s record.Snapshot, e *record.Environ
 	}
 	status := new(model.LogStatus)
 	own := e.LastBackup.In(e.Settings.Backup.Repository).Log // from before env replicate
-	for i, span := range own.Spans {
-		if i == len(own.Spans)-1 && own.Left.After(span.To) {
-			span.To = own.Left
-		}
+	for _, span := range own.Spans {
 		if s.Now.Sub(span.To) < pglog.Retention {
 			status.Spans = append(status.Spans, span.Span)
 		}

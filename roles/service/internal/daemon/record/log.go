@@ -19,7 +19,7 @@ type Log struct {
 	// Point is the last restore point, and PointAt the time at which it was requested.
 	Point   model.Snapshot `json:"point,omitzero"`
 	PointAt time.Time      `json:"point_at,omitzero"`
-	// Left is the time of the first backup that was taken elsewhere. The log of Spans has ended shortly before.
+	// Left is the time of the first backup that was taken elsewhere. The log of Spans has ended before it.
 	Left time.Time `json:"left,omitzero"`
 	// Answered is the last wire.LogReport.BaseDue for which a task was requested.
 	Answered time.Time `json:"answered,omitzero"`
@@ -33,6 +33,15 @@ func (l Log) After(r wire.LogResult, requested time.Time) Log {
 	}
 	if r.Point.ID != "" {
 		l.Point, l.PointAt = r.Point, requested
+	}
+	return l
+}
+
+// leftAt returns l after the first backup elsewhere. The log had gone on at least until the backup before that.
+func (l Log) leftAt(first, before time.Time) Log {
+	l.Left, l.Spans = first, slices.Clone(l.Spans)
+	if last := len(l.Spans) - 1; last >= 0 && before.After(l.Spans[last].To) {
+		l.Spans[last].To = before
 	}
 	return l
 }
