@@ -44,7 +44,8 @@ func (m *Machine) checkConnections(ctx context.Context, name string, report *net
 		if r.Rootless() { // Skip the check of outbound connectivity, because a rootless container's connections leave from the host's own network.
 			report.set(&report.wayOut, "")
 		} else {
-			check := func() wayout.Finding { return m.containers.wayOut.Check(ctx, c) }
+			checkNext := m.containers.wayOut.Follow(c)
+			check := func() wayout.Finding { return checkNext(ctx) }
 			checks.Go(func() {
 				followWayOut(ctx, check, m.containers.rules.suspect, func(problem string) { report.set(&report.wayOut, problem) })
 			})

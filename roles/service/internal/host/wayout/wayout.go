@@ -14,6 +14,8 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 )
 
 // Fault is the reason why a container reaches no other machine.
@@ -60,6 +62,36 @@ var (
 type Checker struct {
 	mu     sync.Mutex
 	tunnel *tunnel // tunnel stays open between checks, because network managers log each new device.
+	// passed is when a container last had a way out, or nil.
+	passed atomic.Pointer[time.Time]
+}
+
+const (
+	// sharedFor is how long one container's success counts for the others, which pass the same firewall.
+	sharedFor = 4 * time.Second
+	// ownEvery is how often each container is checked itself.
+	ownEvery = time.Minute
+)
+
+// Follow returns a function that checks a container repeatedly. While all is well the containers take turns, so that
+// their checks cost hardly more than those of one.
+func (c *Checker) Follow(container Container) func(context.Context) Finding {
+	return c.follow(func(ctx context.Context) Finding { return c.Check(ctx, container) })
+}
+
+func (c *Checker) follow(check func(context.Context) Finding) func(context.Context) Finding {
+	var ownPassed time.Time
+	return func(ctx context.Context) Finding {
+		if last := c.passed.Load(); last != nil && time.Since(*last) < sharedFor && time.Since(ownPassed) < ownEvery {
+			return Finding{}
+		}
+		found := check(ctx)
+		if ownPassed = time.Now(); found.Fault != None {
+			ownPassed = time.Time{}
+			c.passed.Store(nil)
+		}
+		return found
+	}
 }
 
 // Close removes the tunnel device.
@@ -103,6 +135,7 @@ func (c *Checker) Check(ctx context.Context, container Container) Finding {
 	case n.subnet.Contains(seen) && seen.IsPrivate() && !onlyIPv6:
 		return readFirewall(ctx).explainSource(n)
 	}
+	c.passed.Store(new(time.Now()))
 	return Finding{}
 }
 
