@@ -14,6 +14,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/model"
+	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/module"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/testkit/pgtest"
@@ -48,7 +49,9 @@ func newTimeline(t *testing.T) *timeline {
 	l.exec(`INSERT INTO forge.environments (name, settings, set_by) VALUES ('shop/production', '{}', 'me')`)
 	host := module.Host{Store: db, Logger: slog.New(slog.DiscardHandler)}
 	host.Now = func() time.Time { return noon.Add(l.passed) }
-	l.daemons = []*service{{host: host, table: table{db}}, {host: host, table: table{db}}}
+	for range 2 {
+		l.daemons = append(l.daemons, &service{host: host, table: table{db}, wakeLog: loop.NewWake()})
+	}
 	require.Equal(t, []string{regular}, l.pass(time.Minute))
 	return l
 }
