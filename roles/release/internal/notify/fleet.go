@@ -16,8 +16,8 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/diagnosis"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
-	"github.com/forgeyard/forgeyard/roles/internal/outcome"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/internal/recovery"
 	"github.com/forgeyard/forgeyard/roles/module"
 	"github.com/forgeyard/forgeyard/roles/release/model"
 )
@@ -63,7 +63,7 @@ func (e *examinations) step(ctx context.Context, g cluster.RoleGuard) (time.Dura
 	err := e.Host.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		query.Structs(b, &told, `SELECT finding, told_at FROM forge.fleet_alarms`)
 		query.Column(b, &lost, lostHostsSQL)
-		query.Row(b, &isRecovering, `SELECT `+outcome.RecoveringSQL)
+		query.Row(b, &isRecovering, `SELECT `+recovery.InProgressSQL)
 	})
 	if err != nil {
 		return confirmEvery, loop.Tolerated(fmt.Errorf("read the fleet's alarms: %w", err))

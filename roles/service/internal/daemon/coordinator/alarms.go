@@ -15,8 +15,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/roles/internal/outcome"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/internal/recovery"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -218,7 +218,7 @@ func (r *run) raiseAlarms(ctx context.Context, g cluster.RoleGuard, s record.Sna
 	err := r.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		query.Row(b, &told, record.OpenAlarmsSQL)
 		query.Structs(b, &counts, record.ErringCountsSQL)
-		query.Row(b, &isRecovering, `SELECT `+outcome.RecoveringSQL)
+		query.Row(b, &isRecovering, `SELECT `+recovery.InProgressSQL)
 	})
 	if err != nil {
 		return fmt.Errorf("read the stored alarms of running services: %w", err)
