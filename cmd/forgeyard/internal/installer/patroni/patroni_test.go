@@ -179,7 +179,8 @@ synchronous_mode: "off"`), &have))
 		"tcp_keepalives_interval": "5s", "tcp_keepalives_count": "4", "tcp_user_timeout": "30s"}}}`,
 	)(changeOfParameters(p, have))
 	requireChange(`{"synchronous_mode": "quorum", "synchronous_mode_strict": true, "slots":
-		{"10_0_0_2": {"type": "physical"}, "10_0_0_3": {"type": "physical"}, "10_0_0_9": null}}`,
+		{"10_0_0_2": {"type": "physical"}, "10_0_0_3": {"type": "physical"}, "10_0_0_9": null,
+		"forgeyard_log": {"type": "physical"}}}`,
 	)(changeOfMembers(p, have))
 
 	_, needed := changeOfParameters(p, firstSettings(p))
