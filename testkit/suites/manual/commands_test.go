@@ -22,6 +22,7 @@ var (
 
 func TestEveryCommandInTheManualExists(t *testing.T) {
 	tree := commandTree()
+	tree.InitDefaultCompletionCmd() // Cobra otherwise adds it only when a command runs.
 	guides, err := filepath.Glob(filepath.Join(root, "docs/*.md"))
 	require.NoError(t, err)
 	checked := 0
