@@ -67,6 +67,7 @@ var moduleFolders = []string{
 	"drills",
 	"attempts",
 	"fleetlog",
+	"cancellations",
 }
 
 // Modules lists this binary's migration modules, in the order in which they are applied.

@@ -43,6 +43,8 @@ type Effects struct {
 	// Unplaced lists the IP addresses of PostgreSQL and the artifact store that no daemon or host has reported as its
 	// own. They are outside the fleet, or on a machine whose addresses the daemons do not know.
 	Unplaced []string `json:"unplaced,omitempty"`
+	// OneMachine is true if several daemons share one machine. The prediction is then about their processes alone.
+	OneMachine bool `json:"one_machine,omitempty"`
 }
 
 // Replication describes the current PostgreSQL primary and standbys. It is used to predict what losing some machines would do.
@@ -80,6 +82,9 @@ func (e *Effects) stopsFleet() bool {
 	return e.PostgreSQL.Impact == ImpactDown || e.Store.Impact == ImpactDown
 }
 
+// OneMachineNote says what a prediction with Effects.OneMachine leaves out.
+const OneMachineNote = "All daemons run on one machine, so the loss of that machine stops the fleet."
+
 // Sentences describes the result in sentences, the worst first.
 func (w WhatIf) Sentences() []string {
 	e := w.Effects
@@ -103,6 +108,9 @@ func (w WhatIf) Sentences() []string {
 		add("Environments", Effect{ImpactUnknown, e.Unexamined})
 	} else if len(e.Environments) == 0 {
 		byImpact[ImpactNone] = append(byImpact[ImpactNone], "No environment is affected.")
+	}
+	if e.OneMachine {
+		byImpact[ImpactNone] = append(byImpact[ImpactNone], OneMachineNote)
 	}
 	return slices.Concat(byImpact[ImpactDown], byImpact[ImpactIndirect], w.quorumSentences(),
 		byImpact[ImpactDegraded], byImpact[ImpactUnknown], byImpact[ImpactNone], w.deploymentSentences())

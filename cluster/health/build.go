@@ -44,6 +44,7 @@ func Build(in Input) ClusterStatus {
 	symptoms := in.symptoms()
 	s.conclude(in, why, symptoms)
 	s.Findings = s.findings(symptoms)
+	s.Summary = s.Summarize()
 	if in.Installed {
 		s.adviseFleetCommands()
 	}
@@ -222,6 +223,12 @@ func maintenance(v cluster.View) MaintenanceStatus {
 	m := MaintenanceStatus{State: v.Maintenance, Epoch: v.MaintenanceEpoch}
 	if !m.State.Valid() {
 		m.State = fsm.Normal
+	}
+	if m.State != fsm.Normal {
+		m.Reason = v.MaintenanceNote.Reason
+		if until := v.MaintenanceNote.Until; until != 0 {
+			m.Until = time.UnixMilli(int64(until)).UTC()
+		}
 	}
 	return m
 }

@@ -73,8 +73,9 @@ type Header struct {
 type ClusterStatus struct {
 	Header
 	Headline Headline     `json:"headline"`
-	Reasons  []string     `json:"reasons"` // why the headline is not HEALTHY; most important first
-	Notes    []string     `json:"notes"`   // information that does not affect the headline
+	Summary  string       `json:"summary,omitempty"` // what works and what does not, in one line
+	Reasons  []string     `json:"reasons"`           // why the headline is not HEALTHY; most important first
+	Notes    []string     `json:"notes"`             // information that does not affect the headline
 	Hint     string       `json:"hint,omitempty"`
 	Findings []Finding    `json:"findings"` // the reasons with codes and fixes; most urgent first
 	Quorum   QuorumStatus `json:"quorum"`
@@ -128,8 +129,10 @@ type RoleCounts struct {
 
 // MaintenanceStatus is the committed maintenance state.
 type MaintenanceStatus struct {
-	State fsm.Maintenance `json:"state"`
-	Epoch fsm.Epoch       `json:"epoch"`
+	State  fsm.Maintenance `json:"state"`
+	Epoch  fsm.Epoch       `json:"epoch"`
+	Reason string          `json:"reason,omitempty"`
+	Until  time.Time       `json:"until,omitzero"` // when it ends by itself
 }
 
 // MemberRow is one member. Every member has a row, reachable or not.

@@ -106,6 +106,14 @@ func (c *Client) RollBackChannel(ctx context.Context, key, project, channel stri
 	return post[release.Promotion](ctx, c, v1("channels", project, channel, "rollback"), key, noFields{})
 }
 
+// RollBackChannelFrom is like RollBackChannel, but is refused unless the channel has the given version.
+func (c *Client) RollBackChannelFrom(
+	ctx context.Context, key, project, channel, version string,
+) (release.Promotion, error) {
+	path := v1("channels", project, channel, "rollback") + "?" + url.Values{"expect": {version}}.Encode()
+	return post[release.Promotion](ctx, c, path, key, noFields{})
+}
+
 // Promotion returns a promotion.
 func (c *Client) Promotion(ctx context.Context, id string) (release.Promotion, error) {
 	return get[release.Promotion](ctx, c, v1("promotions", id), nil)

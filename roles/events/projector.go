@@ -194,7 +194,10 @@ func facts(v cluster.View) []fact {
 	if v.MaintenanceEpoch > 0 {
 		out = append(out, fact{
 			ID: fmt.Sprintf("maintenance/%d/%d", generation, v.MaintenanceEpoch), Kind: "cluster.maintenance",
-			Data: map[string]any{"state": v.Maintenance.String(), "epoch": v.MaintenanceEpoch, "generation": generation},
+			Data: map[string]any{
+				"state": v.Maintenance.String(), "epoch": v.MaintenanceEpoch, "generation": generation,
+				"reason": v.MaintenanceNote.Reason, "actor": v.MaintenanceNote.By,
+			},
 		})
 	}
 	return out

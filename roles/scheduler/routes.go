@@ -35,8 +35,9 @@ func Routes(db Database, authority Authority) []access.Route {
 			Doc: &access.Doc{Summary: "Why a run's jobs wait", Response: access.JSONOf[model.WhyDocument]()},
 		},
 		{
-			Method: http.MethodGet, Pattern: "/v1/queues", Permission: access.RunRead, Handler: queuesHandler(surveyCache),
-			Doc: &access.Doc{Summary: "Count the jobs of each queue", Response: access.JSONOf[model.QueuesDocument]()},
+			Method: http.MethodGet, Pattern: "/v1/queues", Permission: access.RunRead,
+			Handler: queuesHandler(surveyCache, authority),
+			Doc:     &access.Doc{Summary: "Count the jobs of each queue", Response: access.JSONOf[model.QueuesDocument]()},
 		},
 	}
 }
@@ -58,14 +59,14 @@ func whyHandler(db Database, authority Authority) http.HandlerFunc {
 	}
 }
 
-func queuesHandler(b *surveyCache) http.HandlerFunc {
+func queuesHandler(b *surveyCache, authority Authority) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		found, err := b.read(r.Context())
 		if err != nil {
 			access.WriteError(w, err)
 			return
 		}
-		access.WriteJSON(w, http.StatusOK, model.QueuesDocument{APIVersion: apiVersion, Kind: "QueueList", Survey: found})
+		access.WriteJSON(w, http.StatusOK, found.document(authority.Scheduler()))
 	}
 }
 
@@ -76,20 +77,20 @@ type surveyCache struct {
 	now func() time.Time
 
 	mu    sync.Mutex // held while the query runs
-	last  model.Survey
+	last  queueFacts
 	fresh time.Time // when the cached result expires
 }
 
-func (b *surveyCache) read(ctx context.Context) (model.Survey, error) {
+func (b *surveyCache) read(ctx context.Context) (queueFacts, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	began := b.now()
 	if began.Before(b.fresh) {
 		return b.last, nil
 	}
-	var found model.Survey
-	if err := b.db.Batch(ctx, func(q *pgx.Batch) { queueSurvey(q, defaultAgentTTL, &found) }); err != nil {
-		return model.Survey{}, err
+	found, err := readQueues(ctx, b.db)
+	if err != nil {
+		return queueFacts{}, err
 	}
 	b.last, b.fresh = found, b.now().Add(max(time.Second, surveyShare*b.now().Sub(began)))
 	return found, nil

@@ -118,7 +118,10 @@ func (s situation) reasons(j waiting) []schedulermodel.Reason {
 	}
 	// The reasons below are added even if the job also waits for something else, such as a dependency. They are listed
 	// last, because they matter only once that wait is over.
-	if !s.role.Active {
+	if s.role.Maintenance != "" {
+		add(schedulermodel.Reason{Code: schedulermodel.WaitsForScheduler},
+			"the cluster is in maintenance: %s", s.role.Maintenance)
+	} else if !s.role.Active {
 		add(schedulermodel.Reason{Code: schedulermodel.WaitsForScheduler}, "no scheduler is active: %s",
 			cmp.Or(s.role.Reason, "the reason is not known to this daemon"))
 	}
@@ -231,7 +234,7 @@ func (s situation) placement(j waiting) (schedulermodel.Reason, bool) {
 	})
 	r.Agents = others[:min(len(others), agentsShown)]
 	r.Message = fmt.Sprintf("no agent carries %s; the closest, %s, lacks %s",
-		strings.Join(j.labels, ", "), others[0].Agent, strings.Join(others[0].Missing, ", "))
+		labelNames(j.labels, others[0].Missing), others[0].Agent, strings.Join(others[0].Missing, ", "))
 	if slices.Equal(others[0].Missing, []string{model.NoSecretsLabel}) {
 		r.Message = "its build has no right to secrets, and every matching agent holds secrets"
 	}
@@ -247,6 +250,13 @@ func (s situation) placement(j waiting) (schedulermodel.Reason, bool) {
 		r.Message = need + ", and no trusted agent exists that fits; see: forgeyard agents trust --help"
 	}
 	return r, true
+}
+
+// labelNames lists a job's labels. It leaves out those that the fleet has added, unless an agent lacks them.
+func labelNames(labels, missing []string) string {
+	own, _ := model.SplitFeatures(labels)
+	isSilent := func(label string) bool { return !slices.Contains(own, label) && !slices.Contains(missing, label) }
+	return strings.Join(slices.DeleteFunc(slices.Clone(labels), isSilent), ", ")
 }
 
 // These are the states of an agent, from most to least likely to take a job.

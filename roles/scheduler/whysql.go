@@ -95,12 +95,7 @@ func Why(ctx context.Context, db Database, role model.RoleState, run string) (mo
 			})
 			return err
 		})
-		b.Queue(whyAgentsSQL, defaultAgentTTL).Query(func(rows pgx.Rows) (err error) {
-			s.agents, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (h agentRow, err error) {
-				return h, row.Scan(&h.id, &h.labels, &h.slots, &h.held, &h.away, &h.draining, &h.quarantined, &h.reason, &h.doubted)
-			})
-			return err
-		})
+		queueAgents(b, &s.agents)
 		b.Queue(whyGroupSQL, run).QueryRow(func(row pgx.Row) error { return row.Scan(&s.group.name, &s.group.holder, &s.group.ahead) })
 		b.Queue(whyQueuesSQL, run).QueryRow(func(row pgx.Row) error { return row.Scan(&s.queues) })
 	})
@@ -113,4 +108,14 @@ func Why(ctx context.Context, db Database, role model.RoleState, run string) (mo
 	return model.WhyDocument{
 		APIVersion: apiVersion, Kind: "Why", Run: run, At: at, Scheduler: role, Jobs: explain(s), More: max(0, open-len(s.jobs)),
 	}, nil
+}
+
+func queueAgents(b *pgx.Batch, agents *[]agentRow) {
+	b.Queue(whyAgentsSQL, defaultAgentTTL).Query(func(rows pgx.Rows) (err error) {
+		*agents, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (h agentRow, err error) {
+			return h, row.Scan(&h.id, &h.labels, &h.slots, &h.held, &h.away, &h.draining, &h.quarantined, &h.reason,
+				&h.doubted)
+		})
+		return err
+	})
 }

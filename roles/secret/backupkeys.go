@@ -5,7 +5,6 @@ package secret
 
 import (
 	"context"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -14,9 +13,9 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
+	"github.com/forgeyard/forgeyard/roles/secret/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
-
-var errBackupKey = &access.Fault{Status: http.StatusConflict, Code: "FY-SECRET-007", Message: "the secret belongs to a backup"}
 
 // replaceBackupKeys is the query parameter with which a caller says that it means the backup's secrets.
 const replaceBackupKeys = "replace_backup_keys"
@@ -73,7 +72,7 @@ func (s *Secrets) checkNewValues(ctx context.Context, scope vault.Scope, values 
 	isOnlyForBackups := func(name string) bool {
 		return strings.HasPrefix(name, "RESTIC_") || strings.HasPrefix(name, "BACKUP_")
 	}
-	meant = meant || len(keys.Names) == len(names) && slices.ContainsFunc(names, isOnlyForBackups)
+	isForBackup := len(keys.Names) == len(names) && slices.ContainsFunc(names, isOnlyForBackups)
 	write, err := s.Vault.Prepare(ctx, scope, values, "")
 	if err != nil {
 		return err
@@ -86,7 +85,19 @@ func (s *Secrets) checkNewValues(ctx context.Context, scope vault.Scope, values 
 	if meant || len(keys.Working) == 0 {
 		return nil
 	}
-	return errBackupKey.Because("the backup of %s uses %s, and would fail with other values; nothing was stored", scope.Name, strings.Join(keys.Working, ", ")).
+	isPassword := func(name string) bool { return service.ResticVariable(name) == "RESTIC_PASSWORD" }
+	if i := slices.IndexFunc(keys.Working, isPassword); i >= 0 {
+		return model.ErrBackupKey.
+			Because("%s opens the backups of %s, which would fail with another value; nothing was stored",
+				keys.Working[i], scope.Name).
+			Hinted("first give the repository the new password with restic key add, and then add --backup-keys")
+	}
+	if isForBackup {
+		return nil
+	}
+	return model.ErrBackupKey.
+		Because("the backup of %s uses %s, and would fail with other values; nothing was stored",
+			scope.Name, strings.Join(keys.Working, ", ")).
 		Hinted("to give the backup new keys, add --backup-keys. If they are the application's, leave them out, " +
 			"or first give the backup's secrets the prefix BACKUP_ in the environment's file")
 }

@@ -26,11 +26,8 @@ import (
 // maxAtOnce is the maximum number of secrets in one request.
 const maxAtOnce = 500
 
-// These values can appear in model.Secret.UsedBy, which lists what uses a secret.
-const (
-	usedByBackup   = "the backup" // the secret is passed to restic for backups
-	usedByVariable = "env var"    // the secret is passed to the service because of `env var set`
-)
+// usedByVariable appears in model.Secret.UsedBy if `env var set` passes the secret to the service.
+const usedByVariable = "env var"
 
 var errPassed = &access.Fault{Status: http.StatusConflict, Code: "FY-SECRET-006", Message: "the secret is still used as a variable of a service"}
 
@@ -81,7 +78,7 @@ SELECT CASE s.kind WHEN 'repository' THEN s.scope ELSE '' END, CASE s.kind WHEN 
        CASE WHEN coalesce(live.version, next.version) IS NULL THEN coalesce(used.jobs, '{}')
             ELSE ARRAY['release ' || coalesce(live.version, next.version)] END ||
        CASE WHEN v.variables->s.name ? 'secret' THEN ARRAY['` + usedByVariable + `'] END ||
-       CASE WHEN e.settings->'backup'->'secrets' ? s.name THEN ARRAY['` + usedByBackup + `'] END ||
+       CASE WHEN e.settings->'backup'->'secrets' ? s.name THEN ARRAY['` + model.UsedByBackup + `'] END ||
        CASE WHEN e.settings->'access'->>'password_secret' = s.name THEN ARRAY['` + model.UsedByAccess + `'] END,
        live.id IS NOT NULL AND NOT forge.runs_with(live.*, s.name, s.version)
   FROM forge.secrets s
@@ -167,7 +164,18 @@ func (s *Secrets) set(w http.ResponseWriter, r *http.Request) (_ int, doc model.
 	if err := s.checkNewValues(ctx, scope, in.Values, names, r.URL.Query().Get(replaceBackupKeys) == "true"); err != nil {
 		return 0, doc, err
 	}
-	changed, err := s.Vault.Put(ctx, scope, in.Values, store.Text(access.CallerOf(ctx).String(), 256))
+	if in.ScopeMustExist {
+		if err := s.requireScope(ctx, scope); err != nil {
+			return 0, doc, err
+		}
+	}
+	changed, err := s.Vault.PutIf(ctx, scope, in.Values, store.Text(access.CallerOf(ctx).String(), 256),
+		func(name string, version int64) error {
+			if expected, given := in.Expect[name]; given && expected != version {
+				return model.ErrChanged.Because("somebody else has changed %s meanwhile", name)
+			}
+			return nil
+		})
 	if err != nil {
 		return 0, doc, err
 	}
@@ -185,6 +193,16 @@ func (s *Secrets) set(w http.ResponseWriter, r *http.Request) (_ int, doc model.
 const scopeExistsSQL = `
 SELECT CASE $1 WHEN 'repository' THEN EXISTS (SELECT FROM forge.repositories WHERE name = $2 AND removed_at IS NULL)
                ELSE EXISTS (SELECT FROM forge.environments WHERE name = $2 AND NOT deleted) END`
+
+func (s *Secrets) requireScope(ctx context.Context, scope vault.Scope) error {
+	var exists bool
+	err := s.host.Store.Batch(ctx, func(b *pgx.Batch) { query.Row(b, &exists, scopeExistsSQL, scope.Kind, scope.Name) })
+	if err == nil && !exists {
+		return access.ErrNotFound.Because("the fleet has no %s %s, so nothing was stored", scope.Kind, scope.Name).
+			Hinted("check its spelling, or create it first")
+	}
+	return err
+}
 
 // oldKeepersSQL lists the hosts of an environment whose keepers cannot take stored secrets.
 const oldKeepersSQL = `
@@ -241,7 +259,7 @@ func (s *Secrets) remove(w http.ResponseWriter, r *http.Request) (_ int, doc mod
 		case "":
 		case model.UsedByAccess:
 			doc.Warnings = append(doc.Warnings, fmt.Sprintf("%s is used by %s; no password is accepted without it", name, users))
-		case usedByBackup:
+		case model.UsedByBackup:
 			doc.Warnings = append(doc.Warnings, fmt.Sprintf("%s is used by %s; backups and restores fail without it", name, users))
 		default:
 			doc.Warnings = append(doc.Warnings, fmt.Sprintf("%s is used by %s; processes keep its value, but the next start fails without it", name, users))

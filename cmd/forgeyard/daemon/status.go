@@ -68,6 +68,9 @@ func (s *fleetStatus) Scheduler() model.RoleState {
 			continue
 		}
 		state := model.RoleState{Active: row.Active == health.Yes, Owner: row.OwnerName, Reason: row.Why}
+		if status.Maintenance.HoldsJobs() {
+			state.Maintenance = status.Maintenance.Describe()
+		}
 		if status.Headline == health.NoQuorum {
 			state.Active, state.Reason = false, strings.Join(status.Reasons, "; ")
 		}

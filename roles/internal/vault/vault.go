@@ -176,8 +176,21 @@ func (w Write) Queue(b *pgx.Batch) {
 
 // Put stores all the values or none, and returns the names that got a new version.
 func (v *Vault) Put(ctx context.Context, scope Scope, values map[string]string, by string) (changed []string, err error) {
+	return v.PutIf(ctx, scope, values, by, func(string, int64) error { return nil })
+}
+
+// PutIf is like Put, but first calls allow for each secret that would change, with the version that it would replace
+// or 0. If allow returns an error, nothing is stored.
+func (v *Vault) PutIf(
+	ctx context.Context, scope Scope, values map[string]string, by string, allow func(name string, version int64) error,
+) (changed []string, err error) {
 	for {
 		w, err := v.Prepare(ctx, scope, values, by)
+		for _, name := range w.Changed {
+			if refusal := allow(name, w.replaces[name]); refusal != nil {
+				return nil, refusal
+			}
+		}
 		if err == nil {
 			err = v.Store.Batch(ctx, w.Queue)
 		}

@@ -53,6 +53,8 @@ type Release struct {
 
 	Promotions []Promotion       `json:"promotions,omitempty"` // the latest promotion to each channel; left out in lists
 	Outcomes   []service.Outcome `json:"outcomes,omitempty"`   // the outcome in each environment of the project; left out in lists
+	// Deployed is true if it has had a rollout, if only in an environment that is deleted now. Lists omit it.
+	Deployed bool `json:"deployed,omitempty"`
 }
 
 // ReleaseList is a page of releases, newest first.
@@ -138,6 +140,10 @@ type Promotion struct {
 	Outcomes []service.Outcome `json:"outcomes,omitempty"`
 	// Gate explains why the channel's gate is not open yet.
 	Gate string `json:"gate,omitempty"`
+	// RequestedByCaller and ApprovedByCaller say whether the person who reads a pending promotion has requested or
+	// approved it. Either keeps that person from approving it. Lists omit them.
+	RequestedByCaller bool `json:"requested_by_caller,omitempty"`
+	ApprovedByCaller  bool `json:"approved_by_caller,omitempty"`
 }
 
 // Delivery says how a promotion is delivered to a publisher, and so whether it can arrive twice.

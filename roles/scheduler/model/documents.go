@@ -25,6 +25,16 @@ type QueuesDocument struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
 	Survey
+	// Groups lists the concurrency groups in which runs wait for their turn, the longest first. Depth omits their jobs.
+	Groups []GroupDepth `json:"groups,omitempty"`
+}
+
+// GroupDepth counts the runs that wait in one concurrency group.
+type GroupDepth struct {
+	Group  string `json:"group"`
+	Runs   int    `json:"runs"`
+	Next   string `json:"next"`             // the run that is next
+	Holder string `json:"holder,omitempty"` // the run that occupies the group
 }
 
 // Survey holds statistics on the jobs that are waiting for an agent, and the number of active leases. An autoscaler
@@ -60,6 +70,10 @@ type LabelDepth struct {
 	OldestWait runnermodel.Duration `json:"oldest_wait"`
 	Agents     int                  `json:"agents"` // connected agents that have the labels and accept work
 	Free       int                  `json:"free"`   // the total free job slots of the agents counted in Agents
+	// Run and Job name one of the waiting jobs, from the oldest run. Cause says why they wait.
+	Run   string `json:"run,omitempty"`
+	Job   string `json:"job,omitempty"`
+	Cause string `json:"cause,omitempty"`
 }
 
 // RoleState reports whether a scheduler is active, as far as the responding daemon knows.
@@ -67,6 +81,8 @@ type RoleState struct {
 	Active bool   `json:"active"`
 	Owner  string `json:"owner,omitempty"`  // node name or id; "" when nobody is assigned
 	Reason string `json:"reason,omitempty"` // why it is not active: no quorum, no PostgreSQL, maintenance, or the role was released
+	// Maintenance describes the cluster's maintenance, with its end and its reason, if that keeps jobs from starting.
+	Maintenance string `json:"maintenance,omitempty"`
 }
 
 // ReasonCode identifies why a job is waiting. The set of codes is fixed.

@@ -17,6 +17,17 @@ const MaxValue = 64 << 10
 // ErrInvalid (FY-SECRET-001) means that a name, a value or a scope is refused.
 var ErrInvalid = &access.Fault{Status: http.StatusUnprocessableEntity, Code: "FY-SECRET-001", Message: "the secret is refused"}
 
+// These errors refuse a value that would replace another.
+var (
+	ErrBackupKey = &access.Fault{
+		Status: http.StatusConflict, Code: "FY-SECRET-007", Message: "the secret belongs to a backup",
+	}
+	ErrChanged = &access.Fault{
+		Status: http.StatusConflict, Code: "FY-SECRET-008", Message: "somebody else has changed the secret meanwhile",
+		Hint: "nothing was stored; ask who has set it, and store yours only if it is the newer one",
+	}
+)
+
 // CheckName validates a secret's name. The error does not quote the name, because the user may have passed the secret's value by mistake.
 func CheckName(name string) error {
 	if !runs.ValidSecretName(name) {
@@ -94,6 +105,10 @@ type List struct {
 type SetRequest struct {
 	Scope
 	Values map[string]string `json:"values"` // by name
+	// Expect gives the version that a secret must have now in order to be replaced, or 0 if it must not exist.
+	Expect map[string]int64 `json:"expect,omitempty"`
+	// ScopeMustExist refuses a repository or an environment that does not exist. Otherwise that is only a warning.
+	ScopeMustExist bool `json:"scope_must_exist,omitempty"`
 }
 
 // RemoveRequest asks to remove several secrets atomically.
@@ -148,6 +163,9 @@ type Trust struct {
 	// Unknown is true if the agent ID was new to the fleet: no such agent had ever connected or been marked as trusted.
 	Unknown bool `json:"unknown,omitempty"`
 }
+
+// UsedByBackup appears in Secret.UsedBy if the environment's backup gets the secret.
+const UsedByBackup = "the backup"
 
 // UsedByAccess appears in Secret.UsedBy if the secret is the password that restricts access to an environment.
 const UsedByAccess = "the access rule"

@@ -48,6 +48,19 @@ type Command struct {
 	// HostNote is a remark on how the host for a new `env exec` command was chosen, if the caller should know about
 	// that.
 	HostNote string `json:"host_note,omitempty"`
+	// CancelledBy names who has cancelled the command. If that has ended it, State is failed.
+	CancelledBy string `json:"cancelled_by,omitempty"`
+}
+
+// WasCancelled reports whether a person has ended the command. That raises no alarm.
+func (c Command) WasCancelled() bool { return c.State == CommandFailed && c.CancelledBy != "" }
+
+// Outcome returns the state for people, who tell a cancelled command from one that has failed.
+func (c Command) Outcome() string {
+	if c.WasCancelled() {
+		return "cancelled"
+	}
+	return string(c.State)
 }
 
 // CommandList lists an environment's commands, newest first.

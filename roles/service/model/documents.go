@@ -141,6 +141,14 @@ type RolloutRequest struct {
 	DropVolumes *[]string `json:"drop_volumes,omitempty"`
 	// Shipment makes a deployment conditional. Without it, the caller has chosen the version on purpose.
 	Shipment *Shipment `json:"shipment,omitempty"`
+	// Expect refuses the request if the environment has changed since the caller has looked at it.
+	Expect *Expectation `json:"expect,omitempty"`
+}
+
+// Expectation is the state for which a rollout is meant.
+type Expectation struct {
+	Live     string `json:"live"`               // the id of the live rollout, or "" if there is none
+	Revision string `json:"revision,omitempty"` // the revision in the plan of a deployment
 }
 
 // Rollout is one attempt to change what an environment runs.
@@ -291,14 +299,15 @@ type RolloutList struct {
 // Environment is a service on a set of hosts.
 type Environment struct {
 	Meta
-	Name     string       `json:"name"`
-	Settings Settings     `json:"settings"`
-	SetBy    string       `json:"set_by"`
-	SetAt    time.Time    `json:"set_at"`
-	Changed  bool         `json:"changed,omitempty"` // whether the settings differ from those of the live revision
-	Live     *Rollout     `json:"live,omitempty"`    // the last rollout that went live
-	Latest   *Rollout     `json:"latest,omitempty"`  // a rollout after Live: the one in progress, or else the newest
-	Hosts    []HostStatus `json:"hosts"`
+	Name     string           `json:"name"`
+	State    EnvironmentState `json:"state,omitempty"`
+	Settings Settings         `json:"settings"`
+	SetBy    string           `json:"set_by"`
+	SetAt    time.Time        `json:"set_at"`
+	Changed  bool             `json:"changed,omitempty"` // whether the settings differ from those of the live revision
+	Live     *Rollout         `json:"live,omitempty"`    // the last rollout that went live
+	Latest   *Rollout         `json:"latest,omitempty"`  // a rollout after Live: the one in progress, or else the newest
+	Hosts    []HostStatus     `json:"hosts"`
 	// Behind explains why the environment lags behind its channel, that is, why it is neither running nor deploying the channel's version.
 	Behind string `json:"behind,omitempty"`
 	// Failure is the latest error that keeps a rollout or the environment's tasks from making progress.
@@ -387,6 +396,8 @@ type Plan struct {
 	Policy      Policy   `json:"policy,omitzero"`
 	Problems    []string `json:"problems"` // empty if the rollout could start
 	Notes       []string `json:"notes,omitempty"`
+	// MissingVolumes names the volumes of the previous version that Version lacks; see RolloutRequest.DropVolumes.
+	MissingVolumes []string `json:"missing_volumes,omitempty"`
 	// Undo is set for a rollback if the data has a migration that followed Version, which the rollback does not take back.
 	Undo *UndoPlan `json:"undo,omitempty"`
 }

@@ -25,6 +25,10 @@ var (
 	ErrTakenBack = &access.Fault{
 		Status: http.StatusConflict, Code: "FY-SVC-007", Message: "the last rollout was taken back already",
 	}
+	ErrUnexpected = &access.Fault{
+		Status: http.StatusConflict, Code: "FY-API-030", Message: "the state has changed since the plan was shown",
+		Hint: "nothing was changed; read the plan again",
+	}
 	ErrHostInUse = &access.Fault{Status: http.StatusConflict, Code: "FY-SVC-006", Message: "the host is still connected"}
 	ErrNoBackup  = &access.Fault{
 		Status: http.StatusConflict, Code: "FY-SVC-053", Message: "the environment has no backup configured",

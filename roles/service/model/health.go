@@ -23,6 +23,10 @@ type EnvironmentHealth struct {
 	// Alarms lists the topics, such as service, hosts or backup, whose alarm is open or about to be raised. An alarm
 	// stays open until the recovery has lasted for a while, so State may be healthy meanwhile.
 	Alarms []string `json:"alarms,omitempty"`
+	// Requests and Errors count the latest requests of the live revision, and those that have failed. They are absent
+	// unless at least one in twenty has failed.
+	Requests int64 `json:"requests,omitempty"`
+	Errors   int64 `json:"errors,omitempty"`
 }
 
 // Problem is one thing that is wrong with an environment.

@@ -104,6 +104,7 @@ type Variable struct {
 	Name      string         `json:"name"`
 	Value     string         `json:"value"` // empty for a secret
 	Secret    bool           `json:"secret,omitempty"`
+	Version   int64          `json:"version,omitempty"` // the newest version of a stored secret
 	Source    VariableSource `json:"source"`
 	Overrides VariableSource `json:"overrides,omitempty"` // where else the variable is defined; that value is overridden
 	Pending   bool           `json:"pending,omitempty"`   // true if this value has not been rolled out yet

@@ -101,6 +101,7 @@ func askReleases(w *world) {
 	}
 	w.refused(c.RetryPromotion(ctx, "", p.ID))
 	w.refused(c.AbandonPromotion(ctx, p.ID))
+	w.refused(c.RollBackChannelFrom(ctx, "", "app", "stable", "1"))
 	w.ok(c.CancelPromotion(ctx, must(c.RollBackChannel(ctx, "", "app", "stable"))(w).ID))
 	rejected := must(w.admin.RejectPromotion(ctx, must(c.RollBackChannel(ctx, "", "app", "stable"))(w).ID, release.RejectRequest{Reason: "not today"}))(w)
 	require.Equal(w.t, []string{"Cancelled", "rejected: not today"}, []string{string(rejected.State), rejected.Reason})

@@ -36,6 +36,7 @@ func TestBackupKeysAreNotReplacedByAccidentOrByADeveloper(t *testing.T) {
 		}
 		admin.exits(1, accident, secret("import", mail)...)
 		admin.exits(1, accident, secret("import", w.fileWith("RESTIC_PASSWORD=of-another-project\nOTHER=value"))...)
+		admin.exits(1, accident, secret("set", "RESTIC_PASSWORD", "--from-file", mail)...)
 		admin.exits(1, accident, secret("set", "AWS_ACCESS_KEY_ID", "--from-file", mail)...)
 		developer.exits(0, "", secret("import", bucket)...)
 		require.Equal(t, stored, admin.exits(0, "", secret("list", "-o", "json")...))

@@ -60,7 +60,7 @@ func (w *world) withBackup() func(*model.Settings) {
 
 func (w *world) storePassword(value string) {
 	request := stored.SetRequest{Scope: stored.Scope{Environment: production}, Values: map[string]string{"RESTIC_PASSWORD": value}}
-	w.via.Call(http.MethodPost, "/v1/secrets", request, nil)
+	w.via.Call(http.MethodPost, "/v1/secrets?replace_backup_keys=true", request, nil)
 }
 
 func (w *world) runTask(task string, state model.CommandState) (c model.Command) {

@@ -244,7 +244,8 @@ func TestRepeatedInstallBacksUpBeforeItTakesANewImage(t *testing.T) {
 		require.Equal(t, first.Live.Version, last.Version)
 
 		t.Log("without a backup, the server keeps its image until the user insists")
-		k.exits(0, "", "secret", "set", "RESTIC_PASSWORD", "--env", blogDatabase, "--from-file", w.fileWith("a wrong password"))
+		k.exits(0, "", "secret", "set", "RESTIC_PASSWORD", "--env", blogDatabase, "--backup-keys",
+			"--from-file", w.fileWith("a wrong password"))
 		next := moveTag("2")
 		require.Contains(t, k.cooks(1, install...), "install.sh --skip-backup\n")
 		require.Equal(t, []string{digest}, k.host.Variables(blogDatabase, "IMAGE_DIGEST"))

@@ -94,6 +94,13 @@ func (s Survey) Lose(status health.ClusterStatus, v fsm.View, refs []string) (di
 	}
 	w.Effects = &diagnosis.Effects{Unexamined: s.Unexamined, Unplaced: s.unplaced(v)}
 	w.Effects.PostgreSQL, w.Effects.Store = s.effectsOf(lost.machines, v)
+	if w.Effects.OneMachine = shareOneMachine(v); w.Effects.OneMachine {
+		for _, e := range []*diagnosis.Effect{&w.Effects.PostgreSQL, &w.Effects.Store} {
+			if e.Impact == diagnosis.ImpactUnknown {
+				*e = effect(diagnosis.ImpactNone, "it does not stop with a daemon's process")
+			}
+		}
+	}
 	if s.Unexamined != noPostgres {
 		w.Effects.Replication = &diagnosis.Replication{
 			Streaming: s.Standbys.Count, Missing: s.Standbys.Missing, LosesPrimary: s.isOn(lost.machines, s.Primary, v),
@@ -103,6 +110,12 @@ func (s Survey) Lose(status health.ClusterStatus, v fsm.View, refs []string) (di
 		w.Effects.Environments = s.Services.Without(lost.hosts)
 	}
 	return w, nil
+}
+
+// shareOneMachine reports whether there are several daemons, which all reach each other on loopback addresses.
+func shareOneMachine(v fsm.View) bool {
+	isElsewhere := func(m fsm.Member) bool { return !isLoopback(addressOf(m)) }
+	return len(v.Members) > 1 && !slices.ContainsFunc(v.Members, isElsewhere)
 }
 
 // loss lists the lost machines, and the names of what runs on them.

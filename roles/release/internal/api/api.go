@@ -119,7 +119,9 @@ func Routes(cfg Config) []access.Route {
 		}),
 		post(channel+"/rollback", access.ReleasePromote, access.Promotion, "release.rollback", a.withRole(a.rollback), &access.Doc{
 			Summary: "Promote the channel's previous release", Response: access.JSONOf[model.Promotion](),
-			Parameters: []access.Parameter{keyParameter},
+			Parameters: []access.Parameter{
+				keyParameter, access.Query[string]("expect", "The version that the channel must have now."),
+			},
 		}),
 		post(promotion+"/retry", access.ReleasePromote, access.Promotion, "release.retry", a.withRole(a.retry), &access.Doc{
 			Summary: "Repeat a failed promotion", Response: access.JSONOf[model.Promotion](),

@@ -109,6 +109,9 @@ func (a api) rollback(_ http.ResponseWriter, r *http.Request) (int, any, error) 
 		return 0, nil, err
 	}
 	return a.request(r, intent{action: model.Rollback, channel: n, choose: func(c model.Channel) (version string, err error) {
+		if q := r.URL.Query(); q.Has("expect") && q.Get("expect") != c.Version {
+			return "", moved(c, q.Get("expect"))
+		}
 		err = a.DB.Batch(r.Context(), func(b *pgx.Batch) {
 			b.Queue(rollbackSQL, c.Project, c.Name, c.Version, c.Seq).QueryRow(func(row pgx.Row) error { return row.Scan(&version) })
 		})

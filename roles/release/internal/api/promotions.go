@@ -104,6 +104,15 @@ func (a api) promotionOf(r *http.Request) (model.Promotion, error) {
 
 func (a api) showPromotion(_ http.ResponseWriter, r *http.Request) (int, any, error) {
 	p, err := a.promotionOf(r)
+	if err != nil || p.State != model.Pending {
+		return http.StatusOK, p, err
+	}
+	isAmongSQL := `SELECT EXISTS (SELECT FROM unnest($1::text[]) one WHERE ` +
+		personSQL("one") + ` = ` + personSQL("$2") + `)`
+	err = a.DB.Batch(r.Context(), func(b *pgx.Batch) {
+		query.Row(b, &p.RequestedByCaller, isAmongSQL, []string{p.RequestedBy}, caller(r))
+		query.Row(b, &p.ApprovedByCaller, isAmongSQL, p.ApprovedBy, caller(r))
+	})
 	return http.StatusOK, p, err
 }
 

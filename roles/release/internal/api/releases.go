@@ -226,6 +226,12 @@ func (a api) showRelease(_ http.ResponseWriter, r *http.Request) (int, any, erro
 	if err == nil {
 		doc.Outcomes, err = a.outcomes(r.Context(), doc.Project, doc.Version)
 	}
+	if err == nil {
+		err = a.DB.Batch(r.Context(), func(b *pgx.Batch) {
+			query.Row(b, &doc.Deployed, `SELECT EXISTS (SELECT FROM forge.rollouts
+				WHERE environment >= $1 || '/' AND environment < $1 || '0' AND version = $2)`, doc.Project, doc.Version)
+		})
+	}
 	return http.StatusOK, doc, err
 }
 

@@ -122,7 +122,8 @@ func (a *API) Routes() []access.Route {
 			Doc: &access.Doc{Summary: "A run with its jobs and attempts", Response: access.JSONOf[model.RunDocument]()},
 		},
 		{
-			Method: post, Pattern: "/v1/runs/{id}/cancel", Permission: access.RunCancel, Handler: access.HandlerFunc(a.cancel),
+			Method: post, Pattern: "/v1/runs/{id}/cancel", Permission: access.RunCancel, Audit: "run.cancel",
+			Handler: access.HandlerFunc(a.cancel),
 			Doc: &access.Doc{
 				Summary: "Cancel a run or some of its jobs", Request: access.JSONOf[model.CancelRequest](), Response: access.JSONOf[model.RunDocument](),
 			},

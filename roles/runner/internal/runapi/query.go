@@ -58,9 +58,12 @@ SELECT id, name, steps, labels, needs, outputs, priority, timeout_ms, state, rea
   FROM forge.jobs WHERE run_id = $1 ORDER BY seq`
 
 // leasesSQL reads a run's leases with up to $2 bytes of output tails, preferring unsuccessful attempts and then the newest.
+// A cancelled attempt gets its job's reason, because its agent knows neither who has cancelled it nor why.
 const leasesSQL = `
 SELECT l.job_id, l.id::text, l.attempt, l.agent_id, l.epoch, l.generation, l.state, l.leased_at, l.accepted_at, l.heartbeat_at, l.expires_at,
-       l.ended_at, coalesce(l.outcome, ''), l.exit_code, l.duration_ms, l.reason, l.note, l.log_bytes, l.log_final, l.cancel_requested_at,
+       l.ended_at, coalesce(l.outcome, ''), l.exit_code, l.duration_ms,
+       CASE WHEN l.outcome = 'cancelled' AND j.reason <> '' THEN j.reason ELSE l.reason END,
+       l.note, l.log_bytes, l.log_final, l.cancel_requested_at,
        CASE WHEN sum(length(l.output_tail)) OVER (ORDER BY l.outcome IS NOT DISTINCT FROM 'succeeded', l.id DESC) <= $2::bigint
             THEN l.output_tail ELSE '' END
   FROM forge.leases l JOIN forge.jobs j ON j.id = l.job_id WHERE j.run_id = $1 ORDER BY l.attempt`

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/oklog/ulid/v2"
@@ -18,6 +19,7 @@ import (
 	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/roles/store"
 )
 
 // ErrSourceMissing (FY-RUN-004): the run names a source that is not stored.
@@ -142,6 +144,11 @@ func (a *API) cancel(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	id := r.PathValue("id")
+	detail := req.Reason
+	if req.Job != "" {
+		detail = strings.TrimSuffix("job "+req.Job+": "+req.Reason, ": ")
+	}
+	access.Describe(r.Context(), "run/"+store.Text(id, 64), store.Text(detail, 500))
 	marked, err := CancelRun(r.Context(), a.cfg.Store, id, req.Job, req.Reason)
 	if marked > 0 {
 		a.cfg.Notify(events.Cancels)

@@ -123,7 +123,9 @@ func (a API) listBuilds(_ http.ResponseWriter, r *http.Request) (_ int, list mod
 		query.Rows(b, &rows, a.scanBuild,
 			buildsSQL+`WHERE r.removed_at IS NULL AND $1 IN ('', r.name) AND ($2::text[] IS NULL OR b.ref = ANY ($2)) AND $3 IN ('', b.state)
 			AND $4::bigint IN (0, b.number) AND ($5::bigint = 0 OR b.ordinal < $5) AND (r.name = ANY ($7::text[]) OR r.name ^@ ANY ($8::text[]))
-			AND ($9 = '' OR b.run_id = $9) AND ($10 = '' OR strpos(lower(b.title || ' ' || b.author), lower($10)) > 0 OR starts_with(b.commit, $10))
+			AND ($9 = '' OR b.run_id = $9) AND ($10 = '' OR strpos(lower(b.title || ' ' || b.author), lower($10)) > 0
+				OR starts_with(b.commit, $10) OR $10 = '#' || b.number
+				OR starts_with(reverse('/' || r.name || '#' || b.number), reverse('/' || $10)))
 			ORDER BY b.ordinal DESC LIMIT $6`, name, refsNamed(q.Get("ref")), state, number, after, limit+1, mine.Names, mine.Prefixes,
 			store.Text(q.Get("run"), 64), store.Text(q.Get("text"), 256))
 	})

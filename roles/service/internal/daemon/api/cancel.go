@@ -5,8 +5,11 @@ package api
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -52,6 +55,26 @@ func (a API) cancelTask(_ http.ResponseWriter, r *http.Request) (int, model.Comm
 // cancel handles a request to cancel a command. It responds once the host has begun to stop the command,
 // or the command has finished. If the command is still starting, cancel first waits briefly for it to run.
 func (a API) cancel(r *http.Request, p place, id string) (int, model.Command, error) {
+	mark := func(ctx context.Context, by, before string) error {
+		return a.Store.Batch(ctx, func(b *pgx.Batch) { b.Queue(markCancelledSQL, id, p.Name, by, before) })
+	}
+	// The mark comes first, because the command's end would otherwise be stored and announced as a failure.
+	if err := mark(r.Context(), caller(r), ""); err != nil {
+		return 0, model.Command{}, err
+	}
+	status, c, err := a.stopCommand(r, p, id)
+	if err != nil { // The command may run on, and a later failure is then its own.
+		err = errors.Join(err, mark(context.WithoutCancel(r.Context()), "", caller(r)))
+	}
+	return status, c, err
+}
+
+// markCancelledSQL replaces the name $4 by $3 as the one who has cancelled an unfinished command.
+const markCancelledSQL = `
+UPDATE forge.commands SET cancelled_by = $3
+ WHERE (id, environment, cancelled_by) = ($1, $2, $4) AND finished_at IS NULL`
+
+func (a API) stopCommand(r *http.Request, p place, id string) (int, model.Command, error) {
 	ctx, stop := context.WithTimeout(r.Context(), 2*time.Second) // Answer within 2 s, because a client tries another daemon after 3 s.
 	defer stop()
 	access.Describe(r.Context(), "environment/"+p.Name, "command "+id)

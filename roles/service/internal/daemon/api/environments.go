@@ -138,6 +138,7 @@ func (a API) listEnvironments(_ http.ResponseWriter, r *http.Request) (int, mode
 		if e := j.Environment; e != nil && !e.Deleted && mine.Cover(e.Name) {
 			doc := place{e, s}.document()
 			doc.Health = j.Document(alarms)
+			doc.State = doc.Summarize()
 			list.Environments = append(list.Environments, doc)
 		}
 	}
@@ -172,6 +173,7 @@ func (a API) environment(ctx context.Context, name string) (int, model.Environme
 		return 0, doc, err
 	}
 	doc.Health = p.judged().Judge(counts).Document(alarms)
+	doc.State = doc.Summarize()
 	doc.LastHour = record.LastHour(counts, p.Now)
 	if doc.Data != nil && doc.Data.Backup != nil {
 		if doc.Data.Backup.Log, err = a.logStatus(ctx, p.Snapshot, p.Environment); err != nil {

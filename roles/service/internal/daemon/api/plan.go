@@ -119,7 +119,8 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 				fmt.Sprintf("the channel %s has never published %s, so this bypasses its gate and approvals", p.Settings.Follow, plan.Version))
 		}
 	}
-	for _, name := range p.VolumesMissingFrom(revision) {
+	plan.MissingVolumes = p.VolumesMissingFrom(revision)
+	for _, name := range plan.MissingVolumes {
 		note := fmt.Sprintf("this version lacks the volume %s, whose files stay on the hosts but are neither served nor backed up", name)
 		if back == nil {
 			note += "; if it has any, the deployment needs --drop-volume " + name
@@ -237,6 +238,8 @@ func changes(from, to model.Revision) []string {
 			list = append(list, fmt.Sprintf("%s: %s becomes %s", field[0], cmp.Or(field[1], "none"), cmp.Or(field[2], "none")))
 		}
 	}
+	had, has := from.Service.Secrets, to.Service.Secrets
+	from.Service.Secrets, to.Service.Secrets = nil, nil // They are named below.
 	if !maps.Equal(from.Count, to.Count) {
 		list = append(list, "the numbers of copies of its processes differ")
 	} else if !maps.Equal(from.Limits, to.Limits) {
@@ -246,6 +249,13 @@ func changes(from, to model.Revision) []string {
 	}
 	if !maps.Equal(from.Uses, to.Uses) {
 		list = append(list, "uses: the environments that it uses differ")
+	}
+	for _, name := range slices.Sorted(slices.Values(slices.Concat(had, has))) {
+		if !slices.Contains(had, name) {
+			list = append(list, "secret: "+name+" is added")
+		} else if !slices.Contains(has, name) {
+			list = append(list, "secret: "+name+" is removed")
+		}
 	}
 	all := map[string]string{}
 	maps.Copy(all, from.Env)

@@ -108,9 +108,15 @@ func (a API) tryToStore(r *http.Request, build builder, in model.RolloutRequest,
 	if err != nil {
 		return "", err
 	}
+	if in.Expect != nil && in.Expect.Live != p.liveID() {
+		return "", model.ErrUnexpected.Because("another rollout has gone live in %s since the plan was shown", p.Name)
+	}
 	request, err := build(r.Context(), p, in.Version)
 	if err != nil {
 		return "", err
+	}
+	if in.Expect != nil && !expects(*in.Expect, request) {
+		return "", model.ErrUnexpected.Because("the settings of %s have changed since the plan was shown", p.Name)
 	}
 	if err := p.refuseDuringUndo(); err != nil && request.Action != model.Stop {
 		return "", err
@@ -137,6 +143,8 @@ func (a API) tryToStore(r *http.Request, build builder, in model.RolloutRequest,
 		if err := a.checkShipment(r.Context(), p, *in.Shipment, request.Revision.Version); err != nil {
 			return "", err
 		}
+	}
+	if in.Shipment != nil || in.Expect != nil {
 		request.Unless = new(p.LastOrdinal())
 	}
 	var stored bool
@@ -153,6 +161,18 @@ func (a API) tryToStore(r *http.Request, build builder, in model.RolloutRequest,
 	}
 	a.Bus.Notify(events.Rollouts)
 	return request.ID, err
+}
+
+// liveID returns the id of the rollout that the environment's document calls live, or "".
+func (p place) liveID() string {
+	if p.Live == nil || p.Live.Ordinal <= p.Since {
+		return ""
+	}
+	return p.Live.ID
+}
+
+func expects(e model.Expectation, r record.Request) bool {
+	return e.Revision == "" || r.Revision == nil || r.Revision.ID == e.Revision
 }
 
 func (a API) repeated(ctx context.Context, by, key, summary string) (doc model.Rollout, found bool, err error) {

@@ -73,7 +73,20 @@ func (a API) listVariables(_ http.ResponseWriter, r *http.Request) (int, model.V
 		return 0, list, model.ErrNoEnvironment.Because("no environment %s", p.Name)
 	}
 	newer, err := a.newerSecrets(r.Context(), p)
+	if err != nil {
+		return 0, list, err
+	}
 	list.Variables = p.variables(newer)
+	var named model.Revision
+	for _, v := range list.Variables {
+		if v.Secret {
+			named.Service.Secrets = append(named.Service.Secrets, v.Name)
+		}
+	}
+	versions, err := a.newestSecrets(r.Context(), p.Name, named)
+	for i, v := range list.Variables {
+		list.Variables[i].Version = versions[v.Name]
+	}
 	return http.StatusOK, list, err
 }
 

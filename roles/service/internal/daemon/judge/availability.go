@@ -167,7 +167,11 @@ func (p Place) judgeRequests(j *Judgement, counts []record.RequestCount) {
 	if since.Sub(p.Now) > time.Minute { // a time in the future means that the clock was wrong
 		since = time.Time{}
 	}
-	switch requests, errors := latestRequests(counts, since, p.Now); {
+	requests, errors := latestRequests(counts, since, p.Now)
+	if requests >= wire.MinRequests && errors*20 >= requests {
+		j.Requests, j.Errors = requests, errors
+	}
+	switch {
 	case j.Changing:
 	case p.Now.Sub(since) < time.Minute: // Requests are counted per minute, so a shorter period cannot be evaluated yet.
 		j.Unsettled[TopicService] = true

@@ -59,6 +59,8 @@ type Judgement struct {
 	Unsettled map[Topic]bool
 	// Changing is set during a rollout and its watch period. The rollout sends its own notifications about the service during that time.
 	Changing bool
+	// Requests and Errors count the latest requests and their failures, if at least one in twenty has failed.
+	Requests, Errors int64
 }
 
 func (j *Judgement) add(p Problem) {
@@ -171,7 +173,7 @@ func (p Place) judgeWork(j *Judgement) {
 }
 
 func hasFailed(t record.Schedule) bool {
-	return t.Last != nil && t.Last.State != model.CommandSucceeded
+	return t.Last != nil && t.Last.State != model.CommandSucceeded && !t.Last.WasCancelled()
 }
 
 // AlarmKey returns the key of the environment's alarm about a topic.
@@ -185,7 +187,7 @@ func (j Judgement) Document(open map[string]string) *model.EnvironmentHealth {
 		return nil
 	}
 	const most = 20
-	doc := &model.EnvironmentHealth{State: j.State}
+	doc := &model.EnvironmentHealth{State: j.State, Requests: j.Requests, Errors: j.Errors}
 	for _, topic := range j.Topics() {
 		raises := func(p Problem) bool { return p.Topic == topic && !p.Recent }
 		if open[j.AlarmKey(topic)] != "" || slices.ContainsFunc(j.Problems, raises) {

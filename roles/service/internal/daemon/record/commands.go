@@ -48,6 +48,7 @@ type CommandRequest struct {
 // CommandJSON is the SQL expression that builds a Command from a row c of forge.commands.
 const CommandJSON = `jsonb_build_object('id', c.id, 'ordinal', c.ordinal, 'environment', c.environment,
 	'task', c.task, 'due_at', c.due_at, 'run', c.request->'run', 'host_named', c.request->>'host' <> '',
+  'cancelled_by', c.cancelled_by,
   'state', c.state, 'host', c.host, 'offered_at', c.offered_at, 'version', c.version, 'revision', c.revision, 'exit_code', c.exit_code, 'reason', c.reason,
   'requested_by', c.requested_by, 'requested_at', c.requested_at, 'started_at', c.started_at, 'lease_until', c.lease_until, 'finished_at', c.finished_at)`
 
