@@ -192,7 +192,7 @@ func TestCommandConnectsThroughAUnixSocket(t *testing.T) {
 	go func() { served <- srv.Serve(l) }()
 	s := invoke(t, nil, nil, "cluster", "status", "--endpoint", "unix://"+path)
 	require.Zero(t, s.code, s.err.String())
-	require.Contains(t, s.out.String(), "HEALTHY - can lose 1 more voter\n")
+	require.Regexp(t, "^HEALTHY - .*can lose 1 more voter\n", s.out.String())
 	require.NoError(t, srv.Close())
 	require.ErrorIs(t, <-served, http.ErrServerClosed)
 }
@@ -228,7 +228,7 @@ func TestStatusShowsABannerWithoutAQuorum(t *testing.T) {
 	require.Zero(t, s.code)
 	require.True(t, strings.HasPrefix(s.out.String(), "NO QUORUM - this is one node's last known state, which may be outdated\n"), s.out.String())
 	s = invoke(t, []string{url}, nil, "cluster", "status")
-	require.True(t, strings.HasPrefix(s.out.String(), "NO QUORUM - no job starts; running jobs continue\n"), s.out.String())
+	require.Regexp(t, "^NO QUORUM - no job starts", s.out.String())
 	require.Contains(t, s.out.String(), "leader       none known\n")
 	require.Contains(t, s.out.String(), "as seen by node-b (no leader known), read: local, 14.0 s old\nwhy: 1 of 3 voters is in contact; 2 are needed\nnow: bring node-a or node-c back\n")
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	source "github.com/forgeyard/forgeyard/roles/source/model"
 )
 
 // developerPermissions returns the permissions for daily work on a project. It omits env.manage,
@@ -32,6 +33,21 @@ func developerPermissions(project string) ([]string, error) {
 		all = append(all, string(p)+":env/"+project+"/*")
 	}
 	return all, nil
+}
+
+// buildPermissions returns the permissions to read the builds of the repositories that release a project.
+func (a *app) buildPermissions(ctx context.Context, project string) (all []string) {
+	list, err := shell.Call(ctx, a.App, (*client.Client).Repositories)
+	if err != nil {
+		a.Note("warning: the token cannot read builds, because the repositories cannot be listed: %v", err)
+	}
+	isForProject := func(right source.ReleaseRight) bool { return right.Project == project }
+	for _, r := range list.Repositories {
+		if slices.ContainsFunc(r.Rights.Releases, isForProject) {
+			all = append(all, string(access.BuildRead)+":"+r.Name)
+		}
+	}
+	return all
 }
 
 // warnOfUnknownProjects warns about project names that may be mistyped. It does not refuse them, because a token may be

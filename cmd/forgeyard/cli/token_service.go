@@ -46,6 +46,7 @@ func (a *app) tokenCreateCommand() *cobra.Command {
 					return err
 				}
 				f.grant(needed)
+				f.grant(a.buildPermissions(c.Context(), project))
 			}
 			if err := a.createToken(c.Context(), f); err != nil || projects == nil {
 				return err

@@ -82,7 +82,7 @@ func statusResult(s health.ClusterStatus) shell.Result {
 	names := []string{"cluster/" + s.ClusterName}
 	return shell.Result{Doc: s, Names: names, Draw: func(p *shell.Painter) {
 		drawOutages(p, s.Findings)
-		p.Line("%s%s", headlineCell(p, s.Headline), headlineTail(s))
+		p.Prose("%s - %s", headlineCell(p, s.Headline), s.Summarize())
 		facts := [][2]string{
 			{"cluster", fmt.Sprintf("%s  %s", s.ClusterName, s.ClusterID)},
 			{"leader", leaderText(s)},
@@ -90,7 +90,7 @@ func statusResult(s health.ClusterStatus) shell.Result {
 			{"raft", fmt.Sprintf("term %d, applied index %d, generation %d", s.Term, s.AppliedIndex, s.Generation)},
 			{"roles", fmt.Sprintf("%d of %d active", s.Roles.Active, s.Roles.Runnable)},
 			{"postgres", postgresText(s.PostgreSQL)},
-			{"maintenance", s.Maintenance.State.String()},
+			{"maintenance", s.Maintenance.Describe()},
 		}
 		if s.BackupAge > 0 {
 			facts = append(facts, [2]string{"last backup", shell.Ago(s.BackupAge)})
@@ -123,46 +123,6 @@ func headlineCell(p *shell.Painter, h health.Headline) shell.Cell {
 		return p.Warn(string(h))
 	}
 	return p.Bad(string(h))
-}
-
-func headlineTail(s health.ClusterStatus) string {
-	switch s.Headline {
-	case health.Healthy:
-		return " - " + margin(s.Quorum)
-	case health.Degraded:
-		if missing := len(s.PostgreSQL.Missing); missing > 0 && len(s.PostgreSQL.Writable) == 0 {
-			if missing < len(s.Members) { // Some members have not reported whether they can reach PostgreSQL.
-				return " - no known daemon can write to PostgreSQL"
-			}
-			return " - no daemon can write to PostgreSQL: no run is accepted, no job started"
-		}
-		if slices.ContainsFunc(s.RoleRows, func(r health.RoleRow) bool { return r.Role == fsm.SchedulerLeader && r.Active != health.Yes }) {
-			return " - no scheduler is active, so no job starts"
-		}
-		if m := s.Maintenance.State; m == fsm.ReadOnly || m == fsm.NoScheduling {
-			return " - no job starts during this maintenance; " + margin(s.Quorum)
-		}
-		if slices.ContainsFunc(s.Findings, func(f health.Finding) bool {
-			return f.Code == health.CodeNoAgent || f.Code == health.CodeSchedulerRefused
-		}) {
-			return " - jobs wait for agents; " + margin(s.Quorum)
-		}
-		return " - jobs still start; " + margin(s.Quorum)
-	case health.NoQuorum:
-		return " - no job starts; running jobs continue"
-	}
-	return " - cannot tell: no leader has confirmed what this node knows"
-}
-
-// margin describes how many more voters can fail before the quorum is lost.
-func margin(q health.QuorumStatus) string {
-	switch {
-	case q.CanLose < 0:
-		return "the leader has not reported which voters are up"
-	case q.CanLose == 0 && q.VotersTotal > 1:
-		return "losing one more voter stops the cluster"
-	}
-	return fmt.Sprintf("can lose %d more %s", q.CanLose, shell.Plural(q.CanLose, "voter"))
 }
 
 func votersText(q health.QuorumStatus) string {

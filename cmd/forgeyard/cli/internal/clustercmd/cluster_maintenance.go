@@ -11,25 +11,28 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
-// maintenanceState describes one maintenance state, with its name on the command line and its effect.
+// maintenanceState is a maintenance state with its name on the command line.
 type maintenanceState struct {
-	state        fsm.Maintenance
-	word, effect string
+	state fsm.Maintenance
+	word  string
 }
+
+func (s maintenanceState) effect() string { return health.MaintenanceEffect(s.state) }
 
 func maintenanceStates() []maintenanceState {
 	return []maintenanceState{
-		{fsm.Normal, "normal", "nothing is blocked"},
-		{fsm.NoScheduling, "no-scheduling", "no job starts; runs are accepted and wait"},
-		{fsm.NoReleasePromotion, "no-release-promotion", "promotions are refused"},
-		{fsm.ReadOnly, "read-only", "no job starts; writes, promotions and deployments are refused"},
-		{fsm.FullMaintenance, "full", "every role stops; writes, promotions and deployments are refused"},
+		{fsm.Normal, "normal"},
+		{fsm.NoScheduling, "no-scheduling"},
+		{fsm.NoReleasePromotion, "no-release-promotion"},
+		{fsm.ReadOnly, "read-only"},
+		{fsm.FullMaintenance, "full"},
 	}
 }
 
@@ -79,7 +82,7 @@ func (a *app) maintenanceCommand() *cobra.Command {
 		},
 	}
 	for _, s := range maintenanceStates() {
-		c.Long += fmt.Sprintf("\n\n%s: %s.", s.word, s.effect)
+		c.Long += fmt.Sprintf("\n\n%s: %s.", s.word, s.effect())
 		c.ValidArgs = append(c.ValidArgs, s.word)
 	}
 	c.Flags().StringVar(&req.Reason, "reason", "", "the reason; required for every state but normal")
@@ -105,7 +108,8 @@ func (a *app) setMaintenance(ctx context.Context, req model.MaintenanceRequest, 
 		return err
 	}
 	if !req.DryRun {
-		danger := fmt.Sprintf("the whole cluster goes from %s to %s: %s", change.Before.State, want.state, want.effect)
+		danger := fmt.Sprintf("the whole cluster goes from %s to %s: %s",
+			change.Before.State, want.state, want.effect())
 		if err := a.Confirm(ctx, yes || want.state == fsm.Normal, danger, "Go on?"); err != nil {
 			return err
 		}
@@ -130,7 +134,7 @@ func dryRunPrefix(dry bool) string {
 
 func drawMaintenance(p *shell.Painter, m model.Maintenance) {
 	s, _ := parseMaintenance(m.State.String())
-	p.Line("state   %s: %s", m.State.String(), s.effect)
+	p.Line("state   %s: %s", m.State.String(), s.effect())
 	if m.Reason != "" {
 		p.Line("reason  %s", m.Reason)
 	}

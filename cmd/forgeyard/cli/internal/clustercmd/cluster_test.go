@@ -41,18 +41,3 @@ func TestStatusPrintsEachMembersProblemOnlyOnce(t *testing.T) {
 		})
 	}
 }
-
-// The headline must reflect whether users can submit work, and not only whether there is consensus.
-func TestStatusHeadlineSaysWhetherJobsStartDuringAPostgresOutage(t *testing.T) {
-	var s health.ClusterStatus
-	s.Headline, s.Quorum.CanLose = health.Degraded, 1
-	s.PostgreSQL.Writable, s.PostgreSQL.Missing = []string{"node-a"}, []string{"node-b"}
-	require.Contains(t, headlineTail(s), "jobs still start")
-	s.Members = make([]health.MemberRow, 3)
-	s.PostgreSQL.Writable, s.PostgreSQL.Missing = nil, []string{"node-a", "node-b"}
-	require.Contains(t, headlineTail(s), "no known daemon can write to PostgreSQL")
-	s.Members = s.Members[:2]
-	require.Contains(t, headlineTail(s), "no daemon can write to PostgreSQL")
-	s.Headline = health.Unknown
-	require.Contains(t, headlineTail(s), "cannot tell")
-}

@@ -3,6 +3,7 @@
 package runcmd
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -43,6 +44,10 @@ func queuesResult(d model.QueuesDocument) shell.Result {
 		default:
 			p.Line("%d jobs wait, the oldest for %s; %d running", d.Depth, waited(d.OldestWait), d.Active)
 		}
+		for _, g := range d.Groups {
+			p.Prose("runs that wait in the concurrency group %s: %d; see: forgeyard run why %s",
+				g.Group, g.Runs, g.Next)
+		}
 		if len(d.Queues) == 0 {
 			return
 		}
@@ -55,10 +60,7 @@ func queuesResult(d model.QueuesDocument) shell.Result {
 		drawRest(p, d.MoreQueues, "queues")
 		rows = nil
 		for _, l := range d.Labels {
-			labels := strings.Join(l.Labels, ", ")
-			if labels == "" {
-				labels = "(any agent)"
-			}
+			labels := ownLabels(l)
 			agents := shell.Plain(fmt.Sprint(l.Agents))
 			if l.Agents == 0 {
 				agents = p.Bad("0")
@@ -68,7 +70,18 @@ func queuesResult(d model.QueuesDocument) shell.Result {
 		p.Line("")
 		p.Table([]shell.Column{{Head: "LABELS"}, {Head: "WAITING"}, {Head: "OLDEST"}, {Head: "AGENTS"}, {Head: "FREE SLOTS"}}, rows)
 		drawRest(p, d.MoreLabels, "sets of labels")
+		for _, l := range d.Labels {
+			if l.Cause != "" {
+				p.Hanging(2, "%s: %s", ownLabels(l), l.Cause)
+			}
+		}
 	}}
+}
+
+// ownLabels lists the labels that the jobs have asked for, without those that the fleet has added.
+func ownLabels(l model.LabelDepth) string {
+	own, _ := runs.SplitFeatures(l.Labels)
+	return cmp.Or(strings.Join(own, ", "), "(any agent)")
 }
 
 // drawRest prints a summary of the entries that were omitted from a list.

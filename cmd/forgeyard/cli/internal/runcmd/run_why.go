@@ -131,7 +131,7 @@ func drawWhy(p *shell.Painter, j schedulermodel.JobWhy, s schedulermodel.RoleSta
 			drawLink(p, p.Good("ok"), l.name, l.fine)
 		}
 	}
-	for _, fix := range fixes(j) {
+	for _, fix := range fixes(j, s) {
 		p.Prose("fix: %s", fix)
 	}
 }
@@ -194,7 +194,7 @@ func drawEvidence(p *shell.Painter, r schedulermodel.Reason) {
 }
 
 // fixes returns advice for a waiting job.
-func fixes(j schedulermodel.JobWhy) []string {
+func fixes(j schedulermodel.JobWhy, s schedulermodel.RoleState) []string {
 	var out []string
 	add := func(format string, args ...any) {
 		if s := fmt.Sprintf(format, args...); !slices.Contains(out, s) {
@@ -204,7 +204,11 @@ func fixes(j schedulermodel.JobWhy) []string {
 	for _, r := range j.Reasons {
 		switch r.Code {
 		case schedulermodel.WaitsForScheduler:
-			add("check the scheduler's role: forgeyard cluster roles")
+			if s.Maintenance != "" {
+				add("when the work is done: forgeyard cluster maintenance normal")
+			} else {
+				add("check the scheduler's role: forgeyard cluster roles")
+			}
 		case schedulermodel.WaitsForLabels:
 			own, features := model.SplitFeatures(j.Labels)
 			if len(own) > 0 {

@@ -129,31 +129,28 @@ func hostsServing(e model.Environment) (n int) {
 }
 
 func environmentStateCell(p *shell.Painter, e model.Environment) shell.Cell {
-	switch {
-	case e.Maintenance != nil:
-		return p.Warn("maintenance")
-	case e.Outage() != nil:
-		return p.Bad(string(e.HealthState()))
-	case e.Latest != nil && !e.Latest.State.Final():
-		return p.Warn("changing")
-	case e.Live == nil && e.Failure != "":
-		return p.Bad("failing")
-	case e.Live == nil:
-		return shell.Plain("new")
-	case e.Live.Action == model.Stop && slices.ContainsFunc(e.Hosts, mayStillRun):
-		return p.Warn("stopping")
-	case e.Live.Action == model.Stop:
-		return shell.Plain("stopped")
-	case e.HealthState() == model.Degraded:
-		return p.Warn("degraded")
-	case len(e.Alarms()) > 0:
-		return p.Warn("alarm")
+	switch state := e.Summarize(); {
+	case state == model.StateDown, state == model.StateFailing:
+		return p.Bad(e.Headline())
+	case state == model.StateNew, state == model.StateStopped:
+		return shell.Plain(e.Headline())
+	case state == model.StateLive && !e.HasManyErrors():
+		return p.Good(e.Headline())
 	}
-	return p.Good("live")
+	return p.Warn(e.Headline())
 }
 
-// mayStillRun reports whether a host of a stopped environment has a process left, or is absent and may still serve it.
-func mayStillRun(h model.HostStatus) bool { return h.Remains != "" || !h.Present && h.Version != "" }
+func hostStateCell(p *shell.Painter, state model.HostState) shell.Cell {
+	switch state {
+	case model.HostHealthy:
+		return p.Good(string(state))
+	case model.HostIdle:
+		return shell.Plain(string(state))
+	case model.HostAbsent, model.HostStopping, model.HostHolds, model.HostUnhealthy:
+		return p.Bad(string(state))
+	}
+	return p.Warn(string(state))
+}
 
 func environmentResult(e model.Environment) shell.Result {
 	return shell.Result{Doc: e, Names: []string{"environment/" + e.Name}, Draw: func(p *shell.Painter) {
@@ -222,31 +219,14 @@ func nextStep(e model.Environment) string {
 }
 
 func drawHostStatuses(p *shell.Painter, e model.Environment) {
-	hosts, alarmed := e.Hosts, len(e.Alarms()) > 0
+	hosts := e.Hosts
 	steps := e.Latest != nil && e.Latest.State == model.Running
 	var rows [][]shell.Cell
 	var details [][2]string
 	for _, h := range hosts {
-		state := p.Good("healthy")
-		switch {
-		case h.Unknown:
-			state = p.Warn("unknown")
-		case !h.Present:
-			state = p.Bad("absent")
-		case h.Stopping:
-			state = p.Bad("stopping")
-		case h.Holds:
-			state = p.Bad("holds")
-		case h.Remains != "" && !steps:
-			state, h.Problem = p.Warn("draining"), cmp.Or(h.Problem, h.Remains+" still runs")
-		case h.Version == "":
-			state = shell.Plain("idle")
-		case !h.Healthy:
-			state = p.Bad("unhealthy")
-		case !h.Current && !steps:
-			state = p.Warn("behind")
-		case alarmed:
-			state = p.Warn("serving")
+		state := e.StateOfHost(h)
+		if state == model.HostDraining {
+			h.Problem = cmp.Or(h.Problem, h.Remains+" still runs")
 		}
 		restarts := cmp.Or(h.ProcessRestarts, strconv.Itoa(h.Restarts))
 		detail := cmp.Or(h.Rejected, h.Problem, h.Failure, diskTrouble(h.Disk), h.Warning, h.Processes)
@@ -255,7 +235,7 @@ func drawHostStatuses(p *shell.Painter, e model.Environment) {
 			details, detail = append(details, [2]string{h.Name, detail}), "see below"
 		}
 		version := p.VersionCell(e.Name, h.Version).String()
-		row := append([]shell.Cell{shell.Plain(h.Name), state}, shell.Cells(version, restarts)...)
+		row := append([]shell.Cell{shell.Plain(h.Name), hostStateCell(p, state)}, shell.Cells(version, restarts)...)
 		row = append(row, freeCell(p, h.Disk), shell.Plain(detail))
 		if steps {
 			row[3] = shell.Plain(string(h.Step))

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -47,13 +46,9 @@ func (a *app) envPlanCommand() *cobra.Command {
 
 func drawRolloutPlan(p *shell.Painter, plan model.Plan) {
 	p.Line("plan  %s  %s", plan.Environment, p.Names.Name(plan.Environment, plan.Version).String())
-	how := "all at once"
-	if n := plan.Policy.Canary; n > 0 {
-		how = fmt.Sprintf("a canary of %d for %s, then batches of %d", n, time.Duration(plan.Policy.Soak), plan.Policy.BatchSize(len(plan.Hosts)))
-	}
 	facts := [][2]string{
 		{"service", cmp.Or(string(plan.Protocol), string(plan.Service))}, {"hosts", strings.Join(plan.Hosts, ", ")},
-		{"absent", strings.Join(plan.Absent, ", ")}, {"rollout", how},
+		{"absent", strings.Join(plan.Absent, ", ")}, {"rollout", plan.Pace()},
 	}
 	if len(plan.Changes) == 0 && plan.Revision != "" {
 		facts = append(facts, [2]string{"change", "none: this revision is live"})
@@ -128,7 +123,7 @@ func (a *app) envHistoryCommand() *cobra.Command {
 				for _, r := range l.Rollouts {
 					version := versionWithCommit(p.VersionCell(name, r.Version), r.Commit)
 					rows = append(rows, append([]shell.Cell{shell.Plain(r.ID), rolloutStateCell(p, r)},
-						shell.Cells(string(r.Action), version, deliverycmd.Since(r.RequestedAt), rolloutTook(r),
+						shell.Cells(r.Purpose(), version, deliverycmd.Since(r.RequestedAt), rolloutTook(r),
 							r.RequestedBy, r.Reason)...))
 				}
 				if rows == nil {

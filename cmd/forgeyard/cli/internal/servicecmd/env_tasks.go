@@ -77,6 +77,8 @@ func commandStateCell(p *shell.Painter, c model.Command) shell.Cell {
 	switch {
 	case c.State == model.CommandSucceeded:
 		return p.Good(string(c.State))
+	case c.WasCancelled():
+		return shell.Plain(c.Outcome())
 	case c.State.Final():
 		return p.Bad(string(c.State))
 	}
