@@ -40,11 +40,29 @@ func (s *Server) mount(routes []access.Route, web bool) (mux *http.ServeMux, err
 	for pattern, allowed := range methods {
 		mux.Handle(pattern, s.metrics.observe(other, wrongMethod(allowed)))
 	}
-	mux.Handle("/", s.metrics.observe(other, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	notFound := s.metrics.observe(other, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		access.WriteError(w, access.ErrNotFound.Hinted("this daemon may be older or newer than its caller: "+
 			"compare forgeyard version and forgeyard cluster members").Because("no such path: %s", r.URL.Path))
-	})))
+	}))
+	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+		if methods[missingPage] == nil || !asksForPage(r) {
+			notFound.ServeHTTP(w, r)
+			return
+		}
+		r = r.Clone(r.Context())
+		r.URL.Path, r.URL.RawPath = missingPage, ""
+		mux.ServeHTTP(w, r)
+	})
 	return mux, nil
+}
+
+// missingPage is the console's page for a path that no route has.
+const missingPage = "/console/missing"
+
+// asksForPage reports whether a request comes from a person with a browser, and not from a client of the API.
+func asksForPage(r *http.Request) bool {
+	isForConsole := strings.HasPrefix(r.URL.Path, "/console/") || strings.Contains(r.Header.Get("Accept"), "text/html")
+	return r.Method == http.MethodGet && isForConsole && !strings.HasPrefix(r.URL.Path, "/v1/")
 }
 
 // mountable validates a route before it is registered. A route that needs no authentication must be on

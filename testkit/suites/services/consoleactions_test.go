@@ -3,6 +3,7 @@
 package services
 
 import (
+	"context"
 	"html"
 	"io"
 	"net/http"
@@ -10,10 +11,12 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/bubble"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -22,54 +25,93 @@ const (
 	variablesPage = consolePage + "?tab=variables"
 )
 
-// consoleForm is a confirmation page of the console.
-type consoleForm struct {
-	w            *world
-	action, page string
+// browser sends requests to the console of one daemon, with a token unless that is "".
+type browser struct {
+	w     *world
+	node  *bubble.Node
+	token string
 }
 
-// browse returns a page of the console, after any redirect. It posts the form unless that is nil.
-func (w *world) browse(path string, form url.Values) string {
-	w.t.Helper()
+// load returns a page of the console and its address, after any redirect. It posts the form unless that is nil.
+func (b browser) load(ctx context.Context, path string, form url.Values) (page, address string, err error) {
 	method := http.MethodGet
 	if form != nil {
 		method = http.MethodPost
 	}
-	req, err := http.NewRequestWithContext(w.t.Context(), method, "http://localhost"+path, strings.NewReader(form.Encode()))
-	require.NoError(w.t, err)
-	req.Header = http.Header{"Content-Type": {"application/x-www-form-urlencoded"}, "Origin": {"http://localhost"}, "Sec-Fetch-Site": {"same-origin"}}
-	resp, err := w.via.Client().Do(req)
-	require.NoError(w.t, err)
+	req, err := http.NewRequestWithContext(ctx, method, "http://localhost"+path, strings.NewReader(form.Encode()))
+	if err != nil {
+		return "", "", err
+	}
+	req.Header = http.Header{
+		"Content-Type": {"application/x-www-form-urlencoded"},
+		"Origin":       {"http://localhost"}, "Sec-Fetch-Site": {"same-origin"},
+	}
+	if b.token != "" {
+		req.Header.Set("Authorization", "Bearer "+b.token)
+	}
+	resp, err := b.node.Client().Do(req)
+	if err != nil {
+		return "", "", err
+	}
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
-	require.NoError(w.t, err)
-	return string(body)
+	return string(body), resp.Request.URL.RequestURI(), err
 }
 
-// press presses a button of the environment's page. fields holds alternating names and values.
+func (b browser) browse(path string, form url.Values) string {
+	b.w.t.Helper()
+	page, _, err := b.load(b.w.t.Context(), path, form)
+	require.NoError(b.w.t, err)
+	return page
+}
+
+func (w *world) browser() browser { return browser{w: w, node: w.via} }
+
+func (w *world) browse(path string, form url.Values) string { return w.browser().browse(path, form) }
+
+// consoleForm is a confirmation page of the console.
+type consoleForm struct {
+	browser
+	action, page, address string
+}
+
+// press opens the confirmation of an action on production. fields holds alternating names and values.
 func (w *world) press(action string, fields ...string) consoleForm {
 	w.t.Helper()
-	return consoleForm{w: w, action: action}.send(append(fields, "environment", production)...)
+	return w.browser().open(action, append([]string{"environment", production}, fields...)...)
+}
+
+func (b browser) open(action string, fields ...string) consoleForm {
+	b.w.t.Helper()
+	page, address, err := b.load(b.w.t.Context(), "/console/act/"+action+"?"+formOf("", fields).Encode(), nil)
+	require.NoError(b.w.t, err)
+	return consoleForm{b, action, page, address}
 }
 
 var hiddenField = regexp.MustCompile(`type="hidden" name="([^"]+)" value="([^"]*)"`)
 
-func (f consoleForm) send(fields ...string) consoleForm {
-	f.w.t.Helper()
+// formOf returns the hidden fields of a page, with the given ones.
+func formOf(page string, fields []string) url.Values {
 	form := url.Values{}
-	for _, field := range hiddenField.FindAllStringSubmatch(f.page, -1) {
+	for _, field := range hiddenField.FindAllStringSubmatch(page, -1) {
 		form.Set(field[1], html.UnescapeString(field[2]))
 	}
 	for i := 0; i < len(fields); i += 2 {
 		form.Set(fields[i], fields[i+1])
 	}
-	f.page = f.w.browse("/console/act/"+f.action, form)
-	return f
+	return form
+}
+
+func (f consoleForm) send(ctx context.Context, fields ...string) (_ consoleForm, err error) {
+	f.page, f.address, err = f.load(ctx, "/console/act/"+f.action, formOf(f.page, fields))
+	return f, err
 }
 
 func (f consoleForm) confirm(fields ...string) consoleForm {
 	f.w.t.Helper()
-	return f.send(append(fields, "confirmed", "yes")...)
+	next, err := f.send(f.w.t.Context(), fields...)
+	require.NoError(f.w.t, err)
+	return next
 }
 
 func (w *world) awaitPage(text string) {
@@ -95,7 +137,8 @@ func TestConsoleChangesVariables(t *testing.T) {
 		}
 		w.awaitPage("It has changed TEXT")
 		require.Equal(t, before+1, w.rolloutCount())
-		require.Contains(t, html.UnescapeString(w.press("set-variable", "name", "TEXT").page), ">\n"+awkward+"</textarea>")
+		form = w.press("set-variable", "variable", "TEXT")
+		require.Contains(t, html.UnescapeString(form.page), ">\n"+awkward+"</textarea>")
 
 		t.Log("a watch is cut short only on request, and a refused secret is not sent back")
 		refused := w.press("set-variable", "secret", "yes").confirm("name", "API_KEY", "value", key)
@@ -107,28 +150,41 @@ func TestConsoleChangesVariables(t *testing.T) {
 		w.haveVariable("TEXT", awkward)
 		w.awaitPage("It has changed API_KEY")
 		require.NotContains(t, w.browse(consolePage, nil)+w.browse(variablesPage, nil), key)
-		require.NotContains(t, w.press("set-variable", "name", "API_KEY").page+w.browse("/console/audit", nil), key)
+		require.NotContains(t, w.press("set-variable", "variable", "API_KEY").page+w.browse("/console/audit", nil), key)
 
 		t.Log("neither an old tab nor a new variable overwrites a value that the user has not seen")
-		stale := w.press("set-variable", "name", "MODE")
+		stale := w.press("set-variable", "variable", "MODE")
 		w.piping("").exits(0, "live", envVar("set", "MODE=second")...)
 		for _, form := range []consoleForm{stale, w.press("set-variable")} {
 			require.Regexp(t, `(?s)FY-API-030.*MODE is &#34;second&#34; now.*>\nmine</textarea>`, form.confirm("name", "MODE", "value", "mine").page)
 		}
 		first.confirm("name", "MODE", "value", "first")
 
+		t.Log("nor does an old tab overwrite a secret")
+		stale = w.press("set-variable", "variable", "API_KEY")
+		w.piping("newer").exits(0, "live", envVar("set", "--secret", "API_KEY")...)
+		require.Contains(t, stale.confirm("name", "API_KEY", "value", "older", "end-watch", "on").page, "FY-API-030")
+
+		t.Log("another name renames a variable")
+		w.press("set-variable", "variable", "TEXT").confirm("name", "WORDS", "value", "few", "end-watch", "on")
+		w.haveVariable("WORDS", "few")
+		w.awaitPage("It has changed TEXT, WORDS")
+		require.NotContains(t, w.browse(variablesPage, nil), "variable-TEXT")
+		requested := w.environment().Live.RequestedAt.UTC().Format(time.DateTime)
+		w.browser().shows(consolePage+"?tab=history", `restart for TEXT, WORDS · \S+ `+requested+" UTC")
+
 		t.Log("a value that breaks the service is not kept")
-		w.press("set-variable", "name", "MODE").confirm("name", "MODE", "value", "wrong", "end-watch", "on")
+		w.press("set-variable", "variable", "MODE").confirm("name", "MODE", "value", "wrong", "end-watch", "on")
 		w.awaitPage("The change of MODE was not stored")
 		w.haveVariable("MODE", "second")
-		w.press("unset-variable", "name", "TEXT").confirm("end-watch", "on")
-		w.awaitPage("It has changed TEXT")
-		require.NotContains(t, w.browse(variablesPage, nil), "variable-TEXT")
+		w.press("unset-variable", "variable", "WORDS").confirm("end-watch", "on")
+		w.awaitPage("It has changed WORDS")
+		require.NotContains(t, w.browse(variablesPage, nil), "variable-WORDS")
 
 		t.Log("an absent host is left out only on request")
 		w.Net.Isolate(w.Hosts[0].Address())
 		w.awaitPresent(2)
-		form = w.press("set-variable", "name", "MODE")
+		form = w.press("set-variable", "variable", "MODE")
 		require.Contains(t, form.page, `name="leave-out" required`)
 		form.confirm("name", "MODE", "value", "third", "end-watch", "on", "leave-out", "on")
 		w.awaitPage("It has changed MODE")

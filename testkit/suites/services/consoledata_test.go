@@ -19,7 +19,11 @@ func (w *world) pressLabelled(path, label string) consoleForm {
 	button := regexp.MustCompile(`action="/console/act/([\w-]+)">(?:<input[^>]*>)*<button>` + label)
 	form := button.FindStringSubmatch(w.browse(path, nil))
 	require.NotNil(w.t, form, "%s has no button %s", path, label)
-	return consoleForm{w: w, action: form[1], page: form[0]}.send()
+	var fields []string
+	for name, values := range formOf(form[0], nil) {
+		fields = append(fields, name, values[0])
+	}
+	return w.browser().open(form[1], fields...)
 }
 
 func TestConsoleBacksUpAndRunsADrill(t *testing.T) {

@@ -3,6 +3,7 @@
 package services
 
 import (
+	"html"
 	"net/http"
 	"regexp"
 	"strings"
@@ -21,7 +22,7 @@ func TestConsoleShowsTheUndoPlanAroundARollback(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const page, link = shopPage, shopPage + "?tab=undo&amp;to="
 		s := w.openShop()
-		rollback := func() consoleForm { return consoleForm{w: w, action: "rollback"}.send("environment", storefront) }
+		rollback := func() consoleForm { return w.press("rollback", "environment", storefront) }
 		working, _ := s.ship(sound)
 		bad, _ := s.ship(harmful)
 		require.Contains(t, w.browse(page, nil), `id="site" href="http://shop.localhost"`)
@@ -53,7 +54,7 @@ func TestConsoleUndoesAMigration(t *testing.T) {
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		s := w.openShop()
 		plan := func() consoleForm {
-			return consoleForm{w: w, action: "undo", page: w.browse(shopPage+"?tab=undo", nil)}
+			return consoleForm{browser: w.browser(), action: "undo", page: w.browse(shopPage+"?tab=undo", nil)}
 		}
 		s.ship(harmful)
 		outdated := plan()
@@ -81,7 +82,7 @@ func TestConsoleUndoesAMigration(t *testing.T) {
 		s.Await("the undo fetches the snapshot", held.reached.Load)
 		require.Contains(t, w.browse(shopPage, nil), "is in progress: the site is read-only")
 		id := regexp.MustCompile(`name="undo" value="(\w+)"`).FindStringSubmatch(progress)[1]
-		consoleForm{w: w, action: "cancel-undo"}.send("environment", storefront, "undo", id).confirm()
+		w.press("cancel-undo", "environment", storefront, "undo", id).confirm()
 		close(held.resume)
 		require.Equal(t, model.UndoCancelled, s.lastUndo().Progress.Outcome)
 		form.confirm("typed", storefront)
@@ -98,6 +99,32 @@ func TestConsoleUndoesAMigration(t *testing.T) {
 		require.Regexp(t, `(?s)Discarded the writes to `+production+`.*`+done.Discarded[0].Snapshot, history)
 		require.NotRegexp(t, `>(stop|rollback|restart|restore) `, history)
 		require.Contains(t, w.browse(shopPage+"?tab=data", nil), "an undo or a restore has discarded")
+	})
+}
+
+func TestConsoleUndoesTheMigrationThatWasChosen(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		working, _ := s.ship(sound)
+		bad, _ := s.ship(harmful)
+		chosen := s.status().Live.ID
+		later, _ := s.ship(sound)
+		link := "?tab=undo&amp;of=" + chosen
+		for _, page := range []string{"?rollout=" + chosen, "?tab=history", "?tab=data", "?tab=undo"} {
+			require.Contains(t, w.browse(shopPage+page, nil), link, page)
+		}
+		plan := func() string { return w.browse(shopPage+html.UnescapeString(link), nil) }
+		form := consoleForm{browser: w.browser(), action: "undo", page: plan()}
+		require.Contains(t, form.page, "Undo the migration of "+bad+", "+later+"?")
+
+		refused := form.confirm("typed", "shop/typo", "close-first", "on")
+		require.Regexp(t, `(?s)name="close-first" checked.*value="shop/typo"`, refused.page)
+		refused.confirm("typed", storefront)
+		s.lastUndo()
+		s.requireBackAt(working, bad)
+		require.Empty(t, s.damage(storefront))
+		require.NotContains(t, plan(), `action="/console/act/undo"`)
 	})
 }
 

@@ -21,6 +21,7 @@ type homePage struct {
 	Forks        []model.Build
 	Builds       []model.Build
 	Environments []service.Environment
+	MayRead      bool                  // whether the visitor may read any environment
 	Troubled     []service.Environment // running environments that have a problem
 	Machines     []machineCard
 	Runs         []runs.Run // unfinished runs
@@ -33,23 +34,23 @@ func (v *visit) home() any {
 	if found := v.findings(v.report()); len(found) > 0 && found[0].Severity != health.SeverityNote {
 		page.Finding = &found[0]
 	}
-	api, me := v.console.api, access.CallerOf(v.request.Context())
+	api, me := v.console.api, v.caller()
 	page.Builds = readAllowed(v, with(api.Builds, client.BuildFilter{Page: client.Page{Limit: few}})).Builds
 	if len(v.problems) > 0 { // Stop after a failure, because each further read would also wait for the database.
 		return page
 	}
-	page.Environments = readAllowed(v, api.Environments).Environments
+	if page.MayRead = v.maySomewhere(access.EnvRead); page.MayRead {
+		page.Environments = read(v, api.Environments).Environments
+	}
 	page.Troubled = slices.DeleteFunc(slices.Clone(page.Environments), func(e service.Environment) bool {
-		hasProblem := e.Health != nil && len(e.Health.Problems) > 0
-		runsAsIntended := !slices.Contains([]string{"reverted", "rolled back", "behind", "degraded"}, environmentState(e))
-		return e.Outage() != nil || runsAsIntended && !hasProblem
+		return !needsAttention(e)
 	})
 	page.Runs = readAllowed(v, with(api.Runs, client.RunFilter{State: runs.RunRunning, Page: client.Page{Limit: few}})).Runs
 	page.Forks = slices.DeleteFunc(readAllowed(v, with(api.Builds, client.BuildFilter{State: model.Waiting, Page: client.Page{Limit: few}})).Builds,
 		func(b model.Build) bool { return !me.MayOn(access.BuildApprove, b.Repository) })
 	page.Promotions = slices.DeleteFunc(v.inFlight(readAllowed(v, with(api.Channels, "")).Channels), func(p release.Promotion) bool {
 		return p.State != release.Pending || !me.MayOn(access.ReleaseApprove, p.Project+"/"+p.Channel) ||
-			p.RequestedBy == me.String() || slices.Contains(p.ApprovedBy, me.String())
+			p.RequestedByCaller || p.ApprovedByCaller
 	})
 	return page
 }
@@ -87,20 +88,22 @@ type delivery struct {
 	Environments []service.Environment
 }
 
+type buildPage struct {
+	Why        model.Explanation
+	Run        runPage
+	Deliveries []delivery
+}
+
 // build loads the data for a build's page, to which commit statuses link. The page shows the build,
 // its run, and how far its releases have been rolled out.
 func (v *visit) build() any {
-	page := struct {
-		Why        model.Explanation
-		Run        runPage
-		Deliveries []delivery
-	}{Why: readWith(v, v.console.api.WhyBuild, v.request.PathValue("id"))}
+	page := buildPage{Why: readWith(v, v.console.api.WhyBuild, v.request.PathValue("id"))}
 	b := page.Why.Build
 	if b == nil {
 		return page
 	}
 	v.title = buildName(*b)
-	if b.Run != "" {
+	if b.Run != "" && v.may(access.RunRead, "") {
 		page.Run = v.runOf(b.Run)
 		page.Run.Build = b
 	}

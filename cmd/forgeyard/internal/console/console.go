@@ -66,7 +66,7 @@ type Console struct {
 	report   reportCache
 	lag      lagHistory
 	logs     logIndexes
-	acted    actedKeys
+	acted    acted
 
 	losses    lossCache
 	protocols protocolCache
@@ -120,6 +120,8 @@ func (c *Console) Routes() []access.Route {
 		get("/console/deployments/{id}", c.page(section{
 			Title: "Deployment of policy modules", Path: "/console/deployments", template: "deployment", load: (*visit).deployment,
 		})),
+		get("/console/missing", c.missing), // The server shows it for any path that no route has.
+		get("/console/act/{action}", c.confirm),
 		// The API call behind each action checks that action's own permission.
 		{Method: http.MethodPost, Pattern: "/console/act/{action}", Permission: access.ClusterRead, Form: true, Handler: c.sessions.Accept(c.act)},
 		public("/console/assets/{file}", http.HandlerFunc(asset)),
@@ -169,11 +171,8 @@ type view struct {
 	Query    url.Values
 	Now      time.Time
 
-	visit *visit // reads the names of versions; nil on the sign-in page
+	visit *visit // reads the names of versions, and notes permissions; nil on the sign-in page
 }
-
-// May reports whether the signed-in user has a permission, so that a page offers only actions that would work.
-func (v view) May(p string) bool { return v.Caller.May(access.Permission(p)) }
 
 // SignedIn reports whether the visitor has a session that can be ended.
 func (v view) SignedIn() bool { return v.Caller.Means == access.BySession }
@@ -188,7 +187,13 @@ func (c *Console) page(s section) http.HandlerFunc {
 
 func (c *Console) render(w http.ResponseWriter, status int, v view) {
 	var page bytes.Buffer
-	if err := templates()[v.Section.template].ExecuteTemplate(&page, "layout", v); err != nil {
+	noted := len(v.Lacks())
+	err := templates()[v.Section.template].ExecuteTemplate(&page, "layout", v)
+	if err == nil && len(v.Lacks()) > noted { // The top of the page names the permissions that its rest has missed.
+		page.Reset()
+		err = templates()[v.Section.template].ExecuteTemplate(&page, "layout", v)
+	}
+	if err != nil {
 		access.WriteError(w, fmt.Errorf("render the page %s: %w", v.Section.template, err))
 		return
 	}

@@ -66,6 +66,9 @@ const backupsRead = 100
 func (p *environmentPage) loadData(v *visit) {
 	api := v.console.api
 	p.Stores = v.stores(p.Environment)
+	if len(p.BackupsFirst) > 0 {
+		p.loadMigrations(v)
+	}
 	migrations := v.migrationSnapshots(p.Stores)
 	for i := range p.Stores {
 		s := &p.Stores[i]

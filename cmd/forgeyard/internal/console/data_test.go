@@ -43,7 +43,8 @@ func TestVersionOfAnotherEnvironmentIsNotPreselected(t *testing.T) {
 	none := model.Outcome{Environment: e.Name, Fate: model.FateNone}
 	other := model.Outcome{Environment: "shop/pr-7", Fate: model.FateLive}
 	require.True(t, isMeantForOthers(release.Release{Outcomes: []model.Outcome{none, other}}, e))
-	require.True(t, isMeantForOthers(release.Release{Version: "8eb9803d5343"}, e), "its environment is deleted")
+	require.True(t, isMeantForOthers(release.Release{Deployed: true}, e), "its environment is deleted")
+	require.False(t, isMeantForOthers(release.Release{Version: "8eb9803d5343"}, e), "it was shipped with --no-deploy")
 	require.False(t, isMeantForOthers(release.Release{Outcomes: []model.Outcome{other, own}}, e))
 	require.False(t, isMeantForOthers(release.Release{Version: "2.0", Outcomes: []model.Outcome{none}}, e))
 	promoted := release.Release{Project: "shop", Channels: []string{"stable"}, Outcomes: []model.Outcome{other}}
@@ -106,22 +107,39 @@ func TestUndoHasAFormOnlyIfTheVisitorCanRunIt(t *testing.T) {
 	page := func(plan model.UndoPlan) string {
 		plan.Environment = "shop/live"
 		u := &undoView{UndoPlan: plan, Named: versionname.Undo{Undoes: []string{"<b>2"}}}
-		return rendered(t, "environment", "undoTab", view{Data: environmentPage{Undo: u}})
+		data := environmentPage{Undo: u}
+		data.askUndo()
+		return rendered(t, "environment", "undoTab", view{Data: data})
 	}
 	const form = `action="/console/act/undo"`
 	stuck := &model.UndoProgress{Phase: model.UndoStuck, Failure: "the disk is full"}
-	require.Regexp(t, `(?s)&lt;b&gt;2.*`+form, page(model.UndoPlan{}))
-	require.Regexp(t, `(?s)the disk is full.*Continue.*`+form, page(model.UndoPlan{Progress: stuck}))
+	require.Regexp(t, `(?s)`+form+`.*&lt;b&gt;2`, page(model.UndoPlan{}))
+	require.Regexp(t, `(?s)the disk is full.*`+form+`.*Continue`, page(model.UndoPlan{Progress: stuck}))
 	require.Contains(t, page(model.UndoPlan{Absent: []string{"web2"}}), `name="leave-out" required`)
 	for want, plan := range map[string]model.UndoPlan{
-		"lack the permissions env.exec:a/b": {Lacks: []string{"env.exec:a/b"}},
-		"because the snapshot is gone":      {Obstacle: "the snapshot is gone"},
-		"nothing to undo":                   {Done: true},
-		"after the switch":                  {Progress: &model.UndoProgress{Outcome: model.UndoAbandoned}},
+		"lacks <code>env.exec:a/b":     {Lacks: []string{"env.exec:a/b"}},
+		"because the snapshot is gone": {Obstacle: "the snapshot is gone"},
+		"nothing to undo":              {Done: true},
+		"after the switch":             {Progress: &model.UndoProgress{Outcome: model.UndoAbandoned}},
 	} {
 		require.Contains(t, page(plan), want)
 		require.NotContains(t, page(plan), form, want)
 	}
+}
+
+func TestBuildSaysForWhomItsRolloutWaits(t *testing.T) {
+	e := model.Environment{
+		Name: "shop/live", Live: &model.Rollout{Version: "1", State: model.Live},
+		Latest: &model.Rollout{Version: "2", State: model.Waiting, Reason: "absent hosts: web2"},
+		Hosts: []model.HostStatus{
+			{Name: "web1", Present: true, Version: "1", Healthy: true, Current: true}, {Name: "web2"},
+		},
+	}
+	d := delivery{Environments: []model.Environment{e}}
+	d.Version = "2"
+	page := rendered(t, "build", "content", view{Data: buildPage{Deliveries: []delivery{d}}})
+	require.Regexp(t, `(?s)>waiting<.*absent hosts: web2.*web1: has another version.*web2: absent`, page)
+	require.NotContains(t, page, "chip good")
 }
 
 func TestMachineMayFailOnlyIfNothingWouldStop(t *testing.T) {

@@ -49,7 +49,7 @@ func (c *Console) send(w http.ResponseWriter, r *http.Request, name string, writ
 	default:
 		v := c.visit(r)
 		v.note(err)
-		back := &question{Back: "/console/runs/" + url.PathEscape(r.PathValue("id"))}
+		back := actionPage{Back: "/console/runs/" + url.PathEscape(r.PathValue("id"))}
 		c.render(w, statusOf(err), v.view(section{Title: "No download", Path: "/console/runs", template: "confirm"}, back, false))
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
 	"github.com/forgeyard/forgeyard/roles/client"
 	release "github.com/forgeyard/forgeyard/roles/release/model"
-	secret "github.com/forgeyard/forgeyard/roles/secret/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -29,52 +28,47 @@ func (v *visit) environments() any {
 	}{read(v, v.console.api.Environments).Environments, readAllowed(v, v.console.api.Hosts).Hosts}
 }
 
-// environmentState summarizes an environment in one word. If several states apply, the precedence is:
-// an undo, maintenance, an outage, a rollout in progress, a failed rollout, a problem on a host.
-func environmentState(e model.Environment) string {
-	switch {
-	case e.Undoing != "" && e.Outage() == nil:
-		return "undoing"
-	case e.Maintenance != nil && len(e.AwaitingRules) > 0:
-		return "pending"
-	case e.Maintenance != nil:
-		return "maintenance"
-	case e.Outage() != nil:
-		return string(e.HealthState())
-	case e.Latest != nil && !e.Latest.State.Final(), e.Live != nil && !e.Live.State.Final():
-		return "rolling"
-	case e.Latest != nil && e.Latest.AbortedBy == "" && (e.Latest.State == model.Reverted || e.Latest.State == model.Failed):
+// setback says in a word why an environment does not run what it was last asked to, or returns "".
+func setback(e model.Environment) string {
+	stopped := e.Live != nil && e.Live.Action == model.Stop
+	switch latest := cmp.Or(e.Latest, &model.Rollout{State: model.Live}); {
+	case e.Outage() != nil, !latest.State.Final():
+		return ""
+	case latest.AbortedBy == "" && (latest.State == model.Reverted || latest.State == model.Failed):
 		return "reverted"
 	case e.Behind != "" && e.Live != nil && e.Live.Action == model.Rollback:
 		return "rolled back"
-	case e.Behind != "" && (e.Live == nil || e.Live.Action != model.Stop):
+	case e.Behind != "" && !stopped:
 		return "behind"
-	case e.Live == nil || e.Live.Action == model.Stop:
-		return "stopped"
-	case e.HealthState() == model.Degraded:
-		return "degraded"
-	case len(e.Alarms()) > 0:
-		return "alarm"
-	case len(e.AwaitingRules) > 0:
-		return "pending"
 	}
-	return "live"
+	return ""
 }
 
-func hostState(h model.HostStatus) string {
-	switch {
-	case h.Unknown:
-		return "unknown"
-	case !h.Present:
-		return "away"
-	case h.Version == "":
-		return "stopped"
-	case !h.Healthy:
-		return "unhealthy"
-	case !h.Current:
-		return "differs"
+// needsAttention reports whether an environment has a trouble other than an outage, which has a banner of its own.
+func needsAttention(e model.Environment) bool {
+	hasProblem := e.Health != nil && len(e.Health.Problems) > 0
+	troubled := slices.Contains([]model.EnvironmentState{model.StateDegraded, model.StateWaiting}, e.Summarize())
+	return e.Outage() == nil && (hasProblem || troubled || e.HasManyErrors() || setback(e) != "")
+}
+
+// hostChip is a host in a list of environments.
+type hostChip struct{ Name, State, Tone string }
+
+// hostChips describes an environment's hosts. If version is set, a host that serves another does not count as well.
+func hostChips(e model.Environment, version string) (chips []hostChip) {
+	for _, h := range e.Hosts {
+		state := e.StateOfHost(h)
+		chip := hostChip{Name: h.Name, State: string(state), Tone: tone(string(state))}
+		switch {
+		case state != model.HostHealthy:
+		case version != "" && h.Version != version:
+			chip.State, chip.Tone = "has another version", "idle"
+		default:
+			chip.State = ""
+		}
+		chips = append(chips, chip)
 	}
-	return "healthy"
+	return chips
 }
 
 // environmentTab is a part of an environment's page. Its value is that of the URL's parameter "tab".
@@ -115,10 +109,12 @@ type environmentPage struct {
 
 	Stores      []dataStore
 	Database    bool
-	OpenUndo    *undoView      // the undo that has begun and is not over
-	Undo        *undoView      // the undo that the tab shows
-	Advised     *undoView      // the way back from a migration that Rollout has left in the data
-	Rollout     *model.Rollout // the rollout that the URL selects, or else the latest one
+	OpenUndo    *undoView       // the undo that has begun and is not over
+	Undo        *undoView       // the undo that the tab shows
+	Question    *question       // its confirmation
+	Migrations  []model.Rollout // the latest rollouts whose migrations can be undone
+	Advised     *undoView       // the way back from a migration that Rollout has left in the data
+	Rollout     *model.Rollout  // the rollout that the URL selects, or else the latest one
 	Steps       []model.Step
 	Rows        []hostRow
 	Rollback    *model.Rollout // Rollback is the rollout that undid Rollout.
@@ -228,7 +224,7 @@ func (v *visit) environment() any {
 	case undoTab:
 		page.loadUndo(v)
 	case variablesTab:
-		page.SecretRows = secretRows(page.Environment, readAllowed(v, with(api.Secrets, secret.Scope{Environment: page.Name})).Secrets)
+		page.SecretRows = v.secretRows(page.Environment)
 		page.variablesPart = v.variables(page.Environment)
 	case tasksTab:
 		page.commandsPart = v.commands(page.Name)
@@ -252,7 +248,7 @@ func (p *environmentPage) loadOverview(v *visit) {
 	if p.Live != nil {
 		p.describe(v, p.Live.Version)
 	}
-	if access.CallerOf(v.request.Context()).MayOn(access.EnvDeploy, p.Name) {
+	if v.may(access.EnvDeploy, p.Name) && v.may(access.ReleaseRead, access.Project(p.Settings.Project())) {
 		p.Choices, p.Preselected = v.versionChoices(p.Environment)
 	}
 	p.Stores, p.Database = v.stores(p.Environment), v.isDatabase(p.Environment)
@@ -329,7 +325,7 @@ func (v *visit) versionChoices(e model.Environment) (choices []versionChoice, pr
 			case len(failures) > 0:
 				choice.Trouble = outcomeText(failures[0].Fate) + " in " + failures[0].Environment
 			case isMeantForOthers(whole, e):
-				choice.Trouble = "shipped elsewhere"
+				choice.Trouble = "deployed elsewhere"
 			default:
 				preselected = whole.Version
 			}
@@ -339,10 +335,9 @@ func (v *visit) versionChoices(e model.Environment) (choices []versionChoice, pr
 	return choices, preselected
 }
 
-// isMeantForOthers reports whether a release was shipped or deployed only to other environments than e.
+// isMeantForOthers reports whether a release was deployed only to other environments than e.
 func isMeantForOthers(r release.Release, e model.Environment) bool {
-	// A shipped release has had an environment, even if that has been deleted since.
-	elsewhere := r.Commit != nil || r.Image != nil || versionname.IsHash(r.Version)
+	elsewhere := r.Deployed // Its environment may have been deleted since.
 	for _, o := range r.Outcomes {
 		if o.Fate != model.FateNone && o.Environment == e.Name {
 			return false
@@ -363,8 +358,10 @@ func (v *visit) wholeRelease(project, version string) release.Release {
 // failuresOf returns the environments in which a release's rollout has failed through a fault of that release, and not
 // for an external reason.
 func failuresOf(r release.Release) []model.Outcome {
-	return slices.DeleteFunc(slices.Clone(r.Outcomes), func(o model.Outcome) bool { return !o.Fate.Bad() || o.Retried })
+	return slices.DeleteFunc(slices.Clone(r.Outcomes), func(o model.Outcome) bool { return !isFailure(o) })
 }
+
+func isFailure(o model.Outcome) bool { return o.Fate.Bad() && !o.Retried }
 
 // hostRows returns one table row for each host of a rollout, showing the steps that it has reached.
 // The hosts' reports cover only the latest rollout, so the rows of an older one come from its receipt.

@@ -160,6 +160,11 @@ func (v *visit) actors() any {
 		}
 		parent.Children, byPath[a.Path] = append(parent.Children, node), node
 	}
+	for _, node := range byPath { // The table of roles says where the others run.
+		node.Children = slices.DeleteFunc(node.Children, func(child *actorNode) bool {
+			return child.Kind == model.KindRoleSupervisor && len(child.Children) == 0 && child.LastFailure == ""
+		})
+	}
 	return struct {
 		model.Forest
 		Roots []*actorNode

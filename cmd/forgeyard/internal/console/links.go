@@ -7,19 +7,17 @@ import (
 	"maps"
 	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
 )
 
-// MayOn is like May, for a permission on one repository, channel or environment. It only decides what a page offers; the API enforces the permission.
-func (v view) MayOn(p access.Permission, name string) bool { return v.Caller.MayOn(p, name) }
-
-// button is a form that posts to an action.
+// button leads to the confirmation of an action.
 type button struct {
-	Action, Label, CSRF string
-	Fields              map[string]string
-	Dangerous           bool
+	Action, Label string
+	Fields        map[string]string
+	Dangerous     bool
 }
 
 // AsDangerous marks a button whose action takes a site down.
@@ -30,7 +28,7 @@ func (b button) AsDangerous() button {
 
 // Button returns a button for an action. fields holds alternating names and values.
 func (v view) Button(action, label string, fields ...string) button {
-	b := button{Action: action, Label: label, CSRF: v.CSRF, Fields: map[string]string{}}
+	b := button{Action: action, Label: label, Fields: map[string]string{}}
 	for i := 0; i+1 < len(fields); i += 2 {
 		b.Fields[fields[i]] = fields[i+1]
 	}
@@ -42,7 +40,7 @@ func (v view) Rerun(run runPage, label string, fields ...string) *button {
 	switch b := run.Build; {
 	case b != nil && b.State.Final() && v.MayOn(access.BuildStart, b.Repository):
 		return new(v.Button("rerun-build", label, append(fields, "build", b.ID)...))
-	case b == nil && run.Counts.Open() == 0 && v.Caller.May(access.RunSubmit):
+	case b == nil && run.Counts.Open() == 0 && v.May(access.RunSubmit):
 		return new(v.Button("rerun-run", label, append(fields, "run", run.ID)...))
 	}
 	return nil
@@ -106,4 +104,14 @@ func (v view) Took(start time.Time, end *time.Time) string {
 		end = &v.Now
 	}
 	return duration(end.Sub(start))
+}
+
+func pagePath(collection string, names ...string) string {
+	path := "/console/" + collection
+	for _, name := range names {
+		for part := range strings.SplitSeq(name, "/") {
+			path += "/" + url.PathEscape(part)
+		}
+	}
+	return path
 }

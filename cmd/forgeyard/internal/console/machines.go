@@ -20,6 +20,7 @@ const (
 
 type machineCard struct {
 	health.MemberRow
+	Shared  bool     // whether all daemons share this machine, so that the card is about a process
 	Primary bool     // whether it has PostgreSQL's primary
 	Verdict string   // whether it may fail now
 	Tone    string   // the colour of Verdict
@@ -76,7 +77,7 @@ func (v *visit) machines() (cards []machineCard) {
 	if len(v.status.Members) < fewestMachines {
 		return nil
 	}
-	losses, me := v.losses(), access.CallerOf(v.request.Context())
+	losses, me := v.losses(), v.caller()
 	for _, m := range v.status.Members {
 		card := machineCard{MemberRow: m, Verdict: "checking whether it may fail", Tone: "idle"}
 		if losses != nil {
@@ -94,6 +95,7 @@ func (c *machineCard) judge(w diagnosis.WhatIf, mayRead func(environment string)
 	if e == nil {
 		return
 	}
+	c.Shared = e.OneMachine
 	c.Primary = e.Replication != nil && e.Replication.LosesPrimary
 	if !w.Allowed {
 		c.Reasons = append(c.Reasons, w.Reason)

@@ -13,17 +13,18 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-const (
-	listedRequests = 20
-	// reportDelay widens a minute, because the chart counts a request when its host reports it.
-	reportDelay = 15 * time.Second
-)
+const listedRequests = 20
 
 // minuteRequests sums up the request log between two times.
 type minuteRequests struct {
 	Since, Until    time.Time
 	Total, Failures int
 	Failed, Slowest []model.Request // the first that have failed, and the slowest in descending order
+}
+
+// Beside returns the start of the minute that is n minutes later, as the page's address has it.
+func (m *minuteRequests) Beside(n int) string {
+	return m.Since.Add(time.Duration(n) * time.Minute).Format(time.RFC3339)
 }
 
 func (m *minuteRequests) add(r model.Request) {
@@ -49,7 +50,7 @@ func (p *serviceLogPage) loadMinute(v *visit, start string) error {
 		return model.ErrInvalid.Because("minute: %.40q is not a time like 2026-03-01T14:00:00Z", start)
 	}
 	v.still = true
-	m := &minuteRequests{Since: at.Add(-reportDelay).UTC(), Until: at.Add(time.Minute).UTC()}
+	m := &minuteRequests{Since: at.UTC(), Until: at.Add(time.Minute).UTC()}
 	p.Minute = m
 	ctx, cancel := context.WithTimeout(v.request.Context(), searchTimeout)
 	defer cancel()

@@ -8,7 +8,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	source "github.com/forgeyard/forgeyard/roles/source/model"
 )
@@ -48,14 +47,4 @@ func TestHomePageOmitsEmptyLists(t *testing.T) {
 	require.NotRegexp(t, "Builds|Runs", render(homePage{Environments: environments}))
 	require.NotContains(t, render(homePage{Builds: builds}), "Environments")
 	require.Regexp(t, "(?s)shop/production.*Add coupons", render(homePage{Environments: environments, Builds: builds}))
-}
-
-func TestConsoleDoesNotWarnASingleDaemonFleetAboutFaultTolerance(t *testing.T) {
-	s := health.ClusterStatus{Headline: health.Healthy}
-	s.Quorum.VotersTotal = 1
-	require.Equal(t, "The fleet works.", verdict(s))
-	s.Headline = health.Degraded
-	require.Empty(t, quorumTrouble(s))
-	s.Headline, s.Quorum.VotersTotal = health.Healthy, 2
-	require.Contains(t, verdict(s), "the loss of a voter")
 }

@@ -4,12 +4,12 @@
 package console
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -29,61 +29,61 @@ func absentHosts(e model.Environment) (names []string) {
 	return names
 }
 
-// askSite prepares the confirmation page for turning an environment's maintenance on or off, and returns
-// the environment. It adds a warning about disconnected hosts, which would not receive the change.
-func (q *question) askSite(v *visit) (model.Environment, error) {
-	name := q.Fields.Get("environment")
-	q.Back, q.Once = pagePath("environments", name), true
-	e, err := v.console.api.Environment(v.request.Context(), name)
-	if absent := absentHosts(e); len(absent) > 0 {
-		q.Warning = []string{"These absent hosts may serve visitors as before until they connect again: " + strings.Join(absent, ", ")}
+func askBeginSiteMaintenance(v *visit, q *question) error {
+	e, err := q.askAboutEnvironment(v)
+	q.Title, q.Reason = fmt.Sprintf("Begin site maintenance of %s?", e.Name), true
+	q.say("Visitors get the status 503 and a maintenance page. " +
+		"The processes keep running, and deployments and tasks work as usual.")
+	for _, d := range e.Domains {
+		q.List = append(q.List, d.Name)
 	}
-	return e, err
+	q.warnOfAbsent(e)
+	return err
 }
 
-func beginSiteMaintenance(v *visit, q *question, confirmed bool) *access.Problem {
-	e, err := q.askSite(v)
-	if err != nil {
-		return problemOf(err)
-	}
-	if !confirmed {
-		q.Title, q.Reason = fmt.Sprintf("Begin site maintenance of %s?", e.Name), true
-		q.Lines = []string{"Visitors get the status 503 and a maintenance page. The processes keep running, and deployments and tasks work as usual."}
-		for _, d := range e.Domains {
-			q.List = append(q.List, d.Name)
-		}
-		return nil
-	}
-	// Someone else may have turned maintenance on since the page was loaded. Keep their values for the fields that this form does not set.
-	in, keep := model.MaintenanceRequest{Reason: strings.TrimSpace(q.Fields.Get("reason"))}, []string{"page", "allow", "retry_after"}
+func beginSiteMaintenance(v *visit, f form) (result, error) {
+	// Somebody else may have begun a maintenance meanwhile. What this form does not set stays as they have set it.
+	in, keep := model.MaintenanceRequest{Reason: f.text("reason")}, []string{"page", "allow", "retry_after"}
 	if in.Reason == "" {
 		keep = append(keep, "reason")
 	}
-	_, err = v.console.api.AmendEnvironmentMaintenance(v.request.Context(), e.Name, in, keep)
-	return problemOf(err)
+	e, err := v.console.api.AmendEnvironmentMaintenance(v.request.Context(), f.Get("environment"), in, keep)
+	return result{Next: pagePath("environments", e.Name)}, err
 }
 
-// endSiteMaintenance takes an environment out of maintenance, unless the maintenance has changed since the user saw the confirmation page.
-func endSiteMaintenance(v *visit, q *question, confirmed bool) *access.Problem {
-	e, err := q.askSite(v)
-	switch {
-	case err != nil:
-		return problemOf(err)
-	case !canEndMaintenance(e) && confirmed:
-		return nil
-	case !canEndMaintenance(e):
-		return problemOf(model.ErrState.Because("%s is not in maintenance", e.Name).Hinted("go back to see its present state"))
+// maintenanceID identifies an environment's present maintenance, so that an old form does not end a later one.
+func maintenanceID(e model.Environment) string {
+	return cmp.Or(e.Maintenance, &model.Maintenance{}).Since.UTC().Format(time.RFC3339Nano)
+}
+
+func askEndSiteMaintenance(v *visit, q *question) error {
+	e, err := q.askAboutEnvironment(v)
+	if err != nil {
+		return err
 	}
-	q.Title, q.Lines = fmt.Sprintf("End site maintenance of %s?", e.Name), []string{"Visitors reach the application again."}
-	var since time.Time
+	if !canEndMaintenance(e) {
+		return model.ErrState.Because("%s is not in maintenance", e.Name).Hinted("go back to see its present state")
+	}
+	q.Set(expectField, maintenanceID(e))
+	q.Title = fmt.Sprintf("End site maintenance of %s?", e.Name)
+	q.say("Visitors reach the application again.")
 	if m := e.Maintenance; m != nil {
-		since = m.Since
-		begun := fmt.Sprintf("It was begun at %s by %s: %s", since.UTC().Format("2006-01-02 15:04 UTC"), m.By, m.Reason)
-		q.Lines = append(q.Lines, strings.TrimSuffix(begun, ": "))
+		q.say("It was begun at %s by %s",
+			m.Since.UTC().Format("2006-01-02 15:04 UTC"), strings.TrimSuffix(m.By+": "+m.Reason, ": "))
 	}
-	if problem := q.expect(confirmed, since.UTC().Format(time.RFC3339Nano)); problem != nil || !confirmed {
-		return problem
+	q.warnOfAbsent(e)
+	return nil
+}
+
+func endSiteMaintenance(v *visit, f form) (result, error) {
+	ctx, done := v.request.Context(), result{Next: pagePath("environments", f.Get("environment"))}
+	e, err := v.console.api.Environment(ctx, f.Get("environment"))
+	if err != nil || !canEndMaintenance(e) {
+		return done, err
 	}
-	_, err = v.console.api.EndEnvironmentMaintenance(v.request.Context(), e.Name)
-	return problemOf(err)
+	if err := f.expect(maintenanceID(e)); err != nil {
+		return done, err
+	}
+	_, err = v.console.api.EndEnvironmentMaintenance(ctx, e.Name)
+	return done, err
 }

@@ -5,9 +5,8 @@ package console
 import (
 	"context"
 	"fmt"
-	"slices"
+	"net/url"
 
-	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/joblog"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -33,49 +32,69 @@ func (v *visit) commands(environment string) (part commandsPart) {
 	return part
 }
 
-func runTask(v *visit, q *question, confirmed bool) *access.Problem {
-	name, task := q.Fields.Get("environment"), q.Fields.Get("task")
-	q.Back, q.Title = tabPath(name, tasksTab), fmt.Sprintf("Run the task %s of the environment %s now?", task, name)
-	q.Lines = []string{"It runs once, on one host, with the live version. Its schedule stays as it is."}
-	if task == model.BackupTask {
-		q.Title = fmt.Sprintf("Back up the environment %s now?", name)
-		q.Lines = []string{
-			"If its service.yaml has backup: {stop: true}, the service is down during the copy.",
-			"Afterwards the snapshots that the keep setting does not cover are deleted. The schedule stays as it is.",
-		}
-	}
-	if task == model.BackupDrillTask {
-		q.Title = fmt.Sprintf("Run a drill of the environment %s now?", name)
-		q.Lines = []string{"It restores the newest snapshot beside the live service, and leaves the live data alone."}
-	}
-	if from := q.Fields.Get("from"); from != "" {
-		q.Back = tabPath(from, dataTab)
-	}
-	if !confirmed {
-		_, err := v.console.api.Environment(v.request.Context(), name)
-		return problemOf(err)
-	}
-	_, err := v.console.api.RunTask(v.request.Context(), q.key(), name, task)
-	return problemOf(err)
+func commandPath(environment, id string) string {
+	return pagePath("environments", environment) + "?command=" + url.QueryEscape(id)
 }
 
-// cancelTask cancels a running task. It fails if the execution shown on the confirmation page has
-// since finished, so that the user cannot cancel a later execution by mistake.
-func cancelTask(v *visit, q *question, confirmed bool) *access.Problem {
-	name, task := q.Fields.Get("environment"), q.Fields.Get("task")
+func askRunTask(v *visit, q *question) error {
+	name, task := q.Get("environment"), q.Get("task")
+	_, err := q.askAboutEnvironment(v)
+	q.Back = tabPath(name, tasksTab)
+	if from := q.Get("from"); from != "" {
+		q.Back = tabPath(from, dataTab)
+	}
+	switch task {
+	case model.BackupTask:
+		q.Title = fmt.Sprintf("Back up the environment %s now?", name)
+		q.say("If its service.yaml has backup: {stop: true}, the service is down during the copy.")
+		q.say("Afterwards the snapshots that the keep setting does not cover are deleted. The schedule stays as it is.")
+	case model.BackupDrillTask:
+		q.Title = fmt.Sprintf("Run a drill of the environment %s now?", name)
+		q.say("It restores the newest snapshot beside the live service, and leaves the live data alone.")
+	default:
+		q.Title = fmt.Sprintf("Run the task %s of the environment %s now?", task, name)
+		q.say("It runs once, on one host, with the live version. Its schedule stays as it is.")
+	}
+	return err
+}
+
+func runTask(v *visit, f form) (result, error) {
+	c, err := v.console.api.RunTask(v.request.Context(), f.key(), f.Get("environment"), f.Get("task"))
+	if from := f.Get("from"); from != "" {
+		return result{Next: tabPath(from, dataTab)}, err
+	}
+	return result{Next: commandPath(c.Environment, c.ID)}, err
+}
+
+// openCommand returns the id of the task's unfinished execution, or "".
+func openCommand(e model.Environment, task string) string {
+	for _, t := range e.Tasks {
+		if t.Name == task && t.Open != nil {
+			return t.Open.ID
+		}
+	}
+	return ""
+}
+
+func askCancelTask(v *visit, q *question) error {
+	name, task := q.Get("environment"), q.Get("task")
+	e, err := q.askAboutEnvironment(v)
 	q.Back, q.Title = tabPath(name, tasksTab), fmt.Sprintf("Cancel the task %s of the environment %s?", task, name)
-	e, err := v.console.api.Environment(v.request.Context(), name)
-	if err != nil {
-		return problemOf(err)
+	q.say("Its process is stopped. What it has done so far stays, and so does its schedule.")
+	q.Set(expectField, openCommand(e, task))
+	if err == nil && openCommand(e, task) == "" {
+		return model.ErrState.Because("the task %s is not running any more", task).
+			Hinted("go back, and see how it has ended")
 	}
-	i := slices.IndexFunc(e.Tasks, func(t model.TaskStatus) bool { return t.Name == task && t.Open != nil })
-	if i < 0 {
-		return problemOf(model.ErrState.Because("the task %s is not running any more", task).Hinted("go back, and see how it has ended"))
+	return err
+}
+
+// cancelTask cancels only the execution that the confirmation was about. If that is over, it shows how it has ended.
+func cancelTask(v *visit, f form) (result, error) {
+	ctx, name, task := v.request.Context(), f.Get("environment"), f.Get("task")
+	e, err := v.console.api.Environment(ctx, name)
+	if err == nil && openCommand(e, task) == f.Get(expectField) {
+		_, err = v.console.api.CancelTask(ctx, name, task)
 	}
-	q.Lines = []string{"Its process is stopped. What it has done so far stays, and so does its schedule."}
-	if problem := q.expect(confirmed, e.Tasks[i].Open.ID); problem != nil || !confirmed {
-		return problem
-	}
-	_, err = v.console.api.CancelTask(v.request.Context(), name, task)
-	return problemOf(err)
+	return result{Next: commandPath(name, f.Get(expectField))}, err
 }

@@ -1,19 +1,17 @@
-// This file shows the plan and the progress of an undo, and begins, continues and gives up one. The fleet carries the
-// undo out, so it goes on when the page is closed.
+// This file shows the plan and the progress of an undo, and folds undos into the history.
 
 package console
 
 import (
 	"context"
-	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
 	"net/url"
 	"slices"
 	"strings"
 
-	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/versionname"
+	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -41,6 +39,11 @@ func (u undoView) Path() string {
 
 func undoPath(environment, id string) string {
 	return tabPath(environment, undoTab) + "&id=" + url.QueryEscape(id)
+}
+
+// undoOfPath returns the address of the plan that takes back the migration of a rollout.
+func undoOfPath(r model.Rollout) string {
+	return tabPath(r.Environment, undoTab) + "&of=" + url.QueryEscape(r.ID)
 }
 
 func planPath(environment, to string) string {
@@ -73,9 +76,6 @@ func (u undoView) State() string {
 func (u undoView) Digest() string {
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(u.Effects(), "\n"))))
 }
-
-// Key returns a new idempotency key for the confirmation.
-func (undoView) Key() string { return rand.Text() }
 
 type undoStep struct {
 	Phase model.UndoPhase
@@ -122,6 +122,44 @@ func (v *visit) findUndo(environment, id string) *undoView {
 	})))
 }
 
+// planUndoOf plans to take back the migration of a rollout, and with it all later ones.
+func (v *visit) planUndoOf(environment, rollout string) *undoView {
+	u := v.planUndo(environment, "")
+	if u == nil || u.Migration == rollout {
+		return u
+	}
+	r := readWith(v, v.console.api.Rollout, rollout)
+	if r.Environment != environment || r.Receipt == nil {
+		return nil
+	}
+	refused := &model.UndoPlan{Environment: environment, Advice: "see the history"}
+	if r.Receipt.PriorVersion == "" {
+		refused.Obstacle = "no version was live before " + r.Version
+		return v.viewUndo(refused)
+	}
+	u = v.planUndo(environment, r.Receipt.PriorVersion)
+	if u != nil && !slices.Contains(u.Undoes, r.Version) && (u.Obstacle == "" || r.MigrationUndone) {
+		refused.Obstacle = "the data no longer has the migration of " + r.Version
+		return v.viewUndo(refused)
+	}
+	return u
+}
+
+// hasMigrated reports whether a rollout has taken a backup for a migration, to which an undo could return.
+func hasMigrated(r model.Rollout) bool {
+	return r.Action == model.Deploy && len(r.Backups) > 0 && r.State.Final() && r.PartOfUndo == ""
+}
+
+// loadMigrations lists the latest rollouts with a migration.
+func (p *environmentPage) loadMigrations(v *visit) {
+	const most = 10
+	for _, r := range v.rollouts(p.Name, client.Page{Limit: backupsRead}).Rollouts {
+		if hasMigrated(r) && len(p.Migrations) < most {
+			p.Migrations = append(p.Migrations, r)
+		}
+	}
+}
+
 // loadUndo loads the undo that the URL selects, or else the plan of a new one.
 func (p *environmentPage) loadUndo(v *visit) {
 	switch id, open := v.query("id"), p.OpenUndo; {
@@ -129,10 +167,26 @@ func (p *environmentPage) loadUndo(v *visit) {
 		p.Undo = open
 	case id != "":
 		p.Undo = v.findUndo(p.Name, id)
+	case v.query("of") != "":
+		p.Undo = v.planUndoOf(p.Name, v.query("of"))
 	default:
 		p.Undo = v.planUndo(p.Name, v.query("to"))
-		v.still = true // The plan must not change while the visitor confirms it.
 	}
+	if u := p.Undo; u != nil && u.Progress == nil {
+		v.still = true // The plan must not change while the visitor confirms it.
+		p.loadMigrations(v)
+	}
+	p.askUndo()
+}
+
+// askUndo puts the confirmation on the tab, if the undo can be begun or continued.
+func (p *environmentPage) askUndo() {
+	u := p.Undo
+	if u == nil || u.Progress != nil && !u.Halted() || u.Progress == nil && (u.Done || u.Obstacle != "") {
+		return
+	}
+	p.Question = newQuestion("undo", undoSubject, url.Values{"environment": {p.Name}, "to": {u.To}})
+	p.Question.describeUndo(*u, p.Settings)
 }
 
 // historyEntry is a rollout, or an undo in place of all its rollouts.
@@ -172,67 +226,4 @@ func (p *environmentPage) loadHistory(v *visit) {
 		}
 	}
 	p.Entries = foldUndos(p.History.Rollouts, undos)
-	for _, r := range p.History.Rollouts {
-		p.describe(v, r.Version)
-	}
-}
-
-// runUndo begins or continues an undo. Its confirmation is the form on the undo's page.
-func runUndo(v *visit, q *question, confirmed bool) *access.Problem {
-	ctx, name, to := v.request.Context(), q.Fields.Get("environment"), q.Fields.Get("to")
-	q.Back, q.Once = planPath(name, to), true
-	if !confirmed || strings.TrimSpace(q.Fields.Get("typed")) != name {
-		return problemOf(model.ErrInvalid.Because("nothing was changed, because the name %s was not typed", name).
-			Hinted("go back, and type the environment's name to confirm"))
-	}
-	plan, err := v.console.api.PlanUndo(ctx, name, to)
-	if err != nil {
-		return problemOf(err)
-	}
-	if problem := q.expect(confirmed, undoView{UndoPlan: plan}.Digest()); problem != nil {
-		return problem
-	}
-	in := model.UndoRequest{
-		Step: model.UndoRun, To: to, Migration: q.Fields.Get("migration"),
-		CloseFirst: q.Fields.Get("close-first") != "",
-	}
-	if q.Fields.Get("leave-out") != "" {
-		in.Absent = new(len(plan.Absent))
-	}
-	if plan, err = v.console.api.Undo(ctx, name, in); err == nil && plan.Progress != nil {
-		q.Next = undoPath(name, plan.Progress.ID)
-	}
-	return problemOf(err)
-}
-
-// cancelUndo gives an undo up. A confirmation from before the switch does nothing once the switch has begun, because
-// the site could then stay closed.
-func cancelUndo(v *visit, q *question, confirmed bool) *access.Problem {
-	ctx, name, id := v.request.Context(), q.Fields.Get("environment"), q.Fields.Get("undo")
-	q.Back = undoPath(name, id)
-	plan, err := v.console.api.PlanUndo(ctx, name, "")
-	if err != nil {
-		return problemOf(err)
-	}
-	p := plan.Progress
-	if p == nil || p.ID != id {
-		return problemOf(model.ErrState.Because("the undo is already over").Hinted("go back, and see how it has ended"))
-	}
-	switching := p.Stopped || len(p.Replaced) > 0 || p.Phase == ""
-	if problem := q.expect(confirmed, fmt.Sprint(switching)); problem != nil {
-		return problem
-	}
-	in := model.UndoRequest{Step: model.UndoInterrupt, Migration: plan.Migration}
-	q.Title = fmt.Sprintf("Give up the undo of %s?", name)
-	if switching {
-		in.Step, q.Dangerous = model.UndoCancel, true
-		q.Warning = []string{"The switch may have begun. Data that it has replaced is not put back, " +
-			"and the site then stays closed until you start a version that fits the data."}
-	} else {
-		q.Lines = []string{"No data has been replaced, so the site serves as before."}
-	}
-	if confirmed {
-		_, err = v.console.api.Undo(ctx, name, in)
-	}
-	return problemOf(err)
 }

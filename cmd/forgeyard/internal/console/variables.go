@@ -4,8 +4,6 @@
 package console
 
 import (
-	"cmp"
-	"crypto/sha256"
 	"fmt"
 	"slices"
 	"strings"
@@ -29,11 +27,17 @@ type variableRow struct {
 // Own reports whether the variable was set by a command, so that it can be removed without editing a file.
 func (r variableRow) Own() bool { return r.Source == model.FromCommand && !r.Removed }
 
+// mayRunCode reports whether the caller may run code in an environment, as a variable can.
+func mayRunCode(who access.Caller, e model.Environment) bool {
+	return who.MayOn(access.ReleaseCreate, access.Project(e.Settings.Project())) ||
+		who.MayOn(access.EnvManage, e.Name) || who.MayOn(access.EnvExec, e.Name)
+}
+
 func (v *visit) variables(e model.Environment) (part variablesPart) {
-	me, project := access.CallerOf(v.request.Context()), e.Settings.Project()
-	mayRunCode := me.MayOn(access.ReleaseCreate, access.Project(project)) || me.MayOn(access.EnvManage, e.Name) || me.MayOn(access.EnvExec, e.Name)
-	part.MaySetVariables = mayRunCode && me.MayOn(access.EnvDeploy, e.Name)
-	part.MaySetSecrets = me.MayOn(access.SecretManage, "env/"+e.Name) || me.MayOn(access.SecretManage, "env/"+project)
+	part.MaySetVariables = v.may(access.EnvDeploy, e.Name) && (mayRunCode(v.caller(), e) ||
+		v.may(access.ReleaseCreate, access.Project(e.Settings.Project())))
+	scope := secret.Scope{Environment: e.Name}
+	part.MaySetSecrets = v.may(access.SecretManage, secretOwner(v.caller(), access.SecretManage, scope))
 	sources := map[model.VariableSource]string{model.FromCommand: "set directly", model.FromSettings: "settings", model.FromService: "service.yaml"}
 	for _, variable := range readAllowed(v, with(v.console.api.Variables, e.Name)).Variables {
 		row := variableRow{Variable: variable, State: "live", From: sources[variable.Source]}
@@ -72,161 +76,176 @@ func unkeptLoss(e model.Environment) string {
 type variableInput struct {
 	Name, Value string // Value is empty for a secret.
 	Secret      bool
+	Named       bool // whether the name is given, so that only the value is typed
 }
 
-// variableForm holds the state of one console request to set or remove an environment's variable.
-type variableForm struct {
-	*question
-	environment model.Environment
-	present     model.Variable // the existing variable with this name, or zero if there is none
-	typed       variableInput  // what the user typed; it may contain a secret's value, so it is never shown
-	remove      bool
-	discard     bool
-	endWatch    bool
-	leaveOut    bool
+// variableEdit holds the variables that a form concerns. Each is the zero value if it does not exist.
+type variableEdit struct {
+	edited model.Variable // the one for which the form was opened
+	other  model.Variable // the one that has the typed name, if that is another
 }
 
-func changeVariable(remove bool) action {
-	return func(v *visit, q *question, confirmed bool) *access.Problem {
-		f := readVariableForm(q, remove)
-		ctx, name := v.request.Context(), q.Fields.Get("environment")
-		q.Back, q.Once = tabPath(name, variablesTab), true
-		list, err := v.console.api.Variables(ctx, name)
-		if err == nil {
-			f.environment, err = v.console.api.Environment(ctx, name)
-		}
-		if err != nil {
-			return problemOf(err)
-		}
-		if i := slices.IndexFunc(list.Variables, func(v model.Variable) bool { return v.Name == f.typed.Name && !v.Removed }); i >= 0 {
-			f.present = list.Variables[i]
-		}
-		basis := fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q %t %q", f.present.Value, f.present.Secret, f.present.Source)))
-		var refusal *access.Problem
+func (v *visit) variableEdit(f form, typedName string) (edit variableEdit, err error) {
+	list, err := v.console.api.Variables(v.request.Context(), f.Get("environment"))
+	for _, variable := range list.Variables {
 		switch {
-		case !confirmed:
-			f.typed.Value = f.present.Value
-		case q.Fields.Get("expect") != basis:
-			refusal = problemOf(errMoved.Because("the value of %s has changed since the page was shown", f.typed.Name).
-				Hinted("nothing was changed; look at its present value below, and confirm again if you still want the change"))
-		default:
-			change, err := v.console.api.ChangeVariables(ctx, q.key(), name, f.request())
-			if refusal = problemOf(err); refusal == nil {
-				f.report(change)
-				return nil
-			}
+		case variable.Removed:
+		case variable.Name == f.Get("variable"):
+			edit.edited = variable
+		case variable.Name == typedName:
+			edit.other = variable
 		}
-		q.Fields.Set("expect", basis)
-		f.ask(refusal)
-		return refusal
 	}
+	return edit, err
 }
 
-// readVariableForm returns the values that the user entered in the form. It deletes them from
-// q.Fields, because the confirmation page repeats everything in q.Fields as hidden inputs.
-func readVariableForm(q *question, remove bool) variableForm {
-	take := func(field string) string {
-		defer q.Fields.Del(field)
-		return q.Fields.Get(field)
-	}
-	f := variableForm{question: q, remove: remove, discard: take("discard") != "", endWatch: take("end-watch") != "", leaveOut: take("leave-out") != ""}
-	value := strings.ReplaceAll(take("value"), "\r\n", "\n") // Browsers send line breaks as CRLF.
-	f.typed = variableInput{Name: strings.TrimSpace(q.Fields.Get("name")), Value: secret.Entered(value), Secret: q.Fields.Get("secret") != ""}
-	if !remove {
-		q.Fields.Del("name")
-	}
-	return f
+// digest identifies the variables' present values, so that a form replaces only what its visitor has seen.
+func (e variableEdit) digest() string {
+	e.edited.Pending, e.other.Pending = false, false
+	return fmt.Sprintf("%x", digestOf(fmt.Sprintf("%#v", e)))
 }
 
-func (f variableForm) request() model.VariableRequest {
-	in := model.VariableRequest{DiscardUnkept: f.discard, EndWatch: f.endWatch}
-	switch values := map[string]string{f.typed.Name: f.typed.Value}; {
-	case f.remove:
-		in.Unset = []string{f.typed.Name}
-	case f.typed.Secret:
-		in.Secrets = values
-	default:
-		in.Set = values
+// hasReached reports whether the variables are as a request wants them, as after the same form was sent to another
+// daemon. Sending the request then overwrites nothing.
+func (e variableEdit) hasReached(in model.VariableRequest) bool {
+	for name, value := range in.Set {
+		has := func(v model.Variable) bool { return v.Name == name && !v.Secret && v.Value == value }
+		if !has(e.edited) && !has(e.other) {
+			return false
+		}
 	}
-	if f.leaveOut {
-		in.Absent = new(number(f.Fields.Get("absent")))
-	}
-	return in
+	return len(in.Secrets) == 0 && (len(in.Unset) == 0 || e.edited.Source != model.FromCommand)
 }
 
-// ask fills in the confirmation page. If the API rejected the previous submission, refusal is its error; otherwise it is nil.
-func (f variableForm) ask(refusal *access.Problem) {
-	e := f.environment
-	f.AskAgain = true
-	switch {
-	case f.remove:
-		f.Title = fmt.Sprintf("Remove the variable %s from %s?", f.typed.Name, e.Name)
-	case f.typed.Secret || f.present.Secret:
-		f.Fields.Set("secret", "yes")
-		f.Title, f.Variable = "Set a secret variable of "+e.Name, &variableInput{Name: f.typed.Name, Secret: true}
-	default:
-		f.Title, f.Variable = "Set a variable of "+e.Name, &f.typed
+// renames reports whether storing a value under a name also removes the edited variable.
+func (e variableEdit) renames(name string) bool {
+	return e.edited.Name != name && e.edited.Source == model.FromCommand
+}
+
+func (q *question) askAboutVariables(v *visit) (variableEdit, error) {
+	e, err := q.askAboutEnvironment(v)
+	q.Back = tabPath(q.Get("environment"), variablesTab)
+	if err != nil {
+		return variableEdit{}, err
 	}
-	if f.present.Secret {
-		f.Lines = append(f.Lines, f.present.Name+" is a secret now.")
-	} else if f.present.Name != "" {
-		f.Lines = append(f.Lines, fmt.Sprintf("%s is %q now.", f.present.Name, clip(f.present.Value, 300)))
+	if !mayRunCode(v.caller(), e) {
+		q.need(v, access.ReleaseCreate, access.Project(e.Settings.Project()))
+	}
+	edit, err := v.variableEdit(q.form, q.typed.text("name"))
+	q.Set(expectField, edit.digest())
+	for _, present := range []model.Variable{edit.edited, edit.other} {
+		if present.Secret {
+			q.say("%s is a secret now.", present.Name)
+		} else if present.Name != "" {
+			q.say("%s is %q now.", present.Name, clip(present.Value, 300))
+		}
 	}
 	if !serves(e) {
-		f.Lines = append(f.Lines, "The environment runs nothing, so the change is stored for its next deployment.")
-		return
+		q.say("The environment runs nothing, so the change is stored for its next deployment.")
+		return edit, err
 	}
-	f.Lines = append(f.Lines, fmt.Sprintf("%s restarts with the change on %s. If that fails, the previous value stays.",
-		e.Live.Version, count(len(e.Hosts), "host")))
-	if refusal != nil && refusal.Code == model.ErrUnkept.Code {
-		refusal.Hint = "nothing was changed; save the files, and then tick the box below"
-	}
-	f.offerChoices(cmp.Or(refusal, &access.Problem{}).Code)
+	q.say("%s restarts with the change on %s. If that fails, the previous value stays.",
+		v.versionName(e.Name, e.Live.Version), count(len(e.Hosts), "host"))
+	q.askAboutRestart(e)
+	return edit, err
 }
 
-// offerChoices adds a checkbox to the form for each risk that the user must accept, as a CLI user would with a flag. Some
-// risks become known only when the API rejects the request, so "refused" holds the error code of the last rejection.
-func (f variableForm) offerChoices(refused string) {
-	e := f.environment
-	// Skip the warning about files that would be lost if the API has just refused the change with ErrUnkept. That error already says the same.
-	if refused != model.ErrUnkept.Code {
-		f.warnOfUnkept(e)
-	}
-	if unkeptLoss(e) != "" || refused == model.ErrUnkept.Code || f.discard {
-		f.Choices = append(f.Choices, discardChoice(f.discard))
+// askAboutRestart adds a checkbox for each risk of a variable's restart that the CLI has a flag for. Some risks become
+// known only when the API refuses the request.
+func (q *question) askAboutRestart(e model.Environment) {
+	q.askAboutUnkept(e)
+	if unkeptLoss(e) != "" && len(q.Choices) == 0 { // A variable needs the tick even if no file has changed.
+		q.demand("discard", discardLabel)
 	}
 	rolling := e.Latest != nil && !e.Latest.State.Final()
 	watched := slices.ContainsFunc(e.Hosts, func(h model.HostStatus) bool { return h.Watching })
-	if watched || refused == model.ErrBusy.Code && !rolling || f.endWatch {
-		f.Choices = append(f.Choices, choice{
-			Name: "end-watch", Checked: f.endWatch,
-			Label: "Do not wait for the watch of the last rollout, as with --end-watch. That rollout is then never rolled back automatically",
-		})
+	if watched || q.refusal.Code == model.ErrBusy.Code && !rolling || q.typed.Has("end-watch") {
+		q.offer("end-watch", "Do not wait for the watch of the last rollout, as with --end-watch. "+
+			"That rollout is then never rolled back automatically")
 	}
-	if absent := absentHosts(e); len(absent) > e.Settings.Rollout.Absent {
-		f.Fields.Set("absent", fmt.Sprint(len(absent)))
-		f.Choices = append(f.Choices, choice{
-			Name: "leave-out", Label: "Leave out the absent hosts, which catch up when they return: " + strings.Join(absent, ", "), Required: true,
-		})
-	}
+	q.askToLeaveOut(absentHosts(e), e.Settings.Rollout.Absent)
 }
 
-// report decides what the user sees after changing a variable. Normally it redirects to the page of
-// the resulting rollout. If there is a warning, or no rollout, it shows a result message instead.
-func (f variableForm) report(change model.VariableChange) {
-	f.Warning = change.Warnings
+func askSetVariable(v *visit, q *question) error {
+	edit, err := q.askAboutVariables(v)
+	name := q.Get("environment")
+	q.Title, q.Variable = "Set a variable of "+name, &variableInput{Name: q.Get("variable"), Value: edit.edited.Value}
+	if q.typed.Has("name") {
+		q.Variable = &variableInput{Name: q.typed.text("name"), Value: q.typed.value()}
+	}
+	if q.Has("secret") || edit.edited.Secret || edit.other.Secret {
+		q.Set("secret", "yes")
+		q.Title, q.Variable.Value, q.Variable.Secret = "Set a secret variable of "+name, "", true
+		q.need(v, access.SecretManage, secretOwner(v.caller(), access.SecretManage, secret.Scope{Environment: name}))
+	}
+	if edit.edited.Source == model.FromCommand {
+		q.say("Another name renames it.")
+	}
+	return err
+}
+
+func setVariable(v *visit, f form) (result, error) {
+	name := f.text("name")
+	edit, err := v.variableEdit(f, name)
+	if err != nil {
+		return result{}, err
+	}
+	var in model.VariableRequest
+	if values := map[string]string{name: f.value()}; f.Has("secret") {
+		in.Secrets = values
+	} else {
+		in.Set = values
+	}
+	if edit.renames(name) {
+		in.Unset = []string{edit.edited.Name}
+	}
+	return v.changeVariables(f, edit, in)
+}
+
+func askUnsetVariable(v *visit, q *question) error {
+	edit, err := q.askAboutVariables(v)
+	q.Title = fmt.Sprintf("Remove the variable %s from %s?", q.Get("variable"), q.Get("environment"))
+	if edit.edited.Secret {
+		q.say("Its value stays under Stored secrets, where it can be deleted.")
+	}
+	return err
+}
+
+func unsetVariable(v *visit, f form) (result, error) {
+	edit, err := v.variableEdit(f, "")
+	if err != nil {
+		return result{}, err
+	}
+	return v.changeVariables(f, edit, model.VariableRequest{Unset: []string{f.Get("variable")}})
+}
+
+// changeVariables sends a change. It leads to the restart's page, after a message if there is a warning or no restart.
+func (v *visit) changeVariables(f form, edit variableEdit, in model.VariableRequest) (result, error) {
+	if f.Get(expectField) != edit.digest() && !edit.hasReached(in) {
+		refusal := errMoved.Because("%s has changed since the page was shown", f.Get("variable"))
+		if edit.other.Name != "" {
+			refusal = errMoved.Because("a variable named %s exists already", edit.other.Name)
+		}
+		return result{}, refusal.Hinted("nothing was changed; read its present value below before you confirm again")
+	}
+	in.DiscardUnkept, in.EndWatch, in.Absent = f.Has("discard"), f.Has("end-watch"), f.absent()
+	name := f.Get("environment")
+	change, err := v.console.api.ChangeVariables(v.request.Context(), f.key(), name, in)
+	done := result{Next: tabPath(name, variablesTab), Warnings: change.Warnings}
 	switch change.Outcome {
 	case model.VariablesRollingOut:
-		f.Next = pagePath("environments", f.environment.Name) + "?rollout=" + change.Rollout.ID + "#rollout"
-		if len(f.Warning) > 0 {
-			f.Result = "The restart is requested. The change is stored only if it goes live."
+		done.Next = rolloutPath(*change.Rollout)
+		if len(done.Warnings) > 0 {
+			done.Text = "The restart is requested. The change is stored only if it goes live."
 		}
 	case model.VariablesStored:
-		f.Result = "The change is stored. The environment runs nothing, so its next deployment applies it."
+		done.Text = "The change is stored. The environment runs nothing, so its next deployment applies it."
 	case model.VariablesLive:
-		f.Result = "The live revision has this value already, so nothing was restarted."
-		if behind := hostsBehind(f.environment); len(behind) > 0 {
-			f.Warning = append(f.Warning, "These hosts have not confirmed that revision: "+strings.Join(behind, ", "))
+		done.Text = "The live revision has this value already, so nothing was restarted."
+		if behind := hostsBehind(readWith(v, v.console.api.Environment, name)); len(behind) > 0 {
+			done.Warnings = append(done.Warnings,
+				"These hosts have not confirmed that revision: "+strings.Join(behind, ", "))
 		}
 	}
+	return done, err
 }

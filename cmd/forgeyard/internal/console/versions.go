@@ -94,3 +94,11 @@ func (v view) Named(environment, version string) versionname.Name {
 	}
 	return v.visit.versionName(environment, version)
 }
+
+// TitleOf returns the title of a version of an environment's project, unless its name has that already.
+func (v view) TitleOf(environment, version string) string {
+	if v.visit == nil || versionname.IsHash(version) {
+		return ""
+	}
+	return versionname.Title(v.visit.releasesOf(environment)(version))
+}

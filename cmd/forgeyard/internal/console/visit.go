@@ -30,15 +30,20 @@ type visit struct {
 	status   health.ClusterStatus
 	problems []access.Problem // problems holds the failed reads. The page shows them with the data that it did get.
 	title    string           // title overrides the section's title.
+	lacks    []string         // the permissions for whose lack the page leaves something out
 	still    bool             // the page must not refresh itself
 
 	recent map[string][]release.Release // the result of recentReleases, by project
 	older  map[string]release.Release   // the releases that were read singly, by project and version
 }
 
+// blankVisit returns a visit that has not read the cluster's status.
+func (c *Console) blankVisit(r *http.Request) *visit {
+	return &visit{console: c, request: r, recent: map[string][]release.Release{}, older: map[string]release.Release{}}
+}
+
 func (c *Console) visit(r *http.Request) *visit {
-	v := &visit{console: c, request: r, recent: map[string][]release.Release{}}
-	v.older = map[string]release.Release{}
+	v := c.blankVisit(r)
 	v.status = read(v, c.api.ClusterStatus)
 	c.lag.add(v.status)
 	return v
@@ -48,7 +53,7 @@ func (v *visit) view(s section, data any, live bool) view {
 	s.Title = cmp.Or(v.title, s.Title)
 	return view{
 		Section: s, Nav: navigation(s.Path, v.usesBuilds()), Status: v.status,
-		Caller: access.CallerOf(v.request.Context()), CSRF: signin.CSRFToken(v.request),
+		Caller: v.caller(), CSRF: signin.CSRFToken(v.request),
 		Live: live && !v.still, Problems: v.problems, Data: data, Query: v.request.URL.Query(), Now: v.console.cfg.Now(),
 		visit: v,
 	}

@@ -22,22 +22,27 @@ import (
 
 func functions() template.FuncMap {
 	return template.FuncMap{
-		"memberState": memberState, "findingsOf": findingsOf, "clip": clip, "quorumTrouble": quorumTrouble, "adviceParts": diagnosis.SplitAdvice,
-		"tone": tone, "leads": leads, "jobState": jobState, "runState": runState, "verdict": verdict, "effect": maintenanceEffect,
+		"memberState": memberState, "findingsOf": findingsOf, "clip": clip,
+		"memberTrouble": memberTrouble, "adviceParts": diagnosis.SplitAdvice,
+		"tone": tone, "leads": leads, "jobState": jobState, "runState": runState,
+		"effect":       health.MaintenanceEffect,
 		"assetVersion": assetVersion, "duration": duration, "size": units.Bytes, "count": count, "page": pagePath,
 		"canEndMaintenance": canEndMaintenance, "keptRule": keptRule, "buildName": buildName, "attemptState": attemptState,
-		"environmentState": environmentState, "outcomeText": outcomeText, "hostState": hostState, "plain": joblog.Plain, "commit": source.ShortCommit,
+		"setback": setback, "outcomeText": outcomeText, "hostChips": hostChips,
+		"plain": joblog.Plain, "commit": source.ShortCommit,
 		"releaseName": releaseName, "releaseTitle": versionname.Title, "describeRelease": describeRelease,
-		"tabsOf": tabsOf,
-		"waited": func(d model.Duration) string { return duration(time.Duration(d)) },
-		"words":  func(s string) []string { return strings.Fields(s) },
-		"lower":  func(s fmt.Stringer) string { return strings.ToLower(s.String()) },
-		"join":   func(list []string) string { return strings.Join(list, ", ") },
-		"span":   units.Span,
-		"when":   func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05") },
-		"short":  func(s string) string { return s[:min(len(s), 12)] },
-		"add":    func(a, b int) int { return a + b },
-		"sub":    func(a, b int) int { return a - b },
+		"tabsOf": tabsOf, "hasMigrated": hasMigrated, "undoOf": undoOfPath,
+		"oneMachine": func() string { return diagnosis.OneMachineNote },
+		"ownLabels":  func(labels []string) []string { own, _ := model.SplitFeatures(labels); return own },
+		"waited":     func(d model.Duration) string { return duration(time.Duration(d)) },
+		"words":      func(s string) []string { return strings.Fields(s) },
+		"lower":      func(s fmt.Stringer) string { return strings.ToLower(s.String()) },
+		"join":       func(list []string) string { return strings.Join(list, ", ") },
+		"span":       units.Span,
+		"when":       func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05") },
+		"short":      func(s string) string { return s[:min(len(s), 12)] },
+		"add":        func(a, b int) int { return a + b },
+		"sub":        func(a, b int) int { return a - b },
 		"states": func() []fsm.Maintenance {
 			return []fsm.Maintenance{fsm.Normal, fsm.NoScheduling, fsm.NoReleasePromotion, fsm.ReadOnly, fsm.FullMaintenance}
 		},
@@ -52,8 +57,10 @@ func tone(state string) string {
 		"bad": {"no quorum", "lost", "unreachable", "no", "failure", "failing", "broken", "failed", "refused", "rollback_unverified", "revoked", "invalid",
 			"timeout", "error", "unhealthy", "quarantined", "removed", "unconfirmed",
 			"reverted", "rolled back", "behind", "lagging", "missed", "down", "stuck", "abandoned", "undone"},
-		"busy": {"running", "leased", "promoting", "publishing", "deploying", "rolling", "approved", "releasing", "next", "changed"},
+		"busy": {"running", "leased", "promoting", "publishing", "deploying",
+			"changing", "approved", "releasing", "next", "changed"},
 		"idle": {
+			"new", "idle",
 			"note", "queued", "blocked", "skipped", "cancelled", "superseded", "waiting", "untouched",
 			"built", "filtered", "no_file", "replaced", "stopped", "deployed", "not deployed", "",
 		},
@@ -79,25 +86,6 @@ func runState(r model.Run) string {
 	return string(r.State)
 }
 
-// verdict returns a short summary of the fleet's health for display.
-func verdict(s health.ClusterStatus) string {
-	switch s.Headline {
-	case health.NoQuorum:
-		return "No job starts, and nothing is promoted or deployed. Running jobs continue."
-	case health.Unknown:
-		return "No leader has confirmed what this node knows. An election may be running."
-	case health.Degraded:
-		return "The fleet works, but needs attention."
-	}
-	if s.Quorum.VotersTotal == 1 {
-		return "The fleet works."
-	}
-	if s.Quorum.CanLose == 0 {
-		return "The fleet works, but would not survive the loss of a voter."
-	}
-	return fmt.Sprintf("The fleet works, and can lose %d of its %d voters.", s.Quorum.CanLose, s.Quorum.VotersTotal)
-}
-
 // findingsOf returns the warnings and failures about a member that is reachable and up to date, for example that it is slow.
 func findingsOf(s health.ClusterStatus, m health.MemberRow) []health.Finding {
 	if m.Health != health.MemberHealthy || m.State != fsm.Active { // The member's row already shows its problem.
@@ -114,25 +102,15 @@ func memberState(s health.ClusterStatus, m health.MemberRow) string {
 	return string(m.Health)
 }
 
-// quorumTrouble says in plain words why the quorum is not healthy. The underlying errors are listed separately, as the status's reasons.
-func quorumTrouble(s health.ClusterStatus) string {
-	var sentences []string
+// memberTrouble names the members because of which the quorum is not healthy.
+func memberTrouble(s health.ClusterStatus) (sentences []string) {
 	for _, f := range s.Findings {
 		aboutMember := slices.ContainsFunc(s.Members, func(m health.MemberRow) bool { return m.Name == f.Subject })
 		if aboutMember && f.Severity != health.SeverityNote && f.Code != health.CodeCannotTell {
 			sentences = append(sentences, f.Summary+".")
 		}
 	}
-	switch q := s.Quorum; {
-	case s.Headline != health.Degraded:
-		sentences = append(sentences, verdict(s))
-	case q.VotersTotal == 1: // A fleet of one daemon is not meant to survive its loss.
-	case q.CanLose == 0:
-		sentences = append(sentences, "The fleet stops if one more daemon fails.")
-	default:
-		sentences = append(sentences, fmt.Sprintf("The fleet can still lose %s.", count(q.CanLose, "daemon")))
-	}
-	return strings.Join(sentences, " ")
+	return sentences
 }
 
 // keptRule returns an explanation and advice for a host whose access rule is newer than the one in the restored database.

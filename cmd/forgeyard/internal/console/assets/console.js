@@ -13,6 +13,15 @@ addEventListener("DOMContentLoaded", () => {
     localStorage.setItem("theme", (root.dataset.theme = dark ? "light" : "dark"));
   };
 
+  // The answer to a POST takes an address that can be loaded again, so that Back and Reload send nothing.
+  if ($("address")) history.replaceState(null, "", $("address").href);
+
+  // Back may restore a page from memory in spite of no-store. If its form was sent, the page must say what has become
+  // of that, and must no longer hold a secret's value.
+  let sent = false;
+  addEventListener("submit", (e) => (sent ||= e.target.method === "post"));
+  addEventListener("pageshow", (e) => e.persisted && sent && location.reload());
+
   // "g" and then a section's key goes there; "/" goes to the search.
   let goPressed = 0;
   addEventListener("keydown", (e) => {
@@ -129,7 +138,9 @@ addEventListener("DOMContentLoaded", () => {
         const page = new DOMParser().parseFromString(await answer.text(), "text/html");
         const before = $("log")?.dataset.key;
         const sameLines = held && !$("log")?.hasAttribute("data-tail"); // a service's log always answers with its newest lines
+        const chosen = [...document.querySelectorAll("main select")].map((select) => [select, select.value]);
         if (sameLines || !reading()) patch($("main"), page.getElementById("main")); // else the answer has other lines than those being read
+        for (const [select, value] of chosen) if (select.value !== value) select.value = value; // A new option must not replace the chosen one.
         if (!held && $("log")?.dataset.key !== before) openLog();
         fresh = Date.now();
       }
