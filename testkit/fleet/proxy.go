@@ -67,9 +67,9 @@ func (p *Proxy) serve(client net.Conn) {
 	defer p.wg.Done()
 	defer p.release(client)
 	p.mu.Lock()
-	target := p.target
+	dial, network, target := p.dial, p.network, p.target
 	p.mu.Unlock()
-	server, err := p.dial(p.network, target)
+	server, err := dial(network, target)
 	if err != nil || !p.adopt(server) {
 		return
 	}

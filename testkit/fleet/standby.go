@@ -5,7 +5,10 @@ package fleet
 import (
 	"context"
 	"errors"
+	"net"
+	"net/netip"
 	"os"
+	"path/filepath"
 
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
@@ -31,8 +34,40 @@ func (f *Fleet) UsePostgres(srv *postgres.Server, dir string) {
 	f.pg, f.pgDir = srv, dir
 	f.mu.Unlock()
 	for _, n := range f.Nodes() {
-		n.proxy.retarget(f.socket())
+		n.proxy.retarget("unix", f.socket(), net.Dial)
 	}
+}
+
+// MovePostgres restarts PostgreSQL in a daemon's network namespace, at that daemon's address. Each daemon still
+// connects through its own proxy, as it would through a local HAProxy. It needs Options.Namespaces.
+func (f *Fleet) MovePostgres(ctx context.Context, to *Node) error {
+	if to.space == nil {
+		return errors.New("the daemons have no network namespaces")
+	}
+	if err := f.StopPostgres(ctx); err != nil {
+		return err
+	}
+	options, at := f.postgresOptions(f.postgresDir()), netip.AddrPortFrom(to.ownCluster.Addr(), socketPort)
+	options.Extra = append(options.Extra, "listen_addresses="+at.Addr().String())
+	const rules = "local all all trust\nlocal replication all trust\nhost all all samehost trust\n"
+	if err := os.WriteFile(filepath.Join(options.Dir, "data", "pg_hba.conf"), []byte(rules), 0o600); err != nil {
+		return err
+	}
+	var srv *postgres.Server
+	err := to.space.do(func() (err error) {
+		srv, err = postgres.Start(ctx, options)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	f.mu.Lock()
+	f.pg = srv
+	f.mu.Unlock()
+	for _, n := range f.Nodes() {
+		n.proxy.retarget("tcp", at.String(), to.space.dial)
+	}
+	return nil
 }
 
 // FailoverPostgres makes a standby, kills the primary and promotes the standby. The standby is synchronous, unless lossy is set: in
@@ -82,9 +117,9 @@ func fallBehind(ctx context.Context, primary, standby *postgres.Server) error {
 }
 
 // retarget sends new connections to another socket and resets the open ones.
-func (p *Proxy) retarget(target string) {
+func (p *Proxy) retarget(network, target string, dial func(network, addr string) (net.Conn, error)) {
 	p.mu.Lock()
-	p.target = target
+	p.network, p.target, p.dial = network, target, dial
 	wasCut := p.cut
 	p.mu.Unlock()
 	if p.Cut(); !wasCut {

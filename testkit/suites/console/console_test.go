@@ -22,9 +22,12 @@ const markup = `<img src=x onerror=alert(1)>`
 
 // pages lists the console's pages, each with a text that it must show after fill() has populated the test fleet.
 var pages = [][2]string{
-	{"", "The fleet works"}, {"fleet", "own view"}, {"members", "Can stop now"}, {"leadership", "elected in term"}, {"roles?why=scheduler", "PostgreSQL has epoch"},
+	{"", "the fleet works"}, {"fleet", "own view"},
+	{"members", "Can stop now"}, {"leadership", "elected in term"},
+	{"roles?why=scheduler", "PostgreSQL has epoch"},
 	{"quorum?lose=node-b&lose=node-c", "NO QUORUM: 1 of 3"}, {"lag", "node-c"}, {"actors", "leadership-watcher"}, {"runs", markup},
-	{"releases", "app/stable"}, {"deployments", "number 1"}, {"maintenance", "Everything works"}, {"recovery", "recover quorum"}, {"audit", "release.promote"},
+	{"releases", "app/stable"}, {"deployments", "number 1"},
+	{"maintenance", "nothing is blocked"}, {"recovery", "If the quorum is lost"}, {"audit", "release.promote"},
 }
 
 // fill creates sample content for the console's pages: a run with dependent jobs, a release that
@@ -71,19 +74,20 @@ func TestConsolePagesAndActionsWorkInABrowser(t *testing.T) {
 	signIn(api, "--read-only")
 	for _, page := range pages {
 		content := b.peek(home+page[0], "main")
-		require.NotContains(t, content, `method="post"`, page[0])
+		require.NotContains(t, content, `action="/console/act/`, page[0])
 		require.NotContains(t, content, "What to do:", page[0])
 	}
-	for _, act := range []string{"drain", "transfer-leader", "maintenance", "approve", "reject", "promote", "cancel-run", "rerun-run", "cancel-build", "rerun-build", "approve-build", "start-build", "abort", "drain-agent"} {
-		require.Contains(t, b.eval(`fetch("/console/act/`+act+`", {method: "POST", body: new URLSearchParams({csrf: document.querySelector("[name=csrf]").value,
-			confirmed: "yes", node: "node-a", state: "ReadOnly", reason: "r", promotion: "p", run: "r", build: "b", rollout: "r", agent: "a", project: "app", channel: "stable"})}).then(r => r.text())`), "lacks the permission", act)
-	}
+	b.open(home + "members")
+	b.await("#left-out", "cluster.manage")
+	b.picture("read-only")
 	require.Contains(t, b.eval(`fetch("/console/act/drain", {method: "POST", body: new URLSearchParams({node: "node-a"})}).then(r => r.text())`), "FY-AUTH-031")
 
 	t.Log("the home page shows the machines")
 	b.open(home)
 	b.await("#machines", "leads")
-	b.until(`[...document.querySelectorAll("#machines .loss")].filter(e => !/checking/.test(e.innerText)).length == 3`)
+	b.until(`[...document.querySelectorAll("#machines .loss")].filter(e => /^may fail now/.test(e.innerText))
+		.length == 3`)
+	b.await("#machines", "All daemons run on one machine")
 	b.inspect("home-machines")
 
 	t.Log("a run's log is live, and stays text")
@@ -108,17 +112,14 @@ func TestConsolePagesAndActionsWorkInABrowser(t *testing.T) {
 	}
 
 	t.Log("actions ask first")
-	approve := func() {
-		b.open(home + "releases")
-		b.follow("#waiting a")
-		b.click(`form[action$="/approve"] button`)
-		b.await("main", "Approve app 1.0.0")
-		b.click("button[name=confirmed]")
-	}
-	approve()
-	b.await("h1", "Refused") // The approval is refused, because the signed-in user requested the promotion.
+	b.open(home + "releases")
+	b.follow("#waiting a")
+	b.await("#title", "Withdraw")
+	require.NotContains(t, b.eval(`document.getElementById("title").innerText`), "Approve", "it is the visitor's own")
 	signIn(api)
-	approve()
+	b.open(home + "releases")
+	b.follow("#waiting a")
+	b.act("approve", "Approve app 1.0.0")
 	b.await("main", "Published")
 	b.open(home + "maintenance")
 	b.eval(`document.querySelector("[name=reason]").value = "` + markup + `"`)
@@ -129,6 +130,8 @@ func TestConsolePagesAndActionsWorkInABrowser(t *testing.T) {
 	b.click("button[name=confirmed]")
 	b.await("#reason", markup)
 	b.noMarkup()
+	b.back()
+	b.await("#result", "You have confirmed this already")
 	s.cli(api, "cluster", "maintenance", "Normal", "--yes")
 	b.open(home + "agents/agent-1")
 	b.act("drain-agent", "Drain agent-1?")
@@ -168,6 +171,7 @@ func TestConsolePagesAndActionsWorkInABrowser(t *testing.T) {
 	require.NoError(t, nodeA.Kill())
 	b.open(home + "fleet")
 	b.await(".banner.bad:not(#lost)", "NO QUORUM")
+	b.await("#quorum-trouble", "node-c cannot reach the other daemons")
 	b.picture("noquorum")
 	for _, page := range pages {
 		require.Contains(t, b.peek(home+page[0], ".banner.bad:not(#lost)"), "NO QUORUM", page[0])
@@ -183,5 +187,7 @@ func TestConsolePagesAndActionsWorkInABrowser(t *testing.T) {
 	t.Log("the page says when its own daemon dies")
 	require.NoError(t, nodeC.Kill())
 	b.await("#lost", "does not answer")
+	b.eval("scrollTo(0, document.body.scrollHeight)")
+	b.until(`scrollY > 0 && document.getElementById("lost").getBoundingClientRect().top >= 0`)
 	b.inspect("frozen")
 }

@@ -176,6 +176,19 @@ func (b *browser) confirm() {
 	b.leave(func() { b.click("button[name=confirmed]") })
 }
 
+// awaitInView waits until the element with the given id lies wholly within the window.
+func (b *browser) awaitInView(id string) {
+	b.t.Helper()
+	const isInView = `(r => r.height > 0 && r.top >= 0 && r.bottom <= innerHeight)`
+	b.until(fmt.Sprintf(`%s(document.getElementById(%q).getBoundingClientRect())`, isInView, id))
+}
+
+// back presses the browser's Back button.
+func (b *browser) back() {
+	b.t.Helper()
+	b.leave(func() { b.eval("setTimeout(() => history.back())") })
+}
+
 // leave calls do, which navigates to another page, and waits until that page has loaded.
 func (b *browser) leave(do func()) {
 	b.t.Helper()
@@ -234,6 +247,7 @@ func TestUserTracesAFailedBuildInTheConsole(t *testing.T) {
 	b.submit("#password", giteatest.Password)
 	b.click("#authorize-app")
 	b.await("h1", shop+"#2")
+	require.Contains(t, b.peek(m.home+"repositories/"+shop, "main"), "last called", "Gitea's webhook has reported it")
 
 	t.Log("the log opens at the failing line")
 	b.await("#failures", "test")

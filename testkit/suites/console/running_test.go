@@ -31,8 +31,11 @@ func TestConsoleShowsARunningService(t *testing.T) {
 	setSecret := func(value string) {
 		b.open(page + "?tab=variables")
 		b.follow("#secrets p a")
-		b.eval(fmt.Sprintf(`document.querySelector("#set-secret [name=value]").value = %q`, value))
 		b.submit("#set-secret [name=name]", "API_KEY")
+		b.picture("running-set-secret")
+		b.submit("[name=value]", value)
+		b.await("#result", "API_KEY is stored")
+		b.follow("#result a")
 	}
 	for _, h := range m.Hosts() {
 		m.cli(m.api, "host", "label", h.Name, "env=test")
@@ -68,6 +71,7 @@ func TestConsoleShowsARunningService(t *testing.T) {
 	b.act("run-task", "report")
 	b.act("cancel-task", "Cancel the task report")
 	b.await("#commands", "cancelled by")
+	b.await("#command .title", "cancelled")
 
 	t.Log("maintenance comes first on the page")
 	t.Log(m.cli(m.api, "env", "maintenance", "on", "shop/staging", "--reason", markup, "--allow", "203.0.113.7"))
@@ -85,7 +89,10 @@ func TestConsoleShowsARunningService(t *testing.T) {
 	b.inspect("running-variable")
 
 	t.Log("a deployment that crashes says why on its own page")
+	b.open(page)
 	release("2", fmt.Sprintf("%s service & until [ -e %s ]; do sleep 0.1; done; echo out of coupons; exit 7", exe, crash), "")
+	b.until(`document.getElementById("version-2")`)
+	require.Equal(t, "1", b.eval(`document.querySelector("[name=version]").value`), "a refresh keeps the choice")
 	m.cli(m.api, "env", "deploy", "shop/staging", "2", "--wait")
 	b.open(page + "?tab=history")
 	b.inspect("running-history")
@@ -120,6 +127,8 @@ func TestConsoleShowsARunningService(t *testing.T) {
 		b.await("#log", want)
 	}
 	require.NotRegexp(t, "order 70|-value", b.eval(`document.getElementById("log").innerText`))
+	b.eval("scrollTo(0, document.body.scrollHeight)")
+	b.awaitInView("still")
 	b.submit("[name=grep]", "(")
 	b.await("main", "missing closing )")
 	b.open(page + "/log?log=requests&grep=/fail")

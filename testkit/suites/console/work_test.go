@@ -65,6 +65,11 @@ func (m *team) releaseByHand(b *browser) {
 	m.cli(m.api, "env", "deploy", "shop/production", b.eval(`document.querySelector("[name=version]").value`), "--wait")
 	b.confirm()
 	b.await("main", "FY-API-030")
+	b.await("form.card", "Nothing changes")
+	b.picture("refused")
+	b.follow("form.card .row a")
+	b.back() // The answer to a POST can be shown again.
+	b.await("form.card", "Deploy main.3-")
 
 	b.open(m.home + "releases")
 	b.inspect("releases")
@@ -79,11 +84,15 @@ func (m *team) releaseByHand(b *browser) {
 	b.open(first)
 	b.await("main", "other")
 	require.Equal(b.t, "stable", b.eval(`[...document.querySelectorAll("[name=channel]")].map(e => e.value)`))
-	require.Contains(b.t, b.eval(`(form => (form.set("channel", "other"), form.set("confirmed", "yes"), fetch("/console/act/promote", {method: "POST", body: form})))(
-		new URLSearchParams(new FormData(document.querySelector("[name=channel]").form))).then(r => r.text())`), "lacks the permission release.promote")
+	b.await("#left-out", "release.promote:shop/other")
 
 	b.act("promote", "needs 1 approval")
 	b.await("main", "Waits for approval")
+	b.act("withdraw", "the channel keeps main.3-")
+	b.await("#title", "Cancelled")
+	m.cli(m.api, "release", "promote", "shop", first[strings.LastIndex(first, "/")+1:], "--to", "stable")
+	b.open(m.home)
+	b.follow("#waiting a")
 	b.click(`form[action$="/reject"] button`)
 	b.await("form.card", "the channel keeps main.3-")
 	b.eval(fmt.Sprintf(`document.querySelector("[name=reason]").value = %q`, markup))
@@ -201,12 +210,16 @@ func (m *team) liveLog(b *browser) {
 	b.inSight(1390)
 	b.inspect("run-live")
 
+	b.submit("[name=find]", "139")
+	b.awaitInView("still")
+	b.picture("run-live-search")
+
 	b.follow("#attempts a")
 	b.await("#log", "the first attempt")
 	b.open(page + "?job=train")
 	b.await("#waits", "gpu")
 	b.open(m.home + "queues")
-	b.await("main", "no agent takes these")
+	b.await("main", "no agent carries gpu")
 	b.inspect("queues")
 	b.open(m.home + "agents")
 	b.follow("main .list a")

@@ -183,6 +183,9 @@ func TestPhoneUserSignsInWithATokenAndRollsBack(t *testing.T) {
 	b.checkAccessibility()
 	b.open("https://" + publicConsole + inTab(b, chromedp.Evaluate[string](
 		`[...document.querySelectorAll(".chart .minute")].pop().getAttribute("href")`)))
+	if !inTab(b, chromedp.Evaluate[bool](`Boolean(document.querySelector("#slowest li"))`)) {
+		b.click("#before") // The host has reported the request after the end of its minute.
+	}
 	b.shows("#slowest", "GET /")
 	look("minute")
 	for _, page := range []string{"", "environments", "releases", "releases/shop/" + bad, "secrets", "audit", "fleet", "environments/" + production + "/log"} {

@@ -20,18 +20,23 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// tab is a Chromium tab. The browser trusts the root certificate of Pebble, the test ACME server, and
-// can connect only to port 443 of the console's domain.
+// tab is a Chromium tab.
 type tab struct {
-	named
+	*team
 	ctx context.Context
 }
 
+// newTab returns a tab that trusts Pebble, the test ACME server, and reaches port 443 of the console's domain.
 func newTab(m named) tab {
 	home := m.t.TempDir()
 	require.NoError(m.t, os.MkdirAll(home+"/.pki/nssdb", 0o700))
 	m.output(nil, "certutil", "-d", "sql:"+home+"/.pki/nssdb", "-A", "-t", "C,,", "-n", "pebble", "-i", writeCertificate(m.t, m.root))
-	rules := fmt.Sprintf("MAP %s:443 %s:%d, MAP * ~NOTFOUND", publicConsole, m.Hosts()[0].Address, m.options.HTTPSPort)
+	return m.openTab(home, fmt.Sprintf("MAP %s:443 %s:%d, ", publicConsole, m.Hosts()[0].Address, m.options.HTTPSPort))
+}
+
+// openTab starts Chromium with a home folder. It reaches only 127.0.0.1, and the names that the rules map.
+func (m *team) openTab(home, rules string) tab {
+	rules += "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
 	ctx, exit := chromedp.NewExecAllocator(context.Background(), append(chromedp.DefaultExecAllocatorOptions[:],
 		chromedp.Env("HOME="+home), chromedp.NoSandbox, chromedp.DisableGPU, chromedp.WSURLReadTimeout(patience),
 		chromedp.Flag("no-proxy-server", true), chromedp.Flag("host-resolver-rules", rules))...)

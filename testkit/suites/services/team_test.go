@@ -67,6 +67,8 @@ type team struct {
 	dir       string
 	addresses []string // the public address of each host
 	versions  int
+
+	needsSignIn bool // whether the API needs credentials, so that commands use the administration sockets
 }
 
 // newTeam starts a fleet, and creates the environment shop/production. The parameter more holds extra lines for the environment's file.
@@ -74,7 +76,7 @@ func newTeam(t testing.TB, opts fleet.Options, more string) *team {
 	dir, err := os.MkdirTemp("", "services") // Avoid t.TempDir, whose paths are too long for Unix sockets.
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, runner.RemoveTree(dir)) })
-	m := &team{t: t, dir: dir}
+	m := &team{t: t, dir: dir, needsSignIn: opts.OIDC != ""}
 	opts.Dir, opts.Hosts, opts.Agents = dir, cmp.Or(opts.Hosts, 3), 1
 	opts.Binary = cmp.Or(opts.Binary, scenario.Binary(t))
 	m.Fleet, err = fleet.Start(t.Context(), opts)
@@ -108,7 +110,11 @@ func (m *team) try(args ...string) (code int, out string) {
 func (m *team) invoke(stdout, stderr *bytes.Buffer, args ...string) int {
 	var endpoints []string
 	for _, n := range m.Nodes() {
-		endpoints = append(endpoints, n.Endpoint())
+		if m.needsSignIn {
+			endpoints = append(endpoints, n.Socket())
+		} else {
+			endpoints = append(endpoints, n.Endpoint())
+		}
 	}
 	io := cli.IO{In: strings.NewReader(""), Out: stdout, Err: stderr, Environ: []string{"FORGEYARD_ENDPOINTS=" + strings.Join(endpoints, ",")}}
 	return cli.Run(m.t.Context(), io, cli.Deps{}, append([]string{"--timeout", patience.String()}, args...))
