@@ -87,7 +87,7 @@ func (b LastBackup) After(r wire.BackupResult, generation uint64, requested time
 		return b
 	}
 	if r.Taken.Database != "" && b.Log.Left.IsZero() {
-		b.Log = b.Log.leftAt(r.Taken.Time, b.Taken.Time)
+		b.Log.Left = r.Taken.Time
 	}
 	b.Taken, b.Took, b.Older = r.Taken, r.Took, r.Older
 	isDropped := func(s wire.SavedAside) bool { return slices.Contains(r.Dropped, s.Rollout) }

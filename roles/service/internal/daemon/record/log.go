@@ -37,15 +37,6 @@ func (l Log) After(r wire.LogResult, requested time.Time) Log {
 	return l
 }
 
-// leftAt returns l after the first backup elsewhere. The log had gone on at least until the backup before that.
-func (l Log) leftAt(first, before time.Time) Log {
-	l.Left, l.Spans = first, slices.Clone(l.Spans)
-	if last := len(l.Spans) - 1; last >= 0 && before.After(l.Spans[last].To) {
-		l.Spans[last].To = before
-	}
-	return l
-}
-
 // Histories returns the ids of the histories that have had a base.
 func (l Log) Histories() (ids []string) {
 	for _, s := range l.Spans {

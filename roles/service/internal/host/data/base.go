@@ -74,7 +74,10 @@ func (b *Backups) backUpWithBase(
 	ctx context.Context, repository restic.Repository, job tasks.BackupJob,
 ) (result *wire.BackupResult, err error) {
 	if job.Stopped || !b.log.keeps(job.Repository.Backup) {
-		return b.backUp(ctx, repository, job)
+		if result, err = b.backUp(ctx, repository, job); result != nil {
+			result.Log = b.surveyLeftLog(ctx, repository, job, result.Taken)
+		}
+		return result, err
 	}
 	var found wire.LogResult
 	takeBase := func() {
@@ -150,7 +153,12 @@ func (b *Backups) takeBase(
 		warn(job.Log, "the log of more than seven days ago was not deleted: %v", err)
 	}
 	b.bases.Store(&knownBases{job.Repository.Repository, job.Repository.Of, listing})
-	found, err := pglog.Survey(ctx, store, pglog.BasesOf(listing.BasesOf(snapshot.Origin)))
+	return surveyLog(ctx, store, listing.BasesOf(snapshot.Origin))
+}
+
+// surveyLog returns the newest periods that can be restored.
+func surveyLog(ctx context.Context, store pglog.Store, bases []restic.Snapshot) (spans []wire.LogSpan, err error) {
+	found, err := pglog.Survey(ctx, store, pglog.BasesOf(bases))
 	for _, s := range found[max(0, len(found)-wire.MaxSpans):] {
 		spans = append(spans, wire.LogSpan{Span: model.Span{From: s.From, To: s.To}, History: s.History})
 	}

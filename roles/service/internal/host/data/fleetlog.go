@@ -191,6 +191,28 @@ func (d drill) replayOfFleet(ctx context.Context, newest model.Snapshot) error {
 	return err
 }
 
+// surveyLeftLog finds the end of the log from before env replicate. It returns nil except for the first snapshot that
+// is taken elsewhere.
+func (b *Backups) surveyLeftLog(
+	ctx context.Context, repository restic.Repository, job tasks.BackupJob, taken model.Snapshot,
+) *wire.LogResult {
+	settings := job.Repository
+	if taken.Database == "" || settings.Last.ID == "" || settings.Last.Database != "" || !settings.TakesLog() {
+		return nil
+	}
+	var found wire.LogResult
+	listing, listErr := repository.List(ctx)
+	store, err := b.openLog(settings)
+	if err = errors.Join(listErr, err); err == nil {
+		found.Spans, err = surveyLog(ctx, store, listing.BasesOf(settings.Origin))
+	}
+	if err != nil {
+		warn(job.Log, "the status may show too early an end of the former server's log: %v", err)
+		return nil
+	}
+	return &found
+}
+
 // expireOwnLog deletes the log from before env replicate, once all of it is older than the retention.
 func (b *Backups) expireOwnLog(ctx context.Context, repository restic.Repository, job tasks.BackupJob) {
 	settings := job.Repository
