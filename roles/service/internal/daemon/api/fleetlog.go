@@ -62,7 +62,7 @@ func (a API) logStatus(ctx context.Context, s record.Snapshot, e *record.Environ
 		if span.From.Before(own.Left) {
 			span.From = own.Left
 		}
-		if span.To.After(span.From) {
+		if !span.To.Before(span.From) { // Right after its base, a period has only one moment.
 			status.Spans = append(status.Spans, model.Span{From: span.From, To: span.To})
 		}
 	}
