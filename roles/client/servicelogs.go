@@ -36,8 +36,8 @@ type LogReader struct {
 	after   string
 	trouble string
 
-	// open starts a stream of pages. It is nil unless Stream was called.
-	open  func() <-chan service.HostLog
+	// open starts a stream of pages. It is nil unless Stream was called. The pointer keeps the type comparable.
+	open  *func() <-chan service.HostLog
 	pages <-chan service.HostLog // nil while no stream is open
 }
 
@@ -69,7 +69,7 @@ func (r *LogReader) Trouble() string { return r.trouble }
 // Stream makes the reader take its pages from one response, which is much cheaper for a long or a followed log. That
 // response is read until ctx is done. With follow, Next waits for new lines, and may return an empty page.
 func (r *LogReader) Stream(ctx context.Context, follow bool) {
-	r.open = func() <-chan service.HostLog {
+	open := func() <-chan service.HostLog {
 		pages, in := make(chan service.HostLog), logParameters(r.Host, r.search.Query, r.search.Lines, r.after)
 		in.Set("follow", strconv.FormatBool(follow))
 		go func() {
@@ -85,6 +85,7 @@ func (r *LogReader) Stream(ctx context.Context, follow bool) {
 		}()
 		return pages
 	}
+	r.open = &open
 }
 
 // IsStreaming reports whether the last page has come from a stream. Otherwise a follower must pause between its calls.
@@ -93,7 +94,7 @@ func (r *LogReader) IsStreaming() bool { return r.pages != nil && r.trouble == "
 // Next returns the next page. After a page with an Error it resumes where it stopped.
 func (r *LogReader) Next(ctx context.Context) (service.HostLog, error) {
 	if r.open != nil && r.pages == nil {
-		r.pages = r.open()
+		r.pages = (*r.open)()
 	}
 	if r.pages != nil {
 		select {
