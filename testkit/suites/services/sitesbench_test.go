@@ -81,8 +81,8 @@ func shipLine(project, service string) string {
 func (s *sizedServer) startContainers(total int) {
 	if s.containers == 0 {
 		s.rt.ImportBase(s.t, "true")
-		image := s.rt.Build(s.t, "localhost/small", "STOPSIGNAL SIGKILL")
-		s.write("small.yaml", "image: "+image+"\nrun: exec httpd -f -p $PORT\nhealth: {steady: 0s}\ndrain: 1s\n")
+		s.sh("cp -r " + s.rt.Build(s.t, "localhost/small", "STOPSIGNAL SIGKILL") + " small")
+		s.write("small.yaml", "image: small\nrun: exec httpd -f -p $PORT\nhealth: {steady: 0s}\ndrain: 1s\n")
 	}
 	for s.containers < total {
 		s.containers++
@@ -185,7 +185,7 @@ func BenchmarkIdleKeeper(b *testing.B) {
 			s.startContainers(n)
 			<-time.After(5 * time.Second)
 			share := 100 * cores(30*time.Second, func() time.Duration { return cpuOf(s.Hosts()[0].Keeper.PID()) })
-			b.ReportMetric(share, fmt.Sprint("%core-", n))
+			b.ReportMetric(share, fmt.Sprintf("%%core-%d", n))
 			shares = append(shares, share)
 		}
 		b.ReportMetric(shares[1]/shares[0], "x-of-5")
