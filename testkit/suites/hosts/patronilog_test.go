@@ -94,9 +94,9 @@ func (m *loggedFleet) addForeignRows() {
 	m.root(m.primary(), `cd /; sudo -u postgres psql -qp 5440 -v ON_ERROR_STOP=1 <<'E'
 CREATE ROLE blog; CREATE DATABASE blog OWNER blog;
 \c blog
-CREATE TABLE posts AS SELECT '` + foreignRow + `' AS post;
+CREATE TABLE posts AS SELECT '`+foreignRow+`' AS post;
 \c forgeyard
-CREATE TABLE public.private AS SELECT '` + foreignRow + `' AS secret;
+CREATE TABLE public.private AS SELECT '`+foreignRow+`' AS secret;
 GRANT SELECT ON public.private TO forgeyard_owner;
 E`)
 }
