@@ -17,7 +17,6 @@ const createSharedSQL = "SELECT pg_create_physical_replication_slot('" + SharedS
 
 // newSharedSite returns a site whose log begins as Patroni's does.
 func newSharedSite(t *testing.T) *site {
-	sample.Long(t)
 	t.Parallel()
 	bin, err := postgres.Find()
 	require.NoError(t, err)
@@ -53,6 +52,7 @@ func (s *site) promote(standby *site) {
 }
 
 func TestLogFollowsFailovers(t *testing.T) {
+	sample.Long(t)
 	s := newSharedSite(t)
 	moments := map[int]time.Time{}
 	order := func() { at := s.order(); moments[s.orders] = at }
@@ -103,6 +103,7 @@ func TestLogFollowsFailovers(t *testing.T) {
 }
 
 func TestReplacedReceiverOverwritesNothing(t *testing.T) {
+	sample.Long(t)
 	s := newSharedSite(t)
 	s.store.set(hangs)
 	first := s.orderInVain()
@@ -131,6 +132,7 @@ func TestReplacedReceiverOverwritesNothing(t *testing.T) {
 }
 
 func TestFormerPrimaryDoesNotContinueTheLog(t *testing.T) {
+	sample.Long(t)
 	s := newSharedSite(t)
 	next, former := s.standby(), &site{t: t, bin: s.bin, dir: s.dir, store: s.store, history: s.history, shared: true}
 	s.order()
