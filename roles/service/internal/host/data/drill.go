@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
@@ -135,6 +136,10 @@ func (d drill) replay(ctx context.Context, log *follower) error {
 	marking, cancel := context.WithTimeout(ctx, catchUpLimit)
 	defer cancel()
 	target, err := stream.mark(marking, "")
+	// Without a position the server has not answered, and a deployment may be restarting it.
+	for err != nil && target.Position == 0 && stream.ctx.Err() == nil && backoff.Sleep(marking, time.Second) == nil {
+		target, err = stream.mark(marking, "")
+	}
 	if stream.ctx.Err() != nil {
 		return tasks.Skipped("the server has stopped before its log was replayed")
 	}
