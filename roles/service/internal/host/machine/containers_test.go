@@ -5,6 +5,7 @@ package machine
 import (
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
@@ -99,4 +100,23 @@ func TestEachFleetUsesItsOwnHostnameInResticLocks(t *testing.T) {
 	require.Equal(t, own, name(restic.Origin{Fleet: "a", Generation: 1, Number: 2}))
 	require.NotEqual(t, own, name(restic.Origin{Fleet: "b", Generation: 1, Number: 1}))
 	require.NotEqual(t, own, name(restic.Origin{Fleet: "a", Generation: 2, Number: 1}))
+}
+
+func TestContainersShareOneReadingOfTheMachinesMemoryKills(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var kills memoryKills
+		count, reads := 0, 0
+		read := func() int { reads++; return count }
+		for range 50 {
+			require.Zero(t, kills.latest(read, time.Second))
+		}
+		require.Equal(t, 1, reads)
+
+		count++
+		killedAt := time.Now()
+		require.Equal(t, killedAt, kills.latest(read, 0), "a container that has ended sees the kill at once")
+		<-time.After(time.Second)
+		require.Equal(t, killedAt, kills.latest(read, time.Second))
+		require.Equal(t, 3, reads)
+	})
 }

@@ -27,29 +27,52 @@ type diagnosis struct {
 	rootless bool
 
 	report          supervisor.ContainedReport
-	machineKills    int
 	lastMachineKill time.Time
+}
+
+// memoryKills watches the machine's count of out-of-memory kills for all containers. The kernel needs longer to
+// report that count than anything else in a diagnosis takes.
+type memoryKills struct {
+	mu     sync.Mutex
+	count  int
+	readAt time.Time
+	roseAt time.Time
+}
+
+// latest returns the time when the count was last seen to rise. It calls read, unless it has done so within maxAge.
+func (k *memoryKills) latest(read func() int, maxAge time.Duration) time.Time {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if time.Since(k.readAt) >= maxAge {
+		count := read()
+		if k.readAt = time.Now(); count > k.count {
+			k.count, k.roseAt = count, k.readAt
+		}
+	}
+	return k.roseAt
 }
 
 // diagnose starts monitoring a container for causes of failure, such as an out-of-memory kill. Call the returned
 // function with the command's error. It stops the monitoring, and adds the cause to the error if one is known.
 func (m *Machine) diagnose(c process.Command, user account, name string) (explain func(error) error) {
-	d := &diagnosis{command: c, user: user, machineKills: supervisor.MachineMemoryKills()}
+	d := &diagnosis{command: c, user: user}
+	earlierKill := m.memoryKills.latest(supervisor.MachineMemoryKills, 0)
 	if r, err := m.containers.runtime(); err == nil {
 		d.rootless = r.Rootless()
 	}
-	update := func() {
+	update := func(maxAge time.Duration) {
 		d.update(supervisor.ReadContainedReport(m.containers.folder(name, reportFile)))
-		if count := supervisor.MachineMemoryKills(); count > d.machineKills {
-			d.machineKills, d.lastMachineKill = count, time.Now()
+		if kill := m.memoryKills.latest(supervisor.MachineMemoryKills, maxAge); kill.After(earlierKill) {
+			d.lastMachineKill = kill
 		}
 	}
 	ended := make(chan struct{})
 	var polling sync.WaitGroup
 	polling.Go(func() {
-		for tick := time.Tick(supervisor.ReportInterval); ; update() {
+		const interval = supervisor.ReportInterval
+		for ; ; update(interval / 2) {
 			select {
-			case <-tick:
+			case <-time.After(time.Until(time.Now().Truncate(interval).Add(interval))): // One wake-up serves all containers.
 			case <-ended:
 				return
 			}
@@ -58,7 +81,7 @@ func (m *Machine) diagnose(c process.Command, user account, name string) (explai
 	return func(result error) error {
 		close(ended)
 		polling.Wait()
-		update()
+		update(0)
 		return d.explain(result)
 	}
 }

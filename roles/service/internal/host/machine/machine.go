@@ -42,13 +42,14 @@ type Machine struct {
 	log    *slog.Logger
 	lock   *os.File
 
-	filling    eventloop.Locks // per-environment locks, held while its volumes are being populated
-	restic     restic.Program
-	containers containers
-	front      *front.Front
-	running    running
-	meter      usage.Meter
-	healthy    []string // the keys of the process units that were healthy under the previous binary
+	filling     eventloop.Locks // per-environment locks, held while its volumes are being populated
+	restic      restic.Program
+	containers  containers
+	front       *front.Front
+	running     running
+	meter       usage.Meter
+	memoryKills memoryKills
+	healthy     []string // the keys of the process units that were healthy under the previous binary
 }
 
 // Config holds the settings for running services on this machine.
