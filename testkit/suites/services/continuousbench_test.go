@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -140,15 +141,21 @@ func BenchmarkContinuousBackup(b *testing.B) {
 		}
 		onBoth("pgbench -q -i -s " + scale)
 		onBoth("psql -c CHECKPOINT")
-		rate := func() float64 {
+		round := func() float64 {
 			m.sh("psql -c CHECKPOINT " + own + "; sync")
-			said := m.sh("pgbench -n -c 4 -T 20 " + own)
+			said := m.sh("pgbench -n -c 4 -T 15 " + own)
 			tps, err := strconv.ParseFloat(regexp.MustCompile(`tps = ([\d.]+)`).FindStringSubmatch(said)[1], 64)
 			require.NoError(b, err)
 			return tps
 		}
+		rate := func() float64 {
+			rates := []float64{round(), round(), round()}
+			b.Logf("transactions a second: %.0f", rates)
+			slices.Sort(rates)
+			return rates[1]
+		}
 		peer.run("check") // It waits until the log of the rows is archived.
-		rate()            // The first run fills the caches.
+		round()           // The first run fills the caches.
 		without := rate()
 		m.snapshot("--init")
 		m.awaitLog()
