@@ -34,7 +34,7 @@ WITHPG_AND_TEST_BIN := $(NO_INLINING) GOGC=400 FORGEYARD_BIN=$(CURDIR)/$(TEST_BI
 built = $(dir $(1)).built
 build = GOGC=400 go build -p $(PACKAGES_AT_ONCE) -ldflags "-w -X main.version=$(VERSION)" -o $(built) ./cmd/forgeyard && \
 	{ cmp -s $(built) $(1) || install $(built) $(1); }
-# In Go 1.26 the detector itself crashes when two threads fire timers of one virtual clock (go.dev/issue/78156), hence
+# The detector itself can crash when two threads fire timers of one virtual clock (go.dev/issue/78156), hence
 # -cpu 1. It finds races by their missing synchronisation, so it needs no second thread.
 RACE := -short -vet=off -race -cpu 1 -p $(PACKAGES_AT_ONCE) -timeout 80m
 
@@ -147,7 +147,7 @@ histories: testbuild postgres git ## HISTORIES random histories of servers, and 
 	$(WITHPG_AND_TEST_BIN) .ci/histories $(HISTORIES) $(or $(SEED),$(FIXED_SEED))
 
 vulncheck: ## known vulnerabilities that the binary can reach, in Go and in its modules; needs the internet
-	go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(VULNFLAGS) ./cmd/forgeyard
+	go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 $(VULNFLAGS) ./cmd/forgeyard
 
 hosttest: build postgres labtools ## follow the manual on hosts with Debian 13, one of them under QEMU (alone: TESTFLAGS='-run Kernel'); needs root
 	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -p 1 -timeout 150m -v $(TESTFLAGS) $$(.ci/packages hosts)

@@ -58,7 +58,7 @@ func TestLintianReportsNoError(t *testing.T) {
 	require.NoError(t, err, "%s", report)
 }
 
-// The alias oldstable names the newest patch of a version of Go that still gets security fixes.
+// Without check-latest, a runner uses whichever patch its image has, which may lack security fixes.
 func TestWorkflowsUseTheNewestPatchOfGo(t *testing.T) {
 	workflows, err := filepath.Glob(filepath.Join(moduleRoot(t), ".github", "workflows", "*.yml"))
 	require.NoError(t, err)
@@ -67,22 +67,22 @@ func TestWorkflowsUseTheNewestPatchOfGo(t *testing.T) {
 		text, err := os.ReadFile(workflow)
 		require.NoError(t, err)
 		for _, step := range strings.Split(string(text), "actions/setup-go@")[1:] {
-			require.Regexp(t, `^v\d+\s+with:\s+go-version: oldstable\s`, step, workflow)
+			require.Regexp(t, `^v\d+\s+with:\s+go-version: '1\.27'\s+check-latest: true\s`, step, workflow)
 		}
 	}
 }
 
-func TestDistWarnsOfAGoWithKnownFaults(t *testing.T) {
+func TestDistWarnsOfAnOldPatchOfGo(t *testing.T) {
 	for version, warns := range map[string]bool{
-		"go1.26rc2": true, "go1.26.0": true, "go1.26.8": true, "go1.26.8-X:nodwarf5": true,
-		"go1.26.9": false, "go1.26.10": false,
+		"go1.27rc2": true, "go1.27.0": true, "go1.27.4": true, "go1.27.4-X:nodwarf5": true,
+		"go1.27.5": false, "go1.27.10": false,
 	} {
 		out, err := exec.Command(filepath.Join(moduleRoot(t), ".ci", "go-faults"), version).CombinedOutput()
 		require.NoError(t, err, version)
-		require.Equal(t, warns, strings.Contains(string(out), "1.26.9 or newer"), version)
+		require.Equal(t, warns, strings.Contains(string(out), "1.27.5 or newer"), version)
 	}
 	module, err := os.ReadFile(filepath.Join(moduleRoot(t), "go.mod"))
 	require.NoError(t, err)
-	require.Contains(t, string(module), "\ngo 1.26.0\n", "an older patch of Go would download a toolchain")
+	require.Contains(t, string(module), "\ngo 1.27.0\n", "an older patch of Go would download a toolchain")
 	require.NotContains(t, string(module), "\ntoolchain ")
 }

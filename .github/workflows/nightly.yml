@@ -44,7 +44,7 @@ jobs:
       image: debian:12
       options: --privileged --cgroupns host --init --shm-size 2g --volume /tmp --volume /var/tmp --volume /var/lib/containers
     steps:
-      - run: apt-get update && apt-get install -y --no-install-recommends build-essential bzip2 ca-certificates curl git iproute2 npm procps rsyslog sudo
+      - run: apt-get update && apt-get install -y --no-install-recommends build-essential bzip2 ca-certificates curl git iproute2 libatomic1 procps rsyslog sudo
       # The runner's AppArmor applies in a privileged container too. It confines rsyslogd by its path, and rootless containers by a setting.
       - run: |
           mv /usr/sbin/rsyslogd /usr/local/sbin && ln -s /usr/local/sbin/rsyslogd /usr/sbin
@@ -56,8 +56,12 @@ jobs:
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-go@v6
         with:
-          go-version: oldstable   # the older of the two versions that get security fixes, in its newest patch
+          go-version: '1.27'
+          check-latest: true   # the newest patch has the security fixes
           cache: false   # no result may come from an earlier run
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
@@ -75,5 +79,6 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: oldstable   # the older of the two versions that get security fixes, in its newest patch
+          go-version: '1.27'
+          check-latest: true   # the newest patch has the security fixes
       - run: make vulncheck

@@ -24,7 +24,8 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: oldstable   # the older of the two versions that get security fixes, in its newest patch
+          go-version: '1.27'
+          check-latest: true   # the newest patch has the security fixes
           cache: false   # a release is built from the sources alone
       - run: make dist VERSION="${GITHUB_REF_NAME#v}"
       - env:

@@ -21,5 +21,6 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: oldstable   # the older of the two versions that get security fixes, in its newest patch
+          go-version: '1.27'
+          check-latest: true   # the newest patch has the security fixes
       - run: make ${{ matrix.target }}

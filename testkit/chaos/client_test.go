@@ -17,8 +17,7 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
@@ -84,8 +83,8 @@ func (c *client) queueIsFull(ctx context.Context) bool {
 
 // submit sends one pipeline until a daemon takes or refuses it.
 func (c *client) submit(ctx context.Context, i int) bool {
-	key, err := uuid.NewRandomFromReader(c.rand)
-	if err != nil {
+	var key uuid.UUID
+	if _, err := c.rand.Read(key[:]); err != nil {
 		c.t.Errorf("draw a key: %v", err)
 		return false
 	}

@@ -20,7 +20,7 @@ import (
 )
 
 // versitygw is built from the module proxy at this version; the product does not depend on it.
-const versitygw = "github.com/versity/versitygw/cmd/versitygw@v1.8.0"
+const versitygw = "github.com/versity/versitygw/cmd/versitygw@v1.12.0"
 
 // These are the credentials and the bucket of the test's S3 gateway, which stores the bucket in a directory.
 const (

@@ -20,7 +20,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	charm "github.com/charmbracelet/log"
+	charm "charm.land/log/v2"
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cluster"

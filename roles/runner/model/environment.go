@@ -29,7 +29,7 @@ func ValidImage(s string) bool {
 
 func (j JobSpec) validateEnvironment() error {
 	if j.Image != "" && !ValidImage(j.Image) {
-		return fmt.Errorf("image: %.140q is not a valid image reference; write it like golang:1.26", j.Image)
+		return fmt.Errorf("image: %.140q is not a valid image reference; write it like golang:1.27", j.Image)
 	}
 	if len(j.Cache) > MaxCaches {
 		return fmt.Errorf("cache: %d entries; the limit is %d", len(j.Cache), MaxCaches)

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/google/go-github/v88/github"
+	"github.com/google/go-github/v93/github"
 	"golang.org/x/oauth2"
 
 	"github.com/forgeyard/forgeyard/cluster/config"

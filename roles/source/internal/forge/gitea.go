@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	sdk "code.gitea.io/sdk/gitea"
+	sdk "gitea.dev/sdk"
 
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
@@ -19,7 +19,7 @@ type gitea struct {
 	token     func(context.Context, string) (string, error)
 }
 
-// giteaRepository is a Gitea client for a single call, because the SDK stores the context in its client.
+// giteaRepository is a Gitea client with the current token of one repository.
 type giteaRepository struct {
 	*sdk.Client
 	owner, name string
@@ -33,7 +33,7 @@ func (g gitea) open(ctx context.Context, repo string) (r giteaRepository, err er
 	r.owner, r.name = ownerAndName(repo)
 	// An empty version keeps the library from asking for the server's version before each call.
 	r.Client, err = sdk.NewClient(g.url, sdk.SetHTTPClient(&http.Client{Transport: g.transport}),
-		sdk.SetToken(token), sdk.SetContext(ctx), sdk.SetGiteaVersion(""))
+		sdk.SetToken(token), sdk.SetGiteaVersion(""))
 	return r, err
 }
 
@@ -63,7 +63,7 @@ func (g gitea) RepositoryID(ctx context.Context, repo string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	found, answer, err := r.GetRepo(r.owner, r.name)
+	found, answer, err := r.Repositories.GetRepo(ctx, r.owner, r.name)
 	if err != nil {
 		return "", giteaError(answer, err)
 	}
@@ -76,7 +76,8 @@ func (g gitea) Pulls(ctx context.Context, repo string) (pulls []Pull, err error)
 		return nil, err
 	}
 	all, err := giteaPages(func(page sdk.ListOptions) ([]*sdk.PullRequest, *sdk.Response, error) {
-		return r.ListRepoPullRequests(r.owner, r.name, sdk.ListPullRequestsOptions{ListOptions: page, State: sdk.StateOpen, Sort: "oldest"})
+		return r.PullRequests.ListRepoPullRequests(ctx, r.owner, r.name,
+			sdk.ListPullRequestsOptions{ListOptions: page, State: sdk.StateOpen, Sort: "oldest"})
 	})
 	if statusOf(err) == http.StatusNotFound { // Gitea answers 404 for an empty repository, a mirror, or one with pull requests switched off.
 		return nil, nil
@@ -101,7 +102,7 @@ func (g gitea) IsOpen(ctx context.Context, repo string, number int64) (bool, err
 	if err != nil {
 		return false, err
 	}
-	p, answer, err := r.GetPullRequest(r.owner, r.name, number)
+	p, answer, err := r.PullRequests.GetPullRequest(ctx, r.owner, r.name, number)
 	if err = giteaError(answer, err); statusOf(err) == http.StatusNotFound {
 		return false, nil
 	}
@@ -113,7 +114,7 @@ func (g gitea) SetStatus(ctx context.Context, repo, commit string, s Status) err
 	if err != nil {
 		return err
 	}
-	_, answer, err := r.CreateStatus(r.owner, r.name, commit, sdk.CreateStatusOption{
+	_, answer, err := r.Repositories.CreateStatus(ctx, r.owner, r.name, commit, sdk.CreateStatusOption{
 		State: sdk.StatusState(s.State), TargetURL: s.URL, Description: s.Description, Context: s.Context,
 	})
 	return giteaError(answer, err)
@@ -125,7 +126,7 @@ func (g gitea) Statuses(ctx context.Context, repo, commit string) (map[string]St
 		return nil, err
 	}
 	all, err := giteaPages(func(page sdk.ListOptions) ([]*sdk.Status, *sdk.Response, error) {
-		return r.ListStatuses(r.owner, r.name, commit, sdk.ListStatusesOption{ListOptions: page})
+		return r.Repositories.ListStatuses(ctx, r.owner, r.name, commit, sdk.ListStatusesOption{ListOptions: page})
 	})
 	newest, ids := map[string]Status{}, map[string]int64{}
 	for _, s := range all {
@@ -145,17 +146,17 @@ func (g gitea) SetHook(ctx context.Context, repo, url, secret string) error {
 		return err
 	}
 	hooks, err := giteaPages(func(page sdk.ListOptions) ([]*sdk.Hook, *sdk.Response, error) {
-		return r.ListRepoHooks(r.owner, r.name, sdk.ListHooksOptions{ListOptions: page})
+		return r.Hooks.ListRepoHooks(ctx, r.owner, r.name, sdk.ListHooksOptions{ListOptions: page})
 	})
 	for _, h := range hooks {
 		if err == nil && h != nil && h.Config["url"] == url {
-			err = giteaError(r.DeleteRepoHook(r.owner, r.name, h.ID))
+			err = giteaError(r.Hooks.DeleteRepoHook(ctx, r.owner, r.name, h.ID))
 		}
 	}
 	if err != nil || secret == "" {
 		return err
 	}
-	_, answer, err := r.CreateRepoHook(r.owner, r.name, sdk.CreateHookOption{
+	_, answer, err := r.Hooks.CreateRepoHook(ctx, r.owner, r.name, sdk.CreateHookOption{
 		Type: sdk.HookTypeGitea, Active: true, Events: []string{"push", "delete", "pull_request"},
 		Config: map[string]string{"url": url, "content_type": "json", "secret": secret},
 	})

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/bradleyfalzon/ghinstallation/v2"
-	sdk "github.com/google/go-github/v88/github"
+	sdk "github.com/google/go-github/v93/github"
 
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/roles/source/model"

@@ -126,7 +126,11 @@ func (pipes) Addr() net.Addr { return &net.TCPAddr{} }
 func TestSlowAndOversizedHeadersAreCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for portName, sent := range map[routes.PortName]map[string]time.Duration{
-			routes.HTTPPort:  {"GET / HTTP/1.1\r\nHost: a": 10 * time.Second, "GET / HTTP/1.1\r\nA: " + strings.Repeat("a", 70<<10): 0},
+			routes.HTTPPort: {
+				"GET / HTTP/1.1\r\nHost: a":                                     10 * time.Second,
+				"GET / HTTP/1.1\r\nA: " + strings.Repeat("a", 70<<10):           0,
+				"GET / HTTP/1.1\r\n" + strings.Repeat("A: a\r\n", 501) + "\r\n": 0,
+			},
 			routes.HTTPSPort: {"\x16\x03\x01": 10 * time.Second},
 		} {
 			listener := make(pipes)
