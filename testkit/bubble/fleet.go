@@ -185,7 +185,9 @@ func (f *Fleet) Stop() {
 	for _, n := range f.Nodes {
 		n.Stop()
 	}
-	<-time.After(2 * time.Millisecond) // After an undeliverable message, the actor library keeps a goroutine running for a millisecond.
+	// Libraries keep goroutines running for a while: the actor library for a millisecond after an undeliverable
+	// message, and net/http for half a second after an unfinished request.
+	<-time.After(time.Second)
 	f.requireOrder()
 }
 
