@@ -72,7 +72,8 @@ func (m *Machine) diagnose(c process.Command, user account, name string) (explai
 		const interval = supervisor.ReportInterval
 		for ; ; update(interval / 2) {
 			select {
-			case <-time.After(time.Until(time.Now().Truncate(interval).Add(interval))): // One wake-up serves all containers.
+			// One wake-up serves all containers.
+			case <-time.After(time.Until(time.Now().Truncate(interval).Add(interval))):
 			case <-ended:
 				return
 			}
