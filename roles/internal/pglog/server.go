@@ -77,6 +77,7 @@ const timelineSQL = "('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bi
 
 // Begin starts a new history. Unless the server is shared, it replaces the slots of all earlier ones.
 func (s Server) Begin(ctx context.Context) (History, error) {
+	//lint:ignore SA1019 the manual decrypts with Debian's age, which has no hybrid keys
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		return History{}, err

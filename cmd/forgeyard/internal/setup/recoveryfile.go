@@ -138,6 +138,7 @@ func (b Backup) NewRecovery() (Recovery, error) {
 		return ReadRecovery(b.RecoveryFile())
 	}
 	node, unread := b.fleet.Certificates().Subject(b.fleet.Hosts[0], Daemon)
+	//lint:ignore SA1019 the manual decrypts with Debian's age, which has no hybrid keys
 	key, err := age.GenerateX25519Identity()
 	if err := errors.Join(unread, err); err != nil {
 		return Recovery{}, err

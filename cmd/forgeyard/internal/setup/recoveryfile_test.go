@@ -17,6 +17,7 @@ import (
 )
 
 func someRecovery(t testing.TB) Recovery {
+	//lint:ignore SA1019 the manual decrypts with Debian's age, which has no hybrid keys
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 	return Recovery{Cluster: cluster.NewClusterID(), Key: key.String(), Repository: fleetbackup.Repository{
