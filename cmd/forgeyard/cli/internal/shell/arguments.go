@@ -5,6 +5,7 @@ package shell
 import (
 	"errors"
 	"fmt"
+	"math/big"
 	"strconv"
 	"strings"
 
@@ -61,7 +62,7 @@ func CobraError(c *cobra.Command, err error) error {
 func FlagError(c *cobra.Command, err error) error {
 	message := err.Error()
 	if wrong := (*pflag.InvalidValueError)(nil); errors.As(err, &wrong) {
-		if want := expected(wrong.GetFlag(), err); want != "" {
+		if want := expected(wrong.GetFlag(), wrong.GetValue()); want != "" {
 			message = fmt.Sprintf("--%s takes %s, not %q", wrong.GetFlag().Name, want, wrong.GetValue())
 		}
 	}
@@ -88,9 +89,10 @@ func WantedFormat(args []string) string {
 	return ""
 }
 
-// expected describes the valid values of a flag. It returns "" if err already describes them.
-func expected(f *pflag.Flag, err error) string {
-	tooBig := errors.Is(err, strconv.ErrRange)
+// expected describes the valid values of a flag. It returns "" if the flag's own error describes them.
+func expected(f *pflag.Flag, refused string) string {
+	number, isWhole := new(big.Int).SetString(refused, 0)
+	tooBig := isWhole && number.Sign() > 0
 	switch kind := f.Value.Type(); {
 	case strings.HasPrefix(kind, "uint") && tooBig, strings.HasPrefix(kind, "int") && tooBig:
 		return "a smaller number"
