@@ -379,8 +379,13 @@ func (o *office) buildCases() []actionCase {
 		{
 			action: "approve-build", needs: access.BuildApprove, shows: "#99",
 			prepare: func() []string {
+				// Without a pool, the coordinator declines the build as soon as it sees it.
+				o.admin.exits(0, "", "repo", "set", shopRepository, "--fork-pool", "forks")
 				const id = "01JDVW0000000000000000F0RK"
 				o.exec(fmt.Sprintf(forkBuildSQL, id))
+				o.Await("the build waits for approval", func() bool {
+					return o.count(`SELECT count(*) FROM forge.builds WHERE state = 'waiting' AND reason <> ''`) == 1
+				})
 				return []string{"build", id}
 			},
 		},
@@ -388,6 +393,7 @@ func (o *office) buildCases() []actionCase {
 			action: "cancel-run", needs: access.RunCancel, typed: []string{"reason", "wrong branch"},
 			shows: `cancelled by \S*operator: wrong branch`,
 			prepare: func() []string {
+				o.admin.exits(0, "", "build", "cancel", shopRepository+"#99") // The fork's pool has no agent.
 				run = o.submit(runs.RunSpec{Name: "tests", Jobs: waitingJob()})
 				o.Await("the job runs", func() bool {
 					leases := answerOf(o.api.Run(ctx, run))(o).Jobs[0].Leases
