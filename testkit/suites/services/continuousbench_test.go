@@ -37,10 +37,11 @@ type logMeter struct {
 	bucket http.Handler
 	folder string // a part of their paths
 
-	mu    sync.Mutex
-	bytes int64
-	last  time.Time     // when the last upload began
-	worst time.Duration // the longest time from the start of an upload to the end of the next
+	mu      sync.Mutex
+	uploads int
+	bytes   int64
+	last    time.Time     // when the last upload began
+	worst   time.Duration // the longest time from the start of an upload to the end of the next
 }
 
 func (m *logMeter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -54,7 +55,14 @@ func (m *logMeter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if m.bytes += r.ContentLength; !m.last.IsZero() {
 		m.worst = max(m.worst, time.Since(m.last))
 	}
-	m.last = began
+	m.uploads, m.last = m.uploads+1, began
+}
+
+// count returns the number of uploads since the last call of take.
+func (m *logMeter) count() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.uploads
 }
 
 // take returns the figures since the last call.
@@ -62,7 +70,7 @@ func (m *logMeter) take() (bytes int64, worst time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	bytes, worst = m.bytes, m.worst
-	m.bytes, m.worst, m.last = 0, 0, time.Time{}
+	m.uploads, m.bytes, m.worst, m.last = 0, 0, 0, time.Time{}
 	return bytes, worst
 }
 
@@ -160,6 +168,8 @@ func BenchmarkContinuousBackup(b *testing.B) {
 		m.snapshot("--init")
 		m.awaitLog()
 		b.ReportMetric(rate()/without, "pgbench-x-without")
+		// Only one server has run those rounds, so its autovacuum would write more than the other's.
+		onBoth("psql -c 'TRUNCATE pgbench_history' -c 'VACUUM FULL pgbench_tellers, pgbench_branches' -c 'VACUUM ANALYZE'")
 		m.awaitLog()
 		m.run("env", "tasks", production, "--run", model.BackupBaseTask, "--wait")
 		peer.run("backup --type full")
@@ -167,17 +177,22 @@ func BenchmarkContinuousBackup(b *testing.B) {
 		measure := func(hour, command string) {
 			ours.take()
 			theirs.take()
-			onBoth(command)
-			for name, meter := range map[string]*logMeter{"": ours, "backrest-": theirs} {
+			report := func(name string, meter *logMeter) {
 				bytes, worst := meter.take()
 				b.ReportMetric(float64(bytes)*float64(time.Hour/period)/1e6, name+hour+"-MB")
 				if hour == "busy" {
 					b.ReportMetric(worst.Seconds(), name+"loss-s")
 				}
 			}
+			onBoth(command)
+			report("", ours)
+			// The second minute's segment may arrive just after the period.
+			require.Eventually(b, func() bool { return theirs.count() >= 2 }, period, 100*time.Millisecond)
+			report("backrest-", theirs)
 		}
 		seconds := int(period.Seconds()) + 2
-		measure("quiet", fmt.Sprintf(`sh -c 'for _ in 1 2 3 4; do pgbench -n -t 1 "$0"; sleep %d.5; done'`, seconds/4))
+		measure("quiet", fmt.Sprintf(
+			`sh -c 'for n in 1 2 3 4; do pgbench -n --random-seed 1$n -t 1 "$0"; sleep %d.5; done'`, seconds/4))
 		measure("busy", fmt.Sprintf("pgbench -n --random-seed 1 -R %d -T %d", busyRate, seconds))
 
 		onBoth(fmt.Sprintf("pgbench -n --random-seed 2 -c 4 -t %d", busyRate*(3600-seconds)/4))
