@@ -150,5 +150,8 @@ func (p Probe) pause(misses int) time.Duration {
 	if misses > 0 {
 		return p.every >> misses
 	}
-	return cmp.Or(p.watchEvery, p.every)
+	// Ending on a common tick lets one wake-up serve several processes. With eight ticks to an interval, a host's
+	// applications are still not all probed at once.
+	interval := cmp.Or(p.watchEvery, p.every)
+	return time.Until(time.Now().Add(interval).Truncate(interval / 8))
 }

@@ -134,3 +134,18 @@ func TestMonitorReportsChangesOfHealth(t *testing.T) {
 		})
 	}
 }
+
+func TestSteadyProcessesShareTheTimesOfTheirProbes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, p, _ := probed(model.Health{})
+		ticks := map[time.Time]bool{}
+		for range 50 {
+			synctest.Sleep(probeInterval / 50)
+			pause := p.pause(0)
+			require.LessOrEqual(t, pause, probeInterval)
+			require.Greater(t, pause, probeInterval*7/8)
+			ticks[time.Now().Add(pause)] = true
+		}
+		require.Len(t, ticks, 9)
+	})
+}
