@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -27,6 +28,9 @@ func TestOnlyTheChangelogNamesEarlierReleases(t *testing.T) {
 			}
 			text := explicitID.ReplaceAllString(prose(t, page), "")
 			for _, release := range releases {
+				if !strings.Contains(text, release[1]) && !strings.Contains(text, release[2]) {
+					continue // The expression is slow.
+				}
 				named := regexp.MustCompile(`.{0,40}[^.\d](` + regexp.QuoteMeta(release[1]) + `|` + release[2] + `)\b`)
 				assert.Empty(t, named.FindString(text), "%s names the release %s", page, release[1])
 			}

@@ -9,9 +9,11 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 func TestBackupKeysAreNotReplacedByAccidentOrByADeveloper(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const accident = "FY-SECRET-007"
 		w.startDatabase(dumping)

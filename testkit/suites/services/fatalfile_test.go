@@ -28,6 +28,7 @@ func (w *world) followed(version string, state model.State) model.Rollout {
 }
 
 func TestFollowedFileThatExpandsOrMakesDaemonsExitIsRefused(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		w.follow(func(*model.Settings) {})
 		aliases := "x-a: &a " + strings.Repeat("x", 400_000) + "\nrun: [" + strings.Repeat("*a,", 100_000) + "]"

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
 const plainFiles = "run: [serve]\nvolumes: {rows: rows}\nhealth: {steady: 500ms}\ndrain: 1s\n"
@@ -38,6 +39,7 @@ func (w *world) interimRuns() int {
 }
 
 func TestLostHostCostsOnlyTheFilesOfTheLastMinutes(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, spare := w.Hosts[0], w.Hosts[1]
 		w.startBackedUp(plainFiles)
@@ -72,6 +74,7 @@ func TestLostHostCostsOnlyTheFilesOfTheLastMinutes(t *testing.T) {
 }
 
 func TestInterimSnapshotsAreThinnedAndFloodNothing(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		repository := filepath.Join(w.startBackedUp(plainFiles), production)
 		w.writeRow(w.Hosts[0], "second")
@@ -121,6 +124,7 @@ func TestServiceThatStopsOrDumpsForItsBackupKeepsItsSchedule(t *testing.T) {
 }
 
 func TestInterimSnapshotOfVanishedFilesIsAnAlarmAndNotRestored(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		old, spare := w.Hosts[0], w.Hosts[1]
 		w.startBackedUp(plainFiles)

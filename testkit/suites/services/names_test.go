@@ -22,6 +22,7 @@ func (p *pipeline) ofCommit(digit, subject string) *pipeline {
 }
 
 func TestCommandsCallAVersionByItsSubjectExceptForScripts(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		ci := w.withToken("ci", "--ship", production)
 		out := ci.ofCommit("a", "Open the shop").exits(0, passed, w.shipping(good)...)
@@ -62,6 +63,7 @@ func TestCommandsCallAVersionByItsSubjectExceptForScripts(t *testing.T) {
 }
 
 func TestConsoleNamesVersionsOnThePagesOfAPromotion(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.follow(unwatched)
 		ci := &pipeline{w: w}

@@ -312,6 +312,7 @@ func TestRestoreIsAtomicUnderFaults(t *testing.T) {
 }
 
 func TestRestoredApplicationWaitsForItsDatabaseRestore(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(strings.Replace(dumping, "take=2s", "take=20s", 1))
 		w.withBackup()

@@ -95,6 +95,7 @@ func TestRouteAppliesAtOnceAndOnlyNoneRemovesIt(t *testing.T) {
 }
 
 func TestShipWaitsUntilTheHostsFollowARoute(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		operator := &pipeline{w: w}
 		w.deployOwner(operator)

@@ -131,6 +131,7 @@ func TestUndoFindsTheMigrationOfAFailedRollout(t *testing.T) {
 }
 
 func TestRollbackLeavesTheWorkingVersionOnlyIfAnotherIsNamed(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		s := w.openShop()
 		working, _ := s.ship(sound)

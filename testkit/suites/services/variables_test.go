@@ -42,6 +42,7 @@ func (w *world) haveVariable(name, value string) {
 }
 
 func TestVariablesSurviveCIDeploymentsAndADatabaseRestore(t *testing.T) {
+	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		const awkward = " a \"b\" 'c' $HOME ${X} `id` \\n=ä,\r\nsecond line\n"
 		w.set(func(s *model.Settings) { s.Env = map[string]string{"MODE": "file"} })

@@ -47,6 +47,7 @@ func (m *managed) reached(address string) Instance {
 }
 
 func TestIDFollowsARestoreAndKeepsTheUsersComment(t *testing.T) {
+	sample.Long(t)
 	m := newManaged(t)
 	const own = "Anna's \\shop\nask first"
 	const comment = "SELECT shobj_description(oid, 'pg_database') FROM pg_database WHERE datname = 'shop'"
