@@ -271,11 +271,16 @@ func (s *shop) doomed() (names []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	present := s.orderFiles(storefront)
+	moment := time.Second
+	if len(s.Nodes) > 1 {
+		// Simulated daemons do not wake each other, so the coordinator polls for a second, and then a host's gateway.
+		moment = 2*time.Second + 100*time.Millisecond
+	}
 	for _, r := range history.Rollouts {
 		if r.Action != model.Restore || r.State != model.Live {
 			continue
 		}
-		from, until := s.dbClock.Virtual(r.RequestedAt).Add(time.Second+dbclock.Step), s.dbClock.Virtual(*r.FinishedAt)
+		from, until := s.dbClock.Virtual(r.RequestedAt).Add(moment+dbclock.Step), s.dbClock.Virtual(*r.FinishedAt)
 		for name, at := range s.orders {
 			if at.After(from) && at.Before(until) && !slices.Contains(present, s.row(name)) {
 				names = append(names, name)
