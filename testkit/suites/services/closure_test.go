@@ -3,8 +3,10 @@
 package services
 
 import (
+	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"sync"
 	"testing"
 	"time"
 
@@ -115,6 +117,31 @@ func TestSecondApplicationShowsTheMaintenancePageAndReturnsWithTheVersionThatFit
 		require.Equal(t, "sound1", s.secondServes())
 		require.Equal(t, http.StatusOK, s.post(api).Code)
 		require.Equal(t, []string{"sound1", bad, bad, "1", "1"}, s.migrations())
+	})
+}
+
+// With this many environments, the coordinator reads the idle ones only once a second.
+func TestSecondApplicationIsClosedAtOnceAmongManyEnvironments(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		const api = "api/production"
+		s := w.openShop()
+		s.shipUser(api, ", listen: 8082", good)
+		snapshot := s.backUpDatabase()
+		for n := range 200 {
+			s.admin.exits(0, "", "env", "set", s.fileWith(fmt.Sprintf("{name: idle/e%d, hosts: none}", n)))
+		}
+		<-time.After(2 * time.Second)
+		require.Equal(t, http.StatusOK, s.post(api).Code)
+
+		var restoring sync.WaitGroup
+		defer restoring.Wait()
+		restoring.Go(func() { s.admin.exits(0, "live", "env", "restore", production, snapshot, "--yes") })
+		for s.count(`SELECT count(*) FROM forge.rollouts WHERE restore ? 'closes'`) == 0 {
+			<-time.After(10 * time.Millisecond)
+		}
+		<-time.After(50 * time.Millisecond)
+		require.Equal(t, http.StatusServiceUnavailable, s.post(api).Code)
 	})
 }
 

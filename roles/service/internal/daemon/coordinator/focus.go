@@ -19,14 +19,16 @@ type focus struct {
 }
 
 // read normally returns a single record.Snapshot with the state of all environments. When it is cheaper, it reads only the environments
-// that have an unfinished rollout, and returns one Snapshot for each. The remaining environments are read about one polling interval later.
+// that have an unfinished rollout or undo, or that one closes, and returns one Snapshot for each. The remaining
+// environments are read about one polling interval later.
 func (f *focus) read(fenced func(func(*pgx.Batch)) error) (snapshots []record.Snapshot, all bool, err error) {
 	var open []string
 	most := f.environments / record.EnvironmentsPerRead
 	if most > 0 && time.Since(f.allAt) < poll {
 		err := fenced(func(b *pgx.Batch) {
 			query.Column(b, &open, `SELECT environment FROM forge.rollouts WHERE finished_at IS NULL
-				UNION SELECT name FROM forge.environments e WHERE `+record.UndoSQL+` IS NOT NULL`)
+				UNION SELECT name FROM forge.environments e WHERE `+record.UndoSQL+` IS NOT NULL
+				UNION SELECT name FROM forge.environments WHERE name IN (`+record.ClosedSQL+`)`)
 		})
 		if err != nil {
 			return nil, false, err

@@ -48,6 +48,10 @@ UNION ALL
 SELECT environment, restore->'closes', false, coalesce(progress->>'phase', ''), false, false, '{}'
   FROM forge.rollouts WHERE finished_at IS NULL AND restore ? 'closes'`
 
+// ClosedSQL selects the names of the environments that an unfinished undo or restore closes.
+const ClosedSQL = `SELECT jsonb_array_elements_text(closes) FROM (` + closersSQL + `) c(name, closes)
+ WHERE jsonb_typeof(closes) = 'array'`
+
 // closureOf returns nil if c leaves the environment open. An undo or a restore stops its own environment itself.
 func (c closer) closureOf(name string) *Closure {
 	phase, isOwn := model.UndoPhase(c.Phase), name == c.Environment
