@@ -169,7 +169,8 @@ func BenchmarkContinuousBackup(b *testing.B) {
 		m.awaitLog()
 		b.ReportMetric(rate()/without, "pgbench-x-without")
 		// Only one server has run those rounds, so its autovacuum would write more than the other's.
-		onBoth("psql -c 'TRUNCATE pgbench_history' -c 'VACUUM FULL pgbench_tellers, pgbench_branches' -c 'VACUUM ANALYZE'")
+		onBoth("psql -c 'TRUNCATE pgbench_history' -c 'VACUUM FULL pgbench_tellers, pgbench_branches' " +
+			"-c 'VACUUM ANALYZE'")
 		m.awaitLog()
 		m.run("env", "tasks", production, "--run", model.BackupBaseTask, "--wait")
 		peer.run("backup --type full")
