@@ -26,15 +26,16 @@ type simulation struct {
 	*daemon
 	host *hosttest.Host
 	net  *netsim.Network
+	dir  string        // the keeper's folder
 	v1   wire.Instance // the instance that is live when the test starts
 }
 
 func simulate(t *testing.T, test func(*testing.T, simulation)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := simulation{net: netsim.New(1)}
+		s := simulation{net: netsim.New(1), dir: t.TempDir()}
 		s.daemon = newDaemon(t, s.net.Listen("10.0.0.1:7444"), born)
 		s.host = hosttest.Start(t, hosttest.Config{
-			Dir: t.TempDir(), Identity: s.identity(pki.KindHost, "web-1", born), Network: s.net, Address: "10.1.0.1:7444",
+			Dir: s.dir, Identity: s.identity(pki.KindHost, "web-1", born), Network: s.net, Address: "10.1.0.1:7444",
 			Daemons: []string{s.address}, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 		})
 		defer s.host.Stop()
@@ -287,5 +288,32 @@ func TestDownloadsResumeAndAreVerified(t *testing.T) {
 		require.Equal(t, "download VERSION: no order names this file", s.advance(s.rollout(v4), model.Staged).Failure)
 		s.host.FillDisk(true)
 		require.Contains(t, s.advance(s.rollout(s.web("6")), model.Staged).Failure, "too full")
+	})
+}
+
+func TestEnvironmentsOfAHostShareTheSoundLayersOfAnImage(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		const layer, content = "image/blobs/sha256/base", "a large layer"
+		service := model.Service{Image: "image", Run: []string{"serve"}}
+		// deploy returns the number of downloads, and the layer's path. Each version has a file of its own too.
+		deploy := func(environment, version, listen string) (downloads int, path string) {
+			s.with(func() { s.offsets = nil })
+			i := s.instance(version, listen, service, map[string]string{layer: content})
+			s.about(environment).deploy(i, 0)
+			s.with(func() { downloads = len(s.offsets) })
+			path = filepath.Join(s.dir, "environments", environment, "revisions", i.Revision.ID, layer)
+			found, err := os.ReadFile(path)
+			require.NoError(t, err)
+			require.Equal(t, content, string(found))
+			return downloads, path
+		}
+		downloads, first := deploy("shop/staging", "2", ":8081")
+		require.Equal(t, 2, downloads)
+		downloads, _ = deploy("shop/preview", "3", ":8082")
+		require.Equal(t, 1, downloads, "the layer was downloaded again")
+
+		require.NoError(t, os.WriteFile(first, []byte(strings.ToUpper(content)), 0o644))
+		downloads, _ = deploy("shop/demo", "4", ":8083")
+		require.Equal(t, 2, downloads, "a damaged layer was shared")
 	})
 }

@@ -82,7 +82,10 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 		PrivateAddress: h.addresses.current,
 	}
 	e.processes = process.NewSet(process.Config{Loop: loop, Proxy: h.Proxy, Runner: runner, Inherited: h.inherited, Logger: log})
-	e.revisions = &revisions.Store{Environment: name, Folder: dir, Loop: loop, Link: h.link, Secrets: e.secrets, Machine: h.Machine, Logger: log}
+	e.revisions = &revisions.Store{
+		Environment: name, Folder: dir, Loop: loop, Link: h.link, Images: &h.images, Secrets: e.secrets,
+		Machine: h.Machine, Logger: log,
+	}
 	e.domains = &domains.Set{Environment: name, Folder: dir, Loop: loop, Daemon: h.link, Listeners: h.listeners, Logger: log}
 	e.rules = &rules.Set{Environment: name, Folder: dir, Loop: loop, Daemon: h.link, Proxy: h.Proxy}
 	e.data = data.New(data.Config{

@@ -42,6 +42,7 @@ type Store struct {
 	Folder      folder.Folder
 	Loop        *eventloop.Loop
 	Link        *uplink.Link
+	Images      *staging.Images // of the whole host
 	Secrets     *secrets.Store
 	Machine     Machine
 	Logger      *slog.Logger
@@ -94,7 +95,7 @@ func (s *Store) stageFiles(ctx context.Context, job staging.Job) error {
 		return err
 	}
 	job.Environment, job.Revisions, job.Scratch = s.Environment, s.Folder.Revisions(), filepath.Join(s.Folder.Staging(), job.Revision.ID)
-	job.Link, job.DiskFree, job.Logger = s.Link, s.Machine.DiskFree, s.Logger
+	job.Images, job.Link, job.DiskFree, job.Logger = s.Images, s.Link, s.Machine.DiskFree, s.Logger
 	return job.Stage(ctx)
 }
 

@@ -9,10 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path"
 	"path/filepath"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -146,35 +143,4 @@ func receive(ctx context.Context, d uplink.Delivery, out io.Writer, most int64) 
 		most -= int64(n)
 	}
 	return nil
-}
-
-// isBlob reports whether f is a blob of the revision's container image. The service has no access to these files, so it cannot modify them.
-func isBlob(rev model.Revision, f model.File) bool {
-	return rev.Service.Image != "" && strings.HasPrefix(f.Name, path.Join(rev.Service.Image, "blobs")+"/")
-}
-
-// linkFromPrior hard-links the image layers that the prior revision has too, so they cost neither time nor disk. It returns the files that are still missing.
-//
-// Reading a large image takes seconds, and the runtime verifies each layer that it loads.
-// So a layer is read here only if it was written after its revision was staged, or if a revision's folder is being repaired.
-func (s Job) linkFromPrior(files []model.File, repair bool) []model.File {
-	staged, unknown := os.Stat(s.priorFile("."))
-	return slices.DeleteFunc(slices.Clone(files), func(f model.File) bool {
-		i := slices.IndexFunc(s.Prior.Files, func(have model.File) bool { return have.Digest == f.Digest && have.Executable == f.Executable })
-		if i < 0 || s.Prior.ID == s.Revision.ID || !isBlob(s.Revision, f) || !isBlob(s.Prior, s.Prior.Files[i]) {
-			return false
-		}
-		_ = os.Remove(s.downloaded(f)) // Remove the file that an earlier attempt may have left.
-		if os.Link(s.priorFile(s.Prior.Files[i].Name), s.downloaded(f)) != nil {
-			return false
-		}
-		if info, err := os.Stat(s.downloaded(f)); !repair && unknown == nil && err == nil && info.Size() == f.Size && info.ModTime().Before(staged.ModTime()) {
-			return true
-		}
-		found, _ := hashFile(filepath.Split(s.downloaded(f)))
-		if found.Digest != f.Digest {
-			_ = os.Remove(s.downloaded(f)) // remove the hard link, or the download would overwrite the prior revision's file
-		}
-		return found.Digest == f.Digest
-	})
 }

@@ -44,6 +44,7 @@ type Job struct {
 	WasLive   bool
 	Revisions string // an existing folder with one subfolder for each revision, named by its id
 	Scratch   string // a working folder on the same file system as Revisions
+	Images    *Images
 	Link      *uplink.Link
 	DiskFree  func(dir string) (int64, error)
 	Logger    *slog.Logger
@@ -66,9 +67,6 @@ func openIn(dir, name string) (*os.File, error) {
 	return root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 }
 
-// priorFile returns the path of the named file in the previous revision.
-func (s Job) priorFile(name string) string { return filepath.Join(s.Revisions, s.Prior.ID, name) }
-
 // Stage downloads and unpacks the revision's files into the revision's folder.
 func (s Job) Stage(ctx context.Context) (err error) {
 	for _, f := range s.Revision.Files {
@@ -79,6 +77,9 @@ func (s Job) Stage(ctx context.Context) (err error) {
 	defer func() {
 		if ctx.Err() == nil { // after a cancellation the downloads stay, for the next keeper to resume or for pruning to remove
 			err = errors.Join(err, os.RemoveAll(s.Scratch))
+		}
+		if err == nil && s.Revision.Service.Image != "" {
+			s.Images.remember(s.Environment, staged{s.dir(), s.Revision})
 		}
 	}()
 
@@ -97,7 +98,7 @@ func (s Job) Stage(ctx context.Context) (err error) {
 	if err := os.MkdirAll(s.Scratch, 0o700); err != nil {
 		return err
 	}
-	if err := s.downloadAll(ctx, s.linkFromPrior(missing, absent == nil)); err != nil {
+	if err := s.downloadAll(ctx, s.linkLayers(missing, absent == nil)); err != nil {
 		return err
 	}
 	if absent == nil {
