@@ -153,11 +153,16 @@ func (s shelf) put(ctx context.Context, key string, k kind, o object, content []
 }
 
 func (s shelf) get(ctx context.Context, key string, k kind, o object) ([]byte, error) {
+	return s.getInto(ctx, key, k, o, nil)
+}
+
+// getInto is like get, but uses the memory of a buffer if that is large enough.
+func (s shelf) getInto(ctx context.Context, key string, k kind, o object, buffer []byte) ([]byte, error) {
 	sealed, err := s.store.Get(ctx, s.path(k, o))
 	if err != nil {
 		return nil, err
 	}
-	content, err := unseal(key, sealed)
+	content, err := unseal(key, sealed, buffer)
 	if err == nil && k == pieces && int64(len(content)) != o.size() {
 		err = errors.New("its size differs from that in its name")
 	}
@@ -184,7 +189,7 @@ func seal(key string, content []byte) ([]byte, error) {
 	return sealed.Bytes(), nil
 }
 
-func unseal(key string, sealed []byte) ([]byte, error) {
+func unseal(key string, sealed, buffer []byte) ([]byte, error) {
 	identity, err := age.ParseX25519Identity(key)
 	if err != nil {
 		return nil, err
@@ -201,5 +206,5 @@ func unseal(key string, sealed []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return decompressor.DecodeAll(compressed, nil)
+	return decompressor.DecodeAll(compressed, buffer[:0])
 }

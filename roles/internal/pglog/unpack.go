@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -83,7 +84,7 @@ func (p Plan) Unpack(ctx context.Context, h History, out io.Writer) (Replay, err
 	return u.replay, errors.Join(u.write("target", []byte(target)), u.archive.Close())
 }
 
-// download passes the plan's pieces to `add` in their order.
+// download passes the plan's pieces to `add` in their order. Their content is valid only during that call.
 func (p Plan) download(ctx context.Context, key string, add func(object, []byte) error) error {
 	type result struct {
 		content []byte
@@ -96,6 +97,7 @@ func (p Plan) download(ctx context.Context, key string, add func(object, []byte)
 	room := semaphore.NewWeighted(readAheadBytes)
 	weightOf := func(o object) int64 { return min(max(o.size(), readAheadBytes/readAhead), readAheadBytes) }
 	var pending []chan result
+	var buffers sync.Pool // of *[]byte; fresh memory costs as much time as the decompression
 	waiting := p.chain.pieces
 	for _, piece := range p.chain.pieces {
 		for ; len(waiting) > 0 && room.TryAcquire(weightOf(waiting[0])); waiting = waiting[1:] {
@@ -104,7 +106,11 @@ func (p Plan) download(ctx context.Context, key string, add func(object, []byte)
 			requests.Go(func() {
 				r := result{err: errors.New("the download has failed")}
 				defer func() { done <- r }()
-				r.content, r.err = p.shelf.get(ctx, key, pieces, next)
+				var buffer []byte
+				if used, ok := buffers.Get().(*[]byte); ok {
+					buffer = *used
+				}
+				r.content, r.err = p.shelf.getInto(ctx, key, pieces, next, buffer)
 			})
 		}
 		r := <-pending[0]
@@ -115,6 +121,7 @@ func (p Plan) download(ctx context.Context, key string, add func(object, []byte)
 		if err := add(piece, r.content); err != nil {
 			return err
 		}
+		buffers.Put(&r.content)
 		room.Release(weightOf(piece))
 	}
 	return nil

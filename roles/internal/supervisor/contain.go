@@ -18,6 +18,7 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
 	"golang.org/x/term"
 
 	"github.com/forgeyard/forgeyard/roles/internal/childmode"
@@ -36,6 +37,7 @@ const (
 	// ContainedFile holds a Contained value as JSON. The container's first process locks the file while it runs; see HasFirstProcess.
 	ContainedFile = "command.json"
 	LifelineFile  = "lifeline" // locked by the supervisor for as long as it is alive
+	InputFile     = "input"    // a named pipe; see Contained.Piped
 )
 
 // Contained describes the command to run inside a container.
@@ -59,6 +61,8 @@ type Contained struct {
 	Confined bool `json:"confined,omitempty"`
 	// Unkept lists the folders whose files end with the container. The ContainedReport says whether they have changed.
 	Unkept []string `json:"unkept,omitempty"`
+	// Piped makes InputFile the command's standard input.
+	Piped bool `json:"piped,omitempty"`
 }
 
 // contain returns the exit status of the container.
@@ -80,6 +84,11 @@ func contain() (int, error) {
 	for _, variable := range c.Env {
 		name, value, _ := strings.Cut(variable, "=")
 		_ = os.Setenv(name, value) // Setenv cannot fail, because the names have been validated.
+	}
+	if c.Piped {
+		if err := takeInput(); err != nil {
+			return runtimeFailed, fmt.Errorf("the container's input cannot be opened: %w", err)
+		}
 	}
 	if c.Background {
 		yieldToOthers()
@@ -166,6 +175,15 @@ func contain() (int, error) {
 			}
 		}
 	}
+}
+
+// takeInput replaces the standard input by InputFile. It does not wait for a writer, which may have finished already.
+func takeInput() error {
+	fd, err := unix.Open(ContainedDir+"/"+InputFile, unix.O_RDONLY|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return err
+	}
+	return errors.Join(unix.SetNonblock(fd, false), unix.Dup2(fd, 0), unix.Close(fd))
 }
 
 // findProgram looks for a command's program along the image's PATH.

@@ -200,7 +200,9 @@ func BenchmarkContinuousBackup(b *testing.B) {
 		const count = "SELECT count(*) FROM pgbench_history"
 		rows, at := m.sql("postgres", count), m.sql("postgres", "SELECT now()")
 		m.sql("postgres", "CREATE TABLE later ()")
-		peer.run("check")
+		passed := time.Now()
+		peer.run("check") // Neither restore must wait for its log to reach the bucket.
+		m.await("the log has the moment", func() bool { return m.data().Backup.Log.SafeUntil.After(passed) })
 		m.awaitLog()
 		m.setStaging()
 		m.sh("sync")

@@ -111,18 +111,25 @@ func loadCommand(rev model.Revision, argv []string, limit time.Duration) process
 
 // ask runs a command of a revision with the given input, and returns its output. Neither reaches a log.
 func (r *repositories) ask(ctx context.Context, rev model.Revision, argv []string, input []byte, limit time.Duration) ([]byte, error) {
-	return r.askWith(ctx, rev, argv, bytes.NewReader(input), limit)
+	return r.askWith(ctx, rev, argv, process.Attachment{Input: bytes.NewReader(input)}, limit)
+}
+
+// feed runs a command that reads a large input, such as an archive.
+func (r *repositories) feed(ctx context.Context, rev model.Revision, argv []string, input io.Reader) error {
+	_, err := r.askWith(ctx, rev, argv, process.Attachment{Input: input, Bulk: true}, loadLimit)
+	return err
 }
 
 func (r *repositories) askWith(
-	ctx context.Context, rev model.Revision, argv []string, input io.Reader, limit time.Duration,
+	ctx context.Context, rev model.Revision, argv []string, streams process.Attachment, limit time.Duration,
 ) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	answer, complaint := tail.New(maxAnswer), tail.New(1000)
 	c := loadCommand(rev, argv, limit)
 	c.Isolated = true // Our scripts reach their server through its socket.
-	c.Copy, c.Attached = io.Discard, &process.Attachment{Input: input, Output: answer, Errors: complaint}
+	streams.Output, streams.Errors = answer, complaint
+	c.Copy, c.Attached = io.Discard, &streams
 	if err := r.Runner.Run(ctx, rev, c, new(output.Tail)); err != nil {
 		return nil, fmt.Errorf("%w: %s", err, bytes.TrimSpace(complaint.Bytes()))
 	}

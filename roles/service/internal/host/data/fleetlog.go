@@ -108,7 +108,7 @@ func (s scratch) receive(ctx context.Context, m *moment) (result laid, err error
 	}
 	archive.Multistream(false)
 	extract := []string{"tar", "-xof", "-", "-C", s.rev.Service.Volumes[model.DumpsVolume]}
-	_, err = s.askWith(ctx, s.rev, extract, archive, loadLimit)
+	err = s.feed(ctx, s.rev, extract, archive)
 	// Only the checksum at the end shows that nothing was cut off. The reader repeats an earlier error.
 	if _, cut := io.Copy(io.Discard, archive); cut != nil && ctx.Err() == nil {
 		return result, uplink.ErrLost

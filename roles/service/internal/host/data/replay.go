@@ -73,7 +73,11 @@ func (r Restores) fetchMoment(ctx context.Context, o wire.Rollout, m *moment) (r
 		if err := r.recordRestore(ctx, repository, settings, o.ID, m.ID); err != nil {
 			return err
 		}
-		if result, err = s.lay(ctx, repository, m); err != nil || m.replay != nil {
+		err := staging.WriteSynced(string(s.Folder), func() (err error) {
+			result, err = s.lay(ctx, repository, m)
+			return err
+		})
+		if err != nil || m.replay != nil {
 			return err
 		}
 		known, err := r.Daemon.Migrations(ctx, r.Folder.Environment(), o.ID, m.Time)
@@ -177,7 +181,7 @@ func (s scratch) unpack(ctx context.Context, m *moment, facts baseFacts) (replay
 		replay, err = m.plan.Unpack(ctx, facts.History, archive)
 		return err
 	})
-	_, err = s.askWith(ctx, s.rev, pglog.UnpackCommand(facts.Directory), input, loadLimit)
+	err = s.feed(ctx, s.rev, pglog.UnpackCommand(facts.Directory), input)
 	_ = input.Close() // Closing a pipe never fails.
 	if err != nil {
 		cancel()

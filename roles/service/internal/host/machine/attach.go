@@ -23,17 +23,40 @@ import (
 type attachment struct {
 	*process.Attachment
 	ours, theirs *os.File // the keeper's end and the command's end of the input pipe or the terminal
+	named        bool     // whether the command opens the pipe itself
 	copying      sync.WaitGroup
 }
 
 // slowCaller is how long the keeper waits for the caller to read a finished command's remaining output.
 const slowCaller = 5 * time.Minute
 
-func attach(c process.Command, user *syscall.Credential) (a *attachment, err error) {
+// hasBulkInput reports whether a command's container reads its input from a named pipe.
+func hasBulkInput(c process.Command) bool {
+	return c.Image != nil && c.Attached != nil && c.Attached.Bulk
+}
+
+// openNamedPipe creates a pipe at a path. The reading end keeps what is written until the container has opened its own.
+func openNamedPipe(path string) (r, w *os.File, err error) {
+	if err := unix.Mkfifo(path, 0o644); err != nil {
+		return nil, nil, err
+	}
+	if r, err = os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0); err != nil {
+		return nil, nil, err
+	}
+	if w, err = os.OpenFile(path, os.O_WRONLY, 0); err != nil {
+		return nil, nil, errors.Join(err, r.Close())
+	}
+	return r, w, nil
+}
+
+// attach opens a command's streams. A named pipe is created at the given path if the command needs one.
+func attach(c process.Command, user *syscall.Credential, pipe string) (a *attachment, err error) {
 	if c.Attached == nil {
 		return nil, nil
 	}
-	if a = (&attachment{Attachment: c.Attached}); a.Terminal == nil {
+	if a = (&attachment{Attachment: c.Attached, named: hasBulkInput(c)}); a.named {
+		a.theirs, a.ours, err = openNamedPipe(pipe)
+	} else if a.Terminal == nil {
 		a.theirs, a.ours, err = os.Pipe()
 	} else if a.ours, a.theirs, err = openTerminal(); err == nil {
 		a.resize(*a.Terminal)
@@ -79,7 +102,10 @@ func (a *attachment) connect(cmd *exec.Cmd) {
 	if a == nil {
 		return
 	}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = a.theirs, a.Output, a.Errors, slowCaller
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = a.Output, a.Errors, slowCaller
+	if !a.named {
+		cmd.Stdin = a.theirs
+	}
 	if a.Terminal != nil {
 		cmd.Stdout, cmd.Stderr = a.theirs, a.theirs
 	}

@@ -155,7 +155,7 @@ func (m *Machine) start(ctx context.Context, c process.Command, owner account, c
 	if c.Key != "" {
 		return m.runLasting(ctx, c, task, identity{Mark: mark, Container: containerName(task)})
 	}
-	attached, err := attach(c, task.User)
+	attached, err := attach(c, task.User, m.containers.folder(containerName(task), supervisor.InputFile))
 	if err != nil {
 		return err
 	}

@@ -110,6 +110,9 @@ type Attachment struct {
 	Output, Errors io.Writer
 	Terminal       *model.Window // the size of the terminal; nil means that the command gets pipes instead
 	Controls       <-chan Control
+	// Bulk passes the input to a container directly, which is several times as fast as through its runtime. The command
+	// must use plain reads: one that polls or reopens its input may miss the end.
+	Bulk bool
 }
 
 // Control is a message to a running command: either a signal, such as INT, or a new terminal size.

@@ -8,11 +8,17 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
+
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // fewFiles is the maximum number of files to fsync individually. Above it, the whole file system is
 // synced in one call, which has the drawback of waiting for other programs' writes too.
 const fewFiles = 100
+
+// syncPause is the time between two syncs of [WriteSynced].
+const syncPause = 250 * time.Millisecond
 
 // publish fsyncs a directory tree and makes it world-readable, because the service and the keeper may run as different users.
 func publish(ctx context.Context, tree string) error {
@@ -62,3 +68,25 @@ func onOpen(path string, do func(*os.File) error) error {
 
 // SyncFileSystem syncs all files of the file system that holds a path.
 func SyncFileSystem(path string) error { return onOpen(path, syncFileSystem) }
+
+// WriteSynced calls write, which fills a folder, and returns once its files are durable. It syncs their file system
+// meanwhile too, so that the disk works during a download and not after it.
+func WriteSynced(dir string, write func() error) error {
+	return onOpen(dir, func(f *os.File) error {
+		written := tasks.Async(write)
+		var unsynced error // The kernel reports each failed write only once.
+		for {
+			select {
+			case err := <-written:
+				if err != nil {
+					return err
+				}
+				return errors.Join(unsynced, syncFileSystem(f))
+			case <-time.After(syncPause):
+				if unsynced == nil {
+					unsynced = syncFileSystem(f)
+				}
+			}
+		}
+	})
+}
