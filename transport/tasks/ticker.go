@@ -17,6 +17,12 @@ func Aligned(period time.Duration) time.Duration {
 	return wait
 }
 
+// ToTick shortens a pause so that it ends when the wall clock reaches a multiple of tick. Unlike [Aligned], it keeps
+// the work of one period spread over several ticks.
+func ToTick(pause, tick time.Duration) time.Duration {
+	return time.Until(time.Now().Add(pause).Truncate(tick))
+}
+
 // Ticker is like a time.Ticker, but ticks at multiples of its period on the wall clock. The first tick may come at any time within one period.
 type Ticker struct {
 	C <-chan struct{}

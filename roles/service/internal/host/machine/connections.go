@@ -16,6 +16,8 @@ const (
 	startDelay = 250 * time.Millisecond
 	// wayOutInterval is the time between two checks of a container's outbound connectivity.
 	wayOutInterval = 5 * time.Second
+	// wayOutTick is that of the default health probes, whose wake-ups then serve these checks too.
+	wayOutTick = 250 * time.Millisecond
 	// wayOutPatience is how many checks must fail before previously working outbound connectivity counts
 	// as lost. The delay leaves time to restore the container runtime's rules after a firewall reload.
 	wayOutPatience = 4
@@ -76,7 +78,7 @@ func followWayOut(ctx context.Context, check func() wayout.Finding, restore func
 		if failures == 0 || failures >= wayOutPatience {
 			report(found.Advice)
 		}
-		if backoff.Sleep(ctx, wayOutInterval) != nil {
+		if backoff.Sleep(ctx, tasks.ToTick(wayOutInterval, wayOutTick)) != nil {
 			return
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/wayout"
 )
 
@@ -38,4 +39,14 @@ func TestHostReportsLostConnectivityOnlyIfRepairFails(t *testing.T) {
 			require.Equal(t, want, string(done))
 		})
 	}
+}
+
+func TestNetworkProblemsAreReportedFirstAndThenOnlyIfTheyChange(t *testing.T) {
+	var reports []string
+	r := networkReport{command: process.Command{Blocked: func(text string, _ bool) { reports = append(reports, text) }}}
+	for _, problem := range []string{"", "", "dropped", "dropped", ""} {
+		r.set(&r.wayOut, problem)
+		r.set(&r.uses, "")
+	}
+	require.Equal(t, []string{"", "dropped", ""}, reports)
 }

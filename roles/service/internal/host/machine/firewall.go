@@ -52,15 +52,19 @@ type networkReport struct {
 
 	mu                  sync.Mutex
 	rules, wayOut, uses string
-	closed              bool
+	reported, closed    bool
 }
 
 // set stores a problem in field, which points into r, and passes the current problems to the Blocked
 // callback. If the firewall rules are lost, it passes only that problem, because it explains the others.
+// It repeats no report, because each one makes the keeper go through the whole environment.
 func (r *networkReport) set(field *string, problem string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	*field = problem
+	if r.reported && *field == problem {
+		return
+	}
+	*field, r.reported = problem, true
 	if r.command.Blocked != nil && !r.closed {
 		others := slices.DeleteFunc([]string{r.wayOut, r.uses}, func(text string) bool { return text == "" })
 		r.command.Blocked(cmp.Or(r.rules, strings.Join(others, "; ")), r.uses != "")

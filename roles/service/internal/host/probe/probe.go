@@ -12,6 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
+	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // Observer receives what the probes find out. It is called from the goroutine of Monitor.
@@ -153,5 +154,5 @@ func (p Probe) pause(misses int) time.Duration {
 	// Ending on a common tick lets one wake-up serve several processes. With eight ticks to an interval, a host's
 	// applications are still not all probed at once.
 	interval := cmp.Or(p.watchEvery, p.every)
-	return time.Until(time.Now().Add(interval).Truncate(interval / 8))
+	return tasks.ToTick(interval, interval/8)
 }

@@ -62,7 +62,7 @@ var (
 type Checker struct {
 	mu     sync.Mutex
 	tunnel *tunnel // tunnel stays open between checks, because network managers log each new device.
-	// passed is when a container last had a way out, or nil.
+	// passed is when a container last had a way out, or the host was last without one. It may be nil.
 	passed atomic.Pointer[time.Time]
 }
 
@@ -116,6 +116,7 @@ func (c *Checker) Check(ctx context.Context, container Container) Finding {
 	onlyIPv6 := !source.IsValid()
 	if onlyIPv6 {
 		if source = SourceFor(anyIPv6); !source.IsGlobalUnicast() {
+			c.passed.Store(new(time.Now())) // No other container of this host can be tested either.
 			return Finding{}
 		}
 		var inside netip.Addr
