@@ -170,11 +170,11 @@ func MergeLogs(ctx context.Context, readers []*LogReader, trouble func(service.H
 	var searching sync.WaitGroup
 	atOnce := make(chan struct{}, 16)
 	for i, r := range readers { // fetch the first pages concurrently, because each may need a search of the whole log
-		hosts[i] = mergedHost{reader: r, more: true}
+		hosts[i] = mergedHost{reader: r, rest: service.HostLog{More: true}}
 		searching.Go(func() {
 			atOnce <- struct{}{}
 			defer func() { <-atOnce }()
-			failures[i] = hosts[i].fill(ctx)
+			failures[i] = hosts[i].advance(ctx)
 		})
 	}
 	searching.Wait()
@@ -189,38 +189,39 @@ func MergeLogs(ctx context.Context, readers []*LogReader, trouble func(service.H
 				trouble(page)
 			}
 			h.troubles = nil
-			if len(h.lines) > 0 && (oldest == nil || h.lines[0].Time < oldest.lines[0].Time) {
+			if h.hasNext && (oldest == nil || h.next.Time < oldest.next.Time) {
 				oldest = h
 			}
 		}
 		if oldest == nil {
 			return nil
 		}
-		if err = each(oldest.lines[0]); err == nil {
-			oldest.lines = oldest.lines[1:]
-			err = oldest.fill(ctx)
+		if err = each(oldest.next); err == nil {
+			err = oldest.advance(ctx)
 		}
 	}
 }
 
 type mergedHost struct {
 	reader   *LogReader
-	lines    []service.LogLine
-	more     bool
+	next     service.LogLine
+	hasNext  bool
+	rest     service.HostLog // the lines of the present page that follow next
 	troubles []service.HostLog
 }
 
-// fill fetches pages of the host's log until it has at least one line, or there are no more pages.
-func (h *mergedHost) fill(ctx context.Context) error {
-	for len(h.lines) == 0 && h.more {
-		page, err := h.reader.Next(ctx)
-		if err != nil {
+// advance moves on to the host's next line. It fetches pages until it has one, or there are no more pages.
+func (h *mergedHost) advance(ctx context.Context) (err error) {
+	for h.hasNext = false; h.rest.Text == "" && h.rest.More; {
+		if h.rest, err = h.reader.Next(ctx); err != nil {
 			return err
 		}
-		h.lines, h.more = page.Lines(), page.More
-		if page.Error != "" || page.Note != "" {
-			h.troubles = append(h.troubles, page)
+		if h.rest.Error != "" || h.rest.Note != "" {
+			h.troubles = append(h.troubles, h.rest)
 		}
+	}
+	if h.hasNext = h.rest.Text != ""; h.hasNext {
+		h.next = h.rest.CutLine()
 	}
 	return nil
 }

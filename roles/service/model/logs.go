@@ -4,7 +4,9 @@
 package model
 
 import (
+	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
 	"regexp"
 	"slices"
@@ -110,21 +112,28 @@ func SplitLogLine(line string) (at, version, process, text string) {
 // Lines parses Text into its lines.
 func (h HostLog) Lines() (lines []LogLine) {
 	lines = slices.Grow(lines, strings.Count(h.Text, "\n"))
-	for text := range strings.Lines(h.Text) {
-		l := LogLine{Host: h.Host}
-		if r := parseRequest(text); r != nil {
-			l.Time, l.Version, l.Request = r.Time, r.Version, r
-		} else {
-			l.Time, l.Version, l.Process, l.Text = SplitLogLine(strings.TrimRight(text, "\r\n"))
-		}
-		lines = append(lines, l)
+	for h.Text != "" {
+		lines = append(lines, h.CutLine())
 	}
 	return lines
 }
 
+// CutLine removes the first line from Text, and parses it.
+func (h *HostLog) CutLine() LogLine {
+	l := LogLine{Host: h.Host}
+	text, rest, _ := strings.Cut(h.Text, "\n")
+	if r := parseRequest(text); r != nil {
+		l.Time, l.Version, l.Request = r.Time, r.Version, r
+	} else {
+		l.Time, l.Version, l.Process, l.Text = SplitLogLine(strings.TrimRight(text, "\r"))
+	}
+	h.Text = rest
+	return l
+}
+
 // parseRequest returns nil unless a line is one of the request log.
 func parseRequest(line string) *Request {
-	if line[0] != '{' {
+	if !strings.HasPrefix(line, "{") {
 		return nil
 	}
 	var r Request
@@ -135,12 +144,33 @@ func parseRequest(line string) *Request {
 }
 
 // String formats the line for display, without its host.
-func (l LogLine) String() string {
+func (l LogLine) String() string { return string(l.AppendTo(nil)) }
+
+// AppendTo appends the result of String to b.
+func (l LogLine) AppendTo(b []byte) []byte {
 	if r := l.Request; r != nil {
-		return fmt.Sprintf("%s %s %d %s %s%s %dB %.1fms %s %s", l.Time, l.Version, r.Status, r.Method, r.Host, r.Path, r.Bytes, r.Millis, r.Client, r.ID)
+		return fmt.Appendf(b, "%s %s %d %s %s%s %dB %.1fms %s %s",
+			l.Time, l.Version, r.Status, r.Method, r.Host, r.Path, r.Bytes, r.Millis, r.Client, r.ID)
 	}
-	if l.Time != "" && l.Version != "" && l.Process != "" { // One allocation is enough for these.
-		return l.Time + " " + l.Version + " " + l.Process + " " + l.Text
+	start := len(b)
+	for _, part := range [...]string{l.Time, l.Version, l.Process} {
+		b = append(append(b, part...), ' ')
 	}
-	return strings.TrimSpace(l.Time+" "+l.Version+" "+l.Process) + " " + l.Text
+	return append(append(append(b[:start], bytes.TrimSpace(b[start:])...), ' '), l.Text...)
+}
+
+// AppendJSON appends the line as a JSON object to b. For a line of the output, it is several times as fast as Marshal.
+func (l LogLine) AppendJSON(b []byte) []byte {
+	if l.Request != nil {
+		text, _ := json.Marshal(l) // Marshal cannot fail for strings and finite numbers.
+		return append(b, text...)
+	}
+	const required = 2
+	names := [...]string{`{"host":`, `,"time":`, `,"version":`, `,"process":`, `,"text":`}
+	for i, value := range [...]string{l.Host, l.Time, l.Version, l.Process, l.Text} {
+		if value != "" || i < required {
+			b, _ = jsontext.AppendQuote(append(b, names[i]...), value) // It replaces invalid UTF-8, as Marshal does.
+		}
+	}
+	return append(b, '}')
 }

@@ -1,11 +1,13 @@
-// This file tests which process names a log query may select.
+// This file tests which process names a log query may select, and how a line is encoded.
 
 package model
 
 import (
+	"encoding/json"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
 )
 
 func TestLogFilterRejectsAnUnknownProcessName(t *testing.T) {
@@ -20,4 +22,14 @@ func TestLogFilterRejectsAnUnknownProcessName(t *testing.T) {
 		require.NoError(t, e.CheckLogProcess(name), name)
 	}
 	require.EqualError(t, e.CheckLogProcess("workers"), `shop/dev has no process or task "workers"; it has proxy, report, web, worker`)
+}
+
+func TestAppendJSONAgreesWithMarshal(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		l := rapid.Make[LogLine]().Draw(t, "line")
+		l.Text += string(rapid.SliceOf(rapid.Byte()).Draw(t, "bytes"))
+		if want, err := json.Marshal(l); err == nil {
+			require.JSONEq(t, string(want), string(l.AppendJSON(nil)))
+		}
+	})
 }

@@ -48,7 +48,7 @@ var colourCompanions = strings.NewReplacer("\x1b[K", "", "\x1b[0K", "", "\x1b(B"
 // CleanLog sanitizes a line of a job's or a service's output. It keeps tabs. If colour is true, it also keeps colour and
 // style codes, and resets them at the end of the line.
 func CleanLog(line string, colour bool) string {
-	if isPlain(line) {
+	if IsPlain(line) {
 		return line
 	}
 	var out strings.Builder
@@ -70,8 +70,8 @@ func CleanLog(line string, colour bool) string {
 	return out.String()
 }
 
-// isPlain reports whether a line has only printable ASCII and tabs, as most lines of a log do.
-func isPlain(line string) bool {
+// IsPlain reports whether a line has only printable ASCII and tabs, as most lines of a log do.
+func IsPlain[Text string | []byte](line Text) bool {
 	for i := range len(line) {
 		if b := line[i]; b-' ' > '~'-' ' && b != '\t' {
 			return false

@@ -107,17 +107,19 @@ type logPrinter struct {
 	mu     sync.Mutex
 	out    *bufio.Writer
 	colour bool
+	text   []byte // the buffer of line
 }
 
 // line prints one log line. It keeps tabs, and on a terminal also colours, and replaces all other control characters.
 func (p *logPrinter) line(l model.LogLine) error {
 	if p.Structured() {
-		return json.NewEncoder(p.out).Encode(l)
+		p.text = l.AppendJSON(p.text[:0])
+	} else if p.text = l.AppendTo(append(append(p.text[:0], l.Host...), " | "...)); !render.IsPlain(p.text) {
+		p.text = append(p.text[:0], render.CleanLog(l.Host, false)+" | "+render.CleanLog(l.String(), p.colour)...)
 	}
-	for _, part := range []string{render.CleanLog(l.Host, false), " | ", render.CleanLog(l.String(), p.colour)} {
-		_, _ = p.out.WriteString(part) // The next write returns the same error.
-	}
-	return p.out.WriteByte('\n')
+	p.text = append(p.text, '\n')
+	_, err := p.out.Write(p.text)
+	return err
 }
 
 // trouble says why a host's lines are missing or incomplete.

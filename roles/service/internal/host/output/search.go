@@ -56,6 +56,9 @@ type filter struct {
 	since, until, stopAt string
 	grep                 *regexp.Regexp
 	sieve                sieve
+	// otherProcess is what lies between the time and the text of the last line that had another process than the query.
+	// Most lines repeat it, so they need no parsing.
+	otherProcess []byte
 }
 
 func newFilter(q model.LogQuery) (f filter, err error) {
@@ -79,6 +82,10 @@ func timeOf(line []byte) []byte {
 }
 
 func (f *filter) matches(line []byte) bool {
+	behindTime := line[min(len(line), len(model.LogTime)):]
+	if len(f.otherProcess) > 0 && bytes.HasPrefix(behindTime, f.otherProcess) {
+		return false
+	}
 	if at := timeOf(line); string(at) < f.since || f.until != "" && string(at) > f.until {
 		return false
 	}
@@ -90,6 +97,7 @@ func (f *filter) matches(line []byte) bool {
 		_, _, process, text = model.SplitLogLine(text)
 	}
 	if name, _, _ := strings.Cut(process, "."); f.Process != "" && f.Process != process && f.Process != name && (process != "" || f.Process != model.Web) {
+		f.otherProcess = append(f.otherProcess[:0], behindTime[:bytes.IndexByte(behindTime, '\t')+1]...)
 		return false
 	}
 	return f.grep == nil || f.grep.MatchString(withoutColours(text))

@@ -3,8 +3,10 @@
 package output
 
 import (
+	"maps"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -78,6 +80,30 @@ func TestSearchFindsExactlyWhatThePlainExpressionDoes(t *testing.T) {
 			}
 			require.Equal(t, strings.Join(want, ""), found.String(), q.Grep)
 		}
+	})
+}
+
+func TestSearchForAProcessFindsExactlyItsLines(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "output.log")
+	// Each source has the names that select it. The last has the format of the first releases.
+	names := map[string][]string{
+		"1\t": {"web"}, "1 web\t": {"web"}, "1 work\t": {"work"}, "1 worker.1\t": {"worker", "worker.1"},
+		"2 worker.10\t": {"worker"}, "1 work is done\t": {"web"},
+	}
+	rapid.Check(t, func(t *rapid.T) {
+		l := NewLog(file, Limits{})
+		defer l.Remove()
+		process := rapid.SampledFrom([]string{"web", "work", "worker", "worker.1"}).Draw(t, "process")
+		var want string
+		for _, source := range rapid.SliceOf(rapid.SampledFrom(slices.Sorted(maps.Keys(names)))).Draw(t, "sources") {
+			line := "2026-03-01T14:00:00.000Z " + source + "1 work\ttext\n"
+			if l.Append([]byte(line), 1); slices.Contains(names[source], process) {
+				want += line
+			}
+		}
+		page, err := l.Search(model.LogQuery{Process: process}, 1000, "")
+		require.NoError(t, err)
+		require.Equal(t, want, page.Text)
 	})
 }
 
