@@ -45,6 +45,9 @@ var ratios = map[metric][2]metric{
 	{"FirstCommand", "x-nomad"}: {{"Nomad/FirstCommand", "p50-ms"}, {"FirstCommand", "p50-ms"}},
 	{"IdleDaemon", "x-nomad"}:   {{"IdleDaemon", "leader-cpu-%"}, {"Nomad/IdleDaemon", "leader-cpu-%"}},
 
+	{"SmallUndo/podman", "postgres-x"}: {{"SmallUndo/podman", "postgres-s"}, {"SmallUndoBefore/podman", "postgres-s"}},
+	{"SmallUndo/podman", "sqlite-x"}:   {{"SmallUndo/podman", "sqlite-s"}, {"SmallUndoBefore/podman", "sqlite-s"}},
+
 	{"Rough/Fsync10", "x-nomad"}:  {{"Rough/Fsync10", "p50-ms"}, {"Nomad/Rough/Fsync10", "p50-ms"}},
 	{"Rough/Fsync50", "x-nomad"}:  {{"Rough/Fsync50", "p50-ms"}, {"Nomad/Rough/Fsync50", "p50-ms"}},
 	{"Rough/Fsync150", "x-nomad"}: {{"Rough/Fsync150", "p50-ms"}, {"Nomad/Rough/Fsync150", "p50-ms"}},
@@ -271,6 +274,10 @@ var rows = []row{
 	{"the same with a database elsewhere: writes", metric{"UndoElsewhere", "s/no-writes-1GB"}, " s", goal{}},
 	{"  and pages", metric{"UndoElsewhere", "s/no-pages-1GB"}, " s", goal{}},
 	{"  by hand", metric{"UndoElsewhere", "s/by-hand-1GB"}, " s", goal{}},
+	{"the whole undo of 100 MB of PostgreSQL", metric{"SmallUndo/podman", "postgres-s"}, " s", goal{}},
+	{"  ratio to the previous release", metric{"SmallUndo/podman", "postgres-x"}, "x", goal{most: 0.5}},
+	{"the whole undo of 100 MB of SQLite", metric{"SmallUndo/podman", "sqlite-s"}, " s", goal{}},
+	{"  ratio to the previous release", metric{"SmallUndo/podman", "sqlite-x"}, "x", goal{}},
 	{"CPU of env logs --grep (?i), against grep", metric{"Logs/podman", "any-case-x-by-hand"}, "x", goal{most: 2}},
 	{"  with alternatives", metric{"Logs/podman", "alternatives-x-by-hand"}, "x", goal{most: 2}},
 	{"CPU of env logs --since for a million lines", metric{"Logs/podman", "since-cpu-s"}, " s", goal{most: 1.66}},

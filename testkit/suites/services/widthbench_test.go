@@ -124,8 +124,10 @@ func (s *sizedServer) growTenants(from, to int) {
 	s.write("tenants.yaml", plainSite+fmt.Sprintf("before: [echo, '%d']", to))
 }
 
+// tablesURL leads to the database of growTables.
+const tablesURL = "postgres://postgres:first@127.0.0.1:5432/postgres"
+
 func (s *sizedServer) growTables(from, to int) {
-	const url = "postgres://postgres:first@127.0.0.1:5432/postgres"
 	if from == 0 {
 		s.run("env", "set", s.write("db.yaml", "{name: db/production, hosts: [env=production], "+
 			"listen: '127.0.0.1:5432', "+s.backupField("db", distantCron())+"}"))
@@ -142,9 +144,9 @@ func (s *sizedServer) growTables(from, to int) {
 	s.sh(fmt.Sprintf(`psql -v ON_ERROR_STOP=1 %s <<'END'
 SELECT format('CREATE TABLE t%%s (id serial PRIMARY KEY, name text)', n),
        format('INSERT INTO t%%s (name) SELECT generate_series(1, 10)', n) FROM generate_series(%d, %d) n \gexec
-END`, url, from+1, to))
+END`, tablesURL, from+1, to))
 	s.write("app.yaml", fmt.Sprintf("run: exec busybox httpd -f -p 127.0.0.1:$PORT\n"+
-		"before: [psql, '%s', -c, 'ALTER TABLE t1 ADD c%d int']", url, to))
+		"before: [psql, '%s', -c, 'ALTER TABLE t1 ADD c%d int']", tablesURL, to))
 }
 
 func (s *sizedServer) growJob(_, to int) {
