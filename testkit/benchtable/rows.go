@@ -301,7 +301,7 @@ var rows = []row{
 	{"  pgBackRest", metric{"ContinuousBackup/podman", "backrest-busy-MB"}, " MB", goal{}},
 	{"a restore of 1 GB with an hour's log", metric{"ContinuousBackup/podman", "restore-s"}, " s", goal{}},
 	{"  pgBackRest", metric{"ContinuousBackup/podman", "backrest-restore-s"}, " s", goal{}},
-	{"pgbench with the log", metric{"ContinuousBackup/podman", "pgbench-x-without"}, "x", goal{least: 0.95}},
+	{"pgbench with the log", metric{"ContinuousLoad/podman", "pgbench-x-without"}, "x", goal{least: 0.95}},
 	{"the download of a log in 1,200 pieces", metric{"Pieces", "hour-s"}, " s", goal{}},
 	{"  in 12,000", metric{"Pieces", "ten-hours-s"}, " s", goal{}},
 	{"the receiver's heap after 30 MB without the bucket", metric{"AbsentBucket", "first-MiB"}, " MiB", goal{}},

@@ -22,7 +22,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/internal/farbucket"
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
 	"github.com/forgeyard/forgeyard/testkit/miniotest"
@@ -125,20 +124,66 @@ func (p *backRest) start(b *testing.B) {
 	require.NoError(b, err)
 }
 
-// BenchmarkContinuousBackup has 1 GB of pgbench's rows. FORGEYARD_BENCH_SCALE lowers that for a trial.
-// It measures each kind of hour for two minutes.
+const stagingURL = "postgres://postgres:of-staging@127.0.0.1:5433/postgres"
+
+// fillCommand adds 1 GB of pgbench's rows. FORGEYARD_BENCH_SCALE lowers that for a trial.
+func fillCommand() string {
+	return "pgbench -q -i -s " + cmp.Or(os.Getenv("FORGEYARD_BENCH_SCALE"), "68")
+}
+
+// newMeteredTeam starts a PostgreSQL whose bucket is 25 ms away.
+func newMeteredTeam(b *testing.B, rt *runtimes.Runtime) (*drillTeam, *logMeter) {
+	m := newDrillTeam(b, rt, true)
+	far := farbucket.New(b, m.bucket.Client.EndpointURL().Host, farbucket.Behavior{Delay: 25 * time.Millisecond})
+	meter := &logMeter{bucket: far, folder: "/log/"}
+	server := httptest.NewServer(meter)
+	b.Cleanup(server.Close)
+	m.sh("sed -i 's|" + m.repository + "|s3:" + server.URL + "/" + m.bucket.Name + "/db|' production.yaml; " +
+		"forgeyard env set production.yaml")
+	m.deployWith("1", "backup: postgres")
+	return m, meter
+}
+
+// BenchmarkContinuousLoad runs pgbench on a server with a log and on one without. They take turns, because the
+// machine's speed drifts by more than the log costs.
+func BenchmarkContinuousLoad(b *testing.B) {
+	runtimes.EachBenchmark(b, func(b *testing.B, rt *runtimes.Runtime) {
+		m, _ := newMeteredTeam(b, rt)
+		m.setStaging()
+		m.run("env", "deploy", "shop/staging", "1", "--wait")
+		own := m.url("postgres:first", "postgres")
+		m.sh(fmt.Sprintf("%s %s & %[1]s %[3]s; wait $!", fillCommand(), own, stagingURL))
+		m.snapshot("--init")
+		rate := func(url string) float64 {
+			m.awaitLog()
+			m.sh("psql -c CHECKPOINT " + own + "; psql -c CHECKPOINT " + stagingURL + "; sync")
+			said := m.sh("pgbench -n -c 4 -T 10 " + url)
+			tps, err := strconv.ParseFloat(regexp.MustCompile(`tps = ([\d.]+)`).FindStringSubmatch(said)[1], 64)
+			require.NoError(b, err)
+			return tps
+		}
+		rate(own) // The first runs fill the caches.
+		rate(stagingURL)
+		var ratios []float64
+		for round := range 5 {
+			var with, without float64
+			inTurns(round, func() { with = rate(own) }, func() { without = rate(stagingURL) })
+			b.Logf("transactions a second: %.0f with the log, %.0f without", with, without)
+			ratios = append(ratios, with/without)
+		}
+		slices.Sort(ratios)
+		b.ReportMetric(ratios[len(ratios)/2], "pgbench-x-without")
+	}, runtimes.Podman)
+}
+
+// BenchmarkContinuousBackup measures each kind of hour for two minutes, and then restores a busy one.
 func BenchmarkContinuousBackup(b *testing.B) {
 	runtimes.EachBenchmark(b, func(b *testing.B, rt *runtimes.Runtime) {
 		const period = 2 * time.Minute
-		m, scale := newDrillTeam(b, rt, true), cmp.Or(os.Getenv("FORGEYARD_BENCH_SCALE"), "68")
-		far := farbucket.New(b, m.bucket.Client.EndpointURL().Host, farbucket.Behavior{Delay: 25 * time.Millisecond})
-		ours, theirs := &logMeter{bucket: far, folder: "/log/"}, &logMeter{bucket: far, folder: "/archive/"}
-		plain, secure := httptest.NewServer(ours), httptest.NewTLSServer(theirs) // pgBackRest needs TLS.
-		b.Cleanup(plain.Close)
+		m, ours := newMeteredTeam(b, rt)
+		theirs := &logMeter{bucket: ours.bucket, folder: "/archive/"}
+		secure := httptest.NewTLSServer(theirs) // pgBackRest needs TLS.
 		b.Cleanup(secure.Close)
-		m.sh("sed -i 's|" + m.repository + "|s3:" + plain.URL + "/" + m.bucket.Name + "/db|' production.yaml; " +
-			"forgeyard env set production.yaml")
-		m.deployWith("1", "backup: postgres")
 		peer := startBackRest(b, m, secure.URL[strings.LastIndex(secure.URL, ":")+1:])
 		b.Cleanup(func() { require.NoError(b, peer.server.Stop(context.Background())) })
 		peer.run("stanza-create")
@@ -147,32 +192,10 @@ func BenchmarkContinuousBackup(b *testing.B) {
 			peers := peer.server.DSN(postgres.Superuser, "postgres")
 			m.sh(fmt.Sprintf("%s %s & %[1]s '%[3]s'; wait $!", command, own, peers))
 		}
-		onBoth("pgbench -q -i -s " + scale)
-		onBoth("psql -c CHECKPOINT")
-		round := func() float64 {
-			m.sh("psql -c CHECKPOINT " + own + "; sync")
-			said := m.sh("pgbench -n -c 4 -T 15 " + own)
-			tps, err := strconv.ParseFloat(regexp.MustCompile(`tps = ([\d.]+)`).FindStringSubmatch(said)[1], 64)
-			require.NoError(b, err)
-			return tps
-		}
-		rate := func() float64 {
-			rates := []float64{round(), round(), round()}
-			b.Logf("transactions a second: %.0f", rates)
-			slices.Sort(rates)
-			return rates[1]
-		}
-		peer.run("check") // It waits until the log of the rows is archived.
-		round()           // The first run fills the caches.
-		without := rate()
+		onBoth(fillCommand())
+		onBoth("psql -c 'VACUUM ANALYZE'") // Otherwise autovacuum would write during one of the hours.
 		m.snapshot("--init")
 		m.awaitLog()
-		b.ReportMetric(rate()/without, "pgbench-x-without")
-		// Only one server has run those rounds, so its autovacuum would write more than the other's.
-		onBoth("psql -c 'TRUNCATE pgbench_history' -c 'VACUUM FULL pgbench_tellers, pgbench_branches' " +
-			"-c 'VACUUM ANALYZE'")
-		m.awaitLog()
-		m.run("env", "tasks", production, "--run", model.BackupBaseTask, "--wait")
 		peer.run("backup --type full")
 
 		measure := func(hour, command string) {
@@ -209,8 +232,7 @@ func BenchmarkContinuousBackup(b *testing.B) {
 		began := time.Now()
 		m.run("env", "restore", "shop/staging", "--from", production, "--at", at, "--yes")
 		b.ReportMetric(time.Since(began).Seconds(), "restore-s")
-		const staging = "postgres://postgres:of-staging@127.0.0.1:5433/postgres"
-		require.Equal(b, rows+"\n", m.sh("psql -Atc '"+count+"' "+staging))
+		require.Equal(b, rows+"\n", m.sh("psql -Atc '"+count+"' "+stagingURL))
 
 		require.NoError(b, peer.server.Kill())
 		m.sh("rm -r " + peer.dir + "/data; sync")
