@@ -21,10 +21,12 @@ var changingActions = []string{
 
 // editionSQL digests the newest of those actions, and each environment's newest rollouts and undo. An audit record is
 // written after its change, so a backup that begins after this query has everything that the digest stands for.
+// With = in place of BETWEEN, the planner would scan the whole log by its primary key for each rare action.
 const editionSQL = `
 SELECT md5(concat(
-  (SELECT max((SELECT seq FROM coordination.audit WHERE action COLLATE "C" = wanted AND outcome <> 'refused'
-                ORDER BY seq DESC LIMIT 1)) FROM unnest($1::text[]) wanted),
+  (SELECT max((SELECT seq FROM coordination.audit
+                WHERE action COLLATE "C" BETWEEN wanted AND wanted AND outcome <> 'refused'
+                ORDER BY action COLLATE "C" DESC, seq DESC LIMIT 1)) FROM unnest($1::text[]) wanted),
   (SELECT string_agg(concat(e.live,
             (SELECT id FROM forge.rollouts WHERE environment = e.name AND finished_at IS NOT NULL
               ORDER BY ordinal DESC LIMIT 1),

@@ -170,3 +170,19 @@ func TestBackupsOfChangesPushOutNoOther(t *testing.T) {
 	require.NoError(t, new(results).conclude(t.Context(), &repo, row{Now: noon}, repo.snapshots[39], measures{}))
 	require.ElementsMatch(t, repo.snapshots[9:29], repo.deleted)
 }
+
+func TestLookingForChangesDoesNotReadALongAuditLog(t *testing.T) {
+	l := newTimeline(t)
+	l.exec(`INSERT INTO coordination.audit (at, actor, action, target, outcome, detail, node, epoch)
+	        SELECT now(), 'ci', 'release.create', '', 'accepted', '', '', 1 FROM generate_series(1, 5000)`)
+	l.exec(`ANALYZE coordination.audit`)
+	var explained []struct {
+		Plan struct {
+			Pages int `json:"Shared Hit Blocks"`
+		}
+	}
+	row := l.super.QueryRow(t.Context(), "EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) "+editionSQL, changingActions)
+	require.NoError(t, row.Scan(&explained))
+	require.Positive(t, explained[0].Plan.Pages)
+	require.Less(t, explained[0].Plan.Pages, 5*len(changingActions))
+}
