@@ -193,7 +193,8 @@ func BenchmarkContinuousBackup(b *testing.B) {
 			m.sh(fmt.Sprintf("%s %s & %[1]s '%[3]s'; wait $!", command, own, peers))
 		}
 		onBoth(fillCommand())
-		onBoth("psql -c 'VACUUM ANALYZE'") // Otherwise autovacuum would write during one of the hours.
+		// Autovacuum looks once a minute. Its work on the new rows must not be extrapolated as part of the quiet hour.
+		onBoth("psql -c 'VACUUM ANALYZE' -c 'SELECT pg_sleep(70)' -c VACUUM")
 		m.snapshot("--init")
 		m.awaitLog()
 		peer.run("backup --type full")

@@ -155,8 +155,9 @@ func BenchmarkLogFollowers(b *testing.B) {
 	onSizedServer(b, func(b *testing.B, s *sizedServer) {
 		s.startSite("talk", "")
 		s.printLines("talk", 100_000)
-		s.rest()
-		const followers, period = 200, 20 * time.Second
+		const followers, period, countedLate = 200, 20 * time.Second, 15 * time.Second
+		<-time.After(countedLate) // PostgreSQL counts transactions late.
+		s.atRest = cores(period, s.cpu)
 		b.ReportMetric(growth(period, s.transactions), "rest-transactions/s")
 		ctx, stop := context.WithCancel(b.Context())
 		defer stop()
@@ -171,7 +172,7 @@ func BenchmarkLogFollowers(b *testing.B) {
 			_, err := lines.Read(make([]byte, 1000))
 			require.NoError(b, err)
 		}
-		<-time.After(15 * time.Second) // PostgreSQL counts the transactions of their start late.
+		<-time.After(countedLate)
 		b.ReportMetric(growth(period, s.transactions), "followed-transactions/s")
 		b.ReportMetric(100*(cores(period, s.cpu)-s.atRest), "followers-%core")
 	})
