@@ -110,8 +110,8 @@ func (s *Secrets) OfLease(ctx context.Context, agent, lease string) (map[string]
 	_, extras := runs.SplitExtras(job.Env)
 	_, may := job.Rights.SecretsOf(job.Ref, job.DefaultBranch)
 	if i := slices.IndexFunc(extras.Secrets, func(name string) bool { return !may(name) }); i >= 0 {
-		return nil, errWithheld.Because("%s has no right to the secret %s now; grant it with: forgeyard repo set %s --secrets REFS",
-			job.Ref.Short(), extras.Secrets[i], job.Repository)
+		return nil, errWithheld.Because("%s has no right to the secret %s now; grant it with: "+
+			"forgeyard repo set %s --add --secrets REFS=%[2]s", job.Ref.Short(), extras.Secrets[i], job.Repository)
 	}
 	return s.Vault.Newest(ctx, vault.Scope{Kind: vault.Repository, Name: job.Repository}, extras.Secrets)
 }

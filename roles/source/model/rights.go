@@ -3,6 +3,7 @@
 package model
 
 import (
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -58,6 +59,32 @@ type RightsRequest struct {
 	Releases   *[]ReleaseRight `json:"releases,omitempty"`
 
 	RequireTrusted *bool `json:"require_trusted,omitempty"`
+	// Add makes the lists extend the repository's, instead of replacing them.
+	Add bool `json:"add,omitempty"`
+}
+
+// Resolve returns a request without Add that has the same effect on the present rights.
+func (r RightsRequest) Resolve(present Rights) RightsRequest {
+	if r.Add {
+		r.Labels, r.Secrets = extend(present.Labels, r.Labels), extend(present.Secrets, r.Secrets)
+		r.Submodules, r.Releases = extend(present.Submodules, r.Submodules), extend(present.Releases, r.Releases)
+		r.Add = false
+	}
+	return r
+}
+
+// extend returns present with the entries of added that it lacks, or nil if added is nil.
+func extend[T any](present []T, added *[]T) *[]T {
+	if added == nil {
+		return nil
+	}
+	all := append([]T{}, present...)
+	for _, entry := range *added {
+		if !slices.ContainsFunc(all, func(other T) bool { return reflect.DeepEqual(other, entry) }) {
+			all = append(all, entry)
+		}
+	}
+	return &all
 }
 
 // RefPattern selects branches ("branch:release/*"), tags ("tag:v*"), or the default branch. A pattern never matches both branches and tags,

@@ -67,7 +67,8 @@ func TestReleaseIsBuiltOnTheTrustedAgent(t *testing.T) {
 		require.Empty(t, again.Warnings)
 
 		t.Log("a tag without a right to secrets still releases")
-		w.requireExposed(w.reaches(w.push("refs/tags/v1.0.0", nil), model.Succeeded), "repo set acme/shop --secrets 'default-branch' --secrets 'tag:v\\*'")
+		w.requireExposed(w.reaches(w.push("refs/tags/v1.0.0", nil), model.Succeeded),
+			`repo set acme/shop --add --secrets 'tag:v\*'`)
 
 		t.Log("a job whose label the trusted agent lacks waits only if trust is required")
 		commit := w.push(trunk, pushes.Files{buildFile: strings.Replace(releasing, "argv: [build]", "argv: [build], labels: gpu", 1)})

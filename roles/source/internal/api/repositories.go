@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -124,7 +125,8 @@ func (a API) add(w http.ResponseWriter, r *http.Request) (status int, repo model
 	rights := model.DefaultRights()
 	rights.PreferTrusted = true
 	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
-		query.Affected(b, &added, addSQL, in.Name, in.Forge, rights, in.Rights, caller(r), !access.CallerOf(ctx).May(access.RepoManage))
+		query.Affected(b, &added, addSQL, in.Name, in.Forge, rights, in.Rights.Resolve(rights), caller(r),
+			!access.CallerOf(ctx).May(access.RepoManage))
 	})
 	if err == nil {
 		repo, err = a.repository(ctx, in.Name)
@@ -229,12 +231,32 @@ func (a API) grant(ctx context.Context, name string, in model.RightsRequest) (mo
 			}
 		}
 	}
-	if _, err := a.Store.Exec(ctx, `UPDATE forge.repositories SET rights = rights || $2 WHERE name = $1 AND removed_at IS NULL`, name, in); err != nil {
+	if err := a.storeRights(ctx, name, in); err != nil {
 		return model.Repository{}, err
 	}
 	a.Bus.Notify(events.Sources)
 	a.Bus.Notify(events.Builds)
 	return a.repository(ctx, name)
+}
+
+// storeRights applies a request under the row's lock, so that an addition cannot undo a concurrent revocation.
+func (a API) storeRights(ctx context.Context, name string, in model.RightsRequest) error {
+	const named = ` WHERE name = $1 AND removed_at IS NULL`
+	return a.Store.Tx(ctx, func(ctx context.Context, tx pgx.Tx) error {
+		var present model.Rights
+		err := tx.QueryRow(ctx, `SELECT rights FROM forge.repositories`+named+` FOR NO KEY UPDATE`, name).Scan(&present)
+		if errors.Is(err, pgx.ErrNoRows) {
+			return model.ErrNoRepository.Because("no repository %s", name)
+		} else if err != nil {
+			return err
+		}
+		change := in.Resolve(present)
+		if err := change.Check(); err != nil {
+			return err
+		}
+		_, err = tx.Exec(ctx, `UPDATE forge.repositories SET rights = rights || $2`+named, name, change)
+		return err
+	})
 }
 
 func (a API) remove(w http.ResponseWriter, r *http.Request) (_ int, repo model.Repository, err error) {

@@ -54,17 +54,15 @@ func (b build) exposureWarning(jobs []string, noSecrets bool) string {
 	return fmt.Sprintf("%.120s may run on agents where other branches can change what is built (%s): %s", strings.Join(jobs, ", "), model.CodeExposed, why)
 }
 
-// grantSecretsCommand returns a `forgeyard repo set` command that lets this build's branch or tag use secrets. It grants them to the same
-// ref pattern that has the right to make releases. The command also lists the existing grants, because --secrets replaces the whole list.
+// grantSecretsCommand returns a command that lets this build's branch or tag use secrets. It grants them to the
+// pattern that has the right to make releases.
 func (b build) grantSecretsCommand() string {
-	rights := slices.Clone(b.Rights.Secrets)
-	if i := slices.IndexFunc(b.Rights.Releases, func(r model.ReleaseRight) bool { return r.Refs.Matches(b.Ref, b.DefaultBranch) }); i >= 0 {
-		rights = append(rights, model.SecretRight{Refs: b.Rights.Releases[i].Refs})
+	refs := "REFS"
+	matches := func(r model.ReleaseRight) bool { return r.Refs.Matches(b.Ref, b.DefaultBranch) }
+	if i := slices.IndexFunc(b.Rights.Releases, matches); i >= 0 {
+		refs = shellWord(string(b.Rights.Releases[i].Refs))
 	}
-	command := "forgeyard repo set " + b.Name
-	for _, r := range rights {
-		value := strings.TrimSuffix(string(r.Refs)+"="+strings.Join(r.Names, ","), "=")
-		command += " --secrets '" + strings.ReplaceAll(value, "'", `'\''`) + "'"
-	}
-	return command
+	return "forgeyard repo set " + b.Name + " --add --secrets " + refs
 }
+
+func shellWord(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }

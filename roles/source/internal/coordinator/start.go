@@ -226,7 +226,8 @@ func (c *Coordinator) plan(ctx, calls context.Context, g cluster.RoleGuard, b bu
 		return plan, nil, noForkPool
 	}
 	if marker := skipMarker.FindString(commit.Message); marker != "" && b.Event == model.PushEvent {
-		return plan, nil, &ending{model.Filtered, "the commit's message says " + marker + "; forgeyard build start builds it all the same"}
+		return plan, nil, &ending{model.Filtered, "the commit's message says " + marker +
+			"; build it all the same with: forgeyard build start " + b.Name + " " + shellWord(b.Ref.Short())}
 	}
 	file, err := c.readFile(ctx, calls, g, commit)
 	if err != nil {

@@ -170,11 +170,13 @@ func repositoryResult(r model.Repository, footer string) shell.Result {
 
 func (a *app) repoSetCommand() *cobra.Command {
 	var rights rightsFlags
+	var add bool
 	c := &cobra.Command{
 		Use: "set NAME", Short: "Change what a repository's builds may do", Args: shell.Args(1, 1, "NAME"),
 		Long: "Change what a repository's builds may do. A flag replaces its whole list, \"\" empties it, " +
-			"and one that is left out keeps its value.\n\n" + rightsHelp,
-		Example: "  forgeyard repo set acme/shop --release 'v*=shop/stable' --secrets main\n  forgeyard repo set acme/shop --fork-pool forks",
+			"and one that is left out keeps its value. With --add, the flags extend their lists.\n\n" + rightsHelp,
+		Example: "  forgeyard repo set acme/shop --release 'v*=shop/stable' --secrets main\n" +
+			"  forgeyard repo set acme/shop --add --secrets 'v*'\n  forgeyard repo set acme/shop --fork-pool forks",
 		RunE: func(c *cobra.Command, given []string) error {
 			name, err := repositoryName(given[0])
 			if err != nil {
@@ -187,6 +189,7 @@ func (a *app) repoSetCommand() *cobra.Command {
 			if request == (model.RightsRequest{}) {
 				return shell.Usagef("see the flags: forgeyard repo set --help", "nothing to set")
 			}
+			request.Add = add
 			r, err := shell.Call2(c.Context(), a.App, (*client.Client).SetRepositoryRights, name, request)
 			if err != nil {
 				return err
@@ -195,6 +198,7 @@ func (a *app) repoSetCommand() *cobra.Command {
 		},
 	}
 	rights.add(c)
+	c.Flags().BoolVar(&add, "add", false, "keep the entries that the lists have, and add the given ones")
 	return c
 }
 
