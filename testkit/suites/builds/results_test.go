@@ -204,6 +204,7 @@ func TestProductionWaitsForStaging(t *testing.T) {
 		good := s.ship(healthy)
 		s.promotionOf(good, release.Pending, "must stay healthy through its watch")
 		require.True(t, s.why("main").Build.Rollouts[0].Expected)
+		require.Contains(t, s.why("main").Message, "not live in the environment shop/production: its promotion waits")
 		s.shows(good, onProduction, model.StatusSuccess)
 		text, n = s.hears(release.EnvironmentMended)
 		require.Contains(t, text, "The environment `shop/staging` is fixed")

@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 )
 
@@ -153,12 +154,12 @@ func (a API) explainBuild(ctx context.Context, id string) (model.Explanation, er
 	}
 	e, name := explanation{model.Explanation{Repository: b.Repository, Ref: b.Ref, Build: &b}}, fmt.Sprintf("%s#%d", b.Repository, b.Number)
 	stalled, isStalled := a.stalled(e)
-	undone := slices.IndexFunc(b.Rollouts, func(r model.Rollout) bool { return r.Fate.Bad() })
+	r, isNotLive := notLive(b.Rollouts)
 	switch {
-	case b.State == model.Succeeded && undone >= 0:
-		r := b.Rollouts[undone]
-		return e.say(model.Cause(b.State), fmt.Sprintf("the build has succeeded, but is not live in the environment %s: %s", r.Environment, r.Reason),
-			"see: forgeyard env status "+r.Environment), nil
+	case b.State == model.Succeeded && isNotLive:
+		message := fmt.Sprintf("the build has succeeded, but is not live in the environment %s: %s",
+			r.Environment, cmp.Or(r.Reason, "its rollout has not finished"))
+		return e.say(model.Cause(b.State), message, "see: forgeyard env status "+r.Environment), nil
 	case b.State.Final():
 		return e.say(model.Cause(b.State), cmp.Or(b.Reason, "the build has succeeded"), hintAfter(b, name)), nil
 	case isStalled:
@@ -175,6 +176,20 @@ func (a API) explainBuild(ctx context.Context, id string) (model.Explanation, er
 		return e.say(model.CauseNoAgent, reason, "see: forgeyard run why "+b.Run), err
 	}
 	return e.say(model.CauseInProgress, cmp.Or(reason, "its jobs are running"), "follow them: forgeyard run logs -f "+b.Run), err
+}
+
+// notLive returns a rollout that has failed, or else one that has not yet made the build's release live.
+func notLive(rollouts []model.Rollout) (model.Rollout, bool) {
+	i := slices.IndexFunc(rollouts, func(r model.Rollout) bool { return r.Fate.Bad() })
+	if i < 0 {
+		i = slices.IndexFunc(rollouts, func(r model.Rollout) bool {
+			return r.Fate == service.FateDeploying || r.Fate == service.FateNone && (r.Expected || r.Reason != "")
+		})
+	}
+	if i < 0 {
+		return model.Rollout{}, false
+	}
+	return rollouts[i], true
 }
 
 func hintAfter(b model.Build, name string) string {
