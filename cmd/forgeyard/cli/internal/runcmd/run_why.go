@@ -223,14 +223,13 @@ func fixes(j schedulermodel.JobWhy, s schedulermodel.RoleState) []string {
 			if slices.Contains(features, model.TrustedLabel) {
 				add("the job needs a trusted agent: forgeyard fleet add agent MACHINE --trusted, or forgeyard agents trust AGENT")
 			}
-			if slices.Contains(features, model.FeatureSecrets) {
-				add("the job names secrets: start an agent with --secrets-dir")
+			if len(r.Agents) > 0 { // The closest agent is the first.
+				_, features = model.SplitFeatures(r.Agents[0].Missing)
 			}
-			if slices.Contains(features, model.FeatureImages) {
-				add("the job pushes or needs an image, so it needs an agent of this version")
-			}
-			if slices.Contains(features, model.FeatureOutputs) {
-				add("the job's outputs use a pattern or `when`, so it needs an agent of this version")
+			for _, feature := range features {
+				if fix := featureFix(feature); fix != "" {
+					add("%s", fix)
+				}
 			}
 		case schedulermodel.WaitsForCapacity:
 			if len(r.Agents) == 0 {
@@ -249,4 +248,17 @@ func fixes(j schedulermodel.JobWhy, s schedulermodel.RoleState) []string {
 		}
 	}
 	return out
+}
+
+// featureFix returns how an agent gets a feature that a job requires, or "" if the label is no such feature.
+func featureFix(label string) string {
+	switch label {
+	case model.FeatureSecrets:
+		return "the job names secrets: start an agent with --secrets-dir"
+	case model.FeatureContainers, model.FeatureServices:
+		return "the job has an image or services: start an agent with --container-runtime"
+	case model.FeatureImages, model.FeatureOutputs, model.FeatureCaches, model.FeatureBases, model.FeatureStoredSecrets:
+		return "the job needs a newer agent: upgrade the agents to this version"
+	}
+	return ""
 }
