@@ -313,6 +313,8 @@ type Environment struct {
 	// Failure is the latest error that keeps a rollout or the environment's tasks from making progress.
 	// The failing step is retried automatically. The field is omitted in lists of environments.
 	Failure string `json:"failure,omitempty"`
+	// UsedDown has a sentence for each environment that the live version uses, and that is down. Lists omit it.
+	UsedDown []string `json:"used_down,omitempty"`
 	// NewerSecrets lists the stored secrets that have changed since the service started. Their new values
 	// take effect at the next restart. The field is omitted when environments are listed.
 	NewerSecrets []string     `json:"newer_secrets,omitempty"`

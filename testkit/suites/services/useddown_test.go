@@ -1,4 +1,4 @@
-// This file tests that the reason of a failed rollout mentions a dependency (`uses`) that is down.
+// This file tests that the status and the reason of a failed rollout mention a dependency (`uses`) that is down.
 
 package services
 
@@ -26,7 +26,10 @@ func TestFailedRolloutNamesItsUnavailableDependency(t *testing.T) {
 		operator.exits(0, passed, w.shipping(good)...)
 		require.NotContains(t, operator.exits(1, "reverted", w.shipping(crashes)...), used)
 
+		require.NotContains(t, operator.exits(0, "live", "env", "status", production), "it uses")
+
 		operator.exits(0, "stop", "env", "stop", used, "--yes", "--wait")
+		operator.exits(0, stopped, "env", "status", production)
 		operator.exits(1, stopped, w.shipping(crashes)...)
 		require.Contains(t, w.try(crashes, model.Reverted).Receipt.Reason, stopped)
 		t.Log("so does a failure during the watch")

@@ -169,7 +169,8 @@ func environmentResult(e model.Environment) shell.Result {
 			cause := e.Health.Problems[0]
 			facts = append([][2]string{{"cause", cause.Detail}, {"fix", cause.Fix}}, facts...)
 		}
-		facts = slices.Concat(alarmFacts(e), mismatchFacts(p.Names, e), maintenanceFacts(e), facts, accessFacts(e))
+		facts = slices.Concat(alarmFacts(e), usedDownFacts(e), mismatchFacts(p.Names, e), maintenanceFacts(e),
+			facts, accessFacts(e))
 		facts = append(facts, routeFacts(e)...)
 		if r := e.Live; r != nil && r.Action != model.Stop {
 			facts = append(facts, [2]string{
@@ -202,6 +203,13 @@ func environmentResult(e model.Environment) shell.Result {
 			drawTasks(p, e.Tasks)
 		}
 	}}
+}
+
+func usedDownFacts(e model.Environment) (facts [][2]string) {
+	for _, outage := range e.UsedDown {
+		facts = append(facts, [2]string{"warning", outage})
+	}
+	return facts
 }
 
 // nextStep returns what an environment waits for, or "".

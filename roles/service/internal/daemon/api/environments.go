@@ -183,6 +183,10 @@ func (a API) environment(ctx context.Context, name string) (int, model.Environme
 	if err := a.addMigrationFacts(ctx, &doc, p); err != nil {
 		return 0, doc, err
 	}
+	batch := func(fill func(*pgx.Batch)) error { return a.Store.Batch(ctx, fill) }
+	if doc.UsedDown, err = p.ReadLiveOutages(batch, p.Environment); err != nil {
+		return 0, doc, err
+	}
 	doc.NewerSecrets, err = a.newerSecrets(ctx, p)
 	return http.StatusOK, doc, err
 }

@@ -1,4 +1,5 @@
-// This file finds out which of an environment's dependencies (`uses`) are down, so that the reason of a failed rollout can mention them.
+// This file finds out which of an environment's dependencies (`uses`) are down, so that its status and the reason of
+// a failed rollout can mention them.
 
 package record
 
@@ -28,34 +29,61 @@ func (e *Environment) failing() *Rollout {
 func (s *Snapshot) readUsedStates(batch func(func(*pgx.Batch)) error) error {
 	s.UsedStates = map[string]*Environment{}
 	for _, e := range s.Environments {
-		r := e.failing()
-		if r == nil {
-			continue
-		}
-		for _, name := range r.Revision.Uses {
-			other, err := readEnvironments(batch, name)
-			if err != nil {
+		if r := e.failing(); r != nil {
+			if err := s.readUsedBy(batch, r); err != nil {
 				return err
-			}
-			if len(other.Environments) > 0 {
-				s.UsedStates[name] = other.Environments[0]
 			}
 		}
 	}
 	return nil
 }
 
+// readUsedBy adds the environments that a rollout depends on to UsedStates.
+func (s *Snapshot) readUsedBy(batch func(func(*pgx.Batch)) error, r *Rollout) error {
+	for _, name := range r.Revision.Uses {
+		other, err := readEnvironments(batch, name)
+		if err != nil {
+			return err
+		}
+		if len(other.Environments) > 0 {
+			s.UsedStates[name] = other.Environments[0]
+		}
+	}
+	return nil
+}
+
+// ReadLiveOutages describes the dependencies of an environment's live version that are down, with one sentence each.
+// It returns none while the presence of a host is unknown.
+func (s *Snapshot) ReadLiveOutages(batch func(func(*pgx.Batch)) error, e *Environment) ([]string, error) {
+	if !e.Serves() || slices.ContainsFunc(s.Hosts, func(h model.Host) bool { return h.Unknown }) {
+		return nil, nil
+	}
+	if err := s.readUsedBy(batch, e.Live); err != nil {
+		return nil, err
+	}
+	clients, _ := s.Place(e, e.Live.Selector)
+	return s.outagesOf(e.Live, clients), nil
+}
+
 // UsedOutages describes the dependencies of a failed rollout that are down, with one clause per environment.
 // Each clause begins with a semicolon, so the result can be appended to the rollout's failure reason.
 func (s Snapshot) UsedOutages(r *Rollout) (clauses string) {
+	for _, outage := range s.outagesOf(r, r.Progress.Hosts) {
+		clauses += "; " + outage
+	}
+	return clauses
+}
+
+func (s Snapshot) outagesOf(r *Rollout, clients []string) (outages []string) {
 	for _, name := range slices.Compact(slices.Sorted(maps.Values(r.Revision.Uses))) {
 		if used := s.UsedStates[name]; used != nil && name != r.Environment {
-			if state := s.outageOf(used, r.Progress.Hosts); state != "" {
-				clauses += fmt.Sprintf("; it uses %s, which %s; see: forgeyard env status %[1]s", name, state)
+			if state := s.outageOf(used, clients); state != "" {
+				outage := fmt.Sprintf("it uses %s, which %s; see: forgeyard env status %[1]s", name, state)
+				outages = append(outages, outage)
 			}
 		}
 	}
-	return clauses
+	return outages
 }
 
 // outageOf explains why the environment "used" is unavailable to the hosts in clients. It returns "" if the environment is
