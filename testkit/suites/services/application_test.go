@@ -252,15 +252,22 @@ func (m *team) checkExec() {
 func TestExecAndTasksAndLogsWorkWithoutContainers(t *testing.T) {
 	t.Parallel()
 	m := newTeam(t, fleet.Options{}, "")
-	m.rollout("deploy", m.release("", "health: {steady: 100ms}\ntasks: {greet: echo hello from the task, stuck: sleep 600}"), "--wait")
+	const tasks = "tasks: {greet: echo hello from the task, stuck: echo first; echo waits for a lock; sleep 600}"
+	m.rollout("deploy", m.release("", "health: {steady: 100ms}\n"+tasks), "--wait")
 	m.checkExec()
 	code, out := m.try("env", "exec", production, "--limit", "1s", "--timeout", "1m", "sleep", "60")
 	require.Equal(t, 128+int(syscall.SIGTERM), code, out)
 	require.Contains(t, out, "it did not end within 1s")
 
-	m.run("env", "tasks", production, "--run", "stuck")
-	m.await("the task runs", func() bool { return m.holds(`SELECT state = 'running' FROM forge.commands WHERE task = 'stuck'`) })
+	notes := m.write("notes", "")
+	waiting := m.shell("exec forgeyard env tasks shop/production --run stuck --wait 2>notes")
+	require.NoError(t, waiting.Start())
+	m.await("the waiting command shows the task's last line", func() bool {
+		said, _ := os.ReadFile(notes)
+		return strings.Contains(string(said), "; its last line: waits for a lock\n")
+	})
 	require.Contains(t, m.run("env", "tasks", production, "--cancel", "stuck"), "it was cancelled by ")
+	require.Error(t, waiting.Wait())
 
 	followed := m.write("followed", "")
 	follow := m.shell("exec forgeyard env logs -f shop/production >followed")

@@ -6,8 +6,10 @@ package servicecmd
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -214,14 +216,39 @@ func (a *app) cancelCommand(ctx context.Context, name, which string) error {
 	return a.Print(commandResult(c))
 }
 
-// awaitCommand returns a command once it has ended.
+// taskNoteInterval is the time between two looks at the output of a task that a command waits for.
+const taskNoteInterval = 10 * time.Second
+
+// awaitCommand returns a command once it has ended. Meanwhile it shows the newest line of a slow task, which may be
+// retrying for many minutes, as a backup does while its bucket is away.
 func (a *app) awaitCommand(ctx context.Context, c model.Command) (model.Command, error) {
-	err := envops.NewQuickPace().Poll(ctx, nil, func() (bool, string, error) {
+	looked := time.Now()
+	err := envops.NewQuickPace().Poll(ctx, a.Note, func() (done bool, status string, err error) {
 		now, err := shell.Call2(ctx, a.App, (*client.Client).Command, c.Environment, c.ID)
-		if err == nil {
-			c = now
+		if err != nil {
+			return false, "", err
 		}
-		return c.State.Final(), "", err
+		if c = now; c.State == model.CommandRunning && c.Task != "" && time.Since(looked) >= taskNoteInterval {
+			status, looked = a.taskProgress(ctx, c), time.Now()
+		}
+		return c.State.Final(), status, nil
 	})
 	return c, err
+}
+
+// taskProgress describes a running task, with its newest line of output if that can be read at once.
+func (a *app) taskProgress(ctx context.Context, c model.Command) string {
+	status := c.Task + " still runs on " + c.Host
+	ctx, cancel := context.WithTimeout(ctx, logReadTimeout)
+	defer cancel()
+	api, err := a.Client(ctx)
+	if err != nil {
+		return status
+	}
+	query := model.LogQuery{Since: c.RequestedAt, Process: c.Task}
+	logs, err := api.SearchServiceLog(ctx, c.Environment, c.Host, query, 1, "")
+	if err != nil || len(logs.Hosts) != 1 || logs.Hosts[0].Text == "" {
+		return status
+	}
+	return fmt.Sprintf("%s; its last line: %.*s", status, failureWidth, logs.Hosts[0].CutLine().Text)
 }

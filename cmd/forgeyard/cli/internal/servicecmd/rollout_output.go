@@ -14,9 +14,9 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// migrationReadTimeout limits the time spent reading the output of a rollout's `before` command.
-// Otherwise a slow host or a flood of output could delay the rollout's result.
-const migrationReadTimeout = 3 * time.Second
+// logReadTimeout limits the time spent reading the output of a task, or of a rollout's `before` command.
+// Otherwise a slow host or a flood of output could delay the result.
+const logReadTimeout = 3 * time.Second
 
 // migrationLog follows the output of a service's `before` command, which typically runs database migrations.
 type migrationLog struct {
@@ -42,7 +42,7 @@ func (m *migrationLog) show(ctx context.Context, r model.Rollout) {
 	if i+1 < len(r.Phases) {
 		query.Until = r.Phases[i+1].At
 	}
-	ctx, cancel := context.WithTimeout(ctx, migrationReadTimeout)
+	ctx, cancel := context.WithTimeout(ctx, logReadTimeout)
 	defer cancel()
 	for _, h := range r.Hosts {
 		for more := h.Present; more; {
