@@ -68,7 +68,7 @@ func TestSecretsFileCannotReplaceTheResticPasswordOnceABackupExists(t *testing.T
 			return admin.exits(0, "", "env", "backup", production, "--secrets", file)
 		}
 		require.NotContains(t, backUp("the right password"), "keeps its stored password")
-		require.Contains(t, backUp("a new password"), "keeps its stored password")
+		require.Regexp(t, "keeps its stored password.*forgeyard explain FY-SECRET-007", backUp("a new password"))
 	})
 }
 

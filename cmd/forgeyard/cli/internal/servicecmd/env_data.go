@@ -26,12 +26,7 @@ import (
 func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
 	var create, list, check, drill, accept, detach bool
 	var secretsFile string
-	run := func(ctx context.Context, name string) error {
-		if secretsFile != "" {
-			if err := a.storeBackupSecrets(ctx, name, secretsFile, read); err != nil {
-				return err
-			}
-		}
+	act := func(ctx context.Context, name string) error {
 		switch {
 		case list:
 			return a.listSnapshots(ctx, name)
@@ -52,6 +47,20 @@ func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
 			a.Note("the current data is accepted as correct, so backups will resume deleting old snapshots")
 		}
 		return a.backUp(ctx, name, !detach)
+	}
+	run := func(ctx context.Context, name string) error {
+		if secretsFile == "" {
+			return act(ctx, name)
+		}
+		if err := a.storeBackupSecrets(ctx, name, secretsFile, read); err != nil {
+			return err
+		}
+		err := act(ctx, name)
+		if err != nil {
+			a.Note("the backup keeps the secrets that were just stored; " +
+				"if one is wrong, correct it and repeat the command")
+		}
+		return err
 	}
 	c := &cobra.Command{
 		Use: "backup ENV", Short: "Back up the volumes now, or list the snapshots", Args: shell.Args(1, 1, "ENV"),
@@ -97,8 +106,7 @@ func (a *app) storeBackupSecrets(ctx context.Context, name, file string, read Va
 		if hasSnapshot && model.ResticVariable(wanted) == "RESTIC_PASSWORD" && !a.lacksSecret(ctx, name, wanted) {
 			if variables[wanted]+variables["RESTIC_PASSWORD"] != "" {
 				a.Note("%s has backups, so it keeps its stored password, and ignores the one in the file; "+
-					"to replace the stored password, run: forgeyard secret set %s --env %s",
-					name, wanted, name)
+					"to change the password, see: forgeyard explain FY-SECRET-007", name)
 			}
 			continue
 		}
