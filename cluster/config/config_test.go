@@ -4,10 +4,12 @@ package config
 
 import (
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"reflect"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -106,6 +108,11 @@ func TestFlagsOverrideVariablesAndFile(t *testing.T) {
 	require.Equal(t, []time.Duration{time.Second, time.Second, time.Second}, []time.Duration{heartbeat, election, lease})
 	require.Equal(t, "FORGEYARD_CLUSTER_LISTEN", l.Origins["cluster.listen"].String())
 	require.Equal(t, "--http-listen", l.Origins["http.listen"].String())
+}
+
+func TestForbiddenConfigFileAsksForItsOwner(t *testing.T) {
+	require.Contains(t, unreadable(&fs.PathError{Op: "stat", Err: syscall.EACCES}).Hint, "as root")
+	require.Contains(t, unreadable(&fs.PathError{Op: "open", Err: syscall.ENOENT}).Hint, "a file that exists")
 }
 
 func TestConfigFileIsFoundOnTheSearchPath(t *testing.T) {

@@ -108,16 +108,25 @@ func find(o Options, env map[string]string) (string, error) {
 			return path, nil
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
-			return "", &Error{Code: CodeUnreadable, Err: fmt.Errorf("look for a configuration: %w", err)}
+			return "", unreadable(fmt.Errorf("look for a configuration: %w", err))
 		}
 	}
 	return "", nil
 }
 
+// unreadable explains a failure to find or read the configuration file.
+func unreadable(err error) *Error {
+	hint := "name a file that exists, or write one: forgeyard config example > forgeyard.ron"
+	if errors.Is(err, fs.ErrPermission) {
+		hint = "repeat the command as root, or as the user that may read the file"
+	}
+	return &Error{Code: CodeUnreadable, Err: err, Hint: hint}
+}
+
 func (l *Loaded) readFile() error {
 	src, err := readBounded(l.File)
 	if err != nil {
-		return &Error{Code: CodeUnreadable, Err: err, Hint: "name a file that exists, or write one: forgeyard config example > forgeyard.ron"}
+		return unreadable(err)
 	}
 	doc, err := ron.Parse(l.File, src)
 	if err != nil {
