@@ -66,6 +66,27 @@ func TestDatabaseRestoreDoesNotLetAStaleRolloutDowngradeHosts(t *testing.T) {
 	})
 }
 
+func TestChosenVersionGoesLiveRightAfterTheOutageOfARestore(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.deploy()
+		restore, chosen := w.backUp(), w.release(good)
+		w.deploy()
+		restore()
+		w.finds("FY-SVC-022")
+
+		admit := w.refuseDatabase()
+		<-time.After(10 * time.Second)
+		admit()
+		<-time.After(2 * time.Second) // The coordinator is still patient with hosts that have not reconnected.
+		r, resume := w.holdAt(model.Stage, chosen)
+		<-time.After(time.Second)
+		resume()
+		w.ends(r, model.Live)
+		w.serve(chosen, w.Hosts...)
+	})
+}
+
 func TestDeployWithoutAVersionIsRefusedDuringARollout(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

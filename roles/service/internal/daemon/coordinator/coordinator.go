@@ -121,5 +121,6 @@ func planners(g cluster.RoleGuard, view cluster.View, s record.Snapshot, since t
 func termOf(g cluster.RoleGuard, view cluster.View, since time.Time) plan.Term {
 	return plan.Term{
 		Generation: uint64(g.Generation()), Epoch: uint64(g.Epoch()), Since: since, Feature: view.Feature, Gated: access.Deployment.BlockedBy(view.Maintenance),
+		Unbroken: since,
 	}
 }

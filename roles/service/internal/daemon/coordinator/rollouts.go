@@ -25,6 +25,8 @@ type run struct {
 	*Coordinator
 	workers *workers
 	clock   loop.Clock
+	history loop.Clock // like clock, but an outage restarts it only once
+	readAt  time.Time  // when the loop last read the database, by this machine's clock
 	focus   focus
 	undos   map[string]undoReading // by application
 	used    bool                   // true once the loop has seen an environment or a public domain name for the console
@@ -56,13 +58,21 @@ func (r *run) step(ctx context.Context, g cluster.RoleGuard) (next time.Duration
 	if r.Store.HadOutage(redialTime) {
 		r.clock = loop.Clock{}
 	}
+	// A request from before an outage may have come back with a restore, but one from just after it is new.
+	if r.Store.HadOutage(time.Since(r.readAt)) {
+		r.history = loop.Clock{}
+	}
+	r.readAt = time.Now()
 	for _, s := range snapshots {
 		if r.Store.HadOutage(record.ReconnectTime) {
 			s.MarkUnknown()
 		}
 		r.clock.Observe(s.Now)
+		r.history.Observe(s.Now)
 		r.workers.failUnreadable(ctx, s)
-		for _, p := range planners(g, view, s, r.clock.Since()) {
+		term := termOf(g, view, r.clock.Since())
+		term.Unbroken = r.history.Since()
+		for _, p := range plan.Each(s, term) {
 			inFlight := p.Running != nil || p.Waiting != nil
 			if inFlight && !awaitsData(p.Running) {
 				next = busyPoll

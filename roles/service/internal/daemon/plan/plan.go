@@ -25,6 +25,7 @@ const reconnectTime = 5 * time.Second
 type Term struct {
 	Generation, Epoch uint64
 	Since             time.Time // when this coordinator first read the database, or last saw its clock go back
+	Unbroken          time.Time // when it first read the database after the last break, which may hide a restore
 	Feature           fsm.FeatureVersion
 	Gated             bool // cluster maintenance forbids new rollouts
 }

@@ -178,7 +178,7 @@ func (p *rolloutPlanner) describeHold(host string) string {
 // rollouts and restarts. It also returns false for an old request that a database restore has brought back.
 func (p *rolloutPlanner) chosen(r *record.Rollout) bool {
 	automatic := r.RequestedBy == record.ByFollow || r.RequestedBy == record.ByWatch
-	return !automatic && r.Action != model.Restart && !r.RequestedAt.Before(p.term.Since)
+	return !automatic && r.Action != model.Restart && !r.RequestedAt.Before(p.term.Unbroken)
 }
 
 // downgrades reports whether r would unintentionally replace a newer revision on the host. That can

@@ -37,7 +37,10 @@ func newTestPlanner() *planner {
 			Name: "shop/production", Live: live, LiveID: live.ID, Reports: map[string]wire.Report{}, Orders: map[string]record.Order{},
 		},
 		snapshot: record.Snapshot{Now: noon}, hosts: map[string]model.Host{},
-		term: Term{Generation: testGeneration, Epoch: testEpoch, Since: noon.Add(-time.Hour), Feature: fsm.LatestFeature()},
+		term: Term{
+			Generation: testGeneration, Epoch: testEpoch, Feature: fsm.LatestFeature(),
+			Since: noon.Add(-time.Hour), Unbroken: noon.Add(-time.Hour),
+		},
 	}
 	stamp := wire.Stamp{Generation: testGeneration, Epoch: testEpoch, Seq: 1}
 	for _, name := range []string{"web1", "web2", "web3"} {
