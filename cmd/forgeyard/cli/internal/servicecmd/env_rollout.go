@@ -153,7 +153,7 @@ func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted 
 	if r, err = a.awaitRollout(c, r); err != nil {
 		return err
 	}
-	failure, reopening := judgeRollout(a.Names(), r, wanted), a.awaitReopening(c.Context(), r.Closes)
+	failure, reopening := judgeRollout(a.Names(), r, wanted), a.awaitReopening(c.Context(), a.closedBy(c.Context(), r))
 	if failure == nil {
 		a.noteAfterRollout(c.Context(), r)
 		failure = reopening

@@ -16,6 +16,19 @@ import (
 // reopenPatience is how long a command waits for such an application to serve again.
 const reopenPatience = 2 * time.Minute
 
+// closedBy returns the environments that start again after a rollout has ended. After a failed restore, those include
+// the restored one, if it was stopped for the switch.
+func (a *app) closedBy(ctx context.Context, r model.Rollout) []string {
+	if r.Action != model.Restore || r.State == model.Live {
+		return r.Closes
+	}
+	e, err := shell.Call1(ctx, a.App, (*client.Client).Environment, r.Environment)
+	if err == nil && (e.AwaitsData || e.Live != nil && e.Live.RequestedAt.After(r.RequestedAt)) {
+		return append([]string{r.Environment}, r.Closes...)
+	}
+	return r.Closes
+}
+
 // awaitReopening waits until each of the applications serves again, and says what it runs. It returns an error if one
 // does not. It passes over those that the caller may not see, or that a person has stopped.
 func (a *app) awaitReopening(ctx context.Context, names []string) (failure error) {
