@@ -165,6 +165,7 @@ func TestConsolePagesAndActionsWorkInABrowser(t *testing.T) {
 	b.inspect("degraded")
 	b.open(home + "members")
 	b.click("button[value='" + nodeA.ID.String() + "']")
+	b.until(`location.pathname == "/console/act/drain"`) // The page of the members gives the same reason.
 	b.await("main", "would leave 1 of 3 voters")
 
 	t.Log("without a quorum, and then without PostgreSQL too")
