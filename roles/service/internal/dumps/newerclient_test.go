@@ -38,8 +38,8 @@ func TestExternalRestoreWorksWithNewerPrograms(t *testing.T) {
 	require.Equal(t, before, m.sql("shop", properties))
 
 	t.Log("any other error still fails the load")
-	m.sql("shop", `SET ROLE shop; CREATE FUNCTION here() RETURNS bool LANGUAGE sql
-		AS 'SELECT current_database() = ''shop'''; ALTER TABLE sales.orders ADD CHECK (here())`)
+	m.sql("shop", `SET ROLE shop; CREATE FUNCTION here() RETURNS int LANGUAGE plpgsql IMMUTABLE
+		AS $$ BEGIN RETURN 1 / (current_database() = 'shop')::int; END $$; CREATE INDEX ON sales.orders (here())`)
 	m.must(newer(m.db.Dump()))
-	m.refuses(newer(m.db.Load(false)), "orders")
+	m.refuses(newer(m.db.Load(false)), "division by zero")
 }
