@@ -82,7 +82,7 @@ func NewPlan(b Build, describe string, f File, s Selection, rights Rights, defau
 		if rights.MayRelease(b.Ref, defaultBranch, r.Project, r.Promote) {
 			p.Releases = append(p.Releases, r)
 		} else {
-			warnings = append(warnings, r.NoRight(b.Repository, b.Ref))
+			warnings = append(warnings, r.NoRight(b.Ref))
 		}
 	}
 	return p, warnings
@@ -115,10 +115,10 @@ func checkGroup(c *runs.Concurrency) (err error) {
 
 // NoRight returns the error message for a ref whose builds are not allowed to create this release.
 // The advice leaves the refs to the operator, because anyone who may push can make a branch ask for the right.
-func (r ReleaseSpec) NoRight(repository string, ref Ref) string {
+func (r ReleaseSpec) NoRight(ref Ref) string {
 	return fmt.Sprintf("%s has no right to release to %s; grant it to later builds with: "+
-		"forgeyard repo set %s --add --release REFS=%[2]s",
-		ref.Short(), strings.TrimSuffix(r.Project+"/"+r.Promote, "/"), repository)
+		"forgeyard repo set REPOSITORY --add --release REFS=%[2]s",
+		ref.Short(), strings.TrimSuffix(r.Project+"/"+r.Promote, "/"))
 }
 
 // variables returns the environment variables that describe the build to its jobs. The name of a Git

@@ -21,14 +21,14 @@ func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.via.Client().Transport.RoundTrip(r)
 }
 
-// follow runs the command with which a message ends, with the given refs in place of REFS.
+// follow runs the command with which a message ends, with its placeholders filled in.
 func (w *world) follow(message, refs string) {
 	w.t.Helper()
 	advice := regexp.MustCompile(`: forgeyard (.*)$`).FindStringSubmatch(message)
 	require.NotNil(w.t, advice, message)
 	var text strings.Builder
 	streams := cli.IO{Out: &text, Err: &text, Environ: []string{"FORGEYARD_ENDPOINTS=http://localhost"}}
-	args := strings.Fields(strings.NewReplacer("'", "", "REFS", refs).Replace(advice[1]))
+	args := strings.Fields(strings.NewReplacer("'", "", "REPOSITORY", shop, "REFS", refs).Replace(advice[1]))
 	require.Zero(w.t, cli.Run(w.t.Context(), streams, cli.Deps{Transport: w}, args), text.String())
 }
 

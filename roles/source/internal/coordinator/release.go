@@ -79,7 +79,7 @@ func (c *Coordinator) releaseOne(ctx, calls context.Context, g cluster.RoleGuard
 		}
 	}
 	if !b.Rights.MayRelease(b.Ref, b.DefaultBranch, spec.Project, spec.Promote) { // The right to release was withdrawn while the build ran.
-		made.Version, made.Note = "", spec.NoRight(b.Name, b.Ref)
+		made.Version, made.Note = "", spec.NoRight(b.Ref)
 		return c.write(ctx, g, record)
 	}
 	calls = b.repository().as(calls)
