@@ -223,7 +223,7 @@ const taskNoteInterval = 10 * time.Second
 // retrying for many minutes, as a backup does while its bucket is away.
 func (a *app) awaitCommand(ctx context.Context, c model.Command) (model.Command, error) {
 	looked := time.Now()
-	err := envops.NewQuickPace().Poll(ctx, a.Note, func() (done bool, status string, err error) {
+	err := envops.NewQuickPace().Poll(ctx, a.progress, func() (done bool, status string, err error) {
 		now, err := shell.Call2(ctx, a.App, (*client.Client).Command, c.Environment, c.ID)
 		if err != nil {
 			return false, "", err
