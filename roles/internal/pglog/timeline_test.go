@@ -112,20 +112,26 @@ func TestReplacedReceiverOverwritesNothing(t *testing.T) {
 	s.receive()
 	s.order()
 	s.flush()
-	before := map[string][]byte{}
+	// A full piece has no time in its name, so both receivers may store it, each with another ciphertext.
+	logOf := func(o object) []byte {
+		content, err := shelf{store: s.store, history: s.history.ID}.get(t.Context(), s.history.Key, pieces, o)
+		require.NoError(t, err)
+		return content
+	}
+	before := map[object][]byte{}
 	for _, o := range s.stored() {
-		name := shelf{history: s.history.ID}.path(pieces, o)
-		before[name], _ = s.store.Get(t.Context(), name) // The comparison below reports an error.
+		if o.size() > 0 {
+			before[o] = logOf(o)
+		}
 	}
 
 	frozen.set(works)
 	s.order()
 	s.flush()
 	s.await("both receivers stream", func() bool { return s.value("SELECT count(*) FROM pg_stat_replication") == "2" })
-	for name, content := range before {
-		now, err := s.store.Get(t.Context(), name)
-		require.NoError(t, err)
-		require.Equal(t, content, now, name)
+	require.NotEmpty(t, before)
+	for o, content := range before {
+		require.Equal(t, content, logOf(o), o.name())
 	}
 	s.requireRestores(Target{Time: first}, 1)
 	s.requireRestores(s.flush(), 3)
