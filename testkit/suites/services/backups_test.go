@@ -102,6 +102,19 @@ func (m backupTeam) requireFailure(cause string) {
 	require.True(m.t, m.holds(`SELECT trouble <> '' FROM forge.conditions WHERE subject = 'task/shop/production/@backup'`))
 }
 
+// checkMistypedKeysAreNotKept gives the backup keys that the bucket refuses. The working ones must stay in use.
+func (m backupTeam) checkMistypedKeysAreNotKept() {
+	m.sh("sed s/KEY=/KEY=wrong/ backup.env >wrong.env")
+	for _, flags := range [][]string{nil, {"--init"}, {"--check"}} {
+		command := []string{"env", "backup", production, "--secrets", filepath.Join(m.dir, "wrong.env")}
+		code, out := m.try(append(command, flags...)...)
+		require.Equal(m.t, 1, code, out)
+		require.Contains(m.t, out, "refuses the credentials")
+		require.Contains(m.t, out, "keeps its earlier ones")
+		m.run("env", "backup", production, "--check")
+	}
+}
+
 func checkBackups(t *testing.T) {
 	m := backupTeam{team: newTeam(t, fleet.Options{Nodes: 1, Hosts: 1, Secrets: true, KeeperFlags: []string{"--users"}}, "")}
 	m.sh("chmod 711 . host-1") // Open up the parent folders, so that the service's user can reach its data folder.
@@ -134,6 +147,7 @@ func checkBackups(t *testing.T) {
 	m.setBackup("s3:http://127.0.0.1:1/nobody", "timeout: 8s,")
 	m.requireFailure("cannot be reached.*connection refused")
 	m.setBackup(m.repository, "")
+	m.checkMistypedKeysAreNotKept()
 
 	t.Log("none of them has deleted the good snapshot, or taken its place")
 	require.Contains(t, m.rollout("restore", "--yes").Snapshot, good)

@@ -51,15 +51,7 @@ func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
 		if secretsFile == "" {
 			return act(ctx, name)
 		}
-		if err := a.storeBackupSecrets(ctx, name, secretsFile, read); err != nil {
-			return err
-		}
-		err := act(ctx, name)
-		if err != nil {
-			a.Note("the backup keeps the secrets that were just stored; " +
-				"if one is wrong, correct it and repeat the command")
-		}
-		return err
+		return a.withBackupSecrets(ctx, name, secretsFile, read, func() error { return act(ctx, name) })
 	}
 	c := &cobra.Command{
 		Use: "backup ENV", Short: "Back up the volumes now, or list the snapshots", Args: shell.Args(1, 1, "ENV"),

@@ -144,6 +144,7 @@ func (s session) stop(ctx context.Context) error {
 }
 
 // verdict returns an error that makes the CLI exit with the remote command's exit status.
+// Its text has the reason for the failure.
 func verdict(a *app, c model.Command) error {
 	switch {
 	case c.State == model.CommandSucceeded:
@@ -154,7 +155,7 @@ func verdict(a *app, c model.Command) error {
 	case c.Reason != fmt.Sprint("exit status ", *c.ExitCode):
 		a.Note("%s: %s", c.Host, c.Reason)
 	}
-	return shell.Verdict{Code: *c.ExitCode}
+	return fmt.Errorf("%s: %w", c.Reason, shell.Verdict{Code: *c.ExitCode})
 }
 
 func (s session) copyOutput(ctx context.Context) (model.Command, error) {
