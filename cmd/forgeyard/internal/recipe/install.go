@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
+	"github.com/forgeyard/forgeyard/transport/shellword"
 )
 
 // Installation has the arguments of `forgeyard recipe install`.
@@ -106,7 +107,7 @@ func (f Fleet) observeInstallation(ctx context.Context, in Installation) (facts 
 	return facts, err
 }
 
-func (p installFacts) script() string { return shellPath(filepath.Join(p.Dir, "install.sh")) }
+func (p installFacts) script() string { return shellword.Argument(filepath.Join(p.Dir, "install.sh")) }
 
 // markerFile exists from before the first installation stores the URL until it has stored the password.
 func (p installFacts) markerFile() string { return filepath.Join(p.Dir, secretsDir, "storing-url") }
@@ -148,10 +149,10 @@ func (p installFacts) check() error {
 		return errMisfit.Because("%s has another port than %d, which the %s of %s names; nothing was changed",
 			p.Path, portOf(p.server.Settings.Listen), p.kind.variable, p.Application).
 			Hinted("put the port back. To change it, store the new URL in that secret, run the following, repeat the command, and restart the application:\n"+
-				"  forgeyard env set %s", shellPath(p.Path))
+				"  forgeyard env set %s", shellword.Argument(p.Path))
 	case !p.hasPassword() && p.password == "":
 		return errFiles.Because("%s is missing; nothing was changed", p.passwordFile).
-			Hinted("write a new one:\n  %s", fmt.Sprintf(p.kind.update, p.Name, shellPath(p.Dir)))
+			Hinted("write a new one:\n  %s", fmt.Sprintf(p.kind.update, p.Name, shellword.Argument(p.Dir)))
 	case p.backup() == nil && p.KeysFile != "":
 		return errFiles.Because("%s has no backup that could use %s; nothing was changed", p.Path, p.KeysFile).Hinted("fill in the lines at its end")
 	case p.backup() == nil:

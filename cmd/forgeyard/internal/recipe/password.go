@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/shellword"
 )
 
 // PasswordChange has the arguments of `forgeyard recipe password`.
@@ -141,7 +142,7 @@ func planPassword(facts passwordFacts) (passwordPlan, error) {
 		default:
 			return p, errMisfit.Because("%s of %s cannot be read, so nothing was changed: %s", p.kind.variable, u.name, cause(u.unreadable)).
 				Hinted("if it is still the URL that the recipe has stored, replace all of it:\n  forgeyard recipe password %s --dir %s --replace-url",
-					p.Name, shellPath(p.Dir))
+					p.Name, shellword.Argument(p.Dir))
 		}
 	}
 	return p, nil

@@ -26,6 +26,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/atomicfile"
+	"github.com/forgeyard/forgeyard/transport/shellword"
 )
 
 //go:embed templates
@@ -127,26 +128,16 @@ func (f File) create(name string, mayReplace func(string) bool) (State, error) {
 	return state, atomicfile.Write(name, f.Content, mode)
 }
 
-var functions = template.FuncMap{"join": strings.Join, "replace": strings.ReplaceAll, "list": yamlList, "shell": shellWord, "limits": flowLimits}
+var functions = template.FuncMap{
+	"join": strings.Join, "replace": strings.ReplaceAll, "list": yamlList, "shell": shellword.Quote,
+	"limits": flowLimits,
+}
 
 // flowLimits formats resource limits as one line of YAML.
 func flowLimits(l model.Limits) (string, error) {
 	text, err := json.Marshal(l)
 	return string(text), err
 }
-
-// shellWord quotes text as a single shell word.
-func shellWord(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
-
-// shellPath returns a path as a shell word, which is quoted only if it must be.
-func shellPath(name string) string {
-	if plainPath.MatchString(name) {
-		return name
-	}
-	return shellWord(name)
-}
-
-var plainPath = regexp.MustCompile(`^[\w./:@+=,-]+$`)
 
 // yamlList returns a list on one line. It quotes each item that YAML could misread.
 func yamlList(items []string) string {

@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
 	secrets "github.com/forgeyard/forgeyard/roles/secret/model"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/shellword"
 )
 
 // Refill gives each copy the version that its original runs now, and the original's newest backup. It changes only environments that have copy_of.
@@ -272,7 +273,7 @@ func (r *refiller) conclude(ctx context.Context, c copyPlan) error {
 		}
 		if data := fleet[name].Data; data != nil {
 			for _, folder := range data.SetAside {
-				aside[folder.Host] = append(aside[folder.Host], shellPath(folder.Path))
+				aside[folder.Host] = append(aside[folder.Host], shellword.Argument(folder.Path))
 			}
 		}
 	}

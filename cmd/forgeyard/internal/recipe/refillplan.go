@@ -15,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/shellword"
 	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
@@ -159,7 +160,7 @@ func (f refillFacts) checkFiles() error {
 }
 
 func (f refillFacts) updateCommand() string {
-	return fmt.Sprintf("forgeyard recipe staging %s --dir %s --update", f.Environment, shellPath(f.Dir))
+	return fmt.Sprintf("forgeyard recipe staging %s --dir %s --update", f.Environment, shellword.Argument(f.Dir))
 }
 
 func (f refillFacts) checkOriginals() error {

@@ -21,6 +21,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/transport/pki"
+	"github.com/forgeyard/forgeyard/transport/shellword"
 	"github.com/forgeyard/forgeyard/transport/textfile"
 )
 
@@ -37,7 +38,7 @@ var templates = template.Must(template.New("").Funcs(template.FuncMap{
 	"address": net.JoinHostPort,
 	"ron":     strconv.Quote,
 	"unit":    unitWord,
-	"shell":   func(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" },
+	"shell":   shellword.Quote,
 }).ParseFS(templateFiles, "templates/*"))
 
 // page is the data passed to the templates.

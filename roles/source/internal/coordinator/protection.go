@@ -11,6 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/roles/source/model"
+	"github.com/forgeyard/forgeyard/transport/shellword"
 )
 
 func protectionOf(plan model.Plan, rights model.Rights) runs.Protection {
@@ -60,9 +61,7 @@ func (b build) grantSecretsCommand() string {
 	refs := "REFS"
 	matches := func(r model.ReleaseRight) bool { return r.Refs.Matches(b.Ref, b.DefaultBranch) }
 	if i := slices.IndexFunc(b.Rights.Releases, matches); i >= 0 {
-		refs = shellWord(string(b.Rights.Releases[i].Refs))
+		refs = shellword.Quote(string(b.Rights.Releases[i].Refs))
 	}
 	return "forgeyard repo set " + b.Name + " --add --secrets " + refs
 }
-
-func shellWord(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }

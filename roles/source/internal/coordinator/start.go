@@ -22,6 +22,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/source/internal/git"
 	"github.com/forgeyard/forgeyard/roles/source/model"
 	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport/shellword"
 )
 
 // commitGrace is how long a build retries if the forge answers but does not have its commit. A pull request's ref can lag behind the forge's API.
@@ -227,7 +228,7 @@ func (c *Coordinator) plan(ctx, calls context.Context, g cluster.RoleGuard, b bu
 	}
 	if marker := skipMarker.FindString(commit.Message); marker != "" && b.Event == model.PushEvent {
 		return plan, nil, &ending{model.Filtered, "the commit's message says " + marker +
-			"; build it all the same with: forgeyard build start " + b.Name + " " + shellWord(b.Ref.Short())}
+			"; build it all the same with: forgeyard build start " + b.Name + " " + shellword.Quote(b.Ref.Short())}
 	}
 	file, err := c.readFile(ctx, calls, g, commit)
 	if err != nil {

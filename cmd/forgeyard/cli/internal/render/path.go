@@ -5,6 +5,8 @@ package render
 import (
 	"regexp"
 	"strings"
+
+	"github.com/forgeyard/forgeyard/transport/shellword"
 )
 
 var plainPath = regexp.MustCompile(`^[\w./][\w./-]*$`)
@@ -17,5 +19,5 @@ func Path(path string) string {
 	if strings.HasPrefix(path, "-") {
 		path = "./" + path
 	}
-	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+	return shellword.Quote(path)
 }

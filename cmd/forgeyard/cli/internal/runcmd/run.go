@@ -14,6 +14,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/runner"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/transport/shellword"
 )
 
 func (a *app) runCommand() *cobra.Command {
@@ -93,7 +94,7 @@ func commandLine(c *cobra.Command) string {
 	line := c.CommandPath()
 	for _, name := range []string{"limit", "state", "queue", "name"} {
 		if f := c.Flags().Lookup(name); f != nil && f.Changed {
-			line += " --" + name + " " + shellWord(f.Value.String())
+			line += " --" + name + " " + shellword.Argument(f.Value.String())
 		}
 	}
 	return line

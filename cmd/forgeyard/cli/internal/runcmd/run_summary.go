@@ -11,6 +11,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/runner/model"
+	"github.com/forgeyard/forgeyard/transport/shellword"
 )
 
 // These constants limit the summary. -o wide, -o json and `run logs` show everything.
@@ -102,7 +103,8 @@ func drawTails(p *shell.Painter, jobs []model.Job, run string) {
 		}
 		p.Line("")
 		if shown++; shown > maxTail {
-			p.Line("more jobs failed; the end of one's log: forgeyard run logs %s %s --tail %d", run, shellWord(j.Name), tailLines)
+			p.Line("more jobs failed; the end of one's log: forgeyard run logs %s %s --tail %d",
+				run, shellword.Argument(j.Name), tailLines)
 			return
 		}
 		drawTail(p, j.Name, strings.Split(strings.TrimRight(j.Leases[n-1].OutputTail, "\r\n"), "\n"), run)
@@ -112,7 +114,7 @@ func drawTails(p *shell.Painter, jobs []model.Job, run string) {
 func drawTail(p *shell.Painter, job string, lines []string, run string) {
 	if left := len(lines) - tailLines; left > 0 {
 		lines = lines[left:]
-		p.Line("last output of %s; all of it: forgeyard run logs %s %s", job, run, shellWord(job))
+		p.Line("last output of %s; all of it: forgeyard run logs %s %s", job, run, shellword.Argument(job))
 	} else {
 		p.Line("last output of %s:", job)
 	}
@@ -121,12 +123,4 @@ func drawTail(p *shell.Painter, job string, lines []string, run string) {
 		l = l[strings.LastIndexByte(l, '\r')+1:] // Keep only the last state of a progress bar.
 		p.WriteString(strings.TrimRight("  "+sanitizeLog(l, p.Colour), " ") + "\n")
 	}
-}
-
-// shellWord quotes a job's name for a shell command that the user will copy.
-func shellWord(name string) string {
-	if !strings.ContainsAny(name, " \t'\"`$&|;<>()[]{}*?!#~\\") {
-		return name
-	}
-	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
 }

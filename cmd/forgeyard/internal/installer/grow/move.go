@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/installer/units"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/operation"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/setup"
+	"github.com/forgeyard/forgeyard/transport/shellword"
 )
 
 func (c Command) recovery() (setup.Recovery, error) {
@@ -186,7 +187,7 @@ func (g *grower) noteLeftovers() {
 		add("the fleet's old database", "sudo -u postgres dropdb "+g.progress.From.Database)
 	}
 	if dir := g.Fleet.Folder.Store(); dir != "" && g.progress.Store != "" {
-		add("the old artifact store", "sudo rm -r "+machine.Quote(dir))
+		add("the old artifact store", "sudo rm -r "+shellword.Argument(dir))
 	}
 }
 

@@ -12,9 +12,10 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"regexp"
 	"strings"
 	"time"
+
+	"github.com/forgeyard/forgeyard/transport/shellword"
 )
 
 // Shell implements Machines.
@@ -26,27 +27,16 @@ const Here = "this machine"
 //go:embed scripts
 var scripts embed.FS
 
-func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
-
-var plainWord = regexp.MustCompile(`^[\w/.-]+$`)
-
-// Quote returns a word as it must be typed in a shell.
-func Quote(word string) string {
-	if plainWord.MatchString(word) {
-		return word
-	}
-	return quote(word)
-}
-
 // remote returns the command that runs one of the embedded shell scripts as root on a machine.
 func remote(ctx context.Context, host string, script Script, args ...string) (*exec.Cmd, error) {
 	text, err := scripts.ReadFile("scripts/" + string(script) + ".sh")
 	if err != nil {
 		return nil, err
 	}
-	command := "sh -euc " + quote(`home=${DESTDIR:-}/opt/forgeyard PATH=$PATH:/usr/sbin:/sbin; umask 022`+"\n"+string(text)) + " " + string(script)
+	const prelude = "home=${DESTDIR:-}/opt/forgeyard PATH=$PATH:/usr/sbin:/sbin; umask 022\n"
+	command := "sh -euc " + shellword.Quote(prelude+string(text)) + " " + string(script)
 	for _, arg := range args {
-		command += " " + quote(arg)
+		command += " " + shellword.Quote(arg)
 	}
 	command = `if [ "$(id -u)" = 0 ]; then ` + command + `; else sudo -n ` + command + `; fi`
 	if needsNoLogin(ctx, host) {
@@ -55,7 +45,7 @@ func remote(ctx context.Context, host string, script Script, args ...string) (*e
 		return cmd, nil
 	}
 	// Run the command through sh, because the user's login shell may have a different syntax.
-	command = "sh -c " + quote(command)
+	command = "sh -c " + shellword.Quote(command)
 	return exec.CommandContext(ctx, "ssh", "-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=5", host, command), nil
 }
 
