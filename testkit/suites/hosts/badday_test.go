@@ -134,7 +134,7 @@ func (d *badDay) undoHarm() (discarded string) {
 // failToPrepare runs an undo whose snapshot cannot be read, and checks that orders work again.
 func (d *badDay) failToPrepare() {
 	secret := regexp.MustCompile(`\w*RESTIC_PASSWORD`).FindString(d.run("forgeyard env settings " + d.database))
-	store := " | forgeyard secret set " + secret + " --env " + d.database + "\n"
+	store := " | forgeyard secret set " + secret + " --backup-keys --env " + d.database + "\n"
 	d.run("echo wrong" + store)
 	first := len(d.visitors.orders())
 	d.refuses("forgeyard env undo shop/production --yes", "nothing was changed")
