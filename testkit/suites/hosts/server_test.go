@@ -226,6 +226,10 @@ func (s *oneServer) writeFiles(page string) {
 func (s *oneServer) runAppRecipe() {
 	s.run(commandsOf(s.guide("Deploy"))[0])
 	settings := s.inLab.Replace(s.run("cat production.yaml"))
+	if before, after, found := strings.Cut(settings, "\nrollout: {backup_first"); found { // from an earlier release
+		before = strings.Replace(before, "rollout: {watch: 2s}\n", "", 1)
+		settings = before + "\nrollout: {watch: 2s, backup_first" + after
+	}
 	s.run("cat >production.yaml <<'E'\n" + settings + "E")
 }
 
