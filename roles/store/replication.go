@@ -53,12 +53,12 @@ type Replication struct {
 }
 
 // replicationSQL reads a server's replication state. It counts only the WAL senders of standbys, and not those
-// of base backups, WAL archiving or logical replication (which have a database name).
+// of base backups, WAL archiving, the continuous backup or logical replication (which have a database name).
 const replicationSQL = `
 SELECT pg_is_in_recovery(), EXISTS (SELECT FROM pg_catalog.pg_stat_wal_receiver), pg_postmaster_start_time(),
        (SELECT coalesce(max(at), 'epoch') FROM coordination.witness), current_setting('synchronous_standby_names'),
        (SELECT count(*) FROM pg_catalog.pg_stat_replication r JOIN pg_catalog.pg_stat_activity a USING (pid)
-         WHERE a.datid IS NULL AND r.application_name NOT IN ('pg_basebackup', 'pg_receivewal'))`
+         WHERE a.datid IS NULL AND r.application_name NOT IN ('pg_basebackup', 'pg_receivewal', 'forgeyard-log'))`
 
 // replica is a server's answer to replicationSQL.
 type replica struct {

@@ -4,6 +4,7 @@ package store
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -67,6 +69,11 @@ func TestReplicationStateIsReadFromRealPostgresServers(t *testing.T) {
 		}, time.Minute, 20*time.Millisecond, "want %v", want)
 		return r
 	}
+	// The receiver of the continuous backup has a WAL sender too, but it can take no standby's place.
+	address := fmt.Sprintf("host=%s port=%d user=postgres", servers[0].Host(), servers[0].Port())
+	receiver, err := pgconn.Connect(ctx, address+" replication=true application_name="+pglog.ApplicationName)
+	require.NoError(t, err)
+	defer receiver.Close(ctx)
 	healthy := await(ServerPrimary, ServerStreaming, ServerStreaming)
 	require.Equal(t, []int{2, 1}, []int{healthy.Senders, healthy.Required})
 

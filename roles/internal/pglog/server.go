@@ -34,9 +34,12 @@ func (s Server) slot(h History) string {
 	return slotPrefix + h.ID
 }
 
+// ApplicationName is the name under which the server lists this package's connections.
+const ApplicationName = "forgeyard-log"
+
 // sessionSettings override what ALTER DATABASE or ALTER ROLE may have set for the application.
 var sessionSettings = map[string]string{
-	"application_name": "forgeyard-log", "role": "none", "search_path": "pg_catalog", "client_encoding": "UTF8",
+	"application_name": ApplicationName, "role": "none", "search_path": "pg_catalog", "client_encoding": "UTF8",
 	"statement_timeout": "0", "lock_timeout": "0", "default_transaction_read_only": "off",
 	"synchronous_commit": "local",
 }
@@ -67,7 +70,7 @@ func (s Server) session(ctx context.Context, f func(*pgx.Conn) error) error {
 // replicate opens a connection that speaks the replication protocol.
 func (s Server) replicate(ctx context.Context) (*pgconn.PgConn, error) {
 	config := &s.config().Config
-	config.RuntimeParams = map[string]string{"application_name": "forgeyard-log", "replication": "true"}
+	config.RuntimeParams = map[string]string{"application_name": ApplicationName, "replication": "true"}
 	config.ValidateConnect = nil // Its query is not part of that protocol. The caller has found the primary.
 	return pgconn.ConnectConfig(ctx, config)
 }
