@@ -107,7 +107,9 @@ func (m *threeMachines) missWAL(host int, meanwhile func()) {
 	m.powerOff(host)
 	m.await("ssh 10.0.0.12 sudo " + patronictl + "list >members && ! grep -F " + privateAddressOf(host) + " members")
 	// The WAL sender of the standby would delay the checkpoints below.
-	m.await(m.asAdmin("SELECT count(*) FROM pg_stat_replication") + " | grep -x 1")
+	const standbysSQL = "SELECT count(*) FROM pg_stat_replication WHERE application_name <> 'forgeyard-log'"
+	m.await(m.asAdmin(standbysSQL) + " | grep -x 1")
+	m.await("{ forgeyard cluster doctor -o json || true; } | grep -F 'PostgreSQL is missing a standby'")
 	meanwhile()
 	// Each switch skips the rest of a segment of 16 MB. Skip more than the 128 MB that Patroni keeps for any standby.
 	m.run(m.variables + `for _ in $(seq 14); do echo 'CREATE TABLE t (); DROP TABLE t; SELECT pg_switch_wal();'; done |
