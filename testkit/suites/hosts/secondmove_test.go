@@ -5,6 +5,7 @@
 package hosts
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -34,7 +35,8 @@ func TestSecondMoveKeepsTheOrdersSinceTheFirst(t *testing.T) {
 	s.run("sudo ufw insert 1 " + blocking)
 	s.refuses(restore, "FY-FLEET-006")
 	s.run("sudo ufw delete " + blocking)
-	old.run("forgeyard fleet backup --resume --yes; forgeyard fleet backup --accept")
+	resumed := old.run("forgeyard fleet backup --resume --yes")
+	old.run(regexp.MustCompile(`forgeyard fleet backup --accept.*`).FindString(resumed))
 	require.Equal(t, "stored\n", s.outside.run(visit+"/cgi-bin/order?2"))
 	old.run(last)
 
