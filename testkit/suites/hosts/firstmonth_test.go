@@ -138,9 +138,14 @@ func (m *month) makeStaging() {
 	require.Equal(m.t, "200", m.run(ask+` -u "tester:$(cat staging/secrets/shop-staging.password)"`))
 
 	m.t.Log("the copy's credentials open neither production's database nor its Redis, and it has none for the backups")
-	const tryProduction = `forgeyard env exec shop/staging -- ruby -r pg -e 'PG.connect(ENV["DATABASE_URL"].sub(/:\d+\//, ":5432/"))'`
-	m.refuses(tryProduction, "password authentication failed")
-	m.refuses(`forgeyard env exec shop/staging -- ruby -r redis-client -e 'RedisClient.new(url: ENV["REDIS_URL"].sub(/:\d+\//, ":6379/")).call("ping")'`, "WRONGPASS")
+	const tryDatabase = `ruby -r pg -e 'PG.connect(ENV["DATABASE_URL"].sub(/:\d+\//, ":5432/"))'`
+	m.refuses("forgeyard env exec shop/staging -- "+tryDatabase, "a copy reaches only what it uses")
+	m.refuses(`forgeyard env exec shop/production -- ruby -r pg \
+  -e 'PG.connect(ENV["DATABASE_URL"], password: ARGV[0])' \
+  -- "$(cat staging/secrets/db-staging.password)"`, "password authentication failed")
+	m.refuses(`forgeyard env exec shop/production -- ruby -r redis-client \
+  -e 'RedisClient.new(url: ENV["REDIS_URL"], password: ARGV[0]).call("ping")' \
+  -- "$(cat staging/secrets/redis-staging.password)"`, "WRONGPASS")
 	require.NotRegexp(m.t, "RESTIC|AWS_", m.run("forgeyard env exec shop/staging -- sh -c 'env | cut -d = -f 1'"))
 	m.refuses("forgeyard env backup db/staging", "has no backup")
 	require.Equal(m.t, backups, m.run(snapshots))
