@@ -124,7 +124,8 @@ func (m *month) makeStaging() {
 	}
 	saved := acknowledged(m.visitors.awaitMore())
 	m.run(m.blockAfter("first-month", "Those backups can be", "sh"))
-	const snapshots = "for name in db shop redis; do forgeyard env backup $name/production --list -o name; done"
+	const snapshots = "for name in db shop redis; do forgeyard env backup $name/production --list -o name; done " +
+		"2>/dev/null" // The note on the moments that can be restored changes every second.
 	backups := m.run(snapshots)
 	commands := commandsOf(m.commands("Make a staging copy"))
 	m.run(commands[0])
