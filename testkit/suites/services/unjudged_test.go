@@ -76,3 +76,36 @@ func TestApplicationStartsAfterARecoveryOnceItsDatabaseIsKnownToHaveSurvived(t *
 }
 
 func runsShop(h *hosttest.Host) bool { return len(h.Running(storefront)) > 0 }
+
+func TestDumpsThatAreNewerThanTheFleetsBackupAreNoSecondHistory(t *testing.T) {
+	sample.Long(t)
+	for name, isLost := range map[string]bool{"the database has survived": false, "it is lost too": true} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, 3, func(t *testing.T, w *world) {
+				s := w.openShopElsewhere()
+				require.NoError(t, os.WriteFile(s.row("monday"), nil, 0o600))
+				s.admin.exits(0, "", "env", "backup", production)
+				saved := w.backUp()
+				s.admin.exits(0, "", "env", "backup", production)
+				s.leave()
+				code := 1
+				if isLost {
+					code = 0
+					require.NoError(t, os.RemoveAll(s.row("")))
+					require.NoError(t, os.Mkdir(s.row(""), 0o700))
+					require.NoError(t, os.WriteFile(s.row(".oid"), []byte("2"), 0o600))
+				}
+				w.recoverDatabase(saved)
+				<-time.After(time.Minute)
+
+				s.admin.exits(code, "", "env", "restore", production, "--if-empty", "--yes", "--skip-backup")
+				// The next backup may run on a new machine that has neither taken nor loaded a snapshot.
+				for _, h := range s.Hosts {
+					require.NoError(t, os.RemoveAll(environmentDir(h, "history.json")))
+				}
+				s.admin.exits(0, "", "env", "backup", production)
+				require.Empty(t, w.environment().Data.Backup.Fork)
+			})
+		})
+	}
+}

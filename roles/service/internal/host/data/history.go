@@ -46,8 +46,9 @@ func (f *historyFile) update(dir folder.Folder, change func(*history)) error {
 func (r *repositories) continueHistory(ctx context.Context, settings wire.Repository, rev model.Revision) (origin restic.Origin, err error) {
 	past := restic.Past{Recorded: settings.Recorded}
 	lacksBranchPoint := past.Recorded.Fleet == "" && settings.Last.ID != "" && settings.Origin.Begins(past.Recorded)
+	resumesElsewhere := rev.External != nil && settings.Origin.Begins(past.Recorded)
 	var listing restic.Listing
-	if lacksBranchPoint || settings.Overrule {
+	if lacksBranchPoint || resumesElsewhere || settings.Overrule {
 		err := r.use(settings, rev, model.BackupTask, io.Discard, func(repository restic.Repository) (err error) {
 			listing, err = repository.List(ctx)
 			return err
@@ -60,10 +61,17 @@ func (r *repositories) continueHistory(ctx context.Context, settings wire.Reposi
 	if last, found := listing.Find(settings.Last.ID); found && lacksBranchPoint {
 		past.Recorded = last.Origin
 	}
+	// A database elsewhere may have survived, or another host may have loaded it. Unless this host knows better, it
+	// continues the history that a restore would choose. If there are several, a person must accept one.
+	if resumesElsewhere {
+		if newest, err := chooseSnapshot(listing, "", settings); err == nil {
+			past.Restored = listing.Head(newest.Origin)
+		}
+	}
 	record, _ := (&recordFile{folder: r.Folder}).load() // The error is ignored here, because the Guard reports an unreadable record.
 	err = r.history.update(r.Folder, func(h *history) {
 		past.Taken = h.Taken
-		if h.Rollout == record.Rollout {
+		if h.Rollout == record.Rollout && h.Restored.Generation >= past.Restored.Generation {
 			past.Restored = h.Restored
 		}
 		origin = settings.Origin.Continue(past)
