@@ -47,7 +47,7 @@ func (a *app) withBackupSecrets(ctx context.Context, name, file string, read Var
 // storeBackupSecrets reads an environment's backup secrets from a .env file and stores them. Each may be
 // listed under the secret's name or under restic's variable name. Once a backup exists, the stored repository
 // password is never overwritten, because it may be the only copy of the password that decrypts the backup.
-// It returns the secrets whose values it has replaced since such a backup.
+// If a backup exists, it returns the names of the secrets whose values it has replaced.
 func (a *app) storeBackupSecrets(ctx context.Context, name, file string, read VariablesReader) ([]string, error) {
 	variables, err := read(ctx, a.App, file)
 	if err != nil {
