@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -108,4 +109,33 @@ func TestDumpsThatAreNewerThanTheFleetsBackupAreNoSecondHistory(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestDumpThatAnotherFleetTakesAfterTheRestoreIsASecondHistory(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 3, func(t *testing.T, w *world) {
+		s := w.openShopElsewhere()
+		require.NoError(t, os.WriteFile(s.row("monday"), nil, 0o600))
+		w.runTask(model.BackupTask, model.CommandSucceeded)
+		saved := w.backUp()
+		// This dump is hidden until after the restore, so that it looks like the work of a fleet that lives on.
+		w.runTask(model.BackupTask, model.CommandSucceeded)
+		e := w.environment()
+		late := e.Data.Backup.Last.ID
+		file := filepath.Join(strings.TrimPrefix(e.Settings.Backup.Repository, "rest:"), production, late+".json")
+		require.NoError(t, os.Rename(file, file+".hidden"))
+		s.recoverOnNewHosts(saved, func() {
+			require.NoError(t, os.RemoveAll(s.row("")))
+			s.createDatabase("shop")
+		})
+		s.admin.exits(0, "live", append(restoreIfEmpty(), "--skip-backup")...)
+
+		require.NoError(t, os.Rename(file+".hidden", file))
+		for _, h := range s.Hosts { // The next backup may run on a host that has not loaded the dump.
+			require.NoError(t, os.RemoveAll(environmentDir(h, "history.json")))
+		}
+		s.admin.exits(0, "", "env", "backup", production)
+		require.Regexp(t, "another copy.*"+late, w.environment().Data.Backup.Fork)
+		require.FileExists(t, file)
+	})
 }

@@ -97,6 +97,8 @@ type Repository struct {
 	// Overrule is true if an operator has accepted this fleet's backup history since the backup in Last was
 	// taken. The accepted history takes precedence over all conflicting ones, including those not detected yet.
 	Overrule bool `json:"overrule,omitempty"`
+	// Loaded is the RestoreOutcome.Origin of a database elsewhere that was restored in this generation.
+	Loaded restic.Origin `json:"loaded,omitzero"`
 
 	// The following are set for a backup.
 	Migrations string   `json:"migrations,omitempty"` // the marks that the snapshot gets; see model.Snapshot

@@ -5,6 +5,7 @@ package wire
 import (
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -47,6 +48,9 @@ type RestoreOutcome struct {
 	Survived bool           `json:"survived,omitempty"`
 	Snapshot model.Snapshot `json:"snapshot,omitzero"`
 	Loaded   Databases      `json:"loaded,omitzero"`
+	// Origin is the point at which the backups of the loaded database branch off. It is set only after a recovery of
+	// the fleet, while the next backup would begin a history.
+	Origin restic.Origin `json:"origin,omitzero"`
 	// Switched is true if the restored database has the application's name. Aside is then the name of the old one.
 	Switched bool   `json:"switched,omitempty"`
 	Aside    string `json:"aside,omitempty"`

@@ -127,6 +127,9 @@ func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 	r.Origin = origin
 	r.Histories, r.Replays = true, view.Feature >= fsm.Feature13
 	r.Recorded = last.Origin
+	if last.Branch.Generation == origin.Generation {
+		r.Loaded = last.Branch.From
+	}
 	// An operator's acceptance of the restic repository's backup history no longer applies after the fleet has been restored from a backup.
 	r.Overrule = last.Overrule && !r.Restored
 	// The snapshot that a drill has last restored may be the only one that loads.
@@ -201,10 +204,10 @@ func storableData(r *wire.Report) (texts []*string) {
 			if o := b.Restore; o != nil {
 				texts = append(texts, &o.Aside, &o.Warning, &o.Snapshot.ID, &o.Snapshot.Version)
 				texts = append(texts, &o.Snapshot.Migrations, &o.Snapshot.DiscardedBy, &o.Snapshot.Database)
+				texts = append(texts, &o.Origin.Fleet)
+				limitPoints(&o.Origin.After, &o.Origin.Overrules)
 			}
-			for _, points := range []*restic.Points{&b.Origin.After, &b.Origin.Overrules, &b.Fork.Heads} {
-				*points = (*points)[:min(len(*points), restic.MaxPoints)]
-			}
+			limitPoints(&b.Origin.After, &b.Origin.Overrules, &b.Fork.Heads)
 			for i := range b.Snapshots {
 				texts = append(texts, &b.Snapshots[i].ID, &b.Snapshots[i].Version, &b.Snapshots[i].Migrations)
 				texts = append(texts, &b.Snapshots[i].DiscardedBy, &b.Snapshots[i].Database)
@@ -213,4 +216,10 @@ func storableData(r *wire.Report) (texts []*string) {
 	}
 	texts = append(texts, &r.Restored.DiscardedBy, &r.Restored.Database)
 	return append(texts, &r.Snapshot, &r.Refusal, &r.Restored.ID, &r.Restored.Version, &r.Restored.Migrations)
+}
+
+func limitPoints(lists ...*restic.Points) {
+	for _, points := range lists {
+		*points = (*points)[:min(len(*points), restic.MaxPoints)]
+	}
 }

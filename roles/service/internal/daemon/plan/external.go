@@ -181,10 +181,13 @@ func (p *commandPlanner) recordRestoreStep(c record.Command) {
 	switch isRefused := c.State == model.CommandFailed && !outcome.Interrupted; {
 	case outcome.Switched:
 		steps.Switched, steps.Aside = true, outcome.Aside
+		if steps.Origin.Fleet != "" {
+			p.LastBackup.Branch = record.Branch{Generation: p.term.Generation, From: steps.Origin}
+		}
 	case c.State == model.CommandSucceeded && steps.Action == wire.DropDatabase:
 		steps.Dropped = true
 	case c.State == model.CommandSucceeded && outcome.Loaded.New != 0:
-		steps.Snapshot, steps.Loaded = outcome.Snapshot, outcome.Loaded
+		steps.Snapshot, steps.Loaded, steps.Origin = outcome.Snapshot, outcome.Loaded, outcome.Origin
 	case outcome.Disputed: // A second database on that server may be another fleet's, so none is dropped.
 		steps.Failure, steps.Disputed, steps.Dropped = c.Reason, true, steps.Retries == 0
 	case steps.Action != wire.DropDatabase && (isRefused || steps.Retries+1 >= maxStepRuns):

@@ -44,8 +44,9 @@ type LastBackup struct {
 	AfterRestore AfterRestore `json:"after_restore,omitzero"`
 	// Asides lists the replaced databases that are still on the server.
 	Asides []wire.SavedAside `json:"asides,omitempty"`
-	// Restore and Identity are stored only for a database elsewhere.
+	// Restore, Branch and Identity are stored only for a database elsewhere.
 	Restore  RestoreSteps `json:"restore,omitzero"`
+	Branch   Branch       `json:"branch,omitzero"`
 	Identity Identity     `json:"identity,omitzero"`
 }
 
@@ -73,7 +74,8 @@ const OwesBackupsSQL = `(home ? 'replaced' AND NOT coalesce(last_backup->'after_
 func (b LastBackup) In(repository string) LastBackup {
 	if b.Repository != repository {
 		return LastBackup{
-			Repository: repository, AfterRestore: b.AfterRestore, Restore: b.Restore, Identity: b.Identity,
+			Repository: repository, AfterRestore: b.AfterRestore, Restore: b.Restore, Branch: b.Branch,
+			Identity: b.Identity,
 		}
 	}
 	return b

@@ -5,6 +5,7 @@ package record
 import (
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -40,6 +41,7 @@ type RestoreSteps struct {
 
 	Snapshot model.Snapshot `json:"snapshot,omitzero"`
 	Loaded   wire.Databases `json:"loaded,omitzero"`
+	Origin   restic.Origin  `json:"origin,omitzero"` // see wire.RestoreOutcome
 	Switched bool           `json:"switched,omitempty"`
 	Aside    string         `json:"aside,omitempty"`
 	Dropped  bool           `json:"dropped,omitempty"`
@@ -47,6 +49,13 @@ type RestoreSteps struct {
 	Disputed bool           `json:"disputed,omitempty"`
 	Failure  string         `json:"failure,omitempty"` // why the load or the switch is not tried again
 	Warning  string         `json:"warning,omitempty"`
+}
+
+// Branch is the point at which the backups of a database elsewhere branch off after its restore. The fleet keeps it,
+// because any host may take the next backup.
+type Branch struct {
+	Generation uint64        `json:"generation"` // the fleet's generation during the restore
+	From       restic.Origin `json:"from"`
 }
 
 // StepsOf returns the results of a rollout's steps.

@@ -152,7 +152,7 @@ func (s restoreStep) load(ctx context.Context) (outcome wire.RestoreOutcome, err
 		files, err = s.download(ctx, r)
 		return err
 	})
-	if outcome.Snapshot = files.snapshot; err != nil {
+	if outcome.Snapshot, outcome.Origin = files.snapshot, files.origin; err != nil {
 		return outcome, err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -179,23 +179,26 @@ func (s restoreStep) download(ctx context.Context, repository restic.Repository)
 		if err != nil {
 			return files, err
 		}
-		return s.downloadMoment(ctx, repository, m)
+		if files, err = s.downloadMoment(ctx, repository, m); s.beginsHistory(settings) {
+			files.origin = s.newestOrigin(listing, settings)
+		}
+		return files, err
 	}
 	chosen, err := s.choose(ctx, repository, listing)
-	if err == nil {
-		err = s.recordRestore(ctx, repository, settings, s.Rollout, chosen.ID)
-	}
 	if err != nil {
 		return files, err
 	}
 	snapshot := describeWithMigrations(chosen)
 	if s.Snapshot == "" && settings.Restored && settings.Replays && snapshot.Database != "" {
-		if files, err = s.downloadEnd(ctx, repository, snapshot); err != nil || files.snapshot.ID != "" {
-			return files, err
-		}
+		files, err = s.downloadEnd(ctx, repository, snapshot)
 	}
-	files.snapshot = snapshot
-	return files, s.downloadSnapshot(ctx, repository, snapshot, chosen.ID)
+	if err == nil && files.snapshot.ID == "" {
+		files.snapshot, err = snapshot, s.downloadSnapshot(ctx, repository, snapshot, chosen.ID)
+	}
+	if s.beginsHistory(settings) {
+		files.origin = chosen.Origin
+	}
+	return files, err
 }
 
 func (s restoreStep) downloadSnapshot(

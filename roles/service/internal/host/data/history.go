@@ -44,9 +44,9 @@ func (f *historyFile) update(dir folder.Folder, change func(*history)) error {
 
 // continueHistory returns the restic.Origin to record in the host's next backup snapshots. The Origin says which backup history they belong to.
 func (r *repositories) continueHistory(ctx context.Context, settings wire.Repository, rev model.Revision) (origin restic.Origin, err error) {
-	past := restic.Past{Recorded: settings.Recorded}
+	past := restic.Past{Recorded: settings.Recorded, Restored: settings.Loaded}
 	lacksBranchPoint := past.Recorded.Fleet == "" && settings.Last.ID != "" && settings.Origin.Begins(past.Recorded)
-	resumesElsewhere := rev.External != nil && settings.Origin.Begins(past.Recorded)
+	resumesElsewhere := rev.External != nil && past.Restored.Fleet == "" && settings.Origin.Begins(past.Recorded)
 	var listing restic.Listing
 	if lacksBranchPoint || resumesElsewhere || settings.Overrule {
 		err := r.use(settings, rev, model.BackupTask, io.Discard, func(repository restic.Repository) (err error) {
@@ -61,17 +61,14 @@ func (r *repositories) continueHistory(ctx context.Context, settings wire.Reposi
 	if last, found := listing.Find(settings.Last.ID); found && lacksBranchPoint {
 		past.Recorded = last.Origin
 	}
-	// A database elsewhere may have survived, or another host may have loaded it. Unless this host knows better, it
-	// continues the history that a restore would choose. If there are several, a person must accept one.
+	// A database elsewhere that was not restored has survived, so it descends from its newest dump.
 	if resumesElsewhere {
-		if newest, err := chooseSnapshot(listing, "", settings); err == nil {
-			past.Restored = listing.Head(newest.Origin)
-		}
+		past.Restored = r.newestOrigin(listing, settings)
 	}
 	record, _ := (&recordFile{folder: r.Folder}).load() // The error is ignored here, because the Guard reports an unreadable record.
 	err = r.history.update(r.Folder, func(h *history) {
 		past.Taken = h.Taken
-		if h.Rollout == record.Rollout && h.Restored.Generation >= past.Restored.Generation {
+		if h.Rollout == record.Rollout && past.Restored.Fleet == "" {
 			past.Restored = h.Restored
 		}
 		origin = settings.Origin.Continue(past)
@@ -86,10 +83,26 @@ func (r *repositories) continueHistory(ctx context.Context, settings wire.Reposi
 	return origin, nil
 }
 
+// newestOrigin returns the end of the history that a restore would choose. It returns the zero origin if there is no
+// such history, or if a person must choose among several.
+func (r *repositories) newestOrigin(listing restic.Listing, settings wire.Repository) restic.Origin {
+	newest, err := chooseSnapshot(listing, "", settings)
+	if err != nil {
+		r.Logger.Info("the backups continue only from the last one that the fleet has recorded", "reason", err)
+		return restic.Origin{}
+	}
+	return listing.Head(newest.Origin)
+}
+
+// beginsHistory reports whether a restore from a repository decides where the environment's next history begins.
+func (r *repositories) beginsHistory(settings wire.Repository) bool {
+	return settings.Of == r.Folder.Environment() && settings.Origin.Begins(settings.Recorded)
+}
+
 // recordRestore records which backup a rollout restores, so that later backups can be traced back to it. It
 // does nothing unless the next backup will start a new backup history, that is, a new sequence of backups.
 func (r *repositories) recordRestore(ctx context.Context, repository restic.Repository, settings wire.Repository, rollout, snapshot string) error {
-	if settings.Of != r.Folder.Environment() || !settings.Origin.Begins(settings.Recorded) {
+	if !r.beginsHistory(settings) {
 		return nil
 	}
 	if m := r.choiceOf(rollout).moment; m != nil {

@@ -54,6 +54,8 @@ type laid struct {
 	filler   filler
 	notes    []string
 	warning  string
+	// origin is set for a database elsewhere; see wire.RestoreOutcome.
+	origin restic.Origin
 }
 
 // fetchMoment downloads the moment that Check has chosen.
