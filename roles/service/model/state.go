@@ -59,12 +59,17 @@ func (e Environment) Summarize() EnvironmentState {
 	return StateLive
 }
 
-// Headline returns the state, followed by the share of failed requests if that is high but no outage.
+// Headline returns the state, followed by what the state alone would hide: a high share of failed requests that is no
+// outage, or that a live application uses an environment which is down.
 func (e Environment) Headline() string {
-	if !e.HasManyErrors() {
-		return string(e.Summarize())
+	switch state := e.Summarize(); {
+	case e.HasManyErrors():
+		return fmt.Sprintf("%s, %d%% errors", state, (100*e.Health.Errors+e.Health.Requests/2)/e.Health.Requests)
+	case state == StateLive && len(e.UsedDown) > 0:
+		return string(state) + ", dependency down"
+	default:
+		return string(state)
 	}
-	return fmt.Sprintf("%s, %d%% errors", e.Summarize(), (100*e.Health.Errors+e.Health.Requests/2)/e.Health.Requests)
 }
 
 // HasManyErrors reports whether a notable share of the latest requests has failed, although there is no outage.

@@ -29,7 +29,7 @@ func TestFailedRolloutNamesItsUnavailableDependency(t *testing.T) {
 		require.NotContains(t, operator.exits(0, "live", "env", "status", production), "it uses")
 
 		operator.exits(0, "stop", "env", "stop", used, "--yes", "--wait")
-		operator.exits(0, stopped, "env", "status", production)
+		require.Contains(t, operator.exits(0, stopped, "env", "status", production), "live, dependency down")
 		operator.exits(1, stopped, w.shipping(crashes)...)
 		require.Contains(t, w.try(crashes, model.Reverted).Receipt.Reason, stopped)
 		t.Log("so does a failure during the watch")

@@ -134,7 +134,7 @@ func environmentStateCell(p *shell.Painter, e model.Environment) shell.Cell {
 		return p.Bad(e.Headline())
 	case state == model.StateNew, state == model.StateStopped:
 		return shell.Plain(e.Headline())
-	case state == model.StateLive && !e.HasManyErrors():
+	case e.Headline() == string(model.StateLive):
 		return p.Good(e.Headline())
 	}
 	return p.Warn(e.Headline())
