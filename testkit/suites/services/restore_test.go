@@ -155,6 +155,7 @@ func TestFailedBackupsAndRestoresChangeNothing(t *testing.T) {
 		w.try(tcpWithVolumes+"backup: {dump: [false], load: [true], volumes: dumps}", model.Live)
 		require.Contains(t, w.runTask(model.BackupTask, model.CommandFailed).Reason, "nothing was uploaded")
 		require.Nil(t, w.environment().Data.Backup.Last)
+		require.Equal(t, model.StateAlarm, w.environment().Summarize())
 
 		t.Log("a service that is stopped for the copy starts again, and is not stopped if the repository does not open")
 		w.try(tcpWithVolumes+"backup: {stop: true}\ntasks: {slow: [true, take=5s]}", model.Live)
@@ -162,6 +163,7 @@ func TestFailedBackupsAndRestoresChangeNothing(t *testing.T) {
 		w.via.Call(http.MethodPost, envPath+"/tasks/slow/run", struct{}{}, &slow)
 		stopping := w.runTask(model.BackupTask, model.CommandSucceeded)
 		require.Contains(t, stopping.Log, "the service was stopped")
+		require.NotContains(t, w.environment().Alarms(), "backup")
 		require.False(t, stopping.FinishedAt.Before(*w.commandEndsAs(slow, model.CommandSucceeded).FinishedAt), "the copy waits for a task")
 		writer.requireNoneLost(w, home)
 		w.storePassword("a wrong password")

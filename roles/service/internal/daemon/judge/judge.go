@@ -48,6 +48,8 @@ type Problem struct {
 	Recovered bool   // the problem has passed, and is shown only as a warning
 }
 
+func (p Problem) isFailedBackup() bool { return p.Code == CodeTask && p.About == model.BackupTask }
+
 // Judgement is the health of one environment.
 type Judgement struct {
 	Name        string
@@ -189,14 +191,17 @@ func (j Judgement) Document(open map[string]string) *model.EnvironmentHealth {
 	const most = 20
 	doc := &model.EnvironmentHealth{State: j.State, Requests: j.Requests, Errors: j.Errors}
 	for _, topic := range j.Topics() {
-		raises := func(p Problem) bool { return p.Topic == topic && !p.Recent }
+		// A failed backup has no topic, because its task has sent the notification. It is an alarm nonetheless.
+		raises := func(p Problem) bool {
+			return p.Topic == topic && !p.Recent || topic == TopicBackup && p.isFailedBackup()
+		}
 		if open[j.AlarmKey(topic)] != "" || slices.ContainsFunc(j.Problems, raises) {
 			doc.Alarms = append(doc.Alarms, string(topic))
 		}
 	}
 	doc.Alarms = slices.Compact(doc.Alarms)
 	for _, p := range j.Problems[:min(len(j.Problems), most)] {
-		if p.Code == CodeTask && p.About == model.BackupTask { // Skip the failed backup task, because a problem with CodeNoBackup already reports it.
+		if p.isFailedBackup() { // A problem with CodeNoBackup already reports it.
 			continue
 		}
 		doc.Problems = append(doc.Problems, model.Problem{Code: p.Code, Detail: p.Detail, Fix: p.Fix})
