@@ -141,6 +141,24 @@ func TestFirstRestoreNeedsAVersionOnlyIfTheBackupIsFromAnotherProject(t *testing
 	})
 }
 
+func TestBackupNamesTheLostKeyOfItsSecrets(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		w.startDatabase(dumping)
+		w.withBackup()
+		key, err := os.ReadFile(w.SecretKeyFile())
+		require.NoError(t, err)
+		operator := &pipeline{w: w, admin: true}
+
+		w.writeSecretKey()
+		operator.exits(1, "FY-SECRET-002", "env", "backup", production)
+		require.Equal(t, model.StateAlarm, w.environment().Summarize())
+
+		require.NoError(t, os.WriteFile(w.SecretKeyFile(), key, 0o600))
+		operator.exits(0, "saved", "env", "backup", production)
+	})
+}
+
 func TestFailedBackupsAndRestoresChangeNothing(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

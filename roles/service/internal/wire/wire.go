@@ -44,6 +44,8 @@ type FetchAnswer struct {
 	Retry bool   `json:"retry,omitempty"` // the error is temporary, as when PostgreSQL is unavailable
 	// NoKey says that this daemon lacks a key for secrets. Another daemon may have it.
 	NoKey bool `json:"no_key,omitempty"`
+	// Undecryptable says that a secret cannot be decrypted, because its key is missing or its value is damaged.
+	Undecryptable bool `json:"undecryptable,omitempty"`
 }
 
 // ToHost is a frame that a daemon sends to a host over the link.

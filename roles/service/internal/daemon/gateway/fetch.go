@@ -35,9 +35,11 @@ func (g *Gateway) serveFetch(ctx context.Context, host string, f wire.Fetch, s *
 	}
 	body, err := g.open(ctx, host, f)
 	if err != nil {
-		lasting := errors.Is(err, errNotAssigned) || errors.Is(err, artifact.ErrMissing) || errors.Is(err, io.EOF) ||
-			errors.Is(err, vault.ErrNoKey) || errors.Is(err, vault.ErrDamaged)
-		return errors.Join(write(ctx, s, wire.FetchAnswer{Error: err.Error(), Retry: !lasting, NoKey: errors.Is(err, vault.ErrNoKey)}), err)
+		answer := wire.FetchAnswer{Error: err.Error(), NoKey: errors.Is(err, vault.ErrNoKey)}
+		answer.Undecryptable = answer.NoKey || errors.Is(err, vault.ErrDamaged)
+		lasting := errors.Is(err, errNotAssigned) || errors.Is(err, artifact.ErrMissing) || errors.Is(err, io.EOF)
+		answer.Retry = !lasting && !answer.Undecryptable
+		return errors.Join(write(ctx, s, answer), err)
 	}
 	defer body.Close()
 	if err := write(ctx, s, wire.FetchAnswer{}); err != nil {

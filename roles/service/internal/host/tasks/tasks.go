@@ -147,10 +147,12 @@ func (s *Set) attempt(id string, c *command, i wire.Instance, stopped bool) {
 	// Report the command as lost if the daemon permanently refuses to let it start. The daemon does that
 	// if the command has already been started once, or is no longer assigned to this host.
 	end := wire.CommandReport{ID: id, State: model.CommandLost, Reason: "the host or its keeper restarted while it ran"}
-	switch {
+	switch refusal, _ := errors.AsType[uplink.Refusal](err); {
 	case err == nil:
 		s.cfg.Loop.Post(func() { c.claimed = &wire.ClaimedCommand{Task: claimed.Task} }) // keep a copy without the backup's secrets
 		end = s.run(id, claimed, i.Revision, stopped, asked.Add(time.Duration(claimed.Timeout)))
+	case refusal.Undecryptable:
+		end.State, end.Reason = model.CommandFailed, "its secrets cannot be fetched: "+refusal.Reason
 	case !uplink.IsPermanent(err):
 		s.cfg.Loop.Post(func() {
 			c.revision, c.retryAt = nil, time.Now().Add(backoff.Delay(c.failures, 100*time.Millisecond, 2*time.Second))

@@ -25,6 +25,12 @@ const (
 type Refusal struct {
 	Reason    string
 	Temporary bool // for example, PostgreSQL is unavailable
+	// Undecryptable is explained in wire.FetchAnswer.
+	Undecryptable bool
+}
+
+func refusalOf(a wire.FetchAnswer) Refusal {
+	return Refusal{Reason: a.Error, Temporary: a.Retry, Undecryptable: a.Undecryptable}
 }
 
 func (r Refusal) Error() string { return r.Reason }
@@ -78,7 +84,7 @@ func (l *Link) Replay(ctx context.Context, environment string, ask wire.Replay) 
 	}
 	body := watched{d, context.AfterFunc(ctx, func() { _ = d.Conn.Close() })}
 	if d.Answer.Error != "" {
-		return nil, errors.Join(Refusal{Reason: d.Answer.Error, Temporary: d.Answer.Retry}, body.Close())
+		return nil, errors.Join(refusalOf(d.Answer), body.Close())
 	}
 	return body, nil
 }
@@ -109,7 +115,7 @@ func request[T any](ctx context.Context, l *Link, f wire.Fetch, limit int64) (T,
 	defer d.Conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = d.Conn.Close() })()
 	if d.Answer.Error != "" {
-		return none, Refusal{Reason: d.Answer.Error, Temporary: d.Answer.Retry}
+		return none, refusalOf(d.Answer)
 	}
 	_ = d.Conn.SetReadDeadline(time.Now().Add(Stall)) // The error is ignored: if the connection is closed, Read reports that.
 	if json.NewDecoder(io.LimitReader(d.Conn, limit)).Decode(&answer) != nil {
