@@ -226,6 +226,24 @@ func TestDrillFindsATruncatedDumpAndADamagedPack(t *testing.T) {
 	}, runtimes.Podman)
 }
 
+func TestDrillNamesAnIndexThatCannotBeLoadedAndPassesOnceItIsCorrected(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		m := newDrillTeam(t, rt, false)
+		m.deployWith("1", "backup: postgres")
+		m.sql("postgres", `CREATE FUNCTION tidy(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT $1';
+			CREATE TABLE users (name text); CREATE UNIQUE INDEX one_name ON users (tidy(name));
+			INSERT INTO users VALUES ('a'), ('A');
+			CREATE OR REPLACE FUNCTION tidy(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT lower($1)'`)
+		m.snapshot("--init")
+		m.drillFails("one_name ON public.users")
+
+		m.sql("postgres", "DELETE FROM users WHERE name = 'A'; REINDEX INDEX one_name")
+		m.snapshot()
+		require.Contains(t, m.run("env", "backup", production, "--drill"), "the dump was loaded")
+		require.NotContains(t, m.run("env", "status", production), "one_name")
+	}, runtimes.Podman)
+}
+
 func TestPostGISWithTheTigerGeocoderPassesADrill(t *testing.T) {
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
 		libraries, _ := filepath.Glob("/usr/lib/postgresql/*/lib/postgis-3.so")

@@ -52,6 +52,20 @@ func TestLogIsSafeOnlyAsFarAsItsHomeHasSaid(t *testing.T) {
 	require.Equal(t, now.Add(-6*time.Hour), p.LogStatus(p.Environment).SafeUntil, "the report precedes a recovery")
 }
 
+func TestStatusSaysWhyTheLogIsNotStored(t *testing.T) {
+	for cause, change := range map[string]func(p Place){
+		"it begins with the next backup":                      func(Place) {},
+		"it needs feature version 13":                         func(p Place) { p.Orders["a"] = record.Order{} },
+		"the keeper of a is too old":                          func(p Place) { p.Hosts[0].Capabilities = nil },
+		"the home is absent":                                  func(p Place) { p.Hosts[0].Present = false },
+		"it needs a repository whose address begins with s3:": func(p Place) { p.Settings.Backup.Repository = "b2:" },
+	} {
+		p := loggedPlace(time.Now(), wire.LogReport{})
+		change(p)
+		require.Equal(t, cause, p.LogStatus(p.Environment).Problem)
+	}
+}
+
 func TestLogRaisesAnAlarmOnceItStaysBehind(t *testing.T) {
 	now := time.Now()
 	problems := func(report wire.LogReport) []Problem {
