@@ -37,6 +37,8 @@ build = GOGC=400 go build -p $(PACKAGES_AT_ONCE) -ldflags "-w -X main.version=$(
 # The detector itself can crash when two threads fire timers of one virtual clock (go.dev/issue/78156), hence
 # -cpu 1. It finds races by their missing synchronisation, so it needs no second thread.
 RACE := -short -vet=off -race -cpu 1 -p $(PACKAGES_AT_ONCE) -timeout 80m
+# With all their cases, the tests of one package can take hours on 2 cores. A shard must end within its workflow's job.
+ALL_CASES := -tags e2e -timeout $(if $(SHARD),80m,4h)
 
 .DEFAULT_GOAL := help
 .PHONY: help run demo dogfood test long race racecore raceall racebuild e2e core area ci nightly histories vulncheck hosttest check lint reference bench fuzz chaos soak mutants precommit build testbuild dist postgres git tutorial programs nightlytools labtools
@@ -120,10 +122,10 @@ racebuild:
 # The jobs of real processes have a low priority, and time out on a busy machine. So those tests run only two packages at a time.
 e2e: build postgres programs nightlytools ## real processes, servers, a browser, released builds, and all cases of all tests; installs programs, which needs root or sudo
 ifeq ($(findstring -run,$(TESTFLAGS)),)
-	$(NO_INLINING) $(WITHPG) .ci/selected tagged -tags e2e -p 2 $(TESTFLAGS); tagged=$$?; \
-		$(NO_INLINING) $(WITHPG) .ci/selected untagged -tags e2e -p $(PACKAGES_AT_ONCE) $(TESTFLAGS) && exit $$tagged
+	$(NO_INLINING) $(WITHPG) .ci/selected tagged $(ALL_CASES) -p 2 $(TESTFLAGS); tagged=$$?; \
+		$(NO_INLINING) $(WITHPG) .ci/selected untagged $(ALL_CASES) -p $(PACKAGES_AT_ONCE) $(TESTFLAGS) && exit $$tagged
 else
-	$(NO_INLINING) $(WITHPG) go test -vet=off -tags e2e -p 2 -timeout 80m $(TESTFLAGS) ./...
+	$(NO_INLINING) $(WITHPG) go test -vet=off $(ALL_CASES) -p 2 $(TESTFLAGS) ./...
 endif
 
 core: testbuild postgres programs ## the part of e2e with real processes that ci runs (.ci/core-tests)
@@ -132,7 +134,7 @@ core: testbuild postgres programs ## the part of e2e with real processes that ci
 area: ## all tests of an area, such as AREA=services or AREA="recovery cli", including the nightly ones; installs what e2e does
 	@.ci/packages area $(AREA) >/dev/null
 	@$(MAKE) --no-print-directory build postgres programs nightlytools
-	$(NO_INLINING) $(WITHPG) .ci/selected "area $(AREA)" -tags e2e -p 2 $(TESTFLAGS)
+	$(NO_INLINING) $(WITHPG) .ci/selected "area $(AREA)" $(ALL_CASES) -p 2 $(TESTFLAGS)
 
 # Tests with real processes often wait, so work without deadlines runs beside them, at the lowest priority.
 ci: ## what continuous integration runs, up to the first failure: lint, test, long, core, demo, and the race detector on the core packages
@@ -150,7 +152,7 @@ vulncheck: ## known vulnerabilities that the binary can reach, in Go and in its 
 	go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 $(VULNFLAGS) ./cmd/forgeyard
 
 hosttest: build postgres labtools ## follow the manual on hosts with Debian 13, one of them under QEMU (alone: TESTFLAGS='-run Kernel'); needs root
-	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -p 1 -timeout 150m -v $(TESTFLAGS) $$(.ci/packages hosts)
+	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -p 1 -timeout 5h -v $(TESTFLAGS) $$(.ci/packages hosts)
 
 check: testbuild postgres git ## tests and lint of what differs from BASE (default: HEAD, or the last commit), and of what imports it; the former also under the race detector
 	@RACE="$(RACE)" $(WITHPG_AND_TEST_BIN) .ci/check $(BASE)
