@@ -37,8 +37,9 @@ build = GOGC=400 go build -p $(PACKAGES_AT_ONCE) -ldflags "-w -X main.version=$(
 # The detector itself can crash when two threads fire timers of one virtual clock (go.dev/issue/78156), hence
 # -cpu 1. It finds races by their missing synchronisation, so it needs no second thread.
 RACE := -short -vet=off -race -cpu 1 -p $(PACKAGES_AT_ONCE) -timeout 80m
-# With all their cases, the tests of one package can take hours on 2 cores. A shard must end within its workflow's job.
-ALL_CASES := -tags e2e -timeout $(if $(SHARD),80m,4h)
+# In a nightly tier, the tests of one package can take hours on 2 cores. A shard must end within its workflow's job.
+NIGHTLY_TIMEOUT := -timeout $(if $(SHARD),80m,4h)
+ALL_CASES := -tags e2e $(NIGHTLY_TIMEOUT)
 
 .DEFAULT_GOAL := help
 .PHONY: help run demo dogfood test long race racecore raceall racebuild e2e core area ci nightly histories vulncheck hosttest check lint reference bench fuzz chaos soak mutants precommit build testbuild dist postgres git tutorial programs nightlytools labtools
@@ -112,6 +113,7 @@ race: testbuild postgres git ## the race detector on the concurrent packages and
 	FORGEYARD_TEST_TIER=test $(WITHPG_AND_TEST_BIN) go test $(RACE) $(TESTFLAGS) $(call packages,race)
 
 # ci runs the detector on actors, cluster and transport, and nightly on all tests in one process.
+raceall: RACE += $(NIGHTLY_TIMEOUT)
 racecore raceall: testbuild postgres git
 	$(WITHPG_AND_TEST_BIN) .ci/selected $@ $(RACE) $(TESTFLAGS)
 
