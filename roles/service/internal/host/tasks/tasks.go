@@ -146,6 +146,7 @@ func (s *Set) attempt(id string, c *command, i wire.Instance, stopped bool) {
 	cancel()
 	// Report the command as lost if the daemon permanently refuses to let it start. The daemon does that
 	// if the command has already been started once, or is no longer assigned to this host.
+	// A command whose secrets cannot be decrypted fails instead, so that its result names the cause.
 	end := wire.CommandReport{ID: id, State: model.CommandLost, Reason: "the host or its keeper restarted while it ran"}
 	switch refusal, _ := errors.AsType[uplink.Refusal](err); {
 	case err == nil:
