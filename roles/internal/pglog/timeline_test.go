@@ -141,6 +141,7 @@ func TestFormerPrimaryDoesNotContinueTheLog(t *testing.T) {
 	sample.Long(t)
 	s := newSharedSite(t)
 	next, former := s.standby(), &site{t: t, bin: s.bin, dir: s.dir, store: s.store, history: s.history, shared: true}
+	s.flush() // A standby has no log from before its start, so the bucket needs that before the failover.
 	s.order()
 	s.awaitReplayOn(next)
 	s.promote(next)
