@@ -5,7 +5,6 @@ package parsers
 import (
 	"fmt"
 	"math/rand/v2"
-	"runtime"
 	"strings"
 	"testing"
 
@@ -17,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 	"github.com/forgeyard/forgeyard/roles/source/runfile"
+	"github.com/forgeyard/forgeyard/testkit/allocations"
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 	"github.com/forgeyard/forgeyard/transport/textfile"
@@ -62,12 +62,9 @@ func readRun(name, text string) error {
 }
 
 // allocated returns the bytes that a reader allocates for a text, and its error.
-func allocated(reader, text string) (int, error) {
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	err := readers[reader](text)
-	runtime.ReadMemStats(&after)
-	return int(after.TotalAlloc - before.TotalAlloc), err
+func allocated(t *testing.T, reader, text string) (used int, err error) {
+	used = allocations.Of(t, func() { err = readers[reader](text) })
+	return used, err
 }
 
 // allowance returns the bytes that a reader may allocate for a text.
@@ -154,7 +151,7 @@ func TestFilesBeyondALimitAreRefusedWithItsName(t *testing.T) {
 	} {
 		for _, reader := range c.readers {
 			t.Run(name+"/"+reader, func(t *testing.T) {
-				used, err := allocated(reader, c.text)
+				used, err := allocated(t, reader, c.text)
 				require.ErrorContains(t, err, c.want)
 				require.Less(t, len(err.Error()), 500)
 				require.Less(t, used, 128<<20)
@@ -226,7 +223,7 @@ func checkDrawnFiles(t *testing.T, seeds, size int) {
 		for reader := range readers {
 			text, expands := drawFile(rand.New(rand.NewPCG(uint64(seed), uint64(size))), reader, size)
 			require.LessOrEqual(t, len(text), textfile.MaxSize)
-			used, err := allocated(reader, text)
+			used, err := allocated(t, reader, text)
 			require.LessOrEqual(t, used, allowance(text, expands, err), "seed %d, %s: %.200q", seed, reader, text)
 		}
 	}
@@ -258,7 +255,7 @@ func FuzzReaders(f *testing.F) {
 		plain := string(textfile.Normalize([]byte(text)))
 		expands := strings.Contains(plain, "*") || strings.Contains(plain, "matrix") || strings.Contains(plain, "env")
 		for reader := range readers {
-			used, err := allocated(reader, text)
+			used, err := allocated(t, reader, text)
 			require.LessOrEqual(t, used, allowance(text, expands, err), reader)
 		}
 	})

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"runtime"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -14,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/secret/model"
+	"github.com/forgeyard/forgeyard/testkit/allocations"
 	"github.com/forgeyard/forgeyard/testkit/corpus"
 )
 
@@ -145,11 +145,9 @@ func TestNoDotenvFileAllocatesMoreThanAMultipleOfItsSize(t *testing.T) {
 		for len(text) < 50<<10 {
 			text = append(text, strings.ReplaceAll(kinds[r.IntN(2)], "%d", fmt.Sprint(len(text)))...)
 		}
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
-		_, err := parseDotenv(".env", text)
-		runtime.ReadMemStats(&after)
+		var err error
+		used := allocations.Of(t, func() { _, err = parseDotenv(".env", text) })
 		require.NoError(t, err)
-		require.Less(t, int(after.TotalAlloc-before.TotalAlloc), 1000*len(text), "seed %d", seed)
+		require.Less(t, used, 1000*len(text), "seed %d", seed)
 	}
 }
