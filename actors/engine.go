@@ -12,13 +12,16 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 )
 
+// throttleInterval is the lifetime of the goroutine that the engine starts for an undeliverable message.
+const throttleInterval = time.Millisecond
+
 func newProtoSystem(log *slog.Logger) *actor.ActorSystem {
 	return actor.NewActorSystem(
 		actor.WithLoggerFactory(func(*actor.ActorSystem) *slog.Logger { return slog.New(warnings{log.Handler()}) }),
 		// Turn off the engine's own logging of undeliverable messages, because countDeadLetters logs them. The engine's
 		// throttle starts a goroutine for each interval, so keep the interval short.
 		actor.WithDeadLetterThrottleCount(0),
-		actor.WithDeadLetterThrottleInterval(time.Millisecond),
+		actor.WithDeadLetterThrottleInterval(throttleInterval),
 	)
 }
 

@@ -200,7 +200,6 @@ func (h *host) shutdown() {
 	defer cancel()
 	require.NoError(h.t, h.service.Close(ctx))
 	require.NoError(h.t, h.sys.Stop(ctx))
-	h.settle(10 * time.Millisecond) // Wait for the goroutine that rate-limits the actor engine's logging of undeliverable messages to exit.
 }
 
 // eventually waits in virtual time until ok holds.

@@ -200,6 +200,7 @@ func (s *System) Stop(ctx context.Context) error {
 	idle := make(chan struct{})
 	go func() { // This goroutine does not leak: it exits as soon as the last goroutine that it waits for does.
 		s.work.Wait()
+		<-time.After(2 * throttleInterval) // The engine has no way to wait for the goroutine of its throttle.
 		close(idle)
 	}()
 	if err := s.await(ctx, idle); err != nil {

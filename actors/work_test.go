@@ -159,6 +159,14 @@ func TestMailboxOfAStuckActorHoldsAtMostOneTick(t *testing.T) {
 	})
 }
 
+// The bubble panics if a goroutine is left.
+func TestStopLeavesNoGoroutineAfterAnUndeliverableMessage(t *testing.T) {
+	bubble(t, nil, func(t *testing.T, h *host) {
+		h.sys.proto.Root.Send(h.sys.pid(instancePath(role, 99)), &failed{errTest})
+		require.EqualValues(t, 1, h.sys.DeadLetters())
+	})
+}
+
 func TestUndeliverableMessagesAreCounted(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, h *host) {
 		h.sys.send(instancePath(role, 99), &failed{errTest})

@@ -107,7 +107,6 @@ func (n *node) stop() {
 	require.NoError(n.t, n.system.Stop(ctx))
 	require.Empty(n.t, n.system.Tree())
 	require.NoError(n.t, n.backend.Close())
-	n.settle(10 * time.Millisecond) // Wait for the short-lived goroutine with which the engine throttles its own log.
 }
 
 // settle lets d of virtual time pass.
