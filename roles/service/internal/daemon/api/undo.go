@@ -367,7 +367,6 @@ func (u *undoRequest) startRequest(ctx context.Context) (request record.Request,
 		request, err = u.restoreRequest(ctx, p, u.next.Backups[own], version)
 	} else {
 		request, err = u.api.deploy(ctx, p, version)
-		request.Action, request.Instance, request.Policy = model.Rollback, "", model.Policy{Watch: new(model.Duration)}
 	}
 	if err != nil {
 		return request, err
@@ -376,10 +375,5 @@ func (u *undoRequest) startRequest(ctx context.Context) (request record.Request,
 		return request, model.ErrNoUndo.Because("the release %s is no longer the one that ran in %s", version, p.Name).
 			Hinted("see: forgeyard release list %s", p.Settings.Project())
 	}
-	request.Selector, request.DroppedVolumes = p.Live.Selector, p.VolumesMissingFrom(*request.Revision)
-	request.Revision.ImageDigest = cmp.Or(was[0].Revision.ImageDigest, request.Revision.ImageDigest)
-	if p.Served.Revision.Version != version {
-		request.Undoes = p.Served.ID
-	}
-	return request, nil
+	return p.Returning(request, was[0]), nil
 }

@@ -96,7 +96,7 @@ func (r *run) followRequest(ctx context.Context, g cluster.RoleGuard, e *record.
 	if e.Publication.Rollback && !undone && len(wasLive) > 0 && e.Serves() {
 		return e.RollbackRequest(wasLive[0]), nil
 	}
-	revision, err := r.published(ctx, g, e)
+	revision, err := r.revision(ctx, g, e, e.Published)
 	request := e.DeployRequest(revision)
 	again := fmt.Sprintf("to try it again: forgeyard env deploy %s %s", e.Name, e.Published)
 	hidden := e.CheckHiddenSecrets(request.Overlay)
@@ -128,9 +128,11 @@ func (r *run) followRequest(ctx context.Context, g cluster.RoleGuard, e *record.
 	return request, nil
 }
 
-// published builds the revision of the release that e's channel points to. It records its attempt to read the
-// service's file, because every successor would read the same file.
-func (r *run) published(ctx context.Context, g cluster.RoleGuard, e *record.Environment) (model.Revision, error) {
+// revision builds the revision of a version with e's settings. It records its attempt to read the service's file,
+// because every successor would read the same file.
+func (r *run) revision(
+	ctx context.Context, g cluster.RoleGuard, e *record.Environment, version string,
+) (model.Revision, error) {
 	releases := r.Releases
 	releases.Attempt = func(name string, content []byte, read func()) error {
 		return r.reader.Do(ctx, g, name, content, func() {
@@ -138,5 +140,5 @@ func (r *run) published(ctx context.Context, g cluster.RoleGuard, e *record.Envi
 			read()
 		})
 	}
-	return releases.Revision(ctx, e.Settings, e.Published)
+	return releases.Revision(ctx, e.Settings, version)
 }

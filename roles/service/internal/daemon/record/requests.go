@@ -245,6 +245,20 @@ func (e *Environment) RollbackRequest(to Rollout) Request {
 	return r
 }
 
+// Returning turns a request of a version into its return after an undo or a restore. The version keeps the image with
+// which it was live, and runs no migration. Unlike a rollback, it has the request's settings and variables.
+func (e *Environment) Returning(r Request, was Rollout) Request {
+	if r.Restore == nil {
+		r.Action, r.Instance, r.Policy = model.Rollback, "", model.Policy{Watch: new(model.Duration)}
+	}
+	r.Selector, r.DroppedVolumes = e.Live.Selector, e.VolumesMissingFrom(*r.Revision)
+	r.Revision.ImageDigest = cmp.Or(was.Revision.ImageDigest, r.Revision.ImageDigest)
+	if e.Served.Revision.Version != r.Revision.Version {
+		r.Undoes = e.Served.ID
+	}
+	return r
+}
+
 // Obstacle returns the reason why a rollout cannot begin: no host matches the selector, or too many
 // hosts are absent. It returns "" if the rollout can begin.
 func Obstacle(selector, present, absent []string, allowed int) string {
