@@ -212,6 +212,23 @@ func TestRestoreClosesTheApplicationsAndStartsTheVersionThatFits(t *testing.T) {
 	})
 }
 
+func TestVersionThatFitsARestoreKeepsThePresentSettingsAndVariables(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		snapshot := s.backUpDatabase()
+		settings := s.fileWith("{name: " + storefront + ", hosts: web, domains: [shop.localhost], tls: none, " +
+			"env: {MAIL: new}, rollout: {watch: 3s, backup_first: [" + production + "]}}")
+		_, job := s.version(sound)
+		s.admin.exits(0, passed, append(job, "--settings", settings)...)
+		s.admin.exits(0, "", "env", "var", "set", storefront, "PAYMENTS=off", "--wait-for-watch")
+
+		s.admin.exits(0, storefront+" runs sound1", "env", "restore", production, snapshot, "--yes")
+		require.Equal(t, []string{"off"}, s.web.Variables(storefront, "PAYMENTS"))
+		require.Equal(t, []string{"new"}, s.web.Variables(storefront, "MAIL"))
+	})
+}
+
 func TestRestoreWaitsForNoAbsentHostUnlessThatIsAllowed(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

@@ -4,11 +4,14 @@ package coordinator
 
 import (
 	"context"
+	"errors"
+	"net/http"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/oklog/ulid/v2"
 
 	"github.com/forgeyard/forgeyard/cluster"
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/lineage"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -34,20 +37,31 @@ func (r *run) startAgain(ctx context.Context, g cluster.RoleGuard, e *record.Env
 	if err != nil {
 		return err
 	}
-	start := func(from record.Rollout) error {
-		request := e.RollbackRequest(from)
+	start := func(request record.Request) error {
 		request.By = record.ByRestore
 		return r.requestNext(ctx, g, e, request)
 	}
 	if len(fitting) > 0 {
-		if err := start(fitting[0]); query.State(err) != record.ReleaseDeleted {
+		revision, err := r.revision(ctx, g, e, version)
+		if err == nil {
+			err = start(e.Returning(e.DeployRequest(revision), fitting[0]))
+		}
+		if !isLasting(err) && query.State(err) != record.ReleaseDeleted {
 			return err
 		}
+		r.Logger.Warn("cannot start the version that fits the restored data",
+			"environment", e.Name, "version", version, "err", err)
 	}
 	if mayStay {
-		return start(*e.Served)
+		return start(e.RollbackRequest(*e.Served))
 	}
 	stop := e.StopForClosure()
 	stop.By = record.ByUndo
 	return r.requestNext(ctx, g, e, stop)
+}
+
+// isLasting reports whether an error is a refusal that a retry cannot change.
+func isLasting(err error) bool {
+	fault, ok := errors.AsType[*access.Fault](err)
+	return ok && fault.Status < http.StatusInternalServerError
 }
