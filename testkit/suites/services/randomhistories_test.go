@@ -173,6 +173,16 @@ func TestAdviceLeadsBackAfterARestoreOfDataThatPrecedesEveryMigration(t *testing
 	})
 }
 
+func TestDeploymentThatIsNotAwaitedSaysThatTheSiteIsInMaintenance(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		require.NotContains(t, s.admin.exits(0, "", "env", "deploy", storefront, "sound1"), "maintenance")
+		s.admin.exits(0, "", "env", "maintenance", "on", storefront)
+		s.admin.exits(0, "env maintenance off "+storefront, "env", "deploy", storefront, "sound1")
+	})
+}
+
 func TestRollbackAfterAFailedVersionLosesNothing(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

@@ -148,6 +148,9 @@ func (a *app) envAbortCommand() *cobra.Command {
 // returns an error unless the final state is listed in "wanted".
 func (a *app) printRollout(c *cobra.Command, r model.Rollout, wait bool, wanted ...model.State) (err error) {
 	if !wait {
+		if r.Action != model.Stop {
+			a.noteMaintenance(c.Context(), r.Environment)
+		}
 		return a.Print(rolloutOutcome(r, false))
 	}
 	if r, err = a.awaitRollout(c, r); err != nil {
@@ -182,8 +185,8 @@ func (a *app) noteAfterRollout(ctx context.Context, r model.Rollout) {
 	}
 }
 
-// noteMaintenance says that visitors do not reach a version that has gone live. The caller may lack the permission to
-// see that.
+// noteMaintenance says that visitors do not reach the environment, whatever a rollout has achieved. The caller may lack
+// the permission to see that.
 func (a *app) noteMaintenance(ctx context.Context, name string) {
 	if e, err := shell.Call1(ctx, a.App, (*client.Client).Environment, name); err == nil && e.Maintenance != nil {
 		a.Note("note: the site is still in maintenance; to open it: forgeyard env maintenance off %s", name)
