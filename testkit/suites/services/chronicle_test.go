@@ -41,6 +41,7 @@ type chronicle struct {
 	mayLoseSince       time.Time // the start of the loss that an unfinished command has announced
 	takenBack, wasLive []string
 	seenUndos          []string
+	unbacked           []string   // the code that was deployed with --skip-backup
 	warned             bool       // whether the team knows that code and data do not fit
 	advice             [][]string // the commands that were last advised
 	destructiveAdvice  [][]string // those that replace data, as they were printed
@@ -380,6 +381,9 @@ func (c *chronicle) runAfter(before observation, killAt int, args []string) (kil
 	c.settle()
 	c.record(r)
 	c.noteRestore(r)
+	if args[1] == "deploy" && slices.Contains(args, "--skip-backup") {
+		c.unbacked = append(c.unbacked, c.codeOf(args[3]))
+	}
 	c.advice = advisedCommands(r.out)
 	if r.isCancel() || before.overlaps { // The team has seen no advice, and so looks at the status.
 		_, status := c.admin.try(c.t.Context(), "env", "status", storefront)

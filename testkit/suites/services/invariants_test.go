@@ -49,6 +49,9 @@ func (c *chronicle) observe(args []string) observation {
 	for _, b := range o.plan.Backups {
 		since := c.mayLose(b.At)
 		tooFar := since.Add(time.Second + dbclock.Step).Before(c.shipped[o.schema])
+		if slices.Contains(c.unbacked, o.schema) { // The plan must then say that it takes an earlier snapshot.
+			tooFar = tooFar && !slices.Contains(o.plan.Scheduled, b.Environment)
+		}
 		if slices.Equal(args, undo()) && o.plan.Progress == nil && tooFar {
 			c.violates("the undo of %s goes back to before that version was shipped", o.schema)
 		}

@@ -183,6 +183,14 @@ func TestDeploymentThatIsNotAwaitedSaysThatTheSiteIsInMaintenance(t *testing.T) 
 	})
 }
 
+func TestUndoAnnouncesAnEarlierSnapshotAfterASkippedBackup(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		events := []event{{deed: shipSound, mishap: lockedBackups}, {deed: takeAdvice}, {deed: undoNewest}}
+		require.Empty(t, live(w.openShop(), events))
+	})
+}
+
 func TestRollbackAfterAFailedVersionLosesNothing(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
