@@ -96,7 +96,8 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 	e.queries = &queryLog{runner: runner, watch: h.WatchQueries}
 	e.tasks = tasks.NewSet(tasks.Config{
 		Environment: name, Loop: loop, Daemon: h.link, Runner: clientRunner{runner}, Backups: e.data.Backups,
-		Stage: func(ctx context.Context, rev model.Revision) error { return steps.stage(rev, nil, true)(ctx).err },
+		Logger: log,
+		Stage:  func(ctx context.Context, rev model.Revision) error { return steps.stage(rev, nil, true)(ctx).err },
 	})
 	public := h.ports.NewSet(name, loop)
 	e.rollout = &rollout{loop: loop, log: log, processes: e.processes, ports: public, steps: steps, save: e.save}

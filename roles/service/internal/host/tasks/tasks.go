@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"maps"
 	"slices"
 	"sync"
@@ -68,6 +69,7 @@ type Config struct {
 	Daemon      Daemon
 	Runner      Runner
 	Backups     Backups
+	Logger      *slog.Logger
 	// Stage puts a revision and its secrets back on the host when the environment is stopped.
 	Stage func(context.Context, model.Revision) error
 }
@@ -156,6 +158,9 @@ func (s *Set) attempt(id string, c *command, i wire.Instance, stopped bool) {
 		end.State, end.Reason = model.CommandFailed, "its secrets cannot be fetched: "+refusal.Reason
 	case !uplink.IsPermanent(err):
 		s.cfg.Loop.Post(func() {
+			if c.failures == 0 {
+				s.cfg.Logger.Warn("cannot claim a command; will retry", "command", id, "err", err)
+			}
 			c.revision, c.retryAt = nil, time.Now().Add(backoff.Delay(c.failures, 100*time.Millisecond, 2*time.Second))
 			c.failures++
 		})

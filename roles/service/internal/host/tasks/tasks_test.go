@@ -5,6 +5,7 @@ package tasks
 
 import (
 	"context"
+	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -64,7 +65,8 @@ func TestCommandReportsHowItFinished(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w, loop := &c.world, eventloop.New(t.Context())
 				w.nonces = map[string]bool{}
-				s := NewSet(Config{Environment: "shop/prod", Loop: loop, Daemon: w, Runner: w})
+				log := slog.New(slog.NewTextHandler(t.Output(), nil))
+				s := NewSet(Config{Environment: "shop/prod", Loop: loop, Daemon: w, Runner: w, Logger: log})
 				pass := func() { s.Sync([]string{"1"}, &wire.Instance{}, false) }
 				for loop.Settle(pass); len(s.Ended()) == 0; loop.Settle(pass) {
 					loop.Next()
