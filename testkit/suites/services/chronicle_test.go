@@ -272,7 +272,7 @@ func (c *chronicle) harmAndUndoStray(straysLate bool) {
 			"ship", shopStaging, "--version", version, "--service", c.fileWith(fmt.Sprintf(
 				"image: 127.0.0.1:5000/shop:%s\nbefore: [true]\nrun: [serve]\n%s", version, withURL)),
 			"--settings", c.fileWith(fmt.Sprintf("{name: %s, hosts: web, uses: {db: %s}, "+
-				"rollout: {watch: 0s, backup_first: [%[2]s]}}", shopStaging, production)),
+				"rollout: {watch: 0s, absent: 1, backup_first: [%[2]s]}}", shopStaging, production)),
 		})
 	}
 	if straysLate {

@@ -209,6 +209,14 @@ func TestNeitherARehearsalNorAStrayApplicationLosesOrders(t *testing.T) {
 	})
 }
 
+func TestRestoreBesideAStrayApplicationOutlastsAMachineThatIsOff(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 3, func(t *testing.T, w *world) {
+		events := []event{{deed: strayStaging, choice: 1}, {deed: restoreData, choice: 3, mishap: machineOff}}
+		require.Empty(t, live(w.openShopElsewhere(), events))
+	})
+}
+
 func TestNoApplicationWritesWhatAnUndoOrARestoreDiscards(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 3, func(t *testing.T, w *world) {
