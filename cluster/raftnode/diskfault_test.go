@@ -323,6 +323,46 @@ func TestNodeSurvivesATemporarilyFullDisk(t *testing.T) {
 	})
 }
 
+// A node with a full disk can still win elections. Each win would restart the timers of those that can lead.
+func TestNodeWithAFullDiskLetsAnotherWinTheElection(t *testing.T) {
+	withDisks(t, func(t *testing.T, f *fleet, disks map[fsm.NodeID]*badDisk, l *ledger) {
+		for range 10 {
+			full := f.leader()
+			term := full.node.View().RaftTerm
+			disks[full.id].fail(diskFull)
+			full.proposeInVain()
+			require.Equal(t, term+1, f.leader(f.others(full)...).node.lib.term())
+			disks[full.id].heal()
+			require.Positive(t, f.work(2*time.Second)) // A shorter term would count as a failed election.
+			l.equal(f)
+		}
+	})
+}
+
+func TestFleetWhoseDisksWereAllFullElectsALeaderAgain(t *testing.T) {
+	withDisks(t, func(t *testing.T, f *fleet, disks map[fsm.NodeID]*badDisk, l *ledger) {
+		leader := f.leader()
+		for _, disk := range disks {
+			disk.fail(diskFull)
+		}
+		leader.proposeInVain()
+		<-time.After(time.Second)
+		for _, disk := range disks {
+			disk.heal()
+		}
+		require.Positive(t, f.work(time.Second))
+		l.equal(f)
+	})
+}
+
+// proposeInVain makes a leader write to a disk that refuses it.
+func (m *member) proposeInVain() {
+	m.f.t.Helper()
+	proposal := fsm.Proposal{Request: cluster.NewRequestID(), Command: fsm.SetMaintenance{State: fsm.ReadOnly}}
+	_, err := m.node.Propose(m.f.t.Context(), proposal)
+	require.Error(m.f.t, err)
+}
+
 // When bolt cannot grow its file, it reports the system error only as text. That must still be classified as a storage failure.
 func TestFailureToGrowTheLogIsAStorageFailure(t *testing.T) {
 	for _, text := range []string{"file sync error: sync raft.db: input/output error", "file resize error: truncate raft.db: no space left on device"} {

@@ -5,6 +5,7 @@ package raftnode
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -33,6 +34,8 @@ type library struct {
 	refusals timer
 	// campaignTimeout is the longest duration that the running Raft election timer may have been set to. Only setTimers uses it.
 	campaignTimeout time.Duration
+	// heartbeatTimeout is the present value of that timer, in nanoseconds.
+	heartbeatTimeout atomic.Int64
 }
 
 // libraryStores are the stores that the library reads and writes.
@@ -59,7 +62,9 @@ func startLibrary(cfg *Config, m *machine, stores libraryStores) (*library, erro
 			return nil, cluster.ErrStoreFailed.Wrap(err, "bootstrap")
 		}
 	}
-	if l.raft, err = raft.NewRaft(settings, m, log, stores.stable, stores.snapshots, cfg.Transport); err != nil {
+	l.heartbeatTimeout.Store(int64(settings.HeartbeatTimeout))
+	transport := l.transport(stores.stable.log)
+	if l.raft, err = raft.NewRaft(settings, m, log, stores.stable, stores.snapshots, transport); err != nil {
 		// Report an I/O failure rather than corruption, because openStore has just verified all the data that the Raft library reads.
 		return nil, cluster.ErrStoreFailed.Wrap(err, "start Raft from the data in %s", cfg.Dir)
 	}

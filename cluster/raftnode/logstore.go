@@ -37,6 +37,7 @@ type logStore struct {
 	otherWrites           multiTimer // measures the duration of log deletions, snapshots and writes of the high-water mark file
 
 	stableStored atomic.Pointer[time.Time] // the time at which the last write of a term or vote finished
+	fullAt       atomic.Pointer[time.Time] // when a full disk refused entries, or nil if later ones were stored
 }
 
 func (s *logStore) StoreLog(entry *raft.Log) error { return s.StoreLogs([]*raft.Log{entry}) }
@@ -48,8 +49,12 @@ func (s *logStore) StoreLogs(entries []*raft.Log) error {
 	s.logWrite.start(s.now())
 	defer s.logWrite.stop()
 	if err := s.write(func() error { return s.LogStore.StoreLogs(entries) }); err != nil {
+		if spaceMayReturn(err) {
+			s.fullAt.Store(new(s.now()))
+		}
 		return err
 	}
+	s.fullAt.Store(nil)
 	s.wrote(entries)
 	return nil
 }

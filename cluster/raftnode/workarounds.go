@@ -40,6 +40,7 @@ var errFixedLease = errors.New("the leader's lease cannot be changed in this ver
 // a leader steps down; no read or write relies on it. The reflection can be removed when ReloadableConfig includes
 // LeaderLeaseTimeout.
 func (l *library) setTimers(t adaptive.Timers) error {
+	l.heartbeatTimeout.Store(int64(t.Heartbeat))
 	if stored := l.storedSettings(); stored != nil {
 		if settings, ok := stored.Load().(raft.Config); ok {
 			settings.HeartbeatTimeout = t.Heartbeat
