@@ -33,6 +33,8 @@ const (
 	bound = 90 * time.Second // timeout of one step
 	// atOnce is the time within which a restarted leader must have bound its port again.
 	atOnce = 50 * time.Millisecond
+	// soon is half of the heartbeat timeout.
+	soon = 250 * time.Millisecond
 	// A daemon logs the message in "campaigned" when it starts an early election. It logs the message in
 	// "timedOut" when it starts an election after a heartbeat timeout.
 	campaigned = "campaigning early"
@@ -356,7 +358,11 @@ func restartLeader(ctx context.Context, t *testing.T, f *fleet.Fleet) (c cost) {
 		}
 	}
 	t.Logf("%d restarts, the port not held for %s to %s, %d times at most %s", len(gaps), gaps[0], gaps[len(gaps)-1], c.atOnce, atOnce)
-	require.GreaterOrEqual(t, 4*c.atOnce, len(gaps), "the fault is a leader that is back at once")
+	require.Less(t, gaps[0], soon, "the fault is a leader that is back before any timer has noticed its death")
+	// A short run has only a few restarts, and may miss the quickest kind. The tally then shows that as not reached.
+	if record.MustCoverAll() {
+		require.GreaterOrEqual(t, 4*c.atOnce, len(gaps), "the fault is a leader that is back at once")
+	}
 	return c
 }
 
