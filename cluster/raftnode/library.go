@@ -34,7 +34,7 @@ type library struct {
 	refusals timer
 	// campaignTimeout is the longest duration that the running Raft election timer may have been set to. Only setTimers uses it.
 	campaignTimeout time.Duration
-	// heartbeatTimeout is the present value of that timer, in nanoseconds.
+	// heartbeatTimeout is the present heartbeat timeout, in nanoseconds.
 	heartbeatTimeout atomic.Int64
 }
 

@@ -9,9 +9,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// yieldTimeouts is for how many heartbeat timeouts a node does not stand after a full disk has refused an entry. A
-// follower needs up to three of them to begin an election. The time is limited, because it may be that no other
-// node can win.
+// yieldTimeouts is how long a node leaves elections to the others after its full disk has refused an entry, counted in
+// heartbeat timeouts. A follower needs up to three of them to begin an election. The pause must end, because this node
+// may be the only one that can win.
 const yieldTimeouts = 4
 
 // yieldingTransport is the transport as the library sees it. While yields returns true, it refuses the node's own
@@ -22,7 +22,7 @@ type yieldingTransport struct {
 	yields   func() bool
 }
 
-// transport returns the transport for the library of a node that writes to a log.
+// transport returns the transport to give to the library. It yields after a full disk has refused a write to log.
 func (l *library) transport(log *logStore) raft.Transport {
 	preVotes, ok := l.cfg.Transport.(raft.WithPreVote)
 	if !ok {
