@@ -7,7 +7,7 @@ NO_INLINING := GOFLAGS="$(GOFLAGS) '-gcflags=github.com/forgeyard/forgeyard/...=
 BIN := bin/forgeyard
 TEST_BIN := bin/test/forgeyard
 # The minor number is the newest feature version.
-VERSION ?= 0.13.0$(addprefix +,$(shell git rev-parse --short=12 HEAD 2>/dev/null))
+VERSION ?= 0.14.0$(addprefix +,$(shell git rev-parse --short=12 HEAD 2>/dev/null))
 CHAOS_MINUTES ?= 50
 SOAK_MINUTES ?= 60
 SEED ?=

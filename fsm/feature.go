@@ -52,8 +52,12 @@ const Feature12 FeatureVersion = 12
 // reject or misread.
 const Feature13 FeatureVersion = 13
 
+// Feature14 adds nothing to Raft. It enables messages and stored formats that daemons of feature version 13 would
+// reject or misread.
+const Feature14 FeatureVersion = 14
+
 // LatestFeature returns the highest feature version that this binary supports.
-func LatestFeature() FeatureVersion { return Feature13 }
+func LatestFeature() FeatureVersion { return Feature14 }
 
 // These are the kinds of command that feature version 2 added.
 const (

@@ -15,7 +15,7 @@ import (
 )
 
 // PreviousRelease is the Git commit of the previous release (N-1).
-const PreviousRelease = "ee22448e"
+const PreviousRelease = "c2a3ece30"
 
 // Release returns the Forgeyard version, such as "0.6.0", that introduced a feature version.
 func Release(feature fsm.FeatureVersion) string { return fmt.Sprintf("0.%d.0", feature) }

@@ -43,7 +43,7 @@ const Tenth = "d67b32de"
 const Eleventh = "922bbf82"
 
 // Feature is the newest feature version that the last released version of Forgeyard supports.
-const Feature = 12
+const Feature = 13
 
 // Binary returns the path of the binary of the last released Forgeyard version.
 func Binary(t testing.TB) string {
