@@ -35,7 +35,7 @@ func (o *Operator) Activate(ctx context.Context, req model.ActivateRequest) (mod
 }
 
 // RaiseToFloor activates features.Floor if every member supports it. On a follower it leaves that to the leader, unless
-// the leader's binary has no floor. The caller repeats the call until the floor is active.
+// the leader's binary has a lower floor. The caller repeats the call until the floor is active.
 func (o *Operator) RaiseToFloor(ctx context.Context) error {
 	v := o.cfg.Backend.View()
 	if !v.Initialised() || v.Feature >= features.Floor || len(v.Unsupporting(features.Floor)) > 0 {

@@ -13,7 +13,7 @@ import (
 
 // Floor is the lowest feature version whose formats this binary writes. Below it, a daemon only takes part in Raft and
 // serves the cluster's routes. So no other code needs to check for a feature version up to the floor.
-const Floor = fsm.Feature12
+const Floor = fsm.Feature13
 
 // CodeBelowFloor is the code of ErrBelowFloor, and of the finding that reports it.
 const CodeBelowFloor = "FY-FEATURE-012"

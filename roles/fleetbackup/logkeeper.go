@@ -17,7 +17,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/actors"
 	"github.com/forgeyard/forgeyard/cluster"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/store"
@@ -70,9 +69,6 @@ func (s *service) logLoop() actors.Loop {
 }
 
 func (k *logKeeper) step(ctx context.Context, g cluster.RoleGuard) (time.Duration, error) {
-	if k.host.Coordination.View().Feature < fsm.Feature13 {
-		return logOffEvery, nil
-	}
 	found, err := k.table.readLog(ctx)
 	if err != nil {
 		return logEvery, err

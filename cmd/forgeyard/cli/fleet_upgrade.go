@@ -24,7 +24,7 @@ func (f *fleetApp) upgradeCommand() *cobra.Command {
 		Long: "Replace the binary on the daemons, the leader last, then on the agents and the hosts of services. No job or service is restarted. " +
 			"A machine on which it does not become ready goes back to its previous binary, and the upgrade stops. To go back, upgrade to the old binary. " +
 			"Certificates that are past half of their life are renewed first. " +
-			"Below feature version 12 the daemons restart together and cannot go back, so the command asks first.",
+			"Below feature version 13 the daemons restart together and cannot go back, so the command asks first.",
 		Example: "  forgeyard fleet upgrade forgeyard-1.4.0-linux-amd64/forgeyard",
 		RunE: func(c *cobra.Command, given []string) error {
 			image, err := shell.UntilInterrupted(c.Context(), func() ([]byte, error) { return readImage(userinput.Path(given[0])) })

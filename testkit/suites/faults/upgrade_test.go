@@ -189,7 +189,7 @@ func TestDaemonBelowTheFloorWaitsForTheLastOlderMember(t *testing.T) {
 			for _, command := range []string{"cluster versions", "cluster doctor", "run list"} {
 				o.await(command+" names the older members", func() bool {
 					text, _ := o.try(append(strings.Fields(command), "--endpoint", idle.Endpoint())...)
-					_, older, _ := strings.Cut(unwrapped(text), "waits for feature version 12, which is held back by")
+					_, older, _ := strings.Cut(unwrapped(text), "waits for feature version 13, which is held back by")
 					return strings.Contains(older, nodes[2].Name+" (build "+commit+")")
 				})
 			}
@@ -237,7 +237,7 @@ func TestOfflineUpgradeWorksFromTheFirstForgeyardVersion(t *testing.T) {
 	}
 	o.await("the daemons have a leader, and all support the floor", func() bool {
 		text, _ := o.try("cluster", "versions", "--endpoint", nodes[0].Endpoint())
-		return strings.Contains(unwrapped(text), "waits for feature version 12, and")
+		return strings.Contains(unwrapped(text), "waits for feature version 13, and")
 	})
 	require.Never(t, func() bool { return o.activeFeature(nodes[0]) > 1 }, 2*time.Second, 200*time.Millisecond,
 		"a daemon that cannot use the database leaves the way back open")

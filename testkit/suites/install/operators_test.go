@@ -129,7 +129,7 @@ func TestFleetUpgradeFromBelowTheFloorAsksAndRestartsTheDaemonsTogether(t *testi
 
 	require.Contains(t, s.run(upgrade+" --yes"), "no way back")
 	s.run("for machine in 10.0.0.*/; do cmp $machine/opt/forgeyard/current bin/forgeyard; done")
-	require.Contains(t, s.run(". fleet/env; forgeyard cluster versions -o json"), `"active_feature": 12`)
+	require.Contains(t, s.run(". fleet/env; forgeyard cluster versions -o json"), `"active_feature": 13`)
 	s.run(". fleet/env; forgeyard release show shop 1; forgeyard run exec -- true")
 	s.run(upgrade) // At the floor it needs no confirmation.
 	s.refuses("forgeyard fleet upgrade "+old, "an activation cannot be undone")

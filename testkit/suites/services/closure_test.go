@@ -161,33 +161,6 @@ func TestCloseFirstClosesThePagesOfEveryApplication(t *testing.T) {
 	})
 }
 
-func TestApplicationsOfAKeeperThatCannotRefuseWritesStopAtOnce(t *testing.T) {
-	sample.Long(t)
-	inWorld(t, 1, func(t *testing.T, w *world) {
-		s := w.openDrilledShop()
-		s.web.HideCapability("closed-writes")
-		s.web.Reboot()
-		w.awaitPresent(2)
-		bad, _ := s.ship(harmful)
-		s.addSecond()
-		s.admin.exits(0, "live", "env", "deploy", shopWorker, bad, "--wait")
-		for _, givesUp := range []bool{true, false} {
-			held := s.holdUndo(&pipeline{w: w, admin: true}, endOf(model.UndoPreparing))
-			require.Empty(t, append(s.web.Running(storefront), s.web.Running(shopWorker)...))
-			if givesUp {
-				held.interrupt()
-				<-time.After(time.Second)
-			}
-			held.resume()
-			held.wait()
-			s.lastUndo()
-			want := map[bool]string{true: bad, false: "sound1"}[givesUp]
-			w.Await("the second application serves", func() bool { return s.secondServes() == want })
-			s.requireBackAt(want, bad)
-		}
-	})
-}
-
 func TestRestoreClosesTheApplicationsAndStartsTheVersionThatFits(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

@@ -18,7 +18,7 @@ func TestOutdatedKeeperKeepsServingButGetsNoOrders(t *testing.T) {
 		first := w.try(good, model.Live)
 		<-time.After(time.Minute) // Let the watch pass.
 		old := w.Hosts[2]
-		old.HideCapability("external-databases")
+		old.HideCapability("closed-writes")
 		old.Reboot()
 		<-time.After(time.Minute)
 		w.awaitPresent(2)

@@ -299,7 +299,7 @@ func (g *growing) Admissions(_ context.Context, _ setup.Tickets) (map[string]set
 }
 
 func (*growing) Versions(context.Context) (model.Versions, error) {
-	return model.Versions{Active: fsm.Feature12}, nil
+	return model.Versions{Active: fsm.Feature13}, nil
 }
 
 func (g *growing) Environments(context.Context) (service.EnvironmentList, error) {

@@ -29,7 +29,7 @@ type Choice struct {
 	// Pending is true while a host in Former is still connected. During that time the home host must not start the service.
 	Pending  bool `json:"pending,omitempty"`
 	Restored bool `json:"restored,omitempty"` // true if Host got the data through the restore or move in Rollout
-	// Replaced is set if that restore has replaced data that Host had. It needs feature version 12.
+	// Replaced is set if that restore has replaced data that Host had.
 	Replaced *Replacement `json:"replaced,omitempty"`
 }
 

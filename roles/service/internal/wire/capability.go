@@ -13,11 +13,11 @@ import (
 
 // Capability names a feature of a keeper. Its text is stored and shown, and never changes.
 //
-// A new one needs a constant, a place in feature13, and a line in Needs if revisions depend on it. The plan, the start
+// A new one needs a constant, a place in feature14, and a line in Needs if revisions depend on it. The plan, the start
 // of a rollout and the gateway then refuse such revisions for older keepers, and in a fleet below that feature version.
 type Capability string
 
-// floor lists the capabilities of every keeper that gets orders. The previous release's daemons check them one by one.
+// floor lists the capabilities of every keeper that gets orders.
 var floor = []Capability{
 	"before-lease", "secret-check", "probe-settings", "deactivate", "writable", "signal-main", "stop-first",
 	"stored-secrets", "processes", "commands", "images", "domains", "static", "first-watch", "cancel",
@@ -25,19 +25,14 @@ var floor = []Capability{
 	"addresses", "stopped-commands", "verified-backups", "own-copy", "compression", "access-rules", "access-origins",
 	"image-health", "cache-control", "console", "image-lookup", "visitor-probes", "backup-kinds", "drills",
 	"followed-redirects", "prepared-restores", "external-databases", "routes", "single-page-except",
+	"offline-copies", "closed-writes", "log", "interim-backups",
 }
 
-// CanConfine means that a keeper enforces model.Revision.Offline.
-const CanConfine Capability = "offline-copies"
-
-// TakesInterims means that a keeper takes and restores interim snapshots.
-const TakesInterims Capability = "interim-backups"
-
-// feature13 lists the capabilities that feature version 13 added.
-var feature13 = []Capability{CanConfine, ClosesWrites, KeepsLog, TakesInterims}
+// feature14 lists the capabilities that feature version 14 added.
+var feature14 = []Capability{}
 
 // Capabilities lists the features that the keeper in this binary supports.
-func Capabilities() []Capability { return slices.Concat(floor, feature13) }
+func Capabilities() []Capability { return slices.Concat(floor, feature14) }
 
 // IsOutdated reports whether a keeper lacks a capability of the floor, on which every order may rely.
 func IsOutdated(has []string) bool { return Missing(has, floor...) != nil }
@@ -48,16 +43,11 @@ func (c Capability) Feature() fsm.FeatureVersion {
 	if slices.Contains(floor, c) {
 		return features.Floor
 	}
-	return fsm.Feature13
+	return fsm.Feature14
 }
 
-// Needs lists what a keeper must be able to do, beyond the floor, to run a revision.
-func Needs(r model.Revision) (needs []Capability) {
-	if r.Offline {
-		needs = append(needs, CanConfine)
-	}
-	return needs
-}
+// Needs lists what a keeper must be able to do, beyond the floor, to run a revision. No field needs more yet.
+func Needs(model.Revision) []Capability { return nil }
 
 // Missing returns the capabilities that are needed but not listed in `has`.
 func Missing(has []string, needs ...Capability) (missing []string) {

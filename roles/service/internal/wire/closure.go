@@ -2,9 +2,6 @@
 
 package wire
 
-// ClosesWrites is the capability of a keeper that obeys Order.Closure.
-const ClosesWrites Capability = "closed-writes"
-
 // Closure keeps an environment from acknowledging writes that an undo or a restore would discard.
 type Closure struct {
 	// Writes makes the proxy refuse every request that may write. The workers, tasks and commands stop. While no

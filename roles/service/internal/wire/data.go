@@ -90,10 +90,8 @@ type Repository struct {
 	Restored bool           `json:"restored,omitempty"` // true if the fleet's database has been restored since Last was recorded
 	Doubts
 
-	// Histories is always true, because the previous release's keepers read it. Recorded is the origin of the last
-	// backup (Last).
-	Histories bool          `json:"histories,omitempty"`
-	Recorded  restic.Origin `json:"recorded,omitzero"`
+	// Recorded is the origin of the last backup (Last).
+	Recorded restic.Origin `json:"recorded,omitzero"`
 	// Overrule is true if an operator has accepted this fleet's backup history since the backup in Last was
 	// taken. The accepted history takes precedence over all conflicting ones, including those not detected yet.
 	Overrule bool `json:"overrule,omitempty"`
@@ -112,7 +110,7 @@ type Repository struct {
 	Discarded *Discarded `json:"discarded,omitempty"`
 	// Expired lists the replaced databases elsewhere that a backup drops, provided that it finds their snapshots.
 	Expired []SavedAside `json:"expired,omitempty"`
-	// Replays is true if the daemons answer a [Replay].
+	// Replays is always true, because the previous release's keepers ask for a [Replay] only then.
 	Replays bool `json:"replays,omitempty"`
 	// Identity is set for a database elsewhere.
 	Identity *IdentityCheck `json:"identity,omitempty"`

@@ -10,9 +10,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// KeepsLog is the capability of a keeper that stores and replays the log.
-const KeepsLog Capability = "log"
-
 // LogReport is the state of the log on the home. It does not change while the log keeps up.
 type LogReport struct {
 	History string `json:"history,omitempty"` // the present history, once it has a base

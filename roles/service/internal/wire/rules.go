@@ -69,5 +69,5 @@ func (v Verifier) Matches(password string) bool {
 }
 
 // Leaves reports whether the order tells the host to stop running the environment. Checking o.Leave is not enough,
-// because the previous release's daemons set it together with Rules.
+// because an order that was stored at feature version 12 or below has it together with Rules.
 func (o Order) Leaves() bool { return o.Leave && o.Rules == "" }

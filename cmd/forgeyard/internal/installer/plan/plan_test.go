@@ -63,7 +63,7 @@ func TestPlanListsTheStepsAndProblemsOfEachFleetState(t *testing.T) {
 	apply := func(f Facts) Plan { return Apply(f, false) }
 	overwrite := func(f Facts) Plan { return Apply(f, true) }
 	move := func(f Facts) Plan { return Move(f, []string{"h"}, false) }
-	belowFloor := UpgradeRequest{Digest: "new", Supports: 13, Active: 11}
+	belowFloor := UpgradeRequest{Digest: "new", Supports: 14, Active: 12}
 	upgrade := func(r UpgradeRequest) func(Facts) Plan { return func(f Facts) Plan { return Upgrade(f, r) } }
 	remove := func(r Removal) func(Facts) Plan {
 		return func(f Facts) Plan {
@@ -120,11 +120,11 @@ func TestPlanListsTheStepsAndProblemsOfEachFleetState(t *testing.T) {
 			"^restart b daemons, keep-image"},
 		"a retired authority": {upgrade(UpgradeRequest{Digest: "old"}), func(f *fleet) { f.h.Certificates[0].Due = true; f.h.State.Files["/x/ca.crt"] = "x" },
 			"^keep-image.*are not renewed"},
-		"a downgrade":                 {upgrade(UpgradeRequest{Supports: 12, Active: 13}), unchanged, "version 13"},
-		"a downgrade below the floor": {upgrade(UpgradeRequest{Supports: 11, Active: 11}), unchanged, "version 12"},
-		"a downgrade before the activation": {upgrade(UpgradeRequest{Supports: 12, Active: 12}), unchanged,
+		"a downgrade":                 {upgrade(UpgradeRequest{Supports: 13, Active: 14}), unchanged, "version 14"},
+		"a downgrade below the floor": {upgrade(UpgradeRequest{Supports: 12, Active: 12}), unchanged, "version 13"},
+		"a downgrade before the activation": {upgrade(UpgradeRequest{Supports: 13, Active: 13}), unchanged,
 			"^switch-image b"},
-		"an upgrade from the floor": {upgrade(UpgradeRequest{Supports: 13, Active: 12}), unchanged, "^switch-image b"},
+		"an upgrade from the floor": {upgrade(UpgradeRequest{Supports: 14, Active: 13}), unchanged, "^switch-image b"},
 		"an upgrade from below the floor": {upgrade(belowFloor), unchanged,
 			"^stage-image b, stage-image a, switch-daemon b daemons, switch-daemon a daemons, await b daemons, " +
 				"await a daemons, restart a trusted_agents, switch-image h deploy_hosts, .*no way back"},
@@ -132,11 +132,11 @@ func TestPlanListsTheStepsAndProblemsOfEachFleetState(t *testing.T) {
 			"^stage-image a, switch-daemon a daemons, await b daemons, await a daemons"},
 		"one daemon below the floor": {upgrade(belowFloor), func(f *fleet) { f.Machines = f.Machines[:1] },
 			"all daemons must be upgraded first, and together"},
-		"stopped daemons below the floor": {upgrade(UpgradeRequest{Supports: 13}), unchanged, "^stage-image b"},
+		"stopped daemons below the floor": {upgrade(UpgradeRequest{Supports: 14}), unchanged, "^stage-image b"},
 		"an upgrade of an empty machine":  {upgrade(UpgradeRequest{}), func(f *fleet) { f.h.wipe() }, "nothing was installed on h"},
 		"an older program":                {overwrite, func(f *fleet) { f.b.State.Feature = fsm.LatestFeature() + 1; f.Machines = f.Machines[2:] }, "^b runs Forgeyard 0.*newer program"},
 		"a program of the same release":   {apply, func(f *fleet) { f.b.State.Feature = fsm.LatestFeature() }, "^trust a"},
-		"the way back with an older program": {upgrade(UpgradeRequest{Supports: 12, Active: 12}),
+		"the way back with an older program": {upgrade(UpgradeRequest{Supports: 13, Active: 13}),
 			func(f *fleet) { f.b.State.Feature = fsm.LatestFeature() + 1 },
 			"^switch-image b.*warning: b goes back"},
 		"a copied command": {upgrade(UpgradeRequest{Digest: "old"}), func(f *fleet) { f.h.State.CommandIsCopy = true }, "^link-command h"},

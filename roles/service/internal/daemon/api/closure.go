@@ -10,7 +10,6 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/judge"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/lineage"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -37,8 +36,6 @@ func usersOf(all record.Snapshot, names ...string) (users []place) {
 
 // runs reports whether the environment serves, or is to serve again after its closure.
 func (p place) runs() bool { return p.Serves() || p.AwaitsReturn(p.Generation) }
-
-func (a API) canClose() bool { return a.View().Feature >= fsm.Feature13 }
 
 // refuseWhileClosed returns an error if the undo or the restore of another environment has closed this one.
 func (p place) refuseWhileClosed(ctx context.Context) error {
@@ -82,7 +79,7 @@ func (p place) checkCanStop(ctx context.Context, by string, mayBeAbsent int) err
 // stopFirst returns the stop of an environment that runs, and cannot refuse only writes. It must be stored before the
 // rollouts that it would otherwise overrule.
 func (p place) stopFirst() (stop record.Request, needed bool) {
-	if !p.Serves() || p.CanCloseWrites(p.Environment) {
+	if !p.Serves() || p.CanCloseWrites() {
 		return stop, false
 	}
 	stop = p.StopForClosure()
@@ -107,7 +104,7 @@ func (p place) takesWrites(t *record.Restore) bool {
 // closeForRestore makes a restore close the applications on its data.
 func (a API) closeForRestore(ctx context.Context, p place, request *record.Request) error {
 	t := request.Restore
-	if !a.canClose() || !p.takesWrites(t) {
+	if !p.takesWrites(t) {
 		return nil
 	}
 	all, err := a.read(ctx, "")

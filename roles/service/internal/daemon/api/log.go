@@ -34,7 +34,7 @@ func (a API) checkMoment(ctx context.Context, source place, id string) error {
 		func(s wire.LogSpan) bool { return !m.Time.Before(s.From) }) && m.Time.Before(source.LastBackup.Log.Left)
 	hasNeverRun := source.Served == nil && !source.IsExternal() && source.Settings.Backup.TakesLog()
 	if source.MayKeepLog() || hasNeverRun || database != "" || wasServer {
-		return record.RequireFeature(a.View(), []wire.Capability{wire.KeepsLog})
+		return nil
 	}
 	var snapshots []model.Snapshot
 	err = a.Store.Batch(ctx, func(b *pgx.Batch) { query.Row(b, &snapshots, snapshotsSQL, source.Name) })
@@ -75,7 +75,7 @@ func (p place) wantsLatestWrites(t record.Restore) bool {
 // wantsEndOfLog reports whether a restore takes the end of the log.
 func (a API) wantsEndOfLog(p place, t record.Restore, revision model.Revision) bool {
 	mayHaveLog := revision.Service.HasLog() && t.Backup.TakesLog()
-	return p.wantsLatestWrites(t) && mayHaveLog && wire.Can(p.Host(t.To), wire.KeepsLog)
+	return p.wantsLatestWrites(t) && mayHaveLog
 }
 
 var (

@@ -185,7 +185,7 @@ func (u *undoRequest) run(ctx context.Context) error {
 	progress.Phase, progress.Since = model.UndoPreparing, u.place.Now
 	progress.BeganAt = cmp.Or(progress.BeganAt, u.place.Now)
 	progress.Failure, progress.Log, progress.Waiting = "", nil, ""
-	u.next.CloseFirst, u.next.MayBeAbsent = u.in.CloseFirst || !u.api.canClose(), u.mayBeAbsent()
+	u.next.CloseFirst, u.next.MayBeAbsent = u.in.CloseFirst, u.mayBeAbsent()
 	u.next.Resumes = u.next.Resumes || progress.Closed
 	return nil
 }
@@ -200,9 +200,6 @@ func (u *undoRequest) requestCheck(check record.Request) (id string) {
 // close makes the undo close every application on its data, and requests the checks of the others. check is the
 // application's own.
 func (u *undoRequest) close(ctx context.Context, check *record.Request) error {
-	if !u.api.canClose() {
-		return nil
-	}
 	all, err := u.api.read(ctx, "")
 	if err != nil {
 		return err

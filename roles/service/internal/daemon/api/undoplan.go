@@ -181,7 +181,7 @@ func othersOf(plan model.UndoPlan, all record.Snapshot) []place {
 func (a API) returnsOf(ctx context.Context, p place, plan model.UndoPlan, others []place) ([]model.Return, error) {
 	var returns []model.Return
 	for _, other := range others {
-		if !other.runs() || p.Served == nil || !a.canClose() {
+		if !other.runs() || p.Served == nil {
 			continue
 		}
 		h, err := lineage.Read(a.batch(ctx), other.EffectiveSettings())

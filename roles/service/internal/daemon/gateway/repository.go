@@ -125,7 +125,7 @@ func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 	last, r.Now = last.In(r.Repository), now
 	r.Last, r.Doubts, r.Restored = last.Taken, last.Doubts, max(last.Generation, uint64(fsm.FirstGeneration)) != origin.Generation
 	r.Origin = origin
-	r.Histories, r.Replays = true, view.Feature >= fsm.Feature13
+	r.Replays = true
 	r.Recorded = last.Origin
 	if last.Branch.Generation == origin.Generation {
 		r.Loaded = last.Branch.From

@@ -27,7 +27,7 @@ func loggedPlace(now time.Time, report wire.LogReport) Place {
 		{History: "old", Span: model.Span{From: now.Add(-9 * time.Hour), To: now.Add(-8 * time.Hour)}},
 		{History: "new", Span: model.Span{From: now.Add(-7 * time.Hour), To: now.Add(-6 * time.Hour)}},
 	}
-	home := model.Host{Name: "a", Present: true, LastSeen: &now, Capabilities: []string{string(wire.KeepsLog)}}
+	home := model.Host{Name: "a", Present: true, LastSeen: &now}
 	return Place{e, record.Snapshot{Now: now, Hosts: []model.Host{home}}}
 }
 
@@ -55,8 +55,7 @@ func TestLogIsSafeOnlyAsFarAsItsHomeHasSaid(t *testing.T) {
 func TestStatusSaysWhyTheLogIsNotStored(t *testing.T) {
 	for cause, change := range map[string]func(p Place){
 		"it begins with the next backup":                      func(Place) {},
-		"it needs feature version 13":                         func(p Place) { p.Orders["a"] = record.Order{} },
-		"the keeper of a is too old":                          func(p Place) { p.Hosts[0].Capabilities = nil },
+		"the home has not been ordered to store it yet":       func(p Place) { p.Orders["a"] = record.Order{} },
 		"the home is absent":                                  func(p Place) { p.Hosts[0].Present = false },
 		"it needs a repository whose address begins with s3:": func(p Place) { p.Settings.Backup.Repository = "b2:" },
 	} {

@@ -6,7 +6,6 @@ package plan
 import (
 	"fmt"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -14,7 +13,7 @@ import (
 
 // closureOn returns the closure in the order of one of the environment's hosts.
 func (p orderPlanner) closureOn(h model.Host) (c wire.Closure) {
-	if p.term.Feature < fsm.Feature13 || p.Served == nil || p.Deleted {
+	if p.Served == nil || p.Deleted {
 		return c
 	}
 	if returns := p.AwaitsReturn(p.term.Generation); returns || p.Closure != nil && p.Serves() {

@@ -13,8 +13,7 @@ import (
 // watchesChanges reports whether a host is to ask for interim backups. They begin after the first backup, which shows
 // that the repository exists. They pause while the backups are in doubt, because nothing may be deleted then.
 func (p *Planner) watchesChanges(h model.Host) bool {
-	isAble := wire.Can(h, wire.TakesInterims) && p.term.Feature >= wire.TakesInterims.Feature()
-	if !isAble || p.Home.Host != h.Name || p.Deleted || p.IsExternal() || p.Served == nil {
+	if p.Home.Host != h.Name || p.Deleted || p.IsExternal() || p.Served == nil {
 		return false
 	}
 	return p.Served.Revision.Service.AllowsInterims() && p.NewestBackup() != nil && p.LastBackup.Problem(p.Name) == ""

@@ -10,8 +10,7 @@ import (
 
 // logOn returns the repository in which a host is to store the log, or "".
 func (p *Planner) logOn(h model.Host) string {
-	isAble := wire.Can(h, wire.KeepsLog) && p.term.Feature >= wire.KeepsLog.Feature()
-	if !isAble || !p.MayKeepLog() || p.Home.Host != h.Name {
+	if !p.MayKeepLog() || p.Home.Host != h.Name {
 		return ""
 	}
 	return p.Settings.Backup.Repository

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -66,10 +65,7 @@ func (p orderPlanner) wanted(h model.Host) (w record.Wanted, member bool) {
 		w.Handover = oldHome{p.Planner, r}.order()
 	}
 	if p.Undo != nil {
-		w.Prepared = p.Undo.Progress.Check
-		if p.term.Feature >= fsm.Feature13 {
-			w.Proven = p.Undo.Progress.Start
-		}
+		w.Prepared, w.Proven = p.Undo.Progress.Check, p.Undo.Progress.Start
 	} else if p.Closure != nil {
 		w.Prepared = p.Closure.Check
 	}

@@ -101,10 +101,7 @@ func (e *Environment) StopForClosure() Request {
 }
 
 // CanCloseWrites reports whether a running environment can show its pages while it takes no writes. Otherwise it stops.
-func (s Snapshot) CanCloseWrites(e *Environment) bool {
-	isOld := func(host string) bool { return !wire.Can(s.Host(host), wire.ClosesWrites) }
-	return e.Live.Revision.ServesPages() && !slices.ContainsFunc(slices.Concat(s.Place(e, e.Live.Selector)), isOld)
-}
+func (e *Environment) CanCloseWrites() bool { return e.Live.Revision.ServesPages() }
 
 // readClosed loads the applications that a restore waits for. It runs no query unless a restore is about to switch.
 func (s *Snapshot) readClosed(batch func(func(*pgx.Batch)) error) error {

@@ -47,7 +47,7 @@ type Restore struct {
 	External bool `json:"external,omitempty"`
 	IfEmpty  bool `json:"if_empty,omitempty"`
 	TakeOver bool `json:"take_over,omitempty"`
-	// Closes lists the environments that take no writes until the restore is over. It needs feature version 13.
+	// Closes lists the environments that take no writes until the restore is over.
 	Closes []string `json:"closes,omitempty"`
 	Absent int      `json:"absent,omitempty"` // see model.RestoreRequest
 	// The following fields record the environment's state when the restore was requested. The request becomes invalid if that state changes.
@@ -238,9 +238,6 @@ func (s Snapshot) RestoreObstacle(e *Environment, t Restore, labels []string, ne
 			old.Name, e.Name, t.To)
 	case leaves && !old.Present && !t.OldHomeIsOff:
 		return fmt.Sprintf("%s is absent, and may still run the service; switch it off, and confirm that", old.Name)
-	}
-	if t.NeedsLog(e) && !wire.Can(to, wire.KeepsLog) {
-		return s.Incapable([]string{t.To}, []wire.Capability{wire.KeepsLog})
 	}
 	return s.Incapable(hosts, needs)
 }

@@ -124,20 +124,12 @@ func (Snapshot) whyNoLog(e *Environment, report wire.LogReport, home model.Host)
 		return "it needs a repository whose address begins with s3:"
 	case !home.Present:
 		return "the home is absent"
-	case !wire.Can(home, wire.KeepsLog):
-		return "the keeper of " + home.Name + " is too old"
 	case !e.KeepsLog():
-		return "it needs feature version 13"
+		return "the home has not been ordered to store it yet"
 	case !e.Serves(), e.Reports[home.Name].Refusal != "":
 		return "the service is stopped"
 	case report.History == "":
 		return cmp.Or(report.BaseProblem, report.Problem, "it begins with the next backup")
 	}
 	return cmp.Or(report.Problem, "it is catching up")
-}
-
-// NeedsLog reports whether a restore or a move needs a keeper that knows the log. A moved server has its slot, which
-// only such a keeper drops.
-func (t Restore) NeedsLog(e *Environment) bool {
-	return model.IsMoment(t.Snapshot) || t.EndOfLog || t.Action == model.Move && e.KeepsLog()
 }

@@ -22,7 +22,7 @@ type Undo struct {
 	// Resumes is true if the undo has stopped the application, so that giving the undo up starts it again.
 	Resumes bool `json:"resumes,omitempty"`
 
-	// Closes lists the environments that take no writes, the application included. It needs feature version 13.
+	// Closes lists the environments that take no writes, the application included.
 	Closes []string `json:"closes,omitempty"`
 	// Released is true once all data is replaced, so that the other applications start again.
 	Released bool `json:"released,omitempty"`

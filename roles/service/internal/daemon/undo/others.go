@@ -14,7 +14,7 @@ import (
 // awaitedClosure names an application that a present host still lets write, or returns "".
 func (s *step) awaitedClosure() string {
 	for _, e := range append(slices.Clip(s.Others), s.Application) {
-		if e.Closure == nil || !e.Serves() || e.Deleted || !s.CanCloseWrites(e) {
+		if e.Closure == nil || !e.Serves() || e.Deleted || !e.CanCloseWrites() {
 			continue
 		}
 		present, _ := s.Place(e, e.Live.Selector)

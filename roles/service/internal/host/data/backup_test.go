@@ -152,7 +152,6 @@ func TestAcceptFlagClearsTheWarningAboutBackupsFromAnotherFleetCopy(t *testing.T
 		// Simulate a backup taken by a copy of the fleet that was restored for testing.
 		f.settings.Origin = restic.Origin{Fleet: "ours", Generation: 2, Number: 1}
 		f.backUp()
-		f.settings.Histories = true
 		for number, accepted := range []bool{false, true} {
 			f.settings.Origin = restic.Origin{Fleet: "ours", Generation: 1, Number: uint64(number)}
 			f.settings.Overrule = accepted

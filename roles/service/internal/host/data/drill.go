@@ -88,7 +88,7 @@ func (b *Backups) drill(ctx context.Context, job tasks.BackupJob, at location) (
 	if err == nil && b.log.keeps(job.Repository.Backup) {
 		err = inScratch(func(d drill) error { return d.replay(ctx, b.log) })
 	}
-	if err == nil && snapshot.Database != "" && job.Repository.Replays && plan.unproved == "" {
+	if err == nil && snapshot.Database != "" && plan.unproved == "" {
 		err = inScratch(func(d drill) error { return d.replayOfFleet(ctx, snapshot) })
 	}
 	if err != nil {

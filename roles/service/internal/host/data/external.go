@@ -189,7 +189,7 @@ func (s restoreStep) download(ctx context.Context, repository restic.Repository)
 		return files, err
 	}
 	snapshot := describeWithMigrations(chosen)
-	if s.Snapshot == "" && settings.Restored && settings.Replays && snapshot.Database != "" {
+	if s.Snapshot == "" && settings.Restored && snapshot.Database != "" {
 		files, err = s.downloadEnd(ctx, repository, snapshot)
 	}
 	if err == nil && files.snapshot.ID == "" {
