@@ -23,20 +23,10 @@ type Automation struct{ api api }
 // NewAutomation returns an Automation that uses cfg.
 func NewAutomation(cfg Config) Automation { return Automation{api{cfg}} }
 
-// Create creates a release from a run's outputs, each named JOB/NAME. It does nothing if the release was already created from that run.
-func (x Automation) Create(ctx context.Context, project, version, run string, outputs []string) error {
-	return x.create(ctx, store.FenceIn(ctx), project, version, run, outputs)
-}
-
-// CreateFenced is Create for the role that holds g. It fails with cluster.ErrFenced if that epoch is over.
-func (x Automation) CreateFenced(
+// Create creates a release from a run's outputs, each named JOB/NAME, for the role that holds g. It does nothing if the
+// release was already created from that run. It fails with cluster.ErrFenced if the guard's epoch is over.
+func (x Automation) Create(
 	ctx context.Context, g cluster.RoleGuard, project, version, run string, outputs []string,
-) error {
-	return x.create(ctx, store.FenceOf(g), project, version, run, outputs)
-}
-
-func (x Automation) create(
-	ctx context.Context, fence store.Fence, project, version, run string, outputs []string,
 ) error {
 	existing, err := x.api.release(ctx, project, version)
 	if err == nil && existing.Run == run || err != nil && !errors.Is(err, access.ErrNotFound) {
@@ -47,7 +37,7 @@ func (x Automation) create(
 		i := strings.LastIndexByte(output, '/')
 		in.Artifacts = append(in.Artifacts, model.Selection{Job: output[:max(i, 0)], Name: output[i+1:]})
 	}
-	_, _, err = x.api.store(ctx, fence, in)
+	_, _, err = x.api.store(ctx, store.FenceOf(g), in)
 	return err
 }
 

@@ -16,8 +16,9 @@ import (
 
 // ReleaseAPI is the interface through which builds create and promote releases. Its methods act on behalf of the caller identified in ctx.
 type ReleaseAPI interface {
-	// Create creates a release from a run's outputs, each given as JOB/NAME. It does nothing if the release was already created from that run.
-	Create(ctx context.Context, project, version, run string, outputs []string) error
+	// Create creates a release from a run's outputs, each given as JOB/NAME, under the fence of g. It does nothing if
+	// the release was already created from that run.
+	Create(ctx context.Context, g cluster.RoleGuard, project, version, run string, outputs []string) error
 	// Prepare runs the admission checks for a new promotion. It returns the promotion's ID, and a function `queue` that
 	// adds the SQL for storing it to a batch. Normally, queue is nil if the channel already has a promotion in progress.
 	// The exception is a promotion that awaits approval and is listed in `replaces`: the SQL cancels that one first.
@@ -26,34 +27,15 @@ type ReleaseAPI interface {
 	EnsureChannel(ctx context.Context, project, channel string) error
 }
 
-// FencedCreator is the form of ReleaseAPI.Create that takes the guard as a parameter.
-type FencedCreator interface {
-	CreateFenced(ctx context.Context, g cluster.RoleGuard, project, version, run string, outputs []string) error
-}
-
-// contextCreator adapts an embedder's ReleaseAPI of 0.11.0 or older, which finds the guard in its context.
-type contextCreator struct{ releases ReleaseAPI }
-
-func (c contextCreator) CreateFenced(
-	ctx context.Context, g cluster.RoleGuard, project, version, run string, outputs []string,
-) error {
-	return c.releases.Create(store.WithGuard(ctx, g), project, version, run, outputs)
-}
-
 // Subsystems gives fenced access to runs and releases. A write fails with cluster.ErrFenced if the guard's epoch is no longer current.
 type Subsystems struct {
 	runs     *runner.API
 	releases ReleaseAPI
-	creator  FencedCreator
 }
 
 // New returns a Subsystems that wraps the APIs for runs and releases.
 func New(runs *runner.API, releases ReleaseAPI) Subsystems {
-	creator, ok := releases.(FencedCreator)
-	if !ok {
-		creator = contextCreator{releases}
-	}
-	return Subsystems{runs: runs, releases: releases, creator: creator}
+	return Subsystems{runs: runs, releases: releases}
 }
 
 // SubmitRun calls runner.API.SubmitFenced.
@@ -75,7 +57,7 @@ func (s Subsystems) ExposedJobs(ctx context.Context, run string, released []stri
 
 // CreateRelease creates a release under the role's fence.
 func (s Subsystems) CreateRelease(ctx context.Context, g cluster.RoleGuard, project, version, run string, outputs []string) error {
-	return s.creator.CreateFenced(ctx, g, project, version, run, outputs)
+	return s.releases.Create(ctx, g, project, version, run, outputs)
 }
 
 // PreparePromotion calls ReleaseAPI.Prepare. The release subsystem writes nothing in that call, but the context
