@@ -4,7 +4,6 @@ package admin
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -13,7 +12,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/membership"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
-	"github.com/forgeyard/forgeyard/transport"
 )
 
 // placement returns the leader and the owners of the roles. It runs on the leader, which has the owners' health
@@ -59,9 +57,6 @@ func (o *Operator) run(
 	req.Node = c.Node.String()
 	_, err = call(ctx, req)
 	c.TookMS = o.cfg.Now().Sub(begun).Milliseconds()
-	if olderLeader(err) && handedOver(o.cfg.Backend.View(), c) {
-		return o.doneUnderOlderLeader(c), nil
-	}
 	if err != nil {
 		return c, err
 	}
@@ -76,9 +71,6 @@ func (o *Operator) run(
 	}
 	c.After, err = o.settle.Do(ctx, wait)
 	c.TookMS = o.cfg.Now().Sub(begun).Milliseconds()
-	if olderLeader(err) {
-		return o.doneUnderOlderLeader(c), nil
-	}
 	if err != nil {
 		return c, err
 	}
@@ -86,27 +78,6 @@ func (o *Operator) run(
 		c.Verdict.Warnings = append(c.Verdict.Warnings, fmt.Sprintf("%s is not active again yet; see forgeyard cluster roles", role))
 	}
 	return c, nil
-}
-
-// olderLeader reports whether a call reached a leader whose Forgeyard version does not support the call.
-func olderLeader(err error) bool {
-	var failed *transport.Error
-	return errors.As(err, &failed) && failed.Code == transport.CodeNoHandler
-}
-
-// handedOver reports whether the view shows that a leadership transfer or a drain has moved leadership as requested.
-func handedOver(v cluster.View, c model.Change) bool {
-	m, _ := v.Member(c.Node)
-	return c.Kind == "LeaderTransfer" && v.KnownLeader == c.Node || c.Kind == "Drain" && m.State == fsm.Draining && v.KnownLeader != c.Node
-}
-
-// doneUnderOlderLeader is the fallback for when leadership has moved to a daemon whose Forgeyard version is
-// too old for the requested operation. It fills in the result c from this node's own view, and adds a warning.
-func (o *Operator) doneUnderOlderLeader(c model.Change) model.Change {
-	v := o.cfg.Backend.View()
-	c.After = model.Placement{Leader: nameOf(v.View, v.KnownLeader), Roles: []model.Owner{}}
-	c.Verdict.Warnings = append(c.Verdict.Warnings, "the new leader runs an older build, which cannot drain, undrain or transfer; see forgeyard cluster roles")
-	return c
 }
 
 func inactive(p model.Placement, roles []fsm.Role) []fsm.Role {

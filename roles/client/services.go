@@ -81,12 +81,12 @@ func (c *Client) PlanUndo(ctx context.Context, environment, to string) (service.
 	return get[service.UndoPlan](ctx, c, below("environments", environment)+"/undo", query("to", to))
 }
 
-// UndoByID returns an undo that has begun, with its progress or its outcome. It needs Forgeyard 0.12.0.
+// UndoByID returns an undo that has begun, with its progress or its outcome.
 func (c *Client) UndoByID(ctx context.Context, environment, id string) (service.UndoPlan, error) {
 	return get[service.UndoPlan](ctx, c, below("environments", environment)+"/undo", query("id", id))
 }
 
-// Undos lists an environment's last undos. It needs Forgeyard 0.12.0.
+// Undos lists an environment's last undos.
 func (c *Client) Undos(ctx context.Context, environment string) (service.UndoList, error) {
 	return get[service.UndoList](ctx, c, below("environments", environment)+"/undos", nil)
 }

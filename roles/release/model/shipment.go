@@ -73,7 +73,6 @@ type ShipmentPlan struct {
 	Permissions []string `json:"permissions"`
 	// Maintenance is the cluster's maintenance state. It is set only if that state prevents shipping a release.
 	Maintenance string `json:"maintenance,omitempty"`
-	Detailed    bool   `json:"detailed"` // whether every daemon is new enough to accept a release's commit and image details
 
 	Files  []artifact.Digest `json:"files,omitempty"`  // the files of the project's 20 newest releases, which need no upload
 	Layers []Layer           `json:"layers,omitempty"` // the image layers of the project's 20 newest releases, newest first
@@ -86,10 +85,6 @@ type ShipmentPlan struct {
 	// Withdrawn lists the recent images that were rolled back or undone. A client ships one again only if the user has named it.
 	Withdrawn []DeployedImage `json:"withdrawn,omitempty"`
 
-	// ImageHealth reports whether every daemon is new enough to accept the settings health.command and health.front_page.
-	ImageHealth bool `json:"image_health,omitempty"`
-	// Checked reports whether every daemon accepts the field shipment in a request to deploy or promote.
-	Checked bool `json:"checked,omitempty"`
 	// Live is nil if the environment has never served, or if the caller lacks env.read.
 	Live *LiveService `json:"live,omitempty"`
 }

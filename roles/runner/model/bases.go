@@ -3,5 +3,5 @@
 package model
 
 // FeatureBases is the label of an agent that can rebuild a source tree from a cached base archive plus changes. No job
-// requires it, but the previous release's daemons look for it.
+// requires it.
 const FeatureBases = "forgeyard:bases"

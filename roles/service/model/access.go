@@ -114,7 +114,7 @@ type MaintenanceRequest struct {
 	Allow      []string `json:"allow,omitempty"`       // the IP addresses and CIDR ranges that still reach the application
 	RetryAfter Duration `json:"retry_after,omitempty"` // the value of the header Retry-After; defaults to five minutes
 	Reason     string   `json:"reason,omitempty"`      // a note for the operators; visitors do not see it
-	// Moves is sent as a parameter of the URL, which the daemons of the previous release ignore. See Maintenance.
+	// Moves is sent as a parameter of the URL. See Maintenance.
 	Moves string `json:"-"`
 }
 

@@ -40,8 +40,6 @@ type UndoPlan struct {
 	Lacks    []string      `json:"lacks,omitempty"`
 	Progress *UndoProgress `json:"progress,omitempty"` // absent until the undo has begun
 
-	// Coordinated is always true. The previous release's CLI reads it.
-	Coordinated bool `json:"coordinated,omitempty"`
 	// Kept lists the used environments that keep their newer data, such as a queue.
 	Kept []string `json:"kept,omitempty"`
 	// LoadsLate lists the environments whose dumps can be loaded only after the site has closed.

@@ -370,7 +370,7 @@ func TestUndoWithoutAPhaseCanBeCancelledOrFinished(t *testing.T) {
 		begin := func(progress model.UndoProgress) {
 			var plan model.UndoPlan
 			w.via.Call(http.MethodGet, shopPath+"/undo", nil, &plan)
-			plan.Coordinated, plan.Progress = false, &progress
+			plan.Progress = &progress
 			text, err := json.Marshal(plan)
 			require.NoError(t, err)
 			w.exec(`UPDATE forge.environments SET undo = $j$` + string(text) + `$j$::jsonb || '{"generation": 1}'

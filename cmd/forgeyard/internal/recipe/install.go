@@ -224,7 +224,7 @@ func (i *installer) steps() []operation.Step {
 }
 
 // chooseHome puts a new server beside its application. It does not leave that to the coordinator, which cannot know
-// the application yet, and which may be of the previous release and then start a server on each host.
+// the application yet.
 func (i *installer) chooseHome(ctx context.Context) error {
 	e, err := i.ops().Read(ctx, i.Name)
 	if host := homeOfNewServer(e, i.application); err == nil && host != "" {

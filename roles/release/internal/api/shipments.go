@@ -125,7 +125,6 @@ func (a api) readShipmentPlan(r *http.Request) (int, any, error) {
 		}
 	}
 	plan := model.ShipmentPlan{Meta: meta("ShipmentPlan"), Permissions: []string{}}
-	plan.Detailed, plan.ImageHealth, plan.Checked = true, true, true // The previous release's CLI reads these.
 	if access.CallerOf(ctx).MayOn(access.ReleaseCreate, access.Project(project)) {
 		plan.Permissions = append(plan.Permissions, string(access.ReleaseCreate))
 	}

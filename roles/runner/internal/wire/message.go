@@ -153,7 +153,7 @@ type Welcome struct {
 	Every time.Duration `cbor:"4,keyasint"` // heartbeat interval
 	Keep  []string      `cbor:"5,keyasint"`
 	Drain bool          `cbor:"6,keyasint,omitempty"` // whether the agent is draining; see Drain.On
-	// Patience is the daemons' timeout for an unresponsive Raft leader. It is 0 if the daemon is too old to support the Doubt and Probe messages.
+	// Patience is the daemons' timeout for an unresponsive Raft leader. With 0, an agent sends no Doubt or Probe.
 	Patience time.Duration `cbor:"7,keyasint,omitempty"`
 }
 
@@ -175,7 +175,7 @@ type Offer struct {
 	Inputs   []Input        `cbor:"12,keyasint,omitempty"`
 	Outputs  []model.Output `cbor:"13,keyasint,omitempty"` // the outputs to store after the last step, before Complete is sent
 	LogLimit int64          `cbor:"14,keyasint,omitempty"` // the maximum size of the log in bytes; 0 means DefaultLogLimit
-	// Trust is a token that changes each time the agent becomes trusted. It is empty if the agent is untrusted, or if the daemon is older than 0.5.0.
+	// Trust is a token that changes each time the agent becomes trusted. It is empty if the agent is untrusted.
 	Trust string `cbor:"15,keyasint,omitempty"`
 }
 

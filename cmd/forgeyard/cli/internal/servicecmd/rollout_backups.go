@@ -46,7 +46,7 @@ func undoAdvice(names *versionname.Namer, r model.Rollout) (advice []string) {
 	if r.Action == model.Restore || r.MigrationUndone {
 		return nil
 	}
-	// An older rollout has no plan, and neither has any in a fleet of 0.10.0.
+	// A rollout that 0.10.0 or an older release has stored has no plan.
 	for _, b := range r.Backups {
 		name := names.Name(r.Environment, b.Version)
 		advice = append(advice, fmt.Sprintf("the migration of %s is not undone. %s", name, wayBack(b)))

@@ -118,7 +118,7 @@ func (u *undoRequest) adopt(ctx context.Context, plan model.UndoPlan) error {
 		return nil
 	}
 	// These fields describe the present, so they are not stored.
-	plan.Coordinated, plan.Kept, plan.LoadsLate, plan.Absent = false, nil, nil, nil
+	plan.Kept, plan.LoadsLate, plan.Absent = nil, nil, nil
 	plan.Progress = &model.UndoProgress{ID: ulid.Make().String(), By: u.change.By}
 	u.next = &record.Undo{UndoPlan: plan, Generation: p.Generation}
 	u.change.New = u.next

@@ -33,7 +33,7 @@ SELECT plan FROM forge.finished_undos WHERE environment = $1 AND $2 IN ('', id) 
 		}
 	}
 	for i := range plans {
-		plans[i].Meta, plans[i].Coordinated = meta("UndoPlan"), true
+		plans[i].Meta = meta("UndoPlan")
 		plans[i].Others, plans[i].Returns = nil, nil // They were named for the caller who began the undo.
 		if err := a.addDiscarded(ctx, &plans[i]); err != nil {
 			return nil, err

@@ -115,7 +115,6 @@ func (a API) planUndo(ctx context.Context, p place, to string) (model.UndoPlan, 
 // completeUndo adds what the history does not say: who else uses the data, whether the snapshots and the release still exist, and the caller's permissions.
 func (a API) completeUndo(ctx context.Context, p place, plan model.UndoPlan) (model.UndoPlan, error) {
 	plan.Meta, plan.Others, plan.Returns, plan.Lacks = meta("UndoPlan"), nil, nil, nil
-	plan.Coordinated = true
 	if plan.Done && !p.Serves() {
 		plan.Done, plan.Obstacle = false, "the data has no migration to take back, but "+p.Name+" is stopped"
 		plan.Advice = "to start it: forgeyard env deploy " + p.Name + " --wait"
