@@ -41,6 +41,15 @@ type Access struct {
 	Origin      Origin            // Origin is recorded in new snapshots.
 	InitCommand string            // the command with which an operator creates the repository
 	Log         io.Writer         // gets restic's output; it must be safe for concurrent use
+	Observer    Observer
+}
+
+// Observer is told about restic's work. Each function may be nil, and must be safe for concurrent use.
+type Observer struct {
+	// Spent receives the processor time of each run of restic, if Client.Run measures it.
+	Spent func(time.Duration)
+	// Progressed is called at least every few seconds while a backup or a check advances, and not while it waits.
+	Progressed func()
 }
 
 // Client implements Repository.
@@ -95,7 +104,10 @@ func (c Client) Backup(ctx context.Context, contents Contents) (Snapshot, error)
 		stall := time.AfterFunc(stallPatience, func() { cancel(errStalled) })
 		defer stall.Stop()
 		output.progressed = func() { stall.Reset(stallPatience) }
-		call.Env, run = map[string]string{"RESTIC_PROGRESS_FPS": "0.5"}, c.once
+		call.Env, run = showProgress(), c.once
+	}
+	if observed := c.Observer.Progressed; observed != nil && !contents.Urgent {
+		call.Env, output.progressed = showProgress(), observed
 	}
 	began := time.Now()
 	said, err := run(ctx, call)
@@ -227,7 +239,7 @@ func (c Client) Check(ctx context.Context, readAll bool) error {
 		args = []string{"check", "--read-data"}
 	}
 	// The check comes first, because pruning a damaged repository could make the damage worse.
-	if _, err = c.run(ctx, Call{Args: args}); exitCode(err) != 0 && !errors.Is(err, ErrLocked) {
+	if _, err = c.run(ctx, c.observed(args...)); exitCode(err) != 0 && !errors.Is(err, ErrLocked) {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	if err != nil {
@@ -237,7 +249,7 @@ func (c Client) Check(ctx context.Context, readAll bool) error {
 		err = c.Forget(ctx, c.Origin.own(listing.Partial))
 	}
 	if err == nil {
-		_, err = c.run(ctx, Call{Args: []string{"prune"}})
+		_, err = c.run(ctx, c.observed("prune"))
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrNotFreed, err)

@@ -205,3 +205,23 @@ func TestBackupRetriesOutagesButNotAMissingBucketOrBadCredentials(t *testing.T) 
 		require.ErrorContains(t, err, want, cause)
 	}
 }
+
+func TestObserverHearsOnlyOfProgressThatAdvances(t *testing.T) {
+	const (
+		backup = "[0:02] 1.00%  1 files 1 MiB, total 9 files 9 MiB, 0 errors ETA 0:10\n" +
+			"[0:04] 1.00%  1 files 1 MiB, total 9 files 9 MiB, 0 errors ETA 0:20\n" +
+			"[0:06] 2.00%  2 files 2 MiB, total 9 files 9 MiB, 0 errors ETA 0:20\n"
+		check = "[0:02] 10.00%  1 / 10 packs\n[0:04] 10.00%  1 / 10 packs\n[0:06] 20.00%  2 / 10 packs\nno errors\n"
+		prune = "[0:02] 50.00%  1 / 2 packs repacked\n"
+	)
+	c, _ := scripted(t, answer{output: backup + saved}, answer{output: "[]"}, answer{output: check}, answer{output: prune})
+	var log strings.Builder
+	steps := 0
+	c.Log, c.Observer.Progressed = &log, func() { steps++ }
+	_, err := c.Backup(t.Context(), Contents{})
+	require.NoError(t, err)
+	require.Equal(t, 2, steps)
+	require.NoError(t, c.Check(t.Context(), true))
+	require.Equal(t, 5, steps)
+	require.Equal(t, saved+"no errors\n", log.String())
+}

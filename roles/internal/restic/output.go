@@ -235,3 +235,26 @@ func (o *backupOutput) add(line string) {
 		_, _ = fmt.Fprintln(o.log, line)
 	}
 }
+
+// showProgress returns the variables that make restic print its progress every two seconds.
+func showProgress() map[string]string { return map[string]string{"RESTIC_PROGRESS_FPS": "0.5"} }
+
+// counterLine matches the progress of a check or a prune, such as "[0:04] 50.00%  5 / 10 packs".
+var counterLine = regexp.MustCompile(`^\[[\d:]+\] +(.*)`)
+
+// observed returns a call that reports its progress to the Observer, and leaves it out of the log.
+func (c Client) observed(args ...string) Call {
+	if c.Observer.Progressed == nil {
+		return Call{Args: args}
+	}
+	var count string
+	return Call{Args: args, Env: showProgress(), Output: &lineWriter{each: func(line string) {
+		switch m := counterLine.FindStringSubmatch(line); {
+		case m == nil:
+			_, _ = fmt.Fprintln(c.Log, line)
+		case m[1] != count:
+			count = m[1]
+			c.Observer.Progressed()
+		}
+	}}}
+}

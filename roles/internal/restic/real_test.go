@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -39,6 +40,7 @@ func withEachRestic(t *testing.T, test func(t *testing.T, c Client)) {
 					cmd.Env = append(cmd.Env, name+"="+value)
 				}
 				cmd.Dir, cmd.Stdout, cmd.Stderr = c.Dir, call.Output, call.Errors
+				cmd.Stdin = call.Input
 				return cmd.Run()
 			}
 			require.NoError(t, errors.Join(c.Init(t.Context()), os.WriteFile(filepath.Join(c.Dir, "rows"), make([]byte, 1<<20), 0o600)))
@@ -116,5 +118,31 @@ func TestRealInterimSnapshotIsListedApart(t *testing.T) {
 		require.Empty(t, l.Complete)
 		require.Empty(t, l.Partial)
 		require.Equal(t, taken.ShortID(), l.NewestSince(Snapshot{Origin: ours}).ShortID())
+	})
+}
+
+func TestRealResticReportsItsProgress(t *testing.T) {
+	withEachRestic(t, func(t *testing.T, c Client) {
+		// restic prints no progress of a short backup, so the input ends only once it has done so.
+		input, feed := io.Pipe()
+		c.Observer.Progressed = func() { _ = feed.Close() }
+		go func() {
+			for block := make([]byte, 1<<16); ; {
+				if _, err := feed.Write(block); err != nil {
+					return
+				}
+			}
+		}()
+		defer feed.Close()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		context.AfterFunc(ctx, func() { _ = feed.Close() })
+		_, err := c.Backup(ctx, Contents{Paths: []string{"rows"}, Input: input})
+		require.NoError(t, err)
+
+		steps := 0
+		c.Observer.Progressed = func() { steps++ }
+		require.NoError(t, c.Check(t.Context(), true))
+		require.NotZero(t, steps)
 	})
 }

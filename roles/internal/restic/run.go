@@ -31,6 +31,7 @@ type Call struct {
 	Target         string            // the folder that restic restores into; Client.Run adds the --target option
 	Input          io.Reader         // Contents.Input
 	Output, Errors io.Writer
+	Spent          func(time.Duration) // Observer.Spent
 	// Judge takes the error from running restic, and returns nil if the run still counts as successful. An
 	// implementation of Run that does further work after a success must use Judge to decide that.
 	Judge func(error) error
@@ -58,6 +59,7 @@ func (c Client) once(ctx context.Context, call Call) (messages, error) {
 	env := c.variables()
 	maps.Copy(env, call.Env)
 	call.Env, call.Output, call.Errors = env, cmp.Or(call.Output, c.Log), io.MultiWriter(errs, c.Log, cmp.Or(call.Errors, io.Discard))
+	call.Spent = c.Observer.Spent
 	call.Judge = func(err error) error {
 		errs.flush()
 		if exitCode(err) != 0 && said.onlyLabels() {

@@ -143,3 +143,27 @@ func TestInterimSnapshotOfVanishedFilesIsAnAlarmAndNotRestored(t *testing.T) {
 		require.Contains(t, refused.Reason, "less than half")
 	})
 }
+
+func TestHangingRepositoryIsAnAlarmUntilTheChangesAreSaved(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		hanging := filepath.Join(w.startBackedUp(plainFiles), "hanging")
+		<-time.After(time.Minute)
+		require.NoError(t, os.WriteFile(hanging, nil, 0o600))
+		w.writeRow(w.Hosts[0], "second")
+		<-time.After(3 * time.Minute)
+		require.Empty(t, w.environment().Alarms())
+		<-time.After(2*time.Minute + 5*time.Second)
+		require.Equal(t, []string{"backup"}, w.environment().Alarms())
+		require.Contains(t, w.finds("FY-SVC-052").Fix, "forgeyard env tasks "+production)
+
+		require.NoError(t, os.Remove(hanging))
+		w.Await("the alarm ends", func() bool { return w.environment().Data.Backup.Interim != nil })
+		require.Zero(t, w.finding("FY-SVC-052"))
+
+		t.Log("the time that the backup has waited does not delay the next one")
+		w.writeRow(w.Hosts[0], "third")
+		<-time.After(90 * time.Second)
+		require.Equal(t, 2, w.interimRuns())
+	})
+}

@@ -1,5 +1,6 @@
 // Package restictest simulates a repository for tests in virtual time, which cannot run restic. The repository is a real folder:
 // the one that follows "rest:" in its address. Opening it takes two seconds.
+// The repository does not answer while the folder has a file named "hanging".
 package restictest
 
 import (
@@ -28,8 +29,12 @@ func (r Repository) path(elem ...string) string {
 }
 
 func (r Repository) open(ctx context.Context) error {
-	if backoff.Sleep(ctx, 2*time.Second) != nil {
-		return context.Cause(ctx)
+	for hangs := true; hangs; {
+		if backoff.Sleep(ctx, 2*time.Second) != nil {
+			return context.Cause(ctx)
+		}
+		_, err := os.Stat(r.path("hanging"))
+		hangs = err == nil
 	}
 	password, err := os.ReadFile(r.path("password"))
 	if err != nil {

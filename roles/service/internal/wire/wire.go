@@ -267,6 +267,9 @@ type Report struct {
 	StoredLog    *LogReport       `json:"stored_log,omitempty"` // set if the order has a Log
 	// InterimDue is set while the host wants an interim backup. It gets a new value for each request.
 	InterimDue time.Time `json:"interim_due,omitzero"`
+	// UnsavedSince is set once changes of the volumes have waited UnsavedLimit for a snapshot. The repository has all
+	// changes before that time.
+	UnsavedSince time.Time `json:"unsaved_since,omitzero"`
 
 	// Rollout is the id of the last rollout that the host has received. It and the following fields keep their values after the rollout has finished.
 	Rollout string     `json:"rollout,omitempty"`
@@ -293,6 +296,9 @@ type Report struct {
 	// HealthCommandFailed is true if Failure was caused by health.command.
 	HealthCommandFailed bool `json:"health_command_failed,omitempty"`
 }
+
+// UnsavedLimit is how long changes of the volumes may wait for a snapshot before that is an alarm.
+const UnsavedLimit = 5 * time.Minute
 
 // These are the opening words of two failures.
 const (

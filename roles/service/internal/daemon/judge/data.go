@@ -147,6 +147,7 @@ func (p Place) judgeBackups(j *Judgement) {
 	}
 	p.judgeIdentity(j)
 	p.judgeLog(j)
+	p.judgeUnsaved(j)
 	if failed >= 0 {
 		j.Unsettled[TopicBackup] = true
 		j.add(Problem{
@@ -154,6 +155,20 @@ func (p Place) judgeBackups(j *Judgement) {
 			Fix: "fix the cause, and try again: forgeyard env backup " + p.Name,
 		})
 	}
+}
+
+// judgeUnsaved raises an alarm for changes of the volumes that have waited too long for a snapshot, whatever the cause.
+// An absent home has an alarm of its own.
+func (p Place) judgeUnsaved(j *Judgement) {
+	since := p.Reports[p.Home.Host].UnsavedSince
+	if since.IsZero() || !p.TakesInterims() || !p.Host(p.Home.Host).Present {
+		return
+	}
+	j.add(Problem{
+		Code: CodeNoBackup, Topic: TopicBackup, About: "unsaved",
+		Detail: "the changes of the volumes since " + since.UTC().Format(timeLayout) + " are in no snapshot",
+		Fix:    "check that the repository answers; for the backup that hangs or fails, see: forgeyard env tasks " + p.Name,
+	})
 }
 
 // judgeIdentity raises an alarm if the snapshots of a database elsewhere could not undo an application's migration.

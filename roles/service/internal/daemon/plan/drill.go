@@ -22,8 +22,11 @@ func (p *commandPlanner) scheduleDrill() {
 }
 
 // usesRepository reports whether a rollout or a task of the backup is in progress, or is about to be requested.
-func (p *commandPlanner) usesRepository() bool {
-	isOpen := func(c record.Command) bool { return model.IsBackupTask(c.Task) && !c.State.Final() }
+// The tasks in except do not count.
+func (p *commandPlanner) usesRepository(except ...string) bool {
+	isOpen := func(c record.Command) bool {
+		return model.IsBackupTask(c.Task) && !c.State.Final() && !slices.Contains(except, c.Task)
+	}
 	hasTask := slices.ContainsFunc(p.Commands, isOpen) || slices.ContainsFunc(p.commands.Added, isOpen)
 	return p.Running != nil || hasTask || p.OwesBackups()
 }

@@ -19,11 +19,12 @@ func (p *Planner) watchesChanges(h model.Host) bool {
 	return p.Served.Revision.Service.AllowsInterims() && p.NewestBackup() != nil && p.LastBackup.Problem(p.Name) == ""
 }
 
-// requestInterim answers each of the home's requests for an interim backup once.
+// requestInterim answers each of the home's requests for an interim backup once. It does not wait for a drill, which
+// may take long, and only reads the repository.
 func (p *commandPlanner) requestInterim() {
 	due := p.Reports[p.Home.Host].InterimDue
 	isNew := !due.IsZero() && !due.Equal(p.LastBackup.InterimAnswered)
-	if !isNew || !p.TakesInterims() || !p.Serves() || p.usesRepository() {
+	if !isNew || !p.TakesInterims() || !p.Serves() || p.usesRepository(model.BackupDrillTask) {
 		return
 	}
 	p.LastBackup.InterimAnswered, p.commands.Backup = due, &p.LastBackup

@@ -82,6 +82,8 @@ type Facts struct {
 	Stopped  bool           // Stopped is true if all of the service's processes have exited, not counting one-off commands and tasks.
 	Changing bool           // true while a rollout or its watch period needs the service to run
 	Writing  bool           // a task, a command or `before` may be writing to the volumes
+	// RollingOut is true while the host takes part in a rollout. The daemon requests no interim backup meanwhile.
+	RollingOut bool
 }
 
 // Effects lists actions that the Guard asks the keeper to take. They come in addition to the home.Permit, which says what the host may run.
@@ -114,8 +116,10 @@ type Guard struct {
 func New(cfg Config) *Guard {
 	r := &repositories{Config: cfg}
 	r.log = &follower{Config: cfg, open: r.openOwnLog}
+	changes := &changeWatch{Config: cfg}
+	r.observer = changes.observer
 	return &Guard{
-		Backups:  &Backups{repositories: r, changes: &changeWatch{Config: cfg}},
+		Backups:  &Backups{repositories: r, changes: changes},
 		Restores: Restores{r}, handover: handover{repositories: r},
 		carrier: carrier{repositories: r},
 		cfg:     cfg, host: home.Host{Environment: cfg.Folder.Environment()}, file: recordFile{folder: cfg.Folder}, mark: useMark{path: cfg.Folder.InUse()},
@@ -310,5 +314,6 @@ func (g *Guard) Report(r *wire.Report, cluster string, base *wire.Instance) {
 		r.FilledVolumes = new(strings.Join(slices.DeleteFunc(volumes.Names(g.cfg.Folder), empty), " "))
 	}
 	g.Backups.report(r, base)
-	r.StoredLog, r.InterimDue = g.Backups.log.report(), g.Backups.changes.report()
+	r.StoredLog = g.Backups.log.report()
+	r.InterimDue, r.UnsavedSince = g.Backups.changes.report()
 }

@@ -24,28 +24,36 @@ import (
 )
 
 const (
-	// After a backup or a scan, the host rests for restFactor times its duration, and at least for leastRest.
-	leastRest, restFactor = time.Minute, 20
+	// After a backup or a scan, the host rests for restFactor times the work that it has cost, within these limits.
+	leastRest, longestRest, restFactor = time.Minute, 3 * time.Minute, 20
 	// askAgain is when a request is repeated that has led to no backup.
-	askAgain = 5 * time.Minute
+	askAgain = 2 * time.Minute
 	// longestRetry limits the pause after backups that have failed.
-	longestRetry = time.Hour
+	longestRetry = 5 * time.Minute
 )
 
-func restAfter(began time.Time) time.Duration { return max(leastRest, restFactor*time.Since(began)) }
+// restAfter returns the pause after a backup or a scan. The time spent waiting for the repository is no work.
+// The pause ends early enough for as much work again to finish a minute before the alarm.
+func restAfter(work time.Duration) time.Duration {
+	return max(leastRest, min(restFactor*work, longestRest, wire.UnsavedLimit-time.Minute-work))
+}
 
-// changeWatch decides when an interim backup is due. It is safe for concurrent use.
+// changeWatch decides when an interim backup is due, and when it is overdue. It is safe for concurrent use.
 type changeWatch struct {
 	Config
 
 	mu            sync.Mutex
 	ordered       bool
 	paths         []string // what a backup would copy; nil unless the service runs
-	busy          int      // the scans and backups in progress
+	scanning      bool
+	running       string        // the task whose backup is in progress, or ""
+	ended         int           // counts the backups that have ended
+	work          time.Duration // what the backup in progress, or else the last one, has cost
 	scanAt, dueAt time.Time
 	failures      int
 	// owed is true after an interim backup has failed. Only another one ends that alarm.
-	owed bool
+	owed    bool
+	unsaved unsavedClock
 }
 
 func (w *changeWatch) follow(ordered bool) {
@@ -61,38 +69,55 @@ func (w *changeWatch) advance(f Facts, mayServe bool) {
 	if w.ordered && mayServe && f.Base != nil && f.Base.Revision.Service.AllowsInterims() {
 		w.paths = backupPaths(f.Base.Revision.Service)
 	}
+	w.unsaved.run(w.paths != nil && !f.RollingOut)
 }
 
-// report returns wire.Report.InterimDue, and starts a scan if it is time. Only the environment's loop calls it.
-func (w *changeWatch) report() time.Time {
+// report returns InterimDue and UnsavedSince of a wire.Report, and starts a scan if it is time. Only the environment's
+// loop calls it.
+func (w *changeWatch) report() (dueAt, unsavedSince time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.paths == nil {
 		w.dueAt = time.Time{}
-		return w.dueAt
+		return time.Time{}, time.Time{}
 	}
 	if w.scanAt.IsZero() {
 		w.scanAt = time.Now().Add(leastRest)
 	}
-	if paths := w.paths; w.busy == 0 && w.Loop.Due(w.scanAt) {
-		w.busy++
-		w.Loop.Go(func() { w.scan(paths) })
+	// The scans continue during a backup until they find a change, because the backup may hang.
+	isNeeded := w.running == "" || !w.unsaved.changed
+	if paths, ended := w.paths, w.ended; isNeeded && !w.scanning && w.Loop.Due(w.scanAt) {
+		w.scanning = true
+		w.Loop.Go(func() { w.scan(paths, ended) })
 	}
-	return w.dueAt
+	return w.dueAt, w.unsaved.overdueSince(w.Loop)
 }
 
-func (w *changeWatch) scan(paths []string) {
+// scan looks for changes. Its result is discarded unless w.ended still has the given value.
+func (w *changeWatch) scan(paths []string, ended int) {
 	began := time.Now()
 	present := fingerprint(w.Loop.Context(), w.Folder, paths)
 	stored, _ := os.ReadFile(w.Folder.Fingerprint()) // Without the file, the volumes count as changed.
 	defer w.Loop.Wake()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.busy--
-	w.dueAt, w.scanAt = time.Time{}, time.Now().Add(restAfter(began))
-	if w.owed || present == "" || present != string(stored) {
-		w.dueAt, w.scanAt = time.Now().UTC(), w.scanAt.Add(askAgain-leastRest)
+	w.scanning = false
+	if w.ended != ended {
+		return
 	}
+	hasChanged := present == "" || present != string(stored)
+	if hasChanged {
+		w.unsaved.changed = true
+	} else {
+		w.unsaved.restart(began)
+	}
+	work := time.Since(began)
+	rest := min(restAfter(work), restAfter(work+w.work)) // The next scan must leave time for a backup.
+	w.dueAt = time.Time{}
+	if w.running == "" && (w.owed || hasChanged) {
+		w.dueAt, rest = time.Now().UTC(), max(rest, askAgain)
+	}
+	w.scanAt = time.Now().Add(rest)
 }
 
 // begin is called before any backup. The caller must call `end` with its outcome.
@@ -101,10 +126,11 @@ func (w *changeWatch) begin(ctx context.Context, job tasks.BackupJob) (end func(
 		return func(bool) {}
 	}
 	w.mu.Lock()
-	w.busy++
+	w.running, w.work = job.Task, 0
 	w.mu.Unlock()
 	began := time.Now()
 	before := fingerprint(ctx, w.Folder, backupPaths(job.Revision.Service))
+	w.addWork(time.Since(began))
 	return func(stored bool) {
 		if stored {
 			w.store(before)
@@ -112,19 +138,44 @@ func (w *changeWatch) begin(ctx context.Context, job tasks.BackupJob) (end func(
 		defer w.Loop.Wake()
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		w.busy--
-		rest := restAfter(began)
+		w.running = ""
+		w.ended++
+		rest := restAfter(w.work)
 		if job.Task == model.BackupInterimTask {
 			w.owed = !stored
 		}
 		if stored {
 			w.failures = 0
-		} else { // A backup may fail only at its timeout, so its duration says nothing about its cost.
-			rest = max(leastRest, backoff.Delay(w.failures, leastRest, longestRetry))
+			w.unsaved.restart(began)
+		} else {
+			rest = max(rest, backoff.Delay(w.failures, leastRest, longestRetry))
 			w.failures++
 		}
 		w.dueAt, w.scanAt = time.Time{}, time.Now().Add(rest)
 	}
+}
+
+// addWork adds to the cost of the backup in progress.
+func (w *changeWatch) addWork(spent time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.running != "" {
+		w.work += spent
+	}
+}
+
+// observer returns what the watch needs to hear from the restic of a task.
+func (w *changeWatch) observer(task string) restic.Observer {
+	o := restic.Observer{Spent: w.addWork}
+	// These read all files or much of the repository, and no interim backup can run meanwhile.
+	if task == model.BackupTask || task == model.BackupCheckTask {
+		o.Progressed = func() {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.unsaved.excuseProgress()
+		}
+	}
+	return o
 }
 
 func (w *changeWatch) store(fingerprint string) {
@@ -171,30 +222,41 @@ func fingerprint(ctx context.Context, f folder.Folder, paths []string) string {
 // backUpChanges runs model.BackupInterimTask.
 func (b *Backups) backUpChanges(
 	ctx context.Context, repository restic.Repository, job tasks.BackupJob,
-) (result *wire.BackupResult, err error) {
+) (*wire.BackupResult, error) {
 	s, settings := job.Revision.Service, job.Repository
 	if !s.AllowsInterims() { // A rollout has gone live since the request.
 		return nil, nil
 	}
 	end := b.changes.begin(ctx, job)
-	defer func() { end(err == nil) }()
-	t, err := b.copyLive(ctx, repository, job, restic.Contents{
-		Version: job.Revision.Version, Paths: backupPaths(s), Migrations: settings.Migrations, Interim: true,
-	})
+	snapshot, expired, err := b.takeInterim(ctx, repository, job)
+	end(err == nil)
 	if err != nil {
 		return nil, err
-	}
-	expired, err := restic.ConfirmInterim(ctx, repository, t.snapshot)
-	if err != nil {
-		return nil, err
-	}
-	if shrunk := t.snapshot.ShrunkFrom(settings.Sound.Bytes); shrunk != "" && !s.Backup.MayShrink() {
-		return nil, errors.New(wire.Doubts{Shrunk: shrunk}.Problem(settings.Of))
 	}
 	if len(expired) > 0 && settings.Problem(settings.Of) == "" {
 		if err := repository.Forget(ctx, expired); err != nil {
 			warn(job.Log, "old interim snapshots could not be deleted: %v", err)
 		}
 	}
-	return &wire.BackupResult{Repository: settings.Repository, Interim: new(describe(t.snapshot))}, nil
+	return &wire.BackupResult{Repository: settings.Repository, Interim: new(describe(snapshot))}, nil
+}
+
+// takeInterim returns a new interim snapshot, and the older ones to delete.
+func (b *Backups) takeInterim(
+	ctx context.Context, repository restic.Repository, job tasks.BackupJob,
+) (_ restic.Snapshot, expired []restic.Snapshot, _ error) {
+	s, settings := job.Revision.Service, job.Repository
+	t, err := b.copyLive(ctx, repository, job, restic.Contents{
+		Version: job.Revision.Version, Paths: backupPaths(s), Migrations: settings.Migrations, Interim: true,
+	})
+	if err != nil {
+		return t.snapshot, nil, err
+	}
+	if expired, err = restic.ConfirmInterim(ctx, repository, t.snapshot); err != nil {
+		return t.snapshot, nil, err
+	}
+	if shrunk := t.snapshot.ShrunkFrom(settings.Sound.Bytes); shrunk != "" && !s.Backup.MayShrink() {
+		return t.snapshot, nil, errors.New(wire.Doubts{Shrunk: shrunk}.Problem(settings.Of))
+	}
+	return t.snapshot, expired, nil
 }

@@ -39,6 +39,8 @@ type repositories struct {
 	// bases is what the repository had after this keeper's last base, or nil.
 	bases atomic.Pointer[knownBases]
 	log   *follower // nil in a scratch folder
+	// observer returns who watches the restic of a task. It is nil in a scratch folder.
+	observer func(task string) restic.Observer
 }
 
 // lock takes the lock that every writer to a backup repository must hold. restic.Client relies on this
@@ -58,9 +60,13 @@ func (r *repositories) use(settings wire.Repository, rev model.Revision, name st
 	masker := masking.NewMasker(io.MultiWriter(lines, log), variables)
 	defer lines.Flush()
 	defer masker.Flush()
+	var observer restic.Observer
+	if r.observer != nil {
+		observer = r.observer(name)
+	}
 	repository, err := r.Machine.Repository(restic.Access{
 		Address: settings.Repository, Secrets: variables, Of: settings.Of, Origin: settings.Origin, Log: masker,
-		InitCommand: "forgeyard env backup " + settings.Of + " --init",
+		InitCommand: "forgeyard env backup " + settings.Of + " --init", Observer: observer,
 	}, r.Folder, process.ImageOf(r.Folder, rev))
 	if err == nil {
 		err = f(repository)

@@ -13,6 +13,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
@@ -39,7 +40,9 @@ func (b *Backups) backUpChecked(
 	ctx context.Context, repository restic.Repository, job tasks.BackupJob, contents restic.Contents, copies string,
 ) (t taken, err error) {
 	work := sqlite.Job{Paths: contents.Paths, Copies: copies}
+	began := time.Now()
 	report, problem := b.checkForBackup(ctx, job.Repository, job.Revision, work, job.Log)
+	b.changes.addWork(time.Since(began))
 	if ctx.Err() != nil {
 		return t, context.Cause(ctx)
 	}

@@ -175,7 +175,11 @@ func (m *Machine) start(ctx context.Context, c process.Command, owner account, c
 	defer close(ended)
 	attached.forward(ended, send)
 	defer stopWith(ctx, orders, cmd.Process, c.Grace, ended)()
-	return outcome(c, readReports(reports, c.Started), mark, cmd.Process, cmd.Wait)
+	err = outcome(c, readReports(reports, c.Started), mark, cmd.Process, cmd.Wait)
+	if exited := cmd.ProcessState; exited != nil && c.Spent != nil { // It includes the supervisor's children.
+		c.Spent(exited.UserTime() + exited.SystemTime())
+	}
+	return err
 }
 
 // containerName returns the name of a task's container, or "" if the task has none.

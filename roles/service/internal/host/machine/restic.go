@@ -131,7 +131,7 @@ func (m *Machine) runRestic(ctx context.Context, program string, a resticAccess,
 	}
 	c := process.Command{
 		Dir: filepath.Join(string(a.Folder), call.Root), Folder: a.Folder, Grace: resticGrace,
-		Started: func() {}, Service: model.Service{Signal: model.SignalMain},
+		Started: func() {}, Service: model.Service{Signal: model.SignalMain}, Spent: call.Spent,
 		Attached: &process.Attachment{Input: strings.NewReader(""), Output: call.Output, Errors: call.Errors},
 	}
 	if m.confines(a) {

@@ -64,6 +64,8 @@ type Command struct {
 	Started func()                         // called once the process exists
 	Note    func(string)                   // adds a line to the environment's log; it may be nil
 	Killed  func()                         // called if processes were still running after Grace, and were killed; it may be nil
+	// Spent receives the processor time of a command without Key and Image, once it has exited. It may be nil.
+	Spent func(time.Duration)
 	// Ready is called once a drill's container listens on ImagePort, unless that is 0, and passes health.command. It may be nil.
 	Ready func()
 
