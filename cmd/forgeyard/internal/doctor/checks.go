@@ -312,7 +312,8 @@ func durability(in Input) (found []health.Finding) {
 			Code: codeDurability, Severity: note, Summary: "PostgreSQL runs with fsync off: a power cut can lose commits", Fix: "ALTER SYSTEM SET fsync = on",
 		})
 	}
-	if !in.Database.Synchronous {
+	// Without a standby that is streaming, the advised setting would block every commit.
+	if !in.Database.Synchronous && streamingStandbys(in.Replication) > 0 {
 		found = append(found, health.Finding{
 			Code: codeDurability, Severity: note, Summary: "PostgreSQL has no synchronous standby: a failover can lose the last commits",
 			Fix: "set synchronous_standby_names, unless the storage itself is replicated",

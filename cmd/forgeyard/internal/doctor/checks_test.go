@@ -83,7 +83,7 @@ func TestEachCheckFiresOnItsFault(t *testing.T) {
 		"postgres-writable": func(w *world) { w.Nodes[1].PostgresError = "connection refused" },
 		"postgres-version":  func(w *world) { w.Database.Version = 130004 },
 		"schema":            func(w *world) { w.Database.MissingParts = []string{"release"} },
-		"durability":        func(w *world) { w.Database.Synchronous = false },
+		"durability":        func(w *world) { w.Database.Synchronous, w.Replication.Senders = false, 1 },
 		"connections":       func(w *world) { w.Database.Connections.PerDaemon = 25 },
 		"epochs":            func(w *world) { w.fenceAt(99) },
 		"disk":              func(w *world) { w.Nodes[1].Machine.DiskFree = 1 << 20 },

@@ -88,3 +88,19 @@ func TestMachineLossPredictionCountsOnlyStreamingStandbys(t *testing.T) {
 		require.NotRegexp(t, "remaining.*"+c.lose, got.Reason, name)
 	}
 }
+
+func TestSynchronousStandbyIsAdvisedOnlyIfOneIsStreaming(t *testing.T) {
+	for name, c := range map[string]struct {
+		replication store.Replication
+		isAdvised   bool
+	}{
+		"one server":             {store.Replication{}, false},
+		"a stalled standby":      {replication(0, 0, store.ServerStalled), false},
+		"a streaming standby":    {replication(1, 0, store.ServerStreaming), true},
+		"one that the DSN omits": {store.Replication{Senders: 1}, true},
+	} {
+		w := healthy()
+		w.Database.Synchronous, w.Replication = false, c.replication
+		require.Equal(t, c.isAdvised, len(durability(w.input())) > 0, name)
+	}
+}
