@@ -47,6 +47,8 @@ func (c *Client) BeginEnvironmentMaintenance(ctx context.Context, name string, i
 	path := below("environments", name) + "/maintenance/on"
 	if in.Moves != "" {
 		path += "?" + query("moves", in.Moves).Encode()
+	} else if in.MovesFleet {
+		path += "?moves_fleet=true"
 	}
 	return postOnce[service.Environment](ctx, c, path, in)
 }

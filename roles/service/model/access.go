@@ -5,12 +5,14 @@ package model
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"strings"
 	"time"
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	runs "github.com/forgeyard/forgeyard/roles/runner/model"
 	"github.com/forgeyard/forgeyard/transport/lazyregexp"
@@ -108,14 +110,20 @@ const (
 	DefaultRetryAfter = 5 * time.Minute
 )
 
+// ErrMoving means that a site cannot open before a move is finished or given up.
+var ErrMoving = &access.Fault{
+	Status: http.StatusConflict, Code: "FY-SVC-083", Message: "the environment is closed for an unfinished move",
+}
+
 // MaintenanceRequest begins an environment's maintenance, or replaces the settings of the one in progress.
 type MaintenanceRequest struct {
 	Page       string   `json:"page,omitempty"`        // the HTML that visitors get; defaults to a short notice
 	Allow      []string `json:"allow,omitempty"`       // the IP addresses and CIDR ranges that still reach the application
 	RetryAfter Duration `json:"retry_after,omitempty"` // the value of the header Retry-After; defaults to five minutes
 	Reason     string   `json:"reason,omitempty"`      // a note for the operators; visitors do not see it
-	// Moves is sent as a parameter of the URL. See Maintenance.
-	Moves string `json:"-"`
+	// Moves and MovesFleet are sent as parameters of the URL. See Maintenance.
+	Moves      string `json:"-"`
+	MovesFleet bool   `json:"-"`
 }
 
 // Validate returns an error if the request is invalid. The error begins with the field's name.
@@ -144,4 +152,20 @@ type Maintenance struct {
 	PageDigest string    `json:"page_digest,omitempty"` // the SHA-256 of the custom maintenance page; absent with the default page
 	// Moves names the database that env replicate is moving, if that command has begun the maintenance.
 	Moves string `json:"moves,omitempty"`
+	// MovesFleet is true if fleet backup --last has begun the maintenance. It is stored from feature version 14 on.
+	MovesFleet bool `json:"moves_fleet,omitempty"`
+}
+
+// IsForMove reports whether a command has begun the maintenance for a move, and is to end it. m may be nil.
+func (m *Maintenance) IsForMove() bool { return m != nil && (m.Moves != "" || m.MovesFleet) }
+
+// ExplainMove names the move of a maintenance for which IsForMove is true, and says how to finish or abandon it.
+// The fleet cannot tell whether the command of that move was killed.
+func (m *Maintenance) ExplainMove() (move, advice string) {
+	if m.MovesFleet {
+		return "the move to a new server", "unless its command still runs, finish it: forgeyard fleet backup --last; " +
+			"or give it up: forgeyard fleet backup --resume; on the new server, run: forgeyard fleet restore --data"
+	}
+	return "the move of " + m.Moves,
+		"unless its command still runs, repeat it with its flags: forgeyard env replicate " + m.Moves
 }

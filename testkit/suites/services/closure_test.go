@@ -71,6 +71,7 @@ func TestEveryApplicationRefusesWritesUntilAnUndoIsGivenUp(t *testing.T) {
 		requireReadOnly()
 		s.admin.exits(1, "is closed until", "env", "restart", api)
 		s.admin.exits(0, "takes no writes", "env", "status", api)
+		s.admin.exits(1, model.ErrState.Code, "env", "maintenance", "off", api)
 
 		t.Log("a host that boots without the fleet stays closed")
 		s.web.KillLink()

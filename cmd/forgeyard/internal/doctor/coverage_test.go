@@ -121,7 +121,7 @@ var coverage = map[string]struct {
 	"FY-SVC-022":     {failure, model.ServiceFailing, "HostsHold", ""},
 	"FY-SVC-023":     {warning, model.HostLost, "HostAbsent", ""},
 	"FY-SVC-024":     {warning, "", "RolloutWaiting", requested},
-	"FY-SVC-083":     {warning, "", "", "the maintenance that the move has begun has its own message"},
+	"FY-SVC-083":     {failure, model.MaintenanceBegan, "SiteStaysClosed", ""},
 	"FY-SVC-084":     {warning, "", "", "no visitor may ever arrive at that host"},
 	"FY-SVC-085":     {note, "", "", advice},
 	"FY-SVC-025":     {warning, "", "", "the rollout that was reverted or rolled back has its own message"},

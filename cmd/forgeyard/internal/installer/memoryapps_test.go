@@ -170,7 +170,7 @@ func (w *memory) SetHome(ctx context.Context, name string, _ service.HomeRequest
 
 func (w *memory) BeginEnvironmentMaintenance(ctx context.Context, name string, in service.MaintenanceRequest) (service.Environment, error) {
 	return service.Environment{}, w.changeApp(ctx, "close", name, func(app *memoryApp) {
-		app.maintenance = &service.Maintenance{Since: time.Now(), Reason: in.Reason}
+		app.maintenance = &service.Maintenance{Since: time.Now(), Reason: in.Reason, MovesFleet: in.MovesFleet}
 	})
 }
 

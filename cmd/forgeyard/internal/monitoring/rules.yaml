@@ -190,6 +190,13 @@ groups:
         annotations:
           summary: "A host lacks a service that its processes use."
           runbook: forgeyard explain FY-SVC-035
+      - alert: ForgeyardSiteStaysClosed
+        expr: max by (job) (forgeyard_service_problems{code="FY-SVC-083"}) > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "A site is closed for a move or an undo that has not finished."
+          runbook: forgeyard explain FY-SVC-083
       - alert: ForgeyardHostsHold
         expr: max by (job) (forgeyard_service_problems{code="FY-SVC-022"}) > 0
         for: 5m
@@ -289,7 +296,7 @@ groups:
           summary: "The artifact store is full, or nearly full."
           runbook: forgeyard explain FY-CHECK-049
       - alert: ForgeyardOtherFinding
-        expr: max by (job, code) (forgeyard_finding_active{code!~"FY-(CHECK-0(0[1256]|1[1-8]|3[02]|49)|SVC-0(2[0128]|3[125]|50)|SRC-02[014]|DOMAIN-020|DB-030|FLEET-010)"}) > 0
+        expr: max by (job, code) (forgeyard_finding_active{code!~"FY-(CHECK-0(0[1256]|1[1-8]|3[02]|49)|SVC-0(2[0128]|3[125]|50|83)|SRC-02[014]|DOMAIN-020|DB-030|FLEET-010)"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -327,6 +327,16 @@ tests:
             exp_annotations: {summary: "A host lacks a service that its processes use.", runbook: forgeyard explain FY-SVC-035}
   - interval: 1m
     input_series:
+      - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-083"}', values: '0x5 1x60'}
+    alert_rule_test:
+      - {alertname: ForgeyardSiteStaysClosed, eval_time: 18m}
+      - alertname: ForgeyardSiteStaysClosed
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {job: f, severity: critical}
+            exp_annotations: {summary: "A site is closed for a move or an undo that has not finished.", runbook: forgeyard explain FY-SVC-083}
+  - interval: 1m
+    input_series:
       - {series: 'forgeyard_service_problems{job="f",instance="a",code="FY-SVC-022"}', values: '0x5 1x60'}
     alert_rule_test:
       - {alertname: ForgeyardHostsHold, eval_time: 8m}

@@ -232,5 +232,5 @@ func (s *session) explainUnreachable(ctx context.Context, cause error) error {
 	}
 	why, _ := describe(cause)
 	return errRefused.Because("%s", why).Hinted("to give an interrupted move up, start each stopped environment with " +
-		"env deploy, the database first, and end its maintenance with env maintenance off; see: forgeyard env list")
+		"env deploy and end its maintenance with env maintenance off, the database first; see: forgeyard env list")
 }

@@ -145,6 +145,25 @@ func TestLeftoverRecordKeepsTheUsersLaterStopAndMaintenance(t *testing.T) {
 	assert.Nil(t, w.environments[db].Maintenance)
 }
 
+func TestSiteThatTheUserHasStoppedKeepsAnOrdinaryMaintenance(t *testing.T) {
+	w := newWorld(t, startServers(t))
+	w.afterChange = func() { w.dead = w.environments[db].Maintenance != nil }
+	_, err := w.command(false).Run(t.Context())
+	require.ErrorIs(t, err, errFailed)
+
+	w.dead, w.afterChange = false, func() {}
+	w.roll(shop, model.Deploy)
+	w.roll(shop, model.Stop)
+	c := w.command(false)
+	declined := errors.New("declined")
+	c.Confirm = func(context.Context, Plan) error { return declined }
+	_, err = c.Run(t.Context())
+	require.ErrorIs(t, err, declined)
+	assert.Equal(t, model.Stop, w.environments[shop].Live.Action)
+	assert.NotNil(t, w.environments[shop].Maintenance)
+	assert.False(t, w.environments[shop].Maintenance.IsForMove())
+}
+
 func TestUndoDuringTheRehearsalStopsNothing(t *testing.T) {
 	w := newWorld(t, startServers(t))
 	_, err := w.command(false).Run(operation.WithTrace(t.Context(), func(operation.Step) {

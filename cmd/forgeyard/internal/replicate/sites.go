@@ -168,11 +168,23 @@ func (s *sites) endMaintenance(ctx context.Context, names []string) error {
 	for _, e := range environments {
 		// An environment without a maintenance is included, so that its hosts confirm an end that was interrupted.
 		isOurs := e.Maintenance == nil || e.Maintenance.Reason == s.maintenanceReason()
-		if isOurs && slices.Contains(s.record.Closed, e.Name) {
+		switch {
+		case !isOurs || !slices.Contains(s.record.Closed, e.Name):
+		case e.Maintenance != nil && envops.IsStopped(e):
+			if err := s.leaveClosed(ctx, e.Name); err != nil {
+				return err
+			}
+		default:
 			ours = append(ours, e.Name)
 		}
 	}
 	return s.setMaintenance(ctx, ours, "")
+}
+
+// leaveClosed turns the move's maintenance into an ordinary one, for a site that somebody else has stopped.
+func (s *sites) leaveClosed(ctx context.Context, name string) error {
+	s.Note("%s keeps its maintenance page; once it runs again, run: forgeyard env maintenance off %[1]s", name)
+	return s.fleet.SetMaintenance(ctx, name, "it was stopped during the move of "+s.Environment)
 }
 
 // withoutOthersStops leaves out the environments that somebody else has stopped since an earlier run wrote the record.

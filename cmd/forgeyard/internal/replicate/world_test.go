@@ -266,12 +266,20 @@ func (w *world) ChangeEnvironment(_ context.Context, in model.SettingsChange) (m
 func (w *world) BeginEnvironmentMaintenance(
 	_ context.Context, name string, in model.MaintenanceRequest,
 ) (model.Environment, error) {
-	require.Contains(w.t, w.environments, in.Moves, "doctor must be able to name the move")
-	begin := func() { w.environments[name].Maintenance = &model.Maintenance{Reason: in.Reason} }
+	if e := w.environments[name]; e.Maintenance == nil || e.Live.Action != model.Stop {
+		require.Contains(w.t, w.environments, in.Moves, "doctor must be able to name the move")
+	}
+	begin := func() { w.environments[name].Maintenance = &model.Maintenance{Reason: in.Reason, Moves: in.Moves} }
 	return model.Environment{}, w.change("close "+name, begin)
 }
 
 func (w *world) EndEnvironmentMaintenance(_ context.Context, name string) (model.Environment, error) {
+	if e, database := w.environments[name], w.environments[db]; e.Maintenance.IsForMove() {
+		usesClosedServer := name != db && database.Settings.External == nil && database.Maintenance.IsForMove()
+		if e.Live.Action == model.Stop || usesClosedServer {
+			return model.Environment{}, model.ErrMoving
+		}
+	}
 	return model.Environment{}, w.change("open "+name, func() { w.environments[name].Maintenance = nil })
 }
 

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -53,8 +54,34 @@ func (a *app) envMaintenanceCommand() *cobra.Command {
 	return c
 }
 
+// checkNotClosed returns an error if something other than a maintenance makes a site answer 503.
+func (a *app) checkNotClosed(ctx context.Context, e model.Environment) error {
+	const ended = "the maintenance has ended, but %s still answers with the status 503, because %s"
+	if e.AwaitsData {
+		return model.ErrState.Because(ended, e.Name, "an undo or a restore is replacing its data").
+			Hinted("the site opens by itself afterwards; see: forgeyard env list")
+	}
+	for _, name := range slices.Sorted(maps.Keys(e.Settings.Uses)) {
+		used, err := shell.Call1(ctx, a.App, (*client.Client).Environment, e.Settings.Uses[name])
+		// The token may lack the right to read it. A database that has moved no longer keeps a running site closed.
+		if err == nil && used.Maintenance.IsForMove() && (used.Settings.External == nil || envops.IsStopped(e)) {
+			move, advice := used.Maintenance.ExplainMove()
+			return model.ErrMoving.Because("the maintenance has ended, but %s cannot serve, because %s has not finished",
+				e.Name, move).Hinted("%s", advice)
+		}
+	}
+	if envops.IsStopped(e) && len(e.Domains) > 0 { // A port of its own is closed instead.
+		return model.ErrState.Because(ended, e.Name, "it is stopped").
+			Hinted("to start it: forgeyard env deploy %s --wait", e.Name)
+	}
+	return nil
+}
+
 // checkReopened asks a site once after its maintenance has ended. For a server error, it fails with the way back.
 func (a *app) checkReopened(ctx context.Context, e model.Environment) error {
+	if err := a.checkNotClosed(ctx, e); err != nil {
+		return err
+	}
 	i := slices.IndexFunc(e.Domains, func(d model.Domain) bool {
 		return d.Works() && !strings.HasPrefix(d.Name, "*") && d.Name == cmp.Or(e.Settings.RedirectTo, d.Name)
 	})
@@ -146,8 +173,9 @@ func maintenanceFacts(e model.Environment) [][2]string {
 		return nil
 	}
 	end := "forgeyard env maintenance off " + e.Name
-	if m.Moves != "" {
-		end = "finish the move, unless its command still runs: forgeyard env replicate " + m.Moves
+	if m.IsForMove() {
+		move, advice := m.ExplainMove()
+		end = move + " has not finished; " + advice
 	}
 	return [][2]string{
 		{"maintenance", strings.TrimSuffix("begun "+deliverycmd.Since(m.Since)+" by "+m.By+": "+m.Reason, ": ")},

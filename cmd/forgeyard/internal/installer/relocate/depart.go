@@ -220,7 +220,8 @@ func (m *departing) stopEnvironments(ctx context.Context, s installer.Session) e
 
 func (m *departing) closeSite(ctx context.Context, s installer.Session, name string) error {
 	s.Note("%s: showing the maintenance page", name)
-	if err := s.SetMaintenance(ctx, name, moveReason); err != nil {
+	request := service.MaintenanceRequest{Reason: moveReason, MovesFleet: true}
+	if err := s.RequestMaintenance(ctx, name, request); err != nil {
 		return err
 	}
 	e, err := s.Read(ctx, name)

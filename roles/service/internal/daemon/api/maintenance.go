@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -29,6 +31,7 @@ func (a API) maintenanceRoutes(environment string) []access.Route {
 				Parameters: []access.Parameter{
 					access.Query[string]("keep", "Comma-separated fields to keep from the maintenance in progress."),
 					access.Query[string]("moves", "The database that env replicate is moving during this maintenance."),
+					access.Query[bool]("moves_fleet", "Whether the fleet moves to a new server during this maintenance."),
 				},
 			},
 		},
@@ -61,6 +64,8 @@ func (a API) beginMaintenance(w http.ResponseWriter, r *http.Request) (int, mode
 	if m.Moves = r.URL.Query().Get("moves"); m.Moves != "" && model.CheckName(m.Moves) != nil {
 		return 0, model.Environment{}, model.ErrInvalid.Because("moves: %.80q is not an environment", m.Moves)
 	}
+	// Older daemons would drop the field, and so disagree about the digest of the rules.
+	m.MovesFleet = r.URL.Query().Get("moves_fleet") == "true" && a.View().Feature >= fsm.Feature14
 	if in.Page != "" {
 		m.PageDigest = fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(in.Page)))
 	}
@@ -88,7 +93,7 @@ func keepFields(m, inProgress *model.Maintenance, fields string) error {
 		case "retry_after":
 			m.RetryAfter = from.RetryAfter
 		case "reason":
-			m.Reason, m.Moves = from.Reason, from.Moves
+			m.Reason, m.Moves, m.MovesFleet = from.Reason, from.Moves, from.MovesFleet
 		default:
 			return model.ErrInvalid.Because("keep: %.40q is not page, allow, retry_after or reason", field)
 		}
@@ -105,11 +110,44 @@ func (a API) endMaintenance(_ http.ResponseWriter, r *http.Request) (int, model.
 	if p.Undo != nil && p.Undo.Progress.Closed {
 		return 0, model.Environment{}, p.refuseDuringUndo()
 	}
+	if err := a.refuseDuringMove(r.Context(), p); err != nil {
+		return 0, model.Environment{}, err
+	}
 	end := func(b *pgx.Batch) { record.QueueEndMaintenance(b, p.Name, caller(r)) }
 	if err := a.Store.Batch(r.Context(), end); err != nil {
 		return 0, model.Environment{}, err
 	}
 	return a.replaceKept(r.Context(), p.Name, model.MaintenanceRule)
+}
+
+// refuseDuringMove returns an error if the end of a move's maintenance would not open the site. That maintenance is
+// the fleet's only record of the move.
+func (a API) refuseDuringMove(ctx context.Context, p place) error {
+	m := p.Maintenance
+	if !m.IsForMove() {
+		return nil
+	}
+	move, advice := m.ExplainMove()
+	refuse := func(obstacle string) error {
+		return model.ErrMoving.Because("%s has not finished, and %s; nothing was changed", move, obstacle).
+			Hinted("%s", advice)
+	}
+	if !p.Serves() {
+		return refuse(p.Name + " is stopped")
+	}
+	if m.Moves == "" || m.Moves == p.Name {
+		return nil
+	}
+	database, err := a.find(ctx, m.Moves)
+	switch {
+	case errors.Is(err, model.ErrNoEnvironment):
+	case err != nil:
+		return err
+	case database.Settings.External != nil: // The applications use the new server.
+	case !database.Serves(), database.Maintenance.IsForMove():
+		return refuse("that database is closed")
+	}
+	return nil
 }
 
 // replaceKeptSQL updates an environment's access rule or maintenance rule to the current generation. The rule then

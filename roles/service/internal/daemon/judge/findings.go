@@ -49,7 +49,7 @@ var kinds = []health.Finding{
 	{Code: CodeHolds, Severity: failure, Summary: "hosts that run a revision which the database lacks", Fix: "choose what is to run: forgeyard env deploy"},
 	{Code: CodeMissingCopy, Severity: failure, Summary: "environments with a host that does not run one of their dependencies", Fix: "forgeyard env status"},
 	{Code: CodeDomainFailing, Severity: failure, Summary: "domains whose visitors get an error", Fix: "forgeyard env status"},
-	{Code: CodeMoving, Severity: warning, Summary: "environments that are closed for an unfinished env replicate"},
+	{Code: CodeMoving, Severity: failure, Summary: "environments that are closed for an unfinished move or undo"},
 	{Code: CodeAbsent, Severity: warning, Summary: "absent hosts of a service", Fix: "forgeyard env status"},
 	{Code: CodeDiskLow, Severity: warning, Summary: "disks of hosts that are nearly full"},
 	{Code: CodeNoBackup, Severity: warning, Summary: "backups that have failed, are overdue or are in doubt", Fix: "forgeyard env status"},

@@ -105,7 +105,7 @@ func (p Place) Judge(counts []record.RequestCount) Judgement {
 	p.judgeHosts(&j)
 	p.judgeDomains(&j)
 	p.judgeWork(&j)
-	p.judgeMove(&j)
+	p.judgeClosure(&j)
 	if p.live() {
 		p.judgeAvailability(&j)
 		p.judgeRequests(&j, counts)
@@ -120,13 +120,20 @@ func (p Place) Judge(counts []record.RequestCount) Judgement {
 
 func (p Place) live() bool { return !p.Deleted && p.Serves() }
 
-// judgeMove reports the maintenance of env replicate. The fleet cannot tell whether that command was killed.
-func (p Place) judgeMove(j *Judgement) {
-	if m := p.Maintenance; m != nil && m.Moves != "" && !p.Deleted {
+// judgeClosure reports a site that stays closed until somebody finishes a move or an undo, or gives it up.
+func (p Place) judgeClosure(j *Judgement) {
+	switch m, undo := p.Maintenance, p.Undo; {
+	case p.Deleted:
+	case m.IsForMove():
+		move, advice := m.ExplainMove()
 		j.add(Problem{
-			Code: CodeMoving, About: m.Moves,
-			Detail: fmt.Sprintf("%s began to move %s at %s", m.By, m.Moves, m.Since.UTC().Format(timeLayout)),
-			Fix:    "unless that command still runs, repeat it with its flags: forgeyard env replicate " + m.Moves,
+			Code: CodeMoving, About: m.Moves, Fix: advice,
+			Detail: fmt.Sprintf("%s began %s at %s", m.By, move, m.Since.UTC().Format(timeLayout)),
+		})
+	case undo != nil && undo.Progress.Closed && undo.Progress.NeedsHelp():
+		j.add(Problem{
+			Code: CodeMoving, About: "undo", Detail: "its undo has failed: " + undo.Progress.Failure,
+			Fix: "continue it, or add --cancel to give it up: forgeyard env undo " + p.Name,
 		})
 	}
 }
