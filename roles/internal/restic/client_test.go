@@ -214,7 +214,8 @@ func TestObserverHearsOnlyOfProgressThatAdvances(t *testing.T) {
 		check = "[0:02] 10.00%  1 / 10 packs\n[0:04] 10.00%  1 / 10 packs\n[0:06] 20.00%  2 / 10 packs\nno errors\n"
 		prune = "[0:02] 50.00%  1 / 2 packs repacked\n"
 	)
-	c, _ := scripted(t, answer{output: backup + saved}, answer{output: "[]"}, answer{output: check}, answer{output: prune})
+	c, _ := scripted(t, answer{output: backup + saved}, answer{output: "[]"},
+		answer{output: check}, answer{output: prune})
 	var log strings.Builder
 	steps := 0
 	c.Log, c.Observer.Progressed = &log, func() { steps++ }

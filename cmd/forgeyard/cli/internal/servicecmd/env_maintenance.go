@@ -66,8 +66,9 @@ func (a *app) checkNotClosed(ctx context.Context, e model.Environment) error {
 		// The token may lack the right to read it. A database that has moved no longer keeps a running site closed.
 		if err == nil && used.Maintenance.IsForMove() && (used.Settings.External == nil || envops.IsStopped(e)) {
 			move, advice := used.Maintenance.ExplainMove()
-			return model.ErrMoving.Because("the maintenance has ended, but %s cannot serve, because %s has not finished",
-				e.Name, move).Hinted("%s", advice)
+			return model.ErrMoving.
+				Because("the maintenance has ended, but %s cannot serve, because %s has not finished", e.Name, move).
+				Hinted("%s", advice)
 		}
 	}
 	if envops.IsStopped(e) && len(e.Domains) > 0 { // A port of its own is closed instead.

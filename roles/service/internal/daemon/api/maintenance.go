@@ -31,7 +31,7 @@ func (a API) maintenanceRoutes(environment string) []access.Route {
 				Parameters: []access.Parameter{
 					access.Query[string]("keep", "Comma-separated fields to keep from the maintenance in progress."),
 					access.Query[string]("moves", "The database that env replicate is moving during this maintenance."),
-					access.Query[bool]("moves_fleet", "Whether the fleet moves to a new server during this maintenance."),
+					access.Query[bool]("moves_fleet", "Whether the fleet is moving to a new server."),
 				},
 			},
 		},

@@ -167,7 +167,7 @@ func (p Place) judgeUnsaved(j *Judgement) {
 	j.add(Problem{
 		Code: CodeNoBackup, Topic: TopicBackup, About: "unsaved",
 		Detail: "the changes of the volumes since " + since.UTC().Format(timeLayout) + " are in no snapshot",
-		Fix:    "check that the repository answers; for the backup that hangs or fails, see: forgeyard env tasks " + p.Name,
+		Fix:    "check the repository; for the backup that hangs or fails, see: forgeyard env tasks " + p.Name,
 	})
 }
 
