@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bradleyfalzon/ghinstallation/v2"
+	"github.com/golang-jwt/jwt/v5"
 	sdk "github.com/google/go-github/v93/github"
 
 	"github.com/forgeyard/forgeyard/cluster/config"
@@ -24,19 +24,15 @@ type gitHub struct {
 	now       func() time.Time
 	token     func(context.Context, string) (string, error)
 
-	app           *ghinstallation.AppsTransport // nil if the forge is accessed with a token instead of as an App
-	mu            sync.Mutex
-	installations map[string]*ghinstallation.Transport // by the repositories' owner
+	app *gitHubApp // nil if the forge is accessed with a token instead of as an App
+	mu  sync.Mutex
 	// limiters has one limiter for each repository owner, because each App installation has its own rate limit. With a token there is only one,
 	// under the key "".
 	limiters map[string]*rateLimiter
 }
 
 func newGitHub(cfg config.Forge, transport http.RoundTripper, now func() time.Time, token func(context.Context, string) (string, error)) (*gitHub, error) {
-	g := &gitHub{
-		url: cfg.APIURL, transport: transport, now: now, token: token, installations: map[string]*ghinstallation.Transport{},
-		limiters: map[string]*rateLimiter{},
-	}
+	g := &gitHub{url: cfg.APIURL, transport: transport, now: now, token: token, limiters: map[string]*rateLimiter{}}
 	switch web := strings.TrimSuffix(cfg.URL, "/"); {
 	case g.url != "":
 	case web == "" || web == "https://github.com":
@@ -52,45 +48,19 @@ func newGitHub(cfg config.Forge, transport http.RoundTripper, now func() time.Ti
 	if err != nil {
 		return nil, err
 	}
+	g.app = &gitHubApp{id: cfg.AppID, now: now, client: g.client, installations: map[string]*installation{}}
+	if g.app.key, err = jwt.ParseRSAPrivateKeyFromPEM([]byte(key)); err != nil {
+		return nil, fmt.Errorf("app_key: could not parse private key: %w", err)
+	}
 	// Use a separate rate limiter for the GitHub App's token requests. Git fetches need those tokens even
 	// after an installation has exhausted its API limit.
-	if g.app, err = ghinstallation.NewAppsTransport(&rateLimiter{next: transport, now: now}, cfg.AppID, []byte(key)); err != nil {
-		return nil, fmt.Errorf("app_key: %w", err)
-	}
-	g.app.BaseURL, g.token = strings.TrimSuffix(g.url, "/"), g.installationToken
+	g.app.transport = &rateLimiter{next: transport, now: now}
+	g.token = g.app.token
 	return g, nil
 }
 
 func (g *gitHub) client(options ...sdk.ClientOptionsFunc) (*sdk.Client, error) {
 	return sdk.NewClient(append(options, sdk.WithURLs(&g.url, &g.url), sdk.WithDisableRateLimitCheck())...)
-}
-
-// installationToken returns the App's short-lived token for a repository.
-func (g *gitHub) installationToken(ctx context.Context, repo string) (string, error) {
-	owner, name := ownerAndName(repo)
-	g.mu.Lock()
-	installation := g.installations[owner]
-	g.mu.Unlock()
-	if installation == nil {
-		c, err := g.client(sdk.WithTransport(g.app))
-		if err != nil {
-			return "", err
-		}
-		found, answer, err := c.Apps.GetRepositoryInstallation(ctx, owner, name)
-		if err != nil {
-			return "", fmt.Errorf("find the App's installation for %s: %w", repo, gitHubError(answer, err))
-		}
-		app := *g.app // Copy the GitHub App's transport, because package ghinstallation modifies it for each installation.
-		installation = ghinstallation.NewFromAppsTransport(&app, found.GetID())
-	}
-	token, err := installation.Token(ctx)
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.installations[owner] = installation
-	if err != nil {
-		delete(g.installations, owner) // Forget the cached installation, because the App may have been reinstalled.
-	}
-	return token, err
 }
 
 type gitHubRepository struct {
