@@ -154,6 +154,22 @@ func TestProductLinksNoExternalCoordinationService(t *testing.T) {
 	}
 }
 
+func TestPureDecisionsLinkNoStorageClient(t *testing.T) {
+	pure := []string{"judge", "lineage", "plan", "record", "undo"}
+	checked := 0
+	for _, p := range productPackages(t) {
+		name, _ := strings.CutPrefix(p.ImportPath, module+"/roles/service/internal/daemon/")
+		if !slices.Contains(pure, name) {
+			continue
+		}
+		checked++
+		for _, client := range []string{"github.com/minio/minio-go/v7", "github.com/pressly/goose/v3"} {
+			assert.False(t, slices.Contains(p.Deps, client), "%s links %s", name, client)
+		}
+	}
+	require.Len(t, pure, checked)
+}
+
 func TestFSMIsPure(t *testing.T) {
 	for _, p := range productPackages(t) {
 		if p.ImportPath != module+"/fsm" {

@@ -97,10 +97,12 @@ func New(host module.Host, cfg ModuleConfig) (m module.Module, coordinated Coord
 		cfg.ReadService = servicefile.ReadService
 	}
 	releases, view := record.Releases{Store: host.Store, Read: cfg.ReadService}, host.Coordination.View
+	var kept artifact.Kept
 	if host.Blobs != nil {
-		if releases.Files, err = artifact.KeptIn(host.Blobs); err != nil {
+		if kept, err = artifact.KeptIn(host.Blobs); err != nil {
 			return m, coordinated, err
 		}
+		releases.Files = kept
 	}
 	if cfg.Before == nil {
 		cfg.Before = func(string, model.Phase) {}
@@ -115,7 +117,8 @@ func New(host module.Host, cfg ModuleConfig) (m module.Module, coordinated Coord
 		Email: cfg.ACME.Email, Directory: cfg.ACME.Directory, Transport: cfg.Authority,
 	})
 	links := gateway.New(gateway.Config{
-		Store: host.Store, Files: releases.Files, Vault: cfg.Vault, View: view, Bus: host.Bus, Node: host.Self.Node, Peers: host.Endpoint, Logger: host.Logger,
+		Store: host.Store, Files: kept, Vault: cfg.Vault, View: view, Bus: host.Bus,
+		Node: host.Self.Node, Peers: host.Endpoint, Logger: host.Logger,
 		FleetLog: cfg.FleetLog,
 	})
 	rollouts := coordinator.New(coordinator.Config{

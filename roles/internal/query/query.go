@@ -2,11 +2,17 @@
 package query
 
 import (
+	"context"
 	"errors"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 )
+
+// Batcher runs a batch in one transaction. store.Store implements it.
+type Batcher interface {
+	Batch(ctx context.Context, fill func(*pgx.Batch)) error
+}
 
 // Rows queues a query, and stores its rows in list. The function scan converts each row.
 func Rows[T any](b *pgx.Batch, list *[]T, scan pgx.RowToFunc[T], sql string, args ...any) {

@@ -15,7 +15,6 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
-	"github.com/forgeyard/forgeyard/roles/store"
 )
 
 // These are the errors of the vault.
@@ -53,7 +52,7 @@ type Scope struct {
 // Vault stores and reads encrypted values. It is safe for concurrent use. It reads its keys at each use, so a new key
 // needs no restart.
 type Vault struct {
-	Store *store.Store
+	Store query.Batcher
 	Refs  []config.SecretRef // the setting secrets.keys
 }
 

@@ -10,6 +10,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
+// MaxLogLoss is the age from which the repository has every commit, while a LogReport is Current. It is pglog.MaxLoss,
+// for the packages that must not link a client of S3.
+const MaxLogLoss = 5 * time.Second
+
 // LogReport is the state of the log on the home. It does not change while the log keeps up.
 type LogReport struct {
 	History string `json:"history,omitempty"` // the present history, once it has a base

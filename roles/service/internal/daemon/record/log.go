@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -101,7 +100,7 @@ func (s Snapshot) LogStatus(e *Environment) *model.LogStatus {
 	status := &model.LogStatus{Current: report.Current && home.Present, Unlogged: recorded.Unlogged}
 	status.SafeUntil, status.IsLost = report.SafeUntil, e.Reports[home.Name].Refusal != ""
 	if report.Current && home.LastSeen != nil {
-		status.SafeUntil = home.LastSeen.Add(-pglog.MaxLoss).Truncate(time.Second)
+		status.SafeUntil = home.LastSeen.Add(-wire.MaxLogLoss).Truncate(time.Second)
 	}
 	for i, span := range recorded.Spans {
 		isOpen := i == len(recorded.Spans)-1 && (report.History == span.History || report.History == "")

@@ -17,21 +17,25 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/cluster/config/ron"
-	"github.com/forgeyard/forgeyard/roles/artifact"
 	artifactmodel "github.com/forgeyard/forgeyard/roles/artifact/model"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
-	"github.com/forgeyard/forgeyard/roles/store"
+	"github.com/forgeyard/forgeyard/transport/storable"
 )
 
 // ReadService reads a service.yaml and validates it with the function check. Its errors name the line.
 type ReadService func(name string, r io.Reader, check func(model.Service) error) (model.Service, error)
 
+// Files reads the files of releases. artifact.Kept implements it.
+type Files interface {
+	Get(ctx context.Context, d artifactmodel.Digest) (io.ReadCloser, int64, error)
+}
+
 // Releases creates a service's revisions from stored releases.
 type Releases struct {
-	Store *store.Store
-	Files artifact.Kept // nil without an artifact store
+	Store query.Batcher
+	Files Files // nil without an artifact store
 	Read  ReadService
 	// Attempt, if set, calls read for the content of a service's file, or returns why it does not.
 	Attempt func(name string, content []byte, read func()) error
@@ -48,7 +52,8 @@ SELECT f->>'name', (f->>'size')::bigint, f->>'digest', f->>'mode' = '0755' FROM 
 func (r Releases) Revision(ctx context.Context, settings model.Settings, version string) (model.Revision, error) {
 	var files []model.File
 	project, name := settings.Project(), cmp.Or(settings.Service, model.DefaultServiceFile)
-	if err := r.Store.Batch(ctx, func(b *pgx.Batch) { query.Structs(b, &files, filesSQL, project, store.Text(version, 256)) }); err != nil {
+	list := func(b *pgx.Batch) { query.Structs(b, &files, filesSQL, project, storable.Text(version, 256)) }
+	if err := r.Store.Batch(ctx, list); err != nil {
 		return model.Revision{}, err
 	}
 	i := slices.IndexFunc(files, func(f model.File) bool { return f.Name == name })
@@ -162,7 +167,7 @@ func (r Request) Queue(b *pgx.Batch) {
 	}
 	b.Queue(`SELECT FROM forge.environments WHERE name = $1 FOR NO KEY UPDATE`, r.Environment)
 	b.Queue(insertSQL, r.ID, r.Environment, r.Action, revision, r.From, cmp.Or(r.Instance, r.ID), r.Selector,
-		r.Policy, r.Undoes, r.By, r.Key, r.Summary, store.Text(r.Refusal, 2000), r.Channel, r.Unless,
+		r.Policy, r.Undoes, r.By, r.Key, r.Summary, storable.Text(r.Refusal, 2000), r.Channel, r.Unless,
 		r.Restore, r.VariableChange, r.DroppedVolumes, r.Undo)
 }
 
