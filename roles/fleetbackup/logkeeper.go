@@ -134,6 +134,7 @@ func (k *logKeeper) save(ctx context.Context, g cluster.RoleGuard, s logState, w
 	const saveSQL = `INSERT INTO forge.fleet_log (state) VALUES ($1) ON CONFLICT (singleton) DO UPDATE SET state = $1`
 	s.History.Key = ""
 	s.Problem, s.BaseProblem = store.Text(s.Problem, maxProblem), store.Text(s.BaseProblem, maxProblem)
+	s.SlotProblem = store.Text(s.SlotProblem, maxProblem)
 	return k.host.Store.Fenced(ctx, g, func(b *pgx.Batch) {
 		b.Queue(saveSQL, s)
 		with(b)

@@ -34,6 +34,7 @@ type logState struct {
 	SeenAt      time.Time `json:"seen_at,omitzero"`      // when the coordinator has written this
 	BehindSince time.Time `json:"behind_since,omitzero"` // zero while the log is current or off
 	BaseProblem string    `json:"base_problem,omitempty"`
+	SlotProblem string    `json:"slot_problem,omitempty"` // why Patroni retains WAL that the bucket has
 }
 
 // logRow is the stored state, with what the server says about itself.
@@ -73,6 +74,10 @@ func (s *logState) endHistory() {
 func (s *logState) note(status pglog.Status) {
 	s.HasBase = s.Base.End != 0
 	s.Current = status.Current && s.HasBase
+	s.SlotProblem = ""
+	if status.Slot.Lasts() {
+		s.SlotProblem = status.Slot.Cause
+	}
 	if last := len(s.Spans) - 1; s.HasBase && last >= 0 && s.Spans[last].History == s.History.ID {
 		if status.SafeUntil.After(s.Spans[last].To) {
 			s.Spans[last].To = status.SafeUntil.UTC()
@@ -95,7 +100,7 @@ func (s *service) State(ctx context.Context) (pglog.SharedState, error) {
 	return r.proved().SharedState, err
 }
 
-// finding reports a log that stays behind, and a base that has failed.
+// finding reports a log that stays behind, a slot that does not advance, and a base that has failed.
 func (r logRow) finding() (f health.Finding, found bool) {
 	f = health.Finding{Code: codeFailing, Severity: health.SeverityFailure, Subject: "the log of Patroni"}
 	switch s := r.proved(); {
@@ -103,6 +108,9 @@ func (r logRow) finding() (f health.Finding, found bool) {
 	case !s.BehindSince.IsZero() && r.Now.Sub(s.BehindSince) >= logPatience:
 		f.Summary, f.Evidence = "the continuous backup of Patroni is behind", s.Problem
 		f.Fix = "fix the cause; the log then catches up by itself"
+	case s.Current && s.SlotProblem != "":
+		f.Summary, f.Evidence = "Patroni retains WAL that the bucket has", s.SlotProblem
+		f.Fix = "fix the cause; the daemon tries again every two seconds"
 	case s.Current && s.BaseProblem != "":
 		f.Summary, f.Evidence = "the log of Patroni has no new base, so its replay grows", s.BaseProblem
 		f.Fix = "fix the cause; the base is tried again within five minutes"

@@ -38,3 +38,15 @@ func TestLogIsSafeOnlyWithABaseAndALivingReceiver(t *testing.T) {
 	require.False(t, r.proved().Current)
 	require.Equal(t, noon.UTC(), r.proved().SafeUntil)
 }
+
+func TestSlotThatDoesNotAdvanceIsAFinding(t *testing.T) {
+	r := logRow{HasSlot: true, Now: noon, State: logState{Base: pglog.LastBase{End: 1}, SeenAt: noon}}
+	stuck := pglog.SlotProblem{Cause: "permission denied", Since: time.Now().Add(-time.Hour)}
+	r.State.note(pglog.Status{Current: true, Slot: stuck})
+	f, _ := r.finding()
+	require.Equal(t, stuck.Cause, f.Evidence)
+
+	r.State.note(pglog.Status{Current: true})
+	_, found := r.finding()
+	require.False(t, found)
+}

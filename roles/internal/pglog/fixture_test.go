@@ -67,10 +67,10 @@ type site struct {
 	orders  int
 	shared  bool
 
-	affordable atomic.Int64
-	receiver   *Receiver
-	ended      chan error
-	cancel     func()
+	free     atomic.Int64 // the space on its disk
+	receiver *Receiver
+	ended    chan error
+	cancel   func()
 }
 
 func newSite(t testing.TB, bin postgres.Binaries, store Store) *site {
@@ -158,7 +158,7 @@ func (s *site) begin() {
 	var err error
 	s.history, err = s.server().Begin(s.t.Context())
 	require.NoError(s.t, err)
-	s.affordable.Store(1 << 40)
+	s.free.Store(1 << 40)
 	s.receive()
 	s.takeBase()
 }
@@ -169,9 +169,11 @@ func (s *site) receive() {
 	store := s.store
 	r, ended, done := &Receiver{
 		Server: s.server(), History: s.history, Changed: func() {},
-		Open:    func(context.Context) (Store, error) { return store, nil },
-		Affords: func(bytes int64) bool { return bytes <= s.affordable.Load() },
+		Open: func(context.Context) (Store, error) { return store, nil },
 	}, make(chan error, 1), make(chan struct{})
+	if !s.shared {
+		r.Free = func() (int64, error) { return s.free.Load(), nil }
+	}
 	s.receiver, s.ended, s.cancel = r, ended, func() { cancel(); <-done }
 	s.t.Cleanup(s.cancel)
 	go func() {

@@ -11,14 +11,10 @@ import (
 
 	"github.com/forgeyard/forgeyard/transport/backoff"
 	"github.com/forgeyard/forgeyard/transport/tasks"
-	"github.com/forgeyard/forgeyard/transport/units"
 )
 
 // MaxLoss is the age from which the store has every commit, while a receiver is [Status.Current].
 const MaxLoss = 5 * time.Second
-
-// watchEvery is how often a receiver that is behind measures the log that the server keeps for it.
-const watchEvery = 2 * time.Second
 
 // Status says how far a receiver has come.
 type Status struct {
@@ -27,6 +23,7 @@ type Status struct {
 	Current   bool      // it keeps up, so that SafeUntil is at most MaxLoss ago whenever something is committed
 	Closed    bool      // the server has shut down, and the store has its whole log
 	Problem   string    // why the last attempt has failed, until one succeeds
+	Slot      SlotProblem
 }
 
 // Receiver stores the log of a server. Its methods are safe for concurrent use.
@@ -35,10 +32,9 @@ type Receiver struct {
 	History History
 	// Open returns the store. It is called again after each failure, so that new credentials take effect.
 	Open func(context.Context) (Store, error)
-	// Affords reports whether the server's disk can afford to keep so many bytes of the log. It is nil for a server
-	// that bounds its slots itself.
-	Affords func(bytes int64) bool
-	// Changed is called when Current, Closed or Problem has changed. It must not block.
+	// Free returns the free space on the server's disk, in bytes. It is nil for a server that limits its slots itself.
+	Free func() (int64, error)
+	// Changed is called when Current, Closed or a problem has changed. It must not block.
 	Changed func()
 
 	mu      sync.Mutex
@@ -54,12 +50,11 @@ func (r *Receiver) Run(ctx context.Context) error {
 	var watching tasks.Children
 	defer watching.Wait()
 	defer cancel(nil)
-	if r.Affords != nil {
-		watching.Go(func() { r.watchDisk(ctx, cancel) })
-	}
+	slot := newSlotKeeper(r)
+	watching.Go(func() { cancel(slot.run(ctx)) })
 	var end tail
 	for pause := (backoff.Pause{First: 50 * time.Millisecond, Limit: 2 * time.Second}); ; {
-		s := stream{Receiver: r, tail: &end}
+		s := stream{Receiver: r, tail: &end, slot: slot}
 		err := s.run(ctx)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -75,20 +70,6 @@ func (r *Receiver) Run(ctx context.Context) error {
 			pause.Reset()
 		}
 		_ = pause.Sleep(ctx) // The next attempt notices a cancellation.
-	}
-}
-
-// watchDisk gives the history up before its slot fills the server's disk.
-func (r *Receiver) watchDisk(ctx context.Context, giveUp context.CancelCauseFunc) {
-	for backoff.Sleep(ctx, watchEvery) == nil {
-		if r.Status().Current {
-			continue
-		}
-		slot, err := r.Server.inspect(ctx, r.History)
-		if kept := int64(slot.flushed - slot.kept); err == nil && !r.Affords(kept) {
-			giveUp(fmt.Errorf("%w, because the disk could not keep the %s that the bucket lacked",
-				ErrBroken, units.Bytes(kept)))
-		}
 	}
 }
 
@@ -140,7 +121,8 @@ func (r *Receiver) update(change func(*Status)) {
 		r.changes = nil
 	}
 	r.mu.Unlock()
-	if before.Current != after.Current || before.Closed != after.Closed || before.Problem != after.Problem {
+	hasOtherProblem := before.Problem != after.Problem || before.Slot.Cause != after.Slot.Cause
+	if before.Current != after.Current || before.Closed != after.Closed || hasOtherProblem {
 		r.Changed()
 	}
 }

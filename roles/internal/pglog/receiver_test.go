@@ -64,10 +64,11 @@ func TestLogBeginsAgainOnceTheDiskCannotKeepIt(t *testing.T) {
 	sample.Long(t)
 	onEachServer(t, func(t *testing.T, s *site) {
 		s.store.set(hangs)
-		s.affordable.Store(int64(s.history.SegmentSize))
+		s.free.Store(0)
 		lost := s.orderInVain()
-		s.recycle()
-		s.recycle()
+		for range SmallLog/s.history.SegmentSize + 1 {
+			s.recycle()
+		}
 		require.ErrorIs(t, <-s.ended, ErrBroken)
 		require.NoError(t, s.server().DropSlots(t.Context()))
 		require.Equal(t, "0", s.value(keptSQL))

@@ -41,7 +41,7 @@ const ApplicationName = "forgeyard-log"
 var sessionSettings = map[string]string{
 	"application_name": ApplicationName, "role": "none", "search_path": "pg_catalog", "client_encoding": "UTF8",
 	"statement_timeout": "0", "lock_timeout": "0", "default_transaction_read_only": "off",
-	"synchronous_commit": "local",
+	"synchronous_commit": "local", "standard_conforming_strings": "on",
 }
 
 // connectTimeout limits the start of a session.
@@ -54,9 +54,27 @@ func (s Server) config() *pgx.ConnConfig {
 	return c
 }
 
+// tooManyConnections is PostgreSQL's code for a login that exceeds a limit on connections.
+const tooManyConnections = "53300"
+
+// connect opens a connection to the server's usual database, even if the application holds all of max_connections.
+// It then logs in as a WAL sender, which counts against max_wal_senders instead, and accepts simple queries.
+//
+// No connection is held in reserve, because that would block DROP DATABASE and a smart shutdown.
+func (s Server) connect(ctx context.Context) (*pgx.Conn, error) {
+	conn, err := pgx.ConnectConfig(ctx, s.config())
+	if refusal, ok := errors.AsType[*pgconn.PgError](err); !ok || refusal.Code != tooManyConnections {
+		return conn, err
+	}
+	sender := s.config()
+	sender.RuntimeParams["replication"] = "database"
+	sender.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
+	return pgx.ConnectConfig(ctx, sender)
+}
+
 // session calls f with a connection to the server's usual database.
 func (s Server) session(ctx context.Context, f func(*pgx.Conn) error) error {
-	conn, err := pgx.ConnectConfig(ctx, s.config())
+	conn, err := s.connect(ctx)
 	if refusal, ok := errors.AsType[*pgconn.ConnectError](err); ok { // Its own text repeats the address and the user.
 		return fmt.Errorf("the server cannot be reached: %w", refusal.Unwrap())
 	}
@@ -127,9 +145,14 @@ SELECT CASE WHEN pg_is_in_recovery() THEN 'the server is a standby'
 	return errors.New(refusal)
 }
 
-// DropSlots frees the log that the server keeps for any history.
+// DropSlots frees the log that the server keeps for any history, and removes the limit that a receiver has set.
 func (s Server) DropSlots(ctx context.Context) error {
-	return s.session(ctx, func(conn *pgx.Conn) error { return dropSlots(ctx, conn) })
+	return s.session(ctx, func(conn *pgx.Conn) error {
+		if err := dropSlots(ctx, conn); err != nil {
+			return err
+		}
+		return limitSlots(ctx, conn, 0)
+	})
 }
 
 func dropSlots(ctx context.Context, conn *pgx.Conn) error {

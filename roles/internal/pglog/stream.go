@@ -61,10 +61,11 @@ type stream struct {
 	*Receiver
 	server Server
 	tail   *tail
+	slot   *slotKeeper
 	shelf  shelf
 	conn   *pgconn.PgConn
 	until  Position // where the timeline ends, or everything
-	kept   Position // the slot's position
+	kept   Position // the slot's position, once the last release has taken effect
 
 	expected []byte // the stored bytes that the server has yet to repeat
 	unstored []byte // the bytes that follow the tail
@@ -298,15 +299,14 @@ func (s *stream) store(ctx context.Context, hangUp func()) error {
 			status.SafeUntil = s.completeAt
 		}
 	})
-	s.release(ctx)
+	s.release()
 	return nil
 }
 
-// release lets the server delete the files of its log that the store has. After a failure, the next piece tries again.
-func (s *stream) release(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	if s.History.segmentOf(s.tail.end) > s.kept && s.server.advance(ctx, s.History, s.tail.end) == nil {
+// release lets the server delete the WAL segments that the store has.
+func (s *stream) release() {
+	if s.History.segmentOf(s.tail.end) > s.kept {
+		s.slot.offer(release{s.server, s.tail.end})
 		s.kept = s.tail.end
 	}
 }

@@ -82,6 +82,19 @@ func TestSettingsOfAlterSystemSurviveARestore(t *testing.T) {
 	require.Equal(t, old.sql("postgres", values), restored.sql("postgres", values))
 }
 
+func TestKeepersLimitOnSlotsIsNotCarriedOverARestore(t *testing.T) {
+	sample.Long(t)
+	s := newServer(t, "secret")
+	s.sql("postgres", "ALTER SYSTEM SET max_slot_wal_keep_size = '1073741824B'")
+	s.sql("postgres", "ALTER SYSTEM SET max_connections = 300")
+	settings := s.run("", ListSettings()...)
+	require.NotContains(t, settings, "max_slot_wal_keep_size")
+	require.Contains(t, settings, "\nmax_connections")
+
+	s.sql("postgres", "ALTER SYSTEM SET max_slot_wal_keep_size = '1GB'")
+	require.Contains(t, s.run("", ListSettings()...), "max_slot_wal_keep_size")
+}
+
 func TestRestoredServerGetsStatistics(t *testing.T) {
 	sample.Long(t)
 	s := newServer(t, "secret", "autovacuum=off")

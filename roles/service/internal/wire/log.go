@@ -27,6 +27,9 @@ type LogReport struct {
 	// BaseDue is set while the host needs a base. It gets a new value for each attempt that the host wants.
 	BaseDue     time.Time `json:"base_due,omitzero"`
 	BaseProblem string    `json:"base_problem,omitempty"` // why the last attempt has failed
+
+	// SlotProblem says why the server retains WAL that the bucket has. It is set only while Current is true.
+	SlotProblem string `json:"slot_problem,omitempty"`
 }
 
 // MaxSpans and MaxUnlogged limit the lists of a LogResult.

@@ -24,7 +24,8 @@ SELECT json_build_object(
 	'meanings', (SELECT json_object_agg(name, setting) FROM pg_settings WHERE name IN ('TimeZone', 'DateStyle',
 		'IntervalStyle', 'timezone_abbreviations', 'default_text_search_config')),
 	'unlogged', ARRAY(SELECT oid::regclass::text FROM pg_class WHERE relkind = 'r' AND relpersistence = 'u' ORDER BY 1),
-	'tuned', ARRAY(SELECT name FROM pg_file_settings WHERE sourcefile LIKE '%postgresql.auto.conf' ORDER BY 1),
+	'tuned', ARRAY(SELECT name FROM pg_file_settings WHERE sourcefile LIKE '%postgresql.auto.conf'
+		AND NOT (name = 'max_slot_wal_keep_size' AND setting SIMILAR TO '[0-9]+B') ORDER BY 1),
 	'replication', ARRAY(SELECT 'the logical slot ' || slot_name FROM pg_replication_slots WHERE database = datname
 		UNION ALL SELECT 'the subscription ' || subname FROM pg_subscription WHERE subdbid = d.oid))
 FROM pg_database d, to_jsonb(d) j WHERE datname = current_database();

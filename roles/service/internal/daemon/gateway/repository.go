@@ -175,7 +175,7 @@ func storableData(r *wire.Report) (texts []*string) {
 		texts = append(texts, &h.Rollout, (*string)(&h.Step), &h.Snapshot, &h.Failure)
 	}
 	if l := r.StoredLog; l != nil {
-		texts = append(texts, &l.History, &l.Problem, &l.BaseProblem)
+		texts = append(texts, &l.History, &l.Problem, &l.BaseProblem, &l.SlotProblem)
 	}
 	r.SetAside = r.SetAside[:min(len(r.SetAside), wire.MaxSetAside)]
 	for i := range r.SetAside {

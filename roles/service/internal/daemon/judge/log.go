@@ -11,7 +11,8 @@ import (
 // logPatience is how long the log may be behind before that is a problem. Its notification follows a minute later.
 const logPatience = 4 * time.Minute
 
-// judgeLog reports a log that stays behind, and a base that has failed. An absent home has an alarm of its own.
+// judgeLog reports a log that stays behind, a slot that does not advance, and a base that has failed. An absent home
+// has an alarm of its own.
 func (p Place) judgeLog(j *Judgement) {
 	report := p.LogReport()
 	if !p.Serves() || p.NewestBackup() == nil || !p.Host(p.Home.Host).Present {
@@ -23,6 +24,9 @@ func (p Place) judgeLog(j *Judgement) {
 		stamp := func(t time.Time) string { return t.UTC().Format(time.DateTime + " UTC") }
 		problem.About, problem.Detail = "log", "the continuous backup is "+p.LogStatus(p.Environment).Summary(stamp)
 		problem.Fix = "fix the cause; the log then catches up by itself"
+	case report.SlotProblem != "":
+		problem.About, problem.Detail = "slot", "the server may retain WAL that the bucket has: "+report.SlotProblem
+		problem.Fix = "fix the cause; the host tries again every two seconds"
 	case report.Current && report.BaseProblem != "":
 		problem.About, problem.Detail = "base", "the log has no new base, so its replay grows: "+report.BaseProblem
 		problem.Fix = "fix the cause, and try again: forgeyard env tasks " + p.Name + " --run " + model.BackupBaseTask

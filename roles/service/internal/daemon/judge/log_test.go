@@ -81,4 +81,8 @@ func TestLogRaisesAnAlarmOnceItStaysBehind(t *testing.T) {
 
 	require.Empty(t, problems(wire.LogReport{History: "new", Current: true}))
 	require.Len(t, problems(wire.LogReport{History: "new", Current: true, BaseProblem: "restic has failed"}), 1)
+
+	stuck := wire.LogReport{History: "new", Current: true, SlotProblem: "the password is wrong"}
+	require.Len(t, problems(stuck), 1)
+	require.Contains(t, problems(stuck)[0].Detail, stuck.SlotProblem)
 }

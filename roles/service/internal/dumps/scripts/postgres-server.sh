@@ -11,7 +11,11 @@ $names
 END
 }
 
-list_settings() { in_database template1 sql -c "SELECT pg_read_file('postgresql.auto.conf', 0, 1000000, true)"; }
+# list_settings leaves out the limit on slots that the keeper has set for this disk. Only that one has the unit B.
+list_settings() {
+	in_database template1 sql -c "SELECT regexp_replace(pg_read_file('postgresql.auto.conf', 0, 1000000, true),
+		'^max_slot_wal_keep_size = ''[0-9]+B''[[:space:]]', '', 'n')"
+}
 
 # await_server waits while the server listens but refuses connections, as it does during a recovery.
 await_server() {

@@ -167,7 +167,7 @@ func (f *follower) steer() {
 	parent := f.Loop.Context()
 	if job.history != "" {
 		job.receiver = &pglog.Receiver{
-			Server: server, History: f.state.History, Open: f.open, Affords: f.affords, Changed: f.Loop.Wake,
+			Server: server, History: f.state.History, Open: f.open, Free: f.freeSpace, Changed: f.Loop.Wake,
 		}
 		run, parent = func() { f.receive(job) }, context.WithoutCancel(parent)
 	}
@@ -182,11 +182,7 @@ func (f *follower) steer() {
 	})
 }
 
-// affords lets the log take half of the room that the disk had when the bucket went away.
-func (f *follower) affords(bytes int64) bool {
-	free, err := f.Machine.DiskFree(f.Folder.Volumes())
-	return err != nil || bytes <= max(free, pglog.SmallLog)
-}
+func (f *follower) freeSpace() (int64, error) { return f.Machine.DiskFree(f.Folder.Volumes()) }
 
 func (f *follower) receive(job *logJob) {
 	if err := job.receiver.Run(job.ctx); errors.Is(err, pglog.ErrBroken) {
@@ -382,6 +378,9 @@ func (f *follower) report() *wire.LogReport {
 		f.behindSince = time.Time{}
 	} else if f.behindSince.IsZero() {
 		f.behindSince = time.Now().UTC()
+	}
+	if r.Current && status.Slot.Lasts() {
+		r.SlotProblem = status.Slot.Cause
 	}
 	if !r.Current {
 		r.SafeUntil, r.BehindSince, r.Problem = f.safeUntil.UTC(), f.behindSince, cmp.Or(status.Problem, f.broken)
