@@ -131,6 +131,7 @@ func (c Client) Backup(ctx context.Context, contents Contents) (Snapshot, error)
 	return Snapshot{
 		ID: output.id, Time: began.UTC(), Origin: c.Origin, Version: contents.Version, Dump: contents.Dump, Extra: contents.Extra, Bytes: output.bytes,
 		DiscardedBy: contents.DiscardedBy, Base: contents.Base, Interim: contents.Interim, Database: contents.Database,
+		Began: contents.Began,
 	}, nil
 }
 

@@ -14,6 +14,7 @@
 //	forgeyard-interim  the snapshot is complete, and lies between two backups (from feature version 13)
 //	log=H:START:BYTES  the history of that log, the position from which the base needs it, and the databases' size
 //	dump               a restore must load the snapshot
+//	began=MICROSECONDS the Unix time at which that dump began (older dumps lack it, and older programs ignore it)
 //	database=SYS:NAME  the system identifier of a server elsewhere, and the dumped database's name in hexadecimal
 //	version=VERSION    the version that was live
 //	fleet=ID           the cluster that took the snapshot (from feature version 7)
@@ -32,6 +33,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"time"
 )
 
 // Repository gives access to the restic backups of one subject, which is the thing being backed up,
@@ -103,6 +105,8 @@ type Contents struct {
 	Exclude []string
 	// Input, if set, is the content of the only file in Paths. The backup then does not wait for a lock.
 	Input io.Reader
+	// Began is the time at which the dump began. It is zero for other files.
+	Began time.Time
 	// Database says where a dump of a database elsewhere was taken.
 	Database string
 }

@@ -21,6 +21,7 @@ const (
 	interimTag   = "forgeyard-interim"
 	logTag       = "log"
 	dumpTag      = "dump"
+	beganTag     = "began"
 	databaseTag  = "database"
 	extraTag     = "extra"
 	unsoundTag   = "unsound"
@@ -59,6 +60,8 @@ type Snapshot struct {
 	Base       Base
 	Interim    bool
 	Database   string // see Contents.Database
+	// Began is the time at which its dump began. Time follows the dump's end. It is zero for a dump without that tag.
+	Began time.Time
 }
 
 // ShortID returns the id as restic prints it.
@@ -136,6 +139,9 @@ func (c Contents) tags(o Origin) string {
 			tags = append(tags, extraTag)
 		}
 	}
+	if !c.Began.IsZero() {
+		tags = append(tags, fmt.Sprint(beganTag, "=", c.Began.UnixMicro()))
+	}
 	if c.Database != "" {
 		tags = append(tags, databaseTag+"="+c.Database)
 	}
@@ -188,6 +194,10 @@ func (s *Snapshot) readTags(tags []string) {
 		switch name, value, _ := strings.Cut(tag, "="); name {
 		case dumpTag:
 			s.Dump = true
+		case beganTag:
+			if micros, err := strconv.ParseInt(value, 10, 64); err == nil {
+				s.Began = time.UnixMicro(micros).UTC()
+			}
 		case databaseTag:
 			s.Database = value
 		case logTag:

@@ -55,7 +55,7 @@ func (r Repository) Backup(ctx context.Context, c restic.Contents) (restic.Snaps
 	now := time.Now().UTC()
 	s := restic.Snapshot{ID: fmt.Sprintf("%08x", uint32(now.UnixMilli())), Time: now, Origin: r.Origin, Dump: c.Dump, Extra: c.Extra, Version: c.Version}
 	s.Move, s.Migrations, s.Unsound, s.DiscardedBy = c.Move, c.Migrations, c.Unsound, c.DiscardedBy
-	s.Interim = c.Interim
+	s.Interim, s.Began = c.Interim, c.Began
 	var err error
 	for _, path := range c.Paths {
 		source := os.DirFS(filepath.Join(r.Source, c.Root, path))

@@ -215,6 +215,9 @@ func (b *Backups) take(ctx context.Context, repository restic.Repository, job ta
 		t, err = b.copyWithStop(ctx, repository, job, contents)
 	default:
 		var said []string
+		if contents.Dump {
+			contents.Began = time.Now().UTC()
+		}
 		if err = s.CheckCopyIsSafe(); err == nil && s.Backup.Dumps() {
 			said, err = b.dump(ctx, job, contents.Paths)
 		}

@@ -190,7 +190,7 @@ func (s restoreStep) download(ctx context.Context, repository restic.Repository)
 	}
 	snapshot := describeWithMigrations(chosen)
 	if s.Snapshot == "" && settings.Restored && snapshot.Database != "" {
-		files, err = s.downloadEnd(ctx, repository, snapshot)
+		files, err = s.downloadEnd(ctx, repository, chosen)
 	}
 	if err == nil && files.snapshot.ID == "" {
 		files.snapshot, err = snapshot, s.downloadSnapshot(ctx, repository, snapshot, chosen.ID)

@@ -13,6 +13,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
@@ -156,12 +157,15 @@ func (s restoreStep) downloadMoment(ctx context.Context, repository restic.Repos
 // downloadEnd is like downloadMoment for the end of the log of a fleet that has been recovered. The snapshot's id is ""
 // if the newest snapshot must do instead.
 func (s restoreStep) downloadEnd(
-	ctx context.Context, repository restic.Repository, newest model.Snapshot,
+	ctx context.Context, repository restic.Repository, dump restic.Snapshot,
 ) (laid, error) {
-	ask := wire.Replay{Rollout: s.Rollout, Time: newest.Time, Recovers: true}
+	newest := describeWithMigrations(dump)
+	ask := wire.Replay{Rollout: s.Rollout, Time: completeAt(dump), Recovers: true}
 	result, err := s.downloadMoment(ctx, repository, inFleetLog(newest, ask))
 	switch c := (choice{instead: newest}); {
 	case err == nil:
+		_, doubt := weighEnd(dump, result.snapshot, "")
+		result.warning = strings.Trim(result.warning+"; "+doubt, "; ")
 		return result, nil
 	case failureOfReplay(err) == wire.NotLogged:
 		return laid{}, nil

@@ -20,6 +20,41 @@ import (
 // idleLog is by how much the end of an idle server's log may precede a snapshot that has nothing more.
 const idleLog = 2 * time.Minute
 
+// isUndated reports whether a snapshot is a dump that lacks the tag began.
+func isUndated(s restic.Snapshot) bool { return s.Dump && s.Began.IsZero() }
+
+// completeAt returns the time up to which a snapshot has all writes. For a dump, that is when it began. An undated one
+// counts as older than any WAL that was still being stored when it ended.
+func completeAt(s restic.Snapshot) time.Time {
+	switch {
+	case isUndated(s):
+		return s.Time.Add(-idleLog)
+	case s.Dump:
+		return s.Began
+	}
+	return s.Time
+}
+
+// weighEnd decides between the newest snapshot and the end of the WAL, which has all writes up to a time. `gap`
+// describes a gap that follows that end, or is "". It returns what the user must know about the choice.
+func weighEnd(newest restic.Snapshot, end model.Snapshot, gap string) (takesWAL bool, warning string) {
+	instead := choice{instead: describe(newest)}
+	lead := completeAt(newest).Sub(end.Time)
+	hasStalled := isUndated(newest) || newest.Dump && lead > idleLog
+	switch {
+	case lead > 0 && (gap != "" || hasStalled):
+		return false, instead.without(cmp.Or(gap, "the stored log ends at "+end.ID)).warning
+	case lead > 0: // The server was idle or stopped.
+		return false, ""
+	case gap != "":
+		return true, "the end of the log cannot be had, so later writes are lost: " + gap
+	case isUndated(newest) && newest.Time.After(end.Time):
+		return true, fmt.Sprintf("the snapshot %s has ended after the stored WAL, and may have later writes",
+			instead.instead.Summary())
+	}
+	return true, ""
+}
+
 // moment is a plan to restore one.
 type moment struct {
 	model.Snapshot
@@ -59,7 +94,9 @@ type choice struct {
 	moment  *moment // may be nil
 	// instead is the snapshot that is restored without a moment. It is zero if the user has named the moment.
 	instead model.Snapshot
-	warning string
+	// insteadAt is the time up to which that snapshot has all writes.
+	insteadAt time.Time
+	warning   string
 }
 
 func describeTarget(t pglog.Target, version string) model.Snapshot {
@@ -133,7 +170,7 @@ func (r Restores) checkRoomFor(m *moment) error {
 func (r Restores) chooseEnd(
 	ctx context.Context, listing restic.Listing, settings wire.Repository, newest restic.Snapshot,
 ) (c choice, err error) {
-	c.instead = describeWithMigrations(newest)
+	c.instead, c.insteadAt = describeWithMigrations(newest), completeAt(newest)
 	if len(listing.BasesOf(newest.Origin)) == 0 {
 		return c, nil
 	}
@@ -145,13 +182,9 @@ func (r Restores) chooseEnd(
 		return c, err
 	}
 	m.origin = listing.Head(m.origin)
-	switch gap := m.plan.Gap; {
-	case newest.Time.After(m.Time) && (gap != "" || newest.Dump && newest.Time.Sub(m.Time) > idleLog):
-		return c.without(cmp.Or(gap, "the stored log ends at "+m.ID)), nil
-	case newest.Time.After(m.Time): // The server was idle or stopped.
+	var takesWAL bool
+	if takesWAL, c.warning = weighEnd(newest, m.Snapshot, m.plan.Gap); !takesWAL {
 		return c, nil
-	case gap != "":
-		c.warning = "the end of the log cannot be had, so later writes are lost: " + gap
 	}
 	c.moment = m
 	return c, r.checkRoomFor(m)
@@ -217,7 +250,7 @@ func (r Restores) fallBack(ctx context.Context, o wire.Rollout, failure error) (
 		return c, false
 	}
 	next := c.without(failure.Error())
-	if sound := damage.Sound; sound.Time.After(c.instead.Time) && sound.Position < c.moment.plan.Target.Position {
+	if sound := damage.Sound; sound.Time.After(c.insteadAt) && sound.Position < c.moment.plan.Target.Position {
 		err := r.ofRollout(ctx, o.ID, o.Candidate.Revision, func(
 			ctx context.Context, _ restic.Repository, settings wire.Repository,
 		) (err error) {
