@@ -164,3 +164,23 @@ func TestBaseOfAnotherMajorVersionIsNotUnpacked(t *testing.T) {
 	require.ErrorAs(t, exec.Command(argv[0], argv[1:]...).Run(), &exit)
 	require.Equal(t, ExitOtherVersion, exit.ExitCode())
 }
+
+func TestCollationSurvivesAReplayAndTellsDatabasesApart(t *testing.T) {
+	sample.Long(t)
+	onEachServer(t, func(t *testing.T, s *site) {
+		collationOf := func(s *site, database string) Collation {
+			server := s.server()
+			server.Config.Database = database
+			c, err := server.Collation(t.Context())
+			require.NoError(t, err)
+			return c
+		}
+		original := collationOf(s, "postgres")
+		s.exec("CREATE DATABASE words TEMPLATE template0 ENCODING UTF8 LOCALE_PROVIDER icu ICU_LOCALE 'en'",
+			"CREATE DATABASE latin TEMPLATE template0 ENCODING LATIN1 LOCALE 'C'")
+		restored, _ := s.restore(s.flush())
+		require.Equal(t, original, collationOf(restored, "postgres"))
+		require.NotEqual(t, original, collationOf(restored, "words"))
+		require.NotEmpty(t, collationOf(restored, "latin"))
+	})
+}

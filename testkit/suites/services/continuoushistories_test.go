@@ -1,6 +1,6 @@
 //go:build e2e
 
-// This file restores moments across undos, restores, rehearsals and a new major version, with real processes.
+// This file restores moments across undos, restores, rehearsals and new images, with real processes.
 
 package services
 
@@ -143,5 +143,52 @@ func TestMomentOfAnotherMajorVersionIsReplayedByItsOwnImage(t *testing.T) {
 		require.Regexp(t, "^18", m.sql("postgres", "SHOW server_version"))
 		m.awaitLog()
 		require.Contains(t, m.run("env", "backup", production, "--drill"), "the log was replayed to its end")
+	}, runtimes.Podman)
+}
+
+func TestMomentOfAnotherImageHasIndexesThatWork(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		m := newDrillTeam(t, rt, false)
+		// Each image has the same locale, made from some definition. With that of C, it sorts by bytes as musl does.
+		release := func(version, definition string) {
+			dir := t.TempDir()
+			rt.Sh(t, fmt.Sprintf(`cd %s; localedef --no-archive -i %s -f UTF-8 ./locale
+				printf 'FROM localhost/postgres\nCOPY locale /usr/lib/locale/en_US.utf8\nENV LANG=en_US.utf8 V=%s' >Dockerfile
+				$RUNTIME build --quiet --network none -t localhost/sorting .; $RUNTIME save -o image localhost/sorting`,
+				dir, definition, version))
+			service := m.write("service.yaml", m.service+"backup: postgres\nhealth: {steady: 200ms}")
+			m.run("release", "create", "shop", version, "--file", dir+"/image", "--file", service)
+		}
+		release("bytes", "C")
+		release("patched", "C")
+		release("words", "en_US")
+		m.rollout("deploy", "bytes", "--wait")
+		m.sql("postgres", `CREATE TABLE orders (id bigint PRIMARY KEY); CREATE TABLE users (name text PRIMARY KEY);
+			INSERT INTO users SELECT unnest(ARRAY[md5(n::text), upper(md5(n::text))]) FROM generate_series(1, 1000) n`)
+		m.snapshot("--init")
+		at := m.order(1)
+		const systemSQL = "SELECT system_identifier FROM pg_control_system()"
+		const foundSQL = "SET enable_seqscan = off; SELECT count((SELECT 1 FROM users WHERE name = u.name)) FROM users u"
+		system := m.sql("postgres", systemSQL)
+
+		t.Log("a new image gets a base of its own")
+		m.rollout("deploy", "patched", "--wait")
+		m.await("the new image has a base", func() bool {
+			return m.shell(fmt.Sprintf("set -a; . ./backup.env; restic -r %s snapshots --no-lock "+
+				"--tag forgeyard-base,version=patched | grep patched", m.repository)).Run() == nil
+		})
+		m.awaitLog()
+
+		t.Log("an image that sorts alike takes the files")
+		m.run("env", "restore", production, "--at", at, "--yes")
+		require.Equal(t, system, m.sql("postgres", systemSQL))
+		require.Equal(t, "2000", m.sql("postgres", foundSQL))
+		m.awaitLog()
+
+		t.Log("an image that sorts differently gets a dump")
+		t.Log(m.run("env", "restore", production, "--at", at, "--version", "words", "--yes"))
+		require.Equal(t, "t", m.sql("postgres", "SELECT 'a' < 'B'"))
+		require.Equal(t, "2000", m.sql("postgres", foundSQL))
+		require.Equal(t, "1", m.orders())
 	}, runtimes.Podman)
 }

@@ -39,12 +39,24 @@ type baseFacts struct {
 	pglog.History
 	Directory    string `json:"directory"` // the server's data directory, inside its container
 	Architecture string `json:"architecture"`
-	// The following start the server again. Image is "" if it was among the files of the release.
+	// Collation is empty in a base of feature version 13.
+	Collation pglog.Collation `json:"collation,omitempty"`
+	// The following start the server again. Image is "" if it was among the files of the release, and a base of feature
+	// version 13 then lacks the Digest too.
 	Image   string            `json:"image,omitempty"`
 	Digest  string            `json:"digest,omitempty"`
 	Run     []string          `json:"run,omitempty"`
 	Args    []string          `json:"args,omitempty"`
 	Volumes map[string]string `json:"volumes"`
+}
+
+// imageDigest identifies the image of a revision. It is "" until a registry's tag has been resolved.
+func imageDigest(rev model.Revision) string {
+	isIndex := func(f model.File) bool { return f.Name == path.Join(rev.Service.Image, "index.json") }
+	if i := slices.IndexFunc(rev.Files, isIndex); i >= 0 && !rev.Pull {
+		return rev.Files[i].Digest
+	}
+	return rev.ImageDigest
 }
 
 // openLog returns the bucket that has an environment's logs.
@@ -144,7 +156,7 @@ func (b *Backups) takeBase(
 		history = stream.history
 		snapshot, base, err = b.copyServer(ctx, repository, job, store, stream)
 	}
-	if err := b.log.concludeBase(history, base, err); err != nil {
+	if err := b.log.concludeBase(history, base, imageDigest(job.Revision), err); err != nil {
 		return nil, fmt.Errorf("the base of the log has failed: %w", err)
 	}
 	_, _ = fmt.Fprintf(job.Log, "== the log has a new base, %s\n", units.Bytes(base.Bytes))
@@ -170,8 +182,12 @@ func (b *Backups) copyServer(
 	ctx context.Context, repository restic.Repository, job tasks.BackupJob, store pglog.Store, stream *logJob,
 ) (snapshot restic.Snapshot, base pglog.LastBase, err error) {
 	rev, history := job.Revision, stream.receiver.History
+	collation, err := stream.receiver.Server.Collation(ctx)
+	if err != nil {
+		warn(job.Log, "the server's collation is unknown, so another image restores this base through a dump: %v", err)
+	}
 	base.End, err = stream.receiver.Server.TakeBase(ctx, store, history, func(files pglog.Files) error {
-		if err := b.writeFacts(rev, history, files); err != nil {
+		if err := b.writeFacts(rev, history, files, collation); err != nil {
 			return err
 		}
 		isDumps := func(name string) bool { return name == model.DumpsVolume }
@@ -193,14 +209,14 @@ func (b *Backups) copyServer(
 }
 
 // writeFacts writes a file that restic can read. Only the keeper may enter the folder above it.
-func (b *Backups) writeFacts(rev model.Revision, history pglog.History, files pglog.Files) error {
+func (b *Backups) writeFacts(rev model.Revision, history pglog.History, files pglog.Files, c pglog.Collation) error {
 	s := rev.Service
 	facts := baseFacts{
-		History: history, Directory: files.Directory, Architecture: runtime.GOARCH,
-		Run: s.Run, Args: s.Args, Volumes: s.Volumes,
+		History: history, Directory: files.Directory, Architecture: runtime.GOARCH, Collation: c,
+		Digest: imageDigest(rev), Run: s.Run, Args: s.Args, Volumes: s.Volumes,
 	}
 	if rev.Pull {
-		facts.Image, facts.Digest = s.Image, rev.ImageDigest
+		facts.Image = s.Image
 	}
 	text, _ := json.Marshal(facts) // Marshal cannot fail for strings and numbers.
 	dir := filepath.Join(string(b.Folder), folder.BaseName)

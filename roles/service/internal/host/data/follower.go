@@ -34,6 +34,7 @@ type logState struct {
 	Repository string         `json:"repository,omitempty"`
 	History    pglog.History  `json:"history,omitzero"`
 	Base       pglog.LastBase `json:"base,omitzero"`
+	Image      string         `json:"image,omitempty"` // the digest of the image that has written Base, if known
 }
 
 func (s logState) hasBase() bool { return s.Base.End != 0 }
@@ -287,7 +288,8 @@ func (f *follower) keeps(b model.Backup) bool {
 	return f.ordered == b.Repository && f.serving != nil
 }
 
-// needsBase reports whether the last base is missing, older than `age`, or smaller than the log since.
+// needsBase reports whether the last base is missing, older than `age`, smaller than the log since, or of another
+// image.
 func (f *follower) needsBase(age time.Duration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -295,7 +297,16 @@ func (f *follower) needsBase(age time.Duration) bool {
 }
 
 func (f *follower) isBaseDue(age time.Duration) bool {
-	return f.state.Base.IsDue(f.noteProgress().Stored, age)
+	return f.state.Base.IsDue(f.noteProgress().Stored, age) || f.hasOtherImage()
+}
+
+// hasOtherImage reports whether the server's image has changed since the last base. The caller holds the mutex.
+func (f *follower) hasOtherImage() bool {
+	if f.serving == nil || f.state.Image == "" {
+		return false
+	}
+	running := imageDigest(f.serving.Revision)
+	return running != "" && running != f.state.Image
 }
 
 // continueOrBegin returns the running job of the present history. Without one, it begins a history.
@@ -340,7 +351,7 @@ func (f *follower) begin(ctx context.Context) error {
 }
 
 // concludeBase records the outcome of an attempt to take a base of a history, which is "" if none has begun.
-func (f *follower) concludeBase(history string, base pglog.LastBase, err error) error {
+func (f *follower) concludeBase(history string, base pglog.LastBase, image string, err error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	defer f.Loop.Wake()
@@ -348,7 +359,7 @@ func (f *follower) concludeBase(history string, base pglog.LastBase, err error) 
 		err = errors.New(cmp.Or(f.broken, "the log has been turned off"))
 	}
 	if err == nil {
-		err = f.save(logState{f.state.Repository, f.state.History, base})
+		err = f.save(logState{f.state.Repository, f.state.History, base, image})
 	}
 	if err == nil {
 		f.broken, f.baseProblem, f.failures, f.retryAt = "", "", 0, time.Time{}

@@ -64,6 +64,22 @@ func TestRecoveryTakesTheWALUnlessTheDumpBeganAfterItsEnd(t *testing.T) {
 	}
 }
 
+func TestBaseIsOfAnImageOnlyIfThatIsKnown(t *testing.T) {
+	pulled := model.Revision{Version: "1", Pull: true, ImageDigest: "sha256:a"}
+	shipped := model.Revision{Version: "1", Files: []model.File{{Name: "image/index.json", Digest: "sha256:b"}}}
+	shipped.Service.Image = "image"
+	require.True(t, baseFacts{Digest: "sha256:a"}.isOfImage(pulled, "0"))
+	require.True(t, baseFacts{Digest: "sha256:b"}.isOfImage(shipped, "0"))
+	require.False(t, baseFacts{Digest: "sha256:b"}.isOfImage(pulled, "1"))
+	require.False(t, baseFacts{Digest: "sha256:a"}.isOfImage(shipped, "1"))
+	require.False(t, baseFacts{Digest: "sha256:a"}.isOfImage(model.Revision{Version: "1", Pull: true}, "1"))
+
+	withoutDigest := baseFacts{}
+	require.True(t, withoutDigest.isOfImage(shipped, "1"))
+	require.False(t, withoutDigest.isOfImage(shipped, "0"))
+	require.False(t, withoutDigest.isOfImage(pulled, "1"))
+}
+
 func TestSocketIsReachedByAnyPathButNotThroughALink(t *testing.T) {
 	short, err := os.MkdirTemp("", "socket")
 	require.NoError(t, err)

@@ -102,8 +102,8 @@ func (r Restores) fetchMoment(ctx context.Context, o wire.Rollout, m *moment) (r
 	return result, staging.SyncFileSystem(download)
 }
 
-// lay puts a moment into the empty scratch folder. If the service's server cannot use the base's files, the base's
-// own server replays the log, and leaves a dump.
+// lay puts a moment into the empty scratch folder. If the service's server cannot use the base's files, the log is
+// replayed here, which leaves a dump. Another major version needs the base's own server for that.
 func (s scratch) lay(ctx context.Context, repository restic.Repository, m *moment) (result laid, err error) {
 	if m.replay != nil {
 		return s.receive(ctx, m)
@@ -127,12 +127,19 @@ func (s scratch) lay(ctx context.Context, repository restic.Repository, m *momen
 	}
 	result = laid{snapshot: m.Snapshot, filler: fromReplay{facts.System}, notes: replay.Notes}
 	result.snapshot.LastCommit = replay.LastCommit
-	if !isOtherVersion && facts.Architecture == runtime.GOARCH && !s.needsDump {
+	needsDump := isOtherVersion || facts.Architecture != runtime.GOARCH || s.needsDump
+	if !needsDump && facts.isOfImage(s.rev, m.Version) {
 		return result, nil
 	}
-	if result.warning, err = s.dumpReplay(ctx, result.filler); err != nil {
+	var fitting pglog.Collation
+	if !needsDump {
+		fitting = facts.Collation
+	}
+	isDumped, warning, err := s.replayAndDump(ctx, result.filler, fitting)
+	if err != nil || !isDumped {
 		return result, err
 	}
+	result.warning = warning
 	result.snapshot.Dump, result.snapshot.Bytes = true, volumes.Size(s.Folder.Volumes())
 	result.filler = fromDump{result.snapshot}
 	return result, nil
@@ -159,6 +166,14 @@ func (s scratch) downloadBase(
 		return facts, unreplayable{fmt.Errorf("the base %s lacks its key", m.base.ShortID())}
 	}
 	return facts, volumes.Move(download, string(s.Folder))
+}
+
+// isOfImage reports whether a revision has the image that has written the base, which was taken of a version.
+func (f baseFacts) isOfImage(rev model.Revision, version string) bool {
+	if f.Digest == "" {
+		return !rev.Pull && rev.Version == version
+	}
+	return f.Digest == imageDigest(rev)
 }
 
 // revisionLike returns a revision that starts the base's own server, with the variables and secrets of another.
@@ -199,17 +214,46 @@ func (s scratch) unpack(ctx context.Context, m *moment, facts baseFacts) (replay
 	return replay, nil
 }
 
-// dumpReplay replays the log, and leaves only a dump in the volumes.
-func (s scratch) dumpReplay(ctx context.Context, replay filler) (warning string, err error) {
+// replayAndDump replays the log. It keeps the server's files if that has the collation `fitting`, which may be empty.
+// Otherwise their indexes may be in the wrong order, and it leaves only a dump in the volumes.
+func (s scratch) replayAndDump(
+	ctx context.Context, replay filler, fitting pglog.Collation,
+) (isDumped bool, warning string, err error) {
+	isReplayed := false
+	s.keepsFiles = fitting != ""
 	err = s.forReplay().whileServing(ctx, func(ctx context.Context) (err error) {
 		if warning, err = replay.fill(ctx, s.Restores, s.rev, nil); err != nil {
 			return err
 		}
+		isReplayed = true
+		if fitting != "" && s.collation(ctx) == fitting {
+			return nil
+		}
+		isDumped = true
 		s.note("dumping, because the target cannot use the base's files")
 		_, err = s.ask(ctx, s.rev, dumps.Dump(s.rev.Service), nil, loadLimit)
 		return err
 	})
-	return warning, errors.Join(err, s.keepOnlyDump(ctx))
+	switch {
+	case err != nil && !isReplayed:
+		return false, "", unreplayable{err}
+	case err != nil || !isDumped:
+		return false, "", err
+	}
+	return true, warning, s.keepOnlyDump(ctx)
+}
+
+// collation returns that of the server that is running, or "" if it cannot be asked.
+func (s scratch) collation(ctx context.Context) (c pglog.Collation) {
+	server, err := s.serverOf(s.rev)
+	if err == nil {
+		c, err = server.Collation(ctx)
+	}
+	if err != nil {
+		s.Logger.Warn("cannot read the collation of a replayed server, so its data goes through a dump", "err", err)
+		return ""
+	}
+	return c
 }
 
 func (s scratch) keepOnlyDump(ctx context.Context) (err error) {
