@@ -82,7 +82,7 @@ programs: git tutorial
 		+ newuidmap uidmap + /usr/lib/podman/netavark netavark + /usr/lib/podman/aardvark-dns aardvark-dns + dockerd docker.io \
 		+ ip iproute2 + iptables iptables + busybox busybox-static + skopeo skopeo + gunicorn gunicorn + rsyslogd rsyslog \
 		+ docker-registry docker-registry + /usr/lib/python3/dist-packages/grpc/__init__.py python3-grpcio + restic restic + age age \
-		+ zstd zstd + jq jq + strace strace + redis-cli redis-tools + sqlite3 sqlite3 \
+		+ zstd zstd + jq jq + strace strace + redis-cli redis-tools + sqlite3 sqlite3 + /usr/share/i18n/locales/en_US locales \
 		+ "$$(set -- /usr/share/postgresql/*/extension/postgis.control; echo "$$1")" postgresql-postgis postgresql-postgis-scripts
 	@.ci/ensure-conda restic restic also
 	@.ci/ensure-conda pg_restore 'postgresql>=17' also

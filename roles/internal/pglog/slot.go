@@ -1,7 +1,7 @@
-// This file maintains the replication slot of a history, so that the WAL which it retains never fills the server's disk.
+// This file maintains the replication slot of a history, so that the WAL which it retains never fills the disk.
 //
 // There are three safeguards. The slot advances as the store receives the WAL. The history is given up once the disk
-// cannot afford what the store lacks. And max_slot_wal_keep_size enforces the same limit while no session can be opened.
+// cannot afford what the store lacks. And max_slot_wal_keep_size enforces that limit while no session can be opened.
 
 package pglog
 
@@ -146,8 +146,8 @@ func (k *slotKeeper) review(ctx context.Context) error {
 
 // limitSlots sets max_slot_wal_keep_size to about so many bytes, unless the user has set it. Zero removes our value.
 //
-// ALTER SYSTEM records no author, so our value is recognized by its unit, which is bytes. That is a stored format. Dumps
-// leave such a value out, because it fits only this disk.
+// ALTER SYSTEM records no author, so our value is recognized by its unit, which is bytes. That is a stored format.
+// Dumps leave such a value out, because it fits only this disk.
 func limitSlots(ctx context.Context, conn *pgx.Conn, bytes int64) error {
 	const limitSQL = `
 SELECT coalesce(max(ours), 0), coalesce(bool_or(ours IS NULL), false) OR EXISTS (

@@ -114,14 +114,16 @@ func TestFailedInitSaysHowToWriteTheAddress(t *testing.T) {
 
 func TestListReturnsThousandsOfSnapshotsAndReportsUnreadableOnes(t *testing.T) {
 	began := time.Date(2027, 1, 5, 12, 0, 0, 1000, time.UTC)
-	tags, _ := json.Marshal(strings.Split(Contents{Version: "1", Dump: true, Extra: true, Began: began}.tags(ours), ","))
+	contents := Contents{Version: "1", Dump: true, Extra: true, Began: began}
+	tags, _ := json.Marshal(strings.Split(contents.tags(ours), ","))
 	entry := fmt.Sprintf(`{"id": "a", "tags": %s, "tree": %q},`, tags, strings.Repeat("0", 8000))
 	const ignoring = `Ignoring "b": failed to load snapshot b: 403`
 	c, _ := scripted(t, answer{"[]", ignoring, nil}, answer{"[" + strings.Repeat(entry, 2200) + `{"id": "p"}]`, ignoring, nil})
 	l, err := c.List(t.Context())
 	require.NoError(t, err)
 	require.Len(t, l.Complete, 2200)
-	require.Equal(t, Snapshot{ID: "a", Origin: ours, Version: "1", Dump: true, Extra: true, Began: began}, l.Complete[0])
+	want := Snapshot{ID: "a", Origin: ours, Version: "1", Dump: true, Extra: true, Began: began}
+	require.Equal(t, want, l.Complete[0])
 	require.Len(t, l.Partial, 1)
 	require.Equal(t, ignoring, l.Unreadable)
 }

@@ -168,7 +168,8 @@ func TestMomentOfAnotherImageHasIndexesThatWork(t *testing.T) {
 		m.snapshot("--init")
 		at := m.order(1)
 		const systemSQL = "SELECT system_identifier FROM pg_control_system()"
-		const foundSQL = "SET enable_seqscan = off; SELECT count((SELECT 1 FROM users WHERE name = u.name)) FROM users u"
+		const foundSQL = `SET enable_seqscan = off;
+			SELECT count((SELECT 1 FROM users WHERE name = u.name)) FROM users u`
 		system := m.sql("postgres", systemSQL)
 
 		t.Log("a new image gets a base of its own")
