@@ -366,8 +366,9 @@ type Environment struct {
 	RunsUndone bool `json:"runs_undone,omitempty"`
 	// BackupsFirst lists the environments that are backed up before a migration, by rollout.backup_first or by default.
 	BackupsFirst []string `json:"backups_first,omitempty"`
-	// Unprotected lists the databases that rollout.backup_first could name, if neither that setting nor its default
-	// backs anything up before the environment's migration. It is omitted in lists.
+	// Unprotected is never set.
+	//
+	// Deprecated: Every used database with a backup is backed up before a migration by default; see BackupsFirst.
 	Unprotected []string `json:"unprotected,omitempty"`
 	// SettingsDigest identifies Settings, for SettingsChange.Expect.
 	SettingsDigest string `json:"settings_digest,omitempty"`

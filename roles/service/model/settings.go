@@ -86,7 +86,7 @@ type Policy struct {
 	Watch *Duration `json:"watch,omitempty"`
 	// BackupFirst lists the environments to back up before the service's `before` command runs. An entry of the
 	// form ENV:TASK runs that task instead of a backup. An empty list turns the backups off. The default is each used
-	// PostgreSQL that has a backup, and the environment itself if its backups hold SQLite databases.
+	// tcp service that has a backup, except Redis, and the environment itself if its backups hold SQLite databases.
 	BackupFirst *[]string `json:"backup_first,omitempty"`
 }
 

@@ -85,7 +85,8 @@ func (p UndoPlan) describe(b MigrationBackup) string {
 			p.Subject(b), since, b.Snapshot)
 	}
 	if slices.Contains(p.Scheduled, b.Environment) {
-		effect += "; that is the last earlier snapshot, because there is none from just before the migration"
+		effect += "; that is the last earlier snapshot, because there is none from just before the migration, " +
+			"so writes from before the migration are lost too"
 	}
 	return effect
 }
@@ -113,7 +114,7 @@ func (p UndoPlan) Effects() []string {
 	}
 	if len(p.Kept) > 0 {
 		effects = append(effects, "leaves "+strings.Join(p.Kept, " and ")+
-			" with newer data, which may refer to rows that are discarded")
+			" with newer data, which may refer to rows that are discarded, and takes no migration back there")
 	}
 	if len(p.Absent) > 0 {
 		effects = append(effects, "cannot stop the application on "+strings.Join(p.Absent, " and ")+

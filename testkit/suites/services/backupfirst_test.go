@@ -228,14 +228,14 @@ func checkUploadsFollowRows(t *testing.T, w *world, backupFirst ...string) {
 		storefront, production))
 }
 
-func TestUsedPostgreSQLIsBackedUpBeforeAMigrationByDefault(t *testing.T) {
+func TestUsedDatabaseIsBackedUpBeforeAMigrationByDefault(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.writeSecretKey()
-		password := map[string]string{"POSTGRES_PASSWORD": "of the server", "RESTIC_PASSWORD": "of the backups"}
+		password := map[string]string{"REDISCLI_AUTH": "of the server", "RESTIC_PASSWORD": "of the backups"}
 		request := stored.SetRequest{Scope: stored.Scope{Environment: production}, Values: password}
 		w.via.Call(http.MethodPost, "/v1/secrets", request, nil)
-		w.startDatabase(dumping + "\nsecrets: [POSTGRES_PASSWORD]")
+		w.startDatabase(dumping)
 		w.label(w.Hosts[1].Name, model.LabelRequest{Add: []string{"web"}})
 		admin := &pipeline{w: w, admin: true}
 		set := func(rollout string) {
@@ -261,6 +261,14 @@ func TestUsedPostgreSQLIsBackedUpBeforeAMigrationByDefault(t *testing.T) {
 		require.Empty(t, w.ends(w.requestMigration(), model.Live).Backups)
 		set("watch: 0s")
 		require.Len(t, w.ends(w.requestMigration(), model.Live).Backups, 1)
+
+		t.Log("a stopped database is backed up too, and a Redis is not")
+		admin.exits(0, "", "env", "stop", production, "--wait", "--yes")
+		var application model.Environment
+		w.via.Call(http.MethodGet, shopPath, nil, &application)
+		require.Equal(t, []string{production}, application.BackupsFirst)
+		w.try(dumping+"\nsecrets: [REDISCLI_AUTH]", model.Live)
+		require.Empty(t, w.ends(w.requestMigration(), model.Live).Backups)
 	})
 }
 

@@ -229,15 +229,39 @@ func TestEndOfMaintenanceWarnsOfDataThatMayNotFit(t *testing.T) {
 	})
 }
 
-func TestMigrationWithoutBackupFirstGetsANote(t *testing.T) {
+func TestUndoIsRefusedWhileAUsedDatabaseWouldKeepTheMigration(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		w.startDatabase(dumping)
 		w.withBackup()
 		w.label(w.Hosts[1].Name, model.LabelRequest{Add: []string{"web"}})
-		settings := w.fileWith("{name: shop/web, hosts: web, listen: 8081, uses: {db: shop/production}, rollout: {watch: 0s}}")
+		admin := &pipeline{w: w, admin: true}
+		for name, port := range map[string]string{"shop/second": "5440", "shop/queue": "5441"} {
+			admin.exits(0, "stored", "env", "set", w.fileWith(
+				"{name: "+name+", hosts: web, listen: 'private:"+port+"', rollout: {watch: 0s}}"))
+		}
+		admin.exits(0, "live", "env", "deploy", "shop/second", w.release(dumping), "--wait")
+		queue := "image: 127.0.0.1:5000/redis:8\nrun: [serve]\nprotocol: tcp\n" +
+			"volumes: {data: /data, dumps: /dumps}\nbackup: redis"
+		admin.exits(0, "live", "env", "deploy", "shop/queue", w.release(queue), "--wait")
+		set := func(more string) {
+			admin.exits(0, "stored", "env", "set", w.fileWith("{name: shop/web, hosts: web, listen: 8081, "+
+				"uses: {db: shop/production, second: shop/second, queue: shop/queue}, rollout: {watch: 0s"+more+"}}"))
+		}
+		set("")
+		w.ends(w.requestMigration(), model.Live)
+		w.writeRow(w.Hosts[0], "kept")
+		w.ends(w.requestMigration(), model.Live)
+		w.writeRow(w.Hosts[0], "discarded")
+
 		const advice = "backup_first: [" + production + "]"
-		(&pipeline{w: w, admin: true}).exits(0, advice, "ship", storefront, "--settings", settings, "--service", w.fileWith("before: [true]\n"+good))
-		require.Contains(t, w.finds("FY-SVC-063").Fix, advice)
+		out := admin.exits(1, advice, undo()...)
+		require.Contains(t, out, "shop/second")
+		require.NotContains(t, out, "shop/queue")
+		require.Equal(t, []string{"discarded", "kept"}, rowsOn(w.Hosts[0]))
+
+		set(", " + advice)
+		admin.exits(0, "shop/second", undo()...)
+		require.Equal(t, []string{"kept"}, rowsOn(w.Hosts[0]))
 	})
 }

@@ -142,7 +142,6 @@ var coverage = map[string]struct {
 	"FY-SVC-056":     {warning, model.TaskFailed, "DrillFailing", ""},
 	"FY-SVC-057":     {note, "", "", advice},
 	"FY-SVC-058":     {note, "", "", advice},
-	"FY-SVC-063":     {note, "", "", advice},
 	"FY-SVC-076":     {note, "", "", advice},
 	"FY-SVC-070":     {warning, "", "", advice},
 	"FY-SVC-055":     {warning, model.FleetWarning, otherFinding, ""},

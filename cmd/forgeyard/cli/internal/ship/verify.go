@@ -5,7 +5,6 @@ package ship
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
@@ -58,10 +57,6 @@ func noteCaveats(ctx context.Context, f fleet, p plan, channel string) {
 func noteRisks(out envops.Output, e model.Environment) {
 	out.WarnOfMismatch(e)
 	out.WarnOfWrongBackup(e)
-	if len(e.Unprotected) > 0 {
-		out.Progress("note: no backup precedes the migration, so env undo cannot take it back; "+
-			"add to the environment's file: rollout: {backup_first: [%s]}", strings.Join(e.Unprotected, ", "))
-	}
 	if e.Maintenance != nil {
 		out.Progress("note: the site is in maintenance, so the watch has proved nothing about visitors; "+
 			"to open and check it: forgeyard env maintenance off %s", e.Name)

@@ -45,13 +45,7 @@ func (a API) addMigrationFacts(ctx context.Context, doc *model.Environment, p pl
 			return err
 		}
 	}
-	if doc.Mismatch, err = a.mismatch(ctx, p); err != nil || !judge.MigratesUnprotected(p.Environment) {
-		return err
-	}
-	each, err := record.ReadEach(a.batch(ctx), slices.Compact(slices.Sorted(maps.Values(p.Settings.Uses))))
-	for _, used := range each {
-		doc.Unprotected = append(doc.Unprotected, judge.UnprotectedDatabases(used, p.Environment)...)
-	}
+	doc.Mismatch, err = a.mismatch(ctx, p)
 	return err
 }
 

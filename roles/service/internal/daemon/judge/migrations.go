@@ -3,7 +3,6 @@
 package judge
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -14,9 +13,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/lazyregexp"
 )
-
-// CodeUnprotectedMigration is the code of the note that a database needs an entry in rollout.backup_first.
-const CodeUnprotectedMigration = "FY-SVC-063"
 
 // CodeWrongBackup is the code of the warning that rollout.backup_first names another database than the used one.
 const CodeWrongBackup = "FY-SVC-070"
@@ -44,19 +40,6 @@ func WrongBackup(s model.Settings, backups []model.MigrationBackup, known []*rec
 	return nil
 }
 
-// MigratesUnprotected reports whether an environment that uses others runs a migration without a backup, although
-// nobody has turned that off. The default covers only PostgreSQL and SQLite.
-func MigratesUnprotected(e *record.Environment) bool {
-	s := e.EffectiveSettings()
-	migrates := e.Serves() && len(e.Live.Revision.Service.Before) > 0
-	return migrates && len(s.Uses) > 0 && s.Rollout.BackupFirst == nil && s.CopyOf == ""
-}
-
-// BackupFirstAdvice says how to protect an environment's migration, given the databases with a backup that it uses.
-func BackupFirstAdvice(databases []string) string {
-	return fmt.Sprintf("add to the environment's file the database that it migrates, like rollout: {backup_first: [%s]}", strings.Join(databases, ", "))
-}
-
 // Migrations returns doctor's findings about the migrations of all environments.
 func Migrations(s record.Snapshot) (found []health.Finding) {
 	for _, e := range s.Environments {
@@ -81,34 +64,8 @@ func Migrations(s record.Snapshot) (found []health.Finding) {
 				Summary: e.Name + " migrates a database that has no backup here, so it has no undo and no drill",
 			})
 		}
-		if databases := UnprotectedDatabases(s, e); len(databases) > 0 {
-			found = append(found, health.Finding{
-				Code: CodeUnprotectedMigration, Severity: health.SeverityNote,
-				Summary: e.Name + " migrates without a backup first, so env undo cannot take a migration back", Fix: BackupFirstAdvice(databases),
-			})
-		}
 	}
 	return found
-}
-
-// UnprotectedDatabases returns the databases that an environment could back up before its migration, if it backs up none. s must hold all environments.
-func UnprotectedDatabases(s record.Snapshot, e *record.Environment) (names []string) {
-	if !MigratesUnprotected(e) {
-		return nil
-	}
-	for _, used := range e.Settings.Uses {
-		if slices.ContainsFunc(s.Environments, func(other *record.Environment) bool {
-			if other.Name != used || other.Settings.Backup == nil || other.Served == nil {
-				return false
-			}
-			service := other.Served.Revision.Service
-			return service.IsDatabase() && service.Backup.Kind != model.BackupRedis
-		}) {
-			names = append(names, used)
-		}
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
 }
 
 // foreignDatabaseFix returns advice if an application migrates a database that no environment holds or backs up.

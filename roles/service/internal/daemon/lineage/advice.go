@@ -2,7 +2,10 @@
 
 package lineage
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+)
 
 // explain returns the obstacle of a decision and the advice, or two empty strings.
 func (h History) explain(d decision) (problem, advice string) {
@@ -45,8 +48,23 @@ func (h History) explain(d decision) (problem, advice string) {
 			"the backup before the migration of %s is of %s, which is no longer under uses or rollout.backup_first",
 			d.Undoes[0], d.backup.Environment,
 		), h.byHand(d)
+	case partlyBackedUp:
+		return h.explainPartialBackup(d)
 	}
 	return "", ""
+}
+
+func (h History) explainPartialBackup(d decision) (problem, advice string) {
+	var backedUp []string
+	for _, b := range d.Backups {
+		backedUp = append(backedUp, b.Environment)
+	}
+	stays := strings.Join(d.stays, " and ")
+	problem = fmt.Sprintf("no backup of %s precedes the migration of %s, so its changes there would stay",
+		stays, strings.Join(d.Undoes, " and "))
+	return problem, fmt.Sprintf("if it has changed that data, repair it yourself first; to undo only the rest, write "+
+		"rollout: {backup_first: [%s]} in the file of %s, and repeat the undo after: forgeyard env set FILE",
+		strings.Join(backedUp, ", "), d.Environment)
 }
 
 func (h History) explainMismatch() (problem, advice string) {

@@ -31,7 +31,8 @@ type Run struct {
 	Code        string // identifies the image, the other files and `before`; "" if the version has no known image
 	// Shared is set only for the run of another environment, and lists the data that both use. Such a run is not Live.
 	Shared []string
-	OfUndo bool // whether an undo has requested it
+	OfUndo bool     // whether an undo has requested it
+	Uses   []string // the environments that its revision uses
 }
 
 func (r Run) isOthers() bool { return len(r.Shared) > 0 }
@@ -60,6 +61,9 @@ type History struct {
 	Restores []Restore
 	Undone   []string // the versions that an undo has taken back, and that nobody has made live again
 	Listings []Listing
+	// Presumed lists the used databases, with a backup or not, unless rollout.backup_first says which ones the
+	// migrations change.
+	Presumed []string
 }
 
 // Listing holds the snapshots of one environment's data.

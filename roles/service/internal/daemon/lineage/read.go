@@ -40,18 +40,16 @@ SELECT id, version, state = 'live' AND shared IS NULL,
                         md5((r.revision->'service'->>'before') ||
                             jsonb_path_query_array(x.files, '$[*] ? (@.name != "service.yaml").digest')::text)
                    FROM forge.releases x WHERE x.ordinal = r.release_ordinal), ''),
-       shared, r.undo IS NOT NULL
+       shared, r.undo IS NOT NULL, jsonb_path_query_array(r.revision, '$.uses.*')
   FROM (SELECT id, NULL::text[] AS shared FROM own UNION ALL SELECT * FROM others WHERE shared <> '{}') chosen
   JOIN forge.rollouts r USING (id)
  ORDER BY ordinal DESC`
 
 const listingsSQL = `
 SELECT e.name, coalesce(e.snapshots, '[]'), NOT coalesce(e.last_backup ? 'older', false),
-       coalesce(service->>'protocol' = 'tcp' AND service->'backup'->>'kind' IS DISTINCT FROM 'redis', false)
-       OR e.name = $2 AND e.last_backup ? 'sqlite',
+       coalesce(` + record.IsDatabaseSQL + `, false) OR e.name = $2 AND e.last_backup ? 'sqlite',
        coalesce(e.last_backup->'log'->'spans', '[]')
-  FROM forge.environments e LEFT JOIN LATERAL (
-         SELECT revision->'service' AS service FROM forge.rollouts WHERE id = forge.last_served(e.name)) served ON true
+  FROM forge.environments e LEFT JOIN forge.rollouts served ON served.id = forge.last_served(e.name)
  WHERE e.name = ANY ($1) AND NOT e.deleted AND e.settings->'backup'->>'repository' = e.last_backup->>'repository'
  ORDER BY e.name`
 
@@ -70,6 +68,12 @@ const undoneSQL = `
 SELECT version FROM forge.environments e, jsonb_object_keys(e.undone) version
  WHERE e.name = $1 AND forge.is_undone(e.name, version)`
 
+// presumedSQL selects History.Presumed. With home: false, a service has only caches.
+const presumedSQL = `
+SELECT DISTINCT db.name FROM forge.environments e, LATERAL (` + record.UsedDatabasesSQL + `) db
+ WHERE e.name = $1 AND e.settings->'rollout'->'backup_first'->0 IS NULL AND NOT db.settings @> '{"home": false}'
+ ORDER BY 1`
+
 // Read reads the history of an application. It needs the result of [record.Environment.EffectiveSettings].
 func Read(batch Batch, settings model.Settings) (History, error) {
 	h := History{Settings: settings}
@@ -78,6 +82,7 @@ func Read(batch Batch, settings model.Settings) (History, error) {
 		query.Structs(b, &h.Restores, restoresSQL, DataOf(settings), time.Time{})
 		query.Structs(b, &h.Listings, listingsSQL, DataOf(settings), settings.Name)
 		query.Column(b, &h.Undone, undoneSQL, settings.Name)
+		query.Column(b, &h.Presumed, presumedSQL, settings.Name)
 	})
 	slices.Reverse(h.Runs)
 	return h, err

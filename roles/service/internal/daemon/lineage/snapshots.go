@@ -4,6 +4,7 @@ package lineage
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -55,6 +56,60 @@ func (h History) recordedBefore(m migration) []model.MigrationBackup {
 		}
 	}
 	return backups
+}
+
+// withOtherData completes the backups from before the first of the undone migrations. It adds those of the data that
+// only a later one could reach, and returns in stays the data that would keep a migration.
+func (h History) withOtherData(
+	first []model.MigrationBackup, undone []migration,
+) (backups []model.MigrationBackup, stays []string) {
+	if len(first) == 0 {
+		return nil, nil
+	}
+	backups = slices.Clone(first)
+	for _, data := range h.migratedData() {
+		isOf := func(b model.MigrationBackup) bool { return b.Environment == data }
+		r, isMigrated := h.firstToChange(data, undone)
+		if !isMigrated || slices.ContainsFunc(first, isOf) {
+			continue
+		}
+		if i := slices.IndexFunc(r.Backups, isOf); i >= 0 && h.isListed(r.Backups[i]) {
+			backups = append(backups, r.Backups[i])
+		} else {
+			stays = append(stays, data)
+		}
+	}
+	return backups, stays
+}
+
+// migratedData returns the environments whose data an undo must not leave with a migration.
+func (h History) migratedData() []string {
+	names := slices.Clone(h.Presumed)
+	for _, b := range h.Settings.Rollout.Backups() {
+		if b.Task == model.BackupTask {
+			names = append(names, b.Environment)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// firstToChange returns the run of the first of some migrations that could reach the data, and that it still contains.
+func (h History) firstToChange(data string, migrations []migration) (_ Run, found bool) {
+	l := h.ledgerOf(data)
+	// Data that is not under uses, such as the application's own, is reached without any record.
+	needsUses := slices.Contains(slices.Collect(maps.Values(h.Settings.Uses)), data)
+	isOf := func(b model.MigrationBackup) bool { return b.Environment == data }
+	for _, m := range migrations {
+		isSame := func(applied migration) bool { return applied.original == m.original }
+		if i := slices.IndexFunc(l.applied, isSame); i >= 0 && l.applied[i].run != unrecorded {
+			r := h.Runs[l.applied[i].run]
+			if !needsUses || slices.Contains(r.Uses, data) || slices.ContainsFunc(r.Backups, isOf) {
+				return r, true
+			}
+		}
+	}
+	return Run{}, false
 }
 
 // isMigrated reports whether the application's migrations are known to change some of its data. That excludes a queue

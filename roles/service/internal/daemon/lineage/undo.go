@@ -26,6 +26,7 @@ const (
 	notBackedUp                // no snapshot precedes the migration
 	backedUpByTask             // a task of the user's own has taken the backup
 	databaseAbandoned          // the application no longer uses the environment that was backed up
+	partlyBackedUp             // some of the data has no backup from before the migration
 )
 
 // decision is an undo's plan without its sentences.
@@ -33,6 +34,7 @@ type decision struct {
 	model.UndoPlan
 	obstacle obstacle
 	backup   model.MigrationBackup // the backup that backedUpByTask or databaseAbandoned is about
+	stays    []string              // the data that partlyBackedUp is about
 }
 
 func (d decision) refused(o obstacle) decision {
@@ -85,6 +87,7 @@ func (h History) decideUndo(to string) decision {
 	}
 	d.Remains = versionsOf(h.later(l, d.Version))
 	d.Backups, d.Scheduled = h.backupsBefore(first)
+	d.Backups, d.stays = h.withOtherData(d.Backups, undone)
 	d.Migrates = h.lacks(l, h.Runs[prior]) || len(d.Scheduled) > 0 && h.after(d.Backups).lacksAnywhere(h.Runs[prior])
 	return h.checkBackups(d)
 }
@@ -150,6 +153,9 @@ func (h History) checkBackups(d decision) decision {
 		if !slices.Contains(present, d.backup.Environment) {
 			return d.refused(databaseAbandoned)
 		}
+	}
+	if len(d.stays) > 0 {
+		return d.refused(partlyBackedUp)
 	}
 	return d
 }

@@ -13,15 +13,26 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// DefaultBackupsSQL is the default of rollout.backup_first for the environment e, as a JSON array: each used PostgreSQL
-// that has a backup and a live version, and e itself if its last backup has copied SQLite databases. A server with its
-// own dump command is recognized by its password's name.
-const DefaultBackupsSQL = `(SELECT coalesce(jsonb_agg(name ORDER BY name), '[]') FROM (
-  SELECT db.name FROM jsonb_path_query(e.settings, '$.uses.*', '{}', true) used
-    JOIN forge.environments db ON db.name = used #>> '{}' AND NOT db.deleted AND db.settings ? 'backup'
+// IsDatabaseSQL is the condition that the rollout `served` runs a database, which a migration may change: a tcp service
+// with volumes, other than Redis. A Redis with its own dump command is recognized by its password's name.
+const IsDatabaseSQL = `(served.revision @> '{"service": {"protocol": "tcp", "volumes": {}}}'
+  AND NOT served.revision @> '{"service": {"backup": {"kind": "redis"}}}'
+  AND NOT served.revision @> '{"service": {"secrets": ["REDISCLI_AUTH"]}}')`
+
+// UsedDatabasesSQL selects the name and the settings of each database that the environment e uses. A stopped one
+// counts, because it may start before the migration does.
+const UsedDatabasesSQL = `
+  SELECT db.name, db.settings FROM jsonb_path_query(e.settings, '$.uses.*', '{}', true) used
+    JOIN forge.environments db ON db.name = used #>> '{}' AND NOT db.deleted
     JOIN forge.rollouts live ON live.id = db.live AND live.ordinal > db.since
-   WHERE db.settings ? 'external' OR live.revision @> '{"service": {"backup": {"kind": "postgres"}}}'
-      OR live.revision @> '{"service": {"protocol": "tcp", "secrets": ["POSTGRES_PASSWORD"], "volumes": {}}}'
+    JOIN forge.rollouts served
+      ON served.id = CASE live.action WHEN 'stop' THEN forge.last_served(db.name) ELSE live.id END
+   WHERE db.settings ? 'external' OR ` + IsDatabaseSQL
+
+// DefaultBackupsSQL is the default of rollout.backup_first for the environment e, as a JSON array: each used database
+// that has a backup, and e itself if its last backup has copied SQLite databases.
+const DefaultBackupsSQL = `(SELECT coalesce(jsonb_agg(name ORDER BY name), '[]') FROM (
+  SELECT name FROM (` + UsedDatabasesSQL + `) databases WHERE settings ? 'backup'
   UNION
   SELECT e.name WHERE e.last_backup ? 'sqlite' AND e.last_backup->'repository' = e.settings->'backup'->'repository'
 ) found)`
