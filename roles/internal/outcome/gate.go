@@ -12,7 +12,11 @@ import (
 )
 
 // GateSQL is an SQL expression whose JSON value decodes into a *Gate. The enclosing query must alias forge.promotions as p.
-const GateSQL = `(forge.gate_facts(p.project, p.channel, p.action, p.version) || jsonb_build_object('maintenance', ` + maintenanceSQL + `))`
+const GateSQL = `(forge.gate_facts(p.project, p.channel, p.action, p.version) ||
+  jsonb_build_object('maintenance', ` + maintenanceSQL + `, 'undone', ` + undoneSQL + `))`
+
+const undoneSQL = `(SELECT forge.is_undone(gc.after, p.version) FROM forge.channels gc
+  WHERE (gc.project, gc.name) = (p.project, p.channel))`
 
 // silenceLimit is how long a promotion may wait at its channel's gate for absent hosts to report.
 // After that, a notification is sent. The time is measured from the rollout that the gate checks.
@@ -31,6 +35,7 @@ type Gate struct {
 	ChannelRolledBack bool `json:"channel_rolled_back"` // the environment's channel has rolled the version back
 
 	Maintenance []Period `json:"maintenance"` // the environment's recent maintenance periods, oldest first
+	Undone      bool     `json:"undone"`      // whether an undo has taken the version back there
 }
 
 // State is a gate's verdict on a promotion: wait, pass or fail.
@@ -71,6 +76,8 @@ func (g *Gate) Decide() Verdict {
 		// Refuse a version that the environment's channel has rolled back. The environment may still be
 		// serving it only because it could not roll back too.
 		return Verdict{State: Shut, Why: fmt.Sprintf("the channel %s has rolled %s back", f.Follows, version)}
+	case g.Undone && o.Fate != service.FateDeploying:
+		return say(Shut, " has undone the migration of %s", version)
 	case o.Watched && g.hiddenByMaintenance() && f.Next != nil:
 		return say(Waiting, ", where maintenance kept visitors from %s; to try it again: %s", version, deploy)
 	case o.Watched && g.hiddenByMaintenance():

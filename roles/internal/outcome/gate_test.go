@@ -173,6 +173,19 @@ func TestGateOpensOnlyAfterTheWatchHasPassed(t *testing.T) {
 	}
 }
 
+func TestUndoneVersionFailsAtTheGateAlthoughANewerOneHasReplacedIt(t *testing.T) {
+	g := passed()
+	g.Facts.Next = &Next{Action: service.Deploy, Version: "3"}
+	require.Equal(t, Open, g.Decide().State)
+	g.Undone, g.Facts.Undone = true, true
+	require.Equal(t, Shut, g.Decide().State)
+	require.Equal(t, service.FateRolledBack, g.Facts.Outcome().Fate)
+	require.True(t, g.Facts.Outcome().Undone)
+
+	g.Facts.Next, g.Facts.Rollout.State = nil, service.Running
+	require.Equal(t, Waiting, g.Decide().State, "somebody deploys it again")
+}
+
 func TestGateIsOpenIfUnsetButStaysClosedIfItsEnvironmentWasDeleted(t *testing.T) {
 	require.Equal(t, Verdict{State: Open}, (*Gate)(nil).Decide())
 	v := (&Gate{After: "shop/staging", Version: "2"}).Decide()

@@ -17,6 +17,12 @@ import (
 // switchTime is the time that hosts may take to start serving a rollout after it goes live.
 const switchTime = 2 * time.Minute
 
+// FactsSQL returns an SQL expression whose JSON value decodes into a [Facts]. Its arguments are SQL expressions.
+func FactsSQL(environment, version string) string {
+	arguments := "(" + environment + ", " + version + ")"
+	return "(forge.version_facts" + arguments + " || jsonb_build_object('undone', forge.is_undone" + arguments + "))"
+}
+
 // Facts is what the database knows about one version in one environment.
 type Facts struct {
 	Environment    string    `json:"environment"`
@@ -35,6 +41,8 @@ type Facts struct {
 
 	// WasRolledBack is true if the version was rolled back before the environment was deleted and re-created. It is set only if Rollout is unset.
 	WasRolledBack bool `json:"was_rolled_back"`
+	// Undone is explained in service.Outcome. Only [FactsSQL] reads it.
+	Undone bool `json:"undone"`
 }
 
 // Rollout summarizes one rollout of a release to an environment.
@@ -111,6 +119,7 @@ func (f Facts) Outcome() Result {
 	}
 	o.Rollout = r.ID
 	o.Retried = r.RequestedBy == "follow" && (r.State == service.Superseded || r.Blameless) && f.ChannelVersion == f.Version && !r.Overruled
+	o.Undone = f.Undone && r.State.Final()
 	switch {
 	case !r.State.Final(), r.State == service.Superseded && o.Retried:
 		o.Fate, o.Settled = service.FateDeploying, false
@@ -120,6 +129,8 @@ func (f Facts) Outcome() Result {
 		o.Fate, o.Reason = service.FateReverted, cmp.Or(r.Reason, string(r.State))
 	case f.Next == nil:
 		f.judgeLive(&o)
+	case f.Undone: // Later versions may have come between it and the undo.
+		o.Fate, o.Reason = service.FateRolledBack, "its migration was undone"
 	case f.Next.Action == service.Rollback, f.Next.Older: // Deploying an older release counts as a rollback.
 		o.Fate, o.Reason = service.FateRolledBack, cmp.Or(f.Next.Reason, "by "+f.Next.RequestedBy)
 	default:

@@ -195,6 +195,8 @@ type Rollout struct {
 	Backups []MigrationBackup `json:"backups,omitempty"`
 	// PartOfUndo is the id of the undo that has requested the rollout.
 	PartOfUndo string `json:"part_of_undo,omitempty"`
+	// VersionUndone is true if an undo has taken the migration of Version back since this rollout.
+	VersionUndone bool `json:"version_undone,omitempty"`
 	// The remaining fields are omitted in lists.
 	Hosts   []HostStatus `json:"hosts,omitempty"` // the hosts' current reports; set only for the environment's latest rollout
 	Receipt *Receipt     `json:"receipt,omitempty"`
@@ -364,6 +366,9 @@ type Environment struct {
 	// RunsUndone is true if the environment still runs a version that the undo of another has taken back. Once it is
 	// stopped, only a request that names the version starts it again. It is omitted in lists.
 	RunsUndone bool `json:"runs_undone,omitempty"`
+	// UndoneVersions lists the versions whose migrations an undo has taken back, and that nobody has made live again.
+	// It is omitted in lists.
+	UndoneVersions []string `json:"undone_versions,omitempty"`
 	// BackupsFirst lists the environments that are backed up before a migration, by rollout.backup_first or by default.
 	BackupsFirst []string `json:"backups_first,omitempty"`
 	// Unprotected is never set.
@@ -401,6 +406,8 @@ type Plan struct {
 	Notes       []string `json:"notes,omitempty"`
 	// MissingVolumes names the volumes of the previous version that Version lacks; see RolloutRequest.DropVolumes.
 	MissingVolumes []string `json:"missing_volumes,omitempty"`
+	// MigratesAgain is true if the deployment runs a migration that an undo or a restore has taken back.
+	MigratesAgain bool `json:"migrates_again,omitempty"`
 	// Undo is set for a rollback if the data has a migration that followed Version, which the rollback does not take back.
 	Undo *UndoPlan `json:"undo,omitempty"`
 }

@@ -36,4 +36,6 @@ type Outcome struct {
 	// that follows the channel then deploys the release again.
 	Retried bool   `json:"retried,omitempty"`
 	Follows string `json:"follows,omitempty"` // the release channel that the environment deploys from
+	// Undone is true if an undo has taken the version's migration back, and nobody has made it live again.
+	Undone bool `json:"undone,omitempty"`
 }

@@ -96,5 +96,14 @@ func TestBrowserShowsAUsedPostgresAndUndoesAMigrationOfIt(t *testing.T) {
 		b.click("#tab-history")
 		b.shows("#history", "undo of 2, 3")
 		b.look("history-used")
+
+		b.click("#tab-overview")
+		b.shows("#version-2", "migration undone")
+		b.when("#deploy", `e.elements.version.value === "1"`)
+		b.look("overview-undone")
+		b.when("#deploy", `e.elements.version.value = "2"`)
+		b.click("#deploy button")
+		b.shows(".note", "will run it again")
+		b.look("deploy-undone")
 	}, runtimes.Podman)
 }

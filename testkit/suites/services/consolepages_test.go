@@ -128,6 +128,50 @@ func TestConsoleUndoesTheMigrationThatWasChosen(t *testing.T) {
 	})
 }
 
+func TestEveryUndoneVersionIsMarkedAndNoneIsPreselected(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		bad, _ := s.ship(harmful)
+		later, _ := s.ship(sound)
+		s.admin.exits(0, "", "release", "channel", "set", "shop/stable", "--after", storefront)
+		s.admin.exits(0, undone, undo("--to", "sound1")...)
+
+		require.Equal(t, []string{bad, later}, s.status().UndoneVersions)
+		require.Equal(t, 2, strings.Count(s.admin.exits(0, "", "env", "history", storefront), "migration undone"))
+		require.Equal(t, 2, strings.Count(w.browse(shopPage+"?tab=history", nil), ">undone<"))
+		page := w.browse(shopPage, nil)
+		require.Contains(t, page, `value="sound1" selected`)
+		require.Equal(t, 2, strings.Count(page, "(migration undone)"))
+		s.admin.exits(0, "its migration was undone", "release", "show", "shop", bad)
+		s.admin.exits(1, "has undone the migration", "release", "promote", "shop", bad, "--to", "stable", "--wait")
+
+		s.admin.exits(0, "will run it again", "env", "plan", storefront, bad)
+		require.NotContains(t, s.admin.exits(0, "", "env", "plan", storefront, "sound1"), "again")
+		question := w.browse("/console/act/deploy?environment="+storefront+"&version="+bad, nil)
+		require.Contains(t, question, `name="migrate-again" required`)
+
+		t.Log("a version that is named returns, and its first rollout stays marked")
+		s.admin.exits(0, "live", "env", "deploy", storefront, bad, "--wait")
+		require.Equal(t, []string{later}, s.status().UndoneVersions)
+		require.Equal(t, 2, strings.Count(s.admin.exits(0, "", "env", "history", storefront), "migration undone"))
+	})
+}
+
+func TestVersionWhoseMigrationARestoreHasTakenBackIsNotPreselected(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShop()
+		bad, _ := s.ship(harmful)
+		snapshot := s.status().Live.Backups[0].Snapshot
+		s.ship(sound)
+		s.admin.exits(0, "live", "env", "restore", production, snapshot, "--yes")
+		s.Await("the first version is back", func() bool { return s.status().Live.Version == "sound1" })
+		require.Contains(t, w.browse(shopPage, nil), `value="sound1" selected`)
+		s.admin.exits(0, "will run it again", "env", "plan", storefront, bad)
+	})
+}
+
 func TestAuditLogHidesTheCommandLinesOfOtherProjects(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {

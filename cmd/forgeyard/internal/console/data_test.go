@@ -51,6 +51,15 @@ func TestVersionOfAnotherEnvironmentIsNotPreselected(t *testing.T) {
 	require.False(t, isMeantForOthers(promoted, e))
 }
 
+func TestVersionThatWasTakenBackIsNotPreselected(t *testing.T) {
+	e := model.Environment{Name: "shop/live"}
+	replaced := model.Outcome{Environment: e.Name, Fate: model.FateSuperseded}
+	stillRuns := model.Outcome{Environment: "shop/worker", Fate: model.FateLive, Undone: true}
+	require.Contains(t, troubleOf(release.Release{Outcomes: []model.Outcome{replaced, stillRuns}}, e, false), "undone")
+	require.NotEmpty(t, troubleOf(release.Release{Outcomes: []model.Outcome{replaced}}, e, true))
+	require.Empty(t, troubleOf(release.Release{Outcomes: []model.Outcome{replaced}}, e, false))
+}
+
 func TestConfirmationListsAnImageAsOneFile(t *testing.T) {
 	layout := func(version byte) []release.File {
 		index := release.File{Name: "image/index.json"}

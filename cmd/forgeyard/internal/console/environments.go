@@ -178,6 +178,8 @@ func (p environmentPage) MismatchAdvice() []string {
 // StateOf returns a rollout's state for display. It differs from the stored state, which stays "live" even after a later rollout has replaced this one.
 func (p environmentPage) StateOf(r model.Rollout) string {
 	switch {
+	case r.VersionUndone:
+		return "undone"
 	case r.Undone:
 		return "rolled back"
 	case r.State == model.Live && p.Live != nil && p.Live.RequestedAt.After(r.RequestedAt):
@@ -314,25 +316,40 @@ type versionChoice struct {
 const judgedReleases = 5
 
 // versionChoices lists a project's recent releases for the user to choose from. It preselects the newest one that has
-// not failed in any environment, and was not meant for another one.
+// not failed in any environment, was not meant for another one, and that the environment has not gone back from.
 func (v *visit) versionChoices(e model.Environment) (choices []versionChoice, preselected string) {
-	project := e.Settings.Project()
+	project, isNewerThanLive := e.Settings.Project(), true
 	for i, r := range v.recentReleases(project) {
 		choice := versionChoice{Name: releaseName(r), Description: describeRelease(r)}
-		if preselected == "" && i < judgedReleases {
+		isNewerThanLive = isNewerThanLive && (e.Live == nil || e.Live.Version != r.Version)
+		if slices.Contains(e.UndoneVersions, r.Version) {
+			choice.Trouble = "migration undone"
+		} else if preselected == "" && i < judgedReleases {
 			whole := v.wholeRelease(project, r.Version)
-			switch failures := failuresOf(whole); {
-			case len(failures) > 0:
-				choice.Trouble = outcomeText(failures[0].Fate) + " in " + failures[0].Environment
-			case isMeantForOthers(whole, e):
-				choice.Trouble = "deployed elsewhere"
-			default:
+			if choice.Trouble = troubleOf(whole, e, isNewerThanLive); choice.Trouble == "" {
 				preselected = whole.Version
 			}
 		}
 		choices = append(choices, choice)
 	}
 	return choices, preselected
+}
+
+// troubleOf says in a few words why a release is not preselected for an environment, or returns "".
+func troubleOf(r release.Release, e model.Environment, isNewerThanLive bool) string {
+	if i := slices.IndexFunc(r.Outcomes, func(o model.Outcome) bool { return o.Undone }); i >= 0 {
+		return "migration undone in " + r.Outcomes[i].Environment
+	}
+	wasReplaced := func(o model.Outcome) bool { return o.Environment == e.Name && o.Fate == model.FateSuperseded }
+	switch failures := failuresOf(r); {
+	case len(failures) > 0:
+		return outcomeText(failures[0].Fate) + " in " + failures[0].Environment
+	case isMeantForOthers(r, e):
+		return "deployed elsewhere"
+	case isNewerThanLive && slices.ContainsFunc(r.Outcomes, wasReplaced): // A rollback or a restore has skipped it.
+		return "live before"
+	}
+	return ""
 }
 
 // isMeantForOthers reports whether a release was deployed only to other environments than e.

@@ -84,6 +84,10 @@ func askDeploy(v *visit, q *question) error {
 	q.Title = fmt.Sprintf("Deploy %s to the environment %s?", v.versionName(e.Name, plan.Version), e.Name)
 	q.Set("revision", plan.Revision)
 	q.describePlan(v, e, plan)
+	if plan.MigratesAgain {
+		q.Dangerous = true
+		q.demand("migrate-again", "Run the migration of "+v.versionName(e.Name, plan.Version).String()+" again")
+	}
 	q.askToLeaveOut(plan.Absent, e.Settings.Rollout.Absent)
 	if lacked := plan.MissingVolumes; len(lacked) > 0 {
 		q.Set("volumes", strings.Join(lacked, " "))

@@ -192,26 +192,20 @@ func (p *environmentPage) askUndo() {
 // historyEntry is a rollout, or an undo in place of all its rollouts.
 type historyEntry struct {
 	model.Rollout
-	AsUndo    *undoView
-	TakenBack bool // whether an undo has taken the rollout's version back since
+	AsUndo *undoView
 }
 
 // foldUndos replaces the rollouts of each undo by one entry. The rollouts are sorted newest first.
 func foldUndos(rollouts []model.Rollout, undos []*undoView) (entries []historyEntry) {
 	listed := map[string]bool{}
-	var takenBack []string
 	for _, r := range rollouts {
 		i := slices.IndexFunc(undos, func(u *undoView) bool { return u.Progress.ID == r.PartOfUndo })
 		switch {
 		case i < 0:
-			undone := r.State == model.Live && slices.Contains(takenBack, r.Version)
-			entries = append(entries, historyEntry{Rollout: r, TakenBack: undone})
+			entries = append(entries, historyEntry{Rollout: r})
 		case !listed[r.PartOfUndo]:
 			listed[r.PartOfUndo] = true
 			entries = append(entries, historyEntry{Rollout: r, AsUndo: undos[i]})
-			if undos[i].Progress.Outcome == model.UndoFinished {
-				takenBack = append(takenBack, undos[i].Undoes...)
-			}
 		}
 	}
 	return entries

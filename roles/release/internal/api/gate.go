@@ -65,7 +65,8 @@ const cancelPendingSQL = `UPDATE forge.promotions SET state = 'Cancelled', cance
 
 // outcomes returns a version's outcome in each environment of its project.
 func (a api) outcomes(ctx context.Context, project, version string) (all []service.Outcome, err error) {
-	const factsSQL = `SELECT forge.version_facts(name, $2) FROM forge.environments WHERE name >= $1 || '/' AND name < $1 || '0' AND NOT deleted ORDER BY name`
+	factsSQL := `SELECT ` + outcome.FactsSQL("name", "$2") + ` FROM forge.environments
+		WHERE name >= $1 || '/' AND name < $1 || '0' AND NOT deleted ORDER BY name`
 	err = a.DB.Batch(ctx, func(b *pgx.Batch) {
 		query.Rows(b, &all, func(row pgx.CollectableRow) (service.Outcome, error) {
 			var facts outcome.Facts
@@ -79,9 +80,11 @@ func (a api) outcomes(ctx context.Context, project, version string) (all []servi
 // gateIsOpen reports whether a version has already passed the channel's gate, so that its promotion may be
 // stored as approved. If it passes later, the coordinator approves the promotion.
 func (a api) gateIsOpen(ctx context.Context, project, channel string, action model.Action, version string) (bool, error) {
+	const factsSQL = `SELECT ` + outcome.GateSQL + `
+		FROM (VALUES ($1::text, $2::text, $3::text, $4::text)) p (project, channel, action, version)`
 	var gate *outcome.Gate
 	err := a.DB.Batch(ctx, func(b *pgx.Batch) {
-		query.Row(b, &gate, `SELECT forge.gate_facts($1, $2, $3, $4)`, project, channel, action, version)
+		query.Row(b, &gate, factsSQL, project, channel, action, version)
 	})
 	return err == nil && gate.Decide().State == outcome.Open, err
 }

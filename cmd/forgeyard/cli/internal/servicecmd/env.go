@@ -178,6 +178,11 @@ func environmentResult(e model.Environment) shell.Result {
 					p.Names.Name(e.Name, r.Version), r.Revision, deliverycmd.Since(*r.FinishedAt), r.RequestedBy),
 			})
 		}
+		var undone []string
+		for _, version := range e.UndoneVersions {
+			undone = append(undone, p.Names.Name(e.Name, version).String())
+		}
+		facts = append(facts, [2]string{"undone", strings.Join(undone, ", ")})
 		if r := e.Latest; r != nil {
 			facts = append(facts, [2]string{"latest", p.Names.Prose(e.Name, envops.Summary(*r))},
 				[2]string{"reason", p.Names.Prose(e.Name, r.Reason)})

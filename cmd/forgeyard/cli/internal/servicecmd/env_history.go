@@ -67,6 +67,8 @@ func drawRolloutPlan(p *shell.Painter, plan model.Plan) {
 
 func rolloutStateCell(p *shell.Painter, r model.Rollout) shell.Cell {
 	switch {
+	case r.VersionUndone:
+		return p.Warn("migration undone")
 	case r.Undone:
 		return p.Warn("undone")
 	case r.State == model.Live && r.Action == model.Stop:

@@ -119,6 +119,9 @@ func (a API) plan(_ http.ResponseWriter, r *http.Request) (int, model.Plan, erro
 				fmt.Sprintf("the channel %s has never published %s, so this bypasses its gate and approvals", p.Settings.Follow, plan.Version))
 		}
 	}
+	if err == nil {
+		err = a.noteUndone(r.Context(), &plan, p, revision, back != nil)
+	}
 	plan.MissingVolumes = p.VolumesMissingFrom(revision)
 	for _, name := range plan.MissingVolumes {
 		note := fmt.Sprintf("this version lacks the volume %s, whose files stay on the hosts but are neither served nor backed up", name)

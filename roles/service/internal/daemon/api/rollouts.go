@@ -301,7 +301,11 @@ func (a API) rollout(ctx context.Context, id string) (model.Rollout, error) {
 	if len(rows) == 0 {
 		return model.Rollout{}, access.ErrNotFound.Because("no rollout %s", id).Hinted("list them with: forgeyard env history NAME")
 	}
-	r, doc := rows[0], rows[0].Document()
+	docs := []model.Rollout{rows[0].Document()}
+	if err := a.markUndone(ctx, docs); err != nil {
+		return model.Rollout{}, err
+	}
+	r, doc := rows[0], docs[0]
 	doc.UndoneBy = undoneBy
 	if err := a.addBackups(ctx, &doc, r); err != nil {
 		return doc, err
@@ -383,6 +387,9 @@ func (a API) history(_ http.ResponseWriter, r *http.Request) (int, model.Rollout
 	}
 	for _, row := range rows {
 		list.Rollouts = append(list.Rollouts, row.Document())
+	}
+	if err == nil {
+		err = a.markUndone(r.Context(), list.Rollouts)
 	}
 	return http.StatusOK, list, err
 }

@@ -40,11 +40,10 @@ func (a API) addMigrationFacts(ctx context.Context, doc *model.Environment, p pl
 	if doc.WrongBackup, err = a.wrongBackup(ctx, p.Settings); err != nil {
 		return err
 	}
-	if p.Serves() {
-		if doc.RunsUndone, err = a.isUndone(ctx, p.Name, p.Live.Revision.Version); err != nil {
-			return err
-		}
+	if doc.UndoneVersions, err = lineage.ReadUndone(a.batch(ctx), p.Name); err != nil {
+		return err
 	}
+	doc.RunsUndone = p.Serves() && slices.Contains(doc.UndoneVersions, p.Live.Revision.Version)
 	doc.Mismatch, err = a.mismatch(ctx, p)
 	return err
 }
@@ -358,21 +357,4 @@ func (p place) refuseDuringUndo() error {
 	}
 	return model.ErrUndoing.Because("%s has begun to take %s back to %s, and has not finished", p.Undo.Progress.By, p.Name, p.Undo.Version).
 		Hinted("finish that first, or add --cancel to give it up: forgeyard env undo %s", p.Name)
-}
-
-func (a API) isUndone(ctx context.Context, environment, version string) (undone bool, err error) {
-	err = a.Store.Batch(ctx, func(b *pgx.Batch) {
-		query.Row(b, &undone, `SELECT forge.is_undone($1, $2)`, environment, version)
-	})
-	return undone, err
-}
-
-// refuseUndone returns an error if an undo has taken a version back. It is for requests in which the user has not named that version.
-func (a API) refuseUndone(ctx context.Context, environment, version string) error {
-	undone, err := a.isUndone(ctx, environment, version)
-	if err != nil || !undone {
-		return err
-	}
-	return model.ErrState.Because("this would bring back %s, whose migration was undone", version).
-		Hinted("name the version that you want; see: forgeyard env history %s", environment)
 }

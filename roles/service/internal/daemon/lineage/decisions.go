@@ -136,6 +136,15 @@ func (h History) HasLost(version string) bool {
 	})
 }
 
+// HasLostOwn is like HasLost, but false for a version whose migration has never begun.
+func (h History) HasLostOwn(version string) bool {
+	hasMigrated := func(r Run) bool {
+		_, began := r.reached(model.Before)
+		return began && r.Version == version
+	}
+	return slices.ContainsFunc(h.Runs, hasMigrated) && h.HasLost(version)
+}
+
 func versionsOf(migrations []migration) (versions []string) {
 	for _, m := range migrations {
 		versions = append(versions, m.version)

@@ -66,7 +66,13 @@ SELECT name, name, (found->>'at')::timestamptz, found->'contents', true
 
 const undoneSQL = `
 SELECT version FROM forge.environments e, jsonb_object_keys(e.undone) version
- WHERE e.name = $1 AND forge.is_undone(e.name, version)`
+ WHERE e.name = $1 AND forge.is_undone(e.name, version) ORDER BY version`
+
+// ReadUndone reads only the field Undone of an application's [History].
+func ReadUndone(batch Batch, application string) (versions []string, err error) {
+	err = batch(func(b *pgx.Batch) { query.Column(b, &versions, undoneSQL, application) })
+	return versions, err
+}
 
 // presumedSQL selects History.Presumed. With home: false, a service has only caches.
 const presumedSQL = `
