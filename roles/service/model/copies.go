@@ -43,8 +43,9 @@ func (s Settings) MayHoldOthersData() bool { return s.CopyOf != "" || s.Access !
 
 // IsUnpublished reports whether only the fleet's own machines can reach the environment.
 func (s Settings) IsUnpublished() bool {
-	address, _ := netip.ParseAddrPort(s.Listen) // Any other form is not a loopback address.
-	return len(s.Domains) == 0 && (s.Listen == "" || ListensPrivately(s.Listen) || address.Addr().IsLoopback())
+	address, _ := netip.ParseAddrPort(s.Listen) // Any other form is neither loopback nor private.
+	isInternal := address.Addr().IsLoopback() || address.Addr().IsPrivate()
+	return len(s.Domains) == 0 && (s.Listen == "" || ListensPrivately(s.Listen) || isInternal)
 }
 
 // NeedsBackup reports whether the environment's volumes hold data that exists nowhere else.

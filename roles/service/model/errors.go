@@ -39,7 +39,7 @@ var (
 		Hint: "switch it off, and confirm that with old_home_is_off",
 	}
 	ErrExposed = &access.Fault{
-		Status: http.StatusConflict, Code: "FY-SVC-037", Message: "the restore would expose another environment's data",
+		Status: http.StatusConflict, Code: "FY-SVC-037", Message: "the change would expose another environment's data",
 	}
 	ErrSettingsChanged = &access.Fault{Status: http.StatusConflict, Code: "FY-SVC-060", Message: "somebody else has changed the settings meanwhile"}
 	ErrRoute           = &access.Fault{

@@ -98,7 +98,8 @@ forgeyard fleet apply; cp /srv/share/image .; printf for-the-shop >password.txt`
 	t.Log("the application, and its staging on the spare host, which therefore hands out other user ids")
 	write("service.yaml", applicationFile)
 	write("production.yaml", guide("backups", "Set up", "yaml"))
-	write("staging.yaml", "name: shop/staging\ncopy_of: shop/production\nhosts: [staging]\nlisten: \":8081\"\n")
+	write("staging.yaml", "name: shop/staging\ncopy_of: shop/production\nhosts: [staging]\nlisten: \":8081\"\n"+
+		"access: {addresses: [10.0.0.0/8, 127.0.0.1]}\n")
 	l.run(`forgeyard host label 10.0.0.31 env=production; forgeyard host label 10.0.0.32 staging
 forgeyard env set production.yaml; forgeyard env set staging.yaml; forgeyard release create shop 1 --file service.yaml --file image
 echo postgres://postgres:for-the-shop@db:5432/postgres | forgeyard secret set DATABASE_URL --env shop/production

@@ -205,12 +205,39 @@ func TestDataIsNotRestoredIntoAnEnvironmentThatEverybodyMayVisit(t *testing.T) {
 			admin.exits(0, "stored", "env", "set", w.fileWith("{hosts: trial, name: "+settings+"}"))
 			admin.exits(code, want, "env", "restore", "shop/trial", "--from", production, "--yes")
 		}
-		const user = "shop/site, listen: 8090, uses: {db: shop/trial}"
-		restores(1, "shop/trial is neither a copy", "shop/trial, listen: 5433")
-		restores(0, "live", "shop/trial, listen: 'private:5433'")
-		restores(1, "shop/site, which uses shop/trial, is neither a copy", user)
-		restores(0, "live", user+", access: {addresses: [203.0.113.7]}")
-		restores(1, model.ErrExposed.Code, user+", access: none")
-		restores(0, "live", "shop/trial, listen: 'private:5433', copy_of: "+production)
+		sets := func(code int, want, settings string) {
+			t.Helper()
+			admin.exits(code, want, "env", "set", w.fileWith("{hosts: trial, name: "+settings+"}"))
+		}
+		const (
+			copied  = ", rollout: {watch: 0s}, copy_of: " + production
+			user    = "shop/site, uses: {db: shop/trial}, "
+			rule    = "access: {password_secret: SITE_PASSWORD}"
+			private = "listen: private:5433"
+		)
+		restores(1, private, "shop/trial, listen: 5433"+copied)
+		admin.exits(0, "live", "env", "deploy", "shop/trial", w.environment().Live.Version, "--wait")
+		restores(1, "env deploy shop/trial --wait", "shop/trial, "+private+", rollout: {watch: 0s}, copy_of: none")
+		admin.exits(0, "live", "env", "deploy", "shop/trial", "--wait")
+		restores(1, "add copy_of", user+"listen: private:8090")
+		restores(1, rule, user+"listen: 8090"+copied)
+		restores(0, "live", user+"listen: 8090, "+rule)
+
+		t.Log("nothing publishes the copy once it is filled")
+		exposed := model.ErrExposed.Code
+		sets(1, exposed, user+"listen: 8090, access: none")
+		sets(0, "stored", user+"listen: private:8090, access: none")
+		sets(1, exposed, user+"domains: [trial.localhost], tls: none")
+		sets(1, exposed, "shop/front, domains: [front.localhost], tls: none, routes: {/api: shop/site}")
+		sets(1, exposed, "shop/trial, listen: 5433")
+		admin.exits(1, exposed, "env", "rollback", "shop/trial", "--wait")
+		admin.exits(0, "", "env", "stop", "shop/trial", "--wait", "--yes")
+		admin.exits(0, "", "env", "delete", "shop/trial", "--yes")
+		sets(1, exposed, "shop/trial, listen: 5433")
+		sets(0, "stored", `shop/trial, listen: 5433, access: {addresses: [0.0.0.0/0, "::/0"]}`)
+
+		t.Log("doctor finds what an earlier daemon has allowed")
+		w.exec(`UPDATE forge.environments SET settings = settings - 'access' WHERE name = 'shop/trial'`)
+		require.Contains(t, w.finds(exposed).Summary, "shop/trial")
 	})
 }

@@ -138,6 +138,7 @@ var coverage = map[string]struct {
 	"FY-SVC-040":     {warning, model.TaskFailed, "TaskFailed", ""},
 	"FY-SVC-050":     {failure, model.HostLost, "HomeLost", ""},
 	"FY-SVC-052":     {warning, model.TaskFailed, "BackupFailing", ""},
+	"FY-SVC-037":     {warning, "", "", advice},
 	"FY-SVC-062":     {warning, "", "", advice},
 	"FY-SVC-056":     {warning, model.TaskFailed, "DrillFailing", ""},
 	"FY-SVC-057":     {note, "", "", advice},

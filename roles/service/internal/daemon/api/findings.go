@@ -59,6 +59,7 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 	if len(a.View().Members) >= 3 {
 		found = append(found, judge.SinglePoints(s)...)
 	}
+	found = append(found, a.leakFindings(ctx)...)
 	return slices.Concat(found, problems.Findings(), judge.Migrations(s), judge.Unproven(s), a.dockerFindings(ctx))
 }
 

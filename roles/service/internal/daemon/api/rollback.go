@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/exposure"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/lineage"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -27,7 +28,8 @@ func (a API) rollback(ctx context.Context, p place, version string) (record.Requ
 	if err != nil {
 		return record.Request{}, err
 	}
-	return p.RollbackRequest(to), nil
+	change := exposure.Change{Environment: p.Name, Revision: new(exposure.RevisionOf(to.Revision))}
+	return p.RollbackRequest(to), refuseLeak(ctx, a.batch(ctx), change)
 }
 
 func (a API) rollbackTarget(ctx context.Context, p place, version string) (record.Rollout, error) {

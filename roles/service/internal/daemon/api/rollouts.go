@@ -148,7 +148,7 @@ func (a API) tryToStore(r *http.Request, build builder, in model.RolloutRequest,
 		request.Unless = new(p.LastOrdinal())
 	}
 	var stored bool
-	err = a.Store.Batch(r.Context(), func(b *pgx.Batch) {
+	err = a.storeRequest(r.Context(), request, func(b *pgx.Batch) {
 		request.Queue(b)
 		query.Row(b, &stored, `SELECT EXISTS (SELECT FROM forge.rollouts WHERE id = $1)`, request.ID)
 	})

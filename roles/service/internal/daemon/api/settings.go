@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/access"
 	"github.com/forgeyard/forgeyard/roles/events"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/exposure"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/roles/service/servicefile"
 )
@@ -202,11 +203,15 @@ func (a API) swapSettings(ctx context.Context, name, by string, options settings
 			return err
 		}
 		routeEnds, err := a.checkRoutes(ctx, next, stored.Settings)
-		if err != nil || options.dryRun {
+		if err != nil {
 			return err
 		}
+		change := exposure.Change{Environment: name, Settings: &next}
+		if options.dryRun {
+			return refuseLeak(ctx, a.batch(ctx), change)
+		}
 		var done bool
-		err = a.Store.Batch(ctx, func(b *pgx.Batch) {
+		err = a.storeUnlessLeaking(ctx, change, func(b *pgx.Batch) {
 			b.Queue(lockRouteEndsSQL, name, next.RouteTargets())
 			b.Queue(setSQL, name, next.RouteTargets(), by, stored.text, next, routeEnds)
 			query.Row(b, &done, hasSettingsSQL, name, next)

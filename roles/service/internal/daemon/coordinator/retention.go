@@ -30,7 +30,8 @@ DELETE FROM forge.host_reports WHERE (host, environment) IN (
 
 // pruneSQL deletes old rollouts. It always keeps the last rollout that went live in each environment,
 // even a deleted environment. That row ensures that the environment's rollout numbers keep rising.
-// It also keeps the last restore, which says what the data contains.
+// It also keeps the last restore, which says what the data contains, and the last one from another environment, which
+// package exposure reads.
 const pruneSQL = `
 WITH old AS (
   SELECT r.id FROM forge.environments e, LATERAL (
@@ -42,6 +43,8 @@ WITH old AS (
      AND (e.deleted OR r.place > $2 AND (r.state <> 'live' OR r.decisions > $3))
      AND (e.deleted OR r.state <> 'live' OR r.id <> ALL (forge.return_targets(e.name)))
      AND (e.deleted OR NOT r.restored OR r.restores > 1)
+     AND r.id IS DISTINCT FROM (SELECT id FROM forge.rollouts WHERE environment = e.name AND state = 'live'
+                                   AND restore->>'of' <> environment ORDER BY ordinal + 0 DESC LIMIT 1)
      AND NOT EXISTS (SELECT FROM forge.host_orders o WHERE o.environment = e.name AND r.id IN (o.wanted->>'live', o.wanted->>'rollout'))
    LIMIT $4),
 gone AS (DELETE FROM forge.rollouts WHERE id IN (TABLE old) RETURNING 1)
