@@ -184,7 +184,7 @@ func (s databaseScript) identify(function string) error {
 	case server.OID == 0:
 		return errExit1
 	case function == "probe":
-		return encoder.Encode(server)
+		return encoder.Encode(dumps.Inspection{Server: server, ID: s.read(".id")})
 	case function == "sessions":
 		return s.answer(s.read(".session"))
 	}

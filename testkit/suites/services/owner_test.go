@@ -94,7 +94,7 @@ func TestApplicationWhoseURLLeadsElsewhereIsNeitherMigratedNorUndone(t *testing.
 		require.Empty(t, s.environment().Health.Alarms)
 
 		s.createDatabase("staging")
-		for _, address := range []string{s.urlOf("staging"), s.urlOf("gone")} {
+		for backupExit, address := range []string{s.urlOf("gone"), s.urlOf("staging")} {
 			s.storeURL(storefront, address)
 			migrations := s.migrations()
 			shipHarm(1, "DATABASE_URL")
@@ -104,15 +104,64 @@ func TestApplicationWhoseURLLeadsElsewhereIsNeitherMigratedNorUndone(t *testing.
 			s.admin.exits(1, "DATABASE_URL", undo()...)
 			require.Empty(t, s.lostBefore(time.Now()))
 			require.Zero(t, s.closings())
-			s.admin.exits(0, "DATABASE_URL", "env", "backup", production)
+			s.admin.exits(backupExit, "DATABASE_URL", "env", "backup", production)
 			require.Contains(t, s.environment().Health.Alarms, "backup")
 		}
 
 		s.storeURL(storefront, s.urlOf("shop"))
 		s.admin.exits(0, "live", "env", "restart", storefront, "--wait")
 		s.admin.try(t.Context(), "env", "backup", production, "--drill") // A simulated image loads no dump.
+		require.Zero(t, s.count(`SELECT count(*) FROM forge.environments
+			WHERE last_backup->'identity'->'last' ? 'strays'`))
+		s.backUpDatabase()
 		require.NotContains(t, fmt.Sprint(s.environment().Health.Problems), "DATABASE_URL")
 		s.admin.exits(0, undone, undo()...)
+	})
+}
+
+func TestBackupOfAnAbandonedDatabaseFails(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShopElsewhere()
+		s.connectTo(s.urlOf("shop"))
+		s.leave()
+		backUp := func(code int, says string) { s.admin.exits(code, says, "env", "backup", production) }
+		second := t.TempDir()
+		require.NoError(t, os.CopyFS(second, os.DirFS(s.server)))
+		ofCopy := "postgres://shop@/shop?host=" + url.PathEscape(second)
+		s.createDatabase("shop_reports")
+		storeSecond := func(address string) {
+			s.admin.exits(0, "", "secret", "set", "OTHER_URL", "--env", storefront, "--from-file", s.fileWith(address))
+		}
+
+		t.Log("a further database is harmless, and so is a URL that is not in use and gives no answer")
+		storeSecond(s.urlOf("shop_reports"))
+		name, _ := s.version(sound)
+		s.admin.exits(0, passed, s.job(name, serviceFile(sound, name)+"secrets: [DATABASE_URL, OTHER_URL]\n")...)
+		s.storeURL(storefront, s.urlOf("planned"))
+		storeSecond(s.urlOf("planned"))
+		backUp(0, "saved")
+
+		t.Log("the application gets the URL of a copy, and keeps the old one under another name")
+		s.storeURL(storefront, ofCopy)
+		storeSecond(s.urlOf("shop"))
+		backUp(1, "newly stored DATABASE_URL")
+		s.admin.exits(0, "live", "env", "restart", storefront, "--wait")
+		backUp(1, "secret set DATABASE_URL --env "+production+" --restart")
+		require.Contains(t, s.environment().Health.Alarms, "backup")
+
+		t.Log("another application still migrates")
+		s.admin.exits(0, "stored", "env", "set", w.fileWith(
+			"{name: shop/other, hosts: web, uses: {db: "+production+"}, rollout: {watch: 0s}}"))
+		s.admin.exits(0, "snapshot", "env", "deploy", "shop/other", w.release("before: [true]\nrun: [serve]"), "--wait")
+
+		s.admin.exits(0, "", "secret", "set", "DATABASE_URL", "--env", production, "--restart",
+			"--from-file", s.fileWith(ofCopy))
+		backUp(1, "OTHER_URL")
+		storeSecond(ofCopy)
+		s.admin.exits(0, "live", "env", "restart", storefront, "--wait")
+		backUp(0, "saved")
+		require.Empty(t, s.environment().Health.Problems)
 	})
 }
 

@@ -103,11 +103,11 @@ func (i Inspection) MayStamp() bool { return i.IsOwner && !i.Server.Standby }
 // Inspect returns the command that prints an [Inspection]. [ReadAnswer] reads its output.
 func (d Database) Inspect() []string { return d.command("identity", "inspect") }
 
-// Probe returns the command that prints the [Instance] of an application's database. [ReadAnswer] reads its output.
+// Probe returns the command that prints an [Inspection] of an application's database, with only Server and ID.
 func (d Database) Probe() []string { return d.command("identity", "probe") }
 
 // ReadAnswer decodes the output of a command.
-func ReadAnswer[T Inspection | Instance](output []byte) (answer T, err error) {
+func ReadAnswer(output []byte) (answer Inspection, err error) {
 	if err := json.Unmarshal(output, &answer); err != nil {
 		return answer, fmt.Errorf("the server's answer about the database cannot be read: %w", err)
 	}

@@ -22,7 +22,7 @@ func ofGeneration(n uint64) ID { return ID{Owner: Owner{"db/production", "fleet"
 
 func (m *managed) inspect() Inspection {
 	m.t.Helper()
-	found, err := ReadAnswer[Inspection]([]byte(m.must(m.db.Inspect())))
+	found, err := ReadAnswer([]byte(m.must(m.db.Inspect())))
 	require.NoError(m.t, err)
 	return found
 }
@@ -34,14 +34,14 @@ func (m *managed) stamp(id ID) {
 }
 
 // reached returns the database that an application's URL leads to.
-func (m *managed) reached(address string) Instance {
+func (m *managed) reached(address string) Inspection {
 	m.t.Helper()
 	login, err := pgurl.Split(address)
 	require.NoError(m.t, err)
 	application := &managed{server: m.server}
 	application.db, err = OpenAsApplication(m.rev.Service, model.External{}, login)
 	require.NoError(m.t, err)
-	found, err := ReadAnswer[Instance]([]byte(application.must(application.db.Probe())))
+	found, err := ReadAnswer([]byte(application.must(application.db.Probe())))
 	require.NoError(m.t, err)
 	return found
 }
@@ -52,7 +52,8 @@ func TestIDFollowsARestoreAndKeepsTheUsersComment(t *testing.T) {
 	const own = "Anna's \\shop\nask first"
 	const comment = "SELECT shobj_description(oid, 'pg_database') FROM pg_database WHERE datname = 'shop'"
 	m.sql("postgres", "COMMENT ON DATABASE shop IS $$"+own+"$$")
-	require.Equal(t, Inspection{Server: m.reached(m.url("reports")), HasTables: true, IsOwner: true}, m.inspect())
+	server := m.reached(m.url("reports")).Server
+	require.Equal(t, Inspection{Server: server, HasTables: true, IsOwner: true}, m.inspect())
 	m.stamp(ofGeneration(1))
 	m.stamp(ofGeneration(2))
 	require.Equal(t, own+"\n"+ofGeneration(2).String(), m.sql("postgres", comment))
@@ -68,7 +69,8 @@ func TestIDFollowsARestoreAndKeepsTheUsersComment(t *testing.T) {
 	require.Equal(t, own+"\n"+restored.String(), m.sql("postgres", comment))
 
 	other := strings.Replace(m.url("shop"), "/shop?", "/postgres?", 1)
-	require.NotEqual(t, m.inspect().Server, m.reached(other))
+	require.NotEqual(t, m.inspect().Server, m.reached(other).Server)
+	require.Equal(t, restored.String(), m.reached(m.url("reports")).ID)
 	m.sql("postgres", "DROP DATABASE shop")
 	require.Zero(t, m.inspect())
 }

@@ -33,6 +33,8 @@ type Application struct {
 	// application. Renewed is true if URLs holds newer values than its live instance has.
 	Runs    bool `json:"runs,omitempty"`
 	Renewed bool `json:"renewed,omitempty"`
+	// Pending is true for a second entry of a running application, with the URLs that its next start will get.
+	Pending bool `json:"pending,omitempty"`
 }
 
 // Waiting returns the applications that have not started since a recovery, because the database is unjudged.
@@ -57,7 +59,7 @@ type IdentityReport struct {
 	Held []string `json:"held,omitempty"`
 }
 
-// Stray is an application none of whose URLs is known to reach the database.
+// Stray is an application none of whose URLs is known to reach the database, or one of which reaches a copy of it.
 type Stray struct {
 	Application string `json:"application"`
 	Why         string `json:"why"`
@@ -76,6 +78,14 @@ type UnrecordedRestore struct {
 func (s Stray) Explain(database string) string {
 	return fmt.Sprintf("%s names %s as its database, but %s; correct its URL, or its uses and rollout.backup_first",
 		s.Application, database, s.Why)
+}
+
+// Departed returns the first application that is known to have the URL of another database.
+func (r IdentityReport) Departed() (_ Stray, found bool) {
+	if i := slices.IndexFunc(r.Strays, func(s Stray) bool { return !s.Unreachable }); i >= 0 {
+		return r.Strays[i], true
+	}
+	return Stray{}, false
 }
 
 // ForeignProblem describes Foreign, and says how to take the database over. It returns "" if there is no problem.

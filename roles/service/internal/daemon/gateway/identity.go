@@ -5,7 +5,7 @@ package gateway
 import (
 	"context"
 	"maps"
-	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -64,43 +64,56 @@ func (g *Gateway) addIdentity(ctx context.Context, environment string, r *wire.R
 		return err
 	}
 	r.Identity = &wire.IdentityCheck{Unjudged: expected[0].Unjudged, LastRestore: expected[0].LastRestore}
-	route := ""
+	var ours target
 	for _, u := range users {
 		isDatabase := u.Name == environment
-		a, err := g.describeUser(ctx, u, r.Identity.Unjudged && !isDatabase)
+		entries, err := g.describeUser(ctx, u, r.Identity.Unjudged && !isDatabase)
 		if err != nil {
 			return err
 		}
 		if x := u.Revision.External; isDatabase && x != nil {
-			if login, err := pgurl.Split(a.URLs[x.URLSecret]); err == nil {
-				route = login.Route(u.Revision.UsedHosts())
+			if login, err := pgurl.Split(entries[0].URLs[x.URLSecret]); err == nil {
+				ours = target{login.Route(u.Revision.UsedHosts()), login.Database()}
 			}
 		} else if !isDatabase {
-			a.URLs = leastOf(a.URLs, u.Revision.UsedHosts(), route)
-			r.Identity.Applications = append(r.Identity.Applications, a)
+			for _, a := range entries {
+				a.URLs = leastOf(a.URLs, u.Revision.UsedHosts(), ours)
+				r.Identity.Applications = append(r.Identity.Applications, a)
+			}
 		}
 	}
 	return nil
 }
 
-// describeUser returns the URLs that an environment runs with. If it is yet to start, those are the newest.
-func (g *Gateway) describeUser(ctx context.Context, u user, isUnjudged bool) (a wire.Application, err error) {
-	a = wire.Application{Name: u.Name, Addresses: u.Revision.Addresses, Runs: isUnjudged && u.Runs}
-	var secrets map[string]string
-	if g.Vault != nil {
-		if secrets, err = g.Vault.OfInstance(ctx, u.Name, u.Instance); err != nil {
-			return a, err
-		}
+// target identifies the database that an environment backs up.
+type target struct{ route, database string }
+
+// describeUser returns the URLs that an environment runs with. If it is yet to start, those are the newest. Otherwise
+// a second entry has the newest, if they differ.
+func (g *Gateway) describeUser(ctx context.Context, u user, isUnjudged bool) ([]wire.Application, error) {
+	a := wire.Application{Name: u.Name, Addresses: u.Revision.Addresses, Runs: isUnjudged && u.Runs}
+	if g.Vault == nil {
+		a.URLs = urlsIn(u.Revision.Env, nil)
+		return []wire.Application{a}, nil
+	}
+	secrets, err := g.Vault.OfInstance(ctx, u.Name, u.Instance)
+	if err != nil {
+		return nil, err
 	}
 	a.URLs = urlsIn(u.Revision.Env, secrets)
-	if willStart := u.Stopped || isUnjudged && !u.Runs; !willStart || g.Vault == nil {
-		return a, nil
-	}
 	secrets, err = g.Vault.Newest(ctx, vault.Scope{Kind: vault.Environment, Name: u.Name}, u.Revision.Service.Secrets)
-	newest := urlsIn(u.Revision.Env, secrets)
-	a.Renewed = isUnjudged && !maps.Equal(newest, a.URLs)
-	a.URLs = newest
-	return a, err
+	next := a
+	next.URLs = urlsIn(u.Revision.Env, secrets)
+	differs := !maps.Equal(next.URLs, a.URLs)
+	switch willStart := u.Stopped || isUnjudged && !u.Runs; {
+	case willStart:
+		next.Renewed = isUnjudged && differs
+		return []wire.Application{next}, err
+	case differs && len(next.URLs) > 0:
+		next.Pending = true
+		return []wire.Application{a, next}, err
+	}
+	return []wire.Application{a}, err
 }
 
 // urlsIn returns the variables and secrets that are connection strings of PostgreSQL.
@@ -115,16 +128,25 @@ func urlsIn(variables, secrets map[string]string) map[string]string {
 	return urls
 }
 
-// leastOf returns what the host needs of an application's URLs. It needs no password if one has the database's route.
-func leastOf(urls, hosts map[string]string, route string) map[string]string {
-	for _, name := range slices.Sorted(maps.Keys(urls)) {
-		if login, err := pgurl.Split(urls[name]); err == nil && login.Route(hosts) == route {
+// leastOf returns what the host needs of an application's URLs. If one has the database's route, the host needs no
+// password for it, and of the others only those that may lead to a copy, because their database's name is similar.
+func leastOf(urls, hosts map[string]string, ours target) map[string]string {
+	least, reaches := map[string]string{}, false
+	for name, text := range urls {
+		switch login, err := pgurl.Split(text); {
+		case err != nil:
+		case login.Route(hosts) == ours.route:
 			delete(login, "password")
 			delete(login, "sslpassword")
-			return map[string]string{name: login.URL()}
+			least[name], reaches = login.URL(), true
+		case strings.HasPrefix(login.Database(), ours.database) || strings.HasPrefix(ours.database, login.Database()):
+			least[name] = text
 		}
 	}
-	return urls
+	if !reaches {
+		return urls
+	}
+	return least
 }
 
 // storableIdentity is like storableData for the result of a check.

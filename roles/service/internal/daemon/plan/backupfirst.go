@@ -60,7 +60,8 @@ func (p *Planner) whyNoBackup(b model.MigrationBackup) string {
 	}
 	present, absent := p.snapshot.Place(e, e.Live.Selector)
 	switch {
-	case run != nil && run.State == model.CommandSucceeded:
+	// A stray application does not keep the others from migrating.
+	case run != nil && (run.State == model.CommandSucceeded || run.ID == e.LastBackup.Identity.StrayBackup):
 		// The newest backup need not be the one that this rollout requested. A later one is just as good, because the migration has not begun.
 		if id, at := e.NewestRestorable(); b.Task == model.BackupTask && (id == "" || at.Before(run.RequestedAt)) {
 			return "its present repository has no new snapshot"

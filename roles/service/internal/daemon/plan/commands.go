@@ -163,6 +163,7 @@ func (p *commandPlanner) judgeCommand(c *record.Command) bool {
 		report.State == model.CommandMissed && isDrill:
 		c.State, c.ExitCode, c.Reason, c.Log = report.State, report.ExitCode, report.Reason, report.Log
 		p.recordIdentity(report.Backup)
+		p.failIfAbandoned(c, report.Backup)
 		if report.Backup != nil && model.IsBackupTask(c.Task) && !isDrill {
 			p.recordBackup(*report.Backup, *c)
 		}

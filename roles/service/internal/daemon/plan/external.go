@@ -206,6 +206,22 @@ func (p *commandPlanner) recordIdentity(result *wire.BackupResult) {
 	}
 }
 
+// failIfAbandoned fails a backup that lacks an application's writes, because that has the URL of another database. The
+// snapshot still counts, since other applications may use this one.
+func (p *commandPlanner) failIfAbandoned(c *record.Command, result *wire.BackupResult) {
+	hasSucceeded := c.Task == model.BackupTask && c.State == model.CommandSucceeded
+	if !hasSucceeded || result == nil || result.Identity == nil || !p.IsExternal() {
+		return
+	}
+	if stray, found := result.Identity.Departed(); found {
+		c.State, c.ExitCode = model.CommandFailed, nil
+		c.Reason = fmt.Sprintf("the snapshot may be of an abandoned database: %s; if the database has moved, store "+
+			"its new URL: forgeyard secret set %s --env %s --restart",
+			stray.Explain(p.Name), p.Settings.External.URLSecret, p.Name)
+		p.LastBackup.Identity.StrayBackup = c.ID
+	}
+}
+
 // oneBackupHost narrows the hosts that could run a task of a database elsewhere to one. The tasks of a repository must
 // share a host, because a host takes restic's locks for its own leftovers. The same host also has the last dump.
 func (p *commandPlanner) oneBackupHost(c *record.Command, able []string) []string {

@@ -21,6 +21,9 @@ type Identity struct {
 	HeldUntil map[string]uint64 `json:"held_until,omitempty"`
 	// Restores lists the restores that have no rollout here, oldest first. Package lineage reads them.
 	Restores []FoundRestore `json:"restores,omitempty"`
+	// StrayBackup is the last command that has stored a sound snapshot, and has failed only because an application has
+	// the URL of another database.
+	StrayBackup string `json:"stray_backup,omitempty"`
 }
 
 // FoundRestore is a restore that the fleet has learned of from the database's id.

@@ -23,7 +23,8 @@ inspect() {
 
 # probe runs with an application's URL. One statement without options works through any pooler, and leaves no trace.
 probe() {
-	PGOPTIONS=${URL_OPTIONS:-} PGCONNECT_TIMEOUT=10 sql -c "SELECT $server $present" 2>"$work/refusal" ||
+	PGOPTIONS=${URL_OPTIONS:-} PGCONNECT_TIMEOUT=10 \
+		sql -c "SELECT pg_catalog.json_build_object('server', $server, 'id', $id_line) $present" 2>"$work/refusal" ||
 		fail "$(one_line <"$work/refusal")"
 }
 

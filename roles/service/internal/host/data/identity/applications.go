@@ -48,7 +48,11 @@ func (c Check) logins() (names []string) {
 
 func (c Check) findStrays(ctx context.Context, ours dumps.Instance) (strays []wire.Stray, err error) {
 	for _, a := range c.Applications {
-		if stray := c.follow(ctx, a, ours); stray != nil {
+		if slices.ContainsFunc(strays, func(s wire.Stray) bool { return s.Application == a.Name && !s.Unreachable }) {
+			continue
+		}
+		// A URL that is not in use yet may name a server or a role that is still to be set up.
+		if stray := c.follow(ctx, a, ours); stray != nil && !(a.Pending && stray.Unreachable) {
 			strays = append(strays, *stray)
 		}
 	}
@@ -68,7 +72,8 @@ func (c Check) findStrays(ctx context.Context, ours dumps.Instance) (strays []wi
 	return strays, nil
 }
 
-// follow returns nil if one of an application's URLs reaches our database. The others may be of further databases.
+// follow returns nil if one of an application's URLs reaches our database. The others may be of further databases,
+// but not of a copy with our id, because nothing tells which of the two takes the writes.
 // A standby of ours counts only if no URL leads anywhere else, because no migration runs there.
 func (c Check) follow(ctx context.Context, a wire.Application, ours dumps.Instance) (stray *wire.Stray) {
 	logins := loginsOf(a)
@@ -78,42 +83,52 @@ func (c Check) follow(ctx context.Context, a wire.Application, ours dumps.Instan
 	}
 	route := c.Database.Login().Route(c.Revision.UsedHosts())
 	hosts := model.Revision{Addresses: a.Addresses}.UsedHosts()
-	for _, login := range logins {
-		if login.Route(hosts) == route {
-			return nil
-		}
-	}
+	reaches := false
 	for _, name := range slices.Sorted(maps.Keys(logins)) {
-		found := wire.Stray{Application: a.Name}
-		switch reached, err := c.probe(ctx, a, logins[name]); {
+		login, found := logins[name], wire.Stray{Application: a.Name}
+		if login.Route(hosts) == route {
+			reaches = true
+			continue
+		}
+		if a.Pending {
+			name = "newly stored " + name
+		}
+		switch reached, err := c.probe(ctx, a, login); {
 		case err != nil:
 			found.Why, found.Unreachable = fmt.Sprintf("its %s cannot be checked: %.300s", name, err), true
-		case reached == ours:
-			return nil
-		case (reached.Standby || ours.Standby) && reached.OID == ours.OID:
+		case reached.Server == ours:
+			reaches = true
 			continue
+		case (reached.Server.Standby || ours.Standby) && reached.Server.OID == ours.OID:
+			continue
+		case c.isOfThisEnvironment(dumps.ParseID(reached.ID).Owner):
+			found.Why = fmt.Sprintf("its %s leads to another one with the same id, %.200s", name, login.Address())
+			return &found
 		default:
-			found.Why = fmt.Sprintf("its %s leads to another one, %.200s", name, logins[name].Address())
+			found.Why = fmt.Sprintf("its %s leads to another one, %.200s", name, login.Address())
 		}
 		if stray == nil || stray.Unreachable && !found.Unreachable {
 			stray = &found
 		}
 	}
+	if reaches {
+		return nil
+	}
 	return stray
 }
 
-func (c Check) probe(ctx context.Context, a wire.Application, login pgurl.Parameters) (dumps.Instance, error) {
+func (c Check) probe(ctx context.Context, a wire.Application, login pgurl.Parameters) (dumps.Inspection, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, probeLimit, fmt.Errorf("no answer within %s", probeLimit))
 	defer cancel()
 	db, err := dumps.OpenAsApplication(c.Revision.Service, *c.Revision.External, login)
 	if err != nil {
-		return dumps.Instance{}, err
+		return dumps.Inspection{}, err
 	}
 	rev := c.Revision
 	rev.Addresses = a.Addresses
 	said, err := c.Run(ctx, rev, db, db.Probe())
 	if err != nil {
-		return dumps.Instance{}, err
+		return dumps.Inspection{}, err
 	}
-	return dumps.ReadAnswer[dumps.Instance](said)
+	return dumps.ReadAnswer(said)
 }

@@ -10,7 +10,8 @@
 //	has our id, or is empty                         accepted, and it gets this generation
 //
 // A user overrules the refusals by taking the database over. At other times a foreign id and a stray application
-// are only reported, because a backup harms nobody. They refuse a restore and an undo, respectively.
+// are only reported, because a snapshot harms nobody. They refuse a restore and an undo, respectively, and the
+// coordinator fails the backup if an application has the URL of another database.
 //
 // This file has those decisions.
 package identity
@@ -124,7 +125,7 @@ func (c Check) inspect(ctx context.Context) (dumps.Inspection, error) {
 	if err != nil {
 		return dumps.Inspection{}, err
 	}
-	return dumps.ReadAnswer[dumps.Inspection](said)
+	return dumps.ReadAnswer(said)
 }
 
 // refuseSessions returns a Dispute if something uses the database that no host of this fleet runs. An address cannot
