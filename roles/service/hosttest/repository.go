@@ -7,11 +7,13 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/internal/restic/restictest"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/identity"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	hostprocess "github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/sqlite"
@@ -53,6 +55,28 @@ func (m *machine) RemoveRestored(_ context.Context, dir string) error { return o
 
 func (m *machine) Repository(a restic.Access, f folder.Folder, _ *hostprocess.Image) (restic.Repository, error) {
 	return restictest.Repository{Access: a, Source: string(f)}, nil
+}
+
+// Marks keeps the marks in the folder "marks" of the repository, as if that were a bucket.
+func (m *machine) Marks(address string, _ map[string]string, _ string) (identity.Marks, error) {
+	return marks(filepath.Join(strings.TrimPrefix(address, "rest:"), "marks")), nil
+}
+
+type marks string
+
+func (dir marks) Put(_ context.Context, name string, content []byte) error {
+	if err := os.Mkdir(string(dir), 0o700); err != nil && !errors.Is(err, os.ErrExist) {
+		return err
+	}
+	return os.WriteFile(filepath.Join(string(dir), name), content, 0o600)
+}
+
+func (dir marks) Get(_ context.Context, name string) ([]byte, error) {
+	content, err := os.ReadFile(filepath.Join(string(dir), name))
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, identity.ErrNoMark
+	}
+	return content, err
 }
 
 func (m *machine) Memory() hostprocess.Memory { return hostprocess.Memory{Available: 4 << 30} }

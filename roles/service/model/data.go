@@ -103,6 +103,7 @@ type RestoreRequest struct {
 	From     string `json:"from,omitempty"`    // the environment whose backup is restored; defaults to this one
 	Version  string `json:"version,omitempty"` // the release to start; defaults to the one that is live, or was live last
 	// OldHomeIsOff is the user's confirmation that the environment's old home, which is disconnected, no longer runs the service.
+	// For an external database, it says that the fleet from which this one was recovered has stopped.
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
 	// IfEmpty restores a database elsewhere only if it is missing or has no tables; see [Rollout.Survived].
 	IfEmpty bool `json:"if_empty,omitempty"`

@@ -3,16 +3,21 @@
 package services
 
 import (
+	"context"
 	"fmt"
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/testkit/sample"
+	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
 func (s *shop) urlOf(database string) string {
@@ -190,6 +195,7 @@ func TestRecoveryStartsNothingOnADatabaseThatMayBeAnothers(t *testing.T) {
 	for name, doubt := range map[string]func(s *shop) error{
 		"a session": func(s *shop) error { return os.WriteFile(s.row(".session"), []byte("shop"), 0o600) },
 		"no id":     func(s *shop) error { return os.Remove(s.row(".id")) },
+		"no mark":   func(s *shop) error { return os.Remove(s.mark()) },
 		"another fleet": func(s *shop) error {
 			return os.WriteFile(s.row(".id"), []byte("forgeyard-id: "+production+" other 1"), 0o600)
 		},
@@ -211,6 +217,61 @@ func TestRecoveryStartsNothingOnADatabaseThatMayBeAnothers(t *testing.T) {
 			})
 		})
 	}
+}
+
+// mark returns the file of the mark that the fleet renews in its present generation.
+func (s *shop) mark() string {
+	view, repository := s.via.Coordination().View(), s.environment().Settings.Backup.Repository
+	name := fmt.Sprintf("%s.%d", view.ClusterID, view.Generation)
+	return filepath.Join(strings.TrimPrefix(repository, "rest:"), "marks", name)
+}
+
+func TestRehearsalStopsAtALivingFleetWhoseApplicationHasNoSession(t *testing.T) {
+	sample.Long(t)
+	inWorld(t, 1, func(t *testing.T, w *world) {
+		s := w.openShopElsewhere()
+		mark := s.mark()
+		awaitRenewal := func(mark string) {
+			before, _ := os.ReadFile(mark) // It may be missing yet.
+			s.Await("the mark is renewed", func() bool {
+				now, _ := os.ReadFile(mark)
+				return string(now) != string(before)
+			})
+		}
+		awaitRenewal(mark)
+		t.Log("the hosts also show themselves without a daemon")
+		for _, h := range s.Hosts {
+			h.KillLink()
+		}
+		<-time.After(time.Minute)
+		awaitRenewal(mark)
+
+		t.Log("a goroutine stands for the living fleet, whose hosts the rehearsal reuses")
+		ctx, lose := context.WithCancel(t.Context())
+		var living sync.WaitGroup
+		defer living.Wait()
+		defer lose()
+		living.Go(func() {
+			for backoff.Sleep(ctx, 30*time.Second) == nil {
+				assert.NoError(t, os.WriteFile(mark, []byte(time.Now().String()), 0o600))
+			}
+		})
+		s.recoverOnNewHosts(func() {}, func() {})
+		id := s.id()
+		s.admin.exits(1, "--take-over", restoreIfEmpty()...)
+		s.admin.exits(1, "--take-over", "env", "restore", production, "--yes")
+		s.admin.exits(1, "--take-over", "env", "backup", production)
+		s.requireNothingRuns()
+		require.Equal(t, id, s.id())
+		require.Empty(t, s.lostBefore(time.Now()))
+		require.NoFileExists(t, s.mark())
+
+		t.Log("after a real loss, the recovery needs no flag")
+		lose()
+		s.admin.exits(0, "", "env", "backup", production)
+		s.Await("the shop runs", func() bool { return runsShop(s.Hosts[0]) })
+		awaitRenewal(s.mark())
+	})
 }
 
 func TestRehearsalOnACopyNeverStartsWithProductionsURL(t *testing.T) {

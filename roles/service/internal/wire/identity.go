@@ -20,6 +20,10 @@ type IdentityCheck struct {
 	Undoing string `json:"undoing,omitempty"`
 	// TakeOver is explained in model.RestoreRequest.
 	TakeOver bool `json:"take_over,omitempty"`
+	// OldFleetIsOff is true if the fleet that this one was recovered from is known to have stopped, as after a move.
+	OldFleetIsOff bool `json:"old_fleet_is_off,omitempty"`
+	// RenewsMark is true if a backup is to renew the fleet's mark in the bucket. That needs feature version 14.
+	RenewsMark bool `json:"renews_mark,omitempty"`
 }
 
 // Application is an environment that has the database under uses or rollout.backup_first.

@@ -67,7 +67,8 @@ func restoreIfEmpty(ctx context.Context, s installer.Session, r Revival) error {
 		return err
 	}
 	s.Note("%s: restoring its newest backup, unless its database has survived", r.Environment)
-	rollout, err := s.RequestRestore(ctx, r.Environment, service.RestoreRequest{Snapshot: r.Snapshot, IfEmpty: true})
+	request := service.RestoreRequest{Snapshot: r.Snapshot, IfEmpty: true, OldHomeIsOff: r.Moved}
+	rollout, err := s.RequestRestore(ctx, r.Environment, request)
 	if err == nil {
 		rollout, err = s.AwaitRollout(ctx, rollout.ID)
 	}

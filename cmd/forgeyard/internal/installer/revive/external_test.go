@@ -37,6 +37,16 @@ func TestDatabaseElsewhereIsRestoredAfterItsProxyAndBeforeItsApplication(t *test
 	require.Empty(t, r.Emptied)
 }
 
+func TestOnlyAFinishedMoveDeclaresTheOldFleetOff(t *testing.T) {
+	database := started(service.Settings{
+		Name: "db/production", External: &service.External{}, Backup: &service.Backup{},
+	})
+	for _, isFinal := range []bool{false, true} {
+		r := Recover([]service.Environment{database}, Hosts{}, setup.LastBackup{Complete: isFinal}, nil)
+		require.Equal(t, isFinal, r.Revivals[0].Moved)
+	}
+}
+
 func TestRecoveryNamesADatabaseThatOnlyATaskBacksUp(t *testing.T) {
 	first := service.Policy{BackupFirst: &[]string{"dumps/production:dump"}}
 	application := started(service.Settings{Name: "shop/production", Rollout: first})

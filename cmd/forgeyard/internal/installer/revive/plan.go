@@ -54,6 +54,7 @@ type Revival struct {
 	NewHome  bool   // NewHome is set if Host differs from the present home.
 	CatchUp  bool   // CatchUp is set if the environment may meet restored data that lacks its migration.
 	Refit    bool   // Refit is set if the environment uses a database elsewhere, whose judgement may hold it back.
+	Moved    bool   // Moved is set if a move has stopped the old fleet, which therefore uses no external database.
 	Obstacle string // Obstacle, if set, explains why the environment cannot be started without the operator's decision.
 }
 
@@ -75,6 +76,9 @@ func (r Revival) command(action RevivalAction) string {
 		}
 		return restore
 	case RestoreIfEmpty:
+		if r.Moved {
+			return "forgeyard env restore " + r.Environment + " --if-empty --old-home-is-off"
+		}
 		return strings.TrimSpace("forgeyard env restore "+r.Environment+" "+r.Snapshot) + " --if-empty"
 	case EmptyVolumes:
 		return "forgeyard env home " + r.Environment + " " + host
@@ -175,7 +179,7 @@ func (r *Recovery) add(e service.Environment, earlier []service.Environment, hos
 		revival.Actions = append(revival.Actions, Retry)
 	}
 	if e.Settings.External != nil && e.Settings.Backup != nil {
-		revival.Actions = append(revival.Actions, RestoreIfEmpty)
+		revival.Actions, revival.Moved = append(revival.Actions, RestoreIfEmpty), last.Complete
 	}
 	if IsClosedBy(last, e) {
 		revival.Actions = append(revival.Actions, Open)

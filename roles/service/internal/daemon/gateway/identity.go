@@ -4,17 +4,21 @@ package gateway
 
 import (
 	"context"
+	"io"
 	"maps"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/config/pgurl"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/roles/store"
 )
 
 // maxApplications limits the applications that a host's report about a database names.
@@ -64,6 +68,7 @@ func (g *Gateway) addIdentity(ctx context.Context, environment string, r *wire.R
 		return err
 	}
 	r.Identity = &wire.IdentityCheck{Unjudged: expected[0].Unjudged, LastRestore: expected[0].LastRestore}
+	r.Identity.RenewsMark = g.View().Feature >= fsm.Feature14
 	var ours target
 	for _, u := range users {
 		isDatabase := u.Name == environment
@@ -147,6 +152,37 @@ func leastOf(urls, hosts map[string]string, ours target) map[string]string {
 		return urls
 	}
 	return least
+}
+
+// markedSQL selects the backup of the external database $2, if the host $1 runs that. An unjudged one has no mark.
+const markedSQL = `
+SELECT e.settings->'backup' FROM forge.host_orders o JOIN forge.environments e ON e.name = o.environment
+ WHERE (o.host, o.environment) = ($1, $2) AND o.wanted ? 'runs' AND e.settings ?& '{external,backup}'
+   AND e.name NOT IN (` + record.UnjudgedSQL + `)`
+
+// openMarks gives a host the keys with which it renews the fleet's mark in the bucket of an external database.
+func (g *Gateway) openMarks(ctx context.Context, host, environment string) (io.ReadCloser, error) {
+	if g.View().Feature < fsm.Feature14 {
+		return nil, errNotAssigned
+	}
+	var backups []model.Backup
+	err := g.Store.Batch(ctx, func(b *pgx.Batch) {
+		query.Column(b, &backups, markedSQL, host, store.Text(environment, 256))
+	})
+	if err != nil {
+		return nil, err
+	}
+	if len(backups) == 0 {
+		return nil, errNotAssigned
+	}
+	backup := backups[0]
+	opensSnapshots := func(secret string) bool { return model.ResticVariable(secret) == "RESTIC_PASSWORD" }
+	backup.Secrets = slices.DeleteFunc(backup.Secrets, opensSnapshots)
+	repository, err := g.repository(ctx, environment, backup)
+	if err != nil {
+		return nil, err
+	}
+	return openJSON(repository)
 }
 
 // storableIdentity is like storableData for the result of a check.

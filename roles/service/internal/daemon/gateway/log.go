@@ -21,7 +21,7 @@ const orderedLogSQL = `
 SELECT e.settings->'backup' FROM forge.host_orders o JOIN forge.environments e ON e.name = o.environment
  WHERE (o.host, o.environment) = ($1, $2) AND o.wanted->>'log' = e.settings->'backup'->>'repository'`
 
-// openLog gives the secrets of a repository to the host that stores its log.
+// openLog gives the secrets of a repository to the host that stores its log, or that renews a mark beside it.
 func (g *Gateway) openLog(ctx context.Context, host, environment string) (io.ReadCloser, error) {
 	var backups []model.Backup
 	err := g.Store.Batch(ctx, func(b *pgx.Batch) {
@@ -31,7 +31,7 @@ func (g *Gateway) openLog(ctx context.Context, host, environment string) (io.Rea
 		return nil, err
 	}
 	if len(backups) == 0 {
-		return nil, errNotAssigned
+		return g.openMarks(ctx, host, environment)
 	}
 	repository, err := g.repository(ctx, environment, backups[0])
 	if err != nil {

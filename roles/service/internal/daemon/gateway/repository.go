@@ -83,7 +83,7 @@ func (g *Gateway) repositoryOfStep(
 		return nil, err
 	}
 	if check := repository.Identity; check != nil {
-		check.TakeOver = restores[0].TakeOver
+		check.TakeOver, check.OldFleetIsOff = restores[0].TakeOver, restores[0].OldHomeIsOff
 		if undo := restores[0].Undo; undo != nil {
 			check.Undoing = undo.Environment
 		}

@@ -79,7 +79,7 @@ func (e elsewhere) takeRestoreStep(ctx context.Context, job tasks.BackupJob) (*w
 		return nil, err
 	}
 	s := restoreStep{Backups: e.Backups, RestoreStep: *job.Repository.Restore, job: job}
-	s.db = db.As(dumps.ID{Owner: e.owner(job), Restore: s.Rollout, Contents: s.Contents})
+	s.db = db.As(dumps.ID{Owner: e.ownerIn(job.Repository), Restore: s.Rollout, Contents: s.Contents})
 	var outcome wire.RestoreOutcome
 	switch s.Action {
 	case wire.LoadDatabase:

@@ -23,6 +23,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/internal/restic/restictest"
 	"github.com/forgeyard/forgeyard/roles/service/internal/home"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/identity"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
@@ -163,7 +164,11 @@ func (f *fixture) DiskFree(string) (int64, error) {
 	return f.free, nil
 }
 
-func (f *fixture) KilledSince(time.Time) string                       { return f.killed }
+func (f *fixture) KilledSince(time.Time) string { return f.killed }
+func (f *fixture) Marks(string, map[string]string, string) (identity.Marks, error) {
+	return nil, identity.ErrNoMark
+}
+
 func (f *fixture) RemoveRestored(_ context.Context, dir string) error { return os.RemoveAll(dir) }
 
 func (f *fixture) Repository(a restic.Access, dir folder.Folder, _ *process.Image) (restic.Repository, error) {

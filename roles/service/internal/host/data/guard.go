@@ -21,6 +21,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/home"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/identity"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
@@ -52,6 +53,9 @@ type Machine interface {
 	// Repository returns a restic client for backing up and restoring the files in f. It has the same file permissions as the
 	// environment's service. Restored folders are synced to disk, and belong to the environment's user. The parameter image may be nil.
 	Repository(a restic.Access, f folder.Folder, image *process.Image) (restic.Repository, error)
+	// Marks opens an environment's marks in the repository at an address, with restic's variables. It returns
+	// identity.ErrNoMark for a kind of repository that holds none.
+	Marks(address string, variables map[string]string, environment string) (identity.Marks, error)
 	// RemoveRestored deletes a folder that a restore has written, even if its files belong to a container's users.
 	RemoveRestored(ctx context.Context, dir string) error
 	DiskFree(dir string) (int64, error)

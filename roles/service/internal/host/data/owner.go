@@ -51,15 +51,17 @@ func outcomeOf(err error) *wire.RestoreOutcome {
 	}
 }
 
-func (e elsewhere) owner(job tasks.BackupJob) dumps.Owner {
-	origin := job.Repository.Origin
-	return dumps.Owner{Environment: e.Folder.Environment(), Fleet: origin.Fleet, Generation: origin.Generation}
+// ownerIn returns this environment, in the fleet that has sent a repository's settings.
+func (r *repositories) ownerIn(settings wire.Repository) dumps.Owner {
+	origin := settings.Origin
+	return dumps.Owner{Environment: r.Folder.Environment(), Fleet: origin.Fleet, Generation: origin.Generation}
 }
 
 // identify runs the check that a task needs, if any. It corrects the job's migrations if the database knows better.
 func (e elsewhere) identify(ctx context.Context, job *tasks.BackupJob) (*wire.IdentityReport, error) {
 	check := identity.Check{
-		IdentityCheck: *job.Repository.Identity, Owner: e.owner(*job), Revision: job.Revision, Log: job.Log,
+		IdentityCheck: *job.Repository.Identity, Owner: e.ownerIn(job.Repository), Revision: job.Revision,
+		Log: job.Log, OpenMarks: func() (identity.Marks, error) { return e.openMarks(job.Repository) },
 		Run: func(ctx context.Context, rev model.Revision, db dumps.Database, argv []string) ([]byte, error) {
 			quiet := tasks.BackupJob{Task: job.Task, Revision: rev, Until: job.Until, Log: io.Discard}
 			return restoreStep{Backups: e.Backups, job: quiet, db: db}.run(ctx, argv)

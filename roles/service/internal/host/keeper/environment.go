@@ -53,6 +53,7 @@ type environment struct {
 	rules     *rules.Set
 	tasks     *tasks.Set
 	queries   *queryLog
+	presence  *data.Presence
 	rollout   *rollout
 	decision  *decision
 	serving   *serving
@@ -94,6 +95,7 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 	})
 	steps := &steps{revisions: e.revisions, runner: runner, restores: e.data.Restores}
 	e.queries = &queryLog{runner: runner, watch: h.WatchQueries}
+	e.presence = e.data.NewPresence()
 	e.tasks = tasks.NewSet(tasks.Config{
 		Environment: name, Loop: loop, Daemon: h.link, Runner: clientRunner{runner}, Backups: e.data.Backups,
 		Logger: log,
@@ -141,10 +143,12 @@ func (e *environment) run(inherited bool, awaitClients func(*environment)) {
 	e.publishDependencies()
 	defer e.shutDown(awaitClients, e.recorder.start())
 	defer e.queries.stop()
+	defer e.presence.Stop()
 	for e.loop.Next() {
 		if e.order != nil || e.Stamp != (wire.Stamp{}) {
 			e.reconcile()
 			e.queries.follow(e.decision.Base)
+			e.presence.Follow(e.decision.Base)
 		}
 	}
 }

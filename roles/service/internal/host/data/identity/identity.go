@@ -7,6 +7,7 @@
 //	has the id of another owner or later generation refused
 //	has tables and no id                            refused
 //	is not the one that an application reaches      refused
+//	has the id of a fleet that renews its mark      refused, and also if that mark cannot be read
 //	has our id, or is empty                         accepted, and it gets this generation
 //
 // A user overrules the refusals by taking the database over. At other times a foreign id and a stray application
@@ -48,6 +49,8 @@ type Check struct {
 	Revision model.Revision
 	Run      Run
 	Log      io.Writer
+	// OpenMarks returns [ErrNoMark] if the environment's repository cannot hold marks.
+	OpenMarks func() (Marks, error)
 }
 
 // Look checks the database for a drill. It changes nothing, and refuses nothing.
@@ -73,6 +76,9 @@ func (c Check) BeforeBackup(ctx context.Context, marks string) (*wire.IdentityRe
 	case report.Foreign != "":
 		c.warn("%s", report.ForeignProblem(c.Owner.Environment))
 		return &report, nil
+	}
+	if c.RenewsMark {
+		c.showPresence(ctx)
 	}
 	id := c.nextID(found)
 	if report.Unrecorded == nil && id.Contents.Migrations != marks {
@@ -117,6 +123,9 @@ func (c Check) judge(ctx context.Context) (found dumps.Inspection, report wire.I
 	if report, err = c.report(ctx, found); err == nil && isStrict {
 		err = c.refuseUnknown(found, report)
 	}
+	if err == nil && isStrict {
+		err = c.refuseLivingOwner(ctx, dumps.ParseID(found.ID).Owner)
+	}
 	return found, report, err
 }
 
@@ -131,7 +140,7 @@ func (c Check) inspect(ctx context.Context) (dumps.Inspection, error) {
 // refuseSessions returns a Dispute if something uses the database that no host of this fleet runs. An address cannot
 // tell that, because a pooler or a NAT hides it.
 func (c Check) refuseSessions(ctx context.Context, found dumps.Inspection) error {
-	if found.Server.OID == 0 || slices.ContainsFunc(c.Applications, func(a wire.Application) bool { return a.Runs }) {
+	if found.Server.OID == 0 || c.runsApplication() {
 		return nil
 	}
 	db := c.Database.Watching(c.logins())
@@ -140,11 +149,20 @@ func (c Check) refuseSessions(ctx context.Context, found dumps.Inspection) error
 	if err != nil || session == "" {
 		return err
 	}
-	return Dispute(fmt.Sprintf("the database has a session of %s, so this is a rehearsal or the old server still "+
-		"runs, and nothing that uses the database starts; to rehearse on a copy, create an empty database, store its "+
-		"URL for each application, and run: forgeyard secret set %s --env %s --restart; if the old server is off "+
-		"permanently, run instead: forgeyard env restore %[3]s --take-over",
-		session, c.Revision.External.URLSecret, c.Owner.Environment))
+	return c.disputeAsRehearsal(
+		"the database has a session of " + session + ", so this is a rehearsal or the old server still runs")
+}
+
+// runsApplication reports whether a host that uses the database has joined this fleet, which is then no rehearsal.
+func (c Check) runsApplication() bool {
+	return slices.ContainsFunc(c.Applications, func(a wire.Application) bool { return a.Runs })
+}
+
+func (c Check) disputeAsRehearsal(why string) Dispute {
+	return Dispute(fmt.Sprintf("%s, and nothing that uses the database starts; to rehearse on a copy, create an empty "+
+		"database, store its URL for each application, and run: forgeyard secret set %s --env %s --restart; if the "+
+		"old server is off permanently, run instead: forgeyard env restore %[3]s --take-over",
+		why, c.Revision.External.URLSecret, c.Owner.Environment))
 }
 
 func (c Check) refuseUnknown(found dumps.Inspection, report wire.IdentityReport) error {
