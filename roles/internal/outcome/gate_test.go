@@ -177,8 +177,9 @@ func TestUndoneVersionFailsAtTheGateAlthoughANewerOneHasReplacedIt(t *testing.T)
 	g := passed()
 	g.Facts.Next = &Next{Action: service.Deploy, Version: "3"}
 	require.Equal(t, Open, g.Decide().State)
-	g.Undone, g.Facts.Undone = true, true
+	g.Undone = true
 	require.Equal(t, Shut, g.Decide().State)
+	g.Facts.Undone = true
 	require.Equal(t, service.FateRolledBack, g.Facts.Outcome().Fate)
 	require.True(t, g.Facts.Outcome().Undone)
 

@@ -145,6 +145,22 @@ func TestDatabaseElsewhereHasDrillsAnUndoAndAStagingCopy(t *testing.T) {
 		require.Contains(t, m.fails("sed '/^external:/,/END CERT/d' postgres/environment.yaml | forgeyard env set -"),
 			"FY-SVC-075")
 
+		t.Log("the fleet renews its mark, and no backup passes while the application has the URL of a copy")
+		id := m.admin("postgres",
+			"SELECT shobj_description(oid, 'pg_database') FROM pg_database WHERE datname = 'shop'")
+		mark := fmt.Sprintf("%s/db/log/_alive/%s/%s.1", strings.TrimPrefix(m.bucket, "s3:"), database,
+			strings.Fields(id)[2])
+		require.NotEmpty(t, m.sh(". ./backup.env; curl -fsS --aws-sigv4 aws:amz:us-east-1:s3 "+
+			"-H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' -u $AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY "+mark))
+		m.admin("postgres", "CREATE DATABASE clone OWNER shop; COMMENT ON DATABASE clone IS '"+id+"'")
+		storeURL := func(name string) {
+			address := strings.NewReplacer("verify-ca", "require", "/shop?", "/"+name+"?").Replace(managedURL)
+			m.sh("echo '" + address + "' | forgeyard secret set DATABASE_URL --env shop/production")
+		}
+		storeURL("clone")
+		require.Regexp(t, `same\s+id`, m.fails("forgeyard env backup db/production"))
+		storeURL("shop")
+
 		t.Log("an undo that needs an administrator leaves the site serving")
 		m.admin("shop_template", "DROP EXTENSION pg_buffercache")
 		m.sh("sed -i 's|watch: 0s|&, backup_first: [db/production]|' production.yaml")
@@ -163,22 +179,6 @@ func TestDatabaseElsewhereHasDrillsAnUndoAndAStagingCopy(t *testing.T) {
 		m.admin("shop", "INSERT INTO orders (item) VALUES ('coffee')")
 		require.Equal(t, "1tea 3coffee", m.orders())
 		require.Contains(t, m.run("env", "backup", database, "--list"), "discarded dump")
-
-		t.Log("the fleet renews its mark, and no backup passes while the application has the URL of a copy")
-		id := m.admin("postgres",
-			"SELECT shobj_description(oid, 'pg_database') FROM pg_database WHERE datname = 'shop'")
-		mark := fmt.Sprintf("%s/db/log/_alive/%s/%s.1", strings.TrimPrefix(m.bucket, "s3:"), database,
-			strings.Fields(id)[2])
-		require.NotEmpty(t, m.sh(". ./backup.env; curl -fsS --aws-sigv4 aws:amz:us-east-1:s3 "+
-			"-H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' -u $AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY "+mark))
-		m.admin("postgres", "CREATE DATABASE clone OWNER shop; COMMENT ON DATABASE clone IS '"+id+"'")
-		storeURL := func(name string) {
-			address := strings.NewReplacer("verify-ca", "require", "/shop?", "/"+name+"?").Replace(managedURL)
-			m.sh("echo '" + address + "' | forgeyard secret set DATABASE_URL --env shop/production")
-		}
-		storeURL("clone")
-		require.Regexp(t, `same\s+id`, m.fails("forgeyard env backup db/production"))
-		storeURL("shop")
 
 		t.Log("a staging copy gets a server of its own, a free port, and the harmless variables")
 		m.sh(`forgeyard env var set shop/production RAILS_ENV=production PAYMENTS=https://live.example.org --yes
