@@ -48,7 +48,7 @@ func newGitHub(cfg config.Forge, transport http.RoundTripper, now func() time.Ti
 	if err != nil {
 		return nil, err
 	}
-	g.app = &gitHubApp{id: cfg.AppID, now: now, client: g.client, installations: map[string]*installation{}}
+	g.app = &gitHubApp{id: cfg.AppID, now: now, url: g.url, installations: map[string]*installation{}}
 	if g.app.key, err = jwt.ParseRSAPrivateKeyFromPEM([]byte(key)); err != nil {
 		return nil, fmt.Errorf("app_key: could not parse private key: %w", err)
 	}
@@ -59,8 +59,10 @@ func newGitHub(cfg config.Forge, transport http.RoundTripper, now func() time.Ti
 	return g, nil
 }
 
-func (g *gitHub) client(options ...sdk.ClientOptionsFunc) (*sdk.Client, error) {
-	return sdk.NewClient(append(options, sdk.WithURLs(&g.url, &g.url), sdk.WithDisableRateLimitCheck())...)
+// gitHubClient returns a client for one operation. No field of ours may name its type, because the linker would then
+// keep every method of the library.
+func gitHubClient(url string, options ...sdk.ClientOptionsFunc) (*sdk.Client, error) {
+	return sdk.NewClient(append(options, sdk.WithURLs(&url, &url), sdk.WithDisableRateLimitCheck())...)
 }
 
 type gitHubRepository struct {
@@ -74,7 +76,7 @@ func (g *gitHub) open(ctx context.Context, repo string) (r gitHubRepository, err
 		return r, err
 	}
 	r.owner, r.name = ownerAndName(repo)
-	r.Client, err = g.client(sdk.WithTransport(g.limiterOf(r.owner)), sdk.WithAuthToken(token))
+	r.Client, err = gitHubClient(g.url, sdk.WithTransport(g.limiterOf(r.owner)), sdk.WithAuthToken(token))
 	return r, err
 }
 

@@ -24,7 +24,7 @@ type gitHubApp struct {
 	key       *rsa.PrivateKey
 	now       func() time.Time
 	transport http.RoundTripper
-	client    func(...sdk.ClientOptionsFunc) (*sdk.Client, error)
+	url       string
 
 	mu            sync.Mutex
 	installations map[string]*installation // by the repositories' owner
@@ -87,5 +87,5 @@ func (a *gitHubApp) signIn() (*sdk.Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sign with app_key: %w", err)
 	}
-	return a.client(sdk.WithTransport(a.transport), sdk.WithAuthToken(signed))
+	return gitHubClient(a.url, sdk.WithTransport(a.transport), sdk.WithAuthToken(signed))
 }

@@ -40,7 +40,7 @@ func TestAppRenewsItsTokenAndFindsANewInstallation(t *testing.T) {
 	defer server.Close()
 	app := &gitHubApp{
 		id: 42, key: key, now: clock, transport: server.Client().Transport,
-		client: (&gitHub{url: server.URL + "/"}).client, installations: map[string]*installation{},
+		url: server.URL + "/", installations: map[string]*installation{},
 	}
 	requireToken := func(after time.Duration, want string) {
 		t.Helper()
