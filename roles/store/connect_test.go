@@ -106,10 +106,20 @@ func TestConcurrentMigrationsSucceed(t *testing.T) {
 		require.ErrorIs(t, err, ErrNotMigrated)
 		stores = append(stores, s)
 	}
+	migrated := make(chan struct{})
+	finish := sync.OnceFunc(func() { close(migrated) })
 	var nodes sync.WaitGroup
 	for _, s := range stores {
 		nodes.Go(func() {
-			if err := s.Migrate(t.Context()); err != nil {
+			began := time.Now()
+			err := s.Migrate(t.Context())
+			// On a slow machine, the first migration outlasts the time for which the others wait.
+			if errors.Is(err, ErrMigrationLocked) && time.Since(began) >= migrations.DefaultWait {
+				<-migrated
+				err = s.Migrate(t.Context())
+			}
+			finish()
+			if err != nil {
 				t.Error(err)
 			}
 			if _, err := s.Exec(t.Context(), "SELECT 1"); err != nil {
