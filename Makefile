@@ -11,7 +11,7 @@ VERSION ?= 0.14.0$(addprefix +,$(shell git rev-parse --short=12 HEAD 2>/dev/null
 CHAOS_MINUTES ?= 50
 SOAK_MINUTES ?= 60
 SEED ?=
-# SHARD=2/4 runs the second of four parts of e2e, raceall or histories.
+# SHARD=2/4 runs the second of four parts of tagged, untagged, raceall or histories.
 export SHARD ?=
 # FIXED_SEED=n makes the tests of every tier draw the same inputs and faults in each run.
 ifneq ($(FIXED_SEED),)
@@ -42,7 +42,7 @@ NIGHTLY_TIMEOUT := -timeout $(if $(SHARD),80m,4h)
 ALL_CASES := -tags e2e $(NIGHTLY_TIMEOUT)
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo dogfood test long race racecore raceall racebuild e2e core area ci nightly histories vulncheck hosttest check lint reference bench fuzz chaos soak mutants precommit build testbuild dist postgres git tutorial programs nightlytools labtools
+.PHONY: help run demo dogfood test long race racecore raceall racebuild e2e tagged untagged core area ci nightly histories vulncheck hosttest check lint reference bench fuzz chaos soak mutants precommit build testbuild dist postgres git tutorial programs nightlytools labtools
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9]+:.*##' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-10s %s\n", $$1, $$2}'
@@ -103,7 +103,7 @@ labtools:
 	@.ci/ensure-conda gitea gitea
 	@.ci/ensure-conda minio minio-server
 
-test: testbuild postgres git tutorial ## the quicker tests that run in one process, and the tutorial; needs neither root nor Git history
+test: testbuild postgres git tutorial ## the README's promises, the quick tests of the core, and the tutorial; needs neither root nor Git history
 	FORGEYARD_TEST_TIER=test $(WITHPG_AND_TEST_BIN) go test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m $(TESTFLAGS) $(call packages,test)
 
 long: testbuild postgres git ## the tests in one process that test leaves out, with a sample of their cases
@@ -121,14 +121,18 @@ racecore raceall: testbuild postgres git
 racebuild:
 	@$(NO_INLINING) GOGC=400 go list -race -export -test -deps $$(.ci/packages racecore) >/dev/null
 
-# The jobs of real processes have a low priority, and time out on a busy machine. So those tests run only two packages at a time.
-e2e: build postgres programs nightlytools ## real processes, servers, a browser, released builds, and all cases of all tests; installs programs, which needs root or sudo
+e2e: build postgres programs nightlytools ## real processes, servers, a browser, released builds, and all cases of all tests but the histories; installs programs, which needs root or sudo
 ifeq ($(findstring -run,$(TESTFLAGS)),)
-	$(NO_INLINING) $(WITHPG) .ci/selected tagged $(ALL_CASES) -p 2 $(TESTFLAGS); tagged=$$?; \
-		$(NO_INLINING) $(WITHPG) .ci/selected untagged $(ALL_CASES) -p $(PACKAGES_AT_ONCE) $(TESTFLAGS) && exit $$tagged
+	@.ci/tiers --keep-going tagged untagged
 else
 	$(NO_INLINING) $(WITHPG) go test -vet=off $(ALL_CASES) -p 2 $(TESTFLAGS) ./...
 endif
+
+# The two halves of e2e. The jobs of real processes have a low priority, and time out on a busy machine. So those tests
+# run only two packages at a time.
+tagged: PACKAGES_AT_ONCE := 2
+tagged untagged: build postgres programs nightlytools
+	$(NO_INLINING) $(WITHPG) .ci/selected $@ $(ALL_CASES) -p $(PACKAGES_AT_ONCE) $(TESTFLAGS)
 
 core: testbuild postgres programs ## the part of e2e with real processes that ci runs (.ci/core-tests)
 	FORGEYARD_TEST_TIER=core $(WITHPG_AND_TEST_BIN) .ci/selected core -tags e2e -p 2 $(TESTFLAGS)
@@ -142,10 +146,16 @@ area: ## all tests of an area, such as AREA=services or AREA="recovery cli", inc
 ci: ## what continuous integration runs, up to the first failure: lint, test, long, core, demo, and the race detector on the core packages
 	@.ci/tiers lint test long core+racebuild demo racecore
 
-# .github/workflows/nightly.yml runs the same parts as separate jobs.
-PARTS ?= test e2e+lint raceall demo histories soak
-nightly: ## every test except those of hosttest, chaos and mutants, with no cached result; PARTS=e2e SHARD=2/4 runs one job of the workflow
-	@SOAK_MINUTES=20 TESTFLAGS=-count=1 .ci/tiers --keep-going $(PARTS)
+# .ci/tiers explains this notation, and .github/workflows/nightly.yml runs the same jobs. The histories and the race
+# detector use one core for each package, so two of their shards run at once.
+PARTS ?= soak+lint demo tagged:1/3 tagged:2/3 tagged:3/3 untagged:1/2,untagged:2/2 \
+	raceall:1/4,raceall:2/4 raceall:3/4,raceall:4/4 histories:1/4,histories:2/4 histories:3/4,histories:4/4
+# Jobs that run at once must not both build or install what they need.
+comma := ,
+nightly: SOAK_MINUTES = 20
+nightly: $(if $(findstring $(comma),$(PARTS)),build testbuild postgres programs nightlytools)
+nightly: ## every test except those of hosttest, chaos and mutants; it skips the jobs that have passed at this commit, unless FRESH=1; PARTS=tagged:2/3 runs one job
+	@SOAK_MINUTES=$(SOAK_MINUTES) TESTFLAGS="-count=1 $$TESTFLAGS" .ci/tiers --keep-going --resume $(PARTS)
 
 histories: testbuild postgres git ## HISTORIES random histories of servers, and a fifth as many of an environment; SEED=n repeats those of a run
 	$(WITHPG_AND_TEST_BIN) .ci/histories $(HISTORIES) $(or $(SEED),$(FIXED_SEED))
@@ -153,8 +163,8 @@ histories: testbuild postgres git ## HISTORIES random histories of servers, and 
 vulncheck: ## known vulnerabilities that the binary can reach, in Go and in its modules; needs the internet
 	go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 $(VULNFLAGS) ./cmd/forgeyard
 
-hosttest: build postgres labtools ## follow the manual on hosts with Debian 13, one of them under QEMU (alone: TESTFLAGS='-run Kernel'); needs root
-	FORGEYARD_BIN=$(CURDIR)/$(BIN) go test -tags hosts -count 1 -p 1 -timeout 5h -v $(TESTFLAGS) $$(.ci/packages hosts)
+hosttest: build postgres labtools ## follow the manual on hosts with Debian 13, one of them under QEMU (alone: TESTFLAGS='-run Kernel'); resumes as nightly does; needs root
+	FORGEYARD_BIN=$(CURDIR)/$(BIN) .ci/hosttest $(TESTFLAGS)
 
 check: testbuild postgres git ## tests and lint of what differs from BASE (default: HEAD, or the last commit), and of what imports it; the former also under the race detector
 	@RACE="$(RACE)" $(WITHPG_AND_TEST_BIN) .ci/check $(BASE)

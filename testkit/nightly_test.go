@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -42,37 +43,56 @@ func TestNightlyJobsTogetherRunEveryTest(t *testing.T) {
 	job := jobsOf(t, "nightly.yml")["tests"]
 	require.Less(t, job.Timeout, 120)
 	shards := map[string][]string{}
+	var inWorkflow []string
 	for _, entry := range job.Strategy.Matrix.Include {
 		shards[entry.Part] = append(shards[entry.Part], entry.Shard)
+		inWorkflow = append(inWorkflow, strings.TrimSuffix(entry.Part+":"+entry.Shard, ":1/1"))
 	}
-	parts := regexp.MustCompile(`\w+`).FindAllString(outputLines(t, "sed", "-n", "s/^PARTS ?=//p", "Makefile")[0], -1)
-	require.Contains(t, parts, "e2e")
-	for _, part := range append(parts, "chaos", "mutants") {
-		require.NotEmpty(t, shards[part], "no job runs make %s", part)
-		for i, shard := range shards[part] {
-			require.Equal(t, fmt.Sprintf("%d/%d", i+1, len(shards[part])), shard, part)
+	for part, all := range shards {
+		for i, shard := range all {
+			require.Equal(t, fmt.Sprintf("%d/%d", i+1, len(all)), shard, part)
 		}
 	}
+	// The variables of a make that runs this test would replace the default.
+	const show = "parts: ; @echo $(PARTS)"
+	parts := outputLines(t, "env", "-u", "PARTS", "-u", "MAKEFLAGS", "make", "--no-print-directory",
+		"--eval", show, "parts")
+	inMake := regexp.MustCompile(`[\w:/]+`).FindAllString(parts[0], -1)
+	require.ElementsMatch(t, append(inMake, "chaos", "mutants"), inWorkflow)
+	require.NotEmpty(t, shards["histories"])
 
 	tests := declaredTests(t)
-	for selection, part := range map[string]string{"tagged": "e2e", "untagged": "e2e", "raceall": "raceall"} {
+	countRuns := func(selections ...string) map[declaredTest]int {
 		runs := map[declaredTest]int{}
-		for _, shard := range shards[part] {
-			inShard, count := selectedInShard(t, shard, selection), 0
-			for _, d := range tests {
-				if inShard(d) {
-					runs[d]++
-					count++
+		for _, selection := range selections {
+			require.NotEmpty(t, shards[selection], "no job runs make %s", selection)
+			for _, shard := range shards[selection] {
+				inShard := selectedInShard(t, shard, selection)
+				require.True(t, slices.ContainsFunc(tests, inShard), "shard %s of %s is empty", shard, selection)
+				for _, d := range tests {
+					if inShard(d) {
+						runs[d]++
+					}
 				}
 			}
-			require.NotZero(t, count, "shard %s of %s is empty", shard, selection)
 		}
-		inWhole := selectedBy(t, selection)
-		for _, d := range tests {
-			if inWhole(d) {
-				assert.Equal(t, 1, runs[d], "the number of shards of %s that run %s of %s", selection, d.name, d.dir)
-			}
+		return runs
+	}
+	plain, underRace := countRuns("tagged", "untagged"), countRuns("raceall")
+	inHistories, inRace := selectedBy(t, "histories"), selectedBy(t, "raceall")
+	for _, d := range tests {
+		if inHistories(d) { // Their shards draw different histories.
+			plain[d]++
 		}
+		if d.compiledWith(t, "e2e") {
+			assert.Equal(t, 1, plain[d], "the number of jobs that run %s of %s", d.name, d.dir)
+		}
+		if d.compiledWith(t) && inRace(d) {
+			assert.Equal(t, 1, underRace[d], "the number of shards of raceall that run %s of %s", d.name, d.dir)
+		}
+	}
+	for _, repeating := range []string{"test", "long", "core", "e2e"} {
+		assert.Empty(t, shards[repeating], "other jobs run the tests of make %s", repeating)
 	}
 }
 

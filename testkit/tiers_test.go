@@ -18,6 +18,9 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/migrations/mutant"
+	"github.com/forgeyard/forgeyard/testkit/mutants"
 )
 
 // declaredTest is a test, an example or a fuzz target.
@@ -106,12 +109,13 @@ func selectedInShard(t *testing.T, shard string, selection ...string) func(decla
 func TestEveryTestBelongsToATier(t *testing.T) {
 	inTest, inLong := selectedBy(t, "test"), selectedBy(t, "long")
 	inUntagged, inTagged, inHosts := selectedBy(t, "untagged"), selectedBy(t, "tagged"), selectedBy(t, "hosts")
+	inHistories := selectedBy(t, "histories")
 	tests, suites := declaredTests(t), rowsOf(t, "chaos-tests")
 	for _, d := range tests {
 		if d.compiledWith(t) {
 			assert.True(t, inTest(d) && !d.long || inLong(d), "make ci does not run %s of %s", d.name, d.dir)
 		}
-		e2e := d.compiledWith(t, "e2e") && (inTagged(d) || inUntagged(d))
+		e2e := d.compiledWith(t, "e2e") && (inTagged(d) || inUntagged(d) || inHistories(d))
 		hosts := d.compiledWith(t, "hosts") && inHosts(d)
 		chaos := d.compiledWith(t, "chaos") && slices.ContainsFunc(suites, func(row []string) bool {
 			return row[1] == d.dir && regexp.MustCompile(row[2]).MatchString(d.name)
@@ -126,6 +130,43 @@ func TestEveryTestBelongsToATier(t *testing.T) {
 		exists := slices.ContainsFunc(tests, func(d declaredTest) bool { return d.dir == row[0] && d.name == row[1] && inTagged(d) })
 		assert.True(t, exists, ".ci/core-tests names %s, but %s has no such test with the tag e2e", row[1], row[0])
 	}
+}
+
+func TestMakeTestRunsTheQuickTestsOfTheCoreAndLongDoesNotRepeatThem(t *testing.T) {
+	inTest, inLong := selectedBy(t, "test"), selectedBy(t, "long")
+	tests, named := declaredTests(t), map[string]int{}
+	for _, d := range tests {
+		named[d.name]++
+	}
+	for _, d := range tests {
+		if !d.compiledWith(t) {
+			continue
+		}
+		isCore := slices.ContainsFunc([]string{"fsm", "cluster", "actors", "transport", "roles/store"},
+			func(folder string) bool { return within(d.dir, folder) })
+		if isCore && !d.long {
+			assert.True(t, inTest(d), "make test does not run %s of %s", d.name, d.dir)
+		}
+		if named[d.name] == 1 { // go test selects by name in all packages.
+			assert.False(t, inTest(d) && inLong(d), "make ci runs %s twice", d.name)
+		}
+	}
+}
+
+func TestMakeTestCatchesTheMutantsOfTheFenceAndOfRevocation(t *testing.T) {
+	inTest, tests := selectedBy(t, "test"), declaredTests(t)
+	wanted := []mutant.Name{
+		mutant.PlainReadFence, mutant.KeyShareFence, mutant.FenceInsideStatement,
+		mutant.GuardOutlivesLease, mutant.CancelBeforeInactive, mutant.InvalidateBeforeCancel,
+	}
+	for _, c := range mutants.Catalog() {
+		top, _, _ := strings.Cut(c.Test.Run, "/")
+		catches := func(d declaredTest) bool { return d.dir == c.Test.Package && top == "^"+d.name+"$" && inTest(d) }
+		if slices.ContainsFunc(tests, catches) {
+			wanted = slices.DeleteFunc(wanted, func(name mutant.Name) bool { return name == c.Mutant })
+		}
+	}
+	require.Empty(t, wanted, "make test leaves out the tests that catch these")
 }
 
 func TestEveryTestedPackageBelongsToAnArea(t *testing.T) {

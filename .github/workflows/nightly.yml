@@ -1,5 +1,5 @@
 # Runs the parts of make nightly, make chaos, make mutants and govulncheck each night, and before each release.
-# To repeat one job on your own machine: make nightly PARTS=e2e SHARD=2/4 FIXED_SEED=1
+# To repeat one job on your own machine: make nightly PARTS=tagged:2/3 FIXED_SEED=1
 name: nightly
 on:
   schedule:
@@ -20,19 +20,21 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - {part: test, shard: 1/1}
           - {part: lint, shard: 1/1}
-          - {part: e2e, shard: 1/4}
-          - {part: e2e, shard: 2/4}
-          - {part: e2e, shard: 3/4}
-          - {part: e2e, shard: 4/4}
-          - {part: raceall, shard: 1/3}
-          - {part: raceall, shard: 2/3}
-          - {part: raceall, shard: 3/3}
+          - {part: tagged, shard: 1/3}
+          - {part: tagged, shard: 2/3}
+          - {part: tagged, shard: 3/3}
+          - {part: untagged, shard: 1/2}
+          - {part: untagged, shard: 2/2}
+          - {part: raceall, shard: 1/4}
+          - {part: raceall, shard: 2/4}
+          - {part: raceall, shard: 3/4}
+          - {part: raceall, shard: 4/4}
           - {part: demo, shard: 1/1}
-          - {part: histories, shard: 1/3}
-          - {part: histories, shard: 2/3}
-          - {part: histories, shard: 3/3}
+          - {part: histories, shard: 1/4}
+          - {part: histories, shard: 2/4}
+          - {part: histories, shard: 3/4}
+          - {part: histories, shard: 4/4}
           - {part: soak, shard: 1/1}
           - {part: chaos, shard: 1/1}
           - {part: mutants, shard: 1/1}

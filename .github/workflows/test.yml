@@ -1,4 +1,4 @@
-# Runs the quick tests, the linters and the race detector. nightly.yml runs the other tests.
+# Runs the tests in one process, the linters and the race detector. nightly.yml runs the other tests.
 name: test
 on:
   push:
@@ -11,9 +11,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test, lint, race]
+        target: [test, long, lint, race]
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
         with:
@@ -23,4 +23,4 @@ jobs:
         with:
           go-version: '1.27'
           check-latest: true   # the newest patch has the security fixes
-      - run: make ${{ matrix.target }}
+      - run: env -u CI make ${{ matrix.target }}   # the few tests that need root are left to nightly.yml

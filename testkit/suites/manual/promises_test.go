@@ -23,6 +23,7 @@ func TestDefaultTestSuiteCoversEveryReadmeGuarantee(t *testing.T) {
 	for _, row := range rows {
 		name, folder := row[1], row[2]
 		assert.Contains(t, string(listed), "/forgeyard/"+folder+"\n", "make test leaves out the package of %s", name)
+		assert.NotRegexp(t, `\b`+name+`\b`, string(listed), "make test skips %s", name)
 		files, err := filepath.Glob(filepath.Join(root, folder, "*_test.go"))
 		require.NoError(t, err)
 		found := false
