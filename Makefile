@@ -169,12 +169,13 @@ hosttest: build postgres labtools ## follow the manual on hosts with Debian 13, 
 check: testbuild postgres git ## tests and lint of what differs from BASE (default: HEAD, or the last commit), and of what imports it; the former also under the race detector
 	@RACE="$(RACE)" $(WITHPG_AND_TEST_BIN) .ci/check $(BASE)
 
-lint: ## gofmt, vet, staticcheck, shellcheck, the mutants' patches, and the Go API against the previous release
+lint: ## gofmt, vet, staticcheck, shellcheck, the mutants' patches, and the Go API against the previous release; then the growth since that
 	@$(LINT) .ci/lint ./...
 	$(LINT) go vet ./fsm # the only package with a file that the tag chaos excludes
 	$(LINT) go test -count=1 -run '^TestEveryMutationPatchAppliesToTheCurrentCode$$' ./testkit/mutants
 	cd testkit/peers && $(LINT) go vet ./...
 	$(LINT) .ci/apidiff
+	-@$(MAKE) --no-print-directory testbuild && $(LINT) .ci/growth $(TEST_BIN)
 
 reference: ## rewrite docs/reference from the code: commands, settings, error codes, metrics and schemas
 	UPDATE_GOLDEN=1 go test -count=1 -run "TestGeneratedReferencePagesAreUpToDate|TestGeneratedJSONSchemasAreUpToDate" ./testkit/suites/manual
