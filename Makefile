@@ -2,8 +2,9 @@
 SHELL := /bin/sh
 # Without data for debuggers each of the many test binaries links a third sooner. Stack traces and profiles need none.
 export GOFLAGS := -trimpath -buildvcs=false -gcflags=all=-dwarf=false
-# Without inlining, this module's packages compile a quarter sooner. Tests and lint use that; bin/forgeyard is always optimized.
-NO_INLINING := GOFLAGS="$(GOFLAGS) '-gcflags=github.com/forgeyard/forgeyard/...=-dwarf=false -l'"
+# Without inlining, packages compile a quarter sooner. Tests and lint use that, except in the standard library and in the
+# compiler of WebAssembly, where tests spend their time. bin/forgeyard is always optimized.
+NO_INLINING := GOFLAGS="$(GOFLAGS) '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false -gcflags=github.com/tetratelabs/wazero/...=-dwarf=false"
 BIN := bin/forgeyard
 TEST_BIN := bin/test/forgeyard
 # The minor number is the newest feature version.
@@ -32,7 +33,7 @@ WITHPG := GOGC=400 FORGEYARD_BIN=$(CURDIR)/$(BIN) go run ./testkit/withpg --
 WITHPG_AND_TEST_BIN := $(NO_INLINING) GOGC=400 FORGEYARD_BIN=$(CURDIR)/$(TEST_BIN) go run ./testkit/withpg --
 # go build touches its output even if nothing has changed, which would discard the cached results of the tests that run it.
 built = $(dir $(1)).built
-build = GOGC=400 go build -p $(PACKAGES_AT_ONCE) -ldflags "-w -X main.version=$(VERSION)" -o $(built) ./cmd/forgeyard && \
+build = go build -p $(PACKAGES_AT_ONCE) -ldflags "-w -X main.version=$(VERSION)" -o $(built) ./cmd/forgeyard && \
 	{ cmp -s $(built) $(1) || install $(built) $(1); }
 # The detector itself can crash when two threads fire timers of one virtual clock (go.dev/issue/78156), hence
 # -cpu 1. It finds races by their missing synchronisation, so it needs no second thread.
@@ -57,10 +58,10 @@ dogfood: build postgres git ## a fleet builds a push of this repository, release
 	@go run ./testkit/dogfood $(BIN)
 
 build: ## compile bin/forgeyard
-	@$(call build,$(BIN))
+	@GOGC=400 $(call build,$(BIN))
 
 testbuild:
-	@$(NO_INLINING) $(call build,$(TEST_BIN))
+	@$(NO_INLINING) GOGC=off GOMEMLIMIT=2GiB $(call build,$(TEST_BIN))
 
 dist: ## archives for Linux and macOS, .deb and .rpm, in bin/dist; TARGETS=linux/amd64 builds one platform, BINARY=FILE packages that binary
 	@.ci/dist $(VERSION)
