@@ -33,6 +33,8 @@ type Options struct {
 	Timers string   // raft timers as config text; empty: shipped defaults
 	CAS    string   // URL of the artifact store; empty: a directory of the fleet
 
+	Retention string // the setting retention, as config text
+
 	Downloads bool // give the daemons a directory publisher named downloads
 	Modules   bool // allow the policy modules admission.* and hook.*, and configure a secret for the hook named "push"
 	Rolling   bool // the fleet acts as the provider that restarts daemons during a rolling deployment
@@ -79,6 +81,7 @@ type Step struct {
 type Fleet struct {
 	opts    Options
 	started time.Time
+	former  Identity // zero for a new fleet
 
 	relay      *Relay
 	router     *router // nil if traffic between daemons goes through the relay
@@ -101,29 +104,39 @@ type Fleet struct {
 // Start brings up PostgreSQL, the daemons (the first bootstraps, the others
 // join and are promoted) and the agents. On error everything already started
 // is stopped.
-func Start(ctx context.Context, opts Options) (f *Fleet, err error) {
-	opts = withDefaults(opts)
-	if err := makeFleetDir(opts.Dir); err != nil {
+func Start(ctx context.Context, opts Options) (*Fleet, error) {
+	f := newFleet(opts)
+	return f.start(ctx,
+		f.startPostgres, f.issueCertificates, f.writeHookSecret, f.writeSecretKey, f.makeGitDir, f.startSupervisor,
+		f.startFirstNode, f.startOtherNodes, f.startAgents, f.startHosts, f.waitRoles, f.startTrustedAgent,
+	)
+}
+
+func newFleet(opts Options) *Fleet {
+	return &Fleet{
+		opts: withDefaults(opts), started: time.Now(), relay: NewRelay(), cutting: Drop,
+		taken: map[netip.AddrPort]bool{},
+	}
+}
+
+// start runs the steps, and returns f. After an error it stops whatever they have started.
+func (f *Fleet) start(ctx context.Context, steps ...func(context.Context) error) (_ *Fleet, err error) {
+	if err := makeFleetDir(f.opts.Dir); err != nil {
 		return nil, err
 	}
-	f = &Fleet{opts: opts, started: time.Now(), relay: NewRelay(), cutting: Drop, taken: map[netip.AddrPort]bool{}}
 	defer func() {
 		if err != nil {
 			stop, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 			defer cancel()
 			err = errors.Join(err, f.Stop(stop))
-			f = nil
 		}
 	}()
 	if err := f.openRouter(); err != nil {
-		return f, err
+		return nil, err
 	}
-	for _, step := range []func(context.Context) error{
-		f.startPostgres, f.issueCertificates, f.writeHookSecret, f.writeSecretKey, f.makeGitDir, f.startSupervisor, f.startFirstNode, f.startOtherNodes, f.startAgents, f.startHosts, f.waitRoles,
-		f.startTrustedAgent,
-	} {
+	for _, step := range steps {
 		if err := step(ctx); err != nil {
-			return f, err
+			return nil, err
 		}
 	}
 	return f, nil
@@ -183,7 +196,7 @@ func (f *Fleet) Cluster() fsm.ClusterID { return f.authority.Cluster() }
 func (f *Fleet) Authority() *pki.Authority { return f.authority }
 
 func (f *Fleet) issueCertificates(context.Context) error {
-	authority, err := pki.NewAuthority(f.path("pki"), pki.AuthorityOptions{})
+	authority, err := pki.NewAuthority(f.path("pki"), pki.AuthorityOptions{Cluster: f.former.Cluster})
 	if err != nil {
 		return fmt.Errorf("certificate authority: %w", err)
 	}

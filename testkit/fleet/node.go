@@ -49,6 +49,9 @@ type Node struct {
 func (f *Fleet) newNode(i int) (*Node, error) {
 	name := "node-" + string(rune('a'+i))
 	n := &Node{closed: f.opts.OIDC != "", Name: name, ID: cluster.NewNodeID(), dir: f.path(name), binary: f.opts.Binary, env: f.opts.Env}
+	if i < len(f.former.Nodes) {
+		n.ID = f.former.Nodes[i]
+	}
 	if f.opts.Trace {
 		n.env = append(append([]string(nil), n.env...), "FORGEYARD_TRACE="+n.TraceFile())
 	}
@@ -186,7 +189,8 @@ var configText = template.Must(template.New("config").Parse(`// Written by the f
         forges: [{{range .}}{{.}}, {{end}}],
     ),{{end}}{{with .Receivers}}
     notify: (receivers: [{{range .}}{{.}}, {{end}}]),{{end}}{{with .ACME}}
-    acme: {{.}},{{end}}{{with .Console}}
+    acme: {{.}},{{end}}{{with .Retention}}
+    retention: {{.}},{{end}}{{with .Console}}
     console: {{.}},{{end}}{{with .SecretKeys}}
     secrets: (keys: [File("{{.}}")]),{{end}}{{with .Downloads}}
     release: (
@@ -210,6 +214,7 @@ func (f *Fleet) writeConfig(n *Node) error {
 		"Name": n.Name, "Dir": n.dir, "OwnCluster": n.ownCluster, "Cluster": n.clusterAddr, "OwnAgents": n.ownAgents,
 		"Agents": n.agentAddr, "HTTP": n.http, "CAS": f.casURL(), "Downloads": f.Downloads(), "HookSecret": f.HookSecretFile(), "Provider": f.providerSetting(), "Seeds": f.seeds(), "Timers": f.opts.Timers,
 		"ACME": f.opts.ACME, "Console": f.opts.Console, "SecretKeys": f.SecretKeyFile(), "Receivers": f.opts.Receivers, "Forges": f.forges(), "OIDC": f.opts.OIDC, "Owner": n.DSN("forgeyard_owner"), "App": n.DSN("forgeyard_app"), "Direct": n.DSN("forgeyard_app"),
+		"Retention": f.opts.Retention,
 	})
 }
 
