@@ -6,11 +6,13 @@ package faults
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -59,6 +61,24 @@ func (o installation) replace(n *fleet.Node, binary string) {
 	o.install(binary)
 	o.restart(n)
 	o.awaitReady(n)
+}
+
+// replaceKeeper restarts the first host's link on the installed binary, and lets its keeper hand over to that.
+func (o installation) replaceKeeper() {
+	h := o.Hosts()[0]
+	require.NoError(o.t, errors.Join(h.Link.Kill(), h.Link.Start(), syscall.Kill(h.Keeper.PID(), syscall.SIGUSR2)))
+	o.await("the keeper has handed over", func() bool {
+		log, _ := os.ReadFile(h.Keeper.LogFile())
+		return strings.Contains(string(log), "took over from the last binary")
+	})
+	o.awaitKeeper()
+}
+
+func (o operator) awaitKeeper() {
+	o.await("the keeper has connected", func() bool {
+		hosts, _ := o.try("host", "list", "-o", "json")
+		return strings.Contains(hosts, `"present": true`) && strings.Contains(hosts, `"external-databases"`)
+	})
 }
 
 func (o operator) awaitReady(n *fleet.Node) {

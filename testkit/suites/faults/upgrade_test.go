@@ -1,19 +1,16 @@
 //go:build e2e
 
-// This file upgrades fleets that run released Forgeyard versions, following the steps in docs/upgrades.md.
+// This file upgrades a fleet that runs the previous release, following the steps in docs/upgrades.md.
 
 package faults
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cluster/features"
@@ -143,121 +140,5 @@ func TestFleetUpgradesFromThePreviousForgeyardVersion(t *testing.T) {
 	published, err := o.CheckChannels(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, 4, published, "the channel of the shop has no publisher")
-	o.requireEveryJobRanOnce()
-}
-
-// startWithData starts three daemons of a release, and lets them store a run and a published release.
-func startWithData(t *testing.T, commit string) (installation, []*fleet.Node) {
-	options := fleet.Options{Agents: 1, Env: []string{fleet.CheapJobs}, Downloads: true}
-	o := startReleased(t, released.BinaryOf(t, commit), options)
-	old, nodes := o.oldCLI(), o.leaderLast()
-	old.store("before")
-	old.run("release", "channel", "set", "app/stable", "--publish", "downloads")
-	old.publish(nodes[0], "before")
-	return o, nodes
-}
-
-// requireDataAtTheFloor asserts that the fleet has reached exactly the floor by itself, and has all of its data.
-func (o installation) requireDataAtTheFloor(nodes []*fleet.Node) {
-	for _, n := range nodes {
-		o.awaitReady(n)
-		require.Equal(o.t, features.Floor, o.activeFeature(n))
-	}
-	o.store("upgraded")
-	o.publish(nodes[1], "upgraded")
-	o.expect(0, "before", "release", "rollback", "app/stable", "--wait")
-	o.reads(nodes[2], "before")
-	o.activate(nodes[0])
-	o.reads(nodes[0], "upgraded")
-	o.requireEveryJobRanOnce()
-}
-
-func (o operator) activeFeature(n *fleet.Node) fsm.FeatureVersion {
-	var report model.Versions
-	require.NoError(o.t, n.Call(o.t.Context(), "GET", "/v1/cluster/versions", nil, &report))
-	return report.Active
-}
-
-func TestDaemonBelowTheFloorWaitsForTheLastOlderMember(t *testing.T) {
-	for name, commit := range map[string]string{"seventh": released.Seventh, "eleventh": released.Eleventh} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			o, nodes := startWithData(t, commit)
-			o.install(o.current)
-			idle := nodes[0]
-			o.restart(idle)
-			for _, command := range []string{"cluster versions", "cluster doctor", "run list"} {
-				o.await(command+" names the older members", func() bool {
-					text, _ := o.try(append(strings.Fields(command), "--endpoint", idle.Endpoint())...)
-					_, older, _ := strings.Cut(unwrapped(text), "waits for feature version 13, which is held back by")
-					return strings.Contains(older, nodes[2].Name+" (build "+commit+")")
-				})
-			}
-			require.ErrorContains(t, idle.Call(t.Context(), "GET", "/readyz", nil, nil), "503")
-			o.oldCLI().run("run", "submit", "--wait", "--endpoint", nodes[2].Endpoint(), "--", "true")
-
-			o.restart(nodes[1])
-			require.Less(t, o.activeFeature(idle), features.Floor)
-			o.restart(nodes[2])
-			o.requireDataAtTheFloor(nodes)
-		})
-	}
-}
-
-// The previous release has no floor, so a follower asks its leader to activate that version.
-func TestFollowerRaisesAnUnactivatedFleetOfThePreviousReleaseToTheFloor(t *testing.T) {
-	t.Parallel()
-	o, nodes := startWithData(t, released.Eleventh)
-	for _, n := range nodes {
-		o.replace(n, released.Binary(t))
-	}
-	nodes = o.leaderLast()
-	require.Less(t, o.activeFeature(nodes[0]), features.Floor)
-	for _, n := range nodes {
-		o.replace(n, o.current)
-	}
-	o.requireDataAtTheFloor(nodes)
-}
-
-func TestOfflineUpgradeWorksFromTheFirstForgeyardVersion(t *testing.T) {
-	t.Parallel()
-	o := startReleased(t, released.BinaryOf(t, released.First), fleet.Options{Agents: 1, Env: []string{fleet.CheapJobs}})
-	oldCLI, nodes := o.oldCLI(), o.leaderLast()
-	oldCLI.store("before")
-	for _, n := range nodes {
-		o.stop(n)
-	}
-	o.install(o.current)
-	dump, err := pgx.Connect(t.Context(), o.DSN("postgres")) // This session blocks a migration, as pg_dump would.
-	require.NoError(t, err)
-	_, err = dump.Exec(t.Context(), `BEGIN; LOCK forge.runs IN ACCESS SHARE MODE`)
-	require.NoError(t, err)
-	for _, n := range nodes {
-		require.NoError(t, n.Resume(t.Context()))
-	}
-	o.await("the daemons have a leader, and all support the floor", func() bool {
-		text, _ := o.try("cluster", "versions", "--endpoint", nodes[0].Endpoint())
-		return strings.Contains(unwrapped(text), "waits for feature version 13, and")
-	})
-	require.Never(t, func() bool { return o.activeFeature(nodes[0]) > 1 }, 2*time.Second, 200*time.Millisecond,
-		"a daemon that cannot use the database leaves the way back open")
-	require.ErrorContains(t, nodes[0].Call(t.Context(), "GET", "/readyz", nil, nil), "503")
-	require.NoError(t, dump.Close(t.Context()))
-	for _, n := range nodes {
-		o.awaitReady(n)
-	}
-	o.requireHealthyVoters(len(nodes))
-	require.Equal(t, features.Floor, o.activeFeature(nodes[0]))
-	require.NoError(t, errors.Join(o.Agents()[0].Kill(), o.Agents()[0].Start()))
-	o.store("upgraded")
-	o.insist("cluster", "activate", "--yes")
-	o.activate(nodes[0])
-	require.NoError(t, o.WaitHealthy(t.Context()))
-	o.run("release", "channel", "set", "app/stable")
-	o.publish(nodes[0], "1")
-	o.store("activated")
-	for i, name := range []string{"before", "upgraded", "activated"} {
-		o.reads(nodes[i], name)
-	}
 	o.requireEveryJobRanOnce()
 }

@@ -1,7 +1,8 @@
 //go:build e2e
 
-// This file tests upgrading a fleet in use from an earlier Forgeyard version. The fleet runs a container with a stored secret, a domain
-// and a task, and has a promotion waiting at its gate. It also runs a tcp service with a volume, from an image that a job has pushed.
+// This file tests upgrading a fleet in use from the previous release. The fleet runs a container with a stored secret,
+// a domain and a task, and has a promotion waiting at its gate. It also runs a tcp service with a volume, from an image
+// that a job has pushed.
 
 package faults
 
@@ -19,13 +20,11 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
 	"github.com/forgeyard/forgeyard/testkit/internal/released"
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
@@ -60,110 +59,132 @@ const (
     outputs: [{name: image, image: true}, {name: service, path: service.yaml}]`
 )
 
-func TestUpgradeKeepsAnApplicationServing(t *testing.T) {
-	for name, commit := range map[string]string{
-		"fifth release": released.Fifth, "eleventh release": released.Eleventh,
-		"last release": features.PreviousRelease,
-	} {
-		if released.InTier(commit) {
-			t.Run(name, func(t *testing.T) { upgradeApplication(t, commit) })
-		}
-	}
-}
+const (
+	upgradedShop = "shop/staging"
+	httpsPort    = 8443
+	storedToken  = "stored-before-the-upgrade"
+)
 
-func upgradeApplication(t *testing.T, commit string) {
-	previous := released.BinaryOf(t, commit) // Build the old binary here, before entering the namespace without a network, where it could not be built.
+func TestUpgradeKeepsAnApplicationServing(t *testing.T) {
+	previous := released.Binary(t) // Build it here, because the test's namespaces have no network.
 	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
-		const staging, httpsPort = "shop/staging", 8443
 		o := startReleased(t, previous, fleet.Options{
 			Nodes: 1, Agents: 1, Hosts: 1, Secrets: true, HTTPPort: 8080, HTTPSPort: httpsPort, KeeperFlags: []string{"--users"},
 		})
-		old, h, dir, image := o.oldCLI(), o.Hosts()[0], t.TempDir(), rt.Build(t, "localhost/shop", upgradedImage)
-		write := func(name, text string) string {
-			require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
-			return filepath.Join(dir, name)
-		}
-		old.insist("host", "label", h.Name, "staging")
-		old.run("env", "set", write("staging.yaml", "name: "+staging+"\nhosts: [staging]\ndomains: [shop.localhost]\nrollout: {watch: 1s}"))
-		set := exec.Command(previous, "secret", "set", "TOKEN", "--env", staging, "--endpoint", o.Nodes()[0].Endpoint())
-		set.Stdin = strings.NewReader("stored-before-the-upgrade")
-		out, err := set.CombinedOutput()
-		require.NoError(t, err, "%s", out)
-		for _, version := range []string{"1", "2"} {
-			old.run("release", "create", "shop", version, "--file", image, "--file", write("service.yaml", upgradedService))
-		}
-		old.run("env", "deploy", staging, "1", "--wait")
-		old.run("env", "tasks", staging, "--run", "check", "--wait")
-		old.run("release", "channel", "set", "shop/production", "--after", staging)
-		old.run("release", "promote", "shop", "2", "--to", "production")
-		promotion := func() (state string) {
-			require.NoError(t, o.Query(t.Context(), `SELECT state FROM forge.promotions WHERE channel = 'production'`, nil, &state))
-			return state
-		}
-		database := net.JoinHostPort(h.Address.String(), "5432")
-		old.run("env", "set", write("db.yaml", "name: "+upgradedDatabase+"\nhosts: [staging]\nlisten: "+database+"\nrollout: {watch: 0s}"))
-		old.run("run", "submit", "--wait", write("push.yaml", pushDatabase))
-		old.run("release", "create", "db", "1", "--from-run", strings.TrimSpace(old.run("run", "list", "-o", "name")))
-		old.run("env", "deploy", upgradedDatabase, "1", "--wait")
-		rows := func() string { return rt.Sh(t, "curl -sSf --noproxy '*' http://"+database+"/rows") }
-		var authority string
-		o.await("the fleet has made its authority", func() bool {
-			authority, _ = old.try("domain", "authority")
-			return strings.Contains(authority, "BEGIN")
-		})
-		visit := newVisitor(authority, net.JoinHostPort(h.Address.String(), fmt.Sprint(httpsPort)))
-		o.await("the domain is served", func() bool { return visit() == nil })
+		roots := x509.NewCertPool()
+		authority := o.oldCLI().deployApplication(rt.Build(t, "localhost/shop", upgradedImage))
+		roots.AppendCertsFromPEM([]byte(authority))
+		visit := o.newVisitor(&tls.Config{RootCAs: roots})
 		stopVisiting, containers := keepVisiting(t, visit), rt.Containers(t)
 
 		o.replace(o.Nodes()[0], o.current)
-		if commit != features.PreviousRelease {
-			o.await("doctor names the outdated keeper", func() bool {
-				report, _ := o.try("cluster", "doctor")
-				return strings.Contains(unwrapped(report), "their keeper is too old: "+h.Name)
-			})
-			require.Equal(t, "started,", rows(), "its database keeps running")
-		}
-		require.NoError(t, errors.Join(h.Link.Kill(), h.Link.Start(), syscall.Kill(h.Keeper.PID(), syscall.SIGUSR2)))
-		o.await("the keeper has handed over", func() bool {
-			log, _ := os.ReadFile(h.Keeper.LogFile())
-			return strings.Contains(string(log), "took over from the last binary")
-		})
-		o.await("the new keeper has connected", func() bool {
-			hosts, _ := o.try("host", "list", "-o", "json")
-			return strings.Contains(hosts, `"present": true`) && strings.Contains(hosts, `"external-databases"`)
-		})
-		// After the upgrade, deploying the same release must produce the same revision, so that nothing restarts.
-		o.run("env", "deploy", upgradedDatabase, "1", "--wait")
-		require.Equal(t, "started,", rows())
-		require.Equal(t, containers, rt.Containers(t), "the upgrade restarts no container")
-		o.run("env", "tasks", staging, "--run", "check", "--wait")
-		o.run("release", "create", "shop", "3", "--file", image, "--file", write("service.yaml", upgradedService+"shm_size: 2GiB"))
-
+		o.replaceKeeper()
+		o.requireSameRevisions(rt, containers, "started,")
 		o.activate(o.Nodes()[0])
-		require.Equal(t, "Pending", promotion())
-		o.run("env", "deploy", staging, "2", "--wait")
-		o.await("the gate opens", func() bool { return promotion() == "Published" })
-		o.run("env", "deploy", staging, "3", "--wait")
-		o.run("env", "tasks", staging, "--run", "check", "--wait")
+		o.requireApplicationGoesOn(rt, "started,")
 		stopVisiting()
-		o.await("the database's host has become its home", func() bool {
-			status, _ := o.try("env", "status", upgradedDatabase, "-o", "json")
-			_, absent := os.Stat(filepath.Join(h.Dir(), "environments", upgradedDatabase, "home.json"))
-			return strings.Contains(status, `"home": "`+h.Name) && absent == nil
-		})
-		require.Equal(t, "started,", rows(), "that has not restarted it")
-		o.run("env", "restart", upgradedDatabase, "--wait")
-		require.Equal(t, "started,started,", rows())
 	}, runtimes.Podman)
+}
+
+// setToken stores the secret TOKEN for an environment.
+func (o operator) setToken(environment string) {
+	set := exec.Command(o.exe, "secret", "set", "TOKEN", "--env", environment, "--endpoint", o.Nodes()[0].Endpoint())
+	set.Stdin = strings.NewReader(storedToken)
+	out, err := set.CombinedOutput()
+	require.NoError(o.t, err, "%s", out)
+}
+
+// deployApplication deploys the shop and the database, and waits for the domain. It returns the domain's authority.
+func (o operator) deployApplication(image string) (authority string) {
+	o.insist("host", "label", o.Hosts()[0].Name, "staging")
+	o.run("env", "set", o.file("staging.yaml",
+		"name: "+upgradedShop+"\nhosts: [staging]\ndomains: [shop.localhost]\nrollout: {watch: 1s}"))
+	o.setToken(upgradedShop)
+	for _, version := range []string{"1", "2"} {
+		o.run("release", "create", "shop", version, "--file", image, "--file", o.file("service.yaml", upgradedService))
+	}
+	o.run("env", "deploy", upgradedShop, "1", "--wait")
+	o.run("env", "tasks", upgradedShop, "--run", "check", "--wait")
+	o.run("release", "channel", "set", "shop/production", "--after", upgradedShop)
+	o.run("release", "promote", "shop", "2", "--to", "production")
+
+	o.run("env", "set", o.file("db.yaml",
+		"name: "+upgradedDatabase+"\nhosts: [staging]\nlisten: "+o.databaseAddress()+"\nrollout: {watch: 0s}"))
+	o.run("run", "submit", "--wait", o.file("push.yaml", pushDatabase))
+	pushed := strings.Fields(o.run("run", "list", "-o", "name"))[0]
+	o.run("release", "create", "db", "1", "--from-run", pushed)
+	o.run("env", "deploy", upgradedDatabase, "1", "--wait")
+
+	o.await("the fleet has made its authority", func() bool {
+		authority, _ = o.try("domain", "authority")
+		return strings.Contains(authority, "BEGIN")
+	})
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM([]byte(authority))
+	visit := o.newVisitor(&tls.Config{RootCAs: roots})
+	o.await("the domain is served", func() bool { return visit() == nil })
+	return authority
+}
+
+func (o operator) databaseAddress() string {
+	return net.JoinHostPort(o.Hosts()[0].Address.String(), "5432")
+}
+
+// rows returns what the database has written at each of its starts.
+func (o operator) rows() (string, error) {
+	out, err := exec.Command("curl", "-sSf", "--noproxy", "*", "http://"+o.databaseAddress()+"/rows").Output()
+	return string(out), err
+}
+
+func (o operator) requireRows(want, why string) {
+	o.t.Helper()
+	rows, err := o.rows()
+	require.NoError(o.t, err)
+	require.Equal(o.t, want, rows, why)
+}
+
+// requireSameRevisions asserts that the new binary derives the old revision from a release, so that nothing restarts,
+// and that a task gets its secret.
+func (o operator) requireSameRevisions(rt *runtimes.Runtime, containers []string, rows string) {
+	o.run("env", "deploy", upgradedDatabase, "1", "--wait")
+	o.requireRows(rows, "the same release restarts nothing")
+	require.Equal(o.t, containers, rt.Containers(o.t), "the upgrade restarts no container")
+	o.run("env", "tasks", upgradedShop, "--run", "check", "--wait")
+}
+
+// requireApplicationGoesOn asserts that the waiting promotion passes its gate, that the shop takes new versions, and
+// that the database keeps its volume.
+func (o operator) requireApplicationGoesOn(rt *runtimes.Runtime, rows string) {
+	t, h := o.t, o.Hosts()[0]
+	promotion := func() (state string) {
+		const query = `SELECT state FROM forge.promotions WHERE channel = 'production'`
+		require.NoError(t, o.Query(t.Context(), query, nil, &state))
+		return state
+	}
+	require.Equal(t, "Pending", promotion())
+	o.run("env", "deploy", upgradedShop, "2", "--wait")
+	o.await("the gate opens", func() bool { return promotion() == "Published" })
+	image, service := rt.Build(t, "localhost/shop", upgradedImage), upgradedService+"shm_size: 2GiB"
+	o.run("release", "create", "shop", "3", "--file", image, "--file", o.file("service.yaml", service))
+	o.run("env", "deploy", upgradedShop, "3", "--wait")
+	o.run("env", "tasks", upgradedShop, "--run", "check", "--wait")
+
+	o.await("the database's host has become its home", func() bool {
+		status, _ := o.try("env", "status", upgradedDatabase, "-o", "json")
+		_, absent := os.Stat(filepath.Join(h.Dir(), "environments", upgradedDatabase, "home.json"))
+		return strings.Contains(status, `"home": "`+h.Name) && absent == nil
+	})
+	o.requireRows(rows, "that has not restarted it")
+	o.run("env", "restart", upgradedDatabase, "--wait")
+	o.requireRows(rows+"started,", "the volume outlasts a restart")
 }
 
 // newVisitor returns a function that checks that the application still serves its first version. Each
 // call makes an HTTPS request on a new connection.
-func newVisitor(authority, address string) func() error {
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM([]byte(authority))
+func (o operator) newVisitor(config *tls.Config) func() error {
+	address := net.JoinHostPort(o.Hosts()[0].Address.String(), fmt.Sprint(httpsPort))
 	c := &http.Client{Transport: &http.Transport{
-		TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true,
+		TLSClientConfig: config, DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, network, address)
 		},

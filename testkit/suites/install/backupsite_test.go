@@ -44,6 +44,13 @@ func newBackupSite(t testing.TB, restic string) backupSite {
 	address, err := url.Parse(s.bucket.URL)
 	require.NoError(t, err)
 	s.repository = "s3:http://" + address.Query().Get("endpoint") + "/" + s.bucket.Name + "/fleet"
+	s.installPrograms(restic)
+	return s
+}
+
+// installPrograms writes the bucket's keys, and puts the programs of a backup on the PATH, each with an empty hook.
+func (s backupSite) installPrograms(restic string) {
+	t := s.t
 	s.write("backup.env", fmt.Sprintf("RESTIC_PASSWORD=only-for-restic\nAWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s\n", miniotest.AccessKey, miniotest.SecretKey))
 	s.run("mv bin/ssh bin/login")
 	paths := map[string]string{"restic": restic, "ssh": filepath.Join(s.dir, "bin/login")}
@@ -56,7 +63,6 @@ func newBackupSite(t testing.TB, restic string) backupSite {
 		s.hook(name, "")
 		s.write("bin/"+name, fmt.Sprintf("#!/bin/sh\nSITE=%s real=%s\ncase $1 in *version) ;; *) . $SITE/%s.hook ;; esac\nexec $real \"$@\"\n", s.dir, path, name))
 	}
-	return s
 }
 
 func debianRestic(t testing.TB) string { return programs.Find(t, "restic") }

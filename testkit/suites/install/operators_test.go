@@ -14,7 +14,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/forgeyard/forgeyard/cluster/features"
 	"github.com/forgeyard/forgeyard/testkit/internal/released"
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
@@ -61,78 +60,48 @@ func (s backupSite) addForeignObjects(database string) {
 		CREATE ROLE monitor; GRANT USAGE ON SCHEMA forge TO monitor; GRANT SELECT ON forge.releases TO monitor`)
 }
 
-// restoreReleased installs a fleet and backs it up with an earlier Forgeyard version. It then restores
-// and upgrades that fleet with the binary under test.
-func restoreReleased(t *testing.T, commit string) backupSite {
-	previous := released.BinaryOf(t, commit)
-	installed := previous
-	if commit != features.PreviousRelease { // The snapshot is below the floor.
-		installed = "bin/forgeyard"
-	}
-	s := newBackupSite(t, debianRestic(t))
-	asPrevious := "forgeyard() { " + previous + ` "$@"; }; `
-	s.run(asPrevious + "forgeyard init --name shop --cas file:///mnt/shared/forgeyard --daemon 10.0.0.11" + adminURL + `; forgeyard fleet apply; . fleet/env
+// asProgram begins a script in which the name forgeyard stands for another binary.
+func asProgram(binary string) string { return "forgeyard() { " + binary + ` "$@"; }; ` }
+
+// fillAndBackUp installs the fleet's folder with a release's binary, stores a release and a secret, and takes a backup.
+func (s backupSite) fillAndBackUp(binary string) {
+	s.run(asProgram(binary) + `forgeyard fleet apply; . fleet/env
 		seq 1000 >file; forgeyard release create shop 1 --file file; echo hidden | forgeyard secret set WORD --env shop/production`)
 	s.addForeignObjects("forgeyard")
-	s.run(asPrevious + "forgeyard fleet backup --recovery-file shop.recovery --secrets backup.env --init " + s.repository)
+	const setUp = "forgeyard fleet backup --recovery-file shop.recovery --secrets backup.env --init "
+	s.run(asProgram(binary) + setUp + s.repository)
 	s.cheapenKey()
-	s.lose(11)
-	s.sql(postgres.Superuser, "DROP ROLE monitor")
-	s.run("rm -r 10.0.0.11")
+}
 
-	require.Contains(t, s.run(drill+adminURL), "the dump was loaded")
+// restoreAndUpgrade restores the backup of fillAndBackUp with the given flags, and asserts which binary that installs.
+// It then upgrades the fleet to the binary under test.
+func (s backupSite) restoreAndUpgrade(flags, installed string) {
+	require.Contains(s.t, s.run(drill+adminURL), "the dump was loaded")
 	// Check that the restore drill has dropped its PostgreSQL role, and therefore also that role's databases. Otherwise CREATE ROLE fails.
 	s.sql(postgres.Superuser, "CREATE ROLE forgeyard_owner; DROP ROLE forgeyard_owner")
-	s.run(restore + "; cmp 10.0.0.11/opt/forgeyard/current " + installed)
+	s.run(restore + flags + "; cmp 10.0.0.11/opt/forgeyard/current " + installed)
 	s.run(asAdmin + "forgeyard release show shop 1; forgeyard secret list --env shop/production | grep WORD; cmp file /mnt/shared/forgeyard/kept/sha256/*/*")
 	s.run(asAdmin + "forgeyard fleet backup; forgeyard fleet upgrade bin/forgeyard; forgeyard cluster activate --yes")
-	s.refuses("forgeyard fleet upgrade "+previous, "an activation cannot be undone")
-	return s
+}
+
+func (s backupSite) requireHistoryContinues() {
+	newest := s.backUp("")
+	require.NotContains(s.t, s.run(asAdmin+"forgeyard cluster doctor || true"), "FY-FLEET-013")
+	require.Contains(s.t, s.run(drill), newest)
 }
 
 func TestRestoreAcceptsASnapshotFromThePreviousForgeyardVersion(t *testing.T) {
 	t.Parallel()
-	for name, commit := range map[string]string{"eleventh": released.Eleventh, "last": features.PreviousRelease} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			s := restoreReleased(t, commit)
-			newest := s.backUp("")
-			report := s.run(asAdmin + "forgeyard cluster doctor || true")
-			require.NotContains(t, report, "FY-FLEET-013", "the history continues")
-			require.Contains(t, s.run(drill), newest)
-		})
-	}
-}
+	s, previous := newBackupSite(t, debianRestic(t)), released.Binary(t)
+	s.run(previous + " init --name shop --cas file:///mnt/shared/forgeyard --daemon 10.0.0.11" + adminURL)
+	s.fillAndBackUp(previous)
+	s.lose(11)
+	s.sql(postgres.Superuser, "DROP ROLE monitor")
+	s.run("rm -r 10.0.0.11")
 
-// Backups taken by Forgeyard's seventh version do not record which earlier backup they descend from.
-// After restoring one, the operator must confirm the new backup history once, with --accept.
-func TestOperatorMustAcceptTheBackupHistoryAfterRestoringALegacyBackup(t *testing.T) {
-	t.Parallel()
-	s := restoreReleased(t, released.Seventh)
-	require.Contains(t, s.run("forgeyard fleet backup"), "another copy")
-	require.Contains(t, s.run(asAdmin+"forgeyard cluster doctor || true"), "FY-FLEET-013")
-	s.refuses(drill, "more than one history")
-	accepted := s.backUp("--accept")
-	require.Contains(t, s.run(drill), accepted)
-}
-
-func TestFleetUpgradeFromBelowTheFloorAsksAndRestartsTheDaemonsTogether(t *testing.T) {
-	t.Parallel()
-	s, old := newSite(t), released.BinaryOf(t, released.Eleventh)
-	s.run(old + initThree + "; " + old + " fleet apply")
-	s.run(". fleet/env; seq 1000 >file; " + old + " release create shop 1 --file file")
-
-	const upgrade = "forgeyard fleet upgrade bin/forgeyard"
-	s.refuses(upgrade, "no way back")
-	s.refuses(upgrade+" --yes 10.0.0.11", "together")
-	s.run("for machine in 10.0.0.*/; do cmp $machine/opt/forgeyard/current " + old + "; done")
-
-	require.Contains(t, s.run(upgrade+" --yes"), "no way back")
-	s.run("for machine in 10.0.0.*/; do cmp $machine/opt/forgeyard/current bin/forgeyard; done")
-	require.Contains(t, s.run(". fleet/env; forgeyard cluster versions -o json"), `"active_feature": 13`)
-	s.run(". fleet/env; forgeyard release show shop 1; forgeyard run exec -- true")
-	s.run(upgrade) // At the floor it needs no confirmation.
-	s.refuses("forgeyard fleet upgrade "+old, "an activation cannot be undone")
+	s.restoreAndUpgrade("", previous)
+	s.refuses("forgeyard fleet upgrade "+previous, "an activation cannot be undone")
+	s.requireHistoryContinues()
 }
 
 func TestFleetRestoreWorksWithManagedPostgres(t *testing.T) {

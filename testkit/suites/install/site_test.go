@@ -71,11 +71,18 @@ func newSite(t testing.TB) *site {
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, os.RemoveAll(dir)) })
 	require.NoError(t, os.Chmod(dir, 0o755))
-	s := &site{t: t, dir: dir, subnet: fmt.Sprintf("127.%d.%d.", 1+rand.IntN(200), rand.IntN(250)), running: map[string]*process{}}
+	return newSiteAt(t, dir, fmt.Sprintf("127.%d.%d.", 1+rand.IntN(200), rand.IntN(250)), freePort(t))
+}
+
+// newSiteAt sets up a site in an empty folder. Its PostgreSQL listens on the given port.
+func newSiteAt(t testing.TB, dir, subnet string, port int) *site {
+	s := &site{t: t, dir: dir, subnet: subnet, running: map[string]*process{}}
 
 	rules := filepath.Join(dir, "pg_hba.conf")
 	require.NoError(t, os.WriteFile(rules, []byte("local all all trust\nhost all postgres all trust\nhost all all all scram-sha-256\n"), 0o644))
-	s.pg, err = postgres.Start(t.Context(), postgres.Options{Dir: filepath.Join(dir, "pg"), Port: freePort(t), Extra: []string{"hba_file=" + rules}})
+	options := postgres.Options{Dir: filepath.Join(dir, "pg"), Port: port, Extra: []string{"hba_file=" + rules}}
+	var err error
+	s.pg, err = postgres.Start(t.Context(), options)
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, s.pg.Stop(context.Background())) })
 	s.sql(postgres.Superuser, "CREATE ROLE admin LOGIN CREATEROLE CREATEDB PASSWORD 'PASSWORD'")

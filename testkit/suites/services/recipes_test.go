@@ -6,6 +6,7 @@ package services
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,9 +14,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/testkit/fleet"
-	"github.com/forgeyard/forgeyard/testkit/internal/released"
+	"github.com/forgeyard/forgeyard/testkit/internal/fixture"
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
 	"github.com/forgeyard/forgeyard/testkit/scenario"
 )
@@ -62,7 +64,7 @@ func newRecipeTeam(t *testing.T, rt *runtimes.Runtime, writer string) recipeTeam
 	putBinaryInPath(t)
 	rt.Sh(t, "ip address add "+model.LocalAddress+"/32 dev lo") // Add the local address, as the keeper's systemd unit does.
 	m := recipeTeam{team: newSoloTeam(t, rt, fleet.Options{Secrets: true, KeeperFlags: []string{"--users", "--private-address", model.LocalAddress}}, "")}
-	m.bucket = "s3:" + m.newBucket()
+	m.bucket = "s3:" + m.useBucket(fixture.NewBucket(t)) // Stored recipes name this bucket.
 	// Add redis-check-rdb to the image, because Debian's redis-server is only a link to it.
 	postgres := postgresImage(t, rt, "/usr/bin/redis-cli", "/usr/bin/redis-check-rdb")
 	m.write("module.c", redisModule)
@@ -215,32 +217,51 @@ func (m recipeTeam) opens(port, role, password string) bool {
 	return answer == "7"
 }
 
-func TestRecipesOfTheTenthReleaseWorkAndAreUpdated(t *testing.T) {
-	old := filepath.Join(t.TempDir(), "previous") // In a script of the tests, the name forgeyard stands for this build.
-	require.NoError(t, os.Symlink(released.BinaryOf(t, released.Tenth), old))
-	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
-		const staging = "shop/staging"
-		m := newRecipeTeam(t, rt, old)
-		m.in(production, `psql $DATABASE_URL -c "INSERT INTO notes VALUES ('order')"`)
-		require.Equal(t, "1", m.redis(production, "rpush queue job"))
-		m.sh("forgeyard env backup db/production; forgeyard env backup shop/production --init --secrets backup.env\n" +
-			old + " recipe staging shop/staging --from production.yaml --share SECRET_KEY_BASE\n" +
-			"echo MAIL_KEY=for-tests >>staging/secrets/shop-staging.env; staging/refill.sh")
-		require.Contains(t, m.notes(staging), "order")
-		m.sh("staging/remove.sh")
-		require.NotContains(t, m.run("env", "list"), "staging")
+// The folders that the recipes have written are in testdata/recipes, and .ci/fixtures records them.
+func TestStoredRecipesWorkAndAreUpdated(t *testing.T) {
+	stored := fixture.Fixture{Kind: "recipes", Feature: fsm.Feature10}
+	t.Run(fmt.Sprint(stored.Feature), func(t *testing.T) {
+		runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+			// The program old stands for the release's "forgeyard recipe NAME", which writes the folder NAME.
+			folders, old := t.TempDir(), filepath.Join(t.TempDir(), "previous")
+			script := `cp -a '` + folders + `'/"$2" .`
+			if binary := stored.Recorder(); binary != "" {
+				script = `'` + binary + `' "$@" && cp -a "$2" '` + folders + `'`
+			} else {
+				stored.Unpack(t, folders)
+			}
+			require.NoError(t, os.WriteFile(old, []byte("#!/bin/sh\n"+script+"\n"), 0o755))
+			useAndUpdateRecipes(t, rt, old)
+			if stored.Recorder() != "" {
+				stored.Pack(t, folders, "postgres", "redis", "staging")
+			}
+		}, runtimes.Podman)
+	})
+}
 
-		t.Log("the scripts are replaced, and the files that the test has edited are kept")
-		said := m.sh("forgeyard recipe postgres db/production --update; forgeyard recipe redis redis/production --update; forgeyard recipe staging shop/staging --update")
-		t.Log(said)
-		require.Contains(t, said, "\n-image: image.tar\n")
-		require.Equal(t, "4\n", m.sh("cat postgres/*.sh redis/*.sh staging/*.sh | grep -c '^exec forgeyard.recipe '"))
-		live := m.status(database).Live.ID
-		t.Log(m.sh("postgres/install.sh; redis/install.sh; staging/refill.sh"))
-		require.Equal(t, live, m.status(database).Live.ID)
-		require.Equal(t, "decrypts-the-rows", m.in(staging, "echo $SECRET_KEY_BASE"))
-		require.Contains(t, m.notes(staging), "order")
-	}, runtimes.Podman)
+func useAndUpdateRecipes(t *testing.T, rt *runtimes.Runtime, old string) {
+	const staging = "shop/staging"
+	m := newRecipeTeam(t, rt, old)
+	m.in(production, `psql $DATABASE_URL -c "INSERT INTO notes VALUES ('order')"`)
+	require.Equal(t, "1", m.redis(production, "rpush queue job"))
+	m.sh("forgeyard env backup db/production; forgeyard env backup shop/production --init --secrets backup.env\n" +
+		old + " recipe staging shop/staging --from production.yaml --share SECRET_KEY_BASE\n" +
+		"echo MAIL_KEY=for-tests >>staging/secrets/shop-staging.env; staging/refill.sh")
+	require.Contains(t, m.notes(staging), "order")
+	m.sh("staging/remove.sh")
+	require.NotContains(t, m.run("env", "list"), "staging")
+
+	t.Log("the scripts are replaced, and the files that the test has edited are kept")
+	said := m.sh(`forgeyard recipe postgres db/production --update; forgeyard recipe redis redis/production --update
+		forgeyard recipe staging shop/staging --update`)
+	t.Log(said)
+	require.Contains(t, said, "\n-image: image.tar\n")
+	require.Equal(t, "4\n", m.sh("cat postgres/*.sh redis/*.sh staging/*.sh | grep -c '^exec forgeyard.recipe '"))
+	live := m.status(database).Live.ID
+	t.Log(m.sh("postgres/install.sh; redis/install.sh; staging/refill.sh"))
+	require.Equal(t, live, m.status(database).Live.ID)
+	require.Equal(t, "decrypts-the-rows", m.in(staging, "echo $SECRET_KEY_BASE"))
+	require.Contains(t, m.notes(staging), "order")
 }
 
 func TestPasswordsChangeOnBothSidesAndNeverOpenACopy(t *testing.T) {
