@@ -27,59 +27,75 @@ type baseFacts struct {
 	Superuser string `json:"superuser"`
 }
 
-// takenBase is the outcome of an attempt to take a base.
-type takenBase struct {
-	base  pglog.LastBase
-	spans []pglog.Span // what can be restored afterwards
-	err   error
-}
+// streamPatience is how long a base backup waits for the first piece of its stream.
+const streamPatience = 2 * time.Minute
 
-// takeBase streams the primary's files into restic, so it needs no room on the disk. It then deletes what has expired.
-func (s *service) takeBase(ctx context.Context, receiver *pglog.Receiver, backup row) (t takenBase) {
+// takeBase takes a base backup, and deletes what has expired. It returns what can be restored afterwards, or nil. The
+// shipper reports a failure.
+func (s *service) takeBase(ctx context.Context, shipper *pglog.Shipper, backup row) []pglog.Span {
 	ctx, cancel := context.WithTimeout(ctx, timeLimit)
 	defer cancel()
+	job, err := s.baseJob(ctx, backup)
+	if err != nil {
+		_ = shipper.FailBase(err)
+		return nil
+	}
+	taken, err := shipper.TakeBase(ctx, job)
+	if err != nil {
+		return nil
+	}
+	if taken.Unexpired != nil {
+		s.host.Logger.Warn("the fleet's log of more than seven days ago was not deleted", "error", taken.Unexpired)
+	}
+	spans, err := pglog.Survey(ctx, job.Store, pglog.BasesOf(taken.Listing.LineOf(backup.Results.Origin)))
+	if err != nil {
+		s.host.Logger.Warn("cannot list which moments of the fleet's log can be restored", "error", err)
+	}
+	return spans
+}
+
+func (s *service) baseJob(ctx context.Context, backup row) (job pglog.BaseJob, err error) {
 	repo, err := s.storedRepository(ctx)
 	if err != nil {
-		return takenBase{err: err}
+		return job, err
 	}
 	client, err := repo.client(&s.restic, filepath.Join(s.workDir(), "log"))
 	if err != nil {
-		return takenBase{err: err}
+		return job, err
 	}
 	client.Origin = backup.Results.Origin
-	listing, err := client.List(ctx) // A backup would wait much longer for a repository that is away.
-	if err != nil {
-		return takenBase{err: err}
+	if job.Store, err = s.openLog(ctx); err != nil {
+		return job, err
 	}
-	store, err := s.openLog(ctx)
-	if err != nil {
-		return takenBase{err: err}
+	isSound := backup.Results.Problem == "" && backup.Results.Damage == ""
+	job.Repository, job.Expires = client, isSound && !backup.KeepAll
+	job.Copy = func(ctx context.Context, shipment *pglog.Shipment) (restic.Snapshot, pglog.Position, error) {
+		return s.copyServer(ctx, client, job.Store, shipment)
 	}
-	head, err := s.factsEntry(ctx, receiver.History)
-	if err != nil {
-		return takenBase{err: err}
+	return job, nil
+}
+
+// copyServer streams the primary's files into restic, so it needs no room on the disk.
+func (s *service) copyServer(
+	ctx context.Context, client restic.Client, store pglog.Store, shipment *pglog.Shipment,
+) (snapshot restic.Snapshot, end pglog.Position, err error) {
+	history := shipment.History()
+	streaming, cancel := context.WithTimeout(ctx, streamPatience)
+	defer cancel()
+	if err := shipment.Await(streaming, history.Start); err != nil {
+		return snapshot, 0, err
 	}
-	t.base.End, err = receiver.Server.StreamBase(ctx, store, receiver.History, func(f pglog.Files, r io.Reader) error {
-		taken, err := client.Backup(ctx, restic.Contents{
-			Paths: []string{baseFile}, Input: io.MultiReader(head, r), Version: s.cfg.Build,
-			Base: f.Tag(receiver.History),
+	head, err := s.factsEntry(ctx, history)
+	if err != nil {
+		return snapshot, 0, err
+	}
+	end, err = shipment.Server().StreamBase(ctx, store, history, func(f pglog.Files, r io.Reader) (err error) {
+		snapshot, err = client.Backup(ctx, restic.Contents{
+			Paths: []string{baseFile}, Input: io.MultiReader(head, r), Version: s.cfg.Build, Base: f.Tag(history),
 		})
-		t.base.Bytes, listing.Bases = f.Bytes, append(listing.Bases, taken)
 		return err
 	})
-	if err == nil {
-		t.base.At, err = time.Now().UTC(), receiver.Await(ctx, t.base.End)
-	}
-	if err != nil {
-		return takenBase{err: err}
-	}
-	if isSound := backup.Results.Problem == "" && backup.Results.Damage == ""; isSound && !backup.KeepAll {
-		if err := pglog.Expire(ctx, client, store, &listing, client.Origin); err != nil {
-			s.host.Logger.Warn("the fleet's log of more than seven days ago was not deleted", "error", err)
-		}
-	}
-	t.spans, t.err = pglog.Survey(ctx, store, pglog.BasesOf(listing.LineOf(client.Origin)))
-	return t
+	return snapshot, end, err
 }
 
 // factsEntry returns the start of a tar archive, with the facts of a history's base.

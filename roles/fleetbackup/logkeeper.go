@@ -7,7 +7,6 @@ package fleetbackup
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -20,15 +19,12 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/store"
-	"github.com/forgeyard/forgeyard/transport/backoff"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 const (
 	// logEvery is how often the state is stored. A server without a log is looked at every logOffEvery.
 	logEvery, logOffEvery = 5 * time.Second, 30 * time.Second
-	// baseRetry is the longest pause after a base that has failed.
-	baseRetry = 5 * time.Minute
 	// logKeyName is the stored secret, in credentialsScope, that has the key of the present history.
 	logKeyName = "log-key"
 )
@@ -39,15 +35,11 @@ type logKeeper struct {
 	state  logState
 	loaded bool
 
-	receiver *pglog.Receiver // nil unless it runs
-	cancel   context.CancelFunc
-	receives context.Context
-	ended    chan error
-	base     chan takenBase // nil unless one is being taken
-	jobs     tasks.Children
-
-	baseFailures int
-	baseRetryAt  time.Time
+	shipper *pglog.Shipper // nil unless it runs
+	cancel  context.CancelFunc
+	ships   context.Context
+	base    chan []pglog.Span // gets what can be restored after a base backup; nil unless one is being taken
+	jobs    tasks.Children
 }
 
 func (s *service) logLoop() actors.Loop {
@@ -102,7 +94,7 @@ func (k *logKeeper) step(ctx context.Context, g cluster.RoleGuard) (time.Duratio
 		k.state.BehindSince = found.Now.UTC()
 	}
 	k.state.SeenAt = found.Now.UTC()
-	return logEvery, k.save(ctx, g, k.state, func(*pgx.Batch) {})
+	return logEvery, k.save(ctx, g)
 }
 
 // obstacle says why the log is not to be stored, or returns "". Each has a finding of its own, or is the user's choice.
@@ -127,21 +119,19 @@ func (k *logKeeper) switchOff(ctx context.Context, g cluster.RoleGuard, found lo
 	if len(k.state.Systems) == 0 || found.State.Problem == why && slices.Equal(found.State.Systems, k.state.Systems) {
 		return nil
 	}
-	return k.save(ctx, g, k.state, func(*pgx.Batch) {})
+	return k.save(ctx, g)
 }
 
-func (k *logKeeper) save(ctx context.Context, g cluster.RoleGuard, s logState, with func(*pgx.Batch)) error {
+func (k *logKeeper) save(ctx context.Context, g cluster.RoleGuard) error {
 	const saveSQL = `INSERT INTO forge.fleet_log (state) VALUES ($1) ON CONFLICT (singleton) DO UPDATE SET state = $1`
+	s := k.state
 	s.History.Key = ""
 	s.Problem, s.BaseProblem = store.Text(s.Problem, maxProblem), store.Text(s.BaseProblem, maxProblem)
 	s.SlotProblem = store.Text(s.SlotProblem, maxProblem)
-	return k.host.Store.Fenced(ctx, g, func(b *pgx.Batch) {
-		b.Queue(saveSQL, s)
-		with(b)
-	})
+	return k.host.Store.Fenced(ctx, g, func(b *pgx.Batch) { b.Queue(saveSQL, s) })
 }
 
-// keep makes a receiver run on a history that has a base, and brings the state up to date.
+// keep makes a shipper run on a history that has a base, and brings the state up to date.
 func (k *logKeeper) keep(ctx context.Context, g cluster.RoleGuard, backup row) error {
 	if k.state.Repository != backup.Repository {
 		k.state.Spans, k.state.SafeUntil = nil, time.Time{}
@@ -151,45 +141,32 @@ func (k *logKeeper) keep(ctx context.Context, g cluster.RoleGuard, backup row) e
 		k.state.endHistory()
 		k.state.Repository, k.state.Generation = backup.Repository, backup.Results.Origin.Generation
 	}
-	select {
-	case err := <-k.ended:
-		k.host.Logger.Warn("a history of the fleet's log has ended", "history", k.state.History.ID, "why", err)
-		k.stop()
-		k.state.endHistory()
-	case taken := <-k.base:
-		k.conclude(taken)
-	default:
-	}
-	if k.receiver == nil {
+	if k.shipper == nil {
 		if err := k.start(ctx, g); err != nil {
 			return err
 		}
 	}
-	status := k.receiver.Status()
-	// A base waits for a stream, because it is useless without one.
-	isDue := status.Current && k.state.Base.IsDue(status.Stored, pglog.BaseEvery)
-	if isDue && k.base == nil && !time.Now().Before(k.baseRetryAt) {
-		done, receiver, ctx := make(chan takenBase, 1), k.receiver, k.receives
+	select {
+	case spans := <-k.base:
+		k.base = nil
+		if spans != nil {
+			k.state.Spans = spans[max(0, len(spans)-maxSpans):]
+		}
+	default:
+	}
+	progress := k.shipper.Progress()
+	isDue, retryAt := k.shipper.IsBaseDue(pglog.BaseEvery)
+	isBehind := progress.History != "" && !progress.Current // A base is useless without a stream.
+	if isDue && !isBehind && k.base == nil && !time.Now().Before(retryAt) {
+		done, shipper, ctx := make(chan []pglog.Span, 1), k.shipper, k.ships
 		k.base = done
 		k.jobs.Go(func() {
 			defer k.wakeLog.Notify()
-			done <- k.takeBase(ctx, receiver, backup)
+			done <- k.takeBase(ctx, shipper, backup)
 		})
 	}
-	k.state.note(status)
+	k.state.note(k.shipper.State(), progress)
 	return nil
-}
-
-func (k *logKeeper) conclude(taken takenBase) {
-	k.base = nil
-	if taken.err != nil {
-		k.state.BaseProblem = "the base has failed: " + taken.err.Error()
-		k.baseRetryAt = time.Now().Add(backoff.Delay(k.baseFailures, logEvery, baseRetry))
-		k.baseFailures++
-		return
-	}
-	k.state.Base, k.state.Spans = taken.base, taken.spans[max(0, len(taken.spans)-maxSpans):]
-	k.state.BaseProblem, k.baseFailures = "", 0
 }
 
 // server returns the primary, as the owner of the fleet's database reaches it.
@@ -205,7 +182,7 @@ func (s *service) server() (pglog.Server, error) {
 	return pglog.Server{Config: config, Shared: true}, err
 }
 
-// start runs a receiver on the present history. Without one, or without its key, it begins another.
+// start runs a shipper on the present history. Without its key, the next base begins another.
 func (k *logKeeper) start(ctx context.Context, g cluster.RoleGuard) error {
 	server, err := k.server()
 	if err != nil {
@@ -215,50 +192,45 @@ func (k *logKeeper) start(ctx context.Context, g cluster.RoleGuard) error {
 	if err != nil {
 		return err
 	}
-	history := k.state.History
-	if history.Key = keys[logKeyName]; history.Key == "" || !history.IsValid() {
-		if history, err = k.begin(ctx, g, server); err != nil {
-			return err
-		}
+	ctx, k.cancel = context.WithCancel(ctx)
+	k.ships, k.shipper = ctx, &pglog.Shipper{
+		Open: k.openLog, Changed: k.wakeLog.Notify, Abort: k.jobs.Abort, Logger: k.host.Logger,
+		Save: func(s pglog.State) error { return k.saveKey(ctx, g, s) },
 	}
-	receiver := &pglog.Receiver{Server: server, History: history, Open: k.openLog, Changed: k.wakeLog.Notify}
-	receives, cancel := context.WithCancel(ctx)
-	ended := make(chan error, 1)
-	k.receiver, k.receives, k.cancel, k.ended = receiver, receives, cancel, ended
-	k.jobs.Go(func() {
-		if err := receiver.Run(receives); errors.Is(err, pglog.ErrBroken) {
-			ended <- err
-			k.wakeLog.Notify()
-		}
-	})
+	stored := k.state.State
+	if stored.History.Key = keys[logKeyName]; stored.History.Key != "" {
+		k.shipper.Resume(stored)
+	}
+	k.shipper.Serve(&pglog.Source{Server: server})
 	return nil
 }
 
-func (k *logKeeper) begin(ctx context.Context, g cluster.RoleGuard, server pglog.Server) (pglog.History, error) {
-	history, err := server.Begin(ctx)
+// saveKey stores the key of a history that has just begun, and forgets the history of the former key. The loop stores
+// the rest of the state.
+func (s *service) saveKey(ctx context.Context, g cluster.RoleGuard, state pglog.State) error {
+	if isNew := state.History.ID != "" && state.Base.End == 0; !isNew {
+		return nil
+	}
+	values := map[string]string{logKeyName: state.History.Key}
+	key, err := s.vault.Prepare(ctx, credentialsScope, values, s.host.Self.Name)
 	if err != nil {
-		return history, err
+		return err
 	}
-	key, err := k.vault.Prepare(ctx, credentialsScope, map[string]string{logKeyName: history.Key}, k.host.Self.Name)
-	if err != nil {
-		return history, err
-	}
-	next := k.state
-	next.endHistory()
-	next.History = history
-	if err = k.save(ctx, g, next, key.Queue); err == nil {
-		k.state = next
-	}
-	return history, err
+	return s.host.Store.Fenced(ctx, g, func(b *pgx.Batch) {
+		b.Queue(`UPDATE forge.fleet_log SET state = state - 'history' - 'base'`)
+		key.Queue(b)
+	})
 }
 
-// stop ends the receiver and its base, and waits for both.
+// stop ends the shipper and its base, and waits for both.
 func (k *logKeeper) stop() {
-	if k.receiver != nil {
+	shipper := k.shipper
+	k.shipper, k.base = nil, nil
+	if shipper != nil {
+		defer shipper.Close()
 		k.cancel()
 		k.jobs.Wait()
 	}
-	k.receiver, k.ended, k.base = nil, nil, nil
 }
 
 // openLog returns the bucket of the log, with the newest credentials.

@@ -26,10 +26,9 @@ const (
 // logState is the content of forge.fleet_log, which is a stored format.
 type logState struct {
 	pglog.SharedState
+	pglog.State // without the key of its history
 	Repository string         `json:"repository,omitempty"`
 	Generation uint64         `json:"generation,omitempty"`
-	History    pglog.History  `json:"history,omitzero"` // without its key
-	Base       pglog.LastBase `json:"base,omitzero"`
 
 	SeenAt      time.Time `json:"seen_at,omitzero"`      // when the coordinator has written this
 	BehindSince time.Time `json:"behind_since,omitzero"` // zero while the log is current or off
@@ -67,31 +66,39 @@ func (r logRow) proved() logState {
 
 // endHistory forgets the present history. Its moments can still be restored.
 func (s *logState) endHistory() {
-	s.History, s.Base, s.HasBase, s.Current = pglog.History{}, pglog.LastBase{}, false, false
+	s.State, s.HasBase, s.Current = pglog.State{}, false, false
 }
 
-// note takes over how far the receiver has come.
-func (s *logState) note(status pglog.Status) {
-	s.HasBase = s.Base.End != 0
-	s.Current = status.Current && s.HasBase
-	s.SlotProblem = ""
-	if status.Slot.Lasts() {
-		s.SlotProblem = status.Slot.Cause
+// note takes over how far the shipper has come.
+func (s *logState) note(state pglog.State, p pglog.Progress) {
+	s.State, s.HasBase, s.Current, s.SlotProblem = state, p.History != "", p.Current, p.SlotProblem
+	s.BaseProblem = ""
+	if p.BaseProblem != "" {
+		s.BaseProblem = "the base has failed: " + p.BaseProblem
 	}
-	if last := len(s.Spans) - 1; s.HasBase && last >= 0 && s.Spans[last].History == s.History.ID {
-		if status.SafeUntil.After(s.Spans[last].To) {
-			s.Spans[last].To = status.SafeUntil.UTC()
-		}
-		s.SafeUntil = s.Spans[last].To
+	if s.HasBase {
+		s.extendSpan(p)
 	}
 	switch {
 	case s.Current:
 		s.Problem = ""
 	case !s.HasBase:
-		s.Problem = cmp.Or(s.BaseProblem, status.Problem, "its first base is being taken")
+		s.Problem = cmp.Or(s.BaseProblem, p.Problem, "its first base is being taken")
 	default:
-		s.Problem = cmp.Or(status.Problem, "it is catching up")
+		s.Problem = cmp.Or(p.Problem, "it is catching up")
 	}
+}
+
+// extendSpan lets the span of the present history reach as far as its WAL is stored.
+func (s *logState) extendSpan(p pglog.Progress) {
+	if len(s.Spans) == 0 || s.Spans[len(s.Spans)-1].History != p.History { // The bucket has not been listed yet.
+		s.Spans = append(s.Spans, pglog.Span{History: p.History, From: s.Base.At, To: s.Base.At})
+	}
+	last := &s.Spans[len(s.Spans)-1]
+	if p.SafeUntil.After(last.To) {
+		last.To = p.SafeUntil
+	}
+	s.SafeUntil = last.To
 }
 
 // State implements pglog.Shared.

@@ -12,13 +12,14 @@ import (
 )
 
 func TestLogIsSafeOnlyWithABaseAndALivingReceiver(t *testing.T) {
-	r := logRow{HasSlot: true, Now: noon, State: logState{History: pglog.History{ID: "first"}, SeenAt: noon}}
-	r.State.note(pglog.Status{Current: true, SafeUntil: noon})
+	r := logRow{HasSlot: true, Now: noon, State: logState{SeenAt: noon}}
+	state := pglog.State{History: pglog.History{ID: "first"}}
+	r.State.note(state, pglog.Progress{})
 	require.Equal(t, pglog.SharedState{Problem: "its first base is being taken"}, r.proved().SharedState)
 
-	r.State.Base.End, r.State.Spans = 1, []pglog.Span{{History: "first"}}
-	r.State.note(pglog.Status{Current: true, SafeUntil: noon})
-	r.State.note(pglog.Status{Current: true}) // A new owner's receiver has stored nothing yet.
+	state.Base = pglog.LastBase{End: 1, At: noon.Add(-time.Hour)}
+	r.State.note(state, pglog.Progress{History: "first", Current: true, SafeUntil: noon})
+	r.State.note(state, pglog.Progress{History: "first", Current: true}) // A new owner has stored nothing yet.
 	require.True(t, r.proved().Current)
 	require.Equal(t, noon.UTC(), r.proved().SafeUntil)
 	_, found := r.finding()
@@ -33,20 +34,20 @@ func TestLogIsSafeOnlyWithABaseAndALivingReceiver(t *testing.T) {
 	require.Equal(t, "no daemon receives it", f.Evidence)
 
 	r.State.endHistory()
-	r.State.History.ID, r.State.SeenAt = "second", r.Now
-	r.State.note(pglog.Status{Current: true, SafeUntil: r.Now})
+	r.State.SeenAt = r.Now
+	r.State.note(pglog.State{History: pglog.History{ID: "second"}}, pglog.Progress{})
 	require.False(t, r.proved().Current)
 	require.Equal(t, noon.UTC(), r.proved().SafeUntil)
 }
 
 func TestSlotThatDoesNotAdvanceIsAFinding(t *testing.T) {
-	r := logRow{HasSlot: true, Now: noon, State: logState{Base: pglog.LastBase{End: 1}, SeenAt: noon}}
-	stuck := pglog.SlotProblem{Cause: "permission denied", Since: time.Now().Add(-time.Hour)}
-	r.State.note(pglog.Status{Current: true, Slot: stuck})
+	r := logRow{HasSlot: true, Now: noon, State: logState{SeenAt: noon}}
+	stuck := pglog.Progress{History: "first", Current: true, SlotProblem: "permission denied"}
+	r.State.note(pglog.State{}, stuck)
 	f, _ := r.finding()
-	require.Equal(t, stuck.Cause, f.Evidence)
+	require.Equal(t, stuck.SlotProblem, f.Evidence)
 
-	r.State.note(pglog.Status{Current: true})
+	r.State.note(pglog.State{}, pglog.Progress{History: "first", Current: true})
 	_, found := r.finding()
 	require.False(t, found)
 }

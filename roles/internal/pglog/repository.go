@@ -1,4 +1,4 @@
-// This file keeps the bases of a log among the snapshots of a restic repository, and says when the next is due.
+// This file keeps the bases of a log among the snapshots of a restic repository.
 
 package pglog
 
@@ -9,25 +9,6 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 )
-
-const (
-	// BaseEvery is the age from which a base is replaced.
-	BaseEvery = 23 * time.Hour
-	// SmallLog is the size of a log, in bytes, that needs no new base.
-	SmallLog = 64 << 20
-)
-
-// LastBase describes the newest base of a history. It is zero without one, and it is a stored format.
-type LastBase struct {
-	End   Position  `json:"end"`
-	At    time.Time `json:"at"`
-	Bytes int64     `json:"bytes"`
-}
-
-// IsDue reports whether the base is missing, older than `age`, or smaller than the log up to a position.
-func (b LastBase) IsDue(stored Position, age time.Duration) bool {
-	return b.End == 0 || time.Since(b.At).Abs() >= age || int64(stored)-int64(b.End) > max(b.Bytes, SmallLog)
-}
 
 // Tag returns what marks a snapshot as the base with these files.
 func (f Files) Tag(h History) restic.Base {

@@ -86,7 +86,7 @@ func TestBackupStopsTheServiceOnlyForItsSecondPass(t *testing.T) {
 		f.onBackup = func(restic.Contents) error { return map[int]error{2: restic.ErrLocked}[len(f.copies)] }
 		f.backUp()
 		require.Equal(t, []string{"partial reread", "stopped urgent", "partial reread", "stopped urgent"}, f.copies, "the service runs while a lock is held")
-		require.Equal(t, home.Service, f.Permit().Runs)
+		require.Equal(t, home.Service, f.Guard.Permit().Runs)
 
 		f.killed = "the process was killed"
 		result, err := f.task(model.BackupTask, false)
@@ -109,7 +109,7 @@ func TestBackupThatStopsTheServiceWarnsIfSlowAndIsCancelledByARollout(t *testing
 		var problem string
 		f.onBackup = func(c restic.Contents) error {
 			if c.Urgent {
-				time.Sleep(longPause)
+				time.Sleep(5 * time.Minute)
 				f.loop.Post(func() { problem, f.facts.Changing = f.pass().Problem, true })
 			}
 			return nil
@@ -117,7 +117,7 @@ func TestBackupThatStopsTheServiceWarnsIfSlowAndIsCancelledByARollout(t *testing
 		_, err := f.task(model.BackupTask, false)
 		require.ErrorContains(t, err, "a rollout needed the service")
 		require.Contains(t, problem, "stopped for a backup for more than 5m")
-		require.Equal(t, home.Service, f.Permit().Runs)
+		require.Equal(t, home.Service, f.Guard.Permit().Runs)
 	})
 }
 
@@ -128,7 +128,8 @@ func TestEmptiedQueueIsBackedUpAndRestored(t *testing.T) {
 		f.write("rows/table", "")
 		require.Empty(t, f.backUp().Shrunk)
 		f.settings.Shrunk = "recorded by 0.10.0"
-		require.NoError(t, checkNotShrunk(t.Context(), nil, &restic.Snapshot{}, f.settings))
+		_, err := f.Restores.Check(t.Context(), wire.Rollout{Candidate: *f.facts.Base, Restore: &wire.Restore{}})
+		require.NoError(t, err)
 	})
 }
 

@@ -14,19 +14,10 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
-
-// scripted is a Runner whose commands are a function.
-type scripted struct {
-	Runner
-	run func(context.Context, *output.Tail) error
-}
-
-func (s scripted) Run(ctx context.Context, _ model.Revision, _ process.Command, last *output.Tail) error {
-	return s.run(ctx, last)
-}
 
 func TestDumpStopsBeforeTheDiskIsFullAndDeletesItsFiles(t *testing.T) {
 	const megabyte = 1 << 20
@@ -37,7 +28,7 @@ func TestDumpStopsBeforeTheDiskIsFullAndDeletesItsFiles(t *testing.T) {
 		withHome(t, model.BackupSteps{Kind: model.BackupPostgres}, func(t *testing.T, f *fixture) {
 			f.free = c.free * megabyte
 			f.write("dumps/notes", "of the operator")
-			f.Backups.Runner = scripted{f, func(ctx context.Context, _ *output.Tail) error {
+			f.script = func(ctx context.Context, _ *output.Tail) error {
 				f.write("dumps/db.dump", "rows")
 				for range c.size {
 					f.changeRoom(func() { f.free -= megabyte })
@@ -46,7 +37,7 @@ func TestDumpStopsBeforeTheDiskIsFullAndDeletesItsFiles(t *testing.T) {
 					}
 				}
 				return nil
-			}}
+			}
 			_, err := f.task(model.BackupTask, false)
 			if c.fits {
 				require.NoError(t, err)
@@ -64,10 +55,10 @@ func TestDumpStopsBeforeTheDiskIsFullAndDeletesItsFiles(t *testing.T) {
 
 func TestFailedDumpNamesItsCause(t *testing.T) {
 	withHome(t, model.BackupSteps{Dump: []string{"dump"}}, func(t *testing.T, f *fixture) {
-		f.Backups.Runner = scripted{f, func(_ context.Context, last *output.Tail) error {
+		f.script = func(_ context.Context, last *output.Tail) error {
 			_, _ = fmt.Fprint(f.cfg.Output.Writer("1", last), "error: out of memory\n", strings.Repeat("table\n", 9000))
 			return process.ExitError{Code: 1}
-		}}
+		}
 		_, err := f.task(model.BackupTask, false)
 		require.ErrorContains(t, err, "out of memory")
 		require.Equal(t, "many rows", f.table(), "a service's own dump may share a volume with its data")
@@ -76,13 +67,16 @@ func TestFailedDumpNamesItsCause(t *testing.T) {
 
 func TestRestorePassesOnTheWarningsOfItsLoad(t *testing.T) {
 	withHome(t, model.BackupSteps{Kind: model.BackupPostgres}, func(t *testing.T, f *fixture) {
-		f.Restores.Runner = scripted{f, func(_ context.Context, last *output.Tail) error {
+		f.onDump = func() error { f.write("dumps/db.dump", "rows"); return nil }
+		f.backUp()
+		f.script = func(_ context.Context, last *output.Tail) error {
 			_, err := fmt.Fprint(f.cfg.Output.Writer("1", last), "loading\n", model.LogWarning+"small is NOT VALID\n")
 			return err
-		}}
-		rev := f.facts.Base.Revision
-		p := Replacement{filler: fillerOf(model.Snapshot{Dump: true})}
-		warning, err := f.Restores.Finish(t.Context(), rev, p, new(output.Tail))
+		}
+		o := wire.Rollout{ID: "A", Candidate: *f.facts.Base, Restore: &wire.Restore{}}
+		p, err := f.Restores.Fill(t.Context(), o, nil, nil, nil)
+		require.NoError(t, err)
+		warning, err := f.Restores.Finish(t.Context(), o.Candidate.Revision, *p, new(output.Tail))
 		require.NoError(t, err)
 		require.Equal(t, "small is NOT VALID", warning)
 	})

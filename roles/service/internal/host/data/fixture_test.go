@@ -23,7 +23,10 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/internal/restic/restictest"
 	"github.com/forgeyard/forgeyard/roles/service/internal/home"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/guard"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/identity"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/restore"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/workspace"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
@@ -36,12 +39,14 @@ import (
 )
 
 type fixture struct {
-	*Guard
+	*Data
 	t        *testing.T
 	dir      folder.Folder
 	loop     *eventloop.Loop
-	facts    Facts
-	effects  Effects
+	cfg      workspace.Workspace
+	facts    guard.Facts
+	prepared *restore.Replacement
+	effects  guard.Effects
 	settings wire.Repository
 
 	room   sync.Mutex // guards free and memory, which a drill watches from its own goroutine
@@ -50,6 +55,7 @@ type fixture struct {
 
 	killed   string
 	onDump   func() error
+	script   func(context.Context, *output.Tail) error // if set, takes the place of onDump
 	onBackup func(restic.Contents) error
 	copies   []string // for each restic backup, what it was asked to copy and what was running at the time
 }
@@ -70,12 +76,13 @@ func withHome(t *testing.T, steps model.BackupSteps, test func(*testing.T, *fixt
 		f.write("rows/table", "many rows")
 		log := output.NewLog(f.dir.Output(), output.Limits{DiskFree: func(string) (int64, error) { return 1 << 40, nil }})
 		t.Cleanup(func() { f.loop.Wait(); log.Close() })
-		f.Guard = New(Config{
+		f.cfg = workspace.Workspace{
 			Folder: f.dir, Loop: f.loop, Machine: f, Daemon: daemon{fixture: f}, Runner: f,
 			Files: secrets.Files(t.TempDir()), Output: log,
-			Logger: slog.New(slog.DiscardHandler), Save: func() error { return nil }, Slot: new(DrillSlot),
-		})
-		f.Load(Stored{}, false)
+			Logger: slog.New(slog.DiscardHandler), Save: func() error { return nil },
+		}
+		f.Data = New(f.cfg, new(restore.DrillSlot))
+		f.Load(guard.Stored{}, false)
 		f.Follow(&wire.Order{Home: &wire.Home{Number: 1, Host: "a", Here: true}, TrackVolumes: true}, "")
 		_, err := f.task(model.BackupInitTask, false)
 		require.NoError(t, err)
@@ -96,14 +103,14 @@ func (f *fixture) table() string {
 // simulates a service that stops or starts immediately when the Guard tells it to.
 func (f *fixture) pass() (r wire.Report) {
 	f.loop.Settle(func() {
-		permit, effects := f.Advance(f.facts)
+		permit, effects := f.Advance(f.facts, f.prepared)
 		f.effects = cmp.Or(effects, f.effects)
 		if stopped := permit.Runs == home.Nothing; stopped != f.facts.Stopped {
 			f.facts.Stopped, f.facts.Idle = stopped, stopped
 			f.loop.Again()
 		}
 	})
-	require.NoError(f.t, f.Save())
+	require.NoError(f.t, f.Guard.Save())
 	f.Report(&r, "", f.facts.Base)
 	return r
 }
@@ -117,9 +124,9 @@ func (f *fixture) settle() wire.Report {
 }
 
 func (f *fixture) reboot() {
-	f.Guard = New(f.cfg)
+	f.Data = New(f.cfg, new(restore.DrillSlot))
 	f.facts.Stopped, f.facts.Idle = true, true
-	f.Load(Stored{Base: f.facts.Base}, false)
+	f.Load(guard.Stored{Base: f.facts.Base}, false)
 }
 
 func (f *fixture) task(name string, stopped bool) (result *wire.BackupResult, _ error) {
@@ -128,7 +135,9 @@ func (f *fixture) task(name string, stopped bool) (result *wire.BackupResult, _ 
 		f.facts.Base = nil
 	}
 	job := eventloop.Start(f.loop, func(ctx context.Context) (err error) {
-		result, err = f.Backups.Run(ctx, tasks.BackupJob{Task: name, Repository: f.settings, Revision: base.Revision, Stopped: stopped, Log: io.Discard})
+		result, err = f.Data.Run(ctx, tasks.BackupJob{
+			Task: name, Repository: f.settings, Revision: base.Revision, Stopped: stopped, Log: io.Discard,
+		})
 		return err
 	})
 	f.settle()
@@ -141,7 +150,10 @@ func (f *fixture) backUp() *wire.BackupResult {
 	return result
 }
 
-func (f *fixture) Run(context.Context, model.Revision, process.Command, *output.Tail) error {
+func (f *fixture) Run(ctx context.Context, _ model.Revision, _ process.Command, last *output.Tail) error {
+	if f.script != nil {
+		return f.script(ctx, last)
+	}
 	return f.onDump()
 }
 
@@ -177,7 +189,7 @@ func (f *fixture) Repository(a restic.Access, dir folder.Folder, _ *process.Imag
 
 // daemon answers only the requests that need no log.
 type daemon struct {
-	Daemon
+	workspace.Daemon
 	*fixture
 }
 

@@ -27,14 +27,14 @@ func TestHomeHostStartsNothingIfOneVolumeIsMissing(t *testing.T) {
 		require.NoError(t, os.Rename(f.dir.Volumes("rows"), elsewhere))
 		f.reboot()
 		require.Contains(t, f.settle().Refusal, "of the volume rows")
-		require.Equal(t, home.Nothing, f.Permit().Runs)
+		require.Equal(t, home.Nothing, f.Guard.Permit().Runs)
 		f.Follow(&wire.Order{Handover: &wire.Handover{Rollout: "move", Step: wire.Copied}}, "")
 		require.Contains(t, f.settle().Handover.Failure, "nothing to hand over")
 
 		require.NoError(t, os.Rename(elsewhere, f.dir.Volumes("rows")))
 		f.reboot()
 		require.Empty(t, f.settle().Problem)
-		require.Equal(t, home.Service, f.Permit().Runs)
+		require.Equal(t, home.Service, f.Guard.Permit().Runs)
 	})
 }
 
@@ -53,7 +53,7 @@ func TestMovingVolumesRereadsAllFilesAndFailsIfTheServiceWasKilled(t *testing.T)
 		require.Equal(t, wire.Stopped, step(wire.Handover{Rollout: "C", Step: wire.Stopped}).Step, "a restore does not need the last writes")
 		f.LeaveFleet()
 		require.Nil(t, f.settle().Handover)
-		require.Equal(t, home.Service, f.Permit().Runs)
+		require.Equal(t, home.Service, f.Guard.Permit().Runs)
 	})
 }
 
@@ -65,22 +65,22 @@ func TestRestoredVolumesStayOnlyIfTheRestoreGoesLive(t *testing.T) {
 			o := wire.Rollout{ID: id, Candidate: *f.facts.Base, Restore: &wire.Restore{}}
 			chosen, err := f.Restores.Check(t.Context(), o)
 			require.NoError(t, err)
-			_, err = f.Restores.fetch(t.Context(), o, chosen)
+			_, err = f.Restores.Fill(t.Context(), o, chosen, nil, nil)
 			require.NoError(t, err)
 			f.facts.Restore = id
 			f.settle()
-			require.Equal(t, home.Candidate, f.Permit().Runs)
+			require.Equal(t, home.Candidate, f.Guard.Permit().Runs)
 			f.facts.Restore = ""
 		}
 		try("A")
 		f.reboot()
-		f.Sweep("A", false, "")
+		f.Guard.Sweep("A", false, "")
 		f.settle()
 		require.Equal(t, "a mistake", f.table())
 
 		try("B")
 		f.Follow(&wire.Order{Home: &wire.Home{Number: 2, Host: "a", Here: true, Rollout: "B", Restored: true}}, "")
-		f.Sweep("B", false, "")
+		f.Guard.Sweep("B", false, "")
 		require.Equal(t, []model.SetAside{{Path: f.dir.SetAside("B"), Bytes: int64(len("a mistake"))}}, f.settle().SetAside)
 		require.Equal(t, "many rows", f.table())
 		require.True(t, f.effects.DropBase)
@@ -111,7 +111,7 @@ func TestRestoreOfAnUnsuitableSnapshotIsRefused(t *testing.T) {
 			change(f, &o)
 			chosen, err := f.Restores.Check(t.Context(), o)
 			if err == nil {
-				_, err = f.Restores.fetch(t.Context(), o, chosen)
+				_, err = f.Restores.Fill(t.Context(), o, chosen, nil, nil)
 			}
 			require.ErrorContains(t, err, want)
 		})
@@ -125,7 +125,7 @@ func TestServerLoadsItsDumpFromElsewhereOnlyIfThatIsNamed(t *testing.T) {
 			o := wire.Rollout{ID: "A", Candidate: *f.facts.Base, Restore: &wire.Restore{Snapshot: snapshot}}
 			chosen, err := f.Restores.Check(t.Context(), o)
 			require.NoError(t, err)
-			_, err = f.Restores.fetch(t.Context(), o, chosen)
+			_, err = f.Restores.Fill(t.Context(), o, chosen, nil, nil)
 			return err
 		}
 		f.settings.Last = f.backUp().Taken
@@ -147,7 +147,7 @@ func TestEmptyVolumeBlocksStartupOnlyIfEmptiedWhileTheServiceWasStopped(t *testi
 			require.NoError(t, os.Remove(f.dir.Volumes("rows/table")))
 			f.reboot()
 			f.settle()
-			require.Equal(t, want, f.Permit().Runs)
+			require.Equal(t, want, f.Guard.Permit().Runs)
 		})
 	}
 }

@@ -22,7 +22,7 @@ import (
 func withInterims(t *testing.T, test func(*testing.T, *fixture)) {
 	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
 		f.backUp()
-		f.Backups.changes.follow(true)
+		f.changes.Follow(true)
 		f.pass()
 		test(t, f)
 	})
@@ -40,22 +40,13 @@ func (f *fixture) runUntil(limit time.Duration, done func(wire.Report) bool) tim
 func (f *fixture) start(task string) *eventloop.Job[error] {
 	job := tasks.BackupJob{Task: task, Repository: f.settings, Revision: f.facts.Base.Revision, Log: io.Discard}
 	return eventloop.Start(f.loop, func(ctx context.Context) error {
-		_, err := f.Backups.Run(ctx, job)
+		_, err := f.Data.Run(ctx, job)
 		return err
 	})
 }
 
 func isDue(r wire.Report) bool     { return !r.InterimDue.IsZero() }
 func isOverdue(r wire.Report) bool { return !r.UnsavedSince.IsZero() }
-
-func TestRestFollowsTheWorkWithinItsLimits(t *testing.T) {
-	for work, want := range map[time.Duration]time.Duration{
-		0: time.Minute, 5 * time.Second: 100 * time.Second, 30 * time.Second: 3 * time.Minute,
-		2 * time.Minute: 2 * time.Minute, time.Hour: time.Minute,
-	} {
-		require.Equal(t, want, restAfter(work), work)
-	}
-}
 
 func TestOnlyOwnWorkLengthensTheRest(t *testing.T) {
 	for name, c := range map[string]struct{ waits, works, want time.Duration }{
@@ -67,7 +58,7 @@ func TestOnlyOwnWorkLengthensTheRest(t *testing.T) {
 				withInterims(t, func(t *testing.T, f *fixture) {
 					f.onBackup = func(restic.Contents) error {
 						<-time.After(c.waits)
-						f.Backups.observer(task).Spent(c.works)
+						f.changes.Observer(task).Spent(c.works)
 						return nil
 					}
 					_, err := f.task(task, false)
@@ -115,7 +106,7 @@ func TestChangeDuringAHangingBackupBecomesAnAlarm(t *testing.T) {
 				require.False(t, isOverdue(f.settle()))
 				require.Equal(t, 10*time.Minute, quiet, "nothing has changed")
 				require.LessOrEqual(t, waited, wire.UnsavedLimit)
-				require.GreaterOrEqual(t, waited, wire.UnsavedLimit-leastRest)
+				require.GreaterOrEqual(t, waited, wire.UnsavedLimit-time.Minute)
 			})
 		})
 	}
@@ -126,7 +117,7 @@ func TestLongBackupIsNoAlarmWhileItAdvances(t *testing.T) {
 		const advancing = 20 * time.Minute
 		f.onBackup = func(restic.Contents) error {
 			for range advancing / (10 * time.Second) {
-				f.Backups.observer(model.BackupTask).Progressed()
+				f.changes.Observer(model.BackupTask).Progressed()
 				<-time.After(10 * time.Second)
 			}
 			<-time.After(10 * time.Minute)
@@ -164,7 +155,7 @@ func TestBusyServiceWithCostlyBackupsRaisesNoAlarm(t *testing.T) {
 		withInterims(t, func(t *testing.T, f *fixture) {
 			f.onBackup = func(restic.Contents) error {
 				<-time.After(work)
-				f.Backups.observer(model.BackupInterimTask).Spent(work)
+				f.changes.Observer(model.BackupInterimTask).Spent(work)
 				return nil
 			}
 			for n := range 4 {

@@ -8,6 +8,7 @@ import (
 	"maps"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/identity"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/repository"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/uplink"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/transport/backoff"
@@ -16,13 +17,13 @@ import (
 
 // Presence renews the mark while the host runs an external database. Only the environment's loop calls its methods.
 type Presence struct {
-	repositories *repositories
+	repositories *repository.Opener
 	cancel       func() // nil unless the mark is being renewed
 	renewing     tasks.Children
 }
 
 // NewPresence returns a Presence that renews nothing yet.
-func (g *Guard) NewPresence() *Presence { return &Presence{repositories: g.Backups.repositories} }
+func (d *Data) NewPresence() *Presence { return &Presence{repositories: d.repositories} }
 
 // Follow starts or stops the renewals, as the live instance requires. That may be nil.
 func (p *Presence) Follow(live *wire.Instance) {
@@ -46,7 +47,7 @@ func (p *Presence) Stop() {
 
 // renewer keeps the bucket's keys until a daemon refuses them, because the applications also run without a daemon.
 type renewer struct {
-	repositories *repositories
+	repositories *repository.Opener
 	settings     wire.Repository
 	variables    map[string]string
 	marks        identity.Marks // nil while no mark is to be renewed
@@ -57,7 +58,7 @@ func (r *renewer) run(ctx context.Context) {
 	for err := ctx.Err(); err == nil; err = backoff.Sleep(ctx, identity.RenewEvery) {
 		failure := r.refresh(ctx)
 		if r.marks != nil {
-			failure = identity.Renew(ctx, r.marks, r.repositories.ownerIn(r.settings))
+			failure = identity.Renew(ctx, r.marks, r.repositories.Owner(r.settings))
 		}
 		if failure != nil && !hasFailed && ctx.Err() == nil {
 			r.repositories.Logger.Warn("cannot renew the fleet's mark in the bucket", "err", failure)
@@ -78,7 +79,7 @@ func (r *renewer) refresh(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	variables, err := r.repositories.variables(settings)
+	variables, err := r.repositories.Variables(settings)
 	if err != nil {
 		return err
 	}
@@ -92,13 +93,4 @@ func (r *renewer) refresh(ctx context.Context) error {
 		return nil
 	}
 	return err
-}
-
-// openMarks opens the marks in a repository.
-func (r *repositories) openMarks(settings wire.Repository) (identity.Marks, error) {
-	variables, err := r.variables(settings)
-	if err != nil {
-		return nil, err
-	}
-	return r.Machine.Marks(settings.Repository, variables, settings.Of)
 }

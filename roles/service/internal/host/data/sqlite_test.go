@@ -110,7 +110,7 @@ func TestNewHomeKnowsWhichDatabasesWereSound(t *testing.T) {
 		f.settings.Last = f.backUp().Taken
 		require.NoError(t, os.Remove(f.dir.Databases()))
 		o := wire.Rollout{ID: "restore", Candidate: *f.facts.Base, Restore: &wire.Restore{}}
-		_, err := f.Restores.Fill(t.Context(), o, f.settings.Last, nil, nil)
+		_, err := f.Restores.Fill(t.Context(), o, nil, nil, nil)
 		require.NoError(t, err)
 		f.cut("rows/db")
 		_, err = f.task(model.BackupTask, false)
@@ -129,19 +129,19 @@ func TestRestoreKeepsTheLastNumbersAndOnlyAnUndoKeepsNewFiles(t *testing.T) {
 		withDatabase(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
 			const order = "INSERT INTO orders DEFAULT VALUES; SELECT group_concat(id) FROM orders"
 			f.sql("rows/db", order)
-			snapshot := f.backUp().Taken
+			f.backUp()
 			o := wire.Rollout{ID: "check", Candidate: *f.facts.Base, Restore: &wire.Restore{KeepsNewFiles: isUndo}}
-			p, err := f.Restores.Fill(t.Context(), o, snapshot, nil, nil)
+			p, err := f.Restores.Fill(t.Context(), o, nil, nil, nil)
 			require.NoError(t, err)
 			if isUndo { // Its second rollout takes the download over.
 				o.ID, o.Restore.Prepared = "start", o.ID
-				p, err = f.Restores.Fill(t.Context(), o, snapshot, nil, nil)
+				p, err = f.Restores.Fill(t.Context(), o, nil, nil, nil)
 				require.NoError(t, err)
 			}
 			f.sql("rows/db", order)
 			f.write("rows/photo", "uploaded after the download")
 
-			f.facts.Restore = o.ID
+			f.facts.Restore, f.prepared = o.ID, p
 			f.settle()
 			require.Equal(t, "1,3", f.sql("rows/db", order))
 			_, err = os.Stat(f.dir.Volumes("rows/photo"))

@@ -9,7 +9,8 @@ import (
 	"os"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/data"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/restore"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/workspace"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/domains"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/front"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
@@ -51,7 +52,7 @@ type Machine interface {
 	ports.Network
 	revisions.Machine
 	Disks
-	data.Machine
+	workspace.Machine
 	// ResticVersion fails if restic is missing or too old. In the latter case it returns the version too.
 	ResticVersion() (restic.Version, error)
 }
@@ -90,6 +91,6 @@ type host struct {
 	inherited *process.Inherited // inherited holds the processes that kept running while the keeper replaced its binary. It is nil after a normal start.
 
 	dependencies dependencies
-	drills       data.DrillSlot
+	drills       restore.DrillSlot
 	images       staging.Images
 }

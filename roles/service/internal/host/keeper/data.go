@@ -1,4 +1,4 @@
-// This file asks data.Guard what the environment may do with its data in the current state, and applies the answer.
+// This file asks data.Data what the environment may do with its data in the current state, and applies the answer.
 
 package keeper
 
@@ -7,17 +7,17 @@ import (
 	"errors"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/home"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/data"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/guard"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 var errVolumesChange = errors.New("it was stopped because the environment's volumes are being restored or moved")
 
-// dataFacts collects the state of the environment that data.Guard needs for its decisions.
-func (e *environment) dataFacts() data.Facts {
+// dataFacts collects the state of the environment that data.Data needs for its decisions.
+func (e *environment) dataFacts() guard.Facts {
 	r, p := e.rollout, e.rollout.progress
-	f := data.Facts{Base: e.decision.Base, Writing: e.tasks.MayWrite() || r.before != nil}
+	f := guard.Facts{Base: e.decision.Base, Writing: e.tasks.MayWrite() || r.before != nil}
 	f.Stopped = e.processes.Len() == 0 && !e.processes.Stopping() && e.processes.WorkersOf() == ""
 	f.Idle = f.Stopped && len(e.tasks.Revisions()) == 0 && r.before == nil
 	f.Changing = r.needsVolumes() || e.decision.converging() || e.decision.watch != nil
@@ -37,8 +37,8 @@ func (e *environment) dataFacts() data.Facts {
 // advanceData decides which processes may use the volumes. Each iteration of the environment's loop
 // must call it before deciding which instances should run.
 func (e *environment) advanceData() {
-	facts, before := e.dataFacts(), e.data.Permit()
-	permit, effects := e.data.Advance(facts)
+	facts, before := e.dataFacts(), e.data.Guard.Permit()
+	permit, effects := e.data.Advance(facts, e.rollout.attempt.prepared)
 	if permit != before { // This iteration advanced the rollout before the data permit changed, so run the event loop again with the new permit.
 		e.loop.Again()
 	}
@@ -73,7 +73,7 @@ func (in intent) within(p home.Permit) intent {
 // commandInstance returns the instance that tasks and one-off commands should run in, or nil if none may start now. The result stopped is true if the
 // environment is stopped.
 func (e *environment) commandInstance() (i *wire.Instance, stopped bool) {
-	if e.data.Permit().Runs != home.Service {
+	if e.data.Guard.Permit().Runs != home.Service {
 		return nil, false
 	}
 	return cmp.Or(e.decision.Base, e.order.Dormant), e.decision.Base == nil
@@ -82,6 +82,6 @@ func (e *environment) commandInstance() (i *wire.Instance, stopped bool) {
 // dismiss tells each environment whether the fleet refuses this host's certificate as revoked.
 func (es *environments) dismiss(dismissed bool) {
 	for _, e := range es.all() {
-		e.loop.Post(func() { e.data.Dismiss(dismissed) })
+		e.loop.Post(func() { e.data.Guard.Dismiss(dismissed) })
 	}
 }

@@ -15,6 +15,8 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/home"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/guard"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/workspace"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/domains"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
@@ -58,7 +60,7 @@ type environment struct {
 	decision  *decision
 	serving   *serving
 	recorder  recorder
-	data      *data.Guard
+	data      *data.Data
 
 	authority
 	order  *wire.Order // nil until this keeper has received its first order
@@ -89,15 +91,15 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 	}
 	e.domains = &domains.Set{Environment: name, Folder: dir, Loop: loop, Daemon: h.link, Listeners: h.listeners, Logger: log}
 	e.rules = &rules.Set{Environment: name, Folder: dir, Loop: loop, Daemon: h.link, Proxy: h.Proxy}
-	e.data = data.New(data.Config{
+	e.data = data.New(workspace.Workspace{
 		Folder: dir, Loop: loop, Machine: h.Machine, Daemon: h.link, Runner: runner, Files: secrets.Files(h.Secrets), Output: out, Logger: log, Save: e.save,
-		Slot: &h.drills, Secrets: e.secrets,
-	})
+		Secrets: e.secrets,
+	}, &h.drills)
 	steps := &steps{revisions: e.revisions, runner: runner, restores: e.data.Restores}
 	e.queries = &queryLog{runner: runner, watch: h.WatchQueries}
 	e.presence = e.data.NewPresence()
 	e.tasks = tasks.NewSet(tasks.Config{
-		Environment: name, Loop: loop, Daemon: h.link, Runner: clientRunner{runner}, Backups: e.data.Backups,
+		Environment: name, Loop: loop, Daemon: h.link, Runner: clientRunner{runner}, Backups: e.data,
 		Logger: log,
 		Stage:  func(ctx context.Context, rev model.Revision) error { return steps.stage(rev, nil, true)(ctx).err },
 	})
@@ -115,7 +117,7 @@ func newEnvironment(ctx context.Context, h *host, name string, dir folder.Folder
 // run is the environment's event loop. The parameter inherited is true if the processes of the stored state are already running, as after a keeper upgrade.
 func (e *environment) run(inherited bool, awaitClients func(*environment)) {
 	s, found, err := e.file.load()
-	e.data.Load(data.Stored{Stop: s.StoppedFor, Generation: s.Stamp.Generation, Base: s.Base}, inherited)
+	e.data.Load(guard.Stored{Stop: s.StoppedFor, Generation: s.Stamp.Generation, Base: s.Base}, inherited)
 	if err != nil {
 		e.log.Error("the stored state cannot be read; waiting for the coordinator to send the desired state", "err", err)
 	} else if found {
@@ -174,7 +176,7 @@ func (e *environment) shutDown(awaitClients func(*environment), stopRecorder fun
 func (e *environment) save() error {
 	return e.file.save(state{
 		authority: e.authority, adopted: e.decision.adopted, Activated: e.serving.activated, Rollout: e.rollout.progress, Ended: e.tasks.Ended(),
-		StoppedFor: e.data.Host().Stop,
+		StoppedFor: e.data.Guard.Host().Stop,
 	})
 }
 
@@ -192,14 +194,14 @@ func (e *environment) accept(o wire.Order, cluster string) {
 	if barred := e.data.Follow(&o, cmp.Or(cluster, e.Cluster)); barred {
 		e.decision.reset()
 	}
-	holds := e.decision.outdates(o.Live) || e.decision.Number > 0 && e.data.Host().Record.Outdates(o.Home)
+	holds := e.decision.outdates(o.Live) || e.decision.Number > 0 && e.data.Guard.Host().Record.Outdates(o.Home)
 	e.acceptRules(o, holds)
 	e.Stamp, e.Cluster, e.Holds, e.Leaving = o.Stamp, cmp.Or(cluster, e.Cluster), holds, o.Leave && !holds
 	e.order, e.Closure = &o, o.Closure
 	e.boot.ordersArrived()
 	if e.Leaving {
 		o.Live, o.Rollout = wire.Decision{}, nil
-		e.data.Backups.Slot.Evict(e.name)
+		e.data.Restores.Evict()
 		e.decision.reset()
 	}
 	if age > 0 {
@@ -255,7 +257,7 @@ func (e *environment) reconcile() {
 	e.rules.Sync(e.Rules, e.NewestRules, e.order != nil && !e.order.Leave) // Apply the rules before any request can be routed to a process.
 	e.loop.Settle(e.pass)
 	r := wire.Report{Environment: e.name}
-	unsaved := e.data.Save()
+	unsaved := e.data.Guard.Save()
 	// Save the state only after traffic has been switched, because syncing to disk may be slow. If the
 	// keeper crashes in between, the previous instance gets the traffic again.
 	err := e.save()
@@ -277,7 +279,8 @@ func (e *environment) reconcile() {
 		e.prune()
 	}
 	r.Stamp, r.Holds, r.Commands = e.Stamp, e.Holds, e.tasks.Reports()
-	r.Left = e.Leaving && e.revisions.Empty() && !e.busy() && len(e.tasks.Ended()) == 0 && unsaved == nil && e.data.Host().Swap == ""
+	r.Left = e.Leaving && e.revisions.Empty() && !e.busy() && len(e.tasks.Ended()) == 0 && unsaved == nil &&
+		e.data.Guard.Host().Swap == ""
 	e.decision.report(&r)
 	e.rollout.report(&r)
 	e.serving.report(&r, e.intent())
@@ -315,7 +318,7 @@ func (e *environment) reportStop(r *wire.Report) {
 func (e *environment) pass() {
 	e.decision.followMaintenance(e.isClosedToVisitors())
 	e.decision.judgeWatch()
-	e.rollout.advance(e.decision.adopted, e.data.Permit())
+	e.rollout.advance(e.decision.adopted, e.data.Guard.Permit())
 	e.rollout.judgeBefore()
 	e.advanceData()
 	e.decision.converge(e.serving.plan(e.intent()))
@@ -327,7 +330,7 @@ func (e *environment) pass() {
 	if e.serving.arrange(in) {
 		e.rollout.noteSwitch()
 	}
-	e.rollout.confirmRevert(e.serving.servesTarget(in) && e.data.Permit().Swap == home.SwapNothing)
+	e.rollout.confirmRevert(e.serving.servesTarget(in) && e.data.Guard.Permit().Swap == home.SwapNothing)
 	if e.order != nil {
 		instance, stopped := e.commandInstance()
 		e.tasks.Sync(e.order.Commands, instance, stopped)
@@ -336,7 +339,7 @@ func (e *environment) pass() {
 
 // intent returns which instances should run now.
 func (e *environment) intent() intent {
-	in := e.unrestrictedIntent().within(e.data.Permit())
+	in := e.unrestrictedIntent().within(e.data.Guard.Permit())
 	if e.boot.awaitsUsed() {
 		in.booting, in.converging = true, nil
 	}
@@ -366,7 +369,7 @@ func (e *environment) prune() {
 	if e.loop.Jobs() > 0 || e.processes.Stopping() {
 		return
 	}
-	e.data.Sweep(e.rollout.progress.ID, e.rollout.active() != nil, e.order.Prepared)
+	e.data.Guard.Sweep(e.rollout.progress.ID, e.rollout.active() != nil, e.order.Prepared)
 	in := e.unrestrictedIntent()
 	instances := []*wire.Instance{in.base, in.prior, e.order.Live.Instance, e.order.Dormant}
 	if r := e.order.Rollout; r != nil {
@@ -398,7 +401,7 @@ func (e *environment) prune() {
 
 // erase deletes an environment's files, except its data, after the host has left the environment. It reports whether it deleted them.
 func (e *environment) erase() bool {
-	if !e.Leaving || e.serving.activated != nil || e.processes.Len() > 0 || e.busy() || e.data.Host().Swap != "" {
+	if !e.Leaving || e.serving.activated != nil || e.processes.Len() > 0 || e.busy() || e.data.Guard.Host().Swap != "" {
 		return false
 	}
 	e.output.Remove()

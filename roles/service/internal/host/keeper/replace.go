@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/data"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/restore"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
 
@@ -22,7 +22,7 @@ type replacer struct {
 	succession   Succession
 	environments *environments
 	log          *slog.Logger
-	drills       *data.DrillSlot
+	drills       *restore.DrillSlot
 }
 
 // run re-executes the keeper's binary after each upgrade request, as soon as no work is in progress.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/home"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/data"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/restore"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/ports"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
@@ -44,7 +44,8 @@ type attempt struct {
 	expires time.Time // when the host reverts the rollout by itself, unless a newer order extends this deadline
 	// suspended is set if the host rebooted after committing to the rollout. The candidate is then restarted only if the rollout goes live.
 	suspended bool
-	prepared  *data.Replacement // the snapshot of a restore that has reached the step Ready
+	chosen    *restore.Choice      // what the check of a restore has chosen
+	prepared  *restore.Replacement // the snapshot of a restore that has reached the step Ready
 }
 
 // beforeRun is one run of the `before` command.
@@ -264,7 +265,7 @@ func (r *rollout) advance(live adopted, permit home.Permit) {
 			r.before = &beforeRun{rollout: o.ID, job: r.attempt.job}
 		}
 	case step == model.Ready && o.Restore != nil:
-		r.reachBy(step, r.steps.fetch(*o, r.progress.Snapshot, running))
+		r.reachBy(step, r.steps.fetch(*o, r.attempt.chosen, running))
 	case step == model.Applied && r.attempt.prepared.NeedsFinish():
 		r.reachBy(step, r.steps.finishRestore(rev, *r.attempt.prepared))
 	// The coordinator has asked directly for the Verified step, so go there without saving and reporting Applied.
@@ -327,6 +328,7 @@ func (r *rollout) reachBy(step model.Step, w work) {
 	case j.Done:
 		r.attempt.job, r.progress.Files, r.progress.Image = nil, j.Result.files, cmp.Or(j.Result.image, r.progress.Image)
 		r.progress.Warning, r.progress.Snapshot = cmp.Or(j.Result.warning, r.progress.Warning), cmp.Or(j.Result.snapshot, r.progress.Snapshot)
+		r.attempt.chosen = cmp.Or(j.Result.chosen, r.attempt.chosen)
 		r.attempt.prepared = cmp.Or(j.Result.prepared, r.attempt.prepared)
 		r.reach(step)
 	}

@@ -6,7 +6,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/data"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/restore"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
@@ -24,7 +24,8 @@ type result struct {
 	image     string // the image's digest in its registry
 	warning   string
 	snapshot  model.Snapshot
-	prepared  *data.Replacement
+	chosen    *restore.Choice
+	prepared  *restore.Replacement
 	blameless bool // true if err was caused by the host, and not by the candidate
 }
 
@@ -37,7 +38,7 @@ type (
 type steps struct {
 	revisions *revisions.Store
 	runner    *process.Runner
-	restores  data.Restores
+	restores  *restore.Restores
 	locks     eventloop.Locks
 }
 
@@ -69,7 +70,9 @@ func (s *steps) stageCandidate(o wire.Rollout, base *wire.Instance, wasLive bool
 			r.blameless = false
 		}
 		if r.err == nil && o.Restore != nil {
-			r.snapshot, r.err = s.restores.Check(ctx, o)
+			if r.chosen, r.err = s.restores.Check(ctx, o); r.err == nil {
+				r.snapshot = r.chosen.Snapshot()
+			}
 		}
 		r.blameless = r.blameless || o.Restore != nil
 		return r
@@ -78,7 +81,7 @@ func (s *steps) stageCandidate(o wire.Rollout, base *wire.Instance, wasLive bool
 
 // fetch returns a function that makes a snapshot ready beside the volumes. `running` is the revision that runs on the
 // present volumes, or nil.
-func (s *steps) fetch(o wire.Rollout, chosen model.Snapshot, running *model.Revision) work {
+func (s *steps) fetch(o wire.Rollout, chosen *restore.Choice, running *model.Revision) work {
 	return func(ctx context.Context) result {
 		var last output.Tail
 		prepared, err := s.restores.Fill(ctx, o, chosen, running, &last)
@@ -90,7 +93,7 @@ func (s *steps) fetch(o wire.Rollout, chosen model.Snapshot, running *model.Revi
 }
 
 // readSequences returns a function that asks a server for the last thing that a restore keeps of it.
-func (s *steps) readSequences(p data.Replacement, running *model.Revision) work {
+func (s *steps) readSequences(p restore.Replacement, running *model.Revision) work {
 	return func(ctx context.Context) result {
 		prepared := s.restores.ReadSequences(ctx, p, running)
 		return result{prepared: prepared, warning: prepared.Warning()}
@@ -99,7 +102,7 @@ func (s *steps) readSequences(p data.Replacement, running *model.Revision) work 
 
 // finishRestore returns a function that completes a restore in the new instance, before that instance's port is opened.
 // The effective timeout is enforced by the coordinator.
-func (s *steps) finishRestore(rev model.Revision, p data.Replacement) work {
+func (s *steps) finishRestore(rev model.Revision, p restore.Replacement) work {
 	return func(ctx context.Context) result {
 		var last output.Tail
 		warning, err := s.restores.Finish(ctx, rev, p, &last)

@@ -38,7 +38,7 @@ func (m *Machine) watchReadiness(c process.Command, name string) (stop func()) {
 	return func() { cancel(); watching.Wait() }
 }
 
-// Memory implements data.Machine.
+// Memory implements workspace.Machine.
 func (m *Machine) Memory() process.Memory {
 	memory := process.Memory{Available: math.MaxInt64, Kills: supervisor.MachineMemoryKills()}
 	if proc, err := procfs.NewDefaultFS(); err == nil {

@@ -16,7 +16,7 @@ import (
 // marksFolder is beside the WAL, where the keys may write. No project can have its name.
 const marksFolder = "_alive"
 
-// Marks implements data.Machine.
+// Marks implements workspace.Machine.
 func (m *Machine) Marks(address string, variables map[string]string, environment string) (ownership.Marks, error) {
 	if !(model.Backup{Repository: address}).TakesLog() {
 		return nil, fmt.Errorf("%w, because it does not begin with s3", ownership.ErrNoMark)

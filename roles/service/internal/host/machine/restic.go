@@ -51,7 +51,7 @@ type resticAccess struct {
 	Hostname string         // the host name that restic sees in its sandbox
 }
 
-// Repository implements data.Machine.
+// Repository implements workspace.Machine.
 func (m *Machine) Repository(repository restic.Access, f folder.Folder, image *process.Image) (restic.Repository, error) {
 	program, version, err := m.restic.Find()
 	a := resticAccess{Folder: f, Image: image, Hostname: resticHostname(f, repository.Origin)}
@@ -63,7 +63,7 @@ func (m *Machine) Repository(repository restic.Access, f folder.Folder, image *p
 	return c, err
 }
 
-// RemoveRestored implements data.Machine. Under rootless Podman the files may belong to subordinate users.
+// RemoveRestored implements workspace.Machine. Under rootless Podman the files may belong to subordinate users.
 func (m *Machine) RemoveRestored(ctx context.Context, dir string) error {
 	err := os.RemoveAll(dir)
 	if !errors.Is(err, fs.ErrPermission) {

@@ -23,7 +23,7 @@ import (
 // These are the paths of sqlite3 and of the copies inside the helper's sandbox.
 const insideSQLite, insideCopies = "/sqlite3", "/copies"
 
-// SQLite implements data.Machine.
+// SQLite implements workspace.Machine.
 func (m *Machine) SQLite(
 	ctx context.Context, f folder.Folder, image *process.Image, job sqlite.Job,
 ) (report sqlite.Report, err error) {

@@ -1,0 +1,75 @@
+// This file describes snapshots and base backups.
+
+package repository
+
+import (
+	"maps"
+	"path"
+	"slices"
+
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// Describe returns a snapshot as the API shows it.
+func Describe(s restic.Snapshot) model.Snapshot {
+	return model.Snapshot{
+		ID: s.ShortID(), Time: s.Time, Dump: s.Dump, Version: s.Version, Bytes: s.Bytes, DiscardedBy: s.DiscardedBy,
+		Database: s.Database,
+	}
+}
+
+// DescribeWithMigrations is like Describe, and adds the marks of the migrations.
+func DescribeWithMigrations(s restic.Snapshot) model.Snapshot {
+	described := Describe(s)
+	described.Migrations = s.Migrations
+	return described
+}
+
+// BaseFile is the file of a base backup that has its BaseFacts.
+const BaseFile = "base.json"
+
+// BaseFacts is what a replay must know about a base. It is a stored format.
+type BaseFacts struct {
+	pglog.History
+	Directory    string `json:"directory"` // the server's data directory, inside its container
+	Architecture string `json:"architecture"`
+	// Collation is empty in a base of feature version 13.
+	Collation pglog.Collation `json:"collation,omitempty"`
+	// The following start the server again. Image is "" if it was among the files of the release, and a base of feature
+	// version 13 then lacks the Digest too.
+	Image   string            `json:"image,omitempty"`
+	Digest  string            `json:"digest,omitempty"`
+	Run     []string          `json:"run,omitempty"`
+	Args    []string          `json:"args,omitempty"`
+	Volumes map[string]string `json:"volumes"`
+}
+
+// ImageDigest identifies the image of a revision. It is "" until a registry's tag has been resolved.
+func ImageDigest(rev model.Revision) string {
+	isIndex := func(f model.File) bool { return f.Name == path.Join(rev.Service.Image, "index.json") }
+	if i := slices.IndexFunc(rev.Files, isIndex); i >= 0 && !rev.Pull {
+		return rev.Files[i].Digest
+	}
+	return rev.ImageDigest
+}
+
+// IsOfImage reports whether a revision has the image that has written the base, which was taken of a version.
+func (f BaseFacts) IsOfImage(rev model.Revision, version string) bool {
+	if f.Digest == "" {
+		return !rev.Pull && rev.Version == version
+	}
+	return f.Digest == ImageDigest(rev)
+}
+
+// RevisionLike returns a revision that starts the base's own server, with the variables and secrets of another.
+func (f BaseFacts) RevisionLike(rev model.Revision) model.Revision {
+	s := &rev.Service
+	s.Image, rev.ImageDigest, s.Run, s.Args, s.Volumes = f.Image, f.Digest, f.Run, f.Args, f.Volumes
+	env := map[string]string{}
+	maps.Copy(env, rev.Env)
+	env["PGDATA"] = f.Directory
+	rev.Env = env
+	return rev
+}

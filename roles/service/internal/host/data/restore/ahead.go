@@ -1,0 +1,152 @@
+// This file fills and verifies the data of a restore while the service still runs. A second server does that in the
+// scratch folder, whose files then take the place of the download.
+
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/scratch"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/workspace"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/staging"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+	"github.com/forgeyard/forgeyard/transport/tasks"
+)
+
+// fillAhead fills a second server. If the host lacks the memory for one, it leaves the download as it was, and Finish
+// fills the service itself after the switch.
+func (r *Restores) fillAhead(
+	ctx context.Context, o wire.Rollout, p *Replacement, running *model.Revision, last *output.Tail,
+) error {
+	downloaded := *p
+	err := r.fillInScratch(ctx, o, p, running, last)
+	lack, isShort := errors.AsType[scratch.Shortage](err)
+	if !isShort {
+		return err
+	}
+	if !lack.OfMemory {
+		return fmt.Errorf("the snapshot cannot be loaded beside the present data: %w; "+
+			"free some space, or restore on another host", lack)
+	}
+	*p = downloaded
+	late := "the dump was loaded"
+	if !p.Snapshot.Dump {
+		late = "the log was replayed"
+	}
+	p.warn(late + " only after the service had stopped, because a second server did not fit: " + lack.Error())
+	if _, missing := os.Lstat(r.Folder.Restoring(o.ID)); missing == nil {
+		return nil
+	}
+	return r.fetchInto(ctx, o, p)
+}
+
+// fillInScratch moves the download into the scratch folder, fills a server there, and moves the result back.
+func (r *Restores) fillInScratch(
+	ctx context.Context, o wire.Rollout, p *Replacement, running *model.Revision, last *output.Tail,
+) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	rev, download := o.Candidate.Revision, r.Folder.Restoring(o.ID)
+	s, release := r.scratch.Open(scratch.Job{
+		Name: string(process.Load), Rev: rev, Log: io.Discard, Until: time.Now().Add(workspace.LoadLimit),
+		Spare: r.LoadSpare(), KeepsFiles: true, Cancel: cancel,
+	})
+	defer release()
+	_, memory := scratch.Needs(p.Snapshot, rev.Service, 0)
+	if err := s.Lack(0, memory); err != nil {
+		return err
+	}
+	if err := s.Create(); err != nil {
+		return err
+	}
+	if err := errors.Join(volumes.Move(download, string(s.Folder)), os.RemoveAll(download)); err != nil {
+		return err
+	}
+	r.Loop.Go(func() { s.WatchRoom(ctx) })
+	killsBefore := r.Machine.Memory().Kills
+	err := fillAndVerify(ctx, s, p, last, func(ctx context.Context) (serverState, error) {
+		return r.readServer(ctx, o, p.Snapshot, running)
+	})
+	if lack, isShort := errors.AsType[scratch.Shortage](context.Cause(ctx)); isShort {
+		return lack
+	}
+	if err != nil && s.RanOutOfMemory(killsBefore) {
+		return scratch.Shortage{Skipped: "the host ran out of memory", OfMemory: true}
+	}
+	if err != nil {
+		return err
+	}
+	p.filled = true
+	if err := errors.Join(os.Mkdir(download, 0o700), volumes.Move(string(s.Folder), download)); err != nil {
+		return err
+	}
+	return staging.SyncFileSystem(download)
+}
+
+// fillAndVerify fills the server, checks it, and gives it what belongs to the one that it replaces. It asks for that
+// only after the fill, which may take hours, unless that is a short replay.
+func fillAndVerify(
+	ctx context.Context, s scratch.Server, p *Replacement, last *output.Tail, readServer serverReader,
+) error {
+	builtIn := s.Rev.Service
+	builtIn.Backup.Check = nil // The service's own check may expect recent data.
+	var settingsFile string
+	checks, first, isFilled := append(dumps.Checks(builtIn, p.Snapshot), dumps.Analyze(builtIn)...), s, false
+	_, replays := p.filler.(scratch.FromReplay)
+	if replays { // PostgreSQL checks a replay itself, and the log has the statistics.
+		checks, first = nil, s.ForReplay()
+		var stop func()
+		readServer, stop = readEarly(ctx, readServer)
+		defer stop()
+	}
+	err := first.WhileServing(ctx, func(ctx context.Context) error {
+		warning, err := p.filler.Fill(ctx, s.Workspace, s.Rev, last)
+		if err != nil {
+			return err
+		}
+		isFilled = true
+		p.warn(warning)
+		if err := s.Check(ctx, checks); err != nil {
+			return err
+		}
+		if p.server, err = readServer(ctx); err != nil {
+			return err
+		}
+		written := tasks.Async(func() (err error) {
+			settingsFile, err = writeSettings(ctx, s.Workspace, s.Rev, p.server)
+			return err
+		})
+		warning, err = setPasswords(ctx, s.Workspace, s.Rev, p.Snapshot, p.server.passwords)
+		p.warn(warning)
+		if unwritten := <-written; unwritten != nil {
+			return unwritten
+		}
+		return err
+	})
+	if err != nil && replays && !isFilled {
+		return scratch.Unreplayable{Cause: err}
+	}
+	if err != nil || settingsFile == "" {
+		return err
+	}
+	// Settings for a larger machine or another image may keep the server from starting.
+	refusal := s.WhileServing(ctx, func(context.Context) error { return nil })
+	if refusal == nil || ctx.Err() != nil {
+		return refusal
+	}
+	names, err := s.Ask(ctx, s.Rev, dumps.ResetSettings(s.Rev.Service, settingsFile), nil, workspace.AskLimit)
+	p.warn(fmt.Sprintf("the server does not start with the settings of ALTER SYSTEM, so these are reset: %s (%v)",
+		strings.Join(strings.Fields(string(names)), ", "), refusal))
+	return err
+}

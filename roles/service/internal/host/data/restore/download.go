@@ -1,0 +1,161 @@
+// This file downloads a snapshot or a moment beside the present volumes.
+
+package restore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/repository"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/scratch"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/workspace"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/staging"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
+	"github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// fetchInto downloads what Check has chosen, and describes it in p.
+func (r *Restores) fetchInto(ctx context.Context, o wire.Rollout, p *Replacement) (err error) {
+	if p.choice.moment == nil {
+		p.Snapshot, err = r.fetch(ctx, o, p.choice.instead)
+		p.filler = scratch.FillerOf(p.Snapshot)
+		return err
+	}
+	result, err := r.fetchMoment(ctx, o, p.choice.moment)
+	p.Snapshot, p.filler = result.Snapshot, result.Filler
+	p.warn(result.Warning)
+	return err
+}
+
+// fetch downloads the snapshot that Check has returned, or that of a move, and returns it.
+func (r *Restores) fetch(ctx context.Context, o wire.Rollout, chosen model.Snapshot) (model.Snapshot, error) {
+	rev, dir := o.Candidate.Revision, r.Folder.Restoring(o.ID)
+	if o.Restore.Move {
+		chosen = model.Snapshot{ID: o.Restore.Snapshot, Version: rev.Version}
+	}
+	err := r.repositories.OfRollout(ctx, o.ID, rev, func(
+		ctx context.Context, repo restic.Repository, settings wire.Repository,
+	) error {
+		if err := r.recordRestore(ctx, repo, settings, o.ID, nil, chosen.ID); err != nil {
+			return err
+		}
+		if err := r.repositories.Download(ctx, repo, chosen.ID, dir); err != nil {
+			return err
+		}
+		if o.Restore.Snapshot != "" || settings.Of != r.Folder.Environment() {
+			return nil
+		}
+		return checkNotMoved(dir, chosen, rev.Service, settings.Of)
+	})
+	if err != nil {
+		return chosen, err
+	}
+	return chosen, checkDownload(dir, chosen, rev.Service, o.Restore.Move)
+}
+
+// checkNotMoved returns an error if a server's own newest snapshot is of a database elsewhere. That happens after a
+// recovery from a backup of the fleet that is older than env replicate. Only the downloaded files show it.
+func checkNotMoved(dir string, newest model.Snapshot, s model.Service, environment string) error {
+	mark := filepath.Join(dir, folder.VolumesName, model.DumpsVolume, dumps.ExternalFile)
+	if _, err := os.Lstat(mark); err != nil || !newest.Dump || s.Backup.Kind != model.BackupPostgres {
+		return nil
+	}
+	return fmt.Errorf("the newest snapshot, %s, was taken after %s had moved to another server, which may have newer "+
+		"rows; to go on using that server, give the applications its URL, and add it under another name with "+
+		"recipe postgres --external; to do without those rows, name the snapshot: forgeyard env restore %[2]s %[1]s",
+		newest.ID, environment)
+}
+
+// checkDownload returns an error unless dir has the volumes that a service needs of a snapshot.
+func checkDownload(dir string, snapshot model.Snapshot, s model.Service, move bool) error {
+	needed := s.Backup.Copies()
+	if replacesDump := !snapshot.Dump && s.Backup.Loads(); move || replacesDump || len(needed) == 0 {
+		needed = s.VolumeNames()
+	}
+	fetched, err := volumes.CheckFetched(dir)
+	if i := slices.IndexFunc(needed, func(name string) bool { return !slices.Contains(fetched, name) }); err == nil && i >= 0 {
+		err = fmt.Errorf("the snapshot %s has no volume %s, so the service would start on an empty volume; restore the snapshot with --version %s",
+			snapshot.ID, needed[i], cmp.Or(snapshot.Version, "VERSION"))
+	}
+	return err
+}
+
+// fetchMoment downloads the moment that Check has chosen.
+func (r *Restores) fetchMoment(
+	ctx context.Context, o wire.Rollout, m *repository.Moment,
+) (result scratch.Laid, err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	rev, download := o.Candidate.Revision, r.Folder.Restoring(o.ID)
+	s, release := r.scratch.Open(scratch.Job{
+		Name: string(process.Load), Rev: rev, Log: io.Discard, Until: time.Now().Add(workspace.LoadLimit),
+		Cancel: cancel,
+	})
+	defer release()
+	if err := errors.Join(r.Machine.RemoveRestored(ctx, download), s.Create()); err != nil {
+		return result, err
+	}
+	r.Loop.Go(func() { r.WatchSpace(ctx, cancel) })
+	err = r.repositories.OfRollout(ctx, o.ID, rev, func(
+		ctx context.Context, repo restic.Repository, settings wire.Repository,
+	) error {
+		if err := r.recordRestore(ctx, repo, settings, o.ID, m, m.ID); err != nil {
+			return err
+		}
+		err := staging.WriteSynced(string(s.Folder), func() (err error) {
+			result, err = s.Lay(ctx, repo, m)
+			return err
+		})
+		if err != nil || m.Replay != nil {
+			return err
+		}
+		known, err := r.Daemon.Migrations(ctx, r.Folder.Environment(), o.ID, m.Time)
+		if err != nil {
+			return fmt.Errorf("the migrations of that moment cannot be fetched: %w", err)
+		}
+		isRecovered := settings.Restored || settings.Last.ID == ""
+		result.Snapshot.Migrations = migrationsOf(known, isRecovered && o.Restore.EndOfLog, m.Base, result.Notes)
+		return nil
+	})
+	if err != nil && ctx.Err() != nil {
+		return result, context.Cause(ctx)
+	}
+	if err != nil {
+		return result, err
+	}
+	if err := errors.Join(os.MkdirAll(download, 0o700), volumes.Move(string(s.Folder), download)); err != nil {
+		return result, err
+	}
+	return result, staging.SyncFileSystem(download)
+}
+
+// recordRestore records which moment or else which snapshot a rollout restores, if that begins a new lineage.
+func (r *Restores) recordRestore(
+	ctx context.Context, repo restic.Repository, settings wire.Repository, rollout string,
+	m *repository.Moment, id string,
+) error {
+	if !r.repositories.BeginsLineage(settings) {
+		return nil
+	}
+	if m != nil {
+		return r.repositories.RecordRestore(rollout, m.Origin)
+	}
+	listing, err := repo.List(ctx)
+	if err != nil {
+		return err
+	}
+	s, _ := listing.Find(id) // A missing snapshot is ignored here, because the download reports it.
+	return r.repositories.RecordRestore(rollout, s.Origin)
+}

@@ -1,8 +1,0 @@
-// This file has the flags that open a socket's inode.
-
-package data
-
-import "golang.org/x/sys/unix"
-
-// pathOnly opens a file of any type without reading it, and without following a link.
-const pathOnly = unix.O_PATH | unix.O_NOFOLLOW

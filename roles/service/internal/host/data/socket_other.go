@@ -1,7 +1,0 @@
-//go:build !linux
-
-// This is a stub. Only the CLI runs on these operating systems, and it opens no service's socket.
-
-package data
-
-const pathOnly = 0
