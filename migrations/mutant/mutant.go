@@ -65,6 +65,7 @@ const (
 
 	LogConfirmedBeforeUpload Name = "log-confirmed-before-upload" // the server frees a log that the bucket lacks
 	LogGapUnchecked          Name = "log-gap-unchecked"           // a restore is planned across a missing piece
+	DumpCountsFromItsEnd     Name = "dump-counts-from-its-end"    // a recovery prefers a dump that lacks writes
 
 	UndoProbesWithoutDomain Name = "undo-probes-without-domain" // the old version is probed at its address
 	UndoRestoresUnusedData  Name = "undo-restores-unused-data"  // an undo restores a database that is not under uses

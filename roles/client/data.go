@@ -4,6 +4,7 @@ package client
 
 import (
 	"context"
+	"net/url"
 
 	service "github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -11,6 +12,14 @@ import (
 // BackupSnapshots lists what an environment's backup repository held after its last backup. RunTask with service.BackupTask starts a backup.
 func (c *Client) BackupSnapshots(ctx context.Context, environment string) (service.SnapshotList, error) {
 	return get[service.SnapshotList](ctx, c, below("environments", environment)+"/snapshots", nil)
+}
+
+// PlanRestore says which data a restore would take. It reads only Snapshot, To and From of the request.
+func (c *Client) PlanRestore(
+	ctx context.Context, environment string, in service.RestoreRequest,
+) (service.RestorePlan, error) {
+	query := url.Values{"snapshot": {in.Snapshot}, "to": {in.To}, "from": {in.From}}
+	return get[service.RestorePlan](ctx, c, below("environments", environment)+"/restore-plan", query)
 }
 
 // RestoreEnvironment asks to replace an environment's volumes by a backup.

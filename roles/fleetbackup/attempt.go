@@ -13,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
@@ -80,9 +81,9 @@ func (a *attempt) run(ctx context.Context) error {
 
 // continueHistory returns the position that the new snapshot will have in the backup history. It writes that position to the database before
 // the dump, so that the snapshot contains it. A fleet that is restored from the snapshot then knows from which point its history continues.
-func (a *attempt) continueHistory(ctx context.Context, repo restic.Repository) (restic.Origin, error) {
+func (a *attempt) continueHistory(ctx context.Context, repo restic.Repository) (restorepoint.Origin, error) {
 	view := a.host.Coordination.View()
-	origin := restic.Origin{Fleet: a.host.Self.Cluster.String(), Generation: uint64(view.Generation), Number: uint64(a.row.Attempt)}
+	origin := restorepoint.Origin{Fleet: a.host.Self.Cluster.String(), Generation: uint64(view.Generation), Number: uint64(a.row.Attempt)}
 	origin, err := a.results.nextOrigin(ctx, repo, origin, a.row.Options.Accept)
 	if err != nil {
 		return origin, err
@@ -93,8 +94,8 @@ func (a *attempt) continueHistory(ctx context.Context, repo restic.Repository) (
 
 // nextOrigin returns origin with the new backup's position in this fleet's sequence of backups filled in. The
 // restic repository may also hold a competing sequence. If accept is true, this fleet's sequence takes precedence.
-func (r results) nextOrigin(ctx context.Context, repo restic.Repository, origin restic.Origin, accept bool) (_ restic.Origin, err error) {
-	past := restic.Past{Recorded: r.Origin}
+func (r results) nextOrigin(ctx context.Context, repo restic.Repository, origin restorepoint.Origin, accept bool) (_ restorepoint.Origin, err error) {
+	past := restorepoint.Past{Recorded: r.Origin}
 	byEarlierRelease := r.Origin.Fleet == "" && len(r.Snapshots) > 0
 	var listing restic.Listing
 	if accept || byEarlierRelease {

@@ -12,6 +12,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 )
 
 // Position is a snapshot's place among the backups of its fleet. It stays meaningful after the snapshot has been deleted.
@@ -48,7 +49,7 @@ func find(l restic.Listing, fleet, id string, at Position) (restic.Snapshot, err
 	case at == Position{}:
 		return s, fmt.Errorf("the backup repository no longer has the snapshot %s", id)
 	}
-	return restic.Snapshot{Origin: restic.Origin{Fleet: fleet, Generation: at.Generation, History: at.History, Number: at.Number}}, nil
+	return restic.Snapshot{Origin: restorepoint.Origin{Fleet: fleet, Generation: at.Generation, History: at.History, Number: at.Number}}, nil
 }
 
 // Later returns the newest snapshot that the source of the snapshot id has taken after it, or nil. Snapshots of restored copies
@@ -117,7 +118,7 @@ func successorOf(l restic.Listing, fleet, id string, at Position) (newest *resti
 	for _, s := range l.Complete {
 		restored := s.Origin.Fleet == last.Origin.Fleet && s.Origin.Generation > last.Origin.Generation
 		// A copy that was restored from an earlier snapshot may still take backups, but it lacks the last writes.
-		descends := s.Origin.Owns(last)
+		descends := s.Origin.Owns(last.Origin)
 		if s.Origin.History == 0 { // 0.7.0 recorded no ancestry.
 			descends = !last.Time.IsZero() && s.Time.After(last.Time)
 		}

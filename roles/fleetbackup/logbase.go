@@ -16,6 +16,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 )
 
 const baseFile, factsFile = "base.tar", "forgeyard-base.json"
@@ -32,7 +33,7 @@ const streamPatience = 2 * time.Minute
 
 // takeBase takes a base backup, and deletes what has expired. It returns what can be restored afterwards, or nil. The
 // shipper reports a failure.
-func (s *service) takeBase(ctx context.Context, shipper *pglog.Shipper, backup row) []pglog.Span {
+func (s *service) takeBase(ctx context.Context, shipper *pglog.Shipper, backup row) []restorepoint.Period {
 	ctx, cancel := context.WithTimeout(ctx, timeLimit)
 	defer cancel()
 	job, err := s.baseJob(ctx, backup)
@@ -47,7 +48,7 @@ func (s *service) takeBase(ctx context.Context, shipper *pglog.Shipper, backup r
 	if taken.Unexpired != nil {
 		s.host.Logger.Warn("the fleet's log of more than seven days ago was not deleted", "error", taken.Unexpired)
 	}
-	spans, err := pglog.Survey(ctx, job.Store, pglog.BasesOf(taken.Listing.LineOf(backup.Results.Origin)))
+	spans, err := pglog.Survey(ctx, taken.Listing, job.Store, backup.Results.Origin.WithWholeAncestors())
 	if err != nil {
 		s.host.Logger.Warn("cannot list which moments of the fleet's log can be restored", "error", err)
 	}

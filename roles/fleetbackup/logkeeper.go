@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
@@ -38,7 +39,7 @@ type logKeeper struct {
 	shipper *pglog.Shipper // nil unless it runs
 	cancel  context.CancelFunc
 	ships   context.Context
-	base    chan []pglog.Span // gets what can be restored after a base backup; nil unless one is being taken
+	base    chan []restorepoint.Period // gets what can be restored after a base backup; nil unless one is being taken
 	jobs    tasks.Children
 }
 
@@ -158,7 +159,7 @@ func (k *logKeeper) keep(ctx context.Context, g cluster.RoleGuard, backup row) e
 	isDue, retryAt := k.shipper.IsBaseDue(pglog.BaseEvery)
 	isBehind := progress.History != "" && !progress.Current // A base is useless without a stream.
 	if isDue && !isBehind && k.base == nil && !time.Now().Before(retryAt) {
-		done, shipper, ctx := make(chan []pglog.Span, 1), k.shipper, k.ships
+		done, shipper, ctx := make(chan []restorepoint.Period, 1), k.shipper, k.ships
 		k.base = done
 		k.jobs.Go(func() {
 			defer k.wakeLog.Notify()

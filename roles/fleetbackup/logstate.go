@@ -10,6 +10,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 )
 
 // LogSlot is the slot that each member of Patroni must keep. The owner of the fleet's database needs REPLICATION too.
@@ -26,9 +27,9 @@ const (
 // logState is the content of forge.fleet_log, which is a stored format.
 type logState struct {
 	pglog.SharedState
-	pglog.State // without the key of its history
-	Repository string         `json:"repository,omitempty"`
-	Generation uint64         `json:"generation,omitempty"`
+	pglog.State        // without the key of its history
+	Repository  string `json:"repository,omitempty"`
+	Generation  uint64 `json:"generation,omitempty"`
 
 	SeenAt      time.Time `json:"seen_at,omitzero"`      // when the coordinator has written this
 	BehindSince time.Time `json:"behind_since,omitzero"` // zero while the log is current or off
@@ -92,7 +93,7 @@ func (s *logState) note(state pglog.State, p pglog.Progress) {
 // extendSpan lets the span of the present history reach as far as its WAL is stored.
 func (s *logState) extendSpan(p pglog.Progress) {
 	if len(s.Spans) == 0 || s.Spans[len(s.Spans)-1].History != p.History { // The bucket has not been listed yet.
-		s.Spans = append(s.Spans, pglog.Span{History: p.History, From: s.Base.At, To: s.Base.At})
+		s.Spans = append(s.Spans, restorepoint.Period{History: p.History, From: s.Base.At, To: s.Base.At})
 	}
 	last := &s.Spans[len(s.Spans)-1]
 	if p.SafeUntil.After(last.To) {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
@@ -84,29 +85,37 @@ func (s *service) Replay(
 	if err != nil {
 		return err
 	}
-	bases := listing.LineOf(backup.Results.Origin)
+	line := backup.Results.Origin.WithWholeAncestors()
+	listing = restic.Listing{Bases: slices.DeleteFunc(listing.Bases, func(s restic.Snapshot) bool {
+		return !line.Owns(s.Origin)
+	})}
 	if request.Recovers {
-		return r.recover(ctx, bases)
+		return r.recover(ctx, listing.Bases)
 	}
-	return r.replay(ctx, bases, pglog.Target{Time: request.Time}, "")
+	return r.restore(ctx, listing, line, restorepoint.At(request.Time))
 }
 
 // recover replays the end of the log of each earlier generation, from new to old, until one has the database.
 func (r replayer) recover(ctx context.Context, bases []restic.Snapshot) error {
 	present := uint64(r.host.Coordination.View().Generation)
 	bases = slices.DeleteFunc(bases, func(s restic.Snapshot) bool { return s.Origin.Generation >= present })
+	slices.SortFunc(bases, func(a, b restic.Snapshot) int { return b.Origin.Compare(a.Origin) })
 	failure := pglog.ErrNotLogged
 	for len(bases) > 0 {
-		isOlder := func(s restic.Snapshot) bool { return !s.Origin.SharesHistory(bases[0].Origin) }
-		n := slices.IndexFunc(bases, isOlder)
+		origin := bases[0].Origin
+		n := slices.IndexFunc(bases, func(s restic.Snapshot) bool { return !s.Origin.SharesLineage(origin) })
 		if n < 0 {
 			n = len(bases)
 		}
-		failure = r.replay(ctx, bases[:n], pglog.Target{}, "")
-		if damage, ok := errors.AsType[pglog.Damage](failure); ok && damage.Sound.History != "" {
-			failure = r.replay(ctx, bases[:n], damage.Sound, damage.Error())
+		listing := restic.Listing{Bases: bases[:n]}
+		if !r.Time.IsZero() { // The host's dump is in another repository, so it only stands in the catalogue.
+			dump := restic.Snapshot{ID: "dump", Origin: origin, Dump: true, Time: r.Time}
+			if !r.Undated {
+				dump.Began = r.Time
+			}
+			listing.Complete = []restic.Snapshot{dump}
 		}
-		if !errors.Is(failure, pglog.ErrNoDatabase) {
+		if failure = r.restore(ctx, listing, origin, restorepoint.Newest()); !errors.Is(failure, pglog.ErrNoDatabase) {
 			break
 		}
 		bases = bases[n:]
@@ -114,24 +123,48 @@ func (r replayer) recover(ctx context.Context, bases []restic.Snapshot) error {
 	return failure
 }
 
-// replay restores a target. `damage` says why that is not the end of the log, or is "".
-func (r replayer) replay(ctx context.Context, bases []restic.Snapshot, target pglog.Target, damage string) error {
-	if len(bases) == 0 {
+// restore replays a target, from an older base or up to an earlier moment if the log is damaged.
+func (r replayer) restore(
+	ctx context.Context, listing restic.Listing, own restorepoint.Origin, target restorepoint.Target,
+) error {
+	if len(listing.Bases) == 0 {
 		return pglog.ErrNotLogged
 	}
-	plan, err := pglog.Choose(ctx, r.store, pglog.BasesOf(bases), target)
+	catalogue, err := pglog.ReadCatalogue(ctx, listing, r.store, restorepoint.Expectation{Recorded: own}, target)
 	if err != nil {
 		return err
 	}
-	if plan.Target.Time.Before(r.Time) {
-		return pglog.Unreachable{Cause: "the stored log ends at " + plan.Target.Time.UTC().Format(time.DateTime+" UTC")}
+	for {
+		plan, err := catalogue.Choose(ctx, target)
+		if errors.Is(err, restorepoint.ErrNoSnapshot) || err == nil && plan.Point.Kind != restorepoint.WAL {
+			return errOlderThanDump(plan)
+		}
+		if err != nil {
+			return err
+		}
+		err = r.replay(ctx, plan, listing.SnapshotOf(plan.Point), catalogue.Replay(plan.Source))
+		if !errors.Is(err, pglog.ErrDamaged) {
+			return err
+		}
+		catalogue.NoteFailure(plan.Source, err)
 	}
-	base := bases[slices.IndexFunc(bases, func(s restic.Snapshot) bool { return s.ID == plan.Base.ID })]
+}
+
+func errOlderThanDump(plan restorepoint.Plan) error {
+	if plan.Loss != nil {
+		return restorepoint.Unreachable{Cause: plan.Loss.Error()}
+	}
+	return restorepoint.Unreachable{Cause: "the stored log ends before the dump"}
+}
+
+func (r replayer) replay(
+	ctx context.Context, plan restorepoint.Plan, base restic.Snapshot, pieces pglog.Plan,
+) (err error) {
 	server := scratchServer{dir: filepath.Join(r.replayDir(), "server")}
 	if err := errors.Join(os.RemoveAll(server.dir), os.MkdirAll(server.data(), 0o700)); err != nil {
 		return err
 	}
-	if err := needSpace(server.dir, base.Base.Bytes+plan.Bytes()+replaySpare); err != nil {
+	if err := needSpace(server.dir, plan.Bytes()+replaySpare); err != nil {
 		return err
 	}
 	var watching tasks.Children
@@ -145,8 +178,8 @@ func (r replayer) replay(ctx context.Context, bases []restic.Snapshot, target pg
 			}
 		}
 	})
-	scratch := pglog.Scratch{Time: plan.Target.Time, Warning: damage + plan.Gap}
-	if err = r.lay(ctx, &server, base, plan); err == nil {
+	scratch := pglog.Scratch{Time: plan.Time(), Warning: plan.Warning()}
+	if err = r.lay(ctx, &server, base, pieces); err == nil {
 		r.Note("replaying the log on " + r.host.Self.Name)
 		err = server.whileServing(ctx, scratch, r.use)
 	}
@@ -162,12 +195,15 @@ func (r replayer) lay(ctx context.Context, server *scratchServer, base restic.Sn
 	err := server.feed(ctx, []string{"tar", "-xof", "-", "-C", server.data()}, func(w io.Writer) error {
 		return r.client.CopyFile(ctx, base.ID, baseFile, w)
 	})
+	if errors.Is(err, restic.ErrLostData) {
+		return fmt.Errorf("%w: %w", pglog.ErrDamaged, err)
+	}
 	if err != nil {
 		return err
 	}
 	text, err := os.ReadFile(filepath.Join(server.data(), factsFile))
 	if err != nil || json.Unmarshal(text, &server.facts) != nil || !server.facts.IsValid() {
-		return pglog.Unreachable{Cause: fmt.Sprintf("the base %s lacks its key", base.ShortID())}
+		return fmt.Errorf("%w: the base %s lacks its key", pglog.ErrDamaged, base.ShortID())
 	}
 	if err := server.findPrograms(&r.tools); err != nil {
 		return fmt.Errorf("%s: %w", r.host.Self.Name, err)

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	services "github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -32,7 +33,7 @@ const lockPatience = 10 * time.Second
 var (
 	ErrPassword = restic.ErrPassword // the password does not open the repository
 	// ErrForked means that the repository has diverging backup histories. An operator must choose one of the snapshots listed in the error.
-	ErrForked = restic.ErrForked
+	ErrForked = restorepoint.ErrForked
 )
 
 // Repository is a repository of restic.

@@ -11,6 +11,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/health"
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
@@ -47,8 +48,8 @@ type results struct {
 	Damage    string                `json:"damage,omitempty"` // the damage found by the last check of the restic repository
 
 	// The following fields are stored only if the cluster's feature version is at least 8.
-	Origin restic.Origin `json:"origin,omitzero"` // Origin identifies the fleet and the backup history of the last backup attempt.
-	Fork   string        `json:"fork,omitempty"`  // describes the diverging backup histories in the repository, if any
+	Origin restorepoint.Origin `json:"origin,omitzero"` // Origin identifies the fleet and the backup history of the last backup attempt.
+	Fork   string              `json:"fork,omitempty"`  // describes the diverging backup histories in the repository, if any
 
 	Edition string `json:"edition,omitempty"` // the result of table.edition before the last attempt
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 )
 
 var noon = time.Date(2030, 1, 9, 12, 0, 0, 0, time.UTC)
@@ -24,7 +25,7 @@ var noon = time.Date(2030, 1, 9, 12, 0, 0, 0, time.UTC)
 func snapshotAt(generation, minute uint64) restic.Snapshot {
 	return restic.Snapshot{
 		ID: fmt.Sprintf("%d%07d", generation, minute), Time: noon.Add(time.Duration(minute) * time.Minute), Bytes: 1000,
-		Origin: restic.Origin{Fleet: "ours", Generation: generation, Number: uint64(minute)},
+		Origin: restorepoint.Origin{Fleet: "ours", Generation: generation, Number: uint64(minute)},
 	}
 }
 
@@ -116,7 +117,7 @@ func TestBackupProblemsBecomeFindings(t *testing.T) {
 
 func TestRestoreChoosesTheRequestedOrNewestSnapshotOfItsOwnFleet(t *testing.T) {
 	restored := snapshotAt(2, 2)
-	restored.Origin = restored.Origin.Continue(restic.Past{Recorded: snapshotAt(1, 1).Origin})
+	restored.Origin = restored.Origin.Continue(restorepoint.Past{Recorded: snapshotAt(1, 1).Origin})
 	foreign := snapshotAt(9, 9)
 	foreign.Origin.Fleet = "other"
 	listing := func(all ...restic.Snapshot) restic.Listing { return restic.Listing{Complete: all} }
@@ -134,7 +135,9 @@ func TestRestoreChoosesTheRequestedOrNewestSnapshotOfItsOwnFleet(t *testing.T) {
 		{restic.Listing{Complete: []restic.Snapshot{snapshotAt(1, 1)}, Unreadable: "x"}, "", "may be the newest"},
 	} {
 		var s Snapshot
-		err := s.choose(c.listing, "ours", c.id)
+		catalogue, err := Repository{}.catalogue(t.Context(), &c.listing, "ours")
+		require.NoError(t, err)
+		err = s.choose(c.listing, catalogue, "ours", c.id)
 		require.Contains(t, fmt.Sprint(s.ID, " above ", s.Generation, " ", err), c.want)
 	}
 }
@@ -209,8 +212,8 @@ func TestAcceptFlagResolvesAForkInLegacyBackupHistory(t *testing.T) {
 	for _, accept := range []bool{false, true} {
 		origin, err := r.nextOrigin(t.Context(), repo, snapshotAt(2, 6).Origin, accept)
 		require.NoError(t, err)
-		require.True(t, origin.Owns(snapshotAt(2, 5)))
-		require.False(t, origin.Owns(snapshotAt(1, 9)))
+		require.True(t, origin.Owns(snapshotAt(2, 5).Origin))
+		require.False(t, origin.Owns(snapshotAt(1, 9).Origin))
 		require.Equal(t, accept, restic.Listing{Complete: repo.snapshots}.ForkOf(origin).Description == "")
 	}
 }
@@ -242,7 +245,7 @@ func TestRestoreIncludesTablesMigratedByAnotherDatabaseUser(t *testing.T) {
 
 func TestOldServerFindsTheNewestBackupTakenAfterItsFleetWasRestored(t *testing.T) {
 	at := func(id, fleet string, generation uint64, minute int64) restic.Snapshot {
-		return restic.Snapshot{ID: id, Time: time.Unix(minute*60, 0), Origin: restic.Origin{Fleet: fleet, Generation: generation, Number: uint64(minute)}}
+		return restic.Snapshot{ID: id, Time: time.Unix(minute*60, 0), Origin: restorepoint.Origin{Fleet: fleet, Generation: generation, Number: uint64(minute)}}
 	}
 	listing := restic.Listing{Complete: []restic.Snapshot{at("rehearsal", "ours", 2, 1), at("last", "ours", 1, 2), at("stranger", "theirs", 5, 3)}}
 	successor, err := successorOf(listing, "ours", "last", Position{})
@@ -258,10 +261,10 @@ func TestOldServerFindsTheNewestBackupTakenAfterItsFleetWasRestored(t *testing.T
 
 func TestFirstAttemptAtAMoveIsNeitherSourceNorSuccessorOfTheSecond(t *testing.T) {
 	ofOld := func(id string, number uint64) restic.Snapshot {
-		return restic.Snapshot{ID: id, Origin: restic.Origin{Fleet: "ours", Generation: 1, Number: number}}
+		return restic.Snapshot{ID: id, Origin: restorepoint.Origin{Fleet: "ours", Generation: 1, Number: number}}
 	}
 	restoredFrom := func(s restic.Snapshot, id string, generation uint64) restic.Snapshot {
-		origin := restic.Origin{Fleet: "ours", Generation: generation, Number: 99}.Continue(restic.Past{Recorded: s.Origin})
+		origin := restorepoint.Origin{Fleet: "ours", Generation: generation, Number: 99}.Continue(restorepoint.Past{Recorded: s.Origin})
 		return restic.Snapshot{ID: id, Time: time.Unix(1000, 0), Origin: origin}
 	}
 	first, second := ofOld("final001", 5), ofOld("final002", 9)

@@ -20,7 +20,9 @@ import (
 	"github.com/forgeyard/forgeyard/cluster/model"
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/migrations"
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 )
 
 // Snapshot is a verified backup in a local folder.
@@ -50,7 +52,11 @@ func (r Repository) Fetch(ctx context.Context, fleet fsm.ClusterID, id, dir stri
 	if err != nil {
 		return s, err
 	}
-	if err := s.choose(listing, fleet.String(), id); err != nil {
+	catalogue, err := r.catalogue(ctx, &listing, fleet.String())
+	if err != nil {
+		return s, err
+	}
+	if err := s.choose(listing, catalogue, fleet.String(), id); err != nil {
 		return s, err
 	}
 	if err = s.fetch(ctx, stateDir); err == nil {
@@ -59,17 +65,42 @@ func (r Repository) Fetch(ctx context.Context, fleet fsm.ClusterID, id, dir stri
 	return s, s.unusable(err)
 }
 
-func (s *Snapshot) choose(l restic.Listing, fleet, id string) error {
-	l.Complete = slices.DeleteFunc(l.Complete, func(other restic.Snapshot) bool { return other.Origin.Fleet != fleet })
+// catalogue returns the restore points of one fleet. The WAL of Patroni shows whether a copy was only a rehearsal.
+func (r Repository) catalogue(ctx context.Context, l *restic.Listing, fleet string) (restorepoint.Catalogue, error) {
+	isForeign := func(other restic.Snapshot) bool { return other.Origin.Fleet != fleet }
+	l.Complete, l.Bases = slices.DeleteFunc(l.Complete, isForeign), slices.DeleteFunc(l.Bases, isForeign)
+	own := restorepoint.Expectation{Restored: true}
+	hasBranched := slices.ContainsFunc(l.Complete, func(s restic.Snapshot) bool { return len(s.Origin.After) > 0 })
+	if len(l.Bases) == 0 || !hasBranched {
+		return l.Catalogue(own), nil
+	}
+	store, err := pglog.OpenBucket(r.Address, r.Secrets, snapshotHost)
+	if err != nil {
+		return restorepoint.Catalogue{}, err
+	}
+	c, err := pglog.ReadCatalogue(ctx, *l, store, own, restorepoint.LastBackup())
+	if err != nil {
+		return restorepoint.Catalogue{}, err
+	}
+	return c.Catalogue, nil
+}
+
+func (s *Snapshot) choose(l restic.Listing, c restorepoint.Catalogue, fleet, id string) (err error) {
 	slices.SortFunc(l.Complete, newestFirst)
-	chosen, err := l.Choose(restic.Expectation{Restored: true})
-	switch named, found := l.Find(id); {
-	case found:
-		chosen, err = named, nil
+	target := restorepoint.LastBackup()
+	if id != "" {
+		target = restorepoint.Named(id)
+	}
+	var chosen restic.Snapshot
+	switch plan, failure := restorepoint.Choose(c, target); {
+	case failure == nil && plan.Point.Kind != restorepoint.WAL:
+		chosen = l.SnapshotOf(plan.Point)
 	case id != "":
 		err = fmt.Errorf("the backup repository has no complete snapshot %s of this fleet", id)
-	case errors.Is(err, restic.ErrNoSnapshot):
-		err = fmt.Errorf("%w for the cluster %s", err, fleet)
+	case errors.Is(failure, restorepoint.ErrNoSnapshot):
+		err = fmt.Errorf("%w for the cluster %s", failure, fleet)
+	default:
+		err = failure
 	}
 	var others []string
 	for _, other := range l.Complete {

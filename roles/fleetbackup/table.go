@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/cluster/model"
-	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/store"
 )
@@ -94,7 +94,7 @@ func (t table) extend(ctx context.Context, attempt int64, by time.Duration) erro
 	return t.updateHeld(ctx, attempt, `lease_until = coordination.clock() + $2::interval`, by)
 }
 
-func (t table) storeOrigin(ctx context.Context, attempt int64, origin restic.Origin) error {
+func (t table) storeOrigin(ctx context.Context, attempt int64, origin restorepoint.Origin) error {
 	return t.updateHeld(ctx, attempt, `results = jsonb_set(results, '{origin}', $2)`, origin)
 }
 

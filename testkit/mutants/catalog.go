@@ -163,6 +163,10 @@ func Catalog() []Case {
 			mutant.LogGapUnchecked, "a moment after a missing piece is offered",
 			Test{"roles/internal/pglog", "^TestMissingPieceIsNamedWithTheMomentsThatRemain$"},
 		},
+		{
+			mutant.DumpCountsFromItsEnd, "a recovery silently loses the orders from while a dump ran",
+			Test{"roles/internal/restorepoint", "^TestNewestLacksNoWriteOfASoundPointUnlessItSaysSo$"},
+		},
 		{mutant.UndoProbesWithoutDomain, "an undo discards the data, and the old version is never healthy", badDays},
 		{mutant.UndoRestoresUnusedData, "an undo of staging discards production's orders", badDays},
 		{mutant.CancelHidesLoss, "a cancelled undo has discarded orders, and does not say so", badDays},

@@ -137,7 +137,7 @@ func (s *Shipper) conclude(shipment *Shipment, base LastBase, err error) error {
 		err = s.save(State{History: s.state.History, Base: base, Image: shipment.source.Image})
 	}
 	if err != nil {
-		if !s.state.hasBase() {
+		if !s.state.isRestorable() {
 			s.giveUp(shipment.history, s.broken)
 		}
 		return s.fail(err)

@@ -41,14 +41,14 @@ func BenchmarkPieces(b *testing.B) {
 	p, err := s.choose(end)
 	require.NoError(b, err)
 	var log []byte
-	require.NoError(b, p.download(b.Context(), s.history.Key, func(piece object, content []byte) error {
-		log = append(log[:max(0, int(piece.start)-int(p.chain.pieces[0].start))], content...)
+	require.NoError(b, p.download(b.Context(), s.history.Key, func(piece part, content []byte) error {
+		log = append(log[:max(0, int(piece.start)-int(p.parts[0].start))], content...)
 		return nil
 	}))
 	label, err := p.shelf.get(b.Context(), s.history.Key, labels, p.label)
 	require.NoError(b, err)
 	for name, count := range map[string]int{"hour-s": 1200, "ten-hours-s": 12000} {
-		store, at := newBucket(b), p.chain.pieces[0].start
+		store, at := newBucket(b), p.parts[0].start
 		into := shelf{store: store, history: s.history.ID}
 		require.NoError(b, into.put(b.Context(), s.history.Key, labels, p.label, label))
 		for content := range slices.Chunk(log, len(log)/count+1) {
@@ -57,7 +57,7 @@ func BenchmarkPieces(b *testing.B) {
 			at = next.end
 		}
 		began := time.Now()
-		cut, err := Choose(b.Context(), farStore{store}, s.bases, end)
+		cut, err := choose(b, farStore{store}, s.bases, end)
 		require.NoError(b, err)
 		_, err = cut.Unpack(b.Context(), s.history, io.Discard)
 		require.NoError(b, err)

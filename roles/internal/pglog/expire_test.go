@@ -3,11 +3,15 @@
 package pglog
 
 import (
+	"cmp"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 )
 
 func piece(start, end Position, at time.Time) object {
@@ -59,9 +63,9 @@ func TestExpiryKeepsAWeekAndTheHistoriesOfOthers(t *testing.T) {
 	}
 	require.Equal(t, map[string]int{"live": 8, "original": 29, "rehearsal": 2, "beginning": 1}, left)
 	require.Equal(t, map[string]int{"live": 3, "original": 10, "rehearsal": 1}, bases)
-	spans, err := Survey(t.Context(), store, []Base{{History: "live", Start: 2500}, {History: "live", Start: 2200}})
+	spans, err := survey(t, store, []Base{{"new", "live", 2500}, {"old", "live", 2200}})
 	require.NoError(t, err)
-	require.Equal(t, []Span{{"live", day(22), day(30)}}, spans)
+	require.Equal(t, []restorepoint.Period{{History: "live", From: day(22), To: day(30)}}, spans)
 }
 
 func TestChainCoversExactlyTheBytesBeforeTheFirstGap(t *testing.T) {
@@ -82,7 +86,8 @@ func TestChainCoversExactlyTheBytesBeforeTheFirstGap(t *testing.T) {
 		for stored[end] {
 			end++
 		}
-		c, at := chainOf(all, Position(from)), Position(from)
+		slices.SortFunc(all, func(a, b object) int { return cmp.Compare(a.end, b.end) })
+		c, at := (&inventory{pieces: all}).chainFrom(Position(from)), Position(from)
 		require.EqualValues(t, end, c.end)
 		for _, p := range c.pieces {
 			require.True(t, p.start <= at && at < p.end)

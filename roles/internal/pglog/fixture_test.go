@@ -19,9 +19,61 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 )
+
+// Target names a position in a history, or else a time, or else the end of the log.
+type Target struct {
+	Time     time.Time
+	History  string
+	Position Position
+}
+
+func (t Target) wanted() restorepoint.Target {
+	if t == (Target{}) {
+		return restorepoint.Newest()
+	}
+	return restorepoint.Named(restorepoint.Moment{Time: t.Time, History: t.History, Position: uint64(t.Position)}.ID())
+}
+
+// listingOf returns a listing with some bases, which are ordered from new to old.
+func listingOf(bases []Base) (l restic.Listing) {
+	for i, b := range bases {
+		origin := restorepoint.Origin{Fleet: "ours", Number: 10 * uint64(len(bases)-i)}
+		tag := restic.Base{History: b.History, Start: uint64(b.Start)}
+		l.Bases = append(l.Bases, restic.Snapshot{ID: b.ID, Origin: origin, Base: tag})
+	}
+	return l
+}
+
+func survey(t testing.TB, store Store, bases []Base) ([]restorepoint.Period, error) {
+	return Survey(t.Context(), listingOf(bases), store, restorepoint.Origin{Fleet: "ours"})
+}
+
+// chosen is a plan with its pieces.
+type chosen struct {
+	Plan
+	source    restorepoint.Source
+	catalogue *Catalogue
+}
+
+func choose(t testing.TB, store Store, bases []Base, target Target) (chosen, error) {
+	own := restorepoint.Expectation{Recorded: restorepoint.Origin{Fleet: "ours"}}
+	c, err := ReadCatalogue(t.Context(), listingOf(bases), store, own, target.wanted())
+	require.NoError(t, err)
+	return chooseFrom(t, c, target)
+}
+
+func chooseFrom(t testing.TB, c *Catalogue, target Target) (chosen, error) {
+	plan, err := c.Choose(t.Context(), target.wanted())
+	if err != nil {
+		return chosen{}, err
+	}
+	return chosen{c.Replay(plan.Source), plan.Source, c}, nil
+}
 
 // fault is how a bucket answers a put.
 type fault int32
@@ -237,8 +289,8 @@ func (s *site) takeBase() {
 	s.awaitStored(end)
 }
 
-func (s *site) choose(target Target) (Plan, error) {
-	return Choose(s.t.Context(), s.store, s.bases, target)
+func (s *site) choose(target Target) (chosen, error) {
+	return choose(s.t, s.store, s.bases, target)
 }
 
 // extract returns a stopped site with the files of an archive.
@@ -251,7 +303,7 @@ func (s *site) extract(file string) *site {
 }
 
 // unpack returns a stopped site that replays a plan when it starts.
-func (s *site) unpack(p Plan) (*site, Replay, error) {
+func (s *site) unpack(p chosen) (*site, Replay, error) {
 	restored := s.extract(p.Base.ID)
 	argv := UnpackCommand(filepath.Join(restored.dir, "data"))
 	script := exec.Command(argv[0], argv[1:]...)

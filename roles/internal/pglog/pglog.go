@@ -2,8 +2,8 @@
 //
 // A [History] is the log of one server from one position on. A [Receiver] streams it, and advances a replication slot
 // only as far as the [Store] has the log. So the server is the only spool. [Server.TakeBase] frames a copy
-// of the server's files, which the caller stores. [Choose] finds the base and the pieces for a [Target], and
-// [Plan.Unpack] gives them to PostgreSQL, which replays them.
+// of the server's files, which the caller stores. A [Shipper] does both for as long as a server runs. A [Catalogue]
+// lists the moments that the store has, and [Plan.Unpack] gives the pieces of one to PostgreSQL, which replays them.
 //
 // The names in the store are a stored format: HISTORY/KIND/END-START-TIME-TIMELINE. Positions have 16 hexadecimal
 // digits, and times are in UTC. Each object is compressed with zstd and encrypted with age. These are the kinds:
@@ -14,6 +14,8 @@
 //	           server has reached at TIME.
 //	timelines  the history file of a timeline that begins at START, which equals END. The objects of earlier timelines
 //	           that end after it are void.
+//
+// The folder "switches" beside the histories has a [Switch] for each recent restore (from feature version 14).
 //
 // No object is ever replaced by other content. Pieces may overlap, because an upload can arrive after it was given up,
 // or from a receiver that has been replaced.

@@ -78,7 +78,7 @@ func TestLogBeginsAgainOnceTheDiskCannotKeepIt(t *testing.T) {
 		s.begin()
 		s.order()
 		s.requireRestores(s.flush(), 3)
-		spans, err := Survey(t.Context(), s.store, s.bases)
+		spans, err := survey(t, s.store, s.bases)
 		require.NoError(t, err)
 		require.Len(t, spans, 2)
 		require.WithinRange(t, lost, spans[0].To, spans[1].From)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
@@ -31,7 +32,7 @@ func TestAnyMomentHasExactlyItsCommits(t *testing.T) {
 		s.requireRestores(point, 2)
 
 		_, err := s.choose(Target{Time: beforeAll.Add(-time.Hour)})
-		require.ErrorContains(t, err, "no base precedes that moment; these moments can be restored: ")
+		require.ErrorContains(t, err, "no base backup precedes that moment; these moments can be restored: ")
 	})
 }
 
@@ -46,7 +47,7 @@ func TestMomentAfterTheLastCommitIsRefusedOnlyIfTheLogEndsBefore(t *testing.T) {
 		s.requireRestores(Target{Time: idle}, 1)
 
 		_, err := s.choose(Target{Time: time.Now().Add(time.Hour)})
-		require.ErrorContains(t, err, "the stored log ends at ")
+		require.ErrorContains(t, err, "the stored WAL ends at ")
 	})
 }
 
@@ -80,19 +81,19 @@ func TestMissingPieceIsNamedWithTheMomentsThatRemain(t *testing.T) {
 		require.NoError(t, s.store.Delete(t.Context(), []string{s.pathOf(lost.Position)}))
 
 		_, err := s.choose(Target{Time: third})
-		var refusal Unreachable
+		var refusal restorepoint.Unreachable
 		require.ErrorAs(t, err, &refusal)
 		require.Contains(t, refusal.Cause, "the bucket lacks the log from ")
-		require.Len(t, refusal.Spans, 2)
-		require.WithinRange(t, refusal.Spans[0].To, first, third)
+		require.Len(t, refusal.Periods, 2)
+		require.WithinRange(t, refusal.Periods[0].To, first, third)
 		s.requireRestores(Target{Time: first}, 1)
 		s.requireRestores(Target{Time: fourth}, 4)
 
 		s.bases = s.bases[1:]
 		end, err := s.choose(Target{})
 		require.NoError(t, err)
-		require.Contains(t, end.Gap, "the bucket lacks the log from ")
-		require.Less(t, end.Target.Position, lost.Position)
+		require.ErrorContains(t, end.source.Loss, "the bucket lacks the log from ")
+		require.Less(t, Position(end.source.Stop.Until), lost.Position)
 	})
 }
 
@@ -112,9 +113,14 @@ func TestDamagedPieceNamesTheLastSoundTarget(t *testing.T) {
 		p, err := s.choose(Target{})
 		require.NoError(t, err)
 		_, _, err = s.unpack(p)
-		var damage Damage
-		require.ErrorAs(t, err, &damage)
-		restored, _ := s.restore(damage.Sound)
+		require.ErrorAs(t, err, new(Damage))
+		p.catalogue.NoteFailure(p.source, err)
+		sound, err := chooseFrom(t, p.catalogue, Target{})
+		require.NoError(t, err)
+		require.ErrorIs(t, sound.source.Loss, ErrDamaged)
+		restored, _, err := s.unpack(sound)
+		require.NoError(t, err)
+		restored.start()
 		// The second order may have had a piece before the damaged one.
 		require.Contains(t, []string{"1", "2"}, restored.value("SELECT count(*) FROM public.orders"))
 	})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 )
 
 // Tag returns what marks a snapshot as the base with these files.
@@ -19,8 +20,8 @@ func baseOf(s restic.Snapshot) Base {
 	return Base{ID: s.ID, History: s.Base.History, Start: Position(s.Base.Start)}
 }
 
-// BasesOf describes the snapshots of bases.
-func BasesOf(snapshots []restic.Snapshot) (bases []Base) {
+// basesOf describes the snapshots of bases.
+func basesOf(snapshots []restic.Snapshot) (bases []Base) {
 	for _, s := range snapshots {
 		bases = append(bases, baseOf(s))
 	}
@@ -29,7 +30,7 @@ func BasesOf(snapshots []restic.Snapshot) (bases []Base) {
 
 // Expire deletes the old bases of an origin with their log, also from the listing. It does nothing if the listing is
 // incomplete.
-func Expire(ctx context.Context, r restic.Repository, store Store, listing *restic.Listing, own restic.Origin) error {
+func Expire(ctx context.Context, r restic.Repository, store Store, listing *restic.Listing, own restorepoint.Origin) error {
 	if listing.Unreadable != "" {
 		return nil
 	}
@@ -37,9 +38,9 @@ func Expire(ctx context.Context, r restic.Repository, store Store, listing *rest
 	expiry := Expiry{Store: store, Cutoff: time.Now().Add(-Retention), Bases: map[Base]Owner{}}
 	for _, s := range listing.Bases {
 		owner := Stranger
-		if s.Origin.SharesHistory(own) {
+		if s.Origin.SharesLineage(own) {
 			owner = Self
-		} else if own.Owns(s) && !isForked {
+		} else if own.Owns(s.Origin) && !isForked {
 			owner = Ancestor
 		}
 		expiry.Bases[baseOf(s)] = owner

@@ -20,6 +20,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
@@ -29,28 +30,30 @@ const SharedSlot = "forgeyard_log"
 // Shared is the stored log of a shared server. Its methods are safe for concurrent use.
 type Shared interface {
 	State(ctx context.Context) (SharedState, error)
-	// Replay calls use with a scratch server that has replayed the log. It returns an [Unreachable] if a retry cannot
-	// help, or [ErrNotLogged].
+	// Replay calls use with a scratch server that has replayed the log. It returns a restorepoint.Unreachable if a
+	// retry cannot help, or [ErrNotLogged].
 	Replay(ctx context.Context, r Request, use func(context.Context, Scratch) error) error
 }
 
 // SharedState says how far the log of a shared server is stored. It is zero for a fleet that has never had one.
 type SharedState struct {
 	// Systems has the identifiers of the fleet's present shared server, and of those that a recovery has replaced.
-	Systems   []string  `json:"systems,omitempty"`
-	HasBase   bool      `json:"has_base,omitempty"` // whether the present history can be restored
-	Current   bool      `json:"current,omitempty"`
-	SafeUntil time.Time `json:"safe_until,omitzero"`
-	Spans     []Span    `json:"spans,omitempty"`   // from old to new
-	Problem   string    `json:"problem,omitempty"` // why it is not current
+	Systems   []string              `json:"systems,omitempty"`
+	HasBase   bool                  `json:"has_base,omitempty"` // whether the present history can be restored
+	Current   bool                  `json:"current,omitempty"`
+	SafeUntil time.Time             `json:"safe_until,omitzero"`
+	Spans     []restorepoint.Period `json:"spans,omitempty"`   // from old to new
+	Problem   string                `json:"problem,omitempty"` // why it is not current
 }
 
 // Request names what a scratch server must replay.
 type Request struct {
 	Time time.Time
-	// Recovers asks for the end of the log of a fleet from which this one was recovered, unless that precedes Time.
+	// Recovers asks for the end of the log of a fleet from which this one was recovered, unless a dump that began at
+	// Time is newer.
 	// While use returns [ErrNoDatabase], the log of the fleet before that one is tried.
 	Recovers bool
+	Undated  bool         // that dump has ended at Time, and its start is unknown
 	Note     func(string) // gets the progress
 }
 
@@ -63,7 +66,7 @@ var (
 // Scratch is a server that has replayed the log. It trusts every role.
 type Scratch struct {
 	Time    time.Time
-	Warning string          // names a gap before which the log had to end, or is ""
+	Warning string          // says which writes are lost, or is ""
 	Config  *pgx.ConnConfig // logs into the fleet's own database as a superuser
 	Dir     string          // an empty folder that is deleted with the server
 	// Run runs a command that finds the server's programs in its PATH, and returns its output.

@@ -1,8 +1,9 @@
 // This file keeps the WAL of a server flowing into its store. The keeper of a host and the daemon that backs up Patroni
 // both run it.
 //
-// A history begins with a base backup (base.go). Without a history, the shipper drops our slots, which would fill the
-// disk. A move or a restore of files brings such a slot along.
+// A history begins with a base backup (base.go), or continues the one that a restore has replayed (switch.go). Without
+// a history, the shipper drops our slots, which would fill the disk. A move or a restore of files brings such a slot
+// along.
 
 package pglog
 
@@ -25,7 +26,11 @@ type State struct {
 	History History  `json:"history,omitzero"`
 	Base    LastBase `json:"base,omitzero"`
 	Image   string   `json:"image,omitempty"` // the Source.Image that has written Base, if known
+	// Continues is true while the history can be restored only from the base of the one that it continues.
+	Continues bool `json:"continues,omitempty"`
 }
+
+func (s State) isRestorable() bool { return s.hasBase() || s.Continues }
 
 func (s State) hasBase() bool { return s.Base.End != 0 }
 
@@ -144,6 +149,15 @@ func (s *Shipper) Reset() {
 	}
 }
 
+// Continue replaces the present history by the result of [Server.Continue], whose [Switch] has been recorded.
+func (s *Shipper) Continue(h History) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.noteProgress()
+	defer s.steer()
+	return s.save(State{History: h, Continues: true})
+}
+
 // giveUp ends a history. The caller holds the mutex.
 func (s *Shipper) giveUp(history, why string) {
 	if s.state.History.ID != history {
@@ -228,7 +242,7 @@ func (s *Shipper) noteProgress() (status Status) {
 	if job := s.shipping(); job != nil {
 		status = job.Status()
 	}
-	if s.state.hasBase() && status.SafeUntil.After(s.safeUntil) {
+	if s.state.isRestorable() && status.SafeUntil.After(s.safeUntil) {
 		s.safeUntil = status.SafeUntil
 	}
 	return status
@@ -273,8 +287,9 @@ func (s *Shipper) Progress() Progress {
 	defer s.mu.Unlock()
 	status, runs := s.noteProgress(), s.source != nil
 	p := Progress{SafeUntil: s.safeUntil.UTC(), BaseProblem: s.baseProblem}
+	p.Current = runs && status.Current && s.state.isRestorable()
 	if s.state.hasBase() {
-		p.History, p.Current = s.state.History.ID, runs && status.Current
+		p.History = s.state.History.ID
 	}
 	if p.Current || !runs {
 		s.behindSince = time.Time{}

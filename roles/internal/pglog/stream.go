@@ -7,6 +7,7 @@ package pglog
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -280,7 +281,7 @@ func (s *stream) store(ctx context.Context, hangUp func()) error {
 	defer late.Stop()
 	defer time.AfterFunc(hangUpAfter, hangUp).Stop()
 	began := time.Now()
-	piece := object{start: s.tail.end, end: s.received(), time: latest(s.completeAt, noTime), timeline: s.tail.timeline}
+	piece := object{start: s.tail.end, end: s.received(), time: cmp.Or(s.completeAt, noTime), timeline: s.tail.timeline}
 	if err := s.shelf.put(ctx, s.History.Key, pieces, piece, s.unstored); err != nil {
 		return err
 	}

@@ -97,7 +97,7 @@ func TestLogFollowsFailovers(t *testing.T) {
 	require.NoError(t, err)
 	isVoid := func(o object) bool { return o.timeline == firstTimeline }
 	require.True(t, slices.ContainsFunc(all, isVoid), "the bucket has the commit that was never acknowledged")
-	spans, err := Survey(t.Context(), s.store, s.bases)
+	spans, err := survey(t, s.store, s.bases)
 	require.NoError(t, err)
 	require.Len(t, spans, 1)
 }

@@ -9,11 +9,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
@@ -29,10 +31,32 @@ func UnpackCommand(directory string) []string {
 	return []string{"/bin/sh", "-ec", unpackScript, "unpack", directory}
 }
 
+// Plan has the pieces that restore a moment.
+type Plan struct {
+	Base Base
+
+	stop    restorepoint.Stop
+	shelf   shelf // of the base
+	label   object
+	parts   []part
+	lineage lineage
+	// branches has the shelf of each object of the lineage.
+	branches []shelf
+}
+
+// part is the beginning of a piece, up to a position.
+type part struct {
+	shelf shelf
+	object
+	until Position
+}
+
 // Replay describes what a replay contains.
 type Replay struct {
 	// LastCommit is zero if nothing was committed between the start of the base and the target.
 	LastCommit time.Time
+	// End is the position at which the replay stops.
+	End Position
 	// Notes has the texts that [Server.Mark] has written between the start of the base and the last commit.
 	Notes []string
 }
@@ -40,8 +64,8 @@ type Replay struct {
 // Damage is the error for a log that cannot be read to its target. It wraps [ErrDamaged].
 type Damage struct {
 	error
-	// Sound is the last target before the damage. It is zero if the base cannot be restored.
-	Sound Target
+	// From and To enclose the damage. They are zero if the base cannot be restored.
+	From, To Position
 }
 
 func (d Damage) Unwrap() error { return d.error }
@@ -60,7 +84,7 @@ func (p Plan) Unpack(ctx context.Context, h History, out io.Writer) (Replay, err
 		return Replay{}, err
 	}
 	u := unpacker{Plan: p, history: h, archive: tar.NewWriter(out), start: p.label.start}
-	u.scanner.visit = u.visit
+	u.scanner.visit, u.replay.End = u.visit, p.label.end
 	if err := u.write("backup_label", label); err != nil {
 		return Replay{}, err
 	}
@@ -72,7 +96,7 @@ func (p Plan) Unpack(ctx context.Context, h History, out io.Writer) (Replay, err
 		err = u.finishSegment()
 	}
 	if errors.Is(err, ErrDamaged) {
-		return Replay{}, Damage{err, u.sound}
+		return Replay{}, u.locate(err)
 	} else if err != nil {
 		return Replay{}, err
 	}
@@ -85,7 +109,7 @@ func (p Plan) Unpack(ctx context.Context, h History, out io.Writer) (Replay, err
 }
 
 // download passes the plan's pieces to `add` in their order. Their content is valid only during that call.
-func (p Plan) download(ctx context.Context, key string, add func(object, []byte) error) error {
+func (p Plan) download(ctx context.Context, key string, add func(part, []byte) error) error {
 	type result struct {
 		content []byte
 		err     error
@@ -95,11 +119,11 @@ func (p Plan) download(ctx context.Context, key string, add func(object, []byte)
 	defer requests.Wait()
 	defer cancel()
 	room := semaphore.NewWeighted(readAheadBytes)
-	weightOf := func(o object) int64 { return min(max(o.size(), readAheadBytes/readAhead), readAheadBytes) }
+	weightOf := func(o part) int64 { return min(max(o.size(), readAheadBytes/readAhead), readAheadBytes) }
 	var pending []chan result
 	var buffers sync.Pool // of *[]byte; fresh memory costs as much time as the decompression
-	waiting := p.chain.pieces
-	for _, piece := range p.chain.pieces {
+	waiting := p.parts
+	for _, piece := range p.parts {
 		for ; len(waiting) > 0 && room.TryAcquire(weightOf(waiting[0])); waiting = waiting[1:] {
 			next, done := waiting[0], make(chan result, 1)
 			pending = append(pending, done)
@@ -110,7 +134,7 @@ func (p Plan) download(ctx context.Context, key string, add func(object, []byte)
 				if used, ok := buffers.Get().(*[]byte); ok {
 					buffer = *used
 				}
-				r.content, r.err = p.shelf.getInto(ctx, key, pieces, next, buffer)
+				r.content, r.err = next.shelf.getInto(ctx, key, pieces, next.object, buffer)
 			})
 		}
 		r := <-pending[0]
@@ -136,7 +160,7 @@ type unpacker struct {
 
 	start   Position // of segment
 	segment []byte
-	sound   Target
+	added   int // the number of parts
 
 	replay     Replay
 	lastCommit Position // the start of its record
@@ -155,22 +179,31 @@ func (u *unpacker) write(name string, content []byte) error {
 
 // writeHistory writes the file that leads PostgreSQL to the newest timeline, and returns that.
 func (u *unpacker) writeHistory(ctx context.Context) (timeline int32, err error) {
-	newest := u.shelf.lineage.at(everything)
+	newest := u.lineage.at(everything)
 	if newest.timeline == firstTimeline {
 		return firstTimeline, nil
 	}
-	content, err := u.shelf.get(ctx, u.history.Key, branches, newest)
+	content, err := u.branches[slices.Index(u.lineage, newest)].get(ctx, u.history.Key, branches, newest)
 	if err != nil {
 		return 0, err
 	}
 	return newest.timeline, u.write(fmt.Sprintf("%08X.history", newest.timeline), content)
 }
 
-func (u *unpacker) add(piece object, content []byte) error {
-	if piece.timeline > u.shelf.lineage.at(piece.start).timeline {
+// locate returns the damage of the part that was to be added next.
+func (u *unpacker) locate(err error) Damage {
+	if u.added == len(u.parts) {
+		return Damage{error: err}
+	}
+	next := u.parts[u.added]
+	return Damage{err, next.start, next.until}
+}
+
+func (u *unpacker) add(piece part, content []byte) error {
+	if piece.timeline > u.lineage.at(piece.start).timeline {
 		return fmt.Errorf("%w: the start of the timeline %d is missing", ErrDamaged, piece.timeline)
 	}
-	content = content[u.start+Position(len(u.segment))-piece.start:]
+	content = content[u.start+Position(len(u.segment))-piece.start : piece.until-piece.start]
 	for len(content) > 0 {
 		n := min(len(content), int(u.history.SegmentSize)-len(u.segment))
 		u.segment, content = append(u.segment, content[:n]...), content[n:]
@@ -181,9 +214,7 @@ func (u *unpacker) add(piece object, content []byte) error {
 			return err
 		}
 	}
-	if piece.end >= u.label.end {
-		u.sound = Target{Time: latest(piece.completeAt(), u.label.time), History: u.history.ID, Position: piece.end}
-	}
+	u.added++
 	return nil
 }
 
@@ -193,11 +224,11 @@ func (u *unpacker) finishSegment() error {
 	}
 	if !u.passed {
 		if err := u.scanner.scan(u.start, u.segment); err != nil {
-			u.sound = Target{}
+			u.added = len(u.parts) // No single piece is to blame.
 			return err
 		}
 		padded := append(u.segment, make([]byte, int(u.history.SegmentSize)-len(u.segment))...)
-		last := u.shelf.lineage.at(u.start + u.history.SegmentSize - 1)
+		last := u.lineage.at(u.start + u.history.SegmentSize - 1)
 		if err := u.write(u.history.segmentName(last.timeline, u.start), padded); err != nil {
 			return err
 		}
@@ -214,14 +245,11 @@ func (u *unpacker) visit(r record) {
 	if !isCommit || u.passed {
 		return
 	}
-	isLater := at.After(u.Target.Time)
-	if u.Target.History != "" {
-		isLater = r.end > u.Target.Position
-	}
+	isLater := r.end > Position(u.stop.Until) || r.end > Position(u.stop.After) && at.After(u.stop.Moment.Time)
 	if isLater && r.start >= u.label.end {
 		u.passed = true
 		return
 	}
-	u.lastCommit, u.replay.LastCommit = r.start, at
+	u.lastCommit, u.replay.LastCommit, u.replay.End = r.start, at, max(r.end, u.label.end)
 	u.replay.Notes, u.notes = append(u.replay.Notes, u.notes...), nil
 }

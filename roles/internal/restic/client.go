@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
@@ -36,11 +37,11 @@ var errStalled = errors.New("restic's backup has made no progress for a minute")
 // Access holds what is needed to open a backup repository, and names whose snapshots to work on.
 type Access struct {
 	Address     string
-	Secrets     map[string]string // restic's variables, such as RESTIC_PASSWORD
-	Of          string            // Of names what is backed up, such as an environment.
-	Origin      Origin            // Origin is recorded in new snapshots.
-	InitCommand string            // the command with which an operator creates the repository
-	Log         io.Writer         // gets restic's output; it must be safe for concurrent use
+	Secrets     map[string]string   // restic's variables, such as RESTIC_PASSWORD
+	Of          string              // Of names what is backed up, such as an environment.
+	Origin      restorepoint.Origin // Origin is recorded in new snapshots.
+	InitCommand string              // the command with which an operator creates the repository
+	Log         io.Writer           // gets restic's output; it must be safe for concurrent use
 	Observer    Observer
 }
 
@@ -247,7 +248,7 @@ func (c Client) Check(ctx context.Context, readAll bool) error {
 		return err
 	}
 	if err = retagErr; err == nil {
-		err = c.Forget(ctx, c.Origin.own(listing.Partial))
+		err = c.Forget(ctx, owned(c.Origin, listing.Partial))
 	}
 	if err == nil {
 		_, err = c.run(ctx, c.observed("prune"))
@@ -263,10 +264,10 @@ func (c Client) ReadFile(ctx context.Context, id, path string) ([]byte, error) {
 	return c.ask(ctx, "dump", id, "/"+path)
 }
 
-// CopyFile writes a file of any size to w. The path is like those of Contents.Paths.
+// CopyFile implements Repository.
 func (c Client) CopyFile(ctx context.Context, id, path string, w io.Writer) error {
-	_, err := c.once(ctx, Call{Args: []string{"dump", id, "/" + path, "--no-lock", "--quiet"}, Output: w})
-	return err
+	said, err := c.once(ctx, Call{Args: []string{"dump", id, "/" + path, "--no-lock", "--quiet"}, Output: w})
+	return said.blameLostData(ctx, err)
 }
 
 // Restore implements Repository. It takes no lock, so the lock of a machine that has died cannot delay it.
@@ -288,7 +289,7 @@ func (c Client) RestoreFolder(ctx context.Context, id, folder, dir string) error
 	}
 	said, err := c.run(ctx, Call{Args: args, Target: dir})
 	if err == nil && said.problem != "" {
-		return fmt.Errorf("restic has not restored every file: %s", said.problem)
+		err = fmt.Errorf("restic has not restored every file: %s", said.problem)
 	}
-	return err
+	return said.blameLostData(ctx, err)
 }

@@ -13,6 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 )
 
 func TestPatternMatchesItsPathLiterally(t *testing.T) {
@@ -28,12 +30,12 @@ func TestPatternMatchesItsPathLiterally(t *testing.T) {
 }
 
 func TestRestoreMustNameAnUnsoundSnapshot(t *testing.T) {
-	sound := Snapshot{ID: "aaaaaaaa", Time: time.Unix(1, 0), Origin: Origin{Fleet: "f", Generation: 1, Number: 1}}
-	unsound := Snapshot{ID: "bbbbbbbb", Time: time.Unix(2, 0), Origin: Origin{Fleet: "f", Generation: 1, Number: 2}}
+	sound := Snapshot{ID: "aaaaaaaa", Time: time.Unix(1, 0), Origin: restorepoint.Origin{Fleet: "f", Generation: 1, Number: 1}}
+	unsound := Snapshot{ID: "bbbbbbbb", Time: time.Unix(2, 0), Origin: restorepoint.Origin{Fleet: "f", Generation: 1, Number: 2}}
 	unsound.readTags([]string{unsoundTag})
 	for _, restored := range []bool{false, true} {
-		e := Expectation{Origin: sound.Origin, Last: sound.ID, Recorded: sound.Origin, Restored: restored}
-		_, err := Listing{Complete: []Snapshot{sound, unsound}}.Choose(e)
+		e := restorepoint.Expectation{Origin: sound.Origin, Last: sound.ID, Recorded: sound.Origin, Restored: restored}
+		_, err := Listing{Complete: []Snapshot{sound, unsound}}.lastBackup(e)
 		require.ErrorContains(t, err, "the last sound one is aaaaaaaa")
 	}
 }

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 )
 
 // world simulates a backup repository that is shared by up to three copies of one fleet.
@@ -32,17 +34,17 @@ type world struct {
 
 // fleetCopy is one copy of the fleet in the test: production, a rehearsal of a recovery, or a restored fleet.
 type fleetCopy struct {
-	database Expectation
-	host     Past
+	database restorepoint.Expectation
+	host     restorepoint.Past
 	released bool          // released is true if this fleet runs Forgeyard 0.7.0, which does not record which backup history a snapshot belongs to.
 	clock    time.Duration // the clock skew of this copy of the fleet
-	fork     Fork
+	fork     restorepoint.Fork
 	past     map[string]bool
 }
 
 func newWorld(t *testing.T, seen map[string]int) (*world, *fleetCopy) {
 	w := &world{t: t, now: noon, takenBy: map[string]*fleetCopy{}, pastOf: map[string]map[string]bool{}, decided: map[string]bool{}, seen: seen}
-	return w, &fleetCopy{database: Expectation{Origin: Origin{Fleet: "ours", Generation: 1}}, past: map[string]bool{}}
+	return w, &fleetCopy{database: restorepoint.Expectation{Origin: restorepoint.Origin{Fleet: "ours", Generation: 1}}, past: map[string]bool{}}
 }
 
 func (w *world) listing() Listing { return Listing{Complete: slices.Clone(w.stored)} }
@@ -90,9 +92,9 @@ func (w *world) backUp(c *fleetCopy, size int64, keep Keep) Outcome {
 func (w *world) restore(saved fleetCopy, generation uint64, anyOf func(int) int) *fleetCopy {
 	c := &fleetCopy{database: saved.database, released: saved.released, past: maps.Clone(w.pastOf[saved.database.Last])}
 	c.database.Origin.Generation, c.database.Restored = generation, true
-	s, err := w.listing().Choose(c.database)
+	s, err := w.listing().lastBackup(c.database)
 	if err != nil {
-		require.ErrorIs(w.t, err, ErrForked)
+		require.ErrorIs(w.t, err, restorepoint.ErrForked)
 		s = w.stored[anyOf(len(w.stored))]
 		w.seen["a restored fleet asks"]++
 	} else {
@@ -119,7 +121,7 @@ func (w *world) accept(c *fleetCopy, keep Keep) {
 	w.seen["a fork is accepted"] += len(c.fork.Heads)
 	c.database.Recorded.Overrules = c.database.Recorded.Overrules.With(c.fork.Heads...)
 	require.Zero(w.t, w.backUp(c, 100, keep).Fork)
-	s, err := w.listing().Choose(Expectation{})
+	s, err := w.listing().lastBackup(restorepoint.Expectation{})
 	require.NoError(w.t, err)
 	require.Equal(w.t, c.database.Last, s.ID)
 }
@@ -127,12 +129,12 @@ func (w *world) accept(c *fleetCopy, keep Keep) {
 func (w *world) checkRestores(copies []*fleetCopy) {
 	for _, c := range copies {
 		if _, kept := w.listing().Find(c.database.Last); kept && !c.database.Restored {
-			s, err := w.listing().Choose(c.database)
+			s, err := w.listing().lastBackup(c.database)
 			require.NoError(w.t, err)
 			require.Equal(w.t, c.database.Last, s.ID, "a running fleet restores from its own history")
 		}
 	}
-	if s, err := w.listing().Choose(Expectation{}); err == nil {
+	if s, err := w.listing().lastBackup(restorepoint.Expectation{}); err == nil {
 		w.requireNothingPassedOver(s)
 	} else {
 		w.seen["the restore of a whole fleet asks"]++
@@ -207,7 +209,7 @@ func TestClonedFleetDoesNotPruneTheNewestProductionSnapshot(t *testing.T) {
 	w.backUp(production, 100, Keep{Last: 1})
 	rehearsal := w.restore(*production, 2, nil)
 	w.backUp(rehearsal, 100, Keep{Last: 1})
-	s, err := w.listing().Choose(production.database)
+	s, err := w.listing().lastBackup(production.database)
 	require.NoError(t, err)
 	require.Equal(t, production.database.Last, s.ID)
 }

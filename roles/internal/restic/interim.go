@@ -17,25 +17,15 @@ const (
 	thinAtOnce = 10
 )
 
-// NewestSince returns the newest sound interim snapshot that has followed s in its history, or else s.
-func (l Listing) NewestSince(s Snapshot) Snapshot {
-	for _, other := range l.Interim {
-		if !other.Unsound && other.Origin.SharesHistory(s.Origin) && other.Origin.Number > s.Origin.Number {
-			s = other
-		}
-	}
-	return s
-}
-
 // expiredInterims returns the interim snapshots that may be deleted now that a later snapshot has been taken.
 func (l Listing) expiredInterims(taken Snapshot) (expired []Snapshot) {
 	var hour time.Time
-	for _, s := range taken.Origin.own(l.Interim) {
+	for _, s := range owned(taken.Origin, l.Interim) {
 		age, isLastOfHour := taken.Time.Sub(s.Time).Abs(), !s.Unsound && !s.Time.Truncate(time.Hour).Equal(hour)
 		if isLastOfHour {
 			hour = s.Time.Truncate(time.Hour)
 		}
-		mayBeNeededElsewhere := !s.Origin.SharesHistory(taken.Origin) && age < branchPointStays
+		mayBeNeededElsewhere := !s.Origin.SharesLineage(taken.Origin) && age < branchPointStays
 		if age > allStay && (!isLastOfHour || age > hourlyStay) && !mayBeNeededElsewhere {
 			expired = append(expired, s)
 		}
@@ -43,17 +33,26 @@ func (l Listing) expiredInterims(taken Snapshot) (expired []Snapshot) {
 	return expired
 }
 
-// ConfirmInterim checks that the repository has an interim snapshot. It returns the older ones to delete now.
-func ConfirmInterim(ctx context.Context, r Repository, taken Snapshot) (expired []Snapshot, _ error) {
+// Interims says what becomes of the interim snapshots of a lineage.
+type Interims struct {
+	Expired []Snapshot // those to delete now
+	Kept    []Snapshot // the sound ones that have not expired, newest first
+}
+
+// ConfirmInterim checks that the repository has an interim snapshot.
+func ConfirmInterim(ctx context.Context, r Repository, taken Snapshot) (all Interims, _ error) {
 	listing, err := confirm(ctx, r, taken)
 	if err != nil {
-		return nil, err
+		return all, err
 	}
-	expired = slices.DeleteFunc(listing.expiredInterims(taken), func(s Snapshot) bool { return s.Is(taken.ID) })
-	if len(expired) < thinAtOnce {
-		return nil, nil
+	expired := slices.DeleteFunc(listing.expiredInterims(taken), func(s Snapshot) bool { return s.Is(taken.ID) })
+	all.Kept = slices.DeleteFunc(owned(taken.Origin, listing.Interim), func(s Snapshot) bool {
+		return s.Unsound || slices.ContainsFunc(expired, func(other Snapshot) bool { return other.ID == s.ID })
+	})
+	if len(expired) >= thinAtOnce {
+		all.Expired = expired
 	}
-	return expired, nil
+	return all, nil
 }
 
 // confirm returns a listing that has the snapshot which was just taken.

@@ -9,12 +9,14 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 )
 
 func interimAt(minute int) Snapshot {
 	return Snapshot{
 		ID: fmt.Sprintf("%08d", minute), Time: time.Unix(int64(60*minute), 0).UTC(), Interim: true,
-		Origin: Origin{Fleet: "ours", Generation: 1, Number: uint64(minute)},
+		Origin: restorepoint.Origin{Fleet: "ours", Generation: 1, Number: uint64(minute)},
 	}
 }
 
@@ -32,7 +34,7 @@ func TestInterimSnapshotsAreThinnedToAnHourAndOneOfEachHourOfADay(t *testing.T) 
 
 	rehearsal := interimAt(last + 1)
 	rehearsal.Origin.Generation = 2
-	rehearsal.Origin = rehearsal.Origin.Continue(Past{Recorded: interimAt(last).Origin})
+	rehearsal.Origin = rehearsal.Origin.Continue(restorepoint.Past{Recorded: interimAt(last).Origin})
 	require.Empty(t, l.expiredInterims(rehearsal), "the original fleet may still need them")
 }
 
@@ -40,12 +42,19 @@ func TestNewestInterimSnapshotIsSoundAndOfTheSameHistory(t *testing.T) {
 	unsound, foreign := interimAt(8), interimAt(9)
 	unsound.Unsound, foreign.Origin.Generation = true, 2
 	l := Listing{Interim: []Snapshot{interimAt(7), interimAt(6), unsound, foreign}}
-	require.Equal(t, interimAt(7), l.NewestSince(interimAt(5)))
-	require.Equal(t, interimAt(10), l.NewestSince(interimAt(10)))
+	for last, want := range map[int]int{5: 7, 10: 10} {
+		backup := interimAt(last)
+		backup.Interim = false
+		l.Complete = []Snapshot{backup}
+		own := restorepoint.Expectation{Last: backup.ID, Recorded: backup.Origin}
+		plan, err := restorepoint.Choose(l.Catalogue(own), restorepoint.Newest())
+		require.NoError(t, err)
+		require.Equal(t, interimAt(want).ID, plan.ID())
+	}
 }
 
 func TestInterimSnapshotsAreListedApartUnlessIncomplete(t *testing.T) {
-	tags := strings.ReplaceAll(Contents{Interim: true}.tags(Origin{}), ",", `","`)
+	tags := strings.ReplaceAll(Contents{Interim: true}.tags(restorepoint.Origin{}), ",", `","`)
 	const format = `[{"id": "a", "tags": ["%s"]}, {"id": "b", "tags": ["%[1]s", "%s"]}]`
 	l, err := readListing(strings.NewReader(fmt.Sprintf(format, tags, partialTag)))
 	require.NoError(t, err)

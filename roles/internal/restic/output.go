@@ -51,6 +51,7 @@ type messages struct {
 	undeleted  string // the first file that restic failed to delete from the backup repository
 	retried    string // the latest error after which restic tried again to open the repository
 	rejections int    // how often opening the repository failed: wrong keys or no bucket
+	lostData   string // the first line about a pack that is missing or corrupt
 	locked     bool
 	full       bool
 }
@@ -58,13 +59,20 @@ type messages struct {
 var (
 	labelRefused = regexp.MustCompile(`xattr\.L?(Set|Remove) .* (security|trusted)\.\S+: (operation not permitted|permission denied)$`)
 	openRetried  = regexp.MustCompile(`<config/.* returned error, retrying after \S+ (.*)`)
-	passedOver   = regexp.MustCompile(`^(Ignoring "|could not load snapshot)`)
+	// packLost matches what restic says about a pack that the repository lacks, or whose content is wrong.
+	packLost = regexp.MustCompile(`(?i)<data/\w+>.*(does not exist|no such (file|key))|` +
+		`ciphertext verification failed|` +
+		`not found in (index|repository)`)
+	passedOver = regexp.MustCompile(`^(Ignoring "|could not load snapshot)`)
 )
 
 func (m *messages) add(line string) {
 	m.last = line
 	if retry := openRetried.FindStringSubmatch(line); retry != nil {
 		m.addRetry(retry[1])
+	}
+	if m.lostData == "" && packLost.MatchString(line) {
+		m.lostData = line
 	}
 	m.full = m.full || strings.Contains(line, "no space left on device") || strings.Contains(line, "disk quota exceeded")
 	switch reading, writing := strings.HasPrefix(line, "error: "), strings.HasPrefix(line, "ignoring error"); {
@@ -99,6 +107,14 @@ func (m *messages) addRetry(cause string) {
 
 func isRejection(cause string) bool {
 	return (noRepository.MatchString(cause) || refused.MatchString(cause)) && !unreachable.MatchString(cause)
+}
+
+// blameLostData returns [ErrLostData] if that is why a download has failed, and else the given error.
+func (m messages) blameLostData(ctx context.Context, err error) error {
+	if err == nil || ctx.Err() != nil || m.lostData == "" {
+		return err
+	}
+	return failure{fmt.Sprintf("%v: %s", ErrLostData, m.lostData), errors.Join(ErrLostData, err)}
 }
 
 // rejected reports whether restic should be stopped, because it has repeatedly found the backup

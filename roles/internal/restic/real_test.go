@@ -117,7 +117,8 @@ func TestRealInterimSnapshotIsListedApart(t *testing.T) {
 		require.NoError(t, err)
 		require.Empty(t, l.Complete)
 		require.Empty(t, l.Partial)
-		require.Equal(t, taken.ShortID(), l.NewestSince(Snapshot{Origin: ours}).ShortID())
+		require.Len(t, l.Interim, 1)
+		require.Equal(t, taken.ShortID(), l.Interim[0].ShortID())
 	})
 }
 

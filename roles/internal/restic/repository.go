@@ -1,8 +1,7 @@
 // Package restic keeps snapshots in a repository by running the program restic, version 0.14 or later.
 //
-// [Client] runs the program, and does not trust its exit code alone. [Conclude] decides whether a backup has succeeded
-// and
-// which snapshots may then be deleted, and [Listing.Choose] decides which snapshot a restore takes.
+// [Client] runs the program, and does not trust its exit code alone. [Conclude] decides whether a backup has succeeded,
+// and which snapshots may then be deleted. Package restorepoint decides which one a restore takes.
 //
 // A snapshot's host is the name of what is backed up, such as an environment. Its tags are a stored format, on which
 // the
@@ -26,6 +25,7 @@
 //	migration=MARK     the newest migration of one application that the data contains (from feature version 11)
 //	history=H          tells apart two recoveries with the same generation (from feature version 8)
 //	after=G.N@H        the snapshot continues that history up to that place (from feature version 8)
+//	branched=MICROS    the Unix time at which the WAL of those histories ended then (older programs ignore it)
 //	overrules=G.N@H    a person has preferred the snapshot's history to that one (from feature version 8)
 package restic
 
@@ -55,15 +55,18 @@ type Repository interface {
 	// Check verifies the repository, and then deletes this fleet's partial snapshots and frees unused space. It verifies a sample of the
 	// data, or all of it if readAll is true. It returns [ErrDamaged] if the verification fails, and [ErrNotFreed] if a later step fails.
 	Check(ctx context.Context, readAll bool) error
-	// Restore writes a snapshot's folders into dir.
+	// Restore writes a snapshot's folders into dir. It returns [ErrLostData] if a retry cannot help.
 	Restore(ctx context.Context, id, dir string) error
 	// ReadFile returns a small file of a snapshot. The path is like those of Contents.Paths.
 	ReadFile(ctx context.Context, id, path string) ([]byte, error)
+	// CopyFile is like ReadFile for a file of any size.
+	CopyFile(ctx context.Context, id, path string, w io.Writer) error
 }
 
 // These errors identify the restic failures that callers handle specially.
 var (
 	ErrDamaged    = errors.New("the integrity check of the backup repository has failed")
+	ErrLostData   = errors.New("the backup repository lacks data of the snapshot")
 	ErrNotFreed   = errors.New("the repository is intact, but its unused space was not freed")
 	ErrAppendOnly = errors.New("the backup repository refuses to delete files")
 	ErrPassword   = errors.New("RESTIC_PASSWORD does not open the repository")

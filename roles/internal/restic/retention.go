@@ -12,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
@@ -42,7 +43,7 @@ const discardedStays = 7 * 24 * time.Hour
 type Outcome struct {
 	Snapshots []Snapshot // newest first; empty if the new snapshot was not found in the repository
 	Shrunk    string     // a warning that the new snapshot is suspiciously small, in which case nothing was deleted
-	Fork      Fork
+	Fork      restorepoint.Fork
 }
 
 // Conclude checks that the restic repository really contains the backup that was just taken, and then
@@ -53,7 +54,9 @@ func Conclude(ctx context.Context, r Repository, taken Snapshot, policy Retentio
 		return Outcome{}, err
 	}
 	origin := taken.Origin
-	earlier := matching(listing.Complete, func(s Snapshot) bool { return !s.Is(taken.ID) && (origin.Owns(s) || origin.mayDescendFrom(s)) })
+	earlier := matching(listing.Complete, func(s Snapshot) bool {
+		return !s.Is(taken.ID) && (origin.Owns(s.Origin) || origin.MayDescendFrom(s.Origin))
+	})
 	outcome := Outcome{Snapshots: append([]Snapshot{taken}, earlier...), Fork: listing.ForkOf(origin)}
 	outcome.Shrunk = compareSize(ctx, r, taken, earlier, policy.Baseline)
 	if listing.Unreadable != "" {
@@ -65,7 +68,7 @@ func Conclude(ctx context.Context, r Repository, taken Snapshot, policy Retentio
 			return justDiscarded || slices.ContainsFunc(policy.Pinned, s.Is) || outcome.mayBeNeededElsewhere(s)
 		}
 		kept, expired := policy.split(outcome.Snapshots, protected)
-		expired = slices.Concat(expired, taken.Origin.own(listing.Partial), listing.expiredInterims(taken))
+		expired = slices.Concat(expired, owned(taken.Origin, listing.Partial), listing.expiredInterims(taken))
 		if err = r.Forget(ctx, expired); err == nil {
 			outcome.Snapshots = kept
 		}
@@ -118,12 +121,12 @@ const branchPointStays = 35 * 24 * time.Hour
 func (o Outcome) mayBeNeededElsewhere(s Snapshot) bool {
 	taken := o.Snapshots[0]
 	switch {
-	case !taken.Origin.Owns(s):
+	case !taken.Origin.Owns(s.Origin):
 		return true
-	case s.Origin.Fleet == "" || s.Origin.point().sameHistory(taken.Origin.point()):
+	case s.Origin.Fleet == "" || s.Origin.SharesLineage(taken.Origin):
 		return false
 	}
-	isBranchPoint := slices.Contains(taken.Origin.After, s.Origin.point())
+	isBranchPoint := slices.Contains(taken.Origin.After, s.Origin.Place())
 	return len(o.Fork.Heads) > 0 || isBranchPoint && taken.Time.Sub(s.Time) < branchPointStays
 }
 

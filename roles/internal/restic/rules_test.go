@@ -12,11 +12,13 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 )
 
 var (
 	noon = time.Date(2030, time.March, 4, 12, 0, 0, 0, time.UTC)
-	ours = Origin{Fleet: "ours", Generation: 2}
+	ours = restorepoint.Origin{Fleet: "ours", Generation: 2}
 )
 
 // at returns a test snapshot of 100 bytes that was taken "hours" hours after noon. "number" is its
@@ -24,7 +26,7 @@ var (
 func at(id, fleet string, number uint64, hours time.Duration) Snapshot {
 	s := Snapshot{ID: id, Time: noon.Add(hours * time.Hour), Bytes: 100 << 20}
 	if fleet != "" {
-		s.Origin = Origin{Fleet: fleet, Generation: 2, Number: number}
+		s.Origin = restorepoint.Origin{Fleet: fleet, Generation: 2, Number: number}
 	}
 	return s
 }
@@ -59,10 +61,12 @@ func TestRestoreDefaultsToTheLatestSnapshotOnlyIfUnambiguous(t *testing.T) {
 		"a new fleet, and two others":             {[]Snapshot{foreign, at("y", "third", 2, 0)}, "", false, "of each backup history is y .* and x"},
 		"an empty repository":                     {nil, "", false, "no complete snapshot"},
 	} {
-		s, err := Listing{Complete: c.has}.Choose(Expectation{Origin: ours, Last: c.last, Restored: c.restored})
+		own := restorepoint.Expectation{Origin: ours, Last: c.last, Restored: c.restored}
+		s, err := Listing{Complete: c.has}.lastBackup(own)
 		require.Regexp(t, c.want, fmt.Sprint(s.ID, " ", err), name)
 	}
-	_, err := Listing{Complete: []Snapshot{a}, Unreadable: "forbidden"}.Choose(Expectation{Origin: ours})
+	_, err := Listing{Complete: []Snapshot{a}, Unreadable: "forbidden"}.
+		lastBackup(restorepoint.Expectation{Origin: ours})
 	require.ErrorContains(t, err, "cannot be read")
 }
 
@@ -146,4 +150,13 @@ func TestLastTenSnapshotsStayIfKeepOmitsLast(t *testing.T) {
 		kept, _ := Retention{Keep: keep}.split(all, func(Snapshot) bool { return false })
 		require.Equal(t, all[:10], kept, "%+v", keep)
 	}
+}
+
+// lastBackup returns the snapshot that a restore takes on a host that has its data.
+func (l Listing) lastBackup(own restorepoint.Expectation) (Snapshot, error) {
+	plan, err := restorepoint.Choose(l.Catalogue(own), restorepoint.LastBackup())
+	if err != nil {
+		return Snapshot{}, err
+	}
+	return l.SnapshotOf(plan.Point), nil
 }

@@ -1,9 +1,8 @@
-// This file defines snapshots, their tags and their order.
+// This file defines snapshots and their tags.
 
 package restic
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -11,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 )
 
 // These are the tags of restic snapshots. The package comment explains them.
@@ -33,17 +34,18 @@ const (
 	sequenceTag  = "sequence"
 	historyTag   = "history"
 	afterTag     = "after"
+	branchedTag  = "branched"
 	overrulesTag = "overrules"
 )
 
-// pointFormat is the fmt format that encodes a Point in a tag of a restic snapshot.
-const pointFormat = "%d.%d@%x"
+// placeFormat encodes a restorepoint.Place in a tag.
+const placeFormat = "%d.%d@%x"
 
 // Snapshot is one backup in a repository.
 type Snapshot struct {
 	ID      string // the snapshot's id, or at least its first eight digits
 	Time    time.Time
-	Origin  Origin
+	Origin  restorepoint.Origin
 	Version string
 	Dump    bool
 	// Extra marks a snapshot that must not cause regular snapshots to be deleted, so retention counts it separately.
@@ -72,14 +74,6 @@ func (s Snapshot) Is(id string) bool {
 	return id != "" && (strings.HasPrefix(s.ID, id) || strings.HasPrefix(id, s.ID))
 }
 
-// newestFirst compares two snapshots of one fleet, for sorting from newest to oldest. It compares, in
-// this order: how many earlier backup histories they descend from, their generations, their sequence
-// numbers, and their timestamps. A history that branched from another is therefore always the newer one.
-func newestFirst(a, b Snapshot) int {
-	return cmp.Or(cmp.Compare(len(b.Origin.After), len(a.Origin.After)),
-		cmp.Compare(b.Origin.Generation, a.Origin.Generation), cmp.Compare(b.Origin.Number, a.Origin.Number), b.Time.Compare(a.Time))
-}
-
 // Listing holds a restic repository's snapshots of one backup target, such as an environment, in no particular order.
 type Listing struct {
 	Complete, Partial, Bases, Interim []Snapshot
@@ -96,23 +90,39 @@ func (l Listing) Find(id string) (Snapshot, bool) {
 	return Snapshot{}, false
 }
 
-func (ps Points) tags(name string) (tags []string) {
-	for _, p := range ps {
-		tags = append(tags, name+"="+fmt.Sprintf(pointFormat, p.Generation, p.Number, p.History))
+func placeTags(name string, places restorepoint.Places) (tags []string) {
+	for _, p := range places {
+		tags = append(tags, name+"="+fmt.Sprintf(placeFormat, p.Generation, p.Number, p.History))
 	}
 	return tags
 }
 
-// withTag parses the value of a snapshot tag as a Point, and returns ps with that point added. It ignores a malformed value.
-func (ps Points) withTag(value string) Points {
-	var p Point
-	if _, err := fmt.Sscanf(value, pointFormat, &p.Generation, &p.Number, &p.History); err != nil {
-		return ps
+// withPlace returns places with the one in the value of a tag. It ignores a malformed value.
+func withPlace(places restorepoint.Places, value string) restorepoint.Places {
+	var p restorepoint.Place
+	if _, err := fmt.Sscanf(value, placeFormat, &p.Generation, &p.Number, &p.History); err != nil {
+		return places
 	}
-	return ps.With(p)
+	return places.With(p)
 }
 
-func (c Contents) tags(o Origin) string {
+func timeTag(name string, t time.Time) []string {
+	if t.IsZero() {
+		return nil
+	}
+	return []string{fmt.Sprint(name, "=", t.UnixMicro())}
+}
+
+// timeIn returns the time in the value of a tag, or zero if that is malformed.
+func timeIn(value string) time.Time {
+	micros, err := strconv.ParseInt(value, 10, 64)
+	if err != nil {
+		return time.Time{}
+	}
+	return time.UnixMicro(micros).UTC()
+}
+
+func (c Contents) tags(o restorepoint.Origin) string {
 	tags := []string{completeTag, versionTag + "=" + c.Version}
 	if c.Partial {
 		tags[0] = partialTag
@@ -128,7 +138,8 @@ func (c Contents) tags(o Origin) string {
 		if o.History != 0 {
 			tags = append(tags, fmt.Sprintf("%s=%x", historyTag, o.History))
 		}
-		tags = slices.Concat(tags, o.After.tags(afterTag), o.Overrules.tags(overrulesTag))
+		tags = slices.Concat(tags, placeTags(afterTag, o.After), placeTags(overrulesTag, o.Overrules),
+			timeTag(branchedTag, o.Branched))
 		if c.DiscardedBy != "" {
 			tags = append(tags, discardedTag+"="+c.DiscardedBy)
 		}
@@ -139,9 +150,7 @@ func (c Contents) tags(o Origin) string {
 			tags = append(tags, extraTag)
 		}
 	}
-	if !c.Began.IsZero() {
-		tags = append(tags, fmt.Sprint(beganTag, "=", c.Began.UnixMicro()))
-	}
+	tags = append(tags, timeTag(beganTag, c.Began)...)
 	if c.Database != "" {
 		tags = append(tags, databaseTag+"="+c.Database)
 	}
@@ -195,9 +204,9 @@ func (s *Snapshot) readTags(tags []string) {
 		case dumpTag:
 			s.Dump = true
 		case beganTag:
-			if micros, err := strconv.ParseInt(value, 10, 64); err == nil {
-				s.Began = time.UnixMicro(micros).UTC()
-			}
+			s.Began = timeIn(value)
+		case branchedTag:
+			s.Origin.Branched = timeIn(value)
 		case databaseTag:
 			s.Database = value
 		case logTag:
@@ -220,9 +229,9 @@ func (s *Snapshot) readTags(tags []string) {
 		case historyTag:
 			_, _ = fmt.Sscanf(value, "%x", &s.Origin.History) // If the tag is malformed, the snapshot is treated as part of a different backup history.
 		case afterTag:
-			s.Origin.After = s.Origin.After.withTag(value)
+			s.Origin.After = withPlace(s.Origin.After, value)
 		case overrulesTag:
-			s.Origin.Overrules = s.Origin.Overrules.withTag(value)
+			s.Origin.Overrules = withPlace(s.Origin.Overrules, value)
 		case sequenceTag:
 			// The error is ignored: without a sequence number, snapshots are ordered by their time.
 			_, _ = fmt.Sscanf(value, "%d.%d", &s.Origin.Generation, &s.Origin.Number)

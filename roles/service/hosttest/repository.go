@@ -5,12 +5,14 @@ package hosttest
 import (
 	"context"
 	"errors"
+	"iter"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/internal/restic/restictest"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/identity"
@@ -55,6 +57,40 @@ func (m *machine) RemoveRestored(_ context.Context, dir string) error { return o
 
 func (m *machine) Repository(a restic.Access, f folder.Folder, _ *hostprocess.Image) (restic.Repository, error) {
 	return restictest.Repository{Access: a, Source: string(f)}, nil
+}
+
+// WAL keeps the switches in the folder "log" of the repository, as if that were a bucket.
+func (m *machine) WAL(address string, _ map[string]string, environment string) (pglog.Store, error) {
+	return folderStore(filepath.Join(strings.TrimPrefix(address, "rest:"), "log", environment)), nil
+}
+
+type folderStore string
+
+func (dir folderStore) Put(_ context.Context, name string, content []byte) error {
+	file := filepath.Join(string(dir), name)
+	return errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, content, 0o600))
+}
+
+func (dir folderStore) Get(_ context.Context, name string) ([]byte, error) {
+	return os.ReadFile(filepath.Join(string(dir), name))
+}
+
+func (dir folderStore) List(_ context.Context, folder, after string) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		entries, _ := os.ReadDir(filepath.Join(string(dir), folder)) // A missing folder is empty.
+		for _, entry := range entries {
+			if entry.Name() > after && !yield(entry.Name(), nil) {
+				return
+			}
+		}
+	}
+}
+
+func (dir folderStore) Delete(_ context.Context, names []string) (err error) {
+	for _, name := range names {
+		err = errors.Join(err, os.Remove(filepath.Join(string(dir), name)))
+	}
+	return err
 }
 
 // Marks keeps the marks in the folder "marks" of the repository, as if that were a bucket.

@@ -5,6 +5,7 @@ package model
 
 import (
 	"fmt"
+	"iter"
 	"time"
 
 	"github.com/forgeyard/forgeyard/transport/lazyregexp"
@@ -92,12 +93,50 @@ type SnapshotList struct {
 	Meta
 	Snapshots []Snapshot `json:"snapshots"`
 	Older     int        `json:"older,omitempty"` // the number of older snapshots that are not listed
+	// Interim lists the interim snapshots as they were after the last one, newest first.
+	Interim []Snapshot `json:"interim,omitempty"`
+	// Spans lists the periods of which any moment can be restored, from old to new.
+	Spans []Span `json:"spans,omitempty"`
+}
+
+// All yields the snapshots and the interim snapshots, newest first, and whether each is an interim one.
+func (l SnapshotList) All() iter.Seq2[Snapshot, bool] {
+	return func(yield func(Snapshot, bool) bool) {
+		for complete, interim := l.Snapshots, l.Interim; len(complete)+len(interim) > 0; {
+			isInterim := len(complete) == 0 || len(interim) > 0 && interim[0].Time.After(complete[0].Time)
+			next := &complete
+			if isInterim {
+				next = &interim
+			}
+			if !yield((*next)[0], isInterim) {
+				return
+			}
+			*next = (*next)[1:]
+		}
+	}
+}
+
+// RestorePlan says which data a restore would take, as far as the fleet has recorded what the repository has.
+type RestorePlan struct {
+	Meta
+	Environment string `json:"environment"`
+	From        string `json:"from"` // the environment whose backup is restored
+	// Source is absent if the fleet's record lacks the data. The host may still find it, as after a recovery.
+	Source   *Snapshot `json:"source,omitempty"`
+	IsMoment bool      `json:"moment,omitempty"` // whether the WAL restores Source
+	// Fallbacks lists what is taken, in this order, if Source is damaged.
+	Fallbacks []Snapshot `json:"fallbacks,omitempty"`
+	// Unlogged names some of the tables whose rows the WAL lacks. They get those of UnloggedFrom, or else stay empty.
+	Unlogged     []string  `json:"unlogged,omitempty"`
+	UnloggedFrom *Snapshot `json:"unlogged_from,omitempty"`
+	// Warning says which wanted writes Source lacks, or why there is no Source.
+	Warning string `json:"warning,omitempty"`
 }
 
 // RestoreRequest is the request body of `env restore`.
 type RestoreRequest struct {
-	// Snapshot defaults to the newest complete one, and to the end of the log if the target lacks the data.
-	// A moment of a PostgreSQL is given in UTC, like 20270105T143920Z.
+	// Snapshot defaults to the newest complete one, and to the newest data of any kind if the target lacks its own.
+	// A moment is given in UTC, like 20270105T143920Z. For files, it names the last snapshot before that time.
 	Snapshot string `json:"snapshot,omitempty"`
 	To       string `json:"to,omitempty"`      // the target host; defaults to the one that holds the environment's data now
 	From     string `json:"from,omitempty"`    // the environment whose backup is restored; defaults to this one

@@ -3,11 +3,10 @@
 package model
 
 import (
-	"fmt"
-	"regexp"
-	"strconv"
 	"strings"
 	"time"
+
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 )
 
 // These tasks exist only in an environment that keeps a log.
@@ -39,28 +38,13 @@ type Moment struct {
 	Position uint64
 }
 
-const momentLayout = "20060102T150405.999999Z"
-
-var momentID = regexp.MustCompile(`^(\d{8}T\d{6}(?:\.\d{1,6})?Z)(?:-([a-z0-9]{1,16})-([0-9a-f]{1,16}))?$`)
-
 // ID returns the moment's id, such as 20270105T143920Z or 20270105T143920.25Z-k3x7qa2m-1a2b3c4. It is a stored format.
-func (m Moment) ID() string {
-	id := m.Time.UTC().Format(momentLayout)
-	if m.History != "" {
-		id += fmt.Sprintf("-%s-%x", m.History, m.Position)
-	}
-	return id
-}
+func (m Moment) ID() string { return restorepoint.Moment(m).ID() }
 
 // ParseMoment reads the id of a moment. It returns false for any other text, such as the id of a snapshot.
 func ParseMoment(id string) (m Moment, ok bool) {
-	parts := momentID.FindStringSubmatch(id)
-	if parts == nil {
-		return m, false
-	}
-	at, err := time.Parse(momentLayout, parts[1])
-	position, _ := strconv.ParseUint(parts[3], 16, 64) // It is 0 for a moment without one.
-	return Moment{at, parts[2], position}, err == nil
+	parsed, ok := restorepoint.ParseMoment(id)
+	return Moment(parsed), ok
 }
 
 // IsMoment reports whether an id is that of a [Moment].

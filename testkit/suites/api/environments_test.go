@@ -87,6 +87,7 @@ func askEnvironments(w *world) {
 		w.Await(task+" ends", func() bool { return must(c.Command(ctx, name, started.ID))(w).State == model.CommandSucceeded })
 	}
 	require.Len(w.t, must(c.BackupSnapshots(ctx, name))(w).Snapshots, 1)
+	require.NotNil(w.t, must(c.PlanRestore(ctx, name, model.RestoreRequest{}))(w).Source)
 	w.ok(c.LabelHost(ctx, spare.Name, model.LabelRequest{Add: []string{"web"}}))
 	conclude(must(c.RestoreEnvironment(ctx, "", name, model.RestoreRequest{}))(w).ID)
 	conclude(must(c.RestoreAndBackUp(ctx, "", name, model.RestoreRequest{}))(w).ID)

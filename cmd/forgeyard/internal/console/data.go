@@ -80,8 +80,11 @@ func (p *environmentPage) loadData(v *visit) {
 			return api.Commands(ctx, s.Name, model.BackupTask, client.Page{Limit: backupsRead})
 		}).Commands
 		s.Older = list.Older
-		for _, snapshot := range list.Snapshots {
-			reason := snapshotReason(snapshot, migrations[s.Name+" "+snapshot.ID], backups)
+		for snapshot, isInterim := range list.All() {
+			reason := "after a change"
+			if !isInterim {
+				reason = snapshotReason(snapshot, migrations[s.Name+" "+snapshot.ID], backups)
+			}
 			s.Snapshots = append(s.Snapshots, snapshotRow{Snapshot: snapshot, Reason: reason})
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -147,4 +148,13 @@ func (r Repository) Restore(ctx context.Context, id, dir string) error {
 // ReadFile reads a file of a snapshot.
 func (r Repository) ReadFile(_ context.Context, id, path string) ([]byte, error) {
 	return os.ReadFile(r.path(r.Of, id, path))
+}
+
+// CopyFile writes a file of a snapshot to w.
+func (r Repository) CopyFile(ctx context.Context, id, path string, w io.Writer) error {
+	content, err := r.ReadFile(ctx, id, path)
+	if err == nil {
+		_, err = w.Write(content)
+	}
+	return err
 }

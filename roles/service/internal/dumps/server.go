@@ -4,6 +4,7 @@ package dumps
 
 import (
 	"strconv"
+	"strings"
 
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -20,8 +21,33 @@ func Analyze(s model.Service) [][]string {
 }
 
 // AwaitReplay returns a command that waits until the server with a system identifier has replayed its log. It prints
-// warnings.
-func AwaitReplay(s model.Service, system string) []string { return command(s, "replay", system) }
+// warnings. `unlogged` says what becomes of the unlogged tables, as in "are empty".
+func AwaitReplay(s model.Service, system, unlogged string) []string {
+	return command(s, "replay", system, unlogged)
+}
+
+// ContentsFile is the file of a PostgreSQL dump that lists its databases.
+const ContentsFile = "contents"
+
+// FileOf returns the file of a dump that has a database, given the text of its ContentsFile.
+func FileOf(contents []byte, database string) (file string, found bool) {
+	for line := range strings.Lines(string(contents)) {
+		if file, name, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " "); name == database {
+			return file, true
+		}
+	}
+	return "", false
+}
+
+// LoadRows returns a command that reads the dump of a database, and loads the rows of some tables and the positions of
+// some sequences of one schema.
+func LoadRows(s model.Service, database, schema string, relations []string) []string {
+	args := []string{database, "--schema=" + schema}
+	for _, name := range relations {
+		args = append(args, "--table="+name)
+	}
+	return command(s, "rows", args...)
+}
 
 // ListSettings returns a command that prints a running server's file of the settings of ALTER SYSTEM.
 func ListSettings() []string { return command(anyServer, "settings", "list") }

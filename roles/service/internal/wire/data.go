@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -43,10 +43,24 @@ type Restore struct {
 	Prepared string `json:"prepared,omitempty"`
 	// KeepsNewFiles is set for an undo. If the snapshot has SQLite databases, the files that were added since stay.
 	KeepsNewFiles bool `json:"keeps_new_files,omitempty"`
-	// EndOfLog makes the end of a PostgreSQL's log take the place of the newest snapshot, because the data is lost.
-	EndOfLog bool `json:"end_of_log,omitempty"`
-	// LastInterim does the same with the last interim snapshot.
+	// Newest asks for every write that the repository has in place of the last backup, because the data is lost.
+	Newest bool `json:"newest,omitempty"`
+	// EndOfLog and LastInterim mean the same for a PostgreSQL and for files. The previous release knows only those.
+	EndOfLog    bool `json:"end_of_log,omitempty"`
 	LastInterim bool `json:"last_interim,omitempty"`
+	// RecordsSwitch makes the host record in the bucket that the data was replaced. It needs feature version 14.
+	RecordsSwitch bool `json:"records_switch,omitempty"`
+}
+
+// Target returns the data that a restore asks for.
+func (r Restore) Target() restorepoint.Target {
+	switch {
+	case r.Snapshot != "":
+		return restorepoint.Named(r.Snapshot)
+	case r.Newest || r.EndOfLog || r.LastInterim:
+		return restorepoint.Newest()
+	}
+	return restorepoint.LastBackup()
 }
 
 // A second server, for a drill or a restore, needs at least ScratchMemory, and must leave SpareMemory to the services.
@@ -83,7 +97,7 @@ type Repository struct {
 	Of     string            `json:"of"`     // the environment to which the snapshots belong
 	Values map[string]string `json:"values"` // the values of the stored secrets, by name
 
-	Origin restic.Origin `json:"origin,omitzero"` // the new snapshot's position in the backup history
+	Origin restorepoint.Origin `json:"origin,omitzero"` // the new snapshot's position in the backup history
 	// Extra is true if the backup was requested by a user without permission to delete backups. Retention counts such backups separately.
 	Extra    bool           `json:"extra,omitempty"`
 	Last     model.Snapshot `json:"last,omitzero"`      // the newest backup that the fleet's database knows of
@@ -91,12 +105,12 @@ type Repository struct {
 	Doubts
 
 	// Recorded is the origin of the last backup (Last).
-	Recorded restic.Origin `json:"recorded,omitzero"`
+	Recorded restorepoint.Origin `json:"recorded,omitzero"`
 	// Overrule is true if an operator has accepted this fleet's backup history since the backup in Last was
 	// taken. The accepted history takes precedence over all conflicting ones, including those not detected yet.
 	Overrule bool `json:"overrule,omitempty"`
 	// Loaded is the RestoreOutcome.Origin of a database elsewhere that was restored in this generation.
-	Loaded restic.Origin `json:"loaded,omitzero"`
+	Loaded restorepoint.Origin `json:"loaded,omitzero"`
 
 	// The following are set for a backup.
 	Migrations string   `json:"migrations,omitempty"` // the marks that the snapshot gets; see model.Snapshot
@@ -116,6 +130,13 @@ type Repository struct {
 	Identity *IdentityCheck `json:"identity,omitempty"`
 	// Restore is set for model.RestoreTask.
 	Restore *RestoreStep `json:"restore,omitempty"`
+}
+
+// Expectation returns what the fleet has recorded about the backups in the repository.
+func (r Repository) Expectation() restorepoint.Expectation {
+	return restorepoint.Expectation{
+		Origin: r.Origin, Last: r.Last.ID, LastTime: r.Last.Time, Recorded: r.Recorded, Restored: r.Restored,
+	}
 }
 
 // Discarded identifies the data that a restore has replaced.
@@ -150,7 +171,7 @@ func (d Doubts) Problem(environment string) string {
 
 // ForkAdvice returns advice for a backup repository that also has backups from a diverged history,
 // such as a restored copy of the fleet. It returns "" if there are no such backups.
-func ForkAdvice(f restic.Fork, environment string) string {
+func ForkAdvice(f restorepoint.Fork, environment string) string {
 	if f.Description == "" {
 		return ""
 	}
@@ -188,9 +209,9 @@ type BackupResult struct {
 	// MayShrink is true if the service says that its size varies. The snapshot then counts as sound, whatever its size.
 	MayShrink bool `json:"may_shrink,omitempty"`
 	// SQLite is the number of SQLite databases in the snapshot.
-	SQLite int           `json:"sqlite,omitempty"`
-	Origin restic.Origin `json:"origin,omitzero"`
-	Fork   restic.Fork   `json:"fork,omitzero"`
+	SQLite int                 `json:"sqlite,omitempty"`
+	Origin restorepoint.Origin `json:"origin,omitzero"`
+	Fork   restorepoint.Fork   `json:"fork,omitzero"`
 	// Dropped lists the rollouts of Repository.Expired whose databases are gone.
 	Dropped []string `json:"dropped,omitempty"`
 
@@ -203,7 +224,7 @@ type BackupResult struct {
 	// The result of model.RestoreTask sets only Repository and this field.
 	Restore *RestoreOutcome `json:"restore,omitempty"`
 
-	// The result of an interim backup sets only Repository and this field.
+	// The result of an interim backup sets only Repository, this field, and Snapshots with the interim ones.
 	Interim *model.Snapshot `json:"interim,omitempty"`
 
 	// Log may be added to the result of a backup. A base or a restore point sets only Repository and this field.

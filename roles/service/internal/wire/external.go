@@ -5,7 +5,7 @@ package wire
 import (
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -50,7 +50,7 @@ type RestoreOutcome struct {
 	Loaded   Databases      `json:"loaded,omitzero"`
 	// Origin is the point at which the backups of the loaded database branch off. It is set only after a recovery of
 	// the fleet, while the next backup would begin a history.
-	Origin restic.Origin `json:"origin,omitzero"`
+	Origin restorepoint.Origin `json:"origin,omitzero"`
 	// Switched is true if the restored database has the application's name. Aside is then the name of the old one.
 	Switched bool   `json:"switched,omitempty"`
 	Aside    string `json:"aside,omitempty"`

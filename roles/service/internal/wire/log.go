@@ -41,12 +41,13 @@ type LogSpan struct {
 	History string `json:"history"`
 }
 
-// MayHave reports whether a restore point has not expired. The last period of a history may have grown since it was
+// MayHave reports whether a moment has not expired. The last period of a history may have grown since it was
 // recorded, and a point's time is that of another clock than the period's.
 func MayHave(spans []LogSpan, point model.Moment) bool {
 	const skew = time.Minute
 	return slices.ContainsFunc(spans, func(s LogSpan) bool {
-		return s.History == point.History && s.From.Before(point.Time.Add(skew))
+		isOfStream := point.History == "" || s.History == point.History
+		return isOfStream && s.From.Before(point.Time.Add(skew))
 	})
 }
 

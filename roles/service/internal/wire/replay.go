@@ -19,6 +19,8 @@ type Replay struct {
 	Database string    `json:"database"`          // see model.Snapshot
 	Time     time.Time `json:"time,omitzero"`     // zero for a drill, which gets the present
 	Recovers bool      `json:"recovers,omitempty"`
+	// Undated is true if the dump that a recovery would take instead has ended at Time, and did not begin then.
+	Undated bool `json:"undated,omitempty"`
 }
 
 const replayPrefix = "replay:"

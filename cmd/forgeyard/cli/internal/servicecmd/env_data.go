@@ -99,21 +99,22 @@ func (a *app) listSnapshots(ctx context.Context, name string) error {
 	if l.Older > 0 {
 		defer a.Note("%d older snapshots are not shown; list them with: restic -r REPOSITORY snapshots --host %s --tag forgeyard", l.Older, name)
 	}
-	defer a.noteMoments(ctx, name)
+	if len(l.Spans) > 0 {
+		defer a.Note("any moment %s can be restored too: forgeyard env restore %s --at TIME",
+			model.LogStatus{Spans: l.Spans}.Restorable(shell.Stamp), name)
+	}
 	var names []string
 	var rows [][]shell.Cell
-	for _, s := range l.Snapshots {
-		holds, size := "files", ""
-		if s.Dump {
-			holds = "dump"
-		}
-		if s.DiscardedBy != "" {
-			holds = "discarded " + holds
+	for s, isInterim := range l.All() {
+		holds, size := holdsOf(s), ""
+		if isInterim {
+			holds = "interim " + holds
 		}
 		if s.Bytes > 0 {
 			size = render.Bytes(s.Bytes)
 		}
-		names, rows = append(names, s.ID), append(rows, shell.Cells(s.ID, shell.Stamp(s.Time), deliverycmd.Since(s.Time), holds, s.Version, size))
+		names = append(names, s.ID)
+		rows = append(rows, shell.Cells(s.ID, shell.Stamp(s.Time), deliverycmd.Since(s.Time), holds, s.Version, size))
 	}
 	return a.Print(shell.Result{Doc: l, Names: names, Draw: func(p *shell.Painter) {
 		if rows == nil {
@@ -164,7 +165,7 @@ func confirmingOldHome[T any](ctx context.Context, a *app, off bool, request fun
 func (a *app) envRestoreCommand() *cobra.Command {
 	var in model.RestoreRequest
 	var flags restoreFlags
-	var yes, skipBackup bool
+	var yes, skipBackup, dryRun bool
 	var at string
 	c := &cobra.Command{
 		Use: "restore ENV [SNAPSHOT]", Short: "Replace the volumes by a backup, also on another host", Args: shell.Args(1, 2, "ENV [SNAPSHOT]"),
@@ -172,7 +173,8 @@ func (a *app) envRestoreCommand() *cobra.Command {
 			"service on them. A dump is loaded beforehand if that is possible, and otherwise with the port closed. " +
 			"The old volumes are set aside and backed up. If a step fails, they serve again. The applications on " +
 			"that data refuse writes meanwhile, stop for the switch, and return with the version that fits. " +
-			"With --at, a PostgreSQL goes back to any moment of the last seven days.",
+			"With --at, a PostgreSQL goes back to any moment of the last seven days, and files to the last " +
+			"snapshot before it.",
 		Example: "  forgeyard env restore db/production --to 10.0.0.32\n" +
 			"  forgeyard env restore db/production --at '2027-01-05 14:39:20'\n" +
 			"  forgeyard env restore db/staging --from db/production --at 14:39",
@@ -186,6 +188,9 @@ func (a *app) envRestoreCommand() *cobra.Command {
 			}
 			if err := in.Validate(); err != nil {
 				return err
+			}
+			if dryRun {
+				return a.printRestorePlan(c.Context(), name, in)
 			}
 			warning := a.restoreLoss(c.Context(), name, in) + "; " + a.whatIsSetAside(c.Context(), name)
 			if in.IfEmpty || in.TakeOver {
@@ -219,7 +224,7 @@ func (a *app) envRestoreCommand() *cobra.Command {
 	}
 	c.Flags().StringVar(&in.To, "to", "", "restore on this `host`, which then holds the data (default: the host that holds it now)")
 	c.Flags().StringVar(&at, "at", "",
-		"restore a PostgreSQL as it was at this `time`; its zone defaults to this computer's, and its date to today")
+		"restore the data as it was at this `time`; its zone defaults to this computer's, and its date to today")
 	c.Flags().StringVar(&in.From, "from", "", "take the backup of this `environment`")
 	c.Flags().StringVar(&in.Version, "version", "", "start this release (default: the one that is live or was live last, or else that of --from)")
 	c.Flags().BoolVar(&in.IfEmpty, "if-empty", false,
@@ -228,6 +233,7 @@ func (a *app) envRestoreCommand() *cobra.Command {
 		"for a database elsewhere: make it this fleet's, and restore it only if it has no tables")
 	c.Flags().IntVar(&in.Absent, "absent", 0,
 		"go on although this `number` of an application's hosts is switched off (default: its rollout.absent)")
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "only say which data would be restored, and what that discards")
 	c.Flags().BoolVar(&skipBackup, "skip-backup", false, "back up neither the replaced data nor the restored data")
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
 	oldHomeFlag(c, &in.OldHomeIsOff)

@@ -3,7 +3,6 @@
 package servicecmd
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -63,34 +62,6 @@ func mismatchFacts(names *versionname.Namer, e model.Environment) (facts [][2]st
 		facts = append(facts, [2]string{"data", names.Prose(e.Name, line)})
 	}
 	return facts
-}
-
-// restoreLoss says what a restore discards. After a recovery, the repository may have snapshots that the fleet has not recorded.
-func (a *app) restoreLoss(ctx context.Context, name string, in model.RestoreRequest) string {
-	if m, isMoment := model.ParseMoment(in.Snapshot); isMoment {
-		return a.momentLoss(ctx, name, cmp.Or(in.From, name), m)
-	}
-	source, named := cmp.Or(in.From, name), in.Snapshot != "" && in.Snapshot != "latest"
-	which := "the newest snapshot"
-	if named {
-		which = "the snapshot " + in.Snapshot
-	}
-	if !named && source == name && a.takesEndOfLog(ctx, name, in.To) {
-		return "the data goes back to the end of the stored log of " + name + ", or else to its newest snapshot"
-	}
-	loss := fmt.Sprintf("the data goes back to %s of %s", which, source)
-	list, _ := shell.Call1(ctx, a.App, (*client.Client).BackupSnapshots, source) // Without the list, the time is not known.
-	isChosen := func(s model.Snapshot) bool {
-		return !named && s.DiscardedBy == "" || named && strings.HasPrefix(in.Snapshot, s.ID)
-	}
-	switch i := slices.IndexFunc(list.Snapshots, isChosen); {
-	case source != name:
-		return loss + ", which discards all data of " + name
-	case i >= 0:
-		since := a.endOfData(ctx, list.Snapshots[i])
-		return fmt.Sprintf("%s, which discards every write to %s since %s", loss, name, since)
-	}
-	return loss + ", whose time this fleet has not recorded"
 }
 
 // warnOfMismatch warns if an environment's restored data may not fit its version. The caller may lack the permission to see that.

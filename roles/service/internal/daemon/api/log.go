@@ -4,14 +4,13 @@ package api
 
 import (
 	"context"
+	"errors"
 	"slices"
-	"strings"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
-	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -36,46 +35,29 @@ func (a API) checkMoment(ctx context.Context, source place, id string) error {
 	if source.MayKeepLog() || hasNeverRun || database != "" || wasServer {
 		return nil
 	}
-	var snapshots []model.Snapshot
-	err = a.Store.Batch(ctx, func(b *pgx.Batch) { query.Row(b, &snapshots, snapshotsSQL, source.Name) })
+	if hasOnlyFiles := source.Served != nil && !source.Served.Revision.Service.Backup.Loads(); hasOnlyFiles {
+		return nil
+	}
+	known, _, err := a.recorded(ctx, source)
 	if err != nil {
 		return err
+	}
+	advice := "name a snapshot in place of the moment"
+	_, err = restorepoint.Choose(known.Catalogue(), restorepoint.At(m.Time))
+	unreachable, _ := errors.AsType[restorepoint.Unreachable](err)
+	for _, s := range unreachable.Nearest {
+		side := "; the last before it is "
+		if s.Time().After(m.Time) {
+			side = "; the first after it is "
+		}
+		advice += side + known.Describe(s).Summary()
 	}
 	cause := "only backup: postgres with an s3: repository stores one"
 	if source.IsExternal() {
 		cause = "its last backup was not of the fleet's Patroni, and another server's log is its provider's"
 	}
 	return model.ErrState.Because("%s has no log that could restore a moment, because %s", source.Name, cause).
-		Hinted("%s", adviseNearest(snapshots, m))
-}
-
-// adviseNearest names the snapshots on both sides of a moment. The list is ordered from new to old.
-func adviseNearest(snapshots []model.Snapshot, m model.Moment) string {
-	snapshots = slices.DeleteFunc(snapshots, func(s model.Snapshot) bool { return s.DiscardedBy != "" })
-	before := slices.IndexFunc(snapshots, func(s model.Snapshot) bool { return !s.Time.After(m.Time) })
-	if before < 0 {
-		before = len(snapshots)
-	}
-	var nearest []string
-	if before < len(snapshots) {
-		nearest = append(nearest, "the last before it is "+snapshots[before].Summary())
-	}
-	if before > 0 {
-		nearest = append(nearest, "the first after it is "+snapshots[before-1].Summary())
-	}
-	return strings.Join(append([]string{"name a snapshot in place of the moment"}, nearest...), "; ")
-}
-
-// wantsLatestWrites reports whether a restore that names no snapshot takes what has followed the last backup. It does
-// so if the data is not on the target, because on a host that has it, that would only bring back the present state.
-func (p place) wantsLatestWrites(t record.Restore) bool {
-	return t.Action == model.Restore && t.Snapshot == "" && t.Of == p.Name && !p.backsUpOn(t.To)
-}
-
-// wantsEndOfLog reports whether a restore takes the end of the log.
-func (a API) wantsEndOfLog(p place, t record.Restore, revision model.Revision) bool {
-	mayHaveLog := revision.Service.HasLog() && t.Backup.TakesLog()
-	return p.wantsLatestWrites(t) && mayHaveLog
+		Hinted("%s", advice)
 }
 
 var (

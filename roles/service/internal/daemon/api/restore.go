@@ -10,12 +10,11 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/oklog/ulid/v2"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/events"
-	"github.com/forgeyard/forgeyard/roles/internal/query"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -49,6 +48,18 @@ func (a API) dataRoutes(environment string) []access.Route {
 			Summary: "Choose the host that holds an environment's data, without copying any data",
 			Request: access.JSONOf[model.HomeRequest](), Response: access.JSONOf[model.Environment](),
 		}),
+		{
+			Method: http.MethodGet, Pattern: environment + "/restore-plan", Permission: access.EnvRead,
+			Handler: access.JSON(a.planRestore),
+			Doc: &access.Doc{
+				Summary: "Which data a restore would take", Response: access.JSONOf[model.RestorePlan](),
+				Parameters: []access.Parameter{
+					access.Query[string]("snapshot", "The id of a snapshot or a moment, as in a restore."),
+					access.Query[string]("to", "The target host, as in a restore."),
+					access.Query[string]("from", "The environment whose backup is restored."),
+				},
+			},
+		},
 		{
 			Method: http.MethodGet, Pattern: environment + "/snapshots", Permission: access.EnvRead, Handler: access.JSON(a.snapshots),
 			Doc: &access.Doc{Summary: "The snapshots that the repository held after the last backup", Response: access.JSONOf[model.SnapshotList]()},
@@ -217,8 +228,10 @@ func (a API) restoreRequest(ctx context.Context, p place, version string, t reco
 			Hinted("write listen: %s:%s in the environment's file, run env set, and then %s", model.PrivateAddress, port, next)
 	}
 	if t.Action == model.Restore {
-		t.LoadsAhead, t.EndOfLog = p.MayLoadAhead(revision), a.wantsEndOfLog(p, t, revision)
-		t.LastInterim = p.wantsLatestWrites(t) && revision.Service.AllowsInterims()
+		t.LoadsAhead, t.Newest = p.MayLoadAhead(revision), p.wantsLatestWrites(t)
+		t.EndOfLog = t.Newest && revision.Service.HasLog() && t.Backup.TakesLog()
+		t.LastInterim = t.Newest && revision.Service.AllowsInterims()
+		t.RecordsSwitch = t.Of == p.Name && a.View().Feature >= fsm.Feature14
 		t.BacksUp = t.BacksUp && p.backsUpOn(t.To)
 		t.SavesDiscarded = t.BacksUp
 	}
@@ -322,27 +335,4 @@ func (a API) setHome(w http.ResponseWriter, r *http.Request) (int, model.Environ
 	a.Bus.Notify(events.Rollouts)
 	_, doc, err := a.environment(r.Context(), p.Name)
 	return http.StatusAccepted, doc, err
-}
-
-const snapshotsSQL = `SELECT coalesce(snapshots, '[]') FROM forge.environments WHERE name = $1`
-
-func (a API) snapshots(_ http.ResponseWriter, r *http.Request) (int, model.SnapshotList, error) {
-	list := model.SnapshotList{Meta: meta("SnapshotList"), Snapshots: []model.Snapshot{}}
-	p, err := a.find(r.Context(), nameOf(r))
-	switch {
-	case err != nil:
-	case p.Settings.Backup == nil:
-		err = errNoBackup(p.Name)
-	case p.NewestBackup() != nil:
-		list.Older = p.LastBackup.Older
-		err = a.Store.Batch(r.Context(), func(b *pgx.Batch) {
-			query.Row(b, &list.Snapshots, snapshotsSQL, p.Name)
-		})
-		for i, s := range list.Snapshots {
-			if s.ID == p.LastBackup.Taken.ID { // Use the recorded size of the last backup, because restic 0.14 lists no snapshot sizes.
-				list.Snapshots[i].Bytes = p.LastBackup.Taken.Bytes
-			}
-		}
-	}
-	return http.StatusOK, list, err
 }

@@ -24,6 +24,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/lineage"
 	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -131,7 +132,9 @@ func failureOf(err error) wire.ReplayFailure {
 	switch {
 	case errors.Is(err, pglog.ErrNotLogged):
 		return wire.NotLogged
-	case errors.Is(err, pglog.ErrNoDatabase), errors.Is(err, pglog.ErrDamaged), errors.As(err, new(pglog.Unreachable)):
+	case errors.Is(err, pglog.ErrNoDatabase), errors.Is(err, pglog.ErrDamaged):
+		return wire.Unreachable
+	case errors.As(err, new(restorepoint.Unreachable)), errors.As(err, new(restorepoint.Ambiguous)):
 		return wire.Unreachable
 	}
 	return wire.Unfinished
@@ -176,7 +179,7 @@ func (r replay) run(ctx context.Context) error {
 			return err
 		}
 	}
-	request := pglog.Request{Time: r.Time, Recovers: r.Recovers, Note: r.note}
+	request := pglog.Request{Time: r.Time, Recovers: r.Recovers, Undated: r.Undated, Note: r.note}
 	return r.FleetLog.Replay(ctx, request, func(ctx context.Context, s pglog.Scratch) error {
 		last, err := r.dump(ctx, s, origin.Name)
 		if err != nil {
@@ -257,7 +260,7 @@ func (r replay) dump(ctx context.Context, s pglog.Scratch, name string) (last wi
 func warningOf(ctx context.Context, s pglog.Scratch, name string) (string, error) {
 	var warnings []string
 	if s.Warning != "" {
-		warnings = append(warnings, "the end of the log cannot be had, so later writes are lost: "+s.Warning)
+		warnings = append(warnings, s.Warning)
 	}
 	tables, err := pglog.Server{Config: s.Config}.UnloggedIn(ctx, name)
 	if len(tables) > 0 {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/internal/query"
-	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/internal/vault"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/lineage"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
@@ -118,7 +118,7 @@ func (g *Gateway) addHistory(ctx context.Context, r *wire.Repository) error {
 	var last record.LastBackup
 	var now time.Time
 	view := g.View()
-	origin := restic.Origin{Fleet: view.ClusterID.String(), Generation: uint64(view.Generation)}
+	origin := restorepoint.Origin{Fleet: view.ClusterID.String(), Generation: uint64(view.Generation)}
 	if err := g.Store.QueryRow(ctx, historySQL, r.Of).Scan(&last, &origin.Number, &now); err != nil {
 		return err
 	}
@@ -218,8 +218,8 @@ func storableData(r *wire.Report) (texts []*string) {
 	return append(texts, &r.Snapshot, &r.Refusal, &r.Restored.ID, &r.Restored.Version, &r.Restored.Migrations)
 }
 
-func limitPoints(lists ...*restic.Points) {
+func limitPoints(lists ...*restorepoint.Places) {
 	for _, points := range lists {
-		*points = (*points)[:min(len(*points), restic.MaxPoints)]
+		*points = (*points)[:min(len(*points), restorepoint.MaxPlaces)]
 	}
 }

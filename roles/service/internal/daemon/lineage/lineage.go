@@ -73,6 +73,7 @@ type Listing struct {
 	Complete   bool             // whether the repository has no older ones
 	IsDatabase bool             // whether it is a tcp service other than Redis, or the application's SQLite
 	Spans      []wire.LogSpan   // the periods of its log
+	WAL        wire.LogReport   // how far the last of them has grown since
 }
 
 // original returns the first version that had the same code as the given one, which may be that version itself.

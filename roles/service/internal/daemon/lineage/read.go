@@ -48,7 +48,9 @@ SELECT id, version, state = 'live' AND shared IS NULL,
 const listingsSQL = `
 SELECT e.name, coalesce(e.snapshots, '[]'), NOT coalesce(e.last_backup ? 'older', false),
        coalesce(` + record.IsDatabaseSQL + `, false) OR e.name = $2 AND e.last_backup ? 'sqlite',
-       coalesce(e.last_backup->'log'->'spans', '[]')
+       coalesce(e.last_backup->'log'->'spans', '[]'),
+       coalesce((SELECT report->'stored_log' FROM forge.host_reports
+                  WHERE (environment, host) = (e.name, e.home->>'host')), '{}')
   FROM forge.environments e LEFT JOIN forge.rollouts served ON served.id = forge.last_served(e.name)
  WHERE e.name = ANY ($1) AND NOT e.deleted AND e.settings->'backup'->>'repository' = e.last_backup->>'repository'
  ORDER BY e.name`

@@ -8,22 +8,26 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
+	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// backupsBefore returns the backups that precede a migration. Where one is missing, it takes the last earlier snapshot,
-// and names its environment in scheduled.
+// backupsBefore returns the backups that precede a migration. Where one is missing, it takes the moment at which the
+// migration began, or else the last earlier snapshot, whose environment it names in scheduled.
 func (h History) backupsBefore(m migration) (backups []model.MigrationBackup, scheduled []string) {
 	began, _ := h.Runs[m.run].reached(model.Before)
 	for _, b := range h.recordedBefore(m) {
 		if !h.isListed(b) {
-			if s, found := h.lastSnapshot(b.Environment, began); found {
+			if source, err := h.lastBefore(b.Environment, began); err == nil {
 				b = model.MigrationBackup{
 					Environment: b.Environment, Task: model.BackupTask, Version: m.version,
-					At: beganAt(s), Snapshot: s.ID,
+					At: source.Time(), Snapshot: source.ID(),
 				}
-				scheduled = append(scheduled, b.Environment)
+				if source.Point.Kind != restorepoint.WAL {
+					scheduled = append(scheduled, b.Environment)
+				}
 			} else if b.Task == "" {
 				return nil, nil
 			}
@@ -135,22 +139,27 @@ func (h History) isListed(b model.MigrationBackup) bool {
 	return b.Snapshot != "" && (!l.Complete || slices.ContainsFunc(l.Snapshots, isIts))
 }
 
-// lastSnapshot returns the newest snapshot from before a time. It takes none from before an earlier restore, because
-// that would bring back what the team has discarded.
-func (h History) lastSnapshot(data string, before time.Time) (model.Snapshot, bool) {
-	var restored Restore
+// lastBefore returns the newest data of an environment from before a migration that began at a time.
+func (h History) lastBefore(data string, began time.Time) (restorepoint.Source, error) {
+	l := h.listingOf(data)
+	known := record.Recorded{Snapshots: l.Snapshots}
+	for i, span := range l.Spans {
+		isOpen := i == len(l.Spans)-1 && l.WAL.History == span.History
+		if isOpen && l.WAL.Current && began.After(span.To) {
+			span.To = began
+		} else if isOpen && l.WAL.SafeUntil.After(span.To) {
+			span.To = l.WAL.SafeUntil
+		}
+		known.Spans = append(known.Spans, span.Span)
+	}
+	catalogue := known.Catalogue()
 	for _, r := range h.Restores {
-		if r.Data == data && r.At.Before(before) {
-			restored = r
+		if r.Data == data {
+			catalogue.Switches = append(catalogue.Switches, restorepoint.Switch{Time: r.At, Source: r.Snapshot.ID})
 		}
 	}
-	for _, s := range h.listingOf(data).Snapshots {
-		isOfThisData := s.DiscardedBy == "" && beganAt(s).After(restored.At) || s.ID == restored.Snapshot.ID
-		if isOfThisData && cmp.Or(s.StoredAt, s.Time).Before(before) {
-			return s, true
-		}
-	}
-	return model.Snapshot{}, false
+	plan, err := restorepoint.Choose(catalogue, restorepoint.BeforeMigration(began))
+	return plan.Source, err
 }
 
 // beganAt returns the time up to which a snapshot has every write. It prefers the clock that the rollouts use.

@@ -44,6 +44,7 @@ func (p *commandPlanner) addForHome(task string) {
 
 func (p *commandPlanner) recordInterim(result wire.BackupResult) {
 	if result.Interim != nil && result.Repository == p.LastBackup.Repository {
-		p.LastBackup.Interim, p.commands.Backup = *result.Interim, &p.LastBackup
+		p.LastBackup.Interim, p.LastBackup.Interims = *result.Interim, result.Snapshots
+		p.commands.Backup = &p.LastBackup
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -25,8 +26,8 @@ type LastBackup struct {
 	Took  time.Duration `json:"took,omitempty"`
 	Older int           `json:"older,omitempty"` // the number of older snapshots that are omitted from the list in the column `snapshots`
 
-	Origin restic.Origin `json:"origin,omitzero"` // Origin records where the snapshot Taken belongs in the backup history.
-	Fork   restic.Fork   `json:"fork,omitzero"`
+	Origin restorepoint.Origin `json:"origin,omitzero"` // Origin records where the snapshot Taken belongs in the backup history.
+	Fork   restorepoint.Fork   `json:"fork,omitzero"`
 	// Overrule is true if the backup history has diverged, and an operator has chosen to keep this side. See wire.Repository.
 	Overrule bool `json:"overrule,omitempty"`
 
@@ -35,6 +36,8 @@ type LastBackup struct {
 	Log    Log    `json:"log,omitzero"`
 
 	Interim model.Snapshot `json:"interim,omitzero"` // the last interim snapshot
+	// Interims lists those that the repository had after it, newest first.
+	Interims []model.Snapshot `json:"interims,omitempty"`
 	// InterimAnswered is the last wire.Report.InterimDue for which a task was requested.
 	InterimAnswered time.Time `json:"interim_answered,omitzero"`
 
@@ -121,7 +124,7 @@ func (b LastBackup) Accepted() LastBackup {
 	b.Sound.Bytes = 0
 	b.Shrunk, b.Damage, b.Drills.Failure = "", "", ""
 	b.Origin.Overrules = b.Origin.Overrules.With(b.Fork.Heads...)
-	b.Fork = restic.Fork{}
+	b.Fork = restorepoint.Fork{}
 	b.Overrule = b.Origin.Fleet != ""
 	return b
 }

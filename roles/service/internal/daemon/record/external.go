@@ -5,7 +5,7 @@ package record
 import (
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -39,23 +39,23 @@ type RestoreSteps struct {
 	RetryCause string    `json:"retry_cause,omitempty"`
 	RetryAt    time.Time `json:"retry_at,omitzero"`
 
-	Snapshot model.Snapshot `json:"snapshot,omitzero"`
-	Loaded   wire.Databases `json:"loaded,omitzero"`
-	Origin   restic.Origin  `json:"origin,omitzero"` // see wire.RestoreOutcome
-	Switched bool           `json:"switched,omitempty"`
-	Aside    string         `json:"aside,omitempty"`
-	Dropped  bool           `json:"dropped,omitempty"`
-	Survived bool           `json:"survived,omitempty"`
-	Disputed bool           `json:"disputed,omitempty"`
-	Failure  string         `json:"failure,omitempty"` // why the load or the switch is not tried again
-	Warning  string         `json:"warning,omitempty"`
+	Snapshot model.Snapshot      `json:"snapshot,omitzero"`
+	Loaded   wire.Databases      `json:"loaded,omitzero"`
+	Origin   restorepoint.Origin `json:"origin,omitzero"` // see wire.RestoreOutcome
+	Switched bool                `json:"switched,omitempty"`
+	Aside    string              `json:"aside,omitempty"`
+	Dropped  bool                `json:"dropped,omitempty"`
+	Survived bool                `json:"survived,omitempty"`
+	Disputed bool                `json:"disputed,omitempty"`
+	Failure  string              `json:"failure,omitempty"` // why the load or the switch is not tried again
+	Warning  string              `json:"warning,omitempty"`
 }
 
 // Branch is the point at which the backups of a database elsewhere branch off after its restore. The fleet keeps it,
 // because any host may take the next backup.
 type Branch struct {
-	Generation uint64        `json:"generation"` // the fleet's generation during the restore
-	From       restic.Origin `json:"from"`
+	Generation uint64              `json:"generation"` // the fleet's generation during the restore
+	From       restorepoint.Origin `json:"from"`
 }
 
 // StepsOf returns the results of a rollout's steps.

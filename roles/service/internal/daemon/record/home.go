@@ -33,11 +33,13 @@ type Restore struct {
 	OldHomeIsOff bool `json:"old_home_is_off,omitempty"`
 	// Undo is set if the restore is part of an undo. It then waits for the application to stop.
 	Undo *UndoPart `json:"undo,omitempty"`
-	// LoadsAhead, Prepared, EndOfLog and LastInterim are explained in wire.Restore.
-	LoadsAhead  bool   `json:"loads_ahead,omitempty"`
-	Prepared    string `json:"prepared,omitempty"`
-	EndOfLog    bool   `json:"end_of_log,omitempty"`
-	LastInterim bool   `json:"last_interim,omitempty"`
+	// The fields from LoadsAhead to RecordsSwitch are explained in wire.Restore.
+	LoadsAhead    bool   `json:"loads_ahead,omitempty"`
+	Prepared      string `json:"prepared,omitempty"`
+	EndOfLog      bool   `json:"end_of_log,omitempty"`
+	LastInterim   bool   `json:"last_interim,omitempty"`
+	Newest        bool   `json:"newest,omitempty"`
+	RecordsSwitch bool   `json:"records_switch,omitempty"`
 	// BacksUp is true if the restored data is backed up at once. The restore must replace data that this fleet backs
 	// up, on the host that has it.
 	BacksUp bool `json:"backs_up,omitempty"`

@@ -103,7 +103,9 @@ func (s Snapshot) LogStatus(e *Environment) *model.LogStatus {
 		status.SafeUntil = home.LastSeen.Add(-wire.MaxLogLoss).Truncate(time.Second)
 	}
 	for i, span := range recorded.Spans {
-		isOpen := i == len(recorded.Spans)-1 && (report.History == span.History || report.History == "")
+		// A WAL that is current without a history continues a restore, and has no span until its first base backup.
+		isOfStream := report.History == span.History || report.History == "" && !report.Current
+		isOpen := i == len(recorded.Spans)-1 && isOfStream
 		if isOpen && status.SafeUntil.After(span.To) {
 			span.To = status.SafeUntil
 		} else if isOpen {

@@ -136,7 +136,7 @@ func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 		if t := r.Restore; t != nil {
 			order.Rollout.Restore = &wire.Restore{
 				Snapshot: cmp.Or(w.Snapshot, t.Snapshot), Move: t.Action == model.Move,
-				EndOfLog: t.EndOfLog, LastInterim: t.LastInterim,
+				Newest: t.Newest, EndOfLog: t.EndOfLog, LastInterim: t.LastInterim, RecordsSwitch: t.RecordsSwitch,
 				LoadsAhead: t.LoadsAhead, Prepared: t.Prepared, KeepsNewFiles: t.Undo != nil,
 			}
 		}

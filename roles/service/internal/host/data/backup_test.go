@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/home"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -151,10 +152,10 @@ func TestHostKeepsReportingAShrunkenBackupWithoutHelpFromTheDaemons(t *testing.T
 func TestAcceptFlagClearsTheWarningAboutBackupsFromAnotherFleetCopy(t *testing.T) {
 	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
 		// Simulate a backup taken by a copy of the fleet that was restored for testing.
-		f.settings.Origin = restic.Origin{Fleet: "ours", Generation: 2, Number: 1}
+		f.settings.Origin = restorepoint.Origin{Fleet: "ours", Generation: 2, Number: 1}
 		f.backUp()
 		for number, accepted := range []bool{false, true} {
-			f.settings.Origin = restic.Origin{Fleet: "ours", Generation: 1, Number: uint64(number)}
+			f.settings.Origin = restorepoint.Origin{Fleet: "ours", Generation: 1, Number: uint64(number)}
 			f.settings.Overrule = accepted
 			require.Equal(t, accepted, f.backUp().Fork.Description == "")
 		}
@@ -163,7 +164,7 @@ func TestAcceptFlagClearsTheWarningAboutBackupsFromAnotherFleetCopy(t *testing.T
 
 func TestFolderThatWasSetAsideIsDeletedAWeekAfterItsBackup(t *testing.T) {
 	withHome(t, model.BackupSteps{}, func(t *testing.T, f *fixture) {
-		f.settings.Origin = restic.Origin{Fleet: "ours", Generation: 1}
+		f.settings.Origin = restorepoint.Origin{Fleet: "ours", Generation: 1}
 		snapshots := map[string]string{}
 		for _, rollout := range []string{"saved", "lost", "unsaved"} {
 			require.NoError(t, os.CopyFS(f.dir.SetAside(rollout, "volumes"), os.DirFS(f.dir.Volumes())))

@@ -91,6 +91,7 @@ func (d *Data) Advance(f guard.Facts, next *restore.Replacement) (home.Permit, g
 		d.wal.NoteSwap(activity.Restore)
 	}
 	effects := d.Guard.Swap(activity)
+	d.wal.Settle(d.Guard.Host())
 	if effects.FailRestore != "" {
 		activity.Restore = ""
 	}

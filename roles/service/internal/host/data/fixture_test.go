@@ -20,6 +20,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/internal/restic/restictest"
 	"github.com/forgeyard/forgeyard/roles/service/internal/home"
@@ -180,6 +181,8 @@ func (f *fixture) KilledSince(time.Time) string { return f.killed }
 func (f *fixture) Marks(string, map[string]string, string) (identity.Marks, error) {
 	return nil, identity.ErrNoMark
 }
+
+func (f *fixture) WAL(string, map[string]string, string) (pglog.Store, error) { return nil, nil }
 
 func (f *fixture) RemoveRestored(_ context.Context, dir string) error { return os.RemoveAll(dir) }
 

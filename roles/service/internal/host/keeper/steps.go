@@ -71,7 +71,7 @@ func (s *steps) stageCandidate(o wire.Rollout, base *wire.Instance, wasLive bool
 		}
 		if r.err == nil && o.Restore != nil {
 			if r.chosen, r.err = s.restores.Check(ctx, o); r.err == nil {
-				r.snapshot = r.chosen.Snapshot()
+				r.snapshot = r.chosen.Snapshot
 			}
 		}
 		r.blameless = r.blameless || o.Restore != nil

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/internal/container"
-	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/internal/supervisor"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
@@ -95,11 +95,11 @@ func TestOOMKillFailsATaskDespiteExitCodeZero(t *testing.T) {
 }
 
 func TestEachFleetUsesItsOwnHostnameInResticLocks(t *testing.T) {
-	name := func(o restic.Origin) string { return resticHostname("environments/db/production", o) }
-	own := name(restic.Origin{Fleet: "a", Generation: 1, Number: 1})
-	require.Equal(t, own, name(restic.Origin{Fleet: "a", Generation: 1, Number: 2}))
-	require.NotEqual(t, own, name(restic.Origin{Fleet: "b", Generation: 1, Number: 1}))
-	require.NotEqual(t, own, name(restic.Origin{Fleet: "a", Generation: 2, Number: 1}))
+	name := func(o restorepoint.Origin) string { return resticHostname("environments/db/production", o) }
+	own := name(restorepoint.Origin{Fleet: "a", Generation: 1, Number: 1})
+	require.Equal(t, own, name(restorepoint.Origin{Fleet: "a", Generation: 1, Number: 2}))
+	require.NotEqual(t, own, name(restorepoint.Origin{Fleet: "b", Generation: 1, Number: 1}))
+	require.NotEqual(t, own, name(restorepoint.Origin{Fleet: "a", Generation: 2, Number: 1}))
 }
 
 func TestContainersShareOneReadingOfTheMachinesMemoryKills(t *testing.T) {

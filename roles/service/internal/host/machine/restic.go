@@ -15,7 +15,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/confine"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
@@ -63,6 +65,14 @@ func (m *Machine) Repository(repository restic.Access, f folder.Folder, image *p
 	return c, err
 }
 
+// WAL implements workspace.Machine.
+func (m *Machine) WAL(address string, variables map[string]string, environment string) (pglog.Store, error) {
+	if !(model.Backup{Repository: address}).TakesLog() {
+		return nil, nil
+	}
+	return pglog.OpenBucket(address, variables, environment)
+}
+
 // RemoveRestored implements workspace.Machine. Under rootless Podman the files may belong to subordinate users.
 func (m *Machine) RemoveRestored(ctx context.Context, dir string) error {
 	err := os.RemoveAll(dir)
@@ -83,7 +93,7 @@ func (m *Machine) confines(a resticAccess) bool {
 
 // resticHostname returns the host name that restic writes into its locks, which identifies one environment of one fleet.
 // It is the same on every host, differs in a restored copy of the fleet, and fits into the 64 bytes of a host name.
-func resticHostname(f folder.Folder, o restic.Origin) string {
+func resticHostname(f folder.Folder, o restorepoint.Origin) string {
 	owner := fmt.Sprint(f.Environment(), " ", o.Fleet, " ", o.Generation)
 	return fmt.Sprintf("%.50s-%.6x", strings.ReplaceAll(f.Environment(), "/", "."), sha256.Sum256([]byte(owner)))
 }

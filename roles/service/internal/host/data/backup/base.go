@@ -16,6 +16,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/repository"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/workspace"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
@@ -104,12 +105,14 @@ func (b *Backups) takeBase(ctx context.Context, repo restic.Repository, job task
 		workspace.Warn(job.Log, "the log of more than seven days ago was not deleted: %v", taken.Unexpired)
 	}
 	b.repositories.Remember(job.Repository, taken.Listing)
-	return surveyLog(ctx, store, taken.Listing.BasesOf(taken.Snapshot.Origin))
+	return surveyLog(ctx, taken.Listing, store, taken.Snapshot.Origin)
 }
 
 // surveyLog returns the newest periods that can be restored.
-func surveyLog(ctx context.Context, store pglog.Store, bases []restic.Snapshot) (spans []wire.LogSpan, err error) {
-	found, err := pglog.Survey(ctx, store, pglog.BasesOf(bases))
+func surveyLog(
+	ctx context.Context, listing restic.Listing, store pglog.Store, own restorepoint.Origin,
+) (spans []wire.LogSpan, err error) {
+	found, err := pglog.Survey(ctx, listing, store, own)
 	for _, s := range found[max(0, len(found)-wire.MaxSpans):] {
 		spans = append(spans, wire.LogSpan{Span: model.Span{From: s.From, To: s.To}, History: s.History})
 	}
@@ -185,7 +188,7 @@ func (b *Backups) markPoint(ctx context.Context, job tasks.BackupJob) (*wire.Bac
 		return nil, err
 	}
 	target.Time = job.Repository.Now
-	point := repository.DescribeTarget(target, job.Revision.Version)
+	point := repository.DescribeMoment(target, job.Revision.Version)
 	_, _ = fmt.Fprintf(job.Log, "== the restore point is %s\n", point.ID)
 	return &wire.BackupResult{Repository: job.Repository.Repository, Log: &wire.LogResult{Point: point}}, nil
 }
@@ -203,7 +206,7 @@ func (b *Backups) surveyLeftLog(
 	listing, listErr := repo.List(ctx)
 	store, err := b.repositories.OpenWAL(settings)
 	if err = errors.Join(listErr, err); err == nil {
-		found.Spans, err = surveyLog(ctx, store, listing.BasesOf(settings.Origin))
+		found.Spans, err = surveyLog(ctx, listing, store, settings.Origin)
 	}
 	if err != nil {
 		workspace.Warn(job.Log, "the status may show too early an end of the former server's log: %v", err)

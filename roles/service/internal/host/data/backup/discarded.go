@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/repository"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/workspace"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
@@ -89,11 +90,9 @@ func (b *Backups) discardedInLog(
 		return end, false
 	}
 	target.Time = job.Repository.Discarded.At
-	listing, err := repo.List(ctx)
-	if err == nil {
-		_, err = b.repositories.PlanMoment(ctx, listing, job.Repository, job.Repository.Origin, target)
-	}
-	end = repository.DescribeTarget(target, job.Repository.Discarded.Version)
+	request := repository.Request{Settings: job.Repository, Target: restorepoint.Named(target.ID())}
+	_, err := b.repositories.Choose(ctx, repo, request)
+	end = repository.DescribeMoment(target, job.Repository.Discarded.Version)
 	end.DiscardedBy = rollout
 	return end, err == nil
 }

@@ -233,35 +233,38 @@ func (b *Backups) backUpChanges(
 		return nil, nil
 	}
 	end := b.changes.begin(ctx, job)
-	snapshot, expired, err := b.takeInterim(ctx, repo, job)
+	snapshot, others, err := b.takeInterim(ctx, repo, job)
 	end(err == nil)
 	if err != nil {
 		return nil, err
 	}
-	if len(expired) > 0 && settings.Problem(settings.Of) == "" {
-		if err := repo.Forget(ctx, expired); err != nil {
+	if len(others.Expired) > 0 && settings.Problem(settings.Of) == "" {
+		if err := repo.Forget(ctx, others.Expired); err != nil {
 			workspace.Warn(job.Log, "old interim snapshots could not be deleted: %v", err)
 		}
 	}
-	return &wire.BackupResult{Repository: settings.Repository, Interim: new(repository.Describe(snapshot))}, nil
+	kept, _ := describeNewest(others.Kept)
+	return &wire.BackupResult{
+		Repository: settings.Repository, Interim: new(repository.Describe(snapshot)), Snapshots: kept,
+	}, nil
 }
 
-// takeInterim returns a new interim snapshot, and the older ones to delete.
+// takeInterim returns a new interim snapshot, and what becomes of the others.
 func (b *Backups) takeInterim(
 	ctx context.Context, repo restic.Repository, job tasks.BackupJob,
-) (_ restic.Snapshot, expired []restic.Snapshot, _ error) {
+) (_ restic.Snapshot, others restic.Interims, _ error) {
 	s, settings := job.Revision.Service, job.Repository
 	t, err := b.copyLive(ctx, repo, job, restic.Contents{
 		Version: job.Revision.Version, Paths: backupPaths(s), Migrations: settings.Migrations, Interim: true,
 	})
 	if err != nil {
-		return t.snapshot, nil, err
+		return t.snapshot, others, err
 	}
-	if expired, err = restic.ConfirmInterim(ctx, repo, t.snapshot); err != nil {
-		return t.snapshot, nil, err
+	if others, err = restic.ConfirmInterim(ctx, repo, t.snapshot); err != nil {
+		return t.snapshot, others, err
 	}
 	if shrunk := t.snapshot.ShrunkFrom(settings.Sound.Bytes); shrunk != "" && !s.Backup.MayShrink() {
-		return t.snapshot, nil, errors.New(wire.Doubts{Shrunk: shrunk}.Problem(settings.Of))
+		return t.snapshot, others, errors.New(wire.Doubts{Shrunk: shrunk}.Problem(settings.Of))
 	}
-	return t.snapshot, expired, nil
+	return t.snapshot, others, nil
 }

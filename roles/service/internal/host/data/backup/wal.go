@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/guard"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/repository"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/workspace"
@@ -29,8 +30,8 @@ type walState struct {
 	pglog.State
 }
 
-// WAL ships the WAL of one environment. Only the environment's loop calls Load, Follow, Advance, NoteSwap, Report and
-// Close. The other methods are safe for concurrent use.
+// WAL ships the WAL of one environment. Only the environment's loop calls Load, Follow, Advance, NoteSwap, Settle,
+// Report and Close. The other methods are safe for concurrent use.
 type WAL struct {
 	workspace.Workspace
 	shipper *pglog.Shipper
@@ -44,6 +45,7 @@ type WAL struct {
 	ordered   string     // the repository of the order, or ""
 	isServing bool       // whether a server runs on the live volumes
 	replaced  replacedWAL
+	switched  *recordedSwitch // nil unless a restore has yet to go live or be reverted
 }
 
 // replacedWAL is the shipment of the data that a restore has replaced.
@@ -172,14 +174,15 @@ func (l *WAL) NoteSwap(rollout string) {
 }
 
 // replacedBy returns the end of the WAL that has all the data which a restore has replaced.
-func (l *WAL) replacedBy(rollout string) (_ pglog.Target, found bool) {
+func (l *WAL) replacedBy(rollout string) (_ restorepoint.Moment, found bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.replaced.rollout != rollout || l.replaced.shipment == nil {
-		return pglog.Target{}, false
+		return restorepoint.Moment{}, false
 	}
 	status := l.replaced.shipment.Status()
-	return pglog.Target{History: l.replaced.shipment.History().ID, Position: status.Stored}, status.Closed
+	history := l.replaced.shipment.History().ID
+	return restorepoint.Moment{History: history, Position: uint64(status.Stored)}, status.Closed
 }
 
 // Report returns nil unless the host is ordered to store the WAL.
@@ -207,10 +210,10 @@ func (l *WAL) Report() *wire.LogReport {
 }
 
 // Mark returns a position that the bucket has, after every commit so far. It writes a note into the WAL.
-func Mark(ctx context.Context, shipment *pglog.Shipment, note string) (pglog.Target, error) {
+func Mark(ctx context.Context, shipment *pglog.Shipment, note string) (restorepoint.Moment, error) {
 	position, err := shipment.Server().Mark(ctx, note)
 	if err == nil {
 		err = shipment.Await(ctx, position)
 	}
-	return pglog.Target{History: shipment.History().ID, Position: position}, err
+	return restorepoint.Moment{History: shipment.History().ID, Position: uint64(position)}, err
 }

@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/home"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -22,8 +23,8 @@ import (
 
 // lineage is the content of history.json, which is a stored format.
 type lineage struct {
-	Taken    restic.Origin `json:"taken,omitzero"`
-	Restored restic.Origin `json:"restored,omitzero"`
+	Taken    restorepoint.Origin `json:"taken,omitzero"`
+	Restored restorepoint.Origin `json:"restored,omitzero"`
 	// Rollout is the rollout that downloaded the backup in the field Restored. That field is valid only if this rollout went live.
 	Rollout string `json:"rollout,omitempty"`
 }
@@ -45,12 +46,12 @@ func (f *lineageFile) update(dir folder.Folder, change func(*lineage)) error {
 	return atomicfile.WriteOwned(dir.History(), text)
 }
 
-// ContinueLineage returns the restic.Origin to record in the host's next backup snapshots. The Origin says which backup
-// history they belong to.
+// ContinueLineage returns the restorepoint.Origin to record in the host's next backup snapshots. The Origin says which
+// backup history they belong to.
 func (o *Opener) ContinueLineage(
 	ctx context.Context, settings wire.Repository, rev model.Revision,
-) (origin restic.Origin, err error) {
-	past := restic.Past{Recorded: settings.Recorded, Restored: settings.Loaded}
+) (origin restorepoint.Origin, err error) {
+	past := restorepoint.Past{Recorded: settings.Recorded, Restored: settings.Loaded}
 	lacksBranchPoint := past.Recorded.Fleet == "" && settings.Last.ID != "" && settings.Origin.Begins(past.Recorded)
 	resumesElsewhere := rev.External != nil && past.Restored.Fleet == "" && settings.Origin.Begins(past.Recorded)
 	var listing restic.Listing
@@ -91,13 +92,12 @@ func (o *Opener) ContinueLineage(
 
 // NewestOrigin returns the end of the history that a restore would choose. It returns the zero origin if there is no
 // such history, or if a person must choose among several.
-func (o *Opener) NewestOrigin(listing restic.Listing, settings wire.Repository) restic.Origin {
-	newest, err := ChooseSnapshot(listing, "", settings)
+func (o *Opener) NewestOrigin(listing restic.Listing, settings wire.Repository) restorepoint.Origin {
+	newest, err := restorepoint.Choose(listing.Catalogue(settings.Expectation()), restorepoint.LastBackup())
 	if err != nil {
 		o.Logger.Info("the backups continue only from the last one that the fleet has recorded", "reason", err)
-		return restic.Origin{}
 	}
-	return listing.Head(newest.Origin)
+	return newest.Descent
 }
 
 // BeginsLineage reports whether a restore from a repository decides where the environment's next history begins.
@@ -106,8 +106,11 @@ func (o *Opener) BeginsLineage(settings wire.Repository) bool {
 }
 
 // RecordRestore records from which place in the backups a rollout restores, so that later backups can be traced back
-// to it. The caller does that only if BeginsLineage is true.
-func (o *Opener) RecordRestore(rollout string, from restic.Origin) error {
+// to it. It does nothing unless the next backup begins a new lineage.
+func (o *Opener) RecordRestore(settings wire.Repository, rollout string, from restorepoint.Origin) error {
+	if !o.BeginsLineage(settings) {
+		return nil
+	}
 	return o.lineage.update(o.Folder, func(l *lineage) { l.Restored, l.Rollout = from, rollout })
 }
 

@@ -126,13 +126,13 @@ func (o *Opener) WithSettings(ctx context.Context, id string, f func(context.Con
 	}
 }
 
-// OpenWAL returns the bucket that has an environment's logs.
+// OpenWAL returns the store of an environment's WAL and switches, or nil if its repository has none.
 func (o *Opener) OpenWAL(settings wire.Repository) (pglog.Store, error) {
 	variables, err := o.Variables(settings)
 	if err != nil {
 		return nil, err
 	}
-	return pglog.OpenBucket(settings.Repository, variables, settings.Of)
+	return o.Machine.WAL(settings.Repository, variables, settings.Of)
 }
 
 // OpenOwnWAL asks a daemon for the secrets of the host's own log.

@@ -6,9 +6,11 @@ import (
 	"maps"
 	"path"
 	"slices"
+	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -25,6 +27,12 @@ func DescribeWithMigrations(s restic.Snapshot) model.Snapshot {
 	described := Describe(s)
 	described.Migrations = s.Migrations
 	return described
+}
+
+// DescribeMoment returns a moment as the API shows it.
+func DescribeMoment(m restorepoint.Moment, version string) model.Snapshot {
+	m.Time = m.Time.UTC().Truncate(time.Microsecond)
+	return model.Snapshot{ID: m.ID(), Time: m.Time, Version: version}
 }
 
 // BaseFile is the file of a base backup that has its BaseFacts.

@@ -1,4 +1,4 @@
-// This file chooses the snapshot of a restore, and refuses one that does not fit the service or the disk.
+// This file chooses the source of a restore, and refuses one that does not fit the service or the disk.
 
 package restore
 
@@ -7,8 +7,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/repository"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/scratch"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/workspace"
@@ -18,83 +22,102 @@ import (
 	"github.com/forgeyard/forgeyard/transport/units"
 )
 
-// choose returns the snapshot or the moment of a restore. For a move, it only shows that the repository can be read.
+// Choice is what the check of a restore has chosen. It is zero for a move.
+type Choice struct {
+	repository.Choice
+	catalogue *repository.Catalogue
+	// failures has a line for each source that has failed before this one.
+	failures []string
+}
+
+// choose returns the plan of a restore. For a move, it only shows that the repository can be read.
 func (r *Restores) choose(ctx context.Context, o wire.Rollout) (c Choice, _ error) {
-	rev := o.Candidate.Revision
-	err := r.repositories.OfRollout(ctx, o.ID, rev, func(
-		ctx context.Context, repo restic.Repository, settings wire.Repository,
-	) error {
-		listing, err := r.repositories.ListFor(ctx, repo, settings, o.Restore.Snapshot)
-		if err != nil || o.Restore.Move {
+	rev, target := o.Candidate.Revision, o.Restore.Target()
+	check := func(ctx context.Context, repo restic.Repository, settings wire.Repository) (err error) {
+		if o.Restore.Move {
+			_, err = repo.List(ctx)
 			return err
 		}
-		if named, isMoment := model.ParseMoment(o.Restore.Snapshot); isMoment {
-			c.moment, err = r.chooseMoment(ctx, listing, settings, o, named)
+		if target.IsMoment() && !rev.Service.HasLog() && rev.Service.Backup.Loads() {
+			return fmt.Errorf("a moment needs backup: postgres, which version %s lacks; add --version", rev.Version)
+		}
+		c.catalogue, err = r.repositories.ReadCatalogue(ctx, repo, repository.Request{
+			Settings: settings, Target: target,
+			SnapshotsOnly: !rev.Service.HasLog(), DoubtsShrunk: !rev.Service.Backup.MayShrink(),
+		})
+		if err != nil {
 			return err
 		}
-		s, err := chooseFitting(ctx, repo, listing, o, settings)
-		if o.Restore.EndOfLog && errors.Is(err, restic.ErrForked) {
-			return fmt.Errorf("%w%s", err, r.adviseEnds(ctx, listing, settings))
+		if c.Choice, err = chooseInAnyWAL(ctx, repo, c.catalogue, o.ID); err != nil {
+			return err
+		}
+		return r.checkChoice(ctx, repo, c, rev)
+	}
+	err := r.repositories.OfRollout(ctx, o.ID, rev, check)
+	return c, err
+}
+
+// checkChoice returns an error if a choice does not fit a revision or the disk.
+func (r *Restores) checkChoice(ctx context.Context, repo restic.Repository, c Choice, rev model.Revision) error {
+	if !c.IsMoment() {
+		if err := checkFits(c.Snapshot, rev, c.catalogue.Target.IsNamed()); err != nil {
+			return err
+		}
+		return r.checkSpace(ctx, repo, c.Stored, rev.Service)
+	}
+	free, err := r.Machine.DiskFree(string(r.Folder))
+	if err == nil && c.Snapshot.Bytes+workspace.SpareSpace > free {
+		return c.explain(errNoRoom(c.Snapshot.ID, c.Snapshot.Bytes, r.Folder, free))
+	}
+	return err
+}
+
+// explain adds the way around the WAL to the failure of a restore that has wanted its end.
+func (c Choice) explain(failure error) error {
+	for _, other := range c.Fallbacks {
+		if c.IsMoment() && other.Point.Kind != restorepoint.WAL {
+			return fmt.Errorf("%w; to do without the log, name the snapshot %s", failure, other)
+		}
+	}
+	return failure
+}
+
+// maxUnreplayable is how many base backups are tried on which no server starts, because each takes a whole replay.
+const maxUnreplayable = 2
+
+// fallBack returns the next choice after one has failed. It returns an error if there is none, or if the failure may
+// pass and the next choice would lose more.
+func (r *Restores) fallBack(ctx context.Context, o wire.Rollout, c Choice, failure error) (next Choice, err error) {
+	isUnreplayable := errors.As(failure, new(scratch.Unreplayable))
+	isPermanent := isUnreplayable || errors.Is(failure, pglog.ErrDamaged) || errors.Is(failure, restic.ErrLostData)
+	isOfSource := isPermanent || errors.As(failure, new(scratch.BaseFailure))
+	if ctx.Err() != nil || !isOfSource || c.Point.ID == "" {
+		return c, c.explain(failure)
+	}
+	next = Choice{catalogue: c.catalogue}
+	next.failures = append(slices.Clip(c.failures), fmt.Sprintf("%s cannot be restored from the snapshot %s: %s",
+		c.ID(), c.Point.ShortID(), strings.Join(strings.Fields(failure.Error()), " ")))
+	c.catalogue.NoteFailure(c.Choice, failure)
+	check := func(ctx context.Context, repo restic.Repository, _ wire.Repository) (err error) {
+		next.Choice, err = c.catalogue.Choose(ctx, repo)
+		for err == nil && isUnreplayable && len(next.failures) >= maxUnreplayable && next.IsMoment() {
+			c.catalogue.NoteFailure(next.Choice, failure)
+			next.Choice, err = c.catalogue.Choose(ctx, repo)
 		}
 		if err != nil {
 			return err
 		}
-		c.instead = repository.DescribeWithMigrations(s)
-		if o.Restore.EndOfLog {
-			if c, err = r.chooseEnd(ctx, listing, settings, s); err != nil || c.moment != nil {
-				return c.explain(err)
-			}
-		}
-		return r.checkSpace(ctx, repo, s, rev.Service)
-	})
-	return c, err
-}
-
-// chooseFitting returns the snapshot that a restore names, or the newest, unless that is in doubt.
-func chooseFitting(
-	ctx context.Context, repo restic.Repository, listing restic.Listing, o wire.Rollout, settings wire.Repository,
-) (restic.Snapshot, error) {
-	chosen, err := repository.ChooseSnapshot(listing, o.Restore.Snapshot, settings)
-	if err != nil {
-		return chosen, err
+		return r.checkChoice(ctx, repo, next, o.Candidate.Revision)
 	}
-	if o.Restore.LastInterim {
-		chosen = listing.NewestSince(chosen)
+	err = r.repositories.OfRollout(ctx, o.ID, o.Candidate.Revision, check)
+	losesMore := next.ID() != c.ID()
+	switch {
+	case err != nil && c.catalogue.Target.IsNamed(), next.Point.Doubt != nil, losesMore && !isPermanent:
+		return c, c.explain(failure)
+	case err != nil:
+		return c, fmt.Errorf("%w; nothing else can take its place: %w", failure, err)
 	}
-	if err := checkFits(repository.Describe(chosen), o.Candidate.Revision, o.Restore.Snapshot != ""); err != nil {
-		return chosen, err
-	}
-	// restic 0.14 lists no sizes, so use the recorded size instead of running restic again
-	if chosen.Is(settings.Last.ID) {
-		chosen.Bytes = cmp.Or(chosen.Bytes, settings.Last.Bytes)
-	}
-	if o.Restore.Snapshot == "" && !o.Candidate.Revision.Service.Backup.MayShrink() {
-		err = checkNotShrunk(ctx, repo, &chosen, settings)
-	}
-	return chosen, err
-}
-
-// checkNotShrunk returns an error if the newest backup is suspiciously small. Normally the daemon has already determined that, and passes it
-// in settings.Shrunk. After a restore of the fleet's database, the daemon may not know the newest backup, so the sizes are compared here.
-func checkNotShrunk(
-	ctx context.Context, repo restic.Repository, newest *restic.Snapshot, settings wire.Repository,
-) (err error) {
-	if settings.Sound.ID != "" && !restic.HasShrunk(settings.Sound.Bytes, 0) {
-		return nil // The earlier snapshot is small. 0.10.0 recorded a warning even then.
-	}
-	shrunk := settings.Shrunk
-	unjudged := newest.Interim || settings.Restored && !newest.Is(settings.Last.ID)
-	if unjudged && settings.Sound.ID != "" && newest.Dump == settings.Sound.Dump {
-		if newest.Bytes == 0 {
-			newest.Bytes, err = repo.Size(ctx, newest.ID)
-		}
-		shrunk = newest.ShrunkFrom(settings.Sound.Bytes)
-	}
-	if err != nil || shrunk == "" {
-		return err
-	}
-	return fmt.Errorf("%s; name the snapshot that you want, such as %s from before the data shrank, or the newest, %s, and %s",
-		shrunk, cmp.Or(settings.Sound.ID, "one"), newest.ShortID(), repository.HowToList(settings))
+	return next, nil
 }
 
 // checkFits returns an error if rev may be unable to read the backup snapshot s. `named` is true if the operator chose the snapshot explicitly.

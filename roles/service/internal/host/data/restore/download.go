@@ -28,27 +28,36 @@ import (
 
 // fetchInto downloads what Check has chosen, and describes it in p.
 func (r *Restores) fetchInto(ctx context.Context, o wire.Rollout, p *Replacement) (err error) {
-	if p.choice.moment == nil {
-		p.Snapshot, err = r.fetch(ctx, o, p.choice.instead)
-		p.filler = scratch.FillerOf(p.Snapshot)
+	if !p.choice.IsMoment() {
+		p.Snapshot, err = r.fetch(ctx, o, p.choice)
+		p.filler, p.source = scratch.FillerOf(p.Snapshot), p.Snapshot.ID
 		return err
 	}
-	result, err := r.fetchMoment(ctx, o, p.choice.moment)
+	result, err := r.fetchMoment(ctx, o, p.choice.Choice)
 	p.Snapshot, p.filler = result.Snapshot, result.Filler
+	if result.End.History != "" {
+		p.source = result.End.ID()
+	}
 	p.warn(result.Warning)
 	return err
 }
 
-// fetch downloads the snapshot that Check has returned, or that of a move, and returns it.
-func (r *Restores) fetch(ctx context.Context, o wire.Rollout, chosen model.Snapshot) (model.Snapshot, error) {
-	rev, dir := o.Candidate.Revision, r.Folder.Restoring(o.ID)
+// fetch downloads the snapshot of a choice, or that of a move, and returns it.
+func (r *Restores) fetch(ctx context.Context, o wire.Rollout, c Choice) (model.Snapshot, error) {
+	rev, dir, chosen := o.Candidate.Revision, r.Folder.Restoring(o.ID), c.Snapshot
 	if o.Restore.Move {
 		chosen = model.Snapshot{ID: o.Restore.Snapshot, Version: rev.Version}
 	}
-	err := r.repositories.OfRollout(ctx, o.ID, rev, func(
-		ctx context.Context, repo restic.Repository, settings wire.Repository,
-	) error {
-		if err := r.recordRestore(ctx, repo, settings, o.ID, nil, chosen.ID); err != nil {
+	download := func(ctx context.Context, repo restic.Repository, settings wire.Repository) error {
+		if o.Restore.Move && r.repositories.BeginsLineage(settings) {
+			listing, err := repo.List(ctx)
+			if err != nil {
+				return err
+			}
+			moved, _ := listing.Find(chosen.ID) // The download reports a missing snapshot.
+			c.Descent = moved.Origin
+		}
+		if err := r.repositories.RecordRestore(settings, o.ID, c.Descent); err != nil {
 			return err
 		}
 		if err := r.repositories.Download(ctx, repo, chosen.ID, dir); err != nil {
@@ -58,8 +67,8 @@ func (r *Restores) fetch(ctx context.Context, o wire.Rollout, chosen model.Snaps
 			return nil
 		}
 		return checkNotMoved(dir, chosen, rev.Service, settings.Of)
-	})
-	if err != nil {
+	}
+	if err := r.repositories.OfRollout(ctx, o.ID, rev, download); err != nil {
 		return chosen, err
 	}
 	return chosen, checkDownload(dir, chosen, rev.Service, o.Restore.Move)
@@ -94,7 +103,7 @@ func checkDownload(dir string, snapshot model.Snapshot, s model.Service, move bo
 
 // fetchMoment downloads the moment that Check has chosen.
 func (r *Restores) fetchMoment(
-	ctx context.Context, o wire.Rollout, m *repository.Moment,
+	ctx context.Context, o wire.Rollout, m repository.Choice,
 ) (result scratch.Laid, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -108,27 +117,26 @@ func (r *Restores) fetchMoment(
 		return result, err
 	}
 	r.Loop.Go(func() { r.WatchSpace(ctx, cancel) })
-	err = r.repositories.OfRollout(ctx, o.ID, rev, func(
-		ctx context.Context, repo restic.Repository, settings wire.Repository,
-	) error {
-		if err := r.recordRestore(ctx, repo, settings, o.ID, m, m.ID); err != nil {
+	lay := func(ctx context.Context, repo restic.Repository, settings wire.Repository) error {
+		if err := r.repositories.RecordRestore(settings, o.ID, m.Descent); err != nil {
 			return err
 		}
 		err := staging.WriteSynced(string(s.Folder), func() (err error) {
-			result, err = s.Lay(ctx, repo, m)
+			result, err = s.Lay(ctx, repo, m, r.unloggedRows(o, m))
 			return err
 		})
-		if err != nil || m.Replay != nil {
+		if err != nil || m.InFleet != nil {
 			return err
 		}
-		known, err := r.Daemon.Migrations(ctx, r.Folder.Environment(), o.ID, m.Time)
+		known, err := r.Daemon.Migrations(ctx, r.Folder.Environment(), o.ID, m.Snapshot.Time)
 		if err != nil {
 			return fmt.Errorf("the migrations of that moment cannot be fetched: %w", err)
 		}
 		isRecovered := settings.Restored || settings.Last.ID == ""
-		result.Snapshot.Migrations = migrationsOf(known, isRecovered && o.Restore.EndOfLog, m.Base, result.Notes)
+		result.Snapshot.Migrations = migrationsOf(known, isRecovered && o.Restore.EndOfLog, m.Stored, result.Notes)
 		return nil
-	})
+	}
+	err = r.repositories.OfRollout(ctx, o.ID, rev, lay)
 	if err != nil && ctx.Err() != nil {
 		return result, context.Cause(ctx)
 	}
@@ -141,21 +149,14 @@ func (r *Restores) fetchMoment(
 	return result, staging.SyncFileSystem(download)
 }
 
-// recordRestore records which moment or else which snapshot a rollout restores, if that begins a new lineage.
-func (r *Restores) recordRestore(
-	ctx context.Context, repo restic.Repository, settings wire.Repository, rollout string,
-	m *repository.Moment, id string,
-) error {
-	if !r.repositories.BeginsLineage(settings) {
+// unloggedRows returns the dump from which a choice fills the unlogged tables, or nil.
+func (r *Restores) unloggedRows(o wire.Rollout, c repository.Choice) *scratch.UnloggedRows {
+	if c.Unlogged.ID == "" {
 		return nil
 	}
-	if m != nil {
-		return r.repositories.RecordRestore(rollout, m.Origin)
+	open := func(ctx context.Context, f func(restic.Repository) error) error {
+		return r.repositories.OfRollout(ctx, o.ID, o.Candidate.Revision,
+			func(_ context.Context, repo restic.Repository, _ wire.Repository) error { return f(repo) })
 	}
-	listing, err := repo.List(ctx)
-	if err != nil {
-		return err
-	}
-	s, _ := listing.Find(id) // A missing snapshot is ignored here, because the download reports it.
-	return r.repositories.RecordRestore(rollout, s.Origin)
+	return &scratch.UnloggedRows{Dump: c.Unlogged, Open: open}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/backup"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/repository"
@@ -159,18 +160,15 @@ func (d drill) replay(ctx context.Context) error {
 	err = d.restores.repositories.Use(settings, rev, model.BackupDrillTask, d.job.Log, func(
 		repo restic.Repository,
 	) error {
-		listing, err := repo.List(ctx)
-		if err != nil {
-			return err
-		}
-		m, err := d.restores.repositories.PlanMoment(ctx, listing, settings, settings.Recorded, target)
+		request := repository.Request{Settings: settings, Target: restorepoint.Named(target.ID())}
+		m, err := d.restores.repositories.Choose(ctx, repo, request)
 		if err != nil {
 			return fmt.Errorf("the log does not reach the present: %w", err)
 		}
 		if err := d.Lack(scratch.Needs(m.Snapshot, rev.Service, 0)); err != nil {
 			return err
 		}
-		files, err = d.Lay(ctx, repo, m)
+		files, err = d.Lay(ctx, repo, m, nil)
 		return err
 	})
 	if err != nil {
@@ -211,17 +209,19 @@ func (d drill) download(ctx context.Context) (snapshot model.Snapshot, err error
 	err = d.restores.repositories.Use(settings, rev, model.BackupDrillTask, d.job.Log, func(
 		repo restic.Repository,
 	) error {
-		listing, err := repo.List(ctx)
+		request := repository.Request{Settings: settings, Target: restorepoint.LastBackup(), SnapshotsOnly: true}
+		catalogue, err := d.restores.repositories.ReadCatalogue(ctx, repo, request)
 		if err != nil {
 			return err
 		}
-		chosen, err := repository.ChooseSnapshot(listing, "", settings)
-		if last, found := listing.Find(settings.Last.ID); err != nil && found { // A second history has an alarm of its own.
-			chosen, err = last, nil
+		plan, err := catalogue.Choose(ctx, repo)
+		// A second lineage or a doubt has an alarm of its own.
+		if _, isListed := catalogue.Listing.Find(settings.Last.ID); err != nil && isListed {
+			catalogue.Target = restorepoint.Named(settings.Last.ID)
+			plan, err = catalogue.Choose(ctx, repo)
 		}
-		if err == nil && chosen.Bytes == 0 && chosen.Is(settings.Last.ID) {
-			chosen.Bytes = settings.Last.Bytes
-		} else if err == nil && chosen.Bytes == 0 {
+		chosen := plan.Stored
+		if err == nil && chosen.Bytes == 0 {
 			chosen.Bytes, err = repo.Size(ctx, chosen.ID)
 		}
 		if err != nil {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/repository"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/scratch"
@@ -115,41 +116,64 @@ func (s restoreStep) load(ctx context.Context) (outcome wire.RestoreOutcome, err
 // download is the dump that a step has put into the volume.
 type download struct {
 	scratch.Laid
-	origin restic.Origin // see wire.RestoreOutcome
+	origin restorepoint.Origin // see wire.RestoreOutcome
 }
 
 // download puts the dump of the snapshot or of the moment into the volume.
 func (s restoreStep) download(ctx context.Context, repo restic.Repository) (files download, err error) {
-	settings := s.job.Repository
-	listing, err := repo.List(ctx)
+	settings, target := s.job.Repository, wire.Restore{Snapshot: s.Snapshot}.Target()
+	catalogue, err := s.repositories.ReadCatalogue(ctx, repo, repository.Request{
+		Settings: settings, Target: target, DoubtsShrunk: !s.job.Revision.Service.Backup.MayShrink(),
+	})
 	if err != nil {
 		return files, err
 	}
-	if named, isMoment := model.ParseMoment(s.Snapshot); isMoment {
-		m, err := s.planNamed(ctx, listing, settings, s.Rollout, named)
-		if err != nil {
-			return files, err
-		}
-		if files.Laid, err = s.downloadMoment(ctx, repo, m); s.repositories.BeginsLineage(settings) {
-			files.origin = s.repositories.NewestOrigin(listing, settings)
-		}
+	chosen, err := chooseInAnyWAL(ctx, repo, catalogue, s.Rollout)
+	// The fleet's WAL does not depend on a dump that is in doubt.
+	doubted, isDoubted := errors.AsType[restorepoint.Doubted](err)
+	if isDoubted {
+		chosen.Point, chosen.Descent = doubted.Snapshot, doubted.Snapshot.Origin
+		chosen.Stored = catalogue.Listing.SnapshotOf(doubted.Snapshot)
+	} else if err != nil {
 		return files, err
 	}
-	chosen, err := s.choose(ctx, repo, listing)
-	if err != nil {
-		return files, err
-	}
-	snapshot := repository.DescribeWithMigrations(chosen)
-	if s.Snapshot == "" && settings.Restored && snapshot.Database != "" {
-		files.Laid, err = s.downloadEnd(ctx, repo, chosen)
-	}
-	if err == nil && files.Snapshot.ID == "" {
-		files.Snapshot, err = snapshot, s.downloadSnapshot(ctx, repo, snapshot, chosen.ID)
+	refusal := err
+	if chosen.IsMoment() {
+		chosen.Descent = s.repositories.NewestOrigin(catalogue.Listing, settings)
+		files.Laid, err = s.downloadMoment(ctx, repo, chosen)
+	} else {
+		files.Laid, err = s.downloadNewest(ctx, repo, chosen, refusal)
 	}
 	if s.repositories.BeginsLineage(settings) {
-		files.origin = chosen.Origin
+		files.origin = chosen.Descent
 	}
 	return files, err
+}
+
+// downloadNewest downloads a dump, or after a recovery the end of the fleet's WAL if that is newer. `refusal` says why
+// the dump must not be taken, or is nil.
+func (s restoreStep) downloadNewest(
+	ctx context.Context, repo restic.Repository, chosen repository.Choice, refusal error,
+) (files scratch.Laid, err error) {
+	snapshot := repository.DescribeWithMigrations(chosen.Stored)
+	if s.Snapshot == "" && s.job.Repository.Restored && snapshot.Database != "" {
+		if files, err = s.downloadEnd(ctx, repo, chosen.Point, snapshot); err != nil || files.Snapshot.ID != "" {
+			return files, err
+		}
+	}
+	switch {
+	case refusal != nil:
+		return files, refusal
+	case !snapshot.Dump:
+		return files, fmt.Errorf("the snapshot %s holds a server's files, and a database elsewhere needs a dump; %s",
+			snapshot.ID, repository.HowToList(s.job.Repository))
+	case snapshot.Bytes == 0:
+		if snapshot.Bytes, err = repo.Size(ctx, chosen.Stored.ID); err != nil {
+			return files, err
+		}
+	}
+	files.Snapshot = snapshot
+	return files, s.downloadSnapshot(ctx, repo, snapshot, chosen.Stored.ID)
 }
 
 func (s restoreStep) downloadSnapshot(
@@ -169,25 +193,6 @@ func (s restoreStep) downloadSnapshot(
 		return err
 	}
 	return os.Rename(filepath.Join(dir, folder.VolumesName, model.DumpsVolume), volume)
-}
-
-func (s restoreStep) choose(
-	ctx context.Context, repo restic.Repository, listing restic.Listing,
-) (chosen restic.Snapshot, err error) {
-	if chosen, err = repository.ChooseSnapshot(listing, s.Snapshot, s.job.Repository); err != nil {
-		return chosen, err
-	}
-	if !chosen.Dump {
-		return chosen, fmt.Errorf("the snapshot %s holds a server's files, and a database elsewhere needs a dump; %s",
-			chosen.ShortID(), repository.HowToList(s.job.Repository))
-	}
-	if chosen.Bytes == 0 {
-		chosen.Bytes, err = repo.Size(ctx, chosen.ID)
-	}
-	if err == nil && s.Snapshot == "" && !s.job.Revision.Service.Backup.MayShrink() {
-		err = checkNotShrunk(ctx, repo, &chosen, s.job.Repository)
-	}
-	return chosen, err
 }
 
 // checkServerDisk returns an error if this host has the server's disk, and that lacks room for so many bytes.

@@ -9,11 +9,10 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/repository"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/scratch"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/tasks"
@@ -23,16 +22,16 @@ import (
 )
 
 // inFleetLog returns the moment that a request asks for. The snapshot names the database.
-func inFleetLog(near model.Snapshot, ask wire.Replay) *repository.Moment {
+func inFleetLog(near model.Snapshot, ask wire.Replay) repository.Choice {
 	ask.Database = near.Database
 	near.ID, near.Time = model.Moment{Time: ask.Time}.ID(), ask.Time
-	return &repository.Moment{Snapshot: near, Replay: &ask}
+	return repository.Choice{Snapshot: near, InFleet: &ask}
 }
 
 // snapshotNear returns the last snapshot before a time, if that was taken elsewhere, or else the first such one after
 // it. Its id is "" if there is neither.
-func snapshotNear(snapshots []restic.Snapshot, origin restic.Origin, at time.Time) (near restic.Snapshot) {
-	isForeign := func(s restic.Snapshot) bool { return !origin.Owns(s) || s.DiscardedBy != "" }
+func snapshotNear(snapshots []restic.Snapshot, origin restorepoint.Origin, at time.Time) (near restic.Snapshot) {
+	isForeign := func(s restic.Snapshot) bool { return !origin.Owns(s.Origin) || s.DiscardedBy != "" }
 	snapshots = slices.DeleteFunc(slices.Clone(snapshots), isForeign)
 	slices.SortFunc(snapshots, func(a, b restic.Snapshot) int { return a.Time.Compare(b.Time) })
 	for _, s := range snapshots {
@@ -47,31 +46,28 @@ func snapshotNear(snapshots []restic.Snapshot, origin restic.Origin, at time.Tim
 	return near
 }
 
-// planNamed plans a moment that a rollout names, in the log that has it.
-func (r *Restores) planNamed(
-	ctx context.Context, listing restic.Listing, settings wire.Repository, rollout string, named model.Moment,
-) (*repository.Moment, error) {
-	origin, err := ownOrigin(listing, settings)
-	if err != nil && named.History == "" {
-		return nil, err
+// chooseInAnyWAL chooses from a catalogue. It leaves a time at which the database was in Patroni to a daemon.
+func chooseInAnyWAL(
+	ctx context.Context, repo restic.Repository, c *repository.Catalogue, rollout string,
+) (repository.Choice, error) {
+	if c.Target.Want != restorepoint.WantTime {
+		return c.Choose(ctx, repo)
 	}
-	near := snapshotNear(listing.Complete, origin, named.Time)
-	mayBeInFleet := near.ID != "" && named.History == ""
-	if !mayBeInFleet || near.Time.After(named.Time) && len(listing.Bases) > 0 {
-		m, err := r.repositories.PlanMoment(ctx, listing, settings, origin, targetOf(named))
-		if err == nil {
-			return m, nil
-		}
-		if !mayBeInFleet || !errors.As(err, new(pglog.Unreachable)) {
-			return nil, fmt.Errorf("the moment %s cannot be restored: %w", named.ID(), err)
+	at := c.Target.Moment.Time
+	near := snapshotNear(c.Listing.Complete, c.Lineage(), at)
+	mayBeInOwnWAL := near.ID == "" || near.Time.After(at) && len(c.Listing.Bases) > 0
+	if mayBeInOwnWAL {
+		chosen, err := c.Choose(ctx, repo)
+		if near.ID == "" || !errors.As(err, new(restorepoint.Unreachable)) {
+			return chosen, err
 		}
 	}
-	return inFleetLog(repository.Describe(near), wire.Replay{Rollout: rollout, Time: named.Time}), nil
+	return inFleetLog(repository.Describe(near), wire.Replay{Rollout: rollout, Time: at}), nil
 }
 
 // downloadMoment makes the dump of a moment the volume of a database elsewhere.
 func (s restoreStep) downloadMoment(
-	ctx context.Context, repo restic.Repository, m *repository.Moment,
+	ctx context.Context, repo restic.Repository, m repository.Choice,
 ) (scratch.Laid, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -85,15 +81,15 @@ func (s restoreStep) downloadMoment(
 		return scratch.Laid{}, err
 	}
 	s.Loop.Go(func() { second.WatchSpace(ctx, cancel) })
-	result, err := second.Lay(ctx, repo, m)
+	result, err := second.Lay(ctx, repo, m, nil)
 	if err != nil && ctx.Err() != nil {
 		return result, context.Cause(ctx)
 	}
 	if err != nil {
 		return result, err
 	}
-	if m.Replay == nil {
-		known, err := s.Daemon.Migrations(ctx, s.Folder.Environment(), s.Rollout, m.Time)
+	if m.InFleet == nil {
+		known, err := s.Daemon.Migrations(ctx, s.Folder.Environment(), s.Rollout, m.Snapshot.Time)
 		if err != nil {
 			return result, fmt.Errorf("the migrations of that moment cannot be fetched: %w", err)
 		}
@@ -108,24 +104,20 @@ func (s restoreStep) downloadMoment(
 // downloadEnd is like downloadMoment for the end of the log of a fleet that has been recovered. The snapshot's id is ""
 // if the newest snapshot must do instead.
 func (s restoreStep) downloadEnd(
-	ctx context.Context, repo restic.Repository, dump restic.Snapshot,
+	ctx context.Context, repo restic.Repository, dump restorepoint.Point, newest model.Snapshot,
 ) (scratch.Laid, error) {
-	newest := repository.DescribeWithMigrations(dump)
-	ask := wire.Replay{Rollout: s.Rollout, Time: completeAt(dump), Recovers: true}
+	ask := wire.Replay{Rollout: s.Rollout, Time: dump.Time(), Recovers: true, Undated: dump.Began.IsZero()}
 	result, err := s.downloadMoment(ctx, repo, inFleetLog(newest, ask))
-	switch c := (Choice{instead: newest}); {
+	switch {
 	case err == nil:
-		_, doubt := weighEnd(dump, result.Snapshot, "")
-		result.Warning = strings.Trim(result.Warning+"; "+doubt, "; ")
 		return result, nil
 	case scratch.FailureOfReplay(err) == wire.NotLogged:
 		return scratch.Laid{}, nil
 	case scratch.FailureOfReplay(err) == wire.Unreachable:
-		return scratch.Laid{Warning: c.without(err.Error()).warning}, nil
+		return scratch.Laid{Warning: restorepoint.Source{Point: dump, Loss: err}.Warning()}, nil
 	}
-	return scratch.Laid{}, fmt.Errorf(
-		"the end of the log cannot be restored: %w; to do without the log, name the snapshot %s",
-		err, newest.Summary())
+	return scratch.Laid{}, fmt.Errorf("the end of the log cannot be restored: %w; "+
+		"to do without the log, name the snapshot %s", err, newest.Summary())
 }
 
 // replayOfFleet restores the present from the fleet's log, if that has the database of a snapshot.

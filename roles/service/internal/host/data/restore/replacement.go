@@ -7,7 +7,6 @@ import (
 	"os"
 	"strings"
 
-	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/scratch"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/sqlite"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -19,6 +18,7 @@ type Replacement struct {
 	Snapshot model.Snapshot
 	rollout  string
 	choice   Choice
+	source   string // the id of the snapshot or of the exact moment; "" if the catalogue has neither
 	filler   scratch.Filler
 	filled   bool // whether a second server has been filled, and has got the passwords and the settings
 	server   serverState
@@ -27,7 +27,8 @@ type Replacement struct {
 	databases sqlite.List // the sound SQLite databases in the download
 	carry     *carry      // nil if they keep nothing of the present data
 	// discardsWAL is true if the WAL has all of the present data.
-	discardsWAL bool
+	discardsWAL   bool
+	recordsSwitch bool // see wire.Restore
 }
 
 // Warning returns what the user must know about the data so far, or "".
@@ -44,7 +45,8 @@ func (p *Replacement) NeedsFinish() bool {
 	if p == nil {
 		return false
 	}
-	return p.carry != nil || len(p.server.sequences) > 0 || !p.filled && needsFill(p.filler, p.server.passwords)
+	hasLastSteps := p.carry != nil || len(p.server.sequences) > 0 || p.recordsSwitch
+	return hasLastSteps || !p.filled && needsFill(p.filler, p.server.passwords)
 }
 
 func (p *Replacement) warn(text string) {
@@ -67,10 +69,10 @@ func (r *Restores) earlier(o wire.Rollout) *Replacement {
 
 // takeOver gives a rollout the files that an earlier one has prepared.
 func (r *Restores) takeOver(ctx context.Context, o wire.Rollout, p Replacement) (*Replacement, error) {
-	record := func(ctx context.Context, repo restic.Repository, settings wire.Repository) error {
-		return r.recordRestore(ctx, repo, settings, o.ID, p.choice.moment, p.Snapshot.ID)
+	record := func(_ context.Context, settings wire.Repository) error {
+		return r.repositories.RecordRestore(settings, o.ID, p.choice.Descent)
 	}
-	if err := r.repositories.OfRollout(ctx, o.ID, o.Candidate.Revision, record); err != nil {
+	if err := r.repositories.WithSettings(ctx, o.ID, record); err != nil {
 		return nil, err
 	}
 	if err := r.planCarry(ctx, o, &p); err != nil {

@@ -15,8 +15,10 @@ package restore
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/backup"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/repository"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/scratch"
@@ -84,7 +86,7 @@ func (r *Restores) Fill(
 	if err != nil {
 		return nil, err
 	}
-	p.discardsWAL = r.wal.HasAllData(ctx)
+	p.discardsWAL, p.rollout, p.recordsSwitch = r.wal.HasAllData(ctx), o.ID, o.Restore.RecordsSwitch
 	return p, nil
 }
 
@@ -103,11 +105,9 @@ func (r *Restores) fillWithFallbacks(
 		if err == nil {
 			return p, nil
 		}
-		next, ok := r.fallBack(ctx, o, c, err)
-		if !ok {
-			return nil, next.explain(err)
+		if c, err = r.fallBack(ctx, o, c, err); err != nil {
+			return nil, err
 		}
-		c = next
 	}
 }
 
@@ -115,12 +115,13 @@ func (r *Restores) fillChosen(
 	ctx context.Context, o wire.Rollout, c Choice, running *model.Revision, last *output.Tail,
 ) (*Replacement, error) {
 	p := &Replacement{rollout: o.ID, choice: c}
-	p.warn(c.warning)
+	p.warn(strings.Join(c.failures, "\n"))
+	p.warn(c.Warning())
 	err := r.fetchInto(ctx, o, p)
 	if err != nil {
 		return nil, err
 	}
-	if !model.IsMoment(p.Snapshot.ID) {
+	if !c.IsMoment() {
 		p.databases = r.databases.Learn(ctx, o)
 	}
 	if err := r.planCarry(ctx, o, p); err != nil {
@@ -156,5 +157,29 @@ func (r *Restores) Finish(
 	if err := r.advanceSequences(ctx, rev, &p); err != nil {
 		return "", err
 	}
+	if p.recordsSwitch {
+		if err := r.recordSwitch(ctx, rev, p); err != nil {
+			p.warn("until its next backup, a loss of this server would bring back the replaced data, " +
+				"because the bucket has not recorded this restore: " + err.Error())
+		}
+	}
 	return p.Warning(), nil
+}
+
+// recordSwitch records the restore in the bucket, unless the repository has none or belongs to another lineage.
+func (r *Restores) recordSwitch(ctx context.Context, rev model.Revision, p Replacement) error {
+	return r.repositories.WithSettings(ctx, p.rollout, func(ctx context.Context, settings wire.Repository) error {
+		store, err := r.repositories.OpenWAL(settings)
+		isOwnLineage := !settings.Restored && settings.Recorded.Fleet == settings.Origin.Fleet
+		if err != nil || store == nil || !isOwnLineage || p.source == "" {
+			return err
+		}
+		restored := backup.Restored{Rollout: p.rollout, Revision: rev, Source: p.source}
+		if replay, isReplay := p.filler.(scratch.FromReplay); isReplay {
+			restored.Replayed = replay.History
+			restored.Replayed.ID = p.choice.Point.Span.Stream
+		}
+		origin := settings.Origin.Continue(restorepoint.Past{Recorded: settings.Recorded})
+		return r.wal.RecordSwitch(ctx, store, settings.Repository, origin, restored)
+	})
 }

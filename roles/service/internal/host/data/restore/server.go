@@ -72,7 +72,7 @@ func (r *Restores) readServer(
 		return s, err
 	}
 	s.awaitsSequences = s.passwords.source == dumps.FromServer
-	if s.passwords.source == dumps.FromSecret && model.IsMoment(chosen.ID) {
+	if s.passwords.source == dumps.FromSecret && o.Restore.Target().IsMoment() {
 		s.settings = []byte{} // A copy gets no setting of its original, such as the command that fills an archive.
 	}
 	if running == nil || s.passwords.source == dumps.FromSnapshot {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/workspace"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
@@ -33,8 +34,10 @@ func FillerOf(s model.Snapshot) Filler {
 // FromFiles fills nothing, because the snapshot's files are the data.
 type FromFiles struct{}
 
+// NeedsServer implements Filler.
 func (FromFiles) NeedsServer() bool { return false }
 
+// Fill implements Filler.
 func (FromFiles) Fill(context.Context, workspace.Workspace, model.Revision, *output.Tail) (string, error) {
 	return "", nil
 }
@@ -42,8 +45,10 @@ func (FromFiles) Fill(context.Context, workspace.Workspace, model.Revision, *out
 // FromDump loads a dump into a server that has started on empty volumes.
 type FromDump struct{ Snapshot model.Snapshot }
 
+// NeedsServer implements Filler.
 func (FromDump) NeedsServer() bool { return true }
 
+// Fill implements Filler.
 func (f FromDump) Fill(
 	ctx context.Context, w workspace.Workspace, rev model.Revision, last *output.Tail,
 ) (string, error) {
@@ -56,16 +61,29 @@ func (f FromDump) Fill(
 }
 
 // FromReplay waits for a server that replays its log.
-type FromReplay struct{ system string }
+type FromReplay struct {
+	History  pglog.History // that of the base
+	unlogged *UnloggedRows // may be nil
+}
 
+// NeedsServer implements Filler.
 func (FromReplay) NeedsServer() bool { return true }
 
+// Fill implements Filler. It may be repeated.
 func (f FromReplay) Fill(
 	ctx context.Context, w workspace.Workspace, rev model.Revision, _ *output.Tail,
 ) (string, error) {
-	said, err := w.Ask(ctx, rev, dumps.AwaitReplay(rev.Service, f.system), nil, workspace.LoadLimit)
+	await := dumps.AwaitReplay(rev.Service, f.History.System, f.unlogged.describe())
+	said, err := w.Ask(ctx, rev, await, nil, workspace.LoadLimit)
 	if err != nil {
 		return "", fmt.Errorf("the log cannot be replayed: %w", err)
+	}
+	if f.unlogged == nil {
+		return string(said), nil
+	}
+	if err := f.unlogged.load(ctx, w, rev); err != nil {
+		cause := strings.Join(strings.Fields(err.Error()), " ")
+		return string(said) + "\nsome of the unlogged tables may be empty: " + cause, context.Cause(ctx)
 	}
 	return string(said), nil
 }

@@ -30,8 +30,8 @@ func FailureOfReplay(err error) wire.ReplayFailure {
 }
 
 // Receive puts the dump that a daemon makes of a moment into the empty scratch folder.
-func (s Server) Receive(ctx context.Context, m *repository.Moment) (result Laid, err error) {
-	body, err := s.Daemon.Replay(ctx, s.Live.Environment(), *m.Replay)
+func (s Server) Receive(ctx context.Context, m repository.Choice) (result Laid, err error) {
+	body, err := s.Daemon.Replay(ctx, s.Live.Environment(), *m.InFleet)
 	if err != nil {
 		return result, err
 	}
@@ -50,7 +50,7 @@ func (s Server) Receive(ctx context.Context, m *repository.Moment) (result Laid,
 			s.Note("%s", line.Note)
 		}
 	}
-	line.Snapshot.Version = m.Version
+	line.Snapshot.Version = m.Snapshot.Version
 	archive, err := gzip.NewReader(answer)
 	if err != nil {
 		return result, uplink.ErrLost

@@ -14,6 +14,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/repository"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/workspace"
@@ -32,18 +33,27 @@ type Unreplayable struct{ Cause error }
 func (u Unreplayable) Error() string { return u.Cause.Error() }
 func (u Unreplayable) Unwrap() error { return u.Cause }
 
+// BaseFailure is the error for a base backup whose download has failed.
+type BaseFailure struct{ error }
+
+func (b BaseFailure) Unwrap() error { return b.error }
+
 // Laid is a moment whose files are in the scratch folder.
 type Laid struct {
 	Snapshot model.Snapshot
 	Filler   Filler
 	Notes    []string // see pglog.Replay
 	Warning  string
+	End      restorepoint.Moment // where the replay stops; zero for the fleet's WAL
 }
 
 // Lay puts a moment into the empty scratch folder. If the service's server cannot use the base's files, the log is
-// replayed here, which leaves a dump. Another major version needs the base's own server for that.
-func (s Server) Lay(ctx context.Context, repo restic.Repository, m *repository.Moment) (result Laid, err error) {
-	if m.Replay != nil {
+// replayed here, which leaves a dump. Another major version needs the base's own server for that. Unlogged tables stay
+// empty if `unlogged` is nil.
+func (s Server) Lay(
+	ctx context.Context, repo restic.Repository, m repository.Choice, unlogged *UnloggedRows,
+) (result Laid, err error) {
+	if m.InFleet != nil {
 		return s.Receive(ctx, m)
 	}
 	facts, err := s.downloadBase(ctx, repo, m)
@@ -54,7 +64,7 @@ func (s Server) Lay(ctx context.Context, repo restic.Repository, m *repository.M
 	isOtherVersion := workspace.ExitCode(err) == pglog.ExitOtherVersion
 	if isOtherVersion && (facts.Image == "" || !s.Rev.Pull) {
 		return result, Unreplayable{fmt.Errorf("version %s cannot read the base, which version %s has written; "+
-			"add --version %[2]s", s.Rev.Version, m.Version)}
+			"add --version %[2]s", s.Rev.Version, m.Snapshot.Version)}
 	}
 	if isOtherVersion {
 		s.Rev = facts.RevisionLike(s.Rev)
@@ -63,10 +73,11 @@ func (s Server) Lay(ctx context.Context, repo restic.Repository, m *repository.M
 	if err != nil {
 		return result, err
 	}
-	result = Laid{Snapshot: m.Snapshot, Filler: FromReplay{facts.System}, Notes: replay.Notes}
+	result = Laid{Snapshot: m.Snapshot, Filler: FromReplay{facts.History, unlogged}, Notes: replay.Notes}
+	result.End = restorepoint.Moment{Time: m.Snapshot.Time, History: m.Point.Span.Stream, Position: uint64(replay.End)}
 	result.Snapshot.LastCommit = replay.LastCommit
 	needsDump := isOtherVersion || facts.Architecture != runtime.GOARCH || s.NeedsDump
-	if !needsDump && facts.IsOfImage(s.Rev, m.Version) {
+	if !needsDump && facts.IsOfImage(s.Rev, m.Snapshot.Version) {
 		return result, nil
 	}
 	var fitting pglog.Collation
@@ -84,12 +95,12 @@ func (s Server) Lay(ctx context.Context, repo restic.Repository, m *repository.M
 }
 
 func (s Server) downloadBase(
-	ctx context.Context, repo restic.Repository, m *repository.Moment,
+	ctx context.Context, repo restic.Repository, m repository.Choice,
 ) (facts repository.BaseFacts, err error) {
 	download := s.Folder.Restoring(baseDownload)
-	s.Note("downloading the base %s", m.Base.ShortID())
-	if err := s.repositories.Download(ctx, repo, m.Base.ID, download); err != nil {
-		return facts, err
+	s.Note("downloading the base %s", m.Stored.ShortID())
+	if err := s.repositories.Download(ctx, repo, m.Stored.ID, download); err != nil {
+		return facts, BaseFailure{err}
 	}
 	if _, err := volumes.CheckFetched(download); err != nil {
 		return facts, err
@@ -101,22 +112,22 @@ func (s Server) downloadBase(
 	defer root.Close()
 	text, err := root.ReadFile(path.Join(folder.BaseName, repository.BaseFile))
 	if err != nil || json.Unmarshal(text, &facts) != nil || !facts.History.IsValid() {
-		return facts, Unreplayable{fmt.Errorf("the base %s lacks its key", m.Base.ShortID())}
+		return facts, Unreplayable{fmt.Errorf("the base %s lacks its key", m.Stored.ShortID())}
 	}
 	return facts, volumes.Move(download, string(s.Folder))
 }
 
 // unpack streams the log into a container, so that the keeper writes no file of the service.
 func (s Server) unpack(
-	ctx context.Context, m *repository.Moment, facts repository.BaseFacts,
+	ctx context.Context, m repository.Choice, facts repository.BaseFacts,
 ) (replay pglog.Replay, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	s.Note("downloading the log up to %s", m.ID)
+	s.Note("downloading the log up to %s", m.Snapshot.ID)
 	input, archive := io.Pipe()
 	unpacked := tasks.Async(func() (err error) {
 		defer archive.Close()
-		replay, err = m.Plan.Unpack(ctx, facts.History, archive)
+		replay, err = m.Replay.Unpack(ctx, facts.History, archive)
 		return err
 	})
 	err = s.Feed(ctx, s.Rev, pglog.UnpackCommand(facts.Directory), input)

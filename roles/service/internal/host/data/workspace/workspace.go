@@ -15,6 +15,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/identity"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
@@ -53,6 +54,9 @@ type Machine interface {
 	// Marks opens an environment's marks in the repository at an address, with restic's variables. It returns
 	// identity.ErrNoMark for a kind of repository that holds none.
 	Marks(address string, variables map[string]string, environment string) (identity.Marks, error)
+	// WAL opens the store of an environment's WAL and switches beside the repository at an address, with restic's
+	// variables. It returns nil for a kind of repository that has none.
+	WAL(address string, variables map[string]string, environment string) (pglog.Store, error)
 	// RemoveRestored deletes a folder that a restore has written, even if its files belong to a container's users.
 	RemoveRestored(ctx context.Context, dir string) error
 	DiskFree(dir string) (int64, error)
