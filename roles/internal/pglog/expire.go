@@ -34,6 +34,18 @@ type Expiry struct {
 	Forget func([]Base) error
 }
 
+// cutoffAt returns the time before which no moment is needed. It trusts the clock only as far as the base backup before
+// the newest confirms it, so one that is taken with a wrong date expires nothing.
+func cutoffAt(now time.Time, taken []time.Time) time.Time {
+	if n := len(taken); n > 1 {
+		previous := slices.SortedFunc(slices.Values(taken), time.Time.Compare)[n-2]
+		if latest := previous.Add(BaseEvery + time.Hour); latest.Before(now) {
+			now = latest
+		}
+	}
+	return now.Add(-Retention)
+}
+
 // Run deletes the bases first, so that an interruption leaves none without its log.
 func (e Expiry) Run(ctx context.Context) error {
 	var bases []Base
@@ -95,10 +107,12 @@ func (e Expiry) firstNeeded(ctx context.Context, s shelf) (Position, error) {
 	}
 	var needed Position
 	isRecent, hasTime := false, len(all) > 0 // The first pieces of a history may lack a time.
+	// A clock may have been wrong. So an old date that follows a recent one does not count, nor does a date far ahead.
+	followsRecent := false
 	for _, label := range all {
 		if label.time.After(e.Cutoff) {
-			isRecent = true
-		} else if slices.Contains(starts, label.start) {
+			isRecent, followsRecent = true, followsRecent || label.time.Sub(e.Cutoff) < 2*Retention
+		} else if slices.Contains(starts, label.start) && !followsRecent {
 			needed = label.start
 		}
 	}

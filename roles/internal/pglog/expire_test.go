@@ -68,6 +68,33 @@ func TestExpiryKeepsAWeekAndTheHistoriesOfOthers(t *testing.T) {
 	require.Equal(t, []restorepoint.Period{{History: "live", From: day(22), To: day(30)}}, spans)
 }
 
+func TestOneBaseWithAWrongDateExpiresNothing(t *testing.T) {
+	day := func(n int) time.Time { return time.Date(2027, 1, n, 0, 0, 0, 0, time.UTC) }
+	for name, c := range map[string]struct {
+		days    []int // the dates of the base backups, the last of which is the clock's
+		expired int
+	}{
+		"a steady clock":             {[]int{1, 2, 3, 9, 10}, 2},
+		"the clock is a year ahead":  {[]int{3, 4, 8, 9, 375}, 0},
+		"it was a year behind":       {[]int{3, 4, -360, 9, 10}, 0},
+		"it was ahead a week before": {[]int{1, 367, 3, 9, 10}, 2},
+	} {
+		s := shelf{store: newBucket(t), history: "live"}
+		e := Expiry{Store: s.store, Bases: map[Base]Owner{}}
+		var taken []time.Time
+		for i, n := range c.days {
+			start := Position(100 * (i + 1))
+			require.NoError(t, s.put(t.Context(), "", labels, piece(start, start+10, day(n)), nil))
+			e.Bases[Base{History: s.history, Start: start}], taken = Self, append(taken, day(n))
+		}
+		var expired []Base
+		e.Cutoff = cutoffAt(taken[len(taken)-1], taken)
+		e.Forget = func(bases []Base) error { expired = bases; return nil }
+		require.NoError(t, e.Run(t.Context()))
+		require.Len(t, expired, c.expired, name)
+	}
+}
+
 func TestChainCoversExactlyTheBytesBeforeTheFirstGap(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 2000 {

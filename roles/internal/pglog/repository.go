@@ -35,8 +35,10 @@ func Expire(ctx context.Context, r restic.Repository, store Store, listing *rest
 		return nil
 	}
 	isForked := len(listing.ForkOf(own).Heads) > 0
-	expiry := Expiry{Store: store, Cutoff: time.Now().Add(-Retention), Bases: map[Base]Owner{}}
+	expiry := Expiry{Store: store, Bases: map[Base]Owner{}}
+	var taken []time.Time
 	for _, s := range listing.Bases {
+		taken = append(taken, s.Time)
 		owner := Stranger
 		if s.Origin.SharesLineage(own) {
 			owner = Self
@@ -45,6 +47,7 @@ func Expire(ctx context.Context, r restic.Repository, store Store, listing *rest
 		}
 		expiry.Bases[baseOf(s)] = owner
 	}
+	expiry.Cutoff = cutoffAt(time.Now(), taken)
 	expiry.Forget = func(bases []Base) error {
 		var expired, kept []restic.Snapshot
 		for _, s := range listing.Bases {
