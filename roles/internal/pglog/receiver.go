@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"sync"
 	"time"
 
@@ -24,6 +25,8 @@ type Status struct {
 	Closed    bool      // the server has shut down, and the store has its whole log
 	Problem   string    // why the last attempt has failed, until one succeeds
 	Slot      SlotProblem
+	// Unlogged is the last result of [Server.Unlogged]. It is nil until that is known, and for a shared server.
+	Unlogged []string
 }
 
 // Receiver stores the log of a server. Its methods are safe for concurrent use.
@@ -34,7 +37,7 @@ type Receiver struct {
 	Open func(context.Context) (Store, error)
 	// Free returns the free space on the server's disk, in bytes. It is nil for a server that limits its slots itself.
 	Free func() (int64, error)
-	// Changed is called when Current, Closed or a problem has changed. It must not block.
+	// Changed is called when Current, Closed, Unlogged or a problem has changed. It must not block.
 	Changed func()
 
 	mu      sync.Mutex
@@ -52,6 +55,9 @@ func (r *Receiver) Run(ctx context.Context) error {
 	defer cancel(nil)
 	slot := newSlotKeeper(r)
 	watching.Go(func() { cancel(slot.run(ctx)) })
+	if r.Free != nil {
+		watching.Go(func() { r.watchUnlogged(ctx) })
+	}
 	var end tail
 	for pause := (backoff.Pause{First: 50 * time.Millisecond, Limit: 2 * time.Second}); ; {
 		s := stream{Receiver: r, tail: &end, slot: slot}
@@ -122,7 +128,8 @@ func (r *Receiver) update(change func(*Status)) {
 	}
 	r.mu.Unlock()
 	hasOtherProblem := before.Problem != after.Problem || before.Slot.Cause != after.Slot.Cause
-	if before.Current != after.Current || before.Closed != after.Closed || hasOtherProblem {
+	hasOtherTables := !reflect.DeepEqual(before.Unlogged, after.Unlogged)
+	if before.Current != after.Current || before.Closed != after.Closed || hasOtherProblem || hasOtherTables {
 		r.Changed()
 	}
 }

@@ -153,6 +153,7 @@ func TestNotesAndUnloggedTablesAreReported(t *testing.T) {
 		tables, err := s.server().Unlogged(t.Context())
 		require.NoError(t, err)
 		require.Equal(t, []string{"postgres.public.sessions"}, tables)
+		s.await("the receiver reports the table", func() bool { return len(s.receiver.Status().Unlogged) == 1 })
 		_, err = s.server().Mark(t.Context(), "shop:2")
 		require.NoError(t, err)
 

@@ -270,58 +270,11 @@ func (s Server) Mark(ctx context.Context, note string) (p Position, err error) {
 const databasesSQL = `SELECT datname::text FROM pg_database
  WHERE datallowconn AND datconnlimit <> -2 AND NOT datistemplate ORDER BY 1`
 
-// Unlogged returns some of the tables whose rows the log lacks, as DATABASE.SCHEMA.TABLE.
-func (s Server) Unlogged(ctx context.Context) (tables []string, err error) {
-	databases, err := s.column(ctx, databasesSQL)
-	if err != nil {
-		return nil, err
-	}
-	for _, name := range databases {
-		found, err := s.UnloggedIn(ctx, name)
-		if err != nil {
-			return nil, err
-		}
-		tables = append(tables, found...)
-	}
-	return tables, nil
-}
-
-// Schema names some relations of one schema.
-type Schema struct {
-	Database, Name string
-	Relations      []string
-}
-
-// EmptyUnlogged returns the unlogged tables that have no rows, with the unlogged sequences of their schemas.
-func (s Server) EmptyUnlogged(ctx context.Context) (schemas []Schema, err error) {
-	const emptySQL = `
-SELECT current_database()::text, nspname::text, array_agg(relname::text)
-  FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
- WHERE relpersistence = 'u' AND (relkind = 'S' OR relkind = 'r' AND pg_relation_size(c.oid) = 0)
- GROUP BY nspname HAVING bool_or(relkind = 'r')`
-	databases, err := s.column(ctx, databasesSQL)
-	for i := 0; i < len(databases) && err == nil; i++ {
-		err = s.in(databases[i]).session(ctx, func(conn *pgx.Conn) error {
-			rows, _ := conn.Query(ctx, emptySQL) // AppendRows returns the error.
-			schemas, err = pgx.AppendRows(schemas, rows, pgx.RowToStructByPos[Schema])
-			return err
-		})
-	}
-	return schemas, err
-}
-
 // in returns the server with another usual database.
 func (s Server) in(database string) Server {
 	s.Config = s.Config.Copy()
 	s.Config.Database = database
 	return s
-}
-
-// UnloggedIn is like Unlogged for one database.
-func (s Server) UnloggedIn(ctx context.Context, database string) ([]string, error) {
-	const tablesSQL = `SELECT format('%I.%s', current_database(), oid::regclass) FROM pg_class
- WHERE relpersistence = 'u' AND relkind = 'r' ORDER BY 1 LIMIT 10`
-	return s.in(database).column(ctx, tablesSQL)
 }
 
 func (s Server) column(ctx context.Context, query string) (values []string, err error) {

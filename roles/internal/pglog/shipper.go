@@ -279,6 +279,8 @@ type Progress struct {
 	BehindSince time.Time
 	// These say why the receiver is behind, why the last base backup has failed, and why the slot does not advance.
 	Problem, BaseProblem, SlotProblem string
+	// Unlogged is explained in Status.
+	Unlogged []string
 }
 
 // Progress returns how far the WAL is stored.
@@ -286,7 +288,7 @@ func (s *Shipper) Progress() Progress {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	status, runs := s.noteProgress(), s.source != nil
-	p := Progress{SafeUntil: s.safeUntil.UTC(), BaseProblem: s.baseProblem}
+	p := Progress{SafeUntil: s.safeUntil.UTC(), BaseProblem: s.baseProblem, Unlogged: status.Unlogged}
 	p.Current = runs && status.Current && s.state.isRestorable()
 	if s.state.hasBase() {
 		p.History = s.state.History.ID

@@ -30,6 +30,9 @@ type LogReport struct {
 
 	// SlotProblem says why the server retains WAL that the bucket has. It is set only while Current is true.
 	SlotProblem string `json:"slot_problem,omitempty"`
+
+	// Unlogged names up to MaxUnlogged tables whose rows the WAL lacks. It is nil while those are not known.
+	Unlogged []string `json:"unlogged,omitzero"`
 }
 
 // MaxSpans and MaxUnlogged limit the lists of a LogResult.

@@ -176,6 +176,10 @@ func storableData(r *wire.Report) (texts []*string) {
 	}
 	if l := r.StoredLog; l != nil {
 		texts = append(texts, &l.History, &l.Problem, &l.BaseProblem, &l.SlotProblem)
+		l.Unlogged = l.Unlogged[:min(len(l.Unlogged), wire.MaxUnlogged)]
+		for i := range l.Unlogged {
+			texts = append(texts, &l.Unlogged[i])
+		}
 	}
 	r.SetAside = r.SetAside[:min(len(r.SetAside), wire.MaxSetAside)]
 	for i := range r.SetAside {

@@ -98,6 +98,9 @@ func (s Snapshot) LogStatus(e *Environment) *model.LogStatus {
 	}
 	recorded, report, home := e.LastBackup.In(e.Settings.Backup.Repository).Log, e.LogReport(), s.Host(e.Home.Host)
 	status := &model.LogStatus{Current: report.Current && home.Present, Unlogged: recorded.Unlogged}
+	if report.Unlogged != nil {
+		status.Unlogged = report.Unlogged
+	}
 	status.SafeUntil, status.IsLost = report.SafeUntil, e.Reports[home.Name].Refusal != ""
 	if report.Current && home.LastSeen != nil {
 		status.SafeUntil = home.LastSeen.Add(-wire.MaxLogLoss).Truncate(time.Second)

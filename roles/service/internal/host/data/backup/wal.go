@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -192,6 +193,7 @@ func (l *WAL) Report() *wire.LogReport {
 	}
 	p := l.shipper.Progress()
 	r := &wire.LogReport{History: p.History, Current: p.Current, BaseProblem: p.BaseProblem, SlotProblem: p.SlotProblem}
+	r.Unlogged = slices.Clone(p.Unlogged[:min(len(p.Unlogged), wire.MaxUnlogged)])
 	if !r.Current {
 		r.SafeUntil, r.BehindSince, r.Problem = p.SafeUntil, p.BehindSince, p.Problem
 	}
