@@ -50,6 +50,25 @@ func (m *drillTeam) awaitLog() {
 	})
 }
 
+// awaitSafety waits until the status says that the bucket has every commit so far.
+func (m *drillTeam) awaitSafety() {
+	m.t.Helper()
+	now := time.Now()
+	m.await("the bucket has the last commit", func() bool { return m.data().Backup.Log.SafeUntil.After(now) })
+}
+
+// loseDisk restarts the host without the environment's folder. It calls some functions while the host is down.
+func (m *drillTeam) loseDisk(meanwhile ...func()) {
+	keeper := m.Hosts()[0].Keeper
+	require.NoError(m.t, keeper.Kill())
+	for _, f := range meanwhile {
+		f()
+	}
+	m.await("the disk is empty", func() bool { return os.RemoveAll(m.folder) == nil })
+	require.NoError(m.t, keeper.Start())
+	m.await("the loss is reported", func() bool { return m.data().Backup.Log.IsLost })
+}
+
 // order commits an order, and returns a later moment as a user would type it.
 func (m *drillTeam) order(id int) string {
 	return m.sql("postgres", fmt.Sprintf("INSERT INTO orders VALUES (%d); SELECT clock_timestamp()", id))
@@ -140,12 +159,7 @@ func TestContinuousBackupGuideWorksAsWritten(t *testing.T) {
 			}
 			return false
 		})
-		keeper := m.Hosts()[0].Keeper
-		require.NoError(t, keeper.Kill())
-		writer.stop()
-		m.await("the disk is empty", func() bool { return os.RemoveAll(m.folder) == nil })
-		require.NoError(t, keeper.Start())
-		m.await("the loss is reported", func() bool { return m.data().Backup.Log.IsLost })
+		m.loseDisk(writer.stop)
 		t.Log(m.run("env", "restore", production, "--yes"))
 		restored, err := strconv.ParseInt(m.sql("postgres", "SELECT count(*) FROM orders WHERE id > 10"), 10, 64)
 		require.NoError(t, err)

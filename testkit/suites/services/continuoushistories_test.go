@@ -46,7 +46,7 @@ func TestRandomHistoriesRestoreEachMomentExactly(t *testing.T) {
 			},
 			"a restore": func() {
 				wanted := draw()
-				m.run("env", "restore", production, "--at", wanted.at, "--yes")
+				m.run("env", "restore", production, "--at", wanted.at, "--yes", "--skip-backup")
 				require.Equal(t, wanted.orders, m.orders())
 			},
 			"a rehearsal": m.rehearse,
@@ -64,6 +64,14 @@ func TestRandomHistoriesRestoreEachMomentExactly(t *testing.T) {
 			order()
 			t.Log(names[i])
 			steps[names[i]]()
+			if random.IntN(4) > 0 {
+				t.Log("the server is lost")
+				order()
+				m.awaitSafety()
+				m.loseDisk()
+				m.run("env", "restore", production, "--yes", "--skip-backup")
+				require.Equal(t, past[len(past)-1].orders, m.orders(), "none is missing, and no discarded one is back")
+			}
 			m.awaitLog()
 		}
 		order()
