@@ -39,8 +39,8 @@ type backupSite struct {
 
 // newBackupSite returns a test site in which restic, pg_dump, pg_restore and ssh are wrapped in
 // scripts. Each script first runs any commands that the test has set with the hook method.
-func newBackupSite(t testing.TB, restic string) backupSite {
-	s := backupSite{site: newSite(t), bucket: miniotest.New(t, nil)}
+func newBackupSite(t testing.TB, restic string, settings ...string) backupSite {
+	s := backupSite{site: newSite(t, settings...), bucket: miniotest.New(t, nil)}
 	address, err := url.Parse(s.bucket.URL)
 	require.NoError(t, err)
 	s.repository = "s3:http://" + address.Query().Get("endpoint") + "/" + s.bucket.Name + "/fleet"

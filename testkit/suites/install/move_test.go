@@ -23,8 +23,8 @@ const (
 
 // newMovingSite installs and backs up one daemon with the given program. A release stands for the fleet's data.
 // It has no deploy host, which would need root, so package hosts shows what happens to volumes, and removes the old server.
-func newMovingSite(t *testing.T, program string) backupSite {
-	s := newBackupSite(t, debianRestic(t))
+func newMovingSite(t *testing.T, program string, settings ...string) backupSite {
+	s := newBackupSite(t, debianRestic(t), settings...)
 	s.run("forgeyard() { command " + program + ` "$@"; }
 		forgeyard init --name shop --cas file:///mnt/shared/forgeyard --daemon 10.0.0.11` + adminURL + `; forgeyard fleet apply; . fleet/env
 		echo monday >file; forgeyard release create shop 1 --file file

@@ -66,21 +66,21 @@ func freePort(t testing.TB) int {
 	return l.Addr().(*net.TCPAddr).Port
 }
 
-func newSite(t testing.TB) *site {
+func newSite(t testing.TB, settings ...string) *site {
 	dir, err := os.MkdirTemp("", "fyin") // Use a short name, because the paths of Unix sockets below it have a length limit.
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, os.RemoveAll(dir)) })
 	require.NoError(t, os.Chmod(dir, 0o755))
-	return newSiteAt(t, dir, fmt.Sprintf("127.%d.%d.", 1+rand.IntN(200), rand.IntN(250)), freePort(t))
+	return newSiteAt(t, dir, fmt.Sprintf("127.%d.%d.", 1+rand.IntN(200), rand.IntN(250)), freePort(t), settings...)
 }
 
 // newSiteAt sets up a site in an empty folder. Its PostgreSQL listens on the given port.
-func newSiteAt(t testing.TB, dir, subnet string, port int) *site {
+func newSiteAt(t testing.TB, dir, subnet string, port int, settings ...string) *site {
 	s := &site{t: t, dir: dir, subnet: subnet, running: map[string]*process{}}
 
 	rules := filepath.Join(dir, "pg_hba.conf")
 	require.NoError(t, os.WriteFile(rules, []byte("local all all trust\nhost all postgres all trust\nhost all all all scram-sha-256\n"), 0o644))
-	options := postgres.Options{Dir: filepath.Join(dir, "pg"), Port: port, Extra: []string{"hba_file=" + rules}}
+	options := postgres.Options{Dir: filepath.Join(dir, "pg"), Port: port, Extra: append(settings, "hba_file="+rules)}
 	var err error
 	s.pg, err = postgres.Start(t.Context(), options)
 	require.NoError(t, err)

@@ -1,0 +1,36 @@
+//go:build e2e
+
+// This file tests the continuous backup of the fleet's own server. It gives a plain PostgreSQL the slot and the rights
+// that Patroni has, and package hosts tests the real one.
+
+package install
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/forgeyard/forgeyard/roles/fleetbackup"
+	"github.com/forgeyard/forgeyard/testkit/postgres"
+)
+
+func TestFleetLogKeepsItsStreamAcrossARestartOfTheDaemon(t *testing.T) {
+	s := newMovingSite(t, "forgeyard", postgres.Replicable()...)
+	s.run("echo 'host replication all all scram-sha-256' >>pg_hba.conf")
+	s.sql(postgres.Superuser, "ALTER ROLE forgeyard_owner REPLICATION; SELECT pg_reload_conf()")
+	s.sql(postgres.Superuser, "SELECT pg_create_physical_replication_slot('"+fleetbackup.LogSlot+"', true)")
+	ask := func(query string) string {
+		return fmt.Sprintf(`psql -Atc "%s" '%s'`, query, s.pg.DSN(postgres.Superuser, "forgeyard"))
+	}
+	// restart returns the WAL stream once that has everything up to the restart.
+	restart := func() string {
+		s.kill(11)
+		s.run(ask("SELECT now()") + " >killed; ssh 10.0.0.11 'systemctl enable forgeyard.service'")
+		s.await(ask("SELECT (state->>'safe_until')::timestamptz > '$(cat killed)' FROM forge.fleet_log") + " | grep t")
+		return s.run(ask("SELECT state->'history'->>'id', state->'base' FROM forge.fleet_log"))
+	}
+	first := restart()
+	require.Regexp(t, `^\w+\|\{`, first)
+	require.Equal(t, first, restart())
+}
