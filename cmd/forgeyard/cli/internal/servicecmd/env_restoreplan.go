@@ -56,7 +56,7 @@ func describeSource(plan model.RestorePlan, named string) string {
 		return fmt.Sprintf("the snapshot %s of %s, the last before %s",
 			plan.Source.ID, plan.From, envops.DescribeTime(m.Time.Local()))
 	case plan.IsMoment:
-		return fmt.Sprintf("the end of the stored log of %s, at %s", plan.From, shell.Stamp(plan.Source.Time))
+		return fmt.Sprintf("the end of the stored log of %s, at %s or later", plan.From, shell.Stamp(plan.Source.Time))
 	case named != "" && named != "latest":
 		return fmt.Sprintf("the snapshot %s of %s", named, plan.From)
 	}

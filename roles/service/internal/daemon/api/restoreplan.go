@@ -108,7 +108,13 @@ func (a API) planRestore(_ http.ResponseWriter, r *http.Request) (int, model.Res
 func (p place) planFromRecord(
 	known record.Recorded, wal *model.LogStatus, target restorepoint.Target,
 ) (plan model.RestorePlan) {
-	if last := len(known.Spans) - 1; last >= 0 && wal.Current { // The host waits for the last seconds.
+	// The host waits for the last seconds. One that has lost its data no longer knows how far it has stored the WAL.
+	if last := len(known.Spans) - 1; last >= 0 && wal.IsLost && target.Want == restorepoint.WantNewest {
+		known.Spans = slices.Clone(known.Spans)
+		if at := p.LastBackup.At; at.After(known.Spans[last].To) {
+			known.Spans[last].To = at
+		}
+	} else if last >= 0 && wal.Current {
 		known.Spans = slices.Clone(known.Spans)
 		if known.Spans[last].To = p.Now; target.Moment.Time.After(p.Now) {
 			known.Spans[last].To = target.Moment.Time
