@@ -179,9 +179,9 @@ func (r replayer) replay(
 		}
 	})
 	scratch := pglog.Scratch{Time: plan.Time(), Warning: plan.Warning()}
-	if err = r.lay(ctx, &server, base, pieces); err == nil {
+	if err = r.lay(ctx, &server, base); err == nil {
 		r.Note("replaying the log on " + r.host.Self.Name)
-		err = server.whileServing(ctx, scratch, r.use)
+		err = server.replay(ctx, pieces, scratch, r.use)
 	}
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -189,8 +189,8 @@ func (r replayer) replay(
 	return err
 }
 
-// lay writes a base and its log into the server's data directory.
-func (r replayer) lay(ctx context.Context, server *scratchServer, base restic.Snapshot, plan pglog.Plan) error {
+// lay writes a base into the server's data directory.
+func (r replayer) lay(ctx context.Context, server *scratchServer, base restic.Snapshot) error {
 	r.Note(fmt.Sprintf("downloading the base %s of the fleet's log", base.ShortID()))
 	err := server.feed(ctx, []string{"tar", "-xof", "-", "-C", server.data()}, func(w io.Writer) error {
 		return r.client.CopyFile(ctx, base.ID, baseFile, w)
@@ -208,8 +208,5 @@ func (r replayer) lay(ctx context.Context, server *scratchServer, base restic.Sn
 	if err := server.findPrograms(&r.tools); err != nil {
 		return fmt.Errorf("%s: %w", r.host.Self.Name, err)
 	}
-	return server.feed(ctx, pglog.UnpackCommand(server.data()), func(w io.Writer) error {
-		_, err := plan.Unpack(ctx, server.facts.History, w)
-		return err
-	})
+	return nil
 }

@@ -13,22 +13,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/tail"
-	"github.com/forgeyard/forgeyard/transport/backoff"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
-
-// scratchSettings override those of the original. Without workers and standbys, the server reaches nothing outside.
-var scratchSettings = []string{
-	"listen_addresses=", "port=5432", "ssl=off", "external_pid_file=", "logging_collector=off",
-	"log_destination=stderr", "max_worker_processes=0", "max_logical_replication_workers=0", "max_wal_senders=0",
-	"synchronous_standby_names=", "autovacuum=off", "fsync=off", "default_transaction_read_only=off",
-}
 
 type scratchServer struct {
 	dir      string
@@ -55,14 +46,19 @@ func (s *scratchServer) findPrograms(tools *toolFinder) error {
 	return nil
 }
 
-// run runs a program, whose error includes the end of what it has said.
-func (s *scratchServer) run(cmd *exec.Cmd, env map[string]string) error {
-	said := tail.New(1000)
-	cmd.Dir, cmd.Stderr = s.dir, said
+func (s *scratchServer) variables() map[string]string {
 	variables := map[string]string{"TMPDIR": s.dir}
 	if s.programs != "" {
 		variables["PATH"] = s.programs + string(os.PathListSeparator) + os.Getenv("PATH")
 	}
+	return variables
+}
+
+// run runs a program, whose error includes the end of what it has said.
+func (s *scratchServer) run(cmd *exec.Cmd, env map[string]string) error {
+	said := tail.New(1000)
+	cmd.Dir, cmd.Stderr = s.dir, said
+	variables := s.variables()
 	maps.Copy(variables, env)
 	if err := runProgram(cmd, variables); err != nil {
 		return fmt.Errorf("%w: %s", err, bytes.Join(bytes.Fields(said.Bytes()), []byte(" ")))
@@ -90,19 +86,17 @@ func (s *scratchServer) feed(ctx context.Context, argv []string, write func(io.W
 	return err
 }
 
-// whileServing starts the server, calls use once it has replayed the log, and stops it.
-func (s *scratchServer) whileServing(
-	ctx context.Context, scratch pglog.Scratch, use func(context.Context, pglog.Scratch) error,
+// replay replays a plan, calls use, and stops the server.
+func (s *scratchServer) replay(
+	ctx context.Context, plan pglog.Plan, scratch pglog.Scratch, use func(context.Context, pglog.Scratch) error,
 ) error {
 	socket, err := os.MkdirTemp("", "forgeyard-replay-") // The path of a socket must be short.
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(socket)
-	rules := filepath.Join(s.dir, "pg_hba.conf")
 	scratch.Dir = filepath.Join(s.dir, "work")
-	err = errors.Join(os.WriteFile(rules, []byte("local all all trust\n"), 0o600), os.Mkdir(scratch.Dir, 0o700))
-	if err != nil {
+	if err := os.Mkdir(scratch.Dir, 0o700); err != nil {
 		return err
 	}
 	if scratch.Config, err = pgx.ParseConfig("sslmode=disable target_session_attrs=any"); err != nil {
@@ -117,34 +111,22 @@ func (s *scratchServer) whileServing(
 		err := s.run(cmd, env)
 		return output.Bytes(), err
 	}
-
-	args := []string{"-D", s.data(), "-k", socket}
-	files := []string{"data_directory=" + s.data(), "hba_file=" + rules, "ident_file=" + os.DevNull}
-	for _, setting := range slices.Concat(scratchSettings, files) {
-		args = append(args, "-c", setting)
+	replayer := pglog.Replayer{
+		History: s.facts.History, Directory: s.data(), Socket: socket, Server: pglog.Server{Config: c, Shared: true},
+		Run: s.serve,
 	}
-	var serving tasks.Children
-	defer serving.Wait()
-	ctx, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	serving.Go(func() {
-		cmd := exec.CommandContext(ctx, filepath.Join(s.programs, "postgres"), args...)
-		cmd.SysProcAttr = notAsRoot()
-		stop(fmt.Errorf("the server that replays the log has ended: %w", s.run(cmd, nil)))
+	return plan.Replay(ctx, replayer, func(ctx context.Context, replay pglog.Replay) error {
+		scratch.Replay = replay
+		return use(ctx, scratch)
 	})
-	for !isReady(ctx, scratch.Config) {
-		if backoff.Sleep(ctx, 50*time.Millisecond) != nil {
-			return context.Cause(ctx)
-		}
-	}
-	if err = use(ctx, scratch); err != nil && ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	return err
 }
 
-// isReady reports whether the replay has ended. The server takes no connection before that.
-func isReady(ctx context.Context, config *pgx.ConnConfig) bool {
-	conn, err := pgx.ConnectConfig(ctx, config)
-	return err == nil && conn.Close(ctx) == nil
+// serve implements pglog.Replayer.Run.
+func (s *scratchServer) serve(ctx context.Context, argv []string, input io.Reader, output, errs io.Writer) error {
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = s.dir, input, output, errs, notAsRoot()
+	if err := runProgram(cmd, s.variables()); ctx.Err() == nil {
+		return err
+	}
+	return nil
 }

@@ -20,6 +20,7 @@ const (
 	SuperviseArgument = "--forgeyard-supervise-at-init"
 	ContainArgument   = "--forgeyard-contain-at-init"
 	ExecArgument      = "--forgeyard-exec-at-init"
+	AsOwnerArgument   = "--forgeyard-as-owner-at-init"
 	ConfineArgument   = "--forgeyard-confine-at-init"
 	SQLiteArgument    = "--forgeyard-sqlite-at-init"
 	WorkerArgument    = "--forgeyard-module-worker"
@@ -52,6 +53,8 @@ const (
 	ModuleWorker
 	// SQLite copies or checks the databases in a service's volumes (roles/service/internal/host/sqlite).
 	SQLite
+	// AsOwner executes a command in a container as the owner of the working directory (roles/internal/supervisor).
+	AsOwner
 )
 
 // invocation describes how a process was started. Its args do not include the program's name.
@@ -75,6 +78,8 @@ func (m Mode) selectedBy(in invocation) bool {
 		return first(ContainArgument) && count == 1
 	case Exec:
 		return first(ExecArgument) && in.pid == 1
+	case AsOwner:
+		return first(AsOwnerArgument) && count > 1
 	case Confine:
 		return first(ConfineArgument) && count == 2
 	case SQLite:

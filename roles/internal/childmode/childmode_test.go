@@ -20,6 +20,7 @@ func TestCommandLineSelectsAtMostOneChildProcessMode(t *testing.T) {
 		{args: "agent supervise --forgeyard-supervise-at-init", variable: "FORGEYARD_SUPERVISOR", want: []Mode{Supervise}},
 		{args: "--forgeyard-contain-at-init", pid: 1, want: []Mode{Contain}},
 		{args: "--forgeyard-exec-at-init make test", pid: 1, want: []Mode{Exec}},
+		{args: "--forgeyard-as-owner-at-init postgres", pid: 7, want: []Mode{AsOwner}},
 		{args: "--forgeyard-confine-at-init {}", want: []Mode{Confine}},
 		{args: "--forgeyard-sqlite-at-init {}", want: []Mode{SQLite}},
 		{args: "host proxy", variable: "FORGEYARD_PROXY", want: []Mode{Proxy}},
@@ -37,7 +38,7 @@ func TestCommandLineSelectsAtMostOneChildProcessMode(t *testing.T) {
 		in := invocation{args: strings.Fields(c.args), pid: c.pid, getenv: func(name string) string {
 			return map[string]string{c.variable: "1"}[name]
 		}}
-		all := []Mode{Supervise, Contain, Exec, Confine, Proxy, PrintFormats, ModuleWorker, SQLite}
+		all := []Mode{Supervise, Contain, Exec, Confine, Proxy, PrintFormats, ModuleWorker, SQLite, AsOwner}
 		require.ElementsMatch(t, c.want, slices.DeleteFunc(all, func(m Mode) bool { return !m.selectedBy(in) }), c.args)
 	}
 }

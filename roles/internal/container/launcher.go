@@ -37,6 +37,11 @@ func (l Launcher) Start(spec *Spec, args ...string) {
 	spec.Mounts = append(spec.Mounts, Mount{Source: l.dir, Target: insideLauncher, ReadOnly: true, Shared: true})
 }
 
+// Command returns the command line that runs the launcher inside a container. Its words have no spaces.
+func (l Launcher) Command(args ...string) string {
+	return strings.Join(slices.Concat(l.argv, args), " ")
+}
+
 // Launchers manages the copies of the Forgeyard binary that a keeper or an agent uses to launch
 // containers. The zero value is ready to use. It is safe for concurrent use.
 type Launchers struct {

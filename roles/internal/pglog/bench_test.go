@@ -6,7 +6,6 @@ package pglog
 
 import (
 	"context"
-	"io"
 	"runtime"
 	"slices"
 	"testing"
@@ -32,7 +31,7 @@ func newMeasuredSite(b *testing.B) *site {
 	return newSite(b, bin, newBucket(b))
 }
 
-// BenchmarkPieces cuts one log into as many pieces as a busy hour has, and into ten times as many.
+// BenchmarkPieces cuts one log into as many pieces as a busy hour has, and as a day has. It replays them.
 func BenchmarkPieces(b *testing.B) {
 	s := newMeasuredSite(b)
 	s.exec("INSERT INTO orders SELECT generate_series(1, 300000)")
@@ -47,7 +46,7 @@ func BenchmarkPieces(b *testing.B) {
 	}))
 	label, err := p.shelf.get(b.Context(), s.history.Key, labels, p.label)
 	require.NoError(b, err)
-	for name, count := range map[string]int{"hour-s": 1200, "ten-hours-s": 12000} {
+	for name, count := range map[string]int{"hour-s": 1200, "day-s": 28800} {
 		store, at := newBucket(b), p.parts[0].start
 		into := shelf{store: store, history: s.history.ID}
 		require.NoError(b, into.put(b.Context(), s.history.Key, labels, p.label, label))
@@ -59,7 +58,7 @@ func BenchmarkPieces(b *testing.B) {
 		began := time.Now()
 		cut, err := choose(b, farStore{store}, s.bases, end)
 		require.NoError(b, err)
-		_, err = cut.Unpack(b.Context(), s.history, io.Discard)
+		_, _, err = s.replay(cut)
 		require.NoError(b, err)
 		b.ReportMetric(time.Since(began).Seconds(), name)
 	}

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -296,31 +297,54 @@ func (s *site) choose(target Target) (chosen, error) {
 // extract returns a stopped site with the files of an archive.
 func (s *site) extract(file string) *site {
 	restored := &site{t: s.t, bin: s.bin, dir: newFolder(s.t), store: s.store, bases: slices.Clone(s.bases)}
-	const script = `mkdir -m 700 "$0/data" && tar -xf "$1" -C "$0/data" && chown --reference="$0/data/base" "$0/data"`
+	const script = `mkdir -m 700 "$0/data" && tar -xf "$1" -C "$0/data" &&
+		chown --reference="$0/data/base" "$0" "$0/data"`
 	said, err := exec.Command("sh", "-c", script, restored.dir, file).CombinedOutput()
 	require.NoError(s.t, err, "%s", said)
 	return restored
 }
 
-// unpack returns a stopped site that replays a plan when it starts.
-func (s *site) unpack(p chosen) (*site, Replay, error) {
-	restored := s.extract(p.Base.ID)
-	argv := UnpackCommand(filepath.Join(restored.dir, "data"))
-	script := exec.Command(argv[0], argv[1:]...)
-	script.Env = []string{"PATH=" + filepath.Dir(s.bin.Postgres) + ":" + os.Getenv("PATH")}
-	input, err := script.StdinPipe()
+// replayer returns a Replayer for a stopped site.
+func (s *site) replayer(h History) Replayer {
+	data := filepath.Join(s.dir, "data")
+	info, err := os.Stat(data)
 	require.NoError(s.t, err)
-	script.Stdout, script.Stderr = io.Discard, os.Stderr
-	require.NoError(s.t, script.Start())
-	replay, err := p.Unpack(s.t.Context(), s.history, input)
-	return restored, replay, errors.Join(err, input.Close(), script.Wait())
+	config, err := pgx.ParseConfig("port=5432 dbname=postgres user=" + postgres.Superuser + " host=" + data)
+	require.NoError(s.t, err)
+	run := func(ctx context.Context, argv []string, input io.Reader, output, errs io.Writer) error {
+		script := exec.CommandContext(ctx, argv[0], argv[1:]...)
+		script.Env = []string{"PATH=" + filepath.Dir(s.bin.Postgres) + ":" + os.Getenv("PATH")}
+		script.Dir, script.Stdin, script.Stdout, script.Stderr = "/", input, output, errs
+		script.Cancel = func() error { return script.Process.Signal(os.Interrupt) }
+		if owner := info.Sys().(*syscall.Stat_t); os.Geteuid() == 0 {
+			script.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: owner.Uid, Gid: owner.Gid}}
+		}
+		script.WaitDelay = time.Minute
+		if err := script.Run(); !errors.Is(err, context.Canceled) {
+			return err
+		}
+		return nil
+	}
+	return Replayer{History: h, Directory: data, Socket: data, Server: Server{Config: config}, Run: run}
+}
+
+// replay returns a stopped site that has replayed a plan.
+func (s *site) replay(p chosen) (restored *site, replay Replay, err error) {
+	restored = s.extract(p.Base.ID)
+	replayer := restored.replayer(s.history)
+	replayer.Server.Shared = s.shared
+	err = p.Replay(s.t.Context(), replayer, func(_ context.Context, r Replay) error {
+		replay = r
+		return nil
+	})
+	return restored, replay, err
 }
 
 func (s *site) restore(target Target) (*site, Replay) {
 	s.t.Helper()
 	p, err := s.choose(target)
 	require.NoError(s.t, err)
-	restored, replay, err := s.unpack(p)
+	restored, replay, err := s.replay(p)
 	require.NoError(s.t, err)
 	restored.start()
 	return restored, replay

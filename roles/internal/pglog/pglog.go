@@ -3,7 +3,7 @@
 // A [History] is the log of one server from one position on. A [Receiver] streams it, and advances a replication slot
 // only as far as the [Store] has the log. So the server is the only spool. [Server.TakeBase] frames a copy
 // of the server's files, which the caller stores. A [Shipper] does both for as long as a server runs. A [Catalogue]
-// lists the moments that the store has, and [Plan.Unpack] gives the pieces of one to PostgreSQL, which replays them.
+// lists the moments that the store has, and [Plan.Replay] gives the pieces of one to PostgreSQL, which replays them.
 //
 // The names in the store are a stored format: HISTORY/KIND/END-START-TIME-TIMELINE. Positions have 16 hexadecimal
 // digits, and times are in UTC. Each object is compressed with zstd and encrypted with age. These are the kinds:

@@ -1,5 +1,5 @@
-// This file finds the commits and our notes in the log. It reads only the headers of pages and records, which are the
-// same from PostgreSQL 9.5 on. PostgreSQL checks the rest when it replays them.
+// This file finds the commits, new tablespaces and our notes in the log. It reads only the headers of pages and
+// records, which are the same from PostgreSQL 9.5 on. PostgreSQL checks the rest when it replays them.
 
 package pglog
 
@@ -18,13 +18,14 @@ const (
 
 	recordHeader                     = 24
 	ofLog, ofTransaction, ofMessage  = 0, 1, 21
+	ofTablespace, createInfo         = 5, 0x00
 	switchInfo                       = 0x40
 	commitInfo, commitPreparedInfo   = 0x00, 0x30
 	shortData, longData, origin, top = 255, 254, 253, 252
 	messageHeader                    = 24
 
-	// keptBytes is how much of a record is read. A note fits into it.
-	keptBytes = 512
+	// keptBytes is how much of a record is read. A note fits into it, and so does the path of a tablespace.
+	keptBytes = 1100
 )
 
 var (
@@ -84,6 +85,17 @@ func (r record) note() string {
 		return ""
 	}
 	return string(text)
+}
+
+// tablespace returns the folder of a tablespace that a record creates, and "" for any other record.
+func (r record) tablespace() string {
+	const oidBytes = 4
+	if r.manager() != ofTablespace || r.info()&0xF0 != createInfo {
+		return ""
+	}
+	data := r.data()
+	folder, _, _ := bytes.Cut(data[min(len(data), oidBytes):], []byte{0})
+	return string(folder)
 }
 
 // scanner splits consecutive segments into records.

@@ -3,6 +3,9 @@
 package pglog
 
 import (
+	"bytes"
+	"context"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -112,13 +115,13 @@ func TestDamagedPieceNamesTheLastSoundTarget(t *testing.T) {
 
 		p, err := s.choose(Target{})
 		require.NoError(t, err)
-		_, _, err = s.unpack(p)
+		_, _, err = s.replay(p)
 		require.ErrorAs(t, err, new(Damage))
 		p.catalogue.NoteFailure(p.source, err)
 		sound, err := chooseFrom(t, p.catalogue, Target{})
 		require.NoError(t, err)
 		require.ErrorIs(t, sound.source.Loss, ErrDamaged)
-		restored, _, err := s.unpack(sound)
+		restored, _, err := s.replay(sound)
 		require.NoError(t, err)
 		restored.start()
 		// The second order may have had a piece before the damaged one.
@@ -126,23 +129,103 @@ func TestDamagedPieceNamesTheLastSoundTarget(t *testing.T) {
 	})
 }
 
-func TestServerRefusesToStartBeforeTheLastCommit(t *testing.T) {
+func TestReplayThatEndsBeforeTheLastCommitFails(t *testing.T) {
 	sample.Long(t)
 	onEachServer(t, func(t *testing.T, s *site) {
 		s.order()
-		s.recycle()
+		s.exec("CREATE TABLE marked AS SELECT 'a text that will be damaged'")
 		s.order()
+		p, err := s.choose(s.flush())
+		require.NoError(t, err)
+		isDamaged := false
+		for _, piece := range p.parts { // Only PostgreSQL reads the checksum of a record.
+			content, err := piece.shelf.get(t.Context(), s.history.Key, pieces, piece.object)
+			require.NoError(t, err)
+			if i := bytes.Index(content, []byte("will be damaged")); i >= 0 {
+				content[i], isDamaged = 'W', true
+				require.NoError(t, piece.shelf.put(t.Context(), s.history.Key, pieces, piece.object, content))
+			}
+		}
+		require.True(t, isDamaged)
+		_, _, err = s.replay(p)
+		require.ErrorAs(t, err, new(Unreplayable))
+		require.ErrorContains(t, err, "the replay has ended at ")
+	})
+}
+
+func TestReplayNeedsNoSettingOfTheOriginal(t *testing.T) {
+	sample.Long(t)
+	onEachServer(t, func(t *testing.T, s *site) {
+		data := filepath.Join(s.dir, "data")
+		for _, setting := range []string{
+			"shared_preload_libraries = 'missing', 'plpgsql'", "recovery_min_apply_delay = '1h'", "hot_standby = on",
+			"recovery_target_name = 'never'", "shared_buffers = '1TB'", "default_transaction_read_only = on",
+		} {
+			s.exec("ALTER SYSTEM SET " + setting)
+		}
+		require.NoError(t, os.WriteFile(data+"/pg_hba.conf", []byte("local all all reject\n"), 0o600))
+		require.NoError(t, os.WriteFile(data+"/postgresql.conf", []byte("include 'absent.conf'\n"), 0o600))
+		s.takeBase()
+		s.order()
+		p, err := s.choose(s.flush())
+		require.NoError(t, err)
+
+		restored := s.extract(p.Base.ID)
+		r := restored.replayer(s.history)
+		r.Needs.Libraries = "missing, plpgsql"
+		require.NoError(t, p.Replay(t.Context(), r, func(ctx context.Context, _ Replay) error {
+			found, err := r.Server.column(ctx, `SELECT current_setting('shared_preload_libraries')
+				UNION ALL SELECT count(*)::text FROM public.orders`)
+			require.Equal(t, []string{"plpgsql", "1"}, found)
+			return err
+		}))
+		settings, err := os.ReadFile(restored.dir + "/data/postgresql.auto.conf")
+		require.NoError(t, err)
+		require.Contains(t, string(settings), "1TB", "the restore decides which settings stay")
+		require.NoDirExists(t, restored.dir+"/data/pg_wal/forgeyard-replay")
+	})
+}
+
+func TestReplayEndsPreparedTransactionsAndSubscriptions(t *testing.T) {
+	sample.Long(t)
+	onEachServer(t, func(t *testing.T, s *site) {
+		s.exec("ALTER SYSTEM SET max_prepared_transactions = 10")
+		require.NoError(t, s.pg.Kill())
+		s.start()
+		s.order()
+		s.exec("BEGIN", "LOCK orders", "DELETE FROM orders", "PREPARE TRANSACTION 'order''s 7'")
+		s.exec("CREATE SUBSCRIPTION feed CONNECTION 'host=/nonexistent' PUBLICATION all_rows WITH (connect = false)",
+			"ALTER SUBSCRIPTION feed ENABLE")
+		restored, replay := s.restore(s.flush())
+		restored.requireOrders(1)
+		require.Equal(t, "false", restored.value("SELECT subenabled FROM pg_subscription"))
+		warnings := replay.Warnings("postgres")
+		require.Len(t, warnings, 2)
+		require.Contains(t, warnings[0], `rolled back: "order's 7" in postgres`)
+		require.Contains(t, warnings[1], `"feed" in postgres`)
+		require.Empty(t, replay.Warnings("another"))
+	})
+}
+
+func TestReplayCreatesTheFolderOfANewTablespace(t *testing.T) {
+	sample.Long(t)
+	onEachServer(t, func(t *testing.T, s *site) {
+		folder := filepath.Join(s.dir, "data", "a folder", "for rows")
+		s.exec("COPY (SELECT) TO PROGRAM 'mkdir -p \""+folder+"\"'", "CREATE TABLESPACE fast LOCATION '"+folder+"'",
+			"ALTER TABLE orders SET TABLESPACE fast")
+		s.order()
+		all, err := s.server().Tablespaces(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, []Tablespace{{"fast", folder, true}}, all)
 		end := s.flush()
+		require.NoError(t, errors.Join(s.pg.Kill(), os.RemoveAll(filepath.Dir(folder))))
+		s.requireRestores(end, 1)
+
 		p, err := s.choose(end)
 		require.NoError(t, err)
-		restored, _, err := s.unpack(p)
-		require.NoError(t, err)
-		last := s.history.segmentName(firstTimeline, end.Position)
-		require.NoError(t, os.Remove(filepath.Join(restored.dir, "data/pg_wal", last)))
-		require.Error(t, restored.launch())
-		log, err := os.ReadFile(filepath.Join(restored.dir, "postgres.log"))
-		require.NoError(t, err)
-		require.Contains(t, string(log), "recovery ended before configured recovery target was reached")
+		s.shared = true
+		_, _, err = s.replay(p)
+		require.ErrorContains(t, err, "the WAL creates a tablespace", "a daemon writes only into its scratch folder")
 	})
 }
 
@@ -163,12 +246,11 @@ func TestNotesAndUnloggedTablesAreReported(t *testing.T) {
 	})
 }
 
-func TestBaseOfAnotherMajorVersionIsNotUnpacked(t *testing.T) {
+func TestBaseOfAnotherMajorVersionIsNotReplayed(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "PG_VERSION"), []byte("12\n"), 0o600))
-	argv := UnpackCommand(dir)
 	var exit *exec.ExitError
-	require.ErrorAs(t, exec.Command(argv[0], argv[1:]...).Run(), &exit)
+	require.ErrorAs(t, exec.Command("/bin/sh", "-ec", replayScript, "replay", dir).Run(), &exit)
 	require.Equal(t, ExitOtherVersion, exit.ExitCode())
 }
 

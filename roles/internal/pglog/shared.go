@@ -66,7 +66,8 @@ var (
 // Scratch is a server that has replayed the log. It trusts every role.
 type Scratch struct {
 	Time    time.Time
-	Warning string          // says which writes are lost, or is ""
+	Warning string // says which writes are lost, or is ""
+	Replay  Replay
 	Config  *pgx.ConnConfig // logs into the fleet's own database as a superuser
 	Dir     string          // an empty folder that is deleted with the server
 	// Run runs a command that finds the server's programs in its PATH, and returns its output.

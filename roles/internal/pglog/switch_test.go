@@ -18,7 +18,7 @@ func (s *site) restoreAndContinue(at time.Time, number uint64) *site {
 	require.NoError(s.t, err)
 	s.cancel()
 	require.NoError(s.t, s.pg.Kill())
-	restored, replay, err := s.unpack(p)
+	restored, replay, err := s.replay(p)
 	require.NoError(s.t, err)
 	restored.start()
 	end := restorepoint.Moment{Time: at, History: p.source.Point.Span.Stream, Position: uint64(replay.End)}

@@ -1,15 +1,14 @@
-// This file turns a restored base into a data directory that replays the log up to a target when its server starts.
+// This file downloads the pieces of a plan, and passes them as segments to replay.sh, which explains the format.
 
 package pglog
 
 import (
-	"archive/tar"
+	"bufio"
 	"context"
-	_ "embed"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -18,18 +17,6 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
-
-//go:embed unpack.sh
-var unpackScript string
-
-// ExitOtherVersion is the exit status of [UnpackCommand] if the server beside it cannot read the base.
-const ExitOtherVersion = 76
-
-// UnpackCommand returns a command that reads the output of [Plan.Unpack], and adds it to a base's data directory.
-// It must run as root or as the directory's owner.
-func UnpackCommand(directory string) []string {
-	return []string{"/bin/sh", "-ec", unpackScript, "unpack", directory}
-}
 
 // Plan has the pieces that restore a moment.
 type Plan struct {
@@ -59,6 +46,8 @@ type Replay struct {
 	End Position
 	// Notes has the texts that [Server.Mark] has written between the start of the base and the last commit.
 	Notes []string
+
+	leftovers []leftover
 }
 
 // Damage is the error for a log that cannot be read to its target. It wraps [ErrDamaged].
@@ -73,24 +62,23 @@ func (d Damage) Unwrap() error { return d.error }
 // These limit the pieces that are downloaded ahead: their number, and the bytes of the log in them.
 const readAhead, readAheadBytes = 32, 8 * maxPiece
 
-// Unpack writes a tar file with the base's label, the log's segments, and the settings that stop the replay. That
-// stops right after the target's last commit, and not before the next one, because DROP DATABASE deletes its files
-// ahead of its commit. PostgreSQL refuses to start unless it has reached that commit.
-func (p Plan) Unpack(ctx context.Context, h History, out io.Writer) (Replay, error) {
-	label, err := p.shelf.get(ctx, h.Key, labels, p.label)
+// unpack writes the base's label and the log's segments. The log ends right after the target's last commit, and not
+// before the next one, because DROP DATABASE deletes its files ahead of its commit.
+func (p Plan) unpack(ctx context.Context, r Replayer, out *bufio.Writer) (Replay, error) {
+	label, err := p.shelf.get(ctx, r.History.Key, labels, p.label)
 	if errors.Is(err, ErrDamaged) {
 		return Replay{}, Damage{error: err}
 	} else if err != nil {
 		return Replay{}, err
 	}
-	u := unpacker{Plan: p, history: h, archive: tar.NewWriter(out), start: p.label.start}
-	u.scanner.visit, u.replay.End = u.visit, p.label.end
-	if err := u.write("backup_label", label); err != nil {
-		return Replay{}, err
+	u := unpacker{Plan: p, history: r.History, out: out, start: p.label.start, released: p.label.start}
+	u.scanner.visit, u.replay.End, u.isShared = u.visit, p.label.end, r.Server.Shared
+	u.send("backup_label", label)
+	if err = u.sendHistory(ctx); err == nil {
+		err = u.order("start")
 	}
-	timeline, err := u.writeHistory(ctx)
 	if err == nil {
-		err = p.download(ctx, h.Key, u.add)
+		err = p.download(ctx, r.History.Key, u.add)
 	}
 	if err == nil {
 		err = u.finishSegment()
@@ -100,12 +88,11 @@ func (p Plan) Unpack(ctx context.Context, h History, out io.Writer) (Replay, err
 	} else if err != nil {
 		return Replay{}, err
 	}
-	target := "recovery_target = 'immediate'\n"
-	if u.lastCommit >= p.label.end {
-		target = fmt.Sprintf("recovery_target_lsn = '%s'\n", u.lastCommit)
+	if used := u.replay.End - u.released; used > 0 {
+		name := u.nameOf(u.released)
+		err = u.order("cut %s %d %d\nrelease %[1]s", name, uint64(used), uint64(r.History.SegmentSize))
 	}
-	target += fmt.Sprintf("recovery_target_timeline = '%d'\n", timeline)
-	return u.replay, errors.Join(u.write("target", []byte(target)), u.archive.Close())
+	return u.replay, err
 }
 
 // download passes the plan's pieces to `add` in their order. Their content is valid only during that call.
@@ -151,43 +138,62 @@ func (p Plan) download(ctx context.Context, key string, add func(part, []byte) e
 	return nil
 }
 
-// unpacker assembles the pieces into segments, and finds the last commit of the target.
+// unpacker assembles the pieces into segments, and finds the last commit of the target. It holds back each segment
+// until it knows that the replay needs all of it.
 type unpacker struct {
 	Plan
-	history History
-	archive *tar.Writer
-	scanner scanner
+	history  History
+	isShared bool
+	out      *bufio.Writer // keeps its first error
+	scanner  scanner
 
-	start   Position // of segment
-	segment []byte
-	added   int // the number of parts
+	start    Position // of segment
+	segment  []byte
+	added    int      // the number of parts
+	released Position // the start of the first segment that is held back
 
-	replay     Replay
-	lastCommit Position // the start of its record
-	notes      []string // those that follow it
-	passed     bool     // whether a commit after the target was seen
+	replay Replay
+	// notes and folders are those that follow the last commit. The folders are those of new tablespaces.
+	notes, folders []string
+	needed         []string // the folders that precede it, until they are sent
+	passed         bool     // whether a commit after the target was seen
 }
 
-func (u *unpacker) write(name string, content []byte) error {
-	header := &tar.Header{Name: name, Mode: 0o600, Size: int64(len(content)), ModTime: epoch}
-	if err := u.archive.WriteHeader(header); err != nil {
-		return err
+// order writes a line, and returns the first error of any write so far.
+func (u *unpacker) order(format string, args ...any) error {
+	_, _ = fmt.Fprintf(u.out, format+"\n", args...)
+	return u.out.Flush()
+}
+
+// hold writes a file that the server does not see yet. The next order reports an error.
+func (u *unpacker) hold(name string, content []byte) {
+	block := min(len(content), 1<<20) // The size of a segment is a multiple of that.
+	_, _ = fmt.Fprintf(u.out, "file %s %d %d\n", name, block, len(content)/max(1, block))
+	_, _ = u.out.Write(content)
+}
+
+// send is like hold for a file that the server sees at once.
+func (u *unpacker) send(name string, content []byte) {
+	u.hold(name, content)
+	_ = u.order("release %s", name)
+}
+
+// sendHistory writes the file that leads PostgreSQL to the newest timeline.
+func (u *unpacker) sendHistory(ctx context.Context) error {
+	newest := u.lineage.at(everything)
+	if newest.timeline == firstTimeline {
+		return nil
 	}
-	_, err := u.archive.Write(content)
+	content, err := u.branches[slices.Index(u.lineage, newest)].get(ctx, u.history.Key, branches, newest)
+	if err == nil {
+		u.send(fmt.Sprintf("%08X.history", newest.timeline), content)
+	}
 	return err
 }
 
-// writeHistory writes the file that leads PostgreSQL to the newest timeline, and returns that.
-func (u *unpacker) writeHistory(ctx context.Context) (timeline int32, err error) {
-	newest := u.lineage.at(everything)
-	if newest.timeline == firstTimeline {
-		return firstTimeline, nil
-	}
-	content, err := u.branches[slices.Index(u.lineage, newest)].get(ctx, u.history.Key, branches, newest)
-	if err != nil {
-		return 0, err
-	}
-	return newest.timeline, u.write(fmt.Sprintf("%08X.history", newest.timeline), content)
+// nameOf returns the name of the segment that begins at a position.
+func (u *unpacker) nameOf(start Position) string {
+	return u.history.segmentName(u.lineage.at(start+u.history.SegmentSize-1).timeline, start)
 }
 
 // locate returns the damage of the part that was to be added next.
@@ -227,9 +233,8 @@ func (u *unpacker) finishSegment() error {
 			u.added = len(u.parts) // No single piece is to blame.
 			return err
 		}
-		padded := append(u.segment, make([]byte, int(u.history.SegmentSize)-len(u.segment))...)
-		last := u.lineage.at(u.start + u.history.SegmentSize - 1)
-		if err := u.write(u.history.segmentName(last.timeline, u.start), padded); err != nil {
+		u.hold(u.nameOf(u.start), append(u.segment, make([]byte, int(u.history.SegmentSize)-len(u.segment))...))
+		if err := u.release(); err != nil {
 			return err
 		}
 	}
@@ -237,7 +242,28 @@ func (u *unpacker) finishSegment() error {
 	return nil
 }
 
+// release lets the server read the segments that end before the last commit does.
+func (u *unpacker) release() error {
+	for _, folder := range u.needed {
+		if u.isShared || strings.Contains(folder, "\n") {
+			return Unreplayable{fmt.Errorf("the WAL creates a tablespace in %q, which a replay cannot have", folder)}
+		}
+		_ = u.order("folder %s", folder)
+	}
+	u.needed = nil
+	size := u.history.SegmentSize
+	for ; u.released+size <= min(u.replay.End, u.start+size); u.released += size {
+		_ = u.order("release %s", u.nameOf(u.released))
+	}
+	return u.out.Flush()
+}
+
 func (u *unpacker) visit(r record) {
+	if folder := r.tablespace(); folder != "" && r.end <= u.label.end {
+		u.needed = append(u.needed, folder)
+	} else if folder != "" {
+		u.folders = append(u.folders, folder)
+	}
 	if note := r.note(); note != "" {
 		u.notes = append(u.notes, note)
 	}
@@ -250,6 +276,7 @@ func (u *unpacker) visit(r record) {
 		u.passed = true
 		return
 	}
-	u.lastCommit, u.replay.LastCommit, u.replay.End = r.start, at, max(r.end, u.label.end)
+	u.replay.LastCommit, u.replay.End = at, max(r.end, u.label.end)
+	u.needed, u.folders = append(u.needed, u.folders...), nil
 	u.replay.Notes, u.notes = append(u.replay.Notes, u.notes...), nil
 }

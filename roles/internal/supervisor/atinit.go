@@ -17,6 +17,7 @@ const AtInit = childmode.SuperviseArgument
 func init() {
 	childmode.Contain.Enter(runContain)
 	childmode.Exec.Enter(runExec)
+	childmode.AsOwner.Enter(runAsOwner)
 	childmode.Supervise.Enter(runSupervise)
 }
 
@@ -28,9 +29,12 @@ func runContain() int {
 	return status
 }
 
-// runExec returns only if the command could not be executed.
-func runExec() int {
-	err := forbidNewPrivileges()
+func runExec() int    { return execute(forbidNewPrivileges) }
+func runAsOwner() int { return execute(becomeOwner) }
+
+// execute returns only if the command could not be executed.
+func execute(prepare func() error) int {
+	err := prepare()
 	if err == nil {
 		err = becomeCommand(os.Args[2:])
 	}

@@ -31,6 +31,10 @@ const ContainAtInit = childmode.ContainArgument
 // process forbid new privileges, and then execute the remaining arguments as a command.
 const ExecAtInit = childmode.ExecArgument
 
+// AsOwnerAtInit is like ExecAtInit for any process of a container. If that is root, the command runs as the owner of
+// the working directory, with the container's supplementary groups.
+const AsOwnerAtInit = childmode.AsOwnerArgument
+
 // ContainedDir is the folder inside a container that holds ContainedFile and LifelineFile.
 const (
 	ContainedDir = "/forgeyard/run"
@@ -199,6 +203,15 @@ func findProgram(argv []string) (string, error) {
 		return "", fmt.Errorf("start: %w", err)
 	}
 	return path, nil
+}
+
+// becomeOwner changes the user of a process of root to the owner of its working directory.
+func becomeOwner() error {
+	var dir syscall.Stat_t
+	if err := syscall.Stat(".", &dir); err != nil || os.Geteuid() != 0 {
+		return err
+	}
+	return errors.Join(syscall.Setgid(int(dir.Gid)), syscall.Setuid(int(dir.Uid)))
 }
 
 // becomeCommand replaces this program by a command. It returns only if that fails.

@@ -20,7 +20,7 @@ import (
 	"github.com/forgeyard/forgeyard/testkit/sample"
 )
 
-var momentSeed = flag.Uint64("moment-seed", 1, "the seed of TestRandomHistoriesRestoreEachMomentExactly")
+var momentSeed = flag.Uint64("moment-seed", 1, "the seed of the tests that restore random moments")
 
 const listOrders = "SELECT coalesce(string_agg(id::text, ' ' ORDER BY id), '') FROM orders"
 
@@ -106,7 +106,7 @@ func (m *drillTeam) rehearse() {
 }
 
 // newestPostgres builds localhost/newest from conda-forge's PostgreSQL, with the paths of the official image of 18.
-func newestPostgres(t *testing.T, rt *runtimes.Runtime) {
+func newestPostgres(t *testing.T, rt *runtimes.Runtime) (archive string) {
 	cache, err := os.UserCacheDir()
 	require.NoError(t, err)
 	dir, script := filepath.Join(cache, "forgeyard/conda/pg_restore"), filepath.Join(t.TempDir(), "start")
@@ -117,13 +117,13 @@ func newestPostgres(t *testing.T, rt *runtimes.Runtime) {
 	require.NoError(t, os.WriteFile(script, []byte(start), 0o755))
 	rt.ImportBase(t, fmt.Sprintf(`
 		programs="$(cd %[1]s/bin; realpath postgres initdb psql pg_dump pg_restore ../lib/plpgsql.so \
-			../lib/dict_snowball.so) /usr/bin/flock /usr/bin/setpriv"
+			../lib/dict_snowball.so ../lib/citext.so) /usr/bin/flock /usr/bin/setpriv"
 		libraries=$(ldd $programs | grep -o '/[^ ]* (' | cut -d' ' -f1 | xargs realpath -s | sort -u)
 		cp --parents -L $programs $libraries .; cp --parents -a %[1]s/share .; chmod -R a+rX .
 		cp %[2]s start; mkdir -p etc run/postgresql var/lib/postgresql; ln -s /run var/run
 		printf 'root:x:0:0::/:/bin/sh\npostgres:x:999:999::/tmp:/bin/sh\n' >etc/passwd
 		printf 'root:x:0:\npostgres:x:999:\n' >etc/group`, dir, script))
-	rt.Build(t, "localhost/newest", "ENV PATH="+dir+"/bin:/bin PGDATA=/var/lib/postgresql/18/docker "+
+	return rt.Build(t, "localhost/newest", "ENV PATH="+dir+"/bin:/bin PGDATA=/var/lib/postgresql/18/docker "+
 		"PGHOST=/run/postgresql\nSTOPSIGNAL SIGINT\nENTRYPOINT [\"/start\"]\nCMD [\"postgres\"]")
 }
 

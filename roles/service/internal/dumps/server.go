@@ -20,12 +20,6 @@ func Analyze(s model.Service) [][]string {
 	return [][]string{command(s, "analyze")}
 }
 
-// AwaitReplay returns a command that waits until the server with a system identifier has replayed its log. It prints
-// warnings. `unlogged` says what becomes of the unlogged tables, as in "are empty".
-func AwaitReplay(s model.Service, system, unlogged string) []string {
-	return command(s, "replay", system, unlogged)
-}
-
 // ContentsFile is the file of a PostgreSQL dump that lists its databases.
 const ContentsFile = "contents"
 
@@ -49,13 +43,26 @@ func LoadRows(s model.Service, database, schema string, relations []string) []st
 	return command(s, "rows", args...)
 }
 
-// ListSettings returns a command that prints a running server's file of the settings of ALTER SYSTEM.
+// SettingsFile is the file of a PostgreSQL dump that has the output of [ListSettings].
+const SettingsFile = "settings"
+
+// ListSettings returns a command that prints a running server's file of the settings of ALTER SYSTEM. Its comments
+// have the other configuration files of the data directory.
 func ListSettings() []string { return command(anyServer, "settings", "list") }
 
-// WriteSettings returns a command that replaces those settings for the server's next start. It reads them from its
-// standard input if given is true, and else from the dump. It prints the path of their file if there are any.
-func WriteSettings(s model.Service, given bool) []string {
-	return command(s, "settings", "write", strconv.FormatBool(given))
+// Scope says which settings a restored server gets.
+type Scope string
+
+// These are the scopes. A server that has loaded a dump keeps the files that its image has made.
+const (
+	OnlyAlterSystem Scope = "alter-system"
+	WithFiles       Scope = "files" // also postgresql.conf, pg_hba.conf and pg_ident.conf, of the same major version
+)
+
+// WriteSettings returns a command that replaces the settings for the server's next start. It reads them from its
+// standard input if given is true, and else from the dump. It prints the argument of [ResetSettings] if there are any.
+func WriteSettings(s model.Service, given bool, scope Scope) []string {
+	return command(s, "settings", "write", strconv.FormatBool(given), string(scope))
 }
 
 // ReloadSettings is like WriteSettings for a server that goes on running, and prints warnings instead. It only names
@@ -64,7 +71,7 @@ func ReloadSettings(s model.Service, given bool) []string {
 	return command(s, "settings", "reload", strconv.FormatBool(given))
 }
 
-// ResetSettings returns a command that empties the file of a stopped server's settings, and prints their names.
+// ResetSettings returns a command that takes back what [WriteSettings] has given a stopped server, and names that.
 func ResetSettings(s model.Service, file string) []string {
 	return command(s, "settings", "reset", file)
 }

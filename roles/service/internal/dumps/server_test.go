@@ -3,6 +3,7 @@
 package dumps
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 
@@ -73,7 +74,7 @@ func TestSettingsOfAlterSystemSurviveARestore(t *testing.T) {
 	require.Regexp(t, "were not set.*: max_connections$", restored.run("", ReloadSettings(service, false)...))
 	require.Empty(t, restored.sql("postgres", values))
 
-	file := restored.run("", WriteSettings(service, false)...)
+	file := restored.run("", WriteSettings(service, false, OnlyAlterSystem)...)
 	require.Equal(t, "max_connections=300", restored.sql("postgres", values))
 	require.Equal(t, []string{"max_connections"}, strings.Fields(restored.run("", ResetSettings(service, file)...)))
 	require.Empty(t, restored.sql("postgres", values))
@@ -102,4 +103,24 @@ func TestRestoredServerGetsStatistics(t *testing.T) {
 	s.sql("shop", "CREATE TABLE orders AS SELECT generate_series(1, 100) AS id")
 	s.run("", Analyze(s.rev.Service)[0]...)
 	require.Equal(t, "1", s.sql("shop", "SELECT count(*) FROM pg_stats WHERE tablename = 'orders'"))
+}
+
+func TestReplayedServerGetsThePresentConfigurationFiles(t *testing.T) {
+	sample.Long(t)
+	const rules = "SELECT count(*) FROM pg_hba_file_rules WHERE user_name = '{retired}'"
+	old := newServer(t, "secret")
+	old.sql("postgres", `COPY (SELECT 'host all retired all reject') TO PROGRAM 'cat >>pg_hba.conf'`)
+	settings := old.run("", ListSettings()...)
+
+	restored := newServer(t, "secret")
+	service := restored.rev.Service
+	require.Empty(t, restored.run(settings, WriteSettings(service, true, OnlyAlterSystem)...))
+	ofOtherVersion := regexp.MustCompile(`(?m)^#\d+ `).ReplaceAllString(settings, "#9 ")
+	require.Empty(t, restored.run(ofOtherVersion, WriteSettings(service, true, WithFiles)...))
+	require.Equal(t, "0", restored.sql("postgres", rules))
+
+	file := restored.run(settings, WriteSettings(service, true, WithFiles)...)
+	require.Equal(t, "1", restored.sql("postgres", rules))
+	require.Equal(t, "pg_hba.conf", restored.run("", ResetSettings(service, file)...))
+	require.Equal(t, "0", restored.sql("postgres", rules))
 }

@@ -258,7 +258,7 @@ func (r replay) dump(ctx context.Context, s pglog.Scratch, name string) (last wi
 
 // warningOf names what a replayed database lacks, or returns "".
 func warningOf(ctx context.Context, s pglog.Scratch, name string) (string, error) {
-	var warnings []string
+	warnings := s.Replay.Warnings(name)
 	if s.Warning != "" {
 		warnings = append(warnings, s.Warning)
 	}

@@ -11,20 +11,29 @@ $names
 END
 }
 
+configuration_files='postgresql.conf pg_hba.conf pg_ident.conf'
+data_directory() { in_database template1 sql -c 'SHOW data_directory'; }
+active_lines() { LC_ALL=C sed -e '/^[[:space:]]*#/d' -e '/^[[:space:]]*$/d' "$1"; }
+
 # list_settings leaves out the limit on slots that the keeper has set for this disk. Only that one has the unit B.
+# Each line of a configuration file follows as the comment "#VERSION FILE: LINE".
 list_settings() {
 	in_database template1 sql -c "SELECT regexp_replace(pg_read_file('postgresql.auto.conf', 0, 1000000, true),
 		'^max_slot_wal_keep_size = ''[0-9]+B''[[:space:]]', '', 'n')"
+	data=$(data_directory)
+	for file in $configuration_files; do
+		if [ -r "$data/$file" ]; then
+			active_lines "$data/$file" | LC_ALL=C awk -v mark="#$(cat "$data/PG_VERSION") $file: " '{ print mark $0 }'
+		fi
+	done
 }
 
-# await_server waits while the server listens but refuses connections, as it does during a recovery.
+# await_server waits for as long as the server refuses all connections, as it does during a recovery.
 await_server() {
 	tries=0
 	until refusal=$(in_database template1 sql -c 'SELECT' 2>&1); do
-		case $refusal in
-		*'the database system is'*) sleep 0.2 ;;
-		*) if [ $((tries += 1)) -le 50 ]; then sleep 0.2; else fail "$refusal"; fi ;;
-		esac
+		pg_isready -q 2>/dev/null || [ $? != 1 ] || tries=0
+		if [ $((tries += 1)) -le 50 ]; then sleep 0.2; else fail "$refusal"; fi
 	done
 }
 

@@ -1,4 +1,4 @@
-# This script handles the settings of ALTER SYSTEM. $2 says how; see server.go.
+# This script handles the settings of ALTER SYSTEM and the configuration files. $2 says how; see server.go.
 # It copies their file, because ALTER SYSTEM refuses the settings of a library that is not loaded yet.
 names() { sed -n 's/^\([A-Za-z_][^ =]*\).*/\1/p'; }
 
@@ -10,6 +10,9 @@ list)
 reset)
 	names <"$3"
 	: >"$3"
+	for file in $configuration_files; do
+		if mv "${3%/*}/$file.earlier" "${3%/*}/$file" 2>/dev/null; then echo "$file"; fi
+	done
 	exit
 	;;
 esac
@@ -30,10 +33,20 @@ if [ "$2 $3" = 'reload false' ]; then
 	exit
 fi
 await_server
-file=$(in_database template1 sql -c 'SHOW data_directory')/postgresql.auto.conf
-printf '%s\n' "$settings" >"$file"
+data=$(data_directory)
+printf '%s\n' "$settings" | LC_ALL=C sed '/^#[0-9]/d' >"$data/postgresql.auto.conf"
+for file in $configuration_files; do
+	rm -f "$data/$file.earlier"
+	[ "${4:-}" = files ] && [ -f "$data/$file" ] || continue
+	lines=$(printf '%s\n' "$settings" | LC_ALL=C sed -n "s/^#$(cat "$data/PG_VERSION") $file: //p")
+	if [ -n "$lines" ] && [ "$lines" != "$(active_lines "$data/$file")" ]; then
+		cp -p "$data/$file" "$data/$file.earlier"
+		printf '%s\n' "$lines" >"$data/$file"
+		found="$found$file "
+	fi
+done
 if [ "$2" = write ]; then
-	[ -z "$found" ] || echo "$file"
+	[ -z "$found" ] || echo "$data/postgresql.auto.conf"
 	exit
 fi
 in_database template1 sql <<'END'

@@ -7,7 +7,7 @@
 #   *.dump.tables       the tables of that database, at the moment of its dump
 #   roles.sql           the roles, without passwords
 #   passwords           their hashes
-#   settings            the settings of ALTER SYSTEM; dumps before 0.12.0 lack them
+#   settings            the settings of ALTER SYSTEM, and the configuration files; dumps before 0.12.0 lack them
 #   contents            a line "FILE NAME" for each database; it is written last
 dir=$1
 export PGCLIENTENCODING=UTF8 PGCONNECT_TIMEOUT=20

@@ -274,6 +274,9 @@ func (m *Machine) contain(ctx context.Context, c process.Command, owner account,
 	if i := slices.IndexFunc(image.Config.Env, func(v string) bool { return strings.HasPrefix(v, "LD_PRELOAD=") }); i >= 0 {
 		spec.Env, inside.Env = []string{"LD_PRELOAD="}, append([]string{image.Config.Env[i]}, inside.Env...)
 	}
+	if c.OffersOwner {
+		inside.Env = append(inside.Env, "FORGEYARD_AS_OWNER="+first.Command(supervisor.AsOwnerAtInit))
+	}
 	inside.Piped = hasBulkInput(c)
 	text, _ := json.Marshal(inside) // Encoding strings cannot fail.
 	lifeline, file := filepath.Join(dir, supervisor.LifelineFile), filepath.Join(dir, supervisor.ContainedFile)

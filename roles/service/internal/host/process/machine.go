@@ -58,6 +58,8 @@ type Command struct {
 	KeepsFiles bool
 	// Isolated gives a container no network, whose set-up takes longer than a short command does.
 	Isolated bool
+	// OffersOwner gives a container $FORGEYARD_AS_OWNER, which runs a command as the owner of the working directory.
+	OffersOwner bool
 	// Until is the deadline at which all of the command's processes are killed, even if the keeper hangs. Zero means no deadline.
 	Until   time.Time
 	Warn    func(wire.WarningCode, string) // receives what the operator should know about a long-running process; it may be nil

@@ -129,8 +129,15 @@ func (b *Backups) copyServer(
 		workspace.Warn(job.Log,
 			"the server's collation is unknown, so another image restores this base through a dump: %v", err)
 	}
+	needs, err := shipment.Server().Needs(ctx)
+	if err == nil {
+		err = checkTablespaces(ctx, shipment.Server(), rev.Service)
+	}
+	if err != nil {
+		return snapshot, 0, err
+	}
 	end, err = shipment.Server().TakeBase(ctx, store, history, func(files pglog.Files) error {
-		if err := b.writeFacts(rev, history, files, collation); err != nil {
+		if err := b.writeFacts(rev, history, files, collation, needs); err != nil {
 			return err
 		}
 		isDumps := func(name string) bool { return name == model.DumpsVolume }
@@ -145,11 +152,25 @@ func (b *Backups) copyServer(
 	return snapshot, end, err
 }
 
+// checkTablespaces returns an error if a base backup would lack some tables.
+func checkTablespaces(ctx context.Context, server pglog.Server, s model.Service) error {
+	all, err := server.Tablespaces(ctx)
+	for _, t := range repository.Unkept(all, s) {
+		if t.HasTables {
+			return fmt.Errorf("the tablespace %s is in %s, which a base backup does not copy; move its tables "+
+				"to one in a volume other than %s", t.Name, t.Folder, model.DumpsVolume)
+		}
+	}
+	return err
+}
+
 // writeFacts writes a file that restic can read. Only the keeper may enter the folder above it.
-func (b *Backups) writeFacts(rev model.Revision, history pglog.History, files pglog.Files, c pglog.Collation) error {
+func (b *Backups) writeFacts(
+	rev model.Revision, history pglog.History, files pglog.Files, c pglog.Collation, needs pglog.Needs,
+) error {
 	s := rev.Service
 	facts := repository.BaseFacts{
-		History: history, Directory: files.Directory, Architecture: runtime.GOARCH, Collation: c,
+		History: history, Directory: files.Directory, Architecture: runtime.GOARCH, Collation: c, Needs: needs,
 		Digest: repository.ImageDigest(rev), Run: s.Run, Args: s.Args, Volumes: s.Volumes,
 	}
 	if rev.Pull {

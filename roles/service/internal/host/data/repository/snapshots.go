@@ -6,6 +6,7 @@ import (
 	"maps"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
@@ -43,8 +44,9 @@ type BaseFacts struct {
 	pglog.History
 	Directory    string `json:"directory"` // the server's data directory, inside its container
 	Architecture string `json:"architecture"`
-	// Collation is empty in a base of feature version 13.
+	// Collation and Needs are empty in a base of feature version 13.
 	Collation pglog.Collation `json:"collation,omitempty"`
+	Needs     pglog.Needs     `json:"needs,omitzero"`
 	// The following start the server again. Image is "" if it was among the files of the release, and a base of feature
 	// version 13 then lacks the Digest too.
 	Image   string            `json:"image,omitempty"`
@@ -80,4 +82,16 @@ func (f BaseFacts) RevisionLike(rev model.Revision) model.Revision {
 	env["PGDATA"] = f.Directory
 	rev.Env = env
 	return rev
+}
+
+// Unkept returns the tablespaces whose folders are in none of the volumes that a base backup copies.
+func Unkept(all []pglog.Tablespace, s model.Service) []pglog.Tablespace {
+	return slices.DeleteFunc(all, func(t pglog.Tablespace) bool {
+		for name, volume := range s.Volumes {
+			if name != model.DumpsVolume && strings.HasPrefix(t.Folder+"/", path.Clean(volume)+"/") {
+				return true
+			}
+		}
+		return false
+	})
 }

@@ -4,6 +4,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,15 +41,12 @@ func (r *Restores) fillAhead(
 			"free some space, or restore on another host", lack)
 	}
 	*p = downloaded
-	late := "the dump was loaded"
-	if !p.Snapshot.Dump {
-		late = "the log was replayed"
-	}
-	p.warn(late + " only after the service had stopped, because a second server did not fit: " + lack.Error())
+	p.warn("the dump was loaded only after the service had stopped, because a second server did not fit: " +
+		lack.Error())
 	if _, missing := os.Lstat(r.Folder.Restoring(o.ID)); missing == nil {
 		return nil
 	}
-	return r.fetchInto(ctx, o, p)
+	return r.fetchInto(ctx, o, p, running)
 }
 
 // fillInScratch moves the download into the scratch folder, fills a server there, and moves the result back.
@@ -75,9 +73,7 @@ func (r *Restores) fillInScratch(
 	}
 	r.Loop.Go(func() { s.WatchRoom(ctx) })
 	killsBefore := r.Machine.Memory().Kills
-	err := fillAndVerify(ctx, s, p, last, func(ctx context.Context) (serverState, error) {
-		return r.readServer(ctx, o, p.Snapshot, running)
-	})
+	err := fillAndVerify(ctx, s, p, last, r.serverReader(o, p.choice, running))
 	if lack, isShort := errors.AsType[scratch.Shortage](context.Cause(ctx)); isShort {
 		return lack
 	}
@@ -95,58 +91,61 @@ func (r *Restores) fillInScratch(
 }
 
 // fillAndVerify fills the server, checks it, and gives it what belongs to the one that it replaces. It asks for that
-// only after the fill, which may take hours, unless that is a short replay.
+// only after the fill, which may take hours.
 func fillAndVerify(
 	ctx context.Context, s scratch.Server, p *Replacement, last *output.Tail, readServer serverReader,
 ) error {
 	builtIn := s.Rev.Service
 	builtIn.Backup.Check = nil // The service's own check may expect recent data.
 	var settingsFile string
-	checks, first, isFilled := append(dumps.Checks(builtIn, p.Snapshot), dumps.Analyze(builtIn)...), s, false
-	_, replays := p.filler.(scratch.FromReplay)
-	if replays { // PostgreSQL checks a replay itself, and the log has the statistics.
-		checks, first = nil, s.ForReplay()
-		var stop func()
-		readServer, stop = readEarly(ctx, readServer)
-		defer stop()
-	}
-	err := first.WhileServing(ctx, func(ctx context.Context) error {
+	err := s.WhileServing(ctx, func(ctx context.Context) error {
 		warning, err := p.filler.Fill(ctx, s.Workspace, s.Rev, last)
 		if err != nil {
 			return err
 		}
-		isFilled = true
 		p.warn(warning)
-		if err := s.Check(ctx, checks); err != nil {
+		if err := s.Check(ctx, append(dumps.Checks(builtIn, p.Snapshot), dumps.Analyze(builtIn)...)); err != nil {
 			return err
 		}
-		if p.server, err = readServer(ctx); err != nil {
-			return err
-		}
-		written := tasks.Async(func() (err error) {
-			settingsFile, err = writeSettings(ctx, s.Workspace, s.Rev, p.server)
-			return err
-		})
-		warning, err = setPasswords(ctx, s.Workspace, s.Rev, p.Snapshot, p.server.passwords)
-		p.warn(warning)
-		if unwritten := <-written; unwritten != nil {
-			return unwritten
-		}
+		settingsFile, err = inherit(ctx, s, p, readServer, dumps.OnlyAlterSystem)
 		return err
 	})
-	if err != nil && replays && !isFilled {
-		return scratch.Unreplayable{Cause: err}
-	}
-	if err != nil || settingsFile == "" {
+	if err != nil {
 		return err
 	}
-	// Settings for a larger machine or another image may keep the server from starting.
+	return trySettings(ctx, s, p, settingsFile)
+}
+
+// inherit gives a running second server the passwords and the settings of the one that it replaces. It returns the
+// argument of trySettings.
+func inherit(
+	ctx context.Context, s scratch.Server, p *Replacement, readServer serverReader, scope dumps.Scope,
+) (settingsFile string, err error) {
+	if p.server, err = readServer(ctx); err != nil {
+		return "", err
+	}
+	written := tasks.Async(func() (err error) {
+		settingsFile, err = writeSettings(ctx, s.Workspace, s.Rev, p.server, scope)
+		return err
+	})
+	warning, err := setPasswords(ctx, s.Workspace, s.Rev, p.Snapshot, p.server.passwords)
+	p.warn(warning)
+	err = cmp.Or(<-written, err)
+	return settingsFile, err
+}
+
+// trySettings starts the service if inherit has written settings, and takes them back if it does not start. They may be
+// for a larger machine or another image. A host that lacks the memory for that leaves it to the start after the switch.
+func trySettings(ctx context.Context, s scratch.Server, p *Replacement, settingsFile string) error {
+	if settingsFile == "" || s.Lack(0, wire.ScratchMemory) != nil {
+		return nil
+	}
 	refusal := s.WhileServing(ctx, func(context.Context) error { return nil })
 	if refusal == nil || ctx.Err() != nil {
 		return refusal
 	}
 	names, err := s.Ask(ctx, s.Rev, dumps.ResetSettings(s.Rev.Service, settingsFile), nil, workspace.AskLimit)
-	p.warn(fmt.Sprintf("the server does not start with the settings of ALTER SYSTEM, so these are reset: %s (%v)",
+	p.warn(fmt.Sprintf("the server does not start with its present settings, so these are reset: %s (%v)",
 		strings.Join(strings.Fields(string(names)), ", "), refusal))
 	return err
 }

@@ -88,7 +88,7 @@ const maxUnreplayable = 2
 // fallBack returns the next choice after one has failed. It returns an error if there is none, or if the failure may
 // pass and the next choice would lose more.
 func (r *Restores) fallBack(ctx context.Context, o wire.Rollout, c Choice, failure error) (next Choice, err error) {
-	isUnreplayable := errors.As(failure, new(scratch.Unreplayable))
+	isUnreplayable := errors.As(failure, new(pglog.Unreplayable))
 	isPermanent := isUnreplayable || errors.Is(failure, pglog.ErrDamaged) || errors.Is(failure, restic.ErrLostData)
 	isOfSource := isPermanent || errors.As(failure, new(scratch.BaseFailure))
 	if ctx.Err() != nil || !isOfSource || c.Point.ID == "" {

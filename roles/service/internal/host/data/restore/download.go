@@ -1,44 +1,33 @@
-// This file downloads a snapshot or a moment beside the present volumes.
+// This file downloads a snapshot beside the present volumes.
 
 package restore
 
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/repository"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/scratch"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/workspace"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/staging"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
-// fetchInto downloads what Check has chosen, and describes it in p.
-func (r *Restores) fetchInto(ctx context.Context, o wire.Rollout, p *Replacement) (err error) {
-	if !p.choice.IsMoment() {
+// fetchInto downloads what Check has chosen, and describes it in p. `running` is as for Fill.
+func (r *Restores) fetchInto(ctx context.Context, o wire.Rollout, p *Replacement, running *model.Revision) (err error) {
+	if p.choice.IsMoment() {
+		err = r.fetchMoment(ctx, o, p, running)
+	} else {
 		p.Snapshot, err = r.fetch(ctx, o, p.choice)
-		p.filler, p.source = scratch.FillerOf(p.Snapshot), p.Snapshot.ID
-		return err
+		p.source = p.Snapshot.ID
 	}
-	result, err := r.fetchMoment(ctx, o, p.choice.Choice)
-	p.Snapshot, p.filler = result.Snapshot, result.Filler
-	if result.End.History != "" {
-		p.source = result.End.ID()
-	}
-	p.warn(result.Warning)
+	p.filler = scratch.FillerOf(p.Snapshot)
 	return err
 }
 
@@ -99,64 +88,4 @@ func checkDownload(dir string, snapshot model.Snapshot, s model.Service, move bo
 			snapshot.ID, needed[i], cmp.Or(snapshot.Version, "VERSION"))
 	}
 	return err
-}
-
-// fetchMoment downloads the moment that Check has chosen.
-func (r *Restores) fetchMoment(
-	ctx context.Context, o wire.Rollout, m repository.Choice,
-) (result scratch.Laid, err error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	rev, download := o.Candidate.Revision, r.Folder.Restoring(o.ID)
-	s, release := r.scratch.Open(scratch.Job{
-		Name: string(process.Load), Rev: rev, Log: io.Discard, Until: time.Now().Add(workspace.LoadLimit),
-		Cancel: cancel,
-	})
-	defer release()
-	if err := errors.Join(r.Machine.RemoveRestored(ctx, download), s.Create()); err != nil {
-		return result, err
-	}
-	r.Loop.Go(func() { r.WatchSpace(ctx, cancel) })
-	lay := func(ctx context.Context, repo restic.Repository, settings wire.Repository) error {
-		if err := r.repositories.RecordRestore(settings, o.ID, m.Descent); err != nil {
-			return err
-		}
-		err := staging.WriteSynced(string(s.Folder), func() (err error) {
-			result, err = s.Lay(ctx, repo, m, r.unloggedRows(o, m))
-			return err
-		})
-		if err != nil || m.InFleet != nil {
-			return err
-		}
-		known, err := r.Daemon.Migrations(ctx, r.Folder.Environment(), o.ID, m.Snapshot.Time)
-		if err != nil {
-			return fmt.Errorf("the migrations of that moment cannot be fetched: %w", err)
-		}
-		isRecovered := settings.Restored || settings.Last.ID == ""
-		result.Snapshot.Migrations = migrationsOf(known, isRecovered && o.Restore.EndOfLog, m.Stored, result.Notes)
-		return nil
-	}
-	err = r.repositories.OfRollout(ctx, o.ID, rev, lay)
-	if err != nil && ctx.Err() != nil {
-		return result, context.Cause(ctx)
-	}
-	if err != nil {
-		return result, err
-	}
-	if err := errors.Join(os.MkdirAll(download, 0o700), volumes.Move(string(s.Folder), download)); err != nil {
-		return result, err
-	}
-	return result, staging.SyncFileSystem(download)
-}
-
-// unloggedRows returns the dump from which a choice fills the unlogged tables, or nil.
-func (r *Restores) unloggedRows(o wire.Rollout, c repository.Choice) *scratch.UnloggedRows {
-	if c.Unlogged.ID == "" {
-		return nil
-	}
-	open := func(ctx context.Context, f func(restic.Repository) error) error {
-		return r.repositories.OfRollout(ctx, o.ID, o.Candidate.Revision,
-			func(_ context.Context, repo restic.Repository, _ wire.Repository) error { return f(repo) })
-	}
-	return &scratch.UnloggedRows{Dump: c.Unlogged, Open: open}
 }

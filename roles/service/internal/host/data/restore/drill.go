@@ -155,7 +155,8 @@ func (d drill) replay(ctx context.Context) error {
 		return fmt.Errorf("the log does not reach the present: %w", err)
 	}
 	target.Time = time.Now()
-	var files scratch.Laid
+	var replayed Replacement
+	d.KeepsFiles = true
 	settings, rev := d.job.Repository, d.job.Revision
 	err = d.restores.repositories.Use(settings, rev, model.BackupDrillTask, d.job.Log, func(
 		repo restic.Repository,
@@ -168,15 +169,17 @@ func (d drill) replay(ctx context.Context) error {
 		if err := d.Lack(scratch.Needs(m.Snapshot, rev.Service, 0)); err != nil {
 			return err
 		}
-		files, err = d.Lay(ctx, repo, m, nil)
+		_, err = layMoment(ctx, d.Server, repo, scratch.Moment{Choice: m}, &replayed, d.restores.settingsReader(rev))
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	d.plan.fillerOf = func(model.Snapshot) scratch.Filler { return files.Filler }
-	check := func(ctx context.Context) error { return d.loadAndCheck(ctx, files.Snapshot) }
-	err = d.ForReplay().WhileServing(ctx, check)
+	for _, warning := range replayed.warnings {
+		d.Note("%s", warning)
+	}
+	d.plan.fillerOf, d.KeepsFiles = scratch.FillerOf, false
+	err = d.WhileServing(ctx, func(ctx context.Context) error { return d.loadAndCheck(ctx, replayed.Snapshot) })
 	d.proof.Replayed = err == nil
 	return err
 }

@@ -81,7 +81,7 @@ func (s restoreStep) downloadMoment(
 		return scratch.Laid{}, err
 	}
 	s.Loop.Go(func() { second.WatchSpace(ctx, cancel) })
-	result, err := second.Lay(ctx, repo, m, nil)
+	result, err := second.Lay(ctx, repo, scratch.Moment{Choice: m})
 	if err != nil && ctx.Err() != nil {
 		return result, context.Cause(ctx)
 	}

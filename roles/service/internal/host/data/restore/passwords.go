@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"path"
 	"strings"
+	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
-	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/repository"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/workspace"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -23,12 +23,12 @@ type passwords struct {
 	list   []byte
 }
 
-// readPasswords returns the passwords that the service must accept after a restore of the snapshot `chosen`.
-// `running` is the revision that runs on this host's present volumes, or nil.
+// readPasswords returns the passwords that the service must accept after a restore of the snapshot `chosen`, with
+// the settings if those come from a dump too. `running` is the revision that runs on the present volumes, or nil.
 func (r *Restores) readPasswords(
-	ctx context.Context, o wire.Rollout, chosen model.Snapshot, running *model.Revision,
-) (p passwords, err error) {
-	rev := o.Candidate.Revision
+	ctx context.Context, o wire.Rollout, chosen Choice, running *model.Revision,
+) (s serverState, err error) {
+	rev, p := o.Candidate.Revision, &s.passwords
 	err = r.repositories.OfRollout(ctx, o.ID, rev, func(
 		ctx context.Context, repo restic.Repository, settings wire.Repository,
 	) error {
@@ -39,44 +39,50 @@ func (r *Restores) readPasswords(
 		if running != nil {
 			list, err := r.Ask(ctx, *running, dumps.ListPasswords(rev.Service), nil, workspace.AskLimit)
 			if err == nil {
-				p = passwords{dumps.FromServer, list}
+				*p = passwords{dumps.FromServer, list}
 				return nil
 			}
 			r.Output.Note(running.Version, "the server cannot list its passwords, so the restore takes those of the newest dump: "+err.Error())
 		}
 		p.source = dumps.FromSnapshot
-		if o.Restore.Snapshot == "" {
+		if o.Restore.Snapshot == "" && !chosen.IsMoment() {
 			return nil
 		}
-		p.list, err = laterPasswords(ctx, repo, chosen)
-		return err
+		return s.readNewestDump(ctx, repo, chosen)
 	})
-	return p, err
+	return s, err
 }
 
-// laterPasswords returns the list of passwords in the newest dump, or nil if there is none after the snapshot `chosen`.
-func laterPasswords(ctx context.Context, repo restic.Repository, chosen model.Snapshot) ([]byte, error) {
+// readNewestDump takes the passwords and the settings of the newest dump, each if it is newer than the chosen data's.
+// The WAL has the passwords of its moment, but not the settings, which are those of its base backup.
+func (s *serverState) readNewestDump(ctx context.Context, repo restic.Repository, chosen Choice) error {
 	listing, err := repo.List(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	newest := chosen
+	var newest restic.Snapshot
 	for _, s := range listing.Complete {
 		if s.Dump && s.Time.After(newest.Time) {
-			newest = repository.Describe(s)
+			newest = s
 		}
-	}
-	if newest.ID == chosen.ID {
-		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, workspace.AskLimit)
 	defer cancel()
-	// An error must not prevent the restore: the dumps of 0.10.0 have no list, and damage may be why an older snapshot was chosen.
-	list, err := repo.ReadFile(ctx, newest.ID, path.Join(folder.VolumesName, model.DumpsVolume, dumps.PasswordsFile))
-	if err != nil {
-		return nil, nil
+	read := func(name string, after time.Time) []byte {
+		if !newest.Time.After(after) {
+			return nil
+		}
+		// An error must not prevent the restore: old dumps lack these files, and damage may be why an older snapshot
+		// was chosen.
+		text, err := repo.ReadFile(ctx, newest.ID, path.Join(folder.VolumesName, model.DumpsVolume, name))
+		if err != nil {
+			return nil
+		}
+		return text
 	}
-	return list, nil
+	s.passwords.list = read(dumps.PasswordsFile, chosen.Snapshot.Time)
+	s.settings = read(dumps.SettingsFile, chosen.Stored.Time)
+	return nil
 }
 
 // setPasswords sets the passwords of a restored server, and returns a line for each warning.

@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/scratch"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/sqlite"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
@@ -18,7 +19,8 @@ type Replacement struct {
 	Snapshot model.Snapshot
 	rollout  string
 	choice   Choice
-	source   string // the id of the snapshot or of the exact moment; "" if the catalogue has neither
+	source   string        // the id of the snapshot or of the exact moment; "" if the catalogue has neither
+	replayed pglog.History // the history that the files have replayed, or zero
 	filler   scratch.Filler
 	filled   bool // whether a second server has been filled, and has got the passwords and the settings
 	server   serverState
@@ -34,7 +36,7 @@ type Replacement struct {
 // Warning returns what the user must know about the data so far, or "".
 func (p *Replacement) Warning() string { return strings.Join(p.warnings, "; ") }
 
-// IsFilled reports whether the service has already run on these files. The Replacement may be nil.
+// IsFilled reports whether a server has already run on these files. The Replacement may be nil.
 func (p *Replacement) IsFilled() bool { return p != nil && p.filled }
 
 // DiscardsWAL reports whether the WAL has all of the data that is replaced. The Replacement may be nil.
@@ -45,7 +47,7 @@ func (p *Replacement) NeedsFinish() bool {
 	if p == nil {
 		return false
 	}
-	hasLastSteps := p.carry != nil || len(p.server.sequences) > 0 || p.recordsSwitch
+	hasLastSteps := p.carry != nil || len(p.server.sequences) > 0 || p.recordsSwitch || p.replayed.System != ""
 	return hasLastSteps || !p.filled && needsFill(p.filler, p.server.passwords)
 }
 

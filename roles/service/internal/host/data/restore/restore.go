@@ -1,7 +1,8 @@
 // Package restore is the sequence of a restore, and of the arriving end of a move.
 //
 //	check      choose the snapshot or the moment, and refuse what cannot succeed (check.go)
-//	fill       download it beside the live data, and let a scratch.Filler make data of it (download.go, fill.go)
+//	fill       download it beside the live data, and let a scratch.Filler make data of it (download.go, fill.go);
+//	           a server of ours replays a moment (moment.go)
 //	verify     check that data in a second server, and give it what belongs to the present one (ahead.go)
 //	switch     put it in the place of the live data: package guard swaps folders, and external.go renames databases;
 //	           SQLite first gets the live data's last numbers (carry.go)
@@ -117,7 +118,7 @@ func (r *Restores) fillChosen(
 	p := &Replacement{rollout: o.ID, choice: c}
 	p.warn(strings.Join(c.failures, "\n"))
 	p.warn(c.Warning())
-	err := r.fetchInto(ctx, o, p)
+	err := r.fetchInto(ctx, o, p, running)
 	if err != nil {
 		return nil, err
 	}
@@ -133,7 +134,7 @@ func (r *Restores) fillChosen(
 		}
 	}
 	if !p.filled {
-		if p.server, err = r.readServer(ctx, o, p.Snapshot, running); err != nil {
+		if p.server, err = r.readServer(ctx, o, c, running); err != nil {
 			return nil, err
 		}
 	}
@@ -146,6 +147,9 @@ func (r *Restores) fillChosen(
 func (r *Restores) Finish(
 	ctx context.Context, rev model.Revision, p Replacement, last *output.Tail,
 ) (warning string, err error) {
+	if err := r.checkStartedOnReplay(ctx, rev, p); err != nil {
+		return "", err
+	}
 	if p.carry != nil {
 		p.warnings = append(p.warnings, p.carry.warnings...)
 	}
@@ -174,9 +178,8 @@ func (r *Restores) recordSwitch(ctx context.Context, rev model.Revision, p Repla
 		if err != nil || store == nil || !isOwnLineage || p.source == "" {
 			return err
 		}
-		restored := backup.Restored{Rollout: p.rollout, Revision: rev, Source: p.source}
-		if replay, isReplay := p.filler.(scratch.FromReplay); isReplay {
-			restored.Replayed = replay.History
+		restored := backup.Restored{Rollout: p.rollout, Revision: rev, Source: p.source, Replayed: p.replayed}
+		if p.replayed.System != "" {
 			restored.Replayed.ID = p.choice.Point.Span.Stream
 		}
 		origin := settings.Origin.Continue(restorepoint.Past{Recorded: settings.Recorded})

@@ -22,7 +22,7 @@ const sequenceLimit = 20 * time.Second
 // serverState is what survives a restore.
 type serverState struct {
 	passwords passwords
-	settings  []byte // the settings of ALTER SYSTEM; nil if no server could be asked
+	settings  []byte // see dumps.ListSettings; nil if the restored data has the newest
 	// awaitsSequences is true until the positions of the sequences have been read. They change with every write,
 	// so that is the last thing that the old server does.
 	awaitsSequences bool
@@ -52,9 +52,21 @@ func readEarly(ctx context.Context, read serverReader) (_ serverReader, stop fun
 	}, func() { cancel(); _ = await() }
 }
 
-// readServer asks the running server, if there is one. `running` is its revision, or nil.
+func (r *Restores) serverReader(o wire.Rollout, chosen Choice, running *model.Revision) serverReader {
+	return func(ctx context.Context) (serverState, error) { return r.readServer(ctx, o, chosen, running) }
+}
+
+// settingsReader asks the running server only for its settings.
+func (r *Restores) settingsReader(running model.Revision) serverReader {
+	return func(ctx context.Context) (s serverState, err error) {
+		s.settings, err = r.Ask(ctx, running, dumps.ListSettings(), nil, workspace.AskLimit)
+		return s, err
+	}
+}
+
+// readServer asks the running server, or else the newest dump. `running` is the server's revision, or nil.
 func (r *Restores) readServer(
-	ctx context.Context, o wire.Rollout, chosen model.Snapshot, running *model.Revision,
+	ctx context.Context, o wire.Rollout, chosen Choice, running *model.Revision,
 ) (s serverState, err error) {
 	if o.Restore.Move || !dumps.HasPasswords(o.Candidate.Revision.Service) {
 		return s, nil
@@ -66,7 +78,7 @@ func (r *Restores) readServer(
 		}
 		return err
 	})
-	s.passwords, err = r.readPasswords(ctx, o, chosen, running)
+	s, err = r.readPasswords(ctx, o, chosen, running)
 	unlisted := <-listed
 	if err != nil {
 		return s, err
@@ -78,21 +90,24 @@ func (r *Restores) readServer(
 	if running == nil || s.passwords.source == dumps.FromSnapshot {
 		return s, nil
 	}
-	if s.settings = settings; unlisted != nil {
+	if unlisted != nil {
 		r.Output.Note(running.Version, "the server cannot list the settings of ALTER SYSTEM: "+unlisted.Error())
+		return s, nil
 	}
+	s.settings = settings
 	return s, nil
 }
 
 // writeSettings gives a restored server the settings of the one that it replaces, or else those that its own dump has
 // recorded. They take effect at its next start. It returns the path of their file if there are any.
 func writeSettings(
-	ctx context.Context, w workspace.Workspace, rev model.Revision, s serverState,
+	ctx context.Context, w workspace.Workspace, rev model.Revision, s serverState, scope dumps.Scope,
 ) (file string, err error) {
 	if s.settings == nil && s.passwords.source != dumps.FromSnapshot {
 		return "", nil
 	}
-	said, err := w.Ask(ctx, rev, dumps.WriteSettings(rev.Service, s.settings != nil), s.settings, workspace.AskLimit)
+	write := dumps.WriteSettings(rev.Service, s.settings != nil, scope)
+	said, err := w.Ask(ctx, rev, write, s.settings, workspace.AskLimit)
 	if err != nil {
 		return "", fmt.Errorf("the settings of ALTER SYSTEM cannot be kept: %w", err)
 	}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/workspace"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
@@ -23,7 +22,7 @@ type Filler interface {
 	Fill(ctx context.Context, w workspace.Workspace, rev model.Revision, last *output.Tail) (warnings string, err error)
 }
 
-// FillerOf chooses the filler of a snapshot. That of a moment is known only after its download; see [Laid].
+// FillerOf chooses the filler of a snapshot.
 func FillerOf(s model.Snapshot) Filler {
 	if s.Dump {
 		return FromDump{s}
@@ -58,32 +57,4 @@ func (f FromDump) Fill(
 	}
 	log := model.Command{Log: strings.Join(last.Lines(), "\n")}
 	return strings.Join(log.Warnings(), "\n"), nil
-}
-
-// FromReplay waits for a server that replays its log.
-type FromReplay struct {
-	History  pglog.History // that of the base
-	unlogged *UnloggedRows // may be nil
-}
-
-// NeedsServer implements Filler.
-func (FromReplay) NeedsServer() bool { return true }
-
-// Fill implements Filler. It may be repeated.
-func (f FromReplay) Fill(
-	ctx context.Context, w workspace.Workspace, rev model.Revision, _ *output.Tail,
-) (string, error) {
-	await := dumps.AwaitReplay(rev.Service, f.History.System, f.unlogged.describe())
-	said, err := w.Ask(ctx, rev, await, nil, workspace.LoadLimit)
-	if err != nil {
-		return "", fmt.Errorf("the log cannot be replayed: %w", err)
-	}
-	if f.unlogged == nil {
-		return string(said), nil
-	}
-	if err := f.unlogged.load(ctx, w, rev); err != nil {
-		cause := strings.Join(strings.Fields(err.Error()), " ")
-		return string(said) + "\nsome of the unlogged tables may be empty: " + cause, context.Cause(ctx)
-	}
-	return string(said), nil
 }

@@ -1,4 +1,4 @@
-// This file downloads a moment: a base with the log that its server replays when it starts.
+// This file restores a moment: it downloads a base backup, and lets a server of ours replay the WAL onto it.
 
 package scratch
 
@@ -11,6 +11,9 @@ import (
 	"os"
 	"path"
 	"runtime"
+	"slices"
+	"strings"
+	"time"
 
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
@@ -19,79 +22,75 @@ import (
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/repository"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/workspace"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/output"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/volumes"
 	"github.com/forgeyard/forgeyard/roles/service/model"
-	"github.com/forgeyard/forgeyard/transport/tasks"
 )
 
 // baseDownload names the download of a base in the scratch folder.
 const baseDownload = "base"
-
-// Unreplayable is the error for a base and a log on which no server starts.
-type Unreplayable struct{ Cause error }
-
-func (u Unreplayable) Error() string { return u.Cause.Error() }
-func (u Unreplayable) Unwrap() error { return u.Cause }
 
 // BaseFailure is the error for a base backup whose download has failed.
 type BaseFailure struct{ error }
 
 func (b BaseFailure) Unwrap() error { return b.error }
 
-// Laid is a moment whose files are in the scratch folder.
+// Laid is a moment whose files or dump are in the scratch folder.
 type Laid struct {
 	Snapshot model.Snapshot
-	Filler   Filler
 	Notes    []string // see pglog.Replay
 	Warning  string
-	End      restorepoint.Moment // where the replay stops; zero for the fleet's WAL
+	End      restorepoint.Moment // where the replay has stopped; zero for the fleet's WAL
+	History  pglog.History       // that of the base backup; zero if only a dump is left
 }
 
-// Lay puts a moment into the empty scratch folder. If the service's server cannot use the base's files, the log is
-// replayed here, which leaves a dump. Another major version needs the base's own server for that. Unlogged tables stay
-// empty if `unlogged` is nil.
-func (s Server) Lay(
-	ctx context.Context, repo restic.Repository, m repository.Choice, unlogged *UnloggedRows,
-) (result Laid, err error) {
+// Moment says what to replay.
+type Moment struct {
+	repository.Choice
+	Unlogged *UnloggedRows // nil leaves the unlogged tables empty
+	// Prepare is called while the replayed server runs, if the service can use its files. It may be nil.
+	Prepare func(context.Context, model.Snapshot) error
+}
+
+// Lay puts a moment into the empty scratch folder. If the service's server cannot use the replayed files, it leaves a
+// dump. Another major version needs the base's own image for that.
+func (s Server) Lay(ctx context.Context, repo restic.Repository, m Moment) (result Laid, err error) {
 	if m.InFleet != nil {
-		return s.Receive(ctx, m)
+		return s.Receive(ctx, m.Choice)
 	}
-	facts, err := s.downloadBase(ctx, repo, m)
+	facts, err := s.downloadBase(ctx, repo, m.Choice)
 	if err != nil {
 		return result, err
 	}
-	replay, err := s.unpack(ctx, m, facts)
-	isOtherVersion := workspace.ExitCode(err) == pglog.ExitOtherVersion
-	if isOtherVersion && (facts.Image == "" || !s.Rev.Pull) {
-		return result, Unreplayable{fmt.Errorf("version %s cannot read the base, which version %s has written; "+
-			"add --version %[2]s", s.Rev.Version, m.Snapshot.Version)}
+	facts.Needs = facts.Needs.And(s.needsOfLive(ctx))
+	s.NeedsDump = s.NeedsDump || facts.Architecture != runtime.GOARCH
+	result, err = s.replay(ctx, m, facts)
+	if errors.Is(err, errOtherVersion) {
+		if facts.Image == "" || !s.Rev.Pull {
+			return result, pglog.Unreplayable{Cause: fmt.Errorf("version %s cannot read the base, which version %s "+
+				"has written; add --version %[2]s", s.Rev.Version, m.Snapshot.Version)}
+		}
+		s.Rev, s.NeedsDump = facts.RevisionLike(s.Rev), true
+		result, err = s.replay(ctx, m, facts)
 	}
-	if isOtherVersion {
-		s.Rev = facts.RevisionLike(s.Rev)
-		replay, err = s.unpack(ctx, m, facts)
-	}
-	if err != nil {
+	if err != nil || !result.Snapshot.Dump {
 		return result, err
 	}
-	result = Laid{Snapshot: m.Snapshot, Filler: FromReplay{facts.History, unlogged}, Notes: replay.Notes}
-	result.End = restorepoint.Moment{Time: m.Snapshot.Time, History: m.Point.Span.Stream, Position: uint64(replay.End)}
-	result.Snapshot.LastCommit = replay.LastCommit
-	needsDump := isOtherVersion || facts.Architecture != runtime.GOARCH || s.NeedsDump
-	if !needsDump && facts.IsOfImage(s.Rev, m.Snapshot.Version) {
-		return result, nil
+	err = s.keepOnlyDump(ctx)
+	result.Snapshot.Bytes = volumes.Size(s.Folder.Volumes())
+	return result, err
+}
+
+// needsOfLive returns what the environment's own server runs with, or nothing if it does not answer at once.
+func (s Server) needsOfLive(ctx context.Context) (needs pglog.Needs) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	s.Folder = s.Live
+	if server, err := s.Server(s.Rev); err == nil {
+		needs, _ = server.Needs(ctx) // The base backup has recorded its own.
 	}
-	var fitting pglog.Collation
-	if !needsDump {
-		fitting = facts.Collation
-	}
-	isDumped, warning, err := s.replayAndDump(ctx, result.Filler, fitting)
-	if err != nil || !isDumped {
-		return result, err
-	}
-	result.Warning = warning
-	result.Snapshot.Dump, result.Snapshot.Bytes = true, volumes.Size(s.Folder.Volumes())
-	result.Filler = FromDump{result.Snapshot}
-	return result, nil
+	return needs
 }
 
 func (s Server) downloadBase(
@@ -112,80 +111,84 @@ func (s Server) downloadBase(
 	defer root.Close()
 	text, err := root.ReadFile(path.Join(folder.BaseName, repository.BaseFile))
 	if err != nil || json.Unmarshal(text, &facts) != nil || !facts.History.IsValid() {
-		return facts, Unreplayable{fmt.Errorf("the base %s lacks its key", m.Stored.ShortID())}
+		return facts, pglog.Unreplayable{Cause: fmt.Errorf("the base %s lacks its key", m.Stored.ShortID())}
 	}
 	return facts, volumes.Move(download, string(s.Folder))
 }
 
-// unpack streams the log into a container, so that the keeper writes no file of the service.
-func (s Server) unpack(
-	ctx context.Context, m repository.Choice, facts repository.BaseFacts,
-) (replay pglog.Replay, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	s.Note("downloading the log up to %s", m.Snapshot.ID)
-	input, archive := io.Pipe()
-	unpacked := tasks.Async(func() (err error) {
-		defer archive.Close()
-		replay, err = m.Replay.Unpack(ctx, facts.History, archive)
-		return err
-	})
-	err = s.Feed(ctx, s.Rev, pglog.UnpackCommand(facts.Directory), input)
-	_ = input.Close() // Closing a pipe never fails.
+// replay replays the WAL onto the base backup, and then prepares its files or dumps it.
+func (s Server) replay(ctx context.Context, m Moment, facts repository.BaseFacts) (result Laid, err error) {
+	server, err := s.Server(s.Rev)
 	if err != nil {
-		cancel()
+		return result, err
 	}
-	failure := <-unpacked
-	isConsequence := errors.Is(failure, io.ErrClosedPipe) || errors.Is(failure, context.Canceled)
-	if failure != nil && (err == nil || !isConsequence && workspace.ExitCode(err) != pglog.ExitOtherVersion) {
-		return replay, failure
+	s.Note("replaying the log up to %s", m.Snapshot.ID)
+	replayer := pglog.Replayer{
+		History: facts.History, Directory: facts.Directory, Needs: facts.Needs, Server: server, Run: s.runReplayer,
 	}
-	if err != nil {
-		return replay, fmt.Errorf("the log cannot be unpacked: %w", err)
-	}
-	return replay, nil
-}
-
-// replayAndDump replays the log. It keeps the server's files if that has the collation `fitting`, which may be empty.
-// Otherwise their indexes may be in the wrong order, and it leaves only a dump in the volumes.
-func (s Server) replayAndDump(
-	ctx context.Context, replay Filler, fitting pglog.Collation,
-) (isDumped bool, warning string, err error) {
-	isReplayed := false
-	s.KeepsFiles = fitting != ""
-	err = s.ForReplay().WhileServing(ctx, func(ctx context.Context) (err error) {
-		if warning, err = replay.Fill(ctx, s.Workspace, s.Rev, nil); err != nil {
+	err = m.Replay.Replay(ctx, replayer, func(ctx context.Context, replay pglog.Replay) error {
+		result = Laid{Snapshot: m.Snapshot, Notes: replay.Notes}
+		result.End = restorepoint.Moment{
+			Time: m.Snapshot.Time, History: m.Point.Span.Stream, Position: uint64(replay.End),
+		}
+		result.Snapshot.LastCommit = replay.LastCommit
+		warnings, err := m.Unlogged.fill(ctx, s.Workspace, s.Rev, server.InTemplate())
+		if err != nil {
 			return err
 		}
-		isReplayed = true
-		if fitting != "" && s.collation(ctx) == fitting {
+		result.Warning = strings.Join(append(replay.Warnings(""), warnings...), "\n")
+		if result.Snapshot.Dump = !s.canUseFiles(ctx, server, facts, m.Snapshot.Version); result.Snapshot.Dump {
+			s.Note("dumping, because the target cannot use the base's files")
+			_, err = s.Ask(ctx, s.Rev, dumps.Dump(s.Rev.Service), nil, workspace.LoadLimit)
+			return err
+		}
+		if result.History = facts.History; m.Prepare == nil {
 			return nil
 		}
-		isDumped = true
-		s.Note("dumping, because the target cannot use the base's files")
-		_, err = s.Ask(ctx, s.Rev, dumps.Dump(s.Rev.Service), nil, workspace.LoadLimit)
-		return err
+		return m.Prepare(ctx, result.Snapshot)
 	})
-	switch {
-	case err != nil && !isReplayed:
-		return false, "", Unreplayable{err}
-	case err != nil || !isDumped:
-		return false, "", err
-	}
-	return true, warning, s.keepOnlyDump(ctx)
+	return result, err
 }
 
-// collation returns that of the server that is running, or "" if it cannot be asked.
-func (s Server) collation(ctx context.Context) (c pglog.Collation) {
-	server, err := s.Server(s.Rev)
-	if err == nil {
-		c, err = server.Collation(ctx)
+var errOtherVersion = errors.New("the image has another major version")
+
+// runReplayer implements pglog.Replayer.Run. The WAL goes into the container, so the keeper writes no file of the
+// service.
+func (s Server) runReplayer(ctx context.Context, argv []string, input io.Reader, out, errs io.Writer) error {
+	rev, killed := s.Rev, false
+	rev.Service.Signal = model.SignalMain
+	c := workspace.Command(rev, argv, time.Until(s.Until))
+	c.KeepsFiles, c.OffersOwner, c.Killed = true, true, func() { killed = true }
+	c.Copy, c.Attached = io.Discard, &process.Attachment{Input: input, Bulk: true, Output: out, Errors: errs}
+	err := s.Runner.Run(ctx, rev, c, new(output.Tail))
+	switch {
+	case killed:
+		return errNotStopped(rev)
+	case ctx.Err() != nil:
+		return nil
+	case workspace.ExitCode(err) == pglog.ExitOtherVersion:
+		return errOtherVersion
+	}
+	return err
+}
+
+// canUseFiles reports whether the service's server works on the files of a replayed one. Their indexes may be in the
+// wrong order for another image, and a tablespace outside the volumes ends with its container.
+func (s Server) canUseFiles(ctx context.Context, server pglog.Server, facts repository.BaseFacts, version string) bool {
+	if s.NeedsDump {
+		return false
+	}
+	tablespaces, err := server.Tablespaces(ctx)
+	collation, isOfImage := facts.Collation, facts.IsOfImage(s.Rev, version)
+	if err == nil && !isOfImage {
+		collation, err = server.Collation(ctx)
 	}
 	if err != nil {
-		s.Logger.Warn("cannot read the collation of a replayed server, so its data goes through a dump", "err", err)
-		return ""
+		s.Logger.Warn("cannot examine a replayed server, so its data goes through a dump", "err", err)
+		return false
 	}
-	return c
+	return collation == facts.Collation && !slices.ContainsFunc(repository.Unkept(tablespaces, s.Rev.Service),
+		func(t pglog.Tablespace) bool { return t.HasTables })
 }
 
 func (s Server) keepOnlyDump(ctx context.Context) (err error) {
@@ -195,10 +198,4 @@ func (s Server) keepOnlyDump(ctx context.Context) (err error) {
 		}
 	}
 	return err
-}
-
-// ForReplay returns s without the service's health check, which fails for as long as a replay takes.
-func (s Server) ForReplay() Server {
-	s.Rev.Service.Health.Command = nil
-	return s
 }

@@ -191,7 +191,7 @@ func (s Server) WhileServing(ctx context.Context, f func(context.Context) error)
 		stop(nil)
 		<-gone
 		if err == nil && killed && s.KeepsFiles {
-			err = fmt.Errorf("the second server has not stopped within drain, %s", time.Duration(service.Drain))
+			err = errNotStopped(rev)
 		}
 	}()
 	var last output.Tail
@@ -223,6 +223,10 @@ func (s Server) WhileServing(ctx context.Context, f func(context.Context) error)
 		return cause
 	}
 	return err
+}
+
+func errNotStopped(rev model.Revision) error {
+	return fmt.Errorf("the second server has not stopped within drain, %s", time.Duration(rev.Service.Drain))
 }
 
 // Check runs commands that verify the restored data.

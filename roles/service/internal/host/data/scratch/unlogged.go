@@ -7,7 +7,9 @@ import (
 	"errors"
 	"io"
 	"path"
+	"strings"
 
+	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/dumps"
@@ -24,20 +26,29 @@ type UnloggedRows struct {
 	Open func(ctx context.Context, f func(restic.Repository) error) error
 }
 
-// describe says what becomes of the unlogged tables. The receiver may be nil.
-func (u *UnloggedRows) describe() string {
-	if u == nil {
-		return "are empty"
+// fill fills the unlogged tables of a replayed server, and says what has become of them. The receiver may be nil.
+func (u *UnloggedRows) fill(
+	ctx context.Context, w workspace.Workspace, rev model.Revision, server pglog.Server,
+) (warnings []string, err error) {
+	tables, err := server.Unlogged(ctx)
+	if err != nil || len(tables) == 0 {
+		return nil, err
 	}
-	return "have those of the dump " + restorepoint.Source{Point: u.Dump}.String()
+	const lack = "the log lacks the rows of unlogged tables, so these "
+	if u == nil {
+		return []string{lack + "are empty: " + pglog.Some(tables)}, nil
+	}
+	dump := restorepoint.Source{Point: u.Dump}
+	warnings = []string{lack + "have those of the dump " + dump.String() + ": " + pglog.Some(tables)}
+	if err := u.load(ctx, w, rev, server); err != nil {
+		cause := strings.Join(strings.Fields(err.Error()), " ")
+		warnings = append(warnings, "some of the unlogged tables may be empty: "+cause)
+	}
+	return warnings, context.Cause(ctx)
 }
 
 // load fills the unlogged tables that are empty.
-func (u *UnloggedRows) load(ctx context.Context, w workspace.Workspace, rev model.Revision) error {
-	server, err := w.Server(rev)
-	if err != nil {
-		return err
-	}
+func (u *UnloggedRows) load(ctx context.Context, w workspace.Workspace, rev model.Revision, server pglog.Server) error {
 	schemas, err := server.EmptyUnlogged(ctx)
 	if err != nil || len(schemas) == 0 {
 		return err
