@@ -36,7 +36,7 @@ func ReadCatalogue(
 	if store == nil || wantsSnapshot && !own.Restored {
 		return c, nil
 	}
-	c.bases = basesOf(listing.Bases)
+	c.bases, store = basesOf(listing.Bases), withPatience(store)
 	until := everything
 	if near := basesBefore(c.bases, target.Moment); len(near) > 0 && !own.Restored {
 		c.bases, until = near, Position(target.Moment.Position)

@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"path"
 	"strings"
+	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
@@ -35,6 +36,7 @@ const folderName = "log"
 
 type bucket struct {
 	client       minio.Core
+	downloads    minio.Core // repeats no request, because a patientStore must see each refusal
 	name, prefix string
 }
 
@@ -49,7 +51,13 @@ func OpenBucket(address string, variables map[string]string, of string) (Store, 
 	if err != nil {
 		return nil, fmt.Errorf("the repository's address cannot be read: %w", err)
 	}
+	transport, err := minio.DefaultTransport(server.Scheme == "https")
+	if err != nil {
+		return nil, err
+	}
+	transport.MaxIdleConnsPerHost = readAhead
 	options := &minio.Options{
+		Transport:  transport,
 		Secure:     server.Scheme == "https",
 		Region:     cmp.Or(variables["AWS_DEFAULT_REGION"], variables["AWS_REGION"]),
 		MaxRetries: 4,
@@ -63,8 +71,13 @@ func OpenBucket(address string, variables map[string]string, of string) (Store, 
 	if err != nil {
 		return nil, err
 	}
+	options.MaxRetries = 1
+	downloads, err := minio.NewCore(server.Host, options)
+	if err != nil {
+		return nil, err
+	}
 	name, prefix, _ := strings.Cut(strings.Trim(server.Path, "/"), "/")
-	return bucket{*client, name, path.Join(prefix, folderName, of)}, nil
+	return bucket{*client, *downloads, name, path.Join(prefix, folderName, of)}, nil
 }
 
 func (b bucket) Put(ctx context.Context, name string, content []byte) error {
@@ -75,8 +88,17 @@ func (b bucket) Put(ctx context.Context, name string, content []byte) error {
 	return err
 }
 
+// downloadSilence is how long a download may receive nothing.
+const downloadSilence = time.Minute
+
+var errSilentDownload = fmt.Errorf("the bucket has sent nothing for %s", downloadSilence)
+
 func (b bucket) Get(ctx context.Context, name string) ([]byte, error) {
-	body, _, _, err := b.client.GetObject(ctx, b.name, path.Join(b.prefix, name), minio.GetObjectOptions{})
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	silence := time.AfterFunc(downloadSilence, func() { cancel(errSilentDownload) })
+	defer silence.Stop()
+	body, info, _, err := b.downloads.GetObject(ctx, b.name, path.Join(b.prefix, name), minio.GetObjectOptions{})
 	if minio.ToErrorResponse(err).Code == minio.NoSuchKey {
 		return nil, fmt.Errorf("%w: %s is missing", ErrDamaged, name)
 	}
@@ -84,24 +106,48 @@ func (b bucket) Get(ctx context.Context, name string) ([]byte, error) {
 		return nil, err
 	}
 	defer body.Close()
-	return io.ReadAll(io.LimitReader(body, 2*maxPiece))
+	content := bytes.NewBuffer(make([]byte, 0, min(max(info.Size, 0), 2*maxPiece)+bytes.MinRead))
+	heard := onWrite(func() { silence.Reset(downloadSilence) })
+	_, err = content.ReadFrom(io.TeeReader(io.LimitReader(body, 2*maxPiece), heard))
+	return content.Bytes(), err
 }
 
+// List continues from the last name with the first version of S3's listing, if the second cannot page.
 func (b bucket) List(ctx context.Context, folder, after string) iter.Seq2[string, error] {
-	options := minio.ListObjectsOptions{Prefix: path.Join(b.prefix, folder) + "/"}
-	if after != "" {
-		options.StartAfter = options.Prefix + after
-	}
 	return func(yield func(string, error) bool) {
-		for object := range b.client.ListObjectsIter(ctx, b.name, options) {
-			if !yield(path.Base(object.Key), object.Err) {
-				return
+		options := minio.ListObjectsOptions{Prefix: path.Join(b.prefix, folder) + "/"}
+		if after != "" {
+			options.StartAfter = options.Prefix + after
+		}
+		for _, options.UseV1 = range []bool{false, true} {
+			canPage := true
+			for object := range b.client.ListObjectsIter(ctx, b.name, options) {
+				if canPage = options.UseV1 || !showsBrokenPaging(object, options.StartAfter); !canPage {
+					break
+				}
+				if !yield(path.Base(object.Key), object.Err) {
+					return
+				}
+				options.StartAfter = max(options.StartAfter, object.Key)
+			}
+			if canPage {
+				break
 			}
 		}
 		if ctx.Err() != nil { // The library ends a cancelled listing as if it were complete.
 			yield("", context.Cause(ctx))
 		}
 	}
+}
+
+// showsBrokenPaging reports whether a listing lacks its token, refuses it, or has begun again. A page has its folders
+// after its files.
+func showsBrokenPaging(object minio.ObjectInfo, last string) bool {
+	if object.Err == nil {
+		return object.Key <= last && !strings.HasSuffix(object.Key, "/")
+	}
+	code := minio.ToErrorResponse(object.Err).Code
+	return code == minio.NotImplemented || code == minio.InvalidArgument
 }
 
 func (b bucket) Delete(ctx context.Context, names []string) error {
