@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/testkit/internal/farbucket"
+	"github.com/forgeyard/forgeyard/testkit/internal/released"
 	"github.com/forgeyard/forgeyard/testkit/internal/runtimes"
 	"github.com/forgeyard/forgeyard/testkit/miniotest"
 	"github.com/forgeyard/forgeyard/testkit/postgres"
@@ -80,10 +81,13 @@ type backRest struct {
 	dir    string
 }
 
-func startBackRest(b *testing.B, m *drillTeam, port string) backRest {
+func startBackRest(b *testing.B, m *drillTeam, bucket http.Handler) *backRest {
+	secure := httptest.NewTLSServer(bucket) // pgBackRest needs TLS.
+	b.Cleanup(secure.Close)
+	port := secure.URL[strings.LastIndex(secure.URL, ":")+1:]
 	dir, err := os.MkdirTemp("", "backrest")
 	require.NoError(b, err)
-	p := backRest{drillTeam: m, dir: dir}
+	p := &backRest{drillTeam: m, dir: dir}
 	require.NoError(b, os.Chmod(dir, 0o777))
 	require.NoError(b, os.WriteFile(filepath.Join(dir, "conf"), fmt.Appendf(nil, `[global]
 repo1-type=s3
@@ -109,6 +113,8 @@ pg1-path=%[5]s/data
 pg1-socket-path=%[5]s
 `, m.bucket.Name, port, miniotest.AccessKey, miniotest.SecretKey, dir), 0o644))
 	p.start(b)
+	b.Cleanup(func() { require.NoError(b, p.server.Stop(context.Background())) })
+	p.run("stanza-create")
 	return p
 }
 
@@ -116,9 +122,10 @@ func (p *backRest) command() string { return "pgbackrest --config " + p.dir + "/
 
 func (p *backRest) run(args string) { p.sh("runuser -u postgres -- " + p.command() + args) }
 
-func (p *backRest) start(b *testing.B) {
+func (p *backRest) start(b *testing.B, more ...string) {
 	settings := append(postgres.Replicable(), "shared_buffers=16MB", "max_connections=100", "hot_standby=off",
 		"archive_mode=on", "archive_timeout=60", "archive_command="+p.command()+"archive-push %p")
+	settings = append(settings, more...)
 	var err error
 	p.server, err = postgres.Start(b.Context(), postgres.Options{Dir: p.dir, Fsync: true, Extra: settings})
 	require.NoError(b, err)
@@ -176,17 +183,13 @@ func BenchmarkContinuousLoad(b *testing.B) {
 	}, runtimes.Podman)
 }
 
-// BenchmarkContinuousBackup measures each kind of hour for two minutes, and then restores a busy one.
+// BenchmarkContinuousBackup measures each kind of hour for two minutes.
 func BenchmarkContinuousBackup(b *testing.B) {
 	runtimes.EachBenchmark(b, func(b *testing.B, rt *runtimes.Runtime) {
 		const period = 2 * time.Minute
 		m, ours := newMeteredTeam(b, rt)
 		theirs := &logMeter{bucket: ours.bucket, folder: "/archive/"}
-		secure := httptest.NewTLSServer(theirs) // pgBackRest needs TLS.
-		b.Cleanup(secure.Close)
-		peer := startBackRest(b, m, secure.URL[strings.LastIndex(secure.URL, ":")+1:])
-		b.Cleanup(func() { require.NoError(b, peer.server.Stop(context.Background())) })
-		peer.run("stanza-create")
+		peer := startBackRest(b, m, theirs)
 		own := m.url("postgres:first", "postgres")
 		onBoth := func(command string) {
 			peers := peer.server.DSN(postgres.Superuser, "postgres")
@@ -219,27 +222,83 @@ func BenchmarkContinuousBackup(b *testing.B) {
 		measure("quiet", fmt.Sprintf(
 			`sh -c 'for n in 1 2 3 4; do pgbench -n --random-seed 1$n -t 1 "$0"; sleep %d.5; done'`, seconds/4))
 		measure("busy", fmt.Sprintf("pgbench -n --random-seed 1 -R %d -T %d", busyRate, seconds))
+	}, runtimes.Podman)
+}
 
-		onBoth(fmt.Sprintf("pgbench -n --random-seed 2 -c 4 -t %d", busyRate*(3600-seconds)/4))
+// busyHour runs the transactions of a busy hour as fast as it can.
+var busyHour = fmt.Sprintf("pgbench -n --random-seed 2 -c 4 -t %d ", busyRate*3600/4)
+
+// medianOf runs something three times, and reports the median of its times.
+func medianOf(b *testing.B, name string, run func() time.Duration) {
+	times := []time.Duration{run(), run(), run()}
+	b.Log(name, times)
+	slices.Sort(times)
+	b.ReportMetric(times[1].Seconds(), name+"-s")
+}
+
+// timed returns how long a function takes, from a moment at which the disk is idle.
+func (m *drillTeam) timed(f func()) time.Duration {
+	m.sh("sync")
+	began := time.Now()
+	f()
+	return time.Since(began)
+}
+
+// BenchmarkMoment restores 1 GB with a busy hour's WAL into a copy, and undoes a migration of that data.
+func BenchmarkMoment(b *testing.B) {
+	runtimes.EachBenchmark(b, func(b *testing.B, rt *runtimes.Runtime) {
+		m, _ := newMeteredTeam(b, rt)
+		own := m.url("postgres:first", "postgres")
+		m.sh(fillCommand() + " " + own + "; psql -c CHECKPOINT " + own)
+		m.snapshot("--init")
+		m.awaitLog()
+		m.sh(busyHour + own)
 		const count = "SELECT count(*) FROM pgbench_history"
 		rows, at := m.sql("postgres", count), m.sql("postgres", "SELECT now()")
 		m.sql("postgres", "CREATE TABLE later ()")
-		passed := time.Now()
-		peer.run("check") // Neither restore must wait for its log to reach the bucket.
-		m.await("the log has the moment", func() bool { return m.data().Backup.Log.SafeUntil.After(passed) })
-		m.awaitLog()
+		m.awaitSafety()
 		m.setStaging()
-		m.sh("sync")
-		began := time.Now()
-		m.run("env", "restore", "shop/staging", "--from", production, "--at", at, "--yes")
-		b.ReportMetric(time.Since(began).Seconds(), "restore-s")
-		require.Equal(b, rows+"\n", m.sh("psql -Atc '"+count+"' "+stagingURL))
+		medianOf(b, "restore", func() time.Duration {
+			m.awaitLog()
+			took := m.timed(func() {
+				m.run("env", "restore", "shop/staging", "--from", production, "--at", at, "--yes")
+			})
+			require.Equal(b, rows+"\n", m.sh("psql -Atc '"+count+"' "+stagingURL))
+			return took
+		})
 
-		require.NoError(b, peer.server.Kill())
-		m.sh("rm -r " + peer.dir + "/data; sync")
-		began = time.Now()
-		peer.run("restore")
-		peer.start(b)
-		b.ReportMetric(time.Since(began).Seconds(), "backrest-restore-s")
+		m.setApplication()
+		m.migrate("1", "SELECT")
+		require.Contains(b, m.migrate("2", "TRUNCATE pgbench_history"), "restore point")
+		m.awaitLog()
+		b.ReportMetric(m.timed(func() { m.run("env", "undo", migrating, "--yes") }).Seconds(), "undo-s")
+		require.Equal(b, rows, m.sql("postgres", count))
+	}, runtimes.Podman)
+}
+
+// BenchmarkMomentBefore is BenchmarkMoment with the daemon, the keeper and the CLI of the previous release.
+func BenchmarkMomentBefore(b *testing.B) {
+	b.Setenv("FORGEYARD_BIN", released.Binary(b))
+	BenchmarkMoment(b)
+}
+
+// BenchmarkMomentOfBackRest restores the same data with pgBackRest, until its server takes connections.
+func BenchmarkMomentOfBackRest(b *testing.B) {
+	runtimes.EachBenchmark(b, func(b *testing.B, rt *runtimes.Runtime) {
+		m, meter := newMeteredTeam(b, rt)
+		peer := startBackRest(b, m, meter.bucket)
+		url := "'" + peer.server.DSN(postgres.Superuser, "postgres") + "'"
+		m.sh(fillCommand() + " " + url)
+		peer.run("backup --type full")
+		m.sh(busyHour + url)
+		peer.run("check") // The restore must not wait for its WAL to reach the bucket.
+		medianOf(b, "restore", func() time.Duration {
+			require.NoError(b, peer.server.Kill())
+			m.sh("rm -r " + peer.dir + "/data")
+			return m.timed(func() {
+				peer.run("restore --target-timeline current")
+				peer.start(b, "archive_mode=off")
+			})
+		})
 	}, runtimes.Podman)
 }
