@@ -7,7 +7,6 @@ package pglog
 import (
 	"context"
 	"runtime"
-	"slices"
 	"testing"
 	"time"
 
@@ -34,27 +33,10 @@ func newMeasuredSite(b *testing.B) *site {
 // BenchmarkPieces cuts one log into as many pieces as a busy hour has, and as a day has. It replays them.
 func BenchmarkPieces(b *testing.B) {
 	s := newMeasuredSite(b)
-	s.exec("INSERT INTO orders SELECT generate_series(1, 300000)")
-	end := s.flush()
-	s.cancel()
-	p, err := s.choose(end)
-	require.NoError(b, err)
-	var log []byte
-	require.NoError(b, p.download(b.Context(), s.history.Key, func(piece part, content []byte) error {
-		log = append(log[:max(0, int(piece.start)-int(p.parts[0].start))], content...)
-		return nil
-	}))
-	label, err := p.shelf.get(b.Context(), s.history.Key, labels, p.label)
-	require.NoError(b, err)
-	for name, count := range map[string]int{"hour-s": 1200, "day-s": 28800} {
-		store, at := newBucket(b), p.parts[0].start
-		into := shelf{store: store, history: s.history.ID}
-		require.NoError(b, into.put(b.Context(), s.history.Key, labels, p.label, label))
-		for content := range slices.Chunk(log, len(log)/count+1) {
-			next := piece(at, at+Position(len(content)), time.Now())
-			require.NoError(b, into.put(b.Context(), s.history.Key, pieces, next, content))
-			at = next.end
-		}
+	end := s.finishWithOrders(300000)
+	for name, count := range map[string]int{"hour-s": piecesOfADay / 24, "day-s": piecesOfADay} {
+		store := newBucket(b)
+		s.cutInto(store, end, count)
 		began := time.Now()
 		cut, err := choose(b, farStore{store}, s.bases, end)
 		require.NoError(b, err)

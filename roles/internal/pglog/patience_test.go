@@ -22,6 +22,9 @@ import (
 	"golang.org/x/time/rate"
 )
 
+// piecesOfADay is the number of pieces that a busy server stores in a day.
+const piecesOfADay = 28800
+
 // crowdedStore answers 25 ms later, and allows 100 requests a second. It cuts one download in a hundred, and refuses
 // everything from its 30th second to its 50th.
 type crowdedStore struct {
@@ -81,7 +84,6 @@ func collect(t *testing.T, s Store) (names []string) {
 
 func TestReadsOfADayOutlastACrowdedBucketAndSlowDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const piecesOfADay = 28800
 		crowded := &crowdedStore{began: time.Now(), allowed: rate.NewLimiter(100, 10)}
 		for i := range piecesOfADay {
 			crowded.names = append(crowded.names, fmt.Sprintf("%05d", i))

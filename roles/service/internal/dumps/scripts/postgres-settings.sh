@@ -37,7 +37,7 @@ data=$(data_directory)
 printf '%s\n' "$settings" | LC_ALL=C sed '/^#[0-9]/d' >"$data/postgresql.auto.conf"
 for file in $configuration_files; do
 	rm -f "$data/$file.earlier"
-	[ "${4:-}" = files ] && [ -f "$data/$file" ] || continue
+	if [ "${4:-}" != files ] || [ ! -f "$data/$file" ]; then continue; fi
 	lines=$(printf '%s\n' "$settings" | LC_ALL=C sed -n "s/^#$(cat "$data/PG_VERSION") $file: //p")
 	if [ -n "$lines" ] && [ "$lines" != "$(active_lines "$data/$file")" ]; then
 		cp -p "$data/$file" "$data/$file.earlier"
