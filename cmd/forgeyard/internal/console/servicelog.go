@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/console/joblog"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/typedtime"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/units"
@@ -86,15 +87,11 @@ func parseUntil(text string) (time.Time, error) {
 	if text = strings.TrimSpace(text); text == "" {
 		return time.Time{}, nil
 	}
-	if day, err := time.Parse(time.DateOnly, text); err == nil {
-		return day.Add(24*time.Hour - time.Millisecond), nil
+	t, err := typedtime.Reader{Now: time.Now().UTC()}.Read(text)
+	if err != nil {
+		return time.Time{}, model.ErrInvalid.Because("until: %v", err)
 	}
-	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:04"} {
-		if at, err := time.Parse(layout, strings.Replace(text, " ", "T", 1)); err == nil {
-			return at, nil
-		}
-	}
-	return time.Time{}, model.ErrInvalid.Because("until: %.40q is not a time like 2026-03-01 14:00", text)
+	return t.End(), nil
 }
 
 func showServiceLine(l model.LogLine) serviceLine {

@@ -4,7 +4,6 @@ package clustercmd
 
 import (
 	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -15,7 +14,7 @@ import (
 
 func (a *app) auditCommand() *cobra.Command {
 	var actor, action, target string
-	var since time.Duration
+	var since string
 	var limit int
 	var before int64
 	list := &cobra.Command{
@@ -38,7 +37,7 @@ func (a *app) auditCommand() *cobra.Command {
 	f.StringVar(&actor, "actor", "", "only entries whose actor contains this text")
 	f.StringVar(&action, "action", "", "only entries whose action contains this text")
 	f.StringVar(&target, "target", "", "only entries whose target contains this text")
-	f.DurationVar(&since, "since", 0, "only this far back, such as 24h")
+	f.StringVar(&since, "since", "", "only from this `time` on, such as 24h or 'yesterday 14:00'")
 	f.IntVar(&limit, "limit", 50, "maximum number of entries, up to 1000")
 	f.Int64Var(&before, "before", 0, "only entries below this number, for the next page")
 	c := shell.Group(&cobra.Command{Use: "audit", Short: "See who did what to the fleet"})

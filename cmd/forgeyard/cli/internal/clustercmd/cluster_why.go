@@ -5,7 +5,6 @@ package clustercmd
 import (
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -118,7 +117,7 @@ func (a *app) canStopCommand() *cobra.Command {
 
 func (a *app) clusterHistoryCommand() *cobra.Command {
 	var role, subject string
-	var since time.Duration
+	var since string
 	var limit int
 	c := &cobra.Command{
 		Use: "history", Short: "Show who led and who owned each role, with reasons", Args: shell.NoArguments,
@@ -159,7 +158,7 @@ func (a *app) clusterHistoryCommand() *cobra.Command {
 	f := c.Flags()
 	f.StringVar(&role, "role", "", "only this role, such as scheduler")
 	f.StringVar(&subject, "subject", "", "only subjects with this prefix: leader, role/, member/, maintenance, operation/, operator")
-	f.DurationVar(&since, "since", 0, "only this far back, such as 2h")
+	f.StringVar(&since, "since", "", "only from this `time` on, such as 2h or 'yesterday 14:00'")
 	f.IntVar(&limit, "limit", 50, "maximum number of lines")
 	return c
 }

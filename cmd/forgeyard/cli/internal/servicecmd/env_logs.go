@@ -15,10 +15,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/forgeyard/forgeyard/cluster/config/userinput"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/typedtime"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 	"github.com/forgeyard/forgeyard/transport/backoff"
@@ -43,7 +43,7 @@ func (a *app) envLogsCommand() *cobra.Command {
 			"  forgeyard env logs shop/production --requests --grep '\"status\":5' -o json",
 		RunE: withEnv(func(c *cobra.Command, name string, host []string) (err error) {
 			search.Environment, search.Host = name, shell.First(host)
-			search.Query.Since, search.Query.Until, err = parsePeriod(since, until, time.Now())
+			search.Query.Since, search.Query.Until, err = parsePeriod(since, until, typedtime.Local())
 			switch counted := c.Flags().Changed("lines"); {
 			case err != nil:
 				return err
@@ -70,35 +70,16 @@ func (a *app) envLogsCommand() *cobra.Command {
 
 // parsePeriod reads --since and --until. A date means the start of that day. But if --until names the day on which the
 // period begins, it means the end of that day.
-func parsePeriod(sinceText, untilText string, now time.Time) (since, until time.Time, err error) {
-	since, err = parseMoment("--since", sinceText, now)
+func parsePeriod(sinceText, untilText string, r typedtime.Reader) (since, until time.Time, err error) {
+	from, err := shell.ReadTime("--since", sinceText, r)
 	if err != nil {
 		return since, until, err
 	}
-	until, err = parseMoment("--until", untilText, now)
-	if err != nil {
-		return since, until, err
+	to, err := shell.ReadTime("--until", untilText, r)
+	if !from.IsZero() && !from.Before(to.Time) && !from.After(to.End()) {
+		return from.Time, to.End(), err
 	}
-	if !since.IsZero() && untilText == since.In(now.Location()).Format(time.DateOnly) {
-		until = time.Date(until.Year(), until.Month(), until.Day(), 23, 59, 59, int(999*time.Millisecond), now.Location())
-	}
-	return since, until, nil
-}
-
-// parseMoment reads a time, or a duration before now. It returns the zero time for "".
-func parseMoment(flag, text string, now time.Time) (time.Time, error) {
-	if text == "" {
-		return time.Time{}, nil
-	}
-	if ago, err := userinput.Duration(strings.TrimSuffix(text, " ago")); err == nil && ago >= 0 {
-		return now.Add(-ago), nil
-	}
-	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly} {
-		if at, err := time.ParseInLocation(layout, strings.Replace(text, " ", "T", 1), now.Location()); err == nil {
-			return at, nil
-		}
-	}
-	return time.Time{}, shell.Usagef(`write it like 90m, 2d, 2026-03-01 or "2026-03-01 14:00"`, "%s: %.40q is neither a duration nor a time", flag, text)
+	return from.Time, to.Time, err
 }
 
 // logPrinter writes the lines of all hosts. It is safe for concurrent use.

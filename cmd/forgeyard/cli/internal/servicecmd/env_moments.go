@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/typedtime"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -19,11 +19,17 @@ func setMoment(in *model.RestoreRequest, at string) error {
 		return shell.Usagef("quote a time that has a space, as in --at '2027-01-05 14:39'",
 			"give either a snapshot or --at, but %.40q is there too", in.Snapshot)
 	}
-	m, err := envops.ReadMoment(at, time.Now())
-	if err != nil {
+	reader := typedtime.Local()
+	t, err := reader.Read(at)
+	switch {
+	case err != nil:
 		return shell.Usagef("nothing was changed", "--at: %v", err)
+	case t.IsDay:
+		return shell.Usagef("add a time of that day, as in --at '2027-01-05 14:39'", "--at: %.60q is a whole day", at)
+	case t.After(reader.Now):
+		return shell.Usagef("add its date or its zone", "--at: %s has not come yet", typedtime.Describe(t.Time))
 	}
-	in.Snapshot = m.ID()
+	in.Snapshot = model.Moment{Time: t.Truncate(time.Microsecond)}.ID()
 	return nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/typedtime"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -22,7 +23,7 @@ func TestEqualSinceAndUntilDatesSelectTheWholeDay(t *testing.T) {
 		{"2026-03-01", "2026-03-01 14:00", "2026-03-01T13:00:00.000Z"},
 		{"", "2026-03-01", "2026-02-28T23:00:00.000Z"},
 	} {
-		_, until, err := parsePeriod(c.since, c.until, now)
+		_, until, err := parsePeriod(c.since, c.until, typedtime.Reader{Now: now})
 		require.NoError(t, err)
 		require.Equal(t, c.want, until.UTC().Format(model.LogTime), c)
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/render"
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
-	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/typedtime"
 	"github.com/forgeyard/forgeyard/roles/client"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -51,10 +51,10 @@ func describeSource(plan model.RestorePlan, named string) string {
 	m, isTime := model.ParseMoment(named)
 	switch {
 	case isTime && (plan.IsMoment || plan.Source == nil):
-		return fmt.Sprintf("that of %s at %s", plan.From, envops.DescribeTime(m.Time.Local()))
+		return fmt.Sprintf("that of %s at %s", plan.From, typedtime.Describe(m.Time.Local()))
 	case isTime:
 		return fmt.Sprintf("the snapshot %s of %s, the last before %s",
-			plan.Source.ID, plan.From, envops.DescribeTime(m.Time.Local()))
+			plan.Source.ID, plan.From, typedtime.Describe(m.Time.Local()))
 	case plan.IsMoment:
 		return fmt.Sprintf("the end of the stored log of %s, at %s or later", plan.From, shell.Stamp(plan.Source.Time))
 	case named != "" && named != "latest":

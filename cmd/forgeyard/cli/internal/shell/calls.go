@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forgeyard/forgeyard/cluster/access"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/typedtime"
 	"github.com/forgeyard/forgeyard/roles/client"
 )
 
@@ -102,15 +103,28 @@ func Page(limit int, after string) client.Page {
 	return client.Page{Limit: cmp.Or(limit, -1), After: after}
 }
 
-// SinceTime validates --since and --limit, and returns the time that --since specifies. It returns the zero time if --since is 0.
-func SinceTime(since time.Duration, limit int) (from time.Time, err error) {
-	if since < 0 || limit < 1 {
-		return from, Usagef("for example --since 2h --limit 100", "--since and --limit must be above 0")
+// ReadTime reads the value of a flag. It returns the zero time for "".
+func ReadTime(flag, text string, r typedtime.Reader) (t typedtime.Time, err error) {
+	if text == "" {
+		return t, nil
 	}
-	if since > 0 {
-		from = time.Now().Add(-since)
+	if t, err = r.Read(text); err != nil {
+		return t, Usagef(`write it like 90m, 2d, 2026-03-01 or "2026-03-01 14:00"`, "%s: %v", flag, err)
 	}
-	return from, nil
+	return t, nil
+}
+
+// SinceTime validates --since and --limit. It returns the zero time if --since is absent or 0.
+func SinceTime(since string, limit int) (time.Time, error) {
+	if limit < 1 {
+		return time.Time{}, Usagef("for example --since 2h --limit 100", "--limit must be above 0")
+	}
+	r := typedtime.Local()
+	from, err := ReadTime("--since", since, r)
+	if from.Equal(r.Now) {
+		return time.Time{}, err
+	}
+	return from.Time, err
 }
 
 // RefusedAs reports whether err is a daemon's refusal with the code of fault.
