@@ -106,7 +106,7 @@ func (a *app) recipeRefillCommand() *cobra.Command {
 func (a *app) recipeRemoveCommand() *cobra.Command {
 	return a.onCopy(&cobra.Command{
 		Use: "remove ENV", Short: "Stop and delete a staging copy, with its secrets",
-		Long: "Stop and delete each copy in a folder, with its secrets. Its volumes stay on the hosts. " +
+		Long: "Stop and delete each copy in a folder, with its secrets and its volumes. " +
 			"Only environments with copy_of are changed. The folder's remove.sh runs this command.",
 		Example: "  forgeyard recipe remove shop/staging",
 	}, recipe.Remove)

@@ -41,6 +41,10 @@ func (s Settings) IsOffline() bool { return s.CopyOf != "" && !s.Outbound && s.E
 // MayHoldOthersData reports whether the environment is marked as a copy, or has an access rule.
 func (s Settings) MayHoldOthersData() bool { return s.CopyOf != "" || s.Access != nil }
 
+// IsDisposable reports whether the environment is a copy without a backup. Its data is erased when it is deleted, and
+// when a restore replaces it.
+func (s Settings) IsDisposable() bool { return s.CopyOf != "" && s.Backup == nil }
+
 // IsUnpublished reports whether only the fleet's own machines can reach the environment.
 func (s Settings) IsUnpublished() bool {
 	address, _ := netip.ParseAddrPort(s.Listen) // Any other form is neither loopback nor private.

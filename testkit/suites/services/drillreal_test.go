@@ -151,6 +151,7 @@ func TestPostgresRestoreBringsBackEverythingButOldPasswords(t *testing.T) {
 			return "psql postgres://" + login + "@127.0.0.1:5433/shop -c 'TABLE orders'"
 		}
 		require.Contains(t, m.sh(inCopy("postgres:of-staging")), "Tea")
+		require.NotContains(t, m.run("env", "exec", "shop/staging", "--", "ls", "/dumps"), "db.dump")
 		for _, login := range []string{"postgres:second", "metabase:new", "shop:of-shop"} {
 			require.Contains(t, m.fails(inCopy(login)), "password authentication failed")
 		}

@@ -191,6 +191,10 @@ func TestStagingRecipesCopyProductionWithoutChangingIt(t *testing.T) {
 
 		t.Log(m.sh("staging/remove.sh; staging/remove.sh"))
 		require.NotContains(t, m.run("env", "list")+m.run("secret", "list"), "staging")
+		m.await("their volumes are erased", func() bool {
+			left, err := filepath.Glob(m.Hosts()[0].Dir() + "/environments/*/staging/*/*/PG_VERSION")
+			return err == nil && left == nil
+		})
 		t.Log("a real environment has taken the name of a copy")
 		m.sh("echo '{name: db/staging, hosts: [env=production]}' | forgeyard env set -")
 		for _, script := range []string{"staging/refill.sh", "staging/remove.sh"} {
@@ -198,8 +202,8 @@ func TestStagingRecipesCopyProductionWithoutChangingIt(t *testing.T) {
 		}
 		require.Equal(t, before, m.productionState())
 
-		t.Log("the volumes of the removed copies have been deleted, and Redis has got a backup")
-		m.sh("forgeyard env delete db/staging --yes; rm -r " + m.Hosts()[0].Dir() + "/environments/*/staging/volumes\n" +
+		t.Log("the copies begin anew, and Redis has got a backup")
+		m.sh("forgeyard env delete db/staging --yes\n" +
 			`sed -i -E 's/^# (backup:|  )/\1/; s|s3:https://s3.example.org/backups|` + m.bucket + `|' redis/environment.yaml
 			redis/install.sh backup.env; staging/refill.sh --with-redis`)
 		require.Equal(t, "2\n200", m.sh(signedIn))

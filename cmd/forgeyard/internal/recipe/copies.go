@@ -93,7 +93,7 @@ type removal struct {
 	fleet map[string]model.Environment
 }
 
-// Remove stops and deletes the copies that a staging folder describes, with their secrets. Their volumes stay on the hosts.
+// Remove stops and deletes the copies that a staging folder describes, with their secrets.
 func Remove(ctx context.Context, f Fleet, dir, application string) (report Report, err error) {
 	err = operation.Operation[removal, removal]{
 		Lock: lockFolder(dir),
@@ -142,7 +142,7 @@ func (r removal) report() Report {
 	copies, _ := r.files.names()
 	report := Report{Environment: r.files.application().Name, Next: []Step{}, Result: "The fleet no longer has " + strings.Join(copies, ", ") + "."}
 	for _, name := range copies {
-		if data := r.fleet[name].Data; data != nil && len(data.Volumes) > 0 {
+		if data := r.fleet[name].Data; data != nil && len(data.Volumes) > 0 && !r.fleet[name].Settings.IsDisposable() {
 			where := "its hosts"
 			if data.Home != "" {
 				where = data.Home

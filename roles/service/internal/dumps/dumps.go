@@ -134,6 +134,8 @@ const (
 
 // SetPasswords returns a command that sets the passwords of a restored server. It reads the source's list from its standard
 // input, which is empty if the restored snapshot is the newest. It prints warnings on its standard output.
+// It deletes the dump of another environment.
 func SetPasswords(s model.Service, from Source, snapshot model.Snapshot) []string {
-	return command(s, "passwords", string(from), strconv.FormatBool(snapshot.Dump))
+	args := []string{string(from), strconv.FormatBool(snapshot.Dump), PasswordsFile}
+	return command(s, "passwords", append(args, Files(s)...)...)
 }

@@ -146,7 +146,19 @@ type Order struct {
 	// to use them.
 	Prepared string  `json:"prepared,omitempty"`
 	Closure  Closure `json:"closure,omitzero"`
+	// Disposal is Lasting before feature version 14.
+	Disposal Disposal `json:"disposal,omitempty"`
 }
+
+// Disposal says whether a host may erase an environment's data. It erases only volumes that were created for a copy.
+type Disposal string
+
+// These are the kinds of disposal.
+const (
+	Lasting    Disposal = ""
+	Disposable Disposal = "disposable" // a restore erases the data that it replaces
+	Erased     Disposal = "erased"     // the copy has been deleted
+)
 
 // Decision identifies the rollout that PostgreSQL has stored as live, with the instance that hosts should run.
 //

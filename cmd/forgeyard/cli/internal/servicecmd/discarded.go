@@ -97,6 +97,9 @@ func (a *app) noteDiscarded(ctx context.Context, r model.Rollout) {
 // whatIsSetAside says what a restore does with the present data.
 func (a *app) whatIsSetAside(ctx context.Context, name string) string {
 	e, _ := shell.Call1(ctx, a.App, (*client.Client).Environment, name) // The restore itself reports an error.
+	if e.Settings.IsDisposable() {
+		return "the copy's present data is erased"
+	}
 	if e.Settings.External == nil {
 		return "the present volumes are set aside"
 	}

@@ -50,7 +50,8 @@ func withEnv(run func(c *cobra.Command, name string, rest []string) error) func(
 func (a *app) envDeleteCommand() *cobra.Command {
 	var yes bool
 	c := &cobra.Command{
-		Use: "delete ENV", Short: "Delete a stopped environment; its volumes stay on the hosts", Args: shell.Args(1, 1, "ENV"),
+		Use: "delete ENV", Short: "Delete a stopped environment; its volumes stay, unless it is a copy",
+		Args: shell.Args(1, 1, "ENV"),
 		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
 			e, err := shell.Call1(c.Context(), a.App, (*client.Client).Environment, name)
 			if err != nil {

@@ -365,10 +365,13 @@ func dataFacts(d *model.Data) (facts [][2]string) {
 	return facts
 }
 
-// volumesStay returns a note that deleting the environment leaves its volumes on the hosts, or "" if it has none.
+// volumesStay says what deleting the environment does with its volumes, or returns "" if it has none.
 func volumesStay(e model.Environment) string {
 	if e.Data == nil || len(e.Data.Volumes) == 0 {
 		return ""
+	}
+	if e.Settings.IsDisposable() {
+		return "the volumes that were created for this copy are erased"
 	}
 	hosts := []string{e.Data.Home}
 	if e.Data.Home == "" {

@@ -7,7 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/forgeyard/forgeyard/fsm"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
+	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -60,7 +62,7 @@ func (p orderPlanner) wanted(h model.Host) (w record.Wanted, member bool) {
 		member = p.servesConsole(h)
 		return record.Wanted{Leave: !member}, member
 	}
-	w.Commands, w.Labels = p.commandsOf(h.Name), p.labelsOf(h)
+	w.Commands, w.Labels, w.Disposal = p.commandsOf(h.Name), p.labelsOf(h), p.disposal()
 	if r := p.Running; r != nil && r.Progress.OldHome == h.Name {
 		w.Handover = oldHome{p.Planner, r}.order()
 	}
@@ -110,6 +112,16 @@ func (p orderPlanner) wanted(h model.Host) (w record.Wanted, member bool) {
 		w.Live, w.Number = "", 0
 	}
 	return w, member
+}
+
+func (p orderPlanner) disposal() wire.Disposal {
+	switch {
+	case !p.Settings.IsDisposable() || p.term.Feature < fsm.Feature14:
+		return wire.Lasting
+	case p.Deleted:
+		return wire.Erased
+	}
+	return wire.Disposable
 }
 
 // mustYield reports whether a host must be ordered to stop the service because another host is the

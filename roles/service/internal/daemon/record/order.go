@@ -53,7 +53,8 @@ type Wanted struct {
 	Prepared string       `json:"prepared,omitempty"` // see wire.Order
 	Closure  wire.Closure `json:"closure,omitzero"`
 	// Proven is the rollout with which an unfinished undo starts the old version; see wire.Decision.
-	Proven string `json:"proven,omitempty"`
+	Proven   string        `json:"proven,omitempty"`
+	Disposal wire.Disposal `json:"disposal,omitempty"`
 }
 
 // Order is a row of forge.host_orders, which holds the desired state of one environment on one host.
@@ -110,7 +111,7 @@ func (o Order) Wire(rollouts map[string]OrderedRollout) *wire.Order {
 	w := o.Wanted
 	order := &wire.Order{Environment: o.Environment, Stamp: o.Stamp, Leave: w.Leave, Lease: w.Lease, Live: wire.Decision{ID: w.Live, Number: w.Number}}
 	order.Commands, order.Domains, order.TrackVolumes = strings.Fields(w.Commands), w.Domains, w.TrackVolumes
-	order.Prepared, order.Closure = w.Prepared, w.Closure
+	order.Prepared, order.Closure, order.Disposal = w.Prepared, w.Closure, w.Disposal
 	order.Rules, order.Log, order.Interims = w.Rules, w.Log, w.Interims
 	if w.HasEditions {
 		order.Editions = &w.Editions

@@ -1,5 +1,6 @@
 # This script sets the passwords of a restored server. $2 is a dumps.Source, whose list is on standard input.
 # $3 is true if the server has loaded a dump, and so has only the superuser's password, which is POSTGRES_PASSWORD.
+# The other arguments name the files of a dump.
 source=$2 loaded=$3
 latest=$(cat) recorded=
 if [ -e "$dir/passwords" ] && has_contents; then recorded=$(cat "$dir/passwords"); fi
@@ -56,4 +57,6 @@ SELECT format('ALTER ROLE %I PASSWORD %L', current_user, :'secret')
 	WHERE :'secret' <> '' AND (:'is_copy'::boolean OR :'source' <> 'server' AND :'secret_is_new'::boolean AND :'has_list'::boolean) \\gexec
 COMMIT;
 END
-[ "$source" != secret ] || rm -f "$dir/passwords"
+# Whoever may run commands in a copy must not find the original's rows beside those that were changed there.
+shift 3
+for file in "$@"; do [ "$source" != secret ] || rm -rf "${dir:?}/$file"; done

@@ -16,6 +16,9 @@ func (f Folder) History() string { return f.path("history.json") }
 // InUse returns the path of a marker file that exists while processes use the volumes. After a crash, its modification time shows roughly when they last ran.
 func (f Folder) InUse() string { return f.path("in-use") }
 
+// Disposable returns the path of a marker file that exists if the volumes were created for a disposable copy.
+func (f Folder) Disposable() string { return f.path("disposable") }
+
 // Swap returns the path of swap.json. That file records that a restore has replaced the volumes, but that its rollout has not gone live yet.
 func (f Folder) Swap() string { return f.path("swap.json") }
 

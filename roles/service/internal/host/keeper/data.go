@@ -21,7 +21,7 @@ func (e *environment) dataFacts() guard.Facts {
 	f.Stopped = e.processes.Len() == 0 && !e.processes.Stopping() && e.processes.WorkersOf() == ""
 	f.Idle = f.Stopped && len(e.tasks.Revisions()) == 0 && r.before == nil
 	f.Changing = r.needsVolumes() || e.decision.converging() || e.decision.watch != nil
-	f.RollingOut = r.active() != nil
+	f.RollingOut, f.Leaving = r.active() != nil, e.Leaving
 	if e.order != nil {
 		f.Next = cmp.Or(e.order.Live.Instance, e.order.Dormant, e.unrestrictedIntent().candidate)
 	}

@@ -6,6 +6,7 @@
 package volumes
 
 import (
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -186,6 +187,25 @@ func Retire(f folder.Folder, name string) error {
 	return errors.Join(
 		atomicfile.SyncDir(f.SetAside(name)), atomicfile.SyncDir(f.SetAside()), atomicfile.SyncDir(string(f)),
 	)
+}
+
+// Discard makes a folder one of the [Leftovers].
+func Discard(f folder.Folder, dir string) error {
+	if _, err := os.Lstat(dir); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(f.Restoring(), 0o700); err != nil {
+		return err
+	}
+	return os.Rename(dir, f.Restoring("erased-"+rand.Text()))
+}
+
+// AreAbsent reports whether the host has neither a volume of the environment nor a file in its data folder.
+func AreAbsent(f folder.Folder) bool {
+	return !slices.ContainsFunc(parts, func(part string) bool {
+		entries, err := os.ReadDir(filepath.Join(string(f), part))
+		return len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist)
+	})
 }
 
 // Leftovers returns the download folders of all restores other than the active ones.

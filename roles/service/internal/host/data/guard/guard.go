@@ -31,6 +31,7 @@ type Facts struct {
 	Writing  bool           // a task, a command or `before` may be writing to the volumes
 	// RollingOut is true while the host takes part in a rollout. The daemon requests no interim backup meanwhile.
 	RollingOut bool
+	Leaving    bool // the host obeys an order to leave the environment
 }
 
 // Effects lists actions that the Guard asks the keeper to take. They come in addition to the home.Permit, which says what the host may run.
@@ -48,6 +49,8 @@ type Guard struct {
 	aside   setAside
 	mark    useMark
 	folders folderSwitch
+
+	disposal wire.Disposal
 
 	tracks bool   // whether to record which volumes have had files
 	used   bool   // whether a service process has run since the volumes were last scanned
@@ -95,12 +98,13 @@ func (g *Guard) Permit() home.Permit { return g.permit }
 // true if the service must not run with this host's copy of the data.
 func (g *Guard) Follow(o *wire.Order, cluster string) (barred bool) {
 	g.tracks = o.TrackVolumes
+	g.followDisposal(o)
 	return g.host.Follow(o, cluster)
 }
 
 // LeaveFleet is called when the host changes fleets. It lifts a stop that the previous fleet has ordered.
 func (g *Guard) LeaveFleet() {
-	g.host.Stop = home.Stop{}
+	g.host.Stop, g.disposal = home.Stop{}, wire.Lasting
 }
 
 // Dismiss records whether the fleet has revoked this host's certificate.
@@ -119,11 +123,19 @@ func (g *Guard) Survey(f Facts) home.Activity {
 	activity := f.Activity
 	// One of the background jobs may be a cancelled `load` command that has not exited yet.
 	activity.Idle = f.Idle && g.Loop.Jobs() == 0
+	g.disposeOfDeleted(f, activity)
 	return activity
 }
 
 // Swap swaps in the restored volumes, makes that permanent or undoes it, if the activity calls for that.
-func (g *Guard) Swap(a home.Activity) Effects { return g.folders.advance(&g.host, &g.file, a) }
+func (g *Guard) Swap(a home.Activity) Effects {
+	rollout := g.host.Swap
+	effects := g.folders.advance(&g.host, &g.file, a)
+	if isKept := effects.DropBase && g.host.Swap == ""; isKept {
+		g.disposeOfReplaced(rollout)
+	}
+	return effects
+}
 
 // Decide returns what may use the volumes now. `isPaused` is true while a backup needs the service to be stopped.
 func (g *Guard) Decide(a home.Activity, isPaused bool) home.Permit {
@@ -199,7 +211,8 @@ func (g *Guard) Close(base *wire.Instance) {
 	}
 }
 
-// Sweep deletes the downloads that failed restores left behind. `last` is the id of the latest rollout. Its files are kept if `active`
+// Sweep deletes the downloads that failed restores left behind, and erased data.
+// `last` is the id of the latest rollout. Its files are kept if `active`
 // is true, meaning that it is in progress and not reverting, and so are those of the rollout `prepared`.
 // Sweep must not be called while one of the Guard's jobs is running.
 func (g *Guard) Sweep(last string, active bool, prepared string) {
