@@ -228,8 +228,8 @@ func BenchmarkContinuousBackup(b *testing.B) {
 // busyHour runs the transactions of a busy hour as fast as it can.
 var busyHour = fmt.Sprintf("pgbench -n --random-seed 2 -c 4 -t %d ", busyRate*3600/4)
 
-// medianOf runs something three times, and reports the median of its times.
-func medianOf(b *testing.B, name string, run func() time.Duration) {
+// reportMedian runs something three times, and reports the median of its times.
+func reportMedian(b *testing.B, name string, run func() time.Duration) {
 	times := []time.Duration{run(), run(), run()}
 	b.Log(name, times)
 	slices.Sort(times)
@@ -258,7 +258,7 @@ func BenchmarkMoment(b *testing.B) {
 		m.sql("postgres", "CREATE TABLE later ()")
 		m.awaitSafety()
 		m.setStaging()
-		medianOf(b, "restore", func() time.Duration {
+		reportMedian(b, "restore", func() time.Duration {
 			m.awaitLog()
 			took := m.timed(func() {
 				m.run("env", "restore", "shop/staging", "--from", production, "--at", at, "--yes")
@@ -292,7 +292,7 @@ func BenchmarkMomentOfBackRest(b *testing.B) {
 		peer.run("backup --type full")
 		m.sh(busyHour + url)
 		peer.run("check") // The restore must not wait for its WAL to reach the bucket.
-		medianOf(b, "restore", func() time.Duration {
+		reportMedian(b, "restore", func() time.Duration {
 			require.NoError(b, peer.server.Kill())
 			m.sh("rm -r " + peer.dir + "/data")
 			return m.timed(func() {
