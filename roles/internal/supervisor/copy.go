@@ -21,7 +21,8 @@ type ContainedCopy struct {
 	// Public makes the copy world-readable, and replaces symlinks by the files that they point to. Otherwise owners, modes and symlinks are preserved.
 	Public bool `json:"public,omitempty"`
 	// Group is a group id that is used only if the folder From does not exist in the image. An empty folder is
-	// then created instead of the copy. It is writable by this group, so that the image's user can write to it.
+	// then created instead of the copy, whose new files get this group. Everybody can write to it, because a server
+	// that starts as root loses that group when it changes its user. On the host, the folder above it is private.
 	Group int `json:"group"`
 }
 
@@ -35,7 +36,7 @@ func (c ContainedCopy) run(to string) error {
 	}
 	switch info, err := os.Stat(c.From); {
 	case errors.Is(err, fs.ErrNotExist) && !c.Public:
-		return errors.Join(os.Chown(to, -1, c.Group), os.Chmod(to, 0o770|fs.ModeSetgid))
+		return errors.Join(os.Chown(to, -1, c.Group), os.Chmod(to, 0o777|fs.ModeSetgid))
 	case err != nil || !info.IsDir():
 		return fmt.Errorf("the image has no folder %s", c.From)
 	default:

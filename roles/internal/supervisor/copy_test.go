@@ -41,3 +41,11 @@ func TestCopyOverwritesAnEarlierPartialCopy(t *testing.T) {
 	}
 	require.ErrorContains(t, ContainedCopy{From: from + "/absent", Public: true}.run(t.TempDir()), "the image has no folder")
 }
+
+func TestFolderThatTheImageLacksIsWritableWithoutItsGroup(t *testing.T) {
+	to := t.TempDir()
+	require.NoError(t, ContainedCopy{From: to + "/absent", Group: os.Getgid()}.run(to))
+	info, err := os.Stat(to)
+	require.NoError(t, err)
+	require.Equal(t, fs.ModeDir|fs.ModeSetgid|0o777, info.Mode())
+}

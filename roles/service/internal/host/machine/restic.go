@@ -268,7 +268,7 @@ func (m *Machine) adoptRestored(dir string, user account, image bool) error {
 		volume := filepath.Join(dir, folder.VolumesName, name)
 		if info, unread := os.Lstat(volume); !ownIDs {
 			err = errors.Join(err, giveData(volume, service))
-		} else if unread == nil && info.Mode()&fs.ModeSetgid != 0 && info.Mode().Perm() == 0o770 {
+		} else if unread == nil && info.Mode()&fs.ModeSetgid != 0 && info.Mode().Perm()&0o770 == 0o770 {
 			// The image's user writes to this volume through its group; see supervisor.ContainedCopy.Group.
 			err = errors.Join(err, os.Chown(volume, -1, user.containerGroup()))
 		}
