@@ -77,18 +77,25 @@ func (p *Program) versionOf(path string) (v Version, err error) {
 	return v, err
 }
 
-// variables returns what restic needs in its environment to reach the repository.
-func (c Client) variables() map[string]string {
-	all := map[string]string{"RESTIC_REPOSITORY": c.Address}
+// Variables adds to a repository's secrets what restic inherits from this process: the proxies, and the region of S3.
+func Variables(secrets map[string]string) map[string]string {
+	all := map[string]string{}
 	for _, name := range []string{"HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY", "https_proxy", "http_proxy", "no_proxy", "AWS_REGION", "AWS_DEFAULT_REGION"} {
 		if value := os.Getenv(name); value != "" {
 			all[name] = value
 		}
 	}
-	maps.Copy(all, c.Secrets)
-	if region := cmp.Or(c.Secrets["AWS_DEFAULT_REGION"], all["AWS_REGION"]); region != "" {
+	maps.Copy(all, secrets)
+	if region := cmp.Or(secrets["AWS_DEFAULT_REGION"], all["AWS_REGION"]); region != "" {
 		all["AWS_DEFAULT_REGION"] = region // restic reads the region only from AWS_DEFAULT_REGION.
 	}
+	return all
+}
+
+// variables returns what restic needs in its environment to reach the repository.
+func (c Client) variables() map[string]string {
+	all := Variables(c.Secrets)
+	all["RESTIC_REPOSITORY"] = cmp.Or(all["RESTIC_REPOSITORY"], c.Address)
 	server, isREST := strings.CutPrefix(c.Address, "rest:")
 	if user := all["RESTIC_REST_USERNAME"]; isREST && user != "" && !c.Version.has(restVariables) {
 		if address, err := url.Parse(server); err == nil { // if the address is invalid, restic reports that

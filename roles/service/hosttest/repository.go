@@ -53,6 +53,8 @@ func prepareVolumes(c hostprocess.Command, p program) (err error) {
 
 func (m *machine) ResticVersion() (restic.Version, error) { return restic.Version{0, 18, 0}, nil }
 
+func (m *machine) ImageVariables(hostprocess.Image) map[string]string { return nil }
+
 func (m *machine) RemoveRestored(_ context.Context, dir string) error { return os.RemoveAll(dir) }
 
 func (m *machine) Repository(a restic.Access, f folder.Folder, _ *hostprocess.Image) (restic.Repository, error) {

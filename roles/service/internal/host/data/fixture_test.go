@@ -184,6 +184,8 @@ func (f *fixture) Marks(string, map[string]string, string) (identity.Marks, erro
 
 func (f *fixture) WAL(string, map[string]string, string) (pglog.Store, error) { return nil, nil }
 
+func (f *fixture) ImageVariables(process.Image) map[string]string { return nil }
+
 func (f *fixture) RemoveRestored(_ context.Context, dir string) error { return os.RemoveAll(dir) }
 
 func (f *fixture) Repository(a restic.Access, dir folder.Folder, _ *process.Image) (restic.Repository, error) {

@@ -64,6 +64,14 @@ func (f Folder) ScratchRoot() string { return f.path(scratchName) }
 // Scratch returns the folder that stands in for f during a drill. It has the same Environment.
 func (f Folder) Scratch() Folder { return Folder(f.path(scratchName, f.Environment())) }
 
+// Live returns the folder for which a scratch folder stands in, and any other folder itself.
+func (f Folder) Live() Folder {
+	if f.IsScratch() {
+		return Folder(f.path("..", "..", ".."))
+	}
+	return f
+}
+
 // IsScratch reports whether f is a drill's folder. What runs there gets a low priority and, except for restic, no network.
 func (f Folder) IsScratch() bool {
 	return filepath.Base(filepath.Dir(filepath.Dir(string(f)))) == scratchName

@@ -43,6 +43,17 @@ func readRecord(record string) (facts container.Image, err error) {
 	return facts, err
 }
 
+// ImageVariables implements workspace.Machine.
+func (m *Machine) ImageVariables(i process.Image) map[string]string {
+	facts, _ := readRecord(recordOf(i)) // No server runs without that record.
+	variables := map[string]string{}
+	for _, entry := range facts.Config.Env {
+		name, value, _ := strings.Cut(entry, "=")
+		variables[name] = value
+	}
+	return variables
+}
+
 // neighbours returns the images of the environment's other revisions. It reads their records from the sibling folders of the given folder.
 func neighbours(records string) (images []container.Image) {
 	others, _ := os.ReadDir(filepath.Dir(records)) // The error is ignored, because the folder may not exist yet for the first revision.

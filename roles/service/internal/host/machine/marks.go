@@ -9,6 +9,7 @@ import (
 	"path"
 
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	ownership "github.com/forgeyard/forgeyard/roles/service/internal/host/data/identity"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -21,7 +22,7 @@ func (m *Machine) Marks(address string, variables map[string]string, environment
 	if !(model.Backup{Repository: address}).TakesLog() {
 		return nil, fmt.Errorf("%w, because it does not begin with s3", ownership.ErrNoMark)
 	}
-	store, err := pglog.OpenBucket(address, variables, path.Join(marksFolder, environment))
+	store, err := pglog.OpenBucket(address, restic.Variables(variables), path.Join(marksFolder, environment))
 	if err != nil {
 		return nil, err
 	}

@@ -70,7 +70,7 @@ func (m *Machine) WAL(address string, variables map[string]string, environment s
 	if !(model.Backup{Repository: address}).TakesLog() {
 		return nil, nil
 	}
-	return pglog.OpenBucket(address, variables, environment)
+	return pglog.OpenBucket(address, restic.Variables(variables), environment)
 }
 
 // RemoveRestored implements workspace.Machine. Under rootless Podman the files may belong to subordinate users.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -30,7 +31,11 @@ func (w Workspace) Server(rev model.Revision) (pglog.Server, error) {
 		return pglog.Server{}, err
 	}
 	values, _ := w.Secrets.Values(rev) // The socket normally needs no password, and a refusal names the cause.
-	variable := func(name string) string { return cmp.Or(values[name], rev.Env[name]) }
+	var ofImage map[string]string
+	if image := process.ImageOf(w.Folder.Live(), rev); image != nil {
+		ofImage = w.Machine.ImageVariables(*image)
+	}
+	variable := func(name string) string { return cmp.Or(values[name], rev.Env[name], ofImage[name]) }
 	config.User, config.Password = cmp.Or(variable("POSTGRES_USER"), "postgres"), variable("POSTGRES_PASSWORD")
 	config.Database = cmp.Or(variable("POSTGRES_DB"), config.User)
 	config.DialFunc = func(ctx context.Context, _, _ string) (net.Conn, error) {

@@ -1,4 +1,4 @@
-// This file tests that the socket of a server cannot lead out of its volume.
+// This file tests the login to a server, and that its socket cannot lead out of its volume.
 
 package workspace
 
@@ -12,6 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/folder"
+	"github.com/forgeyard/forgeyard/roles/service/internal/host/process"
+	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
 func TestSocketIsReachedByAnyPathButNotThroughALink(t *testing.T) {
@@ -33,4 +35,33 @@ func TestSocketIsReachedByAnyPathButNotThroughALink(t *testing.T) {
 	conn, err := dialIn(t.Context(), f, "socket")
 	require.NoError(t, err)
 	require.NoError(t, conn.Close())
+}
+
+// shopImage is a machine on which the image of one environment sets a user.
+type shopImage struct {
+	Machine
+	of folder.Folder
+}
+
+func (m shopImage) ImageVariables(i process.Image) map[string]string {
+	if i.Folder != m.of {
+		return nil
+	}
+	return map[string]string{"POSTGRES_USER": "shop"}
+}
+
+type noSecrets struct{ process.Secrets }
+
+func (noSecrets) Values(model.Revision) (map[string]string, error) { return nil, nil }
+
+func TestLoginIsThatOfTheImageUnlessTheEnvironmentSetsOne(t *testing.T) {
+	live := folder.Folder("/environments/db/production")
+	for _, f := range []folder.Folder{live, live.Scratch()} {
+		w := Workspace{Folder: f, Machine: shopImage{of: live}, Secrets: noSecrets{}}
+		for want, env := range map[string]map[string]string{"shop": nil, "other": {"POSTGRES_USER": "other"}} {
+			server, err := w.Server(model.Revision{Service: model.Service{Image: "postgres"}, Env: env})
+			require.NoError(t, err)
+			require.Equal(t, []string{want, want}, []string{server.Config.User, server.Config.Database})
+		}
+	}
 }

@@ -57,6 +57,8 @@ type Machine interface {
 	// WAL opens the store of an environment's WAL and switches beside the repository at an address, with restic's
 	// variables. It returns nil for a kind of repository that has none.
 	WAL(address string, variables map[string]string, environment string) (pglog.Store, error)
+	// ImageVariables returns the ENV of an image that has been loaded.
+	ImageVariables(process.Image) map[string]string
 	// RemoveRestored deletes a folder that a restore has written, even if its files belong to a container's users.
 	RemoveRestored(ctx context.Context, dir string) error
 	DiskFree(dir string) (int64, error)
