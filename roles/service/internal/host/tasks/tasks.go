@@ -91,7 +91,12 @@ type command struct {
 	claimed  *wire.ClaimedCommand
 	failures int
 	retryAt  time.Time
+	// keylessSince is when no daemon first had the key of its secrets. Only its claims use it, one after the other.
+	keylessSince time.Time
 }
+
+// keyPatience is how long a backup waits for a daemon that has the key of its secrets, which may be restarting.
+const keyPatience = 30 * time.Second
 
 // NewSet returns a set without commands.
 func NewSet(cfg Config) *Set { return &Set{cfg: cfg, commands: map[string]*command{}} }
@@ -150,13 +155,17 @@ func (s *Set) attempt(id string, c *command, i wire.Instance, stopped bool) {
 	// if the command has already been started once, or is no longer assigned to this host.
 	// A command whose secrets cannot be decrypted fails instead, so that its result names the cause.
 	end := wire.CommandReport{ID: id, State: model.CommandLost, Reason: "the host or its keeper restarted while it ran"}
-	switch refusal, _ := errors.AsType[uplink.Refusal](err); {
+	refusal, _ := errors.AsType[uplink.Refusal](err)
+	if refusal.NoKey && c.keylessSince.IsZero() {
+		c.keylessSince = time.Now()
+	}
+	switch awaitsKey := refusal.NoKey && time.Since(c.keylessSince) < keyPatience; {
 	case err == nil:
 		s.cfg.Loop.Post(func() { c.claimed = &wire.ClaimedCommand{Task: claimed.Task} }) // keep a copy without the backup's secrets
 		end = s.run(id, claimed, i.Revision, stopped, asked.Add(time.Duration(claimed.Timeout)))
-	case refusal.Undecryptable:
+	case refusal.Undecryptable && !awaitsKey:
 		end.State, end.Reason = model.CommandFailed, "its secrets cannot be fetched: "+refusal.Reason
-	case !uplink.IsPermanent(err):
+	case awaitsKey || !uplink.IsPermanent(err):
 		s.cfg.Loop.Post(func() {
 			if c.failures == 0 {
 				s.cfg.Logger.Warn("cannot claim a command; will retry", "command", id, "err", err)

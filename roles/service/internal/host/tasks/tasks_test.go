@@ -6,6 +6,7 @@ package tasks
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -49,6 +50,7 @@ func (w *world) Run(ctx context.Context, _ model.Revision, _ process.Command, _ 
 }
 
 func TestCommandReportsHowItFinished(t *testing.T) {
+	keyless := slices.Repeat([]error{uplink.Refusal{Reason: "no key", Undecryptable: true, NoKey: true}}, 1000)
 	for name, c := range map[string]struct {
 		world  world
 		state  model.CommandState
@@ -59,6 +61,8 @@ func TestCommandReportsHowItFinished(t *testing.T) {
 		"fails":              {world{result: process.ExitError{Code: 3}}, model.CommandFailed, "exit status 3", 1},
 		"takes too long":     {world{takes: time.Hour}, model.CommandFailed, "it did not end within 1m0s", 1},
 		"the link breaks":    {world{claims: []error{uplink.ErrLost, uplink.Refusal{Temporary: true}}}, model.CommandSucceeded, "", 1},
+		"the key returns":    {world{claims: keyless[:5]}, model.CommandSucceeded, "", 1},
+		"the key stays away": {world{claims: keyless}, model.CommandFailed, "its secrets cannot be fetched: no key", 0},
 		"was started before": {world{claims: []error{uplink.Refusal{}}}, model.CommandLost, "the host or its keeper restarted while it ran", 0},
 	} {
 		t.Run(name, func(t *testing.T) {

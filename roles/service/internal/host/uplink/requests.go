@@ -25,12 +25,12 @@ const (
 type Refusal struct {
 	Reason    string
 	Temporary bool // for example, PostgreSQL is unavailable
-	// Undecryptable is explained in wire.FetchAnswer.
-	Undecryptable bool
+	// Undecryptable and NoKey are explained in wire.FetchAnswer.
+	Undecryptable, NoKey bool
 }
 
 func refusalOf(a wire.FetchAnswer) Refusal {
-	return Refusal{Reason: a.Error, Temporary: a.Retry, Undecryptable: a.Undecryptable}
+	return Refusal{Reason: a.Error, Temporary: a.Retry, Undecryptable: a.Undecryptable, NoKey: a.NoKey}
 }
 
 func (r Refusal) Error() string { return r.Reason }
