@@ -71,6 +71,7 @@ func TestModuleCheckTimeoutIsReportedAndClearsNoAlarm(t *testing.T) {
 	found := moduleFindings(w.input())
 	require.Len(t, found, 1)
 	require.Contains(t, found[0].Summary, "b's modules timed out")
+	require.Equal(t, Examine(healthy().input()).Count(diagnosis.Skipped)+1, Examine(w.input()).Count(diagnosis.Skipped))
 	require.Empty(t, alarmsOf(w.input()).Active)
 	require.False(t, alarmsOf(w.input()).Ended(ofNode))
 	require.True(t, alarmsOf(w.input()).Ended(ofFleet), "the other nodes have checked it")

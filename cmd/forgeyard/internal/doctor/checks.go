@@ -92,7 +92,7 @@ func checks() []check {
 		{id: "versions", category: diagnosis.Nodes, find: versions},
 		{id: "single-points", category: diagnosis.Nodes, find: singlePoints},
 		{id: "receivers", category: diagnosis.Nodes, find: receivers},
-		{id: "modules", category: diagnosis.Nodes, find: moduleFindings},
+		{id: "modules", category: diagnosis.Nodes, find: moduleFindings, unfinished: modulesTimedOut},
 	}
 }
 
@@ -248,6 +248,13 @@ func moduleFindings(in Input) (found []health.Finding) {
 		}
 	}
 	return found
+}
+
+func modulesTimedOut(in Input) string {
+	if slices.ContainsFunc(in.Nodes, func(n diagnosis.NodeFacts) bool { return n.FindingsIncomplete }) {
+		return "it has run out of time"
+	}
+	return ""
 }
 
 // postgresWritable reports the nodes that cannot write to PostgreSQL, each with its own error message.

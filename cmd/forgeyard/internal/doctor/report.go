@@ -24,6 +24,8 @@ type check struct {
 	local    bool               // local is set if the check needs only the facts of one machine.
 	skip     func(Input) string // skip, if set, returns why the check cannot run, or "" if it can.
 	find     func(Input) []health.Finding
+	// unfinished, if set, returns why find may have missed something. The check then does not pass.
+	unfinished func(Input) string
 }
 
 // Examine runs every check.
@@ -72,6 +74,11 @@ func (c check) run(in Input) diagnosis.Check {
 	health.SortFindings(out.Findings)
 	if len(out.Findings) > 0 {
 		out.Result = diagnosis.Result(out.Findings[0].Severity)
+	}
+	if passes := out.Result == diagnosis.OK || out.Result == diagnosis.Result(note); passes && c.unfinished != nil {
+		if out.Skipped = c.unfinished(in); out.Skipped != "" {
+			out.Result = diagnosis.Skipped
+		}
 	}
 	return out
 }
