@@ -20,6 +20,10 @@ const PreviousRelease = "c2a3ece30"
 // Release returns the Forgeyard version, such as "0.6.0", that introduced a feature version.
 func Release(feature fsm.FeatureVersion) string { return fmt.Sprintf("0.%d.0", feature) }
 
+// Awaiting says what a fleet lacks until it has activated the latest feature version.
+const Awaiting = "a loss right after a restore brings back the discarded data, a recovery cannot tell whether " +
+	"the old fleet still uses an external database, and doctor does not notice an interrupted move of the fleet"
+
 // Matrix lists which components of this Forgeyard version (N) and the previous one (N-1) work
 // together. The manual says which older versions can be upgraded directly.
 func Matrix() []model.VersionPair {
@@ -70,7 +74,8 @@ func Of(v fsm.View) model.Versions {
 	default:
 		r.Findings = append(r.Findings, health.Finding{
 			Code: CodeInactive, Severity: health.SeverityNote, Fix: "when you no longer need to downgrade, run: forgeyard cluster activate",
-			Summary: fmt.Sprintf("every member supports feature version %d, but %d is active", r.Latest, r.Active),
+			Summary:  fmt.Sprintf("every member supports feature version %d, but %d is active", r.Latest, r.Active),
+			Evidence: "until then, " + Awaiting,
 		})
 	}
 	return r

@@ -215,6 +215,10 @@ func Upgrade(f Facts, request UpgradeRequest) Plan {
 			p.Remarks = append(p.Remarks, h.Host+": "+skippedRenewal)
 		}
 	}
+	if request.Supports == fsm.LatestFeature() && 0 < request.Active && request.Active < request.Supports {
+		p.Remarks = append(p.Remarks,
+			fmt.Sprintf("until you activate feature version %d, %s", request.Supports, features.Awaiting))
+	}
 	p.renewDue()
 	roles := setup.Roles()
 	if request.crossesFloor(f) {

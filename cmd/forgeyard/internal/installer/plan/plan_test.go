@@ -124,7 +124,8 @@ func TestPlanListsTheStepsAndProblemsOfEachFleetState(t *testing.T) {
 		"a downgrade below the floor": {upgrade(UpgradeRequest{Supports: 12, Active: 12}), unchanged, "version 13"},
 		"a downgrade before the activation": {upgrade(UpgradeRequest{Supports: 13, Active: 13}), unchanged,
 			"^switch-image b"},
-		"an upgrade from the floor": {upgrade(UpgradeRequest{Supports: 14, Active: 13}), unchanged, "^switch-image b"},
+		"an upgrade from the floor": {upgrade(UpgradeRequest{Supports: 14, Active: 13}), unchanged,
+			"^switch-image b.*until you activate feature version 14"},
 		"an upgrade from below the floor": {upgrade(belowFloor), unchanged,
 			"^stage-image b, stage-image a, switch-daemon b daemons, switch-daemon a daemons, await b daemons, " +
 				"await a daemons, restart a trusted_agents, switch-image h deploy_hosts, .*no way back"},
