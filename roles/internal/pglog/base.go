@@ -31,16 +31,18 @@ type LastBase struct {
 	Bytes int64     `json:"bytes"`
 }
 
-// IsBaseDue reports whether the last base backup is missing, older than `age`, smaller than the WAL since, or of
-// another image. It also returns the time before which a failed attempt should not be repeated unasked.
+// IsBaseDue reports whether the last base backup is missing, older than `age`, smaller than the WAL since, of another
+// image, or followed by a gap. It also returns the time before which a failed attempt should not be repeated unasked.
 func (s *Shipper) IsBaseDue(age time.Duration) (isDue bool, retryAt time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.noteProgress()
 	last := s.state.Base
-	isOutgrown := int64(s.noteProgress().Stored)-int64(last.End) > max(last.Bytes, SmallLog)
+	_, hasGap := s.state.openGap()
+	isOutgrown := s.state.Written > max(last.Bytes, SmallLog)
 	areImagesKnown := s.source != nil && s.source.Image != "" && s.state.Image != ""
 	hasOtherImage := areImagesKnown && s.source.Image != s.state.Image
-	return last.End == 0 || time.Since(last.At).Abs() >= age || isOutgrown || hasOtherImage, s.retryAt
+	return last.End == 0 || time.Since(last.At).Abs() >= age || isOutgrown || hasOtherImage || hasGap, s.retryAt
 }
 
 // BaseJob says where a base backup goes, and how its files get there.
@@ -64,11 +66,15 @@ type TakenBase struct {
 
 // TakeBase takes a base backup. Without a history, it begins one.
 func (s *Shipper) TakeBase(ctx context.Context, job BaseJob) (taken TakenBase, err error) {
+	keys, err := s.checkSource(ctx)
+	if err != nil {
+		return taken, s.FailBase(err)
+	}
 	// The listing also keeps a history from beginning beside a repository that is away or does not exist.
 	if taken.Listing, err = job.Repository.List(ctx); err != nil {
 		return taken, s.FailBase(err)
 	}
-	shipment, err := s.continueOrBegin(ctx)
+	shipment, err := s.continueOrBegin(ctx, keys)
 	if err != nil {
 		return taken, s.FailBase(err)
 	}
@@ -82,6 +88,7 @@ func (s *Shipper) TakeBase(ctx context.Context, job BaseJob) (taken TakenBase, e
 	if err := s.conclude(shipment, base, err); err != nil {
 		return taken, err
 	}
+	keys.keep(job.Store) // It has taken the label, so its credentials work.
 	taken.Listing.Bases = append(taken.Listing.Bases, taken.Snapshot)
 	if job.Expires {
 		taken.Unexpired = Expire(ctx, job.Repository, job.Store, &taken.Listing, taken.Snapshot.Origin)
@@ -89,10 +96,25 @@ func (s *Shipper) TakeBase(ctx context.Context, job BaseJob) (taken TakenBase, e
 	return taken, nil
 }
 
+// checkSource returns an error unless the server streams its WAL, without which a base backup is useless. It also
+// returns the keyring of the present store.
+func (s *Shipper) checkSource(ctx context.Context) (*keyring, error) {
+	s.mu.Lock()
+	keys, source, isStreaming := s.keyring(), s.source, s.noteProgress().Current
+	s.mu.Unlock()
+	if source == nil || isStreaming {
+		return keys, nil
+	}
+	return keys, source.Server.checkStream(ctx)
+}
+
 // continueOrBegin returns the running job of the present history. Without one, it begins a history.
-func (s *Shipper) continueOrBegin(ctx context.Context) (*Shipment, error) {
+func (s *Shipper) continueOrBegin(ctx context.Context, keys *keyring) (*Shipment, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.keys != keys {
+		return nil, errors.New("the repository has changed")
+	}
 	if s.state.History.ID == "" && s.source != nil {
 		if err := s.begin(ctx); err != nil {
 			return nil, err
@@ -111,12 +133,12 @@ func (s *Shipper) begin(ctx context.Context) error {
 	}
 	s.beginning = true
 	s.steer()
-	last, server := s.job, s.source.Server
+	last, server, spared := s.job, s.source.Server, s.formerID()
 	s.mu.Unlock()
 	if last != nil {
 		<-last.done
 	}
-	history, err := server.Begin(ctx)
+	history, err := server.Begin(ctx, spared)
 	s.mu.Lock()
 	if err == nil {
 		err = s.save(State{History: history})
@@ -134,6 +156,7 @@ func (s *Shipper) conclude(shipment *Shipment, base LastBase, err error) error {
 		err = errors.New(cmp.Or(s.broken, "the log has been turned off"))
 	}
 	if err == nil {
+		s.noteProgress()
 		err = s.save(State{History: s.state.History, Base: base, Image: shipment.source.Image})
 	}
 	if err != nil {
@@ -142,6 +165,8 @@ func (s *Shipper) conclude(shipment *Shipment, base LastBase, err error) error {
 		}
 		return s.fail(err)
 	}
+	s.closeGaps(base.At)
+	s.endFormer()
 	s.broken, s.baseProblem, s.failures, s.retryAt = "", "", 0, time.Time{}
 	s.Changed()
 	return nil

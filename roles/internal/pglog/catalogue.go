@@ -22,6 +22,8 @@ type Catalogue struct {
 	switches    []Switch
 	inventories map[string]*inventory
 	routes      []route
+	named       string    // the history that the target names, or ""
+	nextBase    time.Time // when that history has got its first base after those that were read, or zero
 }
 
 // ReadCatalogue completes a listing with what the store has, as far as a target needs that. The store is nil if the
@@ -36,10 +38,11 @@ func ReadCatalogue(
 	if store == nil || wantsSnapshot && !own.Restored {
 		return c, nil
 	}
-	c.bases, store = basesOf(listing.Bases), withPatience(store)
+	c.bases, c.named, store = basesOf(listing.Bases), target.Moment.History, withPatience(store)
 	until := everything
 	if near := basesBefore(c.bases, target.Moment); len(near) > 0 && !own.Restored {
 		c.bases, until = near, Position(target.Moment.Position)
+		c.nextBase = firstBaseAfter(listing.Bases, target.Moment)
 	} else if err := c.readSwitches(ctx, store); err != nil {
 		return nil, err
 	}
@@ -64,6 +67,17 @@ func basesBefore(all []Base, m restorepoint.Moment) []Base {
 	})
 	slices.SortFunc(near, func(a, b Base) int { return int(int64(b.Start) - int64(a.Start)) })
 	return near[:min(len(near), enough)]
+}
+
+// firstBaseAfter returns the time of the first base that follows a moment with a position, or zero.
+func firstBaseAfter(bases []restic.Snapshot, m restorepoint.Moment) (first time.Time) {
+	for _, s := range bases {
+		follows := s.Base.History == m.History && s.Base.Start > m.Position
+		if follows && (first.IsZero() || s.Time.Before(first)) {
+			first = s.Time
+		}
+	}
+	return first
 }
 
 func (c *Catalogue) readSwitches(ctx context.Context, store Store) (err error) {
@@ -163,12 +177,18 @@ func (c *Catalogue) NoteFailure(source restorepoint.Source, failure error) {
 func Survey(
 	ctx context.Context, listing restic.Listing, store Store, own restorepoint.Origin,
 ) ([]restorepoint.Period, error) {
-	listing.Bases = slices.DeleteFunc(slices.Clone(listing.Bases), func(s restic.Snapshot) bool {
-		return !own.Owns(s.Origin)
-	})
-	c, err := ReadCatalogue(ctx, listing, store, restorepoint.Expectation{}, restorepoint.Newest())
+	c, err := readLineage(ctx, listing, store, own)
 	if err != nil {
 		return nil, err
 	}
 	return c.Periods(own), nil
+}
+
+func readLineage(
+	ctx context.Context, listing restic.Listing, store Store, own restorepoint.Origin,
+) (*Catalogue, error) {
+	listing.Bases = slices.DeleteFunc(slices.Clone(listing.Bases), func(s restic.Snapshot) bool {
+		return !own.Owns(s.Origin)
+	})
+	return ReadCatalogue(ctx, listing, store, restorepoint.Expectation{}, restorepoint.Newest())
 }

@@ -222,7 +222,7 @@ func (s *site) receive() {
 	store := s.store
 	r, ended, done := &Receiver{
 		Server: s.server(), History: s.history, Changed: func() {},
-		Open: func(context.Context) (Store, error) { return store, nil },
+		Open: func(context.Context, error) (Store, error) { return store, nil },
 	}, make(chan error, 1), make(chan struct{})
 	if !s.shared {
 		r.Free = func() (int64, error) { return s.free.Load(), nil }

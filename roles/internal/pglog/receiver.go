@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"reflect"
 	"sync"
 	"time"
@@ -25,6 +26,8 @@ type Status struct {
 	Closed    bool      // the server has shut down, and the store has its whole log
 	Problem   string    // why the last attempt has failed, until one succeeds
 	Slot      SlotProblem
+	Written   int64 // the bytes that this receiver has stored, without the padding of finished segments
+	Refusals  int   // how often the server has refused its login
 	// Unlogged is the last result of [Server.Unlogged]. It is nil until that is known, and for a shared server.
 	Unlogged []string
 }
@@ -33,12 +36,15 @@ type Status struct {
 type Receiver struct {
 	Server  Server
 	History History
-	// Open returns the store. It is called again after each failure, so that new credentials take effect.
-	Open func(context.Context) (Store, error)
+	// Open returns the store. It is called again with each failure, so that refused credentials can be replaced.
+	Open func(ctx context.Context, failure error) (Store, error)
 	// Free returns the free space on the server's disk, in bytes. It is nil for a server that limits its slots itself.
 	Free func() (int64, error)
 	// Changed is called when Current, Closed, Unlogged or a problem has changed. It must not block.
 	Changed func()
+	// NeedsSlot reports whether the slot of a history must stay. If it is nil, all do.
+	NeedsSlot func(history string) bool
+	Logger    *slog.Logger // may be nil
 
 	mu      sync.Mutex
 	status  Status
@@ -59,16 +65,23 @@ func (r *Receiver) Run(ctx context.Context) error {
 		watching.Go(func() { r.watchUnlogged(ctx) })
 	}
 	var end tail
+	var err error
+	limit := pieceLimit(firstPiece)
 	for pause := (backoff.Pause{First: 50 * time.Millisecond, Limit: 2 * time.Second}); ; {
-		s := stream{Receiver: r, tail: &end, slot: slot}
-		err := s.run(ctx)
+		s := stream{Receiver: r, tail: &end, slot: slot, limit: &limit, lastFailure: err}
+		err = s.run(ctx)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 		if errors.Is(err, errNextTimeline) {
 			continue
 		}
-		r.update(func(status *Status) { status.Current, status.Problem = false, err.Error() })
+		r.update(func(status *Status) {
+			status.Current, status.Problem = false, err.Error()
+			if code := codeOf(err); code == forbiddenLogin || code == wrongPassword {
+				status.Refusals++
+			}
+		})
 		if errors.Is(err, ErrBroken) {
 			return err
 		}
@@ -86,9 +99,10 @@ func (r *Receiver) Status() Status {
 	return r.status
 }
 
-// Await has the log stored at once up to a position, and returns when the store has it.
+// Await has the log stored at once up to a position, and returns when the store has it. It does not wait for a
+// server that refuses the stream.
 func (r *Receiver) Await(ctx context.Context, p Position) error {
-	for {
+	for refusals := r.Status().Refusals; ; {
 		r.mu.Lock()
 		r.wanted = max(r.wanted, p)
 		if r.changes == nil {
@@ -98,6 +112,9 @@ func (r *Receiver) Await(ctx context.Context, p Position) error {
 		r.mu.Unlock()
 		if status.Stored >= p {
 			return nil
+		}
+		if status.Refusals > refusals {
+			return errors.New(status.Problem)
 		}
 		select {
 		case <-changes:

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -41,7 +42,14 @@ const ApplicationName = "forgeyard-log"
 var sessionSettings = map[string]string{
 	"application_name": ApplicationName, "role": "none", "search_path": "pg_catalog", "client_encoding": "UTF8",
 	"statement_timeout": "0", "lock_timeout": "0", "default_transaction_read_only": "off",
-	"synchronous_commit": "local", "standard_conforming_strings": "on",
+	"synchronous_commit": "local", "standard_conforming_strings": "on", "DateStyle": "ISO, YMD", "TimeZone": "UTC",
+	"default_transaction_isolation": "read committed", "quote_all_identifiers": "off",
+}
+
+// senderSettings are those of a replication connection. Its reader pauses for as long as an upload takes, and the
+// server's tcp_user_timeout would end the connection meanwhile.
+var senderSettings = map[string]string{
+	"application_name": ApplicationName, "replication": "true", "tcp_user_timeout": "0", "wal_sender_timeout": "1min",
 }
 
 // connectTimeout limits the start of a session.
@@ -54,8 +62,17 @@ func (s Server) config() *pgx.ConnConfig {
 	return c
 }
 
-// tooManyConnections is PostgreSQL's code for a login that exceeds a limit on connections.
-const tooManyConnections = "53300"
+// These are PostgreSQL's codes for a login that exceeds a limit on connections, that pg_hba.conf forbids, and that has
+// the wrong password.
+const tooManyConnections, forbiddenLogin, wrongPassword = "53300", "28000", "28P01"
+
+// codeOf returns PostgreSQL's code for an error, or "".
+func codeOf(err error) string {
+	if refusal, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return refusal.Code
+	}
+	return ""
+}
 
 // connect opens a connection to the server's usual database, even if the application holds all of max_connections.
 // It then logs in as a WAL sender, which counts against max_wal_senders instead, and accepts simple queries.
@@ -63,7 +80,7 @@ const tooManyConnections = "53300"
 // No connection is held in reserve, because that would block DROP DATABASE and a smart shutdown.
 func (s Server) connect(ctx context.Context) (*pgx.Conn, error) {
 	conn, err := pgx.ConnectConfig(ctx, s.config())
-	if refusal, ok := errors.AsType[*pgconn.PgError](err); !ok || refusal.Code != tooManyConnections {
+	if codeOf(err) != tooManyConnections {
 		return conn, err
 	}
 	sender := s.config()
@@ -88,16 +105,41 @@ func (s Server) session(ctx context.Context, f func(*pgx.Conn) error) error {
 // replicate opens a connection that speaks the replication protocol.
 func (s Server) replicate(ctx context.Context) (*pgconn.PgConn, error) {
 	config := &s.config().Config
-	config.RuntimeParams = map[string]string{"application_name": ApplicationName, "replication": "true"}
+	config.RuntimeParams = senderSettings
 	config.ValidateConnect = nil // Its query is not part of that protocol. The caller has found the primary.
-	return pgconn.ConnectConfig(ctx, config)
+	conn, err := pgconn.ConnectConfig(ctx, config)
+	refusal, isRefused := errors.AsType[*pgconn.PgError](err)
+	switch {
+	case !isRefused:
+		return conn, err
+	case refusal.Code == forbiddenLogin && !s.Shared:
+		return nil, fmt.Errorf(`the server refuses to stream its log: %w; add the line "local replication all METHOD" `+
+			`to pg_hba.conf, with the method of its other local lines, and reload the server`, refusal)
+	}
+	return nil, fmt.Errorf("the server refuses to stream its log: %w", refusal)
+}
+
+// checkStream returns an error unless the server would stream its log now.
+func (s Server) checkStream(ctx context.Context) error {
+	s, err := s.primary(ctx)
+	if err != nil {
+		return err
+	}
+	if err := s.session(ctx, func(conn *pgx.Conn) error { return checkSettings(ctx, conn) }); err != nil {
+		return err
+	}
+	conn, err := s.replicate(ctx)
+	if err != nil {
+		return err
+	}
+	return conn.Close(ctx)
 }
 
 // timelineSQL selects a primary's timeline. Its control file has that only after a checkpoint.
 const timelineSQL = "('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int"
 
-// Begin starts a new history. Unless the server is shared, it replaces the slots of all earlier ones.
-func (s Server) Begin(ctx context.Context) (History, error) {
+// Begin starts a new history. Unless the server is shared, it replaces the slots of all but the spared ones.
+func (s Server) Begin(ctx context.Context, spared ...string) (History, error) {
 	//lint:ignore SA1019 the manual decrypts with Debian's age, which has no hybrid keys
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
@@ -109,7 +151,7 @@ func (s Server) Begin(ctx context.Context) (History, error) {
 			return err
 		}
 		if !s.Shared {
-			if err := dropSlots(ctx, conn); err != nil {
+			if err := dropSlots(ctx, conn, func(id string) bool { return slices.Contains(spared, id) }); err != nil {
 				return err
 			}
 			if _, err := conn.Exec(ctx, "SELECT pg_create_physical_replication_slot($1, true)", s.slot(h)); err != nil {
@@ -148,17 +190,23 @@ SELECT CASE WHEN pg_is_in_recovery() THEN 'the server is a standby'
 // DropSlots frees the log that the server keeps for any history, and removes the limit that a receiver has set.
 func (s Server) DropSlots(ctx context.Context) error {
 	return s.session(ctx, func(conn *pgx.Conn) error {
-		if err := dropSlots(ctx, conn); err != nil {
+		if err := dropSlots(ctx, conn, func(string) bool { return false }); err != nil {
 			return err
 		}
 		return limitSlots(ctx, conn, 0)
 	})
 }
 
-func dropSlots(ctx context.Context, conn *pgx.Conn) error {
-	const dropSQL = `
-SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE starts_with(slot_name, $1)`
-	_, err := conn.Exec(ctx, dropSQL, slotPrefix)
+// dropSlots drops the slots of the histories that are not wanted. It asks after it has listed them.
+func dropSlots(ctx context.Context, conn *pgx.Conn, isWanted func(history string) bool) error {
+	const slotsSQL = "SELECT slot_name::text FROM pg_replication_slots WHERE starts_with(slot_name, $1)"
+	rows, _ := conn.Query(ctx, slotsSQL, slotPrefix) // CollectRows returns the error.
+	names, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	for _, name := range names {
+		if err == nil && !isWanted(strings.TrimPrefix(name, slotPrefix)) {
+			_, err = conn.Exec(ctx, "SELECT pg_drop_replication_slot($1)", name)
+		}
+	}
 	return err
 }
 
@@ -223,7 +271,8 @@ func (s Server) TakeBase(ctx context.Context, store Store, h History, copyFiles 
 		const factsSQL = `
 SELECT current_setting('server_version_num')::int, current_setting('data_directory'),
        (SELECT sum(pg_database_size(oid))::bigint FROM pg_database),
-       (SELECT count(set_config(name, '0', false)) FROM pg_settings WHERE name = 'idle_session_timeout')`
+       (SELECT count(set_config(name, '0', false)) FROM pg_settings
+         WHERE name IN ('idle_session_timeout', 'transaction_timeout'))`
 		var files Files
 		var version int
 		if err := conn.QueryRow(ctx, factsSQL).Scan(&version, &files.Directory, &files.Bytes, nil); err != nil {
@@ -284,4 +333,15 @@ func (s Server) column(ctx context.Context, query string) (values []string, err 
 		return err
 	})
 	return values, err
+}
+
+// SettingsDigest returns a digest of the server's configuration files and rules of access. It leaves out the limit that
+// a receiver sets.
+func (s Server) SettingsDigest(ctx context.Context) (digest string, err error) {
+	const digestSQL = `
+SELECT left(encode(sha256(convert_to(string_agg(line, ' ' ORDER BY line COLLATE "C"), 'UTF8')), 'hex'), 16)
+  FROM (SELECT name || '=' || setting FROM pg_file_settings WHERE lower(name) <> 'max_slot_wal_keep_size'
+        UNION SELECT (type, database, user_name, address, auth_method)::text FROM pg_hba_file_rules) t (line)`
+	err = s.session(ctx, func(conn *pgx.Conn) error { return conn.QueryRow(ctx, digestSQL).Scan(&digest) })
+	return digest, err
 }

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/transport/backoff"
 	"github.com/forgeyard/forgeyard/transport/tasks"
 )
@@ -28,6 +29,10 @@ type State struct {
 	Image   string   `json:"image,omitempty"` // the Source.Image that has written Base, if known
 	// Continues is true while the history can be restored only from the base of the one that it continues.
 	Continues bool `json:"continues,omitempty"`
+	// Written is the WAL that has been stored since Base; see Status. It is saved once for each SmallLog.
+	Written int64 `json:"written,omitempty"`
+	// Gaps lists what was found to be missing or damaged, also of earlier histories.
+	Gaps []restorepoint.Gap `json:"gaps,omitempty"`
 }
 
 func (s State) isRestorable() bool { return s.hasBase() || s.Continues }
@@ -44,8 +49,9 @@ type Source struct {
 // Shipper begins histories, restarts their receiver, takes their base backups and reports their lag. Its methods are
 // safe for concurrent use. It calls its functions with its mutex held, so they must not call it.
 type Shipper struct {
-	// Open, Free and Changed are explained in Receiver.
-	Open    func(context.Context) (Store, error)
+	// Open returns the store with the newest credentials. The shipper keeps it until they are refused.
+	Open func(context.Context) (Store, error)
+	// Free and Changed are explained in Receiver.
 	Free    func() (int64, error)
 	Changed func()
 	// Save stores the state durably. It is also called before a slot is created.
@@ -63,6 +69,8 @@ type Shipper struct {
 	source    *Source   // nil while no server runs
 	beginning bool      // whether a base backup is creating a slot
 	job       *Shipment // the last one, even if it has ended
+	keys      *keyring  // nil until the present store is first used
+	former    *formerHistory
 
 	safeUntil, behindSince time.Time
 	broken, baseProblem    string
@@ -78,6 +86,7 @@ type Shipment struct {
 	ctx      context.Context
 	cancel   context.CancelCauseFunc
 	done     chan struct{}
+	counted  int64 // the part of its Status.Written that the state has
 }
 
 // Server returns the server whose WAL is shipped.
@@ -107,6 +116,7 @@ func (s *Shipper) Resume(state State) {
 	if state.History.IsValid() {
 		s.state, s.safeUntil = state, state.Base.At
 	}
+	s.state.Gaps = state.Gaps
 }
 
 // State returns the present state.
@@ -116,7 +126,9 @@ func (s *Shipper) State() State {
 	return s.state
 }
 
+// save replaces the state, except for its gaps.
 func (s *Shipper) save(state State) error {
+	state.Gaps = s.state.Gaps
 	if err := s.Save(state); err != nil {
 		return err
 	}
@@ -139,16 +151,6 @@ func (s *Shipper) Close() {
 	s.jobs.Wait()
 }
 
-// Reset ends the present history, because its store is no longer used.
-func (s *Shipper) Reset() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.state.History.ID != "" {
-		s.giveUp(s.state.History.ID, "")
-		s.safeUntil = time.Time{}
-	}
-}
-
 // Continue replaces the present history by the result of [Server.Continue], whose [Switch] has been recorded.
 func (s *Shipper) Continue(h History) error {
 	s.mu.Lock()
@@ -165,7 +167,7 @@ func (s *Shipper) giveUp(history, why string) {
 	}
 	s.noteProgress()
 	if err := s.save(State{}); err != nil { // The next shipper finds the slot gone.
-		s.state = State{}
+		s.state = State{Gaps: s.state.Gaps}
 	}
 	s.broken = why
 	s.steer()
@@ -174,8 +176,10 @@ func (s *Shipper) giveUp(history, why string) {
 
 // steer starts the job that the state needs, and cancels any other. The caller holds the mutex.
 func (s *Shipper) steer() {
+	s.steerFormer()
 	history, last := s.state.History, s.job
-	isWanted := s.source != nil && !s.beginning && (history.ID != "" || s.Released != nil)
+	dropsSlots := s.Released != nil && s.former == nil
+	isWanted := s.source != nil && !s.beginning && (history.ID != "" || dropsSlots)
 	if last != nil && !last.HasStopped() {
 		if isWanted && last.source.ID == s.source.ID && last.history == history.ID {
 			return
@@ -186,16 +190,30 @@ func (s *Shipper) steer() {
 		return
 	}
 	s.noteProgress()
-	job, run := &Shipment{source: *s.source, history: history.ID, done: make(chan struct{})}, s.dropSlots
-	if history.ID != "" {
-		job.receiver = &Receiver{Server: job.Server(), History: history, Open: s.Open, Free: s.Free, Changed: s.Changed}
-		run = s.receive
-	}
-	job.ctx, job.cancel = context.WithCancelCause(context.Background())
-	s.job = job
 	if last == nil {
 		s.jobs.Abort = s.Abort
 	}
+	if history.ID == "" {
+		s.job = s.launch(last, nil, s.dropSlots)
+	} else {
+		s.job = s.launch(last, s.newReceiver(history, s.keyring().open), s.receive)
+	}
+}
+
+func (s *Shipper) newReceiver(h History, open func(context.Context, error) (Store, error)) *Receiver {
+	return &Receiver{
+		Server: s.source.Server, History: h, Open: open, Free: s.Free, Changed: s.Changed, NeedsSlot: s.needsSlot,
+		Logger: s.Logger,
+	}
+}
+
+// launch runs a job on the present source, once the last one has ended. That and the receiver may be nil.
+func (s *Shipper) launch(last *Shipment, r *Receiver, run func(*Shipment)) *Shipment {
+	job := &Shipment{source: *s.source, receiver: r, done: make(chan struct{})}
+	if r != nil {
+		job.history = r.History.ID
+	}
+	job.ctx, job.cancel = context.WithCancelCause(context.Background())
 	s.jobs.Go(func() {
 		defer close(job.done)
 		if last != nil {
@@ -203,6 +221,7 @@ func (s *Shipper) steer() {
 		}
 		run(job)
 	})
+	return job
 }
 
 func (s *Shipper) receive(job *Shipment) {
@@ -211,6 +230,9 @@ func (s *Shipper) receive(job *Shipment) {
 		job.cancel(err)
 		s.mu.Lock()
 		defer s.mu.Unlock()
+		if s.former != nil && s.former.history.ID == job.history {
+			s.endFormer()
+		}
 		s.giveUp(job.history, err.Error())
 	}
 }
@@ -241,11 +263,21 @@ func (s *Shipper) shipping() *Shipment {
 func (s *Shipper) noteProgress() (status Status) {
 	if job := s.shipping(); job != nil {
 		status = job.Status()
+		s.countWritten(status.Written - job.counted)
+		job.counted = status.Written
 	}
 	if s.state.isRestorable() && status.SafeUntil.After(s.safeUntil) {
 		s.safeUntil = status.SafeUntil
 	}
 	return status
+}
+
+func (s *Shipper) countWritten(bytes int64) {
+	before := s.state.Written
+	s.state.Written += bytes
+	if s.state.hasBase() && s.state.Written/SmallLog != before/SmallLog {
+		_ = s.Save(s.state) // At worst, the next shipper takes a base backup a little later.
+	}
 }
 
 // Last returns the last shipment of the present history, which may have stopped. It returns nil until that history has
@@ -281,6 +313,9 @@ type Progress struct {
 	Problem, BaseProblem, SlotProblem string
 	// Unlogged is explained in Status.
 	Unlogged []string
+	// Gaps is explained in State. HasGap is true while one of them awaits the next base backup.
+	Gaps   []restorepoint.Gap
+	HasGap bool
 }
 
 // Progress returns how far the WAL is stored.
@@ -289,7 +324,12 @@ func (s *Shipper) Progress() Progress {
 	defer s.mu.Unlock()
 	status, runs := s.noteProgress(), s.source != nil
 	p := Progress{SafeUntil: s.safeUntil.UTC(), BaseProblem: s.baseProblem, Unlogged: status.Unlogged}
-	p.Current = runs && status.Current && s.state.isRestorable()
+	gap, hasGap := s.state.openGap()
+	p.Gaps, p.HasGap = s.state.Gaps, hasGap
+	if hasGap {
+		p.SafeUntil = gap.From
+	}
+	p.Current = runs && status.Current && s.state.isRestorable() && !hasGap
 	if s.state.hasBase() {
 		p.History = s.state.History.ID
 	}
@@ -299,7 +339,7 @@ func (s *Shipper) Progress() Progress {
 		s.behindSince = time.Now().UTC()
 	}
 	if !p.Current {
-		p.BehindSince, p.Problem = s.behindSince, cmp.Or(status.Problem, s.broken)
+		p.BehindSince, p.Problem = s.behindSince, cmp.Or(gap.Cause, status.Problem, s.broken)
 	} else if status.Slot.Lasts() {
 		p.SlotProblem = status.Slot.Cause
 	}

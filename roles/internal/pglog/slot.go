@@ -52,6 +52,7 @@ type slotKeeper struct {
 
 	pending    release
 	reviewedAt time.Time
+	touchAt    time.Time // when the slot must be used next
 }
 
 func newSlotKeeper(r *Receiver) *slotKeeper {
@@ -111,13 +112,43 @@ func (k *slotKeeper) maintain(ctx context.Context) error {
 	// After a failure the review is due at once, because the server may have invalidated the slot meanwhile.
 	status := k.Status()
 	isReviewed := status.Current && status.Slot.Cause == "" && time.Since(k.reviewedAt) < reviewEvery
-	if k.Free == nil || isReviewed {
+	if k.Free != nil && !isReviewed {
+		if err := k.review(ctx); err != nil {
+			return err
+		}
+	}
+	if time.Now().Before(k.touchAt) {
 		return nil
 	}
-	return k.review(ctx)
+	return k.touch(ctx)
 }
 
-// review compares the slot with the free disk space, and adjusts the server's limit.
+// touch advances the slot to where it is. No connection holds the slot, so idle_replication_slot_timeout of version 18
+// would otherwise invalidate it whenever the server takes that long to fill a segment.
+func (k *slotKeeper) touch(ctx context.Context) error {
+	const touchSQL = `
+SELECT coalesce(max(setting::int), 0), count(pg_replication_slot_advance(slot_name, restart_lsn))
+  FROM pg_settings, pg_replication_slots
+ WHERE name = 'idle_replication_slot_timeout' AND setting <> '0' AND slot_name = $1 AND wal_status <> 'lost'`
+	var seconds int
+	server, err := k.Server.primary(ctx)
+	if err == nil {
+		err = server.session(ctx, func(conn *pgx.Conn) error {
+			return conn.QueryRow(ctx, touchSQL, server.slot(k.History)).Scan(&seconds, nil)
+		})
+	}
+	if err != nil {
+		return fmt.Errorf("the slot cannot be marked as used: %w", err)
+	}
+	pause := reviewEvery
+	if seconds > 0 {
+		pause = min(pause, time.Duration(seconds)*time.Second/4)
+	}
+	k.touchAt = time.Now().Add(pause)
+	return nil
+}
+
+// review compares the slot with the free disk space, adjusts the server's limit, and drops abandoned slots.
 func (k *slotKeeper) review(ctx context.Context) error {
 	slot, err := k.Server.inspect(ctx, k.History)
 	if errors.Is(err, ErrBroken) {
@@ -139,6 +170,12 @@ func (k *slotKeeper) review(ctx context.Context) error {
 	err = k.Server.session(ctx, func(conn *pgx.Conn) error { return limitSlots(ctx, conn, limit) })
 	if err != nil {
 		return fmt.Errorf("max_slot_wal_keep_size cannot be set: %w", err)
+	}
+	if k.NeedsSlot != nil {
+		err = k.Server.session(ctx, func(conn *pgx.Conn) error { return dropSlots(ctx, conn, k.NeedsSlot) })
+	}
+	if err != nil {
+		return fmt.Errorf("the slot of an earlier history cannot be dropped: %w", err)
 	}
 	k.reviewedAt = time.Now()
 	return nil

@@ -7,7 +7,6 @@ package pglog
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -29,8 +28,6 @@ const (
 	gatherTime = 25 * time.Millisecond
 	// pingEvery is how often a silent server is asked for its time. After silenceLimit the connection is given up.
 	pingEvery, silenceLimit = 5 * time.Second, 20 * time.Second
-	// hangUpAfter is how long the connection stays open during an upload, because a shutdown waits for it.
-	hangUpAfter = 4 * time.Second
 	// requestLimit limits a request to the store.
 	requestLimit = 2 * time.Minute
 	// overlap is how many bytes of the stored log are compared with the server's before a stream continues it.
@@ -63,10 +60,13 @@ type stream struct {
 	server Server
 	tail   *tail
 	slot   *slotKeeper
+	limit  *pieceLimit
 	shelf  shelf
 	conn   *pgconn.PgConn
 	until  Position // where the timeline ends, or everything
 	kept   Position // the slot's position, once the last release has taken effect
+
+	lastFailure error // of the attempt before this one
 
 	expected []byte // the stored bytes that the server has yet to repeat
 	unstored []byte // the bytes that follow the tail
@@ -115,10 +115,10 @@ func (s *stream) run(ctx context.Context) (err error) {
 }
 
 // connect starts the stream a little before the end of the stored log.
-func (s *stream) connect(ctx context.Context, slot slotState) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, requestLimit)
+func (s *stream) connect(attempt context.Context, slot slotState) (err error) {
+	ctx, cancel := context.WithTimeout(attempt, requestLimit)
 	defer cancel()
-	store, err := s.Open(ctx)
+	store, err := s.Open(ctx, s.lastFailure)
 	if err != nil {
 		return err
 	}
@@ -132,6 +132,9 @@ func (s *stream) connect(ctx context.Context, slot slotState) (err error) {
 		}
 	}()
 	branch, err := s.follow(ctx, slot.timeline)
+	if err != nil && ctx.Err() != nil && s.isBucketSilent(attempt) {
+		return errSilentBucket
+	}
 	if err != nil {
 		return err
 	}
@@ -266,42 +269,11 @@ func (s *stream) isDue() bool {
 		return false
 	case len(s.unstored) == 0:
 		return !s.completeAt.IsZero() && time.Since(s.storedAt) >= markEvery
-	case len(s.unstored) >= maxPiece, s.received() == s.until, s.isAwaited(s.tail.end, s.received()):
+	case len(s.unstored) >= int(*s.limit), s.received() == s.until, s.isAwaited(s.tail.end, s.received()):
 		return true
 	}
 	// Bytes that the server has announced arrive at once, and belong into the same piece.
 	return s.hurried || s.next.time.IsZero() && time.Since(s.pieceAt) >= pieceEvery
-}
-
-// store uploads the bytes that have arrived since the last piece.
-func (s *stream) store(ctx context.Context, hangUp func()) error {
-	ctx, cancel := context.WithTimeout(ctx, requestLimit)
-	defer cancel()
-	late := time.AfterFunc(MaxLoss-pieceEvery, func() { s.update(func(status *Status) { status.Current = false }) })
-	defer late.Stop()
-	defer time.AfterFunc(hangUpAfter, hangUp).Stop()
-	began := time.Now()
-	piece := object{start: s.tail.end, end: s.received(), time: cmp.Or(s.completeAt, noTime), timeline: s.tail.timeline}
-	if err := s.shelf.put(ctx, s.History.Key, pieces, piece, s.unstored); err != nil {
-		return err
-	}
-	s.storedAt, s.heardAt = began, time.Now()
-	if piece.size() > 0 {
-		*s.tail, s.pieceAt = tail{piece.end, piece.timeline, lastBytes(s.unstored)}, began
-	}
-	if s.unstored = s.unstored[:0]; piece.size() < int64(cap(s.unstored))/4 {
-		s.unstored = nil // Free the buffer of a burst.
-	}
-	late.Stop()
-	s.update(func(status *Status) {
-		status.Stored, status.Problem = piece.end, ""
-		status.Current = s.keepsUp()
-		if s.completeAt.After(status.SafeUntil) {
-			status.SafeUntil = s.completeAt
-		}
-	})
-	s.release()
-	return nil
 }
 
 // release lets the server delete the WAL segments that the store has.
@@ -310,16 +282,6 @@ func (s *stream) release() {
 		s.slot.offer(release{s.server, s.tail.end})
 		s.kept = s.tail.end
 	}
-}
-
-// keepsUp reports, after an upload, whether no commit waits for longer than MaxLoss. An idle server's last message may
-// be older than that.
-func (s *stream) keepsUp() bool {
-	limit := MaxLoss
-	if s.pieceAt.Before(s.storedAt) {
-		limit += pingEvery
-	}
-	return time.Since(s.completeAt) < limit
 }
 
 // confirm tells the server what the store has, if it waits for that or has been silent.

@@ -19,6 +19,7 @@ const (
 // watchUnlogged keeps Status.Unlogged up to date until ctx is cancelled. It asks only after the WAL has grown.
 func (r *Receiver) watchUnlogged(ctx context.Context) {
 	var searched Position
+	var lastErr error
 	for pause := time.Second; ; {
 		select {
 		case <-time.After(pause):
@@ -32,6 +33,10 @@ func (r *Receiver) watchUnlogged(ctx context.Context) {
 		searching, cancel := context.WithTimeout(ctx, unloggedTimeout)
 		tables, err := r.Server.Unlogged(searching)
 		cancel()
+		if isNews := err != nil && lastErr == nil && ctx.Err() == nil; isNews && r.Logger != nil {
+			r.Logger.Warn("cannot search for unlogged tables; will retry", "err", err)
+		}
+		lastErr = err
 		if pause = max(MaxLoss, unloggedRest*time.Since(began)); err == nil { // Otherwise the last result stays.
 			searched = status.Stored
 			r.update(func(status *Status) { status.Unlogged = append([]string{}, tables...) })
