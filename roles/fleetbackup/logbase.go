@@ -48,7 +48,21 @@ func (s *service) takeBase(ctx context.Context, shipper *pglog.Shipper, backup r
 	if taken.Unexpired != nil {
 		s.host.Logger.Warn("the fleet's log of more than seven days ago was not deleted", "error", taken.Unexpired)
 	}
-	spans, err := pglog.Survey(ctx, taken.Listing, job.Store, backup.Results.Origin.WithWholeAncestors())
+	return s.survey(ctx, shipper, backup)
+}
+
+// survey lists the bucket, and returns what can be restored, or nil.
+func (s *service) survey(ctx context.Context, shipper *pglog.Shipper, backup row) (spans []restorepoint.Period) {
+	ctx, cancel := context.WithTimeout(ctx, timeLimit)
+	defer cancel()
+	var listing restic.Listing
+	job, err := s.baseJob(ctx, backup)
+	if err == nil {
+		listing, err = job.Repository.List(ctx)
+	}
+	if err == nil {
+		spans, err = shipper.Survey(ctx, listing, job.Store, backup.Results.Origin.WithWholeAncestors())
+	}
 	if err != nil {
 		s.host.Logger.Warn("cannot list which moments of the fleet's log can be restored", "error", err)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/forgeyard/forgeyard/cluster"
 	"github.com/forgeyard/forgeyard/roles/internal/loop"
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/store"
 	"github.com/forgeyard/forgeyard/transport/tasks"
@@ -35,11 +36,13 @@ type logKeeper struct {
 	*service
 	state  logState
 	loaded bool
+	// suspicions is logRow.Suspicions as it was last read.
+	suspicions int
 
 	shipper *pglog.Shipper // nil unless it runs
 	cancel  context.CancelFunc
 	ships   context.Context
-	base    chan []restorepoint.Period // gets what can be restored after a base backup; nil unless one is being taken
+	base    chan []restorepoint.Period // gets what can be restored from the job that runs, or is nil
 	jobs    tasks.Children
 }
 
@@ -69,6 +72,7 @@ func (k *logKeeper) step(ctx context.Context, g cluster.RoleGuard) (time.Duratio
 	if !k.loaded {
 		k.state, k.loaded = found.proved(), true
 	}
+	k.suspicions = found.Suspicions
 	if !found.isShared() {
 		return logOffEvery, k.switchOff(ctx, g, found, "the fleet's database is no longer in Patroni")
 	}
@@ -124,7 +128,9 @@ func (k *logKeeper) switchOff(ctx context.Context, g cluster.RoleGuard, found lo
 }
 
 func (k *logKeeper) save(ctx context.Context, g cluster.RoleGuard) error {
-	const saveSQL = `INSERT INTO forge.fleet_log (state) VALUES ($1) ON CONFLICT (singleton) DO UPDATE SET state = $1`
+	const saveSQL = `
+INSERT INTO forge.fleet_log AS l (state) VALUES ($1) ON CONFLICT (singleton)
+    DO UPDATE SET state = excluded.state || jsonb_build_object('suspicions', l.state->'suspicions')`
 	s := k.state
 	s.History.Key = ""
 	s.Problem, s.BaseProblem = store.Text(s.Problem, maxProblem), store.Text(s.BaseProblem, maxProblem)
@@ -157,17 +163,27 @@ func (k *logKeeper) keep(ctx context.Context, g cluster.RoleGuard, backup row) e
 	}
 	progress := k.shipper.Progress()
 	isDue, retryAt := k.shipper.IsBaseDue(pglog.BaseEvery)
-	isBehind := progress.History != "" && !progress.Current // A base is useless without a stream.
-	if isDue && !isBehind && k.base == nil && !time.Now().Before(retryAt) {
-		done, shipper, ctx := make(chan []restorepoint.Period, 1), k.shipper, k.ships
-		k.base = done
-		k.jobs.Go(func() {
-			defer k.wakeLog.Notify()
-			done <- k.takeBase(ctx, shipper, backup)
-		})
+	isBehind := progress.History != "" && !progress.Current && !progress.HasGap // A base is useless without a stream.
+	switch {
+	case k.base != nil:
+	case isDue && !isBehind && !time.Now().Before(retryAt):
+		k.launch(k.takeBase, backup)
+	case k.suspicions != k.state.Surveyed:
+		k.state.Surveyed = k.suspicions
+		k.launch(k.survey, backup)
 	}
 	k.state.note(k.shipper.State(), progress)
 	return nil
+}
+
+// launch runs a base backup or a survey beside the loop.
+func (k *logKeeper) launch(job func(context.Context, *pglog.Shipper, row) []restorepoint.Period, backup row) {
+	done, shipper, ctx := make(chan []restorepoint.Period, 1), k.shipper, k.ships
+	k.base = done
+	k.jobs.Go(func() {
+		defer k.wakeLog.Notify()
+		done <- job(ctx, shipper, backup)
+	})
 }
 
 // server returns the primary, as the owner of the fleet's database reaches it.
@@ -240,5 +256,5 @@ func (s *service) openLog(ctx context.Context) (pglog.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return pglog.OpenBucket(repo.Address, repo.Secrets, snapshotHost)
+	return pglog.OpenBucket(repo.Address, restic.Variables(repo.Secrets), snapshotHost)
 }

@@ -5,6 +5,7 @@ package fleetbackup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -35,6 +36,8 @@ type logState struct {
 	BehindSince time.Time `json:"behind_since,omitzero"` // zero while the log is current or off
 	BaseProblem string    `json:"base_problem,omitempty"`
 	SlotProblem string    `json:"slot_problem,omitempty"` // why Patroni retains WAL that the bucket has
+	// Surveyed is the logRow.Suspicions at which the bucket was last listed.
+	Surveyed int `json:"surveyed,omitempty"`
 }
 
 // logRow is the stored state, with what the server says about itself.
@@ -43,13 +46,16 @@ type logRow struct {
 	System  string
 	HasSlot bool
 	Now     time.Time
+	// Suspicions counts the replays that may have met a gap. Any daemon adds to it, in the state's key "suspicions".
+	Suspicions int
 }
 
 func (t table) readLog(ctx context.Context) (r logRow, err error) {
 	const logSQL = `
 SELECT coalesce((SELECT state FROM forge.fleet_log), '{}'), coordination.system_identifier()::text,
-       EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1), coordination.clock()`
-	err = t.db.QueryRow(ctx, logSQL, pglog.SharedSlot).Scan(&r.State, &r.System, &r.HasSlot, &r.Now)
+       EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1), coordination.clock(),
+       coalesce((SELECT (state->>'suspicions')::int FROM forge.fleet_log), 0)`
+	err = t.db.QueryRow(ctx, logSQL, pglog.SharedSlot).Scan(&r.State, &r.System, &r.HasSlot, &r.Now, &r.Suspicions)
 	return r, err
 }
 
@@ -67,7 +73,7 @@ func (r logRow) proved() logState {
 
 // endHistory forgets the present history. Its moments can still be restored.
 func (s *logState) endHistory() {
-	s.State, s.HasBase, s.Current = pglog.State{}, false, false
+	s.State, s.HasBase, s.Current = pglog.State{Gaps: s.Gaps}, false, false
 }
 
 // note takes over how far the shipper has come.
@@ -100,12 +106,34 @@ func (s *logState) extendSpan(p pglog.Progress) {
 		last.To = p.SafeUntil
 	}
 	s.SafeUntil = last.To
+	if p.HasGap {
+		s.SafeUntil = p.SafeUntil
+	}
 }
 
 // State implements pglog.Shared.
 func (s *service) State(ctx context.Context) (pglog.SharedState, error) {
 	r, err := s.table.readLog(ctx)
-	return r.proved().SharedState, err
+	state := r.proved()
+	state.Spans = restorepoint.Without(state.Spans, state.Gaps)
+	return state.SharedState, err
+}
+
+// watchedLog has the coordinator list the bucket after each replay that the stored WAL has not allowed.
+type watchedLog struct{ *service }
+
+// Replay implements pglog.Shared.
+func (w watchedLog) Replay(ctx context.Context, r pglog.Request, use func(context.Context, pglog.Scratch) error) error {
+	const suspectSQL = `
+UPDATE forge.fleet_log
+   SET state = state || jsonb_build_object('suspicions', coalesce((state->>'suspicions')::int, 0) + 1)`
+	err := w.service.Replay(ctx, r, use)
+	if errors.As(err, new(restorepoint.Unreachable)) || errors.Is(err, pglog.ErrDamaged) {
+		if _, unsaved := w.host.Store.Exec(ctx, suspectSQL); unsaved != nil {
+			w.host.Logger.Warn("the status may offer moments of a gap until the next base", "error", unsaved)
+		}
+	}
+	return err
 }
 
 // finding reports a log that stays behind, a slot that does not advance, and a base that has failed.

@@ -51,3 +51,11 @@ func TestSlotThatDoesNotAdvanceIsAFinding(t *testing.T) {
 	_, found := r.finding()
 	require.False(t, found)
 }
+
+func TestLogIsSafeOnlyUpToAGap(t *testing.T) {
+	var s logState
+	state := pglog.State{History: pglog.History{ID: "first"}, Base: pglog.LastBase{End: 1, At: noon.Add(-time.Hour)}}
+	s.note(state, pglog.Progress{History: "first", Current: true, SafeUntil: noon})
+	s.note(state, pglog.Progress{History: "first", HasGap: true, SafeUntil: noon.Add(-time.Minute)})
+	require.Equal(t, noon.Add(-time.Minute), s.SafeUntil)
+}

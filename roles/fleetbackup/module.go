@@ -97,7 +97,7 @@ func Module(host module.Host, cfg Config) (m module.Module, parts Parts) {
 	}
 	s.last.Store(new(time.Time))
 	m = module.Module{Name: "fleet-backup", Routes: s.routes()}
-	parts = Parts{LastBackup: func() time.Time { return *s.last.Load() }, Log: s}
+	parts = Parts{LastBackup: func() time.Time { return *s.last.Load() }, Log: watchedLog{s}}
 	if cfg.Export != nil {
 		m.Findings, m.Services = s.findings, []actors.Service{{Name: "fleet-backup", Run: s.loop}}
 		parts.Loops = []actors.Loop{s.logLoop()}

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/forgeyard/forgeyard/cluster/health"
@@ -20,6 +21,8 @@ const (
 	codeUnable   = "FY-FLEET-011"
 	codeNoBackup = "FY-FLEET-012"
 	codeFork     = "FY-FLEET-013"
+	// codeNotContinuous is also that of an environment with such a repository.
+	codeNotContinuous = "FY-SVC-086"
 )
 
 const (
@@ -155,6 +158,12 @@ func (s *service) findings(ctx context.Context) (found []health.Finding) {
 	if log, err := s.table.readLog(ctx); err == nil {
 		if f, failing := log.finding(); failing {
 			found = append(found, f)
+		}
+		if log.isShared() && !strings.HasPrefix(r.Repository, "s3:") {
+			found = append(found, health.Finding{
+				Code: codeNotContinuous, Severity: health.SeverityNote, Summary: "Patroni has no continuous backup",
+				Evidence: "the fleet's repository is not in an S3 bucket", Fix: "use an s3: address: " + setUpCommand,
+			})
 		}
 	}
 	if r.Results.Fork != "" {

@@ -29,13 +29,15 @@ type Backup struct {
 	// to DefaultBackupTimeout.
 	Timeout Duration `json:"timeout,omitempty"`
 	// Drill restores the newest snapshot beside the live service each week, if the service has a load command or
-	// SQLite.
-	// It is nil if the settings do not mention it, which is different from false only in a [SettingsChange].
+	// SQLite. It defaults to true.
 	Drill *bool `json:"drill,omitempty"`
 }
 
 // Drills reports whether drills by schedule are turned on. The Backup may be nil.
-func (b *Backup) Drills() bool { return b != nil && b.Drill != nil && *b.Drill }
+func (b *Backup) Drills() bool { return b != nil && (b.Drill == nil || *b.Drill) }
+
+// NamesDrills reports whether the settings turn drills on explicitly. The Backup may be nil.
+func (b *Backup) NamesDrills() bool { return b.Drills() && b.Drill != nil }
 
 // Keep says how many snapshots are kept, like restic's options --keep-last, --keep-hourly and so on. The zero value
 // keeps all of them.

@@ -3,6 +3,7 @@
 package model
 
 import (
+	"path"
 	"strings"
 	"time"
 
@@ -26,6 +27,13 @@ func (b Backup) TasksWithLog() map[string]Task {
 
 // HasLog reports whether the service is a PostgreSQL whose log can be stored.
 func (s Service) HasLog() bool { return s.Backup.Kind == BackupPostgres && s.Image != "" }
+
+// ResemblesPostgres reports whether the name of its image or its dump command suggest that the service is a PostgreSQL.
+func (s Service) ResemblesPostgres() bool {
+	usesPgDump := strings.Contains(strings.Join(s.Backup.Dump, " "), "pg_dump")
+	hasItsName := strings.HasPrefix(path.Base(s.Image), "postg")
+	return s.Backup.Kind == BackupPostgres || s.IsDatabase() && (usesPgDump || hasItsName)
+}
 
 // TakesLog reports whether the repository is in a bucket, where the log can be stored beside it.
 func (b Backup) TakesLog() bool { return strings.HasPrefix(b.Repository, "s3:") }

@@ -37,8 +37,8 @@ func (p Protection) IsLost(stored, next model.Settings) bool {
 	return p.IsSet(stored) && reflect.ValueOf(mentioned).IsZero()
 }
 
-// backupFirstField is the one protection that is on by default, so that "none" must be stored: as an empty list.
-const backupFirstField = "rollout.backup_first"
+// These protections are on by default, so that "none" must be stored: as an empty list, and as false.
+const backupFirstField, drillField = "rollout.backup_first", "backup.drill"
 
 // Protections lists the environment settings that are dangerous to remove, such as `access` and `backup`.
 func Protections() []Protection {
@@ -51,8 +51,8 @@ func Protections() []Protection {
 		IsSet: func(s model.Settings) bool { return s.Backup != nil },
 		Copy:  func(to *model.Settings, from model.Settings) { to.Backup = from.Backup },
 	}, {
-		Field: "backup.drill", Loss: "no weekly restore proves its backups",
-		IsSet: func(s model.Settings) bool { return s.Backup.Drills() },
+		Field: drillField, Loss: "no weekly restore proves its backups",
+		IsSet: func(s model.Settings) bool { return s.Backup.NamesDrills() },
 		Copy:  copyDrill,
 		omits: func(_, s model.Settings) bool { return s.Backup != nil && s.Backup.Drill == nil },
 	}, {
@@ -129,6 +129,9 @@ func ReadEnvironmentFile(path string, r io.Reader) (file EnvironmentFile, err er
 func (f *EnvironmentFile) KeepNone() {
 	if slices.Contains(f.Removes, backupFirstField) {
 		f.Settings.Rollout.BackupFirst = &[]string{}
+	}
+	if slices.Contains(f.Removes, drillField) && f.Settings.Backup != nil {
+		f.Settings.Backup.Drill = new(false)
 	}
 }
 

@@ -7,15 +7,17 @@ package install
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
+	"github.com/minio/minio-go/v7"
 	"github.com/stretchr/testify/require"
 
 	"github.com/forgeyard/forgeyard/roles/fleetbackup"
 	"github.com/forgeyard/forgeyard/testkit/postgres"
 )
 
-func TestFleetLogKeepsItsStreamAcrossARestartOfTheDaemon(t *testing.T) {
+func TestFleetLogKeepsItsStreamAcrossARestartAndEndsAGap(t *testing.T) {
 	s := newMovingSite(t, "forgeyard", postgres.Replicable()...)
 	s.run("echo 'host replication all all scram-sha-256' >>pg_hba.conf")
 	s.sql(postgres.Superuser, "ALTER ROLE forgeyard_owner REPLICATION; SELECT pg_reload_conf()")
@@ -33,4 +35,18 @@ func TestFleetLogKeepsItsStreamAcrossARestartOfTheDaemon(t *testing.T) {
 	first := restart()
 	require.Regexp(t, `^\w+\|\{`, first)
 	require.Equal(t, first, restart())
+
+	t.Log("a piece is lost, and a replay on any daemon reports that")
+	var last string
+	all := minio.ListObjectsOptions{Recursive: true}
+	for object := range s.bucket.Client.ListObjects(t.Context(), s.bucket.Name, all) {
+		if object.Size > 0 && strings.Contains(object.Key, "/log/fleet/") {
+			last = object.Key
+		}
+	}
+	stored := s.run(ask("SELECT now()"))
+	s.await(ask("SELECT (state->>'safe_until')::timestamptz > '"+stored+"' FROM forge.fleet_log") + " | grep t")
+	require.NoError(t, s.bucket.Client.RemoveObject(t.Context(), s.bucket.Name, last, minio.RemoveObjectOptions{}))
+	s.run(ask("UPDATE forge.fleet_log SET state = state || jsonb_build_object('suspicions', 1)"))
+	s.await(ask("SELECT state->'gaps'->0 ? 'until' AND state ? 'current' FROM forge.fleet_log") + " | grep t")
 }

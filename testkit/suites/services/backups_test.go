@@ -82,7 +82,11 @@ func distantCron() string {
 	return fmt.Sprintf("cron: '0 %d * * *'", time.Now().UTC().Add(12*time.Hour).Hour())
 }
 
+// setBackup turns the drills off unless `more` names them, because each costs the time of a restore.
 func (m backupTeam) setBackup(repository, more string) {
+	if !strings.Contains(more, "drill:") {
+		more += " drill: false,"
+	}
 	m.run("env", "set", m.write("production.yaml", fmt.Sprintf(
 		"name: %s\nhosts: env=production\nrollout: {watch: 0s}\nbackup: {repository: '%s', keep: {last: 1}, %s, %s\n  secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]}",
 		production, repository, distantCron(), more)))

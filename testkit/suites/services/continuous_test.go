@@ -232,5 +232,30 @@ func TestGapInTheLogFailsTheDrillAndIsNamedByARestore(t *testing.T) {
 		require.Equal(t, 1, code, said)
 		require.Regexp(t, `(?s)lacks\s+the\s+log.*`+time.Now().UTC().Format("2006-"), said)
 		require.Equal(t, "1 2", m.orders())
+
+		m.await("a base ends the gap", func() bool {
+			log := m.data().Backup.Log
+			return log.Current && len(log.Spans) == 2
+		})
+	}, runtimes.Podman)
+}
+
+func TestFormerRepositoryGetsTheLogUntilTheNewOneHasABase(t *testing.T) {
+	runtimes.Each(t, func(t *testing.T, rt *runtimes.Runtime) {
+		m := newLoggedTeam(t, rt)
+		m.setBackup(m.repository+"-new", "")
+		m.await("the host has the order", func() bool {
+			return m.data().Backup.Log.Problem == "it begins with the next backup"
+		})
+		for id := range 2 {
+			before := len(m.pieces())
+			m.order(id)
+			m.await("the order is stored", func() bool { return len(m.pieces()) > before })
+		}
+		require.Contains(t, m.run("env", "backup", production, "--init"), "NoncurrentVersionExpiration")
+		m.awaitLog()
+		m.await("the former slot is dropped", func() bool {
+			return m.sql("postgres", "SELECT count(*) FROM pg_replication_slots") == "1"
+		})
 	}, runtimes.Podman)
 }

@@ -48,10 +48,12 @@ func (w *world) startDatabase(service string) model.Rollout {
 }
 
 // withBackup creates a backup repository for the environment, and returns a function that adds it to the settings.
+// It turns the drills off, which would add tasks and pin snapshots. drill_test.go has the tests with them.
 func (w *world) withBackup() func(*model.Settings) {
 	w.writeSecretKey()
 	w.storePassword("the right password")
 	backup := &model.Backup{Repository: "rest:" + w.t.TempDir(), Cron: "0 * * * *", Secrets: []string{"RESTIC_PASSWORD"}}
+	backup.Drill = new(false)
 	change := func(s *model.Settings) { s.Backup = backup }
 	w.set(change)
 	w.runTask(model.BackupInitTask, model.CommandSucceeded)

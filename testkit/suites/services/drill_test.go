@@ -38,7 +38,7 @@ func (w *world) startDrilled() (turnOn func()) {
 	w.set(func(s *model.Settings) { withBackup(s); s.Backup.Cron = "0 0 29 2 *" })
 	w.writeRow(w.Hosts[0], "saved")
 	w.runTask(model.BackupTask, model.CommandSucceeded)
-	return func() { w.set(func(s *model.Settings) { withBackup(s); s.Backup.Drill = new(true) }) }
+	return func() { w.set(func(s *model.Settings) { withBackup(s); s.Backup.Drill = nil }) }
 }
 
 func TestDrillProvesABackupAndRaisesOneAlarm(t *testing.T) {
@@ -47,7 +47,7 @@ func TestDrillProvesABackupAndRaisesOneAlarm(t *testing.T) {
 		turnOn, person := w.startDrilled(), &pipeline{w: w, admin: true}
 		drill := []string{"env", "backup", production, "--drill"}
 		require.Contains(t, w.finds("FY-SVC-057").Fix, "forgeyard "+strings.Join(drill, " "))
-		require.Zero(t, w.drillsRun(), "nothing turns drills on by itself")
+		require.Zero(t, w.drillsRun(), "the file has drill: false")
 
 		w.writeRow(w.Hosts[0], "later")
 		turnOn()
@@ -86,9 +86,10 @@ func TestOlderFileDoesNotTurnDrillsOff(t *testing.T) {
 	sample.Long(t)
 	inWorld(t, 1, func(t *testing.T, w *world) {
 		turnOn, admin := w.startDrilled(), &pipeline{w: w, admin: true}
+		turnOn()
 		stored := func() string { return admin.exits(0, "", "env", "settings", production) }
 		older := w.fileWith(stored())
-		turnOn()
+		w.set(func(s *model.Settings) { *s = w.environment().Settings; s.Backup.Drill = new(true) })
 		drilling := stored()
 		withDrill := func(value string) string {
 			return w.fileWith(strings.Replace(drilling, "drill: true", "drill: "+value, 1))
@@ -105,9 +106,9 @@ func TestOlderFileDoesNotTurnDrillsOff(t *testing.T) {
 			says string
 			args []string
 		}{
-			{"no weekly restore", []string{"env", "set", withDrill("none")}},
+			{"are stored", []string{"env", "set", withDrill("none")}},
 			{"are stored", []string{"env", "set", withDrill("false"), "--keep-protections"}},
-			{"removed backup.drill", w.shipping(drilled, "--settings", withDrill("none"))},
+			{"", w.shipping(drilled, "--settings", withDrill("none"))},
 		} {
 			admin.exits(0, off.says, off.args...)
 			require.False(t, w.drillStatus().Scheduled, off.args)

@@ -70,7 +70,8 @@ func newExternalTeam(t *testing.T, rt *runtimes.Runtime, hosts int) *externalTea
 	extension, _ := filepath.Glob("/usr/lib/postgresql/*/lib/pg_buffercache.so")
 	m.sh("forgeyard recipe postgres db/production --app shop/production --external --authority ca.pem --backups " +
 		m.bucket + "/db\ncp " + postgresImage(t, rt, extension[0]) + " postgres/image.tar\n" +
-		`sed -i -E "s/^image: .*/image: image.tar/; s/cron: .*/` + distantCron() + `/; /drill: true/d" postgres/*.yaml`)
+		`sed -i -E "s/^image: .*/image: image.tar/; s/cron: .*/` + distantCron() + `/;` +
+		` s/drill: true/drill: false/" postgres/*.yaml`)
 	return m
 }
 

@@ -53,7 +53,7 @@ func newReplicatingTeam(t testing.TB, rt *runtimes.Runtime, hosts int) *external
 	extension, _ := filepath.Glob("/usr/lib/postgresql/*/lib/pg_buffercache.so")
 	m.sh("forgeyard recipe postgres db/production --app shop/production --backups " + m.bucket + "/db\n" +
 		"cp " + postgresImage(t, rt, extension[0]) + " postgres/image.tar\n" +
-		`sed -i -E "s/^image: .*/image: image.tar/; s/cron: .*/` + distantCron() + `/; /drill: true/d" postgres/*.yaml
+		`sed -i -E "s/^image: .*/image: image.tar/; s/cron: .*/` + distantCron() + `/; s/drill: true/drill: false/" postgres/*.yaml
 		echo 'rollout: {watch: 0s}' >>postgres/environment.yaml
 		postgres/install.sh backup.env`)
 	m.write("production.yaml", "name: shop/production\nhosts: [env=production]\ndomains: [shop.localhost]\n"+

@@ -40,7 +40,7 @@ func (w *world) openShopElsewhere() *shop {
 		settings.Rollout = model.Policy{Absent: 1, Watch: new(model.Duration)}
 		settings.Backup = &model.Backup{
 			Repository: "rest:" + w.t.TempDir(), Cron: "0 * * * *", Keep: model.Keep{Daily: 30},
-			Secrets: []string{"RESTIC_PASSWORD"},
+			Secrets: []string{"RESTIC_PASSWORD"}, Drill: new(false), // A drill would run the scripts that tests count.
 		}
 	})
 	w.try("image: 127.0.0.1:5000/postgres:17\nprotocol: tcp\nport: 5432\nbackup: postgres\n"+

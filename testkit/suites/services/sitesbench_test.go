@@ -59,8 +59,9 @@ func (s *sizedServer) setSite(project, more string) {
 		"{name: %s/production, hosts: [env=production], domains: [%[1]s.example.org], tls: none, %s}", project, more)))
 }
 
+// backupField turns the drills off, which would run beside what is measured.
 func (s *sizedServer) backupField(project, cron string) string {
-	return fmt.Sprintf("rollout: {watch: 0s}, backup: {repository: '%s/%s', keep: {last: 1000}, %s, "+
+	return fmt.Sprintf("rollout: {watch: 0s}, backup: {repository: '%s/%s', keep: {last: 1000}, %s, drill: false, "+
 		"secrets: [RESTIC_PASSWORD, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY]}", s.repository, project, cron)
 }
 

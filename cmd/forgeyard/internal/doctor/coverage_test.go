@@ -142,6 +142,8 @@ var coverage = map[string]struct {
 	"FY-SVC-062":     {warning, "", "", advice},
 	"FY-SVC-056":     {warning, model.TaskFailed, "DrillFailing", ""},
 	"FY-SVC-057":     {note, "", "", advice},
+	"FY-SVC-086":     {note, "", "", advice},
+	"FY-SVC-087":     {note, "", "", advice},
 	"FY-SVC-058":     {note, "", "", advice},
 	"FY-SVC-076":     {note, "", "", advice},
 	"FY-SVC-070":     {warning, "", "", advice},

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
 	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -212,6 +213,8 @@ type BackupResult struct {
 	SQLite int                 `json:"sqlite,omitempty"`
 	Origin restorepoint.Origin `json:"origin,omitzero"`
 	Fork   restorepoint.Fork   `json:"fork,omitzero"`
+	// Versioning is that of the repository's bucket.
+	Versioning restic.Versioning `json:"versioning,omitempty"`
 	// Dropped lists the rollouts of Repository.Expired whose databases are gone.
 	Dropped []string `json:"dropped,omitempty"`
 

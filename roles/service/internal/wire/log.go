@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -33,6 +34,9 @@ type LogReport struct {
 
 	// Unlogged names up to MaxUnlogged tables whose rows the WAL lacks. It is nil while those are not known.
 	Unlogged []string `json:"unlogged,omitzero"`
+
+	// Gaps lists what the spans of the last base may offer although it cannot be restored.
+	Gaps []restorepoint.Gap `json:"gaps,omitempty"`
 }
 
 // MaxSpans and MaxUnlogged limit the lists of a LogResult.
@@ -59,6 +63,8 @@ type LogResult struct {
 	Spans    []LogSpan      `json:"spans,omitempty"` // from old to new; set only after a base
 	Unlogged []string       `json:"unlogged,omitempty"`
 	Point    model.Snapshot `json:"point,omitzero"` // the result of model.BackupPointTask
+	// Settings is a digest of the server's configuration, or "" if that was not read.
+	Settings string `json:"settings,omitempty"`
 }
 
 // logDigest in Fetch.Digest marks a request for the Repository of a log that the host has been ordered to store.

@@ -88,6 +88,9 @@ func (a *app) prepareBackup(ctx context.Context, name, task, failure string) err
 	if c.State != model.CommandSucceeded {
 		return errCommand.Because("%s: %s", failure, c.Reason).Hinted("the task's output: forgeyard env tasks %s --log %s", name, c.ID)
 	}
+	for _, warning := range c.Warnings() {
+		a.Note("warning: %s", warning)
+	}
 	return nil
 }
 

@@ -77,7 +77,7 @@ func (p place) data() *model.Data {
 		d.Backup.Fork = wire.ForkAdvice(p.LastBackup.In(b.Repository).Fork, p.Name)
 		d.Backup.Interim = p.NewestInterim()
 		d.Backup.Drill, d.Backup.Log = p.DrillStatus(), p.LogStatus(p.Environment)
-		if b.Drills() && p.Served != nil {
+		if b.NamesDrills() && p.Served != nil {
 			d.Notes = append(d.Notes, p.Served.Revision.Service.DrillObstacle())
 		}
 		if next, err := b.Tasks()[model.BackupTask].Next(p.Now); err == nil && p.Serves() {

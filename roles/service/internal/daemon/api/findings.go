@@ -60,7 +60,8 @@ func (a API) Findings(ctx context.Context) (found []health.Finding) {
 		found = append(found, judge.SinglePoints(s)...)
 	}
 	found = append(found, a.leakFindings(ctx)...)
-	return slices.Concat(found, problems.Findings(), judge.Migrations(s), judge.Unproven(s), a.dockerFindings(ctx))
+	found = slices.Concat(found, problems.Findings(), judge.Migrations(s), judge.Unproven(s), judge.Repositories(s))
+	return append(found, a.dockerFindings(ctx)...)
 }
 
 // Placement reads where the services run.

@@ -82,5 +82,6 @@ func storableLog(r *wire.LogResult) (texts []*string) {
 	for i := range r.Unlogged {
 		texts = append(texts, &r.Unlogged[i])
 	}
+	texts = append(texts, &r.Settings)
 	return append(texts, &r.Point.ID, &r.Point.Version, &r.Point.Migrations, &r.Point.DiscardedBy, &r.Point.Database)
 }

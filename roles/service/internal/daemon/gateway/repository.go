@@ -180,6 +180,10 @@ func storableData(r *wire.Report) (texts []*string) {
 		for i := range l.Unlogged {
 			texts = append(texts, &l.Unlogged[i])
 		}
+		l.Gaps = l.Gaps[:min(len(l.Gaps), restorepoint.MaxGaps)]
+		for i := range l.Gaps {
+			texts = append(texts, &l.Gaps[i].History, &l.Gaps[i].Cause)
+		}
 	}
 	r.SetAside = r.SetAside[:min(len(r.SetAside), wire.MaxSetAside)]
 	for i := range r.SetAside {
@@ -190,6 +194,7 @@ func storableData(r *wire.Report) (texts []*string) {
 			b.Snapshots = b.Snapshots[:min(len(b.Snapshots), wire.MaxSnapshots)]
 			texts = append(texts, &b.Repository, &b.Taken.ID, &b.Taken.Version, &b.Taken.Migrations, &b.Shrunk, &b.Damage)
 			texts = append(texts, &b.Origin.Fleet, &b.Fork.Description, &b.Taken.DiscardedBy, &b.Taken.Database)
+			texts = append(texts, (*string)(&b.Versioning))
 			for i := range b.Dropped {
 				texts = append(texts, &b.Dropped[i])
 			}

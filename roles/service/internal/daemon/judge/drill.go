@@ -100,7 +100,7 @@ func Unproven(s record.Snapshot) (found []health.Finding) {
 				Evidence: d.Skipped, Fix: "run one now: " + drillCommand(e.Name),
 			}
 			if !e.DrillsWeekly() {
-				note.Fix = "add drill: true to backup in the environment's file, and " + note.Fix
+				note.Fix = "remove drill: false from backup in the environment's file, and " + note.Fix
 			}
 			found = append(found, note)
 		}

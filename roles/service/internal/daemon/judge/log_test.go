@@ -8,6 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/daemon/record"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
@@ -52,17 +54,56 @@ func TestLogIsSafeOnlyAsFarAsItsHomeHasSaid(t *testing.T) {
 	require.Equal(t, now.Add(-6*time.Hour), p.LogStatus(p.Environment).SafeUntil, "the report precedes a recovery")
 }
 
+func TestStatusOffersNoMomentOfAGap(t *testing.T) {
+	now := time.Date(2027, 1, 5, 14, 0, 0, 0, time.UTC)
+	start, gap := now.Add(-7*time.Hour), restorepoint.Gap{History: "new", From: now.Add(-390 * time.Minute)}
+	p := loggedPlace(now, wire.LogReport{History: "new", SafeUntil: gap.From, Gaps: []restorepoint.Gap{gap}})
+	status := p.LogStatus(p.Environment)
+	require.Equal(t, gap.From, status.SafeUntil)
+	require.Equal(t, []model.Span{{From: start, To: gap.From}}, status.Spans[1:])
+
+	gap.Until = now.Add(-time.Minute)
+	p = loggedPlace(now, wire.LogReport{History: "new", Current: true, Gaps: []restorepoint.Gap{gap}})
+	status = p.LogStatus(p.Environment)
+	require.Equal(t, []model.Span{{From: start, To: gap.From}, {From: gap.Until, To: now.Add(-wire.MaxLogLoss)}},
+		status.Spans[1:])
+}
+
 func TestStatusSaysWhyTheLogIsNotStored(t *testing.T) {
+	ownDump := model.Service{
+		Protocol: "tcp", Volumes: map[string]string{"data": "/data"},
+		Backup: model.BackupSteps{Dump: []string{"pg_dump"}},
+	}
 	for cause, change := range map[string]func(p Place){
-		"it begins with the next backup":                      func(Place) {},
-		"the home has not been ordered to store it yet":       func(p Place) { p.Orders["a"] = record.Order{} },
-		"the home is absent":                                  func(p Place) { p.Hosts[0].Present = false },
-		"it needs a repository whose address begins with s3:": func(p Place) { p.Settings.Backup.Repository = "b2:" },
+		"it begins with the next backup":                func(Place) {},
+		"the home has not been ordered to store it yet": func(p Place) { p.Orders["a"] = record.Order{} },
+		"the home is absent":                            func(p Place) { p.Hosts[0].Present = false },
+		"backup.repository":                             func(p Place) { p.Settings.Backup.Repository = "b2:" },
+		"backup: postgres":                              func(p Place) { p.Served.Revision.Service = ownDump },
 	} {
 		p := loggedPlace(time.Now(), wire.LogReport{})
 		change(p)
-		require.Equal(t, cause, p.LogStatus(p.Environment).Problem)
+		require.Contains(t, p.LogStatus(p.Environment).Problem, cause)
 	}
+}
+
+func TestDoctorNotesRepositoriesThatProtectLess(t *testing.T) {
+	p := loggedPlace(time.Now(), wire.LogReport{})
+	p.Environments = append(p.Environments, p.Environment)
+	for versioning, notes := range map[restic.Versioning]int{
+		restic.VersioningUnknown: 0, restic.VersionsExpire: 0, restic.VersioningOff: 1, restic.VersionsStay: 1,
+	} {
+		backup := wire.BackupResult{Repository: p.Settings.Backup.Repository, Versioning: versioning}
+		p.LastBackup = p.LastBackup.After(backup, 1, p.Now)
+		require.Len(t, Repositories(p.Snapshot), notes)
+		for _, f := range Repositories(p.Snapshot) {
+			require.Equal(t, CodeVersioning, f.Code)
+			require.Contains(t, f.Fix, restic.ExpiryRule)
+		}
+	}
+	p.Settings.Backup.Repository = "b2:backups"
+	require.Len(t, Repositories(p.Snapshot), 1)
+	require.Equal(t, CodeNotContinuous, Repositories(p.Snapshot)[0].Code)
 }
 
 func TestLogRaisesAnAlarmOnceItStaysBehind(t *testing.T) {

@@ -52,5 +52,6 @@ func (p *commandPlanner) recordDrill(c record.Command) {
 	}
 	p.LastBackup = p.LastBackup.In(p.Settings.Backup.Repository)
 	p.LastBackup.Drills = p.LastBackup.Drills.After(c.Command, passed, method, p.now())
+	p.LastBackup.Drills.Settings = p.LastBackup.Log.Settings
 	p.commands.Backup = &p.LastBackup
 }

@@ -27,7 +27,7 @@ func newDrillYear(cron string) *drillYear {
 	p := newTestPlanner()
 	p.Served = p.Live
 	p.Live.FinishedAt = new(noon)
-	p.Settings.Backup = &model.Backup{Repository: "rest:backups", Cron: cron, Drill: new(true)}
+	p.Settings.Backup = &model.Backup{Repository: "rest:backups", Cron: cron}
 	p.Live.Revision.Pull, p.Live.Revision.Service.Image, p.Live.Revision.Service.Backup.Kind = true, "postgres:17", model.BackupPostgres
 	return &drillYear{planner: p, outcome: model.CommandSucceeded}
 }
@@ -100,6 +100,7 @@ func TestDrillFollowsTheFirstBackupAfterAChange(t *testing.T) {
 	}{
 		"a variable":        {func(r *model.Revision) { r.Env = map[string]string{"A": "b"} }, 0},
 		"a tag's new image": {func(r *model.Revision) { r.ImageDigest = "sha256:new" }, 1},
+		"a flag":            {func(r *model.Revision) { r.Service.Args = []string{"-c", "hot_standby=on"} }, 1},
 		"the load":          {func(r *model.Revision) { r.Service.Backup = model.BackupSteps{Load: []string{"load"}} }, 1},
 		"plain files":       {func(r *model.Revision) { r.Service.Backup = model.BackupSteps{Stop: true} }, 0},
 	} {
@@ -113,7 +114,16 @@ func TestDrillFollowsTheFirstBackupAfterAChange(t *testing.T) {
 	}
 }
 
-func TestNoDrillIsScheduledUnlessItIsTurnedOn(t *testing.T) {
+func TestDrillFollowsAChangeOfTheServersSettings(t *testing.T) {
+	y := newDrillYear(hourly)
+	for y.pass(8); y.snapshot.Now.Weekday() != time.Thursday; {
+		y.pass(1)
+	}
+	y.LastBackup.Log = y.LastBackup.Log.After(wire.LogResult{Settings: "others"}, y.snapshot.Now)
+	require.Equal(t, 1, y.pass(2))
+}
+
+func TestNoDrillIsScheduledIfItIsTurnedOff(t *testing.T) {
 	off := newDrillYear(hourly)
 	off.Settings.Backup.Drill = new(false)
 	require.Zero(t, off.pass(15))

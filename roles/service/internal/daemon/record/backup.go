@@ -35,6 +35,8 @@ type LastBackup struct {
 	Drills Drills `json:"drills,omitzero"`
 	Log    Log    `json:"log,omitzero"`
 
+	Versioning restic.Versioning `json:"versioning,omitempty"` // that of the bucket, when Taken was stored
+
 	Interim model.Snapshot `json:"interim,omitzero"` // the last interim snapshot
 	// Interims lists those that the repository had after it, newest first.
 	Interims []model.Snapshot `json:"interims,omitempty"`
@@ -94,7 +96,7 @@ func (b LastBackup) After(r wire.BackupResult, generation uint64, requested time
 	if r.Taken.Database != "" && b.Log.Left.IsZero() {
 		b.Log.Left = r.Taken.Time
 	}
-	b.Taken, b.Took, b.Older = r.Taken, r.Took, r.Older
+	b.Taken, b.Took, b.Older, b.Versioning = r.Taken, r.Took, r.Older, r.Versioning
 	isDropped := func(s wire.SavedAside) bool { return slices.Contains(r.Dropped, s.Rollout) }
 	b.Asides = slices.DeleteFunc(slices.Clone(b.Asides), isDropped)
 	b.Generation = generation

@@ -29,7 +29,8 @@ type Drills struct {
 	Skipped      string    `json:"skipped,omitempty"`
 	SkippedSince time.Time `json:"skipped_since,omitzero"`
 	TriedAt      time.Time `json:"tried_at,omitzero"`
-	Method       string    `json:"method,omitempty"` // the BackupMethod of the last attempt
+	Method       string    `json:"method,omitempty"`   // the BackupMethod of the last attempt
+	Settings     string    `json:"settings,omitempty"` // Log.Settings at the last attempt
 }
 
 // After returns d updated with a drill that has ended at the given time. `passed` is the host's result, or nil.
@@ -52,12 +53,16 @@ func (d Drills) MissedWeeks() bool {
 }
 
 // BackupMethod returns a digest of what decides whether a rollout's revision can restore its snapshots: its image and its backup's commands.
+// The replay of a WAL also depends on the server's flags.
 func BackupMethod(r *Rollout) string {
 	image := r.Revision.Service.Image + r.Revision.ImageDigest
 	if !r.Revision.Pull { // The image is among the release's files.
 		image = r.FilesDigest
 	}
 	steps, _ := json.Marshal(r.Revision.Service.Backup) // Marshal cannot fail for strings and booleans.
+	if s := r.Revision.Service; s.HasLog() {
+		steps = fmt.Appendf(steps, "%q %q", s.Run, s.Args)
+	}
 	return fmt.Sprintf("%.8x", sha256.Sum256(append(steps, image...)))
 }
 
@@ -110,6 +115,8 @@ func (e *Environment) DrillDue(now time.Time) bool {
 	case e.LastBackup.Method != method:
 		return false
 	case d.Method != method, d.TriedAt.After(now): // The clock was ahead at the last attempt.
+		return true
+	case d.Settings != e.LastBackup.Log.Settings:
 		return true
 	case d.Failure != "" || d.Skipped != "":
 		return now.Sub(d.TriedAt) >= drillRetry

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/wire"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
@@ -15,6 +16,7 @@ import (
 type Log struct {
 	Spans    []wire.LogSpan `json:"spans,omitempty"` // as they were after the last base
 	Unlogged []string       `json:"unlogged,omitempty"`
+	Settings string         `json:"settings,omitempty"` // the last wire.LogResult.Settings
 	// Point is the last restore point, and PointAt the time at which it was requested.
 	Point   model.Snapshot `json:"point,omitzero"`
 	PointAt time.Time      `json:"point_at,omitzero"`
@@ -26,7 +28,7 @@ type Log struct {
 
 // After returns l updated with the result of a task that was requested at the given time.
 func (l Log) After(r wire.LogResult, requested time.Time) Log {
-	l.Unlogged = r.Unlogged
+	l.Unlogged, l.Settings = r.Unlogged, cmp.Or(r.Settings, l.Settings)
 	if r.Spans != nil {
 		l.Spans = r.Spans
 	}
@@ -55,6 +57,9 @@ func (e *Environment) isPostgres() bool {
 
 // MayKeepLog reports whether the environment's service and repository allow a log.
 func (e *Environment) MayKeepLog() bool { return e.isPostgres() && e.Settings.Backup.TakesLog() }
+
+// LacksBucket reports whether only its repository keeps the environment from having a log.
+func (e *Environment) LacksBucket() bool { return e.isPostgres() && !e.MayKeepLog() }
 
 // KeepsLog reports whether the home has been ordered to store the log.
 func (e *Environment) KeepsLog() bool {
@@ -91,9 +96,13 @@ func (e *Environment) NewestRestorable() (id string, requested time.Time) {
 	return e.LastBackup.Taken.ID, e.LastBackup.At
 }
 
-// LogStatus returns the log as the API shows it, or nil for any service but PostgreSQL.
+// LogStatus returns the log as the API shows it, or nil for any service but PostgreSQL. Its environment must have
+// a backup.
 func (s Snapshot) LogStatus(e *Environment) *model.LogStatus {
 	if !e.isPostgres() {
+		if !e.IsExternal() && !e.Deleted && e.Served != nil && e.Served.Revision.Service.ResemblesPostgres() {
+			return &model.LogStatus{Problem: "it needs an image with the line backup: postgres in service.yaml"}
+		}
 		return nil
 	}
 	recorded, report, home := e.LastBackup.In(e.Settings.Backup.Repository).Log, e.LogReport(), s.Host(e.Home.Host)
@@ -105,6 +114,7 @@ func (s Snapshot) LogStatus(e *Environment) *model.LogStatus {
 	if report.Current && home.LastSeen != nil {
 		status.SafeUntil = home.LastSeen.Add(-wire.MaxLogLoss).Truncate(time.Second)
 	}
+	var periods []restorepoint.Period
 	for i, span := range recorded.Spans {
 		// A WAL that is current without a history continues a restore, and has no span until its first base backup.
 		isOfStream := report.History == span.History || report.History == "" && !report.Current
@@ -114,7 +124,13 @@ func (s Snapshot) LogStatus(e *Environment) *model.LogStatus {
 		} else if isOpen {
 			status.SafeUntil = span.To
 		}
-		status.Spans = append(status.Spans, span.Span)
+		periods = append(periods, restorepoint.Period{History: span.History, From: span.From, To: span.To})
+	}
+	for _, p := range restorepoint.Without(periods, report.Gaps) {
+		status.Spans = append(status.Spans, model.Span{From: p.From, To: p.To})
+	}
+	if gap, found := restorepoint.OpenGap(report.Gaps, report.History); found {
+		status.SafeUntil = gap.From
 	}
 	if !status.Current {
 		status.Problem = s.whyNoLog(e, report, home)
@@ -125,7 +141,7 @@ func (s Snapshot) LogStatus(e *Environment) *model.LogStatus {
 func (Snapshot) whyNoLog(e *Environment, report wire.LogReport, home model.Host) string {
 	switch {
 	case !e.MayKeepLog():
-		return "it needs a repository whose address begins with s3:"
+		return "it needs a repository whose address begins with s3:; change backup.repository in the environment's file"
 	case !home.Present:
 		return "the home is absent"
 	case !e.KeepsLog():

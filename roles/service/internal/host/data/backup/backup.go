@@ -83,7 +83,7 @@ func (b *Backups) Run(ctx context.Context, job tasks.BackupJob) (result *wire.Ba
 	err = b.repositories.Use(job.Repository, job.Revision, job.Task, job.Log, func(repo restic.Repository) (err error) {
 		switch job.Task {
 		case model.BackupInitTask:
-			return repo.Init(ctx)
+			return b.initRepository(ctx, repo, job)
 		case model.BackupBaseTask:
 			result, err = b.runBase(ctx, repo, job)
 			return err
@@ -163,7 +163,7 @@ func (b *Backups) backUp(ctx context.Context, repo restic.Repository, job tasks.
 		Shrunk: cmp.Or(b.shrunk, outcome.Shrunk), Oversized: job.Stopped, MayShrink: mayShrink,
 		SQLite: c.databases, Dropped: dropped,
 	}
-	result.Taken.DatabaseBytes = c.databaseBytes
+	result.Taken.DatabaseBytes, result.Versioning = c.databaseBytes, b.versioning(ctx, settings)
 	result.Snapshots, result.Older = describeNewest(outcome.Snapshots)
 	result.Origin, result.Fork = settings.Origin, outcome.Fork
 	if advice := wire.ForkAdvice(result.Fork, settings.Of); advice != "" {

@@ -79,7 +79,8 @@ func (b *Backups) runBase(
 // withLogResult adds what a task has found to its result, unless the log has no base.
 func (b *Backups) withLogResult(ctx context.Context, r *wire.BackupResult, found wire.LogResult) *wire.BackupResult {
 	if shipment, err := b.wal.Running(); err == nil {
-		found.Unlogged, _ = shipment.Server().Unlogged(ctx) // A restore point and a replay ask again.
+		found.Unlogged, _ = shipment.Server().Unlogged(ctx)       // A restore point and a replay ask again.
+		found.Settings, _ = shipment.Server().SettingsDigest(ctx) // The next backup asks again.
 		found.Unlogged, r.Log = found.Unlogged[:min(len(found.Unlogged), wire.MaxUnlogged)], &found
 	}
 	return r
@@ -105,18 +106,16 @@ func (b *Backups) takeBase(ctx context.Context, repo restic.Repository, job task
 		workspace.Warn(job.Log, "the log of more than seven days ago was not deleted: %v", taken.Unexpired)
 	}
 	b.repositories.Remember(job.Repository, taken.Listing)
-	return surveyLog(ctx, taken.Listing, store, taken.Snapshot.Origin)
+	found, err := b.wal.shipper.Survey(ctx, taken.Listing, store, taken.Snapshot.Origin)
+	return newestSpans(found), err
 }
 
-// surveyLog returns the newest periods that can be restored.
-func surveyLog(
-	ctx context.Context, listing restic.Listing, store pglog.Store, own restorepoint.Origin,
-) (spans []wire.LogSpan, err error) {
-	found, err := pglog.Survey(ctx, listing, store, own)
+// newestSpans returns as many periods as a result may have.
+func newestSpans(found []restorepoint.Period) (spans []wire.LogSpan) {
 	for _, s := range found[max(0, len(found)-wire.MaxSpans):] {
 		spans = append(spans, wire.LogSpan{Span: model.Span{From: s.From, To: s.To}, History: s.History})
 	}
-	return spans, err
+	return spans
 }
 
 // copyServer lets restic read the running server's volumes, so a base needs no room on the disk.
@@ -197,6 +196,9 @@ func (b *Backups) markPoint(ctx context.Context, job tasks.BackupJob) (*wire.Bac
 	if err != nil {
 		return nil, err
 	}
+	if p := b.wal.shipper.Progress(); p.HasGap {
+		return nil, errors.New(p.Problem)
+	}
 	tables, err := shipment.Server().Unlogged(ctx)
 	if err != nil {
 		return nil, err
@@ -223,17 +225,17 @@ func (b *Backups) surveyLeftLog(
 	if taken.Database == "" || settings.Last.ID == "" || settings.Last.Database != "" || !settings.TakesLog() {
 		return nil
 	}
-	var found wire.LogResult
+	var found []restorepoint.Period
 	listing, listErr := repo.List(ctx)
 	store, err := b.repositories.OpenWAL(settings)
 	if err = errors.Join(listErr, err); err == nil {
-		found.Spans, err = surveyLog(ctx, listing, store, settings.Origin)
+		found, err = pglog.Survey(ctx, listing, store, settings.Origin)
 	}
 	if err != nil {
 		workspace.Warn(job.Log, "the status may show too early an end of the former server's log: %v", err)
 		return nil
 	}
-	return &found
+	return &wire.LogResult{Spans: newestSpans(found)}
 }
 
 // expireOwnLog deletes the log from before env replicate, once all of it is older than the retention.

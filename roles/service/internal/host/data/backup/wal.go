@@ -59,9 +59,11 @@ type replacedWAL struct {
 func NewWAL(w workspace.Workspace, repositories *repository.Opener) *WAL {
 	l := &WAL{Workspace: w}
 	l.shipper = &pglog.Shipper{
-		Open: repositories.OpenOwnWAL, Changed: w.Loop.Wake, Save: l.save, Released: l.forgetSlot, Logger: w.Logger,
+		Changed: w.Loop.Wake, Save: l.save, Released: l.forgetSlot, Logger: w.Logger,
+		Open: func(ctx context.Context) (pglog.Store, error) { return repositories.OpenOwnWAL(ctx, l.repository()) },
 		Free: func() (int64, error) { return w.Machine.DiskFree(w.Folder.Volumes()) },
 	}
+	repositories.FoundGaps = l.shipper.NoteGaps
 	return l
 }
 
@@ -103,8 +105,12 @@ func (l *WAL) repository() string {
 
 // Follow takes the repository that an order names, or "".
 func (l *WAL) Follow(address string) {
-	if l.stored != address {
+	switch address {
+	case l.stored:
+	case "":
 		l.shipper.Reset()
+	default:
+		l.shipper.ChangeStore()
 	}
 	l.stored = address
 	l.mu.Lock()
@@ -157,7 +163,7 @@ func (l *WAL) Running() (*pglog.Shipment, error) { return l.shipper.Running() }
 // HasAllData reports whether the WAL can stand in for a backup of the data that a restore is about to replace.
 func (l *WAL) HasAllData(ctx context.Context) bool {
 	shipment, err := l.Running()
-	if err != nil {
+	if err != nil || l.shipper.Progress().HasGap {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, workspace.AskLimit)
@@ -193,6 +199,7 @@ func (l *WAL) Report() *wire.LogReport {
 	}
 	p := l.shipper.Progress()
 	r := &wire.LogReport{History: p.History, Current: p.Current, BaseProblem: p.BaseProblem, SlotProblem: p.SlotProblem}
+	r.Gaps = p.Gaps
 	r.Unlogged = slices.Clone(p.Unlogged[:min(len(p.Unlogged), wire.MaxUnlogged)])
 	if !r.Current {
 		r.SafeUntil, r.BehindSince, r.Problem = p.SafeUntil, p.BehindSince, p.Problem

@@ -56,6 +56,7 @@ type Catalogue struct {
 	Request
 	Listing restic.Listing
 	points  *pglog.Catalogue
+	opener  *Opener
 }
 
 // Choice is a plan with what its download needs.
@@ -87,7 +88,18 @@ func (o *Opener) ReadCatalogue(ctx context.Context, repo restic.Repository, r Re
 		return nil, err
 	}
 	points, err := pglog.ReadCatalogue(ctx, listing, store, r.Settings.Expectation(), r.Target)
-	return &Catalogue{Request: r, Listing: listing, points: points}, err
+	if err != nil {
+		return nil, err
+	}
+	c := &Catalogue{Request: r, Listing: listing, points: points, opener: o}
+	c.reportGaps()
+	return c, nil
+}
+
+func (c *Catalogue) reportGaps() {
+	if !c.SnapshotsOnly && c.Settings.Of == c.opener.Folder.Environment() {
+		c.opener.FoundGaps(c.points.Gaps())
+	}
 }
 
 // Choose reads the catalogue, and chooses from it.
@@ -155,6 +167,9 @@ func (c *Catalogue) Lineage() restorepoint.Origin {
 // NoteFailure records why a choice could not be restored, so that the next one avoids it.
 func (c *Catalogue) NoteFailure(failed Choice, failure error) {
 	c.points.NoteFailure(failed.Source, failure)
+	if errors.Is(failure, pglog.ErrDamaged) || errors.Is(failure, restic.ErrLostData) { // Any other failure may pass.
+		c.reportGaps()
+	}
 }
 
 func (c *Catalogue) advise(err error) error {

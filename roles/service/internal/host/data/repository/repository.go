@@ -16,6 +16,7 @@ import (
 	"github.com/forgeyard/forgeyard/roles/internal/masking"
 	"github.com/forgeyard/forgeyard/roles/internal/pglog"
 	"github.com/forgeyard/forgeyard/roles/internal/restic"
+	"github.com/forgeyard/forgeyard/roles/internal/restorepoint"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/identity"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/data/workspace"
 	"github.com/forgeyard/forgeyard/roles/service/internal/host/eventloop"
@@ -30,6 +31,9 @@ import (
 // Opener opens backup repositories. It is safe for concurrent use.
 type Opener struct {
 	workspace.Workspace
+	// FoundGaps gets the gaps that a catalogue shows in the environment's own WAL. It must be set before the first use.
+	FoundGaps func([]restorepoint.Gap)
+
 	observer func(task string) restic.Observer
 	locks    eventloop.Locks
 	lineage  lineageFile
@@ -135,11 +139,14 @@ func (o *Opener) OpenWAL(settings wire.Repository) (pglog.Store, error) {
 	return o.Machine.WAL(settings.Repository, variables, settings.Of)
 }
 
-// OpenOwnWAL asks a daemon for the secrets of the host's own log.
-func (o *Opener) OpenOwnWAL(ctx context.Context) (pglog.Store, error) {
+// OpenOwnWAL asks a daemon for the secrets of the host's own log, which it stores in a repository.
+func (o *Opener) OpenOwnWAL(ctx context.Context, address string) (pglog.Store, error) {
 	settings, err := o.Daemon.Log(ctx, o.Folder.Environment())
 	if err != nil {
 		return nil, fmt.Errorf("the secrets of the backup cannot be fetched: %w", err)
+	}
+	if settings.Repository != address {
+		return nil, errors.New("the repository is being changed")
 	}
 	return o.OpenWAL(settings)
 }

@@ -135,7 +135,7 @@ func (d drill) prepare(ctx context.Context) error {
 }
 
 // replay restores the log from its newest base up to the present.
-func (d drill) replay(ctx context.Context) error {
+func (d drill) replay(ctx context.Context) (err error) {
 	shipment, err := d.restores.wal.Running()
 	if err != nil { // That has an alarm of its own if it lasts.
 		workspace.Warn(d.job.Log, "the log was not replayed: %v", err)
@@ -155,14 +155,23 @@ func (d drill) replay(ctx context.Context) error {
 		return fmt.Errorf("the log does not reach the present: %w", err)
 	}
 	target.Time = time.Now()
+	var catalogue *repository.Catalogue
+	var m repository.Choice
+	defer func() {
+		if err != nil && m.IsMoment() {
+			catalogue.NoteFailure(m, err)
+		}
+	}()
 	var replayed Replacement
 	d.KeepsFiles = true
 	settings, rev := d.job.Repository, d.job.Revision
 	err = d.restores.repositories.Use(settings, rev, model.BackupDrillTask, d.job.Log, func(
 		repo restic.Repository,
-	) error {
+	) (err error) {
 		request := repository.Request{Settings: settings, Target: restorepoint.Named(target.ID())}
-		m, err := d.restores.repositories.Choose(ctx, repo, request)
+		if catalogue, err = d.restores.repositories.ReadCatalogue(ctx, repo, request); err == nil {
+			m, err = catalogue.Choose(ctx, repo)
+		}
 		if err != nil {
 			return fmt.Errorf("the log does not reach the present: %w", err)
 		}
