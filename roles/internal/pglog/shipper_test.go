@@ -36,7 +36,6 @@ type shippedSite struct {
 }
 
 func onEachShipper(t *testing.T, test func(*testing.T, *shippedSite)) {
-	sample.Long(t)
 	onEachServer(t, func(t *testing.T, plain *site) {
 		plain.cancel()
 		s := &shippedSite{site: plain}
@@ -130,6 +129,7 @@ func TestBaseBackupIgnoresTheSettingsOfTheApplication(t *testing.T) {
 }
 
 func TestNothingIsCopiedOrAwaitedWhileTheStreamIsRefused(t *testing.T) {
+	sample.Long(t)
 	onEachShipper(t, func(t *testing.T, s *shippedSite) {
 		require.NoError(t, os.WriteFile(s.dir+"/data/pg_hba.conf", []byte("local all all trust\n"), 0o600))
 		s.exec("SELECT pg_reload_conf()")
@@ -142,6 +142,7 @@ func TestNothingIsCopiedOrAwaitedWhileTheStreamIsRefused(t *testing.T) {
 }
 
 func TestOnlyWALThatWasWrittenCallsForABaseBackup(t *testing.T) {
+	sample.Long(t)
 	onEachShipper(t, func(t *testing.T, s *shippedSite) {
 		for range SmallLog/s.history.SegmentSize + 1 {
 			s.recycle()
@@ -161,6 +162,7 @@ func TestOnlyWALThatWasWrittenCallsForABaseBackup(t *testing.T) {
 }
 
 func TestGapLeavesTheStatusUntilABaseBackupEndsIt(t *testing.T) {
+	sample.Long(t)
 	for name, harm := range map[string]func(context.Context, Store, string) error{
 		"missing": func(ctx context.Context, s Store, piece string) error { return s.Delete(ctx, []string{piece}) },
 		"damaged": func(ctx context.Context, s Store, piece string) error { return s.Put(ctx, piece, []byte("other")) },
@@ -203,6 +205,7 @@ func TestGapLeavesTheStatusUntilABaseBackupEndsIt(t *testing.T) {
 }
 
 func TestStreamReconnectsWhileNoDaemonAnswers(t *testing.T) {
+	sample.Long(t)
 	onEachShipper(t, func(t *testing.T, s *shippedSite) {
 		s.keys.Store(nil)
 		s.store.set(refuses)
@@ -216,6 +219,7 @@ func TestStreamReconnectsWhileNoDaemonAnswers(t *testing.T) {
 }
 
 func TestFormerStoreGetsTheWALUntilTheNewOneHasABaseBackup(t *testing.T) {
+	sample.Long(t)
 	onEachShipper(t, func(t *testing.T, s *shippedSite) {
 		former := &site{t: t, bin: s.bin, store: s.store, history: s.history, bases: s.bases}
 		s.store, s.bases = &faultyStore{Store: newBucket(t)}, nil
