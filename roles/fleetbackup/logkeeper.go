@@ -128,9 +128,7 @@ func (k *logKeeper) switchOff(ctx context.Context, g cluster.RoleGuard, found lo
 }
 
 func (k *logKeeper) save(ctx context.Context, g cluster.RoleGuard) error {
-	const saveSQL = `
-INSERT INTO forge.fleet_log AS l (state) VALUES ($1) ON CONFLICT (singleton)
-    DO UPDATE SET state = excluded.state || jsonb_build_object('suspicions', l.state->'suspicions')`
+	const saveSQL = `INSERT INTO forge.fleet_log (state) VALUES ($1) ON CONFLICT (singleton) DO UPDATE SET state = $1`
 	s := k.state
 	s.History.Key = ""
 	s.Problem, s.BaseProblem = store.Text(s.Problem, maxProblem), store.Text(s.BaseProblem, maxProblem)

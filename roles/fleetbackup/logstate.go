@@ -46,7 +46,8 @@ type logRow struct {
 	System  string
 	HasSlot bool
 	Now     time.Time
-	// Suspicions counts the replays that may have met a gap. Any daemon adds to it, in the state's key "suspicions".
+	// Suspicions counts the replays that may have met a gap. Only the coordinator may write the state, so the
+	// count is the key "suspicions" among the results of the fleet's backup.
 	Suspicions int
 }
 
@@ -54,7 +55,7 @@ func (t table) readLog(ctx context.Context) (r logRow, err error) {
 	const logSQL = `
 SELECT coalesce((SELECT state FROM forge.fleet_log), '{}'), coordination.system_identifier()::text,
        EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1), coordination.clock(),
-       coalesce((SELECT (state->>'suspicions')::int FROM forge.fleet_log), 0)`
+       coalesce((SELECT (results->>'suspicions')::int FROM forge.fleet_backup), 0)`
 	err = t.db.QueryRow(ctx, logSQL, pglog.SharedSlot).Scan(&r.State, &r.System, &r.HasSlot, &r.Now, &r.Suspicions)
 	return r, err
 }
@@ -125,8 +126,8 @@ type watchedLog struct{ *service }
 // Replay implements pglog.Shared.
 func (w watchedLog) Replay(ctx context.Context, r pglog.Request, use func(context.Context, pglog.Scratch) error) error {
 	const suspectSQL = `
-UPDATE forge.fleet_log
-   SET state = state || jsonb_build_object('suspicions', coalesce((state->>'suspicions')::int, 0) + 1)`
+UPDATE forge.fleet_backup
+   SET results = results || jsonb_build_object('suspicions', coalesce((results->>'suspicions')::int, 0) + 1)`
 	err := w.service.Replay(ctx, r, use)
 	if errors.As(err, new(restorepoint.Unreachable)) || errors.Is(err, pglog.ErrDamaged) {
 		if _, unsaved := w.host.Store.Exec(ctx, suspectSQL); unsaved != nil {

@@ -108,7 +108,9 @@ func (t table) switchOff(ctx context.Context) (row, error) {
 // finish stores the results of a backup attempt. If another backup was requested during the attempt, that request stays pending.
 func (t table) finish(ctx context.Context, claimed row, r results, next time.Duration) error {
 	r.Problem, r.Damage = store.Text(r.Problem, maxProblem), store.Text(r.Damage, maxProblem)
-	return t.updateHeld(ctx, claimed.Attempt, `lease_until = NULL, served = $2, results = CASE WHEN repository = $3 THEN $4::jsonb ELSE results END,
+	return t.updateHeld(ctx, claimed.Attempt, `lease_until = NULL, served = $2,
+		results = CASE WHEN repository = $3 THEN $4::jsonb ELSE results END
+		          || jsonb_strip_nulls(jsonb_build_object('suspicions', results->'suspicions')),
 		options = CASE WHEN requested = $2 THEN '{}' ELSE options END,
 		due_at = least(CASE WHEN $6 THEN due_at END,
 		               coordination.clock() + CASE WHEN requested = $2 THEN $5::interval ELSE '0' END)`,

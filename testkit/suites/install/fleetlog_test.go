@@ -47,6 +47,7 @@ func TestFleetLogKeepsItsStreamAcrossARestartAndEndsAGap(t *testing.T) {
 	stored := s.run(ask("SELECT now()"))
 	s.await(ask("SELECT (state->>'safe_until')::timestamptz > '"+stored+"' FROM forge.fleet_log") + " | grep t")
 	require.NoError(t, s.bucket.Client.RemoveObject(t.Context(), s.bucket.Name, last, minio.RemoveObjectOptions{}))
-	s.run(ask("UPDATE forge.fleet_log SET state = state || jsonb_build_object('suspicions', 1)"))
+	s.run(ask(`SET ROLE forgeyard_app; UPDATE forge.fleet_backup
+		SET results = results || jsonb_build_object('suspicions', coalesce((results->>'suspicions')::int, 0) + 1)`))
 	s.await(ask("SELECT state->'gaps'->0 ? 'until' AND state ? 'current' FROM forge.fleet_log") + " | grep t")
 }
