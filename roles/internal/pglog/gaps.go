@@ -86,9 +86,12 @@ func (s *Shipper) Survey(
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	followsGap := slices.ContainsFunc(s.state.Gaps, func(g restorepoint.Gap) bool {
+		return time.Since(g.Until) < BaseRetry
+	})
 	s.setGaps(append(slices.DeleteFunc(slices.Clone(s.state.Gaps), isOutdated), c.Gaps()...))
 	// A bucket that loses the WAL of a base backup at once must not get one after another.
-	if _, isOpen := s.state.openGap(); isOpen && time.Since(s.state.Base.At) < BaseRetry {
+	if _, isOpen := s.state.openGap(); isOpen && followsGap {
 		s.retryAt = time.Now().Add(BaseRetry)
 	}
 	return periods, nil
