@@ -146,6 +146,16 @@ type Promotion struct {
 	ApprovedByCaller  bool `json:"approved_by_caller,omitempty"`
 }
 
+// Followers names the environments that follow the promotion's channel. It needs the field Outcomes.
+func (p Promotion) Followers() (names []string) {
+	for _, o := range p.Outcomes {
+		if o.Follows == p.Project+"/"+p.Channel {
+			names = append(names, o.Environment)
+		}
+	}
+	return names
+}
+
 // Delivery says how a promotion is delivered to a publisher, and so whether it can arrive twice.
 type Delivery string
 

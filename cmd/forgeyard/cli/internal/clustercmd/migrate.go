@@ -104,7 +104,7 @@ func (a *app) migrateUpCommand() *cobra.Command {
 		},
 	}
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
-	shell.DetachFlag(c, &detach)
+	shell.NoWaitFlag(c, &detach)
 	return c
 }
 

@@ -138,10 +138,12 @@ func (a *app) buildShowCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.printBuild(c, b, wait)
+			return a.printBuild(c, b)
 		},
 	}
-	return waitForBuildFlag(c, &wait)
+	c.Flags().BoolVar(&wait, "wait", false, buildWaitUsage)
+	c.Flags().Bool("live", false, buildLiveUsage)
+	return c
 }
 
 func buildResult(b model.Build) shell.Result {

@@ -20,16 +20,23 @@ import (
 
 var errNotBuilt = &access.Fault{Code: "FY-SRC-010", Message: "the build did not succeed"}
 
-func waitForBuildFlag(c *cobra.Command, wait *bool) *cobra.Command {
-	c.Flags().BoolVar(wait, "wait", false, "wait until the build has finished, and exit with 1 unless it has succeeded; --timeout limits the wait")
-	c.Flags().Bool("live", false, "like --wait, but also wait for its rollouts; exit with 1 unless it has gone live in every environment that it goes to")
+const (
+	buildWaitUsage = "wait until the build has finished, and exit with 1 unless it has succeeded; " +
+		"--timeout limits the wait"
+	buildLiveUsage = "like --wait, but also wait for its rollouts; " +
+		"exit with 1 unless it has gone live in every environment that it goes to"
+)
+
+func waitForBuildFlag(c *cobra.Command) *cobra.Command {
+	shell.WaitFlags(c, buildWaitUsage).Flags().Bool("live", false, buildLiveUsage)
+	c.MarkFlagsMutuallyExclusive("live", "detach")
 	return c
 }
 
-// printBuild prints a build. If wait or the flag --live is set, it first waits for the build to finish.
-func (a *app) printBuild(c *cobra.Command, b model.Build, wait bool) (err error) {
+// printBuild prints a build. If the command waits, it does that first.
+func (a *app) printBuild(c *cobra.Command, b model.Build) (err error) {
 	live, _ := c.Flags().GetBool("live") // The error is ignored, because every calling command has this flag.
-	if !wait && !live {
+	if !a.Waits(c) && !live {
 		return a.Print(buildResult(b))
 	}
 	awaited := func(b model.Build) string {
@@ -88,6 +95,9 @@ func (a *app) awaitBuild(c *cobra.Command, b model.Build, awaited func(model.Bui
 				Message: fmt.Sprintf("build %s is still %s after %s", buildName(b), strings.TrimSpace(awaited(b)),
 					a.Timeout), Hint: "it is still in progress; see: forgeyard build why " + buildName(b),
 			}}
+		case ctx.Err() != nil:
+			a.Note("the build continues; see: forgeyard build why %s", buildName(b))
+			return b, ctx.Err()
 		case err != nil:
 			return b, err
 		}
@@ -96,7 +106,6 @@ func (a *app) awaitBuild(c *cobra.Command, b model.Build, awaited func(model.Bui
 }
 
 func (a *app) buildStartCommand() *cobra.Command {
-	var wait bool
 	var key string
 	c := &cobra.Command{
 		Use: "start REPOSITORY [REF]", Short: "Build the current commit of a branch, a tag or pull/N", Args: shell.Args(1, 2, "REPOSITORY [REF]"),
@@ -107,15 +116,15 @@ func (a *app) buildStartCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.printBuild(c, b, wait)
+			return a.printBuild(c, b)
 		},
 	}
 	c.Flags().StringVar(&key, "idempotency-key", "", "repeating the command with this key returns the same build")
-	return waitForBuildFlag(c, &wait)
+	return waitForBuildFlag(c)
 }
 
 // buildVerb returns a command that sends a POST request about one build. The request is idempotent, so it may be retried at another daemon.
-func (a *app) buildVerb(verb, short string, wait *bool, send shell.Method1[string, model.Build]) *cobra.Command {
+func (a *app) buildVerb(verb, short string, send shell.Method1[string, model.Build]) *cobra.Command {
 	return &cobra.Command{
 		Use: verb + " BUILD", Short: short, Args: shell.Args(1, 1, "BUILD"),
 		RunE: func(c *cobra.Command, given []string) error {
@@ -127,32 +136,44 @@ func (a *app) buildVerb(verb, short string, wait *bool, send shell.Method1[strin
 			if err != nil {
 				return err
 			}
-			if verb == "cancel" && !b.State.Final() {
-				b.Reason = "it is being cancelled"
+			if verb == "cancel" {
+				return a.printCancelledBuild(c, b)
 			}
-			return a.printBuild(c, b, *wait)
+			return a.printBuild(c, b)
 		},
 	}
 }
 
+func (a *app) printCancelledBuild(c *cobra.Command, b model.Build) (err error) {
+	if !b.State.Final() {
+		b.Reason = "it is being cancelled"
+	}
+	if a.Waits(c) {
+		if b, err = a.awaitBuild(c, b, unfinished); err != nil {
+			return err
+		}
+	}
+	return a.Print(buildResult(b))
+}
+
 func (a *app) buildRerunCommand() *cobra.Command {
-	var wait bool
 	var key string
 	var which runs.RerunRequest
-	c := a.buildVerb("rerun", "Build a finished build's commit again, or only its failed jobs", &wait,
+	c := a.buildVerb("rerun", "Build a finished build's commit again, or only its failed jobs",
 		func(c *client.Client, ctx context.Context, id string) (model.Build, error) {
 			return c.RerunBuild(ctx, key, id, which)
 		})
 	shell.RerunFlags(c, &which)
 	c.Flags().StringVar(&key, "idempotency-key", "", "repeating the command with this key returns the same build")
-	return waitForBuildFlag(c, &wait)
+	return waitForBuildFlag(c)
 }
 
 func (a *app) buildApproveCommand() *cobra.Command {
-	var wait bool
-	return waitForBuildFlag(a.buildVerb("approve", "Let exactly this commit of a fork be built", &wait, (*client.Client).ApproveBuild), &wait)
+	c := a.buildVerb("approve", "Let exactly this commit of a fork be built", (*client.Client).ApproveBuild)
+	return waitForBuildFlag(c)
 }
 
 func (a *app) buildCancelCommand() *cobra.Command {
-	return a.buildVerb("cancel", "Cancel a build, or decline one that waits for approval", new(false), (*client.Client).CancelBuild)
+	c := a.buildVerb("cancel", "Cancel a build, or decline one that waits for approval", (*client.Client).CancelBuild)
+	return shell.WaitFlags(c, "wait until the build has stopped")
 }

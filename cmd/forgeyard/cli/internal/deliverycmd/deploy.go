@@ -232,7 +232,7 @@ func (a *app) deployApplyCommand() *cobra.Command {
 	}
 	c.Flags().StringVar(&key, "idempotency-key", "", "repeating the command with this key returns the first deployment")
 	releaseFlag(c, &release)
-	shell.DetachFlag(c, &detach)
+	shell.NoWaitFlag(c, &detach)
 	return c
 }
 

@@ -66,7 +66,7 @@ func (a *app) deployRollbackCommand() *cobra.Command {
 	c.Flags().BoolVar(&request.Empty, "empty", false, "remove all modules instead")
 	c.Flags().BoolVar(&force, "force", false, "skip the fleet's preconditions")
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
-	shell.DetachFlag(c, &detach)
+	shell.NoWaitFlag(c, &detach)
 	return c
 }
 

@@ -154,7 +154,7 @@ func (a *app) deployResumeCommand() *cobra.Command {
 			return a.concludeDeployment(c, d, detach)
 		},
 	}
-	shell.DetachFlag(c, &detach)
+	shell.NoWaitFlag(c, &detach)
 	return c
 }
 

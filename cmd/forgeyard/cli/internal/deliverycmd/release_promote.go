@@ -23,39 +23,39 @@ import (
 
 var errNotPromoted = &access.Fault{Code: "FY-REL-013", Message: "the promotion did not succeed"}
 
-// promotionFlags are shared by the commands that start or approve a promotion.
-type promotionFlags struct {
-	wait bool
-	key  string
+func waitForPromotionFlag(c *cobra.Command) *cobra.Command {
+	return shell.WaitFlags(c, "wait until the promotion has finished, and exit with 1 unless it is Published; "+
+		"--timeout limits the wait")
 }
 
-func (f *promotionFlags) addWait(c *cobra.Command) *cobra.Command {
-	c.Flags().BoolVar(&f.wait, "wait", false, "wait until the promotion has finished, and exit with 1 unless it is Published; --timeout limits the wait")
-	return c
+// promotionFlags adds the flags of a command that starts a promotion.
+func promotionFlags(c *cobra.Command, key *string) *cobra.Command {
+	c.Flags().StringVar(key, "idempotency-key", "", "repeating the command with this key returns the same promotion")
+	return waitForPromotionFlag(c)
 }
 
-func (f *promotionFlags) add(c *cobra.Command) *cobra.Command {
-	c.Flags().StringVar(&f.key, "idempotency-key", "", "repeating the command with this key returns the same promotion")
-	return f.addWait(c)
-}
-
-// sendPromotion sends a POST request that returns a promotion, waits for the promotion if the flags say so, and prints it.
-func (a *app) sendPromotion(c *cobra.Command, f promotionFlags, send shell.Method[model.Promotion]) error {
+// sendPromotion sends a request that returns a promotion, waits for the promotion if the command does, and prints it.
+func (a *app) sendPromotion(c *cobra.Command, send shell.Method[model.Promotion]) error {
 	p, err := shell.Call(c.Context(), a.App, send)
 	if err != nil {
 		return err
 	}
-	if !f.wait {
+	// Another person may take days to approve, so only --wait waits for that.
+	needsOthers := len(p.ApprovedBy) < p.ApprovalsNeeded && !c.Flags().Changed("wait")
+	if !a.Waits(c) || needsOthers {
 		return a.Print(promotionResult(p))
 	}
-	p, err = a.followPromotion(c, p, func(p model.Promotion) bool { return p.State.Final() })
-	if err == nil {
-		err = a.Print(promotionResult(p))
+	if p, err = a.followPromotion(c, p, func(p model.Promotion) bool { return p.State.Final() }); err != nil {
+		return err
 	}
-	if err == nil && p.State != model.Published {
-		err = errNotPromoted.Because("promotion %s is %s; the channel %s/%s keeps %s", p.ID, p.State, p.Project, p.Channel, cmp.Or(p.Previous, "no release"))
+	var failure error
+	if p.State != model.Published {
+		failure = errNotPromoted.Because("promotion %s is %s; the channel %s/%s keeps %s",
+			p.ID, p.State, p.Project, p.Channel, cmp.Or(p.Previous, "no release"))
+	} else if a.IsAttended() {
+		p, failure = a.awaitFollowers(c, p)
 	}
-	return err
+	return cmp.Or(a.Print(promotionResult(p)), failure)
 }
 
 // followPromotion polls the promotion until the function done returns true. It keeps polling through a failover, and only an explicit --timeout ends it early.
@@ -71,6 +71,7 @@ func (a *app) followPromotion(c *cobra.Command, p model.Promotion, done func(mod
 	for !done(p) {
 		if pause.Sleep(ctx) != nil {
 			if err := c.Context().Err(); err != nil {
+				a.Note("the promotion continues; see: forgeyard release show %s", p.ID)
 				return p, err
 			}
 			return p, &client.Error{Problem: access.Problem{
@@ -101,12 +102,12 @@ func (a *app) followPromotion(c *cobra.Command, p model.Promotion, done func(mod
 }
 
 func (a *app) releasePromoteCommand() *cobra.Command {
-	var f promotionFlags
-	var channel, expect, overwrite string
-	c := f.add(&cobra.Command{
+	var key, channel, expect, overwrite string
+	c := &cobra.Command{
 		Use: "promote PROJECT VERSION --to CHANNEL", Short: "Make a release the current one of a channel",
 		Args:    shell.Args(2, 2, "PROJECT VERSION --to CHANNEL"),
-		Example: "  forgeyard release promote app 1.4.0 --to stable --wait\n  forgeyard release promote app 1.4.1 --to stable --expect 1.4.0",
+		Example: "  forgeyard release promote app 1.4.0 --to stable\n" +
+			"  forgeyard release promote app 1.4.1 --to stable --expect 1.4.0",
 		RunE: func(c *cobra.Command, given []string) error {
 			if channel == "" {
 				return shell.Usagef("for example --to stable", "--to is missing")
@@ -119,11 +120,12 @@ func (a *app) releasePromoteCommand() *cobra.Command {
 			if c.Flags().Changed("expect") {
 				in.Expect = &expect
 			}
-			return a.sendPromotion(c, f, func(c *client.Client, ctx context.Context) (model.Promotion, error) {
-				return c.Promote(ctx, f.key, project, name, in)
+			return a.sendPromotion(c, func(c *client.Client, ctx context.Context) (model.Promotion, error) {
+				return c.Promote(ctx, key, project, name, in)
 			})
 		},
-	})
+	}
+	promotionFlags(c, &key)
 	c.Flags().StringVar(&channel, "to", "", "the channel")
 	c.Flags().StringVar(&expect, "expect", "", `refuse unless the channel has this version now; "" means no release`)
 	c.Flags().StringVar(&overwrite, "overwrite-pointer", "",
@@ -133,7 +135,7 @@ func (a *app) releasePromoteCommand() *cobra.Command {
 
 // promotionVerb returns a CLI command that builds a promotion request from its single argument, and sends it.
 func (a *app) promotionVerb(
-	f *promotionFlags, verb, takes string, request func(string) (shell.Method[model.Promotion], error), short, long string,
+	verb, takes string, request func(string) (shell.Method[model.Promotion], error), short, long string,
 ) *cobra.Command {
 	return &cobra.Command{
 		Use: verb + " " + takes, Short: short, Long: long, Args: shell.Args(1, 1, takes),
@@ -142,20 +144,19 @@ func (a *app) promotionVerb(
 			if err != nil {
 				return err
 			}
-			return a.sendPromotion(c, *f, send)
+			return a.sendPromotion(c, send)
 		},
 	}
 }
 
 func (a *app) releaseApproveCommand() *cobra.Command {
-	f := &promotionFlags{}
 	request := func(given string) (shell.Method[model.Promotion], error) {
 		id, err := promotionID(given)
 		return func(c *client.Client, ctx context.Context) (model.Promotion, error) {
 			return c.ApprovePromotion(ctx, id)
 		}, err
 	}
-	return f.addWait(a.promotionVerb(f, "approve", "PROMOTION", request, "Approve somebody else's promotion",
+	return waitForPromotionFlag(a.promotionVerb("approve", "PROMOTION", request, "Approve somebody else's promotion",
 		"Approve somebody else's promotion. It starts when it has as many approvals as its channel needs."))
 }
 
@@ -167,35 +168,36 @@ func (a *app) releaseRejectCommand() *cobra.Command {
 			return c.RejectPromotion(ctx, id, in)
 		}, err
 	}
-	c := a.promotionVerb(&promotionFlags{}, "reject", "PROMOTION", request, "Reject a promotion that waits for approval",
+	c := a.promotionVerb("reject", "PROMOTION", request, "Reject a promotion that waits for approval",
 		"Reject a promotion that waits for approval. One rejection cancels it, and the channel keeps its release.")
 	c.Flags().StringVar(&in.Reason, "reason", "", "the reason, which the requester sees")
 	return c
 }
 
 func (a *app) releaseRetryCommand() *cobra.Command {
-	f := &promotionFlags{}
+	var key string
 	request := func(given string) (shell.Method[model.Promotion], error) {
 		id, err := promotionID(given)
 		return func(c *client.Client, ctx context.Context) (model.Promotion, error) {
-			return c.RetryPromotion(ctx, f.key, id)
+			return c.RetryPromotion(ctx, key, id)
 		}, err
 	}
-	return f.add(a.promotionVerb(f, "retry", "PROMOTION", request, "Finish a failed promotion with a new one",
-		"Finish a failed promotion with a new one of the same release. It is refused if the channel has moved on."))
+	return promotionFlags(a.promotionVerb("retry", "PROMOTION", request, "Finish a failed promotion with a new one",
+		"Finish a failed promotion with a new one of the same release. It is refused if the channel has moved on."), &key)
 }
 
 func (a *app) releaseRollbackCommand() *cobra.Command {
-	f := &promotionFlags{}
+	var key string
 	request := func(given string) (shell.Method[model.Promotion], error) {
 		project, name, err := channelName(given)
 		return func(c *client.Client, ctx context.Context) (model.Promotion, error) {
-			return c.RollBackChannel(ctx, f.key, project, name)
+			return c.RollBackChannel(ctx, key, project, name)
 		}, err
 	}
-	return f.add(a.promotionVerb(f, "rollback", "PROJECT/CHANNEL", request, "Promote the channel's previous release",
-		"Promote the channel's previous release. After a failed promotion that has already updated some publishers, "+
-			"it publishes the\nchannel's current release again. It needs the channel's approvals like any promotion."))
+	return promotionFlags(a.promotionVerb("rollback", "PROJECT/CHANNEL", request, "Go back to an earlier release",
+		"Promote the channel's last release that has run well in the environments that follow it. "+
+			"After a failed promotion that has already updated some publishers, it publishes the channel's "+
+			"current release again. It needs the channel's approvals like any promotion."), &key)
 }
 
 func (a *app) releaseCancelCommand() *cobra.Command {
@@ -208,7 +210,7 @@ func (a *app) releaseCancelCommand() *cobra.Command {
 			case err != nil:
 				return err
 			case !force:
-				return a.sendPromotion(c, promotionFlags{}, func(c *client.Client, ctx context.Context) (model.Promotion, error) {
+				return a.sendPromotion(c, func(c *client.Client, ctx context.Context) (model.Promotion, error) {
 					return c.CancelPromotion(ctx, id)
 				})
 			}

@@ -33,6 +33,9 @@ func (a *app) runCancelCommand() *cobra.Command {
 				job = j.Name
 			}
 			d, err := a.cancelRun(c.Context(), id, job, reason)
+			if err == nil && a.Waits(c) {
+				d, err = a.await(c.Context(), d, job)
+			}
 			if err != nil {
 				return err
 			}
@@ -50,5 +53,5 @@ func (a *app) runCancelCommand() *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&reason, "reason", "", "why, for the record")
-	return c
+	return shell.WaitFlags(c, "wait until the jobs have stopped")
 }

@@ -5,6 +5,7 @@ package runcmd
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -63,8 +64,21 @@ func (a *app) waitsFor(ctx context.Context, run string) string {
 
 // wait waits for a run to finish without showing its logs, and then prints it. Ctrl-C leaves the run running.
 func (a *app) wait(ctx context.Context, d model.RunDocument) error {
+	d, err := a.await(ctx, d, "")
+	if err == nil {
+		err = a.Print(runResult(d, ""))
+	}
+	if err != nil {
+		return err
+	}
+	return endOf(d)
+}
+
+// await shows a run's progress until it has finished, or until the named job has.
+func (a *app) await(ctx context.Context, d model.RunDocument, job string) (model.RunDocument, error) {
 	tell, p := &progress{app: a}, envops.NewQuickPace()
-	for d.State == model.RunRunning || d.State == "" {
+	hasFinished := func(j model.Job) bool { return j.Name == job && j.State.Ended() }
+	for (d.State == model.RunRunning || d.State == "") && !slices.ContainsFunc(d.Jobs, hasFinished) {
 		tell.tell(ctx, d)
 		t := time.NewTimer(p.Next)
 		select {
@@ -77,17 +91,14 @@ func (a *app) wait(ctx context.Context, d model.RunDocument) error {
 		switch {
 		case ctx.Err() != nil:
 			a.Note("the run is still in progress; see: forgeyard run show %s", d.ID)
-			return ctx.Err()
+			return d, ctx.Err()
 		case err != nil:
-			return err
+			return d, err
 		case ok:
 			d = next
 		}
 	}
-	if err := a.Print(runResult(d, "")); err != nil {
-		return err
-	}
-	return endOf(d)
+	return d, nil
 }
 
 // endOf returns the error for a finished run, or nil if the run succeeded.

@@ -25,7 +25,7 @@ func (a *app) rerunCommand() *cobra.Command {
 		Example:           "  forgeyard run rerun 01JDVW --failed --follow\n  forgeyard run rerun 01JDVW --job 'test (linux)'",
 		ValidArgsFunction: a.completeRun,
 		RunE: func(c *cobra.Command, given []string) error {
-			if err := after.check(); err != nil {
+			if err := after.read(a.App, c); err != nil {
 				return err
 			}
 			id, err := a.RunID(c.Context(), given[0])
@@ -53,6 +53,6 @@ func (a *app) rerunCommand() *cobra.Command {
 	}
 	shell.RerunFlags(c, &which)
 	c.Flags().StringVar(&key, "idempotency-key", "", "repeating the command with this key returns the same run")
-	after.register(c.Flags())
+	after.register(c)
 	return c
 }

@@ -75,13 +75,14 @@ func (a *app) submitCommand() *cobra.Command {
 		Use: "submit FILE | submit -- COMMAND [ARG…]", Short: "Submit a run from a file, or one command",
 		Args: shell.Args(1, -1, "FILE, or -- COMMAND [ARG…]"),
 		Long: "Submit a run. FILE is YAML, JSON or RON, - is standard input; what follows -- is the command of a run with one job.\n" +
-			"That command runs without a shell. With --wait or --follow the run is followed to its end: exit 0 when it succeeded, 1 when\n" +
-			"not; --follow also shows the logs as they come. Ctrl-C then leaves the run running.",
+			"That command runs without a shell. In a terminal, or with --wait or --follow, the run is followed " +
+			"to its end: exit 0 when it succeeded, 1 when not; --follow also shows the logs as they come. " +
+			"Ctrl-C then leaves the run running.",
 		Example: "  forgeyard run submit -- go version\n  forgeyard run submit ci.yaml --source . " +
 			"--gitignore --follow\n  forgeyard run submit --label linux --env CI=1 --wait -- go build ./...\n\n" +
 			"One job uses the output of another (all fields: docs/reference/runs.md):\n" + sampleRun,
 		RunE: func(c *cobra.Command, given []string) error {
-			if err := after.check(); err != nil {
+			if err := after.read(a.App, c); err != nil {
 				return err
 			}
 			spec, err := a.spec(c, f, given)
@@ -100,20 +101,22 @@ func (a *app) submitCommand() *cobra.Command {
 		},
 	}
 	f.register(c.Flags())
-	after.register(c.Flags())
+	after.register(c)
 	return c
 }
 
 // afterSubmission says whether a command waits for the submitted run, or follows its logs.
 type afterSubmission struct{ wait, follow bool }
 
-func (s *afterSubmission) register(fl *pflag.FlagSet) {
-	fl.BoolVar(&s.wait, "wait", false, "follow the run to its end")
-	fl.BoolVarP(&s.follow, "follow", "f", false, "follow the run and its logs to its end")
+func (s *afterSubmission) register(c *cobra.Command) {
+	shell.WaitFlags(c, "follow the run to its end")
+	c.Flags().BoolVarP(&s.follow, "follow", "f", false, "follow the run and its logs to its end")
+	c.MarkFlagsMutuallyExclusive("follow", "detach")
 }
 
-func (s afterSubmission) check() error {
-	if s.wait && s.follow {
+func (s *afterSubmission) read(a *shell.App, c *cobra.Command) error {
+	s.wait = a.Waits(c)
+	if s.wait && s.follow && c.Flags().Changed("wait") {
 		return shell.Usagef("--follow waits too, and shows the logs", "--wait and --follow exclude each other")
 	}
 	return nil

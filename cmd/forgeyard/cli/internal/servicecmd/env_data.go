@@ -70,7 +70,7 @@ func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
 	c.Flags().BoolVar(&list, "list", false, "only list the snapshots")
 	c.Flags().BoolVar(&check, "check", false, "only check the repository and free unused space, as happens once a week")
 	c.Flags().BoolVar(&drill, "drill", false, "only prove the newest snapshot: restore it beside the live service, check it, and delete the copy")
-	c.Flags().BoolVar(&detach, "detach", false, "do not wait for the result")
+	shell.DetachFlag(c, &detach)
 	c.Flags().StringVar(&secretsFile, "secrets", "", "first store the backup's secrets from this .env `file`, and none of its other variables")
 	c.MarkFlagsMutuallyExclusive("init", "list", "check", "drill", "accept")
 	return c
@@ -137,7 +137,7 @@ type restoreFlags struct {
 }
 
 func (f *restoreFlags) add(c *cobra.Command) {
-	c.Flags().BoolVar(&f.detach, "detach", false, "do not wait for the end; the rollout continues without this command anyway")
+	shell.DetachFlag(c, &f.detach)
 	c.Flags().StringVar(&f.key, "idempotency-key", "", "repeating the command with this key returns the same rollout")
 }
 

@@ -34,7 +34,7 @@ const absentUsage = "the number of absent hosts that may be left out; they catch
 
 // rolloutCommand returns a command that requests a rollout. The command's flags may set fields of the request that is passed in.
 func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.RolloutRequest) *cobra.Command {
-	var wait, watched, yes bool
+	var watched, yes bool
 	var key string
 	var absent int
 	c.RunE = withEnv(func(c *cobra.Command, name string, version []string) error {
@@ -54,9 +54,13 @@ func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.Ro
 		if watched {
 			return a.withinTimeout(c, r.Environment, func() error { return a.printWatched(c, r) })
 		}
-		return a.printRollout(c, r, wait, model.Live)
+		return a.printRollout(c, r, a.Waits(c), model.Live)
 	})
-	c.Flags().BoolVar(&wait, "wait", false, "wait until every host has switched, and exit with 1 if not; --timeout limits the wait")
+	goal := "every host has switched"
+	if action == model.Stop {
+		goal = "every process has exited on every host"
+	}
+	shell.WaitFlags(c, "wait until "+goal+", and exit with 1 if not; --timeout limits the wait")
 	c.Flags().StringVar(&key, "idempotency-key", "", "repeating the command with this key returns the same rollout")
 	if action != model.Stop {
 		c.Flags().BoolVarP(&yes, "yes", "y", false, discardUsage)
@@ -65,6 +69,7 @@ func (a *app) rolloutCommand(action model.Action, c *cobra.Command, in *model.Ro
 		c.Flags().IntVar(&absent, "absent", 0, absentUsage)
 		c.Flags().BoolVar(&watched, "wait-for-watch", false,
 			"like --wait, but also wait for the end of the post-rollout watch period, and exit with 1 if it fails")
+		c.MarkFlagsMutuallyExclusive("wait-for-watch", "detach")
 	}
 	return c
 }
@@ -74,7 +79,7 @@ func (a *app) envDeployCommand() *cobra.Command {
 	c := a.rolloutCommand(model.Deploy, &cobra.Command{
 		Use: "deploy ENV [VERSION]", Short: "Deploy a release to every host, or to none", Args: shell.Args(1, 2, "ENV [VERSION]"),
 		Long:    "Deploy a release of the environment's project. Without VERSION, deploy the one that is live, or was until a stop, with the current settings.",
-		Example: "  forgeyard env deploy shop/production 1.4.0 --wait",
+		Example: "  forgeyard env deploy shop/production 1.4.0",
 	}, &in)
 	c.Flags().BoolVar(&in.SkipBackup, "skip-backup", false,
 		"migrate without backing the database up first; the audit log records that")
@@ -112,12 +117,10 @@ func (a *app) envStopCommand() *cobra.Command {
 		return request(c, []string{name})
 	})
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
-	c.Flags().Lookup("wait").Usage = "wait until every process has exited on every host, and exit with 1 if not; --timeout limits the wait"
 	return c
 }
 
 func (a *app) envAbortCommand() *cobra.Command {
-	var wait bool
 	c := &cobra.Command{
 		Use: "abort ENV", Short: "Cancel the rollouts in progress; all hosts switch back", Args: shell.Args(1, 1, "ENV"),
 		RunE: withEnv(func(c *cobra.Command, name string, _ []string) error {
@@ -137,11 +140,10 @@ func (a *app) envAbortCommand() *cobra.Command {
 			if name := c.Flags().Arg(0); oldest.ID == "" {
 				return model.ErrState.Because("%s has no rollout in progress", name).Hinted("to roll back the live version: forgeyard env rollback %s", name)
 			}
-			return a.printRollout(c, oldest, wait, model.Reverted, model.Aborted)
+			return a.printRollout(c, oldest, a.Waits(c), model.Reverted, model.Aborted)
 		}),
 	}
-	c.Flags().BoolVar(&wait, "wait", false, "wait until every host has confirmed, and exit with 1 if not")
-	return c
+	return shell.WaitFlags(c, "wait until every host has confirmed, and exit with 1 if not")
 }
 
 // printRollout prints a rollout. If "wait" is true, it first waits for the rollout to finish, and

@@ -21,7 +21,7 @@ import (
 )
 
 func (a *app) envTasksCommand() *cobra.Command {
-	var all, wait bool
+	var all bool
 	var run, log, cancel string
 	var list shell.PageFlags
 	c := &cobra.Command{
@@ -29,17 +29,17 @@ func (a *app) envTasksCommand() *cobra.Command {
 		Example: "  forgeyard env tasks shop/production\n" +
 			"  forgeyard env tasks shop/production invoices\n" +
 			"  forgeyard env tasks shop/production --log invoices\n" +
-			"  forgeyard env tasks shop/production --run invoices --wait\n" +
+			"  forgeyard env tasks shop/production --run invoices\n" +
 			"  forgeyard env tasks shop/production --cancel invoices",
 		RunE: withEnv(func(c *cobra.Command, name string, task []string) error {
 			chosen := slices.DeleteFunc([]bool{all, run != "", log != "", cancel != "", len(task) > 0}, func(set bool) bool { return !set })
 			switch {
 			case len(chosen) > 1:
 				return shell.Usagef("for example: forgeyard env tasks "+name+" --run invoices", "give only one of TASK, --all, --log, --run and --cancel")
-			case wait && run == "":
+			case run == "" && c.Flags().Changed("wait") && a.Waits(c):
 				return shell.Usagef("add --run TASK", "--wait waits for the task that --run starts")
 			case run != "":
-				return a.runTask(c.Context(), name, run, wait)
+				return a.runTask(c.Context(), name, run, a.Waits(c))
 			case cancel != "":
 				return a.cancelCommand(c.Context(), name, cancel)
 			case log != "":
@@ -70,7 +70,7 @@ func (a *app) envTasksCommand() *cobra.Command {
 	c.Flags().StringVar(&log, "log", "", "show the log of this task's last start, or of the command with this id")
 	c.Flags().StringVar(&run, "run", "", "start this task now")
 	c.Flags().StringVar(&cancel, "cancel", "", "stop this running task, or the command with this id, and wait for its end")
-	c.Flags().BoolVar(&wait, "wait", false, "with --run: wait for its end, show its log, and exit with its status")
+	shell.WaitFlags(c, "with --run: wait for its end, show its log, and exit with its status")
 	list.Flags(c)
 	return c
 }

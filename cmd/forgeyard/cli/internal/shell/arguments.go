@@ -50,6 +50,9 @@ func CobraError(c *cobra.Command, err error) error {
 		return wrongArguments(c, "", strconv.Itoa(len(c.Flags().Args()))) // cobra.NoArgs reports any argument with this message.
 	case strings.HasPrefix(message, "unknown command"):
 		return Usagef("see: "+c.CommandPath()+" --help", "%s", message)
+	case strings.HasPrefix(message, "if any flags in the group "):
+		_, given, _ := strings.Cut(strings.TrimSuffix(message, "] were all set"), "; [")
+		return Usagef("give one of them", "--%s exclude each other", strings.ReplaceAll(given, " ", " and --"))
 	case strings.HasPrefix(message, "accepts "), strings.HasPrefix(message, "requires at "):
 		names := strings.TrimPrefix(strings.TrimPrefix(c.Use, c.Name()), " ")
 		// Each of these cobra messages ends with the number of arguments that were given.

@@ -67,10 +67,6 @@ func (a *App) Load(ctx context.Context, file string) (*config.Loaded, error) {
 	})
 }
 
-func DetachFlag(c *cobra.Command, detach *bool) {
-	c.Flags().BoolVar(detach, "no-wait", false, "return once the request is stored")
-}
-
 // Labelled prints pairs of label and value, and skips those whose value is empty.
 func (p *Painter) Labelled(facts [][2]string) {
 	for _, f := range facts {

@@ -46,7 +46,12 @@ func promote(
 			Hinted("see: forgeyard release show %s", p.ID)
 	}
 	f.Out.Progress("the channel %s/%s has published %s", f.project(), channel, f.name(r.Version))
-	return awaitFollower(ctx, f, user, published{channel: channel, version: r.Version, requestedAt: p.RequestedAt})
+	return awaitFollower(ctx, f, p, user.ShowMigration)
+}
+
+// AwaitFollower returns an environment's rollout of a published promotion, once that has ended.
+func (s Shipper) AwaitFollower(ctx context.Context, environment string, p release.Promotion) (model.Rollout, error) {
+	return awaitFollower(ctx, fleet{s, environment}, p, func(context.Context, model.Rollout) {})
 }
 
 func readChannel(ctx context.Context, f fleet, channel string) (release.History, error) {
@@ -137,13 +142,16 @@ type follower struct {
 }
 
 // awaitFollower waits until the environment has rolled out a published version, or has failed to.
-func awaitFollower(ctx context.Context, f fleet, user User, p published) (model.Rollout, error) {
+func awaitFollower(
+	ctx context.Context, f fleet, promotion release.Promotion, show func(context.Context, model.Rollout),
+) (model.Rollout, error) {
+	p := published{channel: promotion.Channel, version: promotion.Version, requestedAt: promotion.RequestedAt}
 	var now follower
 	err := f.poll(ctx, func() (done bool, status string, err error) {
 		if now, err = readFollower(ctx, f, p); err != nil {
 			return false, "", err
 		}
-		user.ShowMigration(ctx, now.rollout)
+		show(ctx, now.rollout)
 		done, status, err = now.judge(p)
 		return done, f.Out.Names.Prose(f.environment, status), err
 	})

@@ -1,0 +1,44 @@
+// This file reports what the environments that follow a channel do with a promotion.
+
+package deliverycmd
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/ship"
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/internal/envops"
+	"github.com/forgeyard/forgeyard/roles/client"
+	"github.com/forgeyard/forgeyard/roles/release/model"
+	service "github.com/forgeyard/forgeyard/roles/service/model"
+)
+
+// awaitFollowers waits for the rollouts of a published promotion, and returns it with their outcomes. It skips the
+// environments that are stopped, or that the caller may not read.
+func (a *app) awaitFollowers(c *cobra.Command, p model.Promotion) (_ model.Promotion, failure error) {
+	ctx := c.Context()
+	if c.Flags().Changed("timeout") {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, a.Timeout)
+		defer cancel()
+	}
+	shipper := ship.Shipper{API: a.App, Out: envops.Output{Progress: a.Note, Note: a.Note, Names: a.Names()}}
+	for _, name := range p.Followers() {
+		if e, err := shell.Call1(ctx, a.App, (*client.Client).Environment, name); err != nil || envops.IsStopped(e) {
+			continue
+		}
+		r, err := shipper.AwaitFollower(ctx, name, p)
+		if err == nil && r.State != service.Live {
+			err = errNotPromoted.Because("the channel has published %s, but its rollout in %s ended as %s: %s",
+				p.Version, name, r.State, r.Reason).Hinted("see: forgeyard env status %s", name)
+		}
+		failure = cmp.Or(failure, err)
+	}
+	if now, err := shell.Call1(ctx, a.App, (*client.Client).Promotion, p.ID); err == nil {
+		p = now
+	}
+	return p, cmp.Or(c.Context().Err(), failure)
+}
