@@ -60,10 +60,7 @@ func Run(ctx context.Context, io shell.IO, deps Deps, args []string) int {
 		if wrong := (*shell.UsageError)(nil); errors.As(err, &wrong) && !a.Structured() {
 			a.Format = cmp.Or(shell.WantedFormat(args), a.Format)
 		}
-		if ran == root {
-			err = explainGuess(root, args, err)
-		}
-		return a.Report(shell.CobraError(ran, err))
+		return a.Report(explainGuess(ran, args, shell.CobraError(ran, err)))
 	}
 	return shell.ExitOK
 }
@@ -98,7 +95,7 @@ func (a *app) tree(deps Deps) *cobra.Command {
 	a.Globals(root)
 	env := servicecmd.EnvCommand(a.App, secretcmd.ReadVariables, secretcmd.ReadValue)
 	shell.Add(env, "Protect its data:", a.envReplicateCommand())
-	shell.Add(root, "Daily work:", servicecmd.ShipCommand(a.App), env, secretcmd.Command(a.App),
+	shell.Add(root, "Applications and builds:", servicecmd.ShipCommand(a.App), env, secretcmd.Command(a.App),
 		servicecmd.DomainCommand(a.App), deliverycmd.RepoCommand(a.App), deliverycmd.BuildCommand(a.App), runcmd.RunCommand(a.App),
 		deliverycmd.ReleaseCommand(a.App), clustercmd.ConsoleCommand(a.App), a.connectCommand(), a.loginCommand(), a.logoutCommand())
 	shell.Add(root, "Operate the fleet:", clustercmd.ClusterCommand(a.App), clustercmd.NodeCommand(a.App), runcmd.AgentsCommand(a.App),

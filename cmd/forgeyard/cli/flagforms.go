@@ -23,19 +23,10 @@ func acceptUsualForms(c *cobra.Command) {
 		switch kind := f.Value.Type(); {
 		case kind == "duration":
 			f.Value = durationFlag{f.Value}
-			if f.DefValue == "0s" {
-				f.DefValue = "0" // Otherwise help would show the default, because pflag hides "0s" only for its own type.
-			}
 		case kind == "stringSlice":
 			f.Value = listFlag{f.Value}
-			if f.DefValue == "[]" {
-				f.DefValue = ""
-			}
 		case isPath && (kind == "string" || kind == "stringArray"):
 			f.Value = pathFlag{f.Value}
-			if f.DefValue == "[]" {
-				f.DefValue = ""
-			}
 		}
 		if isList {
 			f.Value = repeatableFlag{f.Value, list}

@@ -1,4 +1,5 @@
-// This file adapts cobra's help: it wraps text to the terminal, and lists the global flags only once.
+// This file adapts cobra's help: it begins with the usual commands, wraps text to the terminal, and keeps the lists of
+// flags short.
 
 package cli
 
@@ -7,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 )
@@ -31,6 +33,10 @@ func fitHelp(root *cobra.Command, columns int) {
 		if !isCompletion(c) {
 			c.Long = fold(c.Long, width)
 		}
+		if c == root {
+			c.Long += "\n\n" + usualCommands(root)
+		}
+		c.LocalFlags().VisitAll(simplifyFlag)
 		show(c, args)
 	})
 	t := root.UsageTemplate()
@@ -43,6 +49,28 @@ func fitHelp(root *cobra.Command, columns int) {
 	// Shorten this line, so that it fits the width even for a nested command.
 	t = strings.Replace(t, "for more information about a command.", "for more about a command.", 1)
 	root.SetUsageTemplate(strings.ReplaceAll(t, ".LocalFlags.FlagUsages", fmt.Sprintf(".LocalFlags.FlagUsagesWrapped %d", width)))
+}
+
+// usualCommands lists the commands that a team needs in an ordinary week.
+func usualCommands(root *cobra.Command) string {
+	list := "The commands of an ordinary week:"
+	for _, path := range []string{
+		"ship", "env status", "env logs", "env var set", "env exec", "env rollback", "env undo", "env backup",
+		"env restore", "build why", "cluster doctor", "console",
+	} {
+		c, _, _ := root.Find(strings.Fields(path)) // A test checks that each exists.
+		list += fmt.Sprintf("\n  %-15s %s", path, c.Short)
+	}
+	return list
+}
+
+// simplifyFlag hides two details from help: that a switch accepts =true and =false, and an empty default. pflag
+// recognizes the latter only for its own types. The flag cannot be parsed afterwards.
+func simplifyFlag(f *pflag.Flag) {
+	f.Value = struct{ pflag.Value }{f.Value}
+	if f.DefValue == "[]" || f.DefValue == "0s" {
+		f.DefValue = ""
+	}
 }
 
 // isCompletion reports whether c is one of cobra's commands for shell completion, whose help has preformatted lines.

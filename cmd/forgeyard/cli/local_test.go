@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"regexp"
 	"strings"
 	"testing"
 	"unicode/utf8"
@@ -262,6 +263,20 @@ func TestHelpListsOnlyAvailableCommands(t *testing.T) {
 	require.Contains(t, s.out.String(), "forgeyard")
 }
 
+func TestHelpBeginsWithTheUsualCommands(t *testing.T) {
+	beginning, _, _ := strings.Cut(invoke(t, nil, nil, "--help").out.String(), "Usage:")
+	require.Less(t, strings.Count(beginning, "\n"), 24, "they fit on the first screen")
+	rows := regexp.MustCompile(`(?m)^  (\w+(?: \w+)*)  +(.*)`).FindAllStringSubmatch(beginning, -1)
+	require.Len(t, rows, 12)
+	for _, row := range rows {
+		c, _, err := New(Deps{}).Find(strings.Fields(row[1]))
+		require.NoError(t, err)
+		require.Equal(t, "forgeyard "+row[1], c.CommandPath())
+		require.Equal(t, c.Short, row[2])
+	}
+	require.Regexp(t, `(?s)env status .* env logs `, beginning)
+}
+
 // All help fits the terminal, including that of commands from other packages.
 func TestHelpFitsTheTerminal(t *testing.T) {
 	const columns = 80
@@ -288,6 +303,7 @@ func TestHelpFitsTheTerminal(t *testing.T) {
 		s := &screen{}
 		s.IO = shell.IO{Out: &s.out, Err: &s.err, In: strings.NewReader(""), OutTTY: true, Width: columns}
 		require.Zero(t, Run(t.Context(), s.IO, deps(), append(path, "--help")))
+		require.NotRegexp(t, `true\|false\]|\(default\s+(\[\]|0s?|false|"")\)`, s.out.String(), path)
 		for line := range strings.Lines(s.out.String()) {
 			require.LessOrEqual(t, utf8.RuneCountInString(strings.TrimRight(line, "\n")), columns, "%v: %s", path, line)
 		}

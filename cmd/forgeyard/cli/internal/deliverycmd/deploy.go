@@ -38,36 +38,7 @@ func (a *app) deployCommand() *cobra.Command {
 	})
 	c.AddCommand(a.deployBuildCommand(), a.deployPlanCommand(), a.deployApplyCommand(), a.deployStatusCommand(),
 		a.deployListCommand(), a.deployReceiptCommand(), a.deployPauseCommand(), a.deployResumeCommand(), a.deployAbortCommand(), a.deployRollbackCommand())
-	showHelpOrSuggest := c.RunE
-	c.RunE = func(c *cobra.Command, given []string) error {
-		if meansApplication(c, given) {
-			return sendToShip(given)
-		}
-		return showHelpOrSuggest(c, given)
-	}
-	c.SetFlagErrorFunc(func(failed *cobra.Command, err error) error { // This handles mistakes such as: deploy shop/production --wait
-		if given := failed.Flags().Args(); failed == c && meansApplication(c, given) {
-			return sendToShip(given)
-		}
-		return shell.FlagError(failed, err)
-	})
 	return c
-}
-
-// meansApplication reports whether the first argument of "deploy" seems to name an application, rather than being a
-// misspelt subcommand.
-func meansApplication(c *cobra.Command, given []string) bool {
-	return len(given) > 0 && len(c.SuggestionsFor(given[0])) == 0
-}
-
-func sendToShip(given []string) error {
-	environment, version := "PROJECT/NAME", cmp.Or(shell.First(given[1:]), "VERSION")
-	if strings.Contains(given[0], "/") {
-		environment = given[0]
-	}
-	return shell.Usagef(
-		fmt.Sprintf("to deploy an image or files: forgeyard ship %s; to deploy a release: forgeyard env deploy %[1]s %s", environment, version),
-		"this command is for policy modules and the daemons' binary, and has no subcommand %q", given[0])
 }
 
 // builtDocument is what deploy build prints as JSON.

@@ -5,6 +5,7 @@ package shell
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -149,8 +150,13 @@ func Group(c *cobra.Command) *cobra.Command {
 		if s := c.SuggestionsFor(args[0]); len(s) > 0 {
 			hint = "did you mean: " + c.CommandPath() + " " + s[0]
 		}
-		return Usagef(hint, "unknown command %q for %q", args[0], c.CommandPath())
+		return Usagef(hint, "%s", UnknownCommand(c, args[0]))
 	}
 	c.SuggestionsMinimumDistance = 2
 	return c
+}
+
+// UnknownCommand says that a group has no subcommand of the given name.
+func UnknownCommand(group *cobra.Command, name string) string {
+	return fmt.Sprintf("unknown command %q for %q", name, group.CommandPath())
 }
