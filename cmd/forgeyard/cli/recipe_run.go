@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"path"
 	"strings"
 
@@ -104,12 +105,22 @@ func (a *app) recipeRefillCommand() *cobra.Command {
 }
 
 func (a *app) recipeRemoveCommand() *cobra.Command {
-	return a.onCopy(&cobra.Command{
+	c := &cobra.Command{
 		Use: "remove ENV", Short: "Stop and delete a staging copy, with its secrets",
 		Long: "Stop and delete each copy in a folder, with its secrets and its volumes. " +
+			"Without that folder, it takes ENV and the copies that were made for it alone. " +
 			"Only environments with copy_of are changed. The folder's remove.sh runs this command.",
 		Example: "  forgeyard recipe remove shop/staging",
-	}, recipe.Remove)
+	}
+	return a.onCopy(c, func(ctx context.Context, f recipe.Fleet, dir, environment string) (recipe.Report, error) {
+		if c.Flags().Changed("dir") && dir == "" {
+			return recipe.Report{}, recipeUsage(c, errors.New("--dir is empty"))
+		}
+		if _, err := os.Stat(dir); errors.Is(err, os.ErrNotExist) && !c.Flags().Changed("dir") {
+			dir = ""
+		}
+		return recipe.Remove(ctx, f, dir, environment)
+	})
 }
 
 type recipeReport struct {

@@ -77,7 +77,8 @@ func TestRandomHistoriesRestoreEachMomentExactly(t *testing.T) {
 		order()
 		m.order(1000)
 		for _, i := range random.Perm(len(past))[:4] {
-			m.run("env", "restore", "shop/staging", "--from", production, "--at", past[i].at, "--yes")
+			said := m.run("env", "restore", "shop/staging", "--from", production, "--at", past[i].at, "--yes")
+			require.NotContains(t, said, "POSTGRES_PASSWORD", "staging has a password of its own")
 			shown := m.sh(`psql -Atc "` + listOrders + `" postgres://postgres:of-staging@127.0.0.1:5433/postgres`)
 			require.Equal(t, past[i].orders, strings.TrimSpace(shown), past[i].at)
 		}

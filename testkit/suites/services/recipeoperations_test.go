@@ -217,6 +217,11 @@ func TestRefillMigratesOlderDataAndEmptiesRedis(t *testing.T) {
 		out = k.cooks(1, refill...)
 		require.Contains(t, out, "reject=MODE")
 		require.Contains(t, out, " "+blogCopy+" PUBLIC_URL=VALUE\n")
+
+		t.Log("a checkout without the recipe's folder removes the copies")
+		k.cooks(1, "remove", blog)
+		require.Contains(t, k.cooks(0, "remove", blogCopy), "db/trial")
+		require.NotContains(t, k.exits(0, blogDatabase, "env", "list")+k.exits(0, "", "secret", "list"), "trial")
 	})
 }
 

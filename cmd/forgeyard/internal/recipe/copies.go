@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -93,12 +94,53 @@ type removal struct {
 	fleet map[string]model.Environment
 }
 
+// findCopies returns the copies that were made for an application, by their settings in the fleet. It leaves out those
+// that are named for another application, or that another environment needs.
+func findCopies(all []model.Environment, application string) (files copyFiles, err error) {
+	byName := map[string]model.Environment{}
+	for _, e := range all {
+		byName[e.Name] = e
+	}
+	if byName[application].Settings.CopyOf == "" {
+		return nil, errMisfit.Because("the fleet has no copy named %s; nothing was changed", application).
+			Hinted("see: forgeyard env list")
+	}
+	chosen, suffix := []model.Environment{byName[application]}, path.Base(application)
+	isChosen := func(e model.Environment) bool {
+		return slices.ContainsFunc(chosen, func(c model.Environment) bool { return c.Name == e.Name })
+	}
+	for _, e := range slices.Backward(envops.UsedFirst(all)) { // Each comes after its users.
+		users := slices.DeleteFunc(slices.Clone(all), func(u model.Environment) bool { return !envops.Uses(u, e.Name) })
+		isOwn := e.Settings.CopyOf != "" && strings.HasPrefix(path.Base(e.Name)+"-", suffix+"-")
+		if isOwn && len(users) > 0 && !isChosen(e) && len(slices.DeleteFunc(users, isChosen)) == 0 {
+			chosen = append(chosen, e)
+		}
+	}
+	for _, e := range slices.Backward(chosen) {
+		e.Settings.Name = e.Name
+		files = append(files, EnvironmentFile{Settings: e.Settings})
+	}
+	return files, nil
+}
+
 // Remove stops and deletes the copies that a staging folder describes, with their secrets.
+// If dir is "", it finds the copies in the fleet.
 func Remove(ctx context.Context, f Fleet, dir, application string) (report Report, err error) {
+	lock, find := lockFolder(dir), func(context.Context) (copyFiles, error) { return readCopies(dir, application) }
+	if dir == "" {
+		lock = nil
+		find = func(ctx context.Context) (copyFiles, error) {
+			all, err := f.ops().List(ctx)
+			if err != nil {
+				return nil, err
+			}
+			return findCopies(all, application)
+		}
+	}
 	err = operation.Operation[removal, removal]{
-		Lock: lockFolder(dir),
+		Lock: lock,
 		Observe: func(ctx context.Context) (r removal, err error) {
-			if r.files, err = readCopies(dir, application); err != nil {
+			if r.files, err = find(ctx); err != nil {
 				return r, err
 			}
 			copies, _ := r.files.names()

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -179,4 +180,33 @@ func TestOlderFileChangesNoPasswordOfADatabaseElsewhere(t *testing.T) {
 	})
 	require.ErrorIs(t, err, errFiles)
 	require.ErrorContains(t, err, "elsewhere")
+}
+
+func TestRemovalWithoutAFolderTakesOnlyTheApplicationsOwnCopies(t *testing.T) {
+	environment := func(name, copyOf string, uses ...string) model.Environment {
+		e := model.Environment{Name: name, Settings: model.Settings{CopyOf: copyOf, Uses: map[string]string{}}}
+		for _, used := range uses {
+			e.Settings.Uses[used] = used
+		}
+		return e
+	}
+	all := []model.Environment{
+		environment("api/pr-1", "api/production", "db/pr-1-reports"),
+		environment("db/pr-1", "db/production"), environment("db/pr-1-reports", "db/reports"),
+		environment("db/pr-12", "db/production"), environment("mail/pr-1", ""),
+		environment("redis/pr-1", "redis/production"), environment("search/staging", "search/production"),
+		environment("shop/pr-1", "shop/production",
+			"api/pr-1", "db/pr-1", "db/pr-12", "mail/pr-1", "redis/pr-1", "search/staging"),
+		environment("wiki/pr-1", "wiki/production", "redis/pr-1"),
+	}
+	files, err := findCopies(all, "shop/pr-1")
+	require.NoError(t, err)
+	copies, _ := files.names()
+	require.ElementsMatch(t, []string{"api/pr-1", "db/pr-1", "db/pr-1-reports", "shop/pr-1"}, copies)
+	require.Equal(t, "shop/pr-1", files.application().Name)
+	require.Less(t, slices.Index(copies, "db/pr-1-reports"), slices.Index(copies, "api/pr-1"))
+	for _, name := range []string{"mail/pr-1", "shop/typo"} {
+		_, err := findCopies(all, name)
+		require.ErrorIs(t, err, errMisfit)
+	}
 }

@@ -1,13 +1,18 @@
-// This file tests how much of a backup's output is printed.
+// This file tests what env backup prints.
 
 package servicecmd
 
 import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/forgeyard/forgeyard/cmd/forgeyard/cli/internal/shell"
 	"github.com/forgeyard/forgeyard/roles/service/model"
 )
 
@@ -22,5 +27,19 @@ func TestBackupPrintsItsWarningsAndLittleElse(t *testing.T) {
 	require.Less(t, len(excerpt), 1000)
 	for _, want := range []string{"is left out", "raise the limit", "forgeyard env tasks db/production --log ID"} {
 		require.Contains(t, excerpt, want)
+	}
+}
+
+func TestNewRepositoryAdvisesABackupOfTheFleetOnlyIfThereIsNone(t *testing.T) {
+	for _, repository := range []string{"", "s3:bucket/fleet"} {
+		daemon := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", "application/json")
+			fmt.Fprintf(w, `{"repository": %q}`, repository)
+		}))
+		defer daemon.Close()
+		a := app{&shell.App{IO: shell.IO{Environ: []string{"FORGEYARD_ENDPOINTS=" + daemon.URL}}, Timeout: time.Minute}}
+		defer a.Close()
+		advice := a.adviseOnPassword(t.Context())
+		require.Equal(t, repository == "", strings.Contains(advice, "forgeyard fleet backup"), advice)
 	}
 }

@@ -37,8 +37,7 @@ func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
 			if err := a.prepareBackup(ctx, name, model.BackupInitTask, "the repository was not created"); err != nil {
 				return err
 			}
-			a.Note("the repository is ready; no backup can be read without RESTIC_PASSWORD, " +
-				"so set up forgeyard fleet backup, or keep a copy of the password outside of the fleet")
+			a.Note("the repository is ready; %s", a.adviseOnPassword(ctx))
 		case accept:
 			if err := a.prepareBackup(ctx, name, model.BackupAcceptTask, "nothing was accepted"); err != nil {
 				return err
@@ -74,6 +73,18 @@ func (a *app) envBackupCommand(read VariablesReader) *cobra.Command {
 	c.Flags().StringVar(&secretsFile, "secrets", "", "first store the backup's secrets from this .env `file`, and none of its other variables")
 	c.MarkFlagsMutuallyExclusive("init", "list", "check", "drill", "accept")
 	return c
+}
+
+// adviseOnPassword says how the password of a new repository survives the loss of the fleet.
+func (a *app) adviseOnPassword(ctx context.Context) string {
+	const need = "no backup can be read without RESTIC_PASSWORD, "
+	switch fleet, err := shell.Call(ctx, a.App, (*client.Client).FleetBackup); {
+	case err != nil: // The caller may lack the permission.
+		return need + "so make sure that the fleet is backed up, or keep a copy of the password outside of it"
+	case fleet.Repository != "":
+		return "the fleet's next backup includes its RESTIC_PASSWORD"
+	}
+	return need + "so set up forgeyard fleet backup, or keep a copy of the password outside of the fleet"
 }
 
 // prepareBackup runs a task that must precede the backup, and waits for it. If the task fails, the error message begins with the text in "failure".

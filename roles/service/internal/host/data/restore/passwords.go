@@ -85,12 +85,19 @@ func (s *serverState) readNewestDump(ctx context.Context, repo restic.Repository
 	return nil
 }
 
+// unknownSecret is a list of passwords whose digest of POSTGRES_PASSWORD matches no secret.
+const unknownSecret = "secret\tunknown\tunknown\tf\n"
+
 // setPasswords sets the passwords of a restored server, and returns a line for each warning.
 func setPasswords(
 	ctx context.Context, w workspace.Workspace, rev model.Revision, s model.Snapshot, p passwords,
 ) (string, error) {
 	if p.source == "" {
 		return "", nil
+	}
+	if p.source == dumps.FromSecret && s.Dump && model.IsMoment(s.ID) {
+		// This environment has dumped that moment itself, so the dump has recorded its secret, and not the original's.
+		p.list = []byte(unknownSecret)
 	}
 	said, err := w.Ask(ctx, rev, dumps.SetPasswords(rev.Service, p.source, s), p.list, workspace.LoadLimit)
 	if err != nil {
